@@ -9,11 +9,12 @@ import time
 import urllib.error
 import urllib.request
 
-HOST, PORT = "127.0.0.1", 6443
+# All of 10.0.0.0/8 is local in the test's network namespace.
+HOST, PORT = "10.0.0.254", 6443
 SERVER = f"https://{HOST}:{PORT}"
 # Without the node lifecycle controller, nodes need no heartbeats.
 CONTROLLERS = "deployment,replicaset,statefulset,daemonset,disruption,garbagecollector,serviceaccount," + (
-    "root-ca-cert-publisher,persistentvolume-binder,pvc-protection,pv-protection,endpointslice"
+    "root-ca-cert-publisher,persistentvolume-binder,pvc-protection,pv-protection,endpointslice,attachdetach,resourcequota"
 )
 
 
@@ -50,7 +51,7 @@ class ControlPlane:
         self.kubeconfig.write_text(json.dumps(config))
         (directory / "tokens.csv").write_text(f"{self.token},admin,1,system:masters\n")
         subprocess.run(["openssl", "genrsa", "-out", directory / "sa.key", "2048"], check=True, capture_output=True)
-        etcd = f"http://{HOST}:2379"
+        etcd = "http://127.0.0.1:2379"
         self.start("etcd", f"--data-dir=etcd --listen-client-urls={etcd} --advertise-client-urls={etcd}")
         self.start(
             "kube-apiserver",
@@ -58,7 +59,7 @@ class ControlPlane:
             "--endpoint-reconciler-type=none --cert-dir=certs --token-auth-file=tokens.csv --allow-privileged "
             "--authorization-mode=RBAC --service-cluster-ip-range=10.96.0.0/24 --service-account-issuer=test "
             "--service-account-key-file=sa.key --service-account-signing-key-file=sa.key "
-            "--disable-admission-plugins=TaintNodesByCondition",
+            "--disable-admission-plugins=TaintNodesByCondition --kubelet-preferred-address-types=InternalIP",
         )
         wait_for("the API server", self.is_ready)
         client = "--kubeconfig=kubeconfig --secure-port=0 --leader-elect=false"

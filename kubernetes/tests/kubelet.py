@@ -1,4 +1,4 @@
-"""Stands in for the kubelets of all nodes: runs scheduled pods as local processes, and reports their status.
+"""Stands in for the kubelets of nodes: runs scheduled pods as local processes, and reports their status.
 
 A process gets exactly the command, arguments, environment, user, volumes and secrets of its container. Only the first
 container of a pod runs, and sidecars.py replaces the others.
@@ -24,10 +24,13 @@ SYSTEM = ["/usr", "/bin", "/lib", "/lib64", "/dev", "/proc", "/sys"]
 
 
 class Kubelet:
-    def __init__(self, api, directory, images, libraries):
-        """`images` maps names to directories of programs. A pod with any other image stays pending."""
-        self.api, self.directory, self.images, self.libraries = api, directory, images, libraries
+    def __init__(self, api, directory):
+        self.api, self.directory = api, directory
+        # Directories of programs, by name, and those of their libraries. A pod with any other image stays pending.
+        self.images, self.libraries = {}, set()
         self.pods, self.errors = {}, []
+        # The nodes that have a kubelet of their own.
+        self.real_nodes = []
         # (pod, "started" | "ready" | "stopped"), in order.
         self.history = []
         self.addresses = (f"10.244.{number // 250}.{number % 250 + 1}" for number in itertools.count())
@@ -48,7 +51,7 @@ class Kubelet:
             listed = {pod["metadata"]["uid"]: pod for pod in self.api.get(f"{NAMESPACE}/pods")["items"]}
             for uid, pod in listed.items():
                 containers = pod["spec"]["containers"]
-                can_run = containers[0]["image"] in self.images
+                can_run = containers[0]["image"] in self.images and pod["spec"].get("nodeName") not in self.real_nodes
                 if uid not in self.pods and "nodeName" in pod["spec"] and can_run:
                     self.pods[uid] = Pod(self, pod)
                     self.spawn(self.pods[uid].run)
@@ -130,7 +133,7 @@ class Pod:
         own = [self.address if word == "0.0.0.0" else word for word in own]
         if "IKA_DASHBOARD_LISTEN" in environment:
             environment["IKA_DASHBOARD_LISTEN"] = self.address
-        mounts = [(path, path, False) for path in SYSTEM + self.kubelet.libraries if Path(path).exists()]
+        mounts = [(path, path, False) for path in [*SYSTEM, *self.kubelet.libraries] if Path(path).exists()]
         mounts.append(("/image", self.kubelet.images[container["image"]], True))
         for mount in container.get("volumeMounts", []):
             mounts.append((mount["mountPath"], self.volumes[mount["name"]], mount.get("readOnly", False)))

@@ -35,22 +35,11 @@ class Test:
     def __init__(self, directory, ika, operator, tools):
         self.directory, self.devices = directory, []
         self.nodes = [{"name": node, "devices": [DEVICE]} for node in ["node1", "node2", "node3"]]
-        images = {}
-        for tag in ["1", "2", "broken"]:
-            images[f"ika:{tag}"] = image = directory / f"image-{tag}"
-            image.mkdir()
-            for name, program in [
-                ("ika", shutil.which("false") if tag == "broken" else ika),
-                ("ika-operator", operator),
-            ]:
-                shutil.copy(program, image / name)
-        linked = subprocess.run(["ldd", ika], capture_output=True, text=True, check=True).stdout
-        libraries = {
-            os.path.dirname(path) for path in re.findall(r"/\S+", linked) if not path.startswith(("/usr", "/lib"))
-        }
-        self.program = images["ika:1"] / "ika"
         self.api = ControlPlane(tools, directory)
-        self.kubelet = Kubelet(self.api, directory / "nodes", images, sorted(libraries))
+        self.kubelet = Kubelet(self.api, directory / "nodes")
+        for tag, program in [("1", ika), ("2", ika), ("broken", shutil.which("false"))]:
+            self.add_image(f"ika:{tag}", program, operator)
+        self.program = self.kubelet.images["ika:1"] / "ika"
         for number, (name, zone) in enumerate(ZONES.items(), 1):
             labels = {"kubernetes.io/hostname": name, "kubernetes.io/os": "linux", "topology.kubernetes.io/zone": zone}
             status = {
@@ -59,6 +48,15 @@ class Test:
                 "capacity": {"cpu": "16", "memory": "64Gi", "pods": "100"},
             }
             self.api.request("POST", "/api/v1/nodes", {"metadata": {"name": name, "labels": labels}, "status": status})
+
+    def add_image(self, name, ika, operator):
+        image = self.directory / name.replace(":", "-")
+        image.mkdir()
+        shutil.copy(ika, image / "ika")
+        shutil.copy(operator, image / "ika-operator")
+        linked = re.findall(r"/\S+", subprocess.check_output(["ldd", ika], text=True))
+        self.kubelet.libraries |= {os.path.dirname(path) for path in linked if not path.startswith(("/usr", "/lib"))}
+        self.kubelet.images[name] = image
 
     def wait_for(self, what, condition):
         def checked():
@@ -191,6 +189,8 @@ def installs_the_example(test):
     }
     # The stand-in for the kubelet cannot run the node services.
     values = {"image": "ika:1", "cluster": cluster, "csi": {"nodeSelector": {"kubernetes.io/hostname": "absent"}}}
+    for option, text in [("csi.sidecars.atacher=x", "schema"), ("cluster.pools.cold.replicas=2", "needs cluster.spec")]:
+        assert text in api.run("helm", "template", CHART, f"--set={option}", check=False).stderr
     install += ["--values=-", "--wait", "--timeout=20m"]
     test.installation = ThreadPoolExecutor().submit(api.run, "helm", *install, text=json.dumps(values))
     test.wait_for(
@@ -222,6 +222,7 @@ def creates_a_cluster_although_the_operator_is_killed(test):
 
     test.wait_for("the refusal of a used device", is_refused)
     with open(used, "r+b") as device:
+        assert not test.installation.done(), "helm should wait for the OSD"
         assert device.read(15) == b"data of a user."
         device.seek(0)
         device.write(bytes(15))
@@ -246,6 +247,11 @@ def stores_data_in_a_pool_a_file_system_and_a_bucket(test):
         == test.api.get(f"{NAMESPACE}/secrets/photos-bucket")["data"]
     )
     test.run_ika("fs", "check", "home")
+    copy = "/api/v1/namespaces/default/secrets/photos-bucket"
+    test.change({"secretNamespace": None}, "ikabuckets/photos")
+    test.wait_for("the removal of the copy", lambda: not test.api.get(copy))
+    test.change({"secretNamespace": "default"}, "ikabuckets/photos")
+    test.wait_for("a new copy", lambda: test.api.get(copy))
 
 
 def restricts_keys_and_passes_the_liveness_probes(test):
@@ -400,7 +406,8 @@ def retires_an_osd_and_keeps_its_claims(test):
     (retired,) = [osd for osd in test.status()["osds"] if osd["id"] == 3]
     test.change({"osds": {"volumeSets": []}, "retire": [retired["uuid"]]})
     test.wait_until_healthy()
-    assert test.ika("osd", "ls") == [0, 1, 2] and len(test.osd_pods("node1")) == 1
+    ids = test.ika("osd", "ls")
+    assert len(ids) == 3 and 3 not in ids and len(test.osd_pods("node1")) == 1
     assert len(test.api.get(f"{NAMESPACE}/persistentvolumeclaims")["items"]) == 2
     test.check_data()
 
@@ -412,15 +419,18 @@ def deletes_data_only_when_the_resource_says_so(test):
     test.create("IkaPool", "scratch", delete | {"erasureCode": {"k": 2, "m": 1}})
     test.create("IkaFileSystem", "temporary", delete | {"metadataServers": {"count": 1}})
     test.create("IkaBucket", "empty", delete)
-    test.change({"deletionPolicy": "Delete"}, "ikabuckets/photos")
-    doomed = ["ikapools/scratch", "ikafilesystems/temporary", "ikabuckets/empty", "ikabuckets/photos"]
+    used = {"ikabuckets/photos": "BucketNotEmpty", "ikapools/blocks": "csi-vol-", "ikafilesystems/home": "csi-vol-"}
+    for resource in used:
+        test.change({"deletionPolicy": "Delete"}, resource)
+    doomed = ["ikapools/scratch", "ikafilesystems/temporary", "ikabuckets/empty", *used]
     test.wait_until_ready(*doomed)
     refused(lambda: test.change({"erasureCode": None}, "ikapools/scratch"), "cannot be changed")
-    for resource in ["ikapools/blocks", *doomed]:
+    for resource in doomed:
         test.api.request("DELETE", f"{RESOURCES}/{resource}")
     test.wait_for_message("mon_allow_pool_delete", "ikapools/scratch")
-    test.wait_for_message("BucketNotEmpty", "ikabuckets/photos")
-    test.change({"deletionPolicy": "Retain"}, "ikabuckets/photos")
+    for resource, cause in used.items():
+        test.wait_for_message(cause, resource)
+        test.change({"deletionPolicy": "Retain"}, resource)
     test.change({"config": {"mon": {"mon_allow_pool_delete": "true"}}})
     test.wait_for("the deletions", lambda: not any(test.api.get(f"{RESOURCES}/{resource}") for resource in doomed))
     pools = {"blocks", "cephfs.home.meta", "cephfs.home.data", ".s3.meta", ".s3.index", ".s3.data"}
@@ -428,12 +438,13 @@ def deletes_data_only_when_the_resource_says_so(test):
     assert [user["name"] for user in test.ika("s3", "user", "ls")] == ["k8s.photos"]
     test.wait_for("the removal of the Secret", lambda: not test.api.get(f"{NAMESPACE}/secrets/photos-bucket"))
     test.create("IkaBucket", "photos", {"cluster": "ika"})
-    test.wait_until_ready("ikabuckets/photos")
+    test.create("IkaFileSystem", "home", {"cluster": "ika", "metadataServers": {"count": 1}})
+    test.wait_until_ready("ikabuckets/photos", "ikafilesystems/home")
     test.check_data()
 
 
 def adopts_the_data_of_a_deleted_cluster(test):
-    fsid = test.status()["fsid"]
+    fsid, ids = test.status()["fsid"], test.ika("osd", "ls")
     test.api.request("DELETE", f"{RESOURCES}/ikaclusters/ika")
 
     def daemons():
@@ -442,7 +453,7 @@ def adopts_the_data_of_a_deleted_cluster(test):
     test.wait_for("the daemons to stop", lambda: not daemons())
     test.create("IkaCluster", "ika", cluster_spec(test) | {"image": "ika:2"})
     test.wait_until_healthy()
-    assert test.status()["fsid"] == fsid and test.ika("osd", "ls") == [0, 1, 2]
+    assert test.status()["fsid"] == fsid and test.ika("osd", "ls") == ids
     assert "mon_allow_pool_delete" not in json.dumps(test.ika("config", "dump"))
     test.check_data()
 

@@ -1,10 +1,15 @@
 """Stands in for the CSI sidecars: makes their calls to the drivers in the controllers' pods."""
 
 import subprocess
+import time
+
+from control_plane import ApiError
 
 STORAGE = "/apis/storage.k8s.io/v1"
 CLAIMS = "/api/v1/namespaces/default/persistentvolumeclaims"
-MODES = {"ReadWriteOnce": 7, "ReadWriteMany": 5}
+VOLUMES = "/api/v1/persistentvolumes"
+ATTACHMENTS = f"{STORAGE}/volumeattachments"
+MODES = {"ReadWriteOnce": 7, "ReadOnlyMany": 3, "ReadWriteMany": 5}
 
 
 def varint(number):
@@ -31,8 +36,13 @@ def fields(message):
         yield key >> 3, bytes(next(rest) for _ in range(number())) if key & 7 else number()
 
 
-def capability(spec):
-    return field(1 if spec["volumeMode"] == "Block" else 2, b"") + field(3, field(1, MODES[spec["accessModes"][0]]))
+def capability(spec, file_system=""):
+    access = field(1, b"") if spec["volumeMode"] == "Block" else field(2, field(1, file_system))
+    return access + field(3, field(1, MODES[spec["accessModes"][0]]))
+
+
+def requested_bytes(claim):
+    return int(claim["spec"]["resources"]["requests"]["storage"].removesuffix("Gi")) << 30
 
 
 def call(socket, method, request):
@@ -62,21 +72,86 @@ class Sidecars:
     def provision(self, claim):
         name, spec = f"pvc-{claim['metadata']['uid']}", claim["spec"]
         storage_class = self.api.get(f"{STORAGE}/storageclasses/{spec['storageClassName']}")
-        size = int(spec["resources"]["requests"]["storage"].removesuffix("Gi")) << 30
-        request = field(1, name) + field(2, field(1, size)) + field(3, capability(spec))
-        request += b"".join(
-            field(4, field(1, key) + field(2, text)) for key, text in storage_class["parameters"].items()
-        )
+        parameters = storage_class["parameters"]
+        file_system = parameters.pop("csi.storage.k8s.io/fstype", "")
+        # The chart passes --extra-create-metadata.
+        parameters |= {f"csi.storage.k8s.io/pvc/{key}": claim["metadata"][key] for key in ["name", "namespace"]}
+        parameters["csi.storage.k8s.io/pv/name"] = name
+        request = field(1, name) + field(2, field(1, requested_bytes(claim))) + field(3, capability(spec, file_system))
+        request += b"".join(field(4, field(1, key) + field(2, text)) for key, text in parameters.items())
+        if "dataSource" in spec:
+            source = self.api.get(f"{CLAIMS}/{spec['dataSource']['name']}")["spec"]["volumeName"]
+            request += field(6, field(2, field(1, self.api.get(f"{VOLUMES}/{source}")["spec"]["csi"]["volumeHandle"])))
         reply = self.call(storage_class["provisioner"], "CreateVolume", request)
         created = dict(fields(dict(fields(reply))[1]))
         volume = {key: spec[key] for key in ["accessModes", "storageClassName", "volumeMode"]}
-        volume["capacity"] = {"storage": str(created[1])}
+        volume["capacity"] = {"storage": f"{created[1] >> 30}Gi"}
         volume["claimRef"] = {key: claim["metadata"][key] for key in ["name", "namespace", "uid"]}
         volume["csi"] = {"driver": storage_class["provisioner"], "volumeHandle": created[2].decode()}
-        self.api.request("POST", "/api/v1/persistentvolumes", {"metadata": {"name": name}, "spec": volume})
+        volume["csi"]["fsType"] = file_system
+        self.api.request("POST", VOLUMES, {"metadata": {"name": name}, "spec": volume})
         return volume
 
+    def call_for(self, volume, method, request=b""):
+        return self.call(volume["csi"]["driver"], method, field(1, volume["csi"]["volumeHandle"]) + request)
+
+    def attach(self, volume, node):
+        """Returns the publish context."""
+        access = capability(volume, volume["csi"].get("fsType", ""))
+        reply = self.call_for(volume, "ControllerPublishVolume", field(2, node) + field(3, access))
+        return dict([text.decode() for _, text in fields(entry)] for _, entry in fields(reply))
+
     def attach_and_detach(self, volume):
-        driver, request = volume["csi"]["driver"], field(1, volume["csi"]["volumeHandle"]) + field(2, "ika/node1")
-        self.call(driver, "ControllerPublishVolume", request + field(3, capability(volume)))
-        self.call(driver, "ControllerUnpublishVolume", request)
+        self.attach(volume, "ika/node1")
+        self.call_for(volume, "ControllerUnpublishVolume", field(2, "ika/node1"))
+
+    def follow(self):
+        """Acts as the provisioner, the attacher and the resizer. Unlike them, it does not repeat a failed call."""
+        while True:
+            volumes = {volume["metadata"]["name"]: volume for volume in self.api.get(VOLUMES)["items"]}
+            try:
+                for claim in self.api.get(CLAIMS)["items"]:
+                    volume = volumes.get(f"pvc-{claim['metadata']['uid']}")
+                    if not volume:
+                        self.provision(claim)
+                    elif volume["spec"]["capacity"] != claim["spec"]["resources"]["requests"]:
+                        self.expand(claim, volume["spec"])
+                attached = []
+                for attachment in self.api.get(ATTACHMENTS)["items"]:
+                    attached.append(attachment["spec"]["source"]["persistentVolumeName"])
+                    self.follow_attachment(attachment, self.api.get(f"{VOLUMES}/{attached[-1]}")["spec"])
+                for name, volume in volumes.items():
+                    is_released = volume["status"]["phase"] == "Released" and name not in attached
+                    if is_released and "deletionTimestamp" not in volume["metadata"]:
+                        self.call_for(volume["spec"], "DeleteVolume")
+                        self.api.request("DELETE", f"{VOLUMES}/{name}")
+            except ApiError as error:
+                # The object has changed since it was listed.
+                if error.code not in (404, 409):
+                    raise
+            time.sleep(2)
+
+    def follow_attachment(self, attachment, volume):
+        path, spec = f"{ATTACHMENTS}/{attachment['metadata']['name']}", attachment["spec"]
+        is_deleted = "deletionTimestamp" in attachment["metadata"]
+        if attachment["status"]["attached"] and not is_deleted:
+            return
+        drivers = self.api.get(f"{STORAGE}/csinodes/{spec['nodeName']}")["spec"]["drivers"] or []
+        for node in [driver["nodeID"] for driver in drivers if driver["name"] == spec["attacher"]]:
+            if is_deleted:
+                self.call_for(volume, "ControllerUnpublishVolume", field(2, node))
+                self.api.request("PATCH", path, {"metadata": {"finalizers": None}})
+            else:
+                self.api.request("PATCH", path, {"metadata": {"finalizers": ["ika.io/attacher"]}})
+                status = {"attached": True, "attachmentMetadata": self.attach(volume, node)}
+                self.api.request("PATCH", f"{path}/status", {"status": status})
+
+    def expand(self, claim, volume):
+        size = claim["spec"]["resources"]["requests"]
+        reply = dict(
+            fields(self.call_for(volume, "ControllerExpandVolume", field(2, field(1, requested_bytes(claim)))))
+        )
+        self.api.request("PATCH", f"{VOLUMES}/{claim['spec']['volumeName']}", {"spec": {"capacity": size}})
+        for_node = {"allocatedResources": size, "allocatedResourceStatuses": {"storage": "NodeResizePending"}}
+        status = for_node if reply.get(2) else {"capacity": size}
+        self.api.request("PATCH", f"{CLAIMS}/{claim['metadata']['name']}/status", {"status": status})

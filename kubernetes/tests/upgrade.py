@@ -1,6 +1,6 @@
 """Upgrades an installation of an earlier chart, with its resources and volumes, on a real control plane. Needs root.
 
-Usage: upgrade.py IKA IKA_OPERATOR TOOLS EARLIER. The directory EARLIER holds `ika`, `ika-operator` and `chart`.
+Usage: upgrade.py IKA IKA_OPERATOR TOOLS EARLIER_IKA EARLIER_OPERATOR EARLIER_CHART
 """
 
 import json
@@ -23,8 +23,7 @@ def volumes(test):
 def installs_the_earlier_chart(test):
     classes = {name: {"driver": name, "parameters": parameters} for name, parameters in CLASSES.items()}
     values = {"image": "ika:0", "csi": {"enabled": True, "nodeSelector": {"absent": "true"}, "storageClasses": classes}}
-    chart = test.kubelet.images["ika:0"] / "chart"
-    test.api.run("helm", "install", "ika", chart, "--create-namespace", "--values=-", text=json.dumps(values))
+    test.api.run("helm", "install", "ika", test.chart, "--create-namespace", "--values=-", text=json.dumps(values))
     for node in test.nodes:
         test.device(node["name"])
     test.create("IkaCluster", "ika", lifecycle.cluster_spec(test) | {"monitors": {"count": 1}})
@@ -51,6 +50,8 @@ def upgrades_the_chart_and_the_daemons(test):
     assert "not fenced" in test.api.run(*upgrade, "--reuse-values").stdout
     test.api.run("kubectl", "delete", "csidriver", "file.csi.ika.io")
     test.api.run(*upgrade, "--reset-then-reuse-values")
+    test.wait_for("the narrower key", lambda: b"namespace=csi" in test.run_ika("auth", "get", "client.csi"))
+    test.run_as_node("df").check_returncode()
     assert test.api.get(f"{STORAGE}/csidrivers/file.csi.ika.io")["spec"]["attachRequired"]
     test.wait_for("the new daemons", lambda: test.status()["image"] == "ika:1")
     test.wait_for("the new services", lambda: {pod.image for pod in test.kubelet.running("")} == {"ika:1"})
@@ -71,7 +72,8 @@ def keeps_the_data_and_the_volumes(test):
 STEPS = [installs_the_earlier_chart, upgrades_the_chart_and_the_daemons, keeps_the_data_and_the_volumes]
 
 if __name__ == "__main__":
-    *current, earlier = (Path(path).resolve() for path in sys.argv[1:])
+    *current, ika, operator, chart = (Path(path).resolve() for path in sys.argv[1:])
     test = lifecycle.start(*current)
-    test.kubelet.images["ika:0"] = earlier
+    test.chart = chart
+    test.add_image("ika:0", ika, operator)
     lifecycle.run(test, STEPS)

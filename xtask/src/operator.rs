@@ -1,7 +1,6 @@
 //! Checks and tests the Kubernetes operator, which is a cargo workspace of its own.
 
 use std::{
-    env,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -11,9 +10,6 @@ use anyhow::{Context, Result, ensure};
 use crate::steps;
 
 const MANIFEST: &str = "--manifest-path=kubernetes/operator/Cargo.toml";
-/// The variable that names the directory with the Kubernetes programs, etcd and helm.
-const TOOLS_VARIABLE: &str = "IKA_KUBERNETES_TOOLS";
-const TOOLS: [&str; 4] = ["kubernetes-server=1.34", "kubernetes-client=1.34", "kubernetes-helm", "etcd"];
 
 fn target_option() -> Result<String> {
     Ok(format!("--target-dir={}", steps::target_folder()?.join("operator").display()))
@@ -30,7 +26,7 @@ pub(crate) fn check(root: &Path) -> Result<()> {
 /// Renders the chart without values, with the manual's example, and with its optional parts.
 fn check_chart(root: &Path) -> Result<()> {
     let image = concat!("localhost/ika:", env!("CARGO_PKG_VERSION"));
-    let cases: [(&[&str], &[&str]); 3] = [
+    let cases: [(&[&str], &[&str]); 4] = [
         (
             &[],
             &[
@@ -40,12 +36,30 @@ fn check_chart(root: &Path) -> Result<()> {
                 "name: file.csi",
                 "provisioner: block.csi",
                 "provisioner: file.csi",
+                "kind: ResourceQuota",
+                "type: spc_t",
             ],
         ),
         (&["--values=kubernetes/example/values.yaml"], &["kind: IkaCluster", "kind: IkaPool", "kind: IkaBucket"]),
         (
             &["--set=monitoring.enabled=true,csi.snapshots=true"],
             &["alert: IkaHealthError", "kind: VolumeSnapshotClass"],
+        ),
+        (
+            &[
+                "--set=csi.fsGroupPolicy=None,csi.controllerNodeSelector.role=storage,operator.tolerations=null",
+                r#"--set-json=csi.storageClasses.ika-file={"driver":"file","parameters":{},"mountOptions":["noatime"]}"#,
+                "--set=csi.storageClasses.ika-block.default=true",
+                "--set=csi.storageClasses.ika-block.volumeBindingMode=WaitForFirstConsumer",
+            ],
+            &[
+                "fsGroupPolicy: None",
+                "--no-mount-group",
+                r#"nodeSelector: {"role":"storage"}"#,
+                r#"mountOptions: ["noatime"]"#,
+                "is-default-class",
+                "volumeBindingMode: WaitForFirstConsumer",
+            ],
         ),
     ];
     for (options, expected) in cases {
@@ -72,28 +86,4 @@ pub(crate) fn unit_tests(root: &Path) -> Result<Command> {
     let mut command = steps::cargo_command();
     command.args(["test", MANIFEST, "--locked", &target_option()?, "--package=ika-reconciler"]).current_dir(root);
     Ok(command)
-}
-
-/// The command that tests the chart and the operator on a real control plane. It needs root.
-pub(crate) fn lifecycle_test(root: &Path) -> Result<Command> {
-    let mut command = steps::cargo_command();
-    command.args(["test", MANIFEST, "--locked", &target_option()?, "--test=lifecycle", "--", "--ignored"]);
-    let program = env::var_os("IKA_PROGRAM").map(PathBuf::from).unwrap_or(steps::target_folder()?.join("debug/ika"));
-    command.env("IKA_PROGRAM", program).env(TOOLS_VARIABLE, provide_tools()?).current_dir(root);
-    Ok(command)
-}
-
-fn provide_tools() -> Result<PathBuf> {
-    if let Some(directory) = env::var_os(TOOLS_VARIABLE) {
-        return Ok(directory.into());
-    }
-    let prefix = steps::target_folder()?.join("kubernetes-tools");
-    if !prefix.join("bin/kube-apiserver").exists() {
-        let mut install = Command::new("micromamba");
-        install.args(["create", "--quiet", "--yes", "--override-channels", "-c", "conda-forge", "--prefix"]);
-        let status = install.arg(&prefix).args(TOOLS).status();
-        let status = status.with_context(|| format!("start micromamba; install it, or set {TOOLS_VARIABLE}"))?;
-        ensure!(status.success(), "micromamba could not install {}", TOOLS.join(", "));
-    }
-    Ok(prefix.join("bin"))
 }

@@ -80,9 +80,6 @@ pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option
     }
     if arguments.is_empty() {
         is_success &= run_counting(operator::unit_tests(root)?, &mut counts)?;
-        if tier == Tier::Long {
-            is_success &= run_counting(operator::lifecycle_test(root)?, &mut counts)?;
-        }
     }
     let skips = fs::read_to_string(&skips_path).with_context(|| format!("read {}", skips_path.display()))?;
     fs::remove_file(&skips_path).with_context(|| format!("remove {}", skips_path.display()))?;

@@ -5,10 +5,10 @@
 //! KVM nor root, and is far too slow for measurements.
 
 use std::{
-    fmt::Write,
+    fmt::{Display, Write},
     fs,
     os::unix::{fs::PermissionsExt, process::CommandExt},
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
 };
 
@@ -21,6 +21,11 @@ const PACKAGES: [&str; 5] = ["linux-image-6.12-amd64", "busybox-static", "kmod",
 const BOOT_MODULES: [&str; 4] = ["9pnet_virtio", "9p", "overlay", "virtio_net"];
 /// The address in the emulated network under which the host's ports appear, here and in [`INIT`].
 const RELAY_ADDRESS: &str = "10.0.2.100";
+/// Five-level paging and bytewise string instructions are slow to emulate.
+const CPU: &str = "max,la57=off,erms=off,fsrm=off";
+/// With another clock than the TSC, each reading of the time is a system call and an access to an emulated device.
+const KERNEL_OPTIONS: &str = "console=ttyS0 quiet panic=-1 no_timer_check mitigations=off cryptomgr.notests \
+    tsc=reliable clocksource=tsc init_on_alloc=0 transparent_hugepage=never";
 /// Seconds after which the emulator is ended.
 const TIME_LIMIT: &str = "1800";
 
@@ -61,7 +66,9 @@ ip link set eth0 up
 for port in $(cat /job/ports); do nc -ll -p "$port" -e /bin/nc 10.0.2.100 "$port" & done
 
 cp /job/script /new/run/script
-env -i HOME=/root PATH=/usr/sbin:/usr/bin /bin/chroot /new /usr/bin/env --chdir="$directory" \
+# A process that joins a mount namespace gets the topmost mount on /, whatever the namespace's creator had as its root.
+unshare -m sh -c 'cd /new && mount --move . / && exec chroot . "$@"' sh \
+    /usr/bin/env -i --chdir="$directory" HOME=/root PATH=/usr/sbin:/usr/bin \
     bash -eux -o pipefail /run/script </dev/null >/job/output 2>/job/trace
 echo $? >/job/status
 poweroff -f -n
@@ -85,35 +92,17 @@ impl Guest {
     /// The script starts in `directory`, the only part of the host that it can change. It reaches each of the host's
     /// loopback `ports` as 127.0.0.1:PORT, and can use `modprobe`, `busybox`, e2fsprogs and `mount.nfs`.
     pub fn run(&self, directory: &Path, ports: &[u16], script: &str) -> Result<String> {
-        let (job, directory) = (tempfile::tempdir()?, directory.canonicalize()?);
+        let job = tempfile::tempdir()?;
         let file = |name: &str| job.path().join(name);
         let mut network = "user,id=net,restrict=on,ipv6=off".to_owned();
         for port in ports {
             let busybox = self.system.path("bin/busybox");
             write!(network, ",guestfwd=tcp:{RELAY_ADDRESS}:{port}-cmd:{} nc 127.0.0.1 {port}", busybox.display())?;
         }
-        fs::write(file("init"), INIT)?;
-        fs::write(file("script"), script)?;
-        fs::write(file("directory"), directory.as_os_str().as_encoded_bytes())?;
-        fs::write(file("ports"), ports.iter().map(|port| format!("{port}\n")).collect::<String>())?;
-
         let mut emulator = Command::new("timeout");
-        emulator.arg(TIME_LIMIT).arg(self.qemu.path("usr/bin/qemu-system-x86_64")).envs(self.qemu.environment(None));
-        emulator.args("-nodefaults -display none -no-reboot -machine q35 -accel tcg -cpu max -m 1536".split(' '));
-        emulator.arg("-L").arg(self.qemu.path("usr/share/qemu")).arg("-L").arg(self.qemu.path("usr/share/seabios"));
-        emulator.arg("-kernel").arg(self.system.path("kernel")).arg("-initrd").arg(self.system.path("initrd"));
-        emulator.args(["-append", "console=ttyS0 quiet panic=-1 no_timer_check mitigations=off cryptomgr.notests"]);
-        emulator.arg("-serial").arg(format!("file:{}", file("console").display()));
-        emulator.args(["-netdev", &network, "-device", "virtio-net-pci,netdev=net,romfile="]);
-        let packages = self.system.path("");
-        let read_only = [("host", Path::new("/")), ("packages", &packages)].map(|(tag, path)| (tag, path, "on"));
-        for (tag, path, is_read_only) in
-            read_only.into_iter().chain([("job", job.path(), "off"), ("work", &directory, "off")])
-        {
-            let options = format!("mount_tag={tag},readonly={is_read_only},security_model=none,multidevs=remap");
-            emulator.arg("-virtfs").arg(format!("local,path={},{options}", path.display()));
-        }
-        let ended = run(&mut emulator);
+        emulator.arg(TIME_LIMIT).args(self.command_line(job.path(), directory, script)?);
+        fs::write(file("ports"), ports.iter().map(|port| format!("{port}\n")).collect::<String>())?;
+        let ended = run(emulator.args(["-m", "1536", "-netdev", &network]));
 
         let read = |name| fs::read(file(name)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         let [status, output, trace, console] =
@@ -122,6 +111,45 @@ impl Guest {
         ended.with_context(report)?;
         ensure!(status.trim() == "0", "the guest's script ended with status `{}`\n{}", status.trim(), report());
         Ok(output)
+    }
+
+    /// The command line of an emulator that runs `script` like [`Guest::run`]. The caller adds `-m` and a `-netdev`
+    /// with the id `net`, on which the guest is 10.0.2.15/24.
+    ///
+    /// The directory `job` receives the files `console`, `output`, `trace` and `status`.
+    pub fn command_line(&self, job: &Path, directory: &Path, script: &str) -> Result<Vec<String>> {
+        let directory = directory.canonicalize()?;
+        fs::write(job.join("init"), INIT)?;
+        fs::write(job.join("script"), script)?;
+        fs::write(job.join("directory"), directory.as_os_str().as_encoded_bytes())?;
+        fs::write(job.join("ports"), "")?;
+
+        let mut words = vec!["env".to_owned()];
+        words.extend(self.qemu.environment(None).map(|(name, value)| format!("{name}={value}")));
+        words.push(self.qemu.path("usr/bin/qemu-system-x86_64").display().to_string());
+        words.extend("-nodefaults -display none -no-reboot -machine q35 -accel tcg".split(' ').map(Into::into));
+        let mut add = |option: &str, value: &dyn Display| words.extend([option.to_owned(), value.to_string()]);
+        add("-L", &self.qemu.path("usr/share/qemu").display());
+        add("-L", &self.qemu.path("usr/share/seabios").display());
+        add("-kernel", &self.system.path("kernel").display());
+        add("-initrd", &self.system.path("initrd").display());
+        add("-cpu", &CPU);
+        add("-append", &KERNEL_OPTIONS);
+        add("-serial", &format!("file:{}", job.join("console").display()));
+        add("-device", &"virtio-net-pci,netdev=net,romfile=");
+        let packages = self.system.path("");
+        let read_only = [("host", Path::new("/"), "on"), ("packages", &packages, "on")];
+        for (tag, path, is_read_only) in read_only.into_iter().chain([("job", job, "off"), ("work", &directory, "off")])
+        {
+            let options = format!("mount_tag={tag},readonly={is_read_only},security_model=none,multidevs=remap");
+            add("-virtfs", &format!("local,path={},{options}", path.display()));
+        }
+        Ok(words)
+    }
+
+    /// A statically linked BusyBox.
+    pub fn busybox(&self) -> PathBuf {
+        self.system.path("bin/busybox")
     }
 }
 

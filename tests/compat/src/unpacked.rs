@@ -37,6 +37,11 @@ impl Unpacked {
         Self::find(tools, "keepalived", &["keepalived"], |_| Ok(()))
     }
 
+    /// containerd, runc and the network plugins. Installing them would start containerd.
+    pub fn containerd(tools: &Tools) -> Option<Self> {
+        Self::find(tools, "containerd", &["containerd", "runc", "containernetworking-plugins"], |_| Ok(()))
+    }
+
     /// Samba with its Ceph module, and its client.
     pub fn samba(tools: &Tools) -> Option<Self> {
         Self::find(tools, "samba", &["samba", "samba-vfs-modules", "smbclient"], |_| Ok(()))

@@ -9,6 +9,7 @@ mod gateway;
 mod hosts;
 mod keeping;
 mod kill;
+mod kubernetes;
 mod librados;
 mod libraries;
 mod librbd;

@@ -1,0 +1,84 @@
+//! The chart, the operator and the CSI drivers with Kubernetes' own programs. `kubernetes/tests` has the scenarios.
+
+use std::{
+    env, fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context, Result, ensure};
+use tests_compat::{Guest, Tool, Tools, Unpacked, run};
+use tests_daemons::{program, released_program};
+
+use crate::libraries::source;
+
+const PACKAGES: [&str; 5] =
+    ["kubernetes-server=1.34", "kubernetes-node=1.34", "kubernetes-client=1.34", "kubernetes-helm=4", "etcd"];
+const RELEASE_3: &str = "f6ee2f9c";
+const SCRATCH: &str = env!("CARGO_TARGET_TMPDIR");
+
+/// Builds the operator of a source tree, which is a cargo workspace of its own.
+fn build_operator(tree: &Path, target: &Path) -> Result<PathBuf> {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["build", "--locked", "--target-dir"]).arg(target).current_dir(tree.join("kubernetes/operator"));
+    // Build scripts watch the variables that describe this test's package, and would run again.
+    for (name, _) in env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            cargo.env_remove(name);
+        }
+    }
+    run(&mut cargo).map(|_| target.join("debug/ika-operator"))
+}
+
+/// The command that runs `script`, with the arguments that all scripts take. `None` if the test is skipped.
+fn scenario(script: &str) -> Result<Option<Command>> {
+    if !Command::new("unshare").args(["--net", "--mount", "--pid", "--fork", "true"]).status()?.success() {
+        tests_kit::skip("namespaces are unavailable");
+        return Ok(None);
+    }
+    let tools = Tools::new()?;
+    let found = (tools.conda(&PACKAGES), tools.find(Tool::Curl), tools.find(Tool::Openssl));
+    let (Some(kubernetes), Some(_), Some(_)) = found else { return Ok(None) };
+    let operator = build_operator(&source("../.."), &Path::new(SCRATCH).with_file_name("operator"))?;
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", "KILL", "python3", "-B"]).arg(source("../../kubernetes/tests").join(script));
+    command.args([program()?, operator, kubernetes.join("bin")]);
+    Ok(Some(command))
+}
+
+fn play(scenario: &mut Command) -> Result<()> {
+    let status = scenario.status().context("start the scenario")?;
+    ensure!(status.success(), "the scenario failed ({status})");
+    Ok(())
+}
+
+#[test]
+#[ignore = "takes minutes and needs root: ./dev test --long"]
+fn a_cluster_lives_on_a_real_control_plane() -> Result<()> {
+    scenario("lifecycle.py")?.as_mut().map_or(Ok(()), play)
+}
+
+#[test]
+#[ignore = "builds release 3 and needs root: ./dev test --long"]
+fn resources_and_volumes_of_release_3_survive_the_upgrade_of_the_chart() -> Result<()> {
+    let Some(mut scenario) = scenario("upgrade.py")? else { return Ok(()) };
+    let tree = Path::new(SCRATCH).join(format!("{RELEASE_3}-kubernetes"));
+    fs::create_dir_all(&tree)?;
+    let extract = format!(r#"git archive {RELEASE_3} | tar -xC "$0""#);
+    run(Command::new("bash").args(["-o", "pipefail", "-c", &extract]).arg(&tree).current_dir(source("../..")))?;
+    scenario.arg(released_program(RELEASE_3, "IKA_THIRD_RELEASE", SCRATCH)?);
+    play(scenario.args([build_operator(&tree, &tree.join("target"))?, tree.join("kubernetes/chart")]))
+}
+
+#[test]
+#[ignore = "boots an emulated machine and needs root: ./dev test --long"]
+fn pods_keep_their_data_on_a_real_kubelet() -> Result<()> {
+    let (Some(mut scenario), tools) = (scenario("volumes.py")?, Tools::new()?) else { return Ok(()) };
+    let (Some(guest), Some(runtime)) = (Guest::find(&tools), Unpacked::containerd(&tools)) else { return Ok(()) };
+    let directory = tempfile::tempdir()?.keep();
+    let script = fs::read_to_string(source("../../kubernetes/tests/real_node.sh"))?;
+    scenario.args([&runtime.path(""), &guest.busybox(), &directory]);
+    scenario.args(guest.command_line(&directory, &directory, &script)?);
+    play(&mut scenario).with_context(|| format!("the node's logs are in {}", directory.display()))?;
+    Ok(fs::remove_dir_all(directory)?)
+}
