@@ -43,7 +43,7 @@ mod s3_gateway;
 mod s3_storage;
 mod verify;
 
-pub use arguments::{Format, command, parse_size};
+pub use arguments::{Format, command, parse_rate, parse_size};
 pub use console::{Console, exit_code};
 pub use monitor::{KEY_COMMANDS, new_lines as new_log_entries, plain as format_reply, verdict_errno};
 pub use offline::{CommandTree, unknown_command};

@@ -37,7 +37,7 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console:
         S3Command::Ratelimit(command) => access::rate_limit(&s3, command, console).await,
         S3Command::Destination(command) => access::destination(&s3, command, console).await,
         S3Command::Import(arguments) => access::import(&s3, arguments, console).await,
-        S3Command::Migrate(arguments) => migration::migrate(&s3, arguments, console).await,
+        S3Command::Migrate(arguments) => migration::migrate(&s3, &cluster, *arguments, console).await,
         S3Command::Replication(command) => replication::run(&s3, &cluster, command, console).await,
         S3Command::Gc { half_written } => {
             let what = if half_written { Collection::GarbageAndHalfWritten } else { Collection::Garbage };

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use backup::Source;
 use clap::{Args, Subcommand};
-use cli::Format;
+use cli::{Format, parse_rate};
 use jobs::Retention;
 use mirror::Resource;
 use types::EntityName;
@@ -256,7 +256,7 @@ pub enum ScheduleVerb {
     Snapshot {
         /// The job's name, with which the snapshots' names begin
         job: String,
-        /// image:POOL/IMAGE, volume:FS[/SUBVOLUME] or group:POOL/GROUP; a group and one volume are taken at one instant
+        /// image:POOL/IMAGE, volume:FS[/SUBVOLUME] or group:POOL/GROUP; up to 16, which are taken at one instant
         #[arg(required = true, value_name = "SOURCE")]
         #[allow(rustdoc::broken_intra_doc_links, reason = "this is help text")]
         sources: Vec<Source>,
@@ -364,7 +364,7 @@ pub struct WorkerOptions {
     /// The worker's name; `ika daemon job.ID` addresses it [default: the host name]
     #[arg(long, value_name = "ID")]
     pub id: Option<String>,
-    /// Run this many jobs at once
+    /// Run this many jobs at once; one job of each kind may always run
     #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
     pub(crate) jobs: u8,
     /// Let another worker take a job when this one has been silent for so long: 2s to 1h
@@ -379,10 +379,6 @@ pub struct WorkerOptions {
     /// Format of log lines
     #[arg(long, value_name = "FORMAT", default_value = "text", value_parser = ["text", "json"])]
     pub log_format: String,
-}
-
-fn parse_rate(text: &str) -> Result<u64, String> {
-    Some(cli::parse_size(text)?).filter(|rate| *rate >= 1024).ok_or_else(|| "expected at least 1K".to_owned())
 }
 
 fn parse_lease(text: &str) -> Result<Duration, String> {

@@ -74,9 +74,11 @@ fn value_of(Backup { id, source, job, manifest, summary, .. }: &Backup) -> Value
 fn show(call: &Invocation<'_>, backups: &[&Backup]) -> Result<()> {
     let row = |Backup { id, source, job, manifest, summary, .. }: &Backup| {
         let [size, read, sent] = [summary.size, summary.bytes_read, summary.bytes_sent].map(bytes);
-        [id.short(), time(manifest.time.milliseconds()), source.to_string(), size, read, sent, or_dash(job.clone())]
+        let (time, cluster) = (time(manifest.time.milliseconds()), format!("{:.8}", manifest.hostname));
+        [id.short(), time, source.to_string(), size, read, sent, or_dash(job.clone()), cluster]
     };
-    let text = || table(["ID", "TIME", "SOURCE", "SIZE", "READ", "SENT", "JOB"], backups.iter().copied().map(row));
+    let text =
+        || table(["ID", "TIME", "SOURCE", "SIZE", "READ", "SENT", "JOB", "CLUSTER"], backups.iter().copied().map(row));
     call.console.show(text, || backups.iter().copied().map(value_of).collect())
 }
 
@@ -182,9 +184,17 @@ async fn verify(call: &Invocation<'_>, repository: &Repository, names: &[String]
 async fn restore(call: &Invocation<'_>, repository: &Arc<Repository>, arguments: &Restore) -> Result<()> {
     let Restore { backup, to, force, owner, data_pool, rate, .. } = arguments;
     let catalog = Catalog::read(repository).await?;
-    let backup = catalog.select(backup)?;
+    let is_for_directory = to.is_some() && catalog.select(backup)?.source == Source::Cluster;
+    let own = if is_for_directory { None } else { Some(call.cluster().await?.map().cluster.to_string()) };
+    let (backup, others) = catalog.select_for(backup, own.as_deref())?;
+    for Backup { id, source, manifest, .. } in others {
+        remark(
+            call,
+            &format!("the cluster {:.8} also has backups of {source}, such as {}", manifest.hostname, id.short()),
+        );
+    }
     repository.load_index().await?;
-    let (target, remarks) = if let Some(directory) = to.as_ref().filter(|_| backup.source == Source::Cluster) {
+    let (target, remarks) = if let Some(directory) = to.as_ref().filter(|_| is_for_directory) {
         if *force || owner.is_some() || data_pool.is_some() || rate.limit.is_some() {
             return Err(Error::invalid("--force, --owner, --data-pool and --limit do not apply to a directory"));
         }

@@ -12,7 +12,6 @@ use crate::{
 };
 
 const DAY_MS: u64 = 86_400_000;
-const INTERVAL_MAX_MS: u64 = 366 * DAY_MS;
 
 pub(crate) async fn run(call: &Invocation<'_>, verb: &JobVerb) -> Result<()> {
     let jobs = Jobs::new(call.cluster().await?);
@@ -68,10 +67,7 @@ pub(crate) async fn create_job(
     let mut definition = Definition::new(kind, spec, now_ms);
     definition.bytes_per_second = limit;
     if let Some(Timing { every, at, .. }) = timing {
-        let interval_ms =
-            u64::try_from(every.as_millis()).ok().filter(|every| (1000..=INTERVAL_MAX_MS).contains(every));
-        definition.interval_ms =
-            Some(interval_ms.ok_or_else(|| Error::invalid("invalid --every: expected 1s to 366d"))?);
+        definition.interval_ms = Some(jobs::interval_ms(*every)?);
         definition.start_ms += at.map_or(0, |at_ms| (at_ms + DAY_MS - now_ms % DAY_MS) % DAY_MS);
     }
     let job = jobs.create(name, definition, timing.is_some_and(|timing| timing.replace)).await?;
@@ -84,8 +80,11 @@ fn state_of(job: &Job, now_ms: u64) -> String {
 
 fn progress_of(job: &Job, now_ms: u64) -> Option<String> {
     let (lease, progress) = (job.lease().filter(|_| job.state(now_ms) == State::Running)?, job.progress());
-    let total = progress.total.max(progress.done);
-    let amount = if total > 0 { format!("{} of {} ", bytes(progress.done), bytes(total)) } else { String::new() };
+    let amount = match (progress.done, progress.total) {
+        (0, 0) => String::new(),
+        (done, 0) => format!("{} ", bytes(done)),
+        (done, total) => format!("{} of {} ", bytes(done), bytes(total.max(done))),
+    };
     Some(format!("{amount}on {}", lease.worker))
 }
 

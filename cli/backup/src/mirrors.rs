@@ -73,7 +73,11 @@ async fn demote(call: &Invocation<'_>, cluster: &Cluster, resource: &Resource, n
     }
     let rows = mirror::status(cluster, std::slice::from_ref(resource)).await?;
     let is_synced = rows.iter().all(|row| row.role != Some(Role::Demoted));
-    let next = if is_synced { "The peer has all its content." } else { "The peer does not have its last content." };
+    let next = if is_synced {
+        "The peer has all its content."
+    } else {
+        "The peer does not have its last content. If the peer was promoted by force, `ika mirror resync` discards it."
+    };
     let value = || json!({ "name": resource, "count": count, "synced": is_synced });
     call.console.show(|| format!("Demoted {}. {next}", counted(resource, count)), value)
 }

@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use backup::{BackupJob, SnapshotJob};
+use backup::{BackupJob, MigrationJob, SnapshotJob};
 use client::{Cluster, Config, Error, Result};
 use http_body_util::Full;
 use hyper::{Request, Response, body::Bytes, server::conn::http1, service::service_fn};
@@ -49,8 +49,11 @@ pub async fn run_worker(
     };
     let mut settings = WorkerSettings::new(id);
     (settings.jobs_max, settings.lease) = (options.jobs.into(), options.lease);
-    let worker =
-        Worker::new(&cluster, settings, vec![Box::new(BackupJob), Box::new(SnapshotJob), Box::new(MIRROR_JOB)]);
+    let worker = Worker::new(
+        &cluster,
+        settings,
+        vec![Box::new(BackupJob), Box::new(SnapshotJob), Box::new(MIRROR_JOB), Box::new(MigrationJob)],
+    );
     let (metrics, help) = (worker.metrics(), "Show the metrics since the start");
     let question = Question { words: "perf dump", also: &["perf"], argument: "", help };
     desk.declare(question, move |_| Ok(json!({ "job": metrics.figures() })));

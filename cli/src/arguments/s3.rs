@@ -44,7 +44,7 @@ pub(crate) enum S3Command {
     /// Copy a bucket from another S3 server and verify it; repeat the command to resume
     Import(access::S3Import),
     /// Move a whole MinIO, radosgw or other S3 installation here; repeat the command until the cut-over
-    Migrate(migration::S3Migrate),
+    Migrate(Box<migration::S3Migrate>),
     /// Show the lag of bucket replication, and decide who may replicate to a remote
     #[command(subcommand)]
     Replication(S3ReplicationCommand),

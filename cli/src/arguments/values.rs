@@ -37,6 +37,14 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     types::parse_size(text).map_err(|error| error.message)
 }
 
+/// Parses bytes per second as [`parse_size`] does.
+///
+/// # Errors
+/// A message if the text is invalid or the rate is below 1 KiB.
+pub fn parse_rate(text: &str) -> Result<u64, String> {
+    Some(parse_size(text)?).filter(|rate| *rate >= 1024).ok_or_else(|| "expected at least 1K".to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

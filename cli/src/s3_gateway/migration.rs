@@ -2,8 +2,10 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use client::{Error, Result};
+use backup::{MigrationJob, migration_throttle};
+use client::{Cluster, Error, Result};
 use indicatif::{HumanBytes, ProgressBar};
+use jobs::Meter;
 use s3::{Administration, MigrationFinding, MigrationKind, MigrationOptions, MigrationReport};
 use serde_json::json;
 
@@ -31,7 +33,12 @@ fn summary(report: &MigrationReport, options: &MigrationOptions) -> String {
     )
 }
 
-pub(super) async fn migrate(s3: &Administration, arguments: S3Migrate, console: Console) -> Result<()> {
+pub(super) async fn migrate(
+    s3: &Administration,
+    cluster: &Cluster,
+    arguments: S3Migrate,
+    console: Console,
+) -> Result<()> {
     let key = Some((arguments.access_key, arguments.secret_key_file));
     let source = source(arguments.endpoint, arguments.region, key, arguments.ca_file.as_deref())?;
     let mut options = MigrationOptions::default();
@@ -44,22 +51,34 @@ pub(super) async fn migrate(s3: &Administration, arguments: S3Migrate, console: 
     (options.concurrency, options.dry_run, options.verify) =
         (arguments.concurrency.into(), arguments.dry_run, arguments.verify);
     (options.cut_over, options.accept_omissions) = (arguments.cut_over, arguments.accept_omissions);
+    if let Some(name) = &arguments.background {
+        let timing = (arguments.every, arguments.limit);
+        let job =
+            Box::pin(MigrationJob::create((cluster, s3), name, (&source, &options), timing, arguments.replace)).await?;
+        let text = || format!("The job {name} is due now. It needs a running `ika job worker`.");
+        return console.show(text, || job.describe(name, job.definition().start_ms));
+    }
+    options.throttle = Some(migration_throttle(&Meter::new(arguments.limit)));
     let (bar, findings) = (ProgressBar::new_spinner(), Mutex::new(Vec::new()));
     let observe = |report: &MigrationReport, finding: Option<MigrationFinding>| {
         bar.set_message(format!("{} copied ({}), {} present", report.copied, HumanBytes(report.bytes), report.present));
         let Some(finding) = finding else { return };
-        let kind = if finding.is_failure { "failed" } else { "not carried over" };
-        // The names come from another server.
-        let line = format!("{kind}: {}: {}", finding.subject, finding.reason).replace(char::is_control, " ");
-        bar.suspend(|| console.remark(&line));
+        bar.suspend(|| console.remark(&finding.to_string()));
         let mut findings = findings.lock().unwrap_or_else(PoisonError::into_inner);
         if findings.len() < FAILURES_LISTED_MAX {
             findings.push(finding);
         }
     };
-    let outcome = s3.migrate(&source, &options, &observe).await;
+    let pass = s3.migrate(&source, &options, &observe);
+    let outcome = if options.cut_over {
+        let is_complete = |report: &MigrationReport| report.failed == 0;
+        Box::pin(MigrationJob::suspended_for(cluster, (&source, &options.buckets), pass, is_complete)).await
+    } else {
+        pass.await.map(|report| (report, Vec::new()))
+    };
     bar.finish_and_clear();
-    let report = outcome?;
+    let (report, removed) = outcome?;
+    removed.iter().for_each(|job| console.remark(&format!("removed the job {job} and its key")));
     let mut value = json!(report);
     value["findings"] = json!(findings.into_inner().unwrap_or_else(PoisonError::into_inner));
     console.show(|| summary(&report, &options), || value)?;

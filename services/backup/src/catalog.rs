@@ -64,6 +64,10 @@ pub struct Catalog {
     pub damaged: Vec<(Id, Error)>,
 }
 
+fn is_source(text: &str) -> bool {
+    text.contains(':') || text == "cluster"
+}
+
 impl Catalog {
     /// Reads all manifests.
     pub async fn read(repository: &Repository) -> Result<Self> {
@@ -87,7 +91,7 @@ impl Catalog {
 
     /// The backup with an id that begins with `text`, or the newest backup of the source `text`.
     pub fn select(&self, text: &str) -> Result<&Backup> {
-        if text.contains(':') || text == "cluster" {
+        if is_source(text) {
             let source: Source = text.parse()?;
             if let Some((_, error)) = self.damaged.first() {
                 return Err(error.clone().context("the newest backup is unknown; name a backup by its id"));
@@ -100,6 +104,25 @@ impl Catalog {
             Some((_, error)) => Err(error.clone()),
             None => Ok(self.backups.iter().find(|backup| backup.id == id).expect("the id is in one of the lists")),
         }
+    }
+
+    /// Acts as [`Self::select`] for a restore into the cluster with the id `cluster`. If several clusters have backups of
+    /// the source, it selects that cluster's, or else fails. Also returns the newest backup of each other cluster.
+    pub fn select_for(&self, text: &str, cluster: Option<&str>) -> Result<(&Backup, Vec<&Backup>)> {
+        let selected = self.select(text)?;
+        let of_source = self.backups.iter().filter(|backup| is_source(text) && backup.source == selected.source);
+        let mut newest: BTreeMap<&str, &Backup> = of_source.map(|it| (it.manifest.hostname.as_str(), it)).collect();
+        if newest.len() <= 1 {
+            return Ok((selected, Vec::new()));
+        }
+        let Some(own) = cluster.and_then(|cluster| newest.remove(cluster)) else {
+            let ids: Vec<_> = newest.iter().map(|(cluster, it)| format!("{} of {cluster:.8}", it.id.short())).collect();
+            return Err(Error::invalid(format!(
+                "several clusters have backups of {text}; name one by its id, such as {}",
+                ids.join(" or ")
+            )));
+        };
+        Ok((own, newest.into_values().collect()))
     }
 
     /// The selected backups that `retention` does not keep. It applies to each source of each cluster by itself.

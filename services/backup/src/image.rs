@@ -1,11 +1,12 @@
 //! An image is the file `image.raw`, in chunks of a fixed size.
 //!
-//! A backup keeps its snapshot, so that the next one can ask which extents have changed.
+//! A backup keeps its snapshot, so that the next one can ask which extents have changed. A mirror's secondary
+//! cannot get a snapshot, so its backup reads the newest snapshot of the mirror.
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use backup_repository::{Node, NodeKind};
-use block::{CreateOptions, DiffOptions, Image, ImageSpec, OpenOptions, is_state_key, nonzero_runs};
+use block::{CreateOptions, DiffOptions, Image, ImageSpec, OpenOptions, SnapshotKind, is_state_key, nonzero_runs};
 use block_transfer::StagedImage;
 use client::{Cluster, Error, ErrorKind, Result};
 use futures::{TryStreamExt, future::try_join_all};
@@ -37,6 +38,12 @@ struct Properties {
 pub(crate) async fn save(saver: &Saver<'_>, spec: &ImageSpec) -> Result<Backup> {
     let image = Image::open(saver.cluster, spec, &OpenOptions::default()).await?;
     let work = async {
+        if image.is_write_protected() {
+            let newest = image.all_snapshots().await?.into_iter().rfind(|found| found.kind == SnapshotKind::Mirror);
+            let newest =
+                newest.ok_or_else(|| Error::retry("the image is write-protected, and has no complete sync"))?;
+            return save_snapshot(saver, &image, &newest.info.name).await;
+        }
         let name = saver.snapshot_name();
         image.snapshot_create(&name).await?;
         let outcome = save_snapshot(saver, &image, &name).await;
@@ -62,10 +69,10 @@ async fn save_snapshot(saver: &Saver<'_>, image: &Image, name: &str) -> Result<B
     let (info, id) = (view.info().await?, view.snapshot_id().expect("the view shows a snapshot"));
     let (layout, origin) = (Layout::new(view.size(), CHUNK_BYTES_MIN)?, format!("image {}", image.id()));
     saver.meter.expect(layout.size);
-    let has_snapshot = async |id| Ok::<_, Error>(image.snapshots().await?.iter().any(|snapshot| snapshot.id == id));
+    let has_snapshot = async |id| Ok::<_, Error>(image.all_snapshots().await?.iter().any(|found| found.info.id == id));
     let mut base = None;
     if let Some((old, old_id)) = saver.previous(&origin, DATA).await?
-        && old_id < id
+        && old_id <= id
         && has_snapshot(old_id).await?
     {
         // A clone that was shrunk has lost inherited data without a change of its own objects.

@@ -1,4 +1,5 @@
 //! Backups of images, file volumes, buckets and the cluster's own state, and the schedules of backups and snapshots.
+//! The job of an S3 migration is here too, because it keeps its key in a remote.
 //!
 //! Each backup is one manifest of a repository, with the tag `ika:SOURCE` and the cluster's id as its host name:
 //!
@@ -23,6 +24,7 @@ mod bucket;
 mod catalog;
 mod cluster_state;
 mod image;
+mod migration_job;
 mod remote;
 mod restore;
 mod saver;
@@ -34,6 +36,7 @@ mod volume;
 
 pub use backup_schedule::{BackupJob, BackupSpec};
 pub use catalog::{Backup, Catalog, Summary};
+pub use migration_job::{MigrationJob, migration_throttle};
 pub use remote::{Remote, Remotes};
 pub use restore::{RestoreOptions, restore, restore_state_files};
 pub use saver::Session;

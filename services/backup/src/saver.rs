@@ -291,7 +291,7 @@ impl Saver<'_> {
 
 /// The error for a snapshot that has gone during a backup. What was read from it may be wrong.
 pub(crate) fn snapshot_removed() -> Error {
-    Error::retry("a snapshot that the backup needs was removed meanwhile, possibly by a concurrent backup")
+    Error::retry("a snapshot that the backup needs was removed meanwhile, possibly by another backup or a mirror")
 }
 
 /// Logs the failure to remove a snapshot. The next backup tries again.

@@ -1,4 +1,4 @@
-//! The job that takes a snapshot of an image, a volume, a group, or a group and a volume at one instant.
+//! The job that takes snapshots of images, groups and volumes at one instant.
 //!
 //! The checkpoint lists the snapshots that the job has made. A snapshot is announced there before it is taken, and
 //! leaves the list after it is removed. The job removes a snapshot only if its name and its id are both as listed.
@@ -8,6 +8,7 @@ use backup_repository::Timestamp;
 use block::{Group, Image, OpenOptions};
 use client::{Cluster, Error, ErrorKind, Result};
 use filesystem::VolumeAdmin;
+use futures::future::{BoxFuture, join_all};
 use jobs::{Kind, Retention, Run};
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +17,12 @@ use crate::{Source, source::images_of, volume::Volume};
 /// Leaves room below the limits of 512 snapshots for an image or a volume, and of 128 for a group.
 const KEPT_MAX: usize = 300;
 const KEPT_OF_GROUP_MAX: usize = 100;
+/// The first source stays paused while the others pause.
+const SOURCES_MAX: usize = 16;
+/// The checkpoint's bytes for all snapshots, for the time of one, and for its id in one source.
+const CHECKPOINT_BYTES: usize = 23_000;
+const TIME_BYTES: usize = 20;
+const ID_BYTES: usize = 28;
 
 /// The arguments of a [`SnapshotJob`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -26,19 +33,19 @@ pub struct SnapshotSpec {
 }
 
 impl SnapshotSpec {
-    /// `sources` is one image, volume or group, or a group and a volume.
+    /// `sources` are up to 16 images, groups and volumes.
     pub fn new(mut sources: Vec<Source>, keep: Retention) -> Result<Self> {
         sources.sort();
-        let kept_max = match sources[..] {
-            [Source::Image(_) | Source::Volume(..)] => KEPT_MAX,
-            [Source::Group(_)] | [Source::Group(_), Source::Volume(..)] => KEPT_OF_GROUP_MAX,
-            _ => {
-                return Err(Error::invalid(
-                    "invalid sources: expected one image, volume or group, or one group and one volume; a second volume \
-                     cannot be snapshotted at the same instant, because an MDS cannot pause a volume",
-                ));
-            }
-        };
+        sources.dedup();
+        if let Some(other) = sources.iter().find(|source| matches!(source, Source::Bucket(_) | Source::Cluster)) {
+            return Err(Error::invalid(format!("invalid source `{other}`: expected an image, a group or a volume")));
+        }
+        if !(1..=SOURCES_MAX).contains(&sources.len()) {
+            return Err(Error::invalid(format!("invalid number of sources: expected 1 to {SOURCES_MAX}")));
+        }
+        let has_group = sources.iter().any(|source| matches!(source, Source::Group(_)));
+        let recorded_max = CHECKPOINT_BYTES / (TIME_BYTES + ID_BYTES * sources.len());
+        let kept_max = recorded_max.min(if has_group { KEPT_OF_GROUP_MAX } else { KEPT_MAX });
         if keep.count_max() > kept_max {
             return Err(Error::invalid(format!("invalid retention `{keep}`: expected at most {kept_max} snapshots")));
         }
@@ -92,6 +99,24 @@ impl Member {
         })
     }
 
+    async fn is_secondary(&self) -> Result<bool> {
+        match self {
+            Self::Image(image) => Ok(image.is_write_protected()),
+            Self::Group(group) => {
+                let specs = group.images().await?;
+                for spec in &specs {
+                    let image = Image::open(group.pool().cluster(), spec, &OpenOptions::read_only()).await?;
+                    let is_writable = !image.is_write_protected();
+                    if image.close().await.map(|()| is_writable)? {
+                        return Ok(false);
+                    }
+                }
+                Ok(!specs.is_empty())
+            }
+            Self::Volume(admin, _) => Ok(!admin.is_writable().await?),
+        }
+    }
+
     async fn create(&self, name: &str) -> Result<()> {
         match self {
             Self::Image(image) => image.snapshot_create(name).await,
@@ -140,13 +165,74 @@ impl Kind for SnapshotJob {
         for source in &spec.sources {
             members.push(Member::open(run.cluster(), source).await.map_err(|error| error.context(source))?);
         }
-        let mut outcome = Box::pin(rotate(run, &members, &spec.keep)).await;
+        let mut outcome = Box::pin(async {
+            let secondaries = secondaries(&spec.sources, &members).await?;
+            match (&secondaries[..], &members[..]) {
+                ([], _) | (_, [Member::Volume(..)]) => rotate(run, &members, &spec.keep).await,
+                _ if secondaries.len() == members.len() => Ok("skipped: the sources are a mirror's secondaries".into()),
+                ([first, ..], _) => {
+                    Err(Error::exists(format!("{first} is a mirror's secondary, and other sources are not")))
+                }
+            }
+        })
+        .await;
         for member in members {
             let closed = member.close().await;
             outcome = outcome.and_then(|summary| closed.map(|()| summary));
         }
         outcome
     }
+}
+
+async fn secondaries<'a>(sources: &'a [Source], members: &[Member]) -> Result<Vec<&'a Source>> {
+    let mut found = Vec::new();
+    for (source, member) in sources.iter().zip(members) {
+        found.extend(member.is_secondary().await?.then_some(source));
+    }
+    Ok(found)
+}
+
+/// Pauses the groups, then the images and then the volumes. Each snapshot is taken before its own pause ends, so all
+/// show the instant at which the last one had paused.
+fn create_together<'a>(members: &'a [Member], name: &'a str) -> BoxFuture<'a, Result<()>> {
+    let (mut images, mut volumes) = (Vec::new(), Vec::new());
+    for member in members {
+        match member {
+            Member::Image(image) => images.push(image.clone()),
+            Member::Volume(admin, _) => volumes.push(admin),
+            Member::Group(_) => {}
+        }
+    }
+    let mut inner: BoxFuture<'a, Result<()>> = Box::pin(create_in_volumes(volumes, name));
+    if !images.is_empty() {
+        inner = Box::pin(async move { Image::snapshot_create_together(&images, name, inner).await });
+    }
+    // All schedules pause in the same order, so that none waits for another in a cycle.
+    for member in members.iter().rev() {
+        if let Member::Group(group) = member {
+            inner = Box::pin(group.snapshot_create_with(name, inner));
+        }
+    }
+    inner
+}
+
+/// After a failure, the pauses end with the sessions.
+async fn create_in_volumes(volumes: Vec<&VolumeAdmin>, name: &str) -> Result<()> {
+    let mut snapshots = Vec::new();
+    for admin in volumes {
+        snapshots.push(admin.pause().await?.create_snapshot(name));
+    }
+    join_all(snapshots).await.into_iter().try_for_each(|snapshot| snapshot.map(drop))
+}
+
+/// Removes the snapshots of a failed attempt, which may be incomplete or show different instants.
+async fn discard(members: &[Member], name: &str) -> Result<()> {
+    for member in members {
+        if member.id_of(name).await?.is_some() {
+            member.remove(name).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Such as `nightly-20260131T020000Z`.
@@ -156,13 +242,8 @@ fn name_at(job: &str, time_ms: u64) -> String {
 
 async fn rotate(run: &Run<'_>, members: &[Member], keep: &Retention) -> Result<String> {
     let mut checkpoint: Checkpoint = run.checkpoint()?;
-    // The snapshots of an interrupted attempt may be incomplete, or show different instants.
-    if let Some(name) = checkpoint.announced.map(|time_ms| name_at(run.name(), time_ms)) {
-        for member in members {
-            if member.id_of(&name).await?.is_some() {
-                member.remove(&name).await?;
-            }
-        }
+    if let Some(time_ms) = checkpoint.announced {
+        discard(members, &name_at(run.name(), time_ms)).await?;
     }
     let time_ms = run.cluster().time().await?.confirmed_ms();
     let name = name_at(run.name(), time_ms);
@@ -178,9 +259,12 @@ async fn rotate(run: &Run<'_>, members: &[Member], keep: &Retention) -> Result<S
     }
     checkpoint.announced = Some(time_ms);
     run.save_checkpoint(&checkpoint).await?;
-    match members {
-        [Member::Group(group), volume] => group.snapshot_create_with(&name, Box::pin(volume.create(&name))).await?,
-        _ => members[0].create(&name).await?,
+    let created = match members {
+        [only] => only.create(&name).await,
+        _ => create_together(members, &name).await,
+    };
+    if let Err(error) = created {
+        return discard(members, &name).await.map_err(|failure| failure.context(&error)).and(Err(error));
     }
     let mut ids = Vec::new();
     for member in members {

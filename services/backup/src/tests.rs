@@ -9,7 +9,7 @@ use client::{Cluster, Error, ErrorKind, Result};
 use jobs::Meter;
 use types::{Seed, SeededRandom};
 
-use crate::{Backup, Remote, RestoreOptions, Session, Source, restore, saver::Layout};
+use crate::{Backup, Catalog, Remote, RestoreOptions, Session, Source, restore, saver::Layout};
 
 const MIB: u64 = 1 << 20;
 
@@ -120,6 +120,43 @@ fn each_backup_of_a_clone_restores_after_discards_resizes_rollbacks_and_lost_sna
             site.images.remove("copy", &|_, _| {}).await?;
         }
         image.close().await.and(parent.close().await)
+    });
+}
+
+#[test]
+fn the_backup_of_a_secondary_has_its_last_complete_sync() {
+    testing::run(async |pool| {
+        let mut site = Site::new(pool.cluster()).await?;
+        let image = site.create("disk", MIB).await?;
+        image.set_write_protected(true).await?;
+        assert!(site.back_up("disk").await.unwrap_err().message.contains("no complete sync"));
+        image.set_write_protected(false).await?;
+        site.write(&image, 0, MIB).await?;
+        image.snapshot_create_any(".mirror.1", None).await?;
+        let complete = content(&image).await?;
+        site.write(&image, 0, 4096).await?;
+        image.set_write_protected(true).await?;
+        let (first, second) = (site.back_up("disk").await?, site.back_up("disk").await?);
+        assert_eq!((first.summary.bytes_read, second.summary.bytes_read), (MIB, 0));
+        assert!(site.restore(&second, false).await? == complete);
+        image.close().await
+    });
+}
+
+#[test]
+fn a_source_never_selects_among_the_backups_of_other_clusters() {
+    testing::run(async |pool| {
+        let site = Site::new(pool.cluster()).await?;
+        site.create("disk", MIB).await?.close().await?;
+        let mut backups = vec![site.back_up("disk").await?, site.back_up("disk").await?];
+        (backups[0].manifest.hostname, backups[1].manifest.hostname) = ("east".to_owned(), "west".to_owned());
+        let ([east, west], mut catalog) = ([backups[0].id, backups[1].id], Catalog::read(&site.repository).await?);
+        catalog.backups = backups;
+        let (own, others) = catalog.select_for("image:demo/disk", Some("east"))?;
+        assert_eq!((own.id, others.len(), others[0].id), (east, 1, west));
+        assert!(catalog.select_for("image:demo/disk", Some("new")).unwrap_err().message.contains(&west.short()));
+        assert_eq!(catalog.select_for(&west.short(), Some("east"))?.0.id, west);
+        Ok(())
     });
 }
 

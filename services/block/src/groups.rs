@@ -16,6 +16,7 @@ use client::{
 };
 pub use record::GroupSnapshot;
 use record::{Link, Record};
+pub(crate) use snapshots::snapshot_together;
 
 use crate::{
     Image, ImageSpec, Images,

@@ -56,7 +56,9 @@ pub use gateway::{REGION_DEFAULT, Settings};
 #[doc(hidden)]
 pub use iam::verify_id_token;
 pub use import::{ImportOptions, ImportSource, Imported};
-pub use migration::{MigrationFinding, MigrationKind, MigrationObserver, MigrationOptions, MigrationReport};
+pub use migration::{
+    MigrationFinding, MigrationKind, MigrationObserver, MigrationOptions, MigrationReport, MigrationThrottle,
+};
 #[doc(hidden)]
 pub use raw_request::{RawRequest, RawVersion};
 pub use s3_policy::{Quota, RateLimit};

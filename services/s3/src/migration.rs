@@ -19,6 +19,8 @@ mod versions;
 
 use std::{
     collections::BTreeMap,
+    fmt,
+    panic::RefUnwindSafe,
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -34,7 +36,8 @@ use crate::{
 };
 
 /// The kind of server, which decides how users are read.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum MigrationKind {
     /// The buckets of one key, from any S3 server.
@@ -66,6 +69,25 @@ pub struct MigrationOptions {
     pub cut_over: bool,
     /// Cut over although something was not carried over.
     pub accept_omissions: bool,
+    /// Limits the rate at which versions are read from the source.
+    pub throttle: Option<MigrationThrottle>,
+}
+
+/// Receives the number of bytes that have arrived from the source. The download waits for the returned future.
+#[derive(Clone)]
+pub struct MigrationThrottle(Arc<dyn Fn(u64) -> BoxFuture<'static, ()> + Send + Sync + RefUnwindSafe>);
+
+impl MigrationThrottle {
+    /// All downloads of a pass share `wait`.
+    pub fn new(wait: impl Fn(u64) -> BoxFuture<'static, ()> + Send + Sync + RefUnwindSafe + 'static) -> Self {
+        Self(Arc::new(wait))
+    }
+}
+
+impl fmt::Debug for MigrationThrottle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("MigrationThrottle")
+    }
 }
 
 /// The counts of a pass. Versions include delete markers.
@@ -106,6 +128,14 @@ pub struct MigrationFinding {
     pub reason: String,
     /// Whether a repetition may succeed. Otherwise the cluster cannot represent the subject.
     pub is_failure: bool,
+}
+
+/// One line. The names come from another server, so control characters become spaces.
+impl fmt::Display for MigrationFinding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = if self.is_failure { "failed" } else { "not carried over" };
+        f.write_str(&format!("{kind}: {}: {}", self.subject, self.reason).replace(char::is_control, " "))
+    }
 }
 
 /// Receives the counts after each change, with the finding if there is one.
@@ -163,6 +193,12 @@ struct Inventory {
     users: BTreeMap<String, String>,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Inventory,
+    Everything,
+}
+
 /// One pass.
 struct Run<'a> {
     s3: &'a Administration,
@@ -190,7 +226,7 @@ impl Run<'_> {
     }
 
     /// Reports a problem, or else returns the value.
-    fn note<T>(&self, subject: impl std::fmt::Display, outcome: Outcome<T>) -> Option<T> {
+    fn note<T>(&self, subject: impl fmt::Display, outcome: Outcome<T>) -> Option<T> {
         let (reason, is_failure) = match outcome {
             Ok(value) => return Some(value),
             Err(Problem::Omission(reason)) => (reason, false),
@@ -201,7 +237,7 @@ impl Run<'_> {
         None
     }
 
-    fn omit(&self, subject: impl std::fmt::Display, reason: impl Into<String>) {
+    fn omit(&self, subject: impl fmt::Display, reason: impl Into<String>) {
         self.note::<()>(subject, omission(reason));
     }
 
@@ -273,8 +309,12 @@ impl Run<'_> {
         Ok(inventory)
     }
 
-    async fn execute(&self, source: &ImportSource) -> Result<MigrationReport> {
+    /// `None` if all buckets have been cut over before.
+    async fn execute(&self, source: &ImportSource, scope: Scope) -> Result<Option<MigrationReport>> {
         let Inventory { buckets, users } = self.inventory(source).await?;
+        if scope == Scope::Inventory {
+            return Ok(Some(self.report()));
+        }
         let (mut carried, mut finished) = (Vec::new(), 0);
         for bucket in &buckets {
             match self.note(format!("bucket {}", bucket.name), bucket::carry(self, bucket, &users).await) {
@@ -284,11 +324,11 @@ impl Run<'_> {
             }
         }
         if finished > 0 && finished == buckets.len() {
-            return Err(Error::exists("the buckets have been cut over, and no longer follow the source"));
+            return Ok(None);
         }
         let report = self.report();
         if !self.options.cut_over || report.failed > 0 {
-            return Ok(report);
+            return Ok(Some(report));
         }
         if report.omitted > 0 && !self.options.accept_omissions {
             return Err(Error::invalid(format!(
@@ -308,7 +348,7 @@ impl Run<'_> {
         for (bucket, rest) in carried {
             self.note(format!("bucket {}", bucket.name), bucket::finish(self, bucket, rest).await);
         }
-        Ok(self.report())
+        Ok(Some(self.report()))
     }
 }
 
@@ -324,6 +364,33 @@ impl Administration {
         options: &'a MigrationOptions,
         observer: MigrationObserver<'a>,
     ) -> BoxFuture<'a, Result<MigrationReport>> {
+        let finished = || Error::exists("the buckets have been cut over, and no longer follow the source");
+        Box::pin(async move { self.migrate_remaining(source, options, observer).await?.ok_or_else(finished) })
+    }
+
+    /// Acts as [`Self::migrate`], but returns `None` if all buckets have been cut over.
+    pub fn migrate_remaining<'a>(
+        &'a self,
+        source: &'a ImportSource,
+        options: &'a MigrationOptions,
+        observer: MigrationObserver<'a>,
+    ) -> BoxFuture<'a, Result<Option<MigrationReport>>> {
+        self.run_migration(source, options, observer, Scope::Everything)
+    }
+
+    /// Fails unless the source's key can read its users and buckets. Changes nothing.
+    pub async fn check_migration(&self, source: &ImportSource, options: &MigrationOptions) -> Result<()> {
+        let options = MigrationOptions { dry_run: true, cut_over: false, ..options.clone() };
+        self.run_migration(source, &options, &|_, _| {}, Scope::Inventory).await.map(drop)
+    }
+
+    fn run_migration<'a>(
+        &'a self,
+        source: &'a ImportSource,
+        options: &'a MigrationOptions,
+        observer: MigrationObserver<'a>,
+        scope: Scope,
+    ) -> BoxFuture<'a, Result<Option<MigrationReport>>> {
         Box::pin(async move {
             if source.credentials.is_none() || source.session_token.is_some() {
                 return Err(Error::invalid("a migration needs a permanent access key of the source"));
@@ -349,7 +416,7 @@ impl Administration {
                 }
             }
             let run = Run { s3: &s3, client: &client, options, origin: &origin, observer, report: Mutex::default() };
-            let outcome = run.execute(source).await;
+            let outcome = run.execute(source, scope).await;
             let closed = client.close().await;
             outcome.and_then(|report| closed.map(|()| report))
         })

@@ -211,6 +211,28 @@ def cut_over(migrate, old, new, buckets, with_acls=False):
     ika("s3", "bucket", "check", plain)
 
 
+@contextlib.contextmanager
+def following(migrate, old, new, bucket, secret):
+    """A job follows the source. Its first worker is killed in the middle of an object."""
+    worker = lambda: daemon(os.environ["IKA"], "job", "worker", "--lease", "6s")
+    job = lambda: json.loads(ika("job", "show", "move", "-f", "json").stdout)
+    old.put_object(Bucket=bucket, Key="slow", Body=os.urandom(2 * MIB), ContentType="a/b")
+    migrate("--background", "move", "--limit", "8K")
+    assert "already migrates" in migrate("--background", "second", ok=False)
+    with worker():
+        until(lambda: (job()["progress"] or {}).get("done"))
+    assert status(new.head_object, Bucket=bucket, Key="slow") == 404
+    migrate("--background", "move", "--every", "1s", "--replace")
+    with worker():
+        for key in ["slow", "later"]:
+            until(lambda: new.head_object(Bucket=bucket, Key=key))
+            old.put_object(Bucket=bucket, Key="later", Body=b"later", ContentType="a/b")
+        until(lambda: "1 not carried over, 0 failed; not carried over: service" in job()["last_result"]["message"])
+        for words in [("job", "show", "move"), ("job", "ls", "-f", "json"), ("remote", "ls", "-f", "json")]:
+            assert secret not in ika(*words).stdout
+        yield
+
+
 def policy(*statements):
     statement = lambda effect, actions, resource: {"Effect": effect, "Action": actions, "Resource": [f"arn:aws:s3:::{resource}"]}
     return json.dumps({"Version": "2012-10-17", "Statement": [statement(*one) for one in statements]})
@@ -289,7 +311,10 @@ def check_minio(_):
             assert theirs == ours, f"{name}:\n{theirs}\n{ours}"
         assert status(client(ENDPOINT, ("expiring", "expiring-secret")).list_buckets) == 403
         mc("admin", "user", "rm", "m", "alice")
-        cut_over(migrate, old, new, buckets)
+        assert "root user" in migrator("minio", endpoint, ("root-plain", "root-plain-secret"))("--background", "move", ok=False)
+        with following(migrate, old, new, plain, root[1]):
+            cut_over(migrate, old, new, buckets)
+        assert json.loads(ika("job", "ls", "-f", "json").stdout) == json.loads(ika("remote", "ls", "-f", "json").stdout) == []
         until(lambda: status(client(ENDPOINT, ("alice", "alice-secret")).list_objects_v2, Bucket=plain) == 403)
 
 

@@ -190,6 +190,8 @@ const TABLE: &[Row] = &[
             "ika-block",
             "ika-block-transfer",
             "ika-nbd",
+            "ika-backup",
+            "ika-jobs",
         ],
     ),
 ];

@@ -54,4 +54,21 @@ pub(crate) struct S3Migrate {
     /// Number of keys to copy at once, 1 to 256
     #[arg(long, value_name = "COUNT", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub concurrency: u16,
+    /// Read at most this many bytes per second from the other server, such as 50M
+    #[arg(long, value_name = "SIZE", value_parser = crate::parse_rate)]
+    pub limit: Option<u64>,
+    /// Leave the passes to a worker, as a job with this name that repeats them until the cut-over
+    #[arg(long, value_name = "JOB", conflicts_with_all = ["dry_run", "cut_over"])]
+    pub background: Option<String>,
+    /// Start a pass of the job this often: 1s to 366d
+    #[arg(long, value_name = "DURATION", default_value = "1h", requires = "background", value_parser = parse_interval)]
+    pub every: u64,
+    /// Change the job if it exists
+    #[arg(long, requires = "background")]
+    pub replace: bool,
+}
+
+/// In milliseconds.
+fn parse_interval(text: &str) -> Result<u64, String> {
+    jobs::interval_ms(types::parse_duration(text).map_err(|error| error.message)?).map_err(|error| error.message)
 }

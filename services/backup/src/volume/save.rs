@@ -8,7 +8,7 @@ use client::{Error, ErrorKind, Pool, Result, SnapshotId};
 use filesystem::{
     Attr, Credentials, DirEntry, Errno, FileKind, FileSystem, InodeId, OBJECT_BYTES, SnapshotInfo, VolumeAdmin,
 };
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
 
 use super::{FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume, list, stored_time};
 use crate::{
@@ -16,6 +16,10 @@ use crate::{
     restore::DOCUMENT_VERSION,
     saver::{Chunk, FILE_CHUNK_BYTES, Layout, Saver, note_cleanup, snapshot_removed, to_json},
 };
+
+/// Sibling directories are saved at once, up to this many and until they have this many entries.
+const DIRECTORIES_AT_ONCE: usize = 16;
+const ENTRIES_AT_ONCE: u64 = 4096;
 
 pub(crate) async fn save(saver: &Saver<'_>, file_system: &str, subvolume: Option<&str>) -> Result<Backup> {
     let volume = Volume::find(saver.cluster, file_system, subvolume).await?;
@@ -50,7 +54,8 @@ async fn save_snapshot(
 ) -> Result<Backup> {
     let (cluster, origin) = (saver.cluster, format!("volume {}", volume.id()));
     let (old, old_number) = saver.previous(&origin, FILES).await?.unzip();
-    let is_base = |other: &SnapshotInfo| Some(other.number) == old_number && other.number < snapshot.number;
+    let is_base =
+        |other: &SnapshotInfo| Some(other.number) == old_number && other.data_snapshot <= snapshot.data_snapshot;
     let base = admin.snapshots().await?.into_iter().find(is_base);
     saver.meter.expect(admin.status().await?.bytes);
     let pool = cluster.map().pools.get(&volume.0.data_pool).map(|pool| pool.name.clone());
@@ -87,28 +92,55 @@ struct Open {
     saved: Vec<Node>,
     /// Each with its entry in the last backup.
     waiting: Vec<(DirEntry, Option<Node>)>,
+    /// The subdirectories whose files are saved.
+    opened: Vec<Open>,
+}
+
+fn in_directory(path: &str, error: Error) -> Error {
+    error.context(format!("`{}/`", path.escape_debug()))
 }
 
 impl Scan<'_> {
     /// Without recursion, because a tree can have any depth.
     async fn volume(&self, old: Option<Node>) -> Result<Node> {
         let id = InodeId { snapshot: self.snapshot.number, ..self.mount.root() };
+        let _preloaded = self.mount.preload(id).await?;
         let entry = DirEntry { name: FILES.into(), id, kind: FileKind::Directory, next: 0 };
         let mut stack = vec![self.open(&entry, old, String::new()).await?];
         loop {
             let top = stack.last_mut().expect("the loop ends with the root");
-            if let Some((entry, old)) = top.waiting.pop() {
-                let path = format!("{}/{}", top.path, String::from_utf8_lossy(&entry.name));
-                stack.push(self.open(&entry, old, path).await?);
-                continue;
-            }
-            let Open { mut node, saved, .. } = stack.pop().expect("the stack has a top");
-            node.subtree = Some(self.saver.writer.save_tree(&Tree::new(saved)?).await?);
-            match stack.last_mut() {
-                Some(parent) => parent.saved.push(node),
-                None => return Ok(node),
+            if let Some(child) = top.opened.pop() {
+                stack.push(child);
+            } else if !top.waiting.is_empty() {
+                self.open_some(top).await?;
+            } else {
+                let node = self.close(stack.pop().expect("the stack has a top")).await?;
+                match stack.last_mut() {
+                    Some(parent) => parent.saved.push(node),
+                    None => return Ok(node),
+                }
             }
         }
+    }
+
+    /// Opens the next subdirectories together, so that small ones do not wait for each other's round trips.
+    async fn open_some(&self, parent: &mut Open) -> Result<()> {
+        let (mut opening, mut entries) = (Vec::new(), 0);
+        while opening.len() < DIRECTORIES_AT_ONCE
+            && entries < ENTRIES_AT_ONCE
+            && let Some((entry, old)) = parent.waiting.pop()
+        {
+            let path = format!("{}/{}", parent.path, String::from_utf8_lossy(&entry.name));
+            entries += self.mount.getattr(entry.id).await.map_err(|errno| in_directory(&path, errno.into()))?.size;
+            opening.push(async move { self.open(&entry, old, path).await });
+        }
+        parent.opened = try_join_all(opening).await?;
+        Ok(())
+    }
+
+    async fn close(&self, Open { mut node, saved, .. }: Open) -> Result<Node> {
+        node.subtree = Some(self.saver.writer.save_tree(&Tree::new(saved)?).await?);
+        Ok(node)
     }
 
     /// Saves everything in a directory except its subdirectories.
@@ -118,7 +150,7 @@ impl Scan<'_> {
             list(self.mount, directory.id),
             self.saver.old_tree(old.as_ref().and_then(|old| old.subtree)),
         )
-        .map_err(|error| error.context(format!("`{}/`", path.escape_debug())))?;
+        .map_err(|error| in_directory(&path, error))?;
         let (directories, files): (Vec<_>, Vec<_>) =
             entries.into_iter().partition(|entry| entry.kind == FileKind::Directory);
         let save = async |entry: DirEntry| {
@@ -127,7 +159,7 @@ impl Scan<'_> {
         };
         let saved = stream::iter(files).map(save).buffer_unordered(FILES_AT_ONCE).try_collect().await?;
         let waiting = directories.into_iter().map(|entry| (entry.clone(), old.find(&entry.name).cloned())).collect();
-        Ok(Open { node, path, saved, waiting })
+        Ok(Open { node, path, saved, waiting, opened: Vec::new() })
     }
 
     async fn node(&self, entry: &DirEntry, old: Option<&Node>) -> Result<Node> {

@@ -137,7 +137,11 @@ fn check_new_name(record: &mut Record, name: &str) -> Result<()> {
     record.snapshot(name).map_or(Ok(()), |_| Err(Error::exists(format!("the group already has a snapshot `{name}`"))))
 }
 
-async fn snapshot_together(images: &[Image], name: &str, while_paused: BoxFuture<'_, Result<()>>) -> Result<()> {
+pub(crate) async fn snapshot_together(
+    images: &[Image],
+    name: &str,
+    while_paused: BoxFuture<'_, Result<()>>,
+) -> Result<()> {
     // A silent writer is waited for before any image is paused.
     try_join_all(images.iter().map(|image| image.session.live_writers())).await?;
     // In order, so that two creators do not wait for each other.
@@ -148,7 +152,7 @@ async fn snapshot_together(images: &[Image], name: &str, while_paused: BoxFuture
         }
         while_paused.await.map(|()| paused)
     };
-    let late = |_| Error::coded(ErrorCode::TimedOut, format!("the group's writers did not pause within {PAUSE_MAX:?}"));
+    let late = |_| Error::coded(ErrorCode::TimedOut, format!("the writers did not pause within {PAUSE_MAX:?}"));
     let paused = tokio::time::timeout(PAUSE_MAX, pause).await.map_err(late)??;
     let jobs = join_all(paused.into_iter().map(|(job, permit)| job.run(permit, Reporter::SILENT)));
     Uncancellable::new(&tokio::runtime::Handle::current(), jobs).await.into_iter().collect()

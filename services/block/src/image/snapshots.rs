@@ -4,10 +4,12 @@ use client::{
     Error, ErrorCode, ErrorKind, Result, SnapshotId,
     classes::rbd::{Change, ChildLink, ImageRef},
 };
+use futures::future::BoxFuture;
 
 use crate::{
     ChildInfo, Image, ImageSpec, Progress, SnapshotInfo, SnapshotKind, SnapshotRecord,
     directory::Directory,
+    groups::snapshot_together,
     location::Location,
     maintenance::{Job, Task},
     tasks::random_number,
@@ -18,6 +20,19 @@ impl Image {
     pub async fn snapshot_create(&self, name: &str) -> Result<()> {
         check_user_snapshot(name)?;
         self.snapshot_create_any(name, None).await
+    }
+
+    /// Creates a snapshot of each image at one instant, and runs `while_paused` as
+    /// [`Group::snapshot_create_with`](crate::Group::snapshot_create_with) does. A failure may leave some snapshots.
+    pub async fn snapshot_create_together(
+        images: &[Self],
+        name: &str,
+        while_paused: BoxFuture<'_, Result<()>>,
+    ) -> Result<()> {
+        check_user_snapshot(name)?;
+        client::classes::rbd::check_name("snapshot", name)?;
+        images.iter().try_for_each(Self::check_writable)?;
+        snapshot_together(images, name, while_paused).await
     }
 
     /// Creates a snapshot of any [`SnapshotKind`]. Does nothing if a snapshot already has the given token.

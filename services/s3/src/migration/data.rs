@@ -11,7 +11,7 @@ use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use md5::{Digest, Md5};
 use s3_store::timers::pause;
 
-use super::listing::Listed;
+use super::{MigrationThrottle, listing::Listed};
 use crate::import::source::Remote;
 
 /// Failures in a row after which a download ends.
@@ -26,6 +26,7 @@ struct Download {
     listed: Listed,
     offset: u64,
     body: Option<ByteStream>,
+    throttle: Option<MigrationThrottle>,
 }
 
 impl Download {
@@ -40,6 +41,9 @@ impl Download {
         let bytes = body.try_next().await?.ok_or_else(|| Error::retry("the source ended the object early"))?;
         self.offset += bytes.len() as u64;
         self.body = Some(body);
+        if let Some(MigrationThrottle(wait)) = &self.throttle {
+            wait(bytes.len() as u64).await;
+        }
         Ok(bytes)
     }
 
@@ -59,9 +63,16 @@ impl Download {
 }
 
 /// The version's bytes. After a broken connection, the download continues where it stopped.
-pub(super) fn download(remote: &Arc<Remote>, key: &str, id: Option<&str>, listed: &Listed) -> ByteStream {
+pub(super) fn download(
+    remote: &Arc<Remote>,
+    key: &str,
+    id: Option<&str>,
+    listed: &Listed,
+    throttle: Option<MigrationThrottle>,
+) -> ByteStream {
     let (remote, key, id, listed) = (Arc::clone(remote), key.to_owned(), id.map(str::to_owned), listed.clone());
-    futures::stream::try_unfold(Download { remote, key, id, listed, offset: 0, body: None }, Download::next).boxed()
+    futures::stream::try_unfold(Download { remote, key, id, listed, offset: 0, body: None, throttle }, Download::next)
+        .boxed()
 }
 
 pub(super) async fn md5_of(mut bytes: ByteStream) -> Result<String> {

@@ -21,7 +21,7 @@ use s3_store::{
 
 use super::{
     MigrationKind, Outcome, Problem, Run, SourceBucket,
-    data::{PartSums, download, md5_of},
+    data::{ByteStream, PartSums, download, md5_of},
     listing::{Listed, NULL},
     omission,
     plan::Step,
@@ -106,6 +106,10 @@ impl Versions<'_> {
 
     fn query<'a>(&self, id: &'a str, subresource: Option<&'a str>) -> Vec<(&'a str, &'a str)> {
         self.id(id).map(|id| ("versionId", id)).into_iter().chain(subresource.map(|name| (name, ""))).collect()
+    }
+
+    fn download(&self, key: &str, listed: &Listed) -> ByteStream {
+        download(&self.source.remote, key, self.id(&listed.id), listed, self.run.options.throttle.clone())
     }
 
     /// The store, unless this is a dry run.
@@ -244,7 +248,7 @@ impl Versions<'_> {
         }
         // An object whose parts are unknown is summed as one part.
         let parts = sizes.clone().unwrap_or_else(|| vec![listed.size]);
-        let (bytes, etag_of_parts) = PartSums::new(&parts).observe(download(remote, key, id, listed));
+        let (bytes, etag_of_parts) = PartSums::new(&parts).observe(self.download(key, listed));
         let whole = attributes.checksum.as_ref().filter(|checksum| checksum.scope == Scope::Whole);
         let body = Body::of_object(bytes, listed.size, whole.map(|checksum| checksum.algorithm));
         let (written, part) = service.write_data(&target, body).await?;
@@ -256,7 +260,7 @@ impl Versions<'_> {
             let is_proven = expected.as_ref() == Some(&etag_of_parts());
             // The ETag of an encrypted object may only look like an MD5 sum.
             let is_repeated = !is_proven && (expected.is_none() || is_encrypted) && {
-                let (again, etag_again) = PartSums::new(&parts).observe(download(remote, key, id, listed));
+                let (again, etag_again) = PartSums::new(&parts).observe(self.download(key, listed));
                 md5_of(again).await?;
                 etag_again() == etag_of_parts()
             };
@@ -293,7 +297,7 @@ impl Versions<'_> {
             let object_key = encryption::open(stored.encryption.as_ref(), keys, &head, Headers::Target).await;
             let object_key = object_key.map_err(crate::access::administration::of_s3)?;
             let ours = md5_of(store.storage.blobs.read(stored.data, parts, 0..stored.size, object_key.as_ref())?);
-            let theirs = md5_of(download(&self.source.remote, key, self.id(&listed.id), listed));
+            let theirs = md5_of(self.download(key, listed));
             let (ours, theirs) = futures::try_join!(ours, theirs)?;
             if ours != theirs {
                 return Err(Error::damaged("the bytes of the copy differ from the source's").into());
