@@ -394,6 +394,22 @@ def to_minio():
     secret = put(a.s3, "copy", "customer", **CUSTOMER) | CUSTOMER
     until("an SSE-C object fails", lambda: status(a.s3, secret) == "FAILED")
     assert "cannot be replicated" in str(until("health warns", a.warning))
+    odd = put(a.s3, "copy", "a//b")
+    until("a key that MinIO refuses fails", lambda: status(a.s3, odd) == "FAILED")
+    # This MinIO has no KMS.
+    for number in range(300):
+        put(a.s3, "copy", f"refused/{number}", ServerSideEncryption="AES256")
+    complete(a.s3, put(a.s3, "copy", "unhindered"))
+
+    create("flat", a.s3)
+    minio.create_bucket(Bucket="flat")
+    minio.put_object(Bucket="flat", Key="theirs", Body=b"theirs")
+    put(a.s3, "flat", "theirs", b"ours")
+    a.ika(f"remote add flat s3:{endpoint}/flat --for-replication")
+    a.ika("s3 replication allow flat --user ada")
+    configure(a.s3, "flat", rule("flat"), role="flat")
+    until("the rule fails", lambda: "does not have versioning enabled" in str(a.ika("s3 replication status")))
+    assert minio.get_object(Bucket="flat", Key="theirs")["Body"].read() == b"theirs"
 
 
 if __name__ == "__main__":

@@ -11,7 +11,10 @@ use std::{
 
 use client::{Error, Result};
 use futures::future::try_join_all;
-use s3_http::s3_client::{Call, Chunks, S3Client};
+use s3_http::{
+    s3_client::{Call, Chunks, S3Client},
+    xml::Element,
+};
 use s3_store::{
     StoreResult,
     buckets::BucketInfo,
@@ -96,7 +99,11 @@ impl Sender {
         // Some services have no versioning.
         if reply.status != hyper::StatusCode::NOT_IMPLEMENTED {
             let read = reply.document(REPLY_BYTES_MAX, IDLE_TIMEOUT).await;
-            read.map_err(|error| error.context(format_args!("GetBucketVersioning of {destination}")))?;
+            let document = read.map_err(|error| error.context(format_args!("GetBucketVersioning of {destination}")))?;
+            // Otherwise versions would replace objects there, and delete markers would delete them for good.
+            if !is_ika && Element::parse(&document).is_none_or(|root| root.text("Status") != Some("Enabled")) {
+                return Err(Error::invalid(format!("{destination} does not have versioning enabled")));
+            }
         }
         let (store, stream) = (replicator.storage.store(bucket).await?, Stream::new(bucket, destination.id()));
         Ok(Self { replicator, store, stream, destination, client, is_ika, lease_end_ms })

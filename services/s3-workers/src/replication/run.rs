@@ -264,7 +264,9 @@ impl<'a> Passes<'a> {
         let Some(ended) = within(IDLE_PAUSE, self.running.join_next()).await.flatten() else { return Ok(()) };
         let (key, outcome) = ended.map_err(|error| Error::internal(error.to_string()))?;
         self.busy.remove(&key);
-        self.failures_in_a_row = if outcome.is_ok() { 0 } else { self.failures_in_a_row + 1 };
+        // A destination that refuses one version is working, so the other keys must not wait for a pause.
+        let is_working = outcome.as_ref().err().is_none_or(|error| error.kind == ErrorKind::Invalid);
+        self.failures_in_a_row = if is_working { 0 } else { self.failures_in_a_row + 1 };
         if let Err(error) = outcome {
             let error = error.context(format_args!("{key:.200?}"));
             self.lease.note_failure(&error);

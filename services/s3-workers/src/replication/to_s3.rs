@@ -15,7 +15,7 @@ use s3_http::{
 };
 use s3_policy::{element, root_element, text_element};
 use s3_store::{
-    StoreResult,
+    StoreError, StoreResult,
     body::SINGLE_BYTES_MAX,
     checksum::base64,
     encryption::{DEFAULT_KEY, KeySource},
@@ -36,6 +36,9 @@ const PARTS_MAX: u64 = 10_000;
 const DEFAULT_PART_BYTES: u64 = 512 << 20;
 /// AWS may take minutes to complete an upload, after it has begun its reply.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(900);
+/// The error codes with which a service refuses a version's own key, size or metadata. No retry changes those.
+const FINAL_REFUSALS: [&str; 5] =
+    ["EntityTooLarge", "InvalidObjectName", "KeyTooLongError", "MetadataTooLarge", "XMinioInvalidObjectName"];
 
 type Headers = Vec<(String, String)>;
 
@@ -234,11 +237,19 @@ pub(super) async fn send_version(transfer: &Transfer<'_>) -> StoreResult<Outcome
     if version.encryption.as_ref().is_some_and(|envelope| envelope.source == KeySource::Customer) {
         return Ok(Outcome::Impossible);
     }
-    if version.is_marker {
-        requests.document(Method::DELETE, &[], Vec::new(), String::new()).await?;
-        return Ok(Outcome::Sent(None));
+    let sent = if version.is_marker {
+        requests.document(Method::DELETE, &[], Vec::new(), String::new()).await.map(|_| None).map_err(Into::into)
+    } else {
+        requests.put_object().await.map(Some)
+    };
+    match sent {
+        Err(StoreError::Cluster(error))
+            if error.message.split(':').next().is_some_and(|it| FINAL_REFUSALS.contains(&it)) =>
+        {
+            Ok(Outcome::Impossible)
+        }
+        sent => sent.map(Outcome::Sent),
     }
-    Ok(Outcome::Sent(Some(requests.put_object().await?)))
 }
 
 /// `remote_id` is `None` if the version was never sent there.
