@@ -373,15 +373,16 @@ def jobs():
         ika("fs subvolume create home ada")
         ika("image group create demo/machine")
         ika("image create demo/member --size 1M")
+        ika("image create demo/single --size 1M")
         ika("image group image add demo/machine demo/member")
         ika("remote add local repository --passphrase-file passphrase")
         refused("backup schedule nightly local image:demo/none --every 1d", 3, "image:demo/none")
-        refused("schedule snapshot x volume:home volume:home/ada --every 1h --keep 1d", 2, "second volume")
+        refused("schedule snapshot x cluster volume:home/ada --every 1h --keep 1d", 2, "expected an image, a group or a volume")
 
         first = worker("first")
         ika("image snap create demo/disk@often-20200101T000000Z")
         ika("schedule snapshot often image:demo/disk --every 1s --keep 2n")
-        ika("schedule snapshot both group:demo/machine volume:home/ada --every 1s --keep 2n")
+        ika("schedule snapshot both group:demo/machine image:demo/single volume:home volume:home/ada --every 1s --keep 2n")
         ika("backup schedule twice local cluster volume:home/ada --every 2s --keep 2n")
         ika("backup create local image:demo/member image:demo/disk --limit 1K --background slow")
         refused("remote rm local", 4, "uses the remote")
@@ -415,7 +416,7 @@ def jobs():
         assert own[0] == "often-20200101T000000Z" and len(own) in [3, 4], own
         group = names("image group snap ls demo/machine")
         volume = [name for name in names("fs subvolume snapshot ls home ada") if name.startswith("both-")]
-        assert len(group) in [2, 3] and len(set(group) & set(volume)) >= 2, (group, volume)
+        assert len(group) in [2, 3] and len(set(group) & set(volume) & set(names("image snap ls demo/single"))) >= 2, (group, volume)
         assert len(ask("backup ls local cluster")) in [2, 3]
         assert image_digest(f"demo/full@{own[-1]}") == content
         ika("backup verify local")

@@ -118,6 +118,10 @@ async fn a_pool_and_a_volume_fail_over_and_back() -> Result<()> {
     enable(east, "")?;
     expect_synced(east, west).await?;
     west.refused("image bench test/disk --io-type write --io-total 4K", "write-protected")?;
+    let attempts =
+        "for try in 'echo x >> first' 'mkdir new' 'rmdir .snap/.mirror.*'; do sh -c \"$try\" 2>&1 || true; done";
+    let refusals = in_volume(west, attempts)?;
+    ensure!(refusals.matches("Read-only file system").count() == 2 && refusals.contains("not permitted"), "{refusals}");
     east.refused("remote rm peer", "uses the remote")?;
     let rows = status(east)?;
     ensure!(rows.len() == 3 && rows.iter().all(|row| row["lag_ms"].is_u64() && row["remote"] == "peer"), "{rows:?}");
