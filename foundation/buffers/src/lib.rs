@@ -10,6 +10,7 @@
 
 mod aligned;
 mod checksum;
+mod concatenation;
 mod free;
 mod loan;
 mod remembered;
@@ -17,6 +18,7 @@ mod slabs;
 
 pub use aligned::{ALIGNMENT, AlignedBuffer};
 pub use checksum::{UNIT_LENGTH, checksum_around, checksum_of, checksums_of_units};
+pub use concatenation::concatenate;
 pub use free::{keep_unused_for, rest};
 pub use loan::Loan;
 pub use slabs::{SlabPiece, Slabs};

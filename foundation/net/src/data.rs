@@ -22,6 +22,7 @@ mod stream;
 pub(crate) use frame::{HEADER_BYTES, Header};
 
 pub use admission::AdmissionLimits;
+pub use buffers::concatenate;
 pub use connect::{ConnectError, connect};
 pub use encryption::EncryptionRules;
 pub use listener::{Listener, ListenerTemplate};
