@@ -22,6 +22,7 @@ use wire::{ControlReply, ControlRequest, MapShare};
 use crate::{
     Config, Pool,
     commands::Asker,
+    direct_reads,
     driver::{Channels, Driver, closed},
     monitors::{MapWanted, Monitors, follow_maps},
     submit::Submitter,
@@ -127,6 +128,7 @@ impl Cluster {
 
     /// Connects to any reachable monitor, and gets a client ID and the latest cluster map.
     pub async fn connect_with(config: &Config, options: Options) -> Result<Self> {
+        let reads_directly = direct_reads::are_allowed()?;
         let random = random_bits()?;
         let identity = Identity {
             cluster: config.cluster,
@@ -158,6 +160,7 @@ impl Cluster {
         let claim = proof.map(|proof| wire::ClientClaim { client, proof });
         let tickets = Arc::new(Tickets::new(identity, claim.clone(), Arc::clone(&monitors)));
         let driver = Driver::new(client, settings, tickets, channels);
+        driver.set_direct_reads(reads_directly);
         let runner = tokio::spawn(Arc::clone(&driver).run(shares_heard)).abort_handle();
         let scope =
             Scope { submitter: Submitter::new(driver, client, options.timeout), monitor_timeout: options.timeout };

@@ -20,19 +20,19 @@ use std::{
     },
 };
 
-use client_ops::{Action, Event, Settings, Table};
+use client_ops::{Action, DirectReadCounts, Event, Settings, Table};
 use map::{ClusterMap, MapFollower, PublishedMap};
 use rustc_hash::FxHashMap;
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use types::{ClientId, Error, ErrorCode, OsdId, Result, Time};
-use wire::{MapShare, Message, OpFailure, VerifyPage, VerifyRequest};
+use wire::{DIRECT_READ_BYTES_MIN, MapShare, Message, OpFailure, VerifyPage, VerifyRequest};
 
 use crate::{
     backlog::{Backlog, Queued},
     monitors::MapWanted,
     sessions::{Listener, Place, Sessions},
-    submit::Outcome,
+    submit::Completion,
     tickets::Tickets,
     watch::WatchSignal,
 };
@@ -43,7 +43,7 @@ pub(crate) fn closed() -> Error {
 }
 
 /// Who waits for which handle.
-type Callers = FxHashMap<u64, oneshot::Sender<Outcome>>;
+type Callers = FxHashMap<u64, oneshot::Sender<Completion>>;
 
 /// How the driver speaks to the rest of the client.
 pub(crate) struct Channels {
@@ -117,7 +117,7 @@ impl Driver {
 
     /// Begins an operation as soon as there is room for it and those before it. Its caller hears how it
     /// ended, or that the connection was closed when `answer` is dropped.
-    pub fn submit(&self, queued: Queued, answer: oneshot::Sender<Outcome>) {
+    pub fn submit(&self, queued: Queued, answer: oneshot::Sender<Completion>) {
         self.enter(|state| {
             state.callers.insert(queued.submission.handle, answer);
             let budget = queued.budget();
@@ -136,6 +136,14 @@ impl Driver {
                 state.handle(Event::Cancel { handle });
             }
         });
+    }
+
+    pub fn set_direct_reads(&self, is_enabled: bool) {
+        self.enter(|state| state.table.set_direct_reads(is_enabled.then_some(DIRECT_READ_BYTES_MIN)));
+    }
+
+    pub fn direct_read_counts(&self) -> DirectReadCounts {
+        self.enter(|state| state.table.direct_read_counts()).unwrap_or_default()
     }
 
     /// Notifications to this watch of ours go there.
@@ -250,7 +258,11 @@ impl State {
                 ErrorCode::TimedOut,
                 "timed out behind the limit on operations in flight; the operation was not sent",
             );
-            complete(&mut self.callers, late.submission.handle, Err(OpFailure { error, step: None }));
+            complete(
+                &mut self.callers,
+                late.submission.handle,
+                Completion::Reply(Err(OpFailure { error, step: None })),
+            );
         }
         self.handle(Event::Tick);
     }
@@ -364,7 +376,7 @@ impl State {
                         broken.push(to);
                     }
                 }
-                Action::Complete { handle, outcome } => complete(&mut self.callers, handle, outcome),
+                Action::Complete { handle, outcome } => complete(&mut self.callers, handle, Completion::Reply(outcome)),
                 Action::WantMap { have } => {
                     tracing::debug!(%have, "a newer map is needed");
                     self.channels.map_wanted.changed.notify_one();
@@ -374,16 +386,19 @@ impl State {
                 }
             }
         }
+        while let Some((handle, read)) = self.table.next_direct_read() {
+            complete(&mut self.callers, handle, Completion::Direct(read));
+        }
         for osd in broken {
             self.handle_reset(osd, "the OSD does not read");
         }
     }
 }
 
-fn complete(callers: &mut Callers, handle: u64, outcome: Outcome) {
+fn complete(callers: &mut Callers, handle: u64, completion: Completion) {
     if let Some(answer) = callers.remove(&handle) {
         // A caller that just went away needs no answer.
-        let _ = answer.send(outcome);
+        let _ = answer.send(completion);
     }
 }
 

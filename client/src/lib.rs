@@ -35,6 +35,7 @@ mod commands;
 mod config;
 mod dashboard;
 mod deprecated;
+mod direct_reads;
 mod driver;
 mod fencing;
 mod file;
@@ -61,6 +62,7 @@ mod vocabulary;
 mod watch;
 
 pub use announcement::Announcement;
+pub use client_ops::DirectReadCounts;
 pub use clock::{ClusterClock, ClusterTime};
 pub use cluster::{Cluster, Options};
 pub use commands::CommandArguments;

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use client_ops::{Submission, Target, check_operation};
+use client_ops::{DirectRead, Submission, Target, check_operation};
 use tokio::sync::oneshot;
 use tracing::Instrument;
 use types::{ClientId, PoolId, SnapshotId};
@@ -27,6 +27,13 @@ use crate::{
 const CHECKED_HERE_BYTES_MIN: u64 = 128 << 10;
 
 pub(crate) type Outcome = Result<OpSuccess, OpFailure>;
+
+/// How an operation has ended.
+pub(crate) enum Completion {
+    Reply(Outcome),
+    /// The caller's task joins the parts, so that the driver's lock is not held during the copy.
+    Direct(Box<DirectRead>),
+}
 
 /// What every pool and object of a cluster sends its operations through.
 #[derive(Debug)]
@@ -125,6 +132,10 @@ impl Submitter {
         self.driver.submit(Queued { client: self.client, submission, payload_bytes: bytes }, answer);
         let outcome = outcome.await;
         waiting.driver = None;
-        outcome.unwrap_or_else(|_| Err(failed(closed())))
+        match outcome {
+            Ok(Completion::Reply(outcome)) => outcome,
+            Ok(Completion::Direct(read)) => Ok(read.finish(net::data::concatenate)),
+            Err(_) => Err(failed(closed())),
+        }
     }
 }

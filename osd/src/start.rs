@@ -131,7 +131,7 @@ async fn serve(
     let (address, visitors) = (listener.local_address(), listener.visitors());
     let door = Door { visitors: visitors.clone(), encryption: listener.encryption() };
     let total_bytes = store.usage()?.total_bytes;
-    let pg = PgConfig::new(settings.id);
+    let pg = PgConfig { concatenate: net::data::concatenate, ..PgConfig::new(settings.id) };
     let mut config = OsdConfig::new(
         settings.id,
         uuid,

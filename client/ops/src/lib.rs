@@ -8,6 +8,7 @@
 
 mod budget;
 mod check;
+mod direct;
 mod event;
 mod open;
 mod operation;
@@ -17,6 +18,7 @@ mod target;
 
 pub use budget::Budget;
 pub use check::check_operation;
+pub use direct::{DirectRead, DirectReadCounts};
 pub use event::{Action, Event, Submission, Target};
 pub use settings::{Checks, Settings};
 pub use table::Table;

@@ -62,6 +62,11 @@ impl OpenOperations {
         self.next_sequence
     }
 
+    /// Gives no operation a sequence below this one: requests to shards have them. Some operation must be open.
+    pub fn skip_to(&mut self, sequence: u64) {
+        self.next_sequence = self.next_sequence.max(sequence);
+    }
+
     /// The lowest sequence that is open, or else the next.
     pub fn lowest(&self) -> u64 {
         self.lowest

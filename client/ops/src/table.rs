@@ -17,6 +17,8 @@
 //! 4. Sequences only grow; an id below `lowest_open` is never sent again.
 //! 5. `deadline()` is not after the time at which any operation is to be looked at again.
 //! 6. A lane is among the `blocked` ones exactly when an operation of it is `Waiting`.
+//! 7. A write does not leave while an earlier read of its lane is, or may become, a direct read: the primary could not
+//!    keep the two in order.
 //!
 //! A write that its caller gives up after it was sent is never sent again, but its id stays open until its answer
 //! came, its interval ended (the next primary refuses its epoch), its pool is gone, or `abandoned_keep` has passed:
@@ -39,12 +41,14 @@ use crate::{
     Action, Budget, Checks, Event, Settings, Submission, Target,
     budget::Usage,
     check_operation,
+    direct::{DirectReads, referral_of},
     open::OpenOperations,
     operation::{Lane, Operation, Stage},
     settings::doubled,
     target::{Interval, Placements},
 };
 
+mod referrals;
 #[cfg(test)]
 mod tests;
 
@@ -69,6 +73,7 @@ pub struct Table {
     sendings: u64,
     /// The epoch for which `WantMap` was asked already.
     map_asked: Option<Epoch>,
+    direct: DirectReads,
 }
 
 /// An OSD whose session broke and which has not answered since.
@@ -107,6 +112,7 @@ impl Table {
             usage: Usage::default(),
             sendings: 0,
             map_asked: None,
+            direct: DirectReads::default(),
         }
     }
 
@@ -277,8 +283,10 @@ impl Table {
         self.peers.remove(&from);
         let sequence = reply.request.sequence;
 
-        // The answer to a repeat, or to what was given up long ago.
-        let Some(operation) = self.operations.get_mut(sequence) else { return };
+        // The reply of a shard, or one to a repeat or to what was given up long ago.
+        let Some(operation) = self.operations.get_mut(sequence) else {
+            return self.handle_shard_reply(now, reply, actions);
+        };
         if reply.request.client != operation.client {
             return;
         }
@@ -292,7 +300,12 @@ impl Table {
             }
             // Also from a former primary: what it answered was true before its interval ended.
             let lane = operation.lane;
-            self.finish(sequence, reply.outcome, actions);
+            match reply.outcome {
+                Ok(success) if referral_of(&operation.submission, &success).is_some() => {
+                    return self.handle_referral(now, sequence, success, actions);
+                }
+                outcome => self.finish(sequence, outcome, actions),
+            }
             return self.pump_if_blocked(now, lane, actions);
         };
         // A refusal speaks of one sending only; of a former target's it is old news.
@@ -328,6 +341,10 @@ impl Table {
         peer.ready_at = now + doubled(self.settings.pause_min, peer.failures, self.settings.pause_max);
         peer.failures = peer.failures.saturating_add(1);
         let mut lanes = BTreeSet::new();
+        for key in self.direct.lose_session(now, osd) {
+            self.fail_direct_read(now, key);
+            lanes.insert(key.0);
+        }
         let went_there = |operation: &Operation| matches!(operation.stage, Stage::Sent { to, .. } if to == osd);
         for sequence in self.operations.sequences(went_there) {
             let operation = self.operations.get_mut(sequence).expect("found above, and none is removed here");
@@ -380,6 +397,9 @@ impl Table {
             operation.stage = Stage::Waiting { not_before: now, wants: Epoch::ZERO };
             stuck = true;
         }
+        if self.direct.expire(now, (lane, sequence)) {
+            self.fail_direct_read(now, (lane, sequence));
+        }
         if stuck {
             self.map_asked = None;
             self.ask_for_map(actions);
@@ -412,6 +432,7 @@ impl Table {
             if !blocked && was_overtaken && !planted(Bug::RepeatAlone) {
                 operation.stage = Stage::Waiting { not_before: now, wants: Epoch::ZERO };
             }
+            blocked |= operation.is_write && operation.sending().is_none() && self.direct.has_earlier((lane, sequence));
             let mut ready_at = None;
             if operation.sending().is_none() && (!blocked || planted(Bug::LaneOvertaken)) {
                 match readiness(&mut self.placements, &self.peers, now, operation) {
@@ -447,6 +468,7 @@ impl Table {
         target: OpTarget,
         actions: &mut Vec<Action>,
     ) {
+        let direct_flags = self.direct_flags(now, sequence, &interval);
         let lowest_open = self.lowest_open();
         let epoch = self.placements.epoch();
         let operation = self.operations.get_mut(sequence).expect("lanes hold open operations");
@@ -467,7 +489,8 @@ impl Table {
                 submission.flags.without(OpFlags::READER_CHECKS)
             } else {
                 submission.flags
-            },
+            }
+            .with(direct_flags),
             may_fail: submission.may_fail,
             modified_ms: submission.modified_ms,
             ops: submission.ops.clone(),
@@ -526,6 +549,7 @@ impl Table {
     /// Removes every trace of an operation.
     fn take(&mut self, sequence: u64) -> Operation {
         let operation = self.operations.remove(sequence).expect("only open operations are forgotten");
+        self.direct.forget((operation.lane, sequence));
         if !operation.is_abandoned() {
             self.usage.remove(operation.budget(), operation.bytes);
         }
@@ -542,7 +566,8 @@ impl Table {
         operation.wake = match operation.stage {
             Stage::Abandoned { until } => until,
             _ => {
-                let others = [operation.silence_end(&self.settings), ready_at, operation.submission.deadline];
+                let shards = self.direct.deadline((operation.lane, sequence));
+                let others = [operation.silence_end(&self.settings), ready_at, operation.submission.deadline, shards];
                 others.into_iter().flatten().fold(operation.warn_at, Time::min)
             }
         };
@@ -569,6 +594,9 @@ impl Table {
     /// Panics when the table contradicts itself.
     pub fn assert_invariants(&self) {
         self.operations.assert_invariants();
+        self.direct.assert_invariants(|(lane, sequence)| {
+            self.operations.get(sequence).is_some_and(|operation| operation.lane == lane && !operation.is_write)
+        });
         let all = || self.operations.iter().map(|(_, operation)| operation);
         for lane in all().map(|operation| operation.lane).collect::<BTreeSet<Lane>>() {
             let sendings = self.operations.lane(lane).map_while(|(_, operation)| operation.sending());

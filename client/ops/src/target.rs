@@ -26,6 +26,13 @@ pub(crate) struct Interval {
     range: PgRange,
 }
 
+impl Interval {
+    /// The OSD at a position of the acting set.
+    pub fn osd_at(&self, position: usize) -> Option<OsdId> {
+        self.acting.get(position)?.map(|(osd, _)| osd)
+    }
+}
+
 /// Placements by the newest map, computed once for each placement group in use.
 #[derive(Debug, Default)]
 pub(crate) struct Placements {

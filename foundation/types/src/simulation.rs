@@ -138,6 +138,8 @@ bugs! {
     BlocklistIgnored: "osd/pg/src/fence.rs", "The writes of a blocklisted client take effect.";
     CutOffOsdBoots: "osd/state/src/osd.rs", "An OSD that cannot reach its peers boots again at once.";
     WrongClockFollowed: "mon/state/src/clock.rs", "The cluster time follows one clock forward, and never back.";
+    StaleShardRead: "client/ops/src/direct.rs", "A direct read uses a shard that lacks the object's current version.";
+    ChangedShardRead: "osd/pg/src/erasure/direct.rs", "A shard replies to a direct read although the object changed during the read.";
 }
 
 #[cfg(not(feature = "simulation"))]

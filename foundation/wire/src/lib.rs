@@ -11,6 +11,7 @@
 
 mod client_op;
 mod control;
+mod direct_read;
 mod encoding;
 mod heartbeat;
 mod map_share;
@@ -32,6 +33,7 @@ pub use control::{
     ClientClaim, ClusterListener, CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest,
     FailureEvidence, OsdBoot, OsdFailure, Secret,
 };
+pub use direct_read::{DIRECT_READ_BYTES_MIN, direct_read_of};
 pub use encoding::{
     EncodedMessage, LogBundle, decode_control_reply, decode_control_request, decode_history,
     decode_inconsistent_object, decode_log_bundle, decode_log_entry, decode_map_share, decode_message,

@@ -108,7 +108,7 @@ impl Layout {
     /// The bytes of `data`, which lies at a logical offset, that belong to one range of a data shard.
     pub(crate) fn gather(self, offset: u64, data: &Bytes, shard: usize, extent: Extent) -> Bytes {
         let slice = |part: Extent| data.slice(index(part.offset - offset)..index(part.end() - offset));
-        concatenate(self.logical_extents(shard, extent).map(slice).collect())
+        concatenate(&self.logical_extents(shard, extent).map(slice).collect::<Vec<_>>())
     }
 
     pub(crate) fn codec(self) -> &'static Codec {

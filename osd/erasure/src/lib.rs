@@ -17,7 +17,7 @@ mod write;
 
 pub use layout::Layout;
 pub use scrub::{ParityDigest, Verdict};
-pub use shards::{ShardData, ShardExtent, ShardSet, data_runs, xor};
+pub use shards::{ShardData, ShardExtent, ShardSet, concatenate, data_runs, xor};
 pub use write::{DataOp, ParityUpdate, ShardOp, WritePlan};
 
 #[cfg(test)]

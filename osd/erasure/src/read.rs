@@ -34,13 +34,21 @@ impl Layout {
     /// # Errors
     /// `Damaged` if `data` lacks a range that the plan asked for.
     pub fn assemble(self, size: u64, logical: Extent, data: &ShardData) -> Result<Bytes> {
+        Ok(concatenate(&self.assemble_chunks(size, logical, data)?))
+    }
+
+    /// The result of [`Self::assemble`], cut at the multiples of the stripe unit. Fetched bytes are not copied.
+    ///
+    /// # Errors
+    /// `Damaged` if `data` lacks a range that the plan asked for.
+    pub fn assemble_chunks(self, size: u64, logical: Extent, data: &ShardData) -> Result<Vec<Bytes>> {
         let logical = clip(logical, size);
         let mut shards = vec![Bytes::new(); self.data_shards()];
         for part in self.data_extents(logical) {
             shards[part.shard] = self.rebuild(size, part, data)?;
         }
         let take = |chunk: Extent| shards[self.shard_of(chunk.offset)].split_to(index(chunk.length));
-        Ok(concatenate(self.chunks(logical).map(take).collect()))
+        Ok(self.chunks(logical).map(take).collect())
     }
 
     /// The bytes of a range of any shard, up to the end of that shard.
@@ -55,7 +63,7 @@ impl Layout {
         let part = |columns| {
             data.get(wanted.shard, columns).map_or_else(|| self.decode(size, wanted.shard, columns, data), Ok)
         };
-        Ok(concatenate(self.cut_at_shard_ends(size, extent).map(part).collect::<Result<_>>()?))
+        Ok(concatenate(&self.cut_at_shard_ends(size, extent).map(part).collect::<Result<Vec<_>>>()?))
     }
 
     pub(crate) fn data_extents(self, logical: Extent) -> impl Iterator<Item = ShardExtent> {

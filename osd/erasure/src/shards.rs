@@ -100,7 +100,7 @@ impl ShardData {
             parts.push(data.slice(index(at - start)..index(end - start)));
             at = end;
         }
-        Some(concatenate(parts))
+        Some(concatenate(&parts))
     }
 }
 
@@ -160,6 +160,6 @@ pub(crate) fn merge(mut extents: Vec<Extent>) -> Vec<Extent> {
 }
 
 /// Joins buffers; a single buffer is not copied.
-pub(crate) fn concatenate(mut parts: Vec<Bytes>) -> Bytes {
-    if parts.len() > 1 { parts.concat().into() } else { parts.pop().unwrap_or_default() }
+pub fn concatenate(parts: &[Bytes]) -> Bytes {
+    if let [part] = parts { part.clone() } else { parts.concat().into() }
 }

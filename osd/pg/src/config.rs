@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use map::{ConfigOption, EffectiveSettings};
 use types::{BootNonce, OsdId, limits};
 use wire::ScrubDepth;
@@ -59,6 +60,10 @@ pub struct PgConfig {
     pub recovery_chunk_bytes: u64,
     /// Objects in one page of a scan.
     pub scan_page_objects: usize,
+    /// The fewest bytes for which the primary refers a client to the shards. Not zero.
+    pub direct_read_bytes_min: u64,
+    /// Joins the chunks of a read from shards. A shell supplies a function that reuses memory and known checksums.
+    pub concatenate: fn(&[Bytes]) -> Bytes,
     /// When and how members read their copies again.
     pub scrub: ScrubConfig,
 }
@@ -164,6 +169,8 @@ impl PgConfig {
             recovery_objects_in_flight: EffectiveSettings::default().places(ConfigOption::OsdRecoveryMaxActive),
             recovery_chunk_bytes: PART_BYTES,
             scan_page_objects: limits::SCAN_PAGE_OBJECTS,
+            direct_read_bytes_min: wire::DIRECT_READ_BYTES_MIN,
+            concatenate: osd_erasure::concatenate,
             scrub: ScrubConfig::default(),
         }
     }

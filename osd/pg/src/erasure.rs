@@ -4,6 +4,7 @@
 //! ```text
 //! gather   which shard ranges to request from which peers, until the wanted bytes can be decoded
 //! load     the primary's reads: for clients, for partial writes and for recovery
+//! direct   a shard's replies to clients that read it directly
 //! write    one planned transaction becomes one transaction per shard
 //! inverse  the transaction that reverses a shard's write
 //! undo     the inverse transactions that a shard keeps, and rollback in peering
@@ -14,6 +15,7 @@
 //! 2. A version determines the content of every shard. All bytes that are decoded together are of one version.
 //! 3. A shard can reverse every entry that it applied and that is newer than its commit floor.
 
+mod direct;
 mod gather;
 mod inverse;
 mod load;
@@ -25,6 +27,7 @@ use osd_erasure::Layout;
 use types::LogVersion;
 
 pub(crate) use self::{
+    direct::{DirectServer, ShardRequest},
     load::{Loads, Waiter},
     undo::UndoLog,
     write::{Change, OldContent, ShardWrite},
@@ -52,6 +55,10 @@ impl Erasure {
 
     pub fn counters(&self) -> ShardCounters {
         self.counters
+    }
+
+    pub fn counters_mut(&mut self) -> &mut ShardCounters {
+        &mut self.counters
     }
 
     pub fn undo(&self) -> &UndoLog {
@@ -88,6 +95,12 @@ pub struct ShardCounters {
     pub shard_read_bytes: u64,
     /// Reads that had to decode.
     pub decoded_reads: u64,
+    /// Reads that the primary referred to the shards.
+    pub direct_reads: u64,
+    /// Bytes in those reads.
+    pub direct_read_bytes: u64,
+    /// Referred reads that their clients repeated through the primary.
+    pub direct_read_fallbacks: u64,
     /// Transactions with object data that the primary planned, one per shard.
     pub shard_writes: u64,
     /// Bytes of object data in those transactions.

@@ -15,7 +15,7 @@ use crate::{
     Action, AfterCommit, CallOutcomes, ClassCalls, OpenOp, PeerId, SessionId, Ticket,
     background::Permits,
     boundary,
-    erasure::Waiter,
+    erasure::{ShardRequest, Waiter},
     recovery::{Arrival, PullRequest, Relatives, ScanOwner},
     snapshots::trim::TrimProgress,
     view::View,
@@ -61,6 +61,10 @@ pub(crate) enum Pending {
     ShardVersion(PeerId, Box<ShardRead>),
     /// The range that it wants.
     ShardRange(PeerId, Box<ShardRead>),
+    /// The object that holds the snapshot of a client's direct read.
+    DirectFind(Box<ShardRequest>),
+    /// The version and the data for a client's direct read.
+    DirectRange(Box<ShardRequest>),
     /// Objects of a scan's page.
     ScanList(ScanOwner),
     /// Their versions.

@@ -20,6 +20,7 @@ mod operations;
 mod pings;
 mod plan;
 mod read;
+mod referral;
 mod remove;
 mod replicate;
 mod space;
@@ -34,7 +35,7 @@ use std::{
 use types::{LogVersion, ObjectId, RequestId, Result, StoreRead, Time};
 use wire::{ClientOp, IoCounters, OpFailure, Replicate, SubOpResult};
 
-use self::space::QuotaCeiling;
+use self::{referral::Referral, space::QuotaCeiling};
 use crate::{
     CopiedObject, PeerId, SessionId,
     backend::Backend,
@@ -51,6 +52,7 @@ use crate::{
 };
 pub use calls::{CallOutcomes, ClassCalls};
 pub(crate) use calls::{may_change, writes};
+pub(crate) use find::candidates_read;
 pub(crate) use list::is_users;
 pub use load::{Loaded, reads_of};
 pub use object::{Existing, ObjectState};
@@ -156,6 +158,8 @@ pub struct ActiveRead {
     source: ObjectId,
     /// The objects of a listing of clones.
     listed: Vec<ObjectId>,
+    /// Set if the client is to read the data from the shards.
+    referral: Option<Box<Referral>>,
     /// The answer, once the store gave it; it leaves under a lease.
     outcome: Option<Result<wire::OpSuccess, OpFailure>>,
 }

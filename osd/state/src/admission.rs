@@ -3,7 +3,7 @@
 use map::PublishedMap;
 use osd_pg::{Event as PgEvent, SessionId};
 use types::{
-    ClientId, Epoch, Error, ErrorCode, ErrorKind, OsdId, PgId, PgRange, Release, ShardedPgId, Time,
+    ClientId, Epoch, Error, ErrorCode, ErrorKind, OsdId, PgId, PgRange, Release, ShardId, ShardedPgId, Time,
     simulation::{Bug, planted},
 };
 use wire::{
@@ -142,6 +142,9 @@ impl Osd {
             };
             return self.answer(session, Box::new(reply), actions);
         }
+        if let Some(pg) = addressed_shard(&op) {
+            return self.deliver(now, pg, PgEvent::ClientOp { session, op }, actions);
+        }
         // A shard that is not the primary redirects the client.
         let any = || shards_of(&self.groups, op.pg).next().map(osd_pg::Pg::sharded_id);
         if let Some(pg) = primary_shard(&self.groups, op.pg).or_else(any) {
@@ -167,7 +170,14 @@ impl Osd {
                 return Err(wrong_target(map, op.pg));
             }
         }
-        if shards_of(&self.groups, op.pg).next().is_some() { Ok(()) } else { Err(wrong_target(map, op.pg)) }
+        let is_here = match addressed_shard(op) {
+            Some(_) if !map.daemons_support(Release::FOURTH) => {
+                return Err(Error::invalid("direct reads of shards need require_osd_release 4"));
+            }
+            Some(shard) => self.groups.contains_key(&shard),
+            None => shards_of(&self.groups, op.pg).next().is_some(),
+        };
+        if is_here { Ok(()) } else { Err(wrong_target(map, op.pg)) }
     }
 
     /// Whether the session's client may do this. Wishes that it has no right to are taken out.
@@ -239,6 +249,11 @@ impl Osd {
             actions.push(Action::Read { owner: Owner::Osd, ticket, reads });
         }
     }
+}
+
+/// The shard that a direct read is for.
+fn addressed_shard(op: &ClientOp) -> Option<ShardedPgId> {
+    op.flags.shard().map(|position| ShardedPgId { pg: op.pg, shard: ShardId::at(position) })
 }
 
 /// Refuses a client of release 1 or 2 on an erasure-coded pool. Such a client does not always compute the same primary

@@ -134,7 +134,8 @@ fn write(path: &Path, progress: &Progress, revision: &str) -> std::io::Result<()
 
 impl Progress {
     fn render(&self, revision: &str) -> String {
-        let Report { digest, virtual_time, events, operations, faults } = &self.report;
+        let Report { digest, virtual_time, events, operations, direct_reads, direct_read_fallbacks, faults } =
+            &self.report;
         let mut text = format!("revision {revision}\n");
         let mut line = |words: std::fmt::Arguments<'_>| {
             text.write_fmt(words).expect("a string takes everything");
@@ -142,6 +143,7 @@ impl Progress {
         };
         line(format_args!("spent {}", self.spent.as_millis()));
         line(format_args!("sum {digest} {} {events} {operations}", virtual_time.as_millis()));
+        line(format_args!("direct {direct_reads} {direct_read_fallbacks}"));
         for (fault, count) in faults {
             line(format_args!("fault {fault:?} {count}"));
         }
@@ -173,6 +175,9 @@ impl Progress {
                     progress.report.virtual_time = Duration::from_millis(*milliseconds);
                     progress.report.events = *events;
                     progress.report.operations = usize::try_from(*operations).unwrap_or(usize::MAX);
+                }
+                ("direct", [reads, fallbacks]) => {
+                    (progress.report.direct_reads, progress.report.direct_read_fallbacks) = (*reads, *fallbacks);
                 }
                 ("fault", [count]) => {
                     let name = rest.split(' ').next().unwrap_or_default();

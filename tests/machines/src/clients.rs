@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use client_ops::{Action, Checks, Event, Settings, Submission, Table};
+use client_ops::{Action, Checks, DirectReadCounts, Event, Settings, Submission, Table};
 use map::{PublishedMap, decode_increment, decode_map};
 use tests_kit::EventKey;
 use types::{BootNonce, ClientId, Epoch, ErrorKind, OsdId, PoolId, Result as Answered};
@@ -66,9 +66,15 @@ pub(crate) struct Clients {
 
 impl Clients {
     pub fn new(scenario: &Scenario) -> Self {
+        let table = |number: u32| {
+            let settings = Settings { checks: Checks::On, ..Settings::default() };
+            let mut table = Table::new(ClientId(u64::from(number) + 1), settings);
+            table.set_direct_reads(scenario.direct_read_bytes_min);
+            table
+        };
         let clients = (0..scenario.clients).map(|number| Client {
             number,
-            table: Table::new(ClientId(u64::from(number) + 1), Settings { checks: Checks::On, ..Settings::default() }),
+            table: table(number),
             map: None,
             subscribed_to: None,
             wake: None,
@@ -109,6 +115,10 @@ impl Clients {
 
     pub fn answered(&self) -> usize {
         self.clients.iter().map(|client| client.answered).sum()
+    }
+
+    pub fn direct_read_counts(&self) -> impl Iterator<Item = DirectReadCounts> {
+        self.clients.iter().map(|client| client.table.direct_read_counts())
     }
 
     pub fn are_done(&self) -> bool {
@@ -376,6 +386,9 @@ impl Clients {
         let mut actions = Vec::new();
         let clock = stage.clock_of(Node::Client(number));
         client.table.handle(clock.local(stage.now()), event, &mut actions);
+        while let Some((handle, read)) = client.table.next_direct_read() {
+            actions.push(Action::Complete { handle, outcome: Ok(read.finish(|chunks| chunks.concat().into())) });
+        }
         if let Some(wake) = client.wake.take() {
             stage.queue.cancel(wake);
         }

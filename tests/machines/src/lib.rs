@@ -45,7 +45,7 @@ mod workload;
 mod world;
 
 pub use campaign::{Campaign, Progress};
-pub use profile::{Clocks, Fault, Links, PROFILES, Profile};
+pub use profile::{Clocks, DirectReads, Fault, Links, PROFILES, Profile};
 pub use recorder::{Coverage, Recorder};
 pub use run::{Failure, Report, describe_at, run, run_silently, run_until};
 pub use scenario::{ERASURE_SEEDS_FROM, Place, Scenario, Snapshots};

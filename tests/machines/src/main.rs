@@ -155,12 +155,14 @@ fn summary(progress: &Progress) -> String {
     let report = &progress.report;
     let (spent, virtual_time) = (progress.spent.as_secs_f64().max(1e-9), report.virtual_time.as_secs_f64());
     format!(
-        "{} seeds passed, {} failed: {:.1} simulated hours, {} operations, {} faults, {} events; {:.0} events per \
-         CPU second, {:.0} times faster than real time",
+        "{} seeds passed, {} failed: {:.1} simulated hours, {} operations, {} direct reads, {} fallbacks, \
+         {} faults, {} events; {:.0} events per CPU second, {:.0} times faster than real time",
         progress.passed.len(),
         progress.failed.len(),
         virtual_time / 3600.0,
         report.operations,
+        report.direct_reads,
+        report.direct_read_fallbacks,
         report.faults.values().sum::<u64>(),
         report.events,
         report.events as f64 / spent,

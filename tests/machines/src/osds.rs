@@ -397,6 +397,7 @@ impl Osds {
             requests_remembered_max: scenario.requests_remembered_max,
             scan_page_objects: scenario.scan_page_objects,
             recovery_chunk_bytes: scenario.recovery_chunk_bytes,
+            direct_read_bytes_min: scenario.direct_read_bytes_min.unwrap_or(1),
             scrub: scrub_of(scenario.profile),
             ..PgConfig::new(osd)
         };
@@ -535,7 +536,8 @@ impl Osds {
                     let is_order = |step: &SubOp| {
                         step.is_of_pg() && !matches!(step, SubOp::ListObjects { .. } | SubOp::MarkUnfoundLost(_))
                     };
-                    if !op.ops.iter().any(is_order) {
+                    // A shard's reply to a direct read guarantees nothing by itself.
+                    if !op.ops.iter().any(is_order) && op.flags.shard().is_none() {
                         self.node(osd).asked.insert(op.request, (op.pg, asked));
                     }
                     let lowest = self.lowest_open.entry(op.request.client).or_default();

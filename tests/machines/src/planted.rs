@@ -75,6 +75,7 @@ impl Bug {
             Self::Situation(SituationBug::CutOffOsdBoots) => "two-rooms",
             Self::Situation(SituationBug::BlocklistIgnored) => "fencing",
             Self::Situation(SituationBug::WrongClockFollowed) => "clock-steps",
+            Self::Situation(SituationBug::StaleShardRead | SituationBug::ChangedShardRead) => "direct-reads",
             _ => return Profile::searched_by(seed),
         };
         Profile::named(name).expect("there is such a profile")

@@ -90,6 +90,17 @@ pub enum Clocks {
     Skewed,
 }
 
+/// How often clients of an erasure-coded pool read data shards directly.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DirectReads {
+    /// Never.
+    Off,
+    /// In most runs, where the usual workload allows it.
+    Usual,
+    /// The pool is always erasure-coded, and busy clients mostly read and overwrite data.
+    Many,
+}
+
 /// A kind of world.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Profile {
@@ -109,6 +120,8 @@ pub struct Profile {
     pub faults_for_s: (u64, u64),
     /// Whether replicated objects span many blocks, most of them holes. Erasure-coded objects always do.
     pub is_thin: bool,
+    /// How often clients of an erasure-coded pool read data shards directly.
+    pub direct_reads: DirectReads,
 }
 
 /// See [`Profile::fault_lasts`].
@@ -126,6 +139,7 @@ const fn profile(name: &'static str, links: Links, faults: &'static [(Fault, u64
         fault_lasts: USUAL_FAULT,
         faults_for_s: (10, 39),
         is_thin: false,
+        direct_reads: DirectReads::Usual,
     }
 }
 
@@ -254,6 +268,19 @@ pub const THIN: Profile = Profile {
     )
 };
 
+/// Direct reads meet writes, and shards that return with old versions and recover slowly.
+const DIRECT_READS: Profile = Profile {
+    direct_reads: DirectReads::Many,
+    fault_lasts: (Duration::from_millis(200), Duration::from_secs(3)),
+    faults_for_s: (10, 15),
+    ..profile(
+        "direct-reads",
+        Links::Flaky,
+        &[(Fault::KillOsd, 4), (Fault::SlowDisk, 6), (Fault::Freeze, 1), (Fault::Partition, 1), (Fault::Operator, 1)],
+        700,
+    )
+};
+
 /// The profiles of `situations.rs`, `fencing.rs` and `device.rs`.
 const SITUATIONS: [Profile; 4] = [
     Profile {
@@ -304,7 +331,7 @@ impl Profile {
 
     /// The default profiles, and those that run only on request.
     pub fn all() -> impl Iterator<Item = &'static Self> {
-        PROFILES.iter().chain([&ROTTING, &SEPARATED, &HASTY, &ABSENCES, &THIN]).chain(&SITUATIONS)
+        PROFILES.iter().chain([&ROTTING, &SEPARATED, &HASTY, &ABSENCES, &THIN, &DIRECT_READS]).chain(&SITUATIONS)
     }
 
     /// The profile that a seed gets when nobody asks for one.

@@ -34,6 +34,10 @@ pub struct Report {
     pub events: u64,
     /// Operations that clients had answered.
     pub operations: usize,
+    /// Reads whose data came directly from the shards.
+    pub direct_reads: u64,
+    /// Direct reads that were repeated through the primary.
+    pub direct_read_fallbacks: u64,
     /// Faults that were made, by kind.
     pub faults: BTreeMap<Fault, u64>,
 }
@@ -45,6 +49,8 @@ impl Report {
         self.virtual_time += other.virtual_time;
         self.events += other.events;
         self.operations += other.operations;
+        self.direct_reads += other.direct_reads;
+        self.direct_read_fallbacks += other.direct_read_fallbacks;
         for (fault, count) in &other.faults {
             *self.faults.entry(*fault).or_default() += count;
         }

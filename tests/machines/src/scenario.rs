@@ -7,7 +7,7 @@ use tests_kit::{HostClock, Link};
 use types::{OsdId, Seed, SeededRandom};
 
 use crate::{
-    profile::{Clocks, Links, Profile},
+    profile::{Clocks, DirectReads, Links, Profile},
     world::Node,
 };
 
@@ -59,6 +59,8 @@ pub struct Scenario {
     pub size: u32,
     /// The code of the clients' pool; `None` if it is replicated.
     pub erasure: Option<ErasureLayout>,
+    /// The smallest read that clients offer as a direct read; `None` if they offer none.
+    pub direct_read_bytes_min: Option<u64>,
     /// Clients.
     pub clients: u32,
     /// Operations of each client.
@@ -134,6 +136,7 @@ impl Scenario {
             pg_num: few(pick(&mut random, &[1, 2, 4, 4, 8])),
             size: few(size),
             erasure: None,
+            direct_read_bytes_min: None,
             clients,
             operations: few(30 + random.below(60)),
             in_flight: usize::try_from(pick(&mut random, &[2, 2, 3, 6])).expect("a small number"),
@@ -154,7 +157,7 @@ impl Scenario {
         if profile.is_thin {
             scenario.recovery_chunk_bytes = pick(&mut random, &[10_000, 16_384, 1 << 20]);
         }
-        if is_erasure_seed(seed) {
+        if is_erasure_seed(seed) || profile.direct_reads == DirectReads::Many {
             scenario.use_erasure_code(&mut random);
         }
         if profile.links == Links::Datagrams || profile.links == Links::Flaky && random.chance(1, 5) {
@@ -166,6 +169,13 @@ impl Scenario {
         if profile.clocks == Clocks::Skewed {
             scenario.skew_clocks(&mut random);
         }
+        match profile.direct_reads {
+            DirectReads::Off => {}
+            DirectReads::Usual => {
+                scenario.direct_read_bytes_min = random.chance(4, 5).then(|| pick(&mut random, &[1, 1, 1, 5_000]));
+            }
+            DirectReads::Many => (scenario.direct_read_bytes_min, scenario.operations) = (Some(1), 250),
+        }
         scenario
     }
 
@@ -176,7 +186,8 @@ impl Scenario {
         let mut below = |bound: u32| u32::try_from(random.below(bound.into())).expect("a small number");
         let (data_shards, mut parity_shards) = CODES[below(10) as usize];
         // With one parity shard, writes rightly stop for as long as a host is unreachable.
-        if self.profile.outlasts_clients() {
+        // Likewise, a shard misses no write while its OSD is down.
+        if self.profile.outlasts_clients() || self.profile.direct_reads == DirectReads::Many {
             parity_shards = parity_shards.max(2);
         }
         self.erasure = Some(ErasureLayout { data_shards, parity_shards, stripe_unit: STRIPE_UNIT });

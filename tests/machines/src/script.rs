@@ -57,6 +57,7 @@ impl Script {
     fn new(size: u32, osds: u32, erasure: Option<ErasureLayout>) -> Self {
         let scenario = Scenario {
             mons: 1,
+            direct_read_bytes_min: Some(STRIPE_UNIT.into()),
             osds: (0..osds).map(|host| (OsdId(host), Place { host, rack: 0 })).collect(),
             domain: "host",
             has_racks: false,
@@ -234,16 +235,21 @@ impl Script {
 
     /// Sends an operation on an object once, and returns its number.
     pub fn send(&mut self, name: &str, ops: Vec<SubOp>) -> u64 {
+        self.send_with(name, ops, OpFlags::default())
+    }
+
+    /// Sends an operation on an object once, to the shard that the flags name or else to the primary.
+    pub fn send_with(&mut self, name: &str, ops: Vec<SubOp>, flags: OpFlags) -> u64 {
         let ObjectId { name, hash, .. } = self.object(name);
-        self.send_to(OpTarget::Object { name, hash }, ops)
+        self.send_to(OpTarget::Object { name, hash }, ops, flags)
     }
 
     /// Sends an operation on the PG once, and returns its number.
     pub fn send_to_pg(&mut self, op: SubOp) -> u64 {
-        self.send_to(OpTarget::Pg, vec![op])
+        self.send_to(OpTarget::Pg, vec![op], OpFlags::default())
     }
 
-    fn send_to(&mut self, target: OpTarget, ops: Vec<SubOp>) -> u64 {
+    fn send_to(&mut self, target: OpTarget, ops: Vec<SubOp>, flags: OpFlags) -> u64 {
         self.wait_until(|script| script.primary().is_some());
         self.sequence += 1;
         let map = self.map();
@@ -255,14 +261,16 @@ impl Script {
             target,
             snapshot: SnapshotId::HEAD,
             snapshot_context: SnapshotContext::default(),
-            flags: OpFlags::default(),
+            flags,
             may_fail: StepSet::default(),
             modified_ms: self.sequence,
             ops,
         };
-        let primary = map.place(PG).acting_primary.expect("the PG has a primary");
+        let placement = map.place(PG);
+        let shard = flags.shard().and_then(|position| *placement.acting.get(position)?);
+        let to = shard.or(placement.acting_primary).expect("the PG has a primary");
         let letter = Letter::Data { nonce: None, message: Message::ClientOp(Box::new(op)) };
-        self.world.osds.receive(&mut self.world.stage, primary, CLIENT, letter);
+        self.world.osds.receive(&mut self.world.stage, to, CLIENT, letter);
         self.sequence
     }
 

@@ -141,12 +141,14 @@ pub(crate) struct Workload {
 impl Workload {
     pub fn new(scenario: &Scenario) -> Self {
         let clients = scenario.clients;
+        let reads_data = scenario.profile.direct_reads == crate::DirectReads::Many;
+        let data_weight = if reads_data { 10 } else { 1 };
         let kinds: Vec<(u64, Box<dyn Kind>)> = vec![
-            (5, Box::new(registers::Registers::new())),
+            (5 * data_weight, Box::new(registers::Registers::new())),
             (3, Box::new(attributes::Attributes::new())),
             (4, Box::new(logs::Logs::new(clients))),
             (3, Box::new(swaps::Swaps::new())),
-            (8, Box::new(owned::Owned::new(clients, scenario.snapshots))),
+            (8 * data_weight, Box::new(owned::Owned::new(clients, scenario.snapshots, reads_data))),
             (2, Box::new(counters::Counters::new(clients))),
             (3, Box::new(watches::Watches::new())),
             (3, Box::new(listings::Listings::new())),

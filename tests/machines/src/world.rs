@@ -336,6 +336,8 @@ impl World {
             virtual_time: self.stage.now().since(Time::ZERO),
             events: self.events,
             operations: self.clients.answered(),
+            direct_reads: self.clients.direct_read_counts().map(|counts| counts.completed).sum(),
+            direct_read_fallbacks: self.clients.direct_read_counts().map(|counts| counts.fallbacks).sum(),
             faults: self.faults.made().clone(),
         }
     }

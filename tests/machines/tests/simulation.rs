@@ -3,7 +3,7 @@
 mod scripted;
 
 use tests_kit::{count, for_each_seed_in_parallel};
-use tests_machines::{ERASURE_SEEDS_FROM, Profile, run};
+use tests_machines::{DirectReads, ERASURE_SEEDS_FROM, Profile, Report, run};
 use types::Seed;
 
 fn must_hold(seed: Seed, profile: &Profile) {
@@ -24,6 +24,16 @@ fn erasure_coded_pools_survive_rot_separation_short_faults_and_long_absences() {
         let name = ["rotting", "separated", "hasty", "hasty", "absences"][usize::try_from(seed.0 % 5).expect("small")];
         must_hold(seed, Profile::named(name).expect("there is such a profile"));
     });
+}
+
+#[test]
+fn direct_reads_and_their_fallbacks_are_linearizable() {
+    let profile = Profile::named("direct-reads").expect("there is such a profile");
+    let mut sum = Report::default();
+    for seed in 0..count(5, 200) {
+        sum.add(&run(Seed(seed), profile).unwrap_or_else(|failure| panic!("{failure}")));
+    }
+    assert!(sum.direct_reads > 0 && sum.direct_read_fallbacks > 0, "{sum:?}");
 }
 
 /// Blocks rot under clients, deaths and scrubs; in the end every byte was read again and is right.
@@ -60,17 +70,22 @@ fn a_second_standstill_keeps_the_order_of_sessions() {
     must_hold(Seed(357), Profile::named("hasty").expect("there is such a profile"));
 }
 
+/// The profile in which the next two seeds were found. Direct reads would give them other traces.
+fn hasty_without_direct_reads() -> Profile {
+    Profile { direct_reads: DirectReads::Off, ..*Profile::named("hasty").expect("there is such a profile") }
+}
+
 /// A backfill target received an object that was newer than its log, and then peering rolled the write back.
 #[test]
 fn a_backfill_target_is_complete_only_with_the_log_entries_of_what_it_received() {
-    must_hold(Seed(ERASURE_SEEDS_FROM + 7), Profile::named("hasty").expect("there is such a profile"));
+    must_hold(Seed(ERASURE_SEEDS_FROM + 7), &hasty_without_direct_reads());
 }
 
 /// An OSD died as a map gave it a shard, so that interval never had k witnesses.
 #[test]
 fn peering_does_not_wait_for_a_shard_that_was_never_created() {
     for seed in [135, 196] {
-        must_hold(Seed(ERASURE_SEEDS_FROM + seed), Profile::named("hasty").expect("there is such a profile"));
+        must_hold(Seed(ERASURE_SEEDS_FROM + seed), &hasty_without_direct_reads());
     }
 }
 

@@ -12,6 +12,8 @@ use wire::{OpFlags, SnapshotContext, StepSet, SubOp, SubOpResult};
 
 use super::*;
 
+mod direct_reads;
+
 const POOL: PoolId = PoolId(1);
 const PG_NUM: u32 = 2;
 const OSDS: u32 = 3;

@@ -291,6 +291,11 @@ impl Gather {
         self.layout.assemble(self.of.size, logical, &self.data)
     }
 
+    /// [`Self::bytes`] in pieces, without a copy.
+    pub fn chunks(&self, logical: Extent) -> Result<Vec<Bytes>> {
+        self.layout.assemble_chunks(self.of.size, logical, &self.data)
+    }
+
     /// The bytes of a range given to [`Self::want_shard`], up to the end of the shard.
     pub fn shard_bytes(&self, range: ShardExtent) -> Result<Bytes> {
         self.layout.rebuild(self.of.size, range, &self.data)

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use osd_erasure::ShardExtent;
 use types::{
     Epoch, Error, Extent, LogVersion, ObjectId, Result, StoreRead, StoreReadResult, Time,
@@ -115,7 +116,11 @@ impl Reads {
     }
 
     /// The results in the order of the reads. `data` is `Ok(None)` if the object does not exist.
-    fn results(&mut self, data: Result<Option<&Gather>>) -> Vec<Result<StoreReadResult>> {
+    fn results(
+        &mut self,
+        data: Result<Option<&Gather>>,
+        concatenate: fn(&[Bytes]) -> Bytes,
+    ) -> Vec<Result<StoreReadResult>> {
         let mut local = std::mem::take(&mut self.local).into_iter();
         let result = |read: &StoreRead| match read {
             StoreRead::Extents { extent, .. } => {
@@ -123,8 +128,8 @@ impl Reads {
             }
             StoreRead::Data { extent, .. } | StoreRead::Unchecked { extent, .. } => {
                 Ok(StoreReadResult::Data(match (data.clone()?, self.shard) {
-                    (None, _) => bytes::Bytes::new(),
-                    (Some(gather), None) => gather.bytes(*extent)?,
+                    (None, _) => Bytes::new(),
+                    (Some(gather), None) => concatenate(&gather.chunks(*extent)?),
                     (Some(gather), Some(shard)) => gather.shard_bytes(ShardExtent { shard, extent: *extent })?,
                 }))
             }
@@ -386,7 +391,7 @@ impl ErasureHandler<'_> {
                     calls.add_fetched(extent, outcome.and(bytes).and_then(|gather| gather.bytes(extent)));
                     return self.erasure.begin_reads(&object, reads, self.out);
                 }
-                let results = reads.results(outcome.map(|()| gather.as_ref()));
+                let results = reads.results(outcome.map(|()| gather.as_ref()), self.view.config.concatenate);
                 self.out.follow_up(FollowUp::ShardsRead(reads.pending, results, reads.outcomes));
             }
             Purpose::Write(mut loaded, _) => {

@@ -12,7 +12,7 @@ use crate::{
     Action, CallOutcomes, Event, Fullness, OpenOp, PeerId, Pg, SessionId, Ticket,
     backend::Backend,
     boundary,
-    erasure::Waiter,
+    erasure::{DirectServer, Waiter},
     lease::Leases,
     outbox::{FollowUp, Pending},
     peering::{Stage, absent_account},
@@ -108,6 +108,9 @@ impl Pg {
     }
 
     fn handle_client_op(&mut self, session: SessionId, op: Box<ClientOp>) {
+        if op.flags.shard().is_some() {
+            return self.direct_server().begin(session, op);
+        }
         let Some(open) = self.write_handler().accept(session, op) else { return };
         let unanswered = if open.op.target == OpTarget::Pg { self.answer_order(open) } else { Some(open) };
         if let Some(open) = unanswered {
@@ -339,6 +342,8 @@ impl Pg {
             | Pending::Load(_)
             | Pending::ShardVersion(..)
             | Pending::ShardRange(..)
+            | Pending::DirectFind(_)
+            | Pending::DirectRange(_)
             | Pending::ScanList(_)
             | Pending::ScanMeta(_)
             | Pending::RevertLoad(_)
@@ -378,6 +383,8 @@ impl Pg {
             Pending::Load(number) => self.with_erasure(|erasure| erasure.continue_load(number, results, outcomes)),
             Pending::ShardVersion(to, read) => self.range_server().check_shard_version(to, *read, results),
             Pending::ShardRange(to, read) => self.range_server().finish_shard_read(to, &read, results),
+            Pending::DirectFind(request) => self.direct_server().continue_find(request, results),
+            Pending::DirectRange(request) => self.direct_server().finish(*request, results),
             Pending::ScanList(owner) => self.recovery_handler().continue_scan(owner, results),
             Pending::ScanMeta(owner) => self.recovery_handler().finish_scan(owner, results),
             Pending::RemovalList => {
@@ -543,6 +550,10 @@ impl Pg {
 
     fn range_server(&mut self) -> RangeServer<'_> {
         RangeServer { view: &self.view, out: &mut self.out }
+    }
+
+    fn direct_server(&mut self) -> DirectServer<'_> {
+        DirectServer { view: &self.view, meta: &self.meta, backend: &self.backend, out: &mut self.out }
     }
 
     fn hear_grant(&mut self, from: PeerId, sent: Time, duration: Duration) {

@@ -353,7 +353,7 @@ impl WriteHandler<'_> {
         open.stamps.begun = self.out.now;
         let arrival = open.arrival;
         let (object, source, listed) = (object.clone(), object.clone(), Vec::new());
-        self.writes.reads.insert(arrival, ActiveRead { open, object, source, listed, outcome: None });
+        self.writes.reads.insert(arrival, ActiveRead { open, object, source, listed, referral: None, outcome: None });
         if looks_at_clones {
             self.find_snapshot(arrival);
         } else {
@@ -365,7 +365,18 @@ impl WriteHandler<'_> {
     /// Asks for what a read wants of the object that it has found.
     pub(super) fn load_read(&mut self, arrival: u64) {
         let Some(read) = self.writes.reads.get(&arrival) else { return };
-        let reads = reads_of(&read.source, &read.open.op, false, &Candidates::new());
+        if let Some(referral) = self.plan_referral(&read.open.op, &read.source)
+            && let Some(read) = self.writes.reads.get_mut(&arrival)
+        {
+            read.referral = Some(referral);
+        }
+        self.load_results(arrival);
+    }
+
+    /// Requests what the read's operation, or its referral, needs.
+    pub(super) fn load_results(&mut self, arrival: u64) {
+        let Some(read) = self.writes.reads.get(&arrival) else { return };
+        let reads = reads_of(&read.source, read.op(), false, &Candidates::new());
         let reads = reads.into_iter().map(|(_, read)| read).collect();
         let calls = ClassCalls::of(&read.source, self.view.me.shard, &read.open.op, None);
         let source = read.source.clone();

@@ -19,7 +19,7 @@ use crate::{
 const LISTED_FOR_ONE: usize = 4;
 
 /// The question for the object that may hold the snapshot.
-fn candidates_read(object: &ObjectId, snapshot: SnapshotId) -> StoreRead {
+pub(crate) fn candidates_read(object: &ObjectId, snapshot: SnapshotId) -> StoreRead {
     let first = ObjectId { generation: 0, ..object.at_snapshot(snapshot) };
     let end = Cursor::after(&object.head_of_name());
     StoreRead::List { begin: Cursor::Before(first), end, objects_max: LISTED_FOR_ONE }

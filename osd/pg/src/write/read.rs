@@ -34,7 +34,7 @@ impl WriteHandler<'_> {
             }
         }
         let Some(read) = self.writes.reads.get(&arrival) else { return };
-        let reads = reads_of(&read.source, &read.open.op, false, &Candidates::new());
+        let reads = reads_of(&read.source, read.op(), false, &Candidates::new());
         let snapshot = read.open.op.snapshot;
         let mut watched = None;
         let mut outcome = Loaded::new(&reads, results, None, outcomes)
@@ -52,11 +52,14 @@ impl WriteHandler<'_> {
                 let version = info.map_or(types::LogVersion::ZERO, |info| info.version);
                 let user_version = info.map_or(0, |info| info.user_version);
                 let numbers = crate::write::Numbers { version, user_version };
-                let results = plan(&read.source, &read.open.op, &loaded, numbers)?.results;
+                let results = plan(&read.source, read.op(), &loaded, numbers)?.results;
                 watched = info.is_some_and(|info| !info.watchers.is_empty()).then_some(loaded.state);
                 Ok(OpSuccess { version, user_version, results })
             });
-        if let Some(state) = watched {
+        if read.referral.is_some() && outcome.as_ref().is_ok_and(|success| self.withdraw_referral(arrival, success)) {
+            return;
+        }
+        if let Some((state, read)) = watched.and_then(|state| Some((state, self.writes.reads.get(&arrival)?))) {
             let (open, object) = (read.open.clone(), read.object.clone());
             if let Ok(success) = &mut outcome {
                 self.view.hide_fenced_watchers(&mut success.results);
@@ -111,6 +114,7 @@ impl WriteHandler<'_> {
         }
         for arrival in arrivals {
             let Some(read) = self.writes.reads.remove(&arrival) else { continue };
+            self.count_direct_read(&read);
             let Some(outcome) = read.outcome else { continue };
             let data = outcome.iter().flat_map(|success| &success.results).filter_map(SubOpResult::bulk);
             self.writes.counters.read_ops += 1;

@@ -234,6 +234,67 @@ async fn small_io_touches_few_shards_and_objects_are_stored_without_padding() ->
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn direct_reads_fall_back_to_the_primary_when_a_data_shard_is_killed() -> Result<()> {
+    let cluster = TestCluster::start_erasure_coded("4+2", 6).await?;
+    let connection = cluster.connect().await?;
+    let pool = connection.pool("test").await?;
+    let (object, old) = (pool.object("large"), noise(1, 4096 * KIB + 5));
+    object.write_full(old.clone()).await?;
+    let snapshot = pool.snapshots().create("old").await?.id;
+    let mut new = old.clone();
+    object.zero(100_000..900_000).await?;
+    new[100_000..900_000].fill(0);
+    object.truncate(3_000_001).await?;
+    new.truncate(3_000_001);
+    let read_both = async |new: &[u8]| {
+        ensure!(object.read_all().await? == new, "the object has wrong bytes");
+        let range = pool.at(snapshot).object("large").read(12_345..8 << 20).await?;
+        ensure!(range == old[12_345..], "the snapshot has wrong bytes");
+        Ok(())
+    };
+    // On a busy machine a shard can time out, and then it is avoided for a while.
+    let read_directly = async |new: &[u8]| {
+        let deadline = tokio::time::Instant::now() + GO_ON_WITHIN;
+        loop {
+            let before = connection.direct_read_counts().completed;
+            read_both(new).await?;
+            if connection.direct_read_counts().completed == before + 2 {
+                return Ok(());
+            }
+            ensure!(tokio::time::Instant::now() < deadline, "reads are not direct");
+        }
+    };
+
+    connection.set_direct_reads(false);
+    read_both(&new).await?;
+    ensure!(connection.direct_read_counts() == Default::default());
+    connection.set_direct_reads(true);
+    read_directly(&new).await?;
+    let place = json(&cluster, "osd map test large")?;
+    let query = json(&cluster, &format!("pg query {}", place["pgid"].as_str().context("a PG")?))?;
+    ensure!(query["erasure"]["direct_reads"].as_u64() >= Some(2), "{query}");
+
+    // With `nodown` the primary refers reads to the dead shard for as long as its lease lasts.
+    let daemon = format!("osd.{}", place["acting"][3]);
+    run(&cluster, "osd set nodown")?;
+    cluster.kill(&daemon).await?;
+    let reading = tokio::spawn({
+        let object = object.clone();
+        async move { object.read_all().await }
+    });
+    run(&cluster, "osd unset nodown")?;
+    ensure!(tokio::time::timeout(GO_ON_WITHIN, reading).await.context("the read did not finish")??? == new);
+    read_both(&new).await.context("without the shard")?;
+
+    // The shard returns with an old version.
+    new = noise(2, new.len());
+    object.write_full(new.clone()).await?;
+    cluster.start_daemon(&daemon)?;
+    read_directly(&new).await.context("after the shard has returned")?;
+    heal_and_verify(&cluster).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shard_is_exported_and_imported_and_a_rotten_block_is_decoded() -> Result<()> {
     let cluster = TestCluster::start_erasure_coded("2+1", 3).await?;
     let pool = cluster.connect().await?.pool("test").await?;

@@ -96,13 +96,19 @@ impl Open {
 
 pub(super) struct Owned {
     snapshots: Snapshots,
+    /// Whether every read is one that can be a direct read.
+    reads_data: bool,
     owners: Vec<Owner>,
     open: BTreeMap<u64, Open>,
 }
 
 impl Owned {
-    pub fn new(clients: u32, snapshots: Snapshots) -> Self {
-        Self { snapshots, owners: (0..clients).map(|_| Owner::default()).collect(), open: BTreeMap::new() }
+    pub fn new(clients: u32, snapshots: Snapshots, reads_data: bool) -> Self {
+        Self { snapshots, reads_data, owners: (0..clients).map(|_| Owner::default()).collect(), open: BTreeMap::new() }
+    }
+
+    fn draw_read(&self, draw: &mut Draw<'_>, content: Option<&Content>) -> Vec<SubOp> {
+        if self.reads_data { draw::data_read(draw) } else { draw::looks(draw, content) }
     }
 
     fn owner(&mut self, client: u64) -> &mut Owner {
@@ -284,7 +290,7 @@ impl Kind for Owned {
         match (draw.below(100), snapshot) {
             (0..10, Some(snapshot)) => {
                 let content = self.owner(key.0).kept[&snapshot].contents[key.1].clone();
-                let ops = draw::looks(draw, content.as_ref());
+                let ops = self.draw_read(draw, content.as_ref());
                 self.submit(draw, key, snapshot, ops)
             }
             (10..14, Some(_)) => {
@@ -308,7 +314,7 @@ impl Kind for Owned {
                 self.submit_with(draw, key, SnapshotId::HEAD, ops, may_fail)
             }
             _ => {
-                let ops = draw::looks(draw, object.content.as_ref());
+                let ops = self.draw_read(draw, object.content.as_ref());
                 self.submit(draw, key, SnapshotId::HEAD, ops)
             }
         }

@@ -2,6 +2,7 @@
 
 mod copy_from;
 mod damage;
+mod direct_reads;
 mod fencing;
 mod monitor;
 mod peering;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use types::{ClientId, Epoch, Error, ErrorKind, Extent, LogVersion, SnapshotId};
 use wire::{
     AllocationHint, ChecksumKind, ClientOp, CloneRecord, Comparison, LogEntry, Message, Notification, NotifyAnswer,
-    ObjectInfo, Overlap, RequestOutcome, StepSet, SubOp, SubOpResult, Watcher,
+    ObjectInfo, OpFlags, Overlap, RequestOutcome, StepSet, SubOp, SubOpResult, Watcher,
 };
 
 use super::{client_op, client_reply, log_entry, object_info, object_name, pg, request_outcome, small};
@@ -123,6 +123,17 @@ fn unchecked() -> SubOpResult {
     SubOpResult::Unchecked { data: small("bytes"), checksum: 0xdead_beef }
 }
 
+fn read_with(flags: OpFlags) -> Message {
+    let read = SubOp::Read(Extent { offset: 4096, length: 1 << 20 });
+    Message::ClientOp(Box::new(ClientOp { flags, ..client_op(vec![read]) }))
+}
+
+/// The reply to a direct read: the primary's has no data, and a shard's has some.
+fn direct_reply(data: Option<SubOpResult>) -> Message {
+    let stat = SubOpResult::Stat { size: 4 << 20, modified_ms: 1_700_000_000_000 };
+    Message::ClientReply(Box::new(client_reply([stat].into_iter().chain(data).collect())))
+}
+
 fn results() -> Vec<SubOpResult> {
     vec![
         SubOpResult::Sparse { extents: vec![Extent { offset: 0, length: 5 }], data: small("bytes") },
@@ -141,6 +152,11 @@ pub fn messages() -> Vec<(String, Message)> {
         ("client_op copy".into(), Message::ClientOp(Box::new(copying()))),
         ("client_reply failed".into(), Message::ClientReply(Box::new(client_reply(vec![failed()])))),
         ("client_reply unchecked".into(), Message::ClientReply(Box::new(client_reply(vec![unchecked()])))),
+        ("client_op may refer".into(), read_with(OpFlags::MAY_REFER)),
+        ("client_reply referral".into(), direct_reply(None)),
+        ("client_op shard".into(), read_with(OpFlags::for_shard(15))),
+        ("client_reply shard".into(), direct_reply(Some(unchecked()))),
+        ("client_op fallback".into(), read_with(OpFlags::FALLBACK)),
         ("copy_request".into(), Message::CopyRequest(Box::new(client_op(vec![SubOp::Stat])))),
         ("copy_reply".into(), Message::CopyReply(Box::new(client_reply(vec![SubOpResult::Done])))),
         ("notification".into(), Message::Notification(Box::new(notification()))),

@@ -27,6 +27,15 @@ pub(super) fn looks(draw: &mut Draw<'_>, content: Option<&Content>) -> Vec<SubOp
     (0..1 + draw.below(3)).map(|_| look(draw, content)).collect()
 }
 
+/// An operation that can be a direct read.
+pub(super) fn data_read(draw: &mut Draw<'_>) -> Vec<SubOp> {
+    match draw.below(3) {
+        0 => vec![SubOp::Read(extent(draw))],
+        1 => vec![SubOp::Stat, SubOp::Read(WHOLE), SubOp::GetXattrs],
+        _ => vec![SubOp::Read(WHOLE)],
+    }
+}
+
 /// Everything of an object.
 pub(super) fn look_at_all() -> Vec<SubOp> {
     let omap = SubOp::OmapGet { after: Vec::new(), prefix: Vec::new(), keys_max: 1000 };
