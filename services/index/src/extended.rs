@@ -1,9 +1,11 @@
-//! An index with range conditions, counters, outboxes, seals and filtered scans.
+//! An index with range conditions, counters, outboxes, seals, filtered scans and attachments.
 
 use std::ops::Deref;
 
+use bytes::Bytes;
 use client::classes::index::{
-    Counters, ExtendedRead, ExtendedWrite, Extras, Filter, LeafId, Reply, Update, check_key, decode, encode,
+    Advice, AttachedRead, AttachedWrite, Attachment, Counters, ExtendedRead, ExtendedWrite, Extras, Filter, LeafId,
+    Reply, Update, check_key, decode, encode,
 };
 use types::{Error, Result, limits};
 
@@ -31,6 +33,31 @@ pub enum Updated {
     Sealed(LeafId, u64),
 }
 
+/// An entry with its attachment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Attached {
+    /// The entry's key.
+    pub key: Vec<u8>,
+    /// The entry's value.
+    pub value: Vec<u8>,
+    /// Empty if the entry has none.
+    pub attachment: Bytes,
+}
+
+/// A leaf that an update has filled. Until [`ExtendedIndex::split`] has run, it can grow to twice its limits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FullLeaf {
+    /// Concurrent updates name the same leaf, and one split serves them all.
+    pub leaf: LeafId,
+    key: Vec<u8>,
+}
+
+enum Write {
+    Plain(ExtendedWrite),
+    Attaching(AttachedWrite),
+}
+
 impl<T> Deref for ExtendedIndex<T> {
     type Target = Index<T>;
 
@@ -47,6 +74,20 @@ impl<T: Transport> Objects<T> {
     pub async fn update_leaf(&self, leaf: LeafId, request: &ExtendedWrite) -> Result<Option<Reply>> {
         let use_reserve = !matches!(request, ExtendedWrite::Update(update) if !update.batch.is_deletion());
         unless_missing(self.call(self.leaf_name(leaf), "extended_write", encode(request), use_reserve).await)
+    }
+
+    pub async fn fetch(&self, leaf: LeafId, request: &AttachedRead, attachment: &mut Bytes) -> Result<Option<Reply>> {
+        let output = self.call_raw(self.leaf_name(leaf), "attached_read", encode(request), false).await;
+        let Some(output) = unless_missing(output)? else { return Ok(None) };
+        let reply;
+        (reply, Attachment(*attachment)) = decode(&output)?;
+        Ok(Some(reply))
+    }
+
+    pub async fn attach(&self, leaf: LeafId, request: &AttachedWrite) -> Result<Option<Reply>> {
+        let use_reserve = matches!(request, AttachedWrite::Update(update, _, Attachment(bytes))
+            if bytes.is_empty() && update.batch.is_deletion());
+        unless_missing(self.call(self.leaf_name(leaf), "attached_write", encode(request), use_reserve).await)
     }
 
     /// Returns `None` if the object does not exist.
@@ -77,20 +118,46 @@ impl<T: Transport> ExtendedIndex<T> {
 
     /// Applies an update of one group atomically. After an error, the update may have been applied.
     pub async fn update(&self, update: Update) -> Result<Updated> {
+        let (updated, full) = self.submit(update, None).await?;
+        if let Some(full) = full {
+            self.split(&full).await;
+        }
+        Ok(updated)
+    }
+
+    /// Applies an update, and leaves the split of a leaf that it fills to the caller.
+    ///
+    /// `attachment` names a key that the update sets, with the key's new attachment; empty bytes remove it. That needs
+    /// OSDs of release 4, and fails with `too_large` if the group has twice the limits of a leaf.
+    pub async fn submit(
+        &self,
+        update: Update,
+        attachment: Option<(Vec<u8>, Bytes)>,
+    ) -> Result<(Updated, Option<FullLeaf>)> {
         let (lowest, highest) = update.batch.check().map(|(lowest, highest)| (lowest.to_vec(), highest.to_vec()))?;
-        let request = ExtendedWrite::Update(update);
+        let request = match attachment {
+            Some((key, bytes)) => Write::Attaching(AttachedWrite::Update(update, key, Attachment(bytes))),
+            None => Write::Plain(ExtendedWrite::Update(update)),
+        };
         let objects = &self.0.objects;
         for _ in 0..ATTEMPTS_MAX {
-            match self.locate(&lowest, Access::Update(&request)).await? {
+            let access = match &request {
+                Write::Plain(request) => Access::Update(request),
+                Write::Attaching(request) => Access::Attach(request),
+            };
+            match self.locate(&lowest, access).await? {
+                Located::Reply(leaf, Reply::Applied(Advice::Split)) => {
+                    return Ok((Updated::Applied(leaf), Some(FullLeaf { leaf, key: highest })));
+                }
                 Located::Reply(leaf, Reply::Applied(advice)) => {
                     self.follow(advice, leaf, &highest).await;
-                    return Ok(Updated::Applied(leaf));
+                    return Ok((Updated::Applied(leaf), None));
                 }
-                Located::Reply(leaf, Reply::Duplicate) => return Ok(Updated::Applied(leaf)),
-                Located::Reply(_, Reply::ConditionFailed(_)) => return Ok(Updated::Conflict),
+                Located::Reply(leaf, Reply::Duplicate) => return Ok((Updated::Applied(leaf), None)),
+                Located::Reply(_, Reply::ConditionFailed(_)) => return Ok((Updated::Conflict, None)),
                 Located::Reply(leaf, Reply::Refused) => {
                     if let Some(seal) = objects.extras(objects.leaf_name(leaf)).await?.and_then(|extras| extras.seal) {
-                        return Ok(Updated::Sealed(leaf, seal));
+                        return Ok((Updated::Sealed(leaf, seal), None));
                     }
                 }
                 Located::Reply(_, Reply::SpansLeaves) => {
@@ -103,6 +170,25 @@ impl<T: Transport> ExtendedIndex<T> {
             }
         }
         Err(contended(&objects.name))
+    }
+
+    /// Splits a full leaf. A failure is only logged, because the leaf stays usable.
+    pub async fn split(&self, full: &FullLeaf) {
+        self.follow(Advice::Split, full.leaf, &full.key).await;
+    }
+
+    /// The first entry with a prefix that lies within one group, and its attachment, in one call. Needs OSDs of
+    /// release 4.
+    pub async fn first(&self, prefix: &[u8]) -> Result<Option<Attached>> {
+        check_key(prefix)?;
+        let (request, mut attachment) = (AttachedRead::First(prefix.to_vec()), Bytes::new());
+        match self.locate(prefix, Access::Fetch(&request, &mut attachment)).await? {
+            Located::Reply(_, Reply::Entries { mut entries, .. }) => {
+                Ok(entries.pop().map(|(key, value)| Attached { key, value, attachment }))
+            }
+            Located::Reply(..) => Err(unexpected_reply()),
+            Located::Frozen(_) => Ok(None),
+        }
     }
 
     /// Scans as [`Index::scan`] does, and returns the entries that `filter` selects.

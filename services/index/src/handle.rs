@@ -1,8 +1,9 @@
 //! An open index: gets, batches and scans, and how they find their leaf.
 
+use bytes::Bytes;
 use client::classes::index::{
-    Advice, Batch, ExtendedRead, ExtendedWrite, FIRST_LEAF, LeafId, LeafRead, LeafWrite, Reply, RootRead, RootWrite,
-    Route, Settings, check_key,
+    Advice, AttachedRead, AttachedWrite, Batch, ExtendedRead, ExtendedWrite, FIRST_LEAF, LeafId, LeafRead, LeafWrite,
+    Reply, RootRead, RootWrite, Route, Settings, check_key,
 };
 use types::{Error, ErrorKind, Result, limits};
 
@@ -50,6 +51,9 @@ pub(crate) enum Access<'a> {
     Write(&'a LeafWrite),
     Search(&'a ExtendedRead),
     Update(&'a ExtendedWrite),
+    /// Also receives the attachment in the last reply.
+    Fetch(&'a AttachedRead, &'a mut Bytes),
+    Attach(&'a AttachedWrite),
 }
 
 pub(crate) enum Located {
@@ -183,18 +187,25 @@ impl<T: Transport> Index<T> {
         }
     }
 
+    /// The leaf that the cached route of `key` names, or else the root.
+    pub async fn leaf_of(&self, key: &[u8]) -> Result<LeafId> {
+        match self.routes.find(key) {
+            Some(leaf) => Ok(leaf),
+            None => Ok(self.look_up(key).await?.leaf),
+        }
+    }
+
     /// Sends a request to the leaf that owns `key`.
-    pub(crate) async fn locate(&self, key: &[u8], access: Access<'_>) -> Result<Located> {
-        let mut leaf = match self.routes.find(key) {
-            Some(leaf) => leaf,
-            None => self.look_up(key).await?.leaf,
-        };
+    pub(crate) async fn locate(&self, key: &[u8], mut access: Access<'_>) -> Result<Located> {
+        let mut leaf = self.leaf_of(key).await?;
         for _ in 0..ATTEMPTS_MAX {
-            let reply = match access {
+            let reply = match &mut access {
                 Access::Read(request) => self.objects.read_leaf(leaf, request).await?,
                 Access::Write(request) => self.objects.write_leaf(leaf, request).await?,
                 Access::Search(request) => self.objects.search_leaf(leaf, request).await?,
                 Access::Update(request) => self.objects.update_leaf(leaf, request).await?,
+                Access::Fetch(request, attachment) => self.objects.fetch(leaf, request, attachment).await?,
+                Access::Attach(request) => self.objects.attach(leaf, request).await?,
             };
             let redirect = match reply {
                 None | Some(Reply::Moved(_) | Reply::Frozen) => reply,

@@ -17,9 +17,9 @@ mod routes;
 mod structure;
 
 pub use client::classes::index::{
-    BATCH_BYTES_MAX, BATCH_ITEMS_MAX, Batch, Condition, Counters, Expectation, Filter, Grouping, KEY_BYTES_MAX, LeafId,
-    Settings, Update, VALUE_BYTES_MAX, common_prefix,
+    ATTACHMENT_BYTES_MAX, BATCH_BYTES_MAX, BATCH_ITEMS_MAX, Batch, Condition, Counters, Expectation, Filter, Grouping,
+    KEY_BYTES_MAX, LeafId, Settings, Update, VALUE_BYTES_MAX, common_prefix,
 };
-pub use extended::{ExtendedIndex, Updated};
+pub use extended::{Attached, ExtendedIndex, FullLeaf, Updated};
 pub use handle::{Index, Outcome, Page};
 pub use objects::{NAME_BYTES_MAX, Request, Transport};

@@ -21,8 +21,10 @@ pub(crate) fn contended(name: &str) -> Error {
 impl<T: Transport> Objects<T> {
     /// Finishes the leaf's pending change, and then splits the leaf if it is at a limit.
     pub async fn split(&self, leaf: LeafId, hint: Option<&[u8]>) -> Result<()> {
-        let Some(Leaf { settings, usage, epoch, .. }) = self.settle(leaf).await? else { return Ok(()) };
-        if !usage.reaches(&settings, 1) {
+        let Some(Leaf { settings, usage, epoch, high, .. }) = self.settle(leaf).await? else { return Ok(()) };
+        // Another client's split has moved the key. After ascending writes it leaves this leaf full, on purpose.
+        let has_moved = hint.zip(high).is_some_and(|(hint, high)| hint >= high.as_slice());
+        if has_moved || !usage.reaches(&settings, 1) {
             return Ok(());
         }
         let Reply::Allocated(target) = self.write_root(RootWrite::Allocate { source: leaf, epoch }).await? else {

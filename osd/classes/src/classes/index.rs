@@ -3,6 +3,7 @@
 //! Each method takes one request enum and returns a [`Reply`]. Requests, replies and stored records are a format byte
 //! followed by postcard, so the order of fields and variants is part of the format.
 
+mod attachments;
 mod extended;
 mod format;
 mod invariants;
@@ -11,13 +12,14 @@ mod messages;
 mod root;
 mod split;
 
+pub use attachments::{ATTACHMENT_BYTES_MAX, AttachedRead, AttachedWrite, Attachment};
 use bytes::Bytes;
 pub use extended::{
     Counters, Expectation, ExtendedRead, ExtendedWrite, Extras, Filter, GROUP_MAX, Update, common_prefix,
 };
 pub use format::{
     BATCH_BYTES_MAX, BATCH_ITEMS_MAX, FORMAT, Grouping, Header, KEY_BYTES_MAX, Leaf, LeafId, Root, Route, Settings,
-    Spare, Split, State, Usage, VALUE_BYTES_MAX, check_key, decode, encode,
+    Spare, Split, State, Usage, VALUE_BYTES_MAX, check_key, decode, decode_header, encode,
 };
 pub use messages::{Advice, Batch, Condition, Inventory, LeafRead, LeafWrite, Reply, RootRead, RootWrite, Transfer};
 use types::Result;
@@ -47,6 +49,8 @@ impl ObjectClass for Index {
                 Method::write("root_write"),
                 Method::read("extended_read"),
                 Method::write("extended_write"),
+                Method::read("attached_read"),
+                Method::write("attached_write"),
             ]
         }
     }
@@ -60,11 +64,13 @@ impl ObjectClass for Index {
             "root_write" => root::write(call, decode(input)?)?,
             "extended_read" => return extended::read(call, decode(input)?),
             "extended_write" => extended::write(call, decode(input)?)?,
+            "attached_read" => return attachments::read(call, decode(input)?).map(|output| encode(&output)),
+            "attached_write" => attachments::write(call, decode(input)?)?,
             _ => return Err(unknown_method(self, method)),
         };
         let new = call.omap_header();
         if old != new
-            && let (Ok(old), Ok(new)) = (decode(&old), decode(&new))
+            && let (Ok(old), Ok(new)) = (decode_header(&old), decode_header(&new))
         {
             invariants::assert_step(&old, &new);
         }

@@ -1,13 +1,16 @@
-//! Counters, outboxes, seals and searches, with a crash at every call.
+//! Counters, outboxes, seals, searches and attachments, with a crash at every call.
 
 use std::{cell::Cell, collections::BTreeMap, rc::Rc};
 
 use bytes::Bytes;
-use client::classes::index::{ExtendedRead, ExtendedWrite, Extras, encode};
-use index::{
-    Batch, Expectation, ExtendedIndex, Filter, Grouping, Index, Request, Settings, Transport, Update, Updated,
+use client::classes::index::{
+    AttachedRead, AttachedWrite, Attachment, ExtendedRead, ExtendedWrite, Extras, Header, decode, encode,
 };
-use types::{Error, Result};
+use index::{
+    ATTACHMENT_BYTES_MAX, Batch, Expectation, ExtendedIndex, Filter, Grouping, Index, Request, Settings, Transport,
+    Update, Updated,
+};
+use types::{Error, ErrorCode, ErrorKind, Result};
 
 use crate::memory::{Direct, now};
 
@@ -155,6 +158,85 @@ fn a_search_equals_its_model_for_every_page_size() {
             assert_eq!(found, expected, "{prefix} {filter:?} {limit}");
         }
     }
+}
+
+fn attach(index: &ExtendedIndex<Direct>, key: &str, bytes: usize) -> Result<()> {
+    let (updated, full) = now(index.submit(put(key, LIVE), Some((key.into(), vec![9; bytes].into()))))?;
+    assert!(matches!(updated, Updated::Applied(_)));
+    full.iter().for_each(|full| now(index.split(full)));
+    Ok(())
+}
+
+fn with_leaf_bytes(store: &Direct, leaf_bytes: u64) -> ExtendedIndex<Direct> {
+    ExtendedIndex::new(store.create(Settings { leaf_bytes, grouping: Grouping::Terminator(0), ..Settings::default() }))
+}
+
+#[test]
+fn attachments_fill_leaves_and_searches_do_not_read_them() {
+    let read_by_search = |bytes| {
+        let store = Direct::default();
+        let index = with_leaf_bytes(&store, 2 << 20);
+        let keys = || (0..1500).map(|number| format!("{:04}\0", number * 7 % 1500));
+        keys().for_each(|key| attach(&index, &key, bytes).unwrap());
+        store.0.borrow().check_settled().unwrap();
+        assert!(store.0.borrow().leaves().iter().all(|leaf| leaf.usage.bytes < 2 << 20));
+        assert!(keys().all(|key| now(index.first(key.as_bytes())).unwrap().unwrap().attachment.len() == bytes));
+        let filter = Filter { marks: LIVE, value_bytes: u32::MAX, ..Filter::default() };
+        store.0.borrow().read_bytes.set(0);
+        assert_eq!(now(index.search(b"", b"", 1000, &filter)).unwrap().entries.len(), 1000);
+        store.0.borrow().read_bytes.get()
+    };
+    let read = [0, 4096].map(read_by_search);
+    assert!(read.iter().all(|bytes| (2000..2010).contains(bytes)), "1,000 values have 2,000 bytes: {read:?}");
+}
+
+#[test]
+fn attachments_have_limits_and_need_space() {
+    let store = Direct::default();
+    let index = with_leaf_bytes(&store, ATTACHMENT_BYTES_MAX as u64);
+    let too_large = |result: Result<()>| assert_eq!(result.unwrap_err().code(), Some(ErrorCode::TooLarge));
+    too_large(attach(&index, "k\0a", ATTACHMENT_BYTES_MAX + 1));
+    for key in ["k\0a", "k\0b"] {
+        attach(&index, key, ATTACHMENT_BYTES_MAX).unwrap();
+    }
+    too_large(attach(&index, "k\0c", 1));
+    applied(&index, put("k\0c", LIVE));
+    let stray = now(index.submit(put("a\0", LIVE), Some(("b\0".into(), "bytes".into()))));
+    assert_eq!([stray.unwrap_err().kind, now(index.first(b"k")).unwrap_err().kind], [ErrorKind::Invalid; 2]);
+
+    store.0.borrow_mut().full = true;
+    let on_reserve = |bytes: &'static str| {
+        let batch = Batch { use_reserve: true, ..Batch::default().put("k\0a", [LIVE]) };
+        now(index.submit(Update { batch, ..Update::default() }, Some(("k\0a".into(), bytes.into())))).map(drop)
+    };
+    assert_eq!((on_reserve("bytes").unwrap_err().kind, on_reserve("")), (ErrorKind::Full, Ok(())));
+    applied(&index, Update { batch: Batch::default().delete("k\0b"), ..Update::default() });
+    assert_eq!(store.0.borrow().leaves()[0].usage.bytes, 9);
+}
+
+#[test]
+fn a_late_split_leaves_the_full_leaf_of_ascending_writes_alone() {
+    let store = Direct::default();
+    let index = ExtendedIndex::new(store.create(Settings { leaf_keys: 64, ..Settings::default() }));
+    let submit = |number| now(index.submit(put(&format!("{number:02}"), LIVE), None)).unwrap().1;
+    let full: Vec<_> = (0..66).filter_map(submit).collect();
+    assert_eq!(full.len(), 3);
+    full.iter().for_each(|full| now(index.split(full)));
+    assert_eq!(store.0.borrow().leaves().iter().map(|leaf| leaf.usage.keys).collect::<Vec<_>>(), [64, 2]);
+}
+
+#[test]
+fn golden_bytes_of_attachments() {
+    let write = AttachedWrite::Update(Update::default(), vec![1], Attachment(vec![2, 3].into()));
+    assert_eq!(hex::encode(encode(&write)), "01 00 00000000 00 0000 00 0101 020203".replace(' ', ""));
+    assert_eq!(hex::encode(encode(&AttachedRead::First(vec![1]))), "01000101");
+    let store = Direct::default();
+    attach(&create(&store), "k\0", 3).unwrap();
+    let leaf = &store.0.borrow().objects["i.0000000000000007.1"];
+    assert_eq!(hex::encode(&leaf.header), "02 01 04808080080200e0a712 00 0109 01 00 00 01".replace(' ', ""));
+    assert_eq!(format!("{:?}", leaf.omap), r#"{[101, 107, 0]: b"\x01\x07", [118, 107, 0]: b"\t\t\t"}"#);
+    // An older class decodes headers this way.
+    assert_eq!(decode::<Header>(&leaf.header).unwrap_err().code(), Some(ErrorCode::Unsupported));
 }
 
 #[test]

@@ -79,7 +79,7 @@ fn a_newer_format_is_unsupported_and_a_cut_header_is_damage() {
         store.0.borrow_mut().objects.get_mut("i.0000000000000007.1").unwrap().header = bytes(header).into();
         now(index.get(b"a")).unwrap_err()
     };
-    assert_eq!(error("02 01").code(), Some(ErrorCode::Unsupported));
+    assert_eq!(error("03 01").code(), Some(ErrorCode::Unsupported));
     assert_eq!(error("01 01 02").kind, ErrorKind::Damaged);
 }
 

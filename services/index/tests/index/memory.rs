@@ -1,7 +1,7 @@
 //! Objects in memory that run the real class, and a transport that reaches them at once.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::BTreeMap,
     ops::Bound,
     pin::pin,
@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use client::classes::{
     CallContext, Effect, ObjectView, Registry,
-    index::{CLASS, Header, Leaf, State, decode},
+    index::{CLASS, Header, Leaf, State, decode_header},
 };
 use index::{Batch, Index, Outcome, Request, Settings, Transport};
 use types::{
@@ -30,7 +30,7 @@ pub struct Object {
 
 impl Object {
     pub fn leaf(&self) -> Option<Leaf> {
-        match decode(&self.header).unwrap() {
+        match decode_header(&self.header).unwrap() {
             Header::Leaf(leaf) => Some(leaf),
             Header::Root(_) => None,
         }
@@ -47,6 +47,8 @@ pub struct Store {
     pub read_only: bool,
     pub calls: usize,
     pub input_bytes: usize,
+    /// Bytes of the omap values that the class has read.
+    pub read_bytes: Cell<usize>,
     /// The most records in one page of an omap. A real store also ends pages early.
     pub page_max: Option<usize>,
 }
@@ -66,7 +68,11 @@ impl Store {
         let outcome = {
             let object = self.objects.get(&request.object);
             let page_max = self.page_max.unwrap_or(usize::MAX);
-            let source = |read: &StoreRead| Ok(StoreReadResult::Omap(read_omap(object.unwrap(), read, page_max)));
+            let source = |read: &StoreRead| {
+                let page = read_omap(object.unwrap(), read, page_max);
+                self.read_bytes.update(|sum| sum + page.entries.iter().map(|(_, value)| value.len()).sum::<usize>());
+                Ok(StoreReadResult::Omap(page))
+            };
             let meta = object.map(|object| ObjectMeta { omap_header: object.header.clone(), ..ObjectMeta::default() });
             let mut view = ObjectView::new(ObjectId::head(PoolId(1), 0, ObjectName::new("o")), meta, &source);
             let id = RequestId { client: ClientId(1), sequence: 1 };
@@ -103,18 +109,22 @@ impl Store {
             }
             live += 1;
             let entries: Vec<_> = object.omap.iter().filter(|(record, _)| record[0] == b'e').collect();
-            let bytes: usize = entries.iter().map(|(record, value)| record.len() - 1 + value.len()).sum();
+            let attachments: Vec<_> = object.omap.iter().filter(|(record, _)| record[0] == b'v').collect();
+            let sizes = entries.iter().chain(&attachments).map(|(record, value)| record.len() - 1 + value.len());
+            let bytes: usize = sizes.sum();
+            let has_entry = |record: &[u8]| object.omap.contains_key(&[b"e", &record[1..]].concat());
             let is_sound = leaf.state == State::Live
                 && (leaf.usage.keys, leaf.usage.bytes) == (entries.len() as u64, bytes as u64)
                 && entries.iter().all(|(record, _)| leaf.high.as_deref().is_none_or(|high| &record[1..] < high))
+                && attachments.iter().all(|(record, _)| object.header[0] == 2 && has_entry(record))
                 && object.omap.keys().all(|record| record[0] != b'd')
                 && (leaf.usage.keys > 0 || leaf.high.is_none());
             if !is_sound {
                 return Err(format!("leaf {name} is not settled: {leaf:?} {:?}", object.omap));
             }
         }
-        let root = &self.objects["i.root"].omap;
-        if root.len() != live || root.keys().any(|record| record[0] != b'r') {
+        let root: Vec<_> = self.objects["i.root"].omap.keys().filter(|record| *record != b"x").collect();
+        if root.len() != live || root.iter().any(|record| record[0] != b'r') {
             return Err(format!("{live} live leaves, but the root has {root:?}"));
         }
         Ok(unused)

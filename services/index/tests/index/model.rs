@@ -3,18 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use client::classes::index::Reply;
-use index::{Batch, Condition};
+use index::{Attached, Batch, Condition};
 
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 
 pub struct Model {
     history: Vec<Map>,
+    /// The attachments at each moment of the history.
+    attachments: Vec<Map>,
     pub tokens: BTreeSet<[u8; 16]>,
 }
 
 impl Model {
     pub fn new() -> Self {
-        Self { history: vec![Map::new()], tokens: BTreeSet::new() }
+        Self { history: vec![Map::new()], attachments: vec![Map::new()], tokens: BTreeSet::new() }
     }
 
     pub fn current(&self) -> &Map {
@@ -27,7 +29,7 @@ impl Model {
     }
 
     /// Checks a leaf's reply to a batch, and applies the batch if the leaf did.
-    pub fn observe(&mut self, batch: &Batch, reply: &Reply) -> Result<(), String> {
+    pub fn observe(&mut self, batch: &Batch, attachment: Option<(&[u8], &[u8])>, reply: &Reply) -> Result<(), String> {
         let map = self.current();
         let failed = batch.conditions.iter().position(|(key, condition)| match condition {
             Condition::Absent => map.contains_key(key),
@@ -46,14 +48,17 @@ impl Model {
             return Err(format!("{reply:?} for {batch:?}; applied before: {is_retry}; failing condition: {failed:?}"));
         }
         if let Reply::Applied(_) = reply {
-            let mut map = map.clone();
+            let (mut map, mut attachments) = (map.clone(), self.attachments[self.moment()].clone());
             for (key, value) in &batch.changes {
                 match value {
                     Some(value) => map.insert(key.clone(), value.clone()),
                     None => map.remove(key),
                 };
             }
+            attachments.extend(attachment.map(|(key, bytes)| (key.to_vec(), bytes.to_vec())));
+            attachments.retain(|key, _| map.contains_key(key));
             self.history.push(map);
+            self.attachments.push(attachments);
             self.tokens.extend(batch.token);
         }
         Ok(())
@@ -65,6 +70,19 @@ impl Model {
             return Ok(());
         }
         Err(format!("read {found:?} for {key:?}, which has {:?}", self.current().get(key)))
+    }
+
+    /// The first entry with a prefix and its attachment must have been there together, at some moment during the read.
+    pub fn check_first(&self, since: usize, prefix: &[u8], found: Option<&Attached>) -> Result<(), String> {
+        let first_at = |moment: usize| {
+            let (key, value) = self.history[moment].iter().find(|(key, _)| key.starts_with(prefix))?;
+            Some((key, value, self.attachments[moment].get(key).map_or(&[][..], Vec::as_slice)))
+        };
+        let found = found.map(|found| (&found.key, &found.value, &found.attachment[..]));
+        if (since..=self.moment()).any(|moment| first_at(moment) == found) {
+            return Ok(());
+        }
+        Err(format!("read {found:?} for {prefix:?}, which has {:?}", first_at(self.moment())))
     }
 
     /// A scan must be strictly ascending, and be a valid get of every key that it returned or passed over.

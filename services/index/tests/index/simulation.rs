@@ -10,8 +10,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use client::classes::index::{Header, LeafRead, LeafWrite, Reply, State, decode, encode};
-use index::{Batch, Condition, Grouping, Index, Outcome, Request, Settings, Transport};
+use client::classes::index::{AttachedWrite, Header, LeafRead, LeafWrite, Reply, State, decode, encode};
+use index::{Batch, Condition, ExtendedIndex, Grouping, Index, Outcome, Request, Settings, Transport, Update};
 use types::{Error, ErrorKind, Result, Seed, SeededRandom};
 
 use crate::{
@@ -27,6 +27,8 @@ const GROUPS: u64 = 16;
 enum Bug {
     DeletionsNotTracked,
     TokensNotCopied,
+    AttachmentsNotCopied,
+    AttachmentChangesNotTracked,
     StaleImportAccepted,
     AcknowledgeClearsNewerChanges,
     MissingLeafMeansNoKey,
@@ -52,6 +54,8 @@ struct Flight {
 
 struct World {
     store: Direct,
+    /// Whether the clients use an extended index, and attachments.
+    attaches: bool,
     model: RefCell<Model>,
     sent: RefCell<Vec<(Request, Slot)>>,
     seen: RefCell<BTreeMap<&'static str, u64>>,
@@ -108,20 +112,53 @@ fn batch(world: &World, random: &mut SeededRandom, is_shrinking: bool) -> (Batch
     (batch, is_grouped)
 }
 
+/// Reads, stores or removes an attachment.
+async fn use_attachment(
+    world: &World,
+    index: &ExtendedIndex<Network>,
+    random: &mut SeededRandom,
+) -> Result<(), String> {
+    let (key, since) = (key(pick(random, GROUPS), random), world.model.borrow().moment());
+    if random.chance(1, 3) {
+        let prefix = &key[..3 + usize::from(pick(random, 2))];
+        let Some(found) = tolerate(index.first(prefix).await)? else { return Ok(()) };
+        return world.model.borrow().check_first(since, prefix, found.as_ref());
+    }
+    let update = Update { batch: Batch::default().put(key.clone(), random.draw().to_le_bytes()), ..Update::default() };
+    let bytes = Bytes::copy_from_slice(&random.draw().to_le_bytes()[..usize::from(pick(random, 9))]);
+    match tolerate(index.submit(update, Some((key, bytes))).await)? {
+        Some((_, Some(full))) if random.chance(3, 4) => index.split(&full).await,
+        _ => {}
+    }
+    Ok(())
+}
+
 async fn client(world: Rc<World>, mut random: SeededRandom, first: u64, operations: u64) -> Result<(), String> {
     let index = loop {
         if let Some(index) = tolerate(Index::open(Network(world.clone()), "i").await)? {
             break index;
         }
     };
+    let (extended, plain);
+    let (index, extended) = if world.attaches {
+        extended = ExtendedIndex::new(index);
+        (&*extended, Some(&extended))
+    } else {
+        plain = index;
+        (&plain, None)
+    };
     let mut acknowledged: Vec<Batch> = Vec::new();
     for number in first..operations {
         let since = world.model.borrow().moment();
+        if let Some(index) = extended.filter(|_| random.chance(1, if number / 30 % 2 == 1 { 8 } else { 2 })) {
+            use_attachment(&world, index, &mut random).await?;
+            continue;
+        }
         match random.below(32) {
             0 => drop(tolerate(index.maintain().await)?),
             1..=2 => {
                 let prefix = key(pick(&mut random, GROUPS), &mut random)[..usize::from(pick(&mut random, 3))].to_vec();
-                if let Some(entries) = tolerate(scan_all(&index, &prefix, 1 + u32::from(pick(&mut random, 6))).await)? {
+                if let Some(entries) = tolerate(scan_all(index, &prefix, 1 + u32::from(pick(&mut random, 6))).await)? {
                     world.model.borrow().check_scan(since, &prefix, &entries)?;
                 }
             }
@@ -172,6 +209,12 @@ impl World {
             (Some(Bug::TokensNotCopied), Some(LeafWrite::Import(transfer)), _) => {
                 transfer.records.retain(|(record, _)| record[0] != b't');
             }
+            (Some(Bug::AttachmentsNotCopied), Some(LeafWrite::Import(transfer)), _) => {
+                transfer.records.retain(|(record, _)| record[0] != b'v');
+            }
+            (Some(Bug::AttachmentChangesNotTracked), Some(LeafWrite::Acknowledge { .. }), Some(object)) => {
+                object.omap.retain(|record, _| !record.starts_with(b"dv"));
+            }
             (Some(Bug::StaleImportAccepted), Some(LeafWrite::Import(transfer)), _) => transfer.version = 1,
             (Some(Bug::AcknowledgeClearsNewerChanges), Some(LeafWrite::Acknowledge { version, .. }), _) => {
                 *version = u64::MAX;
@@ -192,6 +235,9 @@ impl World {
         let input = write.as_ref().map_or_else(|| request.input.clone(), encode);
         let output = store.run(&Request { input, ..request.clone() });
         let Ok(bytes) = &output else { return Ok(output) };
+        if matches!(request.method, "extended_read" | "attached_read") {
+            return Ok(output);
+        }
         let reply: Reply = decode(bytes).unwrap();
         match (&write, &reply) {
             (_, Reply::Frozen) if is_get && bug == Some(Bug::FrozenLeafMeansNoKey) => {
@@ -209,7 +255,11 @@ impl World {
             _ => {}
         }
         if let Some(LeafWrite::Apply(batch)) = &write {
-            self.model.borrow_mut().observe(batch, &reply)?;
+            self.model.borrow_mut().observe(batch, None, &reply)?;
+        } else if request.method == "attached_write"
+            && let Ok(AttachedWrite::Update(update, key, attachment)) = decode(&request.input)
+        {
+            self.model.borrow_mut().observe(&update.batch, Some((&key, &attachment.0)), &reply)?;
         }
         Ok(output)
     }
@@ -231,6 +281,11 @@ impl World {
             now(self.store.open().maintain()).map_err(|error| format!("maintain: {error}"))?;
         }
         compare("after maintenance")?;
+        let (index, model) = (ExtendedIndex::new(self.store.open()), self.model.borrow());
+        for (key, _) in &expected {
+            let found = now(index.first(key)).map_err(|error| format!("first: {error}"))?;
+            model.check_first(model.moment(), key, found.as_ref())?;
+        }
         let leaked = self.store.0.borrow().check_settled()?;
         now(self.store.open().destroy()).map_err(|error| format!("destroy: {error}"))?;
         let left = self.store.0.borrow().objects.len();
@@ -248,7 +303,7 @@ fn is_repeatable(request: &Request) -> bool {
 }
 
 /// Returns the number of steps and the counts of events, or what went wrong with the last calls before it.
-fn run(seed: Seed, faults: Faults) -> Result<(u64, BTreeMap<&'static str, u64>), String> {
+fn run(seed: Seed, faults: Faults, attaches: bool) -> Result<(u64, BTreeMap<&'static str, u64>), String> {
     type Task = Pin<Box<dyn Future<Output = Result<(), String>>>>;
 
     let mut random = SeededRandom::new(seed);
@@ -261,8 +316,13 @@ fn run(seed: Seed, faults: Faults) -> Result<(u64, BTreeMap<&'static str, u64>),
     let (leaf_keys, token_lifetime_ms) = (3 + random.below(5), TOKEN_LIFETIME_MS);
     let grouping = if random.chance(1, 2) { Grouping::Terminator(0) } else { Grouping::Prefix(2) };
     store.create(Settings { leaf_keys, leaf_bytes: 64 + random.below(64), grouping, token_lifetime_ms });
-    let world =
-        Rc::new(World { store, model: Model::new().into(), sent: RefCell::default(), seen: RefCell::default() });
+    let world = Rc::new(World {
+        store,
+        attaches,
+        model: Model::new().into(),
+        sent: RefCell::default(),
+        seen: RefCell::default(),
+    });
     let start = |random: &mut SeededRandom, first| -> Task {
         Box::pin(client(world.clone(), random.fork(), first, operations))
     };
@@ -349,7 +409,7 @@ fn concurrent_clients_agree_with_the_model() {
     let mut totals = BTreeMap::<&str, u64>::new();
     let mut runs = 0;
     tests_kit::for_each_seed(0..tests_kit::count(100, 10_000), |seed| {
-        let (_, seen) = run(seed, Faults::Random(None)).unwrap_or_else(|failure| panic!("{failure}"));
+        let (_, seen) = run(seed, Faults::Random(None), seed.0 % 2 == 1).unwrap_or_else(|failure| panic!("{failure}"));
         seen.into_iter().for_each(|(event, count)| *totals.entry(event).or_default() += count);
         runs += 1;
     });
@@ -360,9 +420,10 @@ fn concurrent_clients_agree_with_the_model() {
 #[test]
 fn a_crash_at_any_step_loses_and_leaks_nothing() {
     tests_kit::for_each_seed(0..tests_kit::count(2, 50), |seed| {
-        let (steps, _) = run(seed, Faults::CrashAt(u64::MAX)).unwrap_or_else(|failure| panic!("{failure}"));
+        let (steps, _) =
+            run(seed, Faults::CrashAt(u64::MAX), seed.0 % 2 == 1).unwrap_or_else(|failure| panic!("{failure}"));
         for at in 1..=steps {
-            run(seed, Faults::CrashAt(at)).unwrap_or_else(|failure| panic!("{failure}"));
+            run(seed, Faults::CrashAt(at), seed.0 % 2 == 1).unwrap_or_else(|failure| panic!("{failure}"));
         }
     });
 }
@@ -373,16 +434,20 @@ fn planted_bugs_are_found() {
     for bug in [
         Bug::DeletionsNotTracked,
         Bug::TokensNotCopied,
+        Bug::AttachmentsNotCopied,
+        Bug::AttachmentChangesNotTracked,
         Bug::StaleImportAccepted,
         Bug::AcknowledgeClearsNewerChanges,
         Bug::MissingLeafMeansNoKey,
         Bug::FrozenLeafMeansNoKey,
         Bug::FrozenLeafAcceptsWrites,
     ] {
-        match (0..1000).find_map(|seed| Some((seed, run(Seed(seed), Faults::Random(Some(bug))).err()?))) {
+        let attaches = matches!(bug, Bug::AttachmentsNotCopied | Bug::AttachmentChangesNotTracked);
+        let run = |seed, bug| run(Seed(seed), Faults::Random(bug), attaches);
+        match (0..1000).find_map(|seed| Some((seed, run(seed, Some(bug)).err()?))) {
             Some((seed, failure)) => {
                 println!("{bug:?}: {:.160}", failure.lines().next().unwrap());
-                assert!(run(Seed(seed), Faults::Random(None)).is_ok(), "seed {seed} also fails without {bug:?}");
+                assert!(run(seed, None).is_ok(), "seed {seed} also fails without {bug:?}");
             }
             None => missed.push(bug),
         }

@@ -16,7 +16,7 @@ use super::{
         decode_stored, encode, prefixed,
     },
     invariants::increment,
-    leaf::{self, Budget, page_from},
+    leaf::{self, Budget, Kind, page_from},
     messages::{Batch, Reply},
     root,
 };
@@ -134,7 +134,7 @@ pub(super) fn write(call: &mut Call<'_, '_>, request: ExtendedWrite) -> Result<R
     call.require_existing()?;
     let mut extras = extras(call)?;
     match request {
-        ExtendedWrite::Update(update) => return apply(call, extras, &update),
+        ExtendedWrite::Update(update) => return apply(call, extras, &update, Kind::Extended),
         ExtendedWrite::Trim(last) => {
             call.omap_remove_range(&[OUTBOX], &[&message_record(last)[..], &[0]].concat())?;
             return Ok(Reply::Done);
@@ -161,7 +161,7 @@ pub(super) fn write(call: &mut Call<'_, '_>, request: ExtendedWrite) -> Result<R
     Ok(Reply::Done)
 }
 
-fn extras(call: &Call<'_, '_>) -> Result<Extras> {
+pub(super) fn extras(call: &Call<'_, '_>) -> Result<Extras> {
     call.omap_value(&[EXTRAS])?.map_or_else(|| Ok(Extras::default()), |bytes| decode_stored(&bytes))
 }
 
@@ -199,7 +199,7 @@ fn has_marks(call: &Call<'_, '_>, marks: u8) -> Result<bool> {
     }
 }
 
-fn apply(call: &mut Call<'_, '_>, mut extras: Extras, update: &Update) -> Result<Reply> {
+pub(super) fn apply(call: &mut Call<'_, '_>, mut extras: Extras, update: &Update, kind: Kind<'_>) -> Result<Reply> {
     let Update { batch, expectations, deltas, messages } = update;
     let (lowest, _) = batch.check()?;
     check_size("expectations and messages", expectations.len() + messages.len(), BATCH_ITEMS_MAX)?;
@@ -217,7 +217,9 @@ fn apply(call: &mut Call<'_, '_>, mut extras: Extras, update: &Update) -> Result
         if grouping.start(from) != grouping.start(lowest) || grouping.end(lowest).is_some_and(|end| *to > end) {
             return Err(Error::invalid("invalid expectation: expected a range within the group of the batch"));
         }
-        let page = page_from(call, &prefixed(ENTRY, from), &[ENTRY], 1)?;
+        // With the prefix that the range's keys share, the store does not prepare a scan of the rest of the leaf.
+        let shared = from.iter().zip(to).take_while(|(low, high)| low == high).count();
+        let page = page_from(call, &prefixed(ENTRY, from), &prefixed(ENTRY, &from[..shared]), 1)?;
         let holds = match (page.entries.first().filter(|(record, _)| record[1..] < to[..]), first) {
             (Some((record, value)), Some((key, prefix))) => record[1..] == key[..] && value.starts_with(prefix),
             (found, expected) => found.is_none() && expected.is_none(),
@@ -226,7 +228,7 @@ fn apply(call: &mut Call<'_, '_>, mut extras: Extras, update: &Update) -> Result
             return Ok(Reply::ConditionFailed(batch.conditions.len() + position));
         }
     }
-    let reply = leaf::apply(call, leaf, batch, GROUP_MAX)?;
+    let reply = leaf::apply(call, leaf, batch, kind)?;
     if matches!(reply, Reply::Applied(_)) && (*deltas != Counters::default() || !messages.is_empty()) {
         let mut records = std::collections::BTreeMap::new();
         for message in messages {

@@ -8,6 +8,8 @@ use crate::Call;
 
 /// The version of every stored record, request and reply.
 pub const FORMAT: u8 = 1;
+/// Replaces [`FORMAT`] in the header of a leaf that has ever had an attachment. The fields are the same.
+pub(super) const FORMAT_WITH_ATTACHMENTS: u8 = 2;
 /// Bytes in a key. The omap key of a retry token holds the key escaped, which can double it.
 pub const KEY_BYTES_MAX: usize = 2000;
 /// Bytes in a value.
@@ -21,6 +23,8 @@ pub const BATCH_BYTES_MAX: usize = limits::RESERVE_OPERATION_BYTES_MAX - (6 << 1
 pub(super) const ENTRY: u8 = b'e';
 /// Omap prefix of a leaf's retry tokens.
 pub(super) const TOKEN: u8 = b't';
+/// Omap prefix of a leaf's attachments.
+pub(super) const ATTACHMENT: u8 = b'v';
 /// Omap prefix of the marks on records that changed during a split.
 pub(super) const DIRTY: u8 = b'd';
 
@@ -102,7 +106,7 @@ impl Settings {
 pub struct Usage {
     /// Number of entries.
     pub keys: u64,
-    /// Bytes of their keys and values.
+    /// Bytes of their keys, values and attachments.
     pub bytes: u64,
 }
 
@@ -252,9 +256,17 @@ pub(super) fn decode_stored<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
     decode(bytes).map_err(|error| if error.code().is_some() { error } else { Error::damaged(error.message) })
 }
 
+/// Decodes the omap header of a root or a leaf.
+pub fn decode_header(bytes: &[u8]) -> Result<Header> {
+    match bytes.split_first() {
+        Some((&FORMAT_WITH_ATTACHMENTS, header)) => decode_stored(&prefixed(FORMAT, header)),
+        _ => decode_stored(bytes),
+    }
+}
+
 pub(super) fn load_header(call: &Call<'_, '_>) -> Result<Header> {
     call.require_existing()?;
-    decode_stored(&call.omap_header())
+    decode_header(&call.omap_header())
 }
 
 /// Checks the length of a key.

@@ -6,10 +6,11 @@ use bytes::Bytes;
 use types::{Error, ErrorCode, OmapPage, Result, limits};
 
 use super::{
-    extended,
+    attachments,
+    extended::{self, GROUP_MAX},
     format::{
-        DIRTY, ENTRY, Header, KEY_BYTES_MAX, Leaf, State, TOKEN, Usage, check_key, check_size, decode_stored, encode,
-        load_header, prefixed, token_record,
+        ATTACHMENT, DIRTY, ENTRY, FORMAT_WITH_ATTACHMENTS, Header, KEY_BYTES_MAX, Leaf, State, TOKEN, Usage, check_key,
+        check_size, decode_stored, encode, load_header, prefixed, token_record,
     },
     invariants::{check_leaf, increment},
     messages::{Advice, Batch, Condition, LeafRead, LeafWrite, Reply},
@@ -26,6 +27,25 @@ const ROUNDS_BEFORE_BLOCKING: u32 = 2;
 
 /// Omap keys with their new values; `None` removes the record.
 pub(super) type Records = BTreeMap<Vec<u8>, Option<Bytes>>;
+
+/// The method by which a batch arrives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind<'a> {
+    Plain,
+    Extended,
+    /// An extended update that also replaces or removes the attachment of this key.
+    Attaching(&'a [u8], Option<&'a Bytes>),
+}
+
+impl Kind<'_> {
+    /// A group may grow to twice the leaf's limits, or to this size if that is more.
+    fn group_max(self) -> Usage {
+        match self {
+            Self::Plain | Self::Attaching(_, Some(_)) => Usage::default(),
+            Self::Extended | Self::Attaching(_, None) => GROUP_MAX,
+        }
+    }
+}
 
 pub(super) fn read(call: &Call<'_, '_>, request: LeafRead) -> Result<Reply> {
     let leaf = load(call)?;
@@ -70,7 +90,7 @@ pub(super) fn write(call: &mut Call<'_, '_>, request: LeafWrite) -> Result<Reply
     }
     let leaf = load(call)?;
     match (request, &leaf.state) {
-        (LeafWrite::Apply(batch), _) => apply(call, leaf, &batch, Usage::default()),
+        (LeafWrite::Apply(batch), _) => apply(call, leaf, &batch, Kind::Plain),
         (LeafWrite::Begin { .. } | LeafWrite::Freeze, _) if extended::is_sealed(call)? => Ok(Reply::Refused),
         (LeafWrite::Freeze, _) if extended::has_messages(call)? => Ok(Reply::Refused),
         (LeafWrite::Begin { target, epoch, hint }, _) => split::begin(call, leaf, target, epoch, hint.as_deref()),
@@ -101,7 +121,11 @@ pub(super) fn load(call: &Call<'_, '_>) -> Result<Leaf> {
 
 pub(super) fn save(call: &mut Call<'_, '_>, leaf: Leaf) -> Result<Reply> {
     check_leaf(&leaf)?;
-    call.set_omap_header(encode(&Header::Leaf(leaf)))?;
+    let mut header = Vec::from(encode(&Header::Leaf(leaf)));
+    if attachments::are_used(call) {
+        header[0] = FORMAT_WITH_ATTACHMENTS;
+    }
+    call.set_omap_header(header)?;
     Ok(Reply::Done)
 }
 
@@ -163,11 +187,13 @@ pub(super) fn store(call: &mut Call<'_, '_>, records: Records) -> Result<()> {
     if !removed.is_empty() {
         call.omap_remove(removed)?;
     }
+    if set.keys().any(|record| record.first() == Some(&ATTACHMENT)) {
+        attachments::permit(call)?;
+    }
     if set.is_empty() { Ok(()) } else { call.omap_set(set) }
 }
 
-/// A group may grow to twice the leaf's limits, or to `group_max` if that is more.
-pub(super) fn apply(call: &mut Call<'_, '_>, mut leaf: Leaf, batch: &Batch, group_max: Usage) -> Result<Reply> {
+pub(super) fn apply(call: &mut Call<'_, '_>, mut leaf: Leaf, batch: &Batch, kind: Kind<'_>) -> Result<Reply> {
     let (lowest, highest) = batch.check()?;
     if let Some(reply) = redirect(&leaf, lowest)? {
         return Ok(reply);
@@ -198,14 +224,14 @@ pub(super) fn apply(call: &mut Call<'_, '_>, mut leaf: Leaf, batch: &Batch, grou
     }
 
     let before = leaf.usage;
-    let mut records = stage(call, &mut leaf, batch, token.map(|token| (lowest, token)))?;
+    let mut records = stage(call, &mut leaf, batch, kind, token.map(|token| (lowest, token)))?;
     let grows = leaf.usage.keys > before.keys || leaf.usage.bytes > before.bytes;
     // A full cluster cannot copy, so deletions get more room and never wait for a copy to catch up.
     if grows && before.reaches(&leaf.settings, if batch.is_deletion() { 4 } else { 2 }) {
         if leaf.state == State::Live && !split::has_two_groups(call, &leaf)? {
             let first = page_from(call, &[ENTRY], &[ENTRY], 1)?.entries;
             let group = first.first().map(|(record, _)| leaf.settings.grouping.start(&record[1..]));
-            let is_full = before.keys >= group_max.keys || before.bytes >= group_max.bytes;
+            let is_full = before.keys >= kind.group_max().keys || before.bytes >= kind.group_max().bytes;
             if is_full && batch.changes.iter().any(|(key, _)| Some(leaf.settings.grouping.start(key)) == group) {
                 let message = format!(
                     "a group of index keys that must stay together is full: it has {} keys and {} bytes",
@@ -224,7 +250,7 @@ pub(super) fn apply(call: &mut Call<'_, '_>, mut leaf: Leaf, batch: &Batch, grou
     {
         return Ok(Reply::Blocked(None));
     }
-    if leaf.state == State::Live {
+    if leaf.state == State::Live && (kind == Kind::Plain || batch.token.is_some()) {
         let page = expire_tokens(call, &leaf.expiry_cursor, TOKENS_EXAMINED, &mut records)?;
         leaf.expiry_cursor = page.entries.last().filter(|_| page.more).map(|(key, _)| key.clone()).unwrap_or_default();
     }
@@ -243,7 +269,13 @@ pub(super) fn apply(call: &mut Call<'_, '_>, mut leaf: Leaf, batch: &Batch, grou
 }
 
 /// Returns the records that a batch writes, with their dirty marks, and accounts for them in `leaf`.
-fn stage(call: &Call<'_, '_>, leaf: &mut Leaf, batch: &Batch, token: Option<(&[u8], Vec<u8>)>) -> Result<Records> {
+fn stage(
+    call: &Call<'_, '_>,
+    leaf: &mut Leaf,
+    batch: &Batch,
+    kind: Kind<'_>,
+    token: Option<(&[u8], Vec<u8>)>,
+) -> Result<Records> {
     leaf.version = increment(leaf.version)?;
     let mut records = Records::new();
     let changes: BTreeMap<_, _> = batch.changes.iter().map(|(key, value)| (key.as_slice(), value.as_deref())).collect();
@@ -251,7 +283,19 @@ fn stage(call: &Call<'_, '_>, leaf: &mut Leaf, batch: &Batch, token: Option<(&[u
     for (key, value) in changes {
         assert!(!is_above(leaf, key), "a leaf stores only keys of its range");
         let record = prefixed(ENTRY, key);
-        let (old, new) = (Usage::of(key, call.omap_value(&record)?.as_deref()), Usage::of(key, value));
+        let (mut old, mut new) = (Usage::of(key, call.omap_value(&record)?.as_deref()), Usage::of(key, value));
+        let replacement = match kind {
+            Kind::Attaching(attached, attachment) if attached == key => Some(attachment),
+            _ => value.is_none().then_some(None),
+        };
+        if let Some(attachment) = replacement {
+            let stored = if old.keys > 0 { attachments::load(call, key)? } else { None };
+            old = old.plus(attachments::usage(key, stored.as_deref()));
+            new = new.plus(attachments::usage(key, attachment.map(|bytes| &bytes[..])));
+            if stored.is_some() || attachment.is_some() {
+                written.push((key, prefixed(ATTACHMENT, key), attachment.cloned()));
+            }
+        }
         leaf.usage = leaf.usage.plus(new).minus(old);
         if let State::Copying(split) = &mut leaf.state
             && key >= split.at.as_slice()

@@ -7,7 +7,11 @@ use bytes::Bytes;
 use types::{Error, Result, limits};
 
 use super::{
-    format::{DIRTY, ENTRY, Leaf, LeafId, Split, State, TOKEN, Usage, check_key, decode_stored, prefixed, tokens_from},
+    attachments::{self, PAGE_ATTACHMENTS, Sizes},
+    format::{
+        ATTACHMENT, DIRTY, ENTRY, Leaf, LeafId, Split, State, TOKEN, Usage, check_key, decode_stored, prefixed,
+        tokens_from,
+    },
     invariants::increment,
     leaf::{Budget, Records, is_above, page_from, save, store},
     messages::{Reply, Transfer},
@@ -61,15 +65,20 @@ fn tail(call: &Call<'_, '_>, leaf: &Leaf, hint: &[u8]) -> Result<Option<(Vec<u8>
     }
     let most = leaf.usage.keys / TAIL_DIVISOR;
     let page = page_from(call, &prefixed(ENTRY, &at), &[ENTRY], usize::try_from(most).unwrap_or(usize::MAX))?;
-    let sizes = page.entries.iter().map(|(record, value)| Usage::of(&record[1..], Some(value)));
-    let upper = sizes.fold(Usage::default(), Usage::plus);
-    Ok((!page.more && upper.keys <= most).then_some((at, upper)))
+    if page.more || page.entries.len() as u64 > most {
+        return Ok(None);
+    }
+    let (mut upper, mut sizes) = (Usage::default(), Sizes::default());
+    for (record, value) in &page.entries {
+        upper = upper.plus(sizes.of(call, &record[1..], value)?);
+    }
+    Ok(Some((at, upper)))
 }
 
 /// The first group boundary past half of the leaf, or else the last one, and the size above it.
 fn middle(call: &Call<'_, '_>, leaf: &Leaf) -> Result<Option<(Vec<u8>, Usage)>> {
     let (mut lower, mut point, mut group) = (Usage::default(), None, None::<Vec<u8>>);
-    let mut after = Vec::new();
+    let (mut after, mut sizes) = (Vec::new(), Sizes::default());
     loop {
         let page = call.omap_page(&after, &[ENTRY], limits::PAGE_KEYS_MAX)?;
         for (record, value) in &page.entries {
@@ -80,7 +89,7 @@ fn middle(call: &Call<'_, '_>, leaf: &Leaf) -> Result<Option<(Vec<u8>, Usage)>> 
                     return Ok(point);
                 }
             }
-            lower = lower.plus(Usage::of(&record[1..], Some(value)));
+            lower = lower.plus(sizes.of(call, &record[1..], value)?);
         }
         match page.entries.last() {
             Some((last, _)) if page.more => after.clone_from(last),
@@ -96,15 +105,20 @@ pub(super) fn export(call: &Call<'_, '_>, leaf: &Leaf, target: LeafId) -> Result
     };
     let mut records = Vec::new();
     let mut cursor = split.cursor.clone();
-    // The first pass covers the entries and then the tokens. It continues within one transfer while it finds nothing.
+    // The first pass covers entries, tokens and attachments. It continues within one transfer while it finds nothing.
     while records.is_empty()
         && let Some(from) = cursor.take()
     {
-        let prefix = if from.starts_with(&[ENTRY]) { ENTRY } else { TOKEN };
-        let page = page_from(call, &from, &[prefix], limits::PAGE_KEYS_MAX)?;
+        let (prefix, limit, next) = match from.first() {
+            Some(&ENTRY) => (ENTRY, limits::PAGE_KEYS_MAX, Some(tokens_from(&split.at))),
+            Some(&ATTACHMENT) => (ATTACHMENT, PAGE_ATTACHMENTS, None),
+            // An attachment that is stored later has a dirty mark.
+            _ => (TOKEN, limits::PAGE_KEYS_MAX, attachments::are_used(call).then(|| prefixed(ATTACHMENT, &split.at))),
+        };
+        let page = page_from(call, &from, &[prefix], limit)?;
         cursor = match page.entries.last() {
             Some((last, _)) if page.more => Some([last.as_slice(), &[0]].concat()),
-            _ => (prefix == ENTRY).then(|| tokens_from(&split.at)),
+            _ => next,
         };
         records.extend(page.entries.into_iter().map(|(record, value)| (record, Some(Vec::from(value)))));
     }
@@ -132,8 +146,8 @@ pub(super) fn import(call: &mut Call<'_, '_>, leaf: Leaf, transfer: Transfer) ->
     if version < leaf.version {
         return Ok(Reply::Refused);
     }
-    if !records.iter().all(|(record, _)| matches!(record.first(), Some(&(ENTRY | TOKEN)))) {
-        return Err(Error::invalid("invalid transfer: expected only entries and tokens"));
+    if !records.iter().all(|(record, _)| matches!(record.first(), Some(&(ENTRY | TOKEN | ATTACHMENT)))) {
+        return Err(Error::invalid("invalid transfer: expected only entries, tokens and attachments"));
     }
     store(call, records.into_iter().map(|(record, value)| (record, value.map(Bytes::from))).collect())?;
     save(call, Leaf { version, high, usage, ..leaf })
@@ -164,6 +178,9 @@ pub(super) fn acknowledge(
     }
     call.omap_remove_range(&prefixed(ENTRY, &split.at), &[ENTRY + 1])?;
     call.omap_remove_range(&tokens_from(&split.at), &[TOKEN + 1])?;
+    if attachments::are_used(call) {
+        call.omap_remove_range(&prefixed(ATTACHMENT, &split.at), &[ATTACHMENT + 1])?;
+    }
     leaf.usage = leaf.usage.minus(split.upper);
     leaf.state = State::Linked { right: split.target, right_high: leaf.high.replace(split.at) };
     save(call, leaf)
