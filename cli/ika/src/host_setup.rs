@@ -88,6 +88,7 @@ fn host_options(setup: &HostSetup) -> Result<HostOptions> {
         bail!("--encrypt, --db-device and --db-size need --device: they apply only to the disks of this command");
     }
     options.storage = storage_options(&setup.storage)?;
+    options.storage.osds_per_device = setup.osds_per_device;
     options.dry_run = setup.dry_run;
     Ok(options)
 }

@@ -66,8 +66,8 @@ pub fn join(arguments: &Join) -> Result<()> {
         if arguments.setup.needs_agent() {
             bail!("--role, --supervisor and the port options need a cluster that `ika init` created");
         }
-        if arguments.setup.storage.needs_partitions() {
-            bail!("--encrypt, --db-device and --db-size need a cluster that `ika init` created");
+        if arguments.setup.storage.needs_partitions() || arguments.setup.osds_per_device.is_some() {
+            bail!("--encrypt, --db-device, --db-size and --osds-per-device need a cluster that `ika init` created");
         }
         if arguments.setup.dry_run {
             let plan = JoinPlan::make(options).await?;

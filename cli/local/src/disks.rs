@@ -263,8 +263,11 @@ async fn plan_layout(folder: &Folder, old: OsdId, new: &AddedOsd, storage: &Stor
         }
         return Ok(volumes.map_or(Layout::Directory, Layout::Partitioned));
     }
+    if storage.shares_devices() {
+        bail!(Error::invalid("a replacement is one OSD; add a shared disk with `ika join`, then retire the old OSDs"));
+    }
     let storage = inherit_options(folder, old, &new.medium, storage).await?;
-    Ok(plan_layouts(std::slice::from_ref(&new.medium), &storage, folder.managed().is_some()).await?.remove(0))
+    Ok(plan_layouts(std::slice::from_ref(&new.medium), &storage, folder.managed().is_some()).await?.remove(0).1)
 }
 
 async fn start_replacement(

@@ -452,14 +452,32 @@ impl Folder {
 
     /// Adds or replaces the record of an OSD, atomically with that of its volumes.
     pub(crate) fn put_osd(&mut self, record: AddedOsd, volumes: Option<Volumes>) -> Result<()> {
+        self.put_osds(vec![(record, volumes)])
+    }
+
+    /// Stores all records or none, so that a crash cannot leave a disk with only some of its OSDs.
+    pub(crate) fn put_osds(&mut self, osds: Vec<(AddedOsd, Option<Volumes>)>) -> Result<()> {
         let local = &mut self.file.local;
-        local.volumes.remove(&record.uuid);
-        local.volumes.extend(volumes.map(|volumes| (record.uuid, volumes)));
-        match local.osd.iter_mut().find(|known| known.uuid == record.uuid) {
-            Some(known) => *known = record,
-            None => local.osd.push(record),
+        for (record, volumes) in osds {
+            local.volumes.remove(&record.uuid);
+            local.volumes.extend(volumes.map(|volumes| (record.uuid, volumes)));
+            match local.osd.iter_mut().find(|known| known.uuid == record.uuid) {
+                Some(known) => *known = record,
+                None => local.osd.push(record),
+            }
         }
         write_file(&self.path, &self.file)
+    }
+
+    /// The UUID under which the monitors know the disk of an OSD, if it was planned with several OSDs.
+    pub(crate) fn shared_device(&self, osd: Uuid) -> Option<Uuid> {
+        Some(self.volumes_by_uuid(osd)?.share?.device)
+    }
+
+    /// The other OSDs that were planned for the disk of an OSD.
+    pub(crate) fn sharing_osds(&self, osd: Uuid) -> Vec<Uuid> {
+        let (device, others) = (self.shared_device(osd), self.added_osds().iter().map(|other| other.uuid));
+        others.filter(|other| *other != osd && device.is_some() && self.shared_device(*other) == device).collect()
     }
 
     /// The UUID and the volumes of a partitioned OSD.

@@ -15,10 +15,10 @@ use types::{EntityName, OsdId};
 use crate::{
     Failure, Folder, Launched, Report, Topology, WantedOsds,
     added_osds::{AddedOsd, GROWING, Medium, check_new_device, count_missing},
-    devices::{Survey, canonical},
+    devices::{Content, Survey, canonical},
     hosts::host_entity,
     launch::{Launcher, READY_TIMEOUT},
-    monitor_commands::{REPLY_TIMEOUT, connect},
+    monitor_commands::{REPLY_TIMEOUT, command, connect},
     osds::{Location, Locations, is_in_map, locate_all, report_missing, start_existing, start_new},
     shape::{check_osd_size, check_room},
     volumes::{Layout, StorageOptions, plan_layouts},
@@ -99,6 +99,31 @@ impl Member {
             }
         }
     }
+
+    /// Reports the devices that already have one OSD, so that `--osds-per-device` is never ignored.
+    async fn refuse_undivided(&mut self, devices: &[PathBuf], survey: &mut Survey) {
+        for device in distinct(devices) {
+            let content = survey.content(&device).await;
+            let is_undivided =
+                |osd: &AddedOsd| content.holds(osd.uuid) && self.folder.shared_device(osd.uuid).is_none();
+            let has_several = matches!(&content, Content::Partitioned(osds) if osds.len() > 1);
+            if !has_several && self.folder.added_osds().iter().any(is_undivided) {
+                let cause = "it already has one OSD; run `ika disk retire` before you divide it";
+                self.refused.push(Failure::new(device.display(), cause));
+            }
+        }
+    }
+
+    async fn plan_layouts(&self, media: &[Medium], storage: &StorageOptions) -> Result<Vec<(Medium, Layout)>> {
+        let layouts = plan_layouts(media, storage, self.folder.managed().is_some()).await?;
+        if let Some(cluster) = self.cluster.as_ref().filter(|_| storage.shares_devices() && !layouts.is_empty()) {
+            let has = self.folder.osd_count().saturating_sub(u32::try_from(self.purged.len())?);
+            count_missing(has, has + u32::try_from(layouts.len())?)?;
+            let host = self.folder.joined_as().unwrap_or_default();
+            command(cluster, "osd ok-to-share-device", &[("host", host)]).await?;
+        }
+        Ok(layouts)
+    }
 }
 
 impl JoinPlan {
@@ -115,19 +140,22 @@ impl JoinPlan {
             Some(folder) => plan_member(folder, &options, &mut survey).await?,
             None => plan_new_host(&options, &mut survey).await?,
         };
-        let layouts = match &mut host {
+        let additions = match &mut host {
             Host::New { .. } => plan_layouts(&media, storage, false).await?,
             Host::Member(member) => {
                 if storage.encrypt {
                     member.refuse_unencrypted(options.devices(), &media, &mut survey).await;
                 }
-                plan_layouts(&media, storage, member.folder.managed().is_some()).await.unwrap_or_else(|error| {
+                if storage.shares_devices() {
+                    member.refuse_undivided(options.devices(), &mut survey).await;
+                }
+                member.plan_layouts(&media, storage).await.unwrap_or_else(|error| {
                     member.refused.push(Failure::new("new OSD", error));
                     Vec::new()
                 })
             }
         };
-        Ok(Self { options, host, additions: media.into_iter().zip(layouts).collect() })
+        Ok(Self { options, host, additions })
     }
 
     /// The steps, one per line.
@@ -189,11 +217,15 @@ impl JoinPlan {
             }
         };
         launcher.report.failed = refused;
+        let mut records = Vec::new();
         for (medium, layout) in additions {
             if !matches!(layout, Layout::Directory) {
                 launcher.say(&format!("using {}", layout.describe(&medium)));
             }
-            folder.put_osd(AddedOsd::new(medium)?, layout.volumes())?;
+            records.push((AddedOsd::new(medium)?, layout.volumes()));
+        }
+        if !records.is_empty() {
+            folder.put_osds(records)?;
         }
         start_existing(&mut launcher, &mut folder, &locations).await;
         let cluster = match cluster {

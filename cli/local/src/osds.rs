@@ -273,7 +273,12 @@ pub(crate) async fn allocate_id(
     cluster: &Cluster,
     uuid: Uuid,
 ) -> Result<OsdId> {
-    let reply = command(cluster, "osd new", &[("uuid", &uuid.to_string())]).await?;
+    let (own, device) = (uuid.to_string(), folder.shared_device(uuid).map(|device| device.to_string()));
+    let mut arguments = vec![("uuid", own.as_str())];
+    if let Some(device) = &device {
+        arguments.extend([("device", device.as_str()), ("host", folder.joined_as().unwrap_or_default())]);
+    }
+    let reply = command(cluster, "osd new", &arguments).await?;
     let osd: OsdId = serde_json::from_value(reply["osdid"].clone()).context("parse the id of the new OSD")?;
     if folder.osds().contains(&osd) {
         // The monitors reuse only ids that are not in the map.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context, Result};
 use client::{Cluster, PublishedMap};
 use telemetry::clock::boot_clock_now;
-use types::{OsdId, PgId, PoolId};
+use types::{OsdId, PgId, PoolId, Release};
 
 use crate::{
     Folder,
@@ -98,7 +98,7 @@ pub(crate) async fn raise_by_one(cluster: &Cluster, size: u32, say: Progress<'_>
     let osds: Vec<OsdId> = usable().map(|(osd, _)| *osd).collect();
     let hosts: BTreeSet<&str> = usable().map(|(_, state)| state.host.as_str()).collect();
     let next = size + 1;
-    if osds.len() < next as usize {
+    if osds.len() < next as usize || (hosts.len() < next as usize && has_shared_devices(cluster).await?) {
         return Ok(Raise::LacksOsds);
     }
     let ids: BTreeSet<PoolId> = map.pools.values().filter(|pool| pool.size == size).map(|pool| pool.id).collect();
@@ -112,6 +112,14 @@ pub(crate) async fn raise_by_one(cluster: &Cluster, size: u32, say: Progress<'_>
     // A pool that was created before the default changed has the old size too.
     raise_pools(cluster, size, hosts.len(), &mut pools, say).await?;
     Ok(Raise::Done { osds, pools })
+}
+
+/// Whether some OSDs share a device. Replicas must then be on different hosts.
+async fn has_shared_devices(cluster: &Cluster) -> Result<bool> {
+    if !cluster.map().daemons_support(Release::FOURTH) {
+        return Ok(false);
+    }
+    Ok(command(cluster, "osd shared-devices", &[]).await?.as_array().is_some_and(|devices| !devices.is_empty()))
 }
 
 /// Adds one replica to each pool of the latest map that has `size` replicas and is not yet in `handled`.

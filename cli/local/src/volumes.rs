@@ -4,7 +4,8 @@
 //! that is mounted as its data directory.
 //!
 //! Invariants
-//! 1. A partition is created only on an empty disk, or on a DB device that has nothing but metadata partitions.
+//! 1. A partition is created only on an empty disk, on a DB device that has nothing but metadata partitions, or in
+//!    the free share of a disk that has nothing but the partitions of the OSDs that were planned with it.
 //! 2. A partition is formatted only if it carries the UUID of an OSD that has never started.
 //! 3. The monitors have an OSD's dm-crypt key before anything is encrypted with it.
 //! 4. An OSD starts only while its own metadata volume is mounted.

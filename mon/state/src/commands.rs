@@ -49,6 +49,7 @@ pub(crate) mod pool_users;
 mod progress;
 mod releases;
 pub(crate) mod service_map;
+mod shared_devices;
 mod snapshot_times;
 mod status;
 mod suggest;

@@ -17,6 +17,7 @@ mod quorum;
 mod random;
 mod releases;
 mod rig;
+mod shared_devices;
 mod snapshots;
 mod text;
 mod time;

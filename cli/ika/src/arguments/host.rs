@@ -97,6 +97,9 @@ pub struct HostSetup {
     /// Create an OSD on this empty device; repeat the option for each device
     #[arg(long, value_name = "PATH")]
     pub device: Vec<PathBuf>,
+    /// Divide each device among this many OSDs, 1 to 16, so that a fast disk can use several cores
+    #[arg(long, value_name = "N", requires = "device", conflicts_with = "no_partitions")]
+    pub osds_per_device: Option<u32>,
     #[command(flatten)]
     pub storage: Storage,
     /// Number of OSDs, with new ones backed by files; a higher number adds OSDs [default: none, but 1 when joining a

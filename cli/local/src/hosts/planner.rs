@@ -153,6 +153,8 @@ pub(super) async fn quorum_names(cluster: &Cluster) -> Result<Vec<String>> {
 
 /// Gives each OSD without a class the class of its device.
 async fn set_device_classes(cluster: &Cluster, hosts: &[Host]) -> Result<()> {
+    // The monitors may refuse one OSD for good, if it shares its device.
+    let mut outcome = Ok(());
     for host in hosts {
         let (map, own) = (cluster.map(), host.osds(cluster));
         for device in &host.status.devices {
@@ -160,11 +162,12 @@ async fn set_device_classes(cluster: &Cluster, hosts: &[Host]) -> Result<()> {
                 && let Some(class) = device.class.as_deref().filter(|class| ["hdd", "ssd", "nvme"].contains(class))
                 && map.crush.class_of(osd.0.cast_signed()).is_none()
             {
-                command(cluster, "osd crush set-device-class", &[("class", class), ("ids", &osd.to_string())]).await?;
+                let arguments = [("class", class), ("ids", &osd.to_string())];
+                outcome = outcome.and(command(cluster, "osd crush set-device-class", &arguments).await.map(drop));
             }
         }
     }
-    Ok(())
+    outcome
 }
 
 /// Adds a replica to the pools of a cluster that started with fewer than three OSDs, once there are enough OSDs.

@@ -148,7 +148,14 @@ pub async fn init(options: JoinOptions, more: &HostOptions, progress: Progress<'
         start_monitor(&folder, &mut launcher).await?;
         connect(&folder.config(), READY_TIMEOUT).await.context("connect to the monitors")?
     } else {
-        bootstrap(&mut folder, &mut launcher, u32::try_from(new_media(&options)?.len())?).await?
+        let mut osds = u32::try_from(new_media(&options)?.len())?;
+        if more.storage.shares_devices() {
+            launcher.say(
+                "OSDs share a device, so each host gets one replica; there is no redundancy until more hosts join",
+            );
+            osds = 1;
+        }
+        bootstrap(&mut folder, &mut launcher, osds).await?
     };
     let mut set_up = start_host(folder, options.clone(), &more.storage, &mut launcher).await?;
     let token = command(&admin, "auth join-token", &[("monitor", "true")]).await?;
@@ -377,7 +384,7 @@ async fn check_new_host(
     let layouts = plan_layouts(&media, &more.storage, true).await?;
     if more.dry_run {
         launcher.say(&format!("add host {host}, listening on {listen}, in {}", options.data.display()));
-        for (medium, layout) in media.iter().zip(layouts) {
+        for (medium, layout) in &layouts {
             launcher.say(&format!("create an OSD on {}", layout.describe(medium)));
         }
     }

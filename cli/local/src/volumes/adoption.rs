@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use client::{Cluster, Config, Error, ErrorKind, PublishedMap};
 use types::{Epoch, OsdId, Uuid};
 
-use super::{Volumes, encryption::move_key, find_both, partitions::Partition};
+use super::{Volumes, encryption::move_key, find_both, osds_on, partitions::Partition};
 use crate::{
     AddedOsd, Folder, Medium,
     devices::{Content, canonical},
@@ -88,6 +88,9 @@ pub async fn adopt_disk(
             bail!(Error::exists(format!("osd.{osd} is up on host {}; stop it before you move its disk", state.host)));
         }
         let partitions = find_both(&folder, uuid, disks).await?;
+        if osds_on(&partitions[0].disk).await?.iter().any(|other| *other != uuid) {
+            bail!(Error::invalid(format!("the disk of osd.{osd} has several OSDs, so it cannot move to another host")));
+        }
         if partitions[0].encrypted {
             move_key(&cluster, &state.host, &host, uuid).await?;
         }
@@ -124,6 +127,7 @@ async fn restore(
         encrypted: data.encrypted,
         created: true,
         former_paths: BTreeSet::new(),
+        share: None,
     };
     let record = AddedOsd { uuid, id: Some(osd), host: None, replaces: None, medium: Medium::Device(data.disk) };
     folder.put_osd(record, Some(volumes))

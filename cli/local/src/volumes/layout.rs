@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use nix::unistd::Uid;
 use serde::{Deserialize, Serialize};
-use types::OsdId;
+use types::{OsdId, Uuid};
 
 use super::{
     partitions::{Extent, MIB, Part, allocate, disk_bytes, read_table},
@@ -17,7 +17,9 @@ use super::{
 };
 use crate::{
     Folder, Medium,
+    added_osds::count_missing,
     devices::{canonical, check_empty},
+    folder::random_bytes,
 };
 
 /// An OSD counts as full with less than 512 MiB free for its database, and a journal takes up to 256 MiB.
@@ -28,6 +30,8 @@ const DB_PERCENT: u64 = 2;
 const DATA_BYTES_MIN: u64 = 512 << 20;
 /// The smallest disk that is partitioned. It holds both volumes at their default sizes.
 const DISK_BYTES_MIN: u64 = 2 << 30;
+/// The most OSDs on one disk.
+const SHARES_MAX: u32 = 16;
 
 /// How a managed host sets up the disks of new OSDs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,11 +45,17 @@ pub struct StorageOptions {
     pub encrypt: bool,
     /// Uses the whole device for data, and keeps the metadata in the cluster directory.
     pub no_partitions: bool,
+    /// Divides each disk among this many OSDs; by default one.
+    pub osds_per_device: Option<u32>,
 }
 
 impl StorageOptions {
     fn needs_partitions(&self) -> bool {
-        self.encrypt || self.db_device.is_some() || self.db_size_bytes.is_some()
+        self.encrypt || self.db_device.is_some() || self.db_size_bytes.is_some() || self.shares_devices()
+    }
+
+    pub(crate) fn shares_devices(&self) -> bool {
+        self.osds_per_device.is_some_and(|count| count > 1)
     }
 }
 
@@ -62,6 +72,18 @@ pub(crate) struct Volumes {
     /// Earlier paths of the data disk. After disks have exchanged names, these lead to the host's other disks.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub former_paths: BTreeSet<PathBuf>,
+    /// Set if the OSD is one of several on its disk. Only the creation needs it, so an adopted OSD has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share: Option<Share>,
+}
+
+/// One of the equal parts of a disk with several OSDs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Share {
+    /// Names the disk to the monitors.
+    pub device: Uuid,
+    pub index: u32,
+    pub count: u32,
 }
 
 /// Where a new OSD keeps its metadata.
@@ -85,8 +107,9 @@ impl Layout {
         match self {
             Self::Directory => medium,
             Self::Fallback(reason) => format!("{medium}, with its metadata in the cluster directory, because {reason}"),
-            Self::Partitioned(Volumes { db_device, db_size_bytes, encrypted, .. }) => format!(
-                "{medium}, {}with {} MiB for its metadata{}",
+            Self::Partitioned(Volumes { db_device, db_size_bytes, encrypted, share, .. }) => format!(
+                "{}{medium}, {}with {} MiB for its metadata{}",
+                share.map(|share| format!("part {} of {} of ", share.index + 1, share.count)).unwrap_or_default(),
                 if *encrypted { "encrypted, " } else { "" },
                 db_size_bytes / MIB,
                 db_device.as_ref().map(|disk| format!(" and journal on {}", disk.display())).unwrap_or_default()
@@ -95,15 +118,28 @@ impl Layout {
     }
 }
 
-/// The layout of each new OSD. The caller checks that the media are empty.
-pub(crate) async fn plan_layouts(media: &[Medium], options: &StorageOptions, is_managed: bool) -> Result<Vec<Layout>> {
-    let layouts: Vec<Layout> =
-        media.iter().map(|medium| plan_layout(medium, options, is_managed)).collect::<Result<_>>()?;
+/// The medium and the layout of each new OSD. The caller checks that the media are empty.
+pub(crate) async fn plan_layouts(
+    media: &[Medium],
+    options: &StorageOptions,
+    is_managed: bool,
+) -> Result<Vec<(Medium, Layout)>> {
+    let count = options.osds_per_device.unwrap_or(1);
+    ensure!((1..=SHARES_MAX).contains(&count), "invalid --osds-per-device {count}: expected 1 to {SHARES_MAX}");
+    let mut layouts = Vec::new();
+    for medium in media {
+        let device = Uuid::from_random(random_bytes()?);
+        for index in 0..count {
+            let share = options.shares_devices().then_some(Share { device, index, count });
+            layouts.push((medium.clone(), plan_layout(medium, options, share, is_managed)?));
+            count_missing(0, u32::try_from(layouts.len())?)?;
+        }
+    }
     if let Some(disk) = options.db_device.as_ref().filter(|_| !media.is_empty()) {
         let is_data_disk = media.iter().filter_map(Medium::device).any(|device| canonical(device) == canonical(disk));
         ensure!(!is_data_disk, "invalid --db-device {}: it is also given as --device", disk.display());
         let mut used = check_db_device(disk).await?;
-        for layout in &layouts {
+        for (_, layout) in &layouts {
             if let Layout::Partitioned(volumes) = layout {
                 allocate_metadata(disk, &mut used, volumes)?;
             }
@@ -112,25 +148,32 @@ pub(crate) async fn plan_layouts(media: &[Medium], options: &StorageOptions, is_
     Ok(layouts)
 }
 
-fn plan_layout(medium: &Medium, options: &StorageOptions, is_managed: bool) -> Result<Layout> {
+fn plan_layout(medium: &Medium, options: &StorageOptions, share: Option<Share>, is_managed: bool) -> Result<Layout> {
     let reason = match medium.device().and_then(|disk| Some((disk, disk_bytes(disk)?))) {
         _ if !is_managed => "the cluster was not created by `ika init`",
         _ if options.no_partitions => "--no-partitions is given",
         None => "it is not a whole disk",
         Some((_, bytes)) if bytes < DISK_BYTES_MIN => "it is smaller than 2 GiB",
         Some(_) if !Uid::effective().is_root() => "only root can partition a disk",
-        Some((disk, bytes)) => return plan_volumes(disk, bytes, options).map(Layout::Partitioned),
+        Some((disk, bytes)) => return plan_volumes(disk, bytes, options, share).map(Layout::Partitioned),
     };
     if options.needs_partitions() {
-        bail!("cannot use --encrypt, --db-device or --db-size with {}: {reason}", medium.describe());
+        bail!("cannot use --encrypt, --db-device, --db-size or --osds-per-device with {}: {reason}", medium.describe());
     }
     Ok(if is_managed && medium.device().is_some() { Layout::Fallback(reason) } else { Layout::Directory })
 }
 
-pub(super) fn plan_volumes(disk: &Path, bytes: u64, options: &StorageOptions) -> Result<Volumes> {
+pub(super) fn plan_volumes(disk: &Path, bytes: u64, options: &StorageOptions, share: Option<Share>) -> Result<Volumes> {
     for tool in ["sfdisk", "partx", "mkfs.ext4", "mount"].into_iter().chain(options.encrypt.then_some("cryptsetup")) {
         path_of(tool)?;
     }
+    let count = share.map_or(1, |share| share.count);
+    let bytes = bytes / u64::from(count);
+    ensure!(
+        share.is_none() || bytes >= DISK_BYTES_MIN,
+        "{} is too small for {count} OSDs: each needs 2 GiB",
+        disk.display()
+    );
     let size = options.db_size_bytes.unwrap_or(DB_BYTES_MIN + bytes / 100 * DB_PERCENT);
     ensure!(size >= DB_BYTES_MIN, "invalid --db-size of {size} bytes: expected at least 1G");
     let volumes = Volumes {
@@ -139,14 +182,18 @@ pub(super) fn plan_volumes(disk: &Path, bytes: u64, options: &StorageOptions) ->
         encrypted: options.encrypt,
         created: false,
         former_paths: BTreeSet::new(),
+        share,
     };
     divide_data_disk(disk, &volumes).map(|_| volumes)
 }
 
-/// The partitions of an OSD's own disk.
+/// The partitions of an OSD on its disk, or in its share of the disk.
 pub(super) fn divide_data_disk(disk: &Path, volumes: &Volumes) -> Result<Vec<(Part, Extent)>> {
     let bytes = disk_bytes(disk).with_context(|| format!("{} is not a whole disk", disk.display()))?;
-    let (mut used, mut parts, mut rest) = (Vec::new(), Vec::new(), (bytes / MIB).saturating_sub(2) * MIB);
+    let (index, count) = volumes.share.map_or((0, 1), |share| (share.index, share.count.max(1)));
+    let mut rest = (bytes / MIB).saturating_sub(2) / u64::from(count) * MIB;
+    let other = |other: u32| Extent { number: 0, start_bytes: MIB + u64::from(other) * rest, size_bytes: rest };
+    let (mut used, mut parts): (Vec<_>, _) = ((0..count).filter(|n| *n != index).map(other).collect(), Vec::new());
     if volumes.db_device.is_none() {
         parts.push((Part::Metadata, allocate_metadata(disk, &mut used, volumes)?));
         rest = rest.saturating_sub(volumes.db_size_bytes);
@@ -214,13 +261,20 @@ mod tests {
     }
 
     #[test]
+    fn the_record_of_a_share_keeps_its_text() {
+        let text = "db_size_bytes = 1073741824\nencrypted = false\ncreated = false\n\n[share]\n\
+                    device = \"8f14e45f-ceea-467f-a0e6-d3b0b1a2c3d4\"\nindex = 1\ncount = 2\n";
+        assert_eq!(toml::to_string(&toml::from_str::<Volumes>(text).unwrap()).unwrap(), text);
+    }
+
+    #[test]
     fn what_cannot_be_encrypted_is_refused() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let (medium, plain) = (Medium::Device(file.path().to_owned()), StorageOptions::default());
-        assert!(matches!(plan_layout(&medium, &plain, true), Ok(Layout::Fallback(_))));
+        assert!(matches!(plan_layout(&medium, &plain, None, true), Ok(Layout::Fallback(_))));
         let encrypted = StorageOptions { encrypt: true, ..plain };
         for (is_managed, reason) in [(true, "not a whole disk"), (false, "ika init")] {
-            assert!(plan_layout(&medium, &encrypted, is_managed).unwrap_err().to_string().contains(reason));
+            assert!(plan_layout(&medium, &encrypted, None, is_managed).unwrap_err().to_string().contains(reason));
         }
     }
 }

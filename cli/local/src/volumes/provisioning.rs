@@ -17,7 +17,7 @@ use super::{
     encryption::Key,
     find_both,
     layout::{allocate_metadata, check_db_device, divide_data_disk},
-    partitions::{Part, add_entries, encode_entry},
+    partitions::{Part, add_entries, encode_entry, read_table},
     search::find,
     tools::{Tool, settle},
 };
@@ -38,7 +38,7 @@ pub(crate) async fn provision(program: &Path, folder: &Folder, cluster: &Cluster
     deactivate(folder, osd).await?;
     // Each disk is checked again: since it was recorded, a reboot may have renamed the disks.
     if find(folder, uuid, Part::Data, &[]).await.is_err() {
-        partition(program, &map, disk, uuid, volumes).await?;
+        partition(program, &map, disk, uuid, volumes, &folder.sharing_osds(uuid)).await?;
     }
     if let Some(disk) = &volumes.db_device
         && find(folder, uuid, Part::Metadata, &[]).await.is_err()
@@ -49,15 +49,19 @@ pub(crate) async fn provision(program: &Path, folder: &Folder, cluster: &Cluster
     format(folder, cluster, osd, uuid, volumes).await
 }
 
-/// Creates an OSD's partitions on its data disk, which must be empty.
+/// Creates an OSD's partitions on its data disk, which must be empty except for the partitions of `neighbours`.
 pub(super) async fn partition(
     program: &Path,
     map: &PublishedMap,
     disk: &Path,
     uuid: Uuid,
     volumes: &Volumes,
+    neighbours: &[Uuid],
 ) -> Result<()> {
-    check_new_device(disk, &Survey::new(program).content(disk).await, map.cluster, Some(map))?;
+    let table = read_table(disk).await?;
+    if table.is_empty() || !table.iter().all(|entry| entry.owner.is_some_and(|(osd, _)| neighbours.contains(&osd))) {
+        check_new_device(disk, &Survey::new(program).content(disk).await, map.cluster, Some(map))?;
+    }
     let entry = |(part, extent)| encode_entry(uuid, part, volumes.encrypted, extent);
     let entries: String = divide_data_disk(disk, volumes)?.into_iter().map(entry).collect();
     add_entries(disk, &entries).await
@@ -90,7 +94,7 @@ async fn format(folder: &Folder, cluster: &Cluster, osd: OsdId, uuid: Uuid, volu
     link_device(folder, osd, &data)
 }
 
-/// Deletes the partitions of a deactivated OSD that was purged safely. Returns the data disk, if it was erased.
+/// Deletes the partitions of a deactivated OSD that was purged safely. Returns the data disk, if it is now empty.
 pub(crate) async fn erase(launcher: &mut Launcher<'_>, folder: &Folder, uuid: Uuid) -> Option<PathBuf> {
     let mut erased = None;
     for part in Part::BOTH {
@@ -104,5 +108,6 @@ pub(crate) async fn erase(launcher: &mut Launcher<'_>, folder: &Folder, uuid: Uu
             Err(error) => launcher.say(&format!("the OSD's {part} was not erased: {error:#}")),
         }
     }
-    erased
+    let disk = erased?;
+    read_table(&disk).await.is_ok_and(|table| table.is_empty()).then_some(disk)
 }

@@ -29,8 +29,8 @@ pub(crate) async fn prepare_encrypted(
     let whole = sysfs_of(device).map(|sysfs| node_of(&sysfs)).zip(disk_bytes(device));
     let (disk, bytes) = whole.with_context(|| format!("cannot encrypt {}: expected a whole disk", device.display()))?;
     if is_new && !osds_on(&disk).await?.contains(&uuid) {
-        let volumes = plan_volumes(&disk, bytes, &StorageOptions { encrypt: true, ..StorageOptions::default() })?;
-        partition(program, &cluster.map(), &disk, uuid, &volumes).await?;
+        let volumes = plan_volumes(&disk, bytes, &StorageOptions { encrypt: true, ..StorageOptions::default() }, None)?;
+        partition(program, &cluster.map(), &disk, uuid, &volumes, &[]).await?;
     }
     let key = if is_new { Key::provide(host, cluster, uuid).await? } else { Key::get(host, cluster, uuid).await? };
     let table = read_table(&disk).await?;

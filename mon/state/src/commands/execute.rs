@@ -4,7 +4,7 @@ use types::{EntityKind, EntityName, Error, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, Handler, dry_run,
+    Arguments, Handler, dry_run, shared_devices,
     table::{CONFIRM, CommandSpec, DRY_RUN, DryRun},
     view::View,
 };
@@ -27,6 +27,11 @@ pub(crate) fn execute(
 ) -> Result<Executed> {
     let Handler::Change(change) = spec.handler else {
         return Err(Error::internal(format!("`{}` is read-only and cannot be executed as a change", spec.prefix)));
+    };
+    let change = |view: &View<'_>, draft: &mut Draft, arguments: &Arguments| {
+        let checkpoint = draft.checkpoint();
+        let answer = change(view, draft, arguments)?;
+        shared_devices::check_changes(view, draft, &checkpoint).map(|()| answer)
     };
     let is_dry_run = arguments.is_confirmed(DRY_RUN.name);
     if spec.dry_run == DryRun::No || (arguments.is_confirmed(CONFIRM.name) && !is_dry_run) {

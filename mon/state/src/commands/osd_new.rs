@@ -6,7 +6,7 @@ use types::{Error, OsdId, OsdUuid, Result, Uuid, limits};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments,
+    Arguments, shared_devices,
     view::{View, reply},
 };
 use crate::draft::Draft;
@@ -17,7 +17,7 @@ struct NewOsd {
 }
 
 /// Ceph: "Create a new OSD". The OSD is out and down until it introduces itself.
-pub(super) fn new(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+pub(super) fn new(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let uuid = OsdUuid(arguments.text("uuid").parse::<Uuid>()?);
     let known = draft.map().osds.iter().find(|(_, osd)| osd.uuid == uuid).map(|(osd, _)| *osd);
     let osd = match known {
@@ -31,5 +31,10 @@ pub(super) fn new(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Res
             osd
         }
     };
+    match (arguments.text_if("device"), arguments.text_if("host")) {
+        (Some(device), Some(host)) => shared_devices::add(view, draft, uuid, device.parse()?, host)?,
+        (None, None) => {}
+        _ => return Err(Error::invalid("--device and --host must be given together")),
+    }
     reply(format!("osd.{osd} is allocated to this UUID"), &NewOsd { osdid: osd })
 }

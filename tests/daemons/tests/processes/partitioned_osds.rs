@@ -256,3 +256,37 @@ fn osds_restart_while_the_system_disk_is_full() -> Result<()> {
         rack.check_objects().await
     })
 }
+
+#[test]
+fn osds_that_share_a_disk_never_hold_two_copies() -> Result<()> {
+    test_with_loop_devices("osds_that_share_a_disk_never_hold_two_copies", async {
+        let mut rack = Rack::start()?;
+        [("a", 4), ("b", 2)].iter().try_for_each(|(name, gibibytes)| rack.add_disk(name, *gibibytes))?;
+        let options = "--role osd --device a --osds-per-device";
+        refused(rack.join(3, "", &format!("{options} 3")), "too small for 3 OSDs")?;
+        refused(rack.join(3, "", &format!("{options} 0")), "expected 1 to 16")?;
+
+        // The first attempt is interrupted after it has partitioned the disk.
+        fs::create_dir(rack.path("tools"))?;
+        symlink("/bin/false", rack.path("tools/mkfs.ext4"))?;
+        refused(rack.join(3, "", &format!("{options} 2")), "tools/mkfs.ext4")?;
+        fs::remove_dir_all(rack.path("tools"))?;
+        rack.join(3, "", &format!("{options} 2"))?;
+        let shared = rack.ika("osd shared-devices --format json")?;
+        ensure!(shared.replace(char::is_whitespace, "") == r#"[{"host":"h3","osds":[0,1]}]"#, "{shared}");
+        rack.write_objects().await?;
+        refused(rack.ika("osd pool create wide 8 --size 2"), "two copies of an object on one device")?;
+
+        rack.ika("join --data h3 --device b")?;
+        refused(rack.ika("join --data h3 --device b --osds-per-device 2"), "already has one OSD")?;
+        let retire = |osd: u32| rack.ika(&format!("disk retire {osd} --data h3 -k h1/client.admin.keyring"));
+        retire(0)?;
+        local::kill(&rack.path("h3")).await?;
+        rack.unmount()?;
+        rack.ika("join --data h3")?;
+        rack.check_objects().await?;
+        retire(1)?;
+        ensure!(rack.first_mebibyte("a")?.iter().all(|byte| *byte == 0), "the disk can be reused");
+        rack.check_objects().await
+    })
+}

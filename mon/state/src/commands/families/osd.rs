@@ -1,7 +1,7 @@
 //! Commands about OSDs and cluster-wide flags.
 
 use crate::commands::{
-    df, osd_flags, osd_look, osd_new, osd_state, pg,
+    df, osd_flags, osd_look, osd_new, osd_state, pg, shared_devices,
     table::{
         ArgumentKind::{Choice, Decimal, Flag, Osd, Osds, Pg, Pool, Words},
         CONFIRM, CommandSpec, DryRun, FORCE, TEXT, change, may, need, query, read, write,
@@ -45,6 +45,14 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "Check whether the given OSDs can be destroyed without reducing data durability",
         osd_look::safe_to_destroy,
     ),
+    query("osd shared-devices", &[], read("osd"), "List the OSDs that share a device", shared_devices::list),
+    query(
+        "osd ok-to-share-device",
+        &[need("host", TEXT)],
+        read("osd"),
+        "Check whether the pools allow several new OSDs on one device of a host",
+        shared_devices::ok_to_share,
+    ),
     query("osd perf", &[], read("osd"), "Show the commit latency of each OSD", osd_look::perf),
     query(
         "osd metadata",
@@ -56,10 +64,10 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     query("osd getmap", &[], read("osd"), "Export the cluster map in binary form", osd_look::getmap),
     change(
         "osd new",
-        &[need("uuid", TEXT)],
+        &[need("uuid", TEXT), may("device", TEXT), may("host", TEXT)],
         write("osd"),
         DryRun::No,
-        "Allocate an OSD ID for a UUID; the same UUID always gets the same ID",
+        "Allocate an OSD ID for a UUID; the same UUID always gets the same ID. OSDs with the same device UUID share a device",
         osd_new::new,
     ),
     change(
