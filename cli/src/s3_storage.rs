@@ -118,6 +118,10 @@ async fn option(s3: &Administration, command: S3OptionCommand, console: Console)
                 let invalid = || Error::invalid(format!("invalid index_leaf_keys `{value}`: expected 2 to 100000"));
                 options.index_leaf_keys = value.parse().map_err(|_| invalid())?;
             }
+            S3Option::InlineObjectBytes => options.inline_object_bytes = types::parse_size(&value)?,
+            S3Option::InlinePoolBytes => {
+                options.inline_pool_bytes = (value != "auto").then(|| types::parse_size(&value)).transpose()?;
+            }
             S3Option::LifecycleDay => {
                 options.lifecycle_day = types::parse_duration(&value)?;
                 if options.lifecycle_day < Duration::from_secs(86_400) && !yes_i_really_mean_it {
@@ -131,8 +135,22 @@ async fn option(s3: &Administration, command: S3OptionCommand, console: Console)
         s3.set_options(&options).await?;
     }
     let (keys, seconds) = (options.index_leaf_keys, options.lifecycle_day.as_secs_f64());
+    let (object, pool) = (options.inline_object_bytes, options.inline_pool_bytes);
     console.show(
-        || format!("index_leaf_keys  {keys}\nlifecycle_day    {seconds}s\n"),
-        || json!({ "index_leaf_keys": keys, "lifecycle_day_seconds": seconds }),
+        || {
+            let pool = pool.map_or_else(|| "auto".to_owned(), |bytes| bytes.to_string());
+            format!(
+                "index_leaf_keys      {keys}\ninline_object_bytes  {object}\ninline_pool_bytes    {pool}\n\
+                 lifecycle_day        {seconds}s\n"
+            )
+        },
+        || {
+            json!({
+                "index_leaf_keys": keys,
+                "inline_object_bytes": object,
+                "inline_pool_bytes": pool,
+                "lifecycle_day_seconds": seconds,
+            })
+        },
     )
 }

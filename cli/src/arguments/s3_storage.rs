@@ -128,6 +128,10 @@ pub(crate) enum S3OptionCommand {
 pub(crate) enum S3Option {
     /// Entries at which a leaf of a new bucket's index splits
     IndexLeafKeys,
+    /// The size up to which a new object is stored in its bucket's index: 0 to 16K
+    InlineObjectBytes,
+    /// The size of the index pool from which new objects are not stored in it, or `auto`
+    InlinePoolBytes,
     /// The length of a day in lifecycle rules, for tests
     LifecycleDay,
 }

@@ -6,6 +6,8 @@
 //! ```
 //! The first write of a blob is durable before any other is sent. Writes are sent in order, with at most
 //! [`PIECES_IN_FLIGHT`] outstanding. So a partly written blob has no piece after that many missing ones.
+//!
+//! [Inline data](crate::inline) passes through the same calls, which neither write nor remove anything for it.
 
 mod download;
 mod layout;
@@ -28,6 +30,7 @@ use crate::{
     StoreError, StoreResult,
     body::Body,
     encryption::{self, ObjectKey},
+    inline::{self, is_inline},
     memory::{Budget, Extent},
     objects::Part,
     write_intents::{Lease, WriteIntents},
@@ -80,6 +83,8 @@ pub struct Blobs {
 #[must_use = "written data is either committed or undone"]
 pub struct Written {
     pub data: Data,
+    /// The stored bytes, if the data is inline. They are not durable until the index has them.
+    pub inline: Option<Bytes>,
     pool: Option<u64>,
     lease: Option<Lease>,
 }
@@ -129,17 +134,32 @@ impl Blobs {
         owner: &'a Bytes,
         body: &'a mut Body,
     ) -> BoxFuture<'a, StoreResult<Written>> {
+        self.write_above(0, pool, owner, body)
+    }
+
+    /// Writes a body as [`Self::write`] does, but returns one of at most `inline_bytes_max` as inline data.
+    pub fn write_above<'a>(
+        &'a self,
+        inline_bytes_max: u64,
+        pool: Option<u64>,
+        owner: &'a Bytes,
+        body: &'a mut Body,
+    ) -> BoxFuture<'a, StoreResult<Written>> {
         Box::pin(async move {
             let Some(first) = body.extent(PIECE_BYTES as usize, &self.write_memory).await? else {
-                return Ok(Written { data: Data::Nothing, pool, lease: None });
+                return Ok(Written { data: Data::Nothing, inline: None, pool, lease: None });
             };
+            if body.is_at_end() && body.received() <= inline_bytes_max {
+                let data = inline::new_data(first.bytes.len() as u64)?;
+                return Ok(Written { data, inline: Some(first.bytes), pool, lease: None });
+            }
             let target = self.existing_pool(pool).await?;
             let lease = self.intents.take().await?;
             let tag = lease.tag();
             match self.write_extents(&target, tag, owner, first, body).await {
                 Ok(size) => {
                     let data = Data::Blob(Blob { tag, size, piece_bytes: PIECE_BYTES });
-                    Ok(Written { data, pool, lease: Some(lease) })
+                    Ok(Written { data, inline: None, pool, lease: Some(lease) })
                 }
                 Err(error) => {
                     self.remove_half(pool, tag).await?;
@@ -251,7 +271,7 @@ impl Blobs {
     /// Removes a blob, and returns whether it existed.
     pub fn remove<'a>(&'a self, pool: Option<u64>, data: &'a Data) -> BoxFuture<'a, Result<bool>> {
         Box::pin(async move {
-            let Data::Blob(blob) = data else { return Ok(false) };
+            let Some(blob) = striped(*data) else { return Ok(false) };
             let Some(pool) = self.pool(pool).await? else { return Ok(false) };
             let pieces = blob.size.div_ceil(u64::from(blob.piece_bytes)).max(1);
             // The first stripe object goes last, because it has the owner record.
@@ -273,9 +293,9 @@ impl Blobs {
         remove_piece(piece(&pool, tag, 0)).await.map(drop)
     }
 
-    /// Whether every stripe object of a part exists with its full size.
+    /// Whether the inline data or every stripe object of a part exists with its full size.
     pub async fn is_complete(&self, part: &Part) -> Result<bool> {
-        let Data::Blob(blob) = part.data else { return Ok(true) };
+        let Some(blob) = striped(part.data) else { return Ok(!is_inline(part.data) || inline_bytes(part).is_ok()) };
         let Some(pool) = self.pool(part.placement.pool).await? else { return Ok(false) };
         let stripe = u64::from(blob.piece_bytes);
         for number in 0..blob.size.div_ceil(stripe) {
@@ -311,6 +331,7 @@ impl Blobs {
     ) -> Result<BoxStream<'static, Result<Bytes>>> {
         let pin = match data {
             Data::Nothing => return Ok(stream::empty().boxed()),
+            _ if is_inline(data) => return read_inline(&parts, range, key),
             Data::Blob(Blob { tag, .. }) | Data::Parts { upload: tag, .. } => self.intents.pin(tag),
         };
         let (mut ranges, mut pools, mut sections) = (Vec::new(), BTreeMap::new(), Vec::new());
@@ -345,6 +366,34 @@ impl Blobs {
         }
         Ok(bytes)
     }
+}
+
+/// The blob, if the data is in stripe objects of its own.
+fn striped(data: Data) -> Option<Blob> {
+    match data {
+        Data::Blob(blob) if !is_inline(data) => Some(blob),
+        _ => None,
+    }
+}
+
+fn inline_bytes(part: &Part) -> Result<&Bytes> {
+    let is_whole = |bytes: &&Bytes| matches!(part.data, Data::Blob(blob) if blob.size == bytes.len() as u64);
+    part.inline.as_ref().filter(is_whole).ok_or_else(|| Error::damaged("inline data is missing or has the wrong size"))
+}
+
+fn read_inline(
+    parts: &[Part],
+    range: Range<u64>,
+    key: Option<&ObjectKey>,
+) -> Result<BoxStream<'static, Result<Bytes>>> {
+    let Some((part, _, range)) = part_ranges(parts, range).pop() else { return Ok(stream::empty().boxed()) };
+    let section = key.map(|key| key.section(part, range.clone())).transpose()?;
+    let (stored, range) = (inline_bytes(part)?, section.as_ref().map_or(range, |section| section.stored_range()));
+    let index = |offset| usize::try_from(offset).unwrap_or(usize::MAX);
+    let bytes = stored.get(index(range.start)..index(range.end));
+    let bytes = bytes.ok_or_else(|| Error::damaged("inline data is shorter than its object"))?;
+    let bytes = stream::iter([Ok(stored.slice_ref(bytes))]).boxed();
+    Ok(if let Some(section) = section { encryption::decrypt(bytes, vec![section]) } else { bytes })
 }
 
 fn piece(pool: &Pool, tag: Tag, number: u64) -> Object {

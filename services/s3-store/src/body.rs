@@ -95,6 +95,11 @@ impl Body {
         self.length
     }
 
+    /// The bytes that have arrived, before encryption.
+    pub fn received(&self) -> u64 {
+        self.received
+    }
+
     /// Whether every byte has been returned and the end of the body has been verified.
     pub fn is_at_end(&self) -> bool {
         self.rest.is_empty() && self.ended

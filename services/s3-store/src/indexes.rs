@@ -1,18 +1,20 @@
 //! The ordered indexes that this gateway has open.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     ops::Deref,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU8, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU8, Ordering::Relaxed},
     },
     time::Duration,
 };
 
 use bytes::Bytes;
 use client::{Pool, Result};
-use index::{Counters, ExtendedIndex, Grouping, Index, Request, Settings, Transport, Update, Updated};
+use index::{
+    Counters, ExtendedIndex, FullLeaf, Grouping, Index, LeafId, Request, Settings, Transport, Update, Updated,
+};
 use telemetry::{CounterBy, clock::boot_clock_now};
 use types::Time;
 
@@ -22,6 +24,8 @@ use crate::outbox::{Outbox, Outboxes};
 const IDLE_TIME: Duration = Duration::from_secs(120);
 /// Consecutive overwrites after which the next PUT is expected to be one too.
 const OVERWRITES_MIN: u8 = 4;
+/// Splits of one index that run in the background. A request that fills another leaf splits it itself.
+const BACKGROUND_SPLITS_MAX: usize = 8;
 
 /// The index pool, with a count of its calls.
 #[derive(Debug, Clone)]
@@ -40,7 +44,10 @@ impl Transport for Calls {
 #[derive(Debug)]
 pub struct OpenIndex {
     pub name: String,
-    index: ExtendedIndex<Calls>,
+    index: Arc<ExtendedIndex<Calls>>,
+    splits_in_background: Arc<AtomicBool>,
+    /// The leaves that are being split in the background.
+    splitting: Arc<Mutex<BTreeSet<LeafId>>>,
     pub outbox: Outbox,
     outboxes: Arc<Outboxes>,
     usage: Mutex<Option<(Time, Counters)>>,
@@ -63,16 +70,42 @@ fn unsigned([objects, bytes]: Counters) -> (u64, u64) {
 impl OpenIndex {
     /// Applies an update, and ensures that its messages are forwarded even if this gateway dies.
     pub async fn update(&self, update: Update) -> Result<Updated> {
+        self.update_attaching(update, None).await
+    }
+
+    /// Applies an update as [`Self::update`] does, and replaces the attachment of one of its keys.
+    pub async fn update_attaching(&self, update: Update, attachment: Option<(Vec<u8>, Bytes)>) -> Result<Updated> {
         let deltas = update.deltas;
-        let updated = if update.messages.is_empty() {
-            self.index.update(update).await?
+        let (updated, full) = if update.messages.is_empty() {
+            self.index.submit(update, attachment).await?
         } else {
-            self.outboxes.send(self, update).await?
+            self.outboxes.send(self, update, attachment).await?
         };
         if let (Updated::Applied(_), Some((_, usage))) = (updated, &mut *self.cached_usage()) {
             *usage = [usage[0] + deltas[0], usage[1] + deltas[1]];
         }
+        if let Some(full) = full.and_then(|full| self.start_split(full)) {
+            self.index.split(&full).await;
+        }
         Ok(updated)
+    }
+
+    /// Returns the leaf if the caller must split it.
+    fn start_split(&self, full: FullLeaf) -> Option<FullLeaf> {
+        let mut splitting = self.splitting.lock().unwrap_or_else(PoisonError::into_inner);
+        if splitting.contains(&full.leaf) {
+            return None;
+        }
+        if !self.splits_in_background.load(Relaxed) || splitting.len() >= BACKGROUND_SPLITS_MAX {
+            return Some(full);
+        }
+        splitting.insert(full.leaf);
+        let (index, splitting) = (Arc::clone(&self.index), Arc::clone(&self.splitting));
+        tokio::spawn(async move {
+            index.split(&full).await;
+            splitting.lock().unwrap_or_else(PoisonError::into_inner).remove(&full.leaf);
+        });
+        None
     }
 
     /// Whether a PUT should try its update without reading the key. A wrong guess costs a replicated write.
@@ -111,13 +144,21 @@ impl OpenIndex {
 pub struct Indexes {
     calls: Calls,
     pub outboxes: Arc<Outboxes>,
+    splits_in_background: Arc<AtomicBool>,
     /// With the time of the last use.
     open: Mutex<HashMap<String, (Arc<OpenIndex>, Time)>>,
 }
 
 impl Indexes {
     pub fn new(pool: Pool, counts: CounterBy, outboxes: Outboxes) -> Self {
-        Self { calls: Calls { pool, counts }, outboxes: Arc::new(outboxes), open: Mutex::default() }
+        let (calls, outboxes) = (Calls { pool, counts }, Arc::new(outboxes));
+        Self { calls, outboxes, splits_in_background: Arc::default(), open: Mutex::default() }
+    }
+
+    /// From now on, a write does not wait for the split of a leaf that it fills. A split that the end of the process
+    /// interrupts is finished by a later writer.
+    pub fn split_in_background(&self) {
+        self.splits_in_background.store(true, Relaxed);
     }
 
     /// The calls so far, by method.
@@ -132,7 +173,9 @@ impl Indexes {
     fn insert(&self, name: &str, index: Index<Calls>) -> Arc<OpenIndex> {
         let index = OpenIndex {
             name: name.to_owned(),
-            index: ExtendedIndex::new(index),
+            index: Arc::new(ExtendedIndex::new(index)),
+            splits_in_background: Arc::clone(&self.splits_in_background),
+            splitting: Arc::default(),
             outbox: Outbox::default(),
             outboxes: Arc::clone(&self.outboxes),
             usage: Mutex::default(),

@@ -2,6 +2,7 @@
 //!
 //! A write stores its data under a unique tag and then updates the bucket index, in one transaction that also records
 //! the replaced data as garbage. Data that no index references is either garbage or an orphan of a dead gateway.
+//! The data of a small object is part of that transaction.
 //!
 //! Owns: the stored formats, and the rules of versions, conditions and object lock. Does not know: HTTP, XML, or who
 //! may make a request.
@@ -30,6 +31,7 @@ pub mod garbage;
 #[cfg(test)]
 mod golden;
 pub mod indexes;
+pub mod inline;
 mod key_locks;
 pub mod legacy;
 pub mod lifecycle;

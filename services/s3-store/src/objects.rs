@@ -6,6 +6,7 @@
 #[cfg(test)]
 pub(crate) mod golden;
 mod indexed;
+mod inline;
 mod listing;
 pub mod migrated;
 pub mod records;
@@ -361,8 +362,18 @@ impl Store {
         if let Some(new) = edit.new {
             self.make_room_for(new).await?;
         }
+        let outcome = self.apply_as_given(actor, key, &edit).await;
+        if outcome.as_ref().is_err_and(inline::is_refusal)
+            && let Some(refused) = edit.new.zip(edit.attachment()?).filter(|(new, _)| new.is_inline())
+        {
+            return self.apply_with_blob(actor, key, edit, refused).await;
+        }
+        outcome
+    }
+
+    async fn apply_as_given(&self, actor: &dyn Actor, key: &str, edit: &Edit<'_>) -> StoreResult<bool> {
         actor.check_waiting()?;
-        Ok(on_backend!(self.apply(key, &edit)))
+        Ok(on_backend!(self.apply(key, edit)))
     }
 
     /// Makes `version` the newest one, and returns it with its id. Returns `None`, without a change, if the upload or
@@ -679,11 +690,15 @@ impl Store {
     }
 
     /// The parts that hold a version's bytes; a plain object is one part with the number 0. `None` if the version has
-    /// been deleted and its parts have been collected.
+    /// been deleted and its parts have been collected, or if its inline data has left the index.
     pub async fn parts_of(&self, key: &str, version: &Version) -> StoreResult<Option<Vec<Part>>> {
         let Data::Parts { upload, count } = version.data else {
             let Version { data, size, placement, .. } = *version;
-            return Ok(Some(vec![Part { data, size, placement, ..Part::default() }]));
+            let part = |inline| vec![Part { data, size, placement, inline, ..Part::default() }];
+            return Ok(match version.is_inline() {
+                true => self.inline_data(key, version).await?.map(|bytes| part(Some(bytes))),
+                false => Some(part(None)),
+            });
         };
         let (mut parts, _) = self.parts(key, upload, 0, usize::MAX).await?;
         parts.retain(|part| version.unused_parts.binary_search(&part.number).is_err());

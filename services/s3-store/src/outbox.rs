@@ -17,7 +17,7 @@ use client::{
     classes::s3_index::{decode, encode},
 };
 use futures::{StreamExt, stream};
-use index::{ExtendedIndex, LeafId, Update, Updated};
+use index::{FullLeaf, LeafId, Update, Updated};
 use serde::{Deserialize, Serialize};
 use telemetry::clock::boot_clock_now;
 use tokio::sync::{Notify, RwLock};
@@ -133,7 +133,12 @@ impl Outboxes {
     }
 
     /// Applies an update that has messages.
-    pub async fn send(&self, index: &OpenIndex, update: Update) -> Result<Updated> {
+    pub async fn send(
+        &self,
+        index: &OpenIndex,
+        update: Update,
+        attachment: Option<(Vec<u8>, Bytes)>,
+    ) -> Result<(Updated, Option<FullLeaf>)> {
         let _announced = loop {
             let is_announced = index.outbox.is_announced.read().await;
             if *is_announced {
@@ -149,13 +154,13 @@ impl Outboxes {
                 *is_announced = true;
             }
         };
-        let updated = ExtendedIndex::update(index, update).await;
+        let updated = index.submit(update, attachment).await;
         let mut pending = index.outbox.pending();
         pending.last_update = Some(boot_clock_now());
         pending.updates += 1;
         let number = pending.updates;
         match updated {
-            Ok(Updated::Applied(leaf)) => drop(pending.leaves.insert(leaf, number)),
+            Ok((Updated::Applied(leaf), _)) => drop(pending.leaves.insert(leaf, number)),
             Ok(_) => {}
             Err(_) => pending.is_uncertain = true,
         }

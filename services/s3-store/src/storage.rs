@@ -26,6 +26,7 @@ use crate::{
     directory::Directory,
     encryption::{Keys, vault::Transit},
     indexes::Indexes,
+    inline::Inlining,
     key_locks::KeyLocks,
     legacy::shards::Seen,
     objects::Actor,
@@ -54,6 +55,7 @@ pub struct Storage {
     pub users: Users,
     pub accounts: Arc<Accounts>,
     pub options: Shared<Options>,
+    pub inlining: Inlining,
     pub keys: Keys,
     pub garbage: Queue,
     pub events: Queue,
@@ -103,6 +105,7 @@ impl Storage {
                 accounts: Arc::new(Accounts::new(directory)),
                 indexes: Indexes::new(pools.index.clone(), index_calls, outboxes),
                 options: Shared::new(pools.meta.object("config"), "options"),
+                inlining: Inlining::new(pools.meta.object("config")),
                 keys: Keys::new(cluster.clone(), pools.meta.object("config"), transit),
                 tagged_pools: AtomicUsize::new(0),
                 key_locks: KeyLocks::default(),
@@ -171,13 +174,14 @@ impl Storage {
         Ok(id)
     }
 
-    /// Does what a process must do for as long as it writes objects: renews its record, so that it is not fenced, and
-    /// forwards its garbage and events. Ends when the cluster refuses this client.
+    /// Does what a process must do for as long as it writes objects: renews its record, so that it is not fenced,
+    /// forwards its garbage and events, and follows the limits of inline data. Ends when the cluster refuses this client.
     pub fn keep_alive(&self) -> BoxFuture<'_, Error> {
         Box::pin(async move {
             tokio::select! {
                 error = self.intents.run() => error,
                 () = self.indexes.outboxes.run(&self.indexes) => Error::internal("the forwarding of garbage has stopped"),
+                () = self.follow_inlining() => Error::internal("the review of inline data has stopped"),
             }
         })
     }

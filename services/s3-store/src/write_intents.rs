@@ -75,6 +75,8 @@ pub struct Writer {
     pub knows_partitions: bool,
     /// Stored after `knows_partitions`.
     pub knows_replication: bool,
+    /// Stored after `knows_replication`.
+    pub knows_inline: bool,
 }
 
 /// The omap key of a gateway's record.
@@ -267,6 +269,7 @@ impl WriteIntents {
             encode(&WriterExtension { release: Release::CURRENT, pins }),
             encode(&true),
             encode(&true),
+            encode(&true),
         ]
         .concat();
         let entries = BTreeMap::from([(record_key(self.writer), value.into())]);
@@ -373,8 +376,9 @@ fn decode_record(key: &[u8], value: &Bytes) -> Result<Writer> {
         _ => decode_with_rest(rest)?,
     };
     let (knows_partitions, rest) = if rest.is_empty() { (false, rest) } else { decode_with_rest(rest)? };
-    let knows_replication = !rest.is_empty() && decode(rest)?;
-    Ok(Writer { writer: u64::from_be_bytes(writer), record, release, pins, knows_partitions, knows_replication })
+    let (knows_replication, rest) = if rest.is_empty() { (false, rest) } else { decode_with_rest(rest)? };
+    let (writer, knows_inline) = (u64::from_be_bytes(writer), !rest.is_empty() && decode(rest)?);
+    Ok(Writer { writer, record, release, pins, knows_partitions, knows_replication, knows_inline })
 }
 
 #[cfg(test)]
@@ -382,12 +386,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_later_extensions_announce_partitions_and_replication() {
-        let stored = Bytes::from_static(b"\x01\x01n\x00\x03\x00\x01\x04\x00\x01\x01\x01\x01");
+    fn the_later_extensions_announce_partitions_replication_and_inline_data() {
+        let stored = Bytes::from_static(b"\x01\x01n\x00\x03\x00\x01\x04\x00\x01\x01\x01\x01\x01\x01");
         let read = |length| decode_record(&record_key(7), &stored.slice(..length)).unwrap();
         let found = [6, 9, 11].map(read).map(|writer| (writer.release, writer.knows_partitions));
         assert_eq!(found, [(Release::FIRST, false), (Release::FOURTH, false), (Release::FOURTH, true)]);
         assert_eq!([11, 13].map(|length| read(length).knows_replication), [false, true]);
+        assert_eq!([13, 15].map(|length| read(length).knows_inline), [false, true]);
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub struct Relocated {
     pub uploads: u64,
 }
 
-/// Copies the stored bytes of a part to another pool. Encrypted data stays encrypted.
+/// Copies the stored bytes of a part from another pool or from the index. Encrypted data stays encrypted.
 async fn copy(
     store: &Store,
     key: &str,
@@ -43,7 +43,7 @@ async fn copy(
     pool: Option<u64>,
 ) -> StoreResult<Option<Written>> {
     let Data::Blob(blob) = part.data else { return Ok(None) };
-    if part.placement.pool == pool {
+    if part.placement.pool == pool && !version.is_inline() {
         return Ok(None);
     }
     let stored = vec![Part { size: blob.size, ..part.clone() }];
@@ -99,9 +99,12 @@ impl Pass<'_> {
     /// `None` if there is nothing to move.
     async fn move_version(&self, store: &Store, key: &str, version: &Version) -> StoreResult<Option<bool>> {
         let is_elsewhere = |part: &Part| part.data != Data::Nothing && part.placement.pool != self.pool;
-        if !self.belongs(store, version).await?
-            || !store.parts_of(key, version).await?.is_some_and(|parts| parts.iter().any(is_elsewhere))
-        {
+        let is_due = self.belongs(store, version).await?
+            && match version.is_inline() {
+                true => version.size > store.storage.inlining.options.recent().await?.object_bytes,
+                false => store.parts_of(key, version).await?.is_some_and(|parts| parts.iter().any(is_elsewhere)),
+            };
+        if !is_due {
             return Ok(None);
         }
         relocate(store, key, (version, version.clone()), self.pool, (self.actor, None)).await.map(Some)
@@ -148,7 +151,8 @@ impl Pass<'_> {
     }
 }
 
-/// Moves every version whose storage class has `pool`, and whose data is elsewhere. Stops when the pool is full.
+/// Moves every version whose storage class has `pool`, and whose data is elsewhere. Inline data stays, unless it is
+/// larger than the options permit now. Stops when the pool is full.
 pub fn gather_in_pool<'a>(
     storage: &'a Arc<Storage>,
     actor: &'a dyn Actor,

@@ -1,5 +1,6 @@
 //! Gateways on a cluster in memory: costs, conversion, bucket removal, and the cleanup after a dead gateway.
 
+mod inline;
 mod late_changes;
 mod partitions;
 mod replication;
@@ -80,8 +81,9 @@ async fn put(storage: &Arc<Storage>, bucket: &Arc<BucketInfo>, key: &str, text: 
     let store = storage.store(bucket).await?;
     let (size, bytes) = (text.len() as u64, Bytes::from(text.to_owned()));
     let mut body = Body::of_object(stream::iter([Ok(bytes)]).boxed(), size, None);
-    let written = storage.blobs.write(None, &store.data_owner(key, None), &mut body).await?;
-    let version = Version { data: written.data, size, ..Version::default() };
+    let inline_bytes_max = store.inline_bytes_max(&Version::default());
+    let written = storage.blobs.write_above(inline_bytes_max, None, &store.data_owner(key, None), &mut body).await?;
+    let version = Version { data: written.data, inline: written.inline.clone(), size, ..Version::default() };
     let outcome = store.put(key, version, &Precondition::default(), None, (&Silent, "")).await;
     storage.blobs.settle(Some(written), outcome.is_ok(), outcome).await?.map(drop).ok_or(StoreError::Busy)
 }
@@ -142,7 +144,16 @@ async fn object_count(pool: &client::Pool) -> usize {
 
 /// Returns the number of index calls since it was last called.
 fn call_counter(storage: &Storage) -> impl FnMut() -> u64 {
-    let methods = ["leaf_read", "leaf_write", "root_read", "root_write", "extended_read", "extended_write"];
+    let methods = [
+        "leaf_read",
+        "leaf_write",
+        "root_read",
+        "root_write",
+        "extended_read",
+        "extended_write",
+        "attached_read",
+        "attached_write",
+    ];
     let total = move || methods.map(|method| storage.indexes.calls().with(method).value()).iter().sum::<u64>();
     let mut before = total();
     move || total() - std::mem::replace(&mut before, total())

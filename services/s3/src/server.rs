@@ -133,6 +133,7 @@ impl Server {
             if let Some(certificate) = self.options.certificate.clone() {
                 background.spawn(certificate.reload_on_change());
             }
+            self.gateway.storage.indexes.split_in_background();
             let (workers, mut running) = (self.gateway.start_workers(), self.gateway.storage.keep_alive());
             loop {
                 let accepted = async {

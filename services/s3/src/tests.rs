@@ -1,6 +1,7 @@
 //! A property of every configuration document: a mistyped copy is refused, or reads back with all that it says.
 
 mod copies;
+mod inline;
 
 use bytes::Bytes;
 use client::ErrorKind;

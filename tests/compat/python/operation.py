@@ -72,6 +72,7 @@ def check_before_full(_):
         s3.create_bucket(Bucket=bucket)
     for key in ("a", "b", "c"):
         s3.put_object(Bucket="full", Key=key, Body=DATA)
+    s3.put_object(Bucket="full", Key="inline", Body=b"small")
     for bucket in ("full", "full-empty"):
         upload = s3.create_multipart_upload(Bucket=bucket, Key="parts")["UploadId"]
         s3.upload_part(Bucket=bucket, Key="parts", UploadId=upload, PartNumber=1, Body=b"part")
@@ -94,14 +95,16 @@ def check_when_full(_):
     refused("InsufficientStorage", s3.create_bucket, Bucket="full-new")
     refused("InsufficientStorage", s3.create_multipart_upload, Bucket="full", Key="k")
     refused("InsufficientStorage", s3.copy_object, Bucket="full", Key="k", CopySource="full/a")
-    assert read("full", "a") == DATA and s3.list_objects_v2(Bucket="full")["KeyCount"] == 3
+    assert read("full", "a") == DATA and s3.list_objects_v2(Bucket="full")["KeyCount"] == 4
     rule = {"Status": "Enabled", "Filter": {}, "Expiration": {"Days": 1}}
     s3.put_bucket_lifecycle_configuration(Bucket="full", LifecycleConfiguration={"Rules": [rule]})
-    s3.put_object_tagging(Bucket="full", Key="a", Tagging={"TagSet": [{"Key": "expire", "Value": "yes"}]})
+    for key in ("a", "inline"):
+        s3.put_object_tagging(Bucket="full", Key=key, Tagging={"TagSet": [{"Key": "expire", "Value": "yes"}]})
+    assert read("full", "inline") == b"small"
     deny = '{"Statement": {"Effect": "Deny", "Principal": "*", "Action": "s3:PutObject", "Resource": "*"}}'
     s3.put_bucket_policy(Bucket="full", Policy=deny)
     s3.delete_object(Bucket="full", Key="a")
-    keys = ["b", "c"] + [f"{number:01024}" for number in range(998)]
+    keys = ["b", "c", "inline"] + [f"{number:01024}" for number in range(997)]
     assert len(s3.delete_objects(Bucket="full", Delete={"Objects": [{"Key": key} for key in keys]})["Deleted"]) == 1000
     upload = s3.list_multipart_uploads(Bucket="full")["Uploads"][0]
     s3.abort_multipart_upload(Bucket="full", Key="parts", UploadId=upload["UploadId"])

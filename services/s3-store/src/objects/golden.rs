@@ -94,6 +94,19 @@ fn records_of_a_migration_in_release_4() {
 }
 
 #[test]
+fn records_of_inline_data_in_release_4() {
+    let data = Data::Blob(Blob { tag: Tag { writer: 0, sequence: 2 }, size: 5, piece_bytes: 0 });
+    let version = Version { data, size: 5, foreign_id: Some("id".into()), ..Version::default() };
+    let value = Version { inline: Some("bytes".into()), ..version.clone() }.to_value().unwrap();
+    let expected = "02 00 00 0100020500 0000 00 05 00 00 00 0000 00 0000000000000000000000 0000 01026964";
+    assert_eq!(hex::encode(&value[9..]), hex::encode(bytes(expected)));
+    let read = Version::of_record(&records::version_key("k", 0), &value).unwrap();
+    assert_eq!(read, Version { guard: value[..9].to_vec(), ..version });
+    assert!(records::record::<Version>(&value).is_err(), "an older gateway must refuse the record");
+    check(crate::inline::InlineOptions { object_bytes: 2, pool_bytes: Some(3) }, "02 0103");
+}
+
+#[test]
 fn records_of_the_meta_pool() {
     let (owner, region) = ("u".into(), Some("r".into()));
     let record =

@@ -13,7 +13,7 @@ use super::{
     Completion, Edit, Part, Placement, Served, Stop, Upload, Version, VersionId,
     records::{self, IndexOwner, LISTED_UPLOAD, PART, successor},
 };
-use crate::{garbage::Garbage, indexes::OpenIndex, outbox::Message};
+use crate::{garbage::Garbage, indexes::OpenIndex, inline::is_inline, outbox::Message};
 
 #[derive(Debug, Clone)]
 pub struct Indexed(pub Arc<OpenIndex>);
@@ -42,7 +42,11 @@ impl Indexed {
     }
 
     async fn update(&self, update: Update) -> Served<bool> {
-        match self.0.update(update).await? {
+        self.update_attaching(update, None).await
+    }
+
+    async fn update_attaching(&self, update: Update, attachment: Option<(Vec<u8>, Bytes)>) -> Served<bool> {
+        match self.0.update_attaching(update, attachment).await? {
             Updated::Applied(_) => Ok(true),
             Updated::Conflict => Ok(false),
             Updated::Sealed(leaf, seal) => Err(Stop::Sealed(leaf, seal)),
@@ -53,6 +57,7 @@ impl Indexed {
     fn discard(&self, update: &mut Update, key: &str, data: Data, placement: Placement, upload: Option<Tag>) {
         let garbage = match data {
             Data::Nothing => return,
+            _ if is_inline(data) => return,
             Data::Blob(blob) => Garbage::Blob { pool: placement.pool, blob, pin: upload.unwrap_or(blob.tag) },
             Data::Parts { upload, .. } => {
                 Garbage::Parts { index: self.0.name.clone(), key: key.to_owned(), upload, only: None }
@@ -66,9 +71,12 @@ impl Indexed {
         page.entries.first().map(|(key, value)| Version::of_record(key, value)).transpose()
     }
 
-    async fn at(&self, key: &str, position: u64, id: VersionId) -> Result<Option<Version>> {
+    async fn at(&self, key: &str, position: u64, id: VersionId, with_data: bool) -> Result<Option<Version>> {
         let key = records::version_key(key, position);
-        let version = self.0.get(&key).await?.map(|value| Version::of_record(&key, &value)).transpose()?;
+        let version = match with_data {
+            true => self.first_with_data(&key).await?,
+            false => self.0.get(&key).await?.map(|value| Version::of_record(&key, &value)).transpose()?,
+        };
         Ok(version.filter(|version| version.id == id))
     }
 
@@ -81,14 +89,19 @@ impl Indexed {
     }
 
     pub async fn version(&self, key: &str, id: Option<VersionId>) -> Served<Option<Version>> {
+        Ok(self.find(key, id, false).await?)
+    }
+
+    pub(super) async fn find(&self, key: &str, id: Option<VersionId>, with_data: bool) -> Result<Option<Version>> {
         Ok(match id {
+            None if with_data => self.first_with_data(&records::versions_prefix(key)).await?,
             None => self.newest(key).await?,
-            Some(id @ VersionId::Unique { position, .. }) => self.at(key, position, id).await?,
+            Some(id @ VersionId::Unique { position, .. }) => self.at(key, position, id, with_data).await?,
             Some(VersionId::Null) => {
                 let mut position = 0;
                 // The null version moves when it is replaced, so its absence counts only if the pointer agrees.
                 loop {
-                    let found = self.at(key, position, VersionId::Null).await?;
+                    let found = self.at(key, position, VersionId::Null, with_data).await?;
                     let pointer = if found.is_some() { position } else { self.null_position(key).await? };
                     if std::mem::replace(&mut position, pointer) == pointer {
                         break found;
@@ -157,9 +170,11 @@ impl Indexed {
         update.messages.extend(edit.events.iter().map(|event| encode(&Message::Event(event.clone())).into()));
         update.messages.extend(edit.changes.iter().map(|change| encode(change).into()));
         // A change of a version's lock or tags can be what permits its deletion.
-        let is_in_place = edit.current.is_none() && edit.old.is_some();
+        let attachment = edit.attachment()?;
+        let is_in_place = edit.current.is_none() && edit.old.is_some() && attachment.iter().all(Bytes::is_empty);
         batch.use_reserve = is_in_place || edit.new.is_none_or(|new| new.is_marker);
-        let applied = self.update(Update { batch, ..update }).await?;
+        let record = edit.new.map(|new| records::version_key(key, new.position));
+        let applied = self.update_attaching(Update { batch, ..update }, record.zip(attachment)).await?;
         if let Some(completion) = edit.completion.filter(|_| applied) {
             self.unlist(key, completion.upload.id).await;
         }

@@ -13,9 +13,13 @@
 //! group. A value is a byte of marks, eight random bytes, a format byte and postcard. The first nine bytes are the
 //! record's *guard*, which a conditional change compares. Since release 4, a version may be followed by its foreign id,
 //! or, with the format byte 2, by an optional foreign id and its replication state.
+//!
+//! Since release 4, a version's own format byte is 2 if its data is a blob with a stripe size of 0. That data is the
+//! attachment of the record.
 
 use std::fmt;
 
+use bytes::Bytes;
 use client::{
     Error, Result,
     classes::s3_index::{Data, KEY_BYTES_MAX, Tag, decode, decode_with_rest, encode},
@@ -112,6 +116,9 @@ pub struct Version {
     pub foreign_id: Option<String>,
     #[serde(skip)]
     pub replication: State,
+    /// The stored bytes of inline data, if they are new or have been read with the record.
+    #[serde(skip)]
+    pub inline: Option<Bytes>,
     /// Orders the versions of a key. It is stored in the record's key.
     #[serde(skip)]
     pub position: u64,
@@ -137,6 +144,7 @@ impl Default for Version {
             attributes: Attributes::default(),
             foreign_id: None,
             replication: State::default(),
+            inline: None,
             position: 0,
             guard: Vec::new(),
         }
@@ -182,14 +190,17 @@ pub struct Part {
     pub etag: String,
     pub modified_ms: u64,
     pub checksum: Option<Checksum>,
+    /// The stored bytes, if the part stands for a whole object with inline data.
+    #[serde(skip)]
+    pub inline: Option<Bytes>,
     #[serde(skip)]
     pub guard: Vec<u8>,
 }
 
 impl Default for Part {
     fn default() -> Self {
-        let (placement, etag, guard) = Default::default();
-        Self { number: 0, data: Data::Nothing, placement, size: 0, etag, modified_ms: 0, checksum: None, guard }
+        let (placement, etag, inline, guard) = Default::default();
+        Self { number: 0, data: Data::Nothing, placement, size: 0, etag, modified_ms: 0, checksum: None, inline, guard }
     }
 }
 
@@ -202,7 +213,7 @@ pub struct IndexOwner {
 }
 
 /// Encodes a record that released gateways must refuse. They accept only the version byte 1.
-pub(crate) fn encode_second(value: &impl Serialize) -> bytes::Bytes {
+pub(crate) fn encode_second(value: &impl Serialize) -> Bytes {
     [&[2], &encode(value)[1..]].concat().into()
 }
 
@@ -312,6 +323,10 @@ impl Version {
         let is_pending = self.replication.progress.iter().any(|progress| progress.phase != Phase::Done);
         let marks = VERSION | if self.is_marker { MARKER } else { 0 } | if is_pending { PENDING } else { 0 };
         let mut value = value(marks, self)?;
+        if self.is_inline() {
+            // An older gateway would look for stripe objects.
+            value[GUARD_BYTES] = 2;
+        }
         if self.replication == State::default() {
             value.extend(self.foreign_id.iter().flat_map(encode));
         } else {
@@ -322,7 +337,8 @@ impl Version {
 
     pub fn of_record(key: &[u8], value: &[u8]) -> Result<Self> {
         let (guard, rest) = split_guard(value)?;
-        let (version, rest) = decode_with_rest(rest)?;
+        let inline = rest.strip_prefix(&[2]).map(|rest| [&[1], rest].concat());
+        let (version, rest) = decode_with_rest(inline.as_deref().unwrap_or(rest))?;
         let (foreign_id, replication) = match decode_second(rest) {
             Some(both) => both?,
             None => ((!rest.is_empty()).then(|| decode(rest)).transpose()?, State::default()),

@@ -134,7 +134,7 @@ impl Store {
         Ok(announce(&bucket, key, Some(old), new)?)
     }
 
-    fn ordered_index(&self) -> StoreResult<Indexed> {
+    pub(super) fn ordered_index(&self) -> StoreResult<Indexed> {
         if let Backend::Indexed(index) = self.backend() { Ok(index) } else { Err(StoreError::NotUpgraded) }
     }
 
@@ -241,9 +241,9 @@ impl Store {
                             None => "ObjectCreated:Put",
                         };
                         if !new.is_marker {
-                            let Version { data, placement, unused_parts, encryption, .. } = object.clone();
+                            let Version { data, inline, placement, unused_parts, encryption, .. } = object.clone();
                             let lock = new.lock.with_default(&bucket, new.modified_ms)?;
-                            new = Version { data, placement, unused_parts, encryption, lock, ..new };
+                            new = Version { data, inline, placement, unused_parts, encryption, lock, ..new };
                         }
                         let edit = Edit {
                             old,

@@ -83,7 +83,10 @@ async fn serve(mut connection: BufReader<TcpStream>, puts: Arc<Mutex<Vec<(String
         if let ["PUT", path, ..] = head.split(' ').collect::<Vec<_>>()[..] {
             puts.lock().unwrap().push((path.to_owned(), String::from_utf8(body).unwrap()));
         }
-        connection.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await?;
+        let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+        let reply = if head.starts_with("GET") { enabled } else { "" };
+        let reply = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{reply}", reply.len());
+        connection.write_all(reply.as_bytes()).await?;
     }
 }
 
@@ -92,6 +95,7 @@ async fn a_backlog_that_overflows_turns_into_a_scan_that_sends_every_version_in_
     let (rig, listener) = (Rig::start().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
     let storage = rig.gateway("a").await;
     let bucket = versioned(&storage).await;
+    assert_eq!(storage.review_inlining().await, Ok(4096));
     let location = format!("s3:http://{}", listener.local_addr().unwrap());
     let remote = serde_json::json!({ "version": 1, "location": location, "access_key": "a", "secret_key": "s" });
     storage.cluster.set_key_value("remote/other", remote.to_string()).await.unwrap();

@@ -2,6 +2,7 @@
 
 use client::{Error, Object, Result};
 use futures::future::BoxFuture;
+use s3_store::objects::records::version_key;
 
 use super::Administration;
 
@@ -23,8 +24,8 @@ impl Administration {
         })
     }
 
-    /// Visits the objects of a bucket's index, without a version, and then the data objects of every version.
-    /// Reads only the index.
+    /// Visits the objects of a bucket's index, without a version, and then the data objects of every version. For
+    /// inline data, that is a leaf of the index. Reads only the index.
     pub fn visit_stored_objects<'a>(
         &'a self,
         bucket: &'a str,
@@ -45,6 +46,13 @@ impl Administration {
             let (mut page, mut outcome) = (store.versions_after(None).await?, Ok(()));
             while !page.is_empty() {
                 for (key, version) in &page {
+                    if let Some(name) = bucket.index_name().filter(|_| version.is_inline()) {
+                        let index = storage.indexes.open(&name).await?;
+                        let leaf = index.leaf_object(index.leaf_of(&version_key(key, version.position)).await?);
+                        let version_id = &version.shown_id();
+                        visit(Some(StoredVersion { key, version_id }), &storage.pools.index.object(leaf));
+                        continue;
+                    }
                     let (version_id, parts) = (&version.shown_id(), store.parts_of(key, version).await?);
                     if parts.is_none() {
                         outcome = Err(Error::damaged(format!("the index lacks parts of the key `{key}`")));

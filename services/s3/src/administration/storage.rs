@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 use s3_store::{
     attributes::STANDARD,
     encryption::{EncryptionKey, vault::VaultKey},
+    inline::{InlineOptions, OBJECT_BYTES_MAX},
     options::{DAY_MS, Options},
     queue::Next,
     storage_classes::BUILT_IN,
@@ -35,6 +36,11 @@ pub struct SharedOptions {
     /// The length of a day in lifecycle rules: one second to 24 hours. A shorter day is for tests, as it makes the
     /// rules of all buckets delete objects early.
     pub lifecycle_day: Duration,
+    /// The size up to which the data of a new object is stored in its bucket's index: 0 to 16 KiB.
+    pub inline_object_bytes: u64,
+    /// The size of the index pool, without its replicas, from which no new object is inline. With `None`, it is 128 MiB
+    /// plus 0.5 % of the pool's free space.
+    pub inline_pool_bytes: Option<u64>,
 }
 
 impl Administration {
@@ -142,7 +148,9 @@ impl Administration {
     pub async fn options(&self) -> Result<SharedOptions> {
         let options = self.gateway.storage.options.read().await?;
         let lifecycle_day = Duration::from_millis(options.lifecycle_day_ms);
-        Ok(SharedOptions { index_leaf_keys: options.leaf_keys, lifecycle_day })
+        let inline = self.gateway.storage.inlining.options.read().await?;
+        let (inline_object_bytes, inline_pool_bytes) = (inline.object_bytes, inline.pool_bytes);
+        Ok(SharedOptions { index_leaf_keys: options.leaf_keys, lifecycle_day, inline_object_bytes, inline_pool_bytes })
     }
 
     /// Replaces the shared options.
@@ -152,6 +160,17 @@ impl Administration {
             let day = new.lifecycle_day;
             let day_ms = (u64::try_from(day.as_millis()).ok().filter(|day| (1000..=DAY_MS).contains(day)))
                 .ok_or_else(|| Error::invalid(format!("invalid lifecycle day `{day:?}`: expected 1s to 24h")))?;
+            let inline = InlineOptions { object_bytes: new.inline_object_bytes, pool_bytes: new.inline_pool_bytes };
+            if inline.object_bytes > OBJECT_BYTES_MAX {
+                let bytes = inline.object_bytes;
+                return Err(Error::invalid(format!(
+                    "invalid inline_object_bytes `{bytes}`: expected 0 to {OBJECT_BYTES_MAX}"
+                )));
+            }
+            let stored = &self.gateway.storage.inlining.options;
+            if *stored.read().await? != inline {
+                stored.change(|options| Ok(std::mem::replace(options, inline))).await?;
+            }
             let set = |options: &mut Options| {
                 options.leaf_keys = new.index_leaf_keys;
                 Ok(std::mem::replace(&mut options.lifecycle_day_ms, day_ms))

@@ -275,7 +275,7 @@ impl Versions<'_> {
         }
         (version.data, version.placement, version.size) = (part.data, part.placement, part.size);
         (version.attributes, version.lock, version.access) = (attributes, lock, access);
-        version.encryption = target.object.encryption;
+        (version.encryption, version.inline) = (target.object.encryption, part.inline);
         Ok(written)
     }
 

@@ -85,7 +85,7 @@ async fn reply_early(request: &Request, source: &Found, target: &Target) -> S3Re
 impl Service {
     /// Looks up the source and evaluates the `x-amz-copy-source-if-*` conditions.
     async fn find_source(&self, request: &Request, (key, id): (&str, Option<&str>)) -> S3Result<Found> {
-        let found = self.find(request, Subject::Source, key, id).await?;
+        let found = self.find_version(request, Subject::Source, key, id, true).await?;
         encryption::check_customer(found.version.encryption.as_ref(), &request.head, Headers::CopySource)?;
         if is_modified(&request.head, "x-amz-copy-source-", &found.version)? {
             Ok(found)
@@ -132,6 +132,7 @@ impl Service {
         let class = source.attributes.storage_class.as_deref();
         Ok(self.gateway.storage.bucket_again(&target.store.bucket).await.map_err(of_store)?.versioning()
             == Versioning::Never
+            && !source.is_inline()
             && source.encryption.is_none()
             && target.object.encryption.is_none()
             && source.placement.pool == target.object.placement.pool

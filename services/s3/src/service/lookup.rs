@@ -64,6 +64,18 @@ impl Service {
         key: &str,
         id: Option<&str>,
     ) -> S3Result<Found> {
+        self.find_version(request, subject, key, id, false).await
+    }
+
+    /// With `with_data`, the lookup also reads inline data, for [`Self::open`].
+    pub(super) async fn find_version(
+        &self,
+        request: &Request,
+        subject: Subject,
+        key: &str,
+        id: Option<&str>,
+        with_data: bool,
+    ) -> S3Result<Found> {
         let bucket = match subject {
             Subject::Target => self.bucket(request).await?,
             Subject::Source => self.source_bucket(request).await?,
@@ -75,6 +87,7 @@ impl Service {
             id => id,
         };
         let version = match &id {
+            Ok(id) if with_data => store.version_with_data(key, *id).await.map_err(of_store)?,
             Ok(id) => store.version(key, *id).await.map_err(of_store)?,
             Err(_) => None,
         };

@@ -51,9 +51,9 @@ pub(crate) struct Target {
 impl Target {
     /// The object whose only data is `part`.
     pub fn object_of(&self, part: Part) -> Version {
-        let Part { data, placement, size, etag, checksum, .. } = part;
+        let Part { data, inline, placement, size, etag, checksum, .. } = part;
         let attributes = Attributes { checksum, part_sizes: Vec::new(), ..self.object.attributes.clone() };
-        Version { data, placement, size, etag, attributes, ..self.object.clone() }
+        Version { data, inline, placement, size, etag, attributes, ..self.object.clone() }
     }
 }
 
@@ -139,7 +139,11 @@ impl Service {
             body.encrypt(encryptor);
         }
         let owner = target.store.data_owner(&target.key, target.part);
-        let written = self.gateway.storage.blobs.write(placement.pool, &owner, &mut body).await?;
+        let inline_bytes_max = if target.part.is_none() { target.store.inline_bytes_max(&target.object) } else { 0 };
+        let written =
+            self.gateway.storage.blobs.write_above(inline_bytes_max, placement.pool, &owner, &mut body).await?;
+        let inline = written.inline.clone();
+        placement.pool = placement.pool.filter(|_| inline.is_none());
         let digests = match body.finish() {
             Ok(digests) => digests,
             Err(refusal) => {
@@ -150,7 +154,7 @@ impl Service {
         let etag = hex::encode(hiding.map_or(digests.md5, |key| key.etag(&digests.md5)));
         let (data, size, checksum, modified_ms) =
             (written.data, digests.size, digests.checksum, self.gateway.storage.clock.now().now_ms());
-        Ok((written, Part { number, data, placement, size, etag, modified_ms, checksum, guard: Vec::new() }))
+        Ok((written, Part { number, data, placement, size, etag, modified_ms, checksum, inline, guard: Vec::new() }))
     }
 
     /// Stores a client's upload, within the quotas.

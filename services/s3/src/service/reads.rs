@@ -95,8 +95,8 @@ impl Wanted {
 
 impl Service {
     /// Finds the version that a read names, and checks that the request has its key if that is the customer's.
-    async fn find_readable(&self, request: &Request, key: &str, id: Option<&str>) -> S3Result<Found> {
-        let found = self.find(request, Subject::Target, key, id).await?;
+    async fn find_readable(&self, request: &Request, key: &str, id: Option<&str>, with_data: bool) -> S3Result<Found> {
+        let found = self.find_version(request, Subject::Target, key, id, with_data).await?;
         encryption::check_read(&request.head)?;
         encryption::check_customer(found.version.encryption.as_ref(), &request.head, Headers::Target)?;
         Ok(found)
@@ -105,7 +105,7 @@ impl Service {
     pub(super) async fn read(&self, request: &Request, input: GetObjectInput) -> S3Result<GetObjectOutput> {
         let mut missed = None;
         for _ in 0..BEGINNINGS_MAX {
-            let found = self.find_readable(request, &input.key, input.version_id.as_deref()).await?;
+            let found = self.find_readable(request, &input.key, input.version_id.as_deref(), true).await?;
             let section = select(request, &found, Wanted { range: input.range, part: input.part_number })?;
             let envelope = found.version.encryption.as_ref();
             let key = encryption::open(envelope, &self.gateway.storage.keys, &request.head, Headers::Target).await?;
@@ -135,7 +135,7 @@ impl Service {
     }
 
     pub(super) async fn stat(&self, request: &Request, input: HeadObjectInput) -> S3Result<HeadObjectOutput> {
-        let found = self.find_readable(request, &input.key, input.version_id.as_deref()).await?;
+        let found = self.find_readable(request, &input.key, input.version_id.as_deref(), false).await?;
         let section = select(request, &found, Wanted { range: input.range, part: input.part_number })?;
         let checksum = self.shown_checksum(request, &found, &section).await?;
         set_headers(request, &found, &section)?;
@@ -172,7 +172,7 @@ impl Service {
         request: &Request,
         input: GetObjectAttributesInput,
     ) -> S3Result<GetObjectAttributesOutput> {
-        let found = self.find_readable(request, &input.key, input.version_id.as_deref()).await?;
+        let found = self.find_readable(request, &input.key, input.version_id.as_deref(), false).await?;
         let mut output = GetObjectAttributesOutput {
             last_modified: Some(timestamp(found.version.modified_ms)),
             version_id: found.shown_version(),

@@ -1,0 +1,154 @@
+//! When the data of a small object is stored in its bucket's index (decision 0500).
+//!
+//! Such data lies on the OSDs' metadata devices, and an OSD whose metadata device is full accepts no writes at all. So
+//! new objects are inline only while the index pool is below a limit. The decision is made in the background, and a
+//! request never waits for it.
+
+use std::{
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+use client::{
+    CommandArguments, Error, Object, Result,
+    classes::s3_index::{Blob, Data, Tag},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use types::{PoolId, Release};
+
+use crate::{
+    Storage,
+    objects::{Version, records::random},
+    options::Shared,
+    timers::{pause, within},
+};
+
+/// The highest value of [`InlineOptions::object_bytes`].
+pub const OBJECT_BYTES_MAX: u64 = 16 << 10;
+const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
+/// Without a quorum, a review does not end.
+const REVIEW_TIME_MAX: Duration = Duration::from_secs(30);
+/// A default metadata partition has 1 GiB plus 2 % of its disk. The automatic limit takes this much of the first part.
+const POOL_BYTES_BASE: u64 = 128 << 20;
+/// The automatic limit adds this fraction of the free space: a quarter of the second part.
+const FREE_SPACE_DIVISOR: u64 = 200;
+
+/// The record `inline` in the meta pool's object `config`, since release 4.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InlineOptions {
+    /// The size of the largest inline object, before encryption. Zero for none.
+    pub object_bytes: u64,
+    /// The size of the index pool, without its replicas, from which new objects are not inline. `None` for automatic.
+    pub pool_bytes: Option<u64>,
+}
+
+impl Default for InlineOptions {
+    fn default() -> Self {
+        Self { object_bytes: 4 << 10, pool_bytes: None }
+    }
+}
+
+/// The options, and the result of the last review.
+#[derive(Debug)]
+pub struct Inlining {
+    pub options: Shared<InlineOptions>,
+    /// Whether the upgrade gate has been found open.
+    is_supported: AtomicBool,
+    object_bytes: AtomicU64,
+}
+
+impl Inlining {
+    pub(crate) fn new(config: Object) -> Self {
+        Self { options: Shared::new(config, "inline"), is_supported: false.into(), object_bytes: 0.into() }
+    }
+
+    pub(crate) fn is_supported(&self) -> bool {
+        self.is_supported.load(Relaxed)
+    }
+}
+
+/// Describes `size` stored bytes that are attached to a version's record: a blob without stripe objects. Its tag only
+/// tells it from other data, and no writer has the id 0.
+pub(crate) fn new_data(size: u64) -> Result<Data> {
+    Ok(Data::Blob(Blob { tag: Tag { writer: 0, sequence: random()? }, size, piece_bytes: 0 }))
+}
+
+pub fn is_inline(data: Data) -> bool {
+    matches!(data, Data::Blob(Blob { piece_bytes: 0, .. }))
+}
+
+/// `free_bytes` assumes that the pool uses all OSDs, but it uses at most one for each replica of a PG.
+fn automatic_limit(free_bytes: u64, pg_replicas: u64, osds: u64) -> u64 {
+    POOL_BYTES_BASE + free_bytes / FREE_SPACE_DIVISOR / osds.max(1) * pg_replicas.min(osds)
+}
+
+impl Storage {
+    /// The size up to which the data of this new object may be inline.
+    pub(crate) fn inline_bytes_max(&self, object: &Version) -> u64 {
+        let (map, pool) = (self.cluster.map(), object.placement.pool.map_or(self.pools.data.id(), PoolId));
+        // Inline data would evade the choice of a storage class, and the quota of its pool.
+        let is_free = map.pools.get(&pool).is_some_and(|pool| pool.quota_bytes == 0 && pool.quota_objects == 0);
+        if is_free && object.attributes.storage_class.is_none() { self.inlining.object_bytes.load(Relaxed) } else { 0 }
+    }
+
+    /// Whether all OSDs and gateways know inline data. Partitions keep the gateways of release 3 out for good.
+    async fn supports_inline(&self) -> Result<bool> {
+        Ok(self.cluster.map().daemons_support(Release::FOURTH)
+            && (self.inlining.is_supported() || self.is_partitioned().await?)
+            && self.intents.gateways().await?.iter().all(|gateway| gateway.knows_inline))
+    }
+
+    /// Whether the index pool is below its limit, by the managers' statistics.
+    async fn has_room_inline(&self, limit: Option<u64>) -> Result<bool> {
+        let usage: Value = self.cluster.command_as("df", CommandArguments::new()).await?;
+        let (map, id) = (self.cluster.map(), self.pools.index.id());
+        let listed = usage["pools"].as_array().and_then(|pools| pools.iter().find(|pool| pool["id"] == id.0));
+        let sizes = listed.map(|pool| ["bytes_used", "max_avail"].map(|name| pool["stats"][name].as_u64()));
+        let (Some([Some(used), Some(free)]), Some(pool)) = (sizes, map.pools.get(&id)) else {
+            return Err(Error::not_found("`df` does not list the index pool"));
+        };
+        let (pg_replicas, osds) = (u64::from(pool.pg_num) * u64::from(pool.size), map.osds.len() as u64);
+        Ok(pool.stored_bytes(used) < limit.unwrap_or_else(|| automatic_limit(free, pg_replicas, osds)))
+    }
+
+    /// Decides up to which size new objects are inline, and returns that size.
+    pub async fn review_inlining(&self) -> Result<u64> {
+        let (mut object_bytes, mut reason) = (0, "the upgrade is not finished");
+        if self.supports_inline().await? {
+            self.inlining.is_supported.store(true, Relaxed);
+            let options = self.inlining.options.read().await?;
+            (object_bytes, reason) = if options.object_bytes == 0 || self.has_room_inline(options.pool_bytes).await? {
+                (options.object_bytes.min(OBJECT_BYTES_MAX), "the option inline_object_bytes")
+            } else {
+                (0, "the index pool has reached inline_pool_bytes")
+            };
+        }
+        if self.inlining.object_bytes.swap(object_bytes, Relaxed) != object_bytes {
+            tracing::info!(object_bytes, reason, "the size limit of inline objects has changed");
+        }
+        Ok(object_bytes)
+    }
+
+    /// Repeats the review. After a failure, the last decision stays.
+    pub(crate) async fn follow_inlining(&self) {
+        loop {
+            if let Some(Err(error)) = within(REVIEW_TIME_MAX, self.review_inlining()).await {
+                tracing::warn!(%error, "cannot decide whether small objects are stored inline");
+            }
+            pause(REVIEW_INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_automatic_limit_takes_half_a_percent_of_the_osds_that_the_pool_can_use() {
+        assert_eq!(automatic_limit(0, 48, 0), POOL_BYTES_BASE);
+        assert_eq!(automatic_limit(1200 << 30, 48, 6), POOL_BYTES_BASE + (6 << 30));
+        assert_eq!(automatic_limit(96_000 << 30, 48, 480), POOL_BYTES_BASE + (48 << 30));
+    }
+}
