@@ -10,7 +10,9 @@ use types::{BootNonce, ClientId, Epoch, ErrorKind, OsdId, PoolId, Result as Answ
 use wire::{CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest, MapShare, Message, Notification};
 
 use crate::{
-    Scenario, unchecked,
+    DirectReads, Scenario,
+    stale_reads::StaleCache,
+    unchecked,
     workload::{LOOKING_ROUNDS, Moment, Operation, Outcome, Work, Workload},
     world::{Happening, Letter, Node, Stage},
 };
@@ -42,6 +44,7 @@ struct Asked {
 struct Client {
     number: u32,
     table: Table,
+    stale_cache: Option<StaleCache>,
     map: Option<Arc<PublishedMap>>,
     subscribed_to: Option<usize>,
     wake: Option<EventKey>,
@@ -75,6 +78,7 @@ impl Clients {
         let clients = (0..scenario.clients).map(|number| Client {
             number,
             table: table(number),
+            stale_cache: (scenario.profile.direct_reads == DirectReads::Stale).then(StaleCache::default),
             map: None,
             subscribed_to: None,
             wake: None,
@@ -274,6 +278,9 @@ impl Clients {
             modified_ms: stage.wall_ms(),
             deadline: None,
         };
+        if let Some(cache) = &mut self.clients[number as usize].stale_cache {
+            cache.note_submission(&submission);
+        }
         self.tell(stage, number, Event::Submit(Box::new(submission)))
     }
 
@@ -387,7 +394,11 @@ impl Clients {
         let clock = stage.clock_of(Node::Client(number));
         client.table.handle(clock.local(stage.now()), event, &mut actions);
         while let Some((handle, read)) = client.table.next_direct_read() {
-            actions.push(Action::Complete { handle, outcome: Ok(read.finish(|chunks| chunks.concat().into())) });
+            let mut success = read.finish(|chunks| chunks.concat().into());
+            if let Some(cache) = &mut client.stale_cache {
+                success = cache.result_for(handle, success);
+            }
+            actions.push(Action::Complete { handle, outcome: Ok(success) });
         }
         if let Some(wake) = client.wake.take() {
             stage.queue.cancel(wake);

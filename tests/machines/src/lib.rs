@@ -40,6 +40,7 @@ mod run;
 mod scenario;
 mod script;
 mod situations;
+mod stale_reads;
 mod unchecked;
 mod workload;
 mod world;

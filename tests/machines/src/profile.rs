@@ -99,6 +99,8 @@ pub enum DirectReads {
     Usual,
     /// The pool is always erasure-coded, and busy clients mostly read and overwrite data.
     Many,
+    /// As [`Self::Usual`], with the planted bug of `stale_reads.rs`.
+    Stale,
 }
 
 /// A kind of world.

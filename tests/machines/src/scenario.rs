@@ -171,7 +171,7 @@ impl Scenario {
         }
         match profile.direct_reads {
             DirectReads::Off => {}
-            DirectReads::Usual => {
+            DirectReads::Usual | DirectReads::Stale => {
                 scenario.direct_read_bytes_min = random.chance(4, 5).then(|| pick(&mut random, &[1, 1, 1, 5_000]));
             }
             DirectReads::Many => (scenario.direct_read_bytes_min, scenario.operations) = (Some(1), 250),

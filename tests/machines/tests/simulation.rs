@@ -3,7 +3,7 @@
 mod scripted;
 
 use tests_kit::{count, for_each_seed_in_parallel};
-use tests_machines::{DirectReads, ERASURE_SEEDS_FROM, Profile, Report, run};
+use tests_machines::{DirectReads, ERASURE_SEEDS_FROM, Profile, Report, run, run_silently};
 use types::Seed;
 
 fn must_hold(seed: Seed, profile: &Profile) {
@@ -34,6 +34,16 @@ fn direct_reads_and_their_fallbacks_are_linearizable() {
         sum.add(&run(Seed(seed), profile).unwrap_or_else(|failure| panic!("{failure}")));
     }
     assert!(sum.direct_reads > 0 && sum.direct_read_fallbacks > 0, "{sum:?}");
+}
+
+#[test]
+fn a_planted_stale_direct_read_is_found() {
+    let sound = Profile::named("quiet").expect("there is such a profile");
+    let planted = Profile { direct_reads: DirectReads::Stale, ..*sound };
+    let failure = |seed| Some((Seed(seed), run_silently(Seed(seed), &planted).err()?));
+    let (seed, reason) = (ERASURE_SEEDS_FROM..ERASURE_SEEDS_FROM + 5).find_map(failure).expect("five seeds suffice");
+    println!("seed {seed}: {reason}");
+    must_hold(seed, sound);
 }
 
 /// Blocks rot under clients, deaths and scrubs; in the end every byte was read again and is right.
