@@ -21,6 +21,9 @@ fn summary(report: &MigrationReport, options: &MigrationOptions) -> String {
     } = report;
     let ending = match report.failed {
         _ if options.dry_run => "dry run: nothing was changed\n",
+        0 if options.cut_over && !options.buckets.is_empty() => {
+            "the cut-over is complete for the named buckets; point their clients at this cluster\n"
+        }
         0 if options.cut_over => "the cut-over is complete; point the clients at this cluster\n",
         _ => "",
     };
@@ -72,7 +75,11 @@ pub(super) async fn migrate(
     let pass = s3.migrate(&source, &options, &observe);
     let outcome = if options.cut_over {
         let is_complete = |report: &MigrationReport| report.failed == 0;
-        Box::pin(MigrationJob::suspended_for(cluster, (&source, &options.buckets), pass, is_complete)).await
+        let on_pause = |job: &str| {
+            let advice = format!("if this command is interrupted, repeat it or run `ika job resume {job}`");
+            bar.suspend(|| console.remark(&format!("pausing the job {job}; {advice}")));
+        };
+        Box::pin(MigrationJob::suspended_for(cluster, (&source, &options.buckets), pass, is_complete, on_pause)).await
     } else {
         pass.await.map(|report| (report, Vec::new()))
     };

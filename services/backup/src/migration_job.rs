@@ -86,15 +86,18 @@ impl MigrationJob {
 
     /// Runs `cut_over` while the jobs that follow the source are fenced, because a late pass would undo what clients do
     /// in the cluster. If it `is_complete`, the jobs for no other `buckets` are removed with their keys, and returned.
+    /// `on_pause` gets the name of each job, which stays paused if this future is dropped.
     pub async fn suspended_for<T>(
         cluster: &Cluster,
         (source, buckets): (&ImportSource, &[String]),
         cut_over: impl Future<Output = Result<T>>,
         is_complete: impl FnOnce(&T) -> bool,
+        on_pause: impl Fn(&str),
     ) -> Result<(T, Vec<String>)> {
         let jobs = Jobs::new(cluster);
         let suspended = following(&jobs, &Url::parse(&source.endpoint)?.origin()).await?;
         for (name, ..) in &suspended {
+            on_pause(name);
             jobs.pause_and_fence(name).await?;
         }
         let outcome = cut_over.await;

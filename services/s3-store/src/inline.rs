@@ -115,6 +115,8 @@ impl Storage {
     /// Decides up to which size new objects are inline, and returns that size.
     pub async fn review_inlining(&self) -> Result<u64> {
         let (mut object_bytes, mut reason) = (0, "the upgrade is not finished");
+        // Commands write objects too, and should not report the usual first decision.
+        let is_first = !self.inlining.is_supported();
         if self.supports_inline().await? {
             self.inlining.is_supported.store(true, Relaxed);
             let options = self.inlining.options.read().await?;
@@ -124,7 +126,7 @@ impl Storage {
                 (0, "the index pool has reached inline_pool_bytes")
             };
         }
-        if self.inlining.object_bytes.swap(object_bytes, Relaxed) != object_bytes {
+        if self.inlining.object_bytes.swap(object_bytes, Relaxed) != object_bytes && !is_first {
             tracing::info!(object_bytes, reason, "the size limit of inline objects has changed");
         }
         Ok(object_bytes)

@@ -35,6 +35,8 @@ const ANNOUNCEMENTS_MAX: usize = 65_536;
 const POOLS_MAX: usize = 256;
 /// Gateways find these pools by name. The first holds the buckets and users.
 const S3_POOLS: [&str; 3] = [".s3.meta", ".s3.index", ".s3.data"];
+/// Holds the schedules and the state of backups, mirrors and migrations.
+const JOBS_POOL: &str = ".jobs";
 
 #[derive(Debug, Clone)]
 struct Announced {
@@ -151,6 +153,9 @@ fn user(view: &View<'_>, map: &ClusterMap, pool: &Pool) -> Result<Option<String>
     }
     if has_s3_name(map, pool) || s3_pools(view)?.contains(&pool.id) {
         return Ok(Some("the buckets of S3".to_owned()));
+    }
+    if pool.name == JOBS_POOL {
+        return Ok(Some("the cluster's jobs".to_owned()));
     }
     let image = view.memory.announcements.images.iter().find(|(_, image)| image.pools.contains(&pool.id));
     Ok(image.map(|((sender, _), image)| format!("image '{}', which {sender} has open", image.name)))
