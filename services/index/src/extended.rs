@@ -164,7 +164,12 @@ impl<T: Transport> ExtendedIndex<T> {
                     return Err(Error::invalid("invalid update: expected keys of one group"));
                 }
                 Located::Reply(_, Reply::Blocked(Some(source))) => drop(objects.settle(source).await?),
-                Located::Reply(leaf, Reply::Blocked(None)) => objects.split(leaf, None).await?,
+                Located::Reply(leaf, Reply::Blocked(None)) => {
+                    // After ascending writes, the pending split moves the key and leaves this leaf full, on purpose.
+                    if objects.settle(leaf).await?.is_some_and(|header| header.high.is_none_or(|high| lowest < high)) {
+                        objects.split(leaf, None).await?;
+                    }
+                }
                 Located::Reply(..) => return Err(unexpected_reply()),
                 Located::Frozen(route) => drop(objects.settle(route.leaf).await?),
             }

@@ -4,7 +4,7 @@ use std::{cell::Cell, collections::BTreeMap, rc::Rc};
 
 use bytes::Bytes;
 use client::classes::index::{
-    AttachedRead, AttachedWrite, Attachment, ExtendedRead, ExtendedWrite, Extras, Header, decode, encode,
+    AttachedRead, AttachedWrite, Attachment, ExtendedRead, ExtendedWrite, Extras, Header, State, decode, encode,
 };
 use index::{
     ATTACHMENT_BYTES_MAX, Batch, Expectation, ExtendedIndex, Filter, Grouping, Index, Request, Settings, Transport,
@@ -222,6 +222,23 @@ fn a_late_split_leaves_the_full_leaf_of_ascending_writes_alone() {
     let full: Vec<_> = (0..66).filter_map(submit).collect();
     assert_eq!(full.len(), 3);
     full.iter().for_each(|full| now(index.split(full)));
+    assert_eq!(store.0.borrow().leaves().iter().map(|leaf| leaf.usage.keys).collect::<Vec<_>>(), [64, 2]);
+}
+
+#[test]
+fn a_blocked_writer_finishes_a_split_and_does_not_begin_another() {
+    let store = Direct::default();
+    let index = ExtendedIndex::new(store.create(Settings { leaf_keys: 64, ..Settings::default() }));
+    let submit = |number| now(index.submit(put(&format!("{number:02}"), LIVE), None)).unwrap().1;
+    let full: Vec<_> = (0..65).filter_map(submit).collect();
+    // The calls up to the beginning of the copy.
+    let crashing = now(Index::open(Crashing(store.clone(), Rc::new(Cell::new(5))), "i")).unwrap();
+    now(ExtendedIndex::new(crashing).split(&full[0]));
+    let mut leaf = store.0.borrow().leaves().remove(0);
+    let State::Copying(split) = &mut leaf.state else { panic!("the split has not begun") };
+    split.rounds = 2;
+    store.0.borrow_mut().objects.get_mut("i.0000000000000007.1").unwrap().header = encode(&Header::Leaf(leaf));
+    assert_eq!(submit(65), None);
     assert_eq!(store.0.borrow().leaves().iter().map(|leaf| leaf.usage.keys).collect::<Vec<_>>(), [64, 2]);
 }
 
