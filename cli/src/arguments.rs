@@ -20,8 +20,8 @@ pub(crate) use object::{
     BenchArguments, BenchMode, LoadGenArguments, LockCommand, LockKindArgument, ObjectArguments, ObjectCommand,
 };
 pub(crate) use s3::{S3Arguments, S3BucketCommand, S3Command, S3KeyArguments, S3KeyCommand, S3UserCommand};
-pub use values::{parse_rate, parse_size};
 use values::{parse_entity, parse_seconds};
+pub use values::{parse_rate, parse_size};
 pub(crate) use words::{Meaning, MonitorCommand, understand};
 
 const AFTER_HELP: &str = "\
