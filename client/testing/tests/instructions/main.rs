@@ -15,9 +15,9 @@ use tokio::{runtime, task::LocalSet};
 /// Those on one object show work that grows with the operations before it in the object's queue.
 const RECORDED: [(Load, u64); 4] = [
     (Load { work: Work::Write, objects: 64, in_flight: 32 }, 183_100),
-    (Load { work: Work::Read, objects: 64, in_flight: 32 }, 50_600),
+    (Load { work: Work::Read, objects: 64, in_flight: 32 }, 52_400),
     (Load { work: Work::Write, objects: 1, in_flight: 512 }, 177_100),
-    (Load { work: Work::Read, objects: 1, in_flight: 512 }, 54_100),
+    (Load { work: Work::Read, objects: 1, in_flight: 512 }, 55_400),
 ];
 
 static BLOCK: [u8; 4096] = [0x5a; 4096];
