@@ -27,7 +27,7 @@ use rustls::{
     server::AlwaysResolvesServerRawPublicKeys,
     sign::CertifiedKey,
 };
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, Join, ReadBuf};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use types::{EntityKind, Error, Result};
 
@@ -45,6 +45,16 @@ const BINDING_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
 /// Labels of the proofs within the tunnel.
 const CONNECTOR: &[u8] = b"ika 1 tunnel of the connector";
 const ACCEPTOR: &[u8] = b"ika 1 tunnel of the acceptor";
+/// Encrypted bytes per system call. By itself, rustls reads 4 KiB and writes 64 KiB at a time.
+const BUFFER_BYTES: usize = 128 << 10;
+
+/// The socket below TLS.
+type Transport = Join<BufReader<Box<dyn ReadStream>>, Box<dyn WriteStream>>;
+
+fn transport(connection: Box<dyn Connection>) -> io::Result<Transport> {
+    let (incoming, outgoing) = connection.split()?;
+    Ok(tokio::io::join(BufReader::with_capacity(BUFFER_BYTES, incoming), outgoing))
+}
 
 /// Whose sessions an acceptor wants encrypted. Clones share it; a change counts from the next handshake on.
 #[derive(Debug, Clone, Default)]
@@ -151,7 +161,7 @@ impl ServerCertVerifier for AnyKey {
 }
 
 /// What only the two ends of this tunnel know.
-fn binding(stream: &TlsStream<Box<dyn Connection>>) -> Result<[u8; 32]> {
+fn binding(stream: &TlsStream<Transport>) -> Result<[u8; 32]> {
     let exported = match stream {
         TlsStream::Client(stream) => stream.get_ref().1.export_keying_material([0; 32], BINDING_LABEL, None),
         TlsStream::Server(stream) => stream.get_ref().1.export_keying_material([0; 32], BINDING_LABEL, None),
@@ -159,21 +169,13 @@ fn binding(stream: &TlsStream<Box<dyn Connection>>) -> Result<[u8; 32]> {
     exported.map_err(|error| internal("bind a tunnel to its session", error))
 }
 
-async fn prove(
-    stream: &mut TlsStream<Box<dyn Connection>>,
-    key: &SessionKey,
-    label: &[u8],
-) -> Result<(), HandshakeError> {
+async fn prove(stream: &mut TlsStream<Transport>, key: &SessionKey, label: &[u8]) -> Result<(), HandshakeError> {
     let proof = key.seal(&[label, &binding(stream)?]);
     stream.write_all(&proof).await?;
     Ok(stream.flush().await?)
 }
 
-async fn check(
-    stream: &mut TlsStream<Box<dyn Connection>>,
-    key: &SessionKey,
-    label: &[u8],
-) -> Result<(), HandshakeError> {
+async fn check(stream: &mut TlsStream<Transport>, key: &SessionKey, label: &[u8]) -> Result<(), HandshakeError> {
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await?;
     if key.is_seal(&[label, &binding(stream)?], &proof) {
@@ -187,7 +189,7 @@ async fn check(
 pub(super) async fn connect(stream: Box<dyn Connection>, key: &SessionKey) -> Result<Stream, HandshakeError> {
     // A name is asked for and not sent.
     let name = ServerName::from(IpAddr::from(Ipv4Addr::UNSPECIFIED));
-    let mut stream = TlsStream::from(connector()?.connect(name, stream).await?);
+    let mut stream = TlsStream::from(connector()?.connect(name, transport(stream)?).await?);
     prove(&mut stream, key, CONNECTOR).await?;
     check(&mut stream, key, ACCEPTOR).await?;
     Ok(Tunnel::over(stream))
@@ -199,7 +201,7 @@ pub(super) async fn accept(
     key: &SessionKey,
     acceptor: &TlsAcceptor,
 ) -> Result<Stream, HandshakeError> {
-    let mut stream = TlsStream::from(acceptor.accept(stream).await?);
+    let mut stream = TlsStream::from(acceptor.accept(transport(stream)?).await?);
     check(&mut stream, key, CONNECTOR).await?;
     prove(&mut stream, key, ACCEPTOR).await?;
     Ok(Tunnel::over(stream))
@@ -208,15 +210,19 @@ pub(super) async fn accept(
 /// One of the two ways to use a tunnel. What is read never makes anything be written, so each direction wakes only its
 /// own task.
 #[derive(Debug)]
-struct Tunnel(Arc<Mutex<TlsStream<Box<dyn Connection>>>>);
+struct Tunnel(Arc<Mutex<TlsStream<Transport>>>);
 
 impl Tunnel {
-    fn over(stream: TlsStream<Box<dyn Connection>>) -> Stream {
+    fn over(mut stream: TlsStream<Transport>) -> Stream {
+        match &mut stream {
+            TlsStream::Client(stream) => stream.get_mut().1.set_buffer_limit(Some(BUFFER_BYTES)),
+            TlsStream::Server(stream) => stream.get_mut().1.set_buffer_limit(Some(BUFFER_BYTES)),
+        }
         let shared = Arc::new(Mutex::new(stream));
         Stream { incoming: Box::new(Self(shared.clone())), outgoing: Box::new(Self(shared)), is_encrypted: true }
     }
 
-    fn stream(&self) -> MutexGuard<'_, TlsStream<Box<dyn Connection>>> {
+    fn stream(&self) -> MutexGuard<'_, TlsStream<Transport>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -257,7 +263,7 @@ impl ReadStream for Tunnel {}
 
 impl WriteStream for Tunnel {
     fn end(&self) -> io::Result<()> {
-        self.stream().get_ref().0.end()
+        self.stream().get_ref().0.writer().end()
     }
 }
 

@@ -50,9 +50,6 @@ pub(super) trait Socket: Send {
 
 /// Both directions of a connection together, as its handshake uses it.
 pub(super) trait Connection: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin {
-    /// Ends both directions at once.
-    fn end(&self) -> io::Result<()>;
-
     /// The two directions.
     fn split(self: Box<Self>) -> io::Result<(Box<dyn ReadStream>, Box<dyn WriteStream>)>;
 }
@@ -123,10 +120,6 @@ impl<S: Socket + fmt::Debug + Unpin> WriteStream for PlainWriter<S> {
 }
 
 impl Connection for TcpStream {
-    fn end(&self) -> io::Result<()> {
-        SockRef::from(self).shutdown(Shutdown::Both)
-    }
-
     fn split(self: Box<Self>) -> io::Result<(Box<dyn ReadStream>, Box<dyn WriteStream>)> {
         let (incoming, outgoing) = self.into_split();
         Ok((Box::new(incoming), Box::new(PlainWriter(outgoing))))
@@ -134,10 +127,6 @@ impl Connection for TcpStream {
 }
 
 impl Connection for UnixStream {
-    fn end(&self) -> io::Result<()> {
-        SockRef::from(self).shutdown(Shutdown::Both)
-    }
-
     fn split(self: Box<Self>) -> io::Result<(Box<dyn ReadStream>, Box<dyn WriteStream>)> {
         let (incoming, outgoing) = local::split(*self)?;
         Ok((Box::new(incoming), Box::new(PlainWriter(outgoing))))
