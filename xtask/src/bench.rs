@@ -1,6 +1,10 @@
-//! `./dev bench`: chooses a build and a default benchmark, and runs `ika-bench` beside that build's `ika`.
+//! `./dev bench`: chooses a build and a default benchmark, and runs `ika-bench` on that build's `ika`.
 
-use std::{path::Path, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -11,13 +15,16 @@ use crate::{
 };
 
 /// With any other option, `--compare` without a command means `ladder`.
-const OPTIONS_OF_ALL: [&str; 5] = ["--compare", "--seconds", "--rounds", "--quick", "--plot"];
+const OPTIONS_OF_ALL: [&str; 9] =
+    ["--compare", "--seconds", "--rounds", "--quick", "--plot", "--unencrypted", "--keys", "--files", "--image-mib"];
+/// These benchmarks measure only other processes, so a plain build of `ika-bench` can run them.
+const EXTERNAL: [&str; 6] = ["all", "services", "tenfold", "file-work", "device-reads", "images"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Build {
     /// The programs that the tests use.
     Plain,
-    /// What `./dev package` ships: `cargo --release`.
+    /// The contents of the tarball of `./dev package`.
     Package,
     /// What `./dev release` builds.
     Pgo,
@@ -28,34 +35,47 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<()> {
     if arguments.contains(&"--help") {
         return steps::cargo(root, &["run", "--locked", "--quiet", "--bin", "ika-bench", "--", "--help"]);
     }
-    let build_release = |targets: &[&str]| {
-        steps::cargo(root, &[&["build", "--locked", "--release", SHARED_FEATURES], targets].concat())
-    };
-    let programs = match build {
+    let target = steps::target_folder()?;
+    let (bench, program, libraries) = match build {
         Build::Plain => {
             steps::cargo(root, &["build", "--locked", "--workspace", "--bins"])?;
-            steps::target_folder()?.join("debug")
+            (target.join("debug"), target.join("debug/ika"), None)
         }
         Build::Package => {
-            build_release(&["--bins", "--package=ika", "--package=ika-tests-machines", "--package=ika-bench"])?;
-            steps::target_folder()?.join("release")
+            let unpacked = unpack_package(root, &target.join("unpacked"))?;
+            let (profile, directory) =
+                if EXTERNAL.contains(&arguments[0]) { ("dev", "debug") } else { ("release", "release") };
+            steps::cargo(root, &["build", "--locked", "--profile", profile, SHARED_FEATURES, "--package=ika-bench"])?;
+            (target.join(directory), unpacked.join("bin/ika"), Some(unpacked.join("lib/ika/lib")))
         }
-        Build::Pgo => release::build(root, release::Profile::Kept)?,
+        Build::Pgo => {
+            let programs = release::build(root, release::Profile::Kept)?;
+            (programs.clone(), programs.join("ika"), None)
+        }
     };
-    let mut command = Command::new(programs.join("ika-bench"));
-    command.env("IKA_PROGRAM", programs.join("ika"));
+    let mut command = Command::new(bench.join("ika-bench"));
+    command.env("IKA_PROGRAM", program);
     if matches!(arguments[0], "images" | "services" | "all") {
-        let libraries = if build == Build::Package {
-            build_release(&["--package=ika-c"])?;
-            test_run::link_libraries(root, &programs)?
-        } else {
-            test_run::build_libraries(root)?
-        };
-        command.env("IKA_LIB_DIR", libraries);
+        command.env("IKA_LIB_DIR", libraries.map_or_else(|| test_run::build_libraries(root), Ok)?);
     }
     let status = command.args(&arguments).status().context("start ika-bench")?;
     ensure!(status.success(), "`ika-bench {}` failed", arguments.join(" "));
     Ok(())
+}
+
+/// Runs `./dev package`, which prints the tarball's path last, and replaces `directory` with the tarball's contents.
+fn unpack_package(root: &Path, directory: &Path) -> Result<PathBuf> {
+    let output = Command::new(root.join("dev")).arg("package").stderr(std::io::stderr()).output()?;
+    ensure!(output.status.success(), "`./dev package` failed");
+    let paths = String::from_utf8(output.stdout)?;
+    let tarball = paths.lines().last().context("`./dev package` printed no path")?;
+    if directory.exists() {
+        fs::remove_dir_all(directory)?;
+    }
+    fs::create_dir(directory)?;
+    let status = Command::new("tar").args(["-xf", tarball, "-C"]).arg(directory).status().context("start tar")?;
+    ensure!(status.success(), "cannot unpack {tarball}");
+    Ok(directory.to_owned())
 }
 
 /// The build, and the arguments of `ika-bench`, which begin with a command.
@@ -71,7 +91,8 @@ fn plan(mut arguments: Vec<&str>) -> Result<(Build, Vec<&str>)> {
         [true, true] => bail!("--plain and --package select different builds: expected one of them"),
         [true, false] => Build::Plain,
         [false, true] => Build::Package,
-        _ if matches!(arguments[0], "all" | "map-changes" | "tenfold" | "saturation") => Build::Package,
+        _ if matches!(arguments[0], "all" | "services" | "tenfold" | "file-work" | "device-reads") => Build::Package,
+        _ if matches!(arguments[0], "map-changes" | "saturation") => Build::Package,
         _ if matches!(arguments[0], "pauses" | "recovery" | "monitors") => Build::Plain,
         _ => Build::Pgo,
     };
@@ -90,8 +111,8 @@ mod tests {
             ("--compare --layers s3", Build::Pgo, "ladder --compare --layers s3"),
             ("--compare --rounds=3 --seconds 2", Build::Package, "all --compare --rounds=3 --seconds 2"),
             ("--plain --compare", Build::Plain, "all --compare"),
-            ("services --compare", Build::Pgo, "services --compare"),
-            ("--package services", Build::Package, "services"),
+            ("services --compare", Build::Package, "services --compare"),
+            ("--package images", Build::Package, "images"),
             ("pauses 5", Build::Plain, "pauses 5"),
             ("tenfold", Build::Package, "tenfold"),
         ] {

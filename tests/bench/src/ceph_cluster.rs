@@ -13,7 +13,13 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use nix::sys::{prctl::set_pdeathsig, signal::Signal};
+use nix::{
+    sys::{
+        prctl::set_pdeathsig,
+        signal::{Signal, kill},
+    },
+    unistd::Pid,
+};
 use serde_json::Value;
 use telemetry::clock::boot_clock_now;
 
@@ -51,20 +57,26 @@ pub(crate) struct CephCluster {
 pub(crate) struct Daemon {
     name: String,
     process: Child,
+    stop: Signal,
 }
 
 impl Daemon {
     pub fn spawn(name: &str, command: &mut Command) -> Result<Self> {
+        Self::spawn_stopped_by(Signal::SIGKILL, name, command)
+    }
+
+    pub fn spawn_stopped_by(stop: Signal, name: &str, command: &mut Command) -> Result<Self> {
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         // SAFETY: one system call, which neither allocates nor takes a lock.
-        unsafe { command.pre_exec(|| Ok(set_pdeathsig(Signal::SIGKILL)?)) };
-        Ok(Self { name: name.to_owned(), process: command.spawn().with_context(|| format!("start {name}"))? })
+        unsafe { command.pre_exec(move || Ok(set_pdeathsig(stop)?)) };
+        Ok(Self { name: name.to_owned(), process: command.spawn().with_context(|| format!("start {name}"))?, stop })
     }
 }
 
 impl Drop for Daemon {
     fn drop(&mut self) {
-        if let Err(error) = self.process.kill().and_then(|()| self.process.wait()) {
+        let sent = kill(Pid::from_raw(self.process.id().cast_signed()), self.stop);
+        if let Err(error) = sent.map_err(Into::into).and_then(|()| self.process.wait()) {
             eprintln!("bench: cannot stop {}: {error}", self.name);
         }
     }
@@ -105,6 +117,14 @@ impl CephCluster {
         let uuid = new_uuid()?;
         self.run(&format!("ceph osd new {uuid} {id}"))?;
         self.run(&format!("ceph-osd --mkfs --id {id} --osd-uuid {uuid}")).map(drop)
+    }
+
+    /// Requires secure mode from the next start on.
+    pub fn encrypt_traffic(&self) -> Result<()> {
+        let path = self.folder.join("ceph.conf");
+        let modes = ["cluster", "service", "client"].map(|role| format!("ms_{role}_mode = secure\n")).concat();
+        let settings = fs::read_to_string(&path)?.replacen("[global]\n", &format!("[global]\n{modes}"), 1);
+        fs::write(path, settings).context("write Ceph's configuration")
     }
 
     /// Says how long it took from the start of the daemons until the cluster was healthy.

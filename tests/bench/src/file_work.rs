@@ -1,6 +1,6 @@
 //! `ika-bench file-work`: everyday commands on a tree of small files, locally and on FUSE mounts.
 //!
-//! The systems take turns in every round, and ratios are computed within a round.
+//! The systems take turns in every round, and ratios are computed within a round. Cluster traffic is encrypted.
 
 use std::{
     fs,
@@ -172,6 +172,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let bytes = u64::from(options.files) * u64::from(options.file_bytes).next_multiple_of(4096);
     let devices = Devices { count: 3, gib: 1 + u32::try_from(bytes >> 29)? };
     let cluster = OwnCluster::start_with(devices, None, Transport::Tcp, &["--mons", "1"])?;
+    cluster.encrypt_traffic()?;
     let (local, mut _ceph) = (cluster.folder(), None);
     prepare(local, options)?;
     let mut systems = vec![System::new("local", local.join("local"))?];
@@ -180,6 +181,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     }
     if options.compare {
         let mut ceph = CephCluster::create(&local.join("ceph"), devices)?;
+        ceph.encrypt_traffic()?;
         ceph.start()?;
         let (mds, mut system) = (ceph.start_file_system()?, System::new("ceph-fuse", local.join("cephfs"))?);
         ceph.mount(&system.directory)?;

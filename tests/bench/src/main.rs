@@ -4,7 +4,9 @@
 //! interleaved (A B A B) and CPU time is measured, so that a busy machine affects both equally.
 
 mod ceph_cluster;
+mod comparison;
 mod crushtool;
+mod device_reads;
 mod device_writes;
 mod figures;
 mod file_work;
@@ -42,8 +44,8 @@ use options::Options;
 
 const AFTER_HELP: &str = "\
 `./dev bench` builds and measures a release with PGO. With --plain, it measures the programs that the tests use. With
---package, it measures the build of `./dev package`; this is the default for all, map-changes, tenfold and saturation.
-For pauses, recovery and monitors, the default is --plain.
+--package, it measures the output of `./dev package`; this is the default for all, services, tenfold, file-work,
+device-reads, map-changes and saturation. For pauses, recovery and monitors, the default is --plain.
 Without a command it runs `ladder`, but `./dev bench --compare` runs `all` unless an option of `ladder` or --only is given.";
 
 /// Run ika's benchmarks
@@ -61,7 +63,7 @@ enum Command {
     S3(Options),
     /// Measure a block image with fio's rbd engine, on our librbd and with --compare on Ceph's
     Images(Options),
-    /// Measure erasure coding, block images, files and S3 on a new cluster of seven OSDs (needs root and 14 GiB of disk)
+    /// Measure erasure coding, block images, files and S3 on seven OSDs, and S3 on one server (needs root and 14 GiB of disk)
     ///
     /// With --compare, also measure Ceph 20 or newer and MinIO (16 GiB more).
     Services(services::Options),
@@ -71,12 +73,19 @@ enum Command {
     FileWork(file_work::Options),
     /// Measure the time to apply map increments, by the number of OSDs
     MapChanges(map_changes::Options),
-    /// Measure S3, files and an image at one and at ten times the size, from cold caches (needs root and 16 GiB of disk)
+    /// Measure S3, files and an image at one and at ten times the size, from cold caches (needs root and 40 GiB of disk)
     Tenfold(tenfold::Options),
     /// Measure where the main thread of one OSD saturates on a memory-backed device (needs 5 GiB in /dev/shm)
     Saturation(saturation::Options),
-    /// Run services, then map-changes, tenfold and saturation with the same number of rounds
-    All(services::Options),
+    /// Count the device reads per random read on an OSD with ten million objects (needs 10 GiB of an idle disk)
+    DeviceReads(device_reads::Options),
+    /// Run services and tenfold, and report them in one table
+    All {
+        #[command(flatten)]
+        services: services::Options,
+        #[command(flatten)]
+        sizes: tenfold::Sizes,
+    },
     /// Measure 4 KiB writes and reads against the queue depth, the number of OSDs or the number of objects
     Scaling(scaling::Options),
     /// Measure the longest gap between acknowledged writes when one of three OSDs fails
@@ -115,20 +124,17 @@ fn run(command: Command) -> Result<()> {
         Command::Ladder(options) => ladder::run(&options.resolved()),
         Command::Client(options) => library::run(&options),
         Command::Images(options) => images::run(&options),
-        Command::Services(options) => services::run(&options),
+        Command::Services(options) => comparison::report(&services::measure(&options)?, &options.comparison),
         Command::FileWork(options) => file_work::run(&options),
         Command::MapChanges(options) => map_changes::run(&options),
-        Command::Tenfold(options) => tenfold::run(&options),
+        Command::Tenfold(options) => comparison::report(&tenfold::measure(&options)?, &options.comparison),
+        Command::DeviceReads(options) => device_reads::run(&options),
         Command::Saturation(options) => saturation::run(&options),
-        Command::All(options) => {
-            let rounds = ["--rounds", &options.common.rounds.to_string()];
-            services::run(&options)?;
-            println!();
-            map_changes::run(&options::parse(&rounds)?)?;
-            println!();
-            tenfold::run(&options::parse(&rounds)?)?;
-            println!();
-            saturation::run(&options::parse(&rounds)?)
+        Command::All { services, sizes } => {
+            let mut rows = services::measure(&services)?;
+            let options = tenfold::Options { sizes, rounds: services.common.rounds, comparison: services.comparison };
+            rows.extend(tenfold::measure(&options)?);
+            comparison::report(&rows, &options.comparison)
         }
         Command::Pauses(options) => Runtime::new()?.block_on(pauses::run(options)),
         Command::Recovery(options) => Runtime::new()?.block_on(recovery::run(options)),

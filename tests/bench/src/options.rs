@@ -35,6 +35,7 @@ pub(crate) fn peer_processes() -> Result<Vec<u32>> {
 }
 
 /// Parses the options of one subcommand.
+#[cfg(test)]
 pub(crate) fn parse<T: Args>(arguments: &[&str]) -> Result<T> {
     let command = T::augment_args(clap::Command::new("ika-bench").no_binary_name(true));
     Ok(T::from_arg_matches(&command.try_get_matches_from(arguments)?)?)

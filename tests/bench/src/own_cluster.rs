@@ -14,6 +14,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use serde_json::Value;
 use telemetry::clock::boot_clock_now;
 use tokio::signal::unix::{SignalKind, signal};
@@ -76,7 +77,7 @@ enum Fate {
 }
 
 impl OwnCluster {
-    /// Starts three OSDs with the program that lies beside this one; `./dev bench` has built that.
+    /// Starts three OSDs.
     pub fn start(transport: Transport) -> Result<Self> {
         Self::start_with(DEVICES_DEFAULT, None, transport, &[])
     }
@@ -97,7 +98,7 @@ impl OwnCluster {
     }
 
     fn launch(data: PathBuf, fate: Fate, devices: Devices, transport: Transport, options: &[&str]) -> Result<Self> {
-        let daemons = Daemons { program: program_directory()?.join("ika"), data, fate, is_over: Mutex::new(false) };
+        let daemons = Daemons { program: measured_program()?, data, fate, is_over: Mutex::new(false) };
         let cluster = Self { daemons: Arc::new(daemons), transport };
         end_when_interrupted(Arc::clone(&cluster.daemons))?;
         let (osds, size) = (devices.count.to_string(), format!("{}G", devices.gib));
@@ -122,6 +123,17 @@ impl OwnCluster {
         let begun = boot_clock_now();
         self.resume()?;
         Ok(boot_clock_now().since(begun))
+    }
+
+    /// Encrypts the cluster's traffic, as `ika init` does. Open sessions follow within seconds.
+    pub fn encrypt_traffic(&self) -> Result<()> {
+        let set = |name| self.ika(&["config", "set", "global", name, "secure"]).map(drop);
+        ["ms_service_mode", "ms_cluster_mode"].into_iter().try_for_each(set)
+    }
+
+    /// Devices bypass the page cache, but the OSDs' databases do not.
+    pub fn evict_from_page_cache(&self) -> Result<()> {
+        evict(self.folder()).context("evict the cluster's files from the page cache")
     }
 
     /// Stops the daemons and keeps their data.
@@ -226,8 +238,27 @@ impl Daemons {
     }
 }
 
-/// The directory of this program, which also holds the `ika` that is measured.
-fn program_directory() -> Result<PathBuf> {
+/// The program that `./dev bench` names in `IKA_PROGRAM`, or else the `ika` beside this one.
+pub(crate) fn measured_program() -> Result<PathBuf> {
+    env::var_os("IKA_PROGRAM").map_or_else(|| Ok(program_directory()?.join("ika")), |path| Ok(path.into()))
+}
+
+fn evict(directory: &Path) -> Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            evict(&entry.path())?;
+        } else if entry.file_type()?.is_file() {
+            let file = fs::File::open(entry.path())?;
+            file.sync_data()?;
+            posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
+        }
+    }
+    Ok(())
+}
+
+/// The directory of this program, below which clusters are created.
+pub(crate) fn program_directory() -> Result<PathBuf> {
     let own = env::current_exe().context("find the target directory")?;
     Ok(own.parent().context("the program has no parent directory")?.to_owned())
 }

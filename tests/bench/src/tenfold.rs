@@ -5,70 +5,79 @@
 
 mod workloads;
 
-use std::{fs, path::Path};
-
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::{Args, value_parser};
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use telemetry::ProcessStatistics;
 
 use crate::{
-    figures::{Spread, number, spread_cell},
+    comparison::{self, IKA, Row},
     own_cluster::{Devices, OwnCluster, Transport},
 };
 use workloads::DataSet;
 
-const FACTORS: [u32; 2] = [1, 10];
-const TARGET_PERCENT: f64 = 80.0;
+/// The peer of the larger cluster.
+const SMALLER: &str = "ika, a tenth";
+const FACTORS: [(&str, u32); 2] = [(SMALLER, 1), (IKA, 10)];
+const TARGET: f64 = 0.8;
 /// Each with the prefix of its daemons' names.
-const DAEMONS: [(&str, &str); 3] = [("Largest OSD", "osd."), ("S3 gateway", "s3."), ("MDS", "mds.")];
+const DAEMONS: [(&str, &str); 3] = [("largest OSD", "osd."), ("S3 gateway", "s3."), ("MDS", "mds.")];
+
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Sizes {
+    /// Put this many keys into the smaller bucket
+    #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u32).range(10..=1_000_000))]
+    keys: u32,
+    /// Put this many files into the smaller directory
+    #[arg(long, default_value_t = 30_000, value_parser = value_parser!(u32).range(10..=1_000_000))]
+    files: u32,
+    /// Give the smaller image this many MiB
+    #[arg(long, default_value_t = 200, value_parser = value_parser!(u32).range(4..=1_000_000))]
+    image_mib: u32,
+}
 
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Options {
-    /// Put this many keys into the smaller bucket
-    #[arg(long, default_value_t = 4000, value_parser = value_parser!(u32).range(10..=1_000_000))]
-    keys: u32,
-    /// Put this many files into the smaller directory
-    #[arg(long, default_value_t = 1500, value_parser = value_parser!(u32).range(10..=1_000_000))]
-    files: u32,
-    /// Give the smaller image this many MiB
-    #[arg(long, default_value_t = 100, value_parser = value_parser!(u32).range(4..=1_000_000))]
-    image_mib: u32,
+    #[command(flatten)]
+    pub sizes: Sizes,
     /// Repeat all measurements this many times
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..))]
-    rounds: u32,
+    pub rounds: u32,
+    #[command(flatten)]
+    pub comparison: comparison::Options,
 }
 
-/// Named values, in the same order in every round.
-type Values = Vec<(String, f64)>;
-
-pub(crate) fn run(options: &Options) -> Result<()> {
-    // Both clusters get the same devices, because the size of the journal depends on the device.
-    let data_mib = FACTORS[1] * (options.image_mib + options.keys / 256);
-    let devices = Devices { count: 3, gib: (data_mib * 5 / 4 + 512).div_ceil(1024) };
+pub(crate) fn measure(options: &Options) -> Result<Vec<Row>> {
+    let sizes = &options.sizes;
     let mut sets = Vec::new();
-    for factor in FACTORS {
+    for (name, factor) in FACTORS {
         eprintln!("bench: filling the cluster of size {factor}×");
+        // From 4 GiB on, the journal has its full size.
+        let data_mib = factor * (sizes.image_mib + sizes.keys / 256);
+        let devices = Devices { count: 3, gib: (data_mib * 5 / 4 + 512).div_ceil(1024).max(4) };
         let cluster = OwnCluster::start_with(devices, None, Transport::Tcp, &["--mons", "1"])?;
-        let set = DataSet { cluster, options, factor };
+        if !options.comparison.unencrypted {
+            cluster.encrypt_traffic()?;
+        }
+        let set = DataSet { cluster, sizes, factor };
         set.fill()?;
         flush_and_stop(&set.cluster)?;
-        sets.push(set);
+        sets.push((name, set));
     }
-    let (mut rates, mut memory) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+    let mut rows: Vec<Row> =
+        workloads::names(sizes).into_iter().map(|name| Row::new(name, &[(SMALLER, Some(TARGET))])).collect();
     for round in 0..options.rounds {
-        for (side, set) in sets.iter().enumerate() {
-            eprintln!("bench: round {round}: size {}×", set.factor);
-            evict(set.cluster.folder()).context("evict the cluster's files from the page cache")?;
+        for (name, set) in &sets {
+            set.cluster.evict_from_page_cache()?;
             set.cluster.resume()?;
-            rates[side].push(set.measure(round)?);
-            memory[side].push(peak_memory(&set.cluster)?);
+            for (row, sample) in rows.iter_mut().zip(set.measure(round)?) {
+                row.add(name, sample);
+            }
+            eprintln!("bench: peak resident memory at {}×: {}", set.factor, peak_memory(&set.cluster)?);
             flush_and_stop(&set.cluster)?;
         }
     }
-    println!("{}", table("Operations per second (size at 1×)", &rates, Some(TARGET_PERCENT)));
-    print!("{}", table("Peak resident memory, MiB", &memory, None));
-    sets.into_iter().try_for_each(|set| set.cluster.end())
+    sets.into_iter().try_for_each(|(_, set)| set.cluster.end())?;
+    Ok(rows)
 }
 
 fn flush_and_stop(cluster: &OwnCluster) -> Result<()> {
@@ -76,54 +85,13 @@ fn flush_and_stop(cluster: &OwnCluster) -> Result<()> {
     cluster.stop()
 }
 
-/// Devices bypass the page cache, but the OSDs' databases do not.
-fn evict(directory: &Path) -> Result<()> {
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            evict(&entry.path())?;
-        } else if entry.file_type()?.is_file() {
-            let file = fs::File::open(entry.path())?;
-            file.sync_data()?;
-            posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
-        }
-    }
-    Ok(())
-}
-
-fn peak_memory(cluster: &OwnCluster) -> Result<Values> {
+fn peak_memory(cluster: &OwnCluster) -> Result<String> {
     let largest = |(name, prefix): (&str, &str)| {
         let mut bytes = 0;
         for process in cluster.processes(prefix)? {
             bytes = ProcessStatistics::of_process(process)?.resident_bytes_peak.max(bytes);
         }
-        Ok((name.to_owned(), number(bytes) / number(1 << 20)))
+        Ok(format!("{name} {} MiB", bytes >> 20))
     };
-    DAEMONS.into_iter().map(largest).collect()
-}
-
-/// Percentages are taken within a round, and are bold if no round reached the target.
-fn table(title: &str, [small, large]: &[Vec<Values>; 2], target: Option<f64>) -> String {
-    let mut lines = vec![format!("| {title} | 1× | 10× | 10× as % of 1× |"), "| --- | ---: | ---: | ---: |".to_owned()];
-    for (row, (name, _)) in small[0].iter().enumerate() {
-        let [small, large] = [small, large].map(|rounds| rounds.iter().map(|round| round[row].1));
-        let percent = small.clone().zip(large.clone()).map(|(small, large)| 100.0 * large / small);
-        let percent = Spread::of(percent).map_or("–".to_owned(), |spread| spread.against(target));
-        lines.push(format!("| {name} | {} | {} | {percent} |", spread_cell(small), spread_cell(large)));
-    }
-    lines.join("\n") + "\n"
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn percentages_are_taken_within_a_round_and_a_miss_is_bold() {
-        let rounds = [[200.0, 400.0, 800.0], [150.0, 100.0, 400.0]]
-            .map(|rates| rates.map(|rate| vec![("GET".to_owned(), rate)]).to_vec());
-        let row = "| GET | 400 (200–800) | 150 (100–400) | **50.0 (25.0–75.0)** |";
-        assert_eq!(table("Rate", &rounds, Some(80.0)).lines().last(), Some(row));
-        assert!(!table("Rate", &rounds, Some(75.0)).contains("**"));
-    }
+    Ok(DAEMONS.into_iter().map(largest).collect::<Result<Vec<_>>>()?.join(", "))
 }

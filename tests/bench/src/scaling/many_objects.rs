@@ -4,7 +4,7 @@
 //! The others begin as a name and an attribute, which is all that the metadata grows by. Writes go to any object, reads to
 //! those that had data from the beginning, which lie evenly among all: objects are kept in the order of their names' hashes.
 
-use std::{cell::RefCell, time::Duration};
+use std::{cell::RefCell, ops::Range, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -19,13 +19,14 @@ use crate::{
 };
 
 /// Objects with data: more than an OSD remembers the places of with its usual memory.
-pub(super) const WITH_DATA_MAX: u32 = 1_000_000;
+pub(crate) const WITH_DATA_MAX: u32 = 1_000_000;
 const DATA: Bytes = Bytes::from_static(&[0x5a; 4096]);
 /// What the others have.
 const ATTRIBUTE: Bytes = Bytes::from_static(&[0x5a; 16]);
 
 /// Objects made at once: enough for both sides never to wait for each other.
 const FILLING_IN_FLIGHT: usize = 256;
+const READS_IN_FLIGHT: usize = 32;
 /// Objects after which it is written down how far the filling came.
 const STRETCH: u32 = 50_000;
 /// The object that says it.
@@ -67,6 +68,18 @@ pub(crate) async fn fill(pool: &Pool, objects: u32) -> Result<()> {
     Ok(())
 }
 
+/// Reads and checks each of these objects, which must have data.
+pub(crate) async fn read_each(pool: &Pool, numbers: Range<u32>) -> Result<()> {
+    stream::iter(numbers).map(|number| read(pool, number)).buffer_unordered(READS_IN_FLIGHT).try_collect().await
+}
+
+async fn read(pool: &Pool, number: u32) -> Result<()> {
+    let object = pool.object(name_of(number));
+    let data = object.read(0..DATA.len() as u64).await?;
+    ensure!(data == DATA, "`{}` does not contain the data that was written", object.name());
+    Ok(())
+}
+
 /// Keeps operations in flight for so long, each on one of so many objects.
 pub(crate) async fn keep_busy(pool: &Pool, way: Way, objects: u32, depth: u32, time: Duration) -> Result<Figures> {
     let begun = boot_clock_now();
@@ -76,17 +89,15 @@ pub(crate) async fn keep_busy(pool: &Pool, way: Way, objects: u32, depth: u32, t
     let workers = (0..depth).map(async |_| {
         let mut latencies = Vec::new();
         while boot_clock_now().since(begun) < time {
-            let object = pool.object(name_of(draw()?));
-            let sent = boot_clock_now();
+            let (number, sent) = (draw()?, boot_clock_now());
             if way == Way::Write {
-                object.write_full(DATA).await?;
+                pool.object(name_of(number)).write_full(DATA).await?;
             } else {
-                let data = object.read(0..DATA.len() as u64).await?;
-                ensure!(data == DATA, "`{}` does not contain the data that was written", object.name());
+                read(pool, number).await?;
             }
             latencies.push(boot_clock_now().since(sent));
         }
-        Ok(latencies)
+        anyhow::Ok(latencies)
     });
     let latencies = try_join_all(workers).await?.concat();
     Ok(figures(latencies, boot_clock_now().since(begun)))

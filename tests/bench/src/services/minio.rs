@@ -1,4 +1,4 @@
-//! A MinIO server with a 4+2 erasure set on six directories.
+//! A MinIO server on local directories.
 
 use std::{
     net::{Ipv4Addr, TcpStream},
@@ -15,7 +15,15 @@ use crate::{
     s3::{Service, load},
 };
 
+pub(super) const NAME: &str = "MinIO";
 pub(super) const PROGRAM: Packaged = Packaged { program: "minio", package: "minio-server (from conda-forge)" };
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Layout {
+    OneDrive,
+    /// A 4+2 erasure set on six directories.
+    Erasure,
+}
 
 /// The server stops when this is dropped.
 pub(super) struct Minio {
@@ -24,16 +32,20 @@ pub(super) struct Minio {
 }
 
 impl Minio {
-    pub fn start(directory: &Path) -> Result<Self> {
+    pub fn start(directory: &Path, layout: Layout) -> Result<Self> {
         let (host, secret) = (format!("{}:{}", Ipv4Addr::LOCALHOST, free_port()?), new_uuid()?);
         let mut command = Command::new(PROGRAM.program);
-        command.args(["server", "--address", &host]).arg(directory.join("{1...6}"));
+        command.args(["server", "--address", &host]);
+        match layout {
+            Layout::OneDrive => command.arg(directory),
+            Layout::Erasure => command.arg(directory.join("{1...6}")).env("MINIO_STORAGE_CLASS_STANDARD", "EC:2"),
+        };
         command.env("MINIO_ROOT_USER", "bench").env("MINIO_ROOT_PASSWORD", &secret);
         // MINIO_CI_CD allows drives on the root file system.
-        command.env("MINIO_STORAGE_CLASS_STANDARD", "EC:2").env("MINIO_CI_CD", "1");
+        command.env("MINIO_CI_CD", "1");
         command.envs(["MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"].map(|name| (name, "off")));
         let server = Daemon::spawn("minio", &mut command)?;
-        let service = Service::new("MinIO", &format!("http://{host}"), "us-east-1", "bench", &secret)?;
+        let service = Service::new(NAME, &format!("http://{host}"), "us-east-1", "bench", &secret)?;
         wait_until("MinIO serves", || {
             TcpStream::connect(&host)?;
             load::block_on(load::make_bucket(&service, BUCKET))

@@ -13,13 +13,13 @@ use telemetry::clock::boot_clock_now;
 
 use super::{
     DEVICES, files,
-    report::Sample,
-    workloads::{BUCKET, Kind, LARGE_WRITES},
+    workloads::{BUCKET, CEPH, Kind, LARGE_WRITES},
 };
 use crate::{
     ceph_cluster::{CephCluster, Daemon, wait_until},
+    comparison::{IKA, Sample},
     device_writes::settle,
-    figures::{number, number_at},
+    figures::number_at,
     fio::Fio,
     own_cluster::OwnCluster,
     program::output_of,
@@ -73,8 +73,8 @@ impl<'a> System<'a> {
 
     pub fn name(&self) -> &'static str {
         match self.cluster {
-            Cluster::Own(_) => "ika",
-            Cluster::Ceph(_) => "Ceph",
+            Cluster::Own(_) => IKA,
+            Cluster::Ceph(_) => CEPH,
         }
     }
 
@@ -193,11 +193,9 @@ impl<'a> System<'a> {
     /// The time includes an fsync of the root directory, which waits for its buffered metadata.
     fn files(&self, work: files::Work) -> Result<Sample> {
         let begun = boot_clock_now();
-        let files::Done { operations, mut latencies } = work(&self.mount_point)?;
+        let files::Done { operations, latencies } = work(&self.mount_point)?;
         fs::File::open(&self.mount_point)?.sync_all()?;
-        let rate = number(operations as u64) / boot_clock_now().since(begun).as_secs_f64();
-        latencies.sort_by(f64::total_cmp);
-        Ok(Sample { rate, p99_ms: latencies.get(latencies.len() * 99 / 100).copied().unwrap_or(f64::NAN) })
+        Ok(Sample::of(operations, boot_clock_now().since(begun), latencies))
     }
 
     /// Each workload gets a new mount, so that none is served from a client's cache.

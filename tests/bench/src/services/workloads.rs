@@ -6,12 +6,16 @@ use anyhow::Result;
 use hyper::Method;
 use telemetry::clock::boot_clock_now;
 
-use super::{files, report::Sample};
-use crate::s3::{
-    Service,
-    load::{self, End, Load, Order},
+use super::{files, minio};
+use crate::{
+    comparison::{Row, Sample},
+    s3::{
+        Service,
+        load::{self, End, Load, Order},
+    },
 };
 
+pub(super) const CEPH: &str = "Ceph";
 pub(super) const BUCKET: &str = "bench";
 
 /// A workload's name and unit, and the targets for ika's rate as multiples of Ceph's and MinIO's.
@@ -20,6 +24,12 @@ pub(super) struct Goal {
     pub name: &'static str,
     pub ceph: Option<f64>,
     pub minio: Option<f64>,
+}
+
+impl Goal {
+    pub fn row(self) -> Row {
+        Row::new(self.name, &[(CEPH, self.ceph), (minio::NAME, self.minio)])
+    }
 }
 
 pub(super) enum Kind {
@@ -93,14 +103,14 @@ pub(super) const REBUILD: Goal = goal("EC: rebuild one OSD, MiB/s", 3.0);
 pub(super) const WORKLOADS: [&[(Goal, Kind)]; 4] = [
     &[
         (goal("EC: 4 KiB overwrite, depth 32", 5.0), erasure(SMALL_WRITES)),
-        (goal("EC: 4 KiB read, depth 32", 4.0), erasure(SMALL_READS)),
+        (goal("EC: 4 KiB read, depth 32", 5.0), erasure(SMALL_READS)),
         (goal("EC: 4 MiB write, depth 4", 2.0), erasure(LARGE_WRITES)),
         (goal("EC: 4 MiB read, depth 4", 2.0), erasure(LARGE_READS)),
     ],
     &[
         (goal("Block: 4 KiB write, depth 32", 6.0), replicated(SMALL_WRITES)),
         (goal("Block: 4 KiB read, depth 32", 4.0), replicated(SMALL_READS)),
-        (goal("Block: 4 KiB write, depth 1", 4.0), replicated("--rw=randwrite --bs=4k --iodepth=1")),
+        (goal("Block: 4 KiB write, depth 1", 3.0), replicated("--rw=randwrite --bs=4k --iodepth=1")),
         (untargeted("Objects: 4 KiB write, depth 32"), Kind::Objects { job: SMALL_WRITES }),
     ],
     &[
@@ -111,10 +121,12 @@ pub(super) const WORKLOADS: [&[(Goal, Kind)]; 4] = [
         (goal("File: sequential write, 1 MiB", 1.5), Kind::LargeFile { job: "--rw=write --end_fsync=1" }),
         (goal("File: sequential read, 1 MiB", 1.5), Kind::LargeFile { job: "--rw=read" }),
     ],
-    &[
-        s3("S3: 4 KiB PUT", [10.0, 3.0], true, 4 << 10, 1500),
-        s3("S3: 4 KiB GET", [6.0, 3.0], false, 4 << 10, 1500),
-        s3("S3: 4 MiB PUT", [2.0, 1.2], true, 4 << 20, 96),
-        s3("S3: 4 MiB GET", [2.0, 1.2], false, 4 << 20, 96),
-    ],
+    S3_WORKLOADS,
+];
+
+pub(super) const S3_WORKLOADS: &[(Goal, Kind)] = &[
+    s3("S3: 4 KiB PUT", [10.0, 3.0], true, 4 << 10, 1500),
+    s3("S3: 4 KiB GET", [6.0, 3.0], false, 4 << 10, 1500),
+    s3("S3: 4 MiB PUT", [2.0, 1.5], true, 4 << 20, 96),
+    s3("S3: 4 MiB GET", [2.0, 1.0], false, 4 << 20, 96),
 ];
