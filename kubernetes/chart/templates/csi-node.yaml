@@ -25,7 +25,8 @@ spec:
       {{- /* A mount must see its callers to tell a fatal signal from one that a program handles. */}}
       hostPID: {{ $isMounter }}
       priorityClassName: system-node-critical
-      terminationGracePeriodSeconds: 40
+      {{- /* A stopping mounter or node service waits up to a minute for the other to hold the file mounts. */}}
+      terminationGracePeriodSeconds: 100
       imagePullSecrets: {{ toJson $.Values.imagePullSecrets }}
       nodeSelector: {{ toJson $.Values.csi.nodeSelector }}
       tolerations: {{ toJson $.Values.csi.tolerations }}

@@ -3,9 +3,12 @@
 //!
 //! A connection carries one [`Label`] in each direction. A request with descriptors stores them. A request without
 //! fetches them, or closes them if they are from another build.
+//!
+//! A mount ends when no process holds it. Therefore a stopping keeper stays until a worker has deposited each mount
+//! again, and does not confirm those deposits, so that a stopping worker waits for the next keeper.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     io::{self, IoSlice, IoSliceMut},
     os::{
         fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd},
@@ -23,13 +26,17 @@ use nix::{
 use prost::Message;
 use tokio::{
     task::spawn_blocking,
-    time::{Instant, sleep_until},
+    time::{Instant, sleep_until, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
-use crate::{Socket, fault::Result};
+use crate::Socket;
 
 /// The keeper's socket, within the state directory.
 pub(crate) const SOCKET: &str = "keeper.sock";
+/// How long a stopping keeper or worker waits for another process to hold its mounts.
+pub(crate) const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const HANDOVER_POLL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(5);
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
 const LABEL_BYTES_MAX: usize = 1024;
@@ -87,30 +94,64 @@ pub(crate) async fn exchange(
 }
 
 /// Only the error condition of an unmounted device ends a poll for no events.
-fn is_mounted([device, _]: &Descriptors) -> bool {
+pub(crate) fn is_mounted([device, _]: &Descriptors) -> bool {
     poll(&mut [PollFd::new(device.as_fd(), PollFlags::empty())], PollTimeout::ZERO) != Ok(1)
 }
 
-/// Serves until the future is dropped.
-pub(crate) async fn serve(socket: Socket) -> Result<()> {
-    let mut kept: HashMap<String, (Label, Descriptors)> = HashMap::new();
-    loop {
-        let served = async {
-            let stream = socket.0.accept().await?.0.into_std()?;
-            let (request, stream) = spawn_blocking(move || (receive(&stream), stream)).await?;
-            let (label, descriptors) = request?;
-            if let Some(descriptors) = descriptors.filter(is_mounted) {
-                kept.insert(label.mount.clone(), (label.clone(), descriptors));
-            }
-            kept.retain(|mount, (own, held)| is_mounted(held) && (*mount != label.mount || own.build == label.build));
-            match kept.get(&label.mount) {
-                Some((label, descriptors)) => send(&stream, label, Some(descriptors)),
-                None => send(&stream, &label, None),
-            }
-        };
-        if let Err(error) = served.await {
+#[derive(Default)]
+struct Keeper {
+    /// By `MAJOR:MINOR`.
+    kept: HashMap<String, (Label, Descriptors)>,
+    is_stopping: bool,
+    /// The mounts that a running worker has deposited since the keeper began to stop.
+    handed_over: HashSet<String>,
+}
+
+impl Keeper {
+    async fn handle(&mut self, accepted: io::Result<tokio::net::UnixStream>) {
+        if let Err(error) = async { self.reply(accepted?.into_std()?).await }.await {
             tracing::warn!(%error, "cannot exchange the descriptors of a mount");
             sleep_until(Instant::now() + FAILURE_PAUSE).await;
+        }
+    }
+
+    async fn reply(&mut self, stream: UnixStream) -> io::Result<()> {
+        let (request, stream) = spawn_blocking(move || (receive(&stream), stream)).await?;
+        let (label, descriptors) = request?;
+        let is_handover = self.is_stopping && descriptors.is_some();
+        if let Some(descriptors) = descriptors.filter(is_mounted) {
+            self.kept.insert(label.mount.clone(), (label.clone(), descriptors));
+        }
+        self.kept.retain(|mount, (own, held)| is_mounted(held) && (*mount != label.mount || own.build == label.build));
+        match self.kept.get(&label.mount).filter(|_| !is_handover) {
+            Some((label, descriptors)) => send(&stream, label, Some(descriptors))?,
+            None => send(&stream, &label, None)?,
+        }
+        self.handed_over.extend(is_handover.then_some(label.mount));
+        Ok(())
+    }
+
+    /// The number of mounts that may have no other holder.
+    fn count_at_risk(&self) -> usize {
+        self.kept.iter().filter(|(mount, (_, held))| !self.handed_over.contains(*mount) && is_mounted(held)).count()
+    }
+}
+
+/// Serves until `stop` is cancelled, and then until workers hold all mounts or [`HANDOVER_TIMEOUT`] has passed.
+pub(crate) async fn serve(socket: Socket, stop: &CancellationToken) {
+    let accept = async || socket.0.accept().await.map(|(stream, _)| stream);
+    let mut keeper = Keeper::default();
+    while let Some(accepted) = stop.run_until_cancelled(accept()).await {
+        keeper.handle(accepted).await;
+    }
+    keeper.is_stopping = true;
+    let deadline = Instant::now() + HANDOVER_TIMEOUT;
+    while let mounts @ 1.. = keeper.count_at_risk() {
+        if Instant::now() > deadline {
+            return tracing::error!(mounts, "no mounter has taken the mounts; recreate the pods that use them");
+        }
+        if let Ok(accepted) = timeout(HANDOVER_POLL, accept()).await {
+            keeper.handle(accepted).await;
         }
     }
 }

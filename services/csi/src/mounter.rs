@@ -45,8 +45,8 @@ const STATE_EXTENSION: &str = "staging-1";
 const RESUME_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the workers of file volumes are checked.
 const WORKER_POLL: Duration = Duration::from_millis(500);
-/// Time for all volumes to write back their data at shutdown.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
+/// Time for all volumes to hand over their mounts and write back their data at shutdown.
+const SHUTDOWN_TIMEOUT: Duration = keeper::HANDOVER_TIMEOUT.saturating_add(Duration::from_secs(25));
 
 #[derive(Clone)]
 enum Server {
@@ -59,6 +59,8 @@ struct Slot {
     staging: Staging,
     /// The error says why the volume is not served.
     server: Result<Server>,
+    /// A worker that cannot serve the volume yet. It may be the only holder of the mount.
+    waiting: Option<Arc<Share>>,
 }
 
 /// Serves the volumes that are staged on this host.
@@ -84,7 +86,7 @@ impl Mounter {
             match fs::read(&path).map_err(Fault::io("read it")).and_then(|bytes| decode::<Staging>(bytes.into())) {
                 Ok(staging) => {
                     let server = Err(Fault::new(Code::Unavailable, "the mounter has restarted and is resuming it"));
-                    slots.insert(staging.volume.clone(), Slot { staging, server });
+                    slots.insert(staging.volume.clone(), Slot { staging, server, waiting: None });
                 }
                 Err(error) => tracing::error!(file = %path.display(), %error, "cannot resume a volume"),
             }
@@ -177,18 +179,34 @@ impl Mounter {
     }
 
     async fn launch(&self, staging: Staging) -> Result<Server> {
+        let mut waiting = None;
         let server = if staging.is_block {
             Device::start(self.config.clone(), staging.clone()).await.map(|device| Server::Device(Arc::new(device)))
         } else {
-            Share::start(self.config.clone(), self.processes.as_ref(), staging.clone())
-                .await
-                .map(|share| Server::Share(Arc::new(share)))
+            let mounted = async {
+                let share = self.worker(&staging).await?;
+                let mounted = share.mount().await;
+                if mounted.as_ref().is_err_and(|fault| fault.code != Code::NotFound) && share.is_mounted() != Ok(false)
+                {
+                    waiting = Some(Arc::clone(&share));
+                }
+                mounted.map(|()| Server::Share(share))
+            };
+            mounted.await
         };
         if server.is_ok() {
             tracing::info!(volume = staging.volume, "serving a volume");
         }
-        self.slots().insert(staging.volume.clone(), Slot { staging, server: server.clone() });
+        self.slots().insert(staging.volume.clone(), Slot { staging, server: server.clone(), waiting });
         server
+    }
+
+    /// The waiting worker of a file volume, or else a new one.
+    async fn worker(&self, staging: &Staging) -> Result<Arc<Share>> {
+        match self.slot(&staging.volume).and_then(|slot| slot.waiting).filter(|share| share.is_for(staging)) {
+            Some(share) => Ok(share),
+            None => Share::start(self.config.clone(), self.processes.as_ref(), staging.clone()).await.map(Arc::new),
+        }
     }
 
     async fn start(&self, staging: Staging) -> Result<Report> {

@@ -9,7 +9,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures::FutureExt;
+use nix::errno::Errno;
 use tokio::time::{Instant, interval};
+use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use crate::{
@@ -128,11 +131,9 @@ impl Node {
         if self.driver.kind == Kind::Block {
             return socket.serve(Arc::new(self), shutdown).await;
         }
-        let keeper = keeper::serve(Socket::bind(&self.keeper.to_string_lossy())?);
-        tokio::select! {
-            served = socket.serve(Arc::new(self), shutdown) => served,
-            kept = keeper => kept,
-        }
+        let (keeper, stopped) = (Socket::bind(&self.keeper.to_string_lossy())?, CancellationToken::new());
+        let served = socket.serve(Arc::new(self), shutdown).inspect(|_| stopped.cancel());
+        tokio::join!(served, keeper::serve(keeper, &stopped)).0
     }
 
     /// Fails with `NotFound` if the volume is not staged.
@@ -382,7 +383,10 @@ async fn bind_read_only(source: &Path, target: &Path, flags: &str, is_file: bool
 }
 
 fn file_system_usage(point: &Path) -> Result<Vec<VolumeUsage>, String> {
-    let found = nix::sys::statvfs::statvfs(point).map_err(|errno| format!("statvfs failed: {}", errno.desc()))?;
+    let found = nix::sys::statvfs::statvfs(point).map_err(|errno| match errno {
+        Errno::ENOTCONN => "the mount has ended, because no process held it; recreate the pod".to_owned(),
+        errno => format!("statvfs failed: {}", errno.desc()),
+    })?;
     let usage = |unit, scale: u64, total: u64, free: u64, available: u64| {
         let [available, total, used] =
             [available, total, total.saturating_sub(free)].map(|count| signed(count.saturating_mul(scale)));

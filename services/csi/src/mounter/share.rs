@@ -64,7 +64,7 @@ async fn outcome(channel: &mut UnixStream) -> Result<()> {
 }
 
 impl Share {
-    /// Mounts the volume, or continues its mount. Without `processes`, the worker is a task.
+    /// Starts a worker that waits for [`Self::mount`]. Without `processes`, the worker is a task.
     pub async fn start(config: ConfigSource, processes: Option<&Processes>, staging: Staging) -> Result<Self> {
         let (mut channel, theirs) = UnixStream::pair().map_err(Fault::io("create a socket pair"))?;
         let ended = CancellationToken::new();
@@ -86,8 +86,17 @@ impl Share {
         let keeper = processes.map(|processes| processes.keeper.display().to_string());
         let assignment = Assignment { staging, keeper };
         worker::send(&mut channel, &assignment).await.map_err(Fault::io("write to the worker"))?;
-        outcome(&mut channel).await?;
         Ok(Self { staging: assignment.staging, channel: Mutex::new(channel), ended })
+    }
+
+    /// Mounts the volume, or continues its mount. May be repeated after a failure.
+    pub async fn mount(&self) -> Result<()> {
+        self.command(worker::MOUNT).await
+    }
+
+    /// Whether the worker is running, and is the one for `staging`.
+    pub fn is_for(&self, staging: &Staging) -> bool {
+        !self.ended.is_cancelled() && self.staging == *staging
     }
 
     pub fn is_mounted(&self) -> Result<bool> {

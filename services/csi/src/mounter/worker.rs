@@ -1,6 +1,7 @@
 //! Serves one file volume as a FUSE mount on its staging path, normally as a process of its own.
 //!
-//! The mounter sends an [`Assignment`] and then single-byte commands. The worker replies to each with a [`Reply`].
+//! The mounter sends an [`Assignment`] and then single-byte commands. The worker replies to each command with a
+//! [`Reply`].
 
 use std::{
     fs,
@@ -17,7 +18,7 @@ use prost::Message;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::UnixStream,
-    time::{Instant, sleep_until},
+    time::{Instant, sleep_until, timeout},
 };
 use tonic::Code;
 
@@ -30,11 +31,13 @@ use crate::{
     fault::{Fault, Result},
     fencing::{admission, check_attachment, register},
     ids::{VolumeId, random_hex},
-    keeper::{self, Descriptors, Label},
+    keeper::{self, Descriptors, HANDOVER_POLL, HANDOVER_TIMEOUT, Label},
     mount_table::{self, MountEntry},
     programs,
 };
 
+/// The first command. After a failure, the worker keeps an inherited mount and waits for this command again.
+pub(super) const MOUNT: u8 = b'm';
 /// Writes the buffered data.
 pub(super) const SYNC: u8 = b's';
 /// Writes the buffered data and ends the worker.
@@ -107,13 +110,18 @@ pub(super) async fn serve(config: ConfigSource, mut channel: UnixStream) -> Resu
         build: format!("{} {}", env!("CARGO_PKG_VERSION"), program.len()),
         session: format!("csi-{}", if staging.token.is_empty() { random_hex()? } else { staging.token.clone() }),
     };
-    let mut worker = Worker { config, staging, keeper: keeper.map(PathBuf::from), label };
-    let (file_system, mount) = match worker.mount().await {
-        Ok(mounted) => mounted,
-        Err(fault) => return reply(&mut channel, Err(fault)).await,
+    let mut worker = Worker { config, staging, keeper: keeper.map(PathBuf::from), label, descriptors: None };
+    let (file_system, mount) = loop {
+        if !matches!(worker.keep_during(channel.read_u8()).await, Ok(MOUNT)) {
+            return Ok(());
+        }
+        match worker.mount().await {
+            Ok(mounted) => break mounted,
+            Err(fault) => reply(&mut channel, Err(fault)).await?,
+        }
     };
-    let descriptors = mount.descriptors().map_err(Fault::io("duplicate the mount's descriptors"))?.map(Arc::new);
-    worker.deposit(descriptors.as_ref()).await;
+    worker.descriptors = mount.descriptors().map_err(Fault::io("duplicate the mount's descriptors"))?.map(Arc::new);
+    worker.deposit().await;
     reply(&mut channel, Ok(())).await?;
     let mut served = std::pin::pin!(mount.serve(std::future::pending()));
     let mut is_supervised = true;
@@ -135,14 +143,15 @@ pub(super) async fn serve(config: ConfigSource, mut channel: UnixStream) -> Resu
                 }
             },
             () = sleep_until(Instant::now() + DEPOSIT_INTERVAL), if is_supervised => {
-                worker.deposit(descriptors.as_ref()).await;
+                worker.deposit().await;
             }
         }
     }
+    // The first sync does not wait for the keeper, because this process may be killed meanwhile.
+    let (synced, is_kept) = tokio::join!(file_system.sync(), worker.hand_over());
     // Ending the session would fail the requests that the next worker can serve.
-    let is_kept = worker.deposit(descriptors.as_ref()).await;
     let written = if is_kept { file_system.sync().await } else { file_system.unmount().await };
-    reply(&mut channel, written.map_err(write_back_failed)).await
+    reply(&mut channel, synced.and(written).map_err(write_back_failed)).await
 }
 
 struct Worker {
@@ -150,6 +159,8 @@ struct Worker {
     staging: Staging,
     keeper: Option<PathBuf>,
     label: Label,
+    /// Those of the mount that this process serves, or has inherited and does not serve yet.
+    descriptors: Option<Arc<Descriptors>>,
 }
 
 impl Worker {
@@ -164,10 +175,40 @@ impl Worker {
     }
 
     /// Returns whether the mount would outlive this process.
-    async fn deposit(&self, descriptors: Option<&Arc<Descriptors>>) -> bool {
-        let Some(descriptors) = descriptors else { return false };
+    async fn deposit(&self) -> bool {
+        let Some(descriptors) = &self.descriptors else { return false };
         let kept = self.exchange(self.label.clone(), Some(Arc::clone(descriptors))).await;
         kept.inspect_err(|error| tracing::warn!(%error, "a crash may end the mount")).is_ok_and(|kept| kept.is_some())
+    }
+
+    /// Repeats the deposit until `work` completes, because the node service may restart.
+    async fn keep_during<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        loop {
+            match timeout(DEPOSIT_INTERVAL, &mut work).await {
+                Ok(output) => return output,
+                Err(_) => self.deposit().await,
+            };
+        }
+    }
+
+    /// Waits for a node service that is restarting. Returns whether the mount will outlive this process.
+    async fn hand_over(&self) -> bool {
+        // Without the socket, no node service with a keeper has run on this host.
+        let has_keeper = self.keeper.as_deref().is_some_and(Path::exists);
+        let deadline = Instant::now() + HANDOVER_TIMEOUT;
+        while has_keeper && self.descriptors.as_deref().is_some_and(keeper::is_mounted) {
+            if self.deposit().await {
+                return true;
+            }
+            if Instant::now() > deadline {
+                let volume = &self.staging.volume;
+                tracing::error!(volume, "no node service has taken the mount; recreate the pods that use it");
+                break;
+            }
+            sleep_until(Instant::now() + HANDOVER_POLL).await;
+        }
+        false
     }
 
     fn is_staged(&self) -> Result<bool> {
@@ -175,30 +216,43 @@ impl Worker {
     }
 
     /// Lets the mount's requests fail after this process has ended, instead of waiting for another.
-    async fn withdraw(&self) {
+    async fn withdraw(&mut self) {
+        self.descriptors = None;
         if let Err(error) = self.exchange(Label { build: String::new(), ..self.label.clone() }, None).await {
             tracing::error!(%error, "the users of an abandoned mount wait until the node service restarts");
         }
     }
 
+    /// Takes the mount of an earlier worker from the keeper, unless an earlier attempt has done so.
+    async fn inherit(&mut self) -> Result<Option<fuse::Standby>> {
+        self.label.mount = staging_mount(&self.staging)?.map(|mount| mount.device).unwrap_or_default();
+        self.descriptors.take_if(|held| self.label.mount.is_empty() || !keeper::is_mounted(held));
+        if self.descriptors.is_none()
+            && let Some((label, descriptors)) = self.exchange(self.label.clone(), None).await?
+        {
+            (self.label, self.descriptors) = (label, Some(Arc::new(descriptors)));
+        }
+        let standby = |[device, records]: &Descriptors| {
+            fuse::Standby::from_descriptors([device.try_clone()?, records.try_clone()?])
+        };
+        self.descriptors.as_deref().map(standby).transpose().map_err(Fault::io("inherit the mount"))
+    }
+
     /// Continues the mount of an earlier worker, or else replaces it.
     async fn mount(&mut self) -> Result<(FileSystem, fuse::Mount)> {
         let (volume, path) = (VolumeId::parse(&self.staging.volume)?, PathBuf::from(&self.staging.path));
-        self.label.mount = staging_mount(&self.staging)?.map(|mount| mount.device).unwrap_or_default();
-        let mut standby = None;
-        if let Some((label, descriptors)) = self.exchange(self.label.clone(), None).await? {
-            self.label = label;
-            let inherited = fuse::Standby::from_descriptors(descriptors).map_err(Fault::io("inherit the mount"))?;
-            standby.insert(inherited).await_caches().await;
+        let standby = self.inherit().await?;
+        if let Some(standby) = &standby {
+            standby.await_caches().await;
         }
         let late = |_| Fault::new(Code::Unavailable, format!("the file system has not replied in {MOUNT_TIMEOUT:?}"));
-        let opened = tokio::time::timeout(MOUNT_TIMEOUT, self.open(&volume)).await.map_err(late)?;
+        let opened = self.keep_during(timeout(MOUNT_TIMEOUT, self.open(&volume))).await.map_err(late)?;
         if opened.as_ref().is_err_and(|fault| fault.code == Code::NotFound) {
             self.withdraw().await;
         }
         let (file_system, options) = opened?;
         if let Some(standby) = standby {
-            match standby.take_over(&file_system, &path).await {
+            match self.keep_during(standby.take_over(&file_system, &path)).await {
                 Ok(mount) => return Ok((file_system, mount)),
                 Err(error) => {
                     self.withdraw().await;

@@ -4,6 +4,7 @@ use std::{
     env, fs,
     path::{Path, PathBuf},
     process::Stdio,
+    time::Duration,
 };
 
 use nix::{
@@ -12,6 +13,7 @@ use nix::{
 };
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
+    net::UnixStream,
     process::{Child, Command},
 };
 
@@ -51,8 +53,21 @@ impl Container {
         children(self.first_process())
     }
 
-    pub async fn stop(mut self) {
+    pub async fn stop(self) {
         kill(self.first_process(), Signal::SIGTERM).unwrap();
+        self.await_exit().await;
+    }
+
+    /// Sends SIGTERM, and returns when the service no longer listens on `socket`.
+    pub async fn begin_to_stop(&self, socket: &Path) {
+        kill(self.first_process(), Signal::SIGTERM).unwrap();
+        let mut poll = tokio::time::interval(Duration::from_millis(50));
+        while UnixStream::connect(socket).await.is_ok() {
+            poll.tick().await;
+        }
+    }
+
+    pub async fn await_exit(mut self) {
         assert!(self.0.wait().await.unwrap().success());
     }
 

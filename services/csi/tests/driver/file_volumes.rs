@@ -42,10 +42,13 @@ async fn file_mounts_survive_the_node_service_and_return_after_both_services_hav
     harness.detach(&volume, "a").await;
 
     node.stop().await;
+    // Without the socket, the mounter does not wait for the next node service.
+    shell(&harness, "rm a/keeper.sock").await;
     mounter.stop().await;
     let _services = (harness.mounter("a").await, harness.node("a").await);
     claim.stage().await.unwrap();
     assert_eq!(claim.size("pod").await, None);
+    assert!(claim.condition("pod").await.contains("recreate the pod"));
     claim.mount("pod").await;
     shell(&harness, "grep kept pod/f; test ! -e reader").await;
     claim.release("pod").await;
@@ -86,13 +89,47 @@ async fn a_restored_file_volume_equals_its_snapshot() {
     harness.assert_empty().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mounts_survive_the_crash_of_a_worker_and_of_the_mounters_container() {
-    let Some(harness) = Harness::with_nodes(Kind::File).await else { return };
+/// `None`, and the test counts as skipped, unless the kernel lets a process continue the mount of another.
+async fn harness_for_takeovers() -> Option<Harness> {
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
     if release.split('.').map_while(|part| part.parse::<u32>().ok()).lt([6, 9]) {
-        return tests_kit::skip("this test needs Linux 6.9");
+        tests_kit::skip("this test needs Linux 6.9");
+        return None;
     }
+    Harness::with_nodes(Kind::File).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mount_survives_overlapping_restarts_of_the_node_service_and_the_mounter() {
+    let Some(harness) = harness_for_takeovers().await else { return };
+    let (mounter_socket, node_socket) = (harness.path.join("a/mounter.sock"), harness.path.join("a/node"));
+    let (mounter, node) = (harness.mounter("a").await, harness.node("a").await);
+    let volume = harness.create("v", MIB, "").await.unwrap();
+    let claim = Claim::attached(&harness, &volume, "a", "", AccessMode::SINGLE_NODE_WRITER).await;
+    claim.mount("pod").await;
+
+    // Both stop at once. The mounter serves until the next node service runs.
+    node.begin_to_stop(&node_socket).await;
+    mounter.begin_to_stop(&mounter_socket).await;
+    node.await_exit().await;
+    shell(&harness, "echo kept >pod/f").await;
+    let node = harness.node("a").await;
+    mounter.await_exit().await;
+
+    // The only holder stops, and the next mounter cannot reach the cluster.
+    node.begin_to_stop(&node_socket).await;
+    shell(&harness, "mv client.csi.toml absent.toml").await;
+    let _mounter = harness.mounter("a").await;
+    node.await_exit().await;
+    let _node = harness.node("a").await;
+    assert!(claim.stage().await.unwrap_err().message.contains("cannot connect to the cluster"));
+    assert_eq!(claim.size("pod").await, None);
+    shell(&harness, "mv absent.toml client.csi.toml; echo more >>pod/f; xargs <pod/f | grep -x 'kept more'").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mounts_survive_the_crash_of_a_worker_and_of_the_mounters_container() {
+    let Some(harness) = harness_for_takeovers().await else { return };
     let (mounter, _node) = (harness.mounter("a").await, harness.node("a").await);
     let mut workers = Vec::new();
     for name in ["one", "two"] {

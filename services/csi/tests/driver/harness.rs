@@ -114,7 +114,9 @@ impl Harness {
 
     pub async fn mounter(&self, node: &str) -> Container {
         let state = self.path.join(node);
-        Container::start(&self.path, &format!("mounter --config client.csi.toml --state-dir {}", state.display())).await
+        let arguments =
+            format!("mounter --config client.csi.toml --config-may-be-missing --state-dir {}", state.display());
+        Container::start(&self.path, &arguments).await
     }
 
     pub async fn node(&self, node: &str) -> Container {

@@ -90,6 +90,12 @@ impl<'h> Claim<'h> {
         }
     }
 
+    /// The message of the volume's condition.
+    pub async fn condition(&self, target: &str) -> String {
+        let reply: NodeGetVolumeStatsResponse = self.call("NodeGetVolumeStats", self.at(target)).await.unwrap();
+        reply.volume_condition.unwrap().message
+    }
+
     /// The size, or `None` if the volume's condition is abnormal.
     pub async fn size(&self, target: &str) -> Option<i64> {
         let reply: NodeGetVolumeStatsResponse = self.call("NodeGetVolumeStats", self.at(target)).await.unwrap();
