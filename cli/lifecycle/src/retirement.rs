@@ -43,6 +43,26 @@ impl Osd {
     }
 }
 
+/// Refuses a drain that would never finish, because the remaining OSDs cannot hold all replicas of a pool.
+///
+/// `placeable` has, for each PG, the number of its `size` replicas or shards that the pool's rule can place on the
+/// remaining OSDs that are up. The error calls the drained OSDs `subject`.
+pub fn check_placement(
+    pool: &str,
+    size: u32,
+    is_erasure: bool,
+    placeable: impl IntoIterator<Item = usize>,
+    subject: &str,
+) -> Result<(), String> {
+    let unit = if is_erasure { "shards" } else { "replicas" };
+    match placeable.into_iter().filter(|count| *count < size as usize).count() {
+        0 => Ok(()),
+        short => Err(format!(
+            "without {subject}, the OSDs that are up cannot hold {size} {unit} of {short} PGs in pool {pool}"
+        )),
+    }
+}
+
 /// Refuses a drain whose data would fill the other OSDs beyond the backfillfull ratio even when spread evenly.
 ///
 /// `used_kib` counts all OSDs, and `capacity_kib` those that remain. The error calls the drained OSDs `subject`.

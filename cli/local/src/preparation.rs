@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use client::{Config, PublishedMap};
 use types::{Epoch, OsdId, Uuid};
 
@@ -21,6 +21,24 @@ pub(crate) async fn clear_device(program: &Path, device: &Path, osd: Uuid, map: 
         Content::Store(label) if label.uuid == osd && label.is_unused() => erase_label(device),
         content => check_new_device(device, &content, map.cluster, Some(map)),
     }
+}
+
+/// Explains a device that holds one of these OSDs, given with their UUIDs and whether they are up. The commands that
+/// [`check_new_device`] advises need a cluster directory.
+fn explain_other_osd(
+    device: &Path,
+    content: &Content,
+    others: impl IntoIterator<Item = (OsdId, Uuid, bool)>,
+) -> Option<String> {
+    let ((osd, uuid, is_up), path) = (others.into_iter().find(|(_, uuid, _)| content.holds(*uuid))?, device.display());
+    Some(if is_up {
+        format!("{path} holds osd.{osd} of this cluster, which is running")
+    } else {
+        format!(
+            "{path} holds osd.{osd} of this cluster; do not erase it. Start that OSD again, or retire it: on \
+             Kubernetes, add {uuid} to spec.retire, and the operator purges it once other OSDs have all replicas"
+        )
+    })
 }
 
 /// An OSD that `osd new` has registered, and its device.
@@ -62,6 +80,13 @@ impl Preparation {
                 _ => {}
             }
         }
+        if is_new {
+            let content = Survey::new(program).content(device).await;
+            let others = map.osds.iter().filter(|(id, _)| *id != osd).map(|(id, state)| (*id, state.uuid.0, state.up));
+            if let Some(cause) = explain_other_osd(device, &content, others) {
+                bail!(cause);
+            }
+        }
         if let Some(host) = &self.encrypt_for {
             prepare_encrypted(program, &cluster, self, host, is_new).await?;
         } else if is_new {
@@ -74,5 +99,22 @@ impl Preparation {
             "osd.{osd} has run before, but its metadata volume is empty; restore the volume, or retire OSD {uuid}"
         );
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_disk_of_a_stopped_osd_is_explained_without_the_commands_of_hosts() {
+        let (held, other) = (Uuid([3; 16]), Uuid([4; 16]));
+        let explain = |uuid, is_up| {
+            explain_other_osd(Path::new("sdb"), &Content::Partitioned(vec![held]), [(OsdId(3), uuid, is_up)])
+        };
+        let advice = explain(held, false).unwrap();
+        assert!(advice.contains(&format!("add {held} to spec.retire")) && !advice.contains("ika "), "{advice}");
+        assert_eq!(explain(held, true).unwrap(), "sdb holds osd.3 of this cluster, which is running");
+        assert_eq!(explain(other, false), None);
     }
 }

@@ -144,17 +144,9 @@ pub(crate) fn check_placement_without(map: &PublishedMap, osds: &[OsdId], subjec
     let without = PublishedMap::new(without)?;
     let mut placer = without.placer();
     for pool in without.pools.values() {
-        let is_short =
-            |pg: &_| placer.place(*pg).up_osds().filter(|up| !osds.contains(up)).count() < pool.size as usize;
-        let short = pool.pgs().filter(is_short).count();
-        if short > 0 {
-            bail!(Error::exists(format!(
-                "without {subject}, the OSDs that are up cannot hold {} {} of {short} PGs in pool {}; {advice}",
-                pool.size,
-                if pool.erasure().is_some() { "shards" } else { "replicas" },
-                pool.name
-            )));
-        }
+        let placeable = pool.pgs().map(|pg| placer.place(pg).up_osds().filter(|up| !osds.contains(up)).count());
+        retirement::check_placement(&pool.name, pool.size, pool.erasure().is_some(), placeable, subject)
+            .map_err(|cause| Error::exists(format!("{cause}; {advice}")))?;
     }
     Ok(())
 }
