@@ -32,6 +32,9 @@ CONTENT = os.urandom(300_000)
 
 
 class Test:
+    # The limit of each wait.
+    seconds = 420
+
     def __init__(self, directory, ika, operator, tools):
         self.directory, self.devices = directory, []
         self.nodes = [{"name": node, "devices": [DEVICE]} for node in ["node1", "node2", "node3"]]
@@ -63,7 +66,7 @@ class Test:
             assert not self.kubelet.errors, self.kubelet.errors[0]
             return condition()
 
-        return control_plane.wait_for(what, checked)
+        return control_plane.wait_for(what, checked, self.seconds)
 
     def device(self, node, path=DEVICE):
         """Gives a node a loop device, which the kernel releases when the test ends."""
@@ -117,12 +120,15 @@ class Test:
         assert done.returncode == 0, f"ika {words}: {done.stderr}"
         return done.stdout
 
-    def run_as_node(self, *words):
-        """Runs a command with the key of the CSI nodes."""
+    def write_node_config(self):
+        """Writes the configuration and the key of the CSI nodes, and returns the configuration's path."""
         for name, text in self.secret("ika-csi").items():
             (self.directory / name).touch(0o600)
             (self.directory / name).write_text(text)
-        return subprocess.run([self.program, "--config", self.directory / "ika.toml", *words], capture_output=True)
+        return self.directory / "ika.toml"
+
+    def run_as_node(self, *words):
+        return subprocess.run([self.program, "--config", self.write_node_config(), *words], capture_output=True)
 
     def ika(self, *words):
         return json.loads(self.run_ika("--format", "json", *words))
@@ -358,6 +364,9 @@ def lets_only_one_host_be_drained(test):
     (first, second), (other,) = test.osd_pods("node1"), test.osd_pods("node2")
     assert not test.evict(first)
     test.api.run("kubectl", "cordon", "node1")
+    budget = "/apis/policy/v1/namespaces/ika/poddisruptionbudgets/ika-osd"
+    test.wait_for("the budget to open", lambda: test.api.get(budget)["status"]["disruptionsAllowed"])
+    assert not test.evict(other)
     test.wait_for("the first eviction", lambda: test.evict(first))
     assert not test.evict(other)
     test.wait_for("the second eviction on the same host", lambda: test.evict(second))
@@ -417,16 +426,29 @@ def deletes_data_only_when_the_resource_says_so(test):
     test.wait_until_ready("ikaclusters/ika")
     delete = {"cluster": "ika", "deletionPolicy": "Delete"}
     test.create("IkaPool", "scratch", delete | {"erasureCode": {"k": 2, "m": 1}})
+    test.create("IkaPool", "images", delete)
     test.create("IkaFileSystem", "temporary", delete | {"metadataServers": {"count": 1}})
     test.create("IkaBucket", "empty", delete)
     used = {"ikabuckets/photos": "BucketNotEmpty", "ikapools/blocks": "csi-vol-", "ikafilesystems/home": "csi-vol-"}
     for resource in used:
         test.change({"deletionPolicy": "Delete"}, resource)
-    doomed = ["ikapools/scratch", "ikafilesystems/temporary", "ikabuckets/empty", *used]
+    doomed = ["ikapools/scratch", "ikapools/images", "ikafilesystems/temporary", "ikabuckets/empty", *used]
     test.wait_until_ready(*doomed)
     refused(lambda: test.change({"erasureCode": None}, "ikapools/scratch"), "cannot be changed")
+    test.run_ika("image", "namespace", "create", "blocks/tenant")
+    test.run_ika("image", "create", "blocks/tenant/wide", "--size=1M", "--data-pool=scratch")
+    test.run_ika("fs", "subvolume", "create", "temporary", "static")
+    test.run_ika("image", "create", "images/static", "--size=1M")
     for resource in doomed:
         test.api.request("DELETE", f"{RESOURCES}/{resource}")
+    test.wait_for_message("image blocks/tenant/wide, whose data is in pool scratch", "ikapools/scratch")
+    test.run_ika("image", "rm", "blocks/tenant/wide")
+    test.wait_for_message("subvolume static still exists", "ikafilesystems/temporary")
+    test.run_ika("fs", "subvolume", "rm", "temporary", "static")
+    test.wait_for_message("image images/static still exists", "ikapools/images")
+    test.run_ika("image", "trash", "mv", "images/static")
+    test.wait_for_message("in the trash of images", "ikapools/images")
+    test.run_ika("image", "trash", "purge", "images")
     test.wait_for_message("mon_allow_pool_delete", "ikapools/scratch")
     for resource, cause in used.items():
         test.wait_for_message(cause, resource)

@@ -241,7 +241,10 @@ def leaves_nothing_behind(test):
 
 
 def runs_a_gateway_and_an_encrypted_osd(test):
+    # The emulated CPU needs minutes to format and open an encrypted OSD.
+    test.seconds = 1500
     test.change({"gateways": {"count": 2}}, "ikaobjectstores/store")
+    test.wait_until_ready("ikaobjectstores/store")
     disk = {"name": real_node.NAME, "devices": [real_node.DEVICE], "encrypted": True}
     test.change({"osds": {"nodes": [*test.nodes, disk]}})
     test.wait_until_ready("ikaobjectstores/store", "ikaclusters/ika")

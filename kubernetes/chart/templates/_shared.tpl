@@ -65,10 +65,13 @@ subjects: [{ kind: ServiceAccount, name: {{ $name }}, namespace: {{ $root.Releas
 - { key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30 }
 {{- end }}
 
-{{/* The liveness probe of a CSI process. Takes its socket. The reply does not depend on the storage cluster. */}}
+{{/*
+The liveness probe of a CSI process. Takes its socket. The reply does not depend on the storage cluster. The limits are
+long because an overloaded node is slow to start the probe, and a restart does not help there.
+*/}}
 {{- define "ika.csi.probe" -}}
 exec: { command: [ika, csi, probe, {{ . }}] }
-periodSeconds: 60
-timeoutSeconds: 30
-failureThreshold: 5
+periodSeconds: 120
+timeoutSeconds: 60
+failureThreshold: 8
 {{- end }}

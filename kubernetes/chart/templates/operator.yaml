@@ -16,7 +16,7 @@
 - { apiGroups: [""], resources: [events], verbs: [create] }
 - { apiGroups: [apps], resources: [statefulsets], verbs: [list, create, update, delete] }
 - { apiGroups: [apps], resources: [deployments], verbs: [list, create, update] }
-- { apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list, create, update] }
+- { apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [list, create, update, delete] }
 {{- end }}
 {{- define "ika.operator.clusterRules" -}}
 - { apiGroups: [""], resources: [nodes], verbs: [list] }

@@ -8,6 +8,7 @@ mod controller;
 mod ika;
 mod pass;
 mod prepare;
+mod volumes;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 

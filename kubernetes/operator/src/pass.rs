@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use reconciler::{
     Action, CLUSTER_LABEL, CONFIG_FILE, Kind, LOST_SECONDS, Object, Observed, Outcome, Plan, SETTLE_SECONDS, Step,
@@ -16,12 +16,11 @@ use crate::{
     bucket,
     controller::log,
     ika::{self, Failure},
+    volumes,
 };
 
 /// OSDs that one pass may add.
 const RANDOM_VALUES: usize = 64;
-/// Begins the names of the images and subvolumes that the CSI drivers create.
-const VOLUME_PREFIX: &str = "csi-vol-";
 
 /// Whether the next pass is likely to have work.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -145,15 +144,7 @@ async fn perform(api: &Api, config: &Path, action: &Action) -> Result<()> {
         Action::Replace(kind, object) => api.replace(*kind, object).await,
         Action::Delete { kind, name, uid } => api.delete(*kind, name, uid).await,
         Action::Run(words) | Action::Require(words) => ika::command(config, words).await.map(drop),
-        Action::RequireNoVolumes(words) => {
-            let listing = ika::command(config, words).await?;
-            let mut names =
-                listing.as_array().into_iter().flatten().filter_map(|row| row.as_str().or(row["name"].as_str()));
-            match names.find(|name| name.starts_with(VOLUME_PREFIX)) {
-                Some(name) => bail!("the CSI volume {name} still exists; delete its claim and snapshots first"),
-                None => Ok(()),
-            }
-        }
+        Action::RequireNoVolumes(listing) => volumes::require_none(config, listing).await,
         Action::StoreOutput { command, fields, secret } => {
             let (output, mut secret) = (ika::command(config, command).await?, secret.clone());
             for field in *fields {

@@ -28,7 +28,8 @@ pub enum Action {
     RunWithInput(Vec<String>, String),
     /// Run a yes/no command of `ika`. The step continues only after a yes.
     Require(Vec<String>),
-    /// Run a listing of `ika`. The step continues only if it names no volume of the CSI drivers.
+    /// Run a listing of `ika`. The step continues only if it is empty. `image ls POOL` also covers the pool's
+    /// namespaces and trash, and the images that have it as their data pool.
     RequireNoVolumes(Vec<String>),
     /// Run `ika`, and create a Secret with fields of its output.
     StoreOutput {

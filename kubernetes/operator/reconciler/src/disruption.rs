@@ -64,7 +64,7 @@ pub(crate) fn plan(
     let batches = plan_batches(running.into_iter().map(|(osd, pod)| (domain(osd), names([osd]), (osd, pod))));
     let Some(batch) = batches.into_iter().next() else { return true };
     // The budget closes first, so that no eviction coincides with the restart.
-    if stage == Stage::Held || drains::close_osd_budget(context, plan).is_some() {
+    if stage == Stage::Held || !drains::close_osd_budget(context, plan).is_empty() {
         return false;
     }
     if !storage.is_clean() {

@@ -14,30 +14,57 @@ use crate::{
 
 /// The taints with which autoscalers announce a drain instead of cordoning the node.
 const DRAIN_TAINTS: [&str; 2] = ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"];
+/// Names the budget that protects the OSDs of uncordoned nodes while the OSDs' budget is open.
+const HELD: &str = "osd-held";
 
-fn budget(context: &Context<'_>, plan: &Plan, role: &str, exempt: &[u32], unavailable: u8) -> Option<Action> {
+/// The budget `CLUSTER-name` for a role's pods, or for those whose IDs are `In` or `NotIn` a list that is not empty.
+fn budget(
+    context: &Context<'_>,
+    plan: &Plan,
+    (name, role): (&str, &str),
+    (operator, ids): (&str, &[u32]),
+    unavailable: u8,
+) -> Option<Action> {
     let mut selector = json!({ "matchLabels": pods::role_labels(context, role) });
-    if !exempt.is_empty() {
-        let values: Vec<String> = exempt.iter().map(u32::to_string).collect();
-        selector["matchExpressions"] = json!([{ "key": ID_LABEL, "operator": "NotIn", "values": values }]);
+    if !ids.is_empty() {
+        let values: Vec<String> = ids.iter().map(u32::to_string).collect();
+        selector["matchExpressions"] = json!([{ "key": ID_LABEL, "operator": operator, "values": values }]);
     }
-    context.ensure(
-        plan,
-        Kind::PodDisruptionBudget,
-        &format!("{}-{role}", context.name()),
-        pods::budget(&selector, unavailable),
-    )
+    let name = format!("{}-{name}", context.name());
+    context.ensure(plan, Kind::PodDisruptionBudget, &name, pods::budget(&selector, unavailable))
+}
+
+fn held_budget<'a>(context: &Context<'a>) -> Option<&'a Object> {
+    context.observed.get(Kind::PodDisruptionBudget, &format!("{}-{HELD}", context.name()))
+}
+
+/// Lets only the `exempt` OSDs be evicted.
+fn exempt_osds(context: &Context<'_>, plan: &Plan, exempt: &[u32]) -> Vec<Action> {
+    let release = held_budget(context).map(|held| Action::delete(Kind::PodDisruptionBudget, held));
+    budget(context, plan, ("osd", "osd"), ("NotIn", exempt), 0).into_iter().chain(release).collect()
+}
+
+/// Lets one OSD be evicted that is not `held`, and any `unused` one, whose pod would otherwise use up the budget.
+///
+/// Kubernetes evicts a pod without a budget, and no pod with two. In this order, a held OSD always has at least one.
+fn open_osd_budget(context: &Context<'_>, plan: &Plan, held: &[u32], unused: &[u32]) -> Vec<Action> {
+    let hold = budget(context, plan, (HELD, "osd"), ("In", held), 0).filter(|_| !held.is_empty());
+    if held_budget(context).is_some() && (hold.is_some() || held.is_empty()) {
+        // Other nodes are cordoned now. The next pass opens the budget for them.
+        return close_osd_budget(context, plan);
+    }
+    hold.into_iter().chain(budget(context, plan, ("osd", "osd"), ("NotIn", &[held, unused].concat()), 1)).collect()
 }
 
 /// Allows the eviction of one monitor while the quorum is complete and no monitor is being updated.
 pub(crate) fn plan_monitor_budget(context: &Context<'_>, plan: &mut Plan, is_settled: bool) {
     let is_allowed = is_settled || !has_spare_monitor(context.record.monitors.len());
-    plan.add(budget(context, plan, "mon", &[], is_allowed.into()));
+    plan.add(budget(context, plan, ("mon", "mon"), ("NotIn", &[]), is_allowed.into()));
 }
 
-/// `None` if the budget is closed already.
-pub(crate) fn close_osd_budget(context: &Context<'_>, plan: &Plan) -> Option<Action> {
-    budget(context, plan, "osd", &[], 0)
+/// Empty if the budget is closed already.
+pub(crate) fn close_osd_budget(context: &Context<'_>, plan: &Plan) -> Vec<Action> {
+    exempt_osds(context, plan, &[])
 }
 
 pub(crate) fn checks(context: &Context<'_>, osds: &[u32]) -> Vec<Action> {
@@ -63,19 +90,18 @@ pub(crate) fn plan(context: &Context<'_>, storage: &Storage, plan: &mut Plan, is
     let disrupted = domains(ids(&|osd| !osd.is_up() && !osd.is_unused()));
     let cordoned = domains(ids(&|osd| osd.is_up() && cordoned_node(context, storage, osd).is_some()));
     let opening = match disrupted.first() {
-        // The pods of unused OSDs would use up the budget, although they hold no data.
         None if !cordoned.is_empty() && storage.is_clean() && !is_restarting => {
-            Some((&cordoned, ids(&Osd::is_unused), 1))
+            let held = ids(&|osd| !osd.is_unused() && cordoned_node(context, storage, osd).is_none());
+            Some((&cordoned, open_osd_budget(context, plan, &held, &ids(&Osd::is_unused))))
         }
-        Some(domain) if disrupted.len() == 1 => Some((&disrupted, members(domain), 0)),
+        Some(domain) if disrupted.len() == 1 => Some((&disrupted, exempt_osds(context, plan, &members(domain)))),
         _ => None,
     };
     let closed = close_osd_budget(context, plan);
     match opening {
-        Some((stopping, exempt, unavailable)) => {
+        Some((stopping, open)) => {
             let checks = stopping.iter().flat_map(|domain| checks(context, &members(domain)));
-            let actions = checks.chain(budget(context, plan, "osd", &exempt, unavailable)).collect();
-            plan.steps.push(Step { actions, otherwise: closed.into_iter().collect(), event: None });
+            plan.steps.push(Step { actions: checks.chain(open).collect(), otherwise: closed, event: None });
         }
         None => plan.add(closed),
     }

@@ -203,6 +203,7 @@ impl Osd {
 pub(crate) struct Pool {
     pub pool_name: String,
     pub size: u32,
+    pub pg_num: usize,
     pub crush_rule: u32,
     pub quota_max_bytes: u64,
     pub ec_data_shard_count: Option<u32>,

@@ -188,11 +188,11 @@ fn plan_daemon<'a>(
     if !keys::provide(context, storage, plan, &host, Some(osd.id), &mut pod) {
         return PodState::Changing;
     }
-    // The OSD replies once its store is open. The probe allows a day for that.
+    // The OSD replies once its store is open. The probe allows at least a day for that.
     pod["containers"][0]["startupProbe"] = json!({
         "exec": { "command": ["ika", "daemon", format!("osd.{id}"), "status"] },
         "periodSeconds": 5,
-        "timeoutSeconds": 5,
+        "timeoutSeconds": 60,
         "failureThreshold": 17280,
     });
     pods::plan_stateful(context, plan, ("osd", &id), pod, &placement)

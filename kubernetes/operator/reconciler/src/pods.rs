@@ -130,13 +130,14 @@ pub(crate) fn run_first(pod: &mut Value, command: &[&str], arguments: &[&str]) {
     pod["initContainers"] = json!([prepare]);
 }
 
-/// Restarts a daemon whose admin socket has not replied for five minutes. The reply does not depend on the cluster.
+/// Restarts a daemon whose admin socket has not replied for 16 minutes. The reply does not depend on the cluster. The
+/// limits are long because an overloaded node is slow to start the probe, and a restart does not help there.
 pub(crate) fn add_liveness_probe(pod: &mut Value, daemon: &str) {
     pod["containers"][0]["livenessProbe"] = json!({
         "exec": { "command": ["/bin/sh", "-c", format!("exec ika daemon {daemon} version")] },
-        "periodSeconds": 60,
-        "timeoutSeconds": 30,
-        "failureThreshold": 5,
+        "periodSeconds": 120,
+        "timeoutSeconds": 60,
+        "failureThreshold": 8,
     });
 }
 

@@ -33,9 +33,8 @@ pub(crate) fn plan(context: &Context<'_>, storage: &Storage, plan: &mut Plan) {
 /// The monitors refuse this while `mon_allow_pool_delete` is false.
 pub(crate) fn deletion(storage: &Storage, name: &str) -> Vec<Action> {
     let remove = Action::run(&["osd", "pool", "rm", name, name, "--yes-i-really-really-mean-it"]);
-    let Some(pool) = storage.pool(name) else { return Vec::new() };
-    let check = pool.ec_data_shard_count.is_none().then(|| Action::require_no_volumes(&["image", "ls", name]));
-    check.into_iter().chain([remove]).collect()
+    let check = Action::require_no_volumes(&["image", "ls", name]);
+    if storage.pool(name).is_some() { vec![check, remove] } else { Vec::new() }
 }
 
 /// Creates a pool or changes its settings. Returns whether the pool exists as wanted.

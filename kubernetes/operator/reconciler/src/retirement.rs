@@ -28,12 +28,11 @@ fn too_few_domains(storage: &Storage, pool: &Pool, retired: &Osd, remaining: &[&
     };
     let domain = |osd: &Osd| if kind == "osd" { osd.uuid.clone() } else { storage.failure_domain(osd.id, kind) };
     let left = remaining.iter().copied().filter(is_taken).map(domain).collect::<BTreeSet<_>>().len();
-    (is_taken(&retired) && left < pool.size as usize).then(|| {
-        format!(
-            "pool {} needs {} {kind}s, and {left} would remain; add an OSD or swap the disk",
-            pool.pool_name, pool.size
-        )
-    })
+    // The operator does not run CRUSH. It assumes that every PG reaches all failure domains.
+    let placeable = std::iter::repeat_n(left, if is_taken(&retired) { pool.pg_num } else { 0 });
+    let is_erasure = pool.ec_data_shard_count.is_some();
+    let cause = retirement::check_placement(&pool.pool_name, pool.size, is_erasure, placeable, "that OSD").err()?;
+    Some(format!("{cause}, because they span {left} {kind}s; add an OSD or swap the disk"))
 }
 
 fn too_little_space(storage: &Storage, remaining: &[&Osd]) -> Option<String> {

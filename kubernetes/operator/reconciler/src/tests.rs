@@ -29,6 +29,14 @@ fn osd_budget(world: &World) -> Value {
     json!([spec["maxUnavailable"], spec["selector"]["matchExpressions"][0]["values"]])
 }
 
+/// The OSDs that the second budget protects while the first is open.
+fn held_osds(world: &World) -> Option<&Value> {
+    let spec = &world.get(Kind::PodDisruptionBudget, "c-osd-held")?.0["spec"];
+    let expression = &spec["selector"]["matchExpressions"][0];
+    assert_eq!((&spec["maxUnavailable"], &expression["operator"]), (&json!(0), &json!("In")));
+    Some(&expression["values"])
+}
+
 fn add_volume_set(world: &mut World) {
     let claim = json!({ "storageClassName": "fast", "size": "1Ti" });
     world.spec()["osds"]["volumeSets"] = json!([{ "name": "v", "count": 1, "data": claim, "metadata": claim }]);
@@ -39,7 +47,7 @@ fn add_pool(world: &mut World, policy: &str) {
     let spec = json!({ "cluster": "c", "replicas": 3, "application": "rbd", "deletionPolicy": policy });
     world.put(Kind::IkaPool, json!({ "metadata": { "name": "p" }, "spec": spec }));
     world.pools.push(json!({
-        "pool_name": "p", "size": 3, "crush_rule": 1, "quota_max_bytes": 0, "options": {},
+        "pool_name": "p", "size": 3, "pg_num": 8, "crush_rule": 1, "quota_max_bytes": 0, "options": {},
         "application_metadata": { "rbd": {} },
     }));
     world.settle();
@@ -224,10 +232,11 @@ fn the_budget_lets_one_host_be_drained() {
     world.edit(Kind::Node, "n2")["spec"]["unschedulable"] = true.into();
     world.pass();
     assert_eq!(world.log, ["osd ok-to-stop 2 3"]);
-    assert_eq!(osd_budget(&world), json!([1, null]));
+    let others = json!(["0", "1", "4", "5"]);
+    assert_eq!((osd_budget(&world), held_osds(&world)), (json!([1, others]), Some(&others)));
     world.remove(Kind::Pod, "c-osd-2-0");
     world.pass();
-    assert_eq!(osd_budget(&world), json!([0, ["2", "3"]]));
+    assert_eq!((osd_budget(&world), held_osds(&world)), (json!([0, ["2", "3"]]), None));
     for change in [|world: &mut World| world.is_safe = false, |world: &mut World| world.remove(Kind::Pod, "c-osd-4-0")]
     {
         let mut world = world.clone();
@@ -238,6 +247,31 @@ fn the_budget_lets_one_host_be_drained() {
     world.is_clean = false;
     world.settle();
     assert_eq!(osd_budget(&world), json!([0, null]));
+}
+
+#[test]
+fn an_osd_of_an_uncordoned_node_is_never_evictable_although_the_operator_is_killed() {
+    let mut world = World { actions_per_pass: 1, ..World::running() };
+    let mut protected = vec!["0", "1", "2", "3", "4", "5"];
+    for (cordoned, osds) in
+        [(&["n2"][..], &["2", "3"][..]), (&["n2", "n3"], &["2", "3", "4", "5"]), (&["n1"], &["0", "1"])]
+    {
+        for node in ["n1", "n2", "n3"] {
+            world.edit(Kind::Node, node)["spec"]["unschedulable"] = cordoned.contains(&node).into();
+        }
+        protected.retain(|id| !osds.contains(id));
+        for _ in 0..6 {
+            world.pass();
+            let budget = osd_budget(&world);
+            let has = |list: &Value, id: &str| list.as_array().is_some_and(|list| list.contains(&json!(id)));
+            for id in &protected {
+                let is_held = held_osds(&world).is_some_and(|held| has(held, id));
+                assert!(if has(&budget[1], id) { is_held } else { budget[0] == 0 }, "osd.{id}: {budget}");
+            }
+        }
+        protected = ["0", "1", "2", "3", "4", "5"].into_iter().filter(|id| !osds.contains(id)).collect();
+        assert_eq!((osd_budget(&world), held_osds(&world)), (json!([1, protected]), Some(&json!(protected))));
+    }
 }
 
 #[test]

@@ -19,6 +19,11 @@ fn only_monitors_get_the_cluster_key_and_every_daemon_has_requests_and_a_probe()
         }
         let daemon = &pod["containers"][0];
         assert!(daemon["livenessProbe"].is_object() && daemon["resources"]["requests"].is_object());
+        for probe in ["livenessProbe", "startupProbe"].iter().filter_map(|name| daemon.get(name)) {
+            let number = |field: &str| probe[field].as_u64().unwrap();
+            let patience = number("periodSeconds") * number("failureThreshold");
+            assert!(number("timeoutSeconds") >= 60 && patience >= 900, "a slow daemon must not be killed: {probe}");
+        }
     }
 }
 

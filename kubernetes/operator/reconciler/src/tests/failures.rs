@@ -67,6 +67,8 @@ fn data_that_cannot_move_is_reported_and_a_swapped_disk_takes_it() {
     world.spec()["retire"] = json!([world.osds[&4], world.osds[&5]]);
     world.settle();
     assert_eq!((world.log.len(), world.reason(Kind::IkaCluster, "c")), (0, "DataCannotMove"));
+    let message = world.get(Kind::IkaCluster, "c").unwrap().text("/status/conditions/0/message");
+    assert!(message.contains("cannot hold 3 replicas of 8 PGs in pool p, because they span 2 hosts"), "{message}");
     let mut cancelled = world.clone();
     cancelled.spec()["retire"] = json!([]);
     cancelled.settle();
@@ -100,7 +102,7 @@ fn a_drain_that_stops_writes_needs_allow_downtime_and_sets_noout() {
     assert_eq!((osd_budget(&world), world.reason(Kind::IkaCluster, "c")), (json!([0, null]), "Blocked"));
     world.spec()["allowDowntime"] = true.into();
     world.pass();
-    assert_eq!(osd_budget(&world), json!([1, null]));
+    assert_eq!(osd_budget(&world), json!([1, ["0", "1", "4", "5"]]));
     for pod in ["c-osd-2-0", "c-osd-3-0"] {
         world.remove(Kind::Pod, pod);
         world.pass();
