@@ -71,6 +71,14 @@ pub struct Reply {
     url: Url,
 }
 
+/// A failed request.
+#[derive(Debug)]
+pub struct Failure {
+    /// S3's error code, such as `NoSuchKey`. `None` if the server has sent none.
+    pub code: Option<String>,
+    pub error: Error,
+}
+
 impl S3Client {
     /// Does no I/O. `authorities` are PEM certificates that replace those of the operating system.
     pub fn new(url: Url, region: &str, credentials: Option<Credentials>, authorities: Option<&str>) -> Result<Self> {
@@ -169,13 +177,21 @@ impl Reply {
 
     /// The body of a successful reply. Any other reply becomes its error.
     pub async fn document(self, bytes_max: usize, limit: Duration) -> Result<Bytes> {
+        Ok(self.document_or_failure(bytes_max, limit).await?)
+    }
+
+    /// The body of a successful reply. Any other reply becomes its error, with S3's error code.
+    pub async fn document_or_failure(self, bytes_max: usize, limit: Duration) -> Result<Bytes, Failure> {
         let (status, document) = (self.status, self.body(bytes_max, limit).await?);
         if status.is_success() {
             return Ok(document);
         }
-        let error = error_of(status, &document);
+        let mut failure = Failure::of(status, &document);
         // The network has cut the request short.
-        Err(if error.message.starts_with("IncompleteBody:") { Error::retry(error.message) } else { error })
+        if failure.is_any_of(&["IncompleteBody"]) {
+            failure.error.kind = ErrorKind::Retry;
+        }
+        Err(failure)
     }
 
     /// The body as it arrives. It fails with `Retry` if the server is silent for `idle`.
@@ -190,20 +206,64 @@ impl Reply {
     }
 }
 
+impl Failure {
+    /// Parses a reply with this status and error document.
+    pub fn of(status: StatusCode, document: &[u8]) -> Self {
+        let root = Element::parse(document);
+        let field = |name| root.as_ref().and_then(|root| root.text(name));
+        let code = field("Code").unwrap_or(status.as_str());
+        let kind = match (status.as_u16(), code) {
+            (507, _) => ErrorKind::Full,
+            _ if code.ends_with("QuotaExceeded") => ErrorKind::Full,
+            (412, _) | (_, "BucketAlreadyExists" | "BucketAlreadyOwnedByYou") => ErrorKind::Exists,
+            (408 | 429 | 500 | 502..=504, _) | (_, "OperationAborted" | "RequestTimeout" | "SlowDown") => {
+                ErrorKind::Retry
+            }
+            (401 | 403, _) => ErrorKind::Denied,
+            (404, _) => ErrorKind::NotFound,
+            _ => ErrorKind::Invalid,
+        };
+        let message = field("Message").or(status.canonical_reason()).unwrap_or_default();
+        let message = format!("{code:.100}: {message:.300}").replace(char::is_control, " ");
+        Self { code: field("Code").map(str::to_owned), error: Error { kind, message } }
+    }
+
+    pub fn is_any_of(&self, codes: &[&str]) -> bool {
+        self.code.as_deref().is_some_and(|code| codes.contains(&code))
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self { code: None, error }
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        failure.error
+    }
+}
+
 /// The error for a reply with this status and error document. Its message begins with S3's error code and a colon.
 pub fn error_of(status: StatusCode, document: &[u8]) -> Error {
-    let root = Element::parse(document);
-    let field = |name| root.as_ref().and_then(|root| root.text(name));
-    let code = field("Code").unwrap_or(status.as_str());
-    let kind = match (status.as_u16(), code) {
-        (507, _) => ErrorKind::Full,
-        _ if code.ends_with("QuotaExceeded") => ErrorKind::Full,
-        (412, _) | (_, "BucketAlreadyExists" | "BucketAlreadyOwnedByYou") => ErrorKind::Exists,
-        (408 | 429 | 500 | 502..=504, _) | (_, "OperationAborted" | "RequestTimeout" | "SlowDown") => ErrorKind::Retry,
-        (401 | 403, _) => ErrorKind::Denied,
-        (404, _) => ErrorKind::NotFound,
-        _ => ErrorKind::Invalid,
-    };
-    let message = field("Message").or(status.canonical_reason()).unwrap_or_default();
-    Error { kind, message: format!("{code:.100}: {message:.300}").replace(char::is_control, " ") }
+    Failure::of(status, document).error
+}
+
+/// Whether [`error_of`] made `error` from one of these S3 error codes, and no context has been added since.
+///
+/// Only for the public clients that return a plain [`Error`], which has no field for the code.
+pub fn has_code(error: &Error, codes: &[&str]) -> bool {
+    error.message.split_once(':').is_some_and(|(code, _)| codes.contains(&code))
+}
+
+#[cfg(test)]
+#[test]
+fn only_the_code_element_is_the_code() {
+    let document = b"<Error><Code>NoSuchBucketPolicy</Code><Message>NoSuchKey: no</Message></Error>";
+    let failure = Failure::of(StatusCode::NOT_FOUND, document);
+    for (code, is_it) in [("NoSuchBucketPolicy", true), ("NoSuchBucket", false), ("NoSuchKey", false)] {
+        assert_eq!((failure.is_any_of(&[code]), has_code(&failure.error, &[code])), (is_it, is_it), "{code}");
+    }
+    assert_eq!(Failure::of(StatusCode::NOT_FOUND, b"").code, None);
 }

@@ -15,6 +15,7 @@ use mgr::{
 use s3::{Administration, REGION_DEFAULT, RawRequest, UserClient};
 use s3_http::{
     head::{encode_component, encode_path, header_text},
+    s3_client::has_code,
     signature::sigv4,
     times::{format_amz_date, parse_amz_date, seconds},
     xml::Element,
@@ -66,7 +67,7 @@ pub(super) fn on_object<'a>(
 /// Turns the S3 error with this code into `None`.
 pub(super) fn unless<T>(code: &str, outcome: Result<T>) -> Result<Option<T>> {
     match outcome {
-        Err(error) if error.message.split(':').next() == Some(code) => Ok(None),
+        Err(error) if has_code(&error, &[code]) => Ok(None),
         outcome => outcome.map(Some),
     }
 }

@@ -15,11 +15,11 @@ use md5::{Digest, Md5};
 use s3_http::{
     head::encode_path,
     outbound::Url,
-    s3_client::{self, Credentials, REGION_DEFAULT, S3Client},
+    s3_client::{self, Credentials, Failure, REGION_DEFAULT, S3Client},
     xml::Element,
 };
 use tokio::time::{Instant, sleep_until};
-use types::{Error, ErrorKind, Result};
+use types::{Error, ErrorCode, ErrorKind, Result};
 
 use super::{Backend, READ_BYTES_MAX};
 use crate::{Id, cipher::random, repository::blocking};
@@ -152,12 +152,15 @@ impl S3 {
         let reply = self.client.send(request, call.body.clone(), limit(call.body.len() as u64)).await?;
         self.has_replied.store(true, Ordering::Relaxed);
         let (status, length) = (reply.status, reply.length().unwrap_or(1 << 20).min(READ_BYTES_MAX as u64));
-        match reply.document(READ_BYTES_MAX, limit(length)).await {
+        match reply.document_or_failure(READ_BYTES_MAX, limit(length)).await {
             Ok(body) => Ok((status, body)),
-            Err(error) if error.kind == ErrorKind::Full => Err(error.context("the remote is full")),
+            Err(failure) if failure.is_any_of(&["NotImplemented"]) => {
+                Err(Error::coded(ErrorCode::Unsupported, failure.error))
+            }
+            Err(Failure { error, .. }) if error.kind == ErrorKind::Full => Err(error.context("the remote is full")),
             // The file is shorter than the index says.
-            Err(error) if status == StatusCode::RANGE_NOT_SATISFIABLE => Err(Error::damaged(error.message)),
-            Err(error) => Err(error),
+            Err(failure) if status == StatusCode::RANGE_NOT_SATISFIABLE => Err(Error::damaged(failure.error.message)),
+            Err(failure) => Err(failure.error),
         }
     }
 }
@@ -194,7 +197,7 @@ impl Backend for S3 {
             // An attempt whose reply was lost may have stored the file.
             Err(error) if error.kind == ErrorKind::Exists && self.get(path, None).await? == body => Ok(()),
             // Some services have no conditional writes.
-            Err(error) if error.message.contains("NotImplemented") => self.put(path, body).await,
+            Err(error) if error.code() == Some(ErrorCode::Unsupported) => self.put(path, body).await,
             outcome => outcome.map(drop),
         }
     }

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use client::{Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 use s3::{Holder, ListedObject, RawVersion};
-use s3_http::{head::encode_component, xml::Element};
+use s3_http::{head::encode_component, s3_client::has_code, xml::Element};
 
 use super::{
     Attributes, Bucket, EARLY_SETTINGS, LATE_SETTINGS, OBJECTS, OBJECTS_AT_ONCE, PROPERTIES, Properties, Standing,
@@ -141,7 +141,7 @@ impl Bucket<'_> {
         let mut settings = BTreeMap::new();
         for name in names {
             let document = match self.setting("GET", key, name, "").await {
-                Err(error) if error.kind == ErrorKind::NotFound && !error.message.starts_with("NoSuchBucket:") => {
+                Err(error) if error.kind == ErrorKind::NotFound && !has_code(&error, &["NoSuchBucket"]) => {
                     continue;
                 }
                 document => document.map_err(|error| error.context(format!("read the setting `{name}`")))?,
@@ -169,8 +169,7 @@ impl Bucket<'_> {
             let (headers, body) = match self.client.raw_download(self.request(method, &listed.key)).await {
                 Err(error)
                     if error.kind == ErrorKind::NotFound
-                        && (old.is_some()
-                            || ["NoSuchKey", "NoSuchVersion"].iter().any(|code| error.message.starts_with(code))) =>
+                        && (old.is_some() || has_code(&error, &["NoSuchKey", "NoSuchVersion"])) =>
                 {
                     // A reply to HEAD does not say what is missing.
                     if old.take().is_some() {

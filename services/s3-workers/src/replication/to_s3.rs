@@ -9,7 +9,7 @@ use hyper::Method;
 use md5::{Digest, Md5};
 use s3_http::{
     head::encode_component,
-    s3_client::{Call, Reply, error_of},
+    s3_client::{Call, Failure, Reply},
     times::{format_http_date, format_iso_time, parse_iso_time},
     xml::{Element, NAMESPACE},
 };
@@ -44,6 +44,24 @@ type Headers = Vec<(String, String)>;
 
 struct Requests<'a>(&'a Transfer<'a>);
 
+/// Why a version was not sent.
+enum SendError {
+    Destination(Failure),
+    Source(StoreError),
+}
+
+impl From<Failure> for SendError {
+    fn from(failure: Failure) -> Self {
+        Self::Destination(failure)
+    }
+}
+
+impl From<StoreError> for SendError {
+    fn from(error: StoreError) -> Self {
+        Self::Source(error)
+    }
+}
+
 /// The sizes of the parts to upload. Empty for a single PUT. An object keeps its parts, and so its ETag.
 fn part_sizes(own: &[u64], size: u64) -> Vec<u64> {
     match own.split_last() {
@@ -59,15 +77,15 @@ fn part_sizes(own: &[u64], size: u64) -> Vec<u64> {
 }
 
 /// Returns the new version's id, which is empty in a bucket without versioning.
-async fn version_id(reply: Reply, limit: Duration) -> Result<String> {
+async fn version_id(reply: Reply, limit: Duration) -> Result<String, Failure> {
     let id = reply.header("x-amz-version-id").filter(|id| id != "null").unwrap_or_default();
-    let document = reply.document(REPLY_BYTES_MAX, limit).await?;
+    let document = reply.document_or_failure(REPLY_BYTES_MAX, limit).await?;
     // CompleteMultipartUpload may report an error after the status.
     if Element::parse(&document).is_some_and(|root| root.name == "Error") {
-        return Err(error_of(hyper::StatusCode::INTERNAL_SERVER_ERROR, &document));
+        return Err(Failure::of(hyper::StatusCode::INTERNAL_SERVER_ERROR, &document));
     }
     if id.len() > s3_store::objects::migrated::ID_BYTES_MAX {
-        return Err(Error::invalid("the destination's version id has more than 1024 bytes"));
+        return Err(Error::invalid("the destination's version id has more than 1024 bytes").into());
     }
     Ok(id)
 }
@@ -78,14 +96,26 @@ impl Requests<'_> {
         more.chain([(HEADER, "1")]).chain(self.0.owner_header()).collect()
     }
 
-    async fn send(&self, method: Method, query: &[(&str, &str)], mut headers: Headers, body: String) -> Result<Reply> {
+    async fn send(
+        &self,
+        method: Method,
+        query: &[(&str, &str)],
+        mut headers: Headers,
+        body: String,
+    ) -> Result<Reply, Failure> {
         headers.extend((!body.is_empty()).then(|| ("content-md5".to_owned(), base64(Md5::digest(&body)))));
         let call = Call { headers: &self.headers(&headers), ..self.0.call(method, query) };
-        self.0.client.send(call, body.into(), IDLE_TIMEOUT).await
+        Ok(self.0.client.send(call, body.into(), IDLE_TIMEOUT).await?)
     }
 
-    async fn document(&self, method: Method, query: &[(&str, &str)], headers: Headers, body: String) -> Result<Bytes> {
-        self.send(method, query, headers, body).await?.document(REPLY_BYTES_MAX, IDLE_TIMEOUT).await
+    async fn document(
+        &self,
+        method: Method,
+        query: &[(&str, &str)],
+        headers: Headers,
+        body: String,
+    ) -> Result<Bytes, Failure> {
+        self.send(method, query, headers, body).await?.document_or_failure(REPLY_BYTES_MAX, IDLE_TIMEOUT).await
     }
 
     fn now_ms(&self) -> u64 {
@@ -149,20 +179,20 @@ impl Requests<'_> {
         mut headers: Headers,
         parts: &[Part],
         range: Range<u64>,
-    ) -> StoreResult<Reply> {
+    ) -> Result<Reply, SendError> {
         headers.push(("content-md5".to_owned(), base64(self.md5(parts, range.clone()).await?)));
         let body = (range.end - range.start, self.0.read(parts.to_vec(), range).await?);
         let call = Call { headers: &self.headers(&headers), ..self.0.call(Method::PUT, query) };
-        Ok(self.0.client.upload(call, body, IDLE_TIMEOUT).await?)
+        Ok(self.0.client.upload(call, body, IDLE_TIMEOUT).await.map_err(Failure::from)?)
     }
 
-    async fn put_parts(&self, upload: &str, parts: &[Part], sizes: &[u64]) -> StoreResult<String> {
+    async fn put_parts(&self, upload: &str, parts: &[Part], sizes: &[u64]) -> Result<String, SendError> {
         let (mut listed, mut start) = (String::new(), 0);
         for (number, size) in (1..).zip(sizes) {
             let (number, range) = (u32::to_string(&number), start..start + size);
             let reply = self.put(&[("partNumber", &number), ("uploadId", upload)], Vec::new(), parts, range).await?;
             let etag = reply.header("etag").unwrap_or_default();
-            reply.document(REPLY_BYTES_MAX, IDLE_TIMEOUT).await?;
+            reply.document_or_failure(REPLY_BYTES_MAX, IDLE_TIMEOUT).await?;
             listed += &element("Part", text_element("PartNumber", number) + &text_element("ETag", etag));
             start += size;
         }
@@ -171,7 +201,7 @@ impl Requests<'_> {
         Ok(version_id(reply, COMPLETION_TIMEOUT).await?)
     }
 
-    async fn put_object(&self) -> StoreResult<String> {
+    async fn put_object(&self) -> Result<String, SendError> {
         let (version, parts) = (self.0.version, self.0.parts().await?);
         let sizes = part_sizes(&version.attributes.part_sizes, version.size);
         if sizes.is_empty() {
@@ -180,25 +210,27 @@ impl Requests<'_> {
         }
         let created = self.document(Method::POST, &[("uploads", "")], self.object_headers(), String::new()).await?;
         let upload = Element::parse(&created).and_then(|root| root.text("UploadId").map(str::to_owned));
-        let upload = upload.ok_or_else(|| Error::invalid("the reply to CreateMultipartUpload has no UploadId"))?;
+        let upload = upload
+            .ok_or_else(|| Failure::from(Error::invalid("the reply to CreateMultipartUpload has no UploadId")))?;
         let outcome = self.put_parts(&upload, &parts, &sizes).await;
         if outcome.is_err()
-            && let Err(error) = self.document(Method::DELETE, &[("uploadId", &upload)], Vec::new(), String::new()).await
+            && let Err(Failure { error, .. }) =
+                self.document(Method::DELETE, &[("uploadId", &upload)], Vec::new(), String::new()).await
         {
             tracing::warn!(%error, key = self.0.key, "cannot abort an upload to the destination");
         }
         outcome
     }
 
-    async fn subresource(&self, method: Method, id: &str, name: &str, body: String) -> Result<Bytes> {
+    async fn subresource(&self, method: Method, id: &str, name: &str, body: String) -> Result<Bytes, Failure> {
         let query: Vec<_> = [(name, "")].into_iter().chain((!id.is_empty()).then_some(("versionId", id))).collect();
         self.document(method, &query, Vec::new(), body).await
     }
 
-    async fn extend_retention(&self, id: &str) -> Result<()> {
+    async fn extend_retention(&self, id: &str) -> Result<(), Failure> {
         let theirs = match self.subresource(Method::GET, id, "retention", String::new()).await {
             // Services differ in how they say that a version has none. The PUT reports a real obstacle.
-            Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Invalid) => None,
+            Err(failure) if matches!(failure.error.kind, ErrorKind::NotFound | ErrorKind::Invalid) => None,
             document => Element::parse(&document?).and_then(|root| {
                 let (mode, until_ms) =
                     (Mode::parse(root.text("Mode")?)?, parse_iso_time(root.text("RetainUntilDate")?)?);
@@ -212,7 +244,7 @@ impl Requests<'_> {
         self.subresource(Method::PUT, id, "retention", document).await.map(drop)
     }
 
-    async fn put_changes(&self, id: &str) -> Result<()> {
+    async fn put_changes(&self, id: &str) -> Result<(), Failure> {
         let (version, state) = (self.0.version, &self.0.version.replication);
         if state.is_retention_changed {
             self.extend_retention(id).await?;
@@ -243,12 +275,10 @@ pub(super) async fn send_version(transfer: &Transfer<'_>) -> StoreResult<Outcome
         requests.put_object().await.map(Some)
     };
     match sent {
-        Err(StoreError::Cluster(error))
-            if error.message.split(':').next().is_some_and(|it| FINAL_REFUSALS.contains(&it)) =>
-        {
-            Ok(Outcome::Impossible)
-        }
-        sent => sent.map(Outcome::Sent),
+        Ok(id) => Ok(Outcome::Sent(id)),
+        Err(SendError::Destination(failure)) if failure.is_any_of(&FINAL_REFUSALS) => Ok(Outcome::Impossible),
+        Err(SendError::Destination(failure)) => Err(failure.error.into()),
+        Err(SendError::Source(error)) => Err(error),
     }
 }
 
@@ -260,8 +290,8 @@ pub(super) async fn send_change(transfer: &Transfer<'_>, remote_id: Option<&str>
         return Ok(());
     }
     match Requests(transfer).put_changes(id).await {
-        Err(error) if matches!(error.message.split(':').next(), Some("NoSuchVersion" | "NoSuchKey")) => Ok(()),
-        outcome => Ok(outcome?),
+        Err(failure) if !failure.is_any_of(&["NoSuchVersion", "NoSuchKey"]) => Err(failure.error.into()),
+        _ => Ok(()),
     }
 }
 
