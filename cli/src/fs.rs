@@ -5,6 +5,7 @@ use std::{process::ExitCode, time::Duration};
 use clap::{Args, Subcommand};
 use client::{Cluster, CommandArguments, Error, ErrorKind, Result, mds::FsMap};
 use filesystem::{SnapshotInfo, VolumeAdmin};
+use replies::fs::FsStatus;
 use serde_json::{Value, json};
 use tokio::time::interval;
 
@@ -261,9 +262,9 @@ async fn await_report(cluster: &Cluster, admin: &VolumeAdmin, file_system: &str,
         loop {
             poll.tick().await;
             let arguments = CommandArguments::from([("fs".to_owned(), file_system.to_owned())]);
-            let (status, count) = (cluster.command_as::<Value>("fs status", arguments).await?, admin.status().await?);
-            let mut volumes = status["volumes"].as_array().into_iter().flatten();
-            if volumes.any(|volume| volume["id"] == id.0 && volume["snapshots"] == count.snapshots) {
+            let (status, count) =
+                (cluster.command_as::<FsStatus>("fs status", arguments).await?, admin.status().await?);
+            if status.volumes.iter().any(|volume| volume.id == id.0 && volume.snapshots == Some(count.snapshots)) {
                 return Ok::<_, Error>(());
             }
         }

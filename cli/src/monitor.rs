@@ -28,7 +28,15 @@ use std::{
 };
 
 use client::{Cluster, CommandArguments, CommandReply, Error, ErrorKind, Result};
-use serde::Deserialize;
+use replies::{
+    auth::{JoinToken, Key},
+    cluster::Fsid,
+    commands::Description,
+    fs::MdsStat,
+    osd::NewOsd,
+    pg::{PgDump, PgList, StuckPgs},
+};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use self::verdict::Question;
@@ -113,20 +121,10 @@ pub(crate) async fn carry_out(
     }
 }
 
-/// A row of the monitors' command table.
-#[derive(Debug, Deserialize)]
-struct Description {
-    prefix: String,
-    /// Monitors of release 1 do not state it.
-    perm: Option<String>,
-}
-
-impl Description {
-    /// The command that the words begin with.
-    fn find<'t>(table: &'t [Self], words: &[&str]) -> Option<&'t Self> {
-        let matching = table.iter().filter(|row| words.starts_with(&row.prefix.split(' ').collect::<Vec<_>>()));
-        matching.max_by_key(|row| row.prefix.len())
-    }
+/// The command that the words begin with.
+fn find_command<'t>(table: &'t [Description], words: &[&str]) -> Option<&'t Description> {
+    let matching = table.iter().filter(|row| words.starts_with(&row.prefix.split(' ').collect::<Vec<_>>()));
+    matching.max_by_key(|row| row.prefix.len())
 }
 
 async fn describe_commands(cluster: &Cluster) -> Result<Vec<Description>> {
@@ -145,7 +143,7 @@ async fn explain(cluster: &Cluster, words: &[String], commands: Option<CommandTr
     // The monitors also accept several words in one argument, or say why they do not.
     let words: Vec<&str> = words.iter().flat_map(|word| word.split_whitespace()).collect();
     match describe_commands(cluster).await {
-        Ok(table) if Description::find(&table, &words).is_none() => unknown,
+        Ok(table) if find_command(&table, &words).is_none() => unknown,
         _ => error,
     }
 }
@@ -190,7 +188,7 @@ fn show(words: &[&str], answer: &CommandReply, console: Console) -> Result<()> {
         // Standard output is the token alone, for whoever hands it on.
         console.remark(&answer.status);
     }
-    console.data(&plain(words, &answer.status, &value))
+    console.data(&text(words, &answer.status, &value)?)
 }
 
 /// The errno value with which Ceph says no to a yes-or-no command such as `osd ok-to-stop`, given the command's JSON
@@ -199,53 +197,62 @@ pub fn verdict_errno(words: &[&str], output: &[u8]) -> u8 {
     Question::of(words).map_or(0, |question| question.exit_code(output))
 }
 
-/// Formats the JSON output of the command `words` as plain text.
+/// Formats the JSON output of the command `words` as plain text. Output of an unexpected shape is shown as JSON.
 pub fn plain(words: &[&str], status: &str, value: &Value) -> String {
-    match words {
-        ["auth", "ls" | "list"] => auth::list(value),
-        ["auth", "get" | "export", ..] => auth::keyring(value),
+    text(words, status, value).unwrap_or_else(|_| general(value))
+}
+
+fn parse<T: DeserializeOwned>(reply: &Value) -> Result<T> {
+    T::deserialize(reply)
+        .map_err(|error| Error::internal(format!("cannot parse the reply: {error}; --format json shows it")))
+}
+
+fn text(words: &[&str], status: &str, value: &Value) -> Result<String> {
+    Ok(match words {
+        ["auth", "ls" | "list"] => auth::list(&parse(value)?),
+        ["auth", "get" | "export", ..] => auth::keyring(&parse::<Vec<_>>(value)?),
         ["auth", "get-or-create" | "get-or-create-pending" | "enroll" | "rotate", ..] | ["fs", "authorize", ..] => {
-            auth::key_only(value)
+            auth::key_only(&parse::<Vec<_>>(value)?)
         }
-        ["auth", "join-token", ..] => scalar(&value["token"]),
-        ["fs", "ls"] => fs::list(value),
-        ["fs", "status", ..] => fs::status(value),
-        ["mds", "stat"] => fs::summary(&value["fsmap"]).unwrap_or_else(|| "no daemons".to_owned()),
-        ["fsid"] => scalar(&value["fsid"]),
-        ["osd", "new", ..] => scalar(&value["osdid"]),
-        ["auth", "get-key" | "print-key" | "get-or-create-key", ..] => scalar(&value["key"]),
-        ["status" | "-s"] => status::text(value),
-        ["progress", ..] => progress::text(value),
-        ["what-if", ..] => planning::what_if(value),
-        ["durability", ..] => planning::durability(value),
-        ["forecast"] => planning::forecast(value),
-        ["balancer", "eval"] => planning::balance(value),
-        ["top", ..] => planning::top(value),
+        ["auth", "join-token", ..] => parse::<JoinToken>(value)?.token,
+        ["fs", "ls"] => fs::list(&parse::<Vec<_>>(value)?),
+        ["fs", "status", ..] => fs::status(parse(value)?),
+        ["mds", "stat"] => fs::summary(&parse::<MdsStat>(value)?.fsmap).unwrap_or_else(|| "no daemons".to_owned()),
+        ["fsid"] => parse::<Fsid>(value)?.fsid,
+        ["osd", "new", ..] => parse::<NewOsd>(value)?.osdid.to_string(),
+        ["auth", "get-key" | "print-key" | "get-or-create-key", ..] => parse::<Key>(value)?.key,
+        ["status" | "-s"] => status::text(&parse(value)?),
+        ["progress", ..] => progress::text(&parse(value)?),
+        ["what-if", ..] => planning::what_if(&parse(value)?),
+        ["durability", ..] => planning::durability(&parse(value)?),
+        ["forecast"] => planning::forecast(parse(value)?),
+        ["balancer", "eval"] => planning::balance(&parse(value)?),
+        ["top", ..] => planning::top(parse(value)?),
         ["tell", _, line @ ..] => crate::daemon::plain(&line.join(" "), value),
-        ["health"] => health::summary(value),
-        ["why", ..] => why::text(value),
-        ["health", "detail" | "--detail"] => health::detail(value),
-        ["df", ..] => pool::df(value),
-        ["osd", "tree", ..] => osd::tree(value),
-        ["osd", "df", ..] => osd::df(value),
-        ["osd", "blocklist", "ls"] => osd::blocklist(value) + status,
-        ["osd", "perf"] => osd::perf(value),
-        ["osd", "pool", "ls", "detail" | "--detail"] => pool::detail(value),
-        ["osd", "pool", "get", ..] => pool::settings(value),
-        ["osd", "erasure-code-profile", "get", ..] => pool::profile(value),
-        ["osd", "pool", "autoscale-status"] => pool::autoscale(value),
-        ["config", "dump"] | ["config", "get", _] => config::dump(value),
-        ["config", "show", _] => config::show(value),
-        ["config", "log", ..] => config::log(value),
-        ["config", "help", _] => config::help(value),
-        ["crash", "ls" | "ls-new"] => crash::list(value),
-        ["pg", "dump", ..] => pg::dump(&value["pg_map"]["pg_stats"]),
-        ["pg", "ls" | "ls-by-pool" | "ls-by-osd" | "ls-by-primary", ..] => pg::dump(&value["pg_stats"]),
-        ["pg", "dump_stuck", ..] => pg::dump(&value["stuck_pg_stats"]),
-        ["log", "last", ..] => log::lines(value),
+        ["health"] => health::summary(&parse(value)?),
+        ["why", ..] => why::text(&parse::<Vec<_>>(value)?),
+        ["health", "detail" | "--detail"] => health::detail(&parse(value)?),
+        ["df", ..] => pool::df(parse(value)?),
+        ["osd", "tree", ..] => osd::tree(&parse(value)?),
+        ["osd", "df", ..] => osd::df(parse(value)?),
+        ["osd", "blocklist", "ls"] => osd::blocklist(&parse::<Vec<_>>(value)?) + status,
+        ["osd", "perf"] => osd::perf(&parse(value)?),
+        ["osd", "pool", "ls", "detail" | "--detail"] => pool::detail(&parse::<Vec<_>>(value)?),
+        ["osd", "pool", "get", ..] => pool::settings(&parse(value)?),
+        ["osd", "erasure-code-profile", "get", ..] => pool::profile(&parse(value)?),
+        ["osd", "pool", "autoscale-status"] => pool::autoscale(parse(value)?),
+        ["config", "dump"] | ["config", "get", _] => config::dump(parse(value)?),
+        ["config", "show", _] => config::show(parse(value)?),
+        ["config", "log", ..] => config::log(parse(value)?),
+        ["config", "help", _] => config::help(&parse(value)?),
+        ["crash", "ls" | "ls-new"] => crash::list(parse(value)?),
+        ["pg", "dump", ..] => pg::dump(parse::<PgDump>(value)?.pg_map.pg_stats),
+        ["pg", "ls" | "ls-by-pool" | "ls-by-osd" | "ls-by-primary", ..] => pg::dump(parse::<PgList>(value)?.pg_stats),
+        ["pg", "dump_stuck", ..] => pg::dump(parse::<StuckPgs>(value)?.stuck_pg_stats),
+        ["log", "last", ..] => log::lines(&parse::<Vec<_>>(value)?),
         _ if !status.is_empty() => status.to_owned(),
         _ => general(value),
-    }
+    })
 }
 
 /// Lists a line each; other things as JSON for humans.
@@ -266,36 +273,32 @@ fn scalar(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// A whole number; zero where there is none.
-fn number(value: &Value) -> u64 {
-    value.as_u64().unwrap_or_default()
+/// A dash stands for a value that is not known.
+fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 /// Usage of the commands that begin with the words.
 async fn help(cluster: &Cluster, words: &[String], commands: Option<CommandTree>, console: Console) -> Result<()> {
-    let answer = cluster.command("get_command_descriptions", CommandArguments::new(), Vec::new()).await?;
-    let table: Value = serde_json::from_slice(&answer.output)
-        .map_err(|error| Error::internal(format!("cannot parse the monitors' command table: {error}")))?;
+    // JSON output keeps each row as the monitors sent it.
+    let table: Vec<Value> = cluster.command_as("get_command_descriptions", CommandArguments::new()).await?;
     let wanted = words.join(" ");
     let begins = |prefix: &str| prefix == wanted || prefix.starts_with(&format!("{wanted} "));
-    let rows: Vec<&Value> = table
-        .as_array()
-        .into_iter()
-        .flatten()
-        .chain(table.as_object().into_iter().flat_map(|object| object.values()))
-        .filter(|row| row["prefix"].as_str().is_some_and(begins))
-        .collect();
+    let (mut rows, mut lines) = (Vec::new(), String::new());
+    for row in table {
+        let Description { prefix, usage, help, .. } = parse(&row)?;
+        if begins(&prefix) {
+            lines += &format!("ika {usage}\n    {help}\n");
+            rows.push(row);
+        }
+    }
     if rows.is_empty() {
         if let Some(all) = commands.filter(|_| !console.format.is_json()) {
             return console.data(&offline::help(&all(), words)?);
         }
         return Err(Error::not_found(format!("no command begins with `{wanted}`; `ika help` lists all commands")));
     }
-    if console.format.is_json() {
-        return console.json(&Value::Array(rows.into_iter().cloned().collect()));
-    }
-    let line = |row: &&Value| format!("ika {}\n    {}\n", scalar(&row["usage"]), scalar(&row["help"]));
-    console.data(&rows.iter().map(line).collect::<String>())
+    console.show(|| lines, || Value::Array(rows))
 }
 
 /// `ika mon backup FILE`: the file is new, whole on disk when this returns, and for nobody else to read.
@@ -325,7 +328,7 @@ async fn write_reply(
     let bytes = match (words, serde_json::from_slice::<Value>(&reply.output)) {
         // The file is a keyring, a key or a token unless JSON was requested.
         (["auth", ..] | ["fs", "authorize", ..], Ok(value)) if !console.format.is_json() => {
-            plain(words, "", &value).into_bytes()
+            text(words, "", &value)?.into_bytes()
         }
         (["auth", ..], Ok(value)) => format!("{value}\n").into_bytes(),
         _ => reply.output.to_vec(),
@@ -339,5 +342,5 @@ async fn write_reply(
 
 /// Whether the command table says that the command requires no `x` permission. Older monitors do not say.
 fn is_public(table: &[Description], words: &[&str]) -> bool {
-    Description::find(table, words).is_some_and(|row| matches!(row.perm.as_deref(), Some("r" | "rw")))
+    find_command(table, words).is_some_and(|row| matches!(row.perm.as_str(), "r" | "rw"))
 }

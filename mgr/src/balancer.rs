@@ -12,7 +12,7 @@ use std::{
 use client::{CommandArguments, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 use map::{Change, ClusterFlags, ClusterMap, ConfigOption, Remapper};
-use mgr_planning::{Distribution, Limits, Plan};
+use mgr_planning::{Evaluation, Limits, Plan};
 use serde::Serialize;
 use telemetry::clock::{boot_clock_now, instant_of, wall_clock_milliseconds};
 use tokio::sync::Notify;
@@ -63,15 +63,6 @@ pub(crate) struct Status {
     last_optimize_started: String,
     pub optimize_result: String,
     no_optimization_needed: bool,
-}
-
-/// The reply of `balancer eval`.
-#[derive(Debug, Serialize)]
-pub(crate) struct Evaluation {
-    #[serde(flatten)]
-    distribution: Distribution,
-    next_round_pgs: usize,
-    next_round_bytes: u64,
 }
 
 const BALANCED: &str = "the distribution is as even as the rules allow";

@@ -5,7 +5,7 @@
 //! that every process exports.
 
 mod exposition;
-pub(crate) mod file_systems;
+mod file_systems;
 pub(crate) mod planning;
 
 use std::time::Duration;

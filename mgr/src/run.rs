@@ -216,8 +216,8 @@ async fn session_key(config: &Config, cluster: &Cluster) -> Result<client::Clust
     if config.credential()?.has_cluster_key() {
         return Ok(config.cluster_key()?);
     }
-    let reply: serde_json::Value = cluster.command_as("auth dashboard-key", client::CommandArguments::new()).await?;
-    let key: client::EntityKey = reply["key"].as_str().context("the monitors sent no dashboard key")?.parse()?;
+    let reply: replies::auth::Key = cluster.command_as("auth dashboard-key", client::CommandArguments::new()).await?;
+    let key: client::EntityKey = reply.key.parse()?;
     Ok(client::ClusterKey(*key.expose()))
 }
 

@@ -3,10 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use client::{CommandReply, Error, Result};
-use serde::{Deserialize, Serialize};
+use replies::{fs::FsStatus, health::Check, status::Status};
+use serde::Serialize;
 use types::Time;
-
-use crate::metrics::file_systems::FsStatus;
 
 /// Lines of detail that are kept of one check.
 const DETAIL_MAX: usize = 20;
@@ -48,38 +47,6 @@ pub(crate) struct Standing {
     pub file_systems: Option<FsStatus>,
 }
 
-#[derive(Deserialize)]
-struct Answer {
-    health: Health,
-    quorum_names: Vec<String>,
-    quorum_leader_name: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Health {
-    status: String,
-    checks: std::collections::BTreeMap<String, Check>,
-}
-
-#[derive(Deserialize)]
-struct Check {
-    severity: String,
-    summary: Summary,
-    detail: Vec<Detail>,
-    muted: bool,
-}
-
-#[derive(Deserialize)]
-struct Summary {
-    message: String,
-    count: u64,
-}
-
-#[derive(Deserialize)]
-struct Detail {
-    message: String,
-}
-
 impl Standing {
     pub(crate) fn is_recent(&self, now: Time) -> bool {
         now.since(self.at) < AGE_MAX
@@ -105,7 +72,7 @@ impl Standing {
 
     /// Understands the answer to `status`.
     pub(crate) fn of(at: Time, answer: &CommandReply) -> Result<Self> {
-        let answer: Answer = serde_json::from_slice(&answer.output)
+        let answer: Status = serde_json::from_slice(&answer.output)
             .map_err(|error| Error::internal(format!("invalid status reply from the monitors: {error}")))?;
         let check = |(code, check): (String, Check)| HealthCheck {
             code,
@@ -134,7 +101,11 @@ mod tests {
     fn checks_are_understood_and_nonsense_is_refused() {
         let output = br#"{"health":{"status":"HEALTH_WARN","mutes":[],"checks":{"OSD_DOWN":{"severity":"HEALTH_WARN",
             "summary":{"message":"1 osds down","count":1},"detail":[{"message":"osd.1 (host=h) is down"}],
-            "muted":false}}},"quorum_names":["a","b"],"quorum_leader_name":"a","fsid":"x"}"#;
+            "muted":false}}},"quorum_names":["a","b"],"quorum_leader_name":"a","fsid":"x",
+            "monmap":{"num_mons":0,"mons":[]},"mgrmap":{},
+            "osdmap":{"num_osds":2,"num_up_osds":1,"num_in_osds":2,"num_remapped_pgs":0},
+            "pgmap":{"pgs_by_state":[],"num_pgs":0,"num_pools":0,"num_objects":0,"data_bytes":0,"bytes_used":0,
+            "bytes_avail":0,"bytes_total":0}}"#;
         let answer = CommandReply { status: String::new(), output: output.to_vec().into() };
         let standing = Standing::of(Time::ZERO, &answer).unwrap();
         assert_eq!((standing.status.as_str(), standing.quorum.len()), ("HEALTH_WARN", 2));

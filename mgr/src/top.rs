@@ -4,7 +4,8 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use async_trait::async_trait;
 use client::{Cluster, Result};
-use serde::{Deserialize, Serialize};
+use replies::cluster::{Load, Top};
+use serde::Deserialize;
 use types::{ClientId, PoolId};
 
 use crate::{inquiries::within, shared_state::Manager};
@@ -44,7 +45,7 @@ pub trait Owners: Send + Sync + std::fmt::Debug {
 }
 
 /// Rates per second.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, Deserialize)]
 struct Rates {
     read_ops: u64,
     write_ops: u64,
@@ -64,22 +65,8 @@ struct Sample {
     prefixes: Vec<Counted<(PoolId, String, String)>>,
 }
 
-#[derive(Debug, Serialize)]
-struct Row {
-    name: String,
-    #[serde(flatten)]
-    rates: Rates,
-}
-
-/// The reply of `top`.
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct Top {
-    pools: Vec<Row>,
-    clients: Vec<Row>,
-    images: Vec<Row>,
-    buckets: Vec<Row>,
-    /// What is missing from the tables, and why.
-    warnings: Vec<String>,
+fn row((name, Rates { read_ops, write_ops, write_bytes }): (String, Rates)) -> Load {
+    Load { name, read_ops, write_ops, write_bytes }
 }
 
 /// Adds up equal keys, and keeps the busiest.
@@ -111,7 +98,6 @@ impl Manager {
                 Err(error) => top.warnings.push(error.message),
             }
         }
-        let row = |(name, rates)| Row { name, rates };
         let client = |((entity, id), rates)| row((format!("{entity} (client.{id})"), rates));
         top.clients = busiest(clients, count).into_iter().map(client).collect();
         let figures = self.board.figures();
@@ -132,8 +118,8 @@ impl Manager {
         });
         for (owner, rates) in owners.into_iter().zip(rates) {
             match owner {
-                Some(Owner::Image(name)) if top.images.len() < count => top.images.push(Row { name, rates }),
-                Some(Owner::Bucket(name)) if top.buckets.len() < count => top.buckets.push(Row { name, rates }),
+                Some(Owner::Image(name)) if top.images.len() < count => top.images.push(row((name, rates))),
+                Some(Owner::Bucket(name)) if top.buckets.len() < count => top.buckets.push(row((name, rates))),
                 _ => {}
             }
         }

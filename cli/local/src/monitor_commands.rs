@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use client::{Cluster, CommandArguments, Config, Options};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// How long monitors that are running may take to reply: one election and a margin.
@@ -23,4 +24,14 @@ pub(crate) async fn command(cluster: &Cluster, prefix: &str, arguments: &[(&str,
         return Ok(Value::Null);
     }
     serde_json::from_slice(&reply.output).with_context(|| format!("parse the reply to `{prefix}`"))
+}
+
+/// Runs a command whose reply is a type of the crate `replies`.
+pub(crate) async fn query<T: DeserializeOwned>(
+    cluster: &Cluster,
+    prefix: &str,
+    arguments: &[(&str, &str)],
+) -> Result<T> {
+    let reply = command(cluster, prefix, arguments).await?;
+    serde_json::from_value(reply).with_context(|| format!("parse the reply to `{prefix}`"))
 }

@@ -13,6 +13,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use client::{Cluster, PublishedMap};
+use replies::{auth::KeyStatus, osd::NewOsd};
 use types::{Epoch, OsdId, Release, Uuid};
 
 use crate::{
@@ -22,7 +23,7 @@ use crate::{
     folder::sync_directory,
     hosts::{enroll, link_directory},
     launch::{Launcher, READY_TIMEOUT},
-    monitor_commands::command,
+    monitor_commands::query,
     plan::{Daemon, Role, create_osd_arguments, host_of, simulated_host},
     preparation::clear_device,
     ready::{POLL_INTERVAL, wait_for_osds},
@@ -278,8 +279,7 @@ pub(crate) async fn allocate_id(
     if let Some(device) = &device {
         arguments.extend([("device", device.as_str()), ("host", folder.joined_as().unwrap_or_default())]);
     }
-    let reply = command(cluster, "osd new", &arguments).await?;
-    let osd: OsdId = serde_json::from_value(reply["osdid"].clone()).context("parse the id of the new OSD")?;
+    let osd = OsdId(query::<NewOsd>(cluster, "osd new", &arguments).await?.osdid);
     if folder.osds().contains(&osd) {
         // The monitors reuse only ids that are not in the map.
         if process_of(folder, osd)?.is_some() {
@@ -347,7 +347,7 @@ async fn needs_daemon_keys(folder: &Folder, cluster: &Cluster) -> bool {
     folder.managed().is_some()
         || folder.config().key.is_none()
         || folder.osds().iter().any(has_keyring)
-        || command(cluster, "auth status", &[]).await.is_ok_and(|status| status["daemon_keys_required"] == true)
+        || query::<KeyStatus>(cluster, "auth status", &[]).await.is_ok_and(|status| status.daemon_keys_required)
 }
 
 /// `ika osd create` locks the data directory, and outlives an interrupted start.

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use client::Cluster;
-use serde_json::Value;
+use replies::health::Health;
 use telemetry::clock::boot_clock_now;
 
 use crate::{
     Folder, RunningProcess,
     launch::{Launcher, READY_TIMEOUT},
-    monitor_commands::command,
+    monitor_commands::{command, query},
     plan::{Daemon, Role, daemons},
     process::exit_cause,
 };
@@ -90,10 +90,10 @@ pub(crate) async fn wait_for_health(folder: &Folder, cluster: &Cluster) -> Resul
     let mut poll = tokio::time::interval(2 * POLL_INTERVAL);
     loop {
         poll.tick().await;
-        let health = command(cluster, "health", &[]).await?;
+        let health: Health = query(cluster, "health", &[]).await?;
         // Writes that wait for space stay slow until an operator acts.
-        let is_full = active_checks(&health).any(|(code, _)| matches!(code.as_str(), "OSD_FULL" | "POOL_FULL"));
-        if !active_checks(&health).any(|(code, _)| is_transient(code) && !(is_full && code == "SLOW_OPS")) {
+        let is_full = health.active_checks().any(|(code, _)| matches!(code, "OSD_FULL" | "POOL_FULL"));
+        if !health.active_checks().any(|(code, _)| is_transient(code) && !(is_full && code == "SLOW_OPS")) {
             return Ok(());
         }
         if boot_clock_now() >= deadline {
@@ -104,16 +104,9 @@ pub(crate) async fn wait_for_health(folder: &Folder, cluster: &Cluster) -> Resul
 
 /// One line for each health check that is not muted.
 pub(crate) async fn health_warnings(cluster: &Cluster) -> Result<Vec<String>> {
-    Ok(summaries(&command(cluster, "health", &[]).await?))
+    Ok(summaries(&query(cluster, "health", &[]).await?))
 }
 
-fn active_checks(health: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    health["checks"].as_object().into_iter().flatten().filter(|(_, check)| check["muted"] != true)
-}
-
-fn summaries(health: &Value) -> Vec<String> {
-    let line = |(code, check): (&String, &Value)| {
-        format!("{code}: {}", check["summary"]["message"].as_str().unwrap_or_default())
-    };
-    active_checks(health).map(line).collect()
+fn summaries(health: &Health) -> Vec<String> {
+    health.active_checks().map(|(code, check)| format!("{code}: {}", check.summary.message)).collect()
 }

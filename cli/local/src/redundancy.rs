@@ -7,13 +7,14 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
 use client::{Cluster, PublishedMap};
+use replies::osd::StopReport;
 use telemetry::clock::boot_clock_now;
 use types::{OsdId, PgId, PoolId, Release};
 
 use crate::{
     Folder,
     launch::{Launcher, Progress, READY_TIMEOUT},
-    monitor_commands::command,
+    monitor_commands::{command, query},
     ready::POLL_INTERVAL,
 };
 
@@ -158,11 +159,10 @@ async fn wait_for_redundancy(cluster: &Cluster, osds: &[OsdId], pools: &BTreeSet
     let mut poll = tokio::time::interval(4 * POLL_INTERVAL);
     for osd in osds {
         loop {
-            let report = command(cluster, "osd ok-to-stop", &[("ids", &osd.to_string())]).await?;
-            let lists = ["unknown", "bad_already_inactive", "bad_become_inactive"];
-            let at_risk = lists.iter().filter_map(|list| report[list].as_array()).flatten();
-            let mut at_risk = at_risk.filter_map(|pg| pg.as_str()?.parse::<PgId>().ok());
-            if !at_risk.any(|pg| pools.contains(&pg.pool)) {
+            let report: StopReport = query(cluster, "osd ok-to-stop", &[("ids", &osd.to_string())]).await?;
+            let at_risk = report.unknown.iter().chain(&report.bad_already_inactive).chain(&report.bad_become_inactive);
+            let at_risk = at_risk.map(|pg| pg.parse()).collect::<Result<Vec<PgId>, _>>()?;
+            if !at_risk.iter().any(|pg| pools.contains(&pg.pool)) {
                 break;
             }
             if boot_clock_now() >= deadline {

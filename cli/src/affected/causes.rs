@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use client::{Cluster, CommandArguments, Error, Result};
 use futures::{StreamExt, stream};
 use map::PublishedMap;
+use replies::pg::PgList;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use types::{ObjectName, PgId, PoolId};
@@ -82,18 +83,7 @@ impl Causes {
     }
 
     async fn add_reported(&mut self, cluster: &Cluster, gaps: &Gaps) -> Result<()> {
-        #[derive(Deserialize)]
-        struct Listing {
-            pg_ready: bool,
-            pg_stats: Vec<Row>,
-        }
-        #[derive(Deserialize)]
-        struct Row {
-            pgid: PgId,
-            state: String,
-        }
-
-        let listing: Listing = cluster.command_as("pg ls", CommandArguments::new()).await?;
+        let listing: PgList = cluster.command_as("pg ls", CommandArguments::new()).await?;
         if !listing.pg_ready {
             return Err(Error::retry(
                 "the PG states are unknown because no manager is reporting; use --pg or --object",
@@ -101,14 +91,16 @@ impl Causes {
         }
         // The primaries are asked, because the monitors' states lag and cover only 1,000 PGs that are not clean.
         let suspects = listing.pg_stats.into_iter().filter(|row| row.state != "active+clean");
-        let ask = |row: Row| async move {
-            (tokio::try_join!(query(cluster, row.pgid), cluster.inconsistent_objects(row.pgid)), row)
+        let suspects =
+            suspects.map(|row| Ok((row.pgid.parse()?, row.state))).collect::<Result<Vec<(PgId, String)>>>()?;
+        let ask = |(pgid, state): (PgId, String)| async move {
+            (tokio::try_join!(query(cluster, pgid), cluster.inconsistent_objects(pgid)), pgid, state)
         };
         let (inactive, suspects): (Vec<_>, Vec<_>) =
-            suspects.partition(|row| self.map.place(row.pgid).acting_primary.is_none());
-        self.pgs.extend(inactive.into_iter().map(|row| (row.pgid, format!("{}, no OSD is up", row.state))));
+            suspects.into_iter().partition(|(pgid, _)| self.map.place(*pgid).acting_primary.is_none());
+        self.pgs.extend(inactive.into_iter().map(|(pgid, state)| (pgid, format!("{state}, no OSD is up"))));
         let mut replies = stream::iter(suspects).map(ask).buffer_unordered(REQUESTS_AT_ONCE);
-        while let Some((reply, Row { pgid, state })) = replies.next().await {
+        while let Some((reply, pgid, state)) = replies.next().await {
             let Some((query, damaged)) = gaps.note(format_args!("pg {pgid}"), reply) else {
                 self.pgs.insert(pgid, state);
                 continue;

@@ -7,40 +7,30 @@ use std::{
     path::Path,
 };
 
-use serde_json::Value;
-
-use super::scalar;
+use replies::auth::{Entities, Entity};
 
 /// `auth ls`
-pub(super) fn list(value: &Value) -> String {
-    let entity = |entry: &Value| {
-        let capabilities = capabilities(entry).map(|(service, text)| format!("\tcaps: [{service}] {text}\n"));
-        format!("{}\n\tkey: {}\n{}", scalar(&entry["entity"]), scalar(&entry["key"]), capabilities.collect::<String>())
+pub(super) fn list(entities: &Entities) -> String {
+    let entity = |Entity { entity, key, caps }: &Entity| {
+        let caps: String = caps.iter().map(|(service, text)| format!("\tcaps: [{service}] {text}\n")).collect();
+        format!("{entity}\n\tkey: {key}\n{caps}")
     };
-    value["auth_dump"].as_array().into_iter().flatten().map(entity).collect()
+    entities.auth_dump.iter().map(entity).collect()
 }
 
 /// `auth get` and `auth export`: a keyring with capabilities.
-pub(super) fn keyring(value: &Value) -> String {
-    let entity = |entry: &Value| {
-        let line =
-            |(service, text): (&String, String)| format!("\tcaps {service} = \"{}\"\n", text.replace('"', "\\\""));
-        format!("{}{}", section(entry), capabilities(entry).map(line).collect::<String>())
-    };
-    value.as_array().into_iter().flatten().map(entity).collect()
+pub(super) fn keyring(entities: &[Entity]) -> String {
+    let line = |(service, text): (&String, &String)| format!("\tcaps {service} = \"{}\"\n", text.replace('"', "\\\""));
+    entities.iter().map(|entity| section(entity) + &entity.caps.iter().map(line).collect::<String>()).collect()
 }
 
 /// `auth get-or-create` and `auth rotate`: what the entity itself needs.
-pub(super) fn key_only(value: &Value) -> String {
-    value.as_array().into_iter().flatten().map(section).collect()
+pub(super) fn key_only(entities: &[Entity]) -> String {
+    entities.iter().map(section).collect()
 }
 
-fn section(entry: &Value) -> String {
-    format!("[{}]\n\tkey = {}\n", scalar(&entry["entity"]), scalar(&entry["key"]))
-}
-
-fn capabilities(entry: &Value) -> impl Iterator<Item = (&String, String)> {
-    entry["caps"].as_object().into_iter().flatten().map(|(service, text)| (service, scalar(text)))
+fn section(Entity { entity, key, .. }: &Entity) -> String {
+    format!("[{entity}]\n\tkey = {key}\n")
 }
 
 /// Writes what nobody else may read; a file that is there keeps its place and loses its readers.

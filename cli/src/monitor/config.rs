@@ -1,54 +1,40 @@
 //! Settings: what was set, what counts for a daemon, who changed it, what an option is.
 
-use serde_json::Value;
+use replies::config::{EffectiveSetting, OptionHelp, Revision, Setting};
 
-use super::{number, scalar};
 use crate::figures::{Side::Left, table, time};
 
 /// `config dump` and `config get`: who, mask, option, value.
-pub(super) fn dump(value: &Value) -> String {
+pub(super) fn dump(settings: Vec<Setting>) -> String {
     let head = [("WHO", Left), ("MASK", Left), ("OPTION", Left), ("VALUE", Left)];
-    rows(value, &head, |row| ["section", "mask", "name", "value"].map(|field| scalar(&row[field])).to_vec())
+    table(&head, settings.into_iter().map(|row| vec![row.section, row.mask, row.name, row.value]))
 }
 
 /// `config show`: every option of a daemon with the source of its value.
-pub(super) fn show(value: &Value) -> String {
+pub(super) fn show(settings: Vec<EffectiveSetting>) -> String {
     let head = [("OPTION", Left), ("VALUE", Left), ("SOURCE", Left)];
-    rows(value, &head, |row| ["name", "value", "source"].map(|field| scalar(&row[field])).to_vec())
-}
-
-fn rows(value: &Value, head: &[(&str, crate::figures::Side)], row: impl Fn(&Value) -> Vec<String>) -> String {
-    table(head, value.as_array().into_iter().flatten().map(row))
+    table(&head, settings.into_iter().map(|row| vec![row.name, row.value, row.source]))
 }
 
 /// `config log`: newest first, each change with what was before.
-pub(super) fn log(value: &Value) -> String {
+pub(super) fn log(revisions: Vec<Revision>) -> String {
     let mut text = String::new();
-    for entry in value.as_array().into_iter().flatten() {
-        let (version, by, name) = (number(&entry["version"]), scalar(&entry["by"]), scalar(&entry["name"]));
+    for Revision { version, stamp_ms, by, name, changes } in revisions {
         let name = if name.is_empty() { name } else { format!("  ({name})") };
-        text += &format!("--- {version} --- {} {by}{name}\n", time(number(&entry["stamp_ms"])));
-        for change in entry["changes"].as_array().into_iter().flatten() {
-            let side = |mark: &str, value: &Value| match value {
-                Value::Null => String::new(),
-                value => format!("{mark} {} = {}\n", scalar(&change["name"]), scalar(value)),
-            };
-            text += &side("-", &change["previous_value"]);
-            text += &side("+", &change["new_value"]);
+        text += &format!("--- {version} --- {} {by}{name}\n", time(stamp_ms));
+        for change in changes {
+            text.extend(change.previous_value.map(|value| format!("- {} = {value}\n", change.name)));
+            text.extend(change.new_value.map(|value| format!("+ {} = {value}\n", change.name)));
         }
     }
     text
 }
 
 /// `config help`: one option.
-pub(super) fn help(value: &Value) -> String {
-    let takes = if value["can_update_at_runtime"].as_bool() == Some(true) { "immediately" } else { "after a restart" };
+pub(super) fn help(option: &OptionHelp) -> String {
+    let OptionHelp { name, desc, accepts, default, since, .. } = option;
+    let takes = if option.can_update_at_runtime { "immediately" } else { "after a restart" };
     format!(
-        "{} - {}\n  accepts {}; default {}; a change takes effect {takes}; available since {}\n",
-        scalar(&value["name"]),
-        scalar(&value["desc"]),
-        scalar(&value["accepts"]),
-        scalar(&value["default"]),
-        scalar(&value["since"]),
+        "{name} - {desc}\n  accepts {accepts}; default {default}; a change takes effect {takes}; available since {since}\n"
     )
 }

@@ -1,8 +1,8 @@
 //! File systems and metadata servers.
 
-use serde_json::Value;
+use replies::fs::{FileSystem, FsStatus, FsSummary};
 
-use super::{number, scalar};
+use super::or_dash;
 use crate::figures::{self, Side, bytes};
 
 /// A table whose first `names` columns hold text and whose other columns hold numbers.
@@ -11,48 +11,41 @@ fn table(head: &[&str], names: usize, rows: impl Iterator<Item = Vec<String>>) -
     figures::table(&head.iter().enumerate().map(|(column, title)| (*title, side(column))).collect::<Vec<_>>(), rows)
 }
 
-fn items(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
-}
-
 /// `fs ls`
-pub(super) fn list(value: &Value) -> String {
-    let line = |entry: &Value| {
-        let data: String = items(&entry["data_pools"]).map(|pool| scalar(pool) + " ").collect();
-        let (name, metadata) = (scalar(&entry["name"]), scalar(&entry["metadata_pool"]));
-        format!("name: {name}, metadata pool: {metadata}, data pools: [{data}]\n")
+pub(super) fn list(file_systems: &[FileSystem]) -> String {
+    let line = |FileSystem { name, metadata_pool, data_pools, .. }: &FileSystem| {
+        let data: String = data_pools.iter().map(|pool| format!("{pool} ")).collect();
+        format!("name: {name}, metadata pool: {metadata_pool}, data pools: [{data}]\n")
     };
-    if items(value).next().is_none() { "No filesystems enabled".to_owned() } else { items(value).map(line).collect() }
+    if file_systems.is_empty() { "No filesystems enabled".to_owned() } else { file_systems.iter().map(line).collect() }
 }
 
 /// The `mds` line of `status`, or `None` if the cluster has neither a file system nor an MDS.
-pub(super) fn summary(fsmap: &Value) -> Option<String> {
-    let (volumes, standbys) = (number(&fsmap["num_volumes"]), number(&fsmap["up:standby"]));
-    if volumes == 0 {
+pub(super) fn summary(fsmap: &FsSummary) -> Option<String> {
+    let standbys = fsmap.standbys;
+    let Some((active_volumes, volumes)) = fsmap.num_active_volumes.zip(fsmap.num_volumes) else {
         return (standbys > 0).then(|| format!("{standbys} standby"));
-    }
-    let mut names: Vec<String> = items(&fsmap["by_rank"]).map(|rank| scalar(&rank["name"])).collect();
-    names.sort();
+    };
+    let mut names: Vec<&str> = fsmap.by_rank.iter().map(|rank| rank.name.as_str()).collect();
+    names.sort_unstable();
     names.dedup();
     let active = if names.is_empty() { "no daemons active".to_owned() } else { format!("{}(active)", names.join(",")) };
-    Some(format!("{active}, {standbys} standby; {}/{volumes} volumes active", number(&fsmap["num_active_volumes"])))
+    Some(format!("{active}, {standbys} standby; {active_volumes}/{volumes} volumes active"))
 }
 
 /// `fs status`
-pub(super) fn status(value: &Value) -> String {
-    let text = |value: &Value| if value.is_null() { "-".to_owned() } else { scalar(value) };
-    let size = |value: &Value| value.as_u64().map_or_else(|| "-".to_owned(), bytes);
-    let volumes = items(&value["volumes"]).map(|volume| {
-        let quota = if volume["bytes_quota"] == 0 { "-".to_owned() } else { size(&volume["bytes_quota"]) };
-        let mut row = vec![format!("{}:{}", scalar(&volume["fs"]), scalar(&volume["path"]))];
-        row.extend(["state", "mds", "clients", "inodes", "snapshots"].map(|key| text(&volume[key])));
-        row.extend([size(&volume["bytes_used"]), quota]);
+pub(super) fn status(status: FsStatus) -> String {
+    let volumes = status.volumes.into_iter().map(|volume| {
+        let mut row = vec![format!("{}:{}", volume.fs, volume.path), volume.state, or_dash(volume.mds)];
+        row.extend([volume.clients, volume.inodes, volume.snapshots].map(or_dash));
+        let quota = Some(volume.bytes_quota).filter(|quota| *quota > 0);
+        row.extend([volume.bytes_used, quota].map(|size| or_dash(size.map(bytes))));
         row
     });
-    let daemons = items(&value["mdsmap"])
-        .map(|daemon| ["name", "state", "fs", "volumes", "requests"].map(|key| text(&daemon[key])).to_vec());
-    let pools = items(&value["pools"])
-        .map(|pool| vec![text(&pool["name"]), text(&pool["type"]), size(&pool["used"]), size(&pool["avail"])]);
+    let daemons = status.mdsmap.into_iter();
+    let daemons =
+        daemons.map(|mds| vec![mds.name, mds.state, or_dash(mds.fs), or_dash(mds.volumes), or_dash(mds.requests)]);
+    let pools = status.pools.into_iter().map(|pool| vec![pool.name, pool.kind, bytes(pool.used), bytes(pool.avail)]);
     [
         table(&["VOLUME", "STATE", "MDS", "CLIENTS", "INODES", "SNAPSHOTS", "USED", "QUOTA"], 3, volumes),
         table(&["MDS", "STATE", "FS", "VOLUMES", "REQUESTS"], 3, daemons),

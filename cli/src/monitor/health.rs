@@ -1,40 +1,29 @@
 //! `health` and `health detail`, in the shape of Ceph's.
 
-use serde_json::Value;
+use replies::health::Health;
 
-use super::scalar;
-
-/// The checks that do not hold, by code.
-pub(super) fn checks(health: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    health["checks"].as_object().into_iter().flatten()
-}
-
-pub(super) fn summary(health: &Value) -> String {
-    let mut line = scalar(&health["status"]);
-    let is_muted = |check: &Value| check["muted"].as_bool() == Some(true);
-    let counting = checks(health).filter(|(_, check)| !is_muted(check));
-    let messages: Vec<String> = counting.map(|(_, check)| scalar(&check["summary"]["message"])).collect();
+pub(super) fn summary(health: &Health) -> String {
+    let mut line = health.status.clone();
+    let messages: Vec<&str> = health.active_checks().map(|(_, check)| check.summary.message.as_str()).collect();
     if !messages.is_empty() {
         line = format!("{line} {}", messages.join("; "));
     }
-    let muted: Vec<&str> = checks(health).filter(|(_, check)| is_muted(check)).map(|(code, _)| code.as_str()).collect();
+    let muted: Vec<&str> =
+        health.checks.iter().filter(|(_, check)| check.muted).map(|(code, _)| code.as_str()).collect();
     if !muted.is_empty() {
         line = format!("{line} (muted: {})", muted.join(" "));
     }
     line
 }
 
-pub(super) fn detail(health: &Value) -> String {
+pub(super) fn detail(health: &Health) -> String {
     let mut text = summary(health) + "\n";
-    for (code, check) in checks(health) {
-        let severity = match check["severity"].as_str() {
-            Some("HEALTH_ERR") => "ERR",
-            _ => "WRN",
-        };
-        let muted = if check["muted"].as_bool() == Some(true) { "(MUTED) " } else { "" };
-        text += &format!("{muted}[{severity}] {code}: {}\n", scalar(&check["summary"]["message"]));
-        for detail in check["detail"].as_array().into_iter().flatten() {
-            text += &format!("    {}\n", scalar(&detail["message"]));
+    for (code, check) in &health.checks {
+        let severity = if check.severity == "HEALTH_ERR" { "ERR" } else { "WRN" };
+        let muted = if check.muted { "(MUTED) " } else { "" };
+        text += &format!("{muted}[{severity}] {code}: {}\n", check.summary.message);
+        for detail in &check.detail {
+            text += &format!("    {}\n", detail.message);
         }
     }
     text

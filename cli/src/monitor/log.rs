@@ -2,10 +2,11 @@
 
 use std::{pin::pin, time::Duration};
 
-use client::{Cluster, CommandArguments, Error, Result};
+use client::{Cluster, CommandArguments, Result};
+use replies::cluster::LogLine;
 use serde_json::Value;
 
-use super::{number, scalar, status};
+use super::{parse, status};
 use crate::{console::Console, figures::time};
 
 /// How often new lines are asked for.
@@ -14,17 +15,15 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const LINES_LOOKED_AT: usize = 200;
 
 /// A line each.
-pub(super) fn lines(log: &Value) -> String {
-    let line = |line: &Value| {
-        format!("{} {} {}\n", time(number(&line["stamp_ms"])), scalar(&line["priority"]), scalar(&line["message"]))
-    };
-    log.as_array().into_iter().flatten().map(line).collect()
+pub(super) fn lines(log: &[LogLine]) -> String {
+    log.iter().map(|line| format!("{} {} {}\n", time(line.stamp_ms), line.priority, line.message)).collect()
 }
 
 /// Shows the cluster at a glance, and then its log for as long as somebody looks.
 pub(crate) async fn watch(cluster: &Cluster, console: Console) -> Result<()> {
     let glance = ask(cluster, "status").await?;
-    console.show(|| status::text(&glance), || glance.clone())?;
+    let text = status::text(&parse(&glance)?);
+    console.show(|| text, || glance)?;
     let newest = format!("log last {LINES_LOOKED_AT}");
     let mut known = ask(cluster, &newest).await?;
     let mut again = tokio::time::interval(LOOK_INTERVAL);
@@ -39,16 +38,14 @@ pub(crate) async fn watch(cluster: &Cluster, console: Console) -> Result<()> {
         if console.format.is_json() {
             new.iter().try_for_each(|line| console.json(line))?;
         } else if !new.is_empty() {
-            console.data(&lines(&Value::Array(new)))?;
+            console.data(&lines(&parse::<Vec<_>>(&Value::Array(new))?))?;
         }
         known = now;
     }
 }
 
 async fn ask(cluster: &Cluster, words: &str) -> Result<Value> {
-    let answer = cluster.command(words, CommandArguments::new(), Vec::new()).await?;
-    serde_json::from_slice(&answer.output)
-        .map_err(|error| Error::internal(format!("cannot parse the reply to `{words}`: {error}")))
+    cluster.command_as(words, CommandArguments::new()).await
 }
 
 /// What the second window shows behind the end of the first: both show the end of one growing log.
@@ -84,6 +81,6 @@ mod tests {
     #[test]
     fn a_line_has_its_time_and_weight() {
         let log = json!([{ "stamp_ms": 1_700_000_000_123_u64, "priority": "[INF]", "message": "osd.3 is up" }]);
-        assert_eq!(lines(&log), "2023-11-14T22:13:20.123+0000 [INF] osd.3 is up\n");
+        assert_eq!(lines(&parse::<Vec<_>>(&log).unwrap()), "2023-11-14T22:13:20.123+0000 [INF] osd.3 is up\n");
     }
 }

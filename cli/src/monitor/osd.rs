@@ -2,45 +2,35 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use replies::osd::{Blocklisted, OsdDf, OsdPerf, OsdTree, OsdUsage, PerfInfo, TreeNode};
 
-use super::{number, scalar};
 use crate::figures::{
     Side::{Left, Right},
     bytes, table, time,
 };
 
 /// One line per entry: the client and when its entry expires.
-pub(super) fn blocklist(value: &Value) -> String {
-    let line = |entry: &Value| format!("{} {}\n", scalar(&entry["addr"]), time(number(&entry["until_ms"])));
-    value.as_array().into_iter().flatten().map(line).collect()
+pub(super) fn blocklist(entries: &[Blocklisted]) -> String {
+    entries.iter().map(|entry| format!("{} {}\n", entry.addr, time(entry.until_ms))).collect()
 }
 
-pub(super) fn tree(value: &Value) -> String {
-    let nodes = || value["nodes"].as_array().into_iter().flatten();
-    let by_id: BTreeMap<i64, &Value> = nodes().filter_map(|node| Some((node["id"].as_i64()?, node))).collect();
-    let parents: BTreeMap<i64, i64> = nodes()
-        .flat_map(|node| {
-            let parent = node["id"].as_i64();
-            let children = node["children"].as_array().into_iter().flatten();
-            children.filter_map(move |child| Some((child.as_i64()?, parent?)))
-        })
-        .collect();
-    let row = |node: &Value| {
-        let id = node["id"].as_i64().unwrap_or_default();
-        let depth = std::iter::successors(Some(id), |id| parents.get(id).copied()).take(64).count() - 1;
-        let kind = scalar(&node["type"]);
-        let name = if kind == "osd" { scalar(&node["name"]) } else { format!("{kind} {}", scalar(&node["name"])) };
-        let is_osd = kind == "osd";
-        let only_osd = |text: String| if is_osd { text } else { String::new() };
+pub(super) fn tree(OsdTree { nodes, stray }: &OsdTree) -> String {
+    let by_id: BTreeMap<i32, &TreeNode> = nodes.iter().map(|node| (node.id, node)).collect();
+    let parents: BTreeMap<i32, i32> =
+        nodes.iter().flat_map(|node| node.children.iter().flatten().map(|child| (*child, node.id))).collect();
+    let row = |node: &TreeNode| {
+        let depth = std::iter::successors(Some(node.id), |id| parents.get(id).copied()).take(64).count() - 1;
+        let is_osd = node.kind == "osd";
+        let name = if is_osd { node.name.clone() } else { format!("{} {}", node.kind, node.name) };
+        let only_osd = |weight: Option<f64>| weight.map(|weight| format!("{weight:.5}")).unwrap_or_default();
         vec![
-            id.to_string(),
-            node["device_class"].as_str().unwrap_or_default().to_owned(),
+            node.id.to_string(),
+            node.device_class.clone().unwrap_or_default(),
             format!("{:.5}", weight(node, &by_id, 0)),
             format!("{}{name}", "    ".repeat(depth)),
-            only_osd(scalar(&node["status"])),
-            only_osd(format!("{:.5}", node["reweight"].as_f64().unwrap_or_default())),
-            only_osd(format!("{:.5}", node["primary_affinity"].as_f64().unwrap_or_default())),
+            node.status.clone().unwrap_or_default(),
+            only_osd(node.reweight),
+            only_osd(node.primary_affinity),
         ]
     };
     let head = [
@@ -52,50 +42,46 @@ pub(super) fn tree(value: &Value) -> String {
         ("REWEIGHT", Right),
         ("PRI-AFF", Right),
     ];
-    let stray = value["stray"].as_array().into_iter().flatten();
-    table(&head, nodes().chain(stray).map(row))
+    table(&head, nodes.iter().chain(stray).map(row))
 }
 
 /// `osd perf`: how long commits take.
-pub(super) fn perf(value: &Value) -> String {
-    let row = |osd: &Value| {
-        let latency = |name: &str| number(&osd["perf_stats"][name]).to_string();
-        vec![scalar(&osd["id"]), latency("commit_latency_ms"), latency("apply_latency_ms")]
+pub(super) fn perf(perf: &OsdPerf) -> String {
+    let row = |PerfInfo { id, perf_stats }: &PerfInfo| {
+        vec![id.to_string(), perf_stats.commit_latency_ms.to_string(), perf_stats.apply_latency_ms.to_string()]
     };
     let head = [("osd", Right), ("commit_latency(ms)", Right), ("apply_latency(ms)", Right)];
-    table(&head, value["osdstats"]["osd_perf_infos"].as_array().into_iter().flatten().map(row))
+    table(&head, perf.osdstats.osd_perf_infos.iter().map(row))
 }
 
 /// A bucket weighs what its children weigh together. Bounded in depth, should the answer hold a circle.
-fn weight(node: &Value, by_id: &BTreeMap<i64, &Value>, depth: usize) -> f64 {
-    match node["children"].as_array() {
-        Some(children) if depth < 64 => children
-            .iter()
-            .filter_map(|child| by_id.get(&child.as_i64()?))
-            .map(|child| weight(child, by_id, depth + 1))
-            .sum(),
-        _ => node["crush_weight"].as_f64().unwrap_or_default(),
+fn weight(node: &TreeNode, by_id: &BTreeMap<i32, &TreeNode>, depth: usize) -> f64 {
+    match &node.children {
+        Some(children) if depth < 64 => {
+            children.iter().filter_map(|child| by_id.get(child)).map(|child| weight(child, by_id, depth + 1)).sum()
+        }
+        _ => node.crush_weight.unwrap_or_default(),
     }
 }
 
-pub(super) fn df(value: &Value) -> String {
-    let kib = |value: &Value| bytes(number(value).saturating_mul(1024));
-    let row = |node: &Value| {
+pub(super) fn df(OsdDf { nodes, summary, .. }: OsdDf) -> String {
+    let kib = |count: u64| bytes(count.saturating_mul(1024));
+    let row = |node: OsdUsage| {
         vec![
-            scalar(&node["id"]),
-            scalar(&node["device_class"]),
-            format!("{:.5}", node["crush_weight"].as_f64().unwrap_or_default()),
-            format!("{:.5}", node["reweight"].as_f64().unwrap_or_default()),
-            kib(&node["kb"]),
-            kib(&node["kb_used"]),
-            kib(&node["kb_used_meta"]),
-            bytes(number(&node["compress_bytes_used"])),
-            bytes(number(&node["compress_under_bytes"])),
-            kib(&node["kb_avail"]),
-            format!("{:.2}", node["utilization"].as_f64().unwrap_or_default()),
-            format!("{:.2}", node["var"].as_f64().unwrap_or_default()),
-            scalar(&node["pgs"]),
-            scalar(&node["status"]),
+            node.id.to_string(),
+            node.device_class,
+            format!("{:.5}", node.crush_weight.get()),
+            format!("{:.5}", node.reweight.get()),
+            kib(node.kb),
+            kib(node.kb_used),
+            kib(node.kb_used_meta),
+            bytes(node.compress_bytes_used),
+            bytes(node.compress_under_bytes),
+            kib(node.kb_avail),
+            format!("{:.2}", node.utilization.get()),
+            format!("{:.2}", node.var.get()),
+            node.pgs.to_string(),
+            node.status,
         ]
     };
     let head = [
@@ -114,22 +100,21 @@ pub(super) fn df(value: &Value) -> String {
         ("PGS", Right),
         ("STATUS", Left),
     ];
-    let summary = &value["summary"];
     let total = vec![
         String::new(),
         String::new(),
         String::new(),
         "TOTAL".to_owned(),
-        kib(&summary["total_kb"]),
-        kib(&summary["total_kb_used"]),
+        kib(summary.total_kb),
+        kib(summary.total_kb_used),
         String::new(),
         String::new(),
         String::new(),
-        kib(&summary["total_kb_avail"]),
-        format!("{:.2}", summary["average_utilization"].as_f64().unwrap_or_default()),
+        kib(summary.total_kb_avail),
+        format!("{:.2}", summary.average_utilization.get()),
         String::new(),
         String::new(),
         String::new(),
     ];
-    table(&head, value["nodes"].as_array().into_iter().flatten().map(row).chain([total]))
+    table(&head, nodes.into_iter().map(row).chain([total]))
 }

@@ -1,34 +1,32 @@
 //! Tables of placement groups.
 
-use serde_json::Value;
+use replies::pg::Pg;
 
-use super::scalar;
+use super::or_dash;
 use crate::figures::{
     Side::{Left, Right},
     bytes, table,
 };
 
-pub(super) fn dump(rows: &Value) -> String {
-    let set = |value: &Value| {
-        let member = |osd: &Value| if *osd == map::HOLE.0 { "NONE".to_owned() } else { scalar(osd) };
-        let members: Vec<String> = value.as_array().into_iter().flatten().map(member).collect();
-        format!("[{}]", members.join(","))
+pub(super) fn dump(pgs: Vec<Pg>) -> String {
+    let set = |osds: &[u32], primary: i64| {
+        let member = |osd: &u32| if *osd == map::HOLE.0 { "NONE".to_owned() } else { osd.to_string() };
+        format!("[{}]p{primary}", osds.iter().map(member).collect::<Vec<_>>().join(","))
     };
-    let optional = |value: &Value| if value.is_null() { "-".to_owned() } else { scalar(value) };
-    let row = |pg: &Value| {
-        let sum = &pg["stat_sum"];
+    let row = |pg: Pg| {
+        let sums = pg.stat_sum.as_ref();
         vec![
-            scalar(&pg["pgid"]),
-            optional(&sum["num_objects"]),
-            sum["num_bytes"].as_u64().map_or_else(|| "-".to_owned(), bytes),
-            sum["bytes_used"].as_u64().map_or_else(|| "-".to_owned(), bytes),
-            optional(&sum["num_objects_degraded"]),
-            optional(&sum["num_objects_misplaced"]),
-            optional(&sum["num_objects_unfound"]),
-            optional(&pg["version"]),
-            scalar(&pg["state"]),
-            format!("{}p{}", set(&pg["up"]), scalar(&pg["up_primary"])),
-            format!("{}p{}", set(&pg["acting"]), scalar(&pg["acting_primary"])),
+            pg.pgid,
+            or_dash(sums.map(|sums| sums.num_objects)),
+            or_dash(sums.map(|sums| bytes(sums.num_bytes))),
+            or_dash(sums.and_then(|sums| sums.bytes_used).map(bytes)),
+            or_dash(sums.and_then(|sums| sums.num_objects_degraded)),
+            or_dash(sums.and_then(|sums| sums.num_objects_misplaced)),
+            or_dash(sums.and_then(|sums| sums.num_objects_unfound)),
+            or_dash(pg.version),
+            pg.state,
+            set(&pg.up, pg.up_primary),
+            set(&pg.acting, pg.acting_primary),
         ]
     };
     let head = [
@@ -44,5 +42,5 @@ pub(super) fn dump(rows: &Value) -> String {
         ("UP", Left),
         ("ACTING", Left),
     ];
-    table(&head, rows.as_array().into_iter().flatten().map(row))
+    table(&head, pgs.into_iter().map(row))
 }

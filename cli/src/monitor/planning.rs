@@ -1,73 +1,68 @@
 //! Plain text for the manager's commands: `what-if`, `durability`, `forecast`, `balancer eval` and `top`.
 
-use serde_json::Value;
+use std::fmt::Display;
 
-use super::{number, progress::duration, scalar};
+use mgr_planning::{
+    Durability, Evaluation, Event, OsdShare, PoolDurability, PoolForecast, PoolImpact, RecoverySpeed, WhatIf,
+};
+use replies::cluster::{Load, Top};
+
+use super::{or_dash, progress::duration};
 use crate::figures::{
     Side::{Left, Right},
     bytes, count, table,
 };
 
-fn items(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
-}
-
-fn real(value: &Value) -> f64 {
-    value.as_f64().unwrap_or_default()
-}
-
 fn percent(fraction: f64) -> String {
     format!("{:.1} %", fraction * 100.0)
 }
 
-fn list(value: &Value, prefix: &str) -> String {
-    items(value).map(|item| format!("{prefix}{}", scalar(item))).collect::<Vec<_>>().join(" ")
+fn list(items: impl IntoIterator<Item: Display>, prefix: &str) -> String {
+    items.into_iter().map(|item| format!("{prefix}{item}")).collect::<Vec<_>>().join(" ")
 }
 
-fn speed(value: &Value) -> String {
-    let origin = if value["measured"] == true { "measured" } else { "assumed" };
-    format!("{}/s per OSD, {origin}", bytes(number(&value["bytes_per_osd_second"])))
+fn speed(speed: RecoverySpeed) -> String {
+    let origin = if speed.measured { "measured" } else { "assumed" };
+    format!("{}/s per OSD, {origin}", bytes(speed.bytes_per_osd_second))
 }
 
-pub(super) fn what_if(value: &Value) -> String {
-    let sum = |key: &str| items(&value["pools"]).map(|pool| number(&pool[key])).sum::<u64>();
-    let verdict = if sum("pgs_lost") > 0 {
-        format!("DATA IS LOST: {} in {} PGs", bytes(sum("bytes_lost")), sum("pgs_lost"))
-    } else if sum("pgs_unavailable") > 0 {
-        format!("no data is lost, but {} PGs stop serving", sum("pgs_unavailable"))
+pub(super) fn what_if(effect: &WhatIf) -> String {
+    let sum = |of: fn(&PoolImpact) -> u64| effect.pools.iter().map(of).sum::<u64>();
+    let (lost, unavailable, unplaceable) =
+        (sum(|pool| pool.pgs_lost), sum(|pool| pool.pgs_unavailable), sum(|pool| pool.pgs_unplaceable));
+    let verdict = if lost > 0 {
+        format!("DATA IS LOST: {} in {lost} PGs", bytes(sum(|pool| pool.bytes_lost)))
+    } else if unavailable > 0 {
+        format!("no data is lost, but {unavailable} PGs stop serving")
     } else {
         "no data is lost, and all data stays available".to_owned()
     };
-    let event = if value["event"] == "fail" { "failure" } else { "removal" };
-    let mut text = format!("{event} of {}: {verdict}\n", list(&value["osds"], "osd."));
-    let (moved, time) = (bytes(number(&value["bytes_to_move"])), duration(number(&value["seconds"])));
-    text += &format!("{moved} moves in about {time} ({})\n", speed(&value["recovery_speed"]));
-    if let fullest @ Value::Object(_) = &value["fullest"] {
-        let fits = if value["fits"] == true { "the data fits" } else { "THE DATA DOES NOT FIT" };
-        text +=
-            &format!("{fits}: the fullest OSD, osd.{}, ends at {}\n", fullest["osd"], percent(real(&fullest["ratio"])));
+    let event = if effect.event == Event::Fail { "failure" } else { "removal" };
+    let mut text = format!("{event} of {}: {verdict}\n", list(&effect.osds, "osd."));
+    let (moved, time) = (bytes(effect.bytes_to_move), duration(effect.seconds));
+    text += &format!("{moved} moves in about {time} ({})\n", speed(effect.recovery_speed));
+    if let Some(fullest) = effect.fullest {
+        let fits = if effect.fits { "the data fits" } else { "THE DATA DOES NOT FIT" };
+        text += &format!("{fits}: the fullest OSD, osd.{}, ends at {}\n", fullest.osd, percent(fullest.ratio));
     }
-    if sum("pgs_unplaceable") > 0 {
-        text += &format!("{} PGs stay undersized, because too few failure domains remain\n", sum("pgs_unplaceable"));
+    if unplaceable > 0 {
+        text += &format!("{unplaceable} PGs stay undersized, because too few failure domains remain\n");
     }
     let head =
         [("POOL", Left), ("DEGRADED PGS", Right), ("UNAVAILABLE", Right), ("LOST", Right), ("UNDERSIZED PGS", Right)];
-    let row = |pool: &Value| {
-        let part = |kind: &str| {
-            format!("{} PGs, {}", pool[format!("pgs_{kind}")], bytes(number(&pool[format!("bytes_{kind}")])))
-        };
+    let row = |pool: &PoolImpact| {
         vec![
-            scalar(&pool["name"]),
-            scalar(&pool["pgs_degraded"]),
-            part("unavailable"),
-            part("lost"),
-            scalar(&pool["pgs_unplaceable"]),
+            pool.name.clone(),
+            pool.pgs_degraded.to_string(),
+            format!("{} PGs, {}", pool.pgs_unavailable, bytes(pool.bytes_unavailable)),
+            format!("{} PGs, {}", pool.pgs_lost, bytes(pool.bytes_lost)),
+            pool.pgs_unplaceable.to_string(),
         ]
     };
-    text + "\n" + &table(&head, items(&value["pools"]).map(row))
+    text + "\n" + &table(&head, effect.pools.iter().map(row))
 }
 
-pub(super) fn durability(value: &Value) -> String {
+pub(super) fn durability(report: &Durability) -> String {
     let head = [
         ("POOL", Left),
         ("FATAL OSD FAILURES", Left),
@@ -75,25 +70,25 @@ pub(super) fn durability(value: &Value) -> String {
         ("REPAIR", Right),
         ("YEARLY LOSS", Right),
     ];
-    let row = |pool: &Value| {
-        let osds = format!("{}{}", if pool["recovering"] == true { "among " } else { "" }, list(&pool["osds"], "osd."));
+    let row = |pool: &PoolDurability| {
+        let osds = format!("{}{}", if pool.recovering { "among " } else { "" }, list(&pool.osds, "osd."));
         vec![
-            scalar(&pool["name"]),
-            format!("{} ({osds})", pool["osd_failures"]),
-            format!("{} ({})", items(&pool["hosts"]).count(), list(&pool["hosts"], "")),
-            duration(number(&pool["repair_seconds"])),
-            format!("{:.1e}", real(&pool["annual_loss_probability"])),
+            pool.name.clone(),
+            format!("{} ({osds})", pool.osd_failures),
+            format!("{} ({})", pool.hosts.len(), list(&pool.hosts, "")),
+            duration(pool.repair_seconds),
+            format!("{:.1e}", pool.annual_loss_probability),
         ]
     };
     format!(
         "{}\nThe yearly loss is a probability for independent disk failures at {} a year.\nRecovery speed: {}.",
-        table(&head, items(&value["pools"]).map(row)),
-        percent(real(&value["annual_failure_rate"])),
-        speed(&value["recovery_speed"]),
+        table(&head, report.pools.iter().map(row)),
+        percent(report.annual_failure_rate),
+        speed(report.recovery_speed),
     )
 }
 
-pub(super) fn forecast(value: &Value) -> String {
+pub(super) fn forecast(pools: Vec<PoolForecast>) -> String {
     let head = [
         ("POOL", Left),
         ("STORED", Right),
@@ -101,48 +96,43 @@ pub(super) fn forecast(value: &Value) -> String {
         ("DAYS UNTIL FULL", Right),
         ("LIMITED BY", Left),
     ];
-    let row = |pool: &Value| {
+    let row = |pool: PoolForecast| {
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a whole number of bytes")]
         let growth = |growth: f64| format!("{}{}", if growth < 0.0 { "-" } else { "" }, bytes(growth.abs() as u64));
         vec![
-            scalar(&pool["name"]),
-            bytes(number(&pool["stored"])),
-            pool["growth_per_day"].as_f64().map_or("not known yet".to_owned(), growth),
-            pool["days_until_full"].as_f64().map_or("-".to_owned(), |days| format!("{days:.1}")),
-            pool["limited_by"].as_str().unwrap_or("-").to_owned(),
+            pool.name,
+            bytes(pool.stored),
+            pool.growth_per_day.map_or("not known yet".to_owned(), growth),
+            or_dash(pool.days_until_full.map(|days| format!("{days:.1}"))),
+            or_dash(pool.limited_by),
         ]
     };
-    table(&head, items(value).map(row))
+    table(&head, pools.into_iter().map(row))
 }
 
-pub(super) fn balance(value: &Value) -> String {
+pub(super) fn balance(evaluation: &Evaluation) -> String {
     let head = [("OSD", Right), ("DATA", Right), ("OF SHARE", Right), ("PGS", Right), ("PRIMARIES", Right)];
-    let row = |osd: &Value| {
-        let (data, fill) = (bytes(number(&osd["bytes"])), percent(real(&osd["fill"])));
-        vec![scalar(&osd["osd"]), data, fill, scalar(&osd["pgs"]), scalar(&osd["primaries"])]
+    let row = |osd: &OsdShare| {
+        let (data, fill) = (bytes(osd.bytes), percent(osd.fill));
+        vec![osd.osd.to_string(), data, fill, osd.pgs.to_string(), osd.primaries.to_string()]
     };
     format!(
         "{}\nThe fullest OSD is {} above its share. The next round would change {} PGs and move {}.",
-        table(&head, items(&value["osds"]).map(row)),
-        percent(real(&value["excess"])),
-        value["next_round_pgs"],
-        bytes(number(&value["next_round_bytes"])),
+        table(&head, evaluation.distribution.osds.iter().map(row)),
+        percent(evaluation.distribution.excess),
+        evaluation.next_round_pgs,
+        bytes(evaluation.next_round_bytes),
     )
 }
 
-pub(super) fn top(value: &Value) -> String {
-    let row = |row: &Value| {
-        let (reads, writes) = (count(number(&row["read_ops"])), count(number(&row["write_ops"])));
-        vec![scalar(&row["name"]), reads, writes, bytes(number(&row["write_bytes"]))]
-    };
-    let sections = [("pools", "POOL"), ("clients", "CLIENT"), ("images", "IMAGE"), ("buckets", "BUCKET INDEX")];
-    let tables = sections.into_iter().filter(|(key, _)| items(&value[key]).next().is_some()).map(|(key, title)| {
-        table(
-            &[(title, Left), ("READS/S", Right), ("WRITES/S", Right), ("WRITTEN/S", Right)],
-            items(&value[key]).map(row),
-        )
+pub(super) fn top(top: Top) -> String {
+    let row = |load: Load| vec![load.name, count(load.read_ops), count(load.write_ops), bytes(load.write_bytes)];
+    let sections = [(top.pools, "POOL"), (top.clients, "CLIENT"), (top.images, "IMAGE"), (top.buckets, "BUCKET INDEX")];
+    let tables = sections.into_iter().filter(|(loads, _)| !loads.is_empty()).map(|(loads, title)| {
+        let head = [(title, Left), ("READS/S", Right), ("WRITES/S", Right), ("WRITTEN/S", Right)];
+        table(&head, loads.into_iter().map(row))
     });
-    let warnings = items(&value["warnings"]).map(|warning| format!("warning: {}\n", scalar(warning)));
+    let warnings = top.warnings.iter().map(|warning| format!("warning: {warning}\n"));
     let text = tables.chain(warnings).collect::<Vec<_>>().join("\n");
     if text.is_empty() { "no client operations".to_owned() } else { text }
 }

@@ -1,15 +1,13 @@
 //! What is being copied, in the shape of Ceph's `progress`: a bar, what is left, and when it will be done, if that is known.
 
-use serde_json::Value;
+use replies::pg::{Progress, ProgressEvent};
 
-use super::{number, scalar};
 use crate::figures::bytes;
 
 const BAR_WIDTH: usize = 28;
 
 /// The answer of `progress`.
-pub(super) fn text(value: &Value) -> String {
-    let events: Vec<&Value> = value["events"].as_array().into_iter().flatten().collect();
+pub(super) fn text(Progress { events, .. }: &Progress) -> String {
     if events.is_empty() {
         return "no recovery or backfill is in progress".to_owned();
     }
@@ -18,29 +16,26 @@ pub(super) fn text(value: &Value) -> String {
         for line in lines(event) {
             text += &format!("{line}\n");
         }
-        for pg in event["pgs"].as_array().into_iter().flatten() {
-            let left = bytes(number(&pg["left_bytes"]));
-            text += &format!("    pg {} {left} left, {}\n", scalar(&pg["pgid"]), scalar(&pg["state"]));
+        for pg in event.pgs.iter().flatten() {
+            let left = bytes(pg.left_bytes);
+            text += &format!("    pg {} {left} left, {}\n", pg.pgid, pg.state);
         }
     }
     text
 }
 
 /// One event as it is shown in `status`, too.
-pub(super) fn lines(event: &Value) -> [String; 2] {
-    let (left, copied) = (number(&event["left_bytes"]), number(&event["copied_bytes"]));
+pub(super) fn lines(event: &ProgressEvent) -> [String; 2] {
+    let (left, copied) = (event.left_bytes, event.copied_bytes);
     let all = u128::from(left) + u128::from(copied);
     let done = usize::try_from(u128::from(copied) * BAR_WIDTH as u128 / all.max(1)).unwrap_or(BAR_WIDTH);
     let bar = format!("{}{}", "=".repeat(done), ".".repeat(BAR_WIDTH - done));
-    let end = match event["seconds_left"].as_u64() {
+    let end = match event.seconds_left {
         Some(seconds) => format!("done in about {}", duration(seconds)),
         None => "no estimate because nothing was copied recently".to_owned(),
     };
     let left = bytes(left);
-    [
-        format!("{} ({})", scalar(&event["message"]), duration(number(&event["seconds"]))),
-        format!("  [{bar}] {left} left, {end}"),
-    ]
+    [format!("{} ({})", event.message, duration(event.seconds)), format!("  [{bar}] {left} left, {end}")]
 }
 
 /// `45s`, `12min`, `3h 20min`, `2d 4h`: no finer than it is known.
@@ -55,9 +50,10 @@ pub(super) fn duration(seconds: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::monitor::parse;
 
     #[test]
     fn there_is_a_forecast_only_where_a_rate_was_measured() {
@@ -67,12 +63,12 @@ mod tests {
         });
         let known = "Copying (75s)\n  [==============..............] 3 GiB left, done in about 4min\n    \
                      pg 1.3 1 MiB left, active+backfilling\n";
-        assert_eq!(text(&json!({ "events": [event] })), known);
+        assert_eq!(text(&parse(&json!({ "events": [event] })).unwrap()), known);
         event["seconds_left"] = Value::Null;
         let unknown = "  [==============..............] 3 GiB left, no estimate because nothing was copied \
                        recently";
-        assert_eq!(lines(&event)[1], unknown);
-        assert_eq!(text(&json!({ "events": [] })), "no recovery or backfill is in progress");
+        assert_eq!(lines(&parse(&event).unwrap())[1], unknown);
+        assert_eq!(text(&parse(&json!({ "events": [] })).unwrap()), "no recovery or backfill is in progress");
         assert_eq!(
             [duration(89), duration(5399), duration(12_000), duration(200_000)].join(" "),
             "89s 90min 3h 20min 2d 7h"

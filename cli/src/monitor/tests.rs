@@ -139,6 +139,17 @@ fn keys_are_shown_as_keyrings() {
 }
 
 #[test]
+fn a_reply_of_another_shape_is_an_error() {
+    let reply = json!({ "whoami": 3 });
+    for command in ["status", "health", "df", "osd df", "osd tree", "pg ls", "auth get client.a", "what-if fail 1"] {
+        let words: Vec<&str> = command.split(' ').collect();
+        assert_eq!(super::text(&words, "", &reply).unwrap_err().kind, client::ErrorKind::Internal, "{command}");
+        assert_eq!(plain(&words, "", &reply), "{\n  \"whoami\": 3\n}");
+    }
+    assert_eq!(plain(&["fsid"], "", &json!({ "fsid": "x", "of_a_later_release": 1 })), "x");
+}
+
+#[test]
 fn output_files_are_private_unless_the_command_table_says_otherwise() {
     let table = json!([
         { "prefix": "mon", "perm": "r" },

@@ -3,7 +3,7 @@
 //! They are Ceph's, which are errno values, so that `while ! ika osd safe-to-destroy 3; do sleep 60; done` works.
 
 use client::{Error, ErrorKind};
-use serde_json::Value;
+use replies::osd::{DestroyReport, StopReport};
 
 const YES: u8 = 0;
 /// The subject of the question does not exist.
@@ -34,15 +34,18 @@ impl Question {
 
     /// The exit code for a reply. A reply that cannot be read is never a yes.
     pub fn exit_code(self, output: &[u8]) -> u8 {
-        let report: Value = serde_json::from_slice(output).unwrap_or_default();
-        let has = |list: &str| report[list].as_array().is_some_and(|list| !list.is_empty());
         match self {
             Self::ByError => YES,
-            Self::OkToStop if report["ok_to_stop"] == true => YES,
-            Self::OkToStop if has("unknown") && !has("bad_become_inactive") && !has("bad_already_inactive") => EAGAIN,
-            Self::SafeToDestroy if report["is_safe"] == true => YES,
-            Self::SafeToDestroy if !has("active") && has("missing_stats") => EAGAIN,
-            Self::OkToStop | Self::SafeToDestroy => EBUSY,
+            Self::OkToStop => match serde_json::from_slice::<StopReport>(output) {
+                Ok(report) if report.ok_to_stop => YES,
+                Ok(report) if !report.unknown.is_empty() && !report.has_inactive_pgs() => EAGAIN,
+                _ => EBUSY,
+            },
+            Self::SafeToDestroy => match serde_json::from_slice::<DestroyReport>(output) {
+                Ok(report) if report.is_safe => YES,
+                Ok(report) if report.active.is_empty() && !report.missing_stats.is_empty() => EAGAIN,
+                _ => EBUSY,
+            },
         }
     }
 }

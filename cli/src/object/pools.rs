@@ -2,7 +2,7 @@
 
 use client::{Cluster, CommandArguments, Error, ErrorKind, Pool, Result};
 use futures::TryStreamExt;
-use serde::Deserialize;
+use replies::pool::{Df, PoolStats, PoolUsage, PoolUse, RawUsage};
 use serde_json::{Value, json};
 
 use super::OPERATIONS_AT_ONCE;
@@ -25,63 +25,30 @@ pub(super) fn list(cluster: &Cluster, console: Console) -> Result<()> {
 /// Refuses the removal of many objects from a pool that a service uses.
 pub(super) async fn check_unused(cluster: &Cluster, pool: &Pool) -> Result<()> {
     const IN_USE: &str = "osd pool in-use";
-    #[derive(Deserialize)]
-    struct Use {
-        user: Option<String>,
-    }
     // Older monitors do not have the command.
     if !crate::monitor::has_command(cluster, IN_USE).await? {
         return Ok(());
     }
     let name = pool.name();
-    let Use { user } = cluster.command_as(IN_USE, CommandArguments::from([("pool".into(), name.to_owned())])).await?;
+    let PoolUse { user, .. } =
+        cluster.command_as(IN_USE, CommandArguments::from([("pool".into(), name.to_owned())])).await?;
     let Some(user) = user else { return Ok(()) };
     let message = format!("pool '{name}' is in use by {user}; add --force to remove its objects anyway");
     Err(Error::coded(types::ErrorCode::Busy, message))
 }
 
-/// The monitors' figures, as far as they are of pools.
-#[derive(Deserialize)]
-struct Figures {
-    stats: Total,
-    pools: Vec<PoolFigures>,
-}
-
-#[derive(Deserialize)]
-struct Total {
-    total_bytes: u64,
-    total_avail_bytes: u64,
-    total_used_bytes: u64,
-}
-
-#[derive(Deserialize)]
-struct PoolFigures {
-    name: String,
-    id: u64,
-    stats: PoolUse,
-}
-
-#[derive(Deserialize)]
-struct PoolUse {
-    stored: u64,
-    objects: u64,
-    bytes_used: u64,
-}
-
 /// What each pool, or this one, holds.
 pub(super) async fn df(cluster: &Cluster, only: Option<&str>, console: Console) -> Result<()> {
-    let answer = cluster.command("df", CommandArguments::new(), Vec::new()).await?;
-    let figures: Figures = serde_json::from_slice(&answer.output)
-        .map_err(|error| Error::internal(format!("invalid monitor reply to `df`: {error}")))?;
-    let shown = |pool: &&PoolFigures| only.is_none_or(|name| pool.name == name);
-    let pools: Vec<&PoolFigures> = figures.pools.iter().filter(shown).collect();
-    let objects: u64 = figures.pools.iter().map(|pool| pool.stats.objects).sum();
-    let Total { total_bytes, total_avail_bytes, total_used_bytes } = figures.stats;
+    let usage: Df = cluster.command_as("df", CommandArguments::new()).await?;
+    let shown = |pool: &&PoolUsage| only.is_none_or(|name| pool.name == name);
+    let pools: Vec<&PoolUsage> = usage.pools.iter().filter(shown).collect();
+    let objects: u64 = usage.pools.iter().map(|pool| pool.stats.objects).sum();
+    let RawUsage { total_bytes, total_avail_bytes, total_used_bytes, .. } = usage.stats;
     console.show(
         || {
             let mut lines = vec![format!("{:<24} {:>10} {:>10} {:>10}", "POOL_NAME", "USED", "STORED", "OBJECTS")];
             lines.extend(pools.iter().map(|pool| {
-                let PoolUse { stored, objects, bytes_used } = pool.stats;
+                let PoolStats { stored, objects, bytes_used, .. } = pool.stats;
                 let (used, stored) = (figures::bytes(bytes_used), figures::bytes(stored));
                 format!("{:<24} {used:>10} {stored:>10} {objects:>10}", pool.name)
             }));
@@ -93,7 +60,7 @@ pub(super) async fn df(cluster: &Cluster, only: Option<&str>, console: Console) 
             lines.join("\n")
         },
         || {
-            let pool = |pool: &&PoolFigures| {
+            let pool = |pool: &&PoolUsage| {
                 json!({
                     "name": pool.name,
                     "id": pool.id,

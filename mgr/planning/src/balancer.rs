@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use map::{Change, Remapper, rule_weights};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use types::{OsdId, PgId};
 
 use crate::{
@@ -40,7 +40,7 @@ pub struct Plan {
 }
 
 /// How evenly the data is spread.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Distribution {
     /// How far the fullest OSD is above its share: 0.02 is 2 %.
     pub excess: f64,
@@ -48,8 +48,20 @@ pub struct Distribution {
     pub osds: Vec<OsdShare>,
 }
 
+/// The reply to `balancer eval`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Evaluation {
+    /// The present distribution.
+    #[serde(flatten)]
+    pub distribution: Distribution,
+    /// PGs that the next round would change.
+    pub next_round_pgs: usize,
+    /// Bytes that the next round would move.
+    pub next_round_bytes: u64,
+}
+
 /// One OSD in a [`Distribution`].
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct OsdShare {
     /// The OSD.
     pub osd: OsdId,

@@ -10,7 +10,7 @@ use std::{
 };
 
 use map::Pool;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use types::{OsdId, PgId, PoolId};
 
 use crate::{RecoverySpeed, Situation, situation::whole};
@@ -29,7 +29,7 @@ pub struct Assumptions {
 }
 
 /// The report.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Durability {
     /// The assumed fraction of disks that fail in a year.
     pub annual_failure_rate: f64,
@@ -40,7 +40,7 @@ pub struct Durability {
 }
 
 /// The durability of one pool. A pool without objects is judged as if every PG had some.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PoolDurability {
     /// The pool's id.
     pub pool_id: PoolId,

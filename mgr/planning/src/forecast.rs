@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use map::Pool;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use types::{OsdId, PoolId};
 
 use crate::{History, Situation, sizes::Sizes};
@@ -11,7 +11,7 @@ use crate::{History, Situation, sizes::Sizes};
 const DAY_SECONDS: f64 = 86_400.0;
 
 /// The forecast for one pool.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PoolForecast {
     /// The pool's id.
     pub pool_id: PoolId,

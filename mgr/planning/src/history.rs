@@ -39,7 +39,7 @@ pub struct Observation {
 }
 
 /// Bytes that recovery copies per second, for each OSD that takes part.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoverySpeed {
     /// The speed.
     pub bytes_per_osd_second: u64,

@@ -13,7 +13,7 @@ mod situation;
 mod sizes;
 mod what_if;
 
-pub use balancer::{Distribution, Limits, OsdShare, Plan, distribution, plan};
+pub use balancer::{Distribution, Evaluation, Limits, OsdShare, Plan, distribution, plan};
 pub use durability::{Assumptions, Durability, PoolDurability, durability};
 pub use forecast::{PoolForecast, forecast};
 pub use history::{History, Observation, RecoverySpeed};

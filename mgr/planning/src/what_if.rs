@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use map::{Change, Death, Mapping, Pool, PublishedMap, Remapper, Weight, movement, stale_exceptions};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use types::{Error, OsdId, PgId, PoolId, Result};
 
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// What happens to the OSDs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Event {
     /// They stop at once and for good, and are then marked out.
@@ -23,7 +23,7 @@ pub enum Event {
 }
 
 /// The prediction.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WhatIf {
     /// What happens.
     pub event: Event,
@@ -44,7 +44,7 @@ pub struct WhatIf {
 }
 
 /// How full an OSD would be.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct OsdFill {
     /// The OSD.
     pub osd: OsdId,
@@ -53,7 +53,7 @@ pub struct OsdFill {
 }
 
 /// The effect on one pool, in placement groups (PGs) and bytes of user data.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PoolImpact {
     /// The pool's id.
     pub pool_id: PoolId,

@@ -1,55 +1,21 @@
 //! Metrics of file systems, their volumes and their metadata servers (MDS).
 
-use std::{collections::BTreeMap, net::SocketAddr};
+use std::collections::BTreeMap;
 
 use map::{ClusterMap, fs::FsMap};
-use serde::Deserialize;
+use replies::fs::{FsStatus, VolumeStatus};
 
 use super::{
     VERSION,
     exposition::{Exposition, Kind, Label},
 };
 
-/// The reply to `fs status`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-pub(crate) struct FsStatus {
-    mdsmap: Vec<Daemon>,
-    volumes: Vec<Volume>,
+/// A statistic, unless the volume is not served. An MDS reports zeros while it replays the journal.
+fn current(volume: &VolumeStatus, value: Option<u64>) -> Option<u64> {
+    value.filter(|_| volume.state == "active")
 }
 
-/// An MDS within one file system. A standby has only a name.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-struct Daemon {
-    name: String,
-    fs: Option<String>,
-    rank: Option<i64>,
-    addr: Option<SocketAddr>,
-}
-
-/// The statistics are absent until the volume's MDS has reported them.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-struct Volume {
-    fs: String,
-    path: String,
-    removed: bool,
-    state: String,
-    mds: Option<String>,
-    bytes_quota: u64,
-    bytes_used: Option<u64>,
-    inodes: Option<u64>,
-    clients: Option<u64>,
-    snapshots: Option<u64>,
-    requests: Option<u64>,
-}
-
-impl Volume {
-    /// A statistic, unless the volume is not served. An MDS reports zeros while it replays the journal.
-    fn current(&self, value: Option<u64>) -> Option<u64> {
-        value.filter(|_| self.state == "active")
-    }
-}
-
-type Statistic = fn(&Volume) -> Option<u64>;
+type Statistic = fn(&VolumeStatus) -> Option<u64>;
 
 pub(super) fn write(text: &mut Exposition, map: &ClusterMap, status: &FsStatus) {
     // The monitors raise MDS_DAMAGE for a file system map that cannot be read.
@@ -70,7 +36,8 @@ pub(super) fn write(text: &mut Exposition, map: &ClusterMap, status: &FsStatus) 
         let entry = daemon.fs.as_ref().and_then(|name| fs_map.file_systems.get(name));
         let fs_id = entry.map_or_else(|| "-1".to_owned(), |entry| entry.root.to_string());
         let address = daemon.addr.map(|address| address.ip().to_string()).unwrap_or_default();
-        let (name, rank) = (format!("mds.{}", daemon.name), daemon.rank.unwrap_or(-1));
+        let (name, rank) =
+            (format!("mds.{}", daemon.name), daemon.rank.map_or_else(|| "-1".to_owned(), |rank| rank.to_string()));
         let labels: [Label<'_>; 6] = [
             ("ceph_daemon", &name),
             ("fs_id", &fs_id),
@@ -106,11 +73,13 @@ fn write_volumes(text: &mut Exposition, status: &FsStatus) {
     let rows: [(&str, Kind, &str, Statistic); 7] = [
         ("active", Kind::Gauge, "Whether an MDS serves the volume", |volume| Some((volume.state == "active").into())),
         ("quota_bytes", Kind::Gauge, "Quota in bytes; 0 means no quota", |volume| Some(volume.bytes_quota)),
-        ("used_bytes", Kind::Gauge, "Sum of the file sizes", |volume| volume.current(volume.bytes_used)),
-        ("inodes", Kind::Gauge, "Inodes that have a name", |volume| volume.current(volume.inodes)),
-        ("sessions", Kind::Gauge, "Client sessions", |volume| volume.current(volume.clients)),
-        ("snapshots", Kind::Gauge, "Snapshots", |volume| volume.current(volume.snapshots)),
-        ("requests_total", Kind::Counter, "Requests since the last failover", |volume| volume.current(volume.requests)),
+        ("used_bytes", Kind::Gauge, "Sum of the file sizes", |volume| current(volume, volume.bytes_used)),
+        ("inodes", Kind::Gauge, "Inodes that have a name", |volume| current(volume, volume.inodes)),
+        ("sessions", Kind::Gauge, "Client sessions", |volume| current(volume, volume.clients)),
+        ("snapshots", Kind::Gauge, "Snapshots", |volume| current(volume, volume.snapshots)),
+        ("requests_total", Kind::Counter, "Requests since the last failover", |volume| {
+            current(volume, volume.requests)
+        }),
     ];
     for (name, kind, help, of) in rows {
         let mut family = text.family(&format!("ika_fs_volume_{name}"), kind, help);
@@ -135,10 +104,11 @@ mod tests {
         let volume = |path: &str, state: &str, removed: bool| {
             json!({
                 "fs": "home", "path": path, "removed": removed, "state": state, "mds": "a", "bytes_quota": 9,
-                "bytes_used": 5, "inodes": 2, "clients": 1, "snapshots": 0, "requests": 10,
+                "bytes_used": 5, "inodes": 2, "clients": 1, "snapshots": 0, "requests": 10, "id": 1,
             })
         };
         let status = json!({
+            "clients": [], "pools": [],
             "mdsmap": [{ "name": "b", "state": "standby" }],
             "volumes": [volume("/", "active", false), volume("/volumes/x", "purging", true), volume("/volumes/x", "replay", false)],
         });

@@ -16,6 +16,7 @@ mod placement;
 mod quorum;
 mod random;
 mod releases;
+mod replies;
 mod rig;
 mod shared_devices;
 mod snapshots;

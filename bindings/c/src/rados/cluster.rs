@@ -6,7 +6,7 @@ use std::{
 };
 
 use client::ceph::{Settings, Source};
-use serde::Deserialize;
+use replies::pool::Df;
 use types::{EntityKind, EntityName};
 
 use super::{cluster_log::Subscription, service::Registration, watch::Watches};
@@ -139,33 +139,6 @@ pub(crate) struct ClusterStat {
     num_objects: u64,
 }
 
-/// The output of `df`.
-#[derive(Deserialize)]
-pub(super) struct Usage {
-    stats: TotalUsage,
-    pub pools: Vec<PoolUsage>,
-}
-
-#[derive(Deserialize)]
-struct TotalUsage {
-    total_bytes: u64,
-    total_used_bytes: u64,
-    total_avail_bytes: u64,
-}
-
-#[derive(Deserialize)]
-pub(super) struct PoolUsage {
-    pub id: u64,
-    pub stats: PoolTotals,
-}
-
-#[derive(Deserialize)]
-pub(super) struct PoolTotals {
-    pub stored: u64,
-    pub objects: u64,
-    pub bytes_used: u64,
-}
-
 export!(
     /// Returns the version of the librados API that the library implements.
     fn rados_version(major: Out<c_int>, minor: Out<c_int>, extra: Out<c_int>) {
@@ -255,7 +228,7 @@ export!(
 
     /// Returns the raw capacity and usage of the cluster.
     fn rados_cluster_stat(cluster: Rados, result: Out<ClusterStat>) -> c_int {
-        let Usage { stats, pools } = cluster.connection()?.query("df", &[])?;
+        let Df { stats, pools, .. } = cluster.connection()?.query("df", &[])?;
         result.required()?.set(ClusterStat {
             kb: stats.total_bytes >> 10,
             kb_used: stats.total_used_bytes >> 10,

@@ -10,7 +10,8 @@ use std::{
 };
 
 use client::CommandArguments;
-use serde_json::Value;
+use replies::cluster::LogLine;
+use serde_json::{Value, json};
 use tokio::{task::AbortHandle, time::MissedTickBehavior};
 
 use super::cluster::Rados;
@@ -51,17 +52,15 @@ struct Listener {
 }
 
 impl Listener {
-    fn call(self, sequence: u64, entry: &Value) {
-        let text = |key: &str| entry[key].as_str().unwrap_or_default();
-        if !self.priorities.contains(&text("priority")) {
+    fn call(self, sequence: u64, entry: &LogLine) {
+        if !self.priorities.contains(&entry.priority.as_str()) {
             return;
         }
-        let line = cli::format_reply(&["log", "last"], "", &Value::Array(vec![entry.clone()]));
-        let strings = [line.trim_end(), "cluster", "mon", text("priority"), text("message")]
+        let line = cli::format_reply(&["log", "last"], "", &json!([entry]));
+        let strings = [line.trim_end(), "cluster", "mon", &entry.priority, &entry.message]
             .map(|text| terminated(text.as_bytes()));
         let [line, channel, who, level, message] = strings.each_ref().map(|string| Text::lend(string));
-        let stamp_ms = entry["stamp_ms"].as_u64().unwrap_or(0);
-        let (seconds, nanoseconds) = (stamp_ms / 1000, stamp_ms % 1000 * 1_000_000);
+        let (seconds, nanoseconds) = (entry.stamp_ms / 1000, entry.stamp_ms % 1000 * 1_000_000);
         if let Some(callback) = self.callbacks.0 {
             callback(self.argument, line, who, seconds, nanoseconds, sequence, level, message);
         }
@@ -80,7 +79,10 @@ async fn poll(connection: Arc<Connection>, mut known: Value, listener: Listener,
         let Ok(latest) = connection.cluster.command_as::<Value>(COMMAND, CommandArguments::new()).await else {
             continue;
         };
-        for entry in cli::new_log_entries(&known, &latest) {
+        let Ok(entries) = serde_json::from_value::<Vec<LogLine>>(cli::new_log_entries(&known, &latest).into()) else {
+            continue;
+        };
+        for entry in entries {
             sequence += 1;
             let is_ended = Arc::clone(&is_ended);
             let call = move || {

@@ -1,7 +1,7 @@
 //! Translates between Ceph's JSON for commands and the monitors' requests and replies.
 
 use client::{CommandArguments, CommandReply, Error, Result};
-use serde::Deserialize;
+use replies::commands::Description;
 use serde_json::{Map, Value, json};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,49 +112,23 @@ fn argument(name: &str, value: &Value) -> Result<String> {
     Ok(words.join(" "))
 }
 
-/// A row of the monitors' `get_command_descriptions`.
-#[derive(Deserialize)]
-pub(super) struct Description {
-    prefix: String,
-    help: String,
-    arguments: Vec<ArgumentDescription>,
-    #[serde(default)]
-    module: String,
-    #[serde(default)]
-    perm: String,
-}
-
-#[derive(Deserialize)]
-struct ArgumentDescription {
-    name: String,
-    #[serde(rename = "type")]
-    kind: String,
-    required: bool,
-    #[serde(default)]
-    repeated: bool,
-    #[serde(default)]
-    choices: Vec<String>,
-}
-
-impl Description {
-    /// The row in the form that the `ceph` command parses. The monitors validate the values, so most are strings.
-    pub fn to_ceph(&self) -> Value {
-        let arguments = self.arguments.iter().map(|argument| {
-            let mut row = match argument.kind.as_str() {
-                "integer" => json!({ "type": "CephInt" }),
-                "confirm" => json!({ "type": "CephBool" }),
-                "choice" => json!({ "type": "CephChoices", "strings": argument.choices.join("|") }),
-                _ => json!({ "type": "CephString" }),
-            };
-            (row["name"], row["req"]) = (json!(argument.name), json!(argument.required));
-            if argument.repeated {
-                row["n"] = json!("N");
-            }
-            row
-        });
-        let signature: Vec<Value> = self.prefix.split(' ').map(Value::from).chain(arguments).collect();
-        json!({ "sig": signature, "help": self.help, "module": self.module, "perm": self.perm, "flags": 0 })
-    }
+/// A command in the form that the `ceph` command parses. The monitors validate the values, so most are strings.
+pub(super) fn to_ceph(command: &Description) -> Value {
+    let arguments = command.arguments.iter().map(|argument| {
+        let mut row = match argument.kind.as_str() {
+            "integer" => json!({ "type": "CephInt" }),
+            "confirm" => json!({ "type": "CephBool" }),
+            "choice" => json!({ "type": "CephChoices", "strings": argument.choices.join("|") }),
+            _ => json!({ "type": "CephString" }),
+        };
+        (row["name"], row["req"]) = (json!(argument.name), json!(argument.required));
+        if argument.repeated {
+            row["n"] = json!("N");
+        }
+        row
+    });
+    let signature: Vec<Value> = command.prefix.split(' ').map(Value::from).chain(arguments).collect();
+    json!({ "sig": signature, "help": command.help, "module": command.module, "perm": command.perm, "flags": 0 })
 }
 
 /// The reply to `get_command_descriptions`.

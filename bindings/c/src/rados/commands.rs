@@ -3,11 +3,12 @@
 use std::{collections::BTreeMap, ffi::c_int};
 
 use client::{Cluster, CommandArguments, CommandReply, Error, ErrorCode, ErrorKind, PgId, ScrubRequest, UnfoundAction};
+use replies::{commands::Description, mon::MonMap};
 use serde_json::{Value, json};
 
 use super::{
     cluster::{Client, Rados},
-    command_json::{self, Description, Request, Response},
+    command_json::{self, Request, Response},
 };
 use crate::{
     errno::{Errno, Result},
@@ -68,7 +69,7 @@ fn run_on_monitors(
         }
         if request.prefix == DESCRIBE {
             let rows: Vec<Description> = cluster.command_as(DESCRIBE, CommandArguments::new()).await?;
-            let rows = rows.iter().map(Description::to_ceph).chain(SCRUBS.iter().map(scrub_description));
+            let rows = rows.iter().map(command_json::to_ceph).chain(SCRUBS.iter().map(scrub_description));
             return Ok(command_json::descriptions(rows));
         }
         if let Some((_, kind, _)) = SCRUBS.iter().find(|(verb, ..)| request.prefix.strip_prefix("pg ") == Some(verb)) {
@@ -108,12 +109,10 @@ async fn without_rank(cluster: &Cluster, target: &str) -> client::Result<String>
     let Some(rank) = target.strip_prefix("mon.").and_then(|rank| rank.parse::<u64>().ok()) else {
         return Ok(target.to_owned());
     };
-    let dump: Value = cluster.command_as("mon dump", CommandArguments::new()).await?;
-    let find = |key: &str, value: Value| dump["mons"].as_array()?.iter().find(|monitor| monitor[key] == value);
-    let found = find("name", rank.to_string().into()).or_else(|| find("rank", rank.into()));
-    Ok(found
-        .and_then(|monitor| monitor["name"].as_str())
-        .map_or_else(|| target.to_owned(), |name| format!("mon.{name}")))
+    let MonMap { mons, .. } = cluster.command_as("mon dump", CommandArguments::new()).await?;
+    let named = mons.iter().find(|monitor| monitor.name == rank.to_string());
+    let found = named.or_else(|| mons.iter().find(|monitor| monitor.rank == rank));
+    Ok(found.map_or_else(|| target.to_owned(), |monitor| format!("mon.{}", monitor.name)))
 }
 
 /// Describes a usage such as `dump pg PGID` or `log level [FILTER]`. An admin command has at most one argument.

@@ -9,10 +9,10 @@ use std::{
 };
 
 use client::{Object, Pool};
-use serde_json::Value;
+use replies::{pg::PgList, pool::Df};
 
 use super::{
-    cluster::{Client, Context, Rados, Usage},
+    cluster::{Client, Context, Rados},
     pools,
 };
 use crate::{
@@ -119,18 +119,17 @@ pub(crate) struct PoolStat {
 fn pool_stat(io: &IoContext) -> Result<PoolStat> {
     let id = io.pool().id();
     let size = io.connection.find(|map| Some(map.map().pools.get(&id)?.size))?;
-    let usage: Usage = io.connection.query("df", &[])?;
+    let usage: Df = io.connection.query("df", &[])?;
     let totals = usage.pools.into_iter().find(|pool| pool.id == id.0).ok_or(Errno::NOT_FOUND)?.stats;
-    let pgs: Value = io.connection.query("pg ls-by-pool", &[("poolstr", &io.pool_name()?)])?;
-    let sum =
-        |key| pgs["pg_stats"].as_array().into_iter().flatten().filter_map(|pg| pg["stat_sum"][key].as_u64()).sum();
+    let pgs: PgList = io.connection.query("pg ls-by-pool", &[("poolstr", &io.pool_name()?)])?;
+    let sums = || pgs.pg_stats.iter().filter_map(|pg| pg.stat_sum.as_ref());
     Ok(PoolStat {
         num_bytes: totals.bytes_used,
         num_kb: totals.bytes_used.div_ceil(1024),
         num_objects: totals.objects,
         num_object_copies: totals.objects * u64::from(size),
-        num_objects_unfound: sum("num_objects_unfound"),
-        num_objects_degraded: sum("num_objects_degraded"),
+        num_objects_unfound: sums().filter_map(|sums| sums.num_objects_unfound).sum(),
+        num_objects_degraded: sums().filter_map(|sums| sums.num_objects_degraded).sum(),
         num_user_bytes: totals.stored,
         ..PoolStat::default()
     })

@@ -5,7 +5,7 @@
 
 use anyhow::{Context, Result};
 use client::{Cluster, ErrorKind};
-use serde_json::Value;
+use replies::auth::Entity;
 
 use super::{Managed, agent::managed, cluster_key::monitor_config, confinement::store_key};
 use crate::{
@@ -31,8 +31,9 @@ async fn provide_key(cluster: &Cluster, entity: &str, capabilities: &[&str]) -> 
         // The operator may have narrowed its capabilities.
         reply => reply,
     };
-    let entries: Value = serde_json::from_slice(&reply.with_context(|| format!("get a key for {entity}"))?.output)?;
-    entries[0]["key"].as_str().map(str::to_owned).with_context(|| format!("the monitors sent no key for {entity}"))
+    let entries: Vec<Entity> =
+        serde_json::from_slice(&reply.with_context(|| format!("get a key for {entity}"))?.output)?;
+    entries.into_iter().next().map(|entry| entry.key).with_context(|| format!("the monitors sent no key for {entity}"))
 }
 
 /// Runs a worker while this host has a monitor and the cluster has jobs.

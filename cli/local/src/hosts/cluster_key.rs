@@ -2,14 +2,15 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use client::{ClusterKey, Config};
+use replies::auth::{Entities, Entity};
 use types::{EntityKind, EntityName};
 
 use crate::{
     Folder,
     folder::{ADMIN_KEYRING, write_private},
-    monitor_commands::{REPLY_TIMEOUT, command, connect},
+    monitor_commands::{REPLY_TIMEOUT, connect, query},
     plan::{Daemon, Role},
     stop::stop_selected,
 };
@@ -49,10 +50,11 @@ pub(super) async fn provide_admin_keyring(folder: &Folder, key: ClusterKey) -> R
         return Ok(());
     }
     let cluster = connect(&Config { key: Some(key), ..monitor_config(folder, "joining") }, REPLY_TIMEOUT).await?;
-    let entities = command(&cluster, "auth ls", &[]).await?;
-    let entities = entities["auth_dump"].as_array().context("the reply to `auth ls` has no entities")?;
-    match entities.iter().find(|entry| entry["entity"] == "client.admin").and_then(|entry| entry["key"].as_str()) {
-        Some(key) => write_private(folder.path(), ADMIN_KEYRING, format!("[client.admin]\n\tkey = {key}\n")),
+    let entities: Entities = query(&cluster, "auth ls", &[]).await?;
+    match entities.auth_dump.iter().find(|entry| entry.entity == "client.admin") {
+        Some(Entity { key, .. }) => {
+            write_private(folder.path(), ADMIN_KEYRING, format!("[client.admin]\n\tkey = {key}\n"))
+        }
         None => Ok(()),
     }
 }

@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use anyhow::{Result, bail};
 use client::{Cluster, Error, ErrorKind};
-use serde_json::Value;
+use replies::osd::{DestroyReport, OsdDf, StopReport};
 use types::OsdId;
 
 use super::{
@@ -15,7 +15,7 @@ use super::{
 use crate::{
     disks::drain::{Drain, check_capacity, check_placement_without, is_transient},
     launch::{Launcher, Progress},
-    monitor_commands::command,
+    monitor_commands::{command, query},
     volumes::remove_key,
 };
 
@@ -43,14 +43,6 @@ pub(super) async fn wait_until(
     }
 }
 
-/// Runs a command whose last arguments are OSDs. Returns its status line and its JSON output.
-async fn osd_command(cluster: &Cluster, verb: &str, osds: &[OsdId]) -> Result<(String, Value)> {
-    let words: Vec<String> =
-        ["osd", verb].map(str::to_owned).into_iter().chain(osds.iter().map(OsdId::to_string)).collect();
-    let reply = cluster.command_line(&words, Vec::new()).await?;
-    Ok((reply.status, serde_json::from_slice(&reply.output)?))
-}
-
 /// Why these daemons cannot stop now.
 pub(super) enum Obstacle {
     /// The monitors have no current PG statistics.
@@ -71,10 +63,9 @@ pub(super) async fn obstacle_to_stopping(
             Ok(_) if check[0] == "mon" => continue,
             reply => reply?,
         };
-        let report: Value = serde_json::from_slice(&reply.output)?;
-        let has = |list: &str| report[list].as_array().is_some_and(|pgs| !pgs.is_empty());
-        if report["ok_to_stop"] != true {
-            let is_known = has("bad_become_inactive") || has("bad_already_inactive");
+        let report: StopReport = serde_json::from_slice(&reply.output)?;
+        if !report.ok_to_stop {
+            let is_known = report.has_inactive_pgs();
             return Ok(Some(if is_known { Obstacle::Unsafe(reply.status) } else { Obstacle::Unknown(reply.status) }));
         }
     }
@@ -166,13 +157,10 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
         check_placement_without(&map, &osds, &subject, "add a host first")?;
         check_capacity(cluster, &osds, &subject).await?;
     }
-    let usage = command(cluster, "osd df", &[]).await?;
+    let usage: OsdDf = query(cluster, "osd df", &[]).await?;
     let weight = |osd: &OsdId| {
-        let row = usage["nodes"].as_array()?.iter().find(|row| row["id"] == osd.0)?;
-        row["crush_weight"]
-            .as_f64()
-            .filter(|weight| *weight > 0.0)
-            .map(|weight| (format!("osd.{osd}"), format!("{weight:.5}")))
+        let weight = usage.nodes.iter().find(|row| row.id == osd.0)?.crush_weight.get();
+        (weight > 0.0).then(|| (format!("osd.{osd}"), format!("{weight:.5}")))
     };
     send_request(cluster, name, |request| {
         request.state = HostState::Draining;
@@ -202,8 +190,10 @@ async fn obstacle_to_removal(cluster: &Cluster, name: &str) -> Result<Option<Str
     if osds.is_empty() {
         return Ok(None);
     }
-    let (status, report) = osd_command(cluster, "safe-to-destroy", &osds).await?;
-    Ok((report["is_safe"] != true).then_some(status))
+    let words = ["osd", "safe-to-destroy"].map(str::to_owned).into_iter().chain(osds.iter().map(OsdId::to_string));
+    let reply = cluster.command_line(&words.collect::<Vec<_>>(), Vec::new()).await?;
+    let report: DestroyReport = serde_json::from_slice(&reply.output)?;
+    Ok((!report.is_safe).then_some(reply.status))
 }
 
 /// Cancels a drain: the OSDs get their weights back, and the host may receive roles again.

@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::Result;
 use client::Cluster;
+use replies::mon::QuorumStatus;
 use telemetry::clock::boot_clock_now;
 use types::Time;
 
@@ -27,7 +28,7 @@ use super::{
 };
 use crate::{
     Folder,
-    monitor_commands::{REPLY_TIMEOUT, command, connect},
+    monitor_commands::{REPLY_TIMEOUT, command, connect, query},
     plan::service,
     redundancy::{FULL_SIZE, configured_size, raise_by_one},
 };
@@ -76,7 +77,8 @@ pub(super) async fn repeat_while_leading(data: &Path, name: &'static str, duty: 
                 Some(cluster) => cluster,
                 None => connect(&monitor_config(&folder, monitor), REPLY_TIMEOUT).await?,
             };
-            if command(&cluster, "quorum_status", &[]).await?["quorum_leader_name"] == monitor {
+            let status: QuorumStatus = query(&cluster, "quorum_status", &[]).await?;
+            if status.quorum_leader_name.as_deref() == Some(monitor) {
                 duty(&cluster).await?;
             }
             Ok(Some(cluster))
@@ -148,7 +150,7 @@ async fn change_monitors(cluster: &Cluster, hosts: &[Host]) -> Result<()> {
 }
 
 pub(super) async fn quorum_names(cluster: &Cluster) -> Result<Vec<String>> {
-    Ok(serde_json::from_value(command(cluster, "quorum_status", &[]).await?["quorum_names"].take())?)
+    Ok(query::<QuorumStatus>(cluster, "quorum_status", &[]).await?.quorum_names)
 }
 
 /// Gives each OSD without a class the class of its device.

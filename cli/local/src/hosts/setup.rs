@@ -31,7 +31,7 @@ use crate::{
     folder::{ADMIN_KEYRING, random_bytes, write_private},
     join::{check_host, connect_as_osd, connect_with_token, distinct, host_config, local_address_towards, plan_files},
     launch::{Launcher, Progress, READY_TIMEOUT},
-    monitor_commands::{REPLY_TIMEOUT, command, connect},
+    monitor_commands::{REPLY_TIMEOUT, command, connect, query},
     plan::{Daemon, Role, create_mon_arguments, daemons, service},
     port::check_free,
     redundancy::{FULL_SIZE, set_default_size},
@@ -158,8 +158,8 @@ pub async fn init(options: JoinOptions, more: &HostOptions, progress: Progress<'
         bootstrap(&mut folder, &mut launcher, osds).await?
     };
     let mut set_up = start_host(folder, options.clone(), &more.storage, &mut launcher).await?;
-    let token = command(&admin, "auth join-token", &[("monitor", "true")]).await?;
-    set_up.token = token["token"].as_str().map(str::to_owned);
+    let reply: replies::auth::JoinToken = query(&admin, "auth join-token", &[("monitor", "true")]).await?;
+    set_up.token = Some(reply.token);
     Ok(Some(set_up))
 }
 

@@ -3,7 +3,7 @@
 //! Keys are in outputs alone, never in an answer's sentence: that one goes into the cluster log.
 
 use auth::{Capabilities, CommandAccess, CommandCapabilities, Keyring, KeyringEntry, Permissions, Service};
-use serde_json::{Value, json};
+use replies::auth::{Entities, Entity, Key};
 use types::{EntityKind, EntityName, Error, Result};
 use wire::CommandAnswer;
 
@@ -21,10 +21,9 @@ use crate::{
 /// Bytes of a keyring that is taken in.
 const KEYRING_BYTES_MAX: usize = 1 << 20;
 
-pub(super) fn describe(name: &EntityName, entry: &KeyringEntry) -> Value {
-    let capabilities: serde_json::Map<String, Value> =
-        entry.capabilities.iter().map(|(service, text)| (service.to_string(), json!(text))).collect();
-    json!({ "entity": name.to_string(), "key": *entry.key.to_base64(), "caps": capabilities })
+pub(super) fn describe(name: &EntityName, entry: &KeyringEntry) -> Entity {
+    let caps = entry.capabilities.iter().map(|(service, text)| (service.to_string(), text.to_owned()));
+    Entity { entity: name.to_string(), key: entry.key.to_base64().to_string(), caps: caps.collect() }
 }
 
 /// The entity as it would be with what this entry has planned already.
@@ -124,26 +123,26 @@ pub(super) fn check_administrator(view: &View<'_>, draft: &Draft) -> Result<()> 
 
 pub(super) fn ls(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let entities = view.state.entities().map(|(name, entry)| Ok(describe(&name, &entry?)));
-    Ok(answer_json(&json!({ "auth_dump": entities.collect::<Result<Vec<Value>>>()? })))
+    Ok(answer_json(&Entities { auth_dump: entities.collect::<Result<_>>()? }))
 }
 
 pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let name = arguments.entity("entity");
     let described = describe(name, &existing(view, name)?);
-    Ok(CommandAnswer { status: format!("exported keyring for {name}"), ..answer_json(&json!([described])) })
+    Ok(CommandAnswer { status: format!("exported keyring for {name}"), ..answer_json(&[described]) })
 }
 
 pub(super) fn get_key(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let entry = existing(view, arguments.entity("entity"))?;
-    Ok(answer_json(&json!({ "key": *entry.key.to_base64() })))
+    Ok(answer_json(&Key { key: entry.key.to_base64().to_string() }))
 }
 
 pub(super) fn export(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     if let Some(name) = arguments.entity_if("entity") {
-        return Ok(answer_json(&json!([describe(name, &existing(view, name)?)])));
+        return Ok(answer_json(&[describe(name, &existing(view, name)?)]));
     }
     let entities = view.state.entities().map(|(name, entry)| Ok(describe(&name, &entry?)));
-    Ok(answer_json(&Value::Array(entities.collect::<Result<_>>()?)))
+    Ok(answer_json(&entities.collect::<Result<Vec<_>>>()?))
 }
 
 pub(super) fn add(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -188,12 +187,12 @@ fn found_or_made(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
 
 pub(super) fn get_or_create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (name, entry) = found_or_made(view, draft, arguments)?;
-    Ok(answer_json(&json!([describe(&name, &entry)])))
+    Ok(answer_json(&[describe(&name, &entry)]))
 }
 
 pub(super) fn get_or_create_key(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (_, entry) = found_or_made(view, draft, arguments)?;
-    Ok(answer_json(&json!({ "key": *entry.key.to_base64() })))
+    Ok(answer_json(&Key { key: entry.key.to_base64().to_string() }))
 }
 
 pub(super) fn caps(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -210,7 +209,7 @@ pub(super) fn rotate(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     let entry = KeyringEntry { key: draft.secrets.source.draw_key(), ..known };
     put(view, draft, name, &entry)?;
     remove_value(view.state, draft, pending_state_key(name));
-    Ok(CommandAnswer { status: format!("{name} has a new key"), ..answer_json(&json!([describe(name, &entry)])) })
+    Ok(CommandAnswer { status: format!("{name} has a new key"), ..answer_json(&[describe(name, &entry)]) })
 }
 
 /// Returns whether the value existed.

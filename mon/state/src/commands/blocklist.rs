@@ -1,7 +1,8 @@
 //! Fences: clients that every OSD refuses although they hold a key.
 
 use map::{BlocklistEntry, Change, ClusterMap};
-use serde_json::{Value, json};
+use replies::osd::Blocklisted;
+use serde_json::json;
 use types::{Error, Result};
 use wire::CommandAnswer;
 
@@ -61,17 +62,17 @@ pub(super) fn rm(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Resu
 }
 
 pub(super) fn ls(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    let entries: Vec<Value> = view
+    let entries: Vec<Blocklisted> = view
         .map
         .map()
         .blocklist
         .iter()
         .map(|(entry, until_ms)| {
             let BlocklistEntry::Client(client) = entry;
-            json!({ "addr": format!("client.{client}"), "until_ms": until_ms })
+            Blocklisted { addr: format!("client.{client}"), until_ms: *until_ms }
         })
         .collect();
-    let mut answer = answer_json(&Value::Array(entries));
+    let mut answer = answer_json(&entries);
     answer.status = format!("listed {} entries", view.map.map().blocklist.len());
     Ok(answer)
 }

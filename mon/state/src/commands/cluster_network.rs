@@ -1,7 +1,7 @@
 //! The option `cluster_network` in the `config` commands, and the health check of the cluster network.
 
 use map::{CLUSTER_NETWORK, ClusterMap, ConfigTarget, Subnets, Who};
-use serde_json::{Value, json};
+use replies::config::OptionHelp;
 use types::{Error, Release, Result};
 
 use super::{
@@ -32,16 +32,16 @@ pub(super) fn value<'v>(view: &'v View<'_>) -> Option<&'v str> {
     view.map.map().configuration.get(CLUSTER_NETWORK, &TARGET)
 }
 
-pub(super) fn help() -> Value {
-    json!({
-        "name": CLUSTER_NETWORK,
-        "type": "subnets",
-        "accepts": "subnets such as 10.1.0.0/16 or fd00::/64, separated by commas",
-        "default": "",
-        "desc": "Network for replication, recovery and heartbeats between OSDs",
-        "can_update_at_runtime": true,
-        "since": "0.1",
-    })
+pub(super) fn help() -> OptionHelp {
+    OptionHelp {
+        name: CLUSTER_NETWORK.to_owned(),
+        kind: "subnets".to_owned(),
+        accepts: "subnets such as 10.1.0.0/16 or fd00::/64, separated by commas".to_owned(),
+        default: String::new(),
+        desc: "Network for replication, recovery and heartbeats between OSDs".to_owned(),
+        can_update_at_runtime: true,
+        since: "0.1".to_owned(),
+    }
 }
 
 pub(super) fn check(view: &View<'_>) -> Option<Check> {

@@ -4,8 +4,8 @@
 //! changed, when and by whom is kept beside the map, in the key/value store.
 
 use map::{CLUSTER_NETWORK, Change, ConfigOption, ConfigSubject, ConfigTarget, Configuration, Takes, Who};
+use replies::config::{EffectiveSetting, OptionHelp, Revision, Setting, SettingChange};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use types::{EntityName, Error, Result};
 use wire::CommandAnswer;
 
@@ -107,7 +107,7 @@ pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
     if let Some(name) = arguments.text_if("key") {
         if cluster_network::is_option(name) {
             let value = cluster_network::value(view).unwrap_or_default();
-            return Ok(CommandAnswer { status: value.to_owned(), output: encode_json(&json!(value)) });
+            return Ok(CommandAnswer { status: value.to_owned(), output: encode_json(&value) });
         }
         let option = option_by_name(name)?;
         let spec = option.spec();
@@ -115,9 +115,9 @@ pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
             Some(subject) => spec.unit.text(configuration.effective(subject).value(option)),
             None => configuration.get(name, &target).map_or_else(|| spec.unit.text(spec.default), str::to_owned),
         };
-        return Ok(CommandAnswer { status: value.clone(), output: encode_json(&json!(value)) });
+        return Ok(CommandAnswer { status: value.clone(), output: encode_json(&value) });
     }
-    let rows: Vec<Value> = match &subject {
+    let rows: Vec<Setting> = match &subject {
         Some(subject) => {
             let effective = configuration.effective(subject);
             let chosen = ConfigOption::ALL.iter().filter_map(|option| Some((option, effective.set_by(*option)?)));
@@ -131,12 +131,12 @@ pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
             exact.map(|(name, by, value)| row(name, by, value)).collect()
         }
     };
-    Ok(answer_json(&Value::Array(rows)))
+    Ok(answer_json(&rows))
 }
 
 pub(super) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let rows = view.map.map().configuration.iter().map(|(name, target, value)| row(name, target, value));
-    Ok(answer_json(&rows.collect()))
+    Ok(answer_json(&rows.collect::<Vec<_>>()))
 }
 
 pub(super) fn show(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -148,15 +148,18 @@ pub(super) fn show(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnsw
     let rows = ConfigOption::ALL.iter().map(|option| {
         let spec = option.spec();
         let source = effective.set_by(*option).map_or_else(|| "default".to_owned(), ToString::to_string);
-        json!({ "name": spec.name, "value": spec.unit.text(effective.value(*option)), "source": source })
+        EffectiveSetting { name: spec.name.to_owned(), value: spec.unit.text(effective.value(*option)), source }
     });
-    let network = cluster_network::value(view)
-        .map(|value| json!({ "name": CLUSTER_NETWORK, "value": value, "source": "global" }));
-    Ok(answer_json(&rows.chain(network).collect()))
+    let network = cluster_network::value(view).map(|value| EffectiveSetting {
+        name: CLUSTER_NETWORK.to_owned(),
+        value: value.to_owned(),
+        source: "global".to_owned(),
+    });
+    Ok(answer_json(&rows.chain(network).collect::<Vec<_>>()))
 }
 
 pub(super) fn ls(_: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    Ok(answer_json(&option_names().collect()))
+    Ok(answer_json(&option_names().collect::<Vec<_>>()))
 }
 
 pub(super) fn help(_: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -164,46 +167,45 @@ pub(super) fn help(_: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer>
         return Ok(answer_json(&cluster_network::help()));
     }
     let spec = option_by_name(arguments.text("key"))?.spec();
-    Ok(answer_json(&json!({
-        "name": spec.name,
-        "type": spec.unit.name(),
-        "accepts": spec.unit.expectation(),
-        "default": spec.unit.text(spec.default),
-        "desc": spec.effect,
-        "can_update_at_runtime": spec.takes == Takes::AtOnce,
-        "since": spec.since,
-    })))
+    Ok(answer_json(&OptionHelp {
+        name: spec.name.to_owned(),
+        kind: spec.unit.name().to_owned(),
+        accepts: spec.unit.expectation(),
+        default: spec.unit.text(spec.default),
+        desc: spec.effect.to_owned(),
+        can_update_at_runtime: spec.takes == Takes::AtOnce,
+        since: spec.since.to_owned(),
+    }))
 }
 
 pub(super) fn log(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let wanted = usize::try_from(arguments.integer_if("num").unwrap_or(LOG_DEFAULT)).unwrap_or(usize::MAX);
     let history = history(view, None)?;
-    let shown = history.iter().rev().take(wanted).map(|entry| {
-        let changes = entry.changes.iter().map(|change| {
-            json!({
-                "name": format!("{}/{}", change.target, change.option),
-                "previous_value": change.previous,
-                "new_value": change.new,
-            })
+    let shown = history.into_iter().rev().take(wanted).map(|entry| {
+        let changes = entry.changes.into_iter().map(|change| SettingChange {
+            name: format!("{}/{}", change.target, change.option),
+            previous_value: change.previous,
+            new_value: change.new,
         });
-        json!({
-            "version": entry.version,
-            "stamp_ms": entry.time_ms,
-            "by": entry.by,
-            "name": entry.reset_to.map_or_else(String::new, |version| format!("reset to {version}")),
-            "changes": changes.collect::<Vec<_>>(),
-        })
+        Revision {
+            version: entry.version,
+            stamp_ms: entry.time_ms,
+            by: entry.by,
+            name: entry.reset_to.map_or_else(String::new, |version| format!("reset to {version}")),
+            changes: changes.collect(),
+        }
     });
-    Ok(answer_json(&shown.collect()))
+    Ok(answer_json(&shown.collect::<Vec<_>>()))
 }
 
 /// A value as `config dump` shows it, with Ceph's field names.
-fn row(name: &str, target: &ConfigTarget, value: &str) -> Value {
+fn row(name: &str, target: &ConfigTarget, value: &str) -> Setting {
     let text = target.to_string();
     let (section, mask) = text.split_once('/').unwrap_or((&text, ""));
     let live = name == CLUSTER_NETWORK
         || ConfigOption::by_name(name).is_some_and(|option| option.spec().takes == Takes::AtOnce);
-    json!({ "section": section, "mask": mask, "name": name, "value": value, "can_update_at_runtime": live })
+    let [section, mask, name, value] = [section, mask, name, value].map(str::to_owned);
+    Setting { section, mask, name, value, can_update_at_runtime: live }
 }
 
 fn option_names() -> impl Iterator<Item = &'static str> {

@@ -100,15 +100,11 @@ fn list(view: &View<'_>, is_wanted: impl Fn(&Crash) -> bool) -> Result<CommandAn
     for crash in crashes(view.state) {
         let crash = crash?;
         if is_wanted(&crash) {
-            rows.push(json!({
-                "crash_id": crash.crash_id,
-                "entity_name": crash.entity_name,
-                "timestamp": crash.timestamp,
-                "archived": crash.archived,
-            }));
+            let Crash { crash_id, entity_name, timestamp, archived, .. } = crash;
+            rows.push(replies::cluster::Crash { crash_id, entity_name, timestamp, archived });
         }
     }
-    Ok(answer_json(&Value::Array(rows)))
+    Ok(answer_json(&rows))
 }
 
 pub(super) fn ls(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
@@ -131,7 +127,7 @@ fn find(state: &State, draft: Option<&Draft>, arguments: &Arguments) -> Result<(
 }
 
 pub(super) fn info(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
-    Ok(answer_json(&json!(find(view.state, None, arguments)?.1)))
+    Ok(answer_json(&find(view.state, None, arguments)?.1))
 }
 
 fn archive_one(draft: &mut Draft, key: String, mut crash: Crash) {

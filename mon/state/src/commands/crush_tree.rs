@@ -5,6 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use crush::{CrushMap, Mode, Rule, Step};
 use map::{Change, ClusterMap};
+use replies::{
+    Decimal,
+    osd::{CrushRule, RuleStep},
+};
 use serde_json::{Value, json};
 use types::{Error, Result};
 use wire::CommandAnswer;
@@ -13,7 +17,7 @@ use super::{
     Arguments,
     erasure_profiles::{self, Profile},
     suggest::nearest,
-    view::{View, answer_json, answer_status, decimal},
+    view::{View, answer_json, answer_status},
 };
 use crate::{
     availability,
@@ -63,7 +67,7 @@ pub(super) fn item_json(crush: &CrushMap, row: &crush::TreeRow) -> Value {
         // Ceph lists the last child first.
         node["children"] = bucket.items().iter().rev().map(|item| json!(item)).collect();
     } else {
-        node["crush_weight"] = decimal(row.weight);
+        node["crush_weight"] = json!(Decimal::fixed(row.weight));
         node["depth"] = json!(row.depth);
         node["pool_weights"] = json!({});
         if let Some(class) = crush.class_of(row.item) {
@@ -80,19 +84,24 @@ pub(super) fn tree(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnsw
     Ok(answer_json(&json!({ "nodes": nodes, "stray": [] })))
 }
 
-fn step_json(crush: &CrushMap, step: Step) -> Value {
-    let choose =
-        |op: &str, count: i32, type_id: i32| json!({ "op": op, "num": count, "type": crush.type_name(type_id) });
-    let set = |op: &str, value: i32| json!({ "op": op, "num": value });
+fn describe_step(crush: &CrushMap, step: Step) -> RuleStep {
+    let choose = |op: &str, num: i32, type_id: i32| RuleStep::Choose {
+        op: op.to_owned(),
+        num,
+        kind: crush.type_name(type_id).map(str::to_owned),
+    };
+    let set = |op: &str, num: i32| RuleStep::Set { op: op.to_owned(), num };
     match step {
-        Step::Noop => json!({ "op": "noop" }),
-        Step::Take { item } => json!({ "op": "take", "item": item, "item_name": crush.name(item) }),
+        Step::Noop => RuleStep::Plain { op: "noop".to_owned() },
+        Step::Take { item } => {
+            RuleStep::Take { op: "take".to_owned(), item, item_name: crush.name(item).map(str::to_owned) }
+        }
         Step::ChooseFirstN { count, type_id } => choose("choose_firstn", count, type_id),
         Step::ChooseIndep { count, type_id } => choose("choose_indep", count, type_id),
         Step::ChooseLeafFirstN { count, type_id } => choose("chooseleaf_firstn", count, type_id),
         Step::ChooseLeafIndep { count, type_id } => choose("chooseleaf_indep", count, type_id),
         Step::ChooseMsr { count, type_id } => choose("choosemsr", count, type_id),
-        Step::Emit => json!({ "op": "emit" }),
+        Step::Emit => RuleStep::Plain { op: "emit".to_owned() },
         Step::SetChooseTries(value) => set("set_choose_tries", value),
         Step::SetChooseLeafTries(value) => set("set_chooseleaf_tries", value),
         Step::SetChooseLocalTries(value) => set("set_choose_local_tries", value),
@@ -101,17 +110,19 @@ fn step_json(crush: &CrushMap, step: Step) -> Value {
         Step::SetChooseLeafStable(value) => set("set_chooseleaf_stable", value),
         Step::SetMsrDescents(value) => set("set_msr_descents", value),
         Step::SetMsrCollisionTries(value) => set("set_msr_collision_tries", value),
-        Step::Unknown { operation, first, second } => json!({ "op": operation, "arg1": first, "arg2": second }),
+        Step::Unknown { operation, first, second } => {
+            RuleStep::Unknown { op: operation.into(), arg1: first.into(), arg2: second.into() }
+        }
     }
 }
 
-fn rule_json(crush: &CrushMap, id: u32, rule: &Rule) -> Value {
-    json!({
-        "rule_id": id,
-        "rule_name": crush.rule_name(id),
-        "type": rule.rule_type.0,
-        "steps": rule.steps.iter().map(|step| step_json(crush, *step)).collect::<Vec<_>>(),
-    })
+fn describe_rule(crush: &CrushMap, id: u32, rule: &Rule) -> CrushRule {
+    CrushRule {
+        rule_id: id,
+        rule_name: crush.rule_name(id).map(str::to_owned),
+        kind: rule.rule_type.0,
+        steps: rule.steps.iter().map(|step| describe_step(crush, *step)).collect(),
+    }
 }
 
 pub(super) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
@@ -144,7 +155,7 @@ pub(super) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
             })
         })
         .collect();
-    let rules: Vec<Value> = crush.rules().map(|(id, rule)| rule_json(crush, id, rule)).collect();
+    let rules: Vec<CrushRule> = crush.rules().map(|(id, rule)| describe_rule(crush, id, rule)).collect();
     Ok(answer_json(&json!({
         "devices": devices,
         "types": types,
@@ -163,12 +174,12 @@ pub(super) fn rule_ls(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
 pub(super) fn rule_dump(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let crush = &view.map.map().crush;
     let Some(name) = arguments.text_if("name") else {
-        let rules: Vec<Value> = crush.rules().map(|(id, rule)| rule_json(crush, id, rule)).collect();
-        return Ok(answer_json(&Value::Array(rules)));
+        let rules: Vec<CrushRule> = crush.rules().map(|(id, rule)| describe_rule(crush, id, rule)).collect();
+        return Ok(answer_json(&rules));
     };
     let rule = crush.rule_by_name(name).and_then(|id| Some((id, crush.rule(id)?)));
     let (id, rule) = rule.ok_or_else(|| Error::not_found(format!("CRUSH rule `{name}` does not exist")))?;
-    Ok(answer_json(&rule_json(crush, id, rule)))
+    Ok(answer_json(&describe_rule(crush, id, rule)))
 }
 
 /// A rule may be created before its OSDs exist, so a rule that can place nothing is only a warning until a pool uses it.
@@ -258,16 +269,20 @@ pub(super) fn add_bucket(_: &View<'_>, draft: &mut Draft, arguments: &Arguments)
         if !place.is_empty() {
             crush.move_bucket(id, &place).map_err(from_crush)?;
         }
-        // Unlike Ceph, which ignores the location above the first bucket that exists.
-        let is_above = |other: &str| crush.item_by_name(other).is_some_and(|other| contains(crush, other, id));
-        let Some((kind, other)) = place.iter().find(|(_, other)| !is_above(other)) else { return Ok(()) };
-        let actual: Vec<String> = crush.location_of(id).iter().map(|(kind, name)| format!("{kind}={name}")).collect();
-        Err(Error::invalid(format!(
-            "invalid CRUSH location `{kind}={other}`: the existing buckets would place {name} at {}",
-            actual.join(" ")
-        )))
+        check_location(crush, id, name, &place)
     })?;
     Ok(answer_status(format!("added bucket {name} type {kind} to crush map")))
+}
+
+/// Refuses a location at which the item has not arrived. Ceph ignores the location above the first bucket that exists.
+fn check_location(crush: &CrushMap, item: i32, name: &str, place: &[(&str, &str)]) -> Result<()> {
+    let is_above = |other: &str| crush.item_by_name(other).is_some_and(|other| contains(crush, other, item));
+    let Some((kind, other)) = place.iter().find(|(_, other)| !is_above(other)) else { return Ok(()) };
+    let actual: Vec<String> = crush.location_of(item).iter().map(|(kind, name)| format!("{kind}={name}")).collect();
+    Err(Error::invalid(format!(
+        "invalid CRUSH location `{kind}={other}`: the existing buckets would place {name} at {}",
+        actual.join(" ")
+    )))
 }
 
 fn contains(crush: &CrushMap, top: i32, item: i32) -> bool {
@@ -282,10 +297,11 @@ pub(super) fn move_item(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
         let item = item_by_name(crush, name)?;
         if item >= 0 {
             let weight = crush.tree(false).iter().find(|row| row.item == item).map_or(0, |row| row.weight);
-            crush.create_or_move(item, weight, &place).map(drop).map_err(from_crush)
+            crush.create_or_move(item, weight, &place).map_err(from_crush)?;
         } else {
-            crush.move_bucket(item, &place).map_err(from_crush)
+            crush.move_bucket(item, &place).map_err(from_crush)?;
         }
+        check_location(crush, item, name, &place)
     })?;
     Ok(answer_status(format!("moved item {name} to location {}", arguments.words("args").join(" "))))
 }
@@ -317,7 +333,7 @@ pub(super) fn reweight(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
         }
         crush.reweight(item, weight).map_err(from_crush)
     })?;
-    Ok(answer_status(format!("reweighted item {name} to {} in crush map", decimal(weight))))
+    Ok(answer_status(format!("reweighted item {name} to {} in crush map", Decimal::fixed(weight))))
 }
 
 pub(super) fn reweight_subtree(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -326,7 +342,7 @@ pub(super) fn reweight_subtree(_: &View<'_>, draft: &mut Draft, arguments: &Argu
         let item = item_by_name(crush, name)?;
         crush.reweight_subtree(item, weight).map(drop).map_err(from_crush)
     })?;
-    Ok(answer_status(format!("reweighted subtree {name} to {} in crush map", decimal(weight))))
+    Ok(answer_status(format!("reweighted subtree {name} to {} in crush map", Decimal::fixed(weight))))
 }
 
 pub(super) fn rm(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

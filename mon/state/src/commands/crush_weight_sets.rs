@@ -1,6 +1,7 @@
 //! Weight sets: one for all pools (`compat`), and one per pool.
 
 use crush::CrushMap;
+use replies::Decimal;
 use serde_json::{Value, json};
 use types::{Error, Result};
 use wire::CommandAnswer;
@@ -8,7 +9,7 @@ use wire::CommandAnswer;
 use super::{
     Arguments,
     crush_tree::{edit, item_by_name},
-    view::{View, answer_json, answer_status, decimal, pool_by_name, pool_name},
+    view::{View, answer_json, answer_status, pool_by_name, pool_name},
 };
 use crate::{draft::Draft, hierarchy::from_crush};
 
@@ -36,8 +37,11 @@ pub(super) fn ls(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
 fn set_json(crush: &CrushMap, set: i64) -> Value {
     let arguments = crush.choose_args().get(&set).into_iter().flat_map(crush::ChooseArgs::iter);
     let rows = arguments.map(|(bucket, argument)| {
-        let weights: Vec<Vec<Value>> =
-            argument.weight_sets.iter().map(|list| list.iter().map(|weight| decimal(*weight)).collect()).collect();
+        let weights: Vec<Vec<Decimal>> = argument
+            .weight_sets
+            .iter()
+            .map(|list| list.iter().map(|weight| Decimal::fixed(*weight)).collect())
+            .collect();
         json!({ "bucket_id": bucket, "weight_set": weights, "ids": argument.ids })
     });
     Value::Array(rows.collect())
@@ -98,7 +102,7 @@ fn reweight_in(draft: &mut Draft, set: i64, item: &str, weights: &[u32]) -> Resu
 pub(super) fn reweight_compat(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (item, weight) = (arguments.text("item"), arguments.decimal("weight"));
     reweight_in(draft, COMPAT, item, &[weight])?;
-    Ok(answer_status(format!("set weight of {item} to {} in the compat weight-set", decimal(weight))))
+    Ok(answer_status(format!("set weight of {item} to {} in the compat weight-set", Decimal::fixed(weight))))
 }
 
 pub(super) fn reweight(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

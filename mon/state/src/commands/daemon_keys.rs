@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use auth::{EntityKey, KeyringEntry, Service, ServiceKeys};
 use map::ClusterMap;
+use replies::auth::{Key, KeyStatus};
 use serde_json::json;
 use types::{EntityKind, EntityName, Error, Release, Result};
 use wire::CommandAnswer;
@@ -98,7 +99,7 @@ pub(super) fn create_pending(view: &View<'_>, draft: &mut Draft, arguments: &Arg
     draft.set_key(state_key, Some(value));
     let entry = KeyringEntry { key, capabilities: known.map(|known| known.capabilities).unwrap_or_default() };
     let status = format!("{name} has a pending key");
-    Ok(CommandAnswer { status, ..answer_json(&json!([entities::describe(name, &entry)])) })
+    Ok(CommandAnswer { status, ..answer_json(&[entities::describe(name, &entry)]) })
 }
 
 pub(super) fn own_pending(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
@@ -146,12 +147,12 @@ fn without_key(view: &View<'_>) -> Result<Vec<String>> {
 
 pub(super) fn status(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let pending = view.state.by_entity(reserved::PENDING_KEY_PREFIX).map(|(name, _)| name.to_string());
-    Ok(answer_json(&json!({
-        "daemon_keys_required": view.state.requires_daemon_keys(),
-        "without_key": without_key(view)?,
-        "pending": pending.collect::<Vec<_>>(),
-        "cluster_key_staged": view.state.cluster_keys()?.len() > 1,
-    })))
+    Ok(answer_json(&KeyStatus {
+        daemon_keys_required: view.state.requires_daemon_keys(),
+        without_key: without_key(view)?,
+        pending: pending.collect(),
+        cluster_key_staged: view.state.cluster_keys()?.len() > 1,
+    }))
 }
 
 pub(super) fn require(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -213,6 +214,6 @@ pub(super) fn dashboard_key(view: &View<'_>, draft: &mut Draft, _: &Arguments) -
     let key = EntityKey::derived(cluster.expose(), "dashboard sessions");
     Ok(CommandAnswer {
         status: "issued the key for dashboard sessions".to_owned(),
-        ..answer_json(&json!({ "key": *key.to_base64() }))
+        ..answer_json(&Key { key: key.to_base64().to_string() })
     })
 }

@@ -2,13 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use replies::{
+    Decimal,
+    osd::{OsdDf, OsdUsage, TotalUsage},
+    pool::{Df, PoolStats, PoolUsage, RawUsage},
+};
 use serde_json::{Value, json};
 use types::{OsdId, PoolId, Result, StoreUsage};
 use wire::{CommandAnswer, OsdStatistics};
 
 use super::{
     Arguments,
-    view::{View, answer_json, decimal, decimal_of, pool_by_name},
+    view::{View, answer_json, pool_by_name},
 };
 use crate::hierarchy;
 
@@ -100,47 +105,41 @@ pub(super) fn df(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer
     let usage = Usage::of(view);
     let (sums, usages) = (pool_sums(view), usages(view));
     let map = view.map.map();
-    let pools: Vec<Value> = map
+    let pools = map
         .pools
         .iter()
         .map(|(id, pool)| {
             let (objects, stored) = sums.get(id).copied().unwrap_or_default();
             let (raw, max_avail) = pool_space(view, pool, stored, &usages);
-            json!({
-                "name": pool.name,
-                "id": id,
-                "stats": {
-                    "stored": stored,
-                    "objects": objects,
-                    "kb_used": raw.div_ceil(1024),
-                    "bytes_used": raw,
-                    "percent_used": decimal_of(raw, raw.saturating_add(pool.raw_bytes(max_avail))),
-                    "max_avail": max_avail,
-                    "quota_objects": pool.quota_objects,
-                    "quota_bytes": pool.quota_bytes,
+            PoolUsage {
+                name: pool.name.clone(),
+                id: id.0,
+                stats: PoolStats {
+                    stored,
+                    objects,
+                    kb_used: raw.div_ceil(1024),
+                    bytes_used: raw,
+                    percent_used: Decimal::ratio(raw, raw.saturating_add(pool.raw_bytes(max_avail))),
+                    max_avail,
+                    quota_objects: pool.quota_objects,
+                    quota_bytes: pool.quota_bytes,
                 },
-            })
+            }
         })
         .collect();
-    let mut stats = json!({
-        "total_bytes": usage.total_bytes,
-        "total_avail_bytes": usage.available_bytes(),
-        "total_used_bytes": usage.used_bytes,
-        "total_used_raw_bytes": usage.used_bytes,
-        "total_used_raw_ratio": decimal_of(usage.used_bytes, usage.total_bytes),
-        "num_osds": map.osds.len(),
-    });
-    if arguments.text_if("detail").is_some() {
+    let is_detail = arguments.text_if("detail").is_some();
+    let stats = RawUsage {
+        total_bytes: usage.total_bytes,
+        total_avail_bytes: usage.available_bytes(),
+        total_used_bytes: usage.used_bytes,
+        total_used_raw_bytes: usage.used_bytes,
+        total_used_raw_ratio: Decimal::ratio(usage.used_bytes, usage.total_bytes),
+        num_osds: map.osds.len(),
         // Unlike Ceph: of all pools together. A store does not know pools.
-        stats["compress_bytes_used"] = json!(usage.compressed_bytes);
-        stats["compress_under_bytes"] = json!(usage.compressed_from_bytes);
-    }
-    Ok(answer_json(&json!({
-        "stats": stats,
-        "stats_by_class": {},
-        "pools": pools,
-        "digest_age_ms": view.digest_age_ms(),
-    })))
+        compress_bytes_used: is_detail.then_some(usage.compressed_bytes),
+        compress_under_bytes: is_detail.then_some(usage.compressed_from_bytes),
+    };
+    Ok(answer_json(&Df { stats, stats_by_class: BTreeMap::new(), pools, digest_age_ms: view.digest_age_ms() }))
 }
 
 pub(super) fn osd_df(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
@@ -150,51 +149,51 @@ pub(super) fn osd_df(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
         view.digest().iter().flat_map(|digest| &digest.osds).map(|row| (row.osd, row)).collect();
     let total = Usage::of(view);
     let rows = map.crush.tree(false);
-    let nodes: Vec<Value> = map
+    let nodes = map
         .osds
         .iter()
         .map(|(id, state)| {
             let usage = usages.get(id).copied().unwrap_or_default();
             let row = rows.iter().find(|row| row.item == hierarchy::device_of(*id));
             // How much fuller than the mean, without dividing twice.
-            let variation = decimal_of(
+            let variation = Decimal::ratio(
                 usage.used_bytes.saturating_mul(total.total_bytes / 1024),
                 (total.used_bytes / 1024).saturating_mul(usage.total_bytes),
             );
-            json!({
-                "id": id,
-                "device_class": map.crush.class_of(hierarchy::device_of(*id)).unwrap_or_default(),
-                "name": format!("osd.{id}"),
-                "type": "osd",
-                "type_id": 0,
-                "crush_weight": decimal(row.map_or(0, |row| row.weight)),
-                "depth": row.map_or(0, |row| row.depth),
-                "pool_weights": {},
-                "reweight": decimal(state.weight.0),
-                "kb": usage.total_bytes / 1024,
-                "kb_used": usage.used_bytes / 1024,
-                "kb_used_meta": usage.metadata_bytes / 1024,
-                "compress_bytes_used": usage.compressed_bytes,
-                "compress_under_bytes": usage.compressed_from_bytes,
-                "kb_avail": usage.total_bytes.saturating_sub(usage.used_bytes) / 1024,
-                "utilization": decimal_of(usage.used_bytes.saturating_mul(100), usage.total_bytes),
-                "var": variation,
-                "pgs": reported.get(id).map_or(0, |row| row.pgs),
-                "recovered_bytes": reported.get(id).map_or(0, |row| row.recovered_bytes),
-                "status": if state.up { "up" } else { "down" },
-            })
+            OsdUsage {
+                id: id.0,
+                device_class: map.crush.class_of(hierarchy::device_of(*id)).unwrap_or_default().to_owned(),
+                name: format!("osd.{id}"),
+                kind: "osd".to_owned(),
+                type_id: 0,
+                crush_weight: Decimal::fixed(row.map_or(0, |row| row.weight)),
+                depth: row.map_or(0, |row| row.depth),
+                pool_weights: BTreeMap::new(),
+                reweight: Decimal::fixed(state.weight.0),
+                kb: usage.total_bytes / 1024,
+                kb_used: usage.used_bytes / 1024,
+                kb_used_meta: usage.metadata_bytes / 1024,
+                compress_bytes_used: usage.compressed_bytes,
+                compress_under_bytes: usage.compressed_from_bytes,
+                kb_avail: usage.total_bytes.saturating_sub(usage.used_bytes) / 1024,
+                utilization: Decimal::ratio(usage.used_bytes.saturating_mul(100), usage.total_bytes),
+                var: variation,
+                pgs: reported.get(id).map_or(0, |row| row.pgs),
+                recovered_bytes: reported.get(id).map_or(0, |row| row.recovered_bytes),
+                status: if state.up { "up" } else { "down" }.to_owned(),
+            }
         })
         .collect();
-    Ok(answer_json(&json!({
-        "nodes": nodes,
-        "stray": [],
-        "summary": {
-            "total_kb": total.total_bytes / 1024,
-            "total_kb_used": total.used_bytes / 1024,
-            "total_kb_avail": total.available_bytes() / 1024,
-            "average_utilization": decimal_of(total.used_bytes.saturating_mul(100), total.total_bytes),
+    Ok(answer_json(&OsdDf {
+        nodes,
+        stray: Vec::new(),
+        summary: TotalUsage {
+            total_kb: total.total_bytes / 1024,
+            total_kb_used: total.used_bytes / 1024,
+            total_kb_avail: total.available_bytes() / 1024,
+            average_utilization: Decimal::ratio(total.used_bytes.saturating_mul(100), total.total_bytes),
         },
-    })))
+    }))
 }
 
 pub(super) fn pool_stats(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {

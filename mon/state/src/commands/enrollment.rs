@@ -142,7 +142,7 @@ pub(super) fn enroll(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
         draft.set_key(key, Some(value));
     }
     let status = format!("enrolled {name} for host {host}");
-    Ok(CommandAnswer { status, ..answer_json(&json!([entities::describe(name, &entry)])) })
+    Ok(CommandAnswer { status, ..answer_json(&[entities::describe(name, &entry)]) })
 }
 
 pub(super) fn rm_host(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

@@ -13,6 +13,7 @@ use map::{
     Change, ClusterMap, Pool, PoolKind,
     fs::{FILE_SYSTEMS_MAX, FileSystemEntry, FsMap, NAME_BYTES_MAX, VOLUMES_MAX, Volume, VolumeId},
 };
+use replies::fs::FileSystem;
 use serde_json::{Value, json};
 use types::{Epoch, Error, PoolId, Release, Result};
 use wire::{CommandAnswer, CommandId, CommandRequest};
@@ -270,19 +271,19 @@ pub(super) fn mds_fail(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
 }
 
 pub(super) fn volume_ls(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    Ok(answer_json(&FsMap::of(view.map.map())?.file_systems.keys().map(|name| json!({ "name": name })).collect()))
+    Ok(answer_json(
+        &FsMap::of(view.map.map())?.file_systems.keys().map(|name| json!({ "name": name })).collect::<Value>(),
+    ))
 }
 
 pub(super) fn ls(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let map = view.map.map();
-    let describe = |entry: &FileSystemEntry| {
-        json!({
-            "name": entry.name,
-            "metadata_pool": pool_name(map, entry.metadata_pool),
-            "metadata_pool_id": entry.metadata_pool,
-            "data_pool_ids": entry.data_pools,
-            "data_pools": entry.data_pools.iter().map(|pool| pool_name(map, *pool)).collect::<Vec<_>>(),
-        })
+    let describe = |entry: &FileSystemEntry| FileSystem {
+        name: entry.name.clone(),
+        metadata_pool: pool_name(map, entry.metadata_pool),
+        metadata_pool_id: entry.metadata_pool.0,
+        data_pools: entry.data_pools.iter().map(|pool| pool_name(map, *pool)).collect(),
+        data_pool_ids: entry.data_pools.iter().map(|pool| pool.0).collect(),
     };
-    Ok(answer_json(&FsMap::of(map)?.file_systems.values().map(describe).collect::<Value>()))
+    Ok(answer_json(&FsMap::of(map)?.file_systems.values().map(describe).collect::<Vec<_>>()))
 }

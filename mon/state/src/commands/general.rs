@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use map::ClusterMap;
+use replies::cluster::{Fsid, LogLine};
 use serde_json::{Value, json};
 use types::{Error, Result};
 use wire::CommandAnswer;
@@ -17,7 +18,7 @@ use crate::{draft::Draft, entry::LogLevel, state::LOG_LINE_BYTES_MAX};
 const LOG_LINES_DEFAULT: u64 = 20;
 
 pub(super) fn fsid(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    Ok(answer_json(&json!({ "fsid": view.map.map().cluster })))
+    Ok(answer_json(&Fsid { fsid: view.map.map().cluster.to_string() }))
 }
 
 /// What `ika report` gathers: the name in the answer, and the command that says it.
@@ -55,15 +56,19 @@ pub(super) fn report(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
 pub(super) fn log_last(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let wanted = arguments.integer_if("num").unwrap_or(LOG_LINES_DEFAULT);
     let wanted = usize::try_from(wanted).unwrap_or(usize::MAX);
-    let mut lines: Vec<Value> = view
+    let mut lines: Vec<LogLine> = view
         .state
         .log()
         .rev()
         .take(wanted)
-        .map(|line| json!({ "stamp_ms": line.time_ms, "priority": format!("[{}]", line.level.name()), "message": line.text }))
+        .map(|line| LogLine {
+            stamp_ms: line.time_ms,
+            priority: format!("[{}]", line.level.name()),
+            message: line.text.clone(),
+        })
         .collect();
     lines.reverse();
-    Ok(answer_json(&Value::Array(lines)))
+    Ok(answer_json(&lines))
 }
 
 pub(super) fn log_line(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -76,8 +81,7 @@ pub(super) fn log_line(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
 }
 
 pub(super) fn descriptions(_: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    let described: Vec<Value> = all().map(super::table::CommandSpec::describe).collect();
-    Ok(answer_json(&Value::Array(described)))
+    Ok(answer_json(&all().map(super::table::CommandSpec::describe).collect::<Vec<_>>()))
 }
 
 pub(super) fn node_ls(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {

@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use map::{ClusterFlags, PoolFlags};
+use replies::health::{Detail, Health, Summary};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use types::{PgId, PoolId, Result};
 use wire::{CommandAnswer, PgStateFlags, PgStatistics, SlowOsd};
 
 use super::{
     Arguments, cluster_network, crash, df, health_mute, health_space, mon, osd_state, releases,
-    view::{View, answer_json, object, pool_name},
+    view::{View, answer_json, pool_name},
 };
 use crate::{
     availability,
@@ -572,28 +572,24 @@ fn pool_failure_domain(view: &View<'_>) -> Option<Check> {
 }
 
 /// Ceph's `health` object.
-pub(super) fn health_json(view: &View<'_>) -> Result<Value> {
+pub(super) fn report(view: &View<'_>) -> Result<Health> {
     let mutes = health_mute::mutes(view.state)?;
     let checks = checks(view);
     let counting = checks.iter().filter(|check| !mutes.contains_key(check.code));
     let worst = counting.map(|check| check.severity).max();
-    let checks = checks.iter().map(|check| {
-        let detail: Vec<Value> = check.detail.iter().map(|message| json!({ "message": message })).collect();
-        let value = json!({
-            "severity": check.severity.name(),
-            "summary": { "message": check.summary, "count": check.count },
-            "detail": detail,
-            "muted": mutes.contains_key(check.code),
-        });
-        (check.code.to_owned(), value)
+    let checks = checks.into_iter().map(|check| {
+        let shown = replies::health::Check {
+            severity: check.severity.name().to_owned(),
+            summary: Summary { message: check.summary, count: check.count },
+            detail: check.detail.into_iter().map(|message| Detail { message }).collect(),
+            muted: mutes.contains_key(check.code),
+        };
+        (check.code.to_owned(), shown)
     });
-    Ok(json!({
-        "status": worst.map_or("HEALTH_OK", Severity::name),
-        "checks": object(checks),
-        "mutes": health_mute::mutes_json(&mutes),
-    }))
+    let (status, checks) = (worst.map_or("HEALTH_OK", Severity::name).to_owned(), checks.collect());
+    Ok(Health { status, checks, mutes: mutes.into_iter().map(health_mute::describe).collect() })
 }
 
 pub(super) fn health(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    Ok(answer_json(&health_json(view)?))
+    Ok(answer_json(&report(view)?))
 }

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use types::{Error, Result};
 use wire::CommandAnswer;
 
@@ -84,12 +83,9 @@ pub(crate) fn mutes(state: &State) -> Result<BTreeMap<String, Mute>> {
         .collect()
 }
 
-/// The mutes as `health` shows them, with Ceph's field names.
-pub(super) fn mutes_json(mutes: &BTreeMap<String, Mute>) -> Value {
-    let rows = mutes.iter().map(|(code, mute)| {
-        json!({ "code": code, "sticky": mute.sticky, "summary": mute.summary, "count": mute.count, "until_ms": mute.until_ms })
-    });
-    rows.collect()
+/// A mute as `health` shows it.
+pub(super) fn describe((code, Mute { until_ms, sticky, count, summary }): (String, Mute)) -> replies::health::Mute {
+    replies::health::Mute { code, sticky, summary, count, until_ms }
 }
 
 /// Where a mute stands among stored keys.

@@ -4,7 +4,6 @@
 //! that joins, and ends by itself.
 
 use auth::{Capabilities, JoinToken, KeyringEntry, Service};
-use serde_json::json;
 use types::Result;
 use wire::CommandAnswer;
 
@@ -41,7 +40,8 @@ pub(super) fn make(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     capabilities.set(Service::Mon, &grants)?;
     entities::put(view, draft, &name, &KeyringEntry { key: token.key.clone(), capabilities })?;
     draft.set_key(entity_end_key(&name), Some(encode_end(end_ms)));
-    let answer = answer_json(&json!({ "token": *token.to_text(), "entity": name.to_string(), "end_ms": end_ms }));
+    let answer =
+        answer_json(&replies::auth::JoinToken { token: token.to_text().to_string(), entity: name.to_string(), end_ms });
     let status = format!("join token {name} is valid for {ttl}; `ika auth rm {name}` revokes it");
     Ok(CommandAnswer { status, ..answer })
 }

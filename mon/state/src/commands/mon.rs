@@ -1,6 +1,7 @@
 //! Commands about monitors and managers.
 
 use map::ManagerEntry;
+use replies::mon::{Address, Addresses, MonMap, Monitor, QuorumStatus};
 use serde_json::{Value, json};
 use types::{MonId, Result};
 use wire::CommandAnswer;
@@ -20,25 +21,23 @@ pub(super) fn quorum_names(view: &View<'_>) -> Vec<String> {
     view.memory.quorum.members.iter().map(|id| name_of(view, *id)).collect()
 }
 
-pub(super) fn monmap(view: &View<'_>) -> Value {
+pub(super) fn quorum_ranks(view: &View<'_>) -> Vec<u64> {
+    view.memory.quorum.members.iter().map(|id| id.0).collect()
+}
+
+pub(super) fn monmap(view: &View<'_>) -> MonMap {
     let map = view.map.map();
-    let mons: Vec<Value> = map
-        .monitors
-        .iter()
-        .map(|(id, monitor)| {
-            json!({
-                "rank": id, "name": monitor.name, "addr": monitor.address, "public_addr": monitor.address,
-                "public_addrs": { "addrvec": [{ "type": "grpc", "addr": monitor.address, "nonce": 0 }] },
-            })
-        })
-        .collect();
-    json!({ "epoch": map.epoch, "fsid": map.cluster, "mons": mons })
+    let mons = map.monitors.iter().map(|(id, monitor)| {
+        let addr = monitor.address.to_string();
+        let addrvec = vec![Address { kind: "grpc".to_owned(), addr: addr.clone(), nonce: 0 }];
+        let (name, public_addr) = (monitor.name.clone(), addr.clone());
+        Monitor { rank: id.0, name, addr, public_addr, public_addrs: Addresses { addrvec } }
+    });
+    MonMap { epoch: map.epoch.0, fsid: map.cluster.to_string(), mons: mons.collect(), quorum: None }
 }
 
 pub(super) fn mon_dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    let mut dump = monmap(view);
-    dump["quorum"] = json!(view.memory.quorum.members);
-    Ok(answer_json(&dump))
+    Ok(answer_json(&MonMap { quorum: Some(quorum_ranks(view)), ..monmap(view) }))
 }
 
 /// The answer is the backup itself.
@@ -68,13 +67,13 @@ pub(super) fn mon_stat(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> 
 }
 
 pub(super) fn quorum_status(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    Ok(answer_json(&json!({
-        "election_epoch": view.memory.quorum.term,
-        "quorum": view.memory.quorum.members,
-        "quorum_names": quorum_names(view),
-        "quorum_leader_name": view.memory.quorum.leader.map(|id| name_of(view, id)),
-        "monmap": monmap(view),
-    })))
+    Ok(answer_json(&QuorumStatus {
+        election_epoch: view.memory.quorum.term,
+        quorum: quorum_ranks(view),
+        quorum_names: quorum_names(view),
+        quorum_leader_name: view.memory.quorum.leader.map(|id| name_of(view, id)),
+        monmap: monmap(view),
+    }))
 }
 
 fn manager(entry: &ManagerEntry) -> Value {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use map::{ClusterMap, PgCondition, Pool, views};
+use replies::osd::{Latencies, OsdPerf, OsdStat, PerfInfo, PerfInfos};
 use serde_json::{Value, json};
 use types::{Error, OsdId, PgId, Result};
 use wire::CommandAnswer;
@@ -13,32 +14,26 @@ use super::{
 };
 use crate::hierarchy;
 
-/// How many OSDs there are, are up, are in.
-pub(super) fn counts(map: &ClusterMap) -> (usize, usize, usize) {
-    let up = map.osds.values().filter(|osd| osd.up).count();
-    let inside = map.osds.values().filter(|osd| osd.is_in()).count();
-    (map.osds.len(), up, inside)
+pub(super) fn counts(map: &ClusterMap) -> OsdStat {
+    OsdStat {
+        epoch: map.epoch.0,
+        num_osds: map.osds.len(),
+        num_up_osds: map.osds.values().filter(|osd| osd.up).count(),
+        num_in_osds: map.osds.values().filter(|osd| osd.is_in()).count(),
+        num_remapped_pgs: map.pg_temp.len(),
+        osd_up_since: 0,
+        osd_in_since: 0,
+    }
 }
 
 pub(super) fn stat(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    let map = view.map.map();
-    let (count, up, inside) = counts(map);
-    let mut answer = answer_json(&json!({
-        "epoch": map.epoch,
-        "num_osds": count,
-        "num_up_osds": up,
-        "osd_up_since": 0,
-        "num_in_osds": inside,
-        "osd_in_since": 0,
-        "num_remapped_pgs": map.pg_temp.len(),
-    }));
-    answer.status = format!("{count} osds: {up} up, {inside} in; epoch: e{}", map.epoch);
-    Ok(answer)
+    let stat @ OsdStat { epoch, num_osds, num_up_osds, num_in_osds, .. } = counts(view.map.map());
+    let status = format!("{num_osds} osds: {num_up_osds} up, {num_in_osds} in; epoch: e{epoch}");
+    Ok(CommandAnswer { status, ..answer_json(&stat) })
 }
 
 pub(super) fn ls(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    let ids: Vec<Value> = view.map.map().osds.keys().map(|id| json!(id)).collect();
-    Ok(answer_json(&Value::Array(ids)))
+    Ok(answer_json(&view.map.map().osds.keys().collect::<Vec<_>>()))
 }
 
 pub(super) fn tree(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -166,17 +161,17 @@ pub(super) fn perf(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let rows = view.fresh_digest().into_iter().flat_map(|digest| &digest.osds).map(|osd| {
         let microseconds = osd.commit_latency_microseconds;
         // As with BlueStore: what is committed is applied.
-        json!({
-            "id": osd.osd,
-            "perf_stats": {
-                "commit_latency_ms": microseconds / 1000,
-                "apply_latency_ms": microseconds / 1000,
-                "commit_latency_ns": microseconds * 1000,
-                "apply_latency_ns": microseconds * 1000,
+        PerfInfo {
+            id: osd.osd.0,
+            perf_stats: Latencies {
+                commit_latency_ms: microseconds / 1000,
+                apply_latency_ms: microseconds / 1000,
+                commit_latency_ns: microseconds * 1000,
+                apply_latency_ns: microseconds * 1000,
             },
-        })
+        }
     });
-    Ok(answer_json(&json!({ "osdstats": { "osd_perf_infos": rows.collect::<Vec<Value>>() } })))
+    Ok(answer_json(&OsdPerf { osdstats: PerfInfos { osd_perf_infos: rows.collect() } }))
 }
 
 pub(super) fn metadata(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -195,7 +190,7 @@ pub(super) fn metadata(view: &View<'_>, arguments: &Arguments) -> Result<Command
         })
     };
     match arguments.osds("id").first() {
-        None => Ok(answer_json(&map.osds.iter().map(row).collect())),
+        None => Ok(answer_json(&map.osds.iter().map(row).collect::<Value>())),
         Some(osd) => {
             let found = map.osds.get_key_value(osd);
             let found = found.ok_or_else(|| Error::not_found(format!("osd.{osd} does not exist")))?;

@@ -1,8 +1,8 @@
 //! `osd new`: a number for an OSD that does not exist yet.
 
 use map::Change;
-use serde::Serialize;
-use types::{Error, OsdId, OsdUuid, Result, Uuid, limits};
+use replies::osd::NewOsd;
+use types::{Error, OsdUuid, Result, Uuid, limits};
 use wire::CommandAnswer;
 
 use super::{
@@ -10,11 +10,6 @@ use super::{
     view::{View, reply},
 };
 use crate::draft::Draft;
-
-#[derive(Serialize)]
-struct NewOsd {
-    osdid: OsdId,
-}
 
 /// Ceph: "Create a new OSD". The OSD is out and down until it introduces itself.
 pub(super) fn new(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -36,5 +31,5 @@ pub(super) fn new(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         (None, None) => {}
         _ => return Err(Error::invalid("--device and --host must be given together")),
     }
-    reply(format!("osd.{osd} is allocated to this UUID"), &NewOsd { osdid: osd })
+    reply(format!("osd.{osd} is allocated to this UUID"), &NewOsd { osdid: osd.0 })
 }

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use map::{Change, ClusterMap, HOLE, PgCondition, Placement, Pool};
+use map::{Change, HOLE, PgCondition, Placement, Pool};
+use replies::pg::{Pg, PgDump, PgList, PgMap, PgSums};
 use serde_json::{Value, json};
 use types::{Error, ObjectName, OsdId, PgId, Result, limits};
 use wire::{CommandAnswer, PgStateFlags, PgStatistics};
@@ -169,37 +170,34 @@ pub(super) fn stat(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     Ok(answer)
 }
 
-fn pg_json(pg: PgId, place: &Placement, reported: Option<&PgStatistics>, otherwise: &str) -> Value {
-    let mut row = json!({
-        "pgid": pg,
-        "state": reported.map_or_else(|| otherwise.to_owned(), |reported| reported.state.to_string()),
-        "up": set(&place.up),
-        "up_primary": primary(place.up_primary),
-        "acting": set(&place.acting),
-        "acting_primary": primary(place.acting_primary),
-    });
-    if let Some(reported) = reported {
-        row["version"] = json!(reported.last_update.to_string());
-        row["reported_epoch"] = json!(reported.epoch);
-        row["last_epoch_clean"] = json!(reported.last_epoch_clean);
-        row["stat_sum"] = json!({
-            "num_bytes": reported.bytes,
-            "num_objects": reported.objects,
-            "num_objects_degraded": reported.degraded_copies,
-            "num_objects_misplaced": reported.misplaced_copies,
-            "num_objects_unfound": reported.unfound_objects,
-            "left_bytes": reported.left_bytes,
-            "num_scrub_errors": reported.scrub.as_ref().map_or(0, |scrub| scrub.errors),
-            "num_objects_repaired": reported.scrub.as_ref().map_or(0, |scrub| scrub.repaired),
-        });
-        if let Some(scrub) = &reported.scrub {
-            row["last_scrub"] = json!(scrub.scrub_version.to_string());
-            row["last_scrub_stamp_ms"] = json!(scrub.scrub_stamp_ms);
-            row["last_deep_scrub"] = json!(scrub.deep_version.to_string());
-            row["last_deep_scrub_stamp_ms"] = json!(scrub.deep_stamp_ms);
-        }
+fn describe(pg: PgId, place: &Placement, reported: Option<&PgStatistics>, otherwise: &str) -> Pg {
+    let scrub = reported.and_then(|reported| reported.scrub.as_ref());
+    Pg {
+        pgid: pg.to_string(),
+        state: reported.map_or_else(|| otherwise.to_owned(), |reported| reported.state.to_string()),
+        up: set(&place.up),
+        up_primary: primary(place.up_primary),
+        acting: set(&place.acting),
+        acting_primary: primary(place.acting_primary),
+        version: reported.map(|reported| reported.last_update.to_string()),
+        reported_epoch: reported.map(|reported| reported.epoch.0),
+        last_epoch_clean: reported.map(|reported| reported.last_epoch_clean.0),
+        stat_sum: reported.map(|reported| PgSums {
+            num_bytes: reported.bytes,
+            num_objects: reported.objects,
+            num_objects_degraded: Some(reported.degraded_copies),
+            num_objects_misplaced: Some(reported.misplaced_copies),
+            num_objects_unfound: Some(reported.unfound_objects),
+            left_bytes: Some(reported.left_bytes),
+            num_scrub_errors: Some(scrub.map_or(0, |scrub| scrub.errors)),
+            num_objects_repaired: Some(scrub.map_or(0, |scrub| scrub.repaired)),
+            ..PgSums::default()
+        }),
+        last_scrub: scrub.map(|scrub| scrub.scrub_version.to_string()),
+        last_scrub_stamp_ms: scrub.map(|scrub| scrub.scrub_stamp_ms),
+        last_deep_scrub: scrub.map(|scrub| scrub.deep_version.to_string()),
+        last_deep_scrub_stamp_ms: scrub.map(|scrub| scrub.deep_stamp_ms),
     }
-    row
 }
 
 /// Whether a group that the digest does not list is clean for sure: every group was reported, and all that are not clean are
@@ -256,7 +254,7 @@ pub(super) fn conditions(view: &View<'_>) -> BTreeMap<PgId, PgCondition> {
     conditions
 }
 
-fn rows<'m>(view: &View<'_>, pools: impl Iterator<Item = &'m Pool>) -> Vec<Value> {
+fn rows<'m>(view: &View<'_>, pools: impl Iterator<Item = &'m Pool>) -> Vec<Pg> {
     let otherwise = if lists_all_unclean(view) { "active+clean" } else { "unknown" };
     let reported = reported(view);
     let mut placer = view.map.placer();
@@ -264,14 +262,13 @@ fn rows<'m>(view: &View<'_>, pools: impl Iterator<Item = &'m Pool>) -> Vec<Value
     for pool in pools {
         for seed in 0..pool.pg_num.min(limits::POOL_PG_NUM_MAX) {
             let pg = PgId { pool: pool.id, seed };
-            let mut row = pg_json(pg, &placer.place(pg), reported.get(&pg).copied(), otherwise);
+            let mut row = describe(pg, &placer.place(pg), reported.get(&pg).copied(), otherwise);
             if let Some(space) = view.fresh_digest().and(view.memory.space.get(pg.into())) {
-                let sum = &mut row["stat_sum"];
-                if sum.is_null() {
-                    *sum = json!({ "num_bytes": space.logical_bytes, "num_objects": space.objects });
-                }
-                sum["bytes_used"] = json!(space.data_bytes.saturating_add(space.omap_bytes));
-                sum["omap_bytes_used"] = json!(space.omap_bytes);
+                let measured =
+                    PgSums { num_bytes: space.logical_bytes, num_objects: space.objects, ..PgSums::default() };
+                let sums = row.stat_sum.get_or_insert(measured);
+                sums.bytes_used = Some(space.data_bytes.saturating_add(space.omap_bytes));
+                sums.omap_bytes_used = Some(space.omap_bytes);
             }
             rows.push(row);
         }
@@ -280,18 +277,17 @@ fn rows<'m>(view: &View<'_>, pools: impl Iterator<Item = &'m Pool>) -> Vec<Value
 }
 
 /// Every placement group, with what is reported of it.
-pub(super) fn all_rows(view: &View<'_>) -> Vec<Value> {
+pub(super) fn all_rows(view: &View<'_>) -> Vec<Pg> {
     rows(view, view.map.map().pools.values().map(AsRef::as_ref))
 }
 
 pub(super) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    let map: &ClusterMap = view.map.map();
-    let rows = all_rows(view);
-    Ok(answer_json(&json!({
-        "pg_ready": view.fresh_digest().is_some(),
-        "pg_map": { "version": map.epoch, "last_osdmap_epoch": map.epoch, "pg_stats": rows },
-        "digest_age_ms": view.digest_age_ms(),
-    })))
+    let epoch = view.map.epoch().0;
+    Ok(answer_json(&PgDump {
+        pg_ready: view.fresh_digest().is_some(),
+        pg_map: PgMap { version: epoch, last_osdmap_epoch: epoch, pg_stats: all_rows(view) },
+        digest_age_ms: view.digest_age_ms(),
+    }))
 }
 
 /// The groups of a pool that are inconsistent; refused when that is not known of all of them.
@@ -305,13 +301,11 @@ pub(super) fn list_inconsistent(view: &View<'_>, arguments: &Arguments) -> Resul
     let listed = reported(view);
     let inconsistent = listed.values().filter(|row| row.pg.pool == pool.id);
     let inconsistent = inconsistent.filter(|row| row.state.contains(PgStateFlags::INCONSISTENT));
-    Ok(answer_json(&json!(inconsistent.map(|row| row.pg).collect::<Vec<PgId>>())))
+    Ok(answer_json(&inconsistent.map(|row| row.pg).collect::<Vec<PgId>>()))
 }
 
 pub(super) fn ls_by_pool(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let pool = pool_by_name(view.map.map(), arguments.text("poolstr"))?;
-    Ok(answer_json(&json!({
-        "pg_ready": view.fresh_digest().is_some(),
-        "pg_stats": rows(view, std::iter::once(pool.as_ref())),
-    })))
+    let pg_stats = rows(view, std::iter::once(pool.as_ref()));
+    Ok(answer_json(&PgList { pg_ready: view.fresh_digest().is_some(), pg_stats }))
 }

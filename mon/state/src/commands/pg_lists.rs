@@ -1,6 +1,6 @@
 //! Placement groups by pool, OSD and state: Ceph's `pg ls` and its like.
 
-use serde_json::{Value, json};
+use replies::pg::{Pg, PgList, StuckPgs};
 use types::{Error, OsdId, Result};
 use wire::{CommandAnswer, PgStateFlags};
 
@@ -30,49 +30,43 @@ impl<'a> Filter<'a> {
         }
     }
 
-    fn lets_pass(&self, row: &Value) -> bool {
-        let is_in = |state: &&str| has_state(row, state);
-        let pool = row["pgid"].as_str().and_then(|pgid| pgid.split('.').next()?.parse().ok());
-        self.pool.is_none_or(|wanted| pool == Some(wanted)) && self.states.iter().all(is_in)
+    fn lets_pass(&self, row: &Pg) -> bool {
+        let pool = row.pgid.split('.').next().and_then(|pool| pool.parse().ok());
+        self.pool.is_none_or(|wanted| pool == Some(wanted)) && self.states.iter().all(|state| row.has_state(state))
     }
 }
 
-fn has_state(row: &Value, state: &str) -> bool {
-    row["state"].as_str().is_some_and(|all| all.split('+').any(|one| one == state))
-}
-
-fn shown(view: &View<'_>, name: &str, is_wanted: impl Fn(&Value) -> bool) -> CommandAnswer {
-    let mut rows = pg::all_rows(view);
-    rows.retain(|row| is_wanted(row));
-    answer_json(&json!({ "pg_ready": view.fresh_digest().is_some(), name: rows }))
+fn list(view: &View<'_>, is_wanted: impl Fn(&Pg) -> bool) -> CommandAnswer {
+    let pg_stats = pg::all_rows(view).into_iter().filter(is_wanted).collect();
+    answer_json(&PgList { pg_ready: view.fresh_digest().is_some(), pg_stats })
 }
 
 pub(super) fn ls(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let filter = Filter::of(arguments.words("states"))?;
-    Ok(shown(view, "pg_stats", |row| filter.lets_pass(row)))
+    Ok(list(view, |row| filter.lets_pass(row)))
 }
 
 pub(super) fn ls_by_osd(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
-    let (osd, filter) = (arguments.osd("osd"), Filter::of(arguments.words("states"))?);
-    let holds = |set: &Value| set.as_array().is_some_and(|set| set.contains(&json!(osd)));
-    Ok(shown(view, "pg_stats", |row| (holds(&row["up"]) || holds(&row["acting"])) && filter.lets_pass(row)))
+    let (OsdId(osd), filter) = (arguments.osd("osd"), Filter::of(arguments.words("states"))?);
+    Ok(list(view, |row| (row.up.contains(&osd) || row.acting.contains(&osd)) && filter.lets_pass(row)))
 }
 
 pub(super) fn ls_by_primary(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let (OsdId(osd), filter) = (arguments.osd("osd"), Filter::of(arguments.words("states"))?);
-    Ok(shown(view, "pg_stats", |row| row["acting_primary"] == osd && filter.lets_pass(row)))
+    Ok(list(view, |row| row.acting_primary == i64::from(osd) && filter.lets_pass(row)))
 }
 
 /// Ceph: `inactive`, `unclean`, `undersized`, `degraded` or `stale`; `unclean` when nothing is said. Unlike Ceph: those that are
 /// so now, for however long.
 pub(super) fn dump_stuck(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let wanted = arguments.text_if("stuckops").unwrap_or("unclean");
-    let is_stuck = |row: &Value| match wanted {
-        "inactive" => !has_state(row, "active"),
-        "unclean" => !has_state(row, "clean"),
+    let is_stuck = |row: &Pg| match wanted {
+        "inactive" => !row.has_state("active"),
+        "unclean" => !row.has_state("clean"),
         // Nobody reports on it.
-        "stale" => has_state(row, "stale") || has_state(row, "unknown"),
-        state => has_state(row, state),
+        "stale" => row.has_state("stale") || row.has_state("unknown"),
+        state => row.has_state(state),
     };
-    Ok(shown(view, "stuck_pg_stats", is_stuck))
+    let stuck_pg_stats = pg::all_rows(view).into_iter().filter(is_stuck).collect();
+    Ok(answer_json(&StuckPgs { pg_ready: view.fresh_digest().is_some(), stuck_pg_stats }))
 }

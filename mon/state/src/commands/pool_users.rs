@@ -10,6 +10,7 @@ use std::{
 
 use auth::{OsdCapabilities, Permissions, Service};
 use map::{ClusterMap, Pool, fs::FsMap};
+use replies::pool::PoolUse;
 use types::{EntityName, Error, ErrorCode, PoolId, Release, Result, Time};
 use wire::CommandAnswer;
 
@@ -165,7 +166,7 @@ fn user(view: &View<'_>, map: &ClusterMap, pool: &Pool) -> Result<Option<String>
 pub(super) fn show_use(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let map = view.map.map();
     let user = user(view, map, pool_by_name(map, arguments.text("pool"))?)?;
-    Ok(answer_json(&serde_json::json!({ "in_use": user.is_some(), "user": user })))
+    Ok(answer_json(&PoolUse { in_use: user.is_some(), user }))
 }
 
 /// Refuses to `verb` a pool that is in use, unless the command has `--force`.

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use replies::status::{self, ServiceDaemons};
 use serde::Serialize;
 use types::{EntityName, Error, Result, Time};
 use wire::CommandAnswer;
@@ -100,9 +101,9 @@ fn services<'a>(view: &View<'a>) -> BTreeMap<&'a str, Service<'a>> {
 }
 
 /// One line about each service, for `status`.
-pub(super) fn summaries<'a>(view: &View<'a>) -> BTreeMap<&'a str, serde_json::Value> {
-    let summary = |service: Service<'_>| serde_json::json!({ "daemons": { "summary": service.summary() } });
-    services(view).into_iter().map(|(name, service)| (name, summary(service))).collect()
+pub(super) fn summaries(view: &View<'_>) -> BTreeMap<String, status::Service> {
+    let summary = |service: Service<'_>| status::Service { daemons: ServiceDaemons { summary: service.summary() } };
+    services(view).into_iter().map(|(name, service)| (name.to_owned(), summary(service))).collect()
 }
 
 pub(super) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {

@@ -5,7 +5,7 @@
 
 use auth::Permissions;
 use map::ClusterFlags;
-use serde_json::{Value, json};
+use replies::commands::{Argument, Description};
 use types::Result;
 use wire::CommandAnswer;
 
@@ -190,24 +190,27 @@ impl ArgumentKind {
         }
     }
 
-    fn describe(self) -> Value {
+    /// The type and the limits of an argument of this kind.
+    fn describe(self) -> Argument {
+        let of = |kind: &str| Argument { kind: kind.to_owned(), repeated: self.is_repeated(), ..Argument::default() };
         match self {
-            Self::Text { bytes_max } => json!({ "type": "text", "bytes_max": bytes_max }),
-            Self::Pool => json!({ "type": "pool" }),
-            Self::Integer { min, max } => json!({ "type": "integer", "min": min, "max": max }),
-            Self::Decimal { max } => json!({ "type": "decimal", "max": max >> 16 }),
-            Self::Osd => json!({ "type": "osd" }),
-            Self::Osds => json!({ "type": "osd", "repeated": true }),
-            Self::Words | Self::Phrase | Self::QuotedWords => json!({ "type": "text", "repeated": true }),
-            Self::Entity => json!({ "type": "entity" }),
-            Self::Pg => json!({ "type": "pg" }),
-            Self::Choice(words) => json!({ "type": "choice", "choices": words }),
-            Self::Flag => {
-                let names: Vec<&str> = ClusterFlags::NAMES.iter().map(|(name, _)| *name).collect();
-                json!({ "type": "choice", "choices": names })
+            Self::Text { bytes_max } => Argument { bytes_max: Some(bytes_max), ..of("text") },
+            Self::Pool => of("pool"),
+            Self::Integer { min, max } => Argument { min: Some(min), max: Some(max), ..of("integer") },
+            Self::Decimal { max } => Argument { max: Some((max >> 16).into()), ..of("decimal") },
+            Self::Osd | Self::Osds => of("osd"),
+            Self::Words | Self::Phrase | Self::QuotedWords => of("text"),
+            Self::Entity => of("entity"),
+            Self::Pg => of("pg"),
+            Self::Choice(words) => {
+                Argument { choices: words.iter().map(|word| (*word).to_owned()).collect(), ..of("choice") }
             }
-            Self::Client => json!({ "type": "client" }),
-            Self::Confirm => json!({ "type": "confirm" }),
+            Self::Flag => {
+                let names = ClusterFlags::NAMES.iter().map(|(name, _)| (*name).to_owned());
+                Argument { choices: names.collect(), ..of("choice") }
+            }
+            Self::Client => of("client"),
+            Self::Confirm => of("confirm"),
         }
     }
 
@@ -241,27 +244,22 @@ impl CommandSpec {
         usage
     }
 
-    /// The declaration as JSON.
-    pub fn describe(&self) -> Value {
-        let arguments: Vec<Value> = self
-            .all_arguments()
-            .map(|argument| {
-                let mut described = argument.kind.describe();
-                described["name"] = json!(argument.name);
-                described["required"] = json!(argument.need == Need::Required);
-                described
-            })
-            .collect();
-        let changes = matches!(self.handler, Handler::Change(_));
-        json!({
-            "prefix": self.prefix,
-            "usage": self.usage(),
-            "help": self.help,
-            "changes": changes,
-            "arguments": arguments,
-            "module": self.permission.service,
-            "perm": self.permission.needs.to_string(),
-            "dry_run": self.dry_run != DryRun::No,
-        })
+    /// The command's row in `get_command_descriptions`.
+    pub fn describe(&self) -> Description {
+        let arguments = self.all_arguments().map(|argument| Argument {
+            name: argument.name.to_owned(),
+            required: argument.need == Need::Required,
+            ..argument.kind.describe()
+        });
+        Description {
+            prefix: self.prefix.to_owned(),
+            usage: self.usage(),
+            help: self.help.to_owned(),
+            changes: matches!(self.handler, Handler::Change(_)),
+            arguments: arguments.collect(),
+            module: self.permission.service.to_owned(),
+            perm: self.permission.needs.to_string(),
+            dry_run: self.dry_run != DryRun::No,
+        }
     }
 }

@@ -1,10 +1,10 @@
-//! What a command looks at, and how figures become JSON.
+//! What a command looks at, and how its reply becomes JSON.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use map::PublishedMap;
-use serde_json::{Map, Number, Value};
+use serde_json::{Map, Value, json};
 use types::{EntityName, Error, PoolId, Result, Time};
 use wire::{ClusterDigest, CommandAnswer};
 
@@ -77,12 +77,12 @@ pub(crate) fn pool_name(map: &map::ClusterMap, id: PoolId) -> String {
     map.pools.get(&id).map_or_else(|| id.to_string(), |pool| pool.name.clone())
 }
 
-/// An answer of JSON alone.
-pub(crate) fn answer_json(value: &Value) -> CommandAnswer {
-    CommandAnswer { status: String::new(), output: Bytes::from(value.to_string()) }
+/// A reply of JSON alone, with the keys of every object in alphabetical order.
+pub(crate) fn answer_json(value: &impl serde::Serialize) -> CommandAnswer {
+    CommandAnswer { status: String::new(), output: Bytes::from(json!(value).to_string()) }
 }
 
-/// An answer of a value as JSON alone.
+/// A reply of JSON alone, with the keys in the order of the fields.
 pub(crate) fn answer_value(value: &impl serde::Serialize) -> Result<CommandAnswer> {
     let output =
         serde_json::to_vec(value).map_err(|error| Error::internal(format!("cannot serialize the reply: {error}")))?;
@@ -91,7 +91,7 @@ pub(crate) fn answer_value(value: &impl serde::Serialize) -> Result<CommandAnswe
 
 /// A typed reply: `value` is the JSON output, and `status` is the message that plain output shows instead.
 ///
-/// New commands declare a `Serialize` struct for their reply and return it through this function.
+/// New commands declare a struct for their reply, in the crate `replies` if another program reads it.
 pub(crate) fn reply(status: impl Into<String>, value: &impl serde::Serialize) -> Result<CommandAnswer> {
     Ok(CommandAnswer { status: status.into(), ..answer_value(value)? })
 }
@@ -99,22 +99,6 @@ pub(crate) fn reply(status: impl Into<String>, value: &impl serde::Serialize) ->
 /// An answer of a sentence alone.
 pub(crate) fn answer_status(status: impl Into<String>) -> CommandAnswer {
     CommandAnswer { status: status.into(), output: Bytes::new() }
-}
-
-/// A 16.16 fixed point number with Ceph's five digits behind the point.
-pub(crate) fn decimal(fixed: u32) -> Value {
-    decimal_of(u64::from(fixed), 1 << 16)
-}
-
-/// `numerator / denominator` with five digits behind the point; zero when the denominator is zero.
-pub(crate) fn decimal_of(numerator: u64, denominator: u64) -> Value {
-    let (numerator, denominator) = (u128::from(numerator), u128::from(denominator));
-    if denominator == 0 {
-        return Value::from(0);
-    }
-    let scaled = (numerator * 100_000 + denominator / 2) / denominator;
-    let text = format!("{}.{:05}", scaled / 100_000, scaled % 100_000);
-    text.parse::<Number>().map_or(Value::Null, Value::Number)
 }
 
 /// A JSON object from these fields, in order of names.

@@ -4,7 +4,7 @@
 //! map and the manager's figures; what only a daemon knows is one of the next commands.
 
 use map::{ClusterFlags, Pool, PoolFlags};
-use serde::Serialize;
+use replies::cluster::Finding;
 use types::{Error, ObjectName, OsdId, PgId, Result};
 use wire::{CommandAnswer, PgStateFlags, PgStatistics};
 
@@ -18,15 +18,6 @@ use crate::{availability, hierarchy};
 
 /// Lines of the cluster log that are shown as evidence.
 const LOG_LINES: usize = 3;
-
-/// One thing that is so, and what follows from it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-struct Finding {
-    says: String,
-    evidence: Vec<String>,
-    /// The command to try next; empty when there is nothing to do.
-    next: String,
-}
 
 fn finding(says: impl Into<String>, next: impl Into<String>) -> Finding {
     Finding { says: says.into(), evidence: Vec::new(), next: next.into() }

@@ -7,7 +7,10 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, bail, ensure};
 use client::Cluster;
-use serde_json::Value;
+use replies::{
+    mon::QuorumStatus,
+    osd::{CrushRule, RuleStep},
+};
 use telemetry::clock::boot_clock_now;
 use types::Release;
 
@@ -17,7 +20,7 @@ use crate::{
     devices::Survey,
     hosts::{HostRole, planner::REDUCED_SIZE_KEY},
     launch::{Launcher, READY_TIMEOUT},
-    monitor_commands::{command, connect},
+    monitor_commands::{connect, query},
     osds::{is_in_map, locate_all, start_existing},
     plan::Role,
     ready::{POLL_INTERVAL, wait_for_osds},
@@ -67,12 +70,15 @@ async fn check(folder: &Folder, cluster: &Cluster, host: &str) -> Result<()> {
     if let Some(address) = map.monitor_addresses().find(|address| !is_local(*address)) {
         bail!("cannot convert a cluster with a monitor at {address}, which is not in this directory");
     }
-    let rules = command(cluster, "osd crush rule dump", &[]).await?;
+    let rules: Vec<CrushRule> = query(cluster, "osd crush rule dump", &[]).await?;
     let is_one_host = map.osds.values().all(|osd| osd.host == host);
     for pool in map.pools.values().filter(|pool| pool.crush_rule != HOST_RULE && !is_one_host) {
-        let rule = list(&rules).find(|rule| rule["rule_id"] == pool.crush_rule).context("a pool has no rule")?;
-        if let Some(domain) = list(&rule["steps"]).filter_map(|step| step["type"].as_str()).find(|kind| *kind != "osd")
-        {
+        let rule = rules.iter().find(|rule| rule.rule_id == pool.crush_rule).context("a pool has no rule")?;
+        let mut domains = rule.steps.iter().filter_map(|step| match step {
+            RuleStep::Choose { kind, .. } => kind.as_deref(),
+            _ => None,
+        });
+        if let Some(domain) = domains.find(|kind| *kind != "osd") {
             bail!(
                 "cannot convert the cluster: pool {} has the failure domain {domain}, and a server is one host; give \
                  the pool a CRUSH rule with the failure domain osd",
@@ -83,23 +89,19 @@ async fn check(folder: &Folder, cluster: &Cluster, host: &str) -> Result<()> {
     Ok(())
 }
 
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
-}
-
 /// A managed host has one monitor. Returns its name and address.
 async fn keep_one_monitor(
     folder: &Folder,
     launcher: &mut Launcher<'_>,
     cluster: &Cluster,
 ) -> Result<(String, std::net::SocketAddr)> {
-    let status = command(cluster, "quorum_status", &[]).await?;
-    let kept = folder.monitors().find(|(name, _)| status["quorum_leader_name"] == *name);
+    let status: QuorumStatus = query(cluster, "quorum_status", &[]).await?;
+    let kept = folder.monitors().find(|(name, _)| status.quorum_leader_name.as_deref() == Some(*name));
     let (kept, address) = kept.context("the leading monitor is not in this directory")?;
     let mut others: Vec<String> = cluster.map().monitors.values().map(|monitor| monitor.name.clone()).collect();
     others.retain(|name| name != kept);
     // Those outside the quorum go first, so that the rest remain a majority.
-    others.sort_by_key(|name| list(&status["quorum_names"]).any(|member| member == name));
+    others.sort_by_key(|name| status.quorum_names.contains(name));
     for name in others {
         launcher.say(&format!("removing mon.{name}"));
         retry(cluster, &["mon", "rm", &name]).await?;
@@ -142,8 +144,11 @@ async fn merge_hosts(folder: &Folder, launcher: &mut Launcher<'_>, cluster: &Clu
             run(cluster, &["osd", "pool", "set", &pool.name, "failure_domain", domain]).await?;
         }
     }
+    // A host that exists may be under another root.
+    let root = map.crush.item_by_name(host).is_none().then_some("root=default");
     for osd in folder.osds().into_iter().filter(|osd| map.osds.contains_key(osd)) {
-        run(cluster, &["osd", "crush", "move", &format!("osd.{osd}"), "root=default", &format!("host={host}")]).await?;
+        let (name, location) = (format!("osd.{osd}"), format!("host={host}"));
+        run(cluster, &[&["osd", "crush", "move", &name, &location], root.as_slice()].concat()).await?;
     }
     let former: BTreeSet<&str> = map.osds.values().map(|osd| osd.host.as_str()).collect();
     for name in former.into_iter().filter(|name| *name != host && map.crush.item_by_name(name).is_some()) {

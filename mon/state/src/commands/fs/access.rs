@@ -2,7 +2,6 @@
 
 use auth::{Capabilities, KeyringEntry, MdsCapabilities, OsdCapabilities, Service, VolumeAccess};
 use map::fs::{FsMap, Volume};
-use serde_json::json;
 use types::{EntityName, Error, Result};
 use wire::CommandAnswer;
 
@@ -108,7 +107,7 @@ pub(crate) fn authorize(view: &View<'_>, draft: &mut Draft, arguments: &Argument
         grants.push((volume, permissions.parse()?));
     }
     let entry = grant(view, draft, name, &grants)?;
-    Ok(answer_json(&json!([describe(name, &entry)])))
+    Ok(answer_json(&[describe(name, &entry)]))
 }
 
 fn entity_of(arguments: &Arguments) -> Result<EntityName> {
@@ -121,7 +120,7 @@ pub(crate) fn subvolume_authorize(view: &View<'_>, draft: &mut Draft, arguments:
     let volume = fs_map.subvolume(arguments.text("vol_name"), arguments.text("sub_name"))?;
     let access = arguments.text_if("access_level").unwrap_or("rw").parse()?;
     let entry = grant(view, draft, &entity_of(arguments)?, &[(volume, access)])?;
-    Ok(answer_json(&json!(*entry.key.to_base64())))
+    Ok(answer_json(&*entry.key.to_base64()))
 }
 
 pub(crate) fn subvolume_deauthorize(

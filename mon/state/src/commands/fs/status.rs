@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use map::fs::{FsMap, MdsEntry, Volume, VolumeId};
-use serde_json::{Value, json};
+use replies::fs::{Clients, FsPool, FsStatus, FsSummary, Mds, MdsStat, Rank, VolumeStatus};
+use serde_json::json;
 use types::{PoolId, Result};
 use wire::{CommandAnswer, VolumeReport, VolumeState};
 
@@ -61,33 +62,29 @@ impl<'v> Overview<'v> {
 }
 
 /// The `fsmap` of `status`.
-pub(crate) fn summary(view: &View<'_>) -> Result<Value> {
+pub(crate) fn summary(view: &View<'_>) -> Result<FsSummary> {
     let overview = Overview::of(view)?;
     let mut by_rank = Vec::new();
     for entry in overview.fs_map.file_systems.values() {
         for (rank, (daemon, volumes)) in overview.ranks(&entry.name).into_iter().enumerate() {
-            by_rank.push(json!({
-                "filesystem_id": entry.root,
-                "rank": rank,
-                "name": daemon.name,
-                "status": format!("up:{}", overview.rank_state(&volumes)),
-                "gid": daemon.client,
-            }));
+            by_rank.push(Rank {
+                filesystem_id: entry.root.0,
+                rank,
+                name: daemon.name.clone(),
+                status: format!("up:{}", overview.rank_state(&volumes)),
+                gid: daemon.client.0,
+            });
         }
     }
     let volumes: Vec<&Volume> = overview.fs_map.volumes.values().filter(|volume| !volume.is_removed).collect();
     let epoch = if volumes.is_empty() { 0 } else { view.map.epoch().0 };
-    let mut summary = json!({ "epoch": epoch, "by_rank": by_rank, "up:standby": overview.standbys.len() });
-    if !volumes.is_empty() {
-        summary["num_volumes"] = json!(volumes.len());
-        summary["num_active_volumes"] =
-            json!(volumes.iter().filter(|volume| overview.state(volume) == "active").count());
-    }
-    Ok(summary)
+    let active = volumes.iter().filter(|volume| overview.state(volume) == "active").count();
+    let (num_volumes, num_active_volumes) = (!volumes.is_empty()).then_some((volumes.len(), active)).unzip();
+    Ok(FsSummary { epoch, by_rank, standbys: overview.standbys.len(), num_volumes, num_active_volumes })
 }
 
 pub(crate) fn mds_stat(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    Ok(answer_json(&json!({ "fsmap": summary(view)? })))
+    Ok(answer_json(&MdsStat { fsmap: summary(view)? }))
 }
 
 pub(crate) fn status(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -100,46 +97,47 @@ pub(crate) fn status(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
     let (mut clients, mut mdsmap, mut pools, mut volumes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for entry in entries {
         let all: Vec<&Volume> = overview.fs_map.volumes_of(&entry.name).collect();
-        clients.push(json!({ "fs": entry.name, "clients": overview.sum(&all, |report| report.clients) }));
+        clients.push(Clients { fs: entry.name.clone(), clients: overview.sum(&all, |report| report.clients) });
         for (rank, (daemon, owned)) in overview.ranks(&entry.name).into_iter().enumerate() {
-            mdsmap.push(json!({
-                "fs": entry.name,
-                "rank": rank,
-                "name": daemon.name,
-                "addr": daemon.address,
-                "state": overview.rank_state(&owned),
-                "volumes": owned.len(),
-                "inos": overview.sum(&owned, |report| report.inodes),
-                "requests": overview.sum(&owned, |report| report.requests),
-            }));
+            mdsmap.push(Mds {
+                name: daemon.name.clone(),
+                state: overview.rank_state(&owned).to_owned(),
+                fs: Some(entry.name.clone()),
+                rank: Some(rank),
+                addr: Some(daemon.address),
+                volumes: Some(owned.len()),
+                inos: Some(overview.sum(&owned, |report| report.inodes)),
+                requests: Some(overview.sum(&owned, |report| report.requests)),
+            });
         }
         let describe_pool = |(id, kind): (&PoolId, &str)| {
             let stored = sums.get(id).map_or(0, |(_, stored)| *stored);
             let (used, avail) = map.pools.get(id).map_or((0, 0), |pool| df::pool_space(view, pool, stored, &usages));
-            json!({ "fs": entry.name, "id": id, "name": pool_name(map, *id), "type": kind, "used": used, "avail": avail })
+            FsPool { fs: entry.name.clone(), id: id.0, name: pool_name(map, *id), kind: kind.to_owned(), used, avail }
         };
         let data = entry.data_pools.iter().map(|id| (id, "data"));
         pools.extend(std::iter::once((&entry.metadata_pool, "metadata")).chain(data).map(describe_pool));
         volumes.extend(all.into_iter().map(|volume| {
             let report = overview.reports.get(&volume.id);
-            json!({
-                "fs": entry.name,
-                "id": volume.id,
-                "path": volume.path(),
-                "removed": volume.is_removed,
-                "state": overview.state(volume),
-                "mds": volume.owner,
-                "bytes_quota": volume.quota_bytes,
-                "bytes_used": report.map(|report| report.used_bytes),
-                "inodes": report.map(|report| report.inodes),
-                "clients": report.map(|report| report.clients),
-                "snapshots": report.map(|report| report.snapshots),
-                "requests": report.map(|report| report.requests),
-            })
+            VolumeStatus {
+                fs: entry.name.clone(),
+                id: volume.id.0,
+                path: volume.path(),
+                removed: volume.is_removed,
+                state: overview.state(volume).to_owned(),
+                mds: volume.owner.clone(),
+                bytes_quota: volume.quota_bytes,
+                bytes_used: report.map(|report| report.used_bytes),
+                inodes: report.map(|report| report.inodes),
+                clients: report.map(|report| report.clients),
+                snapshots: report.map(|report| report.snapshots),
+                requests: report.map(|report| report.requests),
+            }
         }));
     }
-    mdsmap.extend(overview.standbys.iter().map(|name| json!({ "name": name, "state": "standby" })));
-    Ok(answer_json(&json!({ "clients": clients, "mdsmap": mdsmap, "pools": pools, "volumes": volumes })))
+    let standby = |name: &&str| Mds { name: (*name).to_owned(), state: "standby".to_owned(), ..Mds::default() };
+    mdsmap.extend(overview.standbys.iter().map(standby));
+    Ok(answer_json(&FsStatus { clients, mdsmap, pools, volumes }))
 }
 
 pub(crate) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {

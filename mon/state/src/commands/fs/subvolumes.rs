@@ -133,7 +133,7 @@ pub(crate) fn ls(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer
     let mut names: Vec<&String> =
         volumes.filter(|volume| !volume.is_removed).filter_map(|volume| volume.subvolume.as_ref()).collect();
     names.sort();
-    Ok(answer_json(&names.into_iter().map(|name| json!({ "name": name })).collect()))
+    Ok(answer_json(&names.into_iter().map(|name| json!({ "name": name })).collect::<Value>()))
 }
 
 pub(crate) fn getpath(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {

@@ -1,0 +1,107 @@
+//! Pools and their usage.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Decimal;
+
+/// `df`
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Df {
+    pub stats: RawUsage,
+    #[serde(default)]
+    pub stats_by_class: BTreeMap<String, RawUsage>,
+    pub pools: Vec<PoolUsage>,
+    pub digest_age_ms: Option<u64>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct RawUsage {
+    pub total_bytes: u64,
+    pub total_avail_bytes: u64,
+    #[serde(default)]
+    pub total_used_bytes: u64,
+    pub total_used_raw_bytes: u64,
+    pub total_used_raw_ratio: Decimal,
+    #[serde(default)]
+    pub num_osds: usize,
+    /// Only in `df detail`, like `compress_under_bytes`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compress_bytes_used: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compress_under_bytes: Option<u64>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PoolUsage {
+    pub name: String,
+    pub id: u64,
+    pub stats: PoolStats,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PoolStats {
+    pub stored: u64,
+    pub objects: u64,
+    #[serde(default)]
+    pub kb_used: u64,
+    pub bytes_used: u64,
+    /// From 0 to 1, as in Ceph.
+    pub percent_used: Decimal,
+    pub max_avail: u64,
+    #[serde(default)]
+    pub quota_objects: u64,
+    #[serde(default)]
+    pub quota_bytes: u64,
+}
+
+/// A row of `osd pool ls detail`, as far as ika reads it. The monitors write `map::views::PoolView`.
+#[derive(Debug, Clone, Deserialize)]
+pub struct PoolDetail {
+    pub pool_id: u64,
+    pub pool_name: String,
+    /// 1 for a replicated pool, 3 for an erasure-coded one.
+    #[serde(rename = "type")]
+    pub kind: u32,
+    pub erasure_code_profile: String,
+    pub size: u32,
+    pub min_size: u32,
+    pub crush_rule: u32,
+    pub pg_num: u32,
+    pub pg_placement_num: u32,
+    pub flags_names: String,
+    pub last_change: String,
+}
+
+/// `osd pool in-use`
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct PoolUse {
+    pub in_use: bool,
+    /// The service or client that uses the pool, as a phrase.
+    pub user: Option<String>,
+}
+
+/// A row of `osd pool autoscale-status`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Autoscale {
+    pub pool_id: u64,
+    pub pool_name: String,
+    pub crush_root_id: i32,
+    pub pg_autoscale_mode: String,
+    pub bias: Decimal,
+    pub logical_used: u64,
+    pub target_bytes: u64,
+    pub raw_used_rate: Decimal,
+    pub subtree_capacity: u64,
+    pub actual_raw_used: u64,
+    pub raw_used: u64,
+    pub actual_capacity_ratio: Decimal,
+    pub capacity_ratio: Decimal,
+    pub target_ratio: Decimal,
+    pub effective_target_ratio: Decimal,
+    pub pg_num_target: u32,
+    pub pg_num_ideal: u64,
+    pub pg_num_final: u32,
+    pub would_adjust: bool,
+}
