@@ -30,7 +30,7 @@ const TABLE: &[Row] = &[
     row("ika-mon-state", "pure", &["ika-types", "ika-auth", "ika-crush", "ika-map", "ika-replies", "ika-wire"]),
     row("ika-osd-classes", "pure", &["ika-types"]),
     row("ika-osd-erasure", "pure", &["ika-types"]),
-    row("ika-osd-pg", "pure", &["ika-types", "ika-map", "ika-wire", "ika-osd-classes", "ika-osd-erasure"]),
+    row("ika-osd-pg", "pure", &["ika-types", "ika-crush", "ika-map", "ika-wire", "ika-osd-classes", "ika-osd-erasure"]),
     row("ika-osd-state", "pure", &["ika-types", "ika-auth", "ika-map", "ika-wire", "ika-osd-classes", "ika-osd-pg"]),
     row("ika-client-ops", "pure", &["ika-types", "ika-map", "ika-wire"]),
     row("ika-mds-state", "pure", &["ika-types"]),

@@ -12,6 +12,7 @@ use wire::CommandAnswer;
 
 use super::{
     Arguments, config_key,
+    health::{Check, Severity},
     view::{View, answer_status, reply},
 };
 use crate::{
@@ -173,8 +174,30 @@ fn check_pools(map: &ClusterMap, devices: &[SharedDevice]) -> Result<()> {
     Ok(())
 }
 
+fn device_with_two<'d>(osds: &[OsdId], devices: &'d [SharedDevice]) -> Option<&'d SharedDevice> {
+    devices.iter().find(|device| device.osds.iter().filter(|osd| osds.contains(osd)).count() > 1)
+}
+
+/// Reports the PGs whose former OSDs still serve beside another OSD of their device.
+pub(super) fn check(view: &View<'_>) -> Option<Check> {
+    let warn = |summary, detail| Check::new("PG_SHARED_DEVICE", Severity::Warning, summary, detail);
+    let map = view.map.map();
+    let devices = match records(view.state, None) {
+        Ok(records) if records.is_empty() => return None,
+        Ok(records) => devices(map, records),
+        Err(error) => return Some(warn("a record of a shared device is invalid".to_owned(), vec![error.message])),
+    };
+    let line = |pg: &PgId| {
+        let acting: Vec<OsdId> = view.map.place(*pg).acting.into_iter().flatten().collect();
+        let device = device_with_two(&acting, &devices)?;
+        Some(format!("pg {pg} has two copies on one device, which {} share", device.names()))
+    };
+    let detail: Vec<String> = map.pg_temp.keys().filter_map(line).collect();
+    (!detail.is_empty()).then(|| warn(format!("{} pg(s) with two copies on one device", detail.len()), detail))
+}
+
 fn check_pg(pg: PgId, osds: &[OsdId], devices: &[SharedDevice]) -> Result<()> {
-    match devices.iter().find(|device| device.osds.iter().filter(|osd| osds.contains(osd)).count() > 1) {
+    match device_with_two(osds, devices) {
         Some(device) => {
             Err(Error::invalid(format!("pg {pg} would have two copies on one device, which {} share", device.names())))
         }
@@ -194,7 +217,7 @@ pub(super) fn check_changes(view: &View<'_>, draft: &Draft, checkpoint: &Checkpo
         _ => false,
     });
     let remapped = |change: &Change| match change {
-        Change::PgUpmap(pg, Some(osds)) => Some((*pg, osds.clone())),
+        Change::PgUpmap(pg, Some(osds)) | Change::PgTemp(pg, Some(osds)) => Some((*pg, osds.clone())),
         Change::PgUpmapItems(pg, Some(pairs)) => {
             let remap = |osd: OsdId| pairs.iter().fold(osd, |osd, (from, to)| if osd == *from { *to } else { osd });
             Some((*pg, view.map.place(*pg).raw.into_iter().flatten().map(remap).collect()))

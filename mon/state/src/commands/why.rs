@@ -94,6 +94,7 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ("PG_NOT_DEEP_SCRUBBED", "damaged data in these PGs would go unnoticed", "ika pg deep-scrub PGID"),
     ("PG_NOT_SCRUBBED", "differences between replicas of these PGs would go unnoticed", "ika pg scrub PGID"),
     ("PG_RECOVERY_FULL", "recovery needs space on full OSDs; add capacity or delete data", "ika osd df"),
+    ("PG_SHARED_DEVICE", "one failed disk costs these PGs two copies until their data has moved", "ika pg ls remapped"),
     (
         "POOL_APP_NOT_ENABLED",
         "the pool is in use but is not tagged with an application",

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use types::{EntityName, OsdId};
-use wire::ControlReply;
+use wire::{ControlReply, ControlRequest};
 
 use super::rig::{Rig, boot, uuid};
 
@@ -54,6 +54,7 @@ fn every_way_to_two_copies_on_one_device_is_refused() {
         ),
         (&[], "osd crush move osd.1 host=b"),
         (&[], "osd pg-upmap 1.0 0 1 2"),
+        (&[], "osd pg-temp 1.0 0 1 2"),
         (
             &["osd erasure-code-profile set flat k=2 m=1 crush-failure-domain=osd"],
             "osd pool create flat 8 erasure flat",
@@ -122,4 +123,17 @@ fn sharing_waits_for_the_upgrade_gate() {
     refuse(&mut rig, "osd ok-to-share-device a", "require_osd_release 4");
     refuse(&mut rig, &new_osd(0), "require_osd_release 4");
     refuse(&mut rig, &format!("osd new {} --host a", uuid(0)), "--device");
+}
+
+#[test]
+fn a_former_osd_that_serves_beside_another_of_its_device_is_reported() {
+    let mut rig = cluster();
+    let (map, pg) = (map::PublishedMap::new(rig.map().clone()).unwrap(), "1.0".parse().unwrap());
+    let up: Vec<OsdId> = map.place(pg).up_osds().collect();
+    for (third, is_reported) in [(OsdId(up[2].0 ^ 1), false), (OsdId(up[1].0 ^ 1), true), (up[2], false)] {
+        let (osd, sets) = (up[0], vec![(pg, vec![up[0], up[1], third])]);
+        rig.ask(EntityName::osd(osd), ControlRequest::PgTemp { osd, epoch: rig.map().epoch, sets });
+        let health = format!("{:?}", rig.command("health detail"));
+        assert_eq!(health.contains("pg 1.0 has two copies on one device"), is_reported, "{health}");
+    }
 }

@@ -1,5 +1,6 @@
 //! Chooses the authoritative log and the acting set.
 
+use crush::Step;
 use types::{
     Epoch, LogVersion, OsdId,
     simulation::{Bug, planted},
@@ -60,17 +61,28 @@ pub fn choose(infos: &[(PeerId, &PgInfo)], own: PeerId) -> Choice {
         .map_or(Choice::Nobody, |(osd, _)| Choice::Authority(*osd))
 }
 
+/// The replicas that an acting set should have.
+pub struct Replicas<F> {
+    pub size: usize,
+    pub min_size: usize,
+    /// Whether two peers are on one host although the pool's rule separates hosts.
+    pub fail_together: F,
+}
+
 /// The acting set that the tail of the authoritative log allows.
 ///
 /// Ceph (`calc_replicated_acting`): the up primary when the log reaches it, otherwise the authority; then those of the up
 /// set that the log reaches; then, up to the pool's size, others that it reaches. The rest of the up set is filled by
 /// scanning while these serve.
+///
+/// Unlike Ceph: those others count towards `min_size` only on hosts of their own, because OSDs of one host may share a
+/// disk (decision 0510).
 pub fn acting_for(
     up_primary: Option<PeerId>,
     up: &[PeerId],
     acting: &[PeerId],
     others: &[PeerId],
-    size: usize,
+    Replicas { size, min_size, fail_together }: Replicas<impl Fn(PeerId, PeerId) -> bool>,
     authority: PeerId,
     reaches: impl Fn(PeerId) -> bool,
 ) -> Vec<PeerId> {
@@ -81,8 +93,14 @@ pub fn acting_for(
             wanted.push(osd);
         }
     }
-    for osd in acting.iter().chain(others).copied().filter(|osd| reaches(*osd)) {
-        if wanted.len() < size && !wanted.contains(&osd) {
+    let former = || acting.iter().chain(others).copied().filter(|osd| reaches(*osd));
+    for osd in former() {
+        if wanted.len() < size && !wanted.iter().any(|member| *member == osd || fail_together(*member, osd)) {
+            wanted.push(osd);
+        }
+    }
+    for osd in former() {
+        if (min_size..size).contains(&wanted.len()) && !wanted.contains(&osd) {
             wanted.push(osd);
         }
     }
@@ -113,19 +131,39 @@ impl PeeringHandler<'_> {
         }
     }
 
+    fn share_host_against_rule(&self, one: PeerId, other: PeerId) -> bool {
+        let map = &self.view.map;
+        let chooses_osds = |step: &Step| match *step {
+            Step::ChooseFirstN { count, type_id }
+            | Step::ChooseIndep { count, type_id }
+            | Step::ChooseLeafFirstN { count, type_id }
+            | Step::ChooseLeafIndep { count, type_id }
+            | Step::ChooseMsr { count, type_id } => type_id == 0 && count != 1,
+            _ => false,
+        };
+        let rule = map.pools.get(&self.view.pg.pool).and_then(|pool| map.crush.rule(pool.crush_rule));
+        let host = |peer: PeerId| map.crush.parent_of(peer.osd.0.cast_signed());
+        rule.is_some_and(|rule| !rule.steps.iter().any(chooses_osds))
+            && host(one).is_some_and(|shared| host(other) == Some(shared))
+    }
+
     /// The acting set of a replicated PG when that log rules.
     fn wanted_replicas(&self, authority: PeerId) -> Wish {
         let reaches = self.reached_by(authority);
         let up: Vec<PeerId> = self.view.interval.up_peers().collect();
         let acting: Vec<PeerId> = self.view.interval.acting_peers().collect();
         let others: Vec<PeerId> = self.peers.keys().copied().collect();
-        let size = usize::try_from(self.view.interval.size).unwrap_or(usize::MAX);
+        let replicas = Replicas {
+            size: self.view.interval.size as usize,
+            min_size: self.view.interval.min_size as usize,
+            fail_together: |one, other| self.share_host_against_rule(one, other),
+        };
         // After `hand_over`, the new primary stays until recovery has ended.
         let is_recovering =
             |id: &PeerId| self.peers.get(id).is_some_and(|peer| peer.info.last_complete < peer.info.last_update);
         let stays = !self.peering.stage.is_serving() && reaches(self.view.me) && acting.iter().any(is_recovering);
         let preferred = if stays { Some(self.view.me) } else { self.view.interval.up_primary };
-        let wanted = acting_for(preferred, &up, &acting, &others, size, authority, reaches);
+        let wanted = acting_for(preferred, &up, &acting, &others, replicas, authority, reaches);
         if is_same_set(&wanted, &acting, self.view.interval.primary) {
             return Wish::Keep;
         }

@@ -63,12 +63,18 @@ fn those_the_log_reaches_act_and_the_rest_is_filled() {
     let wanted = |up: &[u32], acting: &[u32], others: &[u32], authority: u32, reached: &[u32]| {
         let reaches = |osd: PeerId| reached.contains(&osd.osd.0);
         let up = osds(up);
-        acting_for(up.first().copied(), &up, &osds(acting), &osds(others), 3, peer(authority), reaches)
+        // OSDs n and n + 10 share a host.
+        let fail_together = |one: PeerId, other: PeerId| one.osd.0 % 10 == other.osd.0 % 10;
+        let replicas = Replicas { size: 3, min_size: 2, fail_together };
+        acting_for(up.first().copied(), &up, &osds(acting), &osds(others), replicas, peer(authority), reaches)
     };
     assert_eq!(wanted(&[0, 1, 2], &[0, 1, 2], &[1, 2], 1, &[0, 1, 2]), osds(&[0, 1, 2]), "nothing to change");
     assert_eq!(wanted(&[4, 1, 2], &[4, 1, 2], &[1, 2], 1, &[1, 2]), osds(&[1, 2]), "the new one is filled first");
     assert_eq!(wanted(&[4, 1, 2], &[4, 1, 2], &[0, 1, 2], 1, &[0, 1, 2]), osds(&[1, 2, 0]), "an old one helps");
     assert_eq!(wanted(&[4, 5, 6], &[4, 5, 6], &[0, 1], 0, &[0, 1]), osds(&[0, 1]), "all move");
+    assert_eq!(wanted(&[0], &[0, 10], &[10], 0, &[0, 10]), osds(&[0]), "one host does not reach min_size");
+    assert_eq!(wanted(&[0, 1], &[0, 1], &[10], 0, &[0, 1, 10]), osds(&[0, 1, 10]), "but it may hold an extra copy");
+    assert_eq!(wanted(&[0, 1], &[0, 1, 10], &[2], 0, &[0, 1, 2, 10]), osds(&[0, 1, 2]), "another host is better");
 }
 
 #[test]
