@@ -100,15 +100,19 @@ impl Member {
         }
     }
 
-    /// Reports the devices that already have one OSD, so that `--osds-per-device` is never ignored.
-    async fn refuse_undivided(&mut self, devices: &[PathBuf], survey: &mut Survey) {
+    /// Reports the devices that already have another number of OSDs, so that `--osds-per-device` is never ignored.
+    async fn refuse_other_division(&mut self, devices: &[PathBuf], count: u32, survey: &mut Survey) {
         for device in distinct(devices) {
             let content = survey.content(&device).await;
-            let is_undivided =
-                |osd: &AddedOsd| content.holds(osd.uuid) && self.folder.shared_device(osd.uuid).is_none();
-            let has_several = matches!(&content, Content::Partitioned(osds) if osds.len() > 1);
-            if !has_several && self.folder.added_osds().iter().any(is_undivided) {
-                let cause = "it already has one OSD; run `ika disk retire` before you divide it";
+            let Some(osd) = self.folder.added_osds().iter().find(|osd| content.holds(osd.uuid)) else { continue };
+            // An interrupted join has planned OSDs that have no partitions yet.
+            let has = match (&content, self.folder.shared_device(osd.uuid)) {
+                (Content::Partitioned(osds), None) => osds.len(),
+                _ => self.folder.sharing_osds(osd.uuid).len() + 1,
+            };
+            if has != count as usize {
+                let has = if has == 1 { "one OSD".to_owned() } else { format!("{has} OSDs") };
+                let cause = format!("it already has {has}; run `ika disk retire` for each before you divide it anew");
                 self.refused.push(Failure::new(device.display(), cause));
             }
         }
@@ -146,8 +150,8 @@ impl JoinPlan {
                 if storage.encrypt {
                     member.refuse_unencrypted(options.devices(), &media, &mut survey).await;
                 }
-                if storage.shares_devices() {
-                    member.refuse_undivided(options.devices(), &mut survey).await;
+                if let Some(count) = storage.osds_per_device {
+                    member.refuse_other_division(options.devices(), count, &mut survey).await;
                 }
                 member.plan_layouts(&media, storage).await.unwrap_or_else(|error| {
                     member.refused.push(Failure::new("new OSD", error));

@@ -277,10 +277,13 @@ fn osds_that_share_a_disk_never_hold_two_copies() -> Result<()> {
         rack.write_objects().await?;
         refused(rack.ika("osd pool create wide 8 --size 2"), "two copies of an object on one device")?;
 
+        rack.ika("join --data h3 --device a --osds-per-device 2")?;
+        refused(rack.ika("join --data h3 --device a --osds-per-device 4"), "already has 2 OSDs")?;
         rack.ika("join --data h3 --device b")?;
         refused(rack.ika("join --data h3 --device b --osds-per-device 2"), "already has one OSD")?;
         let retire = |osd: u32| rack.ika(&format!("disk retire {osd} --data h3 -k h1/client.admin.keyring"));
         retire(0)?;
+        refused(rack.ika("join --data h3 --device a --osds-per-device 2"), "already has one OSD")?;
         local::kill(&rack.path("h3")).await?;
         rack.unmount()?;
         rack.ika("join --data h3")?;
