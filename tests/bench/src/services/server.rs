@@ -37,10 +37,14 @@ pub(super) fn measure(options: &Options) -> Result<Vec<Row>> {
 
     let targets = [(minio::NAME, Some(TARGET))];
     let mut rows: Vec<Row> = S3_WORKLOADS.iter().map(|(goal, _)| Row::new(name(goal.name), &targets)).collect();
+    let mut services: Vec<&Service> =
+        [&service].into_iter().chain(minio.as_ref().map(|minio| &minio.service)).collect();
     for _ in 0..options.rounds {
+        // Deferred work of one system can slow the next, so the order alternates.
+        services.reverse();
         for ((goal, kind), row) in S3_WORKLOADS.iter().zip(&mut rows) {
             let Kind::S3(requests) = kind else { continue };
-            for service in [&service].into_iter().chain(minio.as_ref().map(|minio| &minio.service)) {
+            for service in &services {
                 let sample = requests.measure(service, options.seconds);
                 row.add(&service.name, sample.with_context(|| format!("{} on {}", name(goal.name), service.name))?);
             }

@@ -127,6 +127,9 @@ pub(super) const WORKLOADS: [&[(Goal, Kind)]; 4] = [
 pub(super) const S3_WORKLOADS: &[(Goal, Kind)] = &[
     s3("S3: 4 KiB PUT", [10.0, 3.0], true, 4 << 10, 1500),
     s3("S3: 4 KiB GET", [6.0, 3.0], false, 4 << 10, 1500),
+    // ika stores objects of up to 4 KiB in the bucket's index. These take the path of larger ones.
+    (untargeted("S3: 16 KiB PUT"), Kind::S3(Requests { is_put: true, bytes: 16 << 10, keys: 500 })),
+    (untargeted("S3: 16 KiB GET"), Kind::S3(Requests { is_put: false, bytes: 16 << 10, keys: 500 })),
     s3("S3: 4 MiB PUT", [2.0, 1.5], true, 4 << 20, 96),
     s3("S3: 4 MiB GET", [2.0, 1.0], false, 4 << 20, 96),
 ];
