@@ -112,7 +112,7 @@ impl Member {
             };
             if has != count as usize {
                 let has = if has == 1 { "one OSD".to_owned() } else { format!("{has} OSDs") };
-                let cause = format!("it already has {has}; run `ika disk retire` for each before you divide it anew");
+                let cause = format!("it already has {has}; run `ika disk retire` for each before you divide it again");
                 self.refused.push(Failure::new(device.display(), cause));
             }
         }
