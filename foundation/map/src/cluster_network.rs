@@ -18,9 +18,9 @@ use std::{
 use bytes::Bytes;
 use types::{BootNonce, OsdId};
 
-use crate::{Change, ClusterMap, ConfigTarget, Subnets, Who};
+use crate::{Change, ClusterMap, ConfigTarget, Subnets};
 
-/// The name of the option. Its value is text, so the table of numeric options does not have it.
+/// The name of the option.
 pub const CLUSTER_NETWORK: &str = "cluster_network";
 
 const EXTENSION_PREFIX: &str = "cluster_addresses.1.";
@@ -69,7 +69,7 @@ fn extension_of(osd: OsdId) -> String {
 impl ClusterMap {
     /// The subnets of the cluster network, if one is configured.
     pub fn cluster_network(&self) -> Option<Subnets> {
-        self.configuration.get(CLUSTER_NETWORK, &ConfigTarget { who: Who::Global, mask: None })?.parse().ok()
+        self.configuration.get(CLUSTER_NETWORK, &ConfigTarget::GLOBAL)?.parse().ok()
     }
 
     /// The cluster address of an OSD that is up.

@@ -17,7 +17,7 @@ mod options;
 mod target;
 mod unit;
 
-pub use options::{ConfigOption, OptionSpec, Takes};
+pub use options::{ConfigOption, DeclaredOption, OptionScope, OptionSpec, Takes};
 pub use target::{ConfigSubject, ConfigTarget, Mask, Who};
 pub use unit::Unit;
 

@@ -55,8 +55,8 @@ pub use compression::{
     PoolCompression, check_compression_option,
 };
 pub use configuration::{
-    CONFIG_TEXT_BYTES_MAX, CONFIG_VALUES_MAX, ConfigOption, ConfigSubject, ConfigTarget, Configuration,
-    EffectiveSettings, Mask, OptionSpec, Takes, Unit, Who,
+    CONFIG_TEXT_BYTES_MAX, CONFIG_VALUES_MAX, ConfigOption, ConfigSubject, ConfigTarget, Configuration, DeclaredOption,
+    EffectiveSettings, Mask, OptionScope, OptionSpec, Takes, Unit, Who,
 };
 pub use difference::Difference;
 pub use encoding::{

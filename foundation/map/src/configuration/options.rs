@@ -2,10 +2,13 @@
 //!
 //! At most 60 may ever stand here. A new one must argue why no value fits everybody; it names its unit, its range, its
 //! default with the reason, the first release that knows it, and what it does in one line.
+//!
+//! [`DeclaredOption`] covers the whole table. [`ConfigOption`] names the numeric options that can differ between daemons.
 
-use types::limits;
+use types::{Error, Release, Result, limits, parse_size};
 
-use super::Unit;
+use super::{ConfigTarget, Unit};
+use crate::{CLUSTER_NETWORK, Subnets};
 
 /// When a new value counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,6 +65,105 @@ impl ConfigOption {
     /// The option of this name.
     pub fn by_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|option| option.spec().name == name)
+    }
+}
+
+/// What an option applies to, and where its value is stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum OptionScope {
+    /// The map has a value for each target.
+    Daemon(ConfigOption),
+    /// The map has one value. Setting it requires this release on all daemons.
+    Cluster(Release),
+    /// The S3 meta pool has one value. The monitors cannot access it.
+    Gateways,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Values {
+    Number { unit: Unit, default: u64 },
+    Text { kind: &'static str, accepts: &'static str, default: &'static str, canonical: fn(&str) -> Result<String> },
+}
+
+/// An option of any type and scope, with its values as text.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct DeclaredOption {
+    /// The name in the `config` commands.
+    pub name: &'static str,
+    /// What the option applies to.
+    pub scope: OptionScope,
+    /// When a change takes effect.
+    pub takes: Takes,
+    /// The first release with the option.
+    pub since: &'static str,
+    /// A description in one line.
+    pub effect: &'static str,
+    values: Values,
+}
+
+impl DeclaredOption {
+    /// Every option, in the order of the table.
+    pub fn all() -> impl Iterator<Item = Self> {
+        let of_daemons = ConfigOption::ALL.iter().map(|option| {
+            let OptionSpec { name, unit, default, takes, since, effect } = *option.spec();
+            let values = Values::Number { unit, default };
+            Self { name, scope: OptionScope::Daemon(*option), takes, since, effect, values }
+        });
+        of_daemons.chain(GLOBAL_OPTIONS.iter().copied())
+    }
+
+    /// Finds an option. As in Ceph, a dash stands for an underscore.
+    pub fn by_name(name: &str) -> Option<Self> {
+        let name = name.replace('-', "_");
+        Self::all().find(|option| option.name == name)
+    }
+
+    /// The name of the value's type, such as `duration`.
+    pub fn kind(&self) -> &'static str {
+        match self.values {
+            Values::Number { unit, .. } => unit.name(),
+            Values::Text { kind, .. } => kind,
+        }
+    }
+
+    /// The valid values, as the object of "expected …".
+    pub fn expectation(&self) -> String {
+        match self.values {
+            Values::Number { unit, .. } => unit.expectation(),
+            Values::Text { accepts, .. } => accepts.to_owned(),
+        }
+    }
+
+    /// The default in canonical form. It is empty if the option has none.
+    pub fn default_text(&self) -> String {
+        match self.values {
+            Values::Number { unit, default } => unit.text(default),
+            Values::Text { default, .. } => default.to_owned(),
+        }
+    }
+
+    /// Checks that the option can be set for `target`.
+    ///
+    /// # Errors
+    /// `Invalid` if the option has one value for the cluster and the target is not `global`.
+    pub fn check_target(&self, target: &ConfigTarget) -> Result<()> {
+        if matches!(self.scope, OptionScope::Daemon(_)) || *target == ConfigTarget::GLOBAL {
+            return Ok(());
+        }
+        Err(Error::invalid(format!("invalid target `{target}` for {}: expected global", self.name)))
+    }
+
+    /// Validates a value and returns its canonical form.
+    ///
+    /// # Errors
+    /// `Invalid`, with the expected values.
+    pub fn canonical(&self, text: &str) -> Result<String> {
+        match self.values {
+            Values::Number { unit, .. } => Ok(unit.text(unit.parse(text).map_err(|error| error.context(self.name))?)),
+            Values::Text { canonical, .. } => canonical(text),
+        }
     }
 }
 
@@ -269,19 +371,88 @@ options! {
     );
 }
 
+const fn global(name: &'static str, scope: OptionScope, values: Values, effect: &'static str) -> DeclaredOption {
+    DeclaredOption { name, scope, takes: Takes::AtOnce, since: "0.1", effect, values }
+}
+
+/// The options with one value for the whole cluster.
+const GLOBAL_OPTIONS: &[DeclaredOption] = &[
+    global(
+        CLUSTER_NETWORK,
+        OptionScope::Cluster(Release::SECOND),
+        Values::Text {
+            kind: "subnets",
+            accepts: "subnets such as 10.1.0.0/16 or fd00::/64, separated by commas",
+            default: "",
+            canonical: |text| Ok(text.parse::<Subnets>()?.to_string()),
+        },
+        "Network for replication, recovery and heartbeats between OSDs",
+    ),
+    global(
+        "s3_index_leaf_keys",
+        OptionScope::Gateways,
+        Values::Number { unit: Unit::Count { min: 2, max: 100_000 }, default: 32_000 },
+        "Entries at which a leaf of a new bucket's index splits",
+    ),
+    global(
+        "s3_inline_object_bytes",
+        OptionScope::Gateways,
+        Values::Number { unit: Unit::Bytes { min: 0, max: 16 << 10 }, default: 4 << 10 },
+        "Size up to which a new object is stored in its bucket's index",
+    ),
+    global(
+        "s3_inline_pool_bytes",
+        OptionScope::Gateways,
+        Values::Text {
+            kind: "size",
+            accepts: "a size such as 1Gi, or auto",
+            default: "auto",
+            canonical: |text| match text {
+                "auto" => Ok(text.to_owned()),
+                _ => Ok(Unit::Bytes { min: 0, max: u64::MAX }.text(parse_size(text)?)),
+            },
+        },
+        "Size of the index pool from which new objects are not stored in it",
+    ),
+    global(
+        "s3_lifecycle_day",
+        OptionScope::Gateways,
+        Values::Number { unit: Unit::Duration { min: SECOND, max: DAY }, default: DAY },
+        "Length of a day in lifecycle rules, for tests",
+    ),
+];
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn the_table_is_small_its_names_are_unique_and_its_defaults_are_in_range() {
-        assert!(ConfigOption::ALL.len() <= 60, "at most 60 options");
+        assert!(DeclaredOption::all().count() <= 60, "at most 60 options");
+        for option in DeclaredOption::all() {
+            let (name, default) = (option.name, option.default_text());
+            assert_eq!(DeclaredOption::all().filter(|other| other.name == name).count(), 1, "{name}");
+            assert!(default.is_empty() || option.canonical(&default).unwrap() == default, "{name}");
+            assert!(!option.effect.ends_with('.') && option.effect.len() < 100, "{name}");
+        }
         for option in ConfigOption::ALL {
             let spec = option.spec();
             assert_eq!(ConfigOption::by_name(spec.name), Some(*option), "{}", spec.name);
             let text = spec.unit.text(spec.default);
             assert_eq!(spec.unit.parse(&text).unwrap(), spec.default, "{}", spec.name);
-            assert!(!spec.effect.ends_with('.') && spec.effect.len() < 100, "{}", spec.name);
+        }
+    }
+
+    #[test]
+    fn text_options_are_validated_and_global() {
+        for (name, given, canonical) in
+            [("cluster-network", "10.1.2.3/16", "10.1.0.0/16"), ("s3_inline_pool_bytes", "1024M", "1Gi")]
+        {
+            let option = DeclaredOption::by_name(name).unwrap();
+            assert_eq!(option.canonical(given).unwrap(), canonical);
+            assert!(option.canonical("many").is_err());
+            assert!(option.check_target(&ConfigTarget::GLOBAL).is_ok());
+            assert!(option.check_target(&"osd".parse().unwrap()).is_err());
         }
     }
 }

@@ -3,14 +3,14 @@
 //! Values are part of the map (`map::Configuration`); every daemon follows them at the epoch that brings them. What was
 //! changed, when and by whom is kept beside the map, in the key/value store.
 
-use map::{CLUSTER_NETWORK, Change, ConfigOption, ConfigSubject, ConfigTarget, Configuration, Takes, Who};
+use map::{Change, ConfigSubject, ConfigTarget, Configuration, DeclaredOption, OptionScope, Takes, Who};
 use replies::config::{EffectiveSetting, OptionHelp, Revision, Setting, SettingChange};
 use serde::{Deserialize, Serialize};
 use types::{EntityName, Error, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, cluster_network,
+    Arguments,
     suggest::nearest,
     view::{View, answer_json, answer_status},
 };
@@ -43,16 +43,18 @@ struct RememberedChange {
 pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let target: ConfigTarget = arguments.text("who").parse()?;
     check_target(view, &target)?;
-    if cluster_network::is_option(arguments.text("name")) {
-        let text = cluster_network::check_value(draft.map(), &target, arguments.text("value"))?;
-        let status = format!("set {CLUSTER_NETWORK} to {text} for {target}");
-        change(view, draft, None, vec![(CLUSTER_NETWORK.to_owned(), target, Some(text))])?;
-        return Ok(answer_status(status));
+    let spec = option_by_name(arguments.text("name"))?;
+    check_in_map(&spec)?;
+    spec.check_target(&target)?;
+    if let OptionScope::Cluster(release) = spec.scope
+        && !draft.map().daemons_support(release)
+    {
+        return Err(Error::invalid(format!(
+            "{} needs require_osd_release {release} or later; upgrade all daemons and run `ika osd require-osd-release`",
+            spec.name
+        )));
     }
-    let option = option_by_name(arguments.text("name"))?;
-    let spec = option.spec();
-    let value = spec.unit.parse(arguments.text("value")).map_err(|error| error.context(spec.name))?;
-    let text = spec.unit.text(value);
+    let text = spec.canonical(arguments.text("value"))?;
     let status = match spec.takes {
         Takes::AtOnce => format!("set {} to {text} for {target}", spec.name),
         Takes::AfterRestart => {
@@ -67,6 +69,7 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
     let target: ConfigTarget = arguments.text("who").parse()?;
     let name = &arguments.text("name").replace('-', "_");
     if draft.map().configuration.get(name, &target).is_none() {
+        DeclaredOption::by_name(name).iter().try_for_each(check_in_map)?;
         return Ok(answer_status(format!("{name} was not set for {target}")));
     }
     change(view, draft, None, vec![(name.to_owned(), target.clone(), None)])?;
@@ -105,26 +108,21 @@ pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
     let target: ConfigTarget = arguments.text("who").parse()?;
     let subject = subject_of(view, &target)?;
     if let Some(name) = arguments.text_if("key") {
-        if cluster_network::is_option(name) {
-            let value = cluster_network::value(view).unwrap_or_default();
-            return Ok(CommandAnswer { status: value.to_owned(), output: encode_json(&value) });
-        }
         let option = option_by_name(name)?;
-        let spec = option.spec();
-        let value = match &subject {
-            Some(subject) => spec.unit.text(configuration.effective(subject).value(option)),
-            None => configuration.get(name, &target).map_or_else(|| spec.unit.text(spec.default), str::to_owned),
+        check_in_map(&option)?;
+        let value = match (&subject, option.scope) {
+            (Some(subject), _) => {
+                effective(configuration, subject).find(|(name, ..)| *name == option.name).map(|(_, value, _)| value)
+            }
+            (None, OptionScope::Daemon(_)) => configuration.get(option.name, &target).map(str::to_owned),
+            (None, _) => configuration.get(option.name, &ConfigTarget::GLOBAL).map(str::to_owned),
         };
+        let value = value.unwrap_or_else(|| option.default_text());
         return Ok(CommandAnswer { status: value.clone(), output: encode_json(&value) });
     }
     let rows: Vec<Setting> = match &subject {
         Some(subject) => {
-            let effective = configuration.effective(subject);
-            let chosen = ConfigOption::ALL.iter().filter_map(|option| Some((option, effective.set_by(*option)?)));
-            chosen
-                .map(|(option, by)| row(option.spec().name, by, &option.spec().unit.text(effective.value(*option))))
-                .chain(cluster_network::value(view).map(|value| row(CLUSTER_NETWORK, &cluster_network::TARGET, value)))
-                .collect()
+            effective(configuration, subject).filter_map(|(name, value, by)| Some(row(name, &by?, &value))).collect()
         }
         None => {
             let exact = configuration.iter().filter(|(_, by, _)| **by == target);
@@ -144,18 +142,25 @@ pub(super) fn show(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnsw
     let Some(subject) = subject_of(view, &target)?.filter(|_| matches!(target.who, Who::Entity(_))) else {
         return Err(Error::invalid(format!("invalid daemon `{target}`: expected a name such as osd.3 or mon.a")));
     };
-    let effective = view.map.map().configuration.effective(&subject);
-    let rows = ConfigOption::ALL.iter().map(|option| {
-        let spec = option.spec();
-        let source = effective.set_by(*option).map_or_else(|| "default".to_owned(), ToString::to_string);
-        EffectiveSetting { name: spec.name.to_owned(), value: spec.unit.text(effective.value(*option)), source }
+    let rows = effective(&view.map.map().configuration, &subject).map(|(name, value, by)| {
+        let source = by.map_or_else(|| "default".to_owned(), |by| by.to_string());
+        EffectiveSetting { name: name.to_owned(), value, source }
     });
-    let network = cluster_network::value(view).map(|value| EffectiveSetting {
-        name: CLUSTER_NETWORK.to_owned(),
-        value: value.to_owned(),
-        source: "global".to_owned(),
-    });
-    Ok(answer_json(&rows.chain(network).collect::<Vec<_>>()))
+    Ok(answer_json(&rows.collect::<Vec<_>>()))
+}
+
+/// A daemon's options: the name, the value, and the target that set it. A global option appears only if it is set.
+fn effective(
+    configuration: &Configuration,
+    subject: &ConfigSubject,
+) -> impl Iterator<Item = (&'static str, String, Option<ConfigTarget>)> {
+    let settings = configuration.effective(subject);
+    DeclaredOption::all().filter_map(move |DeclaredOption { name, scope, .. }| match scope {
+        OptionScope::Daemon(option) => {
+            Some((name, option.spec().unit.text(settings.value(option)), settings.set_by(option).cloned()))
+        }
+        _ => Some((name, configuration.get(name, &ConfigTarget::GLOBAL)?.to_owned(), Some(ConfigTarget::GLOBAL))),
+    })
 }
 
 pub(super) fn ls(_: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
@@ -163,15 +168,12 @@ pub(super) fn ls(_: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
 }
 
 pub(super) fn help(_: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
-    if cluster_network::is_option(arguments.text("key")) {
-        return Ok(answer_json(&cluster_network::help()));
-    }
-    let spec = option_by_name(arguments.text("key"))?.spec();
+    let spec = option_by_name(arguments.text("key"))?;
     Ok(answer_json(&OptionHelp {
         name: spec.name.to_owned(),
-        kind: spec.unit.name().to_owned(),
-        accepts: spec.unit.expectation(),
-        default: spec.unit.text(spec.default),
+        kind: spec.kind().to_owned(),
+        accepts: spec.expectation(),
+        default: spec.default_text(),
         desc: spec.effect.to_owned(),
         can_update_at_runtime: spec.takes == Takes::AtOnce,
         since: spec.since.to_owned(),
@@ -202,20 +204,25 @@ pub(super) fn log(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
 fn row(name: &str, target: &ConfigTarget, value: &str) -> Setting {
     let text = target.to_string();
     let (section, mask) = text.split_once('/').unwrap_or((&text, ""));
-    let live = name == CLUSTER_NETWORK
-        || ConfigOption::by_name(name).is_some_and(|option| option.spec().takes == Takes::AtOnce);
+    let live = DeclaredOption::by_name(name).is_some_and(|option| option.takes == Takes::AtOnce);
     let [section, mask, name, value] = [section, mask, name, value].map(str::to_owned);
     Setting { section, mask, name, value, can_update_at_runtime: live }
 }
 
 fn option_names() -> impl Iterator<Item = &'static str> {
-    ConfigOption::ALL.iter().map(|option| option.spec().name).chain([CLUSTER_NETWORK])
+    DeclaredOption::all().map(|option| option.name)
 }
 
-fn option_by_name(name: &str) -> Result<ConfigOption> {
-    // Ceph's tools take dashes for underscores.
+fn check_in_map(option: &DeclaredOption) -> Result<()> {
+    if option.scope == OptionScope::Gateways {
+        return Err(Error::invalid(format!("the monitors do not store {}; use `ika s3 option`", option.name)));
+    }
+    Ok(())
+}
+
+fn option_by_name(name: &str) -> Result<DeclaredOption> {
     let name = name.replace('-', "_");
-    ConfigOption::by_name(&name).ok_or_else(|| match nearest(&name, option_names()) {
+    DeclaredOption::by_name(&name).ok_or_else(|| match nearest(&name, option_names()) {
         Some(other) => Error::invalid(format!("unknown option `{name}`; did you mean `{other}`?")),
         None => Error::invalid(format!("unknown option `{name}`; `config ls` lists the options")),
     })
