@@ -18,7 +18,6 @@ use mon_state::{Rebuild, State};
 use net::{ClusterKey, Identity, control::ControlClient};
 use telemetry::clock::wall_clock_milliseconds;
 use types::{BootNonce, ClusterId, EntityKind, EntityName, Epoch, Error, MonGroup, MonUuid, Result};
-use wire::ControlRequest;
 
 use crate::{
     Member,
@@ -163,10 +162,8 @@ fn unconfirmed(epoch: Epoch) -> Error {
 async fn check_stopped(identity: &Identity, addresses: BTreeSet<SocketAddr>) -> Result<()> {
     let client = ControlClient::new(identity.clone(), Vec::new());
     for address in addresses {
-        let request = ControlRequest::GetMaps { have: Epoch::ZERO };
-        let reply = client.call_at(address, request, PROBE_TIMEOUT).await;
-        // Only a monitor of this cluster gets as far as the proof. It refuses a key from before a rotation.
-        if reply.map_or_else(|error| error.message.contains("did not prove"), |_| true) {
+        // The key may be from before a rotation.
+        if client.probe(address, PROBE_TIMEOUT).await? {
             return Err(Error::exists(format!(
                 "a monitor of this cluster is running at {address}; if it has a quorum, add monitors with \
                  `ika mon create --join`; otherwise stop it and pass its directory with --from-monitor"

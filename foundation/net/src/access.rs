@@ -323,8 +323,17 @@ impl ServiceTickets {
 
 impl Refusal {
     /// Whether the server is still fetching the key of a ticket. This is routine after a start, and the caller retries.
-    /// The reason `Busy` also covers the connection limit, which deserves a warning.
+    /// The reason `Busy` also covers the connection limit, which deserves a warning. Released servers distinguish the
+    /// two only by the message, so use this only to choose a log level.
     pub(crate) fn is_awaiting_ticket_keys(&self) -> bool {
-        self.reason == RefusalReason::Busy && self.message.contains(&TicketError::KeyUnknown.to_string())
+        self.reason == RefusalReason::Busy && self.message == TicketError::KeyUnknown.to_string()
     }
+}
+
+#[cfg(test)]
+#[test]
+fn a_released_server_that_awaits_ticket_keys_is_recognized() {
+    let busy = |message| Refusal::new(RefusalReason::Busy, message);
+    assert!(busy("the ticket's key is not known here yet").is_awaiting_ticket_keys());
+    assert!(!busy("too many connections").is_awaiting_ticket_keys());
 }

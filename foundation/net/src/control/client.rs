@@ -89,7 +89,7 @@ enum AttemptError {
     Unreachable(Error),
     /// Whoever is at the address refuses, or is refused: another cluster that took over a port, as a rule. Another
     /// address may do; when all are like that, so is the outcome.
-    Refused(Error),
+    Refused(Refusal),
     /// The server does not know the session any more; nothing happened.
     SessionLost,
     /// Asking again does not help.
@@ -123,7 +123,7 @@ fn from_refusal(address: SocketAddr, refusal: &Refusal, by_peer: bool) -> Attemp
     }
     match refusal.reason {
         RefusalReason::Busy | RefusalReason::Other => unreachable(address, &refusal.message),
-        _ => AttemptError::Refused(Error::denied(refusal.message.clone())),
+        _ => AttemptError::Refused(refusal.clone()),
     }
 }
 
@@ -362,6 +362,15 @@ impl ControlClient {
         flatten(address, timeout_at(deadline, link.call(&self.inner.identity, &body)).await)
     }
 
+    /// Whether a server of this cluster runs at `address`, even if it refuses this client's key.
+    pub async fn probe(&self, address: SocketAddr, deadline: Duration) -> Result<bool> {
+        let link = self.link(address)?;
+        let request = Self::encode(&ControlRequest::GetMaps { have: Epoch::ZERO })?;
+        let outcome = timeout_at(Instant::now() + deadline, link.call(&self.inner.identity, &request)).await;
+        // A server checks the cluster ID before the key.
+        Ok(matches!(outcome, Ok(Ok(_) | Err(AttemptError::Refused(Refusal { reason: RefusalReason::WrongKey, .. })))))
+    }
+
     /// Maps behind `have` and every new one, from whoever of the addresses answers first. When the stream ends, the
     /// caller subscribes again with what it has then.
     pub async fn subscribe(&self, have: Epoch) -> Result<MapStream> {
@@ -424,9 +433,8 @@ impl ControlClient {
 fn flatten<T>(address: SocketAddr, outcome: Result<Result<T, AttemptError>, tokio::time::error::Elapsed>) -> Result<T> {
     match outcome {
         Ok(Ok(value)) => Ok(value),
-        Ok(Err(AttemptError::Unreachable(error) | AttemptError::Refused(error) | AttemptError::Final(error))) => {
-            Err(error)
-        }
+        Ok(Err(AttemptError::Unreachable(error) | AttemptError::Final(error))) => Err(error),
+        Ok(Err(AttemptError::Refused(refusal))) => Err(Error::denied(refusal.message)),
         Ok(Err(AttemptError::SessionLost)) => Err(Error::retry(format!("{address} lost the session"))),
         Err(_) => Err(Error::retry(format!("{address} did not reply in time"))),
     }

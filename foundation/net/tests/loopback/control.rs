@@ -165,6 +165,18 @@ fn wrong_cluster_and_wrong_key_are_refused_with_the_reason() {
 }
 
 #[test]
+fn a_probe_finds_a_server_of_the_same_cluster_with_any_key() {
+    run(async {
+        let (running, own) = (start(anywhere(), identity("mon.a")), identity("mon.b"));
+        let address = running.server.local_address();
+        let probe = async |identity: Identity| ControlClient::new(identity, Vec::new()).probe(address, DEADLINE).await;
+        assert_eq!(probe(own.clone()).await, Ok(true));
+        assert_eq!(probe(Identity { credential: ClusterKey::new([9; 32]).into(), ..own.clone() }).await, Ok(true));
+        assert_eq!(probe(Identity { cluster: ClusterId(Uuid([9; 16])), ..own }).await, Ok(false));
+    });
+}
+
+#[test]
 fn the_others_are_tried_when_one_fails_and_a_restarted_server_is_met_anew() {
     run(async {
         let gone = {
