@@ -1,8 +1,8 @@
 //! The values everyone shares: ids, versions, names, time, errors, limits, and store transactions as data.
 //!
-//! Owns: newtypes with their order and their text forms. Does not know: bytes on the wire or on disk, sockets,
-//! clocks, randomness. Everything here is plain data; nothing here waits or fails except constructors that
-//! validate.
+//! Owns: newtypes with their order and their text forms, and the header of versioned records. Does not know: what is
+//! stored or sent, sockets, clocks, randomness. Everything here is plain data; nothing here waits or fails except
+//! constructors and decoders that validate.
 //!
 //! Invariants
 //! 1. `ObjectId` sorts by pool, bit-reversed hash, namespace, key, name, snapshot, generation, shard: one
@@ -10,6 +10,7 @@
 //! 2. `LogVersion` sorts by epoch first, then by number.
 //! 3. No value here carries a hidden default that means "unknown"; absence is an `Option`.
 
+mod backoff;
 mod cluster_time;
 mod counts;
 mod error;
@@ -19,6 +20,8 @@ mod id;
 pub mod limits;
 mod object;
 mod pg;
+mod pool_names;
+mod record;
 mod release;
 pub mod simulation;
 mod snapshot;
@@ -28,6 +31,7 @@ mod time;
 mod units;
 mod version;
 
+pub use backoff::Backoff;
 pub use cluster_time::{ClusterTime, TimeReading};
 pub use counts::{CacheCounts, DeviceCounts, KeyValueCounts, StoreCounts};
 pub use error::{Error, ErrorKind, Result};
@@ -38,6 +42,8 @@ pub use id::{
 };
 pub use object::{Cursor, GENERATION_NONE, ObjectId, ObjectName, ShardId};
 pub use pg::{PgId, PgRange, ShardedPgId, stable_modulo};
+pub use pool_names::JOBS_POOL;
+pub use record::RecordFormat;
 pub use release::Release;
 pub use snapshot::{SnapshotRange, SnapshotRanges};
 pub use store::{
