@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, ops::Range};
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use twox_hash::XxHash64;
-use types::{Error, Result};
+use types::{Error, RecordFormat, Result};
 
 use crate::{FILE_BYTES_MAX, FileKind, INO_BITS, Ino, OBJECT_BYTES, ROOT, Timestamp};
 
@@ -236,23 +236,16 @@ pub(crate) fn distinct_ids(ids: impl Iterator<Item = u64>) -> Vec<u64> {
     BTreeSet::from_iter(ids).into_iter().collect()
 }
 
+const RECORDS: RecordFormat = RecordFormat::exact(VERSION).with_errors(Error::damaged, Error::damaged);
+
 /// Encodes a stored value or a message.
 pub fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(value, vec![VERSION]).expect("the formats hold only types that postcard supports")
+    RECORDS.encode(value)
 }
 
 /// Decodes a stored value or a message.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
-    let invalid = |cause: &dyn std::fmt::Display| Error::damaged(format!("invalid file system record: {cause}"));
-    match bytes.split_first() {
-        Some((&VERSION, rest)) => match postcard::take_from_bytes(rest) {
-            Ok((value, [])) => Ok(value),
-            Ok((_, rest)) => Err(invalid(&format_args!("{} trailing bytes", rest.len()))),
-            Err(error) => Err(invalid(&error)),
-        },
-        Some((version, _)) => Err(invalid(&format_args!("version {version}, expected {VERSION}"))),
-        None => Err(invalid(&"no bytes")),
-    }
+    RECORDS.decode(bytes, "a file system record")
 }
 
 /// Encodes a journal batch: its sequence number and changes, followed by their CRC-32.

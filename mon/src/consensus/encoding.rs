@@ -1,28 +1,17 @@
 //! Bytes of what the consensus library keeps and sends: a version, then the library's own value in postcard.
 
 use serde::{Serialize, de::DeserializeOwned};
-use types::{Error, Result};
+use types::{RecordFormat, Result};
 
-/// Raised when the library's values change their form.
-const VERSION: u8 = 1;
+/// The version is raised when the library's values change their form.
+const FORMAT: RecordFormat = RecordFormat::exact(1);
 
 pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>> {
-    postcard::to_extend(value, vec![VERSION])
-        .map_err(|error| Error::internal(format!("encode a consensus value: {error}")))
+    FORMAT.try_encode(value)
 }
 
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T> {
-    match bytes {
-        [VERSION, body @ ..] => {
-            let (value, rest) =
-                postcard::take_from_bytes(body).map_err(|error| Error::damaged(format!("decode {what}: {error}")))?;
-            if rest.is_empty() { Ok(value) } else { Err(Error::damaged(format!("decode {what}: trailing bytes"))) }
-        }
-        [version, ..] => {
-            Err(Error::invalid(format!("decode {what}: unsupported version {version}, expected {VERSION}")))
-        }
-        [] => Err(Error::damaged(format!("decode {what}: the value is empty"))),
-    }
+    FORMAT.decode(bytes, what)
 }
 
 #[cfg(test)]
@@ -37,7 +26,7 @@ mod tests {
         assert!(decode::<(u64, String)>(&[], "pair").is_err());
         assert_eq!(
             decode::<u64>(&[9, 1], "number").unwrap_err().message,
-            "decode number: unsupported version 9, expected 1"
+            "cannot decode number: unsupported version 9, expected 1"
         );
     }
 }

@@ -18,13 +18,14 @@
 use bytes::Bytes;
 use map::{ClusterMap, Increment};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use types::{Epoch, Error, Result};
+use types::{Epoch, RecordFormat, Result};
 use wire::{CommandAnswer, CommandId};
 
 /// The format that this program writes.
 const VERSION: u8 = 1;
 /// The oldest format whose readers understand what this program writes.
 const OLDEST_READER: u8 = 1;
+const FORMAT: RecordFormat = RecordFormat::extensible(VERSION, OLDEST_READER);
 
 /// What an entry does to the cluster map.
 #[derive(Debug, Clone, PartialEq)]
@@ -140,26 +141,12 @@ pub(crate) fn encode_json(value: &impl Serialize) -> Bytes {
 
 /// A persisted value's bytes: versions in front, then the body.
 pub(crate) fn encode_versioned<T: Serialize>(value: &T) -> Vec<u8> {
-    let head = vec![VERSION, OLDEST_READER];
-    postcard::to_extend(value, head).expect("a vector takes every byte, and no type here refuses to be serialised")
+    FORMAT.encode(value)
 }
 
 /// The value of bytes that [`encode_versioned`] made, in this or a later version of the program.
 pub(crate) fn decode_versioned<T: DeserializeOwned>(bytes: &[u8], what: &str) -> Result<T> {
-    let [_, oldest_reader, body @ ..] = bytes else {
-        return Err(Error::damaged(format!("cannot decode {what}: it is truncated at {} bytes", bytes.len())));
-    };
-    if *oldest_reader > VERSION || *oldest_reader == 0 {
-        return Err(Error::invalid(format!(
-            "cannot decode {what}: it requires format {oldest_reader}, and this release reads up to {VERSION}"
-        )));
-    }
-    let (value, rest) =
-        postcard::take_from_bytes(body).map_err(|error| Error::damaged(format!("cannot decode {what}: {error}")))?;
-    if !rest.is_empty() && bytes[0] == VERSION {
-        return Err(Error::damaged(format!("cannot decode {what}: {} unexpected trailing bytes", rest.len())));
-    }
-    Ok(value)
+    FORMAT.decode(bytes, what)
 }
 
 /// An entry's bytes.

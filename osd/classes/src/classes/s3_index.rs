@@ -26,7 +26,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use types::{Error, OmapPage, Result};
+use types::{Error, OmapPage, RecordFormat, Result};
 
 use crate::{Call, Method, ObjectClass, unknown_method};
 pub use conversion::{CHANGED_PREFIX, CONVERT, Conversion, FROZEN};
@@ -361,8 +361,7 @@ fn garbage_key(sequence: u64) -> Vec<u8> {
 
 /// A value as it is stored.
 pub fn encode<T: Serialize>(value: &T) -> Bytes {
-    let bytes = postcard::to_extend(value, vec![VERSION]).expect("these values are plain data");
-    bytes.into()
+    RecordFormat::exact(VERSION).encode(value).into()
 }
 
 /// A stored value.
@@ -372,14 +371,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
 
 /// A stored value and the bytes after it. Later releases extend a record by appending to it, which [`decode`] skips.
 pub fn decode_with_rest<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<(T, &'a [u8])> {
-    let Some((version, rest)) = bytes.split_first() else {
-        return Err(Error::damaged("a bucket index record is empty"));
-    };
-    if *version != VERSION {
-        let sentence = format!("a bucket index record has version {version}; this release supports {VERSION}");
-        return Err(Error::invalid(sentence));
-    }
-    postcard::take_from_bytes(rest).map_err(|error| Error::damaged(format!("decode a bucket index record: {error}")))
+    RecordFormat::exact(VERSION).decode_with_rest(bytes, "a bucket index record")
 }
 
 /// The storage class in an entry's attributes, if it is not STANDARD. This is all that the class knows about them.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use types::{Error, ErrorCode, Result, limits};
+use types::{Error, ErrorCode, RecordFormat, Result, limits};
 
 use crate::Call;
 
@@ -230,25 +230,17 @@ pub struct Spare {
     pub epoch: u64,
 }
 
+const RECORDS: RecordFormat =
+    RecordFormat::exact(FORMAT).with_errors(Error::invalid, |message| Error::coded(ErrorCode::Unsupported, message));
+
 /// Encodes a record, a request or a reply.
 pub fn encode(value: &impl Serialize) -> Bytes {
-    postcard::to_extend(value, vec![FORMAT]).expect("the index's types have no failing parts").into()
+    RECORDS.encode(value).into()
 }
 
 /// Decodes a request or a reply.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
-    match bytes.split_first() {
-        Some((&FORMAT, rest)) => match postcard::take_from_bytes(rest) {
-            Ok((value, [])) => Ok(value),
-            Ok(_) => Err(Error::invalid("cannot decode index data: trailing bytes")),
-            Err(error) => Err(Error::invalid(format!("cannot decode index data: {error}"))),
-        },
-        Some((format, _)) => Err(Error::coded(
-            ErrorCode::Unsupported,
-            format!("the index data has format {format}, but this release reads only format {FORMAT}"),
-        )),
-        None => Err(Error::invalid("cannot decode index data: no bytes")),
-    }
+    RECORDS.decode(bytes, "index data")
 }
 
 /// Decodes a stored record. A newer format is reported as unsupported, every other failure as damage.
