@@ -15,12 +15,12 @@
 
 use std::{
     fs::{self, File},
-    io::Write,
     net::SocketAddr,
     path::{Path, PathBuf},
 };
 
 use nix::fcntl::{Flock, FlockArg};
+use platform::durable::{Replacement, sync_directory};
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, Error, MonGroup, MonId, MonUuid, Result, Uuid};
 
@@ -186,7 +186,7 @@ impl DataFolder {
         }
         if new.exists() {
             fs::rename(&new, store)
-                .and_then(|()| File::open(path)?.sync_all())
+                .and_then(|()| sync_directory(path))
                 .map_err(|error| failed(&new, "rename", &error))?;
         }
         Ok(Self { path: path.to_owned(), owner, _lock: lock })
@@ -241,14 +241,8 @@ impl DataFolder {
 
     /// Writes the identity so that it is there whole or not at all, also after a crash.
     fn write(&self) -> Result<()> {
-        let replace = || {
-            let new = self.path.join(IDENTITY_FILE_NEW);
-            let mut file = File::create(&new)?;
-            file.write_all(serde_json::to_string_pretty(&self.owner)?.as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&new, self.path.join(IDENTITY_FILE))?;
-            File::open(&self.path)?.sync_all()
-        };
+        let (file, new) = (self.path.join(IDENTITY_FILE), self.path.join(IDENTITY_FILE_NEW));
+        let replace = || Replacement::of(&file).through(new).write(serde_json::to_string_pretty(&self.owner)?);
         replace().map_err(|error| failed(&self.path, "write monitor.json in", &error))
     }
 }

@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use client::Config;
+use platform::durable::Replacement;
 
 /// A file that begins with any other line belongs to the operator.
 const FIRST_LINE: &str = "# Generated from ika.toml. Delete this line to keep your own changes.";
@@ -28,7 +29,7 @@ pub fn write_ceph_conf(config: &Config) -> Result<PathBuf> {
     }
     match fs::read(&path) {
         Ok(stored) if stored == text.as_bytes() => return Ok(path),
-        // A crash can leave the file empty.
+        // Older releases do not sync the file, so a crash can leave it empty.
         Ok(stored) if !stored.is_empty() && !stored.starts_with(FIRST_LINE.as_bytes()) => return Ok(path),
         Err(error) if error.kind() != ErrorKind::NotFound => {
             return Err(error).with_context(|| format!("read {}", path.display()));
@@ -36,9 +37,7 @@ pub fn write_ceph_conf(config: &Config) -> Result<PathBuf> {
         _ => {}
     }
     let new = path.with_extension(format!("conf.{}", std::process::id()));
-    fs::write(&new, text)
-        .and_then(|()| fs::rename(&new, &path))
-        .with_context(|| format!("write {}", path.display()))?;
+    Replacement::of(&path).through(new).write(text).with_context(|| format!("write {}", path.display()))?;
     Ok(path)
 }
 

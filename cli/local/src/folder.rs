@@ -4,7 +4,6 @@ use std::{
     collections::BTreeMap,
     fmt,
     fs::{self, File, OpenOptions},
-    io::Write,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::mpsc::sync_channel,
@@ -13,6 +12,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use client::{ClusterKey, Config, ErrorKind};
+use platform::durable::{self, Replacement};
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, OsdId, Uuid};
 
@@ -667,24 +667,13 @@ fn write_file(path: &Path, file: &ClusterFile) -> Result<()> {
 }
 
 pub(crate) fn write_private(path: &Path, name: &str, content: impl AsRef<[u8]>) -> Result<()> {
-    use std::os::unix::fs::OpenOptionsExt;
-    let (new, name) = (path.join(format!("{name}.new")), path.join(name));
-    let mut out = OpenOptions::new()
-        .create(true)
-        .truncate(true)
-        .write(true)
-        .mode(0o600)
-        .open(&new)
-        .with_context(|| format!("write {}", new.display()))?;
-    out.write_all(content.as_ref()).with_context(|| format!("write {}", new.display()))?;
-    out.sync_all().with_context(|| format!("flush {}", new.display()))?;
-    fs::rename(&new, &name).with_context(|| format!("replace {}", name.display()))?;
-    sync_directory(path)
+    let file = path.join(name);
+    Replacement::of(&file).private().write(content).with_context(|| format!("write {}", file.display()))
 }
 
 /// Makes the creation, removal and renaming of a directory's entries durable.
 pub(crate) fn sync_directory(path: &Path) -> Result<()> {
-    File::open(path).and_then(|directory| directory.sync_all()).with_context(|| format!("flush {}", path.display()))
+    durable::sync_directory(path).with_context(|| format!("flush {}", path.display()))
 }
 
 pub(crate) fn random_bytes<const COUNT: usize>() -> Result<[u8; COUNT]> {

@@ -6,13 +6,12 @@
 use std::{
     collections::BTreeMap,
     fs,
-    io::ErrorKind,
-    os::unix::fs::symlink,
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context, Result, bail};
 use client::{Cluster, PublishedMap};
+use platform::durable::Replacement;
 use replies::{auth::KeyStatus, osd::NewOsd};
 use types::{Epoch, OsdId, Release, Uuid};
 
@@ -20,7 +19,6 @@ use crate::{
     AddedOsd, Folder, Medium, RunningProcess,
     added_osds::GROWING,
     devices::{Content, Survey, kernel_candidates},
-    folder::sync_directory,
     hosts::{enroll, link_directory},
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::query,
@@ -162,18 +160,9 @@ pub(crate) fn link_block(data: &Path, device: &Path) -> Result<()> {
     if fs::symlink_metadata(&block).is_ok_and(|file| !file.is_symlink()) {
         bail!("{} is not a symbolic link; move it away to use {}", block.display(), device.display());
     }
-    let new = data.join("block.new");
-    let link = || {
-        fs::create_dir_all(data)?;
-        match fs::remove_file(&new) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        symlink(device, &new)?;
-        fs::rename(&new, &block)
-    };
-    link().with_context(|| format!("link {} to {}", block.display(), device.display()))?;
-    sync_directory(data)
+    fs::create_dir_all(data)
+        .and_then(|()| Replacement::of(&block).link(device))
+        .with_context(|| format!("link {} to {}", block.display(), device.display()))
 }
 
 /// Whether the map's entry for this id is this host's OSD. After a purge, the id may belong to an OSD elsewhere.

@@ -7,9 +7,9 @@
 //! 2. A crash during a write leaves the old or the new file, and the file is durable before its keys are used.
 
 use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, Read, Write},
-    os::unix::fs::{MetadataExt, OpenOptionsExt},
+    fs::{self, File},
+    io::{self, Read},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -18,6 +18,7 @@ use std::{
 };
 
 use auth::{Capabilities, EntityKey, Keyring, KeyringEntry};
+use platform::durable::Replacement;
 use types::{EntityKind, EntityName, Error, Result};
 
 use crate::{ChangingKeys, ClusterKey, Credential, key_source::KeySource};
@@ -48,25 +49,13 @@ fn read_keyring(path: &Path) -> Result<Keyring> {
 
 /// Replaces the file, or the target of a link. A new file is private; an existing one keeps its owner and mode.
 fn write_keyring(path: &Path, keyring: &Keyring) -> Result<()> {
-    let write = || -> io::Result<()> {
-        let path = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-        let mut temporary = path.clone().into_os_string();
-        temporary.push(".new");
-        match fs::remove_file(&temporary) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-        if let Ok(old) = fs::metadata(&path) {
-            std::os::unix::fs::fchown(&file, Some(old.uid()), Some(old.gid()))?;
-            file.set_permissions(old.permissions())?;
-        }
-        file.write_all(keyring.to_text().as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&temporary, &path)?;
-        File::open(path.parent().unwrap_or(Path::new("/")))?.sync_all()
-    };
-    write().map_err(|error| Error::invalid(format!("write the keyring {}: {error}", path.display())))
+    let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let (owner, permissions) =
+        fs::metadata(&target).ok().map(|old| ((old.uid(), old.gid()), old.permissions())).unzip();
+    let replacement = Replacement::of(&target).private().owner(owner).permissions(permissions);
+    replacement
+        .write(keyring.to_text().as_bytes())
+        .map_err(|error| Error::invalid(format!("write the keyring {}: {error}", path.display())))
 }
 
 /// The cluster keys that a monitor holds after it has seen `agreed`; both lists are oldest first. `agreed` may be

@@ -12,6 +12,7 @@ use std::{
     sync::OnceLock,
 };
 
+use platform::durable::Replacement;
 use serde_json::{Value, json};
 
 use crate::clock::wall_clock_milliseconds;
@@ -69,10 +70,9 @@ fn write(folder: &Path, report: &Value) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
-    let name = report["timestamp_ms"].to_string();
-    let new = folder.join(format!("{name}.new"));
-    fs::write(&new, report.to_string())?;
-    fs::rename(new, folder.join(format!("{name}.{SUFFIX}")))
+    let path = folder.join(format!("{}.{SUFFIX}", report["timestamp_ms"]));
+    // Failover starts when the process exits, so the process must not wait for a failing disk.
+    Replacement::of(&path).without_sync().write(report.to_string())
 }
 
 /// Reports that the monitors do not have yet, the oldest first. Whoever has handed one over removes it.

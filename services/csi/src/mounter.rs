@@ -20,6 +20,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use platform::durable::Replacement;
 use prost::Message;
 use tokio::{task::JoinSet, time::MissedTickBehavior};
 use tonic::Code;
@@ -229,7 +230,7 @@ impl Mounter {
             }
             _ => {
                 let (file, part) = (self.state_file(&volume), self.state_file(&volume).with_extension("part"));
-                let written = fs::write(&part, staging.encode_to_vec()).and_then(|()| fs::rename(&part, &file));
+                let written = Replacement::of(&file).through(part).write(staging.encode_to_vec());
                 written.map_err(Fault::io(format!("write {}", file.display())))?;
             }
         }

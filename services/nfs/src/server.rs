@@ -1,9 +1,9 @@
 //! Keeps Ganesha running with the current exports.
 
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions},
-    io::{self, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    fs::{self, DirBuilder, File},
+    io,
+    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     pin::{Pin, pin},
     process::ExitStatus,
@@ -16,6 +16,7 @@ use std::{
 
 use anyhow::{Context, Result, anyhow, ensure};
 use client::Cluster;
+use platform::durable::Replacement;
 use serde_json::json;
 use telemetry::admin::{AdminDesk, Question};
 use tokio::{
@@ -67,13 +68,10 @@ fn check_name(what: &str, name: &str) -> Result<()> {
 /// What tells this server's sessions from those of servers with the same host name, now and in its previous run. A data
 /// directory without a server id gets `unique`.
 fn session_suffixes(data: &Path, unique: u64) -> io::Result<(String, String)> {
-    let (path, new) = (data.join("server-id"), data.join("server-id.new"));
+    let path = data.join("server-id");
     let had_none = !path.try_exists()?;
     if had_none {
-        fs::write(&new, format!("{unique}\n"))?;
-        File::open(&new)?.sync_all()?;
-        fs::rename(&new, &path)?;
-        File::open(data)?.sync_all()?;
+        Replacement::of(&path).write(format!("{unique}\n"))?;
     }
     let suffix = format!("@{}", fs::read_to_string(path)?.trim());
     let has_run_without = had_none && data.join("ganesha.conf").try_exists()?;
@@ -288,11 +286,7 @@ impl Server {
         let ceph_conf = ceph_conf(map.cluster, map.monitor_addresses(), records);
         for (name, text) in [("ceph.conf", &*ceph_conf), ("ganesha.conf", ganesha_conf)] {
             let path = self.settings.data.join(name);
-            let new = path.with_extension("new");
-            let file = OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&new);
-            let written =
-                file.and_then(|mut file| file.write_all(text.as_bytes())).and_then(|()| fs::rename(&new, &path));
-            written.with_context(|| format!("write {}", path.display()))?;
+            Replacement::of(&path).private().write(text).with_context(|| format!("write {}", path.display()))?;
         }
         Ok(())
     }

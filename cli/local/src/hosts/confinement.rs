@@ -5,10 +5,9 @@
 
 use std::{
     ffi::OsString,
-    fs::{self, OpenOptions},
-    io::{ErrorKind, Write},
+    fs,
     os::unix::{
-        fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, chown, fchown, lchown},
+        fs::{DirBuilderExt, MetadataExt, chown, lchown},
         process::CommandExt,
     },
     path::{Path, PathBuf},
@@ -17,12 +16,12 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use client::{Cluster, Config};
 use nix::unistd::User;
+use platform::durable::Replacement;
 use types::{EntityKind, EntityName};
 
 use super::{SYSTEM_DIRECTORY, systemd::service_user, uses_systemd};
 use crate::{
     Folder,
-    folder::sync_directory,
     plan::{Daemon, Role, run_arguments},
 };
 
@@ -139,21 +138,9 @@ fn write_owned(directory: &Path, name: &str, content: &[u8], owner: Option<&User
     if fs::symlink_metadata(&path).is_ok_and(is_same_kind) && fs::read(&path).is_ok_and(|stored| stored == content) {
         return Ok(());
     }
-    let write = || {
-        match fs::remove_file(&new) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let mut file = OpenOptions::new().create_new(true).write(true).mode(0o600).open(&new)?;
-        if let Some(owner) = owner {
-            fchown(&file, Some(owner.uid.as_raw()), Some(owner.gid.as_raw()))?;
-        }
-        file.write_all(content)?;
-        file.sync_all()?;
-        fs::rename(&new, &path)
-    };
-    write().with_context(|| format!("write {}", path.display()))?;
-    sync_directory(directory)
+    let owner = owner.map(|user| (user.uid.as_raw(), user.gid.as_raw()));
+    let replacement = Replacement::of(&path).through(new).private().owner(owner);
+    replacement.write(content).with_context(|| format!("write {}", path.display()))
 }
 
 /// Replaces this process with the named daemon, for the unit `ika@NAME.service`. Returns only on failure.

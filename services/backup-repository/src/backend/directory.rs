@@ -2,15 +2,16 @@
 
 use std::{
     fmt,
-    fs::{self, DirBuilder, File, OpenOptions},
-    io::{self, Read, Seek, SeekFrom, Write},
+    fs::{self, DirBuilder, File},
+    io::{self, Read, Seek, SeekFrom},
     ops::Range,
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
 };
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use platform::durable::{Replacement, sync_directory};
 use types::{Error, ErrorKind, Result};
 
 use super::{Backend, READ_BYTES_MAX};
@@ -57,25 +58,13 @@ impl Directory {
             let (temporary, parent) = (root.join(TEMPORARY).join(name), path.parent().unwrap_or(root));
             provide(root, &root.join(TEMPORARY))?;
             provide(root, parent)?;
-            let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-            let stored = file.write_all(&bytes).and_then(|()| file.sync_all()).and_then(|()| {
-                // Some file systems have no hard links, so only the absence of an existing file is checked there.
-                match (!replaces).then(|| fs::hard_link(&temporary, path)) {
-                    Some(Err(_)) if path.exists() => Err(io::ErrorKind::AlreadyExists.into()),
-                    Some(Ok(())) => Ok(()),
-                    _ => fs::rename(&temporary, path),
-                }
-            });
-            stored.and(unless_missing(fs::remove_file(&temporary)))?;
+            let file = Replacement::of(path).through(temporary).private();
+            if replaces { file.write(bytes) } else { file.write_if_absent(bytes) }?;
             // Another writer may have created a directory without having synced its parent yet.
-            parent.ancestors().take_while(|directory| directory.starts_with(root)).try_for_each(sync)
+            parent.ancestors().skip(1).take_while(|directory| directory.starts_with(root)).try_for_each(sync_directory)
         })
         .await
     }
-}
-
-fn sync(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
 }
 
 /// Creates a directory below `root`, but not `root` itself.
@@ -110,7 +99,7 @@ impl Backend for Directory {
             for name in ["data", "index", "keys", "locks", "snapshots"] {
                 provide(root, &root.join(name))?;
             }
-            root.parent().map_or(Ok(()), sync)
+            root.parent().map_or(Ok(()), sync_directory)
         })
         .await
     }
@@ -158,7 +147,7 @@ impl Backend for Directory {
 
     async fn remove(&self, path: &str) -> Result<()> {
         self.run("remove", path, |root, path| {
-            unless_missing(fs::remove_file(path))?.map_or(Ok(()), |()| sync(path.parent().unwrap_or(root)))
+            unless_missing(fs::remove_file(path))?.map_or(Ok(()), |()| sync_directory(path.parent().unwrap_or(root)))
         })
         .await
     }

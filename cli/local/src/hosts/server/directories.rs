@@ -11,13 +11,13 @@
 use std::{
     collections::BTreeMap,
     fs,
-    io::ErrorKind,
-    os::unix::fs::{MetadataExt, symlink},
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context, Result, bail, ensure};
 use nix::unistd::{AccessFlags, Uid, access};
+use platform::durable::Replacement;
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, OsdId, Uuid};
 
@@ -193,12 +193,8 @@ pub(crate) fn link_directory(folder: &Folder, osd: OsdId) -> Result<()> {
         return Ok(());
     }
     let new = folder.path().join("osd-link.new");
-    let replace = || {
-        fs::create_dir_all(&target)?;
-        fs::remove_file(&new).or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })?;
-        symlink(&target, &new)?;
-        fs::rename(&new, &link)
-    };
-    replace().with_context(|| format!("link {} to {}", link.display(), target.display()))?;
-    sync_directory(directory).and_then(|()| sync_directory(folder.path()))
+    fs::create_dir_all(&target)
+        .and_then(|()| Replacement::of(&link).through(new).link(&target))
+        .with_context(|| format!("link {} to {}", link.display(), target.display()))?;
+    sync_directory(directory)
 }
