@@ -8,16 +8,13 @@ use http_body_util::Full;
 use hyper::{Request, Response, body::Bytes, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use jobs::{Worker, WorkerSettings};
+use platform::listener::Acceptor;
 use serde_json::json;
 use telemetry::{
     MetricRegistry,
     admin::{AdminDesk, Question},
 };
-use tokio::{
-    net::TcpListener,
-    task::JoinSet,
-    time::{Instant, sleep_until, timeout},
-};
+use tokio::{net::TcpListener, time::timeout};
 
 use crate::{WorkerOptions, mirrors::MIRROR_JOB};
 
@@ -69,12 +66,9 @@ pub async fn run_worker(
 }
 
 async fn serve_metrics(listener: TcpListener, metrics: Arc<MetricRegistry>) {
-    let mut scrapes = JoinSet::new();
+    let acceptor = Acceptor::new(SCRAPES_MAX);
     loop {
-        let Ok((stream, _)) = listener.accept().await else {
-            sleep_until(Instant::now() + PATIENCE).await;
-            continue;
-        };
+        let ((stream, _), slot) = acceptor.next(|| listener.accept()).await;
         let metrics = Arc::clone(&metrics);
         let reply = service_fn(move |request: Request<_>| {
             let (status, body) =
@@ -86,12 +80,10 @@ async fn serve_metrics(listener: TcpListener, metrics: Arc<MetricRegistry>) {
                 response.body(Full::new(Bytes::from(body))).expect("the head is fixed"),
             ))
         });
-        scrapes.spawn(timeout(
-            PATIENCE,
-            http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), reply),
-        ));
-        if scrapes.len() >= SCRAPES_MAX {
-            scrapes.join_next().await;
-        }
+        tokio::spawn(async move {
+            let _slot = slot;
+            timeout(PATIENCE, http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), reply))
+                .await
+        });
     }
 }

@@ -1,6 +1,6 @@
 //! Connections in, answers out.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, time::Duration};
 
 use axum::Router;
 use hyper::{
@@ -12,16 +12,13 @@ use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
+use platform::listener::Acceptor;
 use socket2::SockRef;
-use telemetry::{
-    Counter,
-    clock::{boot_clock_now, instant_of},
-};
+use telemetry::Counter;
 use tls::Certificate;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpListener,
-    sync::Semaphore,
     task::JoinSet,
 };
 
@@ -31,8 +28,6 @@ const CONNECTIONS_MAX: usize = 256;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a client may leave sent data unread before the kernel closes its connection.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long nothing is accepted when the system refuses, for want of open files say.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves until the future is dropped; connections end with it. Those that end badly are counted.
 pub(crate) async fn serve(
@@ -41,22 +36,14 @@ pub(crate) async fn serve(
     router: Router,
     broken: Counter,
 ) -> std::convert::Infallible {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let slots = Acceptor::new(CONNECTIONS_MAX);
     let mut connections = JoinSet::new();
     if let Some(certificate) = certificate.clone() {
         connections.spawn(certificate.reload_on_change());
     }
     loop {
-        let place = Arc::clone(&places).acquire_owned().await.expect("the semaphore is never closed");
+        let ((stream, peer), slot) = slots.next(|| listener.accept()).await;
         while connections.try_join_next().is_some() {}
-        let (stream, peer) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep_until(instant_of(boot_clock_now() + ACCEPT_PAUSE).into()).await;
-                continue;
-            }
-        };
         // An event goes out when it is ready.
         if let Err(error) =
             stream.set_nodelay(true).and(SockRef::from(&stream).set_tcp_user_timeout(Some(SEND_TIMEOUT)))
@@ -75,7 +62,7 @@ pub(crate) async fn serve(
                 broken.increment();
                 tracing::debug!(%error, "a connection ended");
             }
-            drop(place);
+            drop(slot);
         });
     }
 }

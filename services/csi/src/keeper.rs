@@ -23,6 +23,7 @@ use nix::{
     poll::{PollFd, PollFlags, PollTimeout, poll},
     sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg},
 };
+use platform::listener::next_connection;
 use prost::Message;
 use tokio::{
     task::spawn_blocking,
@@ -108,8 +109,8 @@ struct Keeper {
 }
 
 impl Keeper {
-    async fn handle(&mut self, accepted: io::Result<tokio::net::UnixStream>) {
-        if let Err(error) = async { self.reply(accepted?.into_std()?).await }.await {
+    async fn handle(&mut self, accepted: tokio::net::UnixStream) {
+        if let Err(error) = async { self.reply(accepted.into_std()?).await }.await {
             tracing::warn!(%error, "cannot exchange the descriptors of a mount");
             sleep_until(Instant::now() + FAILURE_PAUSE).await;
         }
@@ -139,7 +140,7 @@ impl Keeper {
 
 /// Serves until `stop` is cancelled, and then until workers hold all mounts or [`HANDOVER_TIMEOUT`] has passed.
 pub(crate) async fn serve(socket: Socket, stop: &CancellationToken) {
-    let accept = async || socket.0.accept().await.map(|(stream, _)| stream);
+    let accept = async || next_connection(|| socket.0.accept()).await.0;
     let mut keeper = Keeper::default();
     while let Some(accepted) = stop.run_until_cancelled(accept()).await {
         keeper.handle(accepted).await;

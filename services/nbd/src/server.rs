@@ -3,16 +3,10 @@
 use std::{io, sync::Arc, time::Duration};
 
 use client::Cluster;
+use platform::listener::next_connection;
 use serde_json::json;
-use telemetry::{
-    admin::{AdminDesk, Question},
-    clock::{boot_clock_now, instant_of},
-};
-use tokio::{
-    sync::watch,
-    task::JoinSet,
-    time::{sleep_until, timeout},
-};
+use telemetry::admin::{AdminDesk, Question};
+use tokio::{sync::watch, task::JoinSet, time::timeout};
 
 use crate::{
     connection::negotiate,
@@ -29,8 +23,6 @@ const CONNECTIONS_MAX: usize = 256;
 const NEGOTIATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time for the requests in flight to finish, and for locks to be released, at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
-/// Pause after a failed accept, which usually means that the process is out of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// What a server offers.
 #[derive(Debug, Clone, Default)]
@@ -87,15 +79,9 @@ impl Server {
                         tracing::error!(%error, "a connection's task failed");
                     }
                 }
-                accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                    Ok(accepted) => {
-                        connections.spawn(Arc::clone(&self).serve_logged(accepted, stop.subscribe()));
-                    }
-                    Err(error) => {
-                        tracing::warn!(%error, "failed to accept a connection");
-                        sleep_until(instant_of(boot_clock_now() + ACCEPT_PAUSE).into()).await;
-                    }
-                },
+                accepted = next_connection(|| listener.accept()), if connections.len() < CONNECTIONS_MAX => {
+                    connections.spawn(Arc::clone(&self).serve_logged(accepted, stop.subscribe()));
+                }
             }
         }
         drop((listener, stop));

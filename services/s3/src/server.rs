@@ -10,6 +10,7 @@ use hyper_util::{
     rt::{TokioIo, TokioTimer},
     server::graceful::{GracefulShutdown, Watcher},
 };
+use platform::listener::Acceptor;
 use s3_http::socket::Socket;
 use s3_store::{memory::PRIVATE_BYTES, timers::within};
 use s3s::StdError;
@@ -17,7 +18,7 @@ use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
-    sync::{OwnedSemaphorePermit, Semaphore, oneshot},
+    sync::{OwnedSemaphorePermit, oneshot},
     task::JoinSet,
 };
 
@@ -35,8 +36,6 @@ const READERS_MAX: usize = 64;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Headers of one request. 2 KiB of user metadata can take several hundred.
 const HEADERS_MAX: usize = 500;
-/// The pause after a failed accept, which happens when the process has no file descriptor left.
-const ACCEPT_REST: Duration = Duration::from_millis(100);
 /// How long running requests may take when the gateway shuts down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -124,7 +123,7 @@ impl Server {
         Box::pin(async move {
             let pipeline = Arc::new(Pipeline::new(Arc::clone(&self.gateway), &self.options));
             let graceful = GracefulShutdown::new();
-            let slots = Arc::new(Semaphore::new(self.options.connections_max));
+            let acceptor = Acceptor::new(self.options.connections_max);
             // Dropping the set ends its tasks.
             let mut background = JoinSet::new();
             if let Some(listener) = metrics {
@@ -136,22 +135,12 @@ impl Server {
             self.gateway.storage.indexes.split_in_background();
             let (workers, mut running) = (self.gateway.start_workers(), self.gateway.storage.keep_alive());
             loop {
-                let accepted = async {
-                    let slot = Arc::clone(&slots).acquire_owned().await.expect("the semaphore is never closed");
-                    (listener.accept().await, slot)
-                };
                 tokio::select! {
                     _ = &mut stopped => break,
                     error = &mut running => return Err(error),
-                    (accepted, slot) = accepted => match accepted {
-                        Ok((stream, _)) => {
-                            tokio::spawn(self.clone().serve(stream, slot, Arc::clone(&pipeline), graceful.watcher()));
-                        }
-                        Err(error) => {
-                            tracing::warn!(%error, "cannot accept a connection");
-                            rest().await;
-                        }
-                    },
+                    ((stream, _), slot) = acceptor.next(|| listener.accept()) => {
+                        tokio::spawn(self.clone().serve(stream, slot, Arc::clone(&pipeline), graceful.watcher()));
+                    }
                 }
             }
             drop(listener);
@@ -216,23 +205,10 @@ async fn serve_http(
     Ok(watcher.watch(builder.serve_connection(TokioIo::new(stream), service)).await?)
 }
 
-/// Pauses after a failed accept.
-async fn rest() {
-    tokio::time::sleep_until(instant_of(boot_clock_now() + ACCEPT_REST).into()).await;
-}
-
 async fn serve_metrics(listener: TcpListener, gateway: Arc<Gateway>) {
-    let places = Arc::new(Semaphore::new(READERS_MAX));
+    let acceptor = Acceptor::new(READERS_MAX);
     loop {
-        let place = Arc::clone(&places).acquire_owned().await;
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection for metrics");
-                rest().await;
-                continue;
-            }
-        };
+        let ((stream, _), slot) = acceptor.next(|| listener.accept()).await;
         let gateway = Arc::clone(&gateway);
         tokio::spawn(async move {
             let service = service_fn(|request: hyper::Request<Incoming>| {
@@ -255,7 +231,7 @@ async fn serve_metrics(listener: TcpListener, gateway: Arc<Gateway>) {
             if let Err(error) = served {
                 gateway.note_broken(&error);
             }
-            drop(place);
+            drop(slot);
         });
     }
 }

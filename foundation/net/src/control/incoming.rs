@@ -16,11 +16,12 @@ use std::{
 };
 
 use futures::{Stream, stream::unfold};
+use platform::listener::next_connection;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
     task::JoinSet,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, timeout},
 };
 use tonic::transport::server::Connected;
 use types::EntityKind;
@@ -36,8 +37,6 @@ const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long whoever speaks the protocol may stay before he has proved who he is. Clients do that at once.
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to leave the kernel alone after it refused us a connection, for want of descriptors as a rule.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The state of a connection's peer, shared by the connection and all its requests.
 #[derive(Debug, Clone, Default)]
@@ -89,7 +88,7 @@ pub(super) fn incoming(
     slots: Arc<Slots>,
     visitors: Visitors,
 ) -> impl Stream<Item = io::Result<Connection>> {
-    let door = Door { listener, slots, visitors, beginning: JoinSet::new(), paused_until: None };
+    let door = Door { listener, slots, visitors, beginning: JoinSet::new() };
     unfold(door, |mut door| async move {
         let connection = door.next().await;
         Some((Ok(connection), door))
@@ -101,16 +100,15 @@ struct Door {
     slots: Arc<Slots>,
     visitors: Visitors,
     beginning: JoinSet<Option<Connection>>,
-    paused_until: Option<Instant>,
 }
 
 impl Door {
     async fn next(&mut self) -> Connection {
         loop {
-            let next = async {
+            let next = next_connection(|| async {
                 self.slots.room().await;
                 self.listener.accept().await
-            };
+            });
             tokio::select! {
                 biased;
                 Some(begun) = self.beginning.join_next() => {
@@ -118,15 +116,8 @@ impl Door {
                         return connection;
                     }
                 }
-                accepted = next, if self.paused_until.is_none() => match accepted {
-                    Ok((stream, _)) => drop(self.beginning.spawn(begin(stream, self.slots.take(), self.visitors.clone()))),
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot accept a connection");
-                        self.paused_until = Some(Instant::now() + ACCEPT_PAUSE);
-                    }
-                },
-                () = sleep_until(self.paused_until.unwrap_or_else(Instant::now)), if self.paused_until.is_some() => {
-                    self.paused_until = None;
+                (stream, _) = next => {
+                    self.beginning.spawn(begin(stream, self.slots.take(), self.visitors.clone()));
                 }
             }
         }

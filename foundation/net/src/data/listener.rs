@@ -2,10 +2,11 @@
 
 use std::{future, io, net::SocketAddr, sync::Arc, time::Duration};
 
+use platform::listener::next_connection;
 use tokio::{
     net::{TcpListener, UnixListener},
     task::JoinSet,
-    time::{Instant, sleep_until, timeout},
+    time::timeout,
 };
 use types::{Error, Result};
 
@@ -25,8 +26,6 @@ use crate::{
 
 /// How long a peer may take for its handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to leave the kernel alone after it refused us a connection, for want of descriptors as a rule.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// An address at which peers are accepted.
 #[derive(Debug)]
@@ -127,12 +126,11 @@ impl Listener {
 
     /// The next peer that proved itself. Dropping the future loses nothing.
     pub async fn accept(&mut self) -> Result<Session> {
-        let mut paused_until = None;
         loop {
-            let next = async {
+            let next = next_connection(|| async {
                 self.slots.room().await;
                 accept_one(&self.socket, self.local_socket.as_ref()).await
-            };
+            });
             tokio::select! {
                 biased;
                 Some(outcome) = self.handshakes.join_next() => match outcome {
@@ -140,19 +138,10 @@ impl Listener {
                     Ok(None) => {}
                     Err(error) => return Err(Error::internal(format!("a handshake stopped: {error}"))),
                 },
-                accepted = next, if paused_until.is_none() => match accepted {
-                    Ok((connection, address)) => {
-                        let (admission, visitors) = (self.admission.clone(), self.visitors.clone());
-                        let (slot, reception) = (self.slots.take(), self.reception.clone());
-                        self.handshakes.spawn(shake_hands(connection, slot, address, reception, admission, visitors));
-                    }
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot accept a connection");
-                        paused_until = Some(Instant::now() + ACCEPT_PAUSE);
-                    }
-                },
-                () = sleep_until(paused_until.unwrap_or_else(Instant::now)), if paused_until.is_some() => {
-                    paused_until = None;
+                (connection, address) = next => {
+                    let (admission, visitors) = (self.admission.clone(), self.visitors.clone());
+                    let (slot, reception) = (self.slots.take(), self.reception.clone());
+                    self.handshakes.spawn(shake_hands(connection, slot, address, reception, admission, visitors));
                 }
             }
         }
