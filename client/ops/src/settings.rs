@@ -56,5 +56,5 @@ impl Default for Settings {
 
 /// `first` doubled `times` times, at most `longest`.
 pub(crate) fn doubled(first: Duration, times: u32, longest: Duration) -> Duration {
-    first.saturating_mul(1u32.checked_shl(times.min(30)).unwrap_or(u32::MAX)).min(longest)
+    types::Backoff::new(first, longest).pause(times)
 }

@@ -10,22 +10,21 @@ use telemetry::{
     admin::AdminDesk,
     clock::{boot_clock_now, instant_of},
 };
-use types::{BootNonce, EntityName};
+use types::{Backoff, BootNonce, EntityName, Seed};
 use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
 
 use super::{Completion, POLL, POLL_LENGTH, Task};
 use crate::{run::random_number, shared_state::MONITORS_DEADLINE};
 
-/// The pause after a failure doubles from the first to the second of these.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(3);
+/// The pause after a failure.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(3));
 
 struct Agent {
     control: ControlClient,
     managers: ControlClient,
     desk: AdminDesk,
     id: CommandId,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 /// Executes the commands of `ika tell` for the daemon `entity`. Admin commands block, so run this on a thread of its own.
@@ -41,11 +40,10 @@ pub async fn serve_tells(config: &Config, entity: EntityName, desk: AdminDesk) -
         control,
         desk,
         id: CommandId { asker: nonce, sequence: 0 },
-        pause: PAUSE_MIN,
+        backoff: BACKOFF.with_jitter(Seed(nonce)),
     };
     loop {
-        tokio::time::sleep_until(instant_of(boot_clock_now() + agent.pause).into()).await;
-        agent.pause = (agent.pause * 2).min(PAUSE_MAX);
+        tokio::time::sleep_until(instant_of(boot_clock_now() + agent.backoff.next_pause()).into()).await;
         let Err(error) = agent.serve().await;
         tracing::debug!(%error, "cannot poll the active manager");
     }
@@ -70,7 +68,7 @@ impl Agent {
         loop {
             let request = self.request(POLL, std::mem::take(&mut input));
             let task = output(self.managers.call_at(address, request, POLL_LENGTH * 2).await?)?;
-            self.pause = PAUSE_MIN;
+            self.backoff.reset();
             if !task.is_empty() {
                 let Task { id, line } = parse(&task)?;
                 let completion = Completion { id, result: self.desk.answer(&line).map_err(|error| error.message) };

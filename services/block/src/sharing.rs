@@ -9,6 +9,7 @@ use client::{
     classes::rbd::{SHARER_PREFIX, SharingChange},
 };
 use futures::future::try_join_all;
+use types::Backoff;
 
 use crate::{
     location::{Location, call, list_omap, reserved},
@@ -52,20 +53,19 @@ impl Session {
     }
 
     async fn drain(&self, client: ClientId) -> Result<()> {
-        let mut delay = DRAIN_PAUSE_MIN;
+        let mut backoff = Backoff::new(DRAIN_PAUSE_MIN, POLL_INTERVAL);
         loop {
             self.check_open()?;
             let has_replied = self.ask(client, &Message::Release { owner: client }).await?.is_some();
             // A client that closes the image leaves first and unwatches second. It needs no fence.
             let is_present = has_replied || self.location.is_present(client).await?;
-            pause(delay).await;
+            pause(backoff.next_pause()).await;
             if !self.location.sharers().await?.contains(&client) {
                 return Ok(());
             }
             if !is_present {
                 return self.location.evict(client).await;
             }
-            delay = (delay * 2).min(POLL_INTERVAL);
         }
     }
 }

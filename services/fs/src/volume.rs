@@ -36,7 +36,7 @@ use tokio::{
     sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot},
     time::{Instant, sleep_until},
 };
-use types::{Error, Time};
+use types::{Backoff, Error, Time};
 
 pub use self::preloaded::PreloadedSnapshot;
 pub(crate) use self::{cache::Lease, io::Source, mirror::VALIDITY};
@@ -48,8 +48,7 @@ use crate::{
 };
 
 /// The first and the longest pause before a request is repeated for which the MDS had no slot.
-const RETRY_MIN: Duration = Duration::from_millis(5);
-const RETRY_MAX: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(500));
 
 pub(crate) struct Volume {
     id: u64,
@@ -254,7 +253,7 @@ impl Volume {
     /// Sends a request and waits for its reply, across reconnects and failovers. A change whose session is lost
     /// meanwhile fails with `EIO`, and may have been applied. An extension that the MDS lacks fails with `EOPNOTSUPP`.
     pub async fn call(&self, snapshot: u64, caller: &Credentials, operation: Operation) -> Result<Response> {
-        let (is_change, mut pause) = (is_change(&operation), RETRY_MIN);
+        let (is_change, mut backoff) = (is_change(&operation), BACKOFF);
         let _changing = self.follow_log(&operation).await?;
         loop {
             let mut permit = Some(Arc::clone(&self.slots).acquire_owned().await.map_err(|_| Errno::ENOTCONN)?);
@@ -278,8 +277,7 @@ impl Volume {
             match reply.await {
                 Ok(Ok(response)) if is_change => return Ok(response),
                 Ok(Err(TRY_LATER)) => {
-                    sleep_until(Instant::now() + pause).await;
-                    pause = RETRY_MAX.min(pause * 2);
+                    sleep_until(Instant::now() + backoff.next_pause()).await;
                     // The change may rely on a lock of the session.
                     if is_change && self.when_valid(|state| Ok(state.generation != generation)).await? {
                         return Err(Errno::EIO);

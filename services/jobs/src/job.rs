@@ -3,14 +3,15 @@
 #[cfg(test)]
 mod simulation;
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use types::{Error, Result};
+use types::{Backoff, Error, Result};
 
 const VERSION: u32 = 1;
 /// The pause after a first failure. It doubles up to the limit, and never exceeds the job's interval.
-const RETRY_FIRST_MS: u64 = 10_000;
-const RETRY_MAX_MS: u64 = 15 * 60_000;
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(15));
 /// A job is overdue when it is late by twice its interval, within these bounds.
 const GRACE_MIN_MS: u64 = 10_000;
 const GRACE_MAX_MS: u64 = 10 * 60_000;
@@ -264,7 +265,7 @@ impl Job {
             (self.last_success_ms, self.successes, self.failures) = (Some(now_ms), self.successes + 1, 0);
             self.retry_ms = 0;
         } else {
-            let pause_ms = (RETRY_FIRST_MS << self.failures.min(16)).min(RETRY_MAX_MS);
+            let pause_ms = BACKOFF.pause(self.failures).as_secs() * 1000;
             self.retry_ms = now_ms + pause_ms.min(interval_ms.unwrap_or(u64::MAX));
             self.failures = self.failures.saturating_add(1);
         }

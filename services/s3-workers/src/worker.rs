@@ -16,6 +16,7 @@ use s3_store::{
 use serde::Serialize;
 use telemetry::{CounterBy, MetricRegistry, clock::wall_clock_milliseconds};
 use tokio::{sync::watch, task::JoinSet};
+use types::{Backoff, Seed};
 
 /// The pause after a first failure. It doubles with each further failure in a row.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
@@ -73,8 +74,8 @@ impl Status {
             Ok(Progress::TaskFailed(error)) | Err(error) => {
                 (self.errors, self.consecutive_errors) = (self.errors + 1, earlier_errors.saturating_add(1));
                 (self.last_error, self.last_error_ms) = (Some(error.message), Some(wall_clock_milliseconds()));
-                let jitter = Duration::from_millis(random().unwrap_or(0) % 250);
-                ("backoff", Some((BACKOFF_MIN * 2_u32.saturating_pow(doublings)).min(BACKOFF_MAX) + jitter))
+                let backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX).with_jitter(Seed(random().unwrap_or(0)));
+                ("backoff", Some(backoff.pause(doublings)))
             }
         };
         self.state = state;
@@ -179,7 +180,7 @@ mod tests {
     async fn a_worker_backs_off_keeps_its_last_error_and_cannot_block_a_shutdown() {
         let statuses = Statuses::new(&MetricRegistry::new("test"));
         let supervisor = Supervisor::start(vec![Box::new(Flaky(0))], &statuses);
-        for (seconds, expected) in [(2, ("backoff", 2)), (4, ("backoff", 3)), (2, ("idle", 0)), (60, ("busy", 0))] {
+        for (seconds, expected) in [(2, ("backoff", 2)), (3, ("backoff", 3)), (3, ("idle", 0)), (60, ("busy", 0))] {
             pause(Duration::from_secs(seconds)).await;
             let status = &statuses.list()["flaky"];
             assert_eq!((status.state, status.consecutive_errors), expected);

@@ -21,6 +21,7 @@ use md5::{Digest, Md5};
 use s3_http::{head::header_text, payload::incomplete, xml::Element};
 use s3_policy::{element, text_element};
 use s3_store::{body::SINGLE_BYTES_MAX, timers::pause};
+use types::Backoff;
 
 use crate::{
     attributes::STORED_HEADERS,
@@ -36,6 +37,7 @@ const SOURCE_ETAG: &str = "x-amz-meta-ika-source-etag";
 const PART_BYTES: u64 = 1 << 30;
 const PARTS_MAX: u64 = 10_000;
 const ATTEMPTS_MAX: u32 = 5;
+pub(crate) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_millis(3200));
 
 /// The bucket to copy from.
 #[derive(Clone, Default)]
@@ -114,7 +116,7 @@ pub(crate) fn md5_in(text: &str) -> Option<[u8; 16]> {
 pub(crate) async fn with_retries<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
     for number in 1..ATTEMPTS_MAX {
         match attempt().await {
-            Err(error) if error.kind == ErrorKind::Retry => pause(Duration::from_millis(100 << number)).await,
+            Err(error) if error.kind == ErrorKind::Retry => pause(BACKOFF.pause(number - 1)).await,
             outcome => return outcome,
         }
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use anyhow::{Result, bail};
 use telemetry::clock::boot_clock_now;
-use types::Time;
+use types::{Backoff, Time};
 
 use super::agent::{Repeating, is_leaving_maintenance, is_monitor_created, managed};
 use crate::{
@@ -19,39 +19,39 @@ use crate::{
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-const DELAY_MIN: Duration = Duration::from_secs(1);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), DELAY_MAX);
 /// The longest delay between two starts. A daemon that runs twice as long has its delay reset.
 const DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// The last start of a daemon, and the time that must pass before the next.
+/// The last start of a daemon, and the number of quick restarts in a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Backoff {
+struct LastStart {
     started: Time,
-    delay: Duration,
+    restarts: u32,
 }
 
-impl Backoff {
+impl LastStart {
     /// The state after a start at `now`, or `None` if that is too early.
     fn try_start(last: Option<Self>, now: Time) -> Option<Self> {
-        let delay = match last {
-            Some(last) if now.since(last.started) < last.delay => return None,
-            Some(last) if now.since(last.started) < 2 * DELAY_MAX => (2 * last.delay).min(DELAY_MAX),
-            _ => DELAY_MIN,
+        let restarts = match last {
+            Some(last) if now.since(last.started) < BACKOFF.pause(last.restarts) => return None,
+            Some(last) if now.since(last.started) < 2 * DELAY_MAX => last.restarts.saturating_add(1),
+            _ => 0,
         };
-        Some(Self { started: now, delay })
+        Some(Self { started: now, restarts })
     }
 }
 
 /// It never returns.
 pub(super) async fn supervise(data: &Path, program: &Path) {
-    let (mut repeating, mut backoffs) = (Repeating::new("supervise the daemons", CHECK_INTERVAL), BTreeMap::new());
+    let (mut repeating, mut starts) = (Repeating::new("supervise the daemons", CHECK_INTERVAL), BTreeMap::new());
     loop {
         repeating.tick().await;
-        repeating.finish(check(data, program, &mut backoffs).await);
+        repeating.finish(check(data, program, &mut starts).await);
     }
 }
 
-async fn check(data: &Path, program: &Path, backoffs: &mut BTreeMap<String, Backoff>) -> Result<()> {
+async fn check(data: &Path, program: &Path, starts: &mut BTreeMap<String, LastStart>) -> Result<()> {
     let seen = Folder::snapshot(data)?;
     if !managed(&seen)?.state.runs_daemons() && !is_leaving_maintenance(&seen) {
         return stop_selected(&seen, |name| name != Daemon::agent().name).await.map(drop);
@@ -60,14 +60,14 @@ async fn check(data: &Path, program: &Path, backoffs: &mut BTreeMap<String, Back
         if !should_start(&seen, &daemon)? {
             continue;
         }
-        let Some(backoff) = Backoff::try_start(backoffs.get(&daemon.name).copied(), boot_clock_now()) else { continue };
+        let Some(last) = LastStart::try_start(starts.get(&daemon.name).copied(), boot_clock_now()) else { continue };
         match start(&seen, program, &daemon).await {
             // A command is changing the host.
             Err(error) if error.is::<Locked>() => return Ok(()),
             Err(error) => tracing::warn!("cannot start {}: {error:#}", daemon.name),
             Ok(()) => {}
         }
-        backoffs.insert(daemon.name, backoff);
+        starts.insert(daemon.name, last);
     }
     Ok(())
 }
@@ -118,8 +118,8 @@ mod tests {
     fn restarts_slow_down_and_recover_after_a_long_run() {
         let (mut last, mut starts) = (None, Vec::new());
         for second in (0..200).chain(1000..1002) {
-            if let Some(backoff) = Backoff::try_start(last, Time::ZERO + Duration::from_secs(second)) {
-                last = Some(backoff);
+            if let Some(start) = LastStart::try_start(last, Time::ZERO + Duration::from_secs(second)) {
+                last = Some(start);
                 starts.push(second);
             }
         }

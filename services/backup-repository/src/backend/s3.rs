@@ -19,7 +19,7 @@ use s3_http::{
     xml::Element,
 };
 use tokio::time::{Instant, sleep_until};
-use types::{Error, ErrorCode, ErrorKind, Result};
+use types::{Backoff, Error, ErrorCode, ErrorKind, Result, Seed};
 
 use super::{Backend, READ_BYTES_MAX};
 use crate::{Id, cipher::random, repository::blocking};
@@ -135,10 +135,11 @@ impl S3 {
             if attempts >= if self.has_replied.load(Ordering::Relaxed) { ATTEMPTS_MAX } else { FIRST_ATTEMPTS_MAX } {
                 break error.context(format!("gave up after {attempts} attempts"));
             }
-            let pause = self.settings.first_pause * (1 << (attempts - 1).min(DOUBLINGS_MAX));
-            let jitter = pause * u32::from(random::<1>()?[0]) / 256;
+            // Jitter takes off up to a quarter, which leaves at least `first_pause`.
+            let (first, seed) = (self.settings.first_pause * 4 / 3, Seed(u64::from_le_bytes(random()?)));
+            let pause = Backoff::new(first, first * (1 << DOUBLINGS_MAX)).with_jitter(seed).pause(attempts - 1);
             tracing::info!(%error, attempts, "repeating a request to the remote");
-            sleep_until(Instant::now() + pause + jitter).await;
+            sleep_until(Instant::now() + pause).await;
         };
         Err(error.context(format!("{} {self}/{}", call.method, call.path.unwrap_or_default())))
     }

@@ -7,12 +7,12 @@ use mds_state::{
     protocol::{Operation, Outcome},
 };
 use tokio::time::timeout;
+use types::Backoff;
 
 use crate::{FileSystem, Handle, Result, mount::OpenFile};
 
 /// The first and the longest pause before a blocked lock is requested again.
-const PAUSE_MIN: Duration = Duration::from_millis(2);
-const PAUSE_MAX: Duration = Duration::from_millis(100);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
 /// The end of a lock that reaches to the end of the file, as Linux reports it.
 const END: u64 = i64::MAX.cast_unsigned();
 
@@ -108,12 +108,14 @@ impl FileSystem {
         wait_until: Option<impl Future<Output = ()>>,
     ) -> Result<()> {
         let Some(interrupted) = wait_until else { return self.try_lock(file, lock, is_flock).await };
-        let (mut interrupted, mut pause) = (pin!(interrupted), PAUSE_MIN);
+        let (mut interrupted, mut backoff) = (pin!(interrupted), BACKOFF);
         loop {
             match self.try_lock(file, lock, is_flock).await {
-                Err(Errno::EAGAIN) if timeout(pause, &mut interrupted).await.is_ok() => return Err(Errno::EINTR),
-                Err(Errno::EAGAIN) => pause = PAUSE_MAX.min(pause * 2),
+                Err(Errno::EAGAIN) => {}
                 result => return result,
+            }
+            if timeout(backoff.next_pause(), &mut interrupted).await.is_ok() {
+                return Err(Errno::EINTR);
             }
         }
     }

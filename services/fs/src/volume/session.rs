@@ -8,7 +8,7 @@ use mds_state::{
     protocol::{Claim, ClientMessage, Hello, Identity, Level, SLOTS, ServerMessage},
 };
 use tokio::time::{Instant, sleep_until, timeout};
-use types::{Error, ErrorCode, ErrorKind, Time};
+use types::{Backoff, Error, ErrorCode, ErrorKind, Time};
 
 use super::{State, Volume, is_change};
 use crate::{
@@ -17,8 +17,7 @@ use crate::{
 };
 
 /// The first and the longest pause between attempts to connect.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(320);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(320));
 const TICK: Duration = Duration::from_millis(100);
 /// Renewals per session timeout.
 const RENEWALS: u32 = 10;
@@ -33,7 +32,7 @@ fn is_final(error: &Error) -> bool {
 
 impl Volume {
     pub(super) async fn keep_session(self: Arc<Self>) {
-        let (mut attempt, mut pause) = (0, PAUSE_MIN);
+        let (mut attempt, mut backoff) = (0, BACKOFF);
         loop {
             attempt += 1;
             let generation = self.lock().generation;
@@ -49,7 +48,7 @@ impl Volume {
             match connected {
                 Ok((attachment, connection)) => {
                     if self.converse(generation, attempt, attachment.client(), connection).await {
-                        pause = PAUSE_MIN;
+                        backoff.reset();
                     }
                 }
                 Err(error) if error.code() == Some(ErrorCode::Blocklisted) => self.lose_session(&mut self.lock()),
@@ -58,8 +57,7 @@ impl Volume {
                 }
                 Err(error) => tracing::debug!(volume = self.id, %error, "cannot connect to the MDS"),
             }
-            sleep_until(Instant::now() + pause).await;
-            pause = PAUSE_MAX.min(pause * 2);
+            sleep_until(Instant::now() + backoff.next_pause()).await;
         }
     }
 

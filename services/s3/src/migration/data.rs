@@ -1,9 +1,6 @@
 //! Reads the bytes of one version from the source, and verifies them.
 
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use client::{Error, ErrorKind, Result};
@@ -52,8 +49,8 @@ impl Download {
         while self.offset < self.listed.size {
             match self.attempt().await {
                 Err(error) if error.kind == ErrorKind::Retry && failures < FAILURES_MAX => {
+                    pause(crate::import::BACKOFF.pause(failures)).await;
                     failures += 1;
-                    pause(Duration::from_millis(100 << failures)).await;
                 }
                 bytes => return Ok(Some((bytes?, self))),
             }
