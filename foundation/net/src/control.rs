@@ -14,4 +14,6 @@ mod server;
 mod sessions;
 
 pub use client::{ControlClient, MapStream};
+#[doc(hidden)]
+pub use codec::RawCodec;
 pub use server::{ControlHandler, ControlPeer, ControlServer};

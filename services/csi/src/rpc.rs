@@ -11,7 +11,8 @@ use std::{
     time::Duration,
 };
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
+use client::RawCodec;
 use prost::Message;
 use tokio::net::UnixListener;
 use tokio_stream::wrappers::UnixListenerStream;
@@ -19,7 +20,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::{
     Code, Request, Response, Status,
     body::Body,
-    codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
     codegen::{BoxFuture, Service, http},
     server::{Grpc, UnaryService},
     transport::{Endpoint, Server},
@@ -116,7 +116,7 @@ impl Service<http::Request<Body>> for Router {
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let call = Call { handler: Arc::clone(&self.0), method: request.uri().path().to_owned() };
         Box::pin(async move {
-            Ok(Grpc::new(RawCodec).max_decoding_message_size(REQUEST_BYTES_MAX).unary(call, request).await)
+            Ok(Grpc::new(RawCodec::default()).max_decoding_message_size(REQUEST_BYTES_MAX).unary(call, request).await)
         })
     }
 }
@@ -176,45 +176,7 @@ impl Client {
         let mut grpc = tonic::client::Grpc::new(endpoint.connect().await.map_err(unreachable)?);
         grpc.ready().await.map_err(unreachable)?;
         let path = method.parse().map_err(|_| unknown_method(method))?;
-        let reply = grpc.unary(Request::new(Bytes::from(request.encode_to_vec())), path, RawCodec).await;
+        let reply = grpc.unary(Request::new(Bytes::from(request.encode_to_vec())), path, RawCodec::default()).await;
         decode(reply.map_err(|status| Fault::new(status.code(), status.message()))?.into_inner())
-    }
-}
-
-/// Leaves messages encoded, so that one router serves every method.
-#[derive(Debug, Clone, Copy)]
-struct RawCodec;
-
-impl Codec for RawCodec {
-    type Encode = Bytes;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for RawCodec {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn encode(&mut self, item: Bytes, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.put(item);
-        Ok(())
-    }
-}
-
-impl Decoder for RawCodec {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
     }
 }

@@ -12,8 +12,10 @@ pub(super) const PROVE: &str = "/ika.control.v1.Control/Prove";
 pub(super) const CALL: &str = "/ika.control.v1.Control/Call";
 pub(super) const SUBSCRIBE: &str = "/ika.control.v1.Control/Subscribe";
 
+/// A gRPC codec that leaves messages encoded, so that one router serves every method.
 #[derive(Debug, Default, Clone, Copy)]
-pub(super) struct RawCodec;
+#[non_exhaustive]
+pub struct RawCodec;
 
 impl Codec for RawCodec {
     type Encode = Bytes;
