@@ -7,11 +7,10 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use client::{ClientId, Cluster, Comparison, Error, ErrorKind, Object, Result};
 use serde_json::{Value, json};
-use types::Release;
+use types::{JOBS_POOL, Release};
 
 use crate::{Definition, Event, Job};
 
-const POOL: &str = ".jobs";
 const DEADLINES_KEY: &str = "jobs/deadlines";
 /// Every worker reads all records at each poll.
 const JOBS_MAX: usize = 1000;
@@ -72,10 +71,10 @@ impl Jobs {
 
     /// Fails with `NotFound` before the first job.
     async fn object(&self) -> Result<Object> {
-        if !self.cluster.map().pools.values().any(|pool| pool.name == POOL) {
+        if !self.cluster.map().pools.values().any(|pool| pool.name == JOBS_POOL) {
             return Err(Error::not_found("the cluster has no jobs"));
         }
-        Ok(self.cluster.pool(POOL).await?.using_reserve().object("jobs"))
+        Ok(self.cluster.pool(JOBS_POOL).await?.using_reserve().object("jobs"))
     }
 
     /// All jobs by name. A record that cannot be decoded is listed with its error.
@@ -161,10 +160,12 @@ impl Jobs {
 
     async fn provide_pool(&self) -> Result<()> {
         if self.object().await.is_err() {
-            self.cluster.command_line(&["osd", "pool", "create", POOL, "1", "--autoscale-mode", "off"], "").await?;
+            self.cluster
+                .command_line(&["osd", "pool", "create", JOBS_POOL, "1", "--autoscale-mode", "off"], "")
+                .await?;
         }
-        self.cluster.command_line(&["osd", "pool", "application", "enable", POOL, "jobs"], "").await?;
-        self.cluster.wait_for(|map| map.pools.values().any(|pool| pool.name == POOL)).await.map(drop)
+        self.cluster.command_line(&["osd", "pool", "application", "enable", JOBS_POOL, "jobs"], "").await?;
+        self.cluster.wait_for(|map| map.pools.values().any(|pool| pool.name == JOBS_POOL)).await.map(drop)
     }
 
     /// Applies an operator's event, and updates the health check.

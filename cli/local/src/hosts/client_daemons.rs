@@ -6,6 +6,7 @@
 use anyhow::{Context, Result};
 use client::{Cluster, ErrorKind};
 use replies::auth::Entity;
+use types::JOBS_POOL;
 
 use super::{Managed, agent::managed, cluster_key::monitor_config, confinement::store_key};
 use crate::{
@@ -14,9 +15,6 @@ use crate::{
     plan::{Daemon, Role},
     stop::stop_selected,
 };
-
-/// It appears with the cluster's first job.
-const JOBS_POOL: &str = ".jobs";
 
 fn key_name(server: &Daemon) -> String {
     format!("host/{}/{}-key", server.id, server.role.name())

@@ -11,7 +11,7 @@ use std::{
 use auth::{OsdCapabilities, Permissions, Service};
 use map::{ClusterMap, Pool, fs::FsMap};
 use replies::pool::PoolUse;
-use types::{EntityName, Error, ErrorCode, PoolId, Release, Result, Time};
+use types::{EntityName, Error, ErrorCode, JOBS_POOL, PoolId, Release, Result, Time};
 use wire::CommandAnswer;
 
 use super::{
@@ -36,8 +36,6 @@ const ANNOUNCEMENTS_MAX: usize = 65_536;
 const POOLS_MAX: usize = 256;
 /// Gateways find these pools by name. The first holds the buckets and users.
 const S3_POOLS: [&str; 3] = [".s3.meta", ".s3.index", ".s3.data"];
-/// Holds the schedules and the state of backups, mirrors and migrations.
-const JOBS_POOL: &str = ".jobs";
 
 #[derive(Debug, Clone)]
 struct Announced {
