@@ -96,6 +96,19 @@ pub enum Step {
 }
 
 impl Step {
+    /// The count and the type id of a `choose`, `chooseleaf` or `choosemsr` step.
+    #[must_use]
+    pub fn choice(&self) -> Option<(i32, i32)> {
+        match *self {
+            Self::ChooseFirstN { count, type_id }
+            | Self::ChooseIndep { count, type_id }
+            | Self::ChooseLeafFirstN { count, type_id }
+            | Self::ChooseLeafIndep { count, type_id }
+            | Self::ChooseMsr { count, type_id } => Some((count, type_id)),
+            _ => None,
+        }
+    }
+
     /// The step of these three stored numbers.
     #[must_use]
     pub fn from_stored(operation: u32, first: i32, second: i32) -> Self {
@@ -159,4 +172,17 @@ pub struct Rule {
     pub min_size: u8,
     /// The largest pool size that the rule was meant for; only stored.
     pub max_size: u8,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_choose_steps_have_a_choice() {
+        for operation in 0..20 {
+            let expected = [2, 3, 6, 7, 16].contains(&operation).then_some((3, 1));
+            assert_eq!(Step::from_stored(operation, 3, 1).choice(), expected, "{operation}");
+        }
+    }
 }

@@ -45,12 +45,7 @@ fn failure_domains(map: &ClusterMap, pool: &Pool) -> (Vec<Vec<(OsdId, u128)>>, u
     for step in map.crush.rule(pool.crush_rule).into_iter().flat_map(|rule| &rule.steps) {
         match *step {
             Step::Take { item } => roots.push(item),
-            Step::ChooseFirstN { count, type_id }
-            | Step::ChooseIndep { count, type_id }
-            | Step::ChooseLeafFirstN { count, type_id }
-            | Step::ChooseLeafIndep { count, type_id }
-            | Step::ChooseMsr { count, type_id } => choices.push((count, type_id)),
-            _ => {}
+            _ => choices.extend(step.choice()),
         }
     }
     let (domain_type, shards_max) = match (&roots[..], &choices[..]) {

@@ -126,12 +126,7 @@ impl Domains {
             match *step {
                 Step::Take { item } => takes.push(item),
                 Step::Emit => emits += 1,
-                Step::ChooseFirstN { type_id, .. }
-                | Step::ChooseIndep { type_id, .. }
-                | Step::ChooseLeafFirstN { type_id, .. }
-                | Step::ChooseLeafIndep { type_id, .. }
-                | Step::ChooseMsr { type_id, .. } => types.push(type_id),
-                _ => {}
+                _ => types.extend(step.choice().map(|(_, type_id)| type_id)),
             }
         }
         let [root] = takes.as_slice() else { return None };

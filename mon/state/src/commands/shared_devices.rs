@@ -107,17 +107,11 @@ impl<'c> Rules<'c> {
     fn choices_max(&mut self, block: &[Step], size: u32, osds: &[OsdId]) -> usize {
         let (mut root, mut choices) = (None, Vec::new());
         for step in block {
-            match *step {
-                Step::Take { item } => (root, choices) = (Some(item), Vec::new()),
-                Step::ChooseFirstN { count, type_id }
-                | Step::ChooseIndep { count, type_id }
-                | Step::ChooseLeafFirstN { count, type_id }
-                | Step::ChooseLeafIndep { count, type_id }
-                | Step::ChooseMsr { count, type_id } => {
-                    let count = if count > 0 { i64::from(count) } else { i64::from(size) + i64::from(count) };
-                    choices.push((count, type_id));
-                }
-                _ => {}
+            if let Step::Take { item } = *step {
+                (root, choices) = (Some(item), Vec::new());
+            } else if let Some((count, type_id)) = step.choice() {
+                let count = if count > 0 { i64::from(count) } else { i64::from(size) + i64::from(count) };
+                choices.push((count, type_id));
             }
         }
         let (Some(root), crush) = (root, self.crush) else { return 0 };

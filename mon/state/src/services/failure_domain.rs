@@ -88,14 +88,7 @@ impl Wish {
 /// What the pool's rule keeps copies apart by: the type that it chooses different ones of.
 pub(crate) fn of_rule<'m>(map: &'m ClusterMap, pool: &Pool) -> Option<&'m str> {
     let rule = map.crush.rule(pool.crush_rule)?;
-    let type_id = rule.steps.iter().find_map(|step| match step {
-        Step::ChooseFirstN { type_id, .. }
-        | Step::ChooseIndep { type_id, .. }
-        | Step::ChooseLeafFirstN { type_id, .. }
-        | Step::ChooseLeafIndep { type_id, .. }
-        | Step::ChooseMsr { type_id, .. } => Some(*type_id),
-        _ => None,
-    })?;
+    let (_, type_id) = rule.steps.iter().find_map(Step::choice)?;
     map.crush.type_name(type_id)
 }
 

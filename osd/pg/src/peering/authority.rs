@@ -133,14 +133,7 @@ impl PeeringHandler<'_> {
 
     fn share_host_against_rule(&self, one: PeerId, other: PeerId) -> bool {
         let map = &self.view.map;
-        let chooses_osds = |step: &Step| match *step {
-            Step::ChooseFirstN { count, type_id }
-            | Step::ChooseIndep { count, type_id }
-            | Step::ChooseLeafFirstN { count, type_id }
-            | Step::ChooseLeafIndep { count, type_id }
-            | Step::ChooseMsr { count, type_id } => type_id == 0 && count != 1,
-            _ => false,
-        };
+        let chooses_osds = |step: &Step| step.choice().is_some_and(|(count, type_id)| type_id == 0 && count != 1);
         let rule = map.pools.get(&self.view.pg.pool).and_then(|pool| map.crush.rule(pool.crush_rule));
         let host = |peer: PeerId| map.crush.parent_of(peer.osd.0.cast_signed());
         rule.is_some_and(|rule| !rule.steps.iter().any(chooses_osds))
