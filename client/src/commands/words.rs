@@ -4,12 +4,10 @@
 //! the reserved argument `argv`. Monitors of the first release do not know `argv`; for them, [`by_name`] turns every
 //! word into a named argument.
 
-use serde::Deserialize;
+use replies::commands::{ARGV, Argument, BindError, Description, Syntax, find};
 use types::{Error, ErrorKind};
 
 use super::CommandArguments;
-
-const ARGV: &str = "argv";
 
 /// The prefix and the arguments of the request for `words`.
 pub(super) fn encode(words: &[&str]) -> (String, CommandArguments) {
@@ -30,63 +28,21 @@ pub(super) fn is_argv_refused(error: &Error) -> bool {
     error.kind == ErrorKind::Invalid && error.message.contains("` has no argument `argv`: ")
 }
 
-/// An entry of `get_command_descriptions`.
-#[derive(Debug, Deserialize)]
-pub(super) struct Description {
-    prefix: String,
-    arguments: Vec<Argument>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Argument {
-    name: String,
-    #[serde(rename = "type")]
-    kind: String,
-    required: bool,
-    #[serde(default)]
-    repeated: bool,
-    #[serde(default)]
-    choices: Vec<String>,
-}
-
 /// The request for `words` with all arguments given by name.
 pub(super) fn by_name(commands: &[Description], words: &[&str]) -> Result<(String, CommandArguments), Error> {
-    let matching = commands.iter().filter(|command| words.starts_with(&command.prefix.split(' ').collect::<Vec<_>>()));
-    let command = matching.max_by_key(|command| command.prefix.len());
+    let command = find(commands, |command| &command.prefix, words);
     let command = command.ok_or_else(|| Error::invalid(format!("unknown command `{}`", words.join(" "))))?;
-    let unexpected = |word: &str| Error::invalid(format!("unexpected argument `{word}` for `{}`", command.prefix));
-    let mut named = CommandArguments::new();
-    let mut words = words.iter().copied().skip(command.prefix.split(' ').count());
-    let mut has_options = true;
-    while let Some(word) = words.next() {
-        match word.strip_prefix("--").filter(|_| has_options) {
-            Some("") => has_options = false,
-            Some(option) => {
-                let (name, value) = option.split_once('=').map_or((option, None), |(name, value)| (name, Some(value)));
-                let name = name.replace('-', "_");
-                let argument = command.arguments.iter().find(|known| known.name == name);
-                let argument = argument.ok_or_else(|| unexpected(word))?;
-                let value = match value {
-                    Some(value) => value,
-                    None if argument.kind == "confirm" => "true",
-                    None if argument.choices == [name.as_str()] => &argument.name,
-                    None => words.next().ok_or_else(|| Error::invalid(format!("option {word} requires a value")))?,
-                };
-                named.insert(name, value.to_owned());
-            }
-            None => {
-                let is_open = |known: &&Argument| known.repeated || !named.contains_key(&known.name);
-                let argument = command.arguments.iter().filter(|known| known.kind != "confirm").find(is_open);
-                let name = &argument.ok_or_else(|| unexpected(word))?.name;
-                // `caps` is the only list in the first release that understands quotes.
-                let quoted = || format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\""));
-                let word = if name == "caps" { quoted() } else { word.to_owned() };
-                named.entry(name.clone()).and_modify(|text| *text = format!("{text} {word}")).or_insert(word);
-            }
+    let mut named = command.bind(words, Syntax::Exact).map_err(|BindError { word, option, .. }| {
+        Error::invalid(match option.and_then(|name| command.argument(name)) {
+            Some(_) => format!("option {word} requires a value"),
+            None => format!("unexpected argument `{word}` for `{}`", command.prefix),
+        })
+    })?;
+    for (name, text) in &mut named {
+        if text.is_empty() && command.argument(name).is_some_and(Argument::is_flag) {
+            text.push_str("true");
         }
     }
-    let is_required = |name: &str| command.arguments.iter().any(|known| known.name == name && known.required);
-    named.retain(|name, value| !value.is_empty() || is_required(name));
     Ok((command.prefix.clone(), named))
 }
 

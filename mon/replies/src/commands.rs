@@ -1,6 +1,10 @@
-//! The monitors' command table.
+//! The monitors' command table, and the binder that assigns the words of a command line to a command's arguments.
+
+mod binder;
 
 use serde::{Deserialize, Serialize};
+
+pub use binder::{ARGV, BindError, Syntax, find, list_item};
 
 /// A row of `get_command_descriptions`. Release 1 lacks `module`, `perm` and `dry_run`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

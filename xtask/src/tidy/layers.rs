@@ -70,6 +70,7 @@ const TABLE: &[Row] = &[
             "ika-auth",
             "ika-map",
             "ika-wire",
+            "ika-replies",
             "ika-osd-classes",
             "ika-client-ops",
             "ika-net",

@@ -1,7 +1,7 @@
 //! Translates between Ceph's JSON for commands and the monitors' requests and replies.
 
 use client::{CommandArguments, CommandReply, Error, Result};
-use replies::commands::Description;
+use replies::commands::{Description, list_item};
 use serde_json::{Map, Value, json};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,11 +32,13 @@ impl Request {
     pub fn parse(text: &[u8]) -> Result<Self> {
         let invalid = |error| Error::invalid(format!("invalid command: expected a JSON object: {error}"));
         let fields: Map<String, Value> = serde_json::from_slice(text).map_err(invalid)?;
+        let command = fields.get("prefix").filter(|value| !value.is_null()).map(|value| argument("", "prefix", value));
+        let command = command.transpose()?.unwrap_or_default();
         // `target` routes the command within Ceph, and `width` is the size of the caller's terminal.
         let given =
             fields.iter().filter(|(name, value)| !value.is_null() && !matches!(name.as_str(), "target" | "width"));
         let mut arguments = given
-            .map(|(name, value)| Ok((name.clone(), argument(name, value)?)))
+            .map(|(name, value)| Ok((name.clone(), argument(&command, name, value)?)))
             .collect::<Result<CommandArguments>>()?;
         let prefix =
             arguments.remove("prefix").ok_or_else(|| Error::invalid("invalid command: `prefix` is missing"))?;
@@ -98,18 +100,15 @@ fn with_nonces(dump: &[u8]) -> Option<Value> {
 }
 
 /// The monitors take every argument as text, and a list as words.
-fn argument(name: &str, value: &Value) -> Result<String> {
+fn argument(command: &str, name: &str, value: &Value) -> Result<String> {
     let scalar = |value: &Value| match value {
         Value::String(text) => Ok(text.clone()),
         Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
         _ => Err(Error::invalid(format!("invalid `{name}`: expected a string, a number, a boolean or a list of them"))),
     };
     let Value::Array(items) = value else { return scalar(value) };
-    let mut words = items.iter().map(scalar).collect::<Result<Vec<_>>>()?;
-    if name == "caps" {
-        words = words.iter().map(|word| format!("\"{}\"", word.replace('\\', "\\\\").replace('"', "\\\""))).collect();
-    }
-    Ok(words.join(" "))
+    let words = items.iter().map(|item| Ok(list_item(command, name, &scalar(item)?)));
+    Ok(words.collect::<Result<Vec<_>>>()?.join(" "))
 }
 
 /// A command in the form that the `ceph` command parses. The monitors validate the values, so most are strings.
@@ -143,11 +142,17 @@ mod tests {
 
     #[test]
     fn arguments_become_text_and_capabilities_keep_their_spaces() {
-        let text =
-            br#"{"prefix": "p", "n": 8, "yes": true, "ids": ["1", 2], "caps": ["mon", "allow \"a b\""], "x": null}"#;
+        let text = br#"{"prefix": "auth caps", "n": 8, "yes": true, "ids": ["1", 2],
+            "caps": ["mon", "allow \"a b\""], "x": null}"#;
         let arguments = Request::parse(text).unwrap().arguments;
         let pairs: Vec<_> = arguments.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         assert_eq!(pairs, [("caps", r#""mon" "allow \"a b\"""#), ("ids", "1 2"), ("n", "8"), ("yes", "true")]);
+    }
+
+    #[test]
+    fn the_paths_of_fs_authorize_get_no_quotes() {
+        let request = Request::parse(br#"{"prefix": "fs authorize", "caps": ["/", "rw"]}"#).unwrap();
+        assert_eq!(request.arguments["caps"], "/ rw");
     }
 
     #[test]

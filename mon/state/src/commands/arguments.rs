@@ -1,13 +1,13 @@
 //! Parses a request into a command and its typed arguments.
 //!
-//! As in Ceph, arguments are given by name or by position after the command's name, and `--name value`, `--name=value`
-//! and flags may stand anywhere. The words of a command line come from two places: the request's prefix, which is split
-//! at whitespace, followed by the JSON array in the reserved argument `argv`, whose words are taken as they are.
+//! The words of a command line come from two places: the request's prefix, which is split at whitespace, followed by the
+//! JSON array in the reserved argument `argv`, whose words are taken as they are. `replies::commands` binds them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use map::ClusterFlags;
+use replies::commands::{self, ARGV, BindError, Syntax};
 use types::{ClientId, EntityName, Error, OsdId, PgId, Release, Result, limits};
 use wire::CommandRequest;
 
@@ -19,17 +19,6 @@ use super::{
 
 /// Bytes of a command's input: a placement hierarchy of 100,000 OSDs has less than 4 MiB.
 const INPUT_BYTES_MAX: usize = 16 << 20;
-
-/// The reserved argument that carries exact words.
-const ARGV: &str = "argv";
-
-/// A word of the command line.
-#[derive(Clone, Copy)]
-struct Word<'a> {
-    text: &'a str,
-    /// Whether it came in `argv`. Quotes in such a word are ordinary characters, and `--` ends the options.
-    is_exact: bool,
-}
 
 /// A validated argument.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +40,7 @@ enum Argument {
 pub(crate) struct Arguments {
     values: BTreeMap<&'static str, Argument>,
     /// As they were written.
-    texts: BTreeMap<&'static str, String>,
+    texts: BTreeMap<String, String>,
     pub input: Bytes,
     /// Known only to changing commands.
     pub sender_release: Option<Release>,
@@ -78,17 +67,14 @@ pub(crate) fn parse(request: &CommandRequest) -> Result<(&'static CommandSpec, A
             .map_err(|error| Error::invalid(format!("invalid `{ARGV}`: expected a JSON array of strings: {error}")))?,
         None => Vec::new(),
     };
-    let split = request.prefix.split_whitespace().map(|text| Word { text, is_exact: false });
-    let words: Vec<Word<'_>> = split.chain(argv.iter().map(|text| Word { text, is_exact: true })).collect();
-    let line: Vec<&str> = words.iter().map(|word| word.text).collect();
-    let spec = all()
-        .filter(|spec| line.starts_with(&spec.prefix.split(' ').collect::<Vec<_>>()))
-        .max_by_key(|spec| spec.prefix.len())
-        .ok_or_else(|| unknown_command(&line))?;
-    let mut texts = named_words(spec, &words[spec.prefix.split(' ').count()..])?;
+    let mut line: Vec<&str> = request.prefix.split_whitespace().collect();
+    let syntax = Syntax::Request(line.len());
+    line.extend(argv.iter().map(String::as_str));
+    let spec = commands::find(all(), |spec| spec.prefix, &line).ok_or_else(|| unknown_command(&line))?;
+    let mut texts = spec.describe().bind(&line, syntax).map_err(|error| explain(spec, error))?;
     for (name, value) in request.arguments.iter().filter(|(name, _)| *name != ARGV) {
         let argument = find(spec, name)?;
-        texts.insert(argument.name, value.clone());
+        texts.insert(argument.name.to_owned(), value.clone());
     }
     let mut values = BTreeMap::new();
     for argument in spec.all_arguments() {
@@ -140,85 +126,13 @@ fn find(spec: &'static CommandSpec, name: &str) -> Result<&'static ArgumentSpec>
         .ok_or_else(|| Error::invalid(format!("unknown option `--{name}`; usage: {}", spec.usage())))
 }
 
-/// Assigns each word after the command's name to an argument.
-fn named_words(spec: &'static CommandSpec, words: &[Word<'_>]) -> Result<BTreeMap<&'static str, String>> {
-    let mut texts: BTreeMap<&'static str, String> = BTreeMap::new();
-    let has_exact_words = words.iter().any(|word| word.is_exact);
-    let mut words = words.iter();
-    let mut is_after_dashes = false;
-    let mut positional = spec.arguments;
-    while let Some(word) = words.next() {
-        if word.is_exact && word.text == "--" && !is_after_dashes {
-            is_after_dashes = true;
-            continue;
+fn explain(spec: &'static CommandSpec, BindError { word, option, .. }: BindError<'_>) -> Error {
+    match option.map(|name| find(spec, name)) {
+        None => Error::invalid(format!("unexpected argument `{word}`; usage: {}", spec.usage())),
+        Some(Ok(known)) => {
+            Error::invalid(format!("option {word} requires a value: expected {}", known.kind.expectation()))
         }
-        let option = word.text.strip_prefix("--").filter(|option| !option.is_empty());
-        let option = option.map(|text| text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value))));
-        // Scripts write `osd purge -- 3 --force`, so a known option still counts once the required arguments are given.
-        let is_complete =
-            || spec.arguments.iter().all(|known| known.need == Need::Optional || texts.contains_key(known.name));
-        let option = option.filter(|(name, _)| !is_after_dashes || (is_complete() && find(spec, name).is_ok()));
-        if let Some((name, value)) = option {
-            let argument = find(spec, name)?;
-            let text = match value {
-                Some(value) => value,
-                None if argument.kind == ArgumentKind::Confirm => "",
-                // `--detail` for `detail`.
-                None if matches!(argument.kind, ArgumentKind::Choice([only]) if *only == argument.name) => {
-                    argument.name
-                }
-                None => words.next().map(|value| value.text).ok_or_else(|| {
-                    Error::invalid(format!(
-                        "option --{name} requires a value: expected {}",
-                        argument.kind.expectation()
-                    ))
-                })?,
-            };
-            texts.insert(argument.name, text.to_owned());
-            continue;
-        }
-        positional = skip_optional_numbers(positional, &texts, word.text);
-        let open = positional.iter().find(|argument| {
-            argument.kind != ArgumentKind::Confirm
-                && (argument.kind.is_repeated() || !texts.contains_key(argument.name))
-        });
-        let Some(argument) = open else {
-            return Err(Error::invalid(format!("unexpected argument `{}`; usage: {}", word.text, spec.usage())));
-        };
-        let text = texts.entry(argument.name).or_default();
-        if !text.is_empty() {
-            text.push(' ');
-        }
-        if has_exact_words && argument.kind == ArgumentKind::QuotedWords {
-            text.push_str(&format!("\"{}\"", word.text.replace('\\', "\\\\").replace('"', "\\\"")));
-        } else {
-            text.push_str(word.text);
-        }
-    }
-    // An optional argument that is given as "" keeps its position and counts as omitted.
-    for argument in spec.arguments.iter().filter(|known| known.need == Need::Optional) {
-        if argument.kind != ArgumentKind::Confirm && texts.get(argument.name).is_some_and(String::is_empty) {
-            texts.remove(argument.name);
-        }
-    }
-    Ok(texts)
-}
-
-/// Ceph: optional numbers can be left out in front of a keyword, as in `osd pool create NAME erasure`. Returns the
-/// arguments from that keyword on, or all of them if `word` is no such keyword.
-fn skip_optional_numbers(
-    arguments: &'static [ArgumentSpec],
-    given: &BTreeMap<&'static str, String>,
-    word: &str,
-) -> &'static [ArgumentSpec] {
-    let is_passed = |argument: &ArgumentSpec| {
-        let is_number = argument.need == Need::Optional && matches!(argument.kind, ArgumentKind::Integer { .. });
-        is_number || given.contains_key(argument.name) && !argument.kind.is_repeated()
-    };
-    let rest = &arguments[arguments.iter().take_while(|argument| is_passed(argument)).count()..];
-    match rest.first().map(|argument| argument.kind) {
-        Some(ArgumentKind::Choice(keywords)) if keywords.contains(&word) => rest,
-        _ => arguments,
+        Some(Err(unknown)) => unknown,
     }
 }
 
@@ -323,7 +237,7 @@ impl Arguments {
 
     /// Every argument as it was written, by name.
     pub fn all_given(&self) -> BTreeMap<String, String> {
-        self.texts.iter().map(|(name, text)| ((*name).to_owned(), text.clone())).collect()
+        self.texts.clone()
     }
 
     /// A text that is there for sure: the table says that it is required.
@@ -442,6 +356,16 @@ mod tests {
         assert_eq!(words("''"), Some(String::new()));
         for open in ["'a", "\"a", "\"a\\"] {
             assert_eq!(words(open), None, "{open}");
+        }
+    }
+
+    #[test]
+    fn the_binder_quotes_exactly_the_lists_that_take_quotes() {
+        for spec in all() {
+            for argument in spec.arguments {
+                let is_quoted = commands::list_item(spec.prefix, argument.name, "a") != "a";
+                assert_eq!(is_quoted, argument.kind == ArgumentKind::QuotedWords, "{}", spec.prefix);
+            }
         }
     }
 
