@@ -31,7 +31,7 @@ use client::{Cluster, CommandArguments, CommandReply, Error, ErrorKind, Result};
 use replies::{
     auth::{JoinToken, Key},
     cluster::Fsid,
-    commands::Description,
+    commands::{Description, find},
     fs::MdsStat,
     osd::NewOsd,
     pg::{PgDump, PgList, StuckPgs},
@@ -93,7 +93,11 @@ pub(crate) async fn carry_out(
     }
     let input = command.input.as_deref().map(client::read_input).transpose()?.unwrap_or_default();
     let question = Question::of(&words);
-    let reply = match cluster.command_line(&words, input).await {
+    let reply = match Box::pin(crate::s3_storage::configure(cluster, &words)).await? {
+        Some(reply) => Ok(reply),
+        None => cluster.command_line(&words, input).await,
+    };
+    let reply = match reply {
         Ok(reply) => reply,
         Err(error) => {
             let error = explain(cluster, &command.words, commands, error).await;
@@ -121,12 +125,6 @@ pub(crate) async fn carry_out(
     }
 }
 
-/// The command that the words begin with.
-fn find_command<'t>(table: &'t [Description], words: &[&str]) -> Option<&'t Description> {
-    let matching = table.iter().filter(|row| words.starts_with(&row.prefix.split(' ').collect::<Vec<_>>()));
-    matching.max_by_key(|row| row.prefix.len())
-}
-
 async fn describe_commands(cluster: &Cluster) -> Result<Vec<Description>> {
     cluster.command_as("get_command_descriptions", CommandArguments::new()).await
 }
@@ -143,7 +141,7 @@ async fn explain(cluster: &Cluster, words: &[String], commands: Option<CommandTr
     // The monitors also accept several words in one argument, or say why they do not.
     let words: Vec<&str> = words.iter().flat_map(|word| word.split_whitespace()).collect();
     match describe_commands(cluster).await {
-        Ok(table) if find_command(&table, &words).is_none() => unknown,
+        Ok(table) if find(&table, |row| &row.prefix, &words).is_none() => unknown,
         _ => error,
     }
 }
@@ -342,5 +340,5 @@ async fn write_reply(
 
 /// Whether the command table says that the command requires no `x` permission. Older monitors do not say.
 fn is_public(table: &[Description], words: &[&str]) -> bool {
-    find_command(table, words).is_some_and(|row| matches!(row.perm.as_str(), "r" | "rw"))
+    find(table, |row| &row.prefix, words).is_some_and(|row| matches!(row.perm.as_str(), "r" | "rw"))
 }

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use client::{Error, Result};
+use clap::ValueEnum;
+use client::{Cluster, CommandReply, Error, Result};
 use indicatif::{HumanBytes, ProgressBar};
-use s3::{Administration, EncryptionKey};
+use map::{ConfigTarget, DeclaredOption};
+use s3::{Administration, EncryptionKey, SharedOptions};
 use serde_json::json;
 
 use crate::{
@@ -110,35 +112,91 @@ async fn kms(s3: &Administration, command: S3KmsCommand, console: Console) -> Re
     remark.map(|remark| console.remark(&remark))
 }
 
-async fn option(s3: &Administration, command: S3OptionCommand, console: Console) -> Result<()> {
+/// Executes `config get`, `set` or `rm` on an option of the gateways. Returns `None` for every other command.
+pub(crate) async fn configure(cluster: &Cluster, words: &[&str]) -> Result<Option<CommandReply>> {
+    let (flags, words): (Vec<&str>, Vec<&str>) = words.iter().partition(|word| **word == "--yes-i-really-mean-it");
+    let ["config", verb, who, name, ref rest @ ..] = words[..] else { return Ok(None) };
+    let Some(option) = DeclaredOption::by_name(name) else { return Ok(None) };
+    let Some(field) = gateway_option(&option) else { return Ok(None) };
+    let (name, target) = (option.name, who.parse::<ConfigTarget>()?);
+    let status = match (verb, rest) {
+        ("get", []) => {
+            let value = match Administration::open_existing(cluster.clone()).await? {
+                Some(s3) => option.canonical(&option_text(&s3.options().await?, field))?,
+                None => option.default_text(),
+            };
+            return Ok(Some(CommandReply { output: json!(value).to_string().into(), status: value }));
+        }
+        ("set", [value]) => {
+            option.check_target(&target)?;
+            let value = option.canonical(value)?;
+            set_option(&Administration::open(cluster.clone()).await?, field, &value, !flags.is_empty()).await?;
+            format!("set {name} to {value} for {target}")
+        }
+        ("rm", []) => {
+            option.check_target(&target)?;
+            if let Some(s3) = Administration::open_existing(cluster.clone()).await? {
+                set_option(&s3, field, &option.default_text(), false).await?;
+            }
+            format!("removed {name} for {target}")
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some(CommandReply { status, output: Vec::new().into() }))
+}
+
+fn gateway_option(option: &DeclaredOption) -> Option<S3Option> {
+    S3Option::from_str(option.name.strip_prefix("s3_")?, false).ok()
+}
+
+fn option_text(options: &SharedOptions, name: S3Option) -> String {
+    match name {
+        S3Option::IndexLeafKeys => options.index_leaf_keys.to_string(),
+        S3Option::InlineObjectBytes => options.inline_object_bytes.to_string(),
+        S3Option::InlinePoolBytes => {
+            options.inline_pool_bytes.map_or_else(|| "auto".to_owned(), |bytes| bytes.to_string())
+        }
+        S3Option::LifecycleDay => format!("{}ms", options.lifecycle_day.as_millis()),
+    }
+}
+
+async fn set_option(s3: &Administration, name: S3Option, value: &str, is_confirmed: bool) -> Result<SharedOptions> {
     let mut options = s3.options().await?;
-    if let S3OptionCommand::Set { name, value, yes_i_really_mean_it } = command {
-        match name {
-            S3Option::IndexLeafKeys => {
-                let invalid = || Error::invalid(format!("invalid index_leaf_keys `{value}`: expected 2 to 100000"));
-                options.index_leaf_keys = value.parse().map_err(|_| invalid())?;
-            }
-            S3Option::InlineObjectBytes => options.inline_object_bytes = types::parse_size(&value)?,
-            S3Option::InlinePoolBytes => {
-                options.inline_pool_bytes = (value != "auto").then(|| types::parse_size(&value)).transpose()?;
-            }
-            S3Option::LifecycleDay => {
-                options.lifecycle_day = types::parse_duration(&value)?;
-                if options.lifecycle_day < Duration::from_secs(86_400) && !yes_i_really_mean_it {
-                    return Err(Error::invalid(
-                        "a shorter day makes the rules of all buckets delete objects early; \
+    match name {
+        S3Option::IndexLeafKeys => {
+            let invalid = || Error::invalid(format!("invalid index_leaf_keys `{value}`: expected 2 to 100000"));
+            options.index_leaf_keys = value.parse().map_err(|_| invalid())?;
+        }
+        S3Option::InlineObjectBytes => options.inline_object_bytes = types::parse_size(value)?,
+        S3Option::InlinePoolBytes => {
+            options.inline_pool_bytes = (value != "auto").then(|| types::parse_size(value)).transpose()?;
+        }
+        S3Option::LifecycleDay => {
+            options.lifecycle_day = types::parse_duration(value)?;
+            if options.lifecycle_day < Duration::from_secs(86_400) && !is_confirmed {
+                return Err(Error::invalid(
+                    "a shorter day makes the rules of all buckets delete objects early; \
                          pass --yes-i-really-mean-it on a test cluster",
-                    ));
-                }
+                ));
             }
         }
-        s3.set_options(&options).await?;
     }
+    s3.set_options(&options).await?;
+    Ok(options)
+}
+
+async fn option(s3: &Administration, command: S3OptionCommand, console: Console) -> Result<()> {
+    let options = match command {
+        S3OptionCommand::Ls => s3.options().await?,
+        S3OptionCommand::Set { name, value, yes_i_really_mean_it } => {
+            set_option(s3, name, &value, yes_i_really_mean_it).await?
+        }
+    };
     let (keys, seconds) = (options.index_leaf_keys, options.lifecycle_day.as_secs_f64());
     let (object, pool) = (options.inline_object_bytes, options.inline_pool_bytes);
     console.show(
         || {
-            let pool = pool.map_or_else(|| "auto".to_owned(), |bytes| bytes.to_string());
+            let pool = option_text(&options, S3Option::InlinePoolBytes);
             format!(
                 "index_leaf_keys      {keys}\ninline_object_bytes  {object}\ninline_pool_bytes    {pool}\n\
                  lifecycle_day        {seconds}s\n"
@@ -153,4 +211,23 @@ async fn option(s3: &Administration, command: S3OptionCommand, console: Console)
             })
         },
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_option_table_has_exactly_the_options_of_the_gateways() {
+        for option in DeclaredOption::all() {
+            assert_eq!(
+                gateway_option(&option).is_some(),
+                option.scope == map::OptionScope::Gateways,
+                "{}",
+                option.name
+            );
+        }
+        let declared = DeclaredOption::all().filter_map(|option| gateway_option(&option));
+        assert_eq!(declared.count(), S3Option::value_variants().len());
+    }
 }
