@@ -21,7 +21,7 @@ use tonic::{
     codegen::http::uri::PathAndQuery,
     transport::{Channel, Endpoint},
 };
-use types::{EntityName, Epoch, Error, ErrorKind, Result, limits};
+use types::{Backoff, EntityName, Epoch, Error, ErrorKind, Result, Seed, limits};
 use wire::{ControlReply, ControlRequest, MapShare, decode_control_reply, decode_map_share, encode_control_request};
 
 use super::{
@@ -42,9 +42,8 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// For one attempt of a call that has other addresses to try: a monitor without a quorum holds its callers.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause after all addresses failed: doubles from the first to the last.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_millis(800);
+/// The pause after all addresses have failed.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(800));
 /// Connections kept; beyond it the first in order of addresses goes.
 const LINKS_MAX: usize = 64;
 /// Bytes in flight on one stream and on one connection before the receiver has taken them.
@@ -385,7 +384,7 @@ impl ControlClient {
         deadline: Instant,
         attempt: impl Fn(Arc<Link>) -> F,
     ) -> Result<T> {
-        let mut pause = PAUSE_MIN;
+        let mut backoff = BACKOFF.with_jitter(Seed(self.inner.identity.nonce.0));
         let (mut failed, mut refused) = (0, 0);
         let mut last: Option<Error> = None;
         // The reason that a running monitor gave says more than the silence of the others.
@@ -423,8 +422,7 @@ impl ControlClient {
             last = Some(error);
             if failed >= addresses.len() {
                 (failed, refused) = (0, 0);
-                sleep_until(deadline.min(Instant::now() + pause)).await;
-                pause = (2 * pause).min(PAUSE_MAX);
+                sleep_until(deadline.min(Instant::now() + backoff.next_pause())).await;
             }
         }
     }
