@@ -15,6 +15,7 @@ fn run(command: &mut Command) -> Result<()> {
 }
 
 /// The `ika` of a commit: the one that the environment variable names, or one that is built below `directory`.
+/// If the commit has C libraries, `lib/` and `include/` are beside the program.
 pub fn released_program(commit: &str, variable: &str, directory: &str) -> Result<PathBuf> {
     if let Some(path) = env::var_os(variable) {
         return Ok(path.into());
@@ -24,9 +25,14 @@ pub fn released_program(commit: &str, variable: &str, directory: &str) -> Result
     fs::create_dir_all(&tree)?;
     run(Command::new("git").args(["-C", "../..", "archive", commit, "--output"]).arg(&archive))?;
     run(Command::new("tar").arg("-xf").arg(&archive).current_dir(&tree))?;
+    let link = tree.join("bindings/c/link");
     run(Command::new(env!("CARGO"))
         .args(["build", "--locked", "--package=ika", "--target-dir"])
         .arg(&target)
+        .args(link.exists().then_some("--package=ika-c"))
         .current_dir(&tree))?;
+    if link.exists() {
+        run(Command::new(link).arg(target.join("debug/libika_c.a")).arg(target.join("debug")))?;
+    }
     Ok(target.join("debug/ika"))
 }

@@ -1,4 +1,4 @@
-//! A cluster of release 3 is upgraded daemon by daemon, while clients of release 3 use every service.
+//! A cluster of release 3 is upgraded daemon by daemon, while its own commands, mounts and C libraries write.
 
 use std::{
     fs,
@@ -14,7 +14,7 @@ use tests_daemons::{Processes, program, released_program, temporary_folder};
 
 use crate::{
     fs::fixture::{MountPoint, Process, can_mount, wait_until},
-    libraries::output,
+    libraries::{self, output, source},
 };
 
 /// S3 clients retry, because the upgrade restarts the only gateway.
@@ -41,8 +41,12 @@ const WORKLOADS: [(&str, &str, &str); 5] = [
     ("file", "dd if=$F of=mount/f$N bs=64K conv=fsync", "cp mount/f$N $F.read"),
 ];
 
+/// The C libraries, as `c/load.c` names them.
+const LIBRARIES: [&str; 3] = ["rados", "rbd", "cephfs"];
+
 struct Client<'a> {
     program: PathBuf,
+    libraries: PathBuf,
     directory: &'a Path,
 }
 
@@ -51,6 +55,7 @@ impl Client<'_> {
         let mut command = Command::new("bash");
         command.arg("-euc").arg(format!("{PRELUDE}{script}")).current_dir(self.directory);
         command.env("IKA", &self.program).env("IKA_CONFIG", self.directory.join("cluster/ika.toml"));
+        command.env("LIB", &self.libraries);
         command
     }
 
@@ -69,6 +74,25 @@ impl Client<'_> {
         Ok([start("nbd run --socket nbd.sock")?, start("mount --foreground home mount")?])
     }
 
+    /// Starts `c/load.c` on each C library. It verifies all acknowledged blocks when it starts and when it is stopped.
+    fn start_library_clients(&self) -> Result<Vec<Process>> {
+        let own = self.libraries.join("librados.so.2").canonicalize()?.display().to_string();
+        let start = |library| {
+            let script = format!(r#"$IKA compat env --lib-dir "$LIB" >c.env; . ./c.env; exec ./load {library}"#);
+            let process = Process::serving(&mut self.shell(&script))?;
+            let mappings = fs::read_to_string(format!("/proc/{}/maps", process.0.id()))?;
+            ensure!(mappings.contains(&own), "the client of lib{library} has not loaded {own}");
+            Ok(process)
+        };
+        LIBRARIES.into_iter().map(start).collect()
+    }
+
+    /// The number of acknowledged writes of each workload and each C library.
+    fn progress(&self, counts: &[AtomicU32]) -> Result<Vec<u64>> {
+        let blocks = |library| Ok(fs::metadata(self.directory.join(format!("{library}.acknowledged")))?.len());
+        counts.iter().map(|count| Ok(count.load(Relaxed).into())).chain(LIBRARIES.map(blocks)).collect()
+    }
+
     fn write_until(
         &self,
         is_done: &AtomicBool,
@@ -85,14 +109,22 @@ impl Client<'_> {
 }
 
 /// Every workload must progress before the upgrade and after each of its steps.
-async fn upgrade(new: &Client<'_>, counts: &[AtomicU32], has_failed: &AtomicBool) -> Result<()> {
+async fn upgrade(
+    new: &Client<'_>,
+    counts: &[AtomicU32],
+    library_clients: &mut [Process],
+    has_failed: &AtomicBool,
+) -> Result<()> {
     // Marking an OSD out moves the old data with the new formats.
     for step in ["status", "upgrade start --timeout 900 --data cluster", "osd require-osd-release 4", "osd out 0"] {
         new.run(&format!("$IKA {step}"))?;
-        let before: Vec<u32> = counts.iter().map(|count| count.load(Relaxed)).collect();
-        wait_until("all workloads have progressed", || {
+        let before = new.progress(counts)?;
+        wait_until(&format!("all workloads have progressed after `{step}`"), || {
             ensure!(!has_failed.load(Relaxed), "a workload failed after `{step}`");
-            Ok(counts.iter().zip(&before).all(|(count, before)| count.load(Relaxed) > before + 2))
+            for (library, process) in LIBRARIES.iter().zip(library_clients.iter_mut()) {
+                ensure!(process.0.try_wait()?.is_none(), "the client of lib{library} failed after `{step}`");
+            }
+            Ok(new.progress(counts)?.into_iter().zip(&before).all(|(count, before)| count > before + 2))
         })
         .await?;
     }
@@ -109,9 +141,11 @@ fn release_3_is_upgraded_under_the_load_of_its_clients() -> Result<()> {
     let temporary = temporary_folder()?;
     let directory = temporary.path();
     let processes = Processes { folder: directory.join("cluster") };
-    let old =
-        Client { program: released_program("f6ee2f9c", "IKA_THIRD_RELEASE", env!("CARGO_TARGET_TMPDIR"))?, directory };
-    let new = Client { program: program()?, directory };
+    let released = released_program("f6ee2f9c", "IKA_THIRD_RELEASE", env!("CARGO_TARGET_TMPDIR"))?;
+    let old = Client { libraries: released.with_file_name("lib"), program: released, directory };
+    let new = Client { libraries: libraries::directory()?, program: program()?, directory };
+    let compile = r#"cc -Wall -Wextra -Werror "$SOURCE" -o load -I "$LIB/../include" -L "$LIB" -lcephfs -lrbd -lrados"#;
+    output(old.shell(compile).env("SOURCE", source("c/load.c")))?;
     old.run(
         "$IKA up --detach --osds 5 --osd-size 1G --data cluster
          $IKA config set global osd_pool_default_pg_num 4
@@ -119,6 +153,7 @@ fn release_3_is_upgraded_under_the_load_of_its_clients() -> Result<()> {
          $IKA osd pool create ec 4 4 erasure ec
          $IKA osd pool application enable ec rbd
          $IKA image create demo/disk --size 100G --data-pool ec
+         $IKA image create demo/held --size 100G
          $IKA fs volume create home
          $IKA s3 env >s3.env
          s3 bucket -X PUT",
@@ -126,6 +161,7 @@ fn release_3_is_upgraded_under_the_load_of_its_clients() -> Result<()> {
     let mount = MountPoint(directory.join("mount"));
     fs::create_dir(&mount.0)?;
     let (attached, before) = (old.attach()?, local::running_daemons(&processes.folder));
+    let mut library_clients = old.start_library_clients()?;
 
     let (is_done, counts) = (AtomicBool::new(false), WORKLOADS.map(|_| AtomicU32::new(0)));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
@@ -133,7 +169,7 @@ fn release_3_is_upgraded_under_the_load_of_its_clients() -> Result<()> {
         let (old, is_done) = (&old, &is_done);
         let start = |(workload, count)| scope.spawn(move || old.write_until(is_done, workload, count));
         let writers: Vec<_> = WORKLOADS.into_iter().zip(&counts).map(start).collect();
-        let upgraded = runtime.block_on(upgrade(&new, &counts, is_done));
+        let upgraded = runtime.block_on(upgrade(&new, &counts, &mut library_clients, is_done));
         is_done.store(true, Relaxed);
         writers.into_iter().try_for_each(|writer| writer.join().expect("a writer does not panic")).and(upgraded)
     })?;
@@ -141,11 +177,12 @@ fn release_3_is_upgraded_under_the_load_of_its_clients() -> Result<()> {
     for (name, process) in &before {
         ensure!(after.get(name).is_some_and(|now| now != process), "{name} was not restarted");
     }
-    println!("{} daemons were upgraded; items written: {counts:?}", before.len());
+    println!("{} daemons were upgraded; items written: {:?}", before.len(), new.progress(&counts)?);
 
-    attached.into_iter().try_for_each(|mut process| process.stop())?;
+    library_clients.into_iter().chain(attached).try_for_each(|mut process| process.stop())?;
     // Fresh processes have nothing in their caches.
     for client in [&old, &new] {
+        client.start_library_clients()?.iter_mut().try_for_each(Process::stop)?;
         let attached = client.attach()?;
         for ((service, _, read), count) in WORKLOADS.iter().zip(&counts) {
             for number in 0..count.load(Relaxed) {
