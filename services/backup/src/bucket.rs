@@ -13,6 +13,7 @@ use client::{Cluster, Error, Result};
 use md5::{Digest, Md5};
 pub(crate) use restore::restore;
 use s3::{Administration, Quota, RateLimit, RawRequest, UserClient};
+use s3_http::s3_client::Failure;
 pub(crate) use save::save;
 use serde::{Deserialize, Serialize};
 
@@ -75,10 +76,10 @@ impl Bucket<'_> {
     }
 
     /// Reads, writes or deletes a subresource of an object, or of the bucket if `key` is empty.
-    async fn setting(&self, method: &str, key: &str, name: &str, document: &str) -> Result<Bytes> {
+    async fn setting(&self, method: &str, key: &str, name: &str, document: &str) -> Result<Bytes, Failure> {
         let digest = (method == "PUT").then(|| ("content-md5".to_owned(), STANDARD.encode(Md5::digest(document))));
         let query = &Vec::from_iter(self.version.into_iter().chain([(name, "")]));
         let request = RawRequest { query, headers: digest.as_slice(), ..self.request(method, key) };
-        self.client.raw_document(request, document.to_owned().into()).await
+        self.client.raw_document_or_failure(request, document.to_owned().into()).await
     }
 }

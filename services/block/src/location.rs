@@ -227,9 +227,13 @@ pub(crate) async fn call(object: &Object, operation: OpBuilder, method: &str, in
     }
 }
 
+/// OSDs without the `rbd` class predate error codes, so only the message identifies them.
+fn is_from_osd_without_class(error: &Error) -> bool {
+    error.kind == ErrorKind::Invalid && error.message.contains("no object class `rbd`")
+}
+
 fn explain(OpFailure { error, .. }: OpFailure) -> Error {
-    // OSDs without the class predate error codes.
-    if error.kind == ErrorKind::Invalid && error.message.contains("no object class `rbd`") {
+    if is_from_osd_without_class(&error) {
         return Error::coded(ErrorCode::Unsupported, "an OSD does not support block images; upgrade all OSDs first");
     }
     error

@@ -251,14 +251,14 @@ pub fn error_of(status: StatusCode, document: &[u8]) -> Error {
 }
 
 /// Whether [`error_of`] made `error` from one of these S3 error codes, and no context has been added since.
-///
-/// Only for the public clients that return a plain [`Error`], which has no field for the code.
+#[deprecated(note = "use `Failure::is_any_of`")]
 pub fn has_code(error: &Error, codes: &[&str]) -> bool {
     error.message.split_once(':').is_some_and(|(code, _)| codes.contains(&code))
 }
 
 #[cfg(test)]
 #[test]
+#[expect(deprecated, reason = "`has_code` must keep working")]
 fn only_the_code_element_is_the_code() {
     let document = b"<Error><Code>NoSuchBucketPolicy</Code><Message>NoSuchKey: no</Message></Error>";
     let failure = Failure::of(StatusCode::NOT_FOUND, document);

@@ -5,7 +5,7 @@ use client::{Error, Result};
 use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream::BoxStream};
 use http_body_util::BodyExt;
 use hyper::Method;
-use s3_http::{head::header_text, payload::incomplete};
+use s3_http::{head::header_text, payload::incomplete, s3_client::Failure};
 use s3_store::objects::{Store, Version};
 
 use crate::{
@@ -60,10 +60,27 @@ impl UserClient {
         Box::pin(async move { self.document(request.call()?, body).await })
     }
 
+    /// [`Self::raw_document`] with S3's error code.
+    pub fn raw_document_or_failure<'a>(
+        &'a self,
+        request: RawRequest<'a>,
+        body: Bytes,
+    ) -> BoxFuture<'a, Result<Bytes, Failure>> {
+        Box::pin(async move { self.document_as(&self.user, request.call()?, body).await })
+    }
+
     /// Executes GetObject or HeadObject.
     pub fn raw_download<'a>(&'a self, request: RawRequest<'a>) -> BoxFuture<'a, Result<(Headers, Chunks)>> {
+        Box::pin(async move { Ok(self.raw_download_or_failure(request).await?) })
+    }
+
+    /// [`Self::raw_download`] with S3's error code.
+    pub fn raw_download_or_failure<'a>(
+        &'a self,
+        request: RawRequest<'a>,
+    ) -> BoxFuture<'a, Result<(Headers, Chunks), Failure>> {
         Box::pin(async move {
-            let (head, body) = self.send(request.call()?, Content::empty()).await?.into_parts();
+            let (head, body) = self.send_as(&self.user, request.call()?, Content::empty()).await?.into_parts();
             let headers = head.headers.iter().map(|(name, value)| (name.to_string(), header_text(value).into_owned()));
             let body = TryStreamExt::map_err(body.into_data_stream(), |error| Error::retry(error.to_string()));
             Ok((headers.collect(), body.boxed()))

@@ -5,10 +5,10 @@ use std::{net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
 use client::{Error, Result};
-use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream::BoxStream};
+use futures::{StreamExt, TryStreamExt, future::BoxFuture};
 use http_body_util::BodyExt;
 use hyper::{HeaderMap, Method, Response};
-use s3_http::s3_client::error_of;
+use s3_http::s3_client::{Chunks, Failure};
 use s3_http::xml::Element;
 use s3s::S3ErrorCode;
 
@@ -42,7 +42,17 @@ impl UserClient {
         request: hyper::Request<Bytes>,
         address: Option<IpAddr>,
         is_secure: bool,
-    ) -> BoxFuture<'_, Result<Response<BoxStream<'static, Result<Bytes>>>>> {
+    ) -> BoxFuture<'_, Result<Response<Chunks>>> {
+        Box::pin(async move { Ok(self.serve_signed_or_failure(request, address, is_secure).await?) })
+    }
+
+    /// [`Self::serve_signed`] with S3's error code.
+    pub fn serve_signed_or_failure(
+        &self,
+        request: hyper::Request<Bytes>,
+        address: Option<IpAddr>,
+        is_secure: bool,
+    ) -> BoxFuture<'_, Result<Response<Chunks>, Failure>> {
         Box::pin(async move {
             let (parts, body) = request.into_parts();
             if !matches!(parts.method, Method::GET | Method::HEAD) {
@@ -57,7 +67,7 @@ impl UserClient {
                 let document = response.body().bytes().unwrap_or_default();
                 // IAM wraps the element that S3 has as its root.
                 let inner = Element::parse(&document).and_then(|root| Some(root.all("Error").next()?.to_string()));
-                return Err(error_of(response.status(), inner.as_ref().map_or(&document, String::as_bytes)));
+                return Err(Failure::of(response.status(), inner.as_ref().map_or(&document, String::as_bytes)));
             }
             let failed = |error: s3s::StdError| Error::retry(error.to_string());
             Ok(response.map(|body| TryStreamExt::map_err(body.into_data_stream(), failed).boxed()))

@@ -11,7 +11,7 @@ use hyper::{Method, StatusCode};
 use s3_http::{
     head::Head,
     payload::{Payload, RawBody},
-    s3_client::error_of,
+    s3_client::Failure,
     xml::Element,
 };
 use s3_policy::{Session, Subject};
@@ -94,7 +94,7 @@ pub(crate) fn decode_key(listing: &Element, text: &str) -> Option<String> {
 /// like a gateway's, so that the data of an interrupted upload is found and removed.
 pub struct UserClient {
     pub(crate) pipeline: Pipeline,
-    user: String,
+    pub(crate) user: String,
     heartbeat: OnceLock<AbortHandle>,
 }
 
@@ -186,17 +186,23 @@ impl UserClient {
 
     /// Executes a request. A status of 400 or more is an error.
     pub(crate) fn send(&self, call: Call, content: Content) -> BoxFuture<'_, Result<HttpResponse>> {
-        self.send_as(&self.user, call, content)
+        Box::pin(async move { Ok(self.send_as(&self.user, call, content).await?) })
     }
 
-    fn send_as<'a>(&'a self, name: &'a str, call: Call, content: Content) -> BoxFuture<'a, Result<HttpResponse>> {
+    pub(crate) fn send_as<'a>(
+        &'a self,
+        name: &'a str,
+        call: Call,
+        content: Content,
+    ) -> BoxFuture<'a, Result<HttpResponse, Failure>> {
         let Call { head, target } = call;
         Box::pin(async move {
             let gateway = &self.pipeline.gateway;
             if !s3s::path::check_bucket_name(target.get_bucket_name().unwrap_or_default()) {
                 return Err(Error::invalid(
                     "invalid bucket name: expected 3 to 63 lower-case letters, digits, dots and hyphens",
-                ));
+                )
+                .into());
             }
             if !matches!(head.method, Method::GET | Method::HEAD) {
                 self.keep_alive();
@@ -214,23 +220,23 @@ impl UserClient {
             if response.status().as_u16() < 400 {
                 return Ok(response);
             }
-            Err(error_of(response.status(), &response.body().bytes().unwrap_or_default()))
+            Err(Failure::of(response.status(), &response.body().bytes().unwrap_or_default()))
         })
     }
 
     /// Executes a request with a document or no body, and returns the reply's document.
     pub(crate) async fn document(&self, call: Call, body: Bytes) -> Result<Bytes> {
-        self.document_as(&self.user, call, body).await
+        Ok(self.document_as(&self.user, call, body).await?)
     }
 
-    pub(crate) async fn document_as(&self, user: &str, call: Call, body: Bytes) -> Result<Bytes> {
+    pub(crate) async fn document_as(&self, user: &str, call: Call, body: Bytes) -> Result<Bytes, Failure> {
         let response = self.send_as(user, call, Content::document(body)).await?;
         let collected =
             BodyExt::collect(response.into_body()).await.map_err(|error| Error::retry(error.to_string()))?;
         // CompleteMultipartUpload and copies may report an error after the status.
         match collected.to_bytes() {
             bytes if Element::parse(&bytes).is_some_and(|root| root.name == "Error") => {
-                Err(error_of(StatusCode::BAD_REQUEST, &bytes))
+                Err(Failure::of(StatusCode::BAD_REQUEST, &bytes))
             }
             bytes => Ok(bytes),
         }

@@ -128,6 +128,11 @@ impl From<SubOp> for Step {
     }
 }
 
+/// The object offset of an `ExtentMismatch`. Released OSDs send it only as the last number in the message.
+fn mismatch_position(error: &Error) -> Option<u64> {
+    error.message.rsplit(' ').find_map(|word| word.parse().ok())
+}
+
 impl Step {
     pub fn into_sink(self, sink: Sink) -> Self {
         Self { sink, ..self }
@@ -158,9 +163,7 @@ impl Step {
         let (SubOp::CompareExtent { offset, .. }, Some(ErrorCode::ExtentMismatch)) = (&self.op, error.code()) else {
             return error.into();
         };
-        // The position in the object is the last number in the message.
-        let position = error.message.rsplit(' ').find_map(|word| word.parse::<u64>().ok());
-        let index = position.and_then(|position| c_int::try_from(position.checked_sub(*offset)?).ok());
+        let index = mismatch_position(error).and_then(|position| c_int::try_from(position.checked_sub(*offset)?).ok());
         index.and_then(|index| index.checked_add(MAX_ERRNO)).map_or(Errno::IO, Errno)
     }
 

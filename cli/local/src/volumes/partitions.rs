@@ -102,6 +102,7 @@ pub(super) async fn read_table(disk: &Path) -> Result<Vec<Partition>> {
     }
     let read = tokio::time::timeout(PROBE_TIMEOUT, Tool::new("sfdisk --json")?.arg(canonical(disk)).exchange("")).await;
     match read.with_context(|| format!("{} does not respond", disk.display()))? {
+        // sfdisk exits with 1 after every failure. `Tool` selects the C locale.
         Err(error) if error.to_string().contains("does not contain a recognized partition table") => Ok(Vec::new()),
         json => decode_table(disk, &json?).with_context(|| format!("parse the partitions of {}", disk.display())),
     }

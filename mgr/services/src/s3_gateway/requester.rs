@@ -15,7 +15,7 @@ use mgr::{
 use s3::{Administration, REGION_DEFAULT, RawRequest, UserClient};
 use s3_http::{
     head::{encode_component, encode_path, header_text},
-    s3_client::has_code,
+    s3_client::Failure,
     signature::sigv4,
     times::{format_amz_date, parse_amz_date, seconds},
     xml::Element,
@@ -65,10 +65,10 @@ pub(super) fn on_object<'a>(
 }
 
 /// Turns the S3 error with this code into `None`.
-pub(super) fn unless<T>(code: &str, outcome: Result<T>) -> Result<Option<T>> {
+pub(super) fn unless<T>(code: &str, outcome: Result<T, Failure>) -> Result<Option<T>> {
     match outcome {
-        Err(error) if has_code(&error, &[code]) => Ok(None),
-        outcome => outcome.map(Some),
+        Err(failure) if failure.is_any_of(&[code]) => Ok(None),
+        outcome => Ok(Some(outcome?)),
     }
 }
 
@@ -180,19 +180,20 @@ impl Requester {
         Ok(Self { client, signer, address: call.address, is_secure: call.is_secure })
     }
 
-    async fn serve(&self, request: hyper::http::request::Builder, body: Bytes) -> Result<(Headers, Chunks)> {
+    async fn serve(&self, request: hyper::http::request::Builder, body: Bytes) -> Result<(Headers, Chunks), Failure> {
         let request = request.header("content-length", body.len()).body(body);
         let request = request.map_err(|error| Error::invalid(format!("invalid S3 request: {error}")))?;
-        let (head, body) = self.client.serve_signed(request, self.address, self.is_secure).await?.into_parts();
+        let (head, body) =
+            self.client.serve_signed_or_failure(request, self.address, self.is_secure).await?.into_parts();
         let headers = head.headers.iter().map(|(name, value)| (name.to_string(), header_text(value).into_owned()));
         Ok((headers.collect(), body))
     }
 
     /// Sends a document, which may be empty, and returns the reply's document.
-    pub async fn document(&self, request: RawRequest<'_>, body: impl Into<Bytes>) -> Result<Bytes> {
+    pub async fn document(&self, request: RawRequest<'_>, body: impl Into<Bytes>) -> Result<Bytes, Failure> {
         match &self.signer {
-            Some(signer) => collect(self.serve(signer.sign(&request), body.into()).await?.1).await,
-            None => self.client.raw_document(request, body.into()).await,
+            Some(signer) => Ok(collect(self.serve(signer.sign(&request), body.into()).await?.1).await?),
+            None => self.client.raw_document_or_failure(request, body.into()).await,
         }
     }
 
@@ -202,10 +203,10 @@ impl Requester {
     }
 
     /// Sends a request without a body. The stream needs this requester's connection.
-    pub async fn download(&self, request: RawRequest<'_>) -> Result<(Headers, Chunks)> {
+    pub async fn download(&self, request: RawRequest<'_>) -> Result<(Headers, Chunks), Failure> {
         match &self.signer {
             Some(signer) => self.serve(signer.sign(&request), Bytes::new()).await,
-            None => self.client.raw_download(request).await,
+            None => self.client.raw_download_or_failure(request).await,
         }
     }
 

@@ -121,10 +121,12 @@ impl Lifecycle {
 
     async fn write(self, requester: &Requester, call: &Call) -> Result<()> {
         if self.rules.is_empty() {
-            return requester.document(on_bucket(call, "DELETE", LIFECYCLE)?, "").await.map(drop);
+            requester.document(on_bucket(call, "DELETE", LIFECYCLE)?, "").await?;
+            return Ok(());
         }
         let request = RawRequest { headers: &self.headers, ..on_bucket(call, "PUT", LIFECYCLE)? };
-        requester.document(request, parent("LifecycleConfiguration", self.rules).to_string()).await.map(drop)
+        requester.document(request, parent("LifecycleConfiguration", self.rules).to_string()).await?;
+        Ok(())
     }
 }
 

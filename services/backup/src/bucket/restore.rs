@@ -88,7 +88,7 @@ impl Target<'_> {
                 None if is_new && name != "versioning" => self.bucket.setting("DELETE", "", name, "").await,
                 None => continue,
             };
-            outcome.map_err(|error| error.context(format!("set `{name}`")))?;
+            outcome.map_err(|failure| failure.error.context(format!("set `{name}`")))?;
         }
         if let Some((versions, versioning)) = self.restorer.entry(VERSIONS).ok().zip(settings.get("versioning")) {
             // While versioning is suspended, each version would replace the one before.
@@ -160,7 +160,7 @@ impl Target<'_> {
 
     /// A setting may name a user, a topic or a bucket that this cluster does not have.
     async fn put_setting(&self, key: &str, name: &str, document: &str) -> Result<()> {
-        match self.bucket.setting("PUT", key, name, document).await {
+        match self.bucket.setting("PUT", key, name, document).await.map_err(Error::from) {
             Err(error) if matches!(error.kind, ErrorKind::Invalid | ErrorKind::NotFound | ErrorKind::Denied) => {
                 let holder = if key.is_empty() { "the bucket".to_owned() } else { format!("`{}`", key.escape_debug()) };
                 self.remark(format!("the `{name}` of {holder} was not restored: {error}"));

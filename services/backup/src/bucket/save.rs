@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use client::{Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 use s3::{Holder, ListedObject, RawVersion};
-use s3_http::{head::encode_component, s3_client::has_code, xml::Element};
+use s3_http::{head::encode_component, xml::Element};
 
 use super::{
     Attributes, Bucket, EARLY_SETTINGS, LATE_SETTINGS, OBJECTS, OBJECTS_AT_ONCE, PROPERTIES, Properties, Standing,
@@ -141,10 +141,10 @@ impl Bucket<'_> {
         let mut settings = BTreeMap::new();
         for name in names {
             let document = match self.setting("GET", key, name, "").await {
-                Err(error) if error.kind == ErrorKind::NotFound && !has_code(&error, &["NoSuchBucket"]) => {
+                Err(failure) if failure.error.kind == ErrorKind::NotFound && !failure.is_any_of(&["NoSuchBucket"]) => {
                     continue;
                 }
-                document => document.map_err(|error| error.context(format!("read the setting `{name}`")))?,
+                document => document.map_err(|failure| failure.error.context(format!("read the setting `{name}`")))?,
             };
             if !Element::parse(&document).is_some_and(|root| is_default(&root)) {
                 settings.insert(name.to_owned(), String::from_utf8_lossy(&document).into_owned());
@@ -166,10 +166,10 @@ impl Bucket<'_> {
         // Locks and the storage class change without the data, so even an unchanged object takes a request.
         let (headers, mut body) = loop {
             let method = if old.is_some() { "HEAD" } else { "GET" };
-            let (headers, body) = match self.client.raw_download(self.request(method, &listed.key)).await {
-                Err(error)
-                    if error.kind == ErrorKind::NotFound
-                        && (old.is_some() || has_code(&error, &["NoSuchKey", "NoSuchVersion"])) =>
+            let (headers, body) = match self.client.raw_download_or_failure(self.request(method, &listed.key)).await {
+                Err(failure)
+                    if failure.error.kind == ErrorKind::NotFound
+                        && (old.is_some() || failure.is_any_of(&["NoSuchKey", "NoSuchVersion"])) =>
                 {
                     // A reply to HEAD does not say what is missing.
                     if old.take().is_some() {

@@ -50,7 +50,8 @@ async fn claim(run: &Run<'_>, source: &SourceBucket) -> Outcome<bool> {
             None => return taken("has objects of its own".to_owned()),
         }
     } else if !run.options.dry_run {
-        run.client.document_as(&source.owner, Call::new(Method::PUT, &source.name, "", &[]), Bytes::new()).await?;
+        let create = Call::new(Method::PUT, &source.name, "", &[]);
+        run.client.document_as(&source.owner, create, Bytes::new()).await.map_err(|failure| failure.error)?;
     }
     if !run.options.dry_run {
         mark(run, &*run.s3.existing_bucket(&source.name).await?, false).await?;

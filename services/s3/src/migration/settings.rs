@@ -47,7 +47,8 @@ async fn request(
     name: &str,
     body: String,
 ) -> client::Result<Bytes> {
-    run.client.document_as(&source.owner, Call::new(method, &source.name, "", &[(name, "")]), body.into()).await
+    let call = Call::new(method, &source.name, "", &[(name, "")]);
+    Ok(run.client.document_as(&source.owner, call, body.into()).await?)
 }
 
 /// `None` if the source has no such setting.
