@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use serde::Deserialize;
+use replies::osd::Fence;
 use types::{Error, ErrorCode, Release, Result};
 
 use crate::{Cluster, CommandArguments, Options};
@@ -30,11 +30,6 @@ pub use types::ClientId;
 /// ```
 #[doc(inline)]
 pub use types::Epoch;
-
-#[derive(Deserialize)]
-struct Fence {
-    epoch: Epoch,
-}
 
 impl Cluster {
     /// Opens another connection with the same configuration and options, and a new client id.
@@ -93,9 +88,7 @@ impl Cluster {
     pub async fn blocklist(&self, client: ClientId) -> Result<Epoch> {
         let arguments = [("client", client.to_string()), ("permanent", "true".to_owned())];
         let arguments = CommandArguments::from(arguments.map(|(name, value)| (name.to_owned(), value)));
-        let reply = self.command("osd blocklist add", arguments, Vec::new()).await?;
-        let Fence { epoch } = serde_json::from_slice(&reply.output)
-            .map_err(|error| Error::internal(format!("the monitor's reply has no barrier epoch: {error}")))?;
+        let epoch = Epoch(self.command_as::<Fence>("osd blocklist add", arguments).await?.epoch);
         self.set_epoch_barrier(epoch).await?;
         Ok(epoch)
     }

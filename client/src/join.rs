@@ -6,10 +6,11 @@ use std::{
 };
 
 use auth::JoinToken;
+use replies::auth::Entity;
 use types::{EntityName, Error, Result};
 use wire::{ControlReply, ControlRequest};
 
-use crate::{Cluster, ClusterKey, Config, key_rotation::key_in};
+use crate::{Cluster, ClusterKey, Config};
 
 impl Config {
     /// Creates a configuration that connects to `monitors` with the cluster ID and the key in a join token.
@@ -43,8 +44,8 @@ impl Cluster {
     pub async fn enroll(&self, entity: &EntityName, host: &str, directory: &Path) -> Result<()> {
         let file = net::KeyFile::open(&directory.join(format!("{entity}.keyring")), entity.clone(), None)?;
         let arguments = [("entity".to_owned(), entity.to_string()), ("host".to_owned(), host.to_owned())];
-        let reply: serde_json::Value = self.command_as("auth enroll", arguments.into()).await?;
-        file.store(key_in(&reply[0])?)
+        let [enrolled]: [Entity; 1] = self.command_as("auth enroll", arguments.into()).await?;
+        file.store(enrolled.key.parse()?)
     }
 
     /// Fetches the configuration for a host that runs daemons, including the cluster key. Requires a join token or

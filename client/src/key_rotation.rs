@@ -6,10 +6,13 @@
 use std::{convert::Infallible, path::Path, time::Duration};
 
 use auth::EntityKey;
+use bytes::Bytes;
 use map::{ConfigOption, ConfigSubject};
 use net::{Identity, KeyFile, control::ControlClient};
-use serde::Deserialize;
-use serde_json::Value;
+use replies::{
+    auth::{Entity, KeyStatus, PendingKey},
+    config::Setting,
+};
 use tokio::time::{Instant, sleep_until};
 use types::{BootNonce, EntityKind, EntityName, Error, ErrorKind, Release, Result};
 use wire::{CommandRequest, ControlReply, ControlRequest};
@@ -22,17 +25,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two checks of their progress.
 const PAUSE: Duration = Duration::from_millis(250);
-
-#[derive(Deserialize)]
-struct Status {
-    daemon_keys_required: bool,
-    without_key: Vec<String>,
-    pending: Vec<String>,
-}
-
-pub(crate) fn key_in(reply: &Value) -> Result<EntityKey> {
-    reply["key"].as_str().ok_or_else(|| Error::internal("the monitors' reply has no key"))?.parse()
-}
 
 fn commit_arguments(name: &EntityName, key: &EntityKey) -> CommandArguments {
     [("entity".to_owned(), name.to_string()), ("fingerprint".to_owned(), key.fingerprint())].into()
@@ -57,12 +49,10 @@ impl Config {
     }
 }
 
-async fn send(monitors: &ControlClient, asker: &Asker, prefix: &str, arguments: CommandArguments) -> Result<Value> {
+async fn send(monitors: &ControlClient, asker: &Asker, prefix: &str, arguments: CommandArguments) -> Result<Bytes> {
     let request = CommandRequest { id: asker.next(), prefix: prefix.to_owned(), arguments, input: Default::default() };
     match monitors.call(ControlRequest::Command(request), POLL_INTERVAL).await? {
-        ControlReply::Answer(reply) if reply.output.is_empty() => Ok(Value::Null),
-        ControlReply::Answer(reply) => serde_json::from_slice(&reply.output)
-            .map_err(|error| Error::internal(format!("cannot parse the reply to `{prefix}`: {error}"))),
+        ControlReply::Answer(reply) => Ok(reply.output),
         ControlReply::Failed(error) => Err(error),
         _ => Err(Error::internal("the monitor sent an unexpected reply to a command")),
     }
@@ -70,10 +60,10 @@ async fn send(monitors: &ControlClient, asker: &Asker, prefix: &str, arguments: 
 
 async fn take_pending_key(monitors: &ControlClient, asker: &Asker, name: &EntityName, file: &KeyFile) -> Result<()> {
     let reply = send(monitors, asker, "auth own-pending-key", CommandArguments::new()).await?;
-    if reply["key"].is_null() {
-        return Ok(());
-    }
-    let key = key_in(&reply)?;
+    let pending: PendingKey = serde_json::from_slice(&reply)
+        .map_err(|error| Error::internal(format!("cannot parse the reply to `auth own-pending-key`: {error}")))?;
+    let Some(key) = pending.key else { return Ok(()) };
+    let key: EntityKey = key.parse()?;
     // A read-only keyring is replaced by its owner.
     let stored = file.store(key.clone());
     if stored.is_err() && !(file.reload().is_ok() && file.key().as_ref() == Some(&key)) {
@@ -121,7 +111,8 @@ impl Cluster {
     async fn replace_own_key(&self, file: &KeyFile) -> Result<()> {
         let name = self.settings().0.name.clone();
         let entity = [("entity".to_owned(), name.to_string())];
-        let key = key_in(&self.command_as::<Value>("auth get-or-create-pending", entity.into()).await?[0])?;
+        let [pending]: [Entity; 1] = self.command_as("auth get-or-create-pending", entity.into()).await?;
+        let key: EntityKey = pending.key.parse()?;
         file.store(key.clone())?;
         self.command("auth commit-pending", commit_arguments(&name, &key), "").await.map(drop)
     }
@@ -129,7 +120,7 @@ impl Cluster {
     async fn distribute_daemon_keys(&self) -> Result<()> {
         let mut deadline = Instant::now() + DAEMON_TIMEOUT;
         loop {
-            let status: Status = self.command_as("auth status", CommandArguments::new()).await?;
+            let status: KeyStatus = self.command_as("auth status", CommandArguments::new()).await?;
             if status.daemon_keys_required || status.without_key.is_empty() {
                 return Ok(());
             }
@@ -149,12 +140,12 @@ impl Cluster {
 
     /// S3 keys are stored in objects, so they travel on data sessions.
     async fn encrypt_data_sessions(&self, report: &impl Fn(&str)) -> Result<()> {
-        let set: Vec<Value> = self.command_as("config dump", CommandArguments::new()).await?;
+        let set: Vec<Setting> = self.command_as("config dump", CommandArguments::new()).await?;
         let subject = ConfigSubject::new(EntityName::new(EntityKind::Osd, "0"));
         for (name, option) in
             [("ms_service_mode", ConfigOption::ServiceMode), ("ms_cluster_mode", ConfigOption::ClusterMode)]
         {
-            if !set.iter().any(|entry| entry["name"] == name) {
+            if !set.iter().any(|entry| entry.name == name) {
                 self.command_line(&["config", "set", "global", name, "secure"], "").await?;
                 report(&format!("set {name} to secure, because objects hold secrets such as S3 keys"));
             } else if self.map().configuration.effective(&subject).word(option) != "secure" {

@@ -8,7 +8,7 @@
 //! placement groups keep what was.
 
 use map::{ClusterMap, PoolFlags};
-use serde::Deserialize;
+use replies::pool::SnapshotChange;
 use types::{Epoch, Error, Result, SnapshotId, limits};
 use wire::{CloneRecord, SubOp, SubOpResult};
 
@@ -201,13 +201,6 @@ impl SelfManagedSnapshots {
     }
 }
 
-/// What the monitors answer to a change of snapshots.
-#[derive(Deserialize)]
-struct Changed {
-    snapid: SnapshotId,
-    epoch: Epoch,
-}
-
 impl Pool {
     /// The pool's named snapshots.
     ///
@@ -254,15 +247,13 @@ impl Pool {
         let name = self.in_map(self.map().map())?.name.clone();
         let mut arguments = CommandArguments::from([("pool".to_owned(), name)]);
         arguments.extend(argument.map(|(name, value)| (name.to_owned(), value)));
-        let answer = self.cluster().command(prefix, arguments, Vec::new()).await?;
-        let changed: Changed = serde_json::from_slice(&answer.output)
-            .map_err(|error| Error::internal(format!("invalid monitor reply to `{prefix}`: {error}")))?;
-        let shown = changed.epoch;
+        let changed: SnapshotChange = self.cluster().command_as(prefix, arguments).await?;
+        let shown = Epoch(changed.epoch);
         if self.map().epoch() < shown {
             self.cluster().refresh_map().await?;
             self.cluster().wait_for(|map| map.epoch >= shown).await?;
         }
-        Ok(changed.snapid)
+        Ok(SnapshotId(changed.snapid))
     }
 
     /// The pool as a map has it, whatever it is called there.

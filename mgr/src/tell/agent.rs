@@ -1,11 +1,11 @@
 //! The daemon's side of `ika tell`.
 
-use std::{convert::Infallible, net::SocketAddr, time::Duration};
+use std::{convert::Infallible, time::Duration};
 
 use bytes::Bytes;
 use client::{Config, Error, Result};
 use net::{Identity, control::ControlClient};
-use serde::Deserialize;
+use replies::mon::MgrMap;
 use telemetry::{
     admin::AdminDesk,
     clock::{boot_clock_now, instant_of},
@@ -57,12 +57,8 @@ impl Agent {
 
     /// Finds the active manager, and polls it until that fails.
     async fn serve(&mut self) -> Result<Infallible> {
-        #[derive(Deserialize)]
-        struct Managers {
-            active_addr: Option<SocketAddr>,
-        }
         let request = self.request("mgr dump", Bytes::new());
-        let managers: Managers = parse(&output(self.control.call(request, MONITORS_DEADLINE).await?)?)?;
+        let managers: MgrMap = parse(&output(self.control.call(request, MONITORS_DEADLINE).await?)?)?;
         let address = managers.active_addr.ok_or_else(|| Error::retry("no manager is active"))?;
         let mut input = Bytes::new();
         loop {

@@ -1,17 +1,17 @@
-//! Entities and their keys. The types that hold a secret do not implement `Debug`.
+//! Entities and their keys. `Debug` never shows a secret.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
 
 /// `auth ls`
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Entities {
     pub auth_dump: Vec<Entity>,
 }
 
 /// A row of `auth get`, `auth export` and the commands that create a key.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Entity {
     pub entity: String,
     pub key: String,
@@ -19,10 +19,29 @@ pub struct Entity {
     pub caps: BTreeMap<String, String>,
 }
 
+impl fmt::Debug for Entity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Entity({})", self.entity)
+    }
+}
+
 /// `auth get-key` and the other commands that return only a key.
 #[derive(Serialize, Deserialize)]
 pub struct Key {
     pub key: String,
+}
+
+/// `auth own-pending-key`
+#[derive(Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PendingKey {
+    pub key: Option<String>,
+}
+
+impl PendingKey {
+    pub fn new(key: Option<String>) -> Self {
+        Self { key }
+    }
 }
 
 /// `auth join-token`

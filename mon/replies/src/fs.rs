@@ -105,3 +105,35 @@ pub struct VolumeStatus {
     pub snapshots: Option<u64>,
     pub requests: Option<u64>,
 }
+
+/// `nfs export info`, and a row of `nfs export ls --detailed`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NfsExport {
+    pub export_id: u16,
+    pub cluster_id: String,
+    pub pseudo: String,
+    pub path: String,
+    pub access_type: String,
+    pub squash: String,
+    pub protocols: Vec<u8>,
+    pub transports: Vec<String>,
+    pub fsal: NfsBackend,
+    pub clients: Vec<NfsClients>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NfsBackend {
+    pub name: String,
+    pub user_id: String,
+    pub fs_name: String,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NfsClients {
+    pub addresses: Vec<String>,
+    pub access_type: String,
+    pub squash: String,
+}

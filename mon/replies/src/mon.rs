@@ -1,4 +1,6 @@
-//! The monitors and their quorum.
+//! The monitors, their quorum and the managers.
+
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -44,4 +46,44 @@ pub struct Address {
     pub kind: String,
     pub addr: String,
     pub nonce: u64,
+}
+
+/// `mgr dump`
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MgrMap {
+    pub epoch: u32,
+    pub available: bool,
+    pub active_name: String,
+    pub active_addr: Option<SocketAddr>,
+    pub active: Option<Manager>,
+    pub standbys: Vec<Manager>,
+}
+
+impl MgrMap {
+    pub fn new(epoch: u32, active: Option<Manager>, standbys: Vec<Manager>) -> Self {
+        let (name, active_addr) = active.as_ref().map(|active| (active.name.clone(), active.addr)).unzip();
+        Self {
+            epoch,
+            available: active.is_some(),
+            active_name: name.unwrap_or_default(),
+            active_addr,
+            active,
+            standbys,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Manager {
+    pub name: String,
+    pub addr: SocketAddr,
+    pub nonce: u64,
+}
+
+impl Manager {
+    pub fn new(name: String, addr: SocketAddr, nonce: u64) -> Self {
+        Self { name, addr, nonce }
+    }
 }

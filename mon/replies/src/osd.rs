@@ -34,6 +34,36 @@ pub struct Blocklisted {
     pub until_ms: u64,
 }
 
+/// `osd blocklist add --permanent`
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Fence {
+    pub addr: String,
+    /// The epoch of a map that has the entry.
+    pub epoch: u32,
+}
+
+impl Fence {
+    pub fn new(addr: String, epoch: u32) -> Self {
+        Self { addr, epoch }
+    }
+}
+
+/// A row of `osd metadata`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+#[serde(default)]
+pub struct OsdMetadata {
+    pub id: u32,
+    /// Empty until the OSD has booted.
+    pub hostname: String,
+    pub front_addr: String,
+    pub back_addr: String,
+    pub osd_fsid: String,
+    pub osd_objectstore: String,
+    pub default_device_class: Option<String>,
+}
+
 /// `osd df`
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct OsdDf {

@@ -16,6 +16,12 @@ pub struct Df {
     pub digest_age_ms: Option<u64>,
 }
 
+impl Df {
+    pub fn pool(&self, id: u64) -> Option<&PoolStats> {
+        self.pools.iter().find(|pool| pool.id == id).map(|pool| &pool.stats)
+    }
+}
+
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct RawUsage {
     pub total_bytes: u64,
@@ -54,6 +60,33 @@ pub struct PoolStats {
     pub quota_objects: u64,
     #[serde(default)]
     pub quota_bytes: u64,
+}
+
+impl PoolStats {
+    /// The bytes that clients can still store, within the free space and the quota.
+    pub fn writable_bytes(&self) -> u64 {
+        match self.quota_bytes {
+            0 => self.max_avail,
+            quota => self.max_avail.min(quota.saturating_sub(self.stored)),
+        }
+    }
+}
+
+/// The commands that create or remove a snapshot.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SnapshotChange {
+    pub pool: String,
+    pub pool_id: u64,
+    pub snapid: u64,
+    /// The epoch of a map that shows the change.
+    pub epoch: u32,
+}
+
+impl SnapshotChange {
+    pub fn new(pool: String, pool_id: u64, snapid: u64, epoch: u32) -> Self {
+        Self { pool, pool_id, snapid, epoch }
+    }
 }
 
 /// A row of `osd pool ls detail`, as far as ika reads it. The monitors write `map::views::PoolView`.
@@ -104,4 +137,15 @@ pub struct Autoscale {
     pub pg_num_ideal: u64,
     pub pg_num_final: u32,
     pub would_adjust: bool,
+}
+
+#[cfg(test)]
+#[test]
+fn a_quota_limits_the_writable_bytes() {
+    for (quota, writable) in [(0, 100), (500, 100), (50, 20), (10, 0)] {
+        let stats = serde_json::json!({
+            "stored": 30, "objects": 1, "bytes_used": 90, "percent_used": 0, "max_avail": 100, "quota_bytes": quota,
+        });
+        assert_eq!(PoolStats::deserialize(stats).unwrap().writable_bytes(), writable, "quota {quota}");
+    }
 }

@@ -5,6 +5,7 @@ use std::{fmt, path::Path, sync::Arc};
 use backup_repository::{Backend, Directory, Id, Repository, S3, S3Settings};
 use client::{Cluster, CommandArguments, Config, Error, ErrorKind, Result};
 use jobs::{Jobs, check_name};
+use replies::auth::Key;
 use serde::{Deserialize, Serialize};
 use types::Release;
 
@@ -43,11 +44,6 @@ struct ClusterAccess {
     key: String,
 }
 
-#[derive(Deserialize)]
-struct KeyReply {
-    key: String,
-}
-
 impl fmt::Debug for Remote {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Remote({})", self.location)
@@ -77,7 +73,7 @@ impl Remote {
     pub async fn of_cluster(peer: &Cluster, config: &Config) -> Result<Self> {
         let arguments = CommandArguments::from([("entity".to_owned(), config.name.to_string())]);
         let reply = peer.command_as("auth get-key", arguments).await;
-        let KeyReply { key } = reply.map_err(|error| error.context("a mirror needs an administrator's key"))?;
+        let Key { key } = reply.map_err(|error| error.context("a mirror needs an administrator's key"))?;
         let config = Config { key: None, keyring: None, sockets: None, secret: None, ..config.clone() };
         let remote = Self::new(&format!("ika:{}", config.cluster), "");
         Ok(Self { cluster: Some(ClusterAccess { config, key }), ..remote })

@@ -15,7 +15,7 @@ use mds_state::{
     Ino, OBJECT_BYTES, Timestamp, format,
     protocol::{ClientMessage, Context},
 };
-use serde_json::Value;
+use replies::pool::Df;
 use telemetry::clock::{boot_clock_now, wall_clock_now};
 use types::{Error, ErrorKind, Release, Result, Time};
 
@@ -201,12 +201,9 @@ impl Attachment for VolumeAttachment {
 
     fn space(&self) -> BoxFuture<'_, Result<(u64, u64)>> {
         async move {
-            let usage: Value = self.pool.cluster().command_as("df", CommandArguments::new()).await?;
-            let mut pools = usage["pools"].as_array().into_iter().flatten();
-            let stats = &pools.find(|pool| pool["id"] == self.pool.id().0).ok_or_else(|| gone(self.volume))?["stats"];
-            let [stored, available, quota] =
-                ["stored", "max_avail", "quota_bytes"].map(|key| stats[key].as_u64().unwrap_or(0));
-            Ok((stored, if quota == 0 { available } else { available.min(quota.saturating_sub(stored)) }))
+            let usage: Df = self.pool.cluster().command_as("df", CommandArguments::new()).await?;
+            let stats = usage.pool(self.pool.id().0).ok_or_else(|| gone(self.volume))?;
+            Ok((stats.stored, stats.writable_bytes()))
         }
         .boxed()
     }

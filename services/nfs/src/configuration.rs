@@ -3,7 +3,10 @@
 use std::{net::SocketAddr, path::PathBuf};
 
 use client::{Cluster, CommandArguments, Error, Result};
-use serde::Deserialize;
+use replies::{
+    auth::Key,
+    fs::{NfsBackend, NfsClients, NfsExport},
+};
 
 use crate::lease::POOL;
 
@@ -22,33 +25,10 @@ pub struct Settings {
     pub mount_port: Option<u16>,
 }
 
-/// An element of `nfs export ls --detailed`.
-#[derive(Debug, Clone, Deserialize)]
+/// An export with the key of its entity.
+#[derive(Debug, Clone)]
 pub(crate) struct Export {
-    export_id: u16,
-    pseudo: String,
-    path: String,
-    fsal: Backend,
-    clients: Vec<Clients>,
-    #[serde(skip)]
-    key: String,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-struct Backend {
-    user_id: String,
-    fs_name: String,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-struct Clients {
-    addresses: Vec<String>,
-    access_type: String,
-    squash: String,
-}
-
-#[derive(Deserialize)]
-struct Key {
+    export: NfsExport,
     key: String,
 }
 
@@ -67,17 +47,17 @@ pub(crate) async fn fetch_key(cluster: &Cluster, user_id: &str) -> Result<String
 /// The exports of a cluster id, with their keys.
 pub(crate) async fn fetch_exports(cluster: &Cluster, cluster_id: &str) -> Result<Vec<Export>> {
     let arguments = [("cluster_id", cluster_id), ("detailed", "true")].map(|(name, value)| (name.into(), value.into()));
-    let mut exports: Vec<Export> = cluster.command_as("nfs export ls", arguments.into()).await?;
-    for export in &mut exports {
+    let listed: Vec<NfsExport> = cluster.command_as("nfs export ls", arguments.into()).await?;
+    let mut exports = Vec::new();
+    for export in listed {
         match fetch_key(cluster, &export.fsal.user_id).await {
-            Ok(key) => export.key = key,
+            Ok(key) => exports.push(Export { export, key }),
             Err(Error { kind: client::ErrorKind::NotFound, .. }) => {
                 tracing::debug!(pseudo = export.pseudo, "the export has no key and is not served");
             }
             Err(error) => return Err(error),
         }
     }
-    exports.retain(|export| !export.key.is_empty());
     Ok(exports)
 }
 
@@ -126,13 +106,14 @@ impl Settings {
              MDCACHE {{ Dir_Chunk = 0; FD_LWMark_Percent = 0; LRU_Run_Interval = 5; }}\n\
              CEPH {{ ceph_conf = \"{data}/ceph.conf\"; }}\n"
         );
-        for Export { export_id, pseudo, path, fsal: Backend { user_id, fs_name }, clients, key } in exports {
+        for Export { export, key } in exports {
+            let NfsExport { export_id, pseudo, path, fsal: NfsBackend { user_id, fs_name, .. }, clients, .. } = export;
             text += &format!(
                 "EXPORT {{\n  Export_Id = {export_id}; Path = \"{path}\"; Pseudo = \"{pseudo}\";\n  \
                  Protocols = {protocols}; Transports = TCP; SecType = sys; Access_Type = None; Attr_Expiration_Time = 0;\n  \
                  FSAL {{ Name = CEPH; Filesystem = \"{fs_name}\"; User_Id = \"{user_id}\"; Secret_Access_Key = \"{key}\"; }}\n"
             );
-            for Clients { addresses, access_type, squash } in clients {
+            for NfsClients { addresses, access_type, squash, .. } in clients {
                 let addresses = addresses.join(", ");
                 text +=
                     &format!("  CLIENT {{ Clients = {addresses}; Access_Type = {access_type}; Squash = {squash}; }}\n");

@@ -13,8 +13,8 @@ use client::{
     CommandArguments, Error, Object, Result,
     classes::s3_index::{Blob, Data, Tag},
 };
+use replies::pool::Df;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use types::{PoolId, Release};
 
 use crate::{
@@ -101,15 +101,14 @@ impl Storage {
 
     /// Whether the index pool is below its limit, by the managers' statistics.
     async fn has_room_inline(&self, limit: Option<u64>) -> Result<bool> {
-        let usage: Value = self.cluster.command_as("df", CommandArguments::new()).await?;
+        let usage: Df = self.cluster.command_as("df", CommandArguments::new()).await?;
         let (map, id) = (self.cluster.map(), self.pools.index.id());
-        let listed = usage["pools"].as_array().and_then(|pools| pools.iter().find(|pool| pool["id"] == id.0));
-        let sizes = listed.map(|pool| ["bytes_used", "max_avail"].map(|name| pool["stats"][name].as_u64()));
-        let (Some([Some(used), Some(free)]), Some(pool)) = (sizes, map.pools.get(&id)) else {
+        let (Some(stats), Some(pool)) = (usage.pool(id.0), map.pools.get(&id)) else {
             return Err(Error::not_found("`df` does not list the index pool"));
         };
         let (pg_replicas, osds) = (u64::from(pool.pg_num) * u64::from(pool.size), map.osds.len() as u64);
-        Ok(pool.stored_bytes(used) < limit.unwrap_or_else(|| automatic_limit(free, pg_replicas, osds)))
+        Ok(pool.stored_bytes(stats.bytes_used)
+            < limit.unwrap_or_else(|| automatic_limit(stats.max_avail, pg_replicas, osds)))
     }
 
     /// Decides up to which size new objects are inline, and returns that size.

@@ -15,6 +15,7 @@ use client::{
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use index::{Batch, Filter, Update};
+use replies::pool::Df;
 use s3_store::{
     Storage,
     garbage::{Cleanup, Collected, GRACE_MS, Garbage},
@@ -26,7 +27,6 @@ use s3_store::{
     },
     queue::{LEASE_MS, Next, Queue},
 };
-use serde_json::Value;
 use telemetry::Counter;
 
 /// The grace period while space is short. A download has pinned its data after 15 s.
@@ -229,16 +229,11 @@ impl<'a> Collection<'a> {
 
     /// Whether a pool of S3 has used 80 % of its space or quota. A gateway's key may run `df`, but not `health`.
     async fn is_space_short(&self) -> Result<bool> {
-        let usage: Value = self.storage.cluster.command_as("df", client::CommandArguments::new()).await?;
+        let usage: Df = self.storage.cluster.command_as("df", client::CommandArguments::new()).await?;
         let own = self.storage.pool_ids();
-        let is_short = |pool: &Value| {
-            let [stored, available, quota] =
-                ["stored", "max_avail", "quota_bytes"].map(|name| pool["stats"][name].as_u64().unwrap_or(0));
-            let room = if quota == 0 { available } else { available.min(quota.saturating_sub(stored)) };
-            // Without statistics, both sizes are zero.
-            own.iter().any(|id| pool["id"] == id.0) && stored > 0 && room <= stored / 4
-        };
-        Ok(usage["pools"].as_array().is_some_and(|pools| pools.iter().any(is_short)))
+        let mut pools = own.iter().filter_map(|id| usage.pool(id.0));
+        // Without statistics, both sizes are zero.
+        Ok(pools.any(|pool| pool.stored > 0 && pool.writable_bytes() <= pool.stored / 4))
     }
 
     /// Removes all garbage that exists now.

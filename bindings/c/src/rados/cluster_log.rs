@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use client::CommandArguments;
+use client::{CommandArguments, Error, ErrorKind};
 use replies::cluster::LogLine;
 use serde_json::{Value, json};
 use tokio::{task::AbortHandle, time::MissedTickBehavior};
@@ -19,6 +19,7 @@ use crate::{
     callbacks::lock,
     connection::Connection,
     errno::{Errno, Result},
+    export::explain,
     pointers::{Opaque, Text, terminated},
 };
 
@@ -70,18 +71,31 @@ impl Listener {
     }
 }
 
+/// The newest entries, and those of them that follow `known`. A reply that cannot be parsed is an `Internal` error.
+async fn read_after(connection: &Connection, known: &Value) -> client::Result<(Value, Vec<LogLine>)> {
+    let latest = Value::Array(connection.cluster.command_as(COMMAND, CommandArguments::new()).await?);
+    let entries = serde_json::from_value(cli::new_log_entries(known, &latest).into())
+        .map_err(|error| Error::internal(format!("cannot parse the reply to `{COMMAND}`: {error}")))?;
+    Ok((latest, entries))
+}
+
 async fn poll(connection: Arc<Connection>, mut known: Value, listener: Listener, is_ended: Arc<AtomicBool>) {
     let (mut ticks, mut sequence) = (tokio::time::interval(POLL_INTERVAL), 0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut is_failing = false;
     loop {
         ticks.tick().await;
-        // The callback has no way to report an error. The next poll returns the same entries.
-        let Ok(latest) = connection.cluster.command_as::<Value>(COMMAND, CommandArguments::new()).await else {
-            continue;
+        let (latest, entries) = match read_after(&connection, &known).await {
+            Ok(read) => read,
+            // The callback has no way to report an error. The next poll returns the same entries.
+            Err(error) => {
+                if error.kind == ErrorKind::Internal && !std::mem::replace(&mut is_failing, true) {
+                    explain(error.context("follow the cluster log"));
+                }
+                continue;
+            }
         };
-        let Ok(entries) = serde_json::from_value::<Vec<LogLine>>(cli::new_log_entries(&known, &latest).into()) else {
-            continue;
-        };
+        is_failing = false;
         for entry in entries {
             sequence += 1;
             let is_ended = Arc::clone(&is_ended);

@@ -5,11 +5,17 @@ use std::{sync::Arc, time::Duration};
 use anyhow::{Context, Result, bail};
 use client::{Cluster, Error, ErrorKind, PublishedMap};
 use lifecycle::retirement;
-use serde_json::Value;
+use replies::{
+    osd::{DestroyReport, OsdDf, OsdUsage},
+    status::Status,
+};
 use telemetry::clock::boot_clock_now;
 use types::{OsdId, OsdUuid};
 
-use crate::{launch::Launcher, monitor_commands::command};
+use crate::{
+    launch::Launcher,
+    monitor_commands::{command, query},
+};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The shortest time between two progress lines.
@@ -43,7 +49,8 @@ impl Drain<'_> {
     /// out also overrides upmap entries.
     pub async fn begin(&self, launcher: &mut Launcher<'_>) -> Result<()> {
         let osd = self.osd;
-        let weight = usage_rows(self.cluster).await?.iter().find(|row| row["id"] == osd.0).and_then(crush_weight);
+        let usage: OsdDf = query(self.cluster, "osd df", &[]).await?;
+        let weight = usage.nodes.iter().find(|row| row.id == osd.0).map(|row| row.crush_weight.get());
         if let Some(weight) = weight.filter(|weight| *weight > 0.0) {
             command(self.cluster, "osd crush reweight", &[("name", &format!("osd.{osd}")), ("weight", "0")]).await?;
             launcher.say(&format!(
@@ -65,8 +72,9 @@ impl Drain<'_> {
     }
 
     pub async fn is_safe(&self) -> Result<bool> {
-        let report = command(self.cluster, "osd safe-to-destroy", &[("ids", &self.osd.to_string())]).await?;
-        Ok(report["is_safe"] == true)
+        let report: DestroyReport =
+            query(self.cluster, "osd safe-to-destroy", &[("ids", &self.osd.to_string())]).await?;
+        Ok(report.is_safe)
     }
 
     /// Waits without a time limit, also through a loss of quorum. Returns false if the OSD has left the cluster map.
@@ -104,10 +112,9 @@ impl Drain<'_> {
         if map.osds.get(&osd).is_some_and(|state| state.is_in()) {
             bail!(Error::exists(format!("osd.{osd} has been marked in again, so it is not retired")));
         }
-        let statistics = command(self.cluster, "pg stat", &[]).await?;
-        let states = statistics["pg_summary"]["num_pg_by_state"].as_array().into_iter().flatten();
+        let Status { pgmap, .. } = query(self.cluster, "status", &[]).await?;
         let states: Vec<String> =
-            states.map(|state| format!("{} {}", state["num"], state["name"].as_str().unwrap_or_default())).collect();
+            pgmap.pgs_by_state.iter().map(|state| format!("{} {}", state.count, state.state_name)).collect();
         Ok(Some(format!("waiting: osd.{osd} serves {} PGs; all PGs: {}", pgs_on(&map, osd), states.join(", "))))
     }
 }
@@ -153,21 +160,13 @@ pub(crate) fn check_placement_without(map: &PublishedMap, osds: &[OsdId], subjec
 
 /// Refuses if the data would fill the other OSDs beyond the backfillfull ratio even when spread evenly.
 pub(crate) async fn check_capacity(cluster: &Cluster, osds: &[OsdId], subject: &str) -> Result<()> {
-    let (rows, map) = (usage_rows(cluster).await?, cluster.map());
-    let remains = |row: &&Value| {
+    let (rows, map) = (query::<OsdDf>(cluster, "osd df", &[]).await?.nodes, cluster.map());
+    let remains = |row: &&OsdUsage| {
         let mut others = map.osds.iter().filter(|(other, state)| !osds.contains(other) && state.up && state.is_in());
-        others.any(|(other, _)| row["id"] == other.0)
+        others.any(|(other, _)| row.id == other.0)
     };
-    let used: u64 = rows.iter().filter_map(|row| row["kb_used"].as_u64()).sum();
-    let capacity: u64 = rows.iter().filter(remains).filter_map(|row| row["kb"].as_u64()).sum();
+    let used: u64 = rows.iter().map(|row| row.kb_used).sum();
+    let capacity: u64 = rows.iter().filter(remains).map(|row| row.kb).sum();
     let permille = map.full_ratios.backfillfull_permille.into();
     Ok(retirement::check_capacity(used, capacity, permille, subject).map_err(Error::full)?)
-}
-
-async fn usage_rows(cluster: &Cluster) -> Result<Vec<Value>> {
-    serde_json::from_value(command(cluster, "osd df", &[]).await?["nodes"].take()).context("parse `osd df`")
-}
-
-fn crush_weight(row: &Value) -> Option<f64> {
-    row["crush_weight"].as_f64()
 }

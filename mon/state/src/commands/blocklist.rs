@@ -1,8 +1,7 @@
 //! Fences: clients that every OSD refuses although they hold a key.
 
 use map::{BlocklistEntry, Change, ClusterMap};
-use replies::osd::Blocklisted;
-use serde_json::json;
+use replies::osd::{Blocklisted, Fence};
 use types::{Error, Result};
 use wire::CommandAnswer;
 
@@ -48,7 +47,7 @@ pub(super) fn add(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         draft.map().epoch
     };
     let status = format!("blocklisting client.{client} permanently");
-    Ok(CommandAnswer { status, ..answer_json(&json!({ "addr": format!("client.{client}"), "epoch": epoch })) })
+    Ok(CommandAnswer { status, ..answer_json(&Fence::new(format!("client.{client}"), epoch.0)) })
 }
 
 pub(super) fn rm(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

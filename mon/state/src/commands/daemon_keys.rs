@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 
 use auth::{EntityKey, KeyringEntry, Service, ServiceKeys};
 use map::ClusterMap;
-use replies::auth::{Key, KeyStatus};
-use serde_json::json;
+use replies::auth::{Key, KeyStatus, PendingKey};
 use types::{EntityKind, EntityName, Error, Release, Result};
 use wire::CommandAnswer;
 
@@ -104,7 +103,7 @@ pub(super) fn create_pending(view: &View<'_>, draft: &mut Draft, arguments: &Arg
 
 pub(super) fn own_pending(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let key = view.state.pending_key(view.asker)?;
-    Ok(answer_json(&json!({ "key": key.map(|key| key.to_base64().to_string()) })))
+    Ok(answer_json(&PendingKey::new(key.map(|key| key.to_base64().to_string()))))
 }
 
 pub(super) fn commit_pending(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

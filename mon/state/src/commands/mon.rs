@@ -1,8 +1,8 @@
 //! Commands about monitors and managers.
 
 use map::ManagerEntry;
-use replies::mon::{Address, Addresses, MonMap, Monitor, QuorumStatus};
-use serde_json::{Value, json};
+use replies::mon::{Address, Addresses, Manager, MgrMap, MonMap, Monitor, QuorumStatus};
+use serde_json::json;
 use types::{MonId, Result};
 use wire::CommandAnswer;
 
@@ -76,21 +76,11 @@ pub(super) fn quorum_status(view: &View<'_>, _: &Arguments) -> Result<CommandAns
     }))
 }
 
-fn manager(entry: &ManagerEntry) -> Value {
-    json!({ "name": entry.name, "addr": entry.address, "nonce": entry.nonce })
-}
-
 pub(super) fn mgr_dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let managers = &view.map.map().managers;
-    let active = managers.active.as_ref();
-    Ok(answer_json(&json!({
-        "epoch": view.map.epoch(),
-        "available": active.is_some(),
-        "active_name": active.map_or("", |active| active.name.as_str()),
-        "active_addr": active.map(|active| active.address),
-        "active": active.map(manager),
-        "standbys": managers.standbys.values().map(manager).collect::<Vec<_>>(),
-    })))
+    let manager = |entry: &ManagerEntry| Manager::new(entry.name.clone(), entry.address, entry.nonce.0);
+    let standbys = managers.standbys.values().map(manager).collect();
+    Ok(answer_json(&MgrMap::new(view.map.epoch().0, managers.active.as_ref().map(manager), standbys)))
 }
 
 pub(super) fn mgr_stat(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use map::{ClusterMap, PgCondition, Pool, views};
-use replies::osd::{Latencies, OsdPerf, OsdStat, PerfInfo, PerfInfos};
-use serde_json::{Value, json};
+use replies::osd::{Latencies, OsdMetadata, OsdPerf, OsdStat, PerfInfo, PerfInfos};
+use serde_json::json;
 use types::{Error, OsdId, PgId, Result};
 use wire::CommandAnswer;
 
@@ -179,18 +179,14 @@ pub(super) fn metadata(view: &View<'_>, arguments: &Arguments) -> Result<Command
     let row = |(osd, state): (&OsdId, &map::OsdState)| {
         let class = map.crush.class_of(hierarchy::device_of(*osd));
         let address = state.address.map(|address| address.to_string()).unwrap_or_default();
-        json!({
-            "id": osd,
-            "hostname": state.host,
-            "front_addr": address,
-            "back_addr": address,
-            "osd_fsid": state.uuid,
-            "osd_objectstore": "ika",
-            "default_device_class": class,
-        })
+        let mut row = OsdMetadata::default();
+        (row.id, row.osd_fsid, row.hostname) = (osd.0, state.uuid.to_string(), state.host.clone());
+        (row.front_addr, row.back_addr) = (address.clone(), address);
+        (row.osd_objectstore, row.default_device_class) = ("ika".to_owned(), class.map(str::to_owned));
+        row
     };
     match arguments.osds("id").first() {
-        None => Ok(answer_json(&map.osds.iter().map(row).collect::<Value>())),
+        None => Ok(answer_json(&map.osds.iter().map(row).collect::<Vec<_>>())),
         Some(osd) => {
             let found = map.osds.get_key_value(osd);
             let found = found.ok_or_else(|| Error::not_found(format!("osd.{osd} does not exist")))?;

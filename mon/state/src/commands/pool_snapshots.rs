@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use map::{Change, Pool, PoolFlags};
-use serde_json::json;
+use replies::pool::SnapshotChange;
 use types::{Epoch, Error, Release, Result, SnapshotId, limits};
 use wire::CommandAnswer;
 
 use super::{
     Arguments,
-    view::{View, pool_by_name},
+    view::{View, answer_json, pool_by_name},
 };
 use crate::draft::Draft;
 
@@ -165,6 +165,5 @@ fn publish(draft: &mut Draft, pool: Pool, id: SnapshotId, sentence: String) -> R
 /// The epoch is that of a map that shows it: a client that has it sends nothing to an OSD that has not. It must be one that
 /// comes, or the client would wait for ever; so it is not the draft's when the draft changes nothing.
 fn answer(epoch: Epoch, pool: &Pool, id: SnapshotId, status: String) -> CommandAnswer {
-    let output = json!({ "pool": pool.name, "pool_id": pool.id, "snapid": id, "epoch": epoch });
-    CommandAnswer { status, output: output.to_string().into() }
+    CommandAnswer { status, ..answer_json(&SnapshotChange::new(pool.name.clone(), pool.id.0, id.0, epoch.0)) }
 }

@@ -6,8 +6,9 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use auth::VolumeAccess;
 use map::fs::FsMap;
+use replies::fs::{NfsClients, NfsExport};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use types::{EntityKind, EntityName, Error, Result};
 use wire::CommandAnswer;
 
@@ -57,19 +58,15 @@ impl Export {
     }
 
     /// The form of Ceph's `nfs export info`.
-    fn describe(&self) -> Value {
-        json!({
-            "export_id": self.id,
-            "cluster_id": self.cluster_id,
-            "pseudo": self.pseudo,
-            "path": self.path,
-            "access_type": "none",
-            "squash": self.squash,
-            "protocols": [3, 4],
-            "transports": ["TCP"],
-            "fsal": { "name": "CEPH", "user_id": self.entity().id, "fs_name": self.file_system },
-            "clients": [{ "addresses": self.clients, "access_type": self.mode(), "squash": self.squash }],
-        })
+    fn describe(&self) -> NfsExport {
+        let Self { id, cluster_id, pseudo, file_system, path, squash, clients, .. } = self.clone();
+        let (mut export, mut allowed) = (NfsExport::default(), NfsClients::default());
+        (allowed.addresses, allowed.access_type, allowed.squash) = (clients, self.mode().into(), squash.clone());
+        (export.export_id, export.cluster_id, export.pseudo, export.path) = (id, cluster_id, pseudo, path);
+        (export.access_type, export.squash, export.clients) = ("none".into(), squash, vec![allowed]);
+        (export.protocols, export.transports) = (vec![3, 4], vec!["TCP".into()]);
+        (export.fsal.name, export.fsal.user_id, export.fsal.fs_name) = ("CEPH".into(), self.entity().id, file_system);
+        export
     }
 }
 
@@ -182,7 +179,7 @@ pub(crate) fn info(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnsw
 
 pub(crate) fn ls(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let describe = |export: &Export| match arguments.is_confirmed("detailed") {
-        true => export.describe(),
+        true => json!(export.describe()),
         false => json!(export.pseudo),
     };
     let exports = exports(view, None)?;
