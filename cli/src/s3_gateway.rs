@@ -4,7 +4,7 @@ mod access;
 mod migration;
 mod replication;
 
-use client::{Cluster, Error, Result};
+use client::{Cluster, Error, ErrorKind, Result};
 use s3::{Administration, Collection, GivenKey, Profile, Repairs, UserKey};
 use serde_json::{Value, json};
 
@@ -21,6 +21,22 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console:
         S3Command::User(command) => user(&s3, command, console).await,
         S3Command::Key(command) => key(&s3, command, console).await,
         S3Command::Bucket(S3BucketCommand::Ls) => buckets(&s3, console).await,
+        S3Command::Bucket(S3BucketCommand::Create { bucket, user }) => {
+            let client = s3.as_user(&user).await?;
+            match client.create_bucket(&bucket).await.and(client.close().await) {
+                Err(error) if error.kind == ErrorKind::Exists && s3.bucket_owner(&bucket).await? == user => {}
+                created => created?,
+            }
+            console.remark(&format!("{bucket} belongs to {user}"));
+            Ok(())
+        }
+        S3Command::Bucket(S3BucketCommand::Rm { bucket, user, if_exists }) => {
+            let client = s3.as_user(&user).await?;
+            match client.remove_bucket(&bucket).await.and(client.close().await) {
+                Err(error) if error.kind == ErrorKind::NotFound && if_exists => Ok(()),
+                removed => removed.map(|()| console.remark(&format!("removed bucket {bucket}"))),
+            }
+        }
         S3Command::Storage(command) => crate::s3_storage::run(&s3, command, console).await,
         S3Command::Bucket(S3BucketCommand::RmPolicy { bucket }) => {
             s3.remove_bucket_policy(&bucket).await.map(|()| console.remark(&format!("removed the policy of {bucket}")))

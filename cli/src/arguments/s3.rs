@@ -180,6 +180,23 @@ pub(crate) enum S3KeyCommand {
 pub(crate) enum S3BucketCommand {
     /// List the buckets with their owners, object counts and sizes
     Ls,
+    /// Create a bucket, unless the user already owns it
+    Create {
+        /// The bucket's name
+        bucket: String,
+        /// The owner
+        user: String,
+    },
+    /// Remove an empty bucket, with the permissions of a user
+    Rm {
+        /// The bucket's name
+        bucket: String,
+        /// The owner, or another user that may delete the bucket
+        user: String,
+        /// Succeed if the bucket does not exist
+        #[arg(long)]
+        if_exists: bool,
+    },
     /// Give a bucket and its owner's objects to another user
     Chown {
         /// The bucket's name

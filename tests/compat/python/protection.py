@@ -166,6 +166,20 @@ def check_import_keeps_locks(bucket):
     assert protection.items() <= s3.head_object(Bucket="with-lock", Key="k").items()
 
 
+def check_bucket_create_and_rm(bucket):
+    for _ in range(2):
+        ika("bucket", "create", bucket, "tester")
+    ika("bucket", "create", bucket, "other", status=1)
+    s3.put_object(Bucket=bucket, Key="k", Body=b"1")
+    ika("bucket", "rm", bucket, "tester", status=1)
+    s3.delete_object(Bucket=bucket, Key="k")
+    for user in ("other", "nobody"):
+        ika("bucket", "rm", "--if-exists", bucket, user, status=1)
+    ika("bucket", "rm", bucket, "tester")
+    ika("bucket", "rm", bucket, "tester", status=1)
+    ika("bucket", "rm", "--if-exists", "--", bucket, "tester")
+
+
 def check_suspend_and_chown(bucket):
     key = account("leaver")
     leaver = connect("s3", key)
