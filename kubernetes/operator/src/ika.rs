@@ -3,6 +3,7 @@
 use std::{fmt, io::Write, path::Path, process::Output, time::Duration};
 
 use anyhow::{Context, Result};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -62,6 +63,12 @@ pub async fn run(config: &Path, arguments: &[&str], input: &str) -> Result<Vec<u
 /// Sends a command to the cluster, and returns its JSON output. Empty output is `null`.
 pub async fn command(config: &Path, words: &[impl AsRef<str>]) -> Result<Value> {
     command_with_input(config, words, "").await
+}
+
+/// Sends a command to the cluster, and parses its output.
+pub async fn query<T: DeserializeOwned>(config: &Path, words: &[&str]) -> Result<T> {
+    serde_json::from_value(command(config, words).await?)
+        .with_context(|| format!("unexpected output of ika {}", words.join(" ")))
 }
 
 pub async fn command_with_input(config: &Path, words: &[impl AsRef<str>], input: &str) -> Result<Value> {

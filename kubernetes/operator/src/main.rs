@@ -3,7 +3,6 @@
 //! This program observes and acts; `reconciler` decides. It reaches the storage cluster only by running `ika`.
 
 mod api;
-mod bucket;
 mod controller;
 mod ika;
 mod pass;

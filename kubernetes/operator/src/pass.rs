@@ -13,7 +13,6 @@ use serde_json::json;
 
 use crate::{
     api::{Api, describe, is_outdated},
-    bucket,
     controller::log,
     ika::{self, Failure},
     volumes,
@@ -164,7 +163,5 @@ async fn perform(api: &Api, config: &Path, action: &Action) -> Result<()> {
                 None => Ok(()),
             }
         }
-        Action::CreateBucket(request) => bucket::create(request).await,
-        Action::DeleteBucket(request) => bucket::delete(request).await,
     }
 }

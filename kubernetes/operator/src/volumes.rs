@@ -3,11 +3,14 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
+use replies::pool::PoolDetail;
 
 use crate::ika;
 
 /// Begins the names of the images and subvolumes that the CSI drivers create.
 const VOLUME_PREFIX: &str = "csi-vol-";
+/// The type of a replicated pool.
+const REPLICATED: u32 = 1;
 
 /// Performs [`reconciler::Action::RequireNoVolumes`]. The error names a volume.
 pub async fn require_none(config: &Path, listing: &[String]) -> Result<()> {
@@ -45,11 +48,10 @@ async fn locations(config: &Path, pool: &str) -> Result<Vec<(String, [String; 2]
 
 /// Describes an image that is in the pool or keeps its data there.
 async fn find_image(config: &Path, pool: &str) -> Result<Option<String>> {
-    let map = ika::command(config, &["osd", "dump"]).await?;
-    let pools = map["pools"].as_array().context("unexpected output of ika osd dump: expected a list of pools")?;
+    let pools: Vec<PoolDetail> = ika::query(config, &["osd", "pool", "ls", "detail"]).await?;
     // An erasure-coded pool holds only the data of images.
-    let replicated = pools.iter().filter(|row| row["ec_data_shard_count"].is_null());
-    let mut names: Vec<&str> = replicated.filter_map(|row| row["pool_name"].as_str()).collect();
+    let replicated = pools.iter().filter(|row| row.kind == REPLICATED);
+    let mut names: Vec<&str> = replicated.map(|row| row.pool_name.as_str()).collect();
     // The pool itself is first, because the others take a command for each image.
     names.sort_by_key(|name| *name != pool);
     for name in names {

@@ -1,7 +1,5 @@
 //! What the reconciler asks the operator to do.
 
-use std::net::SocketAddr;
-
 use serde_json::{Value, json};
 
 use crate::{Kind, Object};
@@ -42,10 +40,6 @@ pub enum Action {
     },
     /// Bring a Secret of another namespace up to date.
     CopySecret(SecretCopy),
-    /// Create a bucket.
-    CreateBucket(BucketRequest),
-    /// Delete a bucket if it exists. This fails if the bucket is not empty.
-    DeleteBucket(BucketRequest),
 }
 
 /// The annotation that names the original of a copied Secret.
@@ -83,19 +77,6 @@ impl SecretCopy {
             }
         })
     }
-}
-
-/// A request to an S3 gateway.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BucketRequest {
-    /// The gateway.
-    pub address: SocketAddr,
-    /// The bucket's name.
-    pub bucket: String,
-    /// The owner's access key.
-    pub access_key: String,
-    /// The owner's secret key.
-    pub secret_key: String,
 }
 
 impl Action {

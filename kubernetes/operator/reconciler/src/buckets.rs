@@ -1,8 +1,11 @@
 //! An `IkaBucket`: an S3 user, a Secret with its key, and the bucket.
+//!
+//! The commands run in the operator's image, which may be newer than the cluster's. Like a gateway during an upgrade,
+//! they write only formats that the cluster's release allows.
 
 use serde_json::{Value, json};
 
-use crate::{Action, BucketRequest, Kind, Plan, SecretCopy, context::Context, object_stores};
+use crate::{Action, Kind, Plan, SecretCopy, context::Context, object_stores};
 
 const ACCESS_KEY: &str = "AWS_ACCESS_KEY_ID";
 const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
@@ -18,9 +21,9 @@ fn secret_name(plan: &Plan) -> String {
     format!("{}-bucket", plan.resource.name())
 }
 
-/// A request as the bucket's owner. If the user or its Secret is missing, plans their creation.
-fn request(context: &Context<'_>, plan: &mut Plan) -> Option<BucketRequest> {
-    let Some((url, address)) = object_stores::gateway(context.observed) else {
+/// The command `s3 bucket WORDS`, as the bucket's owner. If the user or its Secret is missing, plans their creation.
+fn command(context: &Context<'_>, plan: &mut Plan, words: &[&str]) -> Option<Action> {
+    let Some(url) = object_stores::ready_url(context.observed) else {
         plan.wait("WaitingForGateway", format!("cluster {} has no S3 gateway that is ready", context.name()));
         return None;
     };
@@ -39,22 +42,22 @@ fn request(context: &Context<'_>, plan: &mut Plan) -> Option<BucketRequest> {
         plan.wait("Creating", "creating the user");
         return None;
     };
-    let Some((access_key, secret_key)) = secret.secret_text(ACCESS_KEY).zip(secret.secret_text(SECRET_KEY)) else {
+    if secret.secret_text(ACCESS_KEY).and(secret.secret_text(SECRET_KEY)).is_none() {
         plan.wait("InvalidSecret", format!("Secret {name} has no key; delete it to have it recreated"));
         return None;
-    };
-    Some(BucketRequest { address, bucket, access_key, secret_key })
+    }
+    Some(Action::run(&[&["s3", "bucket"], words, &["--", &bucket, &user(plan)]].concat()))
 }
 
 pub(crate) fn plan(context: &Context<'_>, plan: &mut Plan) {
     plan.status["secretName"] = secret_name(plan).into();
     let secret = context.observed.get(Kind::Secret, &secret_name(plan));
     let copy = secret.map(|secret| copy(context, plan, Some(secret.0["data"].clone()))).unwrap_or_default();
-    // Ready is set only after the gateway has confirmed the bucket.
+    // Ready is set only after the bucket has been created.
     if plan.resource.is_ready() && secret.is_some() {
         plan.add(copy);
-    } else if let Some(request) = request(context, plan) {
-        plan.add([Action::CreateBucket(request)].into_iter().chain(copy));
+    } else if let Some(create) = command(context, plan, &["create"]) {
+        plan.add([create].into_iter().chain(copy));
     }
 }
 
@@ -78,9 +81,9 @@ fn copy(context: &Context<'_>, plan: &Plan, data: Option<Value>) -> Vec<Action> 
 /// Deletes the bucket, then the Secret and the user. Without the Secret, the next pass provides the user again, so the
 /// deletion can resume after any of these actions.
 pub(crate) fn deletion(context: &Context<'_>, plan: &mut Plan) -> Option<Vec<Action>> {
-    let request = request(context, plan)?;
+    let remove_bucket = command(context, plan, &["rm", "--if-exists"])?;
     let secret = context.observed.get(Kind::Secret, &secret_name(plan))?;
     let remove_user = Action::run(&["s3", "user", "rm", &user(plan)]);
-    let first = [Action::DeleteBucket(request)].into_iter().chain(copy(context, plan, None));
+    let first = [remove_bucket].into_iter().chain(copy(context, plan, None));
     Some(first.chain([Action::delete(Kind::Secret, secret), remove_user]).collect())
 }

@@ -3,9 +3,10 @@
 //! Each workload is enrolled like a managed host, and has a Secret with its keys. The host's key prepares an OSD or
 //! enrolls a pod, and only the init container sees it.
 
+use replies::auth::Entity;
 use serde_json::{Value, json};
 
-use crate::{Action, CONFIG_FILE, Kind, Plan, Storage, context::Context, object::secret_data, observed::Entity, pods};
+use crate::{Action, CONFIG_FILE, Kind, Plan, Storage, context::Context, object::secret_data, pods};
 
 /// Where the init container leaves the key of a daemon that is named after its pod.
 const POD_KEYRING: &str = "/run/keyring";

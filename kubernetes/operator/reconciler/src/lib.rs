@@ -36,7 +36,7 @@ mod stores;
 mod tests;
 mod topology;
 
-pub use action::{Action, BucketRequest, Plan, SecretCopy, Step};
+pub use action::{Action, Plan, SecretCopy, Step};
 pub use object::{CLUSTER_LABEL, Kind, Object};
 pub use observed::{LOST_SECONDS, Observed, SETTLE_SECONDS, Storage};
 pub use reconcile::{cluster_name, reconcile};

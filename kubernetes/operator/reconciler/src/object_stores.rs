@@ -1,7 +1,5 @@
 //! An `IkaObjectStore`: the S3 pools and the gateways.
 
-use std::net::SocketAddr;
-
 use crate::{
     Kind, Object, Observed, Plan, Storage,
     context::{Context, Stage},
@@ -26,11 +24,11 @@ fn url(observed: &Observed, store: &Object) -> String {
     format!("http://{}.{}.svc:{PORT}", workload(store), observed.namespace)
 }
 
-/// The URL of the object store, and the address of a gateway that is ready.
-pub(crate) fn gateway(observed: &Observed) -> Option<(String, SocketAddr)> {
+/// The URL of the object store, if one of its gateways is ready.
+pub(crate) fn ready_url(observed: &Observed) -> Option<String> {
     let store = active(observed)?;
-    let pod = observed.all(Kind::Pod).find(|pod| pod.label(WORKLOAD_LABEL) == workload(store) && pod.is_ready())?;
-    Some((url(observed, store), SocketAddr::new(pod.text("/status/podIP").parse().ok()?, PORT)))
+    let is_ready = observed.all(Kind::Pod).any(|pod| pod.label(WORKLOAD_LABEL) == workload(store) && pod.is_ready());
+    is_ready.then(|| url(observed, store))
 }
 
 pub(crate) fn plan(context: &Context<'_>, storage: &Storage, plan: &mut Plan, stage: Stage) {

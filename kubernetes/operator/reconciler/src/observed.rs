@@ -2,6 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use replies::{
+    auth::{Entities, Entity},
+    fs::FileSystem,
+    osd::{CrushRule, OsdDf, OsdMetadata, OsdTree, TreeNode},
+    status::{StateCount, Status},
+};
 use serde::Deserialize;
 
 use crate::{Kind, Object};
@@ -48,13 +54,13 @@ impl Observed {
 pub struct Storage {
     pub(crate) status: Status,
     pub(crate) map: Map,
-    pub(crate) tree: Tree,
-    pub(crate) usage: Usage,
+    pub(crate) tree: OsdTree,
+    pub(crate) usage: OsdDf,
     pub(crate) metadata: Vec<OsdMetadata>,
-    pub(crate) rules: Vec<Rule>,
-    pub(crate) file_systems: Vec<Named>,
+    pub(crate) rules: Vec<CrushRule>,
+    pub(crate) file_systems: Vec<FileSystem>,
     pub(crate) auth: Entities,
-    pub(crate) dashboard_users: Vec<Named>,
+    pub(crate) dashboard_users: Vec<serde::de::IgnoredAny>,
 }
 
 impl Storage {
@@ -81,7 +87,7 @@ impl Storage {
 
     /// Whether every placement group is active and clean.
     pub(crate) fn is_clean(&self) -> bool {
-        let is_clean = |states: &&PgStates| {
+        let is_clean = |states: &&StateCount| {
             let has = |wanted| states.state_name.split('+').any(|state| state == wanted);
             has("active") && has("clean") && !has("stale")
         };
@@ -104,60 +110,18 @@ impl Storage {
     }
 
     /// The CRUSH buckets above an item, the nearest first.
-    pub(crate) fn ancestors(&self, item: i64) -> impl Iterator<Item = &TreeNode> {
-        let parent = |item: i64| self.tree.nodes.iter().find(|node| node.children.contains(&item));
+    pub(crate) fn ancestors(&self, item: i32) -> impl Iterator<Item = &TreeNode> {
+        let parent =
+            |item: i32| self.tree.nodes.iter().find(|node| node.children.iter().flatten().any(|child| *child == item));
         std::iter::successors(parent(item), move |node| parent(node.id))
     }
 
     /// The OSD's CRUSH bucket of this type, or else its host, or else the OSD itself.
     pub(crate) fn failure_domain(&self, osd: u32, kind: &str) -> String {
-        let bucket = |kind: &str| self.ancestors(osd.into()).find(|node| node.kind == kind);
+        let bucket = |kind: &str| self.ancestors(osd.cast_signed()).find(|node| node.kind == kind);
         let found = bucket(kind).or_else(|| bucket("host"));
         found.map_or_else(|| format!("osd.{osd}"), |node| format!("{} {}", node.kind, node.name))
     }
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Status {
-    pub health: Health,
-    pub quorum_names: Vec<String>,
-    pub monmap: MonitorMap,
-    pub mgrmap: ManagerMap,
-    pub pgmap: PgMap,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Health {
-    pub status: String,
-    pub checks: BTreeMap<String, serde::de::IgnoredAny>,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct MonitorMap {
-    pub mons: Vec<Named>,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct ManagerMap {
-    pub available: bool,
-    pub active_name: Option<String>,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct PgMap {
-    pub num_pgs: u64,
-    pub pgs_by_state: Vec<PgStates>,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct PgStates {
-    pub state_name: String,
-    pub count: u64,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Named {
-    pub name: String,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -210,66 +174,4 @@ pub(crate) struct Pool {
     pub ec_coding_shard_count: Option<u32>,
     pub options: BTreeMap<String, String>,
     pub application_metadata: BTreeMap<String, serde::de::IgnoredAny>,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Tree {
-    pub nodes: Vec<TreeNode>,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct TreeNode {
-    pub id: i64,
-    pub name: String,
-    #[serde(rename = "type")]
-    pub kind: String,
-    #[serde(default)]
-    pub children: Vec<i64>,
-    pub device_class: Option<String>,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Usage {
-    pub nodes: Vec<OsdUsage>,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct OsdUsage {
-    pub id: u32,
-    pub kb: u64,
-    pub kb_used: u64,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct OsdMetadata {
-    pub id: u32,
-    pub hostname: String,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Rule {
-    pub rule_id: u32,
-    pub rule_name: String,
-    #[serde(default)]
-    pub steps: Vec<RuleStep>,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct RuleStep {
-    /// `ROOT` or `ROOT~CLASS`.
-    pub item_name: Option<String>,
-    #[serde(rename = "type")]
-    pub kind: Option<String>,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Entities {
-    pub auth_dump: Vec<Entity>,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Entity {
-    pub entity: String,
-    pub key: String,
-    pub caps: BTreeMap<String, String>,
 }

@@ -43,7 +43,7 @@ pub(crate) fn plan_pool(context: &Context<'_>, storage: &Storage, plan: &mut Pla
     let domain = layout.failure_domain.as_deref().unwrap_or(&context.spec.failure_domain);
     let class = layout.device_class.as_deref();
     let rule = ["ika", domain].into_iter().chain(class).collect::<Vec<_>>().join("-");
-    let rule_id = storage.rules.iter().find(|known| known.rule_name == rule).map(|known| known.rule_id);
+    let rule_id = storage.rules.iter().find(|known| known.rule_name.as_ref() == Some(&rule)).map(|known| known.rule_id);
     let create_rule = ["osd", "crush", "rule", "create-replicated", &rule, "default", domain];
     let create_rule = rule_id.is_none().then(|| Action::run(&[&create_rule[..], class.as_slice()].concat()));
     let Some(pool) = storage.pool(name) else {

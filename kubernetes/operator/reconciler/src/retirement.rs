@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use lifecycle::retirement::{self, Step};
+use replies::osd::RuleStep;
 
 use crate::{
     Action, Kind, Object, Plan, Storage,
@@ -17,13 +18,20 @@ use crate::{
 /// Why these OSDs cannot hold all replicas of a pool that uses the retired one.
 fn too_few_domains(storage: &Storage, pool: &Pool, retired: &Osd, remaining: &[&Osd]) -> Option<String> {
     let steps = &storage.rules.iter().find(|rule| rule.rule_id == pool.crush_rule)?.steps;
-    let kind = steps.iter().rev().find_map(|step| step.kind.as_deref())?;
-    let mut taken =
-        steps.iter().find_map(|step| step.item_name.as_deref()).into_iter().flat_map(|name| name.split('~'));
+    let kind = steps.iter().rev().find_map(|step| match step {
+        RuleStep::Choose { kind, .. } => kind.as_deref(),
+        _ => None,
+    })?;
+    let item = steps.iter().find_map(|step| match step {
+        RuleStep::Take { item_name, .. } => item_name.as_deref(),
+        _ => None,
+    });
+    // `ROOT` or `ROOT~CLASS`.
+    let mut taken = item.into_iter().flat_map(|name| name.split('~'));
     let (root, class) = (taken.next(), taken.next());
     let is_taken = |osd: &&Osd| {
-        let node = storage.tree.nodes.iter().find(|node| node.id == i64::from(osd.id));
-        root.is_none_or(|root| storage.ancestors(osd.id.into()).any(|bucket| bucket.name == root))
+        let node = storage.tree.nodes.iter().find(|node| node.id == osd.id.cast_signed());
+        root.is_none_or(|root| storage.ancestors(osd.id.cast_signed()).any(|bucket| bucket.name == root))
             && (class.is_none() || node.is_some_and(|node| node.device_class.as_deref() == class))
     };
     let domain = |osd: &Osd| if kind == "osd" { osd.uuid.clone() } else { storage.failure_domain(osd.id, kind) };

@@ -418,6 +418,24 @@ fn gateways_wait_for_their_pools_and_a_second_object_store_is_refused() {
 }
 
 #[test]
+fn a_bucket_is_created_and_removed_as_its_user() {
+    let mut world = World::running();
+    world.put(Kind::IkaObjectStore, json!({ "metadata": { "name": "store" } }));
+    let metadata = json!({ "name": "gateway", "labels": { crate::pods::WORKLOAD_LABEL: "store-s3" } });
+    let status = json!({ "conditions": [{ "type": "Ready", "status": "True" }] });
+    world.put(Kind::Pod, json!({ "metadata": metadata, "status": status }));
+    let data = json!({ "AWS_ACCESS_KEY_ID": "a2V5", "AWS_SECRET_ACCESS_KEY": "a2V5" });
+    world.put(Kind::Secret, json!({ "metadata": { "name": "b-bucket" }, "data": data }));
+    let spec = json!({ "cluster": "c", "bucketName": "photos", "deletionPolicy": "Delete" });
+    world.put(Kind::IkaBucket, json!({ "metadata": { "name": "b" }, "spec": spec }));
+    world.settle();
+    assert_eq!(world.log, ["s3 bucket create -- photos k8s.b"]);
+    world.edit(Kind::IkaBucket, "b")["metadata"]["deletionTimestamp"] = NOW.into();
+    world.pass();
+    assert_eq!(world.log[1..], ["s3 bucket rm --if-exists -- photos k8s.b", "s3 user rm k8s.b"]);
+}
+
+#[test]
 fn a_failure_is_a_condition_and_one_event() {
     let mut world = World::running();
     let mut plan = world.plans().remove(0);

@@ -1,9 +1,11 @@
 //! CRUSH locations from the topology labels of nodes.
 
+use replies::osd::TreeNode;
+
 use crate::{
     Action, Kind, Object, Plan, Storage,
     context::Context,
-    observed::{Osd, TreeNode},
+    observed::Osd,
     pods::{self, ZONE_KEY},
     record::{OsdRecord, Source},
 };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use replies::status::{PgSummary, StateCount};
 use serde_json::{Value, json};
 
 use crate::{Action, Kind, Object, Observed, Outcome, Plan, changed_status, reconcile};
@@ -151,21 +152,34 @@ impl World {
             json!({ "id": -number, "name": name, "type": "host", "children": children })
         });
         let entities = self.entities.iter().map(|(name, caps)| json!({ "entity": name, "key": "a2V5", "caps": caps }));
-        let usage = self.osds.keys().map(|id| json!({ "id": id, "kb": 1_000_000, "kb_used": self.used_kib }));
+        let usage = self.osds.keys().map(|id| {
+            json!({
+                "id": id, "kb": 1_000_000, "kb_used": self.used_kib, "device_class": "", "name": "", "type": "osd",
+                "type_id": 0, "crush_weight": 1, "depth": 0, "pool_weights": {}, "reweight": 1, "kb_used_meta": 0,
+                "compress_bytes_used": 0, "compress_under_bytes": 0, "kb_avail": 0, "utilization": 0, "var": 0,
+                "pgs": 0, "recovered_bytes": 0, "status": "up",
+            })
+        });
         let state = if self.is_clean { "active+clean+scrubbing" } else { "active+recovering" };
+        let pgs_by_state = vec![StateCount { state_name: state.to_owned(), count: 1 }];
+        let members: Vec<Value> = members.map(|name| json!({ "name": name })).collect();
+        let total = json!({ "total_kb": 0, "total_kb_used": 0, "total_kb_avail": 0, "average_utilization": 0 });
+        let step = json!({ "op": "chooseleaf_firstn", "num": 0, "type": "host" });
         Some(json!({
             "status": {
+                "fsid": "",
+                "osdmap": { "num_osds": 0, "num_up_osds": 0, "num_in_osds": 0, "num_remapped_pgs": 0 },
                 "health": { "status": "HEALTH_OK", "checks": {} },
                 "quorum_names": quorum,
-                "monmap": { "mons": members.map(|name| json!({ "name": name })).collect::<Value>() },
+                "monmap": { "num_mons": members.len(), "mons": members },
                 "mgrmap": { "available": true, "active_name": "c-mgr-1" },
-                "pgmap": { "num_pgs": 1, "pgs_by_state": [{ "state_name": state, "count": 1 }] },
+                "pgmap": PgSummary { num_pgs: 1, pgs_by_state, ..PgSummary::default() },
             },
             "map": { "osds": osds.collect::<Value>(), "pools": self.pools, "backfillfull_ratio": 0.9 },
-            "usage": { "nodes": usage.collect::<Value>() },
-            "tree": { "nodes": tree.chain(self.tree.clone()).collect::<Value>() },
+            "usage": { "nodes": usage.collect::<Value>(), "stray": [], "summary": total },
+            "tree": { "nodes": tree.chain(self.tree.clone()).collect::<Value>(), "stray": [] },
             "metadata": self.hosts.iter().map(|(id, host)| json!({ "id": id, "hostname": host })).collect::<Value>(),
-            "rules": [{ "rule_id": 1, "rule_name": "ika-host", "steps": [{ "type": "host" }] }],
+            "rules": [{ "rule_id": 1, "rule_name": "ika-host", "type": 1, "steps": [step] }],
             "file_systems": [],
             "auth": { "auth_dump": entities.collect::<Value>() },
             "dashboard_users": self.dashboard_password.iter().map(|_| json!({ "name": "admin" })).collect::<Value>(),
