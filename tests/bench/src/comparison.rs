@@ -27,13 +27,19 @@ pub(crate) struct Sample {
     pub rate: f64,
     /// Not a number if the operations are not timed singly.
     pub p99_ms: f64,
+    /// CPU time of the daemons per operation. Not a number if it is not measured.
+    pub cpu_us: f64,
 }
 
 impl Sample {
+    pub fn new(rate: f64, p99_ms: f64) -> Self {
+        Self { rate, p99_ms, cpu_us: f64::NAN }
+    }
+
     pub fn of(operations: usize, elapsed: Duration, mut latencies_ms: Vec<f64>) -> Self {
         latencies_ms.sort_by(f64::total_cmp);
         let p99_ms = latencies_ms.get(latencies_ms.len() * 99 / 100).copied().unwrap_or(f64::NAN);
-        Self { rate: number(operations as u64) / elapsed.as_secs_f64(), p99_ms }
+        Self::new(number(operations as u64) / elapsed.as_secs_f64(), p99_ms)
     }
 }
 
@@ -41,7 +47,7 @@ impl Sample {
 pub(crate) const IKA: &str = "ika";
 
 struct Peer {
-    name: &'static str,
+    name: String,
     /// For ika's rate, as a multiple of this peer's.
     target: Option<f64>,
     samples: Vec<Sample>,
@@ -55,8 +61,8 @@ pub(crate) struct Row {
 }
 
 impl Row {
-    pub fn new(name: impl Into<String>, targets: &[(&'static str, Option<f64>)]) -> Self {
-        let peers = targets.iter().map(|&(name, target)| Peer { name, target, samples: Vec::new() });
+    pub fn new(name: impl Into<String>, targets: &[(&str, Option<f64>)]) -> Self {
+        let peers = targets.iter().map(|&(name, target)| Peer { name: name.to_owned(), target, samples: Vec::new() });
         Self { name: name.into(), own: Vec::new(), peers: peers.collect() }
     }
 
@@ -77,9 +83,13 @@ impl Row {
     }
 }
 
+pub(crate) fn print(rows: &[Row]) {
+    print!("{}", table(rows));
+}
+
 /// Prints the table, and writes the plot if the options name a file.
 pub(crate) fn report(rows: &[Row], options: &Options) -> Result<()> {
-    print!("{}", table(rows));
+    print(rows);
     let Some(path) = &options.plot else { return Ok(()) };
     let ratios: Vec<Ratio> = rows.iter().flat_map(Row::ratios).map(|(_, ratio)| ratio).collect();
     fs::write(path, draw_ratios(&ratios)).with_context(|| format!("write {}", path.display()))
@@ -88,17 +98,18 @@ pub(crate) fn report(rows: &[Row], options: &Options) -> Result<()> {
 /// A ratio is bold if no round reached the target.
 fn table(rows: &[Row]) -> String {
     let mut lines = vec![
-        "| Workload | ika, per s | p99 ms | Peer | Peer, per s | p99 ms | Ratio (min–max) | Target |".to_owned(),
-        format!("|{}", " --- |".repeat(8)),
+        "| Workload | ika, per s | p99 ms | CPU µs | Peer | Peer, per s | p99 ms | CPU µs | Ratio (min–max) | Target |"
+            .to_owned(),
+        format!("|{}", " --- |".repeat(10)),
     ];
     let medians = |samples: &[Sample]| {
-        let rate = median_cell(samples.iter().map(|sample| sample.rate));
-        format!("{rate} | {}", median_cell(samples.iter().map(|sample| sample.p99_ms)))
+        let columns: [fn(&Sample) -> f64; 3] = [|sample| sample.rate, |sample| sample.p99_ms, |sample| sample.cpu_us];
+        columns.map(|column| median_cell(samples.iter().map(column))).join(" | ")
     };
     for row in rows {
         let own = format!("| {} | {}", row.name, medians(&row.own));
         if row.ratios().next().is_none() {
-            lines.push(format!("{own} |{}", " – |".repeat(5)));
+            lines.push(format!("{own} |{}", " – |".repeat(6)));
         }
         lines.extend(row.ratios().map(|(peer, Ratio { spread, target, .. })| {
             let shown = target.map_or("–".to_owned(), |target| target.to_string());
@@ -117,14 +128,14 @@ mod tests {
         let mut row = Row::new("PUT", &[("Ceph", Some(4.0)), ("absent", None), ("MinIO", Some(3.0))]);
         for (system, rates) in [(IKA, [400.0, 200.0, 300.0]), ("Ceph", [100.0; 3]), ("MinIO", [200.0, 400.0, 300.0])] {
             for rate in rates {
-                row.add(system, Sample { rate, p99_ms: 2.0 });
+                row.add(system, Sample { rate, p99_ms: 2.0, cpu_us: 50.0 });
             }
         }
         assert_eq!(
             table(&[row]).lines().skip(2).collect::<Vec<_>>(),
             [
-                "| PUT | 300 | 2.00 | Ceph | 100 | 2.00 | 3.00 (2.00–4.00) | 4 |",
-                "| PUT | 300 | 2.00 | MinIO | 300 | 2.00 | **1.00 (0.50–2.00)** | 3 |",
+                "| PUT | 300 | 2.00 | 50.0 | Ceph | 100 | 2.00 | 50.0 | 3.00 (2.00–4.00) | 4 |",
+                "| PUT | 300 | 2.00 | 50.0 | MinIO | 300 | 2.00 | 50.0 | **1.00 (0.50–2.00)** | 3 |",
             ]
         );
     }

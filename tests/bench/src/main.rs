@@ -12,7 +12,6 @@ mod figures;
 mod file_work;
 mod fio;
 mod following;
-mod images;
 mod ladder;
 mod library;
 mod map_changes;
@@ -56,12 +55,12 @@ enum Command {
     Ladder(ladder::Options),
     /// Measure the client library's cost for small writes and reads, a listing and a notification
     Client(Options),
-    /// Measure PUT, GET and LIST at the S3 gateway of a new cluster
+    /// Run the S3 workloads of `services` on three OSDs
     ///
     /// With --compare, also measure the S3 service described by PEER_ENDPOINT_URL, PEER_ACCESS_KEY_ID,
     /// PEER_SECRET_ACCESS_KEY, PEER_NAME and PEER_PROCESSES.
     S3(Options),
-    /// Measure a block image with fio's rbd engine, on our librbd and with --compare on Ceph's
+    /// Run the block workloads of `services` on three OSDs, and with --compare on any release of Ceph
     Images(Options),
     /// Measure erasure coding, block images, files and S3 on seven OSDs, and S3 on one server (needs root and 14 GiB of disk)
     ///
@@ -123,7 +122,7 @@ fn run(command: Command) -> Result<()> {
         Command::Quality { plot } => quality::run(plot.as_deref()),
         Command::Ladder(options) => ladder::run(&options.resolved()),
         Command::Client(options) => library::run(&options),
-        Command::Images(options) => images::run(&options),
+        Command::Images(options) => services::subsets::images(&options).map(|rows| comparison::print(&rows)),
         Command::Services(options) => comparison::report(&services::measure(&options)?, &options.comparison),
         Command::FileWork(options) => file_work::run(&options),
         Command::MapChanges(options) => map_changes::run(&options),
@@ -139,7 +138,7 @@ fn run(command: Command) -> Result<()> {
         Command::Pauses(options) => Runtime::new()?.block_on(pauses::run(options)),
         Command::Recovery(options) => Runtime::new()?.block_on(recovery::run(options)),
         Command::Monitors(options) => Runtime::new()?.block_on(monitors::run(options)),
-        Command::S3(options) => s3::run(options),
+        Command::S3(options) => services::subsets::s3(&options).map(|rows| comparison::print(&rows)),
         Command::Scaling(options) => scaling::run(&options.validated()?),
     }
 }

@@ -6,6 +6,7 @@
 mod files;
 mod minio;
 mod server;
+pub(crate) mod subsets;
 mod system;
 mod workloads;
 
@@ -22,7 +23,7 @@ use crate::{
 };
 use minio::{Layout, Minio};
 use system::System;
-use workloads::{Kind, WORKLOADS};
+use workloads::{Kind, WORKLOADS, Workload};
 
 /// One OSD is lost in the first measurement. The other six hold the 4+2 pools.
 const DEVICES: Devices = Devices { count: 7, gib: 2 };
@@ -64,27 +65,37 @@ pub(crate) fn measure(options: &Options) -> Result<Vec<Row>> {
 }
 
 fn measure_clusters(systems: &mut [System<'_>], minio: Option<&Minio>, options: &options::Options) -> Result<Vec<Row>> {
+    systems.iter().try_for_each(System::create_erasure_image)?;
     let mut rebuild = workloads::REBUILD.row();
     for system in systems.iter_mut() {
         eprintln!("bench: rebuilding an OSD of {}", system.name());
-        rebuild.add(system.name(), Sample { rate: system.rebuild()?, p99_ms: f64::NAN });
+        rebuild.add(system.name(), Sample::new(system.rebuild()?, f64::NAN));
         system.start_services()?;
     }
     let mut rows = vec![rebuild];
-    for group in WORKLOADS.into_iter().filter(|group| group.iter().any(|(goal, _)| goal.name.contains(&options.only))) {
-        let mut results: Vec<Row> = group.iter().map(|(goal, _)| goal.row()).collect();
-        for _ in 0..options.rounds {
-            for ((goal, kind), row) in group.iter().zip(&mut results) {
-                for system in &*systems {
-                    let sample = system.measure(kind, options.seconds);
-                    row.add(system.name(), sample.with_context(|| format!("{} on {}", goal.name, system.name()))?);
-                }
-                if let (Kind::S3(requests), Some(minio)) = (kind, minio) {
-                    row.add(minio::NAME, requests.measure(&minio.service, options.seconds)?);
-                }
+    for group in WORKLOADS {
+        rows.extend(measure_group(&workloads::select(group, &options.only), systems, minio, options)?);
+    }
+    Ok(rows)
+}
+
+fn measure_group(
+    group: &[&Workload],
+    systems: &[System<'_>],
+    minio: Option<&Minio>,
+    options: &options::Options,
+) -> Result<Vec<Row>> {
+    let mut rows: Vec<Row> = group.iter().map(|(goal, _)| goal.row()).collect();
+    for _ in 0..options.rounds {
+        for ((goal, kind), row) in group.iter().zip(&mut rows) {
+            for system in systems {
+                let sample = system.measure(kind, options.seconds);
+                row.add(system.name(), sample.with_context(|| format!("{} on {}", goal.name, system.name()))?);
+            }
+            if let (Kind::S3(requests), Some(minio)) = (kind, minio) {
+                row.add(minio::NAME, requests.measure(&minio.service, options.seconds)?);
             }
         }
-        rows.extend(results);
     }
     Ok(rows)
 }

@@ -17,6 +17,7 @@ use tokio::{net::TcpStream, task::JoinSet};
 use types::{Seed, SeededRandom, Time};
 
 use super::service::Service;
+use crate::comparison::Sample;
 
 /// Answers of which the text is kept: refusals and pages of listings. Data is counted and dropped.
 const TEXT_BYTES_MAX: usize = 4 << 20;
@@ -33,6 +34,14 @@ pub(crate) struct Figures {
     pub p999_ms: f64,
     /// Processor time of all processes of the service, for one.
     pub service_cpu_ms: f64,
+}
+
+impl Figures {
+    pub fn sample(self) -> Sample {
+        // A service whose processes are unknown has no CPU time.
+        let cpu_us = if self.service_cpu_ms > 0.0 { self.service_cpu_ms * 1e3 } else { f64::NAN };
+        Sample { rate: self.per_second, p99_ms: self.p99_ms, cpu_us }
+    }
 }
 
 /// When requests stop being sent.
@@ -141,15 +150,21 @@ pub(crate) async fn run(service: &Service, load: Load) -> Result<Figures> {
     Ok(figures(latencies, elapsed, service.processor_time()?.saturating_sub(spent)))
 }
 
-/// Lists a bucket from end to end, by pages of a thousand, again and again.
-pub(crate) async fn list(service: &Service, bucket: &str, keys: usize, deadline: Time) -> Result<Figures> {
+/// Lists all keys below a prefix repeatedly, in pages of a thousand.
+pub(crate) async fn list(
+    service: &Service,
+    bucket: &str,
+    prefix: &str,
+    keys: usize,
+    deadline: Time,
+) -> Result<Figures> {
     let mut connection = Connection::open(&service.host).await?;
     let (begun, spent) = (boot_clock_now(), service.processor_time()?);
     let mut latencies = Vec::new();
     while latencies.is_empty() || boot_clock_now() < deadline {
         let (sent, mut marker, mut found) = (boot_clock_now(), String::new(), 0);
         loop {
-            let query = [("marker", marker.as_str()), ("max-keys", "1000")];
+            let query = [("marker", marker.as_str()), ("max-keys", "1000"), ("prefix", prefix)];
             let target = service.presign("GET", bucket, "", &query);
             let page = connection.send(Method::GET, &target, Bytes::new()).await?;
             ensure!(page.status == 200, "a listing returned {}: {}", page.status, page.text);

@@ -2,12 +2,12 @@
 
 use std::{net::Ipv4Addr, process::Command};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use nix::sys::signal::Signal;
 
 use super::{
     minio::{self, Layout, Minio},
-    workloads::{BUCKET, Kind, S3_WORKLOADS},
+    workloads::{self, BUCKET, S3_WORKLOADS},
 };
 use crate::{
     ceph_cluster::{Daemon, free_port, new_uuid, wait_until},
@@ -21,7 +21,8 @@ const TARGET: f64 = 1.0;
 
 pub(super) fn measure(options: &Options) -> Result<Vec<Row>> {
     let name = |workload: &str| workload.replacen("S3", "One server", 1);
-    if !S3_WORKLOADS.iter().any(|(goal, _)| name(goal.name).contains(&options.only)) {
+    let selected = workloads::select_by(S3_WORKLOADS, |workload| name(workload).contains(&options.only));
+    if selected.is_empty() {
         return Ok(Vec::new());
     }
     let directory = tempfile::Builder::new().prefix("bench-").tempdir_in(program_directory()?)?;
@@ -36,19 +37,11 @@ pub(super) fn measure(options: &Options) -> Result<Vec<Row>> {
     let minio = options.compare.then(|| Minio::start(&directory.path().join("minio"), Layout::OneDrive)).transpose()?;
 
     let targets = [(minio::NAME, Some(TARGET))];
-    let mut rows: Vec<Row> = S3_WORKLOADS.iter().map(|(goal, _)| Row::new(name(goal.name), &targets)).collect();
+    let mut rows: Vec<Row> = selected.iter().map(|(goal, _)| Row::new(name(goal.name), &targets)).collect();
     let mut services: Vec<&Service> =
         [&service].into_iter().chain(minio.as_ref().map(|minio| &minio.service)).collect();
     for _ in 0..options.rounds {
-        // Deferred work of one system can slow the next, so the order alternates.
-        services.reverse();
-        for ((goal, kind), row) in S3_WORKLOADS.iter().zip(&mut rows) {
-            let Kind::S3(requests) = kind else { continue };
-            for service in &services {
-                let sample = requests.measure(service, options.seconds);
-                row.add(&service.name, sample.with_context(|| format!("{} on {}", name(goal.name), service.name))?);
-            }
-        }
+        workloads::measure_s3_round(&selected, &mut rows, &mut services, options.seconds)?;
     }
     Ok(rows)
 }

@@ -22,6 +22,7 @@ use crate::{
     figures::number_at,
     fio::Fio,
     own_cluster::OwnCluster,
+    processor_time,
     program::output_of,
     s3::{Service, load},
 };
@@ -58,17 +59,23 @@ impl<'a> System<'a> {
 
     fn new(cluster: Cluster<'a>, fio: Fio, directory: &Path) -> Result<Self> {
         let system = Self { daemons: Vec::new(), cluster, fio, mount_point: directory.join("mnt"), s3: None };
-        files::prepare(&system.mount_point)?;
-        system.run(
-            "ceph osd erasure-code-profile set bench k=4 m=2 plugin=isa crush-failure-domain=osd stripe_unit=16K",
-        )?;
-        system.create_erasure_pool("erasure", "rbd")?;
         for pool in ["rbd", "objects"] {
             system.run(&format!("ceph osd pool create {pool} 32 32"))?;
             system.run(&format!("rbd pool init {pool}"))?;
         }
-        system.create_image("erasure", &format!("--size {ERASURE_IMAGE_MIB}M --data-pool erasure"))?;
         Ok(system)
+    }
+
+    pub fn create_erasure_image(&self) -> Result<()> {
+        self.run(
+            "ceph osd erasure-code-profile set bench k=4 m=2 plugin=isa crush-failure-domain=osd stripe_unit=16K",
+        )?;
+        self.create_erasure_pool("erasure", "rbd")?;
+        self.create_image("erasure", &format!("--size {ERASURE_IMAGE_MIB}M --data-pool erasure"))
+    }
+
+    pub fn create_replicated_image(&self) -> Result<()> {
+        self.create_image("replicated", "--size 512M")
     }
 
     pub fn name(&self) -> &'static str {
@@ -137,7 +144,8 @@ impl<'a> System<'a> {
 
     /// Creates the replicated image, the file system and the bucket.
     pub fn start_services(&mut self) -> Result<()> {
-        self.create_image("replicated", "--size 512M")?;
+        self.create_replicated_image()?;
+        files::prepare(&self.mount_point)?;
         let mut service = match &self.cluster {
             Cluster::Own(cluster) => {
                 cluster.ika(&["fs", "volume", "create", "bench"])?;
@@ -175,19 +183,26 @@ impl<'a> System<'a> {
             }
             Kind::S3(requests) => requests.measure(self.s3.as_ref().context("no gateway is running")?, seconds),
         }?;
-        let osds = match &self.cluster {
-            Cluster::Own(cluster) => cluster.processes("osd.")?,
-            Cluster::Ceph(cluster) => cluster.processes("osd."),
-        };
-        settle(&osds, SETTLING_MAX)?;
+        settle(&self.processes("osd.")?, SETTLING_MAX)?;
         Ok(sample)
     }
 
+    /// The running daemons whose names start with `prefix`.
+    fn processes(&self, prefix: &str) -> Result<Vec<u32>> {
+        match &self.cluster {
+            Cluster::Own(cluster) => cluster.processes(prefix),
+            Cluster::Ceph(cluster) => Ok(cluster.processes(prefix)),
+        }
+    }
+
     fn fio(&self, job: &str) -> Result<Sample> {
-        let report = self.fio.run(job)?;
+        let daemons = self.processes("")?;
+        let (before, report) = (processor_time::of_processes(&daemons)?, self.fio.run(job)?);
+        let spent = processor_time::of_processes(&daemons)?.saturating_sub(before);
         let direction = if job.contains("write") { "write" } else { "read" };
         let number = |path: &str| number_at(&report, &format!("/jobs/0/{direction}/{path}"));
-        Ok(Sample { rate: number("iops")?, p99_ms: number("clat_ns/percentile/99.000000")? / 1e6 })
+        let cpu_us = spent.as_secs_f64() * 1e6 / number("total_ios")?;
+        Ok(Sample { rate: number("iops")?, p99_ms: number("clat_ns/percentile/99.000000")? / 1e6, cpu_us })
     }
 
     /// The time includes an fsync of the root directory, which waits for its buffered metadata.

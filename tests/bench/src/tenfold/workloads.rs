@@ -128,13 +128,13 @@ impl DataSet<'_> {
         let (bucket, prefix) = (NAME.to_owned(), String::new());
         let load = Load { method, bucket, prefix, keys, bytes: 4 << 10, in_flight, order, end: End::AfterAll };
         let figures = load::block_on(load::run(&Service::of(&self.cluster)?, load))?;
-        Ok(Sample { rate: figures.per_second, p99_ms: figures.p99_ms })
+        Ok(figures.sample())
     }
 
     fn image(&self, options: &[&str]) -> Result<Sample> {
         let report = self.cluster.ika_json(&[&["image", "bench", IMAGE], options].concat())?;
         let p99_ms = number_at(&report, "/latency_p99_seconds")? * 1e3;
-        Ok(Sample { rate: number_at(&report, "/ops_per_second")?, p99_ms })
+        Ok(Sample::new(number_at(&report, "/ops_per_second")?, p99_ms))
     }
 
     /// Passes the path of the measured directory on a new mount.
