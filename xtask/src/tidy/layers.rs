@@ -39,6 +39,7 @@ const TABLE: &[Row] = &[
     row("ika-lifecycle", "pure", &[]),
     row("ika-mirror-state", "pure", &["ika-types"]),
     row("ika-buffers", "engine", &[]),
+    row(PLATFORM, "engine", &[]),
     row("ika-store", "engine", &["ika-types", "ika-buffers"]),
     row("ika-net", "engine", &["ika-types", "ika-auth", "ika-wire", "ika-buffers"]),
     row("ika-telemetry", "engine", &["ika-types"]),
@@ -236,6 +237,9 @@ const TABLE: &[Row] = &[
 /// Layers whose crates may import everything below them: the binary, and the rig that nobody imports.
 const OPEN_LAYERS: [&str; 2] = ["binary", "rig"];
 
+/// Every crate that does I/O may import this one.
+const PLATFORM: &str = "ika-platform";
+
 /// The parts of the rig that tests inside crates may use.
 const KITS: [&str; 3] = ["ika-tests-kit", "ika-tests-maps", "ika-testing"];
 
@@ -265,6 +269,7 @@ pub(super) fn check(member: &Member, findings: &mut Findings) {
             _ if dependency.kind == DependencyKind::Dev && expected != "rig" => {
                 KITS.contains(&imported) || has_row(imported)
             }
+            Some(row) if imported == PLATFORM => !matches!(row.layer, "foundation" | "pure"),
             Some(row) => row.may_import.contains(&imported),
             None if expected == "binary" => has_row(imported),
             None => true,
@@ -302,6 +307,13 @@ mod tests {
             found,
             ["store/Cargo.toml: [layers] ika-store must not import ika-map; it may import: ika-types, ika-buffers"]
         );
+    }
+
+    #[test]
+    fn pure_crates_must_not_import_the_platform() {
+        let platform = "[dependencies]\nika-platform.workspace = true";
+        assert_eq!(violations("net", "ika-net", "engine", platform), [""; 0]);
+        assert_eq!(violations("osd/pg", "ika-osd-pg", "pure", platform).len(), 1);
     }
 
     #[test]
