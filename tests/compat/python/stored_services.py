@@ -11,6 +11,7 @@ import random
 import subprocess
 import sys
 import tempfile
+from collections.abc import Callable
 
 import boto3
 import botocore.exceptions
@@ -18,8 +19,8 @@ import botocore.exceptions
 os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
 
 
-def ika(line):
-    done = subprocess.run([os.environ["IKA"], *line.split()], capture_output=True, timeout=120)
+def ika(line: str, data: bytes | None = None) -> bytes:
+    done = subprocess.run([os.environ["IKA"], *line.split()], input=data, capture_output=True, timeout=120)
     if done.returncode:
         raise RuntimeError(f"{line}: {done.stderr.decode()}")
     return done.stdout
@@ -139,6 +140,11 @@ def check():
             b"/home" in ika("nfs export ls office") and b"viewer" in ika("dashboard user ls")
         ),
     }
+    report(checks)
+
+
+def report(checks: dict[str, Callable[[], object]]) -> None:
+    """Runs the checks in a mount of `home`, and exits."""
     failed = 0
     with mounted():
         for name, holds in checks.items():
@@ -151,4 +157,5 @@ def check():
     sys.exit(bool(failed))
 
 
-check()
+if __name__ == "__main__":
+    check()

@@ -26,6 +26,7 @@ mod situations;
 mod stored_cluster;
 mod stored_erasure;
 mod stored_release_3;
+mod stored_release_4;
 mod upgrade;
 
 /// Whether the tests shall do their full counts.
