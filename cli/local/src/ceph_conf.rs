@@ -29,7 +29,7 @@ pub fn write_ceph_conf(config: &Config) -> Result<PathBuf> {
     }
     match fs::read(&path) {
         Ok(stored) if stored == text.as_bytes() => return Ok(path),
-        // Older releases do not sync the file, so a crash can leave it empty.
+        // The file is not synced, so a crash can leave it empty.
         Ok(stored) if !stored.is_empty() && !stored.starts_with(FIRST_LINE.as_bytes()) => return Ok(path),
         Err(error) if error.kind() != ErrorKind::NotFound => {
             return Err(error).with_context(|| format!("read {}", path.display()));
@@ -37,7 +37,11 @@ pub fn write_ceph_conf(config: &Config) -> Result<PathBuf> {
         _ => {}
     }
     let new = path.with_extension(format!("conf.{}", std::process::id()));
-    Replacement::of(&path).through(new).write(text).with_context(|| format!("write {}", path.display()))?;
+    Replacement::of(&path)
+        .through(new)
+        .without_sync()
+        .write(text)
+        .with_context(|| format!("write {}", path.display()))?;
     Ok(path)
 }
 

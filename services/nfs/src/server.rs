@@ -280,13 +280,18 @@ impl Server {
         }
     }
 
-    /// Replaces both files atomically. They hold keys.
+    /// Replaces both files atomically. They hold keys. Each start writes them again, and a sync on a stalled disk would
+    /// keep this task from noticing that its lease has expired.
     fn write(&self, cluster: &Cluster, ganesha_conf: &str, records: Option<&RecordsUser>) -> Result<()> {
         let map = cluster.map();
         let ceph_conf = ceph_conf(map.cluster, map.monitor_addresses(), records);
         for (name, text) in [("ceph.conf", &*ceph_conf), ("ganesha.conf", ganesha_conf)] {
             let path = self.settings.data.join(name);
-            Replacement::of(&path).private().write(text).with_context(|| format!("write {}", path.display()))?;
+            Replacement::of(&path)
+                .private()
+                .without_sync()
+                .write(text)
+                .with_context(|| format!("write {}", path.display()))?;
         }
         Ok(())
     }
