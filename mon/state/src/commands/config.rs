@@ -210,7 +210,7 @@ fn row(name: &str, target: &ConfigTarget, value: &str) -> Setting {
 }
 
 fn option_names() -> impl Iterator<Item = &'static str> {
-    DeclaredOption::all().map(|option| option.name)
+    DeclaredOption::all().filter(|option| check_in_map(option).is_ok()).map(|option| option.name)
 }
 
 fn check_in_map(option: &DeclaredOption) -> Result<()> {
