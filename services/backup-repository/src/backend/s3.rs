@@ -24,8 +24,8 @@ use types::{Backoff, Error, ErrorCode, ErrorKind, Result, Seed};
 use super::{Backend, READ_BYTES_MAX};
 use crate::{Id, cipher::random, repository::blocking};
 
-/// Attempts of one request: about two minutes of pauses. A server that has never replied gets fewer.
-const ATTEMPTS_MAX: u32 = 12;
+/// Attempts of one request: over two minutes of pauses. A server that has never replied gets fewer.
+const ATTEMPTS_MAX: u32 = 14;
 const FIRST_ATTEMPTS_MAX: u32 = 4;
 /// A pause doubles this many times.
 const DOUBLINGS_MAX: u32 = 6;
