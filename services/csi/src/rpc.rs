@@ -13,9 +13,9 @@ use std::{
 
 use bytes::Bytes;
 use client::RawCodec;
+use platform::listener::next_connection;
 use prost::Message;
 use tokio::net::UnixListener;
-use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{
     Code, Request, Response, Status,
@@ -84,9 +84,13 @@ impl Socket {
 
     pub(crate) async fn serve(self, handler: Arc<dyn Handler>, shutdown: impl Future<Output = ()>) -> Result<()> {
         let stop = CancellationToken::new();
+        let incoming = futures::stream::unfold(self.0, |listener| async move {
+            let (stream, _) = next_connection(|| listener.accept()).await;
+            Some((Ok::<_, Infallible>(stream), listener))
+        });
         let server = Server::builder().max_concurrent_streams(STREAMS_MAX).serve_with_incoming_shutdown(
             Router(handler),
-            UnixListenerStream::new(self.0),
+            incoming,
             stop.clone().cancelled_owned(),
         );
         let drained = async {
