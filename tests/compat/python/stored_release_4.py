@@ -5,7 +5,7 @@
 Needs the running cluster, FUSE and boto3. Prints one line per check and exits with 1 if any fails. The checks restore
 backups and roll back a group, so they run only once on a copy.
 
-The archive is the directory of `ika up --mons 1` at commit ce38f906, without logs. Its OSDs have growing files. All
+The archive is the directory of `ika up --mons 1` at commit d79808ae, without logs. Its OSDs have growing files. All
 daemons were killed right after --write. The backup repository is a bucket of the same cluster.
 """
 
