@@ -177,7 +177,7 @@ def check_bucket_create_and_rm(bucket):
         ika("bucket", "rm", "--if-exists", bucket, user, status=1)
     ika("bucket", "rm", bucket, "tester")
     ika("bucket", "rm", bucket, "tester", status=1)
-    ika("bucket", "rm", "--if-exists", "--", bucket, "tester")
+    ika("bucket", "rm", "--if-exists", bucket, "tester")
 
 
 def check_suspend_and_chown(bucket):

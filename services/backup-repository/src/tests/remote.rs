@@ -49,13 +49,13 @@ async fn scripted(replies: Vec<(u16, &'static str)>, timeout: Duration) -> (S3, 
 
 #[tokio::test]
 async fn a_throttled_request_is_repeated_until_it_succeeds_or_the_attempts_are_used_up() {
-    let (remote, requests) = scripted([vec![SLOW_DOWN; 10], vec![(429, ""), (200, "bytes")]].concat(), PATIENT).await;
+    let (remote, requests) = scripted([vec![SLOW_DOWN; 12], vec![(429, ""), (200, "bytes")]].concat(), PATIENT).await;
     assert_eq!(remote.get("config", None).await.unwrap(), "bytes");
-    assert_eq!(*requests.lock().unwrap(), ["GET /bucket/a/b/config HTTP/1.1"; 12]);
+    assert_eq!(*requests.lock().unwrap(), ["GET /bucket/a/b/config HTTP/1.1"; 14]);
 
     let (remote, _) = scripted(vec![SLOW_DOWN], PATIENT).await;
     let error = remote.put("config", "x".into()).await.unwrap_err();
-    assert!(error.message.ends_with("gave up after 12 attempts: SlowDown: Reduce your rate."), "{error}");
+    assert!(error.message.ends_with("gave up after 14 attempts: SlowDown: Reduce your rate."), "{error}");
 }
 
 #[tokio::test]
