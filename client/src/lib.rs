@@ -92,7 +92,7 @@ pub use vocabulary::{
 };
 pub use watch::{Notification, NotifyOutcome, Watch};
 
-/// Opens a listening socket with the options that the daemons use. Intended for gateways.
 #[doc(hidden)]
 pub use net::control::RawCodec;
+/// Opens a listening socket with the options that the daemons use. Intended for gateways.
 pub use net::listen;
