@@ -125,7 +125,7 @@ pub(crate) async fn carry_out(
     }
 }
 
-async fn describe_commands(cluster: &Cluster) -> Result<Vec<Description>> {
+pub(crate) async fn describe_commands(cluster: &Cluster) -> Result<Vec<Description>> {
     cluster.command_as("get_command_descriptions", CommandArguments::new()).await
 }
 

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use client::{Cluster, CommandReply, Error, Result};
+use client::{Cluster, CommandArguments, CommandReply, Error, Result};
 use indicatif::{HumanBytes, ProgressBar};
 use map::{ConfigTarget, DeclaredOption};
+use replies::commands::{Syntax, find};
 use s3::{Administration, EncryptionKey, SharedOptions};
 use serde_json::json;
 
@@ -15,6 +16,7 @@ use crate::{
         S3StorageCommand,
     },
     console::Console,
+    monitor::describe_commands,
 };
 
 const BACKUP_ADVICE: &str = "encrypted objects are lost without the master key; save it with `ika mon backup FILE`";
@@ -112,28 +114,45 @@ async fn kms(s3: &Administration, command: S3KmsCommand, console: Console) -> Re
     remark.map(|remark| console.remark(&remark))
 }
 
-/// Executes `config get`, `set` or `rm` on an option of the gateways. Returns `None` for every other command.
+/// Executes `config ls`, and `config get`, `set` or `rm` on an option of the gateways. Returns `None` for every other
+/// command, and for invalid syntax, which the monitors report.
+///
+/// `config dump` omits these options: the OSDs store their values, and the command must work while PGs are down.
 pub(crate) async fn configure(cluster: &Cluster, words: &[&str]) -> Result<Option<CommandReply>> {
+    if words == ["config", "ls"] {
+        let mut names: Vec<String> = cluster.command_as("config ls", CommandArguments::new()).await?;
+        names.extend(DeclaredOption::all().filter_map(|option| gateway_option(&option).map(|_| option.name.into())));
+        return Ok(Some(CommandReply { status: String::new(), output: json!(names).to_string().into() }));
+    }
+    let by_name =
+        |name: &str| DeclaredOption::by_name(name).and_then(|option| Some((option, gateway_option(&option)?)));
+    // Other commands need neither the command table nor the permission to read it.
+    if words.first() != Some(&"config") || words.iter().flat_map(|word| word.split('=')).find_map(by_name).is_none() {
+        return Ok(None);
+    }
+    // The monitors' commands do not have this flag.
     let (flags, words): (Vec<&str>, Vec<&str>) = words.iter().partition(|word| **word == "--yes-i-really-mean-it");
-    let ["config", verb, who, name, ref rest @ ..] = words[..] else { return Ok(None) };
-    let Some(option) = DeclaredOption::by_name(name) else { return Ok(None) };
-    let Some(field) = gateway_option(&option) else { return Ok(None) };
+    let table = describe_commands(cluster).await?;
+    let Some(command) = find(&table, |row| &row.prefix, &words) else { return Ok(None) };
+    let Ok(arguments) = command.bind(&words, Syntax::Exact) else { return Ok(None) };
+    let option = arguments.get("name").or(arguments.get("key")).and_then(|name| by_name(name));
+    let (Some(who), Some((option, field))) = (arguments.get("who"), option) else { return Ok(None) };
     let (name, target) = (option.name, who.parse::<ConfigTarget>()?);
-    let status = match (verb, rest) {
-        ("get", []) => {
+    let status = match (command.prefix.as_str(), arguments.get("value")) {
+        ("config get", _) => {
             let value = match Administration::open_existing(cluster.clone()).await? {
                 Some(s3) => option.canonical(&option_text(&s3.options().await?, field))?,
                 None => option.default_text(),
             };
             return Ok(Some(CommandReply { output: json!(value).to_string().into(), status: value }));
         }
-        ("set", [value]) => {
+        ("config set", Some(value)) => {
             option.check_target(&target)?;
             let value = option.canonical(value)?;
             set_option(&Administration::open(cluster.clone()).await?, field, &value, !flags.is_empty()).await?;
             format!("set {name} to {value} for {target}")
         }
-        ("rm", []) => {
+        ("config rm", _) => {
             option.check_target(&target)?;
             if let Some(s3) = Administration::open_existing(cluster.clone()).await? {
                 set_option(&s3, field, &option.default_text(), false).await?;
@@ -164,7 +183,7 @@ async fn set_option(s3: &Administration, name: S3Option, value: &str, is_confirm
     let mut options = s3.options().await?;
     match name {
         S3Option::IndexLeafKeys => {
-            let invalid = || Error::invalid(format!("invalid index_leaf_keys `{value}`: expected 2 to 100000"));
+            let invalid = || Error::invalid(format!("invalid index_leaf_keys `{value}`: expected a positive integer"));
             options.index_leaf_keys = value.parse().map_err(|_| invalid())?;
         }
         S3Option::InlineObjectBytes => options.inline_object_bytes = types::parse_size(value)?,
