@@ -1,7 +1,10 @@
 //! Translates between Ceph's JSON for commands and the monitors' requests and replies.
 
 use client::{CommandArguments, CommandReply, Error, Result};
-use replies::commands::{Description, list_item};
+use replies::{
+    commands::{Description, list_item},
+    mon::MonMap,
+};
 use serde_json::{Map, Value, json};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,9 +59,9 @@ impl Request {
     /// Formats a reply as the request asked.
     pub fn respond(&self, mut reply: CommandReply) -> Response {
         if self.prefix == "mon dump"
-            && let Some(dump) = with_nonces(&reply.output)
+            && let Ok(dump) = serde_json::from_slice(&reply.output)
         {
-            reply.output = dump.to_string().into();
+            reply.output = json!(with_nonces(dump)).to_string().into();
         }
         let words: Vec<&str> =
             self.prefix.split_whitespace().chain(self.arguments.values().map(String::as_str)).collect();
@@ -87,16 +90,12 @@ impl Request {
 }
 
 /// Gives the monitors' addresses Ceph's form `HOST:PORT/NONCE`. OpenStack cuts each one at its last slash.
-fn with_nonces(dump: &[u8]) -> Option<Value> {
-    let mut dump: Value = serde_json::from_slice(dump).ok()?;
-    for monitor in dump.get_mut("mons")?.as_array_mut()? {
-        for key in ["addr", "public_addr"] {
-            if let Some(Value::String(address)) = monitor.get_mut(key) {
-                address.push_str("/0");
-            }
-        }
+fn with_nonces(mut dump: MonMap) -> MonMap {
+    for monitor in &mut dump.mons {
+        monitor.addr.push_str("/0");
+        monitor.public_addr.push_str("/0");
     }
-    Some(dump)
+    dump
 }
 
 /// The monitors take every argument as text, and a list as words.
@@ -153,6 +152,18 @@ mod tests {
     fn the_paths_of_fs_authorize_get_no_quotes() {
         let request = Request::parse(br#"{"prefix": "fs authorize", "caps": ["/", "rw"]}"#).unwrap();
         assert_eq!(request.arguments["caps"], "/ rw");
+    }
+
+    #[test]
+    fn mon_dump_gains_nonces_and_keeps_the_other_keys() {
+        let dump = |addr: &str| {
+            let all = json!({ "addrvec": [{ "type": "grpc", "addr": "[::1]:3300", "nonce": 0 }] });
+            let monitor = json!({ "rank": 0, "name": "a", "addr": addr, "public_addr": addr, "public_addrs": all });
+            json!({ "epoch": 3, "fsid": "f", "mons": [monitor], "quorum": [0] }).to_string()
+        };
+        let request = Request::parse(br#"{"prefix": "mon dump", "format": "json"}"#).unwrap();
+        let response = request.respond(CommandReply { status: String::new(), output: dump("[::1]:3300").into() });
+        assert_eq!(response.output, dump("[::1]:3300/0").as_bytes());
     }
 
     #[test]
