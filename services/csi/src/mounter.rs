@@ -229,9 +229,12 @@ impl Mounter {
                 return Err(Fault::exists(format!("volume `{id}` is staged with another path or other options")));
             }
             _ => {
-                let (file, part) = (self.state_file(&volume), self.state_file(&volume).with_extension("part"));
-                let written = Replacement::of(&file).through(part).write(staging.encode_to_vec());
-                written.map_err(Fault::io(format!("write {}", file.display())))?;
+                let (file, bytes) = (self.state_file(&volume), staging.encode_to_vec());
+                let write = move || {
+                    let written = Replacement::of(&file).through(file.with_extension("part")).write(bytes);
+                    written.map_err(Fault::io(format!("write {}", file.display())))
+                };
+                tokio::task::spawn_blocking(write).await??;
             }
         }
         let server = match slot.map(|slot| slot.server) {
