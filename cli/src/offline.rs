@@ -8,6 +8,9 @@ use client::{Error, Result};
 /// Builds the tree of all commands of the program. It runs only after a failure, because it takes milliseconds.
 pub type CommandTree = fn() -> Command;
 
+/// Validates the arguments of a command line as the monitors of this release do.
+pub type ArgumentCheck = fn(&[&str]) -> Result<()>;
+
 /// A longer word is no typo of any command, and comparing it would take time in proportion to its length.
 const WORD_BYTES_MAX: usize = 256;
 
@@ -31,6 +34,18 @@ pub(crate) fn check(all: &Command, words: &[String]) -> Result<()> {
     let mut next: Vec<&str> = command.get_subcommands().map(Command::get_name).collect();
     next.sort_unstable();
     Err(Error::invalid(format!("incomplete command `{}`: expected one of {}", words.join(" "), next.join(", "))))
+}
+
+/// Refuses invalid arguments, apart from those that the program handles instead of the monitors.
+pub(crate) fn check_arguments(check: ArgumentCheck, words: &[String]) -> Result<()> {
+    let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
+    match words[..] {
+        ["mon", "backup", _] => return Ok(()),
+        // The options of the gateways take this flag.
+        ["config", ..] => words.retain(|word| *word != "--yes-i-really-mean-it"),
+        _ => {}
+    }
+    check(&words)
 }
 
 /// The help of the command or family that the words name.

@@ -11,7 +11,7 @@ use crate::{
     arguments::{Arguments, Command, GlobalOptions, Meaning, MonitorCommand, VerifyArguments, understand},
     console::Console,
     daemon, dashboard, image, monitor, object,
-    offline::{self, CommandTree},
+    offline::{self, ArgumentCheck, CommandTree},
     placement_group,
     quorum::unless_quorum_is_lost,
     s3_gateway, verify,
@@ -25,15 +25,20 @@ const UNKNOWN_COMMAND_WAIT: Duration = Duration::from_secs(3);
 
 /// Carries out an operator's command; `arguments` begins with the program's name.
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
-    dispatch(arguments, None)
+    dispatch(arguments, None, |_| Ok(()))
 }
 
 /// Like [`run`], but corrects mistyped commands and prints help from `commands` where the monitors cannot.
 pub fn run_with_commands(arguments: Vec<OsString>, commands: CommandTree) -> ExitCode {
-    dispatch(arguments, Some(commands))
+    run_with_checks(arguments, commands, |_| Ok(()))
 }
 
-fn dispatch(arguments: Vec<OsString>, commands: Option<CommandTree>) -> ExitCode {
+/// Like [`run_with_commands`], but also reports invalid arguments if the connection fails.
+pub fn run_with_checks(arguments: Vec<OsString>, commands: CommandTree, check: ArgumentCheck) -> ExitCode {
+    dispatch(arguments, Some(commands), check)
+}
+
+fn dispatch(arguments: Vec<OsString>, commands: Option<CommandTree>, check: ArgumentCheck) -> ExitCode {
     let words: Option<Vec<String>> = arguments.into_iter().skip(1).map(|word| word.into_string().ok()).collect();
     let Some(words) = words else {
         eprintln!("ika: invalid command line: expected UTF-8 text");
@@ -46,7 +51,7 @@ fn dispatch(arguments: Vec<OsString>, commands: Option<CommandTree>) -> ExitCode
             ExitCode::from(USAGE)
         }
         Ok(Meaning::Monitor(command)) => {
-            in_runtime(&command.global, async |console| run_monitor_command(&command, commands, console).await)
+            in_runtime(&command.global, async |console| run_monitor_command(&command, commands, check, console).await)
         }
         Ok(Meaning::Watch(global)) => in_cluster(&global, async |cluster, console| {
             monitor::watch(&cluster, console).await.map(|()| ExitCode::SUCCESS)
@@ -111,6 +116,7 @@ fn dispatch(arguments: Vec<OsString>, commands: Option<CommandTree>) -> ExitCode
 async fn run_monitor_command(
     command: &MonitorCommand,
     commands: Option<CommandTree>,
+    argument_check: ArgumentCheck,
     console: Console,
 ) -> Result<ExitCode> {
     let check = || commands.filter(|_| !command.help).map_or(Ok(()), |all| offline::check(&all(), &command.words));
@@ -130,7 +136,8 @@ async fn run_monitor_command(
         (Err(_), Some(all)) if command.help && !console.format.is_json() => {
             console.data(&offline::help(&all(), &command.words)?).map(|()| ExitCode::SUCCESS)
         }
-        (Err(error), _) => check().and(Err(error)),
+        (Err(error), _) if command.help => Err(error),
+        (Err(error), _) => check().and(offline::check_arguments(argument_check, &command.words)).and(Err(error)),
     }
 }
 

@@ -48,7 +48,7 @@ fn main() -> ExitCode {
     }
     let arguments = moved.filter(|moved| is_own(moved)).unwrap_or(arguments);
     if !is_own(&arguments) {
-        return cli::run_with_commands(arguments, manual::built_commands);
+        return cli::run_with_checks(arguments, manual::built_commands, mon_state::check_arguments);
     }
     let outcome = match Own::parse_from(arguments) {
         Own::Sim(options) => simulator::run(&options),

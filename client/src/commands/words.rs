@@ -32,8 +32,9 @@ pub(super) fn is_argv_refused(error: &Error) -> bool {
 pub(super) fn by_name(commands: &[Description], words: &[&str]) -> Result<(String, CommandArguments), Error> {
     let command = find(commands, |command| &command.prefix, words);
     let command = command.ok_or_else(|| Error::invalid(format!("unknown command `{}`", words.join(" "))))?;
-    let mut named = command.bind(words, Syntax::Exact).map_err(|BindError { word, option, .. }| {
+    let mut named = command.bind(words, Syntax::Exact).map_err(|BindError { word, option, is_conflict, .. }| {
         Error::invalid(match option.and_then(|name| command.argument(name)) {
+            Some(known) if is_conflict => format!("conflicting values for <{}>: expected one value", known.name),
             Some(_) => format!("option {word} requires a value"),
             None => format!("unexpected argument `{word}` for `{}`", command.prefix),
         })

@@ -60,6 +60,7 @@ pub(crate) mod view;
 mod why;
 
 pub(crate) use self::auth::remove_entity;
+pub use arguments::check_arguments;
 pub(crate) use arguments::{Arguments, parse};
 pub(crate) use blocklist::PERMANENT_UNTIL_MS;
 pub(crate) use config_key::required_permissions;

@@ -5,7 +5,7 @@
 //!
 //! [`DeclaredOption`] covers the whole table. [`ConfigOption`] names the numeric options that can differ between daemons.
 
-use types::{Error, Release, Result, limits, parse_size};
+use types::{EntityKind, Error, Release, Result, limits, parse_size};
 
 use super::{ConfigTarget, Unit};
 use crate::{CLUSTER_NETWORK, Subnets};
@@ -66,6 +66,38 @@ impl ConfigOption {
     pub fn by_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|option| option.spec().name == name)
     }
+
+    /// The daemon types that read the option and that a target can name. An MDS reads only `global` values.
+    pub fn readers(self) -> &'static [EntityKind] {
+        use EntityKind::{Mgr, Mon, Osd};
+        match self {
+            Self::LogLevel => &[Mon, Mgr, Osd],
+            Self::OsdHeartbeatGrace => &[Mon, Osd],
+            Self::OsdDownOutInterval | Self::TargetMaxMisplacedRatio => &[Mon, Mgr],
+            Self::OsdScrubInterval | Self::OsdDeepScrubInterval => &[Osd, Mgr],
+            Self::OsdMaxBackfills
+            | Self::OsdRecoveryMaxActive
+            | Self::RecoveryClientP99
+            | Self::RecoveryFinishWithin
+            | Self::OsdMaxScrubs
+            | Self::OsdScrubAutoRepairErrors
+            | Self::ServiceMode
+            | Self::ClusterMode => &[Osd],
+            Self::OsdReportTimeout
+            | Self::OsdMinDownReporters
+            | Self::OsdFailureReportLifetime
+            | Self::OsdMinInRatio
+            | Self::MgrBeaconGrace
+            | Self::ServiceTicketTtl
+            | Self::StatisticsStaleAfter
+            | Self::PoolDefaultSize
+            | Self::PoolDefaultPgNum
+            | Self::PgsPerOsdMax
+            | Self::PgsPerOsdWanted
+            | Self::FailureDomainWidensAfter
+            | Self::PoolRemovalAllowed => &[Mon],
+        }
+    }
 }
 
 /// What an option applies to, and where its value is stored.
@@ -114,9 +146,9 @@ impl DeclaredOption {
         of_daemons.chain(GLOBAL_OPTIONS.iter().copied())
     }
 
-    /// Finds an option. As in Ceph, a dash stands for an underscore.
+    /// Finds an option. As in Ceph, a dash or a space stands for an underscore.
     pub fn by_name(name: &str) -> Option<Self> {
-        let name = name.replace('-', "_");
+        let name = name.replace(['-', ' '], "_");
         Self::all().find(|option| option.name == name)
     }
 
@@ -306,7 +338,7 @@ options! {
         0,
         "Connection mode between clients and OSDs: crc (checksums) or secure (encryption)",
     );
-    /// The same.
+    /// Not encrypted: replication usually stays on a private network, and encryption costs CPU time for each replica.
     ClusterMode = live(
         "ms_cluster_mode",
         TRAFFIC,
@@ -446,7 +478,7 @@ mod tests {
     #[test]
     fn text_options_are_validated_and_global() {
         for (name, given, canonical) in
-            [("cluster-network", "10.1.2.3/16", "10.1.0.0/16"), ("s3_inline_pool_bytes", "1024M", "1Gi")]
+            [("cluster-network", "10.1.2.3/16", "10.1.0.0/16"), ("s3 inline pool bytes", "1024M", "1Gi")]
         {
             let option = DeclaredOption::by_name(name).unwrap();
             assert_eq!(option.canonical(given).unwrap(), canonical);

@@ -101,7 +101,7 @@ impl Unit {
                 format!("a duration such as 500ms, 4s or 10min, from {} to {}", self.text(min), self.text(max))
             }
             Self::Bytes { min, max } => format!("a size such as 8Mi, from {} to {}", self.text(min), self.text(max)),
-            Self::Share => "a ratio from 0 to 1 such as 0.85".to_owned(),
+            Self::Share => "a ratio from 0 to 1 with up to three decimals, such as 0.85".to_owned(),
             Self::Count { min, max } => format!("an integer from {min} to {max}"),
             Self::Switch => "true or false".to_owned(),
             Self::Choice(words) => format!("one of {}", words.join(", ")),

@@ -25,8 +25,10 @@ pub enum Syntax {
 #[non_exhaustive]
 pub struct BindError<'a> {
     pub word: &'a str,
-    /// The option's name as written, if the word is an option. The option is unknown, or it lacks its value.
+    /// The option's name as written, if the word is an option. The option is unknown, lacks its value, or conflicts.
     pub option: Option<&'a str>,
+    /// Whether an earlier word gave the option's argument a different value.
+    pub is_conflict: bool,
 }
 
 /// The command with the longest name that `line` begins with.
@@ -48,6 +50,12 @@ impl Argument {
     /// Whether the argument is an option without a value.
     pub fn is_flag(&self) -> bool {
         self.kind == "confirm"
+    }
+
+    /// Whether `later` would replace a different value. An empty text sets a flag and omits any other argument.
+    pub fn conflicts(&self, earlier: &str, later: &str) -> bool {
+        let is_off = |text: &str| matches!(text, "false" | "no");
+        if self.is_flag() { is_off(earlier) != is_off(later) } else { !earlier.is_empty() && earlier != later }
     }
 }
 
@@ -80,7 +88,7 @@ impl Description {
             let is_complete = || self.arguments.iter().all(|known| !known.required || texts.contains_key(&known.name));
             let still_counts = |name| syntax != Syntax::Exact && is_complete() && self.argument(name).is_some();
             if let Some((name, value)) = option.filter(|&(name, _)| !is_after_dashes || still_counts(name)) {
-                let error = BindError { word, option: Some(name) };
+                let error = BindError { word, option: Some(name), is_conflict: false };
                 let argument = self.argument(name).ok_or(error)?;
                 let text = match value {
                     Some(value) => value,
@@ -89,12 +97,16 @@ impl Description {
                     None if argument.choices == [argument.name.as_str()] => &argument.name,
                     None => words.next().ok_or(error)?.1,
                 };
-                texts.insert(argument.name.clone(), text.to_owned());
+                let earlier = texts.insert(argument.name.clone(), text.to_owned());
+                if earlier.is_some_and(|earlier| argument.conflicts(&earlier, text)) {
+                    return Err(BindError { is_conflict: true, ..error });
+                }
                 continue;
             }
             positional = skip_optional_numbers(positional, &texts, word);
             let is_open = |known: &&Argument| !known.is_flag() && (known.repeated || !texts.contains_key(&known.name));
-            let name = &positional.iter().find(is_open).ok_or(BindError { word, option: None })?.name;
+            let name =
+                &positional.iter().find(is_open).ok_or(BindError { word, option: None, is_conflict: false })?.name;
             let text = texts.entry(name.clone()).or_default();
             if !text.is_empty() {
                 text.push(' ');
@@ -171,13 +183,22 @@ mod tests {
     }
 
     #[test]
+    fn an_argument_can_be_repeated_only_with_the_same_value() {
+        for line in ["pool add a --name b", "pool add --name=a --name=b", "pool add --force=no --force"] {
+            assert!(bind(line, Syntax::Exact).unwrap_err().is_conflict, "{line}");
+        }
+        let line = "pool add a  --name a --pg-num 8 --force=true --force";
+        assert_eq!(bind(line, Syntax::Exact).unwrap(), "force=,name=a,pg_num=8");
+    }
+
+    #[test]
     fn an_error_names_the_word_that_does_not_fit() {
         for (line, word, option) in [
             ("pool a", "a", None),
             ("pool add --size=3", "--size=3", Some("size")),
             ("pool add --pg-num", "--pg-num", Some("pg-num")),
         ] {
-            assert_eq!(bind(line, Syntax::Exact), Err(BindError { word, option }));
+            assert_eq!(bind(line, Syntax::Exact), Err(BindError { word, option, is_conflict: false }));
         }
     }
 }

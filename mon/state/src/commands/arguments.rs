@@ -71,11 +71,34 @@ pub(crate) fn parse(request: &CommandRequest) -> Result<(&'static CommandSpec, A
     let syntax = Syntax::Request(line.len());
     line.extend(argv.iter().map(String::as_str));
     let spec = commands::find(all(), |spec| spec.prefix, &line).ok_or_else(|| unknown_command(&line))?;
-    let mut texts = spec.describe().bind(&line, syntax).map_err(|error| explain(spec, error))?;
+    let description = spec.describe();
+    let mut texts = description.bind(&line, syntax).map_err(|error| explain(spec, error))?;
     for (name, value) in request.arguments.iter().filter(|(name, _)| *name != ARGV) {
         let argument = find(spec, name)?;
-        texts.insert(argument.name.to_owned(), value.clone());
+        if let Some(earlier) = texts.insert(argument.name.to_owned(), value.clone())
+            && description.argument(name).is_some_and(|known| known.conflicts(&earlier, value))
+        {
+            return Err(conflict(spec, argument));
+        }
     }
+    let values = parse_values(spec, &texts)?;
+    Ok((spec, Arguments { values, texts, input: request.input.clone(), sender_release: None }))
+}
+
+/// Validates the arguments of a command line without a cluster. Words that name no monitor command pass.
+///
+/// # Errors
+/// `Invalid`, with the message that a monitor of this release would send.
+pub fn check_arguments(line: &[&str]) -> Result<()> {
+    let Some(spec) = commands::find(all(), |spec| spec.prefix, line) else { return Ok(()) };
+    let texts = spec.describe().bind(line, Syntax::Request(0)).map_err(|error| explain(spec, error))?;
+    parse_values(spec, &texts).map(drop)
+}
+
+fn parse_values(
+    spec: &'static CommandSpec,
+    texts: &BTreeMap<String, String>,
+) -> Result<BTreeMap<&'static str, Argument>> {
     let mut values = BTreeMap::new();
     for argument in spec.all_arguments() {
         match texts.get(argument.name) {
@@ -95,7 +118,11 @@ pub(crate) fn parse(request: &CommandRequest) -> Result<(&'static CommandSpec, A
             None => {}
         }
     }
-    Ok((spec, Arguments { values, texts, input: request.input.clone(), sender_release: None }))
+    Ok(values)
+}
+
+fn conflict(spec: &'static CommandSpec, argument: &ArgumentSpec) -> Error {
+    Error::invalid(format!("conflicting values for <{}>: expected one value; usage: {}", argument.name, spec.usage()))
 }
 
 fn unknown_command(words: &[&str]) -> Error {
@@ -126,9 +153,10 @@ fn find(spec: &'static CommandSpec, name: &str) -> Result<&'static ArgumentSpec>
         .ok_or_else(|| Error::invalid(format!("unknown option `--{name}`; usage: {}", spec.usage())))
 }
 
-fn explain(spec: &'static CommandSpec, BindError { word, option, .. }: BindError<'_>) -> Error {
+fn explain(spec: &'static CommandSpec, BindError { word, option, is_conflict, .. }: BindError<'_>) -> Error {
     match option.map(|name| find(spec, name)) {
         None => Error::invalid(format!("unexpected argument `{word}`; usage: {}", spec.usage())),
+        Some(Ok(known)) if is_conflict => conflict(spec, known),
         Some(Ok(known)) => {
             Error::invalid(format!("option {word} requires a value: expected {}", known.kind.expectation()))
         }

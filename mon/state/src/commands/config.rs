@@ -3,10 +3,10 @@
 //! Values are part of the map (`map::Configuration`); every daemon follows them at the epoch that brings them. What was
 //! changed, when and by whom is kept beside the map, in the key/value store.
 
-use map::{Change, ConfigSubject, ConfigTarget, Configuration, DeclaredOption, OptionScope, Takes, Who};
+use map::{Change, ConfigSubject, ConfigTarget, Configuration, DeclaredOption, Mask, OptionScope, Takes, Who};
 use replies::config::{EffectiveSetting, OptionHelp, Revision, Setting, SettingChange};
 use serde::{Deserialize, Serialize};
-use types::{EntityName, Error, Result};
+use types::{EntityKind, EntityName, Error, Result};
 use wire::CommandAnswer;
 
 use super::{
@@ -41,7 +41,7 @@ struct RememberedChange {
 }
 
 pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
-    let target: ConfigTarget = arguments.text("who").parse()?;
+    let target = canonical_target(arguments.text("who").parse()?);
     check_target(view, &target)?;
     let spec = option_by_name(arguments.text("name"))?;
     check_in_map(&spec)?;
@@ -55,22 +55,28 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         )));
     }
     let text = spec.canonical(arguments.text("value"))?;
-    let status = match spec.takes {
-        Takes::AtOnce => format!("set {} to {text} for {target}", spec.name),
-        Takes::AfterRestart => {
-            format!("set {} to {text} for {target}; the change takes effect when the daemon restarts", spec.name)
-        }
+    let note = match (ineffective_target(&spec, &target), spec.takes) {
+        (Some(reason), _) => format!("; warning: this has no effect, because {reason}"),
+        (None, Takes::AtOnce) => String::new(),
+        (None, Takes::AfterRestart) => "; the change takes effect when the daemon restarts".to_owned(),
     };
+    let status = format!("set {} to {text} for {target}{note}", spec.name);
     change(view, draft, None, vec![(spec.name.to_owned(), target, Some(text))])?;
     Ok(answer_status(status))
 }
 
 pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let target: ConfigTarget = arguments.text("who").parse()?;
-    let name = &arguments.text("name").replace('-', "_");
-    if draft.map().configuration.get(name, &target).is_none() {
-        DeclaredOption::by_name(name).iter().try_for_each(check_in_map)?;
-        return Ok(answer_status(format!("{name} was not set for {target}")));
+    let name = &arguments.text("name").replace(['-', ' '], "_");
+    let is_set = |target: &ConfigTarget| draft.map().configuration.get(name, target).is_some();
+    // Earlier releases stored a target such as `osd.00` as it was written.
+    let target = if is_set(&target) { target } else { canonical_target(target) };
+    if !is_set(&target) {
+        let note = match option_by_name(name) {
+            Ok(option) => check_in_map(&option).map(|()| String::new())?,
+            Err(unknown) => format!("; warning: {}", unknown.message),
+        };
+        return Ok(answer_status(format!("{name} was not set for {target}{note}")));
     }
     change(view, draft, None, vec![(name.to_owned(), target.clone(), None)])?;
     Ok(answer_status(format!("removed {name} for {target}")))
@@ -105,17 +111,20 @@ pub(super) fn reset(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
 
 pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let configuration = &view.map.map().configuration;
-    let target: ConfigTarget = arguments.text("who").parse()?;
+    let target = canonical_target(arguments.text("who").parse()?);
     let subject = subject_of(view, &target)?;
     if let Some(name) = arguments.text_if("key") {
         let option = option_by_name(name)?;
         check_in_map(&option)?;
-        let value = match (&subject, option.scope) {
-            (Some(subject), _) => {
-                effective(configuration, subject).find(|(name, ..)| *name == option.name).map(|(_, value, _)| value)
+        let value_for = |subject: &ConfigSubject| {
+            effective(configuration, subject).find(|(name, ..)| *name == option.name).map(|(_, value, _)| value)
+        };
+        let value = match &subject {
+            Some(subject) => value_for(subject),
+            None => {
+                let own = configuration.get(option.name, &target).map(str::to_owned);
+                own.or_else(|| value_for(&masked_subject(view.map.map(), &target)?))
             }
-            (None, OptionScope::Daemon(_)) => configuration.get(option.name, &target).map(str::to_owned),
-            (None, _) => configuration.get(option.name, &ConfigTarget::GLOBAL).map(str::to_owned),
         };
         let value = value.unwrap_or_else(|| option.default_text());
         return Ok(CommandAnswer { status: value.clone(), output: encode_json(&value) });
@@ -142,6 +151,9 @@ pub(super) fn show(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnsw
     let Some(subject) = subject_of(view, &target)?.filter(|_| matches!(target.who, Who::Entity(_))) else {
         return Err(Error::invalid(format!("invalid daemon `{target}`: expected a name such as osd.3 or mon.a")));
     };
+    if arguments.text_if("key").is_some() {
+        return get(view, arguments);
+    }
     let rows = effective(&view.map.map().configuration, &subject).map(|(name, value, by)| {
         let source = by.map_or_else(|| "default".to_owned(), |by| by.to_string());
         EffectiveSetting { name: name.to_owned(), value, source }
@@ -221,11 +233,37 @@ fn check_in_map(option: &DeclaredOption) -> Result<()> {
 }
 
 fn option_by_name(name: &str) -> Result<DeclaredOption> {
-    let name = name.replace('-', "_");
+    let name = name.replace(['-', ' '], "_");
     DeclaredOption::by_name(&name).ok_or_else(|| match nearest(&name, option_names()) {
         Some(other) => Error::invalid(format!("unknown option `{name}`; did you mean `{other}`?")),
         None => Error::invalid(format!("unknown option `{name}`; `config ls` lists the options")),
     })
+}
+
+/// Spells an OSD's name as the OSD does: `osd.00` becomes `osd.0`.
+fn canonical_target(mut target: ConfigTarget) -> ConfigTarget {
+    if let Who::Entity(entity) = &mut target.who
+        && let Some(osd) = entity.osd_id()
+    {
+        *entity = EntityName::osd(osd);
+    }
+    target
+}
+
+/// The reason, if no daemon that `target` selects reads the option.
+fn ineffective_target(spec: &DeclaredOption, target: &ConfigTarget) -> Option<String> {
+    let OptionScope::Daemon(option) = spec.scope else { return None };
+    let kind = match &target.who {
+        Who::Global if target.mask.is_none() => return None,
+        Who::Global => EntityKind::Osd,
+        Who::Kind(kind) => *kind,
+        Who::Entity(entity) => entity.kind,
+    };
+    if !option.readers().contains(&kind) {
+        let readers: Vec<&str> = option.readers().iter().map(|kind| kind.name()).collect();
+        return Some(format!("no {} reads the option; set it for {} or global", kind.name(), readers.join(", ")));
+    }
+    (target.mask.is_some() && kind != EntityKind::Osd).then(|| "a mask selects only OSDs".to_owned())
 }
 
 /// A typing mistake in a name must not become a setting that nobody ever follows.
@@ -235,7 +273,7 @@ fn check_target(view: &View<'_>, target: &ConfigTarget) -> Result<()> {
         check_entity(map, entity)?;
     }
     match &target.mask {
-        Some(map::Mask::Place { bucket_type, name: _ }) if map.crush.type_by_name(bucket_type).is_none() => {
+        Some(Mask::Place { bucket_type, name: _ }) if map.crush.type_by_name(bucket_type).is_none() => {
             let types = map.crush.types().values().map(String::as_str).filter(|name| *name != "osd");
             let types: Vec<&str> = types.collect();
             Err(Error::invalid(format!("unknown bucket type `{bucket_type}`: expected one of {}", types.join(", "))))
@@ -246,12 +284,12 @@ fn check_target(view: &View<'_>, target: &ConfigTarget) -> Result<()> {
 
 fn check_entity(map: &map::ClusterMap, entity: &EntityName) -> Result<()> {
     let exists = match entity.kind {
-        types::EntityKind::Osd => entity.osd_id().is_some_and(|osd| map.osds.contains_key(&osd)),
-        types::EntityKind::Mon => map.monitors.values().any(|monitor| monitor.name == entity.id),
+        EntityKind::Osd => entity.osd_id().is_some_and(|osd| map.osds.contains_key(&osd)),
+        EntityKind::Mon => map.monitors.values().any(|monitor| monitor.name == entity.id),
         // Managers and clients come and go.
-        types::EntityKind::Mgr | types::EntityKind::Client => true,
+        EntityKind::Mgr | EntityKind::Client => true,
         // Clients of earlier releases could not decode a map that names an MDS.
-        types::EntityKind::Mds => {
+        EntityKind::Mds => {
             return Err(Error::invalid(format!("{entity} takes its settings as flags of `ika mds run`")));
         }
     };
@@ -269,6 +307,23 @@ fn subject_of(view: &View<'_>, target: &ConfigTarget) -> Result<Option<ConfigSub
         (Who::Kind(kind), None) => Some(ConfigSubject::new(EntityName::new(*kind, ""))),
         _ => None,
     })
+}
+
+/// What the daemons that a mask selects have in common. `None` for a target without a mask.
+fn masked_subject(map: &map::ClusterMap, target: &ConfigTarget) -> Option<ConfigSubject> {
+    let mut subject = ConfigSubject::new(match &target.who {
+        Who::Global => EntityName::new(EntityKind::Osd, ""),
+        Who::Kind(kind) => EntityName::new(*kind, ""),
+        Who::Entity(entity) => entity.clone(),
+    });
+    match target.mask.as_ref()? {
+        Mask::Class(class) => subject.class = Some(class.clone()),
+        Mask::Place { bucket_type, name } => {
+            let ancestors = map.crush.item_by_name(name).map(|item| map.crush.location_of(item)).unwrap_or_default();
+            subject.places = ancestors.into_iter().rev().chain([(bucket_type.clone(), name.clone())]).collect();
+        }
+    }
+    Some(subject)
 }
 
 /// Makes the changes and remembers them.

@@ -76,6 +76,29 @@ fn a_log_message_keeps_its_spaces_and_stays_one_line() {
 }
 
 #[test]
+fn conflicting_values_are_refused() {
+    let mut rig = Rig::new();
+    let prefix = "osd pool set-quota keep max_objects 5";
+    let arguments = [("pool".to_owned(), "other".to_owned())].into();
+    let named = CommandRequest { arguments, ..rig.command_request(prefix) };
+    for twice in [named, request(&mut rig, prefix, &["--pool", "other"])] {
+        let error = parse(&twice).err().unwrap();
+        assert!(error.message.starts_with("conflicting values for <pool>"), "{error}");
+    }
+}
+
+#[test]
+fn config_commands_accept_spaces_in_names_and_a_named_force() {
+    let mut rig = Rig::new();
+    run(&mut rig, "config set osd", &["osd max backfills", "9"]).unwrap();
+    assert_eq!(json_of(&mut rig, "config get osd", &["osd max backfills"]), "9");
+    let removed = run(&mut rig, "config rm osd", &["osd max backfills"]).unwrap();
+    assert_eq!(removed.status, "removed osd_max_backfills for osd");
+    let arguments = [("force".to_owned(), "false".to_owned())].into();
+    assert!(parse(&CommandRequest { arguments, ..rig.command_request("config set osd log_level info") }).is_ok());
+}
+
+#[test]
 fn malformed_argv_is_refused() {
     let mut rig = Rig::new();
     for argv in ["", "a", "[1]", "{}", "[\"a\""] {

@@ -226,6 +226,13 @@ fn help_and_suggestions_need_no_cluster() -> Result<()> {
         ("osd pool", 2, "incomplete command `osd pool`"),
         ("help moutn", 2, "did you mean `mount`?"),
         ("image craete", 2, "'create'"),
+        ("health detial", 2, "`detial`"),
+        ("df detial", 2, "`detial`"),
+        ("config dump --formt json", 2, "unknown option `--formt`"),
+        ("config set", 2, "missing argument <who>"),
+        ("config set global s3_lifecycle_day 10s --yes-i-really-mean-it", 3, "absent.toml"),
+        ("mon backup file", 3, "absent.toml"),
+        ("auth migrate", 3, "absent.toml"),
         ("status", 3, "absent.toml"),
     ] {
         let mut ika = Command::new(tests_daemons::program()?);

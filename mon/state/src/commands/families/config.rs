@@ -20,7 +20,8 @@ const OPTION: ArgumentKind = Text { bytes_max: CONFIG_TEXT_BYTES_MAX };
 pub(super) const COMMANDS: &[CommandSpec] = &[
     change(
         "config set",
-        &[need("who", WHO), need("name", OPTION), need("value", TEXT)],
+        // Unlike Ceph: `--force` skips no check, because the map holds only valid values.
+        &[need("who", WHO), need("name", OPTION), need("value", TEXT), FORCE],
         write("config"),
         DryRun::No,
         "Set an option globally, or for a daemon type, a daemon, or the OSDs of a class or CRUSH location",
@@ -44,9 +45,9 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     query("config dump", &[], read("config"), "Show the configuration database", config::dump),
     query(
         "config show",
-        &[need("who", WHO)],
+        &[need("who", WHO), may("key", OPTION)],
         read("config"),
-        "Show every option of a daemon with its value and source",
+        "Show every option of a daemon with its value and source, or the value of one option",
         config::show,
     ),
     query("config ls", &[], read("config"), "List the option names", config::ls),
