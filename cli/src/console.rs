@@ -3,6 +3,7 @@
 use std::{
     io::{self, Write},
     process::ExitCode,
+    sync::atomic::{AtomicBool, Ordering},
 };
 
 use client::{Error, ErrorKind, Result};
@@ -56,7 +57,7 @@ impl Console {
 
     /// The error as one sentence, or as JSON; and the exit code that goes with it.
     pub fn fail(self, error: &Error) -> ExitCode {
-        if error.kind == ErrorKind::Closed && error.message == PIPE_CLOSED {
+        if error.kind == ErrorKind::Closed && IS_OUTPUT_CLOSED.load(Ordering::Relaxed) {
             // Whoever read has had enough; that is no failure.
             return ExitCode::SUCCESS;
         }
@@ -73,11 +74,15 @@ impl Console {
     }
 }
 
-const PIPE_CLOSED: &str = "standard output was closed";
+/// Whether a write has found that standard output has no reader.
+static IS_OUTPUT_CLOSED: AtomicBool = AtomicBool::new(false);
 
 fn cannot_write(error: io::Error) -> Error {
     match error.kind() {
-        io::ErrorKind::BrokenPipe => Error::closed(PIPE_CLOSED),
+        io::ErrorKind::BrokenPipe => {
+            IS_OUTPUT_CLOSED.store(true, Ordering::Relaxed);
+            Error::closed("standard output was closed")
+        }
         _ => Error::invalid(format!("cannot write to standard output: {error}")),
     }
 }
@@ -94,4 +99,14 @@ pub fn exit_code(kind: ErrorKind) -> ExitCode {
         ErrorKind::Damaged => 8,
         ErrorKind::RefreshMap | ErrorKind::Closed | ErrorKind::Internal => 1,
     })
+}
+
+#[cfg(test)]
+#[test]
+fn only_a_closed_output_is_no_failure() {
+    let console = Console { format: Format::Plain };
+    assert_eq!(console.fail(&Error::closed("standard output was closed")), ExitCode::from(1));
+    let closed = cannot_write(io::ErrorKind::BrokenPipe.into());
+    assert_eq!(console.fail(&closed.context("list objects")), ExitCode::SUCCESS);
+    assert_eq!(console.fail(&Error::damaged("wrong checksum")), ExitCode::from(8));
 }
