@@ -6,8 +6,9 @@
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use replies::mon::Joined;
 use tokio::time::{Instant, sleep_until, timeout_at};
-use types::{Epoch, Error, ErrorKind, MonId, Result};
+use types::{Epoch, Error, ErrorKind, MonGroup, MonId, Result};
 use wire::{CommandId, CommandRequest, ControlReply, ControlRequest, MapShare};
 
 use crate::{
@@ -49,12 +50,6 @@ pub(crate) async fn check_unfounded(client: &dyn Calls, own: SocketAddr, others:
     Ok(())
 }
 
-#[derive(serde::Deserialize)]
-struct Joined {
-    id: MonId,
-    group: types::MonGroup,
-}
-
 /// The words with which a folder asks for its number. Repeated, they get the first answer again.
 pub(crate) fn joining(owner: &Owner) -> Result<CommandRequest> {
     let arguments =
@@ -70,9 +65,9 @@ pub(crate) fn joining(owner: &Owner) -> Result<CommandRequest> {
 pub(crate) async fn ask_for_seat(client: &dyn Calls, request: CommandRequest) -> Result<Seat> {
     match client.call(ControlRequest::Command(request), JOIN_TIMEOUT).await? {
         ControlReply::Answer(answer) => {
-            let Joined { id, group } = serde_json::from_slice(&answer.output)
+            let Joined { id, group, .. } = serde_json::from_slice(&answer.output)
                 .map_err(|error| Error::internal(format!("invalid reply to `mon join`: {error}")))?;
-            Ok(Seat { id, group })
+            Ok(Seat { id: MonId(id), group: MonGroup(group.parse()?) })
         }
         ControlReply::Failed(error) => Err(error),
         other => Err(Error::internal(format!("unexpected reply to `mon join`: {other:?}"))),

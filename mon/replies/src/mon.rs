@@ -48,6 +48,21 @@ pub struct Address {
     pub nonce: u64,
 }
 
+/// `mon join`
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Joined {
+    pub id: u64,
+    /// The UUID of the monitor cluster generation.
+    pub group: String,
+}
+
+impl Joined {
+    pub fn new(id: u64, group: String) -> Self {
+        Self { id, group }
+    }
+}
+
 /// `mgr dump`
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[non_exhaustive]

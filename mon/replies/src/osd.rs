@@ -132,6 +132,62 @@ pub struct Latencies {
     pub apply_latency_ns: u64,
 }
 
+/// `osd dump`, as far as ika reads it. The monitors write `map::views::OsdDump`.
+#[derive(Debug, Clone, Deserialize)]
+#[non_exhaustive]
+pub struct OsdDump {
+    pub osds: Vec<Osd>,
+    pub pools: Vec<Pool>,
+    pub backfillfull_ratio: f64,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[non_exhaustive]
+pub struct Osd {
+    #[serde(rename = "osd")]
+    pub id: u32,
+    pub uuid: String,
+    pub up: u8,
+    #[serde(rename = "in")]
+    pub inside: u8,
+    pub up_from: u64,
+    #[serde(default)]
+    pub state: Vec<String>,
+}
+
+impl Osd {
+    pub fn has_run(&self) -> bool {
+        self.up_from != 0
+    }
+
+    /// Whether the OSD serves no data and is expected to serve none.
+    pub fn is_unused(&self) -> bool {
+        !(self.is_up() || (self.is_in() && self.has_run()))
+    }
+
+    pub fn is_up(&self) -> bool {
+        self.up != 0
+    }
+
+    pub fn is_in(&self) -> bool {
+        self.inside != 0
+    }
+}
+
+#[derive(Debug, Clone, Deserialize)]
+#[non_exhaustive]
+pub struct Pool {
+    pub pool_name: String,
+    pub size: u32,
+    pub pg_num: usize,
+    pub crush_rule: u32,
+    pub quota_max_bytes: u64,
+    pub ec_data_shard_count: Option<u32>,
+    pub ec_coding_shard_count: Option<u32>,
+    pub options: BTreeMap<String, String>,
+    pub application_metadata: BTreeMap<String, serde::de::IgnoredAny>,
+}
+
 /// `osd tree`, as far as ika reads it. The monitors write `map::views::OsdTree`.
 #[derive(Debug, Clone, Deserialize)]
 pub struct OsdTree {

@@ -107,6 +107,22 @@ pub struct PoolDetail {
     pub last_change: String,
 }
 
+/// A row of `osd pool lssnap`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PoolSnapshot {
+    pub snapid: u64,
+    pub name: String,
+    /// Unknown for a snapshot from before release 4.
+    pub created_ms: Option<u64>,
+}
+
+impl PoolSnapshot {
+    pub fn new(snapid: u64, name: String, created_ms: Option<u64>) -> Self {
+        Self { snapid, name, created_ms }
+    }
+}
+
 /// `osd pool in-use`
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PoolUse {

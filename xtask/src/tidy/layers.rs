@@ -46,7 +46,7 @@ const TABLE: &[Row] = &[
     row(
         "ika-mon",
         "shell",
-        &["ika-types", "ika-auth", "ika-map", "ika-wire", "ika-mon-state", "ika-net", "ika-telemetry"],
+        &["ika-types", "ika-auth", "ika-map", "ika-wire", "ika-mon-state", "ika-replies", "ika-net", "ika-telemetry"],
     ),
     row(
         "ika-osd",

@@ -4,6 +4,7 @@ use std::{ffi::c_int, sync::Arc};
 
 use client::{SnapshotContext, SnapshotId, SubOp};
 use libc::time_t;
+use replies::pool::PoolSnapshot;
 
 use super::{aio::Aio, ioctx::Io};
 use crate::{
@@ -14,13 +15,6 @@ use crate::{
 
 /// `rados_snap_t`.
 pub(crate) type SnapId = u64;
-
-/// An entry of `osd pool lssnap`.
-#[derive(serde::Deserialize)]
-struct Listed {
-    snapid: SnapId,
-    created_ms: Option<u64>,
-}
 
 fn list(io: Io) -> Result<Vec<client::Snapshot>> {
     let io = io.get()?;
@@ -93,7 +87,7 @@ export!(
     /// Gets the time of a named snapshot's creation. Returns -ENODATA if the monitors did not record it then.
     fn rados_ioctx_snap_get_stamp(io: Io, id: SnapId, time: Out<time_t>) -> c_int {
         let io = io.get()?;
-        let listed: Vec<Listed> = io.connection.query("osd pool lssnap", &[("pool", &io.pool_name()?)])?;
+        let listed: Vec<PoolSnapshot> = io.connection.query("osd pool lssnap", &[("pool", &io.pool_name()?)])?;
         let created_ms = listed.iter().find(|snapshot| snapshot.snapid == id).ok_or(Errno::NOT_FOUND)?.created_ms;
         time.store(fit(created_ms.ok_or(Errno(libc::ENODATA))? / 1000)?)
     }

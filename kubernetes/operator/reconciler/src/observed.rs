@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+pub(crate) use replies::osd::{Osd, Pool};
 use replies::{
     auth::{Entities, Entity},
     fs::FileSystem,
-    osd::{CrushRule, OsdDf, OsdMetadata, OsdTree, TreeNode},
+    osd::{CrushRule, OsdDf, OsdDump, OsdMetadata, OsdTree, TreeNode},
     status::{StateCount, Status},
 };
 use serde::Deserialize;
@@ -53,7 +54,7 @@ impl Observed {
 #[derive(Debug, Clone, Deserialize)]
 pub struct Storage {
     pub(crate) status: Status,
-    pub(crate) map: Map,
+    pub(crate) map: OsdDump,
     pub(crate) tree: OsdTree,
     pub(crate) usage: OsdDf,
     pub(crate) metadata: Vec<OsdMetadata>,
@@ -122,56 +123,4 @@ impl Storage {
         let found = bucket(kind).or_else(|| bucket("host"));
         found.map_or_else(|| format!("osd.{osd}"), |node| format!("{} {}", node.kind, node.name))
     }
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Map {
-    pub osds: Vec<Osd>,
-    pub pools: Vec<Pool>,
-    pub backfillfull_ratio: f64,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Osd {
-    #[serde(rename = "osd")]
-    pub id: u32,
-    pub uuid: String,
-    pub up: u8,
-    #[serde(rename = "in")]
-    pub inside: u8,
-    pub up_from: u64,
-    #[serde(default)]
-    pub state: Vec<String>,
-}
-
-impl Osd {
-    pub fn has_run(&self) -> bool {
-        self.up_from != 0
-    }
-
-    /// Whether the OSD serves no data and is expected to serve none.
-    pub fn is_unused(&self) -> bool {
-        !(self.is_up() || (self.is_in() && self.has_run()))
-    }
-
-    pub fn is_up(&self) -> bool {
-        self.up != 0
-    }
-
-    pub fn is_in(&self) -> bool {
-        self.inside != 0
-    }
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(crate) struct Pool {
-    pub pool_name: String,
-    pub size: u32,
-    pub pg_num: usize,
-    pub crush_rule: u32,
-    pub quota_max_bytes: u64,
-    pub ec_data_shard_count: Option<u32>,
-    pub ec_coding_shard_count: Option<u32>,
-    pub options: BTreeMap<String, String>,
-    pub application_metadata: BTreeMap<String, serde::de::IgnoredAny>,
 }

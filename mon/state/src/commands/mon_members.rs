@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, net::SocketAddr};
 
 use map::{Change, ClusterMap, MonitorEntry};
-use serde_json::json;
+use replies::mon::Joined;
 use types::{EntityKind, EntityName, Error, MonId, MonUuid, Result, Uuid};
 use wire::CommandAnswer;
 
@@ -203,7 +203,7 @@ pub(super) fn join(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     }
     roster.arrive(id, folder);
     set_roster(draft, &roster);
-    let mut answer = answer_json(&json!({ "id": id, "group": roster.group }));
+    let mut answer = answer_json(&Joined::new(id.0, roster.group.to_string()));
     answer.status = format!("mon.{name} joins with rank {id}");
     Ok(answer)
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use map::Pool;
-use serde::Serialize;
+use replies::pool::PoolSnapshot;
 use types::{Error, PoolId, Release, Result, SnapshotId};
 use wire::CommandAnswer;
 
@@ -14,14 +14,6 @@ use super::{
     view::{View, answer_value, pool_by_name},
 };
 use crate::{draft::Draft, entry::encode_json};
-
-#[derive(Serialize)]
-struct Listed<'a> {
-    snapid: u64,
-    name: &'a str,
-    /// Unknown for a snapshot of an earlier release.
-    created_ms: Option<u64>,
-}
 
 fn key(pool: PoolId) -> String {
     format!("monitors/snapshot-times/{pool}")
@@ -54,8 +46,7 @@ pub(super) fn forget_pool(view: &View<'_>, draft: &mut Draft, pool: PoolId) {
 pub(super) fn list(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let pool = pool_by_name(view.map.map(), arguments.text("pool"))?;
     let times = decode(view.state.keys().get(&key(pool.id)))?;
-    let listed =
-        pool.snapshots.iter().map(|(id, name)| Listed { snapid: *id, name, created_ms: times.get(id).copied() });
+    let listed = pool.snapshots.iter().map(|(id, name)| PoolSnapshot::new(*id, name.clone(), times.get(id).copied()));
     answer_value(&listed.collect::<Vec<_>>())
 }
 

@@ -1,7 +1,7 @@
 //! The readers' types understand the replies that the monitors write from other types, or with untagged variants.
 
 use replies::{
-    osd::{CrushRule, DestroyReport, OsdTree, RuleStep, StopReport},
+    osd::{CrushRule, DestroyReport, OsdDump, OsdTree, RuleStep, StopReport},
     pool::PoolDetail,
 };
 use serde::de::DeserializeOwned;
@@ -27,6 +27,9 @@ fn readers_understand_the_views_of_the_map() {
     let osd = tree.nodes.iter().find(|node| node.id == 0).unwrap();
     assert_eq!((osd.status.as_deref(), osd.reweight, osd.crush_weight), (Some("up"), Some(1.0), Some(1.0)));
     assert_eq!(tree.nodes[0].children.as_ref().map(Vec::len), Some(3));
+    let OsdDump { osds, pools, .. } = read(&mut rig, "osd dump");
+    assert!(osds.len() == 3 && osds.iter().all(|osd| osd.is_up() && osd.is_in() && osd.has_run()), "{osds:?}");
+    assert_eq!((pools[0].pool_name.as_str(), pools[0].pg_num, pools[0].ec_data_shard_count), ("demo", 8, None));
     let pools: Vec<PoolDetail> = read(&mut rig, "osd pool ls detail");
     assert_eq!((pools[0].pool_name.as_str(), pools[0].pg_num), ("demo", 8));
     assert_eq!(read::<StopReport>(&mut rig, "osd ok-to-stop 0").unknown.len(), 8);
