@@ -34,6 +34,8 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console:
             let client = s3.as_user(&user).await?;
             match client.remove_bucket(&bucket).await.and(client.close().await) {
                 Err(error) if error.kind == ErrorKind::NotFound && if_exists => Ok(()),
+                // No bucket has an invalid name.
+                Err(_) if if_exists && s3::check_bucket_name(&bucket).is_err() => Ok(()),
                 removed => removed.map(|()| console.remark(&format!("removed bucket {bucket}"))),
             }
         }

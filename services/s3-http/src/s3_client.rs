@@ -215,7 +215,7 @@ impl Failure {
         let kind = match (status.as_u16(), code) {
             (507, _) => ErrorKind::Full,
             _ if code.ends_with("QuotaExceeded") => ErrorKind::Full,
-            (412, _) | (_, "BucketAlreadyExists" | "BucketAlreadyOwnedByYou") => ErrorKind::Exists,
+            (412, _) | (_, "BucketAlreadyExists" | "BucketAlreadyOwnedByYou" | "BucketNotEmpty") => ErrorKind::Exists,
             (408 | 429 | 500 | 502..=504, _) | (_, "OperationAborted" | "RequestTimeout" | "SlowDown") => {
                 ErrorKind::Retry
             }

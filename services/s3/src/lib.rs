@@ -68,5 +68,7 @@ pub use s3_store::garbage::Collected;
 pub use s3_store::users::{GivenKey, Profile, User, UserKey, Users};
 pub use s3_workers::{BucketCheck, DamagedVersion, Relocated, Repairs, Swept};
 pub use s3_workers::{Destination, Destinations, Purpose};
+#[doc(hidden)]
+pub use server::serve_metrics;
 pub use server::{Certificate, HttpOptions, Server, listen};
-pub use user_client::{ListedObject, Listing, UserClient};
+pub use user_client::{ListedObject, Listing, UserClient, check_bucket_name};

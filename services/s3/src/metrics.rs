@@ -70,6 +70,14 @@ impl Format {
         }
     }
 
+    /// Converts OpenMetrics text to this format.
+    pub fn convert(self, text: String) -> String {
+        match self {
+            Self::OpenMetrics => text,
+            Self::Text => older_text(&text),
+        }
+    }
+
     /// For the answer's head.
     pub fn content_type(self) -> &'static str {
         match self {
@@ -100,15 +108,6 @@ fn older_text(open_metrics: &str) -> String {
 }
 
 impl Metrics {
-    /// All figures.
-    pub fn render(&self, format: Format) -> String {
-        let text = self.registry.render();
-        match format {
-            Format::OpenMetrics => text,
-            Format::Text => older_text(&text),
-        }
-    }
-
     /// Notes an answered request.
     pub fn note(&self, operation: &'static str, latency: Duration, error: Option<&str>) {
         self.requests.with(operation).increment();
@@ -127,9 +126,10 @@ mod tests {
     fn readers_get_the_format_that_they_ask_for() {
         let metrics = Metrics::default();
         metrics.note("PutObject", Duration::from_millis(3), Some("NoSuchBucket"));
-        let open = metrics.render(Format::accepted(Some("application/openmetrics-text;version=1.0.0,text/plain")));
+        let open = Format::accepted(Some("application/openmetrics-text;version=1.0.0,text/plain"))
+            .convert(metrics.registry.render());
         assert!(open.contains("# TYPE ika_s3_requests counter\n") && open.ends_with("# EOF\n"), "{open}");
-        let older = metrics.render(Format::accepted(Some("text/plain")));
+        let older = Format::accepted(Some("text/plain")).convert(metrics.registry.render());
         for line in [
             "# TYPE ika_s3_requests_total counter",
             "# HELP ika_s3_requests_total Authenticated requests by operation.",

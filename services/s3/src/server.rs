@@ -14,7 +14,10 @@ use platform::listener::Acceptor;
 use s3_http::socket::Socket;
 use s3_store::{memory::PRIVATE_BYTES, timers::within};
 use s3s::StdError;
-use telemetry::clock::{boot_clock_now, instant_of};
+use telemetry::{
+    Counter,
+    clock::{boot_clock_now, instant_of},
+};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
@@ -127,7 +130,12 @@ impl Server {
             // Dropping the set ends its tasks.
             let mut background = JoinSet::new();
             if let Some(listener) = metrics {
-                background.spawn(serve_metrics(listener, Arc::clone(&self.gateway)));
+                let (gateway, broken) = (Arc::clone(&self.gateway), self.gateway.metrics.broken_connections.clone());
+                background.spawn(serve_metrics(
+                    listener,
+                    Arc::new(move || gateway.metrics.registry.render()),
+                    Some(broken),
+                ));
             }
             if let Some(certificate) = self.options.certificate.clone() {
                 background.spawn(certificate.reload_on_change());
@@ -205,17 +213,23 @@ async fn serve_http(
     Ok(watcher.watch(builder.serve_connection(TokioIo::new(stream), service)).await?)
 }
 
-async fn serve_metrics(listener: TcpListener, gateway: Arc<Gateway>) {
+/// Serves `/metrics` in the format that each request accepts. `render` returns OpenMetrics text, and `broken` counts
+/// the connections that end with an error.
+pub async fn serve_metrics(
+    listener: TcpListener,
+    render: Arc<dyn Fn() -> String + Send + Sync>,
+    broken: Option<Counter>,
+) {
     let acceptor = Acceptor::new(READERS_MAX);
     loop {
         let ((stream, _), slot) = acceptor.next(|| listener.accept()).await;
-        let gateway = Arc::clone(&gateway);
+        let (render, broken) = (Arc::clone(&render), broken.clone());
         tokio::spawn(async move {
             let service = service_fn(|request: hyper::Request<Incoming>| {
                 let found = request.uri().path() == "/metrics";
                 let accept = request.headers().get(hyper::header::ACCEPT).and_then(|kinds| kinds.to_str().ok());
                 let format = Format::accepted(accept);
-                let text = if found { gateway.metrics.render(format) } else { "see /metrics\n".to_owned() };
+                let text = if found { format.convert(render()) } else { "see /metrics\n".to_owned() };
                 let kind = if found { format.content_type() } else { "text/plain" };
                 let status = if found { hyper::StatusCode::OK } else { hyper::StatusCode::NOT_FOUND };
                 async move {
@@ -229,7 +243,10 @@ async fn serve_metrics(listener: TcpListener, gateway: Arc<Gateway>) {
                 .serve_connection(TokioIo::new(stream), service)
                 .await;
             if let Err(error) = served {
-                gateway.note_broken(&error);
+                if let Some(broken) = broken {
+                    broken.increment();
+                }
+                tracing::debug!(%error, "a connection for metrics ended");
             }
             drop(slot);
         });

@@ -88,6 +88,21 @@ pub(crate) fn decode_key(listing: &Element, text: &str) -> Option<String> {
     }
 }
 
+/// Checks a name against S3's rules for buckets.
+///
+/// # Errors
+/// `Invalid` when no bucket can have this name.
+pub fn check_bucket_name(name: &str) -> Result<()> {
+    if s3s::path::check_bucket_name(name) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "invalid bucket name `{}`: expected 3 to 63 lower-case letters, digits, dots and hyphens, with a letter or \
+         digit at each end, without `..` or the prefix `xn--`, and not an IP address",
+        name.escape_debug()
+    )))
+}
+
 /// An S3 client for one user that needs no gateway and no key.
 ///
 /// It has a connection of its own to the cluster. From its first write until it is closed or dropped, it renews a record
@@ -198,12 +213,7 @@ impl UserClient {
         let Call { head, target } = call;
         Box::pin(async move {
             let gateway = &self.pipeline.gateway;
-            if !s3s::path::check_bucket_name(target.get_bucket_name().unwrap_or_default()) {
-                return Err(Error::invalid(
-                    "invalid bucket name: expected 3 to 63 lower-case letters, digits, dots and hyphens",
-                )
-                .into());
-            }
+            check_bucket_name(target.get_bucket_name().unwrap_or_default())?;
             if !matches!(head.method, Method::GET | Method::HEAD) {
                 self.keep_alive();
             }
@@ -260,6 +270,9 @@ impl UserClient {
     }
 
     /// Removes an empty bucket.
+    ///
+    /// # Errors
+    /// `Exists` when the bucket is not empty.
     pub async fn remove_bucket(&self, bucket: &str) -> Result<()> {
         self.document(Call::new(Method::DELETE, bucket, "", &[]), Bytes::new()).await.map(drop)
     }

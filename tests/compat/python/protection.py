@@ -167,11 +167,19 @@ def check_import_keeps_locks(bucket):
 
 
 def check_bucket_create_and_rm(bucket):
+    def fails(verb, name, code, *causes):
+        done = subprocess.run([IKA, "s3", "bucket", verb, name, "tester"], capture_output=True, text=True)
+        assert done.returncode == code and all(cause in done.stderr for cause in causes), done
+
+    for name, rule in {"a..b": "`..`", "1.2.3.4": "IP address", "abc-": "each end", "xn--abc": "`xn--`"}.items():
+        fails("create", name, 2, f"`{name}`", rule)
+    fails("rm", "a..b", 2, "invalid bucket name")
+    ika("bucket", "rm", "--if-exists", "a..b", "tester")
     for _ in range(2):
         ika("bucket", "create", bucket, "tester")
     ika("bucket", "create", bucket, "other", status=1)
     s3.put_object(Bucket=bucket, Key="k", Body=b"1")
-    ika("bucket", "rm", bucket, "tester", status=1)
+    fails("rm", bucket, 4, "BucketNotEmpty")
     s3.delete_object(Bucket=bucket, Key="k")
     for user in ("other", "nobody"):
         ika("bucket", "rm", "--if-exists", bucket, user, status=1)

@@ -45,12 +45,8 @@ pub(super) fn on_bucket<'a>(
     query: &'a [(&'a str, &'a str)],
 ) -> Result<RawRequest<'a>> {
     let bucket = call.text("bucket");
-    // The gateway checks the rest. This keeps the name one segment of the path.
-    if bucket.is_empty() || !bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte)) {
-        return Err(Error::invalid(
-            "invalid bucket name: expected 3 to 63 lower-case letters, digits, dots and hyphens",
-        ));
-    }
+    // A valid name is one segment of the path.
+    s3::check_bucket_name(bucket)?;
     Ok(RawRequest { method, bucket, query, ..RawRequest::default() })
 }
 

@@ -43,6 +43,24 @@ pub struct SharedOptions {
     pub inline_pool_bytes: Option<u64>,
 }
 
+impl SharedOptions {
+    /// Checks the ranges. Returns the lifecycle day in milliseconds, and the options for inline objects.
+    fn checked(&self) -> Result<(u64, InlineOptions)> {
+        index::Settings { leaf_keys: self.index_leaf_keys, ..index::Settings::default() }.check()?;
+        let day = self.lifecycle_day;
+        let day_ms = (u64::try_from(day.as_millis()).ok().filter(|day| (1000..=DAY_MS).contains(day)))
+            .ok_or_else(|| Error::invalid(format!("invalid lifecycle day `{day:?}`: expected 1s to 24h")))?;
+        let inline = InlineOptions { object_bytes: self.inline_object_bytes, pool_bytes: self.inline_pool_bytes };
+        if inline.object_bytes > OBJECT_BYTES_MAX {
+            let bytes = inline.object_bytes;
+            return Err(Error::invalid(format!(
+                "invalid inline_object_bytes `{bytes}`: expected 0 to {OBJECT_BYTES_MAX}"
+            )));
+        }
+        Ok((day_ms, inline))
+    }
+}
+
 impl Administration {
     async fn require_new_formats(&self) -> Result<()> {
         if self.gateway.storage.is_upgraded().await? {
@@ -156,17 +174,7 @@ impl Administration {
     /// Replaces the shared options.
     pub fn set_options<'a>(&'a self, new: &'a SharedOptions) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            index::Settings { leaf_keys: new.index_leaf_keys, ..index::Settings::default() }.check()?;
-            let day = new.lifecycle_day;
-            let day_ms = (u64::try_from(day.as_millis()).ok().filter(|day| (1000..=DAY_MS).contains(day)))
-                .ok_or_else(|| Error::invalid(format!("invalid lifecycle day `{day:?}`: expected 1s to 24h")))?;
-            let inline = InlineOptions { object_bytes: new.inline_object_bytes, pool_bytes: new.inline_pool_bytes };
-            if inline.object_bytes > OBJECT_BYTES_MAX {
-                let bytes = inline.object_bytes;
-                return Err(Error::invalid(format!(
-                    "invalid inline_object_bytes `{bytes}`: expected 0 to {OBJECT_BYTES_MAX}"
-                )));
-            }
+            let (day_ms, inline) = new.checked()?;
             let stored = &self.gateway.storage.inlining.options;
             if *stored.read().await? != inline {
                 stored.change(|options| Ok(std::mem::replace(options, inline))).await?;
@@ -240,4 +248,35 @@ impl Administration {
         }
         self.gateway.storage.keys.rotate_master(vault).await
     }
+}
+
+#[cfg(test)]
+#[test]
+fn ranges_and_defaults_agree_with_the_option_table() {
+    let (stored, inline) = (Options::default(), InlineOptions::default());
+    let defaults = SharedOptions {
+        index_leaf_keys: stored.leaf_keys,
+        lifecycle_day: Duration::from_millis(stored.lifecycle_day_ms),
+        inline_object_bytes: inline.object_bytes,
+        inline_pool_bytes: inline.pool_bytes,
+    };
+    let declared = |name| map::DeclaredOption::by_name(name).unwrap();
+    let compare = |name, unit: &str, default: u64, [min, max]: [u64; 2], set: fn(&mut SharedOptions, u64)| {
+        let option = declared(name);
+        assert_eq!(option.canonical(&format!("{default}{unit}")), Ok(option.default_text()));
+        for value in [min.saturating_sub(1), min, max, max + 1] {
+            let mut options = defaults.clone();
+            set(&mut options, value);
+            let accepted = [options.checked().is_ok(), option.canonical(&format!("{value}{unit}")).is_ok()];
+            assert_eq!(accepted, [(min..=max).contains(&value); 2], "{name} = {value}");
+        }
+    };
+    compare("s3_index_leaf_keys", "", stored.leaf_keys, [2, 100_000], |options, keys| options.index_leaf_keys = keys);
+    compare("s3_inline_object_bytes", "", inline.object_bytes, [0, OBJECT_BYTES_MAX], |options, bytes| {
+        options.inline_object_bytes = bytes;
+    });
+    compare("s3_lifecycle_day", "ms", stored.lifecycle_day_ms, [1000, DAY_MS], |options, day_ms| {
+        options.lifecycle_day = Duration::from_millis(day_ms);
+    });
+    assert_eq!((declared("s3_inline_pool_bytes").default_text().as_str(), inline.pool_bytes), ("auto", None));
 }
