@@ -187,10 +187,13 @@ struct Counts {
 impl Counts {
     /// Adds the counts of a closing line of nextest or of the documentation tests; ignores any other line.
     ///
-    /// nextest indents the output of failed tests, so their own `test result` lines are not counted again.
+    /// nextest runs first. Its summary replaces the `test result` lines that `--no-capture` lets through.
     fn add_line(&mut self, line: &str) {
         let of_nextest = line.trim_start().strip_prefix("Summary [").and_then(|rest| rest.split_once(" run: "));
         let of_libtest = line.strip_prefix("test result: ").and_then(|rest| rest.split_once(". "));
+        if of_nextest.is_some() {
+            *self = Self::default();
+        }
         let Some((_, list)) = of_nextest.or(of_libtest) else { return };
         for (count, outcome) in list.split([',', ';']).filter_map(|part| part.trim().split_once(' ')) {
             let Ok(count) = count.parse::<usize>() else { continue };
@@ -242,6 +245,7 @@ mod tests {
         let mut counts = Counts::default();
         for line in [
             "    test result: FAILED. 0 passed; 1 failed; 0 ignored; 0 measured; 9 filtered out; finished in 0.07s",
+            "test result: ok. 1 passed; 0 failed; 0 ignored; 0 measured; 9 filtered out; finished in 0.07s",
             "     Summary [  61.204s] 16 tests run: 13 passed (2 slow, 1 leaky), 2 failed, 1 timed out, 5 skipped",
             "test result: ok. 4 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; finished in 0.00s",
         ] {
