@@ -19,6 +19,8 @@ pub(crate) const LEASE_BYTES: u64 = 128;
 struct Lease {
     level: Level,
     serial: u64,
+    /// The client has held this level since before its connection, so it may have missed a recall.
+    is_reclaimed: bool,
 }
 
 #[derive(Debug, Default)]
@@ -58,16 +60,22 @@ impl Leases {
         shared.map(|(&(_, client), _)| client).filter(|&client| Some(client) != except).collect()
     }
 
+    /// Whether the client may still cache what it read on an earlier connection.
+    pub fn is_reclaimed_sharer(&self, client: u64, ino: Ino) -> bool {
+        self.table.get(&(ino, client)).is_some_and(|lease| lease.level == Level::Shared && lease.is_reclaimed)
+    }
+
     /// Grants a lease and returns its serial.
     pub fn grant(&mut self, client: u64, ino: Ino, level: Level) -> u64 {
         self.serial += 1;
-        self.insert(client, ino, Lease { level, serial: self.serial });
+        let is_reclaimed = self.is_reclaimed_sharer(client, ino);
+        self.insert(client, ino, Lease { level, serial: self.serial, is_reclaimed });
         self.serial
     }
 
     /// Records the shared lease that a client has assumed for a deferred creation.
     pub fn adopt(&mut self, client: u64, ino: Ino) {
-        self.insert(client, ino, Lease { level: Level::Shared, serial: 0 });
+        self.insert(client, ino, Lease { level: Level::Shared, serial: 0, is_reclaimed: false });
     }
 
     fn insert(&mut self, client: u64, ino: Ino, lease: Lease) {
@@ -120,7 +128,7 @@ impl Leases {
             self.table.remove(&(ino, client));
         }
         for claim in claims.iter().filter(|claim| claim.level > Level::None) {
-            self.insert(client, claim.ino, Lease { level: claim.level, serial: 0 });
+            self.insert(client, claim.ino, Lease { level: claim.level, serial: 0, is_reclaimed: true });
         }
         previous
     }

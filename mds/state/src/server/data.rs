@@ -205,9 +205,16 @@ impl Server {
     }
 
     pub(super) fn sync(&mut self, job: &mut Job, client: u64, ino: Ino, flush: Option<Flush>) -> Step<()> {
-        // After a write-back, other clients cache the old data until their recalls have finished.
+        // After a write-back, other clients cache the old data until their recalls have finished. A reconnect or
+        // a failover loses such a recall, because no job waits to repeat it.
+        let sharers = self.leases.sharers(ino, job.client);
+        for &sharer in &sharers {
+            if self.leases.is_reclaimed_sharer(sharer, ino) {
+                self.recall(sharer, ino, Level::Pin);
+            }
+        }
         let is_recalled = |&sharer: &u64| self.leases.is_recalled(sharer, ino);
-        if self.grants.is_any_ending(ino) || self.leases.sharers(ino, job.client).iter().any(is_recalled) {
+        if self.grants.is_any_ending(ino) || sharers.iter().any(is_recalled) {
             return Err(self.jobs.wait_for(job, ino));
         }
         if let Some(Flush { grant, written: Some(written) }) = flush

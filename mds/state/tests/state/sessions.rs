@@ -3,7 +3,9 @@
 use mds_state::{
     Config, Credentials, Errno, FileKind, Lock, LockKind, ROOT,
     memory::{MemoryVolume, Objects},
-    protocol::{Claim, ClientMessage, Hello, Level, Operation, Request, SLOTS, ServerMessage, TRY_LATER},
+    protocol::{
+        Claim, ClientMessage, Hello, Level, Operation, Release, Request, SLOTS, ServerMessage, TRY_LATER, WriteIntent,
+    },
 };
 
 use crate::requests::{create, done, identify, name, open};
@@ -135,6 +137,26 @@ fn a_request_that_waits_for_reserved_quota_goes_on_when_the_quota_is_removed() {
     volume.server.config.quota_bytes = 0;
     volume.wait(1);
     assert_eq!(volume.server.statistics().bytes, 800);
+}
+
+#[test]
+fn a_sync_repeats_the_recall_of_a_write_back_that_a_reconnect_has_lost() {
+    let volume = &mut open(Objects::default());
+    volume.connect(1);
+    let [(_, ServerMessage::Welcome { session, .. })] = volume.sent[..] else { panic!("{:?}", volume.sent) };
+    volume.connect(2);
+    let ino = done(volume, 1, create(ROOT, "f", FileKind::File, false));
+    for client in [1, 2] {
+        done(volume, client, Operation::Acquire { ino, write: None });
+    }
+    done(volume, 2, Operation::WriteBack { ino, write: WriteIntent { offset: Some(0), length: 1 } });
+    let claims = vec![Claim { ino, level: Level::Shared, grant: None }];
+    volume.send(1, ClientMessage::Hello(Hello { volume: 1, client: 1, session: Some(session), attempt: 2, claims }));
+    volume.sent.clear();
+    assert_eq!(volume.call(2, 0, Operation::Sync { ino, flush: None }), None);
+    assert_eq!(volume.sent, [(1, ServerMessage::Recall { ino, serial: 0, keep: Level::Pin })]);
+    volume.send(1, ClientMessage::Release(vec![Release { ino, serial: 0, level: Level::Pin, flush: None }]));
+    assert!(matches!(volume.sent.last(), Some((2, ServerMessage::Reply(reply))) if reply.result.is_ok()));
 }
 
 #[test]

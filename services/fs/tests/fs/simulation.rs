@@ -125,7 +125,7 @@ fn clients_and_servers_agree_with_the_model() {
 
 #[test]
 fn warm_kernel_caches_show_each_change_at_once() {
-    for_each_seed_in_parallel(0..count(24, 1000), |seed| {
+    for_each_seed_in_parallel(0..count(50, 1000), |seed| {
         simulate_kernels(seed, None).unwrap_or_else(|violation| panic!("{violation}"));
     });
 }
