@@ -289,7 +289,9 @@ impl World {
             promote_any(self).or_else(|| {
                 let senders: Vec<_> =
                     (0..2).filter(|site| self.replicas()[*site].role() == Ok(Role::Demoted)).collect();
-                senders.into_iter().for_each(|site| self.complete(2 + site, SYNC).unwrap());
+                // Of two demoted sites, the older one is told to mirror in the other direction.
+                let outcomes: Vec<_> = senders.into_iter().map(|site| self.complete(2 + site, SYNC)).collect();
+                assert!(outcomes.iter().any(Result::is_ok), "{outcomes:?}: {:#?}", self.replicas());
                 promote_any(self)
             })
         });

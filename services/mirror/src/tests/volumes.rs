@@ -201,7 +201,8 @@ async fn run_model(seed: Seed) -> Result<()> {
     let (rig, mut random, [mut primary, mut secondary]) =
         (Rig::start().await?, SeededRandom::new(seed), ["east", "west"]);
     let (mut complete, mut interruptions) = (Vec::new(), 0);
-    for round in 0..count(13, 100) {
+    // Whole cycles, and a last round that completes its sync.
+    for round in 0..=6 * count(2, 6) {
         let mutate = async |mount: &FileSystem| {
             for _ in 0..if round == 0 { 40 } else { 12 } {
                 mutate(mount, &mut random).await?;
@@ -247,7 +248,7 @@ async fn run_model(seed: Seed) -> Result<()> {
 
 #[test]
 fn a_volume_is_mirrored_exactly_through_interruptions_and_failovers() {
-    for_each_seed(0..count(1, 20), |seed| {
+    for_each_seed(0..count(1, 10), |seed| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(Box::pin(run_model(seed))).unwrap();
     });

@@ -133,7 +133,7 @@ impl Run<'_> {
 
     /// Returns whether the pause has lasted until the snapshot.
     async fn pause_and_snapshot(&self, fs: &FileSystem, random: &mut SeededRandom) -> Verdict<bool> {
-        let delay = [0, 0, 300, 10_500][usize::try_from(random.below(4)).unwrap()];
+        let delay = [0, 0, 300, 11_000][usize::try_from(random.below(4)).unwrap()];
         let take = async |admin: &VolumeAdmin| {
             let taken = async {
                 let paused = admin.pause().await?;
@@ -148,7 +148,8 @@ impl Run<'_> {
             }
         };
         let Some((seen, snapshot)) = self.in_session("", take).await? else { return Ok(false) };
-        expect("a pause longer than its limit has succeeded", &(delay > 10_000), &false)?;
+        // A frozen MDS ends a pause late. The volume cannot change meanwhile, so that snapshot is valid.
+        expect("a pause longer than its limit has succeeded", &(delay > 10_000 && !self.is_harsh), &false)?;
         expect("the snapshot of a pause", &self.sizes(fs, snapshot).await?, &seen).map(|()| true)
     }
 }
