@@ -241,6 +241,11 @@ impl Machine {
                 let discard = discard.into_iter().filter(|_| target.has(key::CHANGED)).map(Action::Peer);
                 Ok((discard.chain([Action::Resume { has_diverged }]).collect(), Phase::Copy))
             }
+            // The keys are read before the rest. In the last observation, a new demotion that had not yet taken its
+            // snapshot may therefore have looked like an earlier one that a promotion has cancelled.
+            Phase::Copy if self.demotion.is_some() && source.has(key::DEMOTING) => {
+                Err(Error::retry(format!("{source} was demoted again during the sync")))
+            }
             Phase::Copy => {
                 let (name, mut steps) = match &self.demotion {
                     Some(demotion) => (demotion.clone(), Vec::new()),

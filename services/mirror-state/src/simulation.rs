@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use tests_kit::{count, for_each_seed};
+use tests_kit::{count, for_each_seed_in_parallel};
 use types::{Error, Result, Seed, SeededRandom};
 
 use crate::{Action, Checkpoint, Machine, Operation, Replica, Role, Step, key};
@@ -318,7 +318,7 @@ fn run(seed: Seed, bug: Option<Bug>) -> World {
 
 #[test]
 fn no_write_is_lost_and_no_second_primary_appears_without_the_operator() {
-    for_each_seed(0..count(200, 100_000), |seed| {
+    for_each_seed_in_parallel(0..count(200, 100_000), |seed| {
         let mut world = run(seed, None);
         assert_eq!(world.violation, None, "at step {}", world.clock);
         world.settle();
@@ -326,6 +326,18 @@ fn no_write_is_lost_and_no_second_primary_appears_without_the_operator() {
     });
     let promotions: u64 = (0..20).map(|seed| run(Seed(seed), None).promotions).sum();
     assert!(promotions > 40, "the sites have changed roles only {promotions} times");
+}
+
+#[test]
+fn a_sync_never_delivers_a_cancelled_demotion() {
+    let keys = BTreeMap::from([(key::ID.to_owned(), "1".to_owned())]);
+    let [mut source, target] = ["east", "west"].map(|name| Replica::new(name.into(), name.into(), keys.clone(), false));
+    source.snapshots.push(".mirror.1.demoted".to_owned());
+    let mut machine = Machine::new(SYNC, 1);
+    let resume = Action::Resume { has_diverged: false };
+    assert!((0..3).any(|now| machine.handle(&source, Some(&target), now).unwrap().contains(&resume)));
+    source.keys.insert(key::DEMOTING.to_owned(), String::new());
+    assert_eq!(machine.handle(&source, Some(&target), 3).unwrap_err().kind, types::ErrorKind::Retry);
 }
 
 #[test]
