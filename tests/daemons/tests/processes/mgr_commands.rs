@@ -12,7 +12,7 @@ use serde_json::Value;
 use tests_daemons::{Load, TestCluster};
 use types::Seed;
 
-use crate::new_host::wait_for;
+use crate::{new_host::wait_for, space::used};
 
 const OBJECTS: u64 = 1500;
 const OBJECT_BYTES: u64 = 64 << 10;
@@ -43,8 +43,13 @@ async fn filled_cluster() -> Result<TestCluster> {
     let data = Bytes::from(vec![7; usize::try_from(OBJECT_BYTES)?]);
     let write = async |number| pool.object(format!("object-{number}")).write_full(data.clone()).await.map(drop);
     stream::iter(0..OBJECTS).map(write).buffer_unordered(16).try_collect::<()>().await?;
-    wait_for_json(&cluster, &["forecast"], |pools| sum(pools, "stored") == OBJECTS * OBJECT_BYTES).await?;
+    wait_until_measured(&cluster).await?;
     Ok(cluster)
+}
+
+/// The manager plans with the allocated sizes, which lag behind writes and backfill.
+async fn wait_until_measured(cluster: &TestCluster) -> Result<()> {
+    wait_for_json(cluster, &["df"], |df| used(df, |name| name == "data") == 3 * OBJECTS * OBJECT_BYTES).await
 }
 
 /// Checks a prediction against the bytes that the OSDs then copy.
@@ -84,6 +89,7 @@ async fn what_if_predicts_the_bytes_that_move() -> Result<()> {
     ensure!(text.contains("DATA IS LOST"), "{text}");
     let drain = async || run(&cluster, "osd crush reweight osd.4 0").and_then(|_| run(&cluster, "osd out 4")).map(drop);
     check_prediction(&cluster, "remove", "osd.4", drain).await?;
+    wait_until_measured(&cluster).await?;
     let fail = async || cluster.kill("osd.3").await.and_then(|()| run(&cluster, "osd out 3").map(drop));
     check_prediction(&cluster, "fail", "osd.3", fail).await?;
     let durability = cluster.ika_json(&["durability"])?;

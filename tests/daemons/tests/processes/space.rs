@@ -16,7 +16,7 @@ fn is_near(reported: u64, real: u64) -> bool {
 }
 
 /// What `df` shows as used for the pools that the filter selects by name.
-fn used(df: &Value, is_wanted: impl Fn(&Value) -> bool) -> u64 {
+pub fn used(df: &Value, is_wanted: impl Fn(&Value) -> bool) -> u64 {
     let pools = df["pools"].as_array().into_iter().flatten().filter(|pool| is_wanted(&pool["name"]));
     pools.filter_map(|pool| pool["stats"]["bytes_used"].as_u64()).sum()
 }
