@@ -244,6 +244,10 @@ impl ClusterMap {
     }
 
     fn set_pool(&mut self, pool: &Arc<Pool>) -> Result<()> {
+        // Creating and splitting PGs fill tables, so the count is bounded here already and not only in `check`.
+        if pool.pg_num > types::limits::POOL_PG_NUM_MAX {
+            return Err(Error::invalid(format!("a pool of {} placement groups is beyond the limit", pool.pg_num)));
+        }
         let id = pool.id;
         let mut next = Pool::clone(pool);
         next.changed = self.epoch;
@@ -269,10 +273,6 @@ impl ClusterMap {
             next.created = self.epoch;
             let after = id.0.checked_add(1).ok_or_else(|| Error::invalid("pool ids are exhausted"))?;
             self.pool_next = PoolId(after);
-            // The table is bounded before it is filled; `check` names the same limit.
-            if next.pg_num > types::limits::POOL_PG_NUM_MAX {
-                return Err(Error::invalid(format!("a pool of {} placement groups is beyond the limit", next.pg_num)));
-            }
             self.creating_pgs.extend(next.pgs());
         }
         self.pools.insert(id, Arc::new(next));

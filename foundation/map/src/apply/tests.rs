@@ -238,3 +238,16 @@ fn what_only_grows_is_not_taken_back() {
     assert_eq!(refusal(&map, Change::Gates { protocol_min: 1, require_osd_release: 3 }), ErrorKind::Invalid);
     assert_eq!(refusal(&map, Change::Gates { protocol_min: 2, require_osd_release: 2 }), ErrorKind::Invalid);
 }
+
+#[test]
+fn a_pool_is_neither_created_nor_split_beyond_the_limit() {
+    let map = sample::full();
+    for id in [PoolId(1), map.pool_next] {
+        let resize = |pg_num| {
+            let pool = Pool { id, pg_num, ..Pool::clone(&map.pools[&PoolId(1)]) };
+            map.clone().apply_change(&Change::PoolSet(Arc::new(pool)))
+        };
+        resize(types::limits::POOL_PG_NUM_MAX).unwrap();
+        assert_eq!(resize(types::limits::POOL_PG_NUM_MAX + 1).unwrap_err().kind, ErrorKind::Invalid);
+    }
+}
