@@ -59,6 +59,14 @@ fn sparse_objects_keep_their_holes_on_osds_that_fill_and_fail() {
     for_each_seed_in_parallel(0..count(8, 300), |seed| must_hold(seed, thin));
 }
 
+/// A temporary primary outside a complete up set requested an oversized acting set, and the PG stayed in peering.
+#[test]
+fn a_temporary_primary_yields_to_a_complete_up_set() {
+    for seed in [164, 194] {
+        must_hold(Seed(seed), Profile::named("thin").expect("there is such a profile"));
+    }
+}
+
 /// One host does not hear another, for ever: one side of the two goes, and writes go on.
 #[test]
 fn who_is_not_heard_by_one_host_stops_nobody_for_long() {

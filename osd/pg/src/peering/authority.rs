@@ -155,7 +155,9 @@ impl PeeringHandler<'_> {
         let is_recovering =
             |id: &PeerId| self.peers.get(id).is_some_and(|peer| peer.info.last_complete < peer.info.last_update);
         let stays = !self.peering.stage.is_serving() && reaches(self.view.me) && acting.iter().any(is_recovering);
-        let preferred = if stays { Some(self.view.me) } else { self.view.interval.up_primary };
+        // The monitors refuse a set that is larger than the pool's size, so a complete up set takes over.
+        let fits = up.iter().filter(|id| **id != self.view.me && reaches(**id)).count() < replicas.size;
+        let preferred = if stays && fits { Some(self.view.me) } else { self.view.interval.up_primary };
         let wanted = acting_for(preferred, &up, &acting, &others, replicas, authority, reaches);
         if is_same_set(&wanted, &acting, self.view.interval.primary) {
             return Wish::Keep;
