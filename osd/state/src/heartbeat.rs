@@ -8,12 +8,39 @@ use std::{
     time::Duration,
 };
 
-use types::{BootNonce, OsdId, Time};
+use types::{BootNonce, OsdId, Seed, SeededRandom, Time};
 use wire::NetworkStack;
 
 /// OSDs with the next higher numbers that are watched although no placement group is shared, so that everyone is
 /// watched by somebody even while no pool exists.
-pub(crate) const NEIGHBOURS: usize = 3;
+const NEIGHBOURS: usize = 3;
+/// An OSD watches at least this many peers, or a third of a smaller cluster.
+const PEERS_MIN: usize = 10;
+
+/// Selects the peers to watch among the other OSDs that are `up`. The `partners` share a PG with this OSD.
+///
+/// With neighbours alone, different ranges of OSD numbers would settle on different sides of a partition, and the OSDs
+/// at their borders would keep going down and up. Peers from the whole cluster lead all OSDs to the same side.
+pub(crate) fn select_peers<T>(
+    whoami: OsdId,
+    partners: BTreeSet<OsdId>,
+    up: &BTreeMap<OsdId, T>,
+    osd_count: usize,
+) -> BTreeSet<OsdId> {
+    let mut peers = partners;
+    peers.extend(up.range(OsdId(whoami.0.saturating_add(1))..).take(NEIGHBOURS).map(|(osd, _)| *osd));
+    peers.extend(up.keys().take(NEIGHBOURS.saturating_sub(peers.len())).copied());
+    peers.retain(|osd| up.contains_key(osd));
+    let lacking = PEERS_MIN.min(osd_count / 3).saturating_sub(peers.len());
+    if lacking > 0 {
+        // A pair has the same rank on both sides and in every map, so the choice is stable and mostly mutual.
+        let pair = |osd: OsdId| Seed(u64::from(whoami.min(osd).0) << 32 | u64::from(whoami.max(osd).0));
+        let mut others: Vec<OsdId> = up.keys().copied().filter(|osd| !peers.contains(osd)).collect();
+        others.sort_by_cached_key(|osd| SeededRandom::new(pair(*osd)).draw());
+        peers.extend(others.into_iter().take(lacking));
+    }
+    peers
+}
 
 #[derive(Debug, Clone, Copy)]
 struct Watched {
@@ -165,6 +192,25 @@ mod tests {
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn osds_without_pgs_watch_a_stable_sample_of_the_whole_cluster() {
+        let select = |whoami: u32, down: u32| {
+            let up = (0..100).filter(|osd| ![whoami, down].contains(osd)).map(|osd| (OsdId(osd), ())).collect();
+            select_peers(OsdId(whoami), BTreeSet::new(), &up, 100)
+        };
+        let mut watchers = [0; 100];
+        for whoami in 0..100 {
+            let peers = select(whoami, whoami);
+            assert_eq!(peers.len(), PEERS_MIN);
+            assert!(peers.iter().any(|peer| peer.0.abs_diff(whoami) > 20), "{whoami}: {peers:?}");
+            for peer in &peers {
+                assert_eq!(Vec::from_iter(peers.difference(&select(whoami, peer.0))), [peer]);
+                watchers[peer.0 as usize] += 1;
+            }
+        }
+        assert!(watchers.iter().all(|count| (NEIGHBOURS..=2 * PEERS_MIN).contains(count)), "{watchers:?}");
+    }
 
     #[test]
     fn silence_beyond_the_grace_is_reported_and_taken_back() {

@@ -27,7 +27,7 @@ use crate::{
     device_time::{DeviceTime, SHARE_FULL},
     device_work::{CommitFor, DeviceWork},
     groups::{Group, primary_shard},
-    heartbeat::{Heartbeats, NEIGHBOURS},
+    heartbeat::{Heartbeats, select_peers},
     map_gate::MapGate,
     monitor_requests::{MonitorRequests, is_booted},
     reservations::Reservations,
@@ -414,10 +414,7 @@ impl Osd {
         let groups = &self.groups;
         let leads = |pg: PgId| primary_shard(groups, pg).is_some();
         self.requests.note_map(map.map(), whoami, leads);
-        let mut watch = self.partners(map);
-        watch.extend(self.peers.range(OsdId(whoami.0.saturating_add(1))..).take(NEIGHBOURS).map(|(osd, _)| *osd));
-        watch.extend(self.peers.keys().take(NEIGHBOURS.saturating_sub(watch.len())).copied());
-        watch.retain(|osd| self.peers.contains_key(osd));
+        let watch = select_peers(whoami, self.partners(map), &self.peers, map.osds.len());
         self.heartbeats.watch(now, &watch);
         self.follow_settings(now, map, actions);
         // Before release 4, peers do not reply to an OSD that is down, so it pings again as soon as it is up.

@@ -124,3 +124,11 @@ fn the_rules_hold_on_small_devices_across_two_rooms_with_wrong_clocks_and_under_
         for_each_seed_in_parallel(0..count(3, 100), |seed| must_hold(seed, profile));
     }
 }
+
+/// These clusters have many OSDs and few PGs, so most OSDs watched only their neighbours.
+#[test]
+fn a_partition_settles_among_osds_that_share_no_pgs() {
+    for seed in [44, 272] {
+        must_hold(Seed(seed), Profile::named("two-rooms").expect("there is such a profile"));
+    }
+}
