@@ -19,6 +19,7 @@ use types::{ClusterId, OsdId, Uuid};
 use crate::{
     AddedOsd, Medium,
     hosts::{Listeners, Managed},
+    ownership::check_owner,
     plan::{Daemon, simulated_host},
     port::choose_free,
     volumes::Volumes,
@@ -160,7 +161,11 @@ impl Folder {
     pub fn open_or_make(path: &Path, topology: &Topology) -> Result<(Self, Made)> {
         let (path, lock) = prepare(path)?;
         match read_file(&path)? {
-            Some(file) => Ok((Self { path, file, _lock: Some(lock) }, Made::Before)),
+            Some(file) => {
+                let folder = Self { path, file, _lock: Some(lock) };
+                check_owner(&folder)?;
+                Ok((folder, Made::Before))
+            }
             None => {
                 refuse_strangers(&path)?;
                 let file = new_file(topology)?;
@@ -214,6 +219,12 @@ impl Folder {
 
     /// Opens a folder that holds a cluster.
     pub fn open(path: &Path) -> Result<Self> {
+        check_owner(&Self::snapshot(path)?)?;
+        Self::open_for_any_owner(path)
+    }
+
+    /// [`Self::open`] for commands that only list or stop daemons, which root may run in any user's directory.
+    pub(crate) fn open_for_any_owner(path: &Path) -> Result<Self> {
         let path = Self::snapshot(path)?.path;
         let lock = lock(&path)?;
         // Read again, because the previous holder of the lock may have changed the file.

@@ -8,13 +8,16 @@ use telemetry::clock::boot_clock_now;
 use crate::{
     Folder, RunningProcess,
     hosts::{prepare_daemon, start_unit, uses_systemd},
-    plan::{Daemon, daemons, fixed_address, run_arguments},
+    plan::{Daemon, Role, daemons, fixed_address, run_arguments},
     port::check_free,
     process::Starting,
+    shape::free_bytes,
     stop::{clear_stopped, wait_until_ended},
     volumes::activate,
 };
 
+/// Below this much free space, a monitor suspends itself.
+const MONITOR_FREE_BYTES_MIN: u64 = 128 << 20;
 /// How long daemons may take to become ready. A start takes a few seconds on two busy cores.
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -160,6 +163,11 @@ impl<'l> Launcher<'l> {
             Box::pin(activate(folder, osd)).await?;
         }
         prepare_daemon(folder, daemon)?;
+        // The monitor may be unable to log this, because its log is on the same disk.
+        let data = folder.data_path(&daemon.name);
+        if daemon.role == Role::Mon && free_bytes(&data).is_ok_and(|free| free < MONITOR_FREE_BYTES_MIN) {
+            self.say(&format!("warning: the disk of {} is full; the monitor waits for free space", data.display()));
+        }
         if uses_systemd(folder) {
             self.say(&format!("starting {}", daemon.name));
             return start_unit(folder, daemon).await.map(|()| Spawned::Unit);

@@ -30,6 +30,7 @@ mod join;
 mod launch;
 mod monitor_commands;
 mod osds;
+mod ownership;
 mod plan;
 mod port;
 mod preparation;

@@ -116,6 +116,12 @@ pub(crate) fn apply_options(folder: &mut Folder, options: &UpOptions) -> Result<
     Ok(())
 }
 
+pub(crate) fn free_bytes(directory: &Path) -> Result<u64> {
+    let statistics = nix::sys::statvfs::statvfs(directory)
+        .with_context(|| format!("get the free space of {}", directory.display()))?;
+    Ok(statistics.blocks_available().saturating_mul(statistics.fragment_size()))
+}
+
 /// Refuses if the file system of a directory, which need not exist yet, has no room for backing files of this size.
 pub(crate) fn check_room(directory: &Path, bytes: u64) -> Result<()> {
     if bytes == 0 {
@@ -123,9 +129,7 @@ pub(crate) fn check_room(directory: &Path, bytes: u64) -> Result<()> {
     }
     let directory = std::path::absolute(directory).with_context(|| format!("resolve {}", directory.display()))?;
     let existing = directory.ancestors().find(|path| path.exists()).context("a file system has a root")?;
-    let statistics = nix::sys::statvfs::statvfs(existing)
-        .with_context(|| format!("get the free space of {}", existing.display()))?;
-    let available = statistics.blocks_available().saturating_mul(statistics.fragment_size());
+    let available = free_bytes(existing)?;
     let needed = bytes.saturating_add(SPARE_BYTES);
     if needed > available {
         bail!(

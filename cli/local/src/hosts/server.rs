@@ -35,6 +35,7 @@ use crate::{
     launch::{Launcher, Progress, READY_TIMEOUT},
     monitor_commands::connect,
     osds::{is_created, locate_all, report_missing, start_existing, start_new},
+    ownership::check_owner,
     plan::{Daemon, daemons},
     ready::wait_for_osds,
     shape::check_room,
@@ -111,7 +112,9 @@ impl Server {
             Listeners::choose(None, &options)?.check_free(|_| true)?;
             directories.all().try_for_each(|path| check_room(path, GROWING_BYTES_MIN))?;
         } else {
-            check_existing(&Folder::snapshot(main)?, &options)?;
+            let folder = Folder::snapshot(main)?;
+            check_owner(&folder)?;
+            check_existing(&folder, &options)?;
         }
         fs::create_dir_all(main).with_context(|| format!("create directory {}", main.display()))?;
         let lock = lock_agent(main).await?;

@@ -23,6 +23,7 @@ use crate::managed_hosts::eventually;
 
 mod directories;
 mod growth;
+mod restarts;
 
 const USER: &str = "operator";
 const PASSWORD: &str = "a first secret";
@@ -97,13 +98,21 @@ struct Running {
 }
 
 impl Running {
-    async fn start(command: &mut Command) -> Result<Self> {
+    fn spawn(command: &mut Command) -> Result<Self> {
         let output = tempfile::tempdir()?;
         let log = File::create(output.path().join("log"))?;
         let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
-        let mut running = Self { child, output };
-        eventually("the server is ready or has exited", || {
-            ensure!(running.said().contains("is ready") || running.child.try_wait()?.is_some(), "{}", running.said());
+        Ok(Self { child, output })
+    }
+
+    async fn start(command: &mut Command) -> Result<Self> {
+        Self::spawn(command)?.wait_until_it_says("is ready").await
+    }
+
+    async fn wait_until_it_says(self, text: &str) -> Result<Self> {
+        let mut running = self;
+        eventually(&format!("the server says `{text}` or has exited"), || {
+            ensure!(running.said().contains(text) || running.child.try_wait()?.is_some(), "{}", running.said());
             Ok(())
         })
         .await?;
