@@ -49,7 +49,7 @@ pub(crate) struct Arguments {
 /// What every command takes, in any place.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(crate) struct GlobalOptions {
-    /// Use this configuration file [default: $IKA_CONFIG, or ika-data/ika.toml]
+    /// Use this configuration file [default: $IKA_CONFIG, or ika.toml in ika-data, /etc/ika or /var/lib/ika]
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Authenticate as this entity [default: `name` in the configuration file, or client.admin]

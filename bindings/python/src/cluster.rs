@@ -62,7 +62,7 @@ fn start(
     })
 }
 
-/// Connects with the file `config`, or else $IKA_CONFIG, or else ika-data/ika.toml.
+/// Connects with the file `config`, or else $IKA_CONFIG, or else ika.toml in ika-data, /etc/ika or /var/lib/ika.
 ///
 /// `name` and `keyring` replace the file's user and key. `timeout` limits connecting, mounting and each object
 /// request, in seconds.

@@ -15,7 +15,8 @@ pub enum Compat {
 /// `ika compat env`
 #[derive(Debug, Args)]
 pub struct Env {
-    /// Configuration file of the cluster [default: $IKA_CONFIG, or ika-data/ika.toml]
+    /// Configuration file of the cluster
+    /// [default: $IKA_CONFIG, or ika.toml in ika-data, /etc/ika or /var/lib/ika]
     #[arg(long, short = 'c', value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Directory that contains librados.so.2 [default: lib beside this program]

@@ -26,7 +26,8 @@ pub enum CsiVerb {
     Controller {
         #[command(flatten)]
         plugin: Plugin,
-        /// The cluster configuration file, which names the key [default: $IKA_CONFIG, or ika-data/ika.toml]
+        /// The cluster configuration file, which names the key
+        /// [default: $IKA_CONFIG, or ika.toml in ika-data, /etc/ika or /var/lib/ika]
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
         /// Start even if the configuration file does not exist yet
@@ -49,7 +50,8 @@ pub enum CsiVerb {
     },
     /// Serve the devices and FUSE mounts of this host's node services; needs root
     Mounter {
-        /// The cluster configuration file, which names the key [default: $IKA_CONFIG, or ika-data/ika.toml]
+        /// The cluster configuration file, which names the key
+        /// [default: $IKA_CONFIG, or ika.toml in ika-data, /etc/ika or /var/lib/ika]
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
         /// Start even if the configuration file does not exist yet

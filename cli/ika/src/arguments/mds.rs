@@ -27,7 +27,7 @@ pub enum MdsVerb {
 /// `ika mds run`
 #[derive(Debug, Args)]
 pub struct RunMds {
-    /// The cluster configuration file [default: $IKA_CONFIG, or ika-data/ika.toml]
+    /// The cluster configuration file [default: $IKA_CONFIG, or ika.toml in ika-data, /etc/ika or /var/lib/ika]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// The server's id, such as `a` for mds.a; unique in the cluster [default: the hostname]

@@ -27,7 +27,7 @@ pub struct Mount {
     /// Options of mount(8) such as ro, suid or allow_other; intr, nowsync, cache_size=, config=, name=, keyring=, log= and timeout=
     #[arg(long, short, value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
-    /// The cluster configuration file [default: $IKA_CONFIG, or ika-data/ika.toml]
+    /// The cluster configuration file [default: $IKA_CONFIG, or ika.toml in ika-data, /etc/ika or /var/lib/ika]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Authenticate as this entity [default: `name` in the configuration file, or client.admin]

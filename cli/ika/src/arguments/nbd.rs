@@ -25,7 +25,7 @@ pub enum NbdVerb {
 /// `ika nbd run`
 #[derive(Debug, Args)]
 pub struct RunNbd {
-    /// The cluster configuration file [default: $IKA_CONFIG, or ika-data/ika.toml]
+    /// The cluster configuration file [default: $IKA_CONFIG, or ika.toml in ika-data, /etc/ika or /var/lib/ika]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Use this entity's key, whose capabilities limit the exports [default: the file's `name`]

@@ -27,7 +27,7 @@ pub struct RunNfs {
     /// The cluster id that was given to `ika nfs export create`
     #[arg(value_name = "CLUSTER_ID")]
     pub cluster_id: String,
-    /// The cluster configuration file [default: $IKA_CONFIG, or ika-data/ika.toml]
+    /// The cluster configuration file [default: $IKA_CONFIG, or ika.toml in ika-data, /etc/ika or /var/lib/ika]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// The server's id, such as `a` for nfs.a in logs and in `ika daemon` [default: the cluster id]
