@@ -3,7 +3,7 @@
 //! A key/value store whose writes fail half-way has to be opened anew, and a consensus that could not write must not go on.
 //! So a monitor steps aside while there still is some room, says why to whoever asks, and comes back by itself.
 //!
-//! Owns: how much must be free. Does not know: who fills the disk.
+//! Owns: when a monitor suspends and resumes. Does not know: who fills the disk.
 
 use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
@@ -16,12 +16,10 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::{MissedTickBehavior, interval},
 };
-use types::{EntityName, Epoch, Error, Result};
+use types::{EntityName, Epoch, Error, Result, limits::MONITOR_FREE_BYTES_MIN};
 use wire::{ControlReply, ControlRequest, MapShare};
 
-/// Below this a monitor steps aside: write buffers, a compaction of the log and a large snapshot fit into it.
-pub(crate) const FREE_BYTES_MIN: u64 = 128 << 20;
-/// From this on it comes back: far enough above that it does not flap.
+/// A suspended monitor resumes here: far enough above [`MONITOR_FREE_BYTES_MIN`] that it does not flap.
 const FREE_BYTES_AGAIN: u64 = 192 << 20;
 /// How often the file system is asked.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -52,12 +50,12 @@ async fn wait_until(folder: &Path, free: &FreeBytes, is_reached: impl Fn(u64) ->
 
 /// Resolves when there is too little room to go on.
 pub(crate) async fn runs_out(folder: &Path, free: &FreeBytes) {
-    wait_until(folder, free, |bytes| bytes < FREE_BYTES_MIN).await;
+    wait_until(folder, free, |bytes| bytes < MONITOR_FREE_BYTES_MIN).await;
 }
 
 /// Whether there is too little room now.
 pub(crate) fn has_run_out(folder: &Path, free: &FreeBytes) -> bool {
-    free(folder).is_ok_and(|bytes| bytes < FREE_BYTES_MIN)
+    free(folder).is_ok_and(|bytes| bytes < MONITOR_FREE_BYTES_MIN)
 }
 
 /// Tells everybody who asks why this monitor does not take part, until there is room again.

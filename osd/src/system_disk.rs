@@ -4,15 +4,13 @@ use std::{convert::Infallible, path::PathBuf, time::Duration};
 
 use net::{Credential, Identity, control::ControlClient};
 use nix::sys::statvfs::statvfs;
-use types::EntityName;
+use types::{EntityName, limits::MONITOR_FREE_BYTES_MIN};
 use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
 
 use crate::OsdSettings;
 
 /// The monitors forget a report after 8 s.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// A disk with less is full: a monitor on it suspends itself.
-const FREE_BYTES_MIN: u64 = 128 << 20;
 /// Long enough to pass over a monitor that does not reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -53,5 +51,5 @@ async fn free_bytes_if_full(path: PathBuf) -> Option<u64> {
     let is_writable = !usage.flags().contains(nix::sys::statvfs::FsFlags::ST_RDONLY);
     let free_bytes = usage.blocks_available().saturating_mul(usage.fragment_size());
     let is_mostly_used = usage.blocks_available() < usage.blocks() / 10;
-    (is_writable && is_mostly_used && free_bytes < FREE_BYTES_MIN).then_some(free_bytes)
+    (is_writable && is_mostly_used && free_bytes < MONITOR_FREE_BYTES_MIN).then_some(free_bytes)
 }

@@ -4,6 +4,7 @@ use std::{ffi::OsString, fmt, path::Path, process::Stdio, time::Duration};
 
 use anyhow::{Context, Result, bail};
 use telemetry::clock::boot_clock_now;
+use types::limits::MONITOR_FREE_BYTES_MIN;
 
 use crate::{
     Folder, RunningProcess,
@@ -16,8 +17,6 @@ use crate::{
     volumes::activate,
 };
 
-/// Below this much free space, a monitor suspends itself.
-const MONITOR_FREE_BYTES_MIN: u64 = 128 << 20;
 /// How long daemons may take to become ready. A start takes a few seconds on two busy cores.
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(120);
 

@@ -115,3 +115,6 @@ pub const COMMAND_BYTES_MAX: usize = 1 << 20;
 /// Bytes of data, keys and class input in one operation that uses the deletion reserve. Enough for a batch of index
 /// updates or an object map, too little for bulk data.
 pub const RESERVE_OPERATION_BYTES_MAX: usize = 256 << 10;
+/// Free bytes on a monitor's disk below which it suspends itself. Write buffers, a compaction of the log and a large
+/// snapshot fit into them.
+pub const MONITOR_FREE_BYTES_MIN: u64 = 128 << 20;
