@@ -64,6 +64,8 @@ struct Link {
     channel: Channel,
     /// Made by the first caller; the others wait for it.
     session: AsyncMutex<Option<Arc<ClientSession>>>,
+    /// Cleared when a session begins.
+    last_refusal: Mutex<Option<Refusal>>,
 }
 
 struct Inner {
@@ -113,19 +115,6 @@ fn from_status(address: SocketAddr, status: &Status) -> AttemptError {
     }
 }
 
-fn from_refusal(address: SocketAddr, refusal: &Refusal, by_peer: bool) -> AttemptError {
-    let who = if by_peer { "the server refused" } else { "refused" };
-    if refusal.is_awaiting_ticket_keys() {
-        tracing::debug!(%address, reason = %refusal, "{who} a control connection");
-    } else {
-        tracing::warn!(%address, reason = %refusal, "{who} a control connection");
-    }
-    match refusal.reason {
-        RefusalReason::Busy | RefusalReason::Other => unreachable(address, &refusal.message),
-        _ => AttemptError::Refused(refusal.clone()),
-    }
-}
-
 impl Link {
     fn new(address: SocketAddr) -> Result<Self> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
@@ -137,7 +126,12 @@ impl Link {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-        Ok(Self { address, channel: endpoint.connect_lazy(), session: AsyncMutex::default() })
+        Ok(Self {
+            address,
+            channel: endpoint.connect_lazy(),
+            session: AsyncMutex::default(),
+            last_refusal: Mutex::default(),
+        })
     }
 
     async fn grpc(&self) -> Result<Grpc<Channel>, AttemptError> {
@@ -155,12 +149,28 @@ impl Link {
         Ok(outcome.map_err(|status| from_status(self.address, &status))?.into_inner())
     }
 
+    /// Callers retry, so only the first of several equal refusals is a warning.
+    fn report_refusal(&self, refusal: &Refusal, by_peer: bool) -> AttemptError {
+        let address = self.address;
+        let who = if by_peer { "the server refused" } else { "refused" };
+        let previous = self.last_refusal.lock().unwrap_or_else(PoisonError::into_inner).replace(refusal.clone());
+        if refusal.is_awaiting_ticket_keys() || previous.as_ref() == Some(refusal) {
+            tracing::debug!(%address, reason = %refusal, "{who} a control connection");
+        } else {
+            tracing::warn!(%address, reason = %refusal, "{who} a control connection");
+        }
+        match refusal.reason {
+            RefusalReason::Busy | RefusalReason::Other => unreachable(address, &refusal.message),
+            _ => AttemptError::Refused(refusal.clone()),
+        }
+    }
+
     /// The step in a block, with refusals as errors.
     fn read_step(&self, block: &Block) -> Result<Step, AttemptError> {
         match decode_step(block) {
-            Ok(Step::Refusal(refusal)) => Err(from_refusal(self.address, &refusal, true)),
+            Ok(Step::Refusal(refusal)) => Err(self.report_refusal(&refusal, true)),
             Ok(step) => Ok(step),
-            Err(refusal) => Err(from_refusal(self.address, &refusal, false)),
+            Err(refusal) => Err(self.report_refusal(&refusal, false)),
         }
     }
 
@@ -182,7 +192,7 @@ impl Link {
     }
 
     async fn handshake(&self, own: &Identity) -> Result<Arc<ClientSession>, AttemptError> {
-        let refused = |refusal: Refusal| from_refusal(self.address, &refusal, false);
+        let refused = |refusal: Refusal| self.report_refusal(&refusal, false);
         let malformed = || unreachable(self.address, "its handshake is malformed");
         let challenge = random_bytes().map_err(AttemptError::Final)?;
         let connector = Greeting::of_connector(own, (None, None), challenge).encode();
@@ -213,6 +223,7 @@ impl Link {
             counter: AtomicU64::new(0),
         });
         tracing::debug!(address = %self.address, server = %session.server, "a control session begins");
+        *self.last_refusal.lock().unwrap_or_else(PoisonError::into_inner) = None;
         Ok(session)
     }
 

@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::chown, process::Command};
 use anyhow::{Result, ensure};
 use tests_daemons::{Processes, program, temporary_folder};
 
-use super::{MIB, Mount, Running, in_own_network, refuses, server, stdout};
+use super::{MIB, Mount, Running, eventually, in_own_network, refuses, server, stdout};
 
 #[test]
 fn root_only_stops_the_server_of_another_user() -> Result<()> {
@@ -35,6 +35,16 @@ fn a_start_on_a_full_disk_names_the_cause_and_waits() -> Result<()> {
         Running::start(&mut server(&[&mount.0])?).await?.stop()?;
         mount.resize(mount.used_bytes()? + MIB)?;
         let waiting = Running::spawn(&mut server(&[&mount.0])?)?.wait_until_it_says("waits for free space").await?;
+        let mut status = Command::new(program()?);
+        status.args(["status", "--timeout", "3"]).env("IKA_CONFIG", mount.0.join("ika.toml"));
+        let mut said = String::new();
+        eventually("a command names the cause", || {
+            said = String::from_utf8(status.output()?.stderr)?;
+            ensure!(said.contains("is suspended"), "{said}");
+            Ok(())
+        })
+        .await?;
+        ensure!(said.matches("refused a control connection").count() == 1, "expected one warning: {said}");
         mount.resize(2048 * MIB)?;
         waiting.wait_until_it_says("is ready").await?.stop()
     })
