@@ -32,6 +32,10 @@ const WITH_PROCESSES: [(&str, &str); 3] = [("daemons", "processes"), ("operation
 const TARGET_SELECTORS: [&str; 9] =
     ["--lib", "--bin", "--test", "--example", "--bench", "--all-targets", "--no-run", "-E", "--filterset"];
 
+/// Starts each test in its own mount namespace. In a shared one, a test that creates a namespace copies the mounts of
+/// concurrent tests, and the copies keep those file systems in use after they are unmounted.
+const MOUNT_ISOLATION: &str = "--config=target.'cfg(unix)'.runner=['unshare','--mount','--propagation=slave']";
+
 /// The log of long runs, in the target directory.
 const LONG_RUNS_FILE: &str = "long-runs.txt";
 
@@ -146,13 +150,18 @@ impl Selection {
             let long = if tier == Tier::Long { "--profile=long --run-ignored=all" } else { "" };
             // Cargo's default selection also compiles the examples, which `./dev check` lints.
             let targets = if self.has_documentation { "--tests" } else { "" };
-            runners.push(format!("nextest run --no-tests=pass --test-threads={threads} {long} {targets}"));
+            let isolation = if can_create_mount_namespaces() { MOUNT_ISOLATION } else { "" };
+            runners.push(format!("nextest run --no-tests=pass --test-threads={threads} {isolation} {long} {targets}"));
         }
         if self.has_documentation {
             runners.push(format!("test --no-fail-fast {}", if self.has_binaries { "--doc" } else { "" }));
         }
         runners.iter().map(|runner| runner.split_whitespace().map(str::to_owned).collect()).collect()
     }
+}
+
+fn can_create_mount_namespaces() -> bool {
+    Command::new("unshare").args(["--mount", "true"]).output().is_ok_and(|output| output.status.success())
 }
 
 /// Runs a test runner, passes its output on and adds its closing counts to `counts`. Returns whether it succeeded.
