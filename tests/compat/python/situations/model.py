@@ -13,6 +13,8 @@ from .checks import Violation
 PAGE_BYTES = 4096
 # Not a multiple of the erasure code's stripe, so a write has whole and partial stripes.
 SLOT_BYTES = 10 * PAGE_BYTES
+# With 2+2 and a stripe unit of four pages, a slot's partial stripes need up to seven pages in each parity shard.
+ERASURE_SLOT_BYTES = SLOT_BYTES + 2 * 7 * PAGE_BYTES
 EXTENT_BYTES = 4 << 20
 # These slots lie far apart in three shared extents, which are objects or files. They are overwritten in place.
 SHARED_SLOTS = range(12)

@@ -8,7 +8,7 @@ import time
 
 from .checks import Violation
 from .client import BASE, Cause, Connection, Failure
-from .model import LONE_SLOTS, SLOTS, Model
+from .model import ERASURE_SLOT_BYTES, LONE_SLOTS, SLOT_BYTES, SLOTS, Model
 from .services import Server, Service, Volume
 
 PAUSE_SECONDS = 0.5
@@ -98,8 +98,11 @@ class Workload:
                     self.model.check(slot, snapshot, reader.call("read", slot, snapshot))
 
     def stored_bytes(self) -> int:
-        """An upper bound, without redundancy."""
-        return self.model.stored_bytes() + self.service.copied_bytes * len(SLOTS)
+        """An upper bound, including replicas or parity."""
+        written, copied = self.model.stored_bytes(), self.service.copied_bytes * len(SLOTS)
+        if self.volume.is_erasure:
+            return written // SLOT_BYTES * ERASURE_SLOT_BYTES + 2 * copied
+        return 3 * (written + copied)
 
     def start(self) -> None:
         threading.Thread(target=self._run, name=str(self), daemon=True).start()

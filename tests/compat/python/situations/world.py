@@ -179,7 +179,6 @@ class World:
             service.collect_garbage()
         pools = {pool["name"]: pool["stats"]["bytes_used"] for pool in self.cluster.json("df")["pools"]}
         for workload in self.workloads:
-            is_erasure = workload.volume.is_erasure
-            used, needed = pools[workload.service.pool(is_erasure)], workload.stored_bytes() * (2 if is_erasure else 3)
+            used, needed = pools[workload.service.pool(workload.volume.is_erasure)], workload.stored_bytes()
             expect(used <= 1.1 * needed + 3 * METADATA_BYTES, f"{workload} takes {used} bytes and needs {needed}")
         return True
