@@ -90,7 +90,7 @@ class Model:
                 found = page.partition(b"\n")[0][:60] if any(page) else "zeroes"
                 raise Violation(f"{where}: wrong data at byte {start}: {found!r}, expected version {sorted(versions)}")
 
-    def stored_bytes(self) -> int:
-        """The bytes that the volume and its snapshots need if they share what they have in common."""
+    def stored_slots(self) -> int:
+        """How many slots the volume and its snapshots need if they share what they have in common."""
         stored = {(slot, version) for view in self._views.values() for slot in SLOTS for version in view[slot]}
-        return SLOT_BYTES * sum(version != 0 for _, version in stored)
+        return sum(version != 0 for _, version in stored)

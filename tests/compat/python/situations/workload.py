@@ -99,10 +99,10 @@ class Workload:
 
     def stored_bytes(self) -> int:
         """An upper bound, including replicas or parity."""
-        written, copied = self.model.stored_bytes(), self.service.copied_bytes * len(SLOTS)
+        slots, copied = self.model.stored_slots(), self.service.copied_bytes * len(SLOTS)
         if self.volume.is_erasure:
-            return written // SLOT_BYTES * ERASURE_SLOT_BYTES + 2 * copied
-        return 3 * (written + copied)
+            return slots * ERASURE_SLOT_BYTES + 2 * copied
+        return 3 * (slots * SLOT_BYTES + copied)
 
     def start(self) -> None:
         threading.Thread(target=self._run, name=str(self), daemon=True).start()
