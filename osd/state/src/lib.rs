@@ -2,7 +2,7 @@
 //!
 //! Owns: the maps it has seen, its placement groups by id, heartbeats, what it asks of the monitors, places for
 //! recovery, when work in the background goes on. Does not know: sockets, disks, threads, clocks. The shell in `osd` and the simulator in
-//! `tests/machines` run the same machine.
+//! `tests/simulator` run the same machine.
 //!
 //! Invariants
 //! 1. Maps are applied in epoch order, and stored before any placement group acts on them.

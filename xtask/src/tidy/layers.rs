@@ -1,4 +1,4 @@
-//! Who may import whom: the table of ARCHITECTURE.md, as data.
+//! Who may import whom: the one table of allowed imports.
 //!
 //! Arrows only go down: face → shell → engine and machine → foundation. Two daemons never import each other; they
 //! meet in `wire`. The table binds normal and build dependencies. Development dependencies may reach across it, up to
@@ -337,7 +337,7 @@ mod tests {
         let normal = "[dependencies]\nika-tests-kit.workspace = true";
         assert_eq!(violations("crush", "ika-crush", "foundation", normal).len(), 1);
         assert_eq!(violations("ika", "ika", "binary", normal).len(), 1);
-        assert_eq!(violations("tests/machines", "ika-tests-machines", "rig", normal), [""; 0]);
+        assert_eq!(violations("tests/simulator", "ika-tests-machines", "rig", normal), [""; 0]);
     }
 
     #[test]

@@ -61,8 +61,12 @@ const FEATURES_PACKAGE: &str = "ika-features";
 /// Fields that every member takes from the workspace.
 const INHERITED_FIELDS: [&str; 5] = ["version", "edition", "rust-version", "license", "publish"];
 
-/// Folders deeper than this hold no crate: an actor's or a face's folder, and its parts.
-const DEPTH_MAX: usize = 2;
+/// The deepest crates are the parts of a service, such as `services/s3/store`.
+const DEPTH_MAX: usize = 3;
+
+/// Packages whose released name does not follow from their directory.
+const RELEASED_NAMES: [(&str, &str); 3] =
+    [("host", "ika-local"), ("tests/processes", "ika-tests-daemons"), ("tests/simulator", "ika-tests-machines")];
 
 pub(super) fn check_root(workspace: &Workspace, findings: &mut Findings) {
     if workspace.manifest.contains_key("package") {
@@ -134,8 +138,10 @@ fn check_names(member: &Member, file: &str, findings: &mut Findings) {
     }
     // A directory that only groups crates, such as `foundation/`, is not part of their names.
     let stem = member.name().strip_prefix("ika-").unwrap_or(member.name());
-    let (long, short) = (path.replace('/', "-"), path.rsplit('/').next().unwrap_or(path));
-    if !member.name().starts_with("ika") || (stem != long && stem != short) {
+    let long = path.strip_prefix("services/").unwrap_or(path).replace('/', "-");
+    let short = path.rsplit('/').next().unwrap_or(path);
+    let follows_path = member.name().starts_with("ika") && (stem == long || stem == short);
+    if !follows_path && !RELEASED_NAMES.contains(&(path, member.name())) {
         let advice = format!("the package in {path} is `ika-{long}` or `ika-{short}`, not `{}`", member.name());
         findings.refuse(file, "package name", advice);
     }
@@ -212,7 +218,7 @@ mod tests {
                 "tracing = { workspace = true, features = [] }",
                 "[one feature set]",
             ),
-            ("osd/pg/log", "ika-osd-pg", "ika-osd-pg-log", "[depth]"),
+            ("osd/pg/log/keys", "ika-osd-pg", "ika-osd-pg-log-keys", "[depth]"),
         ];
         for (path, from, to, rule) in cases {
             assert!(GOOD.contains(from), "{from}");

@@ -22,6 +22,8 @@ fn run(scenario: &str, packages: &[fn(&Tools) -> Option<Unpacked>]) -> Result<()
     };
     let mut harness = Command::new("setpriv");
     harness.args(["--pdeathsig", "KILL", "python3", "-B", "-m", "hosts", scenario]).current_dir(source("python"));
+    // The scenarios import the helpers of `tests/situations`.
+    harness.env("PYTHONPATH", source(".."));
     harness.arg("--program").arg(tests_daemons::program()?);
     for package in packages {
         harness.arg("--packages").arg(package.path(""));

@@ -1,4 +1,4 @@
-//! Every service in every bad situation. `python/situations` is the harness, and `docs/concepts/reliability.md` has the
+//! Every service in every bad situation. `tests/situations` is the harness, and `docs/concepts/reliability.md` has the
 //! rules. `IKA_SITUATIONS` selects rows by name, or all if it is empty. `IKA_SEED` repeats the choices of a run.
 
 use std::{env, process::Command};
@@ -30,7 +30,7 @@ fn every_service_keeps_the_rule_of_every_situation() -> Result<()> {
 
     // Debian's Python has the bindings. It ends with this test, and takes the clusters with it.
     let mut harness = Command::new("setpriv");
-    harness.args(["--pdeathsig", "KILL", "/usr/bin/python3", "-B", "-m", "situations"]).current_dir(source("python"));
+    harness.args(["--pdeathsig", "KILL", "/usr/bin/python3", "-B", "-m", "situations"]).current_dir(source(".."));
     let rows = env::var("IKA_SITUATIONS").unwrap_or_else(|_| if is_long() { "" } else { USUAL_ROWS }.to_owned());
     harness.args(rows.split_whitespace());
     harness.arg("--program").arg(tests_daemons::program()?).arg("--libraries").arg(directory()?);

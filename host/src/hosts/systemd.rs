@@ -16,11 +16,11 @@ pub const SYSTEM_DIRECTORY: &str = "/var/lib/ika";
 const PACKAGED_PROGRAM: &str = "/usr/bin/ika";
 const USER: &str = "ika";
 const UNITS: [(&str, &str); 3] = [
-    ("ika.target", include_str!("../../../../deploy/systemd/ika.target")),
-    ("ika-host.service", include_str!("../../../../deploy/systemd/ika-host.service")),
-    ("ika@.service", include_str!("../../../../deploy/systemd/ika@.service")),
+    ("ika.target", include_str!("../../../deploy/systemd/ika.target")),
+    ("ika-host.service", include_str!("../../../deploy/systemd/ika-host.service")),
+    ("ika@.service", include_str!("../../../deploy/systemd/ika@.service")),
 ];
-const SYSUSERS: &str = include_str!("../../../../deploy/systemd/ika.sysusers");
+const SYSUSERS: &str = include_str!("../../../deploy/systemd/ika.sysusers");
 
 pub(crate) fn uses_systemd(folder: &Folder) -> bool {
     folder.managed().is_some_and(|managed| managed.systemd)

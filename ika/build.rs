@@ -10,13 +10,21 @@ const ARCHIVE_FILE: &str = "archive-commit";
 const DIGITS: usize = 12;
 
 /// The files from which the program is compiled, as git pathspecs.
-const SOURCES: [&str; 8] =
-    ["*.rs", "*Cargo.toml", "Cargo.lock", ":!*tests/*", ":!*tests.rs", ":!bindings", ":!kubernetes", ":!xtask"];
+const SOURCES: [&str; 8] = [
+    "*.rs",
+    "*Cargo.toml",
+    "Cargo.lock",
+    ":!*tests/*",
+    ":!*tests.rs",
+    ":!bindings",
+    ":!kubernetes/operator",
+    ":!xtask",
+];
 
 fn main() {
     println!("cargo::rerun-if-changed={ARCHIVE_FILE}");
     let archived = fs::read_to_string(ARCHIVE_FILE).ok().and_then(|text| abbreviate(&text));
-    let commit = archived.or_else(|| commit_of_checkout(Path::new("../..")));
+    let commit = archived.or_else(|| commit_of_checkout(Path::new("..")));
     println!("cargo::rustc-env=IKA_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
 }
 

@@ -127,7 +127,7 @@ fn page() -> String {
 
 #[test]
 fn the_page_of_commands_is_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/commands.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/commands.md");
     let page = page();
     if env::var_os("UPDATE").is_some() {
         fs::write(&path, &page).unwrap();
