@@ -26,7 +26,6 @@ mod arguments;
 mod console;
 mod daemon;
 mod dashboard;
-mod figures;
 mod files;
 mod fs;
 mod image;
@@ -43,9 +42,12 @@ mod s3_gateway;
 mod s3_storage;
 mod verify;
 
+use cli_text::figures;
+
 pub use arguments::{Format, command, parse_rate, parse_size};
+pub use cli_text::{new_lines as new_log_entries, plain as format_reply, verdict_errno};
 pub use console::{Console, exit_code};
-pub use monitor::{KEY_COMMANDS, new_lines as new_log_entries, plain as format_reply, verdict_errno};
+pub use monitor::KEY_COMMANDS;
 pub use offline::{ArgumentCheck, CommandTree, unknown_command};
 pub use placement_group::COMMANDS as COMMANDS_OF_GROUPS;
 pub use placement_tools::PlacementTool;

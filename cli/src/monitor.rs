@@ -1,24 +1,12 @@
 //! Commands of the monitors: words out, an answer back, and the answer as humans read it.
 //!
-//! The answer is JSON with Ceph's field names. With `--format json` it is passed on as it is; otherwise the commands
-//! that people look at most have a text of their own here, and all others are shown in a plain general form.
+//! The answer is JSON with Ceph's field names. With `--format json` it is passed on as it is; otherwise `cli_text`
+//! formats it.
 
 mod auth;
-mod config;
-mod crash;
-mod fs;
-mod health;
 mod log;
-mod osd;
-mod pg;
-mod planning;
-mod pool;
-mod progress;
-mod status;
 #[cfg(test)]
 mod tests;
-mod verdict;
-mod why;
 
 use std::{
     io::{IsTerminal, Write},
@@ -27,26 +15,20 @@ use std::{
     process::ExitCode,
 };
 
-use client::{Cluster, CommandArguments, CommandReply, Error, ErrorKind, Result};
-use replies::{
-    auth::{JoinToken, Key},
-    cluster::Fsid,
-    commands::{Description, find},
-    fs::MdsStat,
-    osd::NewOsd,
-    pg::{PgDump, PgList, StuckPgs},
+use cli_text::{
+    parse, text,
+    verdict::{self, Question},
 };
-use serde::de::DeserializeOwned;
+use client::{Cluster, CommandArguments, CommandReply, Error, ErrorKind, Result};
+use replies::commands::{Description, find};
 use serde_json::Value;
 
-use self::verdict::Question;
 use crate::{
     arguments::MonitorCommand,
     console::Console,
     offline::{self, CommandTree},
 };
 
-pub use log::new_lines;
 pub(crate) use log::watch;
 
 /// The `auth` commands that this program carries out in several steps, with their help texts.
@@ -187,93 +169,6 @@ fn show(words: &[&str], answer: &CommandReply, console: Console) -> Result<()> {
         console.remark(&answer.status);
     }
     console.data(&text(words, &answer.status, &value)?)
-}
-
-/// The errno value with which Ceph says no to a yes-or-no command such as `osd ok-to-stop`, given the command's JSON
-/// output. Zero for a yes, and for all other commands.
-pub fn verdict_errno(words: &[&str], output: &[u8]) -> u8 {
-    Question::of(words).map_or(0, |question| question.exit_code(output))
-}
-
-/// Formats the JSON output of the command `words` as plain text. Output of an unexpected shape is shown as JSON.
-pub fn plain(words: &[&str], status: &str, value: &Value) -> String {
-    text(words, status, value).unwrap_or_else(|_| general(value))
-}
-
-fn parse<T: DeserializeOwned>(reply: &Value) -> Result<T> {
-    T::deserialize(reply)
-        .map_err(|error| Error::internal(format!("cannot parse the reply: {error}; --format json shows it")))
-}
-
-fn text(words: &[&str], status: &str, value: &Value) -> Result<String> {
-    Ok(match words {
-        ["auth", "ls" | "list"] => auth::list(&parse(value)?),
-        ["auth", "get" | "export", ..] => auth::keyring(&parse::<Vec<_>>(value)?),
-        ["auth", "get-or-create" | "get-or-create-pending" | "enroll" | "rotate", ..] | ["fs", "authorize", ..] => {
-            auth::key_only(&parse::<Vec<_>>(value)?)
-        }
-        ["auth", "join-token", ..] => parse::<JoinToken>(value)?.token,
-        ["fs", "ls"] => fs::list(&parse::<Vec<_>>(value)?),
-        ["fs", "status", ..] => fs::status(parse(value)?),
-        ["mds", "stat"] => fs::summary(&parse::<MdsStat>(value)?.fsmap).unwrap_or_else(|| "no daemons".to_owned()),
-        ["fsid"] => parse::<Fsid>(value)?.fsid,
-        ["osd", "new", ..] => parse::<NewOsd>(value)?.osdid.to_string(),
-        ["auth", "get-key" | "print-key" | "get-or-create-key", ..] => parse::<Key>(value)?.key,
-        ["status" | "-s"] => status::text(&parse(value)?),
-        ["progress", ..] => progress::text(&parse(value)?),
-        ["what-if", ..] => planning::what_if(&parse(value)?),
-        ["durability", ..] => planning::durability(&parse(value)?),
-        ["forecast"] => planning::forecast(parse(value)?),
-        ["balancer", "eval"] => planning::balance(&parse(value)?),
-        ["top", ..] => planning::top(parse(value)?),
-        ["tell", _, line @ ..] => crate::daemon::plain(&line.join(" "), value),
-        ["health"] => health::summary(&parse(value)?),
-        ["why", ..] => why::text(&parse::<Vec<_>>(value)?),
-        ["health", "detail" | "--detail"] => health::detail(&parse(value)?),
-        ["df", ..] => pool::df(parse(value)?),
-        ["osd", "tree", ..] => osd::tree(&parse(value)?),
-        ["osd", "df", ..] => osd::df(parse(value)?),
-        ["osd", "blocklist", "ls"] => osd::blocklist(&parse::<Vec<_>>(value)?) + status,
-        ["osd", "perf"] => osd::perf(&parse(value)?),
-        ["osd", "pool", "ls", "detail" | "--detail"] => pool::detail(&parse::<Vec<_>>(value)?),
-        ["osd", "pool", "get", ..] => pool::settings(&parse(value)?),
-        ["osd", "erasure-code-profile", "get", ..] => pool::profile(&parse(value)?),
-        ["osd", "pool", "autoscale-status"] => pool::autoscale(parse(value)?),
-        ["config", "dump"] | ["config", "get", _] => config::dump(parse(value)?),
-        ["config", "show", _] => config::show(parse(value)?),
-        ["config", "log", ..] => config::log(parse(value)?),
-        ["config", "help", _] => config::help(&parse(value)?),
-        ["crash", "ls" | "ls-new"] => crash::list(parse(value)?),
-        ["pg", "dump", ..] => pg::dump(parse::<PgDump>(value)?.pg_map.pg_stats),
-        ["pg", "ls" | "ls-by-pool" | "ls-by-osd" | "ls-by-primary", ..] => pg::dump(parse::<PgList>(value)?.pg_stats),
-        ["pg", "dump_stuck", ..] => pg::dump(parse::<StuckPgs>(value)?.stuck_pg_stats),
-        ["log", "last", ..] => log::lines(&parse::<Vec<_>>(value)?),
-        _ if !status.is_empty() => status.to_owned(),
-        _ => general(value),
-    })
-}
-
-/// Lists a line each; other things as JSON for humans.
-fn general(value: &Value) -> String {
-    match value {
-        Value::Array(items) if items.iter().all(is_scalar) => items.iter().map(|item| scalar(item) + "\n").collect(),
-        value if is_scalar(value) => scalar(value),
-        value => serde_json::to_string_pretty(value).expect("a value has a text"),
-    }
-}
-
-fn is_scalar(value: &Value) -> bool {
-    !value.is_array() && !value.is_object()
-}
-
-/// Text without quotes; numbers and the rest as JSON.
-fn scalar(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
-/// A dash stands for a value that is not known.
-fn or_dash(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 /// Usage of the commands that begin with the words.

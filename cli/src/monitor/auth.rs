@@ -1,4 +1,4 @@
-//! Entities with their keys and capabilities: as a list for humans, as a keyring for files.
+//! Writes the files that hold keys.
 
 use std::{
     fs::{self, OpenOptions},
@@ -6,32 +6,6 @@ use std::{
     os::unix::fs::{OpenOptionsExt, PermissionsExt},
     path::Path,
 };
-
-use replies::auth::{Entities, Entity};
-
-/// `auth ls`
-pub(super) fn list(entities: &Entities) -> String {
-    let entity = |Entity { entity, key, caps }: &Entity| {
-        let caps: String = caps.iter().map(|(service, text)| format!("\tcaps: [{service}] {text}\n")).collect();
-        format!("{entity}\n\tkey: {key}\n{caps}")
-    };
-    entities.auth_dump.iter().map(entity).collect()
-}
-
-/// `auth get` and `auth export`: a keyring with capabilities.
-pub(super) fn keyring(entities: &[Entity]) -> String {
-    let line = |(service, text): (&String, &String)| format!("\tcaps {service} = \"{}\"\n", text.replace('"', "\\\""));
-    entities.iter().map(|entity| section(entity) + &entity.caps.iter().map(line).collect::<String>()).collect()
-}
-
-/// `auth get-or-create` and `auth rotate`: what the entity itself needs.
-pub(super) fn key_only(entities: &[Entity]) -> String {
-    entities.iter().map(section).collect()
-}
-
-fn section(Entity { entity, key, .. }: &Entity) -> String {
-    format!("[{entity}]\n\tkey = {key}\n")
-}
 
 /// Writes what nobody else may read; a file that is there keeps its place and loses its readers.
 pub(super) fn write_private(path: &Path, bytes: &[u8]) -> Result<(), Error> {

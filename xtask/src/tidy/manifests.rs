@@ -49,7 +49,7 @@ const BOUND_PACKAGES: &[(&str, &[&str])] = &[
     ("s3s", &["ika-s3", "ika-s3-http"]),
     ("io-uring", &["ika-store"]),
     ("clap*", &["ika", "ika-cli", "ika-cli-backup", "ika-xtask", "ika-bench", "ika-tests-machines"]),
-    ("comfy-table", &["ika-cli"]),
+    ("comfy-table", &["ika-cli-text"]),
     ("indicatif", &["ika-cli"]),
     ("prometheus-client", &["ika-telemetry"]),
     ("tracing-subscriber", &["ika-telemetry"]),

@@ -57,7 +57,7 @@ impl Listener {
         if !self.priorities.contains(&entry.priority.as_str()) {
             return;
         }
-        let line = cli::format_reply(&["log", "last"], "", &json!([entry]));
+        let line = cli_text::plain(&["log", "last"], "", &json!([entry]));
         let strings = [line.trim_end(), "cluster", "mon", &entry.priority, &entry.message]
             .map(|text| terminated(text.as_bytes()));
         let [line, channel, who, level, message] = strings.each_ref().map(|string| Text::lend(string));
@@ -74,7 +74,7 @@ impl Listener {
 /// The newest entries, and those of them that follow `known`. A reply that cannot be parsed is an `Internal` error.
 async fn read_after(connection: &Connection, known: &Value) -> client::Result<(Value, Vec<LogLine>)> {
     let latest = Value::Array(connection.cluster.command_as(COMMAND, CommandArguments::new()).await?);
-    let entries = serde_json::from_value(cli::new_log_entries(known, &latest).into())
+    let entries = serde_json::from_value(cli_text::new_lines(known, &latest).into())
         .map_err(|error| Error::internal(format!("cannot parse the reply to `{COMMAND}`: {error}")))?;
     Ok((latest, entries))
 }

@@ -65,7 +65,7 @@ impl Request {
         }
         let words: Vec<&str> =
             self.prefix.split_whitespace().chain(self.arguments.values().map(String::as_str)).collect();
-        let (verdict, mut status) = (cli::verdict_errno(&words, &reply.output), reply.status);
+        let (verdict, mut status) = (cli_text::verdict_errno(&words, &reply.output), reply.status);
         // A stored value is the user's data, even if it looks like JSON.
         let value =
             serde_json::from_slice::<Value>(&reply.output).ok().filter(|_| !words.starts_with(&["config-key", "get"]));
@@ -73,7 +73,7 @@ impl Request {
             (None, _) | (_, Format::Json) => reply.output.into(),
             (Some(value), Format::JsonPretty) => format!("{value:#}\n").into(),
             (Some(value), Format::Plain) => {
-                let text = cli::format_reply(&words, &status, &value);
+                let text = cli_text::plain(&words, &status, &value);
                 if text == status && verdict != 0 {
                     Vec::new()
                 } else {

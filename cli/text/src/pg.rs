@@ -2,11 +2,11 @@
 
 use replies::pg::Pg;
 
-use super::or_dash;
 use crate::figures::{
     Side::{Left, Right},
     bytes, table,
 };
+use crate::reply::or_dash;
 
 pub(super) fn dump(pgs: Vec<Pg>) -> String {
     let set = |osds: &[u32], primary: i64| {

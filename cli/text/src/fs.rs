@@ -2,8 +2,8 @@
 
 use replies::fs::{FileSystem, FsStatus, FsSummary};
 
-use super::or_dash;
 use crate::figures::{self, Side, bytes};
+use crate::reply::or_dash;
 
 /// A table whose first `names` columns hold text and whose other columns hold numbers.
 fn table(head: &[&str], names: usize, rows: impl Iterator<Item = Vec<String>>) -> String {

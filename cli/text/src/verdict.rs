@@ -2,8 +2,8 @@
 //!
 //! They are Ceph's, which are errno values, so that `while ! ika osd safe-to-destroy 3; do sleep 60; done` works.
 
-use client::{Error, ErrorKind};
 use replies::osd::{DestroyReport, StopReport};
+use types::{Error, ErrorKind};
 
 const YES: u8 = 0;
 /// The subject of the question does not exist.
@@ -15,14 +15,18 @@ const EBUSY: u8 = 16;
 
 /// A command that answers a yes/no question.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Question {
+#[non_exhaustive]
+pub enum Question {
+    /// `osd ok-to-stop`
     OkToStop,
+    /// `osd safe-to-destroy`
     SafeToDestroy,
     /// The monitors reply with an error for no, and with only a message for yes.
     ByError,
 }
 
 impl Question {
+    /// The question that the command `words` answers, if any.
     pub fn of(words: &[&str]) -> Option<Self> {
         match words {
             ["osd", "ok-to-stop", ..] => Some(Self::OkToStop),
@@ -51,7 +55,7 @@ impl Question {
 }
 
 /// The exit code for an error that answers the question. Other errors have their usual code.
-pub(super) fn exit_code_of(error: &Error) -> Option<u8> {
+pub fn exit_code_of(error: &Error) -> Option<u8> {
     match error.kind {
         ErrorKind::NotFound => Some(ENOENT),
         ErrorKind::Exists => Some(EBUSY),

@@ -8,11 +8,11 @@ use replies::{
 };
 use serde_json::Value;
 
-use super::scalar;
 use crate::figures::{
     Side::{Left, Right},
     bytes, count, table,
 };
+use crate::reply::scalar;
 
 pub(super) fn df(Df { stats, pools, .. }: Df) -> String {
     let ratio = stats.total_used_raw_ratio.get() * 100.0;

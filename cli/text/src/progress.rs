@@ -53,7 +53,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::monitor::parse;
+    use crate::parse;
 
     #[test]
     fn there_is_a_forecast_only_where_a_rate_was_measured() {

@@ -7,7 +7,7 @@ use mgr_planning::{
 };
 use replies::cluster::{Load, Top};
 
-use super::{or_dash, progress::duration};
+use super::{progress::duration, reply::or_dash};
 use crate::figures::{
     Side::{Left, Right},
     bytes, count, table,

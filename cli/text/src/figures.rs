@@ -3,12 +3,12 @@
 use comfy_table::{CellAlignment, Table, presets::NOTHING};
 
 /// Bytes with a unit, three digits: `4 KiB`, `1.5 GiB`. Ceph's form.
-pub(crate) fn bytes(count: u64) -> String {
+pub fn bytes(count: u64) -> String {
     with_unit(count, &["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"], 1024)
 }
 
 /// A count with a thousands' letter: `12.3k`.
-pub(crate) fn count(count: u64) -> String {
+pub fn count(count: u64) -> String {
     let text = with_unit(count, &["", "k", "M", "G", "T", "P", "E"], 1000);
     text.replace(' ', "")
 }
@@ -28,20 +28,23 @@ fn with_unit(count: u64, units: &[&str], step: u64) -> String {
 }
 
 /// Formats milliseconds since the Unix epoch as `2026-11-23T16:20:00.123+0000`.
-pub(crate) fn time(milliseconds: u64) -> String {
+pub fn time(milliseconds: u64) -> String {
     // The cluster map's form has microseconds, which are always zero.
     map::views::timestamp(milliseconds).replace("000+0000", "+0000")
 }
 
 /// Which side of a column its cells stand at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Side {
+#[non_exhaustive]
+pub enum Side {
+    /// For text.
     Left,
+    /// For numbers.
     Right,
 }
 
 /// Rows under a head, in columns two spaces apart, without lines.
-pub(crate) fn table(head: &[(&str, Side)], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+pub fn table(head: &[(&str, Side)], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(NOTHING).set_header(head.iter().map(|(name, _)| *name));
     for row in rows {
