@@ -3,9 +3,10 @@
 //! Daemons say one line on standard output when they serve, and end in order on SIGTERM or SIGINT. Everything else that
 //! they have to say goes to their log.
 
-mod allocator;
 mod arguments;
 mod compat;
+#[cfg(target_arch = "x86_64")]
+mod cpu;
 mod crash_reports;
 mod daemon;
 mod disks;
@@ -24,16 +25,17 @@ mod store_bench;
 
 use std::{env, ffi::OsString, process::ExitCode};
 
+// Installs the global allocator.
+use allocator as _;
 use arguments::{Own, is_own, store::StoreVerb};
 use clap::Parser;
 use cli::PlacementTool;
 
-/// Memory is taken on one thread and given back on another all the way through, and RocksDB's comes from here too
-/// (docs/internals/tuning.md#allocator).
-#[global_allocator]
-static ALLOCATOR: allocator::Allocator = allocator::Allocator;
-
 fn main() -> ExitCode {
+    #[cfg(target_arch = "x86_64")]
+    if !cpu::check() {
+        return ExitCode::FAILURE;
+    }
     let arguments: Vec<OsString> = env::args_os().collect();
     let arguments = arguments::mount::from_mount_helper(&arguments).unwrap_or(arguments);
     if let Some((tool, arguments)) = placement_tool(&arguments) {

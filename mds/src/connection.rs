@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use auth::MdsCapabilities;
 use client::mds::{Volume, VolumeAccess, VolumeId};
+use futures::future::BoxFuture;
 use mds_state::{
     Access, ConnectionId, Event, Peer, format,
     protocol::{ClientMessage, ServerMessage},
@@ -26,8 +27,12 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(30);
 /// Bytes in a request: an xattr value with room for its name and the caller's groups.
 const REQUEST_BYTES_MAX: usize = 512 << 10;
 
-/// Serves connections until the listener fails.
-pub(crate) async fn accept(mut listener: Listener, tickets: ServiceTickets, volumes: Volumes) -> Error {
+/// Serves connections until the listener fails. The future is boxed, so it is compiled with this crate's optimization.
+pub(crate) fn accept(listener: Listener, tickets: ServiceTickets, volumes: Volumes) -> BoxFuture<'static, Error> {
+    Box::pin(accept_loop(listener, tickets, volumes))
+}
+
+async fn accept_loop(mut listener: Listener, tickets: ServiceTickets, volumes: Volumes) -> Error {
     let (mut tasks, mut connection) = (JoinSet::new(), 0);
     loop {
         let session = match listener.accept().await {

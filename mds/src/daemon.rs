@@ -140,7 +140,7 @@ pub async fn run(
     let (address, encryption) = (listener.local_address(), listener.encryption());
     admin::declare(&settings.admin, &settings.name, &volumes);
     serving(address);
-    let mut accepting = pin!(connection::accept(listener, tickets.clone(), volumes.clone()));
+    let mut accepting = connection::accept(listener, tickets.clone(), volumes.clone());
     let mut shutdown = pin!(shutdown);
     let mut rotating = pin!(config.follow_pending_keys());
     let daemon = Daemon { settings, entity, address, tickets, encryption, volumes, news: Arc::default() };

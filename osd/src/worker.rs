@@ -93,14 +93,24 @@ async fn let_ready_tasks_run() {
     .await;
 }
 
+type Boxed<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + 'a>>;
+
 impl Worker {
     /// Runs until the shutdown future ends, or something makes going on unsafe.
-    pub async fn run(
-        &mut self,
-        mut inbox: mpsc::Receiver<WorkerEvent>,
-        shutdown: impl Future<Output = ()>,
-    ) -> Result<()> {
-        let mut shutdown = std::pin::pin!(shutdown);
+    pub async fn run(&mut self, inbox: mpsc::Receiver<WorkerEvent>, shutdown: impl Future<Output = ()>) -> Result<()> {
+        self.run_boxed(inbox, Box::pin(shutdown)).await
+    }
+
+    /// Not generic, so the loop is compiled with this crate's optimization and not with the caller's.
+    fn run_boxed<'a>(
+        &'a mut self,
+        inbox: mpsc::Receiver<WorkerEvent>,
+        shutdown: Boxed<'a, ()>,
+    ) -> Boxed<'a, Result<()>> {
+        Box::pin(self.run_loop(inbox, shutdown))
+    }
+
+    async fn run_loop(&mut self, mut inbox: mpsc::Receiver<WorkerEvent>, mut shutdown: Boxed<'_, ()>) -> Result<()> {
         let completions = self.completions.clone();
         let mut events = Vec::with_capacity(EVENTS_PER_TURN);
         self.carry_out(boot_clock_now())?;

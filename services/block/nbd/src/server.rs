@@ -80,7 +80,7 @@ impl Server {
                     }
                 }
                 accepted = next_connection(|| listener.accept()), if connections.len() < CONNECTIONS_MAX => {
-                    connections.spawn(Arc::clone(&self).serve_logged(accepted, stop.subscribe()));
+                    Arc::clone(&self).spawn_connection(&mut connections, accepted, stop.subscribe());
                 }
             }
         }
@@ -92,6 +92,11 @@ impl Server {
         if timeout(SHUTDOWN_TIMEOUT, drained).await.is_err() {
             tracing::warn!("shutting down with requests in flight; they were not acknowledged");
         }
+    }
+
+    /// Not generic, so a connection is compiled with this crate's optimization and not with the caller's.
+    fn spawn_connection(self: Arc<Self>, connections: &mut JoinSet<()>, accepted: Accepted, stop: watch::Receiver<()>) {
+        connections.spawn(self.serve_logged(accepted, stop));
     }
 
     async fn serve_logged(self: Arc<Self>, accepted: Accepted, stop: watch::Receiver<()>) {

@@ -23,7 +23,12 @@ const HUGE_PAGE_BYTES: usize = 2 << 20;
 pub static OPTIONS: &[u8; 27] = b"oversize_threshold:2097152\0";
 
 /// jemalloc, which gives memory of at least a huge page at the beginning of one.
-pub(crate) struct Allocator;
+struct Allocator;
+
+/// Memory is allocated on one thread and freed on another throughout, and RocksDB's comes from here too
+/// (docs/internals/tuning.md#allocator).
+#[global_allocator]
+static ALLOCATOR: Allocator = Allocator;
 
 fn is_large(layout: Layout) -> bool {
     layout.size() >= HUGE_PAGE_BYTES
