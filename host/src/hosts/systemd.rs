@@ -48,8 +48,8 @@ pub(super) fn check(data: &Path, program: &Path) -> Result<()> {
     let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-+".contains(&byte));
     ensure!(
         (program.starts_with("/usr") || program.starts_with("/opt")) && program.to_str().is_some_and(is_plain),
-        "systemd units cannot run {0}: expected a program under /usr or /opt; run `install {0} /usr/local/bin/ika` \
-         and use that copy",
+        "systemd units cannot run {}: expected a program under /usr or /opt; install the package, or run \
+         `./dev install --prefix /usr/local` in a source checkout",
         program.display()
     );
     Ok(())
