@@ -29,6 +29,7 @@ pub mod fs;
 mod gate;
 mod history;
 mod increment;
+mod lineage;
 mod mapping;
 mod movement;
 mod pg_temp;
