@@ -12,12 +12,15 @@
 //! Invariants
 //! 1. Every S3 header and query parameter of a request is either implemented or refused.
 //! 2. Secrets are shown only by the commands that exist to show them.
-//! 3. No operation runs, and no result is returned, unless `s3_policy` has allowed it.
+//! 3. No operation runs, and no result is returned, unless `s3_policy` has allowed it. Only [`archive`], which no
+//!    request from the network reaches, is exempt.
 
 mod access;
 mod access_log;
 mod admin;
 mod administration;
+#[doc(hidden)]
+pub mod archive;
 mod attributes;
 mod auth;
 mod body;

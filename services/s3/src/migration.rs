@@ -15,7 +15,7 @@ mod minio;
 mod plan;
 mod radosgw;
 mod settings;
-mod versions;
+pub(crate) mod versions;
 
 use std::{
     collections::BTreeMap,

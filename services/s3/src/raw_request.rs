@@ -92,7 +92,7 @@ impl UserClient {
         Box::pin(async move { self.upload(request.call()?, size, data.map_err(|_| incomplete()).boxed()).await })
     }
 
-    async fn store(&self, bucket: &str) -> Result<Store> {
+    pub(crate) async fn store(&self, bucket: &str) -> Result<Store> {
         let storage = &self.gateway().storage;
         Ok(storage.store(&storage.buckets.find(bucket).await?.ok_or(s3_store::StoreError::NoSuchBucket)?).await?)
     }

@@ -35,6 +35,8 @@ pub(crate) struct Exchange {
     pub is_secure: bool,
     /// `1.2` or `1.3`, if the gateway terminates TLS.
     pub tls_version: Option<&'static str>,
+    /// Whether a backup or a restore makes the request. No policy, ACL, rate limit or suspension then applies.
+    pub is_privileged: bool,
     pub notes: Mutex<Notes>,
     /// How long a copy may run before its reply begins. `None` if the client has no time-out.
     pub silence_max: Option<Duration>,

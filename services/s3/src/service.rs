@@ -10,7 +10,7 @@ mod integration;
 mod lifecycle;
 mod listings;
 mod lookup;
-mod objects;
+pub(crate) mod objects;
 mod outgoing;
 mod reads;
 pub(crate) mod replicas;

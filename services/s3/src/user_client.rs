@@ -110,6 +110,8 @@ pub fn check_bucket_name(name: &str) -> Result<()> {
 pub struct UserClient {
     pub(crate) pipeline: Pipeline,
     pub(crate) user: String,
+    /// As in [`Exchange::is_privileged`].
+    is_privileged: bool,
     heartbeat: OnceLock<AbortHandle>,
 }
 
@@ -173,9 +175,16 @@ impl UserClient {
             Ok(Self {
                 pipeline: Pipeline::new(gateway, &HttpOptions::default()),
                 user: user.unwrap_or_default().to_owned(),
+                is_privileged: false,
                 heartbeat: OnceLock::new(),
             })
         })
+    }
+
+    /// Exempts the client from policies, ACLs, rate limits and its user's suspension.
+    pub(crate) fn privileged(mut self) -> Self {
+        self.is_privileged = true;
+        self
     }
 
     /// Removes the client's record. Dropping the client does this in the background.
@@ -223,6 +232,7 @@ impl UserClient {
                 id: self.pipeline.next_id(),
                 now_ms: gateway.storage.clock.now().latest_ms(),
                 is_secure: true,
+                is_privileged: self.is_privileged,
                 ..Exchange::default()
             });
             let response = self.pipeline.execute(Request::new(head, target, user, content, &exchange)).await;

@@ -41,8 +41,8 @@ const METADATA_BYTES_MAX: usize = 16 << 10;
 const ENCRYPTION: &str = "x-amz-server-side-encryption";
 const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 
-/// A migration causes no notifications.
-pub(super) struct Silent;
+/// A migration or a restore causes no notifications.
+pub(crate) struct Silent;
 
 impl Actor for Silent {
     fn events(&self, _: &s3_store::buckets::BucketInfo, _: &Event<'_>) -> Vec<Vec<u8>> {
@@ -174,6 +174,16 @@ impl Versions<'_> {
             let subject = format!("ACL of {} {key:?} version {}", self.source.name, listed.id);
             let acl = translate_acl(self.run, &subject, &root, &self.source.owner, self.users).await?;
             access = encode_object_acl(&acl, &self.source.owner);
+        }
+        // The id `null` also names the version's successor, whose tags and ACL must not go with these bytes.
+        if listed.id == NULL && (!is_minio || head.headers.contains_key("x-amz-tagging-count")) {
+            let again = match with_retries(|| self.source.remote.head(key, &query)).await {
+                Err(error) if error.kind == ErrorKind::NotFound => return Ok(None),
+                headers => headers?,
+            };
+            if ["etag", "last-modified"].into_iter().any(|name| again.get(name) != head.headers.get(name)) {
+                return Ok(None);
+            }
         }
         Ok(Some(Described { lock: lock_of(&head)?, head, attributes, access }))
     }

@@ -9,7 +9,7 @@
 //! Released gateways do not read these keys, so they refuse IAM users and session tokens as unknown.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -60,6 +60,31 @@ impl Stored {
         removed.extend(entries(name, &self.account));
         change.if_equal(revision_key(name), self.revision.clone()).remove([revision_key(name)])
     }
+
+    /// Adds the account's entries to `old`, and to `new` those of the account after it has taken over the `exported`
+    /// entities. An exported entity replaces one with its name. An administrator stays one.
+    pub(crate) fn add_to_merge(
+        &self,
+        name: &str,
+        exported: &Entries,
+        change: Change,
+        [old, new]: [&mut Entries; 2],
+    ) -> Result<Change> {
+        let own = entries(name, &self.account);
+        let mut both = own.clone();
+        both.extend(exported.clone());
+        both.retain(|key, _| key.starts_with(&record_prefix(name)));
+        let mut account = decode_account(name, &both)?;
+        account.settings.is_admin |= self.account.settings.is_admin;
+        let mut seen = HashSet::new();
+        if let Some((_, key)) = account.keys().find(|(_, key)| !seen.insert(&key.access)) {
+            return Err(Error::exists(format!("another IAM user has the access key `{}`", key.access)));
+        }
+        old.extend(own);
+        new.extend(entries(name, &account));
+        new.insert(revision_key(name), new_revision()?);
+        Ok(change.if_equal(revision_key(name), self.revision.clone()))
+    }
 }
 
 #[derive(Debug)]
@@ -91,6 +116,20 @@ fn entries(name: &str, account: &Account) -> Entries {
     let keys = account.keys().map(|(_, key)| (index_key(&key.access), encode(&name)));
     let number = account.number.as_ref().map(|number| (record_key(b'n', number), encode(&name)));
     account.records().into_iter().map(record).chain(keys).chain(number).collect()
+}
+
+/// Every key of `entries` begins with the account's [`record_prefix`].
+fn decode_account(name: &str, entries: &Entries) -> Result<Account> {
+    let damaged = |cause: String| Error::damaged(format!("read the IAM account `{name}`: {cause}"));
+    let prefix = record_prefix(name);
+    let mut records = Vec::new();
+    for (key, value) in entries {
+        match (std::str::from_utf8(&key[prefix.len()..]), value.split_first()) {
+            (Ok(key), Some((&RECORD_VERSION, json))) => records.push((key, json)),
+            _ => return Err(damaged("a record has an unknown version".to_owned())),
+        }
+    }
+    Account::from_records(name, records.into_iter()).map_err(damaged)
 }
 
 /// A random number without a leading zero. `None` for an account whose name serves as its number.
@@ -204,8 +243,6 @@ impl Accounts {
             if let Some(stored) = cached.filter(|stored| stored.revision == revision) {
                 return Ok(stored);
             }
-            let prefix = record_prefix(name);
-            let damaged = |cause: String| Error::damaged(format!("read the IAM account `{name}`: {cause}"));
             for _ in 0..ATTEMPTS_MAX {
                 let mut entries = Entries::new();
                 if !revision.is_empty() {
@@ -215,14 +252,7 @@ impl Accounts {
                         continue;
                     }
                 }
-                let mut records = Vec::new();
-                for (key, value) in &entries {
-                    match (std::str::from_utf8(&key[prefix.len()..]), value.split_first()) {
-                        (Ok(key), Some((&RECORD_VERSION, json))) => records.push((key, json)),
-                        _ => return Err(damaged("a record has an unknown version".to_owned())),
-                    }
-                }
-                let account = Account::from_records(name, records.into_iter()).map_err(damaged)?;
+                let account = decode_account(name, &entries)?;
                 return Ok(Arc::new(Stored { revision, account }));
             }
             Err(contended(name))

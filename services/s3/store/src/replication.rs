@@ -25,8 +25,8 @@ pub use rules::{Configuration, Destination, Rule};
 
 /// The name of the setting that holds a bucket's [`Configuration`].
 pub const SETTING: &str = "replication";
-/// The name of the setting that says that some replicas in the bucket have foreign version ids.
-pub(crate) const FOREIGN_REPLICAS: &str = "foreign-replicas";
+/// The name of the setting that says that some replicas or restored versions in the bucket have foreign version ids.
+pub const FOREIGN_REPLICAS: &str = "foreign-replicas";
 /// How long a version may wait for another ika cluster. Later, its tombstone there may have expired.
 pub const ATTEMPTS_MS: u64 = 30 * DAY_MS;
 /// How long a tombstone stays.

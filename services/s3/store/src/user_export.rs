@@ -3,14 +3,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use client::{Error, Result, classes::s3_index::decode};
+use client::{
+    Error, Result,
+    classes::s3_index::{decode, encode},
+};
 use futures::future::BoxFuture;
 use s3_policy::CLUSTER_ACCOUNT;
 
 use crate::{
-    directory::record_key,
+    accounts::Accounts,
+    directory::{ATTEMPTS_MAX, contended, record_key},
     table::{Change, name_in},
-    users::{UserKey, Users},
+    users::{UserKey, UserState, Users},
 };
 
 /// The first bytes of the records' keys. The indexes and claims follow from the records.
@@ -51,6 +55,55 @@ impl Users {
             }
             let change = Change::default().if_equal(presence_key(name), None);
             self.directory.commit(name, change, &UserRecords::new(), records).await
+        })
+    }
+
+    /// Whether the existing account is not the exported one, has no predecessor and has no IAM entities.
+    pub fn is_blank_namesake<'a>(&'a self, name: &'a str, records: &'a UserRecords) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let user = self.directory.record(b'u', name).await?;
+            let is_same = user.is_some() && user.as_ref() == records.get(&record_key(b'u', name));
+            let stored = Accounts::new(self.directory.clone()).load(name).await?;
+            let is_entity = |record: &String| !matches!(record.as_str(), "settings/" | "number/");
+            let has_entities = stored.account.records().keys().any(is_entity);
+            Ok(!is_same && !has_entities && self.state(name).await? == UserState::default())
+        })
+    }
+
+    /// Adds the exported records to an existing user atomically. They replace the profile, the account id, the limits
+    /// and IAM entities with the same names. The user's own access keys stay as they are.
+    pub fn merge<'a>(&'a self, name: &'a str, records: &'a UserRecords) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let accounts = Accounts::new(self.directory.clone());
+            for _ in 0..ATTEMPTS_MAX {
+                let names = b"pru".map(|letter| record_key(letter, name));
+                let mut old = self.directory.values(name, names.to_vec()).await?;
+                let unchanged = |change: Change, key: &Vec<u8>| change.if_equal(key.clone(), old.get(key).cloned());
+                let change = names.iter().fold(Change::default(), unchanged);
+                let own_keys = self.keys(name).await?;
+                let mut new = old.clone();
+                for (key, value) in records {
+                    let value = match key.split_first() {
+                        Some((b'p' | b'u', _)) => value.clone(),
+                        Some((b'k' | b'x', access)) if own_keys.iter().all(|own| own.access.as_bytes() != access) => {
+                            value.clone()
+                        }
+                        // An earlier incarnation would inherit the grants of a removed user.
+                        Some((b'r', _)) => {
+                            let exported: UserState = decode(value)?;
+                            let incarnation = exported.incarnation.max(self.state(name).await?.incarnation);
+                            encode(&UserState { incarnation, ..exported })
+                        }
+                        _ => continue,
+                    };
+                    new.insert(key.clone(), value);
+                }
+                let change = accounts.load(name).await?.add_to_merge(name, records, change, [&mut old, &mut new])?;
+                if self.directory.commit(name, change, &old, &new).await? {
+                    return Ok(());
+                }
+            }
+            Err(contended(name))
         })
     }
 }

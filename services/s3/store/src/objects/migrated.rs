@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
-use super::{Actor, Backend, Conflicts, Edit, Store, Version, VersionId};
+use super::{Actor, Backend, Completion, Conflicts, Edit, Store, Version, VersionId};
 use crate::{StoreError, StoreResult, replication::FOREIGN_REPLICAS};
 
 /// The name of the setting that holds a bucket's [`Migration`]. Such a bucket has foreign version ids.
@@ -56,6 +56,18 @@ impl Store {
         new: &'a Version,
         actor: &'a dyn Actor,
     ) -> BoxFuture<'a, StoreResult<bool>> {
+        self.insert_completing(key, old, new, None, actor)
+    }
+
+    /// Acts as [`Self::insert`] for a version whose data may be the parts of an upload.
+    pub fn insert_completing<'a>(
+        &'a self,
+        key: &'a str,
+        old: Option<&'a Version>,
+        new: &'a Version,
+        completion: Option<Completion<'a>>,
+        actor: &'a dyn Actor,
+    ) -> BoxFuture<'a, StoreResult<bool>> {
         Box::pin(async move {
             assert!(old.is_none_or(|old| (old.id, new.id) == (VersionId::Null, VersionId::Null)));
             let Backend::Indexed(index) = self.backend() else { return Err(StoreError::NotUpgraded) };
@@ -69,7 +81,7 @@ impl Store {
                 if new.id == VersionId::Null && self.null_version(key, current.as_ref()).await?.as_ref() != old {
                     return Ok(false);
                 }
-                let edit = Edit { current: Some(current.as_ref()), old, new: Some(new), ..Edit::default() };
+                let edit = Edit { current: Some(current.as_ref()), old, new: Some(new), completion, ..Edit::default() };
                 if self.apply(actor, key, Edit { needs_vacancy: true, changes: changes.clone(), ..edit }).await? {
                     return Ok(true);
                 }

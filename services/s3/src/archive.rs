@@ -1,0 +1,86 @@
+//! Buckets and accounts as backups see them: below the permission layer, one version record at a time (decision 0420).
+//!
+//! Owns: the portable form of a version, and how it is read and stored. Does not know: where backups keep it.
+//!
+//! Invariants
+//! 1. A [`Record`] and the bytes that go with it come from one version.
+//! 2. A restored ACL grants nothing to an account that the original did not grant anything to.
+//! 3. A restore removes no version, except a null version that a client's write would replace too.
+
+mod read;
+mod record;
+mod write;
+
+use std::{
+    collections::HashMap,
+    sync::{Mutex, PoisonError},
+};
+
+use bytes::Bytes;
+use client::Result;
+use futures::{future::BoxFuture, stream::BoxStream};
+pub use read::Listed;
+pub use record::Record;
+use s3_store::objects::Store;
+pub use write::{Need, Slot};
+
+use crate::{Administration, UserClient};
+
+/// The bytes of a version.
+pub type Chunks = BoxStream<'static, Result<Bytes>>;
+
+impl Administration {
+    /// A client of this user to which no policy, ACL, rate limit or suspension applies.
+    pub async fn as_privileged_user(&self, user: &str) -> Result<UserClient> {
+        self.as_user(user).await.map(UserClient::privileged)
+    }
+
+    /// Whether the user owns a bucket.
+    pub fn owns_buckets<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move { Ok(!self.gateway.storage.buckets.list(Some(user)).await?.is_empty()) })
+    }
+}
+
+/// The versions of one bucket.
+#[derive(Debug)]
+pub struct Versions<'a> {
+    client: &'a UserClient,
+    store: Store,
+    /// The unique ids of the accounts that ACLs have named. `None` for a name without an account.
+    accounts: Mutex<HashMap<String, Option<String>>>,
+}
+
+impl<'a> Versions<'a> {
+    /// Opens a bucket for a backup.
+    pub fn open(client: &'a UserClient, bucket: &'a str) -> BoxFuture<'a, Result<Self>> {
+        Box::pin(async move { Ok(Self { client, store: client.store(bucket).await?, accounts: Mutex::default() }) })
+    }
+
+    /// Opens a bucket for a restore, which needs an ordered index.
+    pub fn open_for_writing(client: &'a UserClient, bucket: &'a str) -> BoxFuture<'a, Result<Self>> {
+        Box::pin(async move {
+            client.keep_alive();
+            let found = client.store(bucket).await?;
+            let store = found.storage.store(&found.storage.converted(&found.bucket).await?).await?;
+            Ok(Self { client, store, accounts: Mutex::default() })
+        })
+    }
+
+    /// The names in the ACLs so far that have no account in this cluster, in order.
+    pub fn unknown_accounts(&self) -> Vec<String> {
+        let accounts = self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names: Vec<_> = accounts.iter().filter(|(_, id)| id.is_none()).map(|(name, _)| name.clone()).collect();
+        names.sort();
+        names
+    }
+
+    async fn account_id(&self, name: &str) -> Result<Option<String>> {
+        let accounts = || self.accounts.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = accounts().get(name) {
+            return Ok(known.clone());
+        }
+        let id = self.store.storage.users.account_id(name).await?;
+        accounts().insert(name.to_owned(), id.clone());
+        Ok(id)
+    }
+}
