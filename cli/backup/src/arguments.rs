@@ -237,7 +237,8 @@ pub struct Restore {
     /// Restore to this source of the same kind; for `cluster`, write its files to this new directory
     #[arg(long, value_name = "TARGET")]
     pub to: Option<String>,
-    /// Use a target that exists: an image moves to the trash, and files and objects with the same names are replaced
+    /// Use a target that exists: an image moves to the trash, files and objects with the same names are replaced, and
+    /// S3 users get the keys and IAM entities of the backup
     #[arg(long)]
     pub force: bool,
     /// Give a bucket to this S3 user [default: its original owner]

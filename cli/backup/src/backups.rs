@@ -30,6 +30,9 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &BackupVerb) -> Result<()> 
             let catalog = Catalog::read(&*place.open(call).await?).await?;
             let listed: Vec<&Backup> = catalog.backups.iter().filter(|backup| is_among(backup, sources)).collect();
             show(call, &listed)?;
+            for backup in listed.iter().filter(|backup| backup.is_incomplete() && !call.console.format.is_json()) {
+                remark(call, &format!("the backup {} of {} is incomplete", backup.id.short(), backup.source));
+            }
             catalog.damaged.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
         }
         BackupVerb::Verify { place, backups, quick } => {
@@ -64,10 +67,11 @@ fn is_among(backup: &Backup, sources: &[Source]) -> bool {
     sources.is_empty() || sources.contains(&backup.source)
 }
 
-fn value_of(Backup { id, source, job, manifest, summary, .. }: &Backup) -> Value {
+fn value_of(backup @ Backup { id, source, job, manifest, summary, .. }: &Backup) -> Value {
     json!({
         "id": id, "time": manifest.time, "source": source, "cluster": manifest.hostname, "job": job,
         "size": summary.size, "bytes_read": summary.bytes_read, "bytes_sent": summary.bytes_sent,
+        "incomplete": backup.is_incomplete(), "rewritten": backup.is_rewritten(),
     })
 }
 
@@ -90,6 +94,9 @@ async fn check_sources(call: &Invocation<'_>, sources: &[Source]) -> Result<()> 
         source.check_has_backups()?;
         source.check_exists(call.cluster().await?).await?;
     }
+    for warning in backup::omitted_subvolumes(call.cluster().await?, sources).await? {
+        remark(call, &warning);
+    }
     Ok(())
 }
 
@@ -99,9 +106,13 @@ async fn create(call: &Invocation<'_>, place: &Place, sources: &[Source], rate: 
     let (session, mut made, mut failure) = (Session::begin(&place.open(call).await?).await?, Vec::new(), None::<Error>);
     let back_up_all = async {
         for source in sources {
-            match session.back_up(cluster, source, None, &meter).await {
-                Ok(backup) => made.push(backup),
-                Err(error) => failure = Some(failure.take().map_or(error.clone(), |first| error.context(first))),
+            let outcome = session.back_up(cluster, source, None, &meter).await.and_then(|backup| {
+                let outcome = backup.check_complete();
+                made.push(backup);
+                outcome
+            });
+            if let Err(error) = outcome {
+                failure = Some(failure.take().map_or(error.clone(), |first| error.context(first)));
             }
         }
     };
@@ -151,7 +162,7 @@ fn remark(call: &Invocation<'_>, text: &str) {
     call.console.remark(&line);
 }
 
-async fn verify(call: &Invocation<'_>, repository: &Repository, names: &[String], reads_data: bool) -> Result<()> {
+async fn verify(call: &Invocation<'_>, repository: &Arc<Repository>, names: &[String], reads_data: bool) -> Result<()> {
     let (catalog, meter) = (Catalog::read(repository).await?, Meter::new(None));
     let (selected, unreadable): (Vec<&Backup>, &[_]) = match names {
         [] => (catalog.backups.iter().collect(), &catalog.damaged),
@@ -164,15 +175,40 @@ async fn verify(call: &Invocation<'_>, repository: &Repository, names: &[String]
     };
     let mut report = with_progress(&meter, repository.verify(&manifests, reads_data, &advance)).await?;
     report.damaged_backups.extend(unreadable.iter().map(|(id, error)| (*id, error.to_string())));
+    // These have all that ika saved, but are not as ika wrote them, or lack something of their source.
+    let mut rewritten = Vec::new();
+    let mut incomplete = Vec::new();
+    for backup in &selected {
+        if report.damaged_backups.iter().any(|(id, _)| *id == backup.id) {
+            continue;
+        }
+        let checked = if backup.is_rewritten() { backup::check_rewritten(repository, backup).await } else { Ok(()) };
+        match checked {
+            Err(error) if error.kind == ErrorKind::Damaged => report.damaged_backups.push((backup.id, error.message)),
+            Err(error) => return Err(error),
+            Ok(()) if backup.is_incomplete() => incomplete.push(backup.id),
+            Ok(()) => rewritten.extend(backup.is_rewritten().then_some(backup.id)),
+        }
+    }
     let (count, damaged) = (selected.len() + unreadable.len(), &report.damaged_backups);
     let text = || {
         let backups = damaged.iter().map(|(id, cause)| format!("backup {} is damaged: {cause}", id.short()));
-        let total = format!("Intact backups: {} of {count}. Read {}.", count - damaged.len(), bytes(report.bytes_read));
-        report.problems.iter().cloned().chain(backups).chain([total]).collect::<Vec<_>>().join("\n")
+        let intact = count - damaged.len() - rewritten.len() - incomplete.len();
+        let rewritten = rewritten
+            .iter()
+            .map(|id| format!("backup {} was rewritten by another program, and lacks nothing", id.short()));
+        let incomplete =
+            incomplete.iter().map(|id| format!("backup {} is undamaged, but lacks a part of its source", id.short()));
+        let total = format!("Intact backups: {intact} of {count}. Read {}.", bytes(report.bytes_read));
+        let lines = report.problems.iter().cloned().chain(backups).chain(rewritten).chain(incomplete).chain([total]);
+        lines.collect::<Vec<_>>().join("\n")
     };
     let value = || {
         let damaged: Value = damaged.iter().map(|(id, cause)| json!({ "id": id, "cause": cause })).collect();
-        json!({ "backups": count, "bytes_read": report.bytes_read, "problems": report.problems, "damaged": damaged })
+        json!({
+            "backups": count, "bytes_read": report.bytes_read, "problems": report.problems, "damaged": damaged,
+            "rewritten": rewritten, "incomplete": incomplete,
+        })
     };
     call.console.show(text, value)?;
     match damaged.first().map(|(_, cause)| cause).or(report.problems.first()) {
@@ -198,8 +234,7 @@ async fn restore(call: &Invocation<'_>, repository: &Arc<Repository>, arguments:
         if *force || owner.is_some() || data_pool.is_some() || rate.limit.is_some() {
             return Err(Error::invalid("--force, --owner, --data-pool and --limit do not apply to a directory"));
         }
-        backup::restore_state_files(repository, backup, Path::new(directory)).await?;
-        (directory.clone(), Vec::new())
+        (directory.clone(), backup::restore_state_files(repository, backup, Path::new(directory)).await?)
     } else {
         let (mut options, meter) = (RestoreOptions::default(), Meter::new(rate.limit));
         options.target = to.as_deref().map(str::parse).transpose()?;

@@ -2,11 +2,11 @@
 
 use async_trait::async_trait;
 use backup_repository::{Id, LockKind};
-use client::{ErrorKind, Result};
+use client::{Error, ErrorKind, Result};
 use jobs::{Kind, Retention, Run};
 use serde::{Deserialize, Serialize};
 
-use crate::{Catalog, Remotes, Session, Source};
+use crate::{Catalog, Remotes, Session, Source, omitted_subvolumes};
 
 /// The arguments of a [`BackupJob`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -20,11 +20,17 @@ pub struct BackupSpec {
     pub keep: Option<Retention>,
 }
 
+/// Keeps the checkpoint small.
+const MESSAGE_CHARACTERS_MAX: usize = 500;
+
 #[derive(Default, Serialize, Deserialize)]
 struct Checkpoint {
     occurrence: [u64; 3],
     /// The positions of the sources that are backed up for that due time.
     done: Vec<usize>,
+    /// Why one of those backups is incomplete. It fails every attempt for that due time, so that health reports it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    incomplete: Option<String>,
 }
 
 /// The kind of job `backup`.
@@ -41,7 +47,7 @@ impl Kind for BackupJob {
         let (spec, cluster) = (run.spec::<BackupSpec>()?, run.cluster());
         let mut checkpoint = run.checkpoint::<Checkpoint>()?;
         if checkpoint.occurrence != run.occurrence() {
-            checkpoint = Checkpoint { occurrence: run.occurrence(), done: Vec::new() };
+            checkpoint = Checkpoint { occurrence: run.occurrence(), ..Checkpoint::default() };
         }
         let repository = Remotes(cluster).get(&spec.remote).await?.open().await?;
         let (session, mut made, mut failure) = (Session::begin(&repository).await?, Vec::<Id>::new(), None);
@@ -54,6 +60,11 @@ impl Kind for BackupJob {
                 Ok(backup) => {
                     made.push(backup.id);
                     checkpoint.done.push(at);
+                    if let Err(error) = backup.check_complete() {
+                        checkpoint
+                            .incomplete
+                            .get_or_insert(error.message.chars().take(MESSAGE_CHARACTERS_MAX).collect());
+                    }
                     run.save_checkpoint(&checkpoint).await?;
                 }
                 Err(error) => failure = failure.or(Some(error)),
@@ -61,7 +72,10 @@ impl Kind for BackupJob {
         }
         session.end(Ok(())).await?;
         let (count, read, sent) = (checkpoint.done.len(), run.meter().transferred(), repository.bytes_sent());
-        let summary = format!("sources backed up: {count}; read {read} bytes, sent {sent} bytes");
+        let mut summary = format!("sources backed up: {count}; read {read} bytes, sent {sent} bytes");
+        for warning in omitted_subvolumes(cluster, &spec.sources).await? {
+            summary += &format!("; {warning}");
+        }
         let expire = async {
             let Some(keep) = &spec.keep else { return Ok(()) };
             let (catalog, origin) = (Catalog::read(&repository).await?, cluster.map().cluster.to_string());
@@ -85,6 +99,6 @@ impl Kind for BackupJob {
         };
         // Also after a failure, because that may be a lack of space.
         let expired = expire.await.map_err(|error| error.context("prune"));
-        failure.map_or(expired, Err).map(|()| summary)
+        failure.or(checkpoint.incomplete.map(Error::damaged)).map_or(expired, Err).map(|()| summary)
     }
 }

@@ -7,10 +7,11 @@ use client::{Error, Result};
 use jobs::Retention;
 use serde::{Deserialize, Serialize};
 
-use crate::Source;
+use crate::{Source, findings::Findings};
 
 pub(crate) const SOURCE_TAG: &str = "ika:";
 pub(crate) const JOB_TAG: &str = "ika-job:";
+pub(crate) const INCOMPLETE_TAG: &str = "ika-incomplete";
 
 /// What a backup cost, and what the next one needs to know. A restore does not depend on it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +44,8 @@ pub struct Backup {
     pub manifest: Manifest,
     /// All zero if restic has rewritten the manifest.
     pub summary: Summary,
+    /// What the backup could not read. Known only to the process that has made it.
+    pub(crate) omissions: Findings,
 }
 
 impl Backup {
@@ -50,7 +53,28 @@ impl Backup {
     pub(crate) fn of(id: Id, manifest: Manifest) -> Option<Self> {
         let tag = |prefix| manifest.tags.iter().find_map(|tag| tag.strip_prefix(prefix));
         let (source, job) = (tag(SOURCE_TAG)?.parse().ok()?, tag(JOB_TAG).map(str::to_owned));
-        Some(Self { id, source, job, summary: Summary::deserialize(&manifest.ika).unwrap_or_default(), manifest })
+        let summary = Summary::deserialize(&manifest.ika).unwrap_or_default();
+        Some(Self { id, source, job, summary, manifest, omissions: Findings::default() })
+    }
+
+    /// Whether another program has written the manifest, and possibly changed the files: restic's `repair snapshots`,
+    /// `rewrite`, `tag` and `copy` all drop the summary.
+    pub fn is_rewritten(&self) -> bool {
+        self.manifest.ika.is_null()
+    }
+
+    /// Whether some files or objects of the source could not be read.
+    pub fn is_incomplete(&self) -> bool {
+        self.manifest.tags.iter().any(|tag| tag == INCOMPLETE_TAG)
+    }
+
+    /// Fails if a backup that has just been made is incomplete, and names what it lacks.
+    pub fn check_complete(&self) -> Result<()> {
+        if self.omissions.is_empty() {
+            return Ok(());
+        }
+        let Self { id, source, omissions, .. } = self;
+        Err(Error::damaged(format!("the backup {} of {source} is incomplete: cannot read {omissions}", id.short())))
     }
 }
 
@@ -126,6 +150,7 @@ impl Catalog {
     }
 
     /// The selected backups that `retention` does not keep. It applies to each source of each cluster by itself.
+    /// The newest backup that is neither incomplete nor rewritten always stays.
     pub fn expired(&self, retention: &Retention, is_selected: impl Fn(&Backup) -> bool) -> Vec<&Backup> {
         let mut series = BTreeMap::<_, Vec<&Backup>>::new();
         for backup in self.backups.iter().filter(|backup| is_selected(backup)) {
@@ -134,8 +159,9 @@ impl Catalog {
         let mut expired = Vec::new();
         for backups in series.into_values() {
             let times: Vec<u64> = backups.iter().map(|backup| backup.manifest.time.milliseconds()).collect();
-            expired
-                .extend(backups.into_iter().zip(retention.keeps(&times)).filter(|(_, kept)| !kept).map(|pair| pair.0));
+            let whole = backups.iter().rfind(|it| !it.is_incomplete() && !it.is_rewritten()).map(|backup| backup.id);
+            let unkept = backups.into_iter().zip(retention.keeps(&times)).filter(|(_, kept)| !kept).map(|pair| pair.0);
+            expired.extend(unkept.filter(|backup| Some(backup.id) != whole));
         }
         expired
     }

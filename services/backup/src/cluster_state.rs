@@ -6,10 +6,8 @@ use std::{
     io::Write,
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::Path,
-    sync::Arc,
 };
 
-use backup_repository::{Repository, Tree};
 use client::{Cluster, Error, ErrorKind, Result};
 use jobs::Jobs;
 use s3::Administration;
@@ -17,7 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Backup, bucket,
-    restore::{DOCUMENT_VERSION, Restorer},
+    contents::{Contents, DOCUMENT_VERSION},
+    findings::concerns_one_item,
+    restore::Restorer,
     saver::{Saver, to_json},
 };
 
@@ -65,18 +65,17 @@ pub(crate) async fn save(saver: &Saver<'_>) -> Result<Backup> {
     saver.commit(root, "cluster".to_owned(), 0).await
 }
 
-/// Adds the users of S3, with their keys and IAM accounts, and the named keys that the cluster does not have.
-pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster) -> Result<Vec<String>> {
-    if restorer.options.force {
-        return Err(Error::invalid("--force does not apply: existing users are never replaced"));
-    }
-    let state: S3State = restorer.document(S3_STATE).await?;
+/// Adds the users of S3, with their keys and IAM accounts, and the named keys that the cluster does not have. `origin`
+/// is the id of the cluster that was backed up.
+pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, origin: &str) -> Result<Vec<String>> {
+    let state: S3State = restorer.contents.document(S3_STATE).await?;
     let mut remarks =
         vec!["pools, settings and client keys were not changed; --to DIR writes them to files".to_owned()];
     if state.users.is_empty() && state.encryption_keys.is_empty() {
         return Ok(remarks);
     }
     let administration = bucket::administration(cluster).await?;
+    let is_other_cluster = cluster.map().cluster.to_string() != origin;
     for (name, records) in &state.users {
         let decode = |(key, value)| Ok((hex::decode(key)?, hex::decode(value)?.into()));
         let records = records.iter().map(decode).collect::<Result<_, hex::FromHexError>>();
@@ -84,8 +83,25 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster) -> Resul
             records.map_err(|error| Error::damaged(format!("the backup's `{S3_STATE}` is invalid: {error}")))?;
         let account =
             if name.is_empty() { "the cluster-wide IAM account".to_owned() } else { format!("S3 user `{name}`") };
-        if !administration.users().import(name, &records).await.map_err(|error| error.context(&account))? {
-            remarks.push(format!("{account} already exists, and was left as it is"));
+        let add = async {
+            let users = administration.users();
+            if users.import(name, &records).await? {
+                return Ok(None);
+            }
+            // A new server has a root user of its own. An account that is in use may have revoked the backup's keys.
+            let may_merge = restorer.options.force
+                || (is_other_cluster
+                    && users.is_blank_namesake(name, &records).await?
+                    && !administration.owns_buckets(name).await?);
+            if !may_merge {
+                return Ok(Some("was left as it is; --force adds the backup's keys and IAM entities"));
+            }
+            users.merge(name, &records).await.map(|()| Some("now also has the backup's keys and IAM entities"))
+        };
+        match add.await.map_err(|error: Error| error.context(&account)) {
+            Ok(remark) => remarks.extend(remark.map(|remark| format!("{account} already exists, and {remark}"))),
+            Err(error) if concerns_one_item(&error) => restorer.contents.note_loss(error),
+            Err(error) => return Err(error),
         }
     }
     for name in &state.encryption_keys {
@@ -98,14 +114,21 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster) -> Resul
 }
 
 /// The files hold secret keys, so only their owner may read them.
-pub(crate) async fn write_files(repository: &Arc<Repository>, root: Tree, directory: &Path) -> Result<()> {
+pub(crate) async fn write_files(contents: &Contents<'_>, directory: &Path) -> Result<()> {
     let failed = |error: std::io::Error| match format!("write to the new directory {}: {error}", directory.display()) {
         message if error.kind() == std::io::ErrorKind::AlreadyExists => Error::exists(message),
         message => Error::invalid(message),
     };
     DirBuilder::new().mode(0o700).create(directory).map_err(failed)?;
-    for node in root.into_nodes() {
-        let (bytes, path) = (repository.read_all(&node).await?, directory.join(node.name.to_string()));
+    for name in contents.file_names() {
+        let node = match contents.whole_file(&name) {
+            Ok(node) => node,
+            Err(error) => {
+                contents.note_loss(error);
+                continue;
+            }
+        };
+        let (bytes, path) = (contents.repository.read_all(node).await?, directory.join(node.name.to_string()));
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
         file.write_all(&bytes).and_then(|()| file.sync_all()).map_err(failed)?;
     }

@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Backup,
-    restore::{DOCUMENT_VERSION, HOLE_BYTES, Restorer, already_exists},
+    contents::DOCUMENT_VERSION,
+    restore::{HOLE_BYTES, Restorer, already_exists},
     saver::{Chunk, Layout, Saver, length, note_cleanup, snapshot_removed, to_json},
     source::images_of,
 };
@@ -122,8 +123,8 @@ async fn plan(saver: &Saver<'_>, view: &Image, layout: Layout, base: Option<&(No
 
 /// The image gets its name only when it is complete. An image that it replaces moves to the trash.
 pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, spec: &ImageSpec) -> Result<Vec<String>> {
-    let (images, data) = (images_of(cluster, spec).await?, restorer.entry(DATA)?);
-    let properties: Properties = restorer.document(PROPERTIES).await?;
+    let (images, data) = (images_of(cluster, spec).await?, restorer.contents.whole_file(DATA)?);
+    let properties: Properties = restorer.contents.document(PROPERTIES).await?;
     let is_replaceable = async || match images.open(&spec.image, &OpenOptions::read_only()).await {
         Err(error) if error.kind == ErrorKind::NotFound => Ok(false),
         opened => {

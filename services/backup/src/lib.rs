@@ -5,17 +5,21 @@
 //!
 //! ```text
 //! image     image.raw, image.json
-//! volume    files/…, volume.json
-//! bucket    objects/…, bucket.json
+//! volume    files/…, sizes.jsonl, volume.json
+//! bucket    objects/…, versions/…, records.jsonl, bucket.json
 //! cluster   monitors.backup, s3.json, and exports for the operator
+//! each      contents.json
 //! ```
 //!
 //! Owns: how each source maps to files, and what has changed. Does not know: the repository's format, or leases.
 //!
 //! Invariants
-//! 1. Any read error fails the backup. A manifest is written only if the snapshots that were read still exist.
+//! 1. A backup has every file or object whole, or else names it and is tagged as incomplete. A manifest is written only
+//!    if the snapshots that were read still exist.
 //! 2. A chunk of an earlier backup is reused only if the repository still has it.
-//! 3. A restore needs only the repository, and changes nothing that exists unless it is forced.
+//! 3. A restore needs only the repository, and changes nothing that exists unless it is forced. The exception is
+//!    an unused S3 user of another cluster, which takes over the keys of the backup's user with its name.
+//! 4. A restore never writes a file that is known to have been cut, and succeeds only if nothing is known to be missing.
 //!
 //! A crash leaves a snapshot named `ika-backup-…`, which the next backup of that source removes.
 
@@ -23,7 +27,10 @@ mod backup_schedule;
 mod bucket;
 mod catalog;
 mod cluster_state;
+mod contents;
+mod findings;
 mod image;
+mod lines;
 mod migration_job;
 mod remote;
 mod restore;
@@ -36,9 +43,11 @@ mod volume;
 
 pub use backup_schedule::{BackupJob, BackupSpec};
 pub use catalog::{Backup, Catalog, Summary};
+pub use contents::check_rewritten;
 pub use migration_job::{MigrationJob, migration_throttle};
 pub use remote::{Remote, Remotes};
 pub use restore::{RestoreOptions, restore, restore_state_files};
 pub use saver::Session;
 pub use snapshot_schedule::{SnapshotJob, SnapshotSpec};
 pub use source::Source;
+pub use volume::omitted_subvolumes;

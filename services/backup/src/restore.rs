@@ -2,15 +2,12 @@
 
 use std::{path::Path, sync::Arc};
 
-use backup_repository::{Id, Node, Repository, Tree};
+use backup_repository::{Id, Node, Repository};
 use client::{Cluster, Error, Result};
 use jobs::Meter;
-use serde::de::DeserializeOwned;
 
-use crate::{Backup, Source, bucket, cluster_state, image, volume};
+use crate::{Backup, Source, bucket, cluster_state, contents::Contents, image, volume};
 
-/// The version of the JSON documents in a backup's root.
-pub(crate) const DOCUMENT_VERSION: u32 = 1;
 /// A run of zeroes of this length becomes a hole.
 pub(crate) const HOLE_BYTES: usize = 4096;
 
@@ -33,22 +30,16 @@ pub(crate) struct Restorer<'a> {
     pub repository: &'a Arc<Repository>,
     pub options: &'a RestoreOptions,
     pub meter: &'a Meter,
-    pub root: Tree,
+    pub contents: &'a Contents<'a>,
 }
 
 impl Restorer<'_> {
-    pub fn entry(&self, name: &str) -> Result<&Node> {
-        self.root.find(name.as_bytes()).ok_or_else(|| Error::damaged(format!("the backup has no `{name}`")))
-    }
-
-    pub async fn document<T: DeserializeOwned>(&self, name: &str) -> Result<T> {
-        let invalid = |error| Error::damaged(format!("the backup's `{name}` is invalid: {error}"));
-        let bytes = self.repository.read_all(self.entry(name)?).await?;
-        let document: serde_json::Value = serde_json::from_slice(&bytes).map_err(invalid)?;
-        if document["version"] != DOCUMENT_VERSION {
-            return Err(Error::invalid("a later release of ika has made this backup"));
+    /// Fails if the backup's files may have been cut, so that they must not replace existing ones.
+    pub fn check_may_overwrite(&self) -> Result<()> {
+        match self.contents.doubt() {
+            Some(doubt) => Err(Error::exists(format!("{doubt}; restore it to a new target with --to"))),
+            None => Ok(()),
         }
-        T::deserialize(document).map_err(invalid)
     }
 }
 
@@ -61,6 +52,9 @@ pub(crate) fn already_exists() -> Error {
 }
 
 /// Restores a backup into a cluster, and returns remarks for the operator. The repository's index must be loaded.
+///
+/// Of a backup that is incomplete, or that another program has cut, it restores the files or objects that are whole,
+/// and then fails with `Damaged`.
 pub async fn restore(
     cluster: &Cluster,
     repository: &Arc<Repository>,
@@ -76,25 +70,37 @@ pub async fn restore(
         return Err(Error::invalid("--owner applies only to a bucket, and --data-pool only to an image"));
     }
     let work = async {
-        let restorer = Restorer { repository, options, meter, root: repository.tree(backup.manifest.tree).await? };
+        let contents = &Contents::open(repository, backup).await?;
+        let restorer = Restorer { repository, options, meter, contents };
         meter.expect(backup.summary.size);
-        match target {
+        let outcome = match target {
             Source::Image(spec) => Box::pin(image::restore(&restorer, cluster, spec)).await,
             Source::Volume(file_system, name) => {
                 Box::pin(volume::restore(&restorer, cluster, file_system, name.as_deref())).await
             }
-            Source::Bucket(name) => Box::pin(bucket::restore(&restorer, cluster, name)).await,
-            Source::Cluster => Box::pin(cluster_state::restore(&restorer, cluster)).await,
+            Source::Bucket(name) => {
+                let original = if let Source::Bucket(original) = &backup.source { original } else { name };
+                Box::pin(bucket::restore(&restorer, cluster, name, original)).await
+            }
+            Source::Cluster => Box::pin(cluster_state::restore(&restorer, cluster, &backup.manifest.hostname)).await,
             Source::Group(_) => target.check_has_backups().map(|()| Vec::new()),
-        }
+        };
+        contents.conclude(outcome?)
     };
     work.await.map_err(|error| error.context(format!("restore {target}")))
 }
 
-/// Writes the files of a backup of the cluster's state into a new directory. It needs no cluster.
-pub async fn restore_state_files(repository: &Arc<Repository>, backup: &Backup, directory: &Path) -> Result<()> {
+/// Writes the files of a backup of the cluster's state into a new directory, and returns remarks for the operator. It
+/// needs no cluster.
+pub async fn restore_state_files(
+    repository: &Arc<Repository>,
+    backup: &Backup,
+    directory: &Path,
+) -> Result<Vec<String>> {
     if backup.source != Source::Cluster {
         return Err(Error::invalid("only the source `cluster` is restored to a directory; for others, use restic"));
     }
-    cluster_state::write_files(repository, repository.tree(backup.manifest.tree).await?, directory).await
+    let contents = Contents::open(repository, backup).await?;
+    cluster_state::write_files(&contents, directory).await?;
+    contents.conclude(Vec::new())
 }

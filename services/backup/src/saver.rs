@@ -1,19 +1,27 @@
 //! What the backups of all sources share: the lock, chunks, documents and the manifest.
 
-use std::{cell::RefCell, collections::BTreeMap, ops::Range, sync::Arc};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    ops::Range,
+    sync::Arc,
+};
 
 use backup_repository::{BlobKind, Id, Lock, LockKind, Manifest, Node, NodeKind, Repository, Timestamp, Tree, Writer};
 use bytes::Bytes;
 use client::{Cluster, Error, ErrorKind, Result};
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use jobs::Meter;
 use serde::Serialize;
 use tokio::sync::Semaphore;
 
 use crate::{
     Backup, Catalog, Source, Summary, bucket,
-    catalog::{JOB_TAG, SOURCE_TAG},
-    cluster_state, image, volume,
+    catalog::{INCOMPLETE_TAG, JOB_TAG, SOURCE_TAG},
+    cluster_state,
+    contents::{DOCUMENT_VERSION, LISTING, Listing},
+    findings::Findings,
+    image, volume,
 };
 
 /// The chunks of files and objects, unless they are very large.
@@ -93,7 +101,8 @@ impl Session {
         repository.load_index().await.map(|()| Self { repository: Arc::clone(repository), lock, catalog })
     }
 
-    /// Backs up one source. `job` names the job that does so.
+    /// Backs up one source. `job` names the job that does so. The backup omits files and objects that cannot be read;
+    /// see [`Backup::check_complete`].
     pub async fn back_up(
         &self,
         cluster: &Cluster,
@@ -110,7 +119,9 @@ impl Session {
             catalog: &self.catalog,
             source,
             job,
-            before: [meter.progress().done, meter.transferred(), self.repository.bytes_sent()],
+            before: [meter.transferred(), self.repository.bytes_sent()],
+            done_before: meter.progress().done.into(),
+            omissions: RefCell::default(),
             buffer: Semaphore::new(BUFFER_KIB),
             holes: RefCell::default(),
         };
@@ -140,8 +151,11 @@ pub(crate) struct Saver<'a> {
     catalog: &'a Catalog,
     source: &'a Source,
     job: Option<&'a str>,
-    /// The counts of bytes processed, read and sent at the start.
-    before: [u64; 3],
+    /// The counts of bytes read and sent at the start.
+    before: [u64; 2],
+    /// The count of bytes processed when the current pass over the source began.
+    done_before: Cell<u64>,
+    omissions: RefCell<Findings>,
     buffer: Semaphore,
     /// The chunks of zeroes that are stored, by length.
     holes: RefCell<BTreeMap<u64, Id>>,
@@ -155,6 +169,22 @@ impl Saver<'_> {
 
     pub fn snapshot_name(&self) -> String {
         format!("{}{}", self.snapshot_prefix(), self.time.milliseconds())
+    }
+
+    /// Records a file or object that cannot be read. The error names it.
+    pub fn omit(&self, error: Error) {
+        self.omissions.borrow_mut().add(error);
+    }
+
+    pub fn has_omissions(&self) -> bool {
+        !self.omissions.borrow().is_empty()
+    }
+
+    /// Prepares another pass over the source, which can then read the trees of this one.
+    pub async fn begin_again(&self) -> Result<()> {
+        self.done_before.set(self.meter.progress().done);
+        self.omissions.take();
+        self.writer.flush().await
     }
 
     /// The entry `name` in the root of this cluster's last backup of `origin`, and the id of that backup's snapshot.
@@ -223,10 +253,17 @@ impl Saver<'_> {
             }
             Ok((run, self.save_data(&data, layout.chunk_bytes).await?))
         };
+        // The runs in flight end after a failure, because the writer cannot commit once a call has been dropped.
+        let failure = RefCell::new(None);
+        let runs = runs.into_iter().take_while(|_| failure.borrow().is_none());
         let mut saved = stream::iter(runs).map(save).buffer_unordered(READS_OF_FILE);
-        while let Some((run, ids)) = saved.try_next().await? {
-            run.zip(ids).for_each(|(at, id)| plan[at] = Chunk::Known(id));
+        while let Some(outcome) = saved.next().await {
+            match outcome {
+                Ok((run, ids)) => run.zip(ids).for_each(|(at, id)| plan[at] = Chunk::Known(id)),
+                Err(error) => _ = failure.borrow_mut().get_or_insert(error),
+            }
         }
+        failure.take().map_or(Ok(()), Err)?;
         let known = |chunk| if let Chunk::Known(id) = chunk { id } else { unreachable!("every chunk was stored") };
         Ok(plan.into_iter().map(known).collect())
     }
@@ -264,28 +301,34 @@ impl Saver<'_> {
     }
 
     /// Completes the backup, whose root has these entries.
-    pub async fn commit(&self, root: Vec<Node>, origin: String, snapshot: u64) -> Result<Backup> {
+    pub async fn commit(&self, mut root: Vec<Node>, origin: String, snapshot: u64) -> Result<Backup> {
+        let omissions = self.omissions.take();
+        let files = root.iter().filter(|node| node.kind() == NodeKind::File);
+        let sizes = files.map(|node| (node.name.to_string(), node.size)).collect();
+        let listing = Listing { version: DOCUMENT_VERSION, sizes, omissions: omissions.clone() };
+        root.push(self.save_file(LISTING, to_json(&listing)).await?);
         let documents: u64 = root.iter().filter(|node| node.name.0.ends_with(b".json")).map(|node| node.size).sum();
         let tree = self.writer.save_tree(&Tree::new(root)?).await?;
         self.writer.flush().await?;
         let summary = Summary {
-            size: self.meter.progress().done.saturating_sub(self.before[0] + documents),
-            bytes_read: self.meter.transferred() - self.before[1],
-            bytes_sent: self.repository.bytes_sent() - self.before[2],
+            size: self.meter.progress().done.saturating_sub(self.done_before.get() + documents),
+            bytes_read: self.meter.transferred() - self.before[0],
+            bytes_sent: self.repository.bytes_sent() - self.before[1],
             origin,
             snapshot,
         };
         let job = self.job.map(|job| format!("{JOB_TAG}{job}"));
+        let incomplete = (!omissions.is_empty()).then(|| INCOMPLETE_TAG.to_owned());
         let manifest = Manifest {
             time: self.time,
             tree,
             paths: vec![format!("/{}", self.source.to_string().replacen(':', "/", 1))],
             hostname: self.cluster.map().cluster.to_string(),
-            tags: [format!("{SOURCE_TAG}{}", self.source)].into_iter().chain(job).collect(),
+            tags: [format!("{SOURCE_TAG}{}", self.source)].into_iter().chain(job).chain(incomplete).collect(),
             ika: serde_json::json!(summary),
         };
         let id = self.writer.commit(&manifest).await?;
-        Ok(Backup { id, source: self.source.clone(), job: self.job.map(str::to_owned), manifest, summary })
+        Ok(Backup { id, source: self.source.clone(), job: self.job.map(str::to_owned), manifest, summary, omissions })
     }
 }
 

@@ -1,4 +1,10 @@
-//! Backups of images on a cluster in memory. The other sources need daemons; their tests are in `tests/compat`.
+//! Backups on a cluster in memory. Volumes need daemons, and restic is a program; those tests are in `tests/compat`.
+
+mod accounts;
+mod buckets;
+mod migration;
+mod rewritten;
+mod s3_site;
 
 use std::{sync::Arc, time::Duration};
 

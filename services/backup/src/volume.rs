@@ -2,6 +2,7 @@
 
 mod restore;
 mod save;
+mod sizes;
 
 use backup_repository::{NodeKind, Timestamp};
 use client::{Cluster, Result, mds::FsMap};
@@ -9,6 +10,9 @@ use filesystem::{FileKind, FileSystem, MountOptions, VolumeAdmin};
 pub(crate) use restore::restore;
 pub(crate) use save::save;
 use serde::{Deserialize, Serialize};
+pub(crate) use sizes::find_cut_files;
+
+use crate::Source;
 
 const FILES: &str = "files";
 const PROPERTIES: &str = "volume.json";
@@ -27,9 +31,26 @@ const KINDS: [(FileKind, NodeKind); 7] = [
 
 #[derive(Serialize, Deserialize)]
 struct Properties {
+    /// 2 if the backup is incomplete.
     version: u32,
     /// Zero is no limit.
     quota_bytes: u64,
+}
+
+/// A warning for each root volume among the sources whose file system has subvolumes that are not among them.
+pub async fn omitted_subvolumes(cluster: &Cluster, sources: &[Source]) -> Result<Vec<String>> {
+    let mut warnings = Vec::new();
+    for source in sources {
+        let Source::Volume(file_system, None) = source else { continue };
+        let map = FsMap::of(cluster.refresh_map().await?.map())?;
+        let volumes = map.volumes_of(file_system).filter(|volume| !volume.is_removed && volume.subvolume.is_some());
+        let subvolumes = volumes.map(|volume| Source::Volume(file_system.clone(), volume.subvolume.clone()));
+        let omitted: Vec<String> = subvolumes.filter(|it| !sources.contains(it)).map(String::from).collect();
+        if !omitted.is_empty() {
+            warnings.push(format!("{source} does not include its subvolumes; also back up {}", omitted.join(" ")));
+        }
+    }
+    Ok(warnings)
 }
 
 fn stored_time(filesystem::Timestamp { seconds, nanoseconds }: filesystem::Timestamp) -> Timestamp {

@@ -7,7 +7,7 @@
 //! `a` beside `a/…`       a%o
 //! ```
 
-use backup_repository::{Node, NodeKind, Tree};
+use backup_repository::{Id, Node, NodeKind, Tree};
 use client::Result;
 
 use crate::saver::Saver;
@@ -39,7 +39,7 @@ fn common_depth<T>(stack: &[(String, T)], directories: &[String]) -> usize {
     1 + stack[1..].iter().zip(directories).take_while(|((open, _), wanted)| open == *wanted).count()
 }
 
-/// Finds the nodes of the last backup. With keys in their order, it reads each tree once.
+/// Finds the nodes of a backup. With keys in their order, it reads each tree once.
 pub(super) struct Finder(Vec<(String, Tree)>);
 
 impl Finder {
@@ -47,12 +47,12 @@ impl Finder {
         Self(vec![(String::new(), root)])
     }
 
-    pub async fn find(&mut self, saver: &Saver<'_>, key: &str) -> Result<Option<Node>> {
+    pub async fn find(&mut self, read: &impl AsyncFn(Option<Id>) -> Result<Tree>, key: &str) -> Result<Option<Node>> {
         let (directories, file) = split(key);
         self.0.truncate(common_depth(&self.0, &directories));
         for name in &directories[self.0.len() - 1..] {
             let id = self.0[self.0.len() - 1].1.find(name.as_bytes()).and_then(|node| node.subtree);
-            self.0.push((name.clone(), saver.old_tree(id).await?));
+            self.0.push((name.clone(), read(id).await?));
         }
         let find = |name: &str| self.0[self.0.len() - 1].1.find(name.as_bytes()).filter(|node| node.subtree.is_none());
         Ok(find(&file).or_else(|| find(&format!("{file}{OBJECT_SUFFIX}"))).cloned())

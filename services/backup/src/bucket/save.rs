@@ -1,146 +1,208 @@
-//! Backs up a bucket. A bucket has no snapshots: each object is saved whole, as it is when its turn comes.
+//! Backs up a bucket. A bucket has no snapshots: each version is saved whole, with the record that it had at one moment.
 
 use std::collections::BTreeMap;
 
-use backup_repository::{BlobKind, Node, NodeKind, Timestamp};
+use backup_repository::{BlobKind, Id, Node, NodeKind, Timestamp};
 use bytes::BytesMut;
 use client::{Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt, stream};
-use s3::{Holder, ListedObject, RawVersion};
-use s3_http::{head::encode_component, xml::Element};
+use s3::{
+    Holder,
+    archive::{Listed, Record, Versions},
+};
+use s3_http::xml::Element;
 
 use super::{
-    Attributes, Bucket, EARLY_SETTINGS, LATE_SETTINGS, OBJECTS, OBJECTS_AT_ONCE, PROPERTIES, Properties, Standing,
-    VERSIONS, administration,
-    keys::{Builder, Finder},
+    Bucket, EARLY_SETTINGS, LATE_SETTINGS, OBJECTS, OBJECTS_AT_ONCE, POLICY, PROPERTIES, Properties, VERSIONS,
+    administration,
+    keys::Builder,
+    records::{Files, RECORDS, inode_of, path_of, subject},
 };
 use crate::{
     Backup,
-    restore::DOCUMENT_VERSION,
+    contents::DOCUMENT_VERSION_2,
+    findings::concerns_one_item,
+    lines::LineWriter,
     saver::{FILE_CHUNK_BYTES, READ_BYTES, Saver, length, to_json},
 };
 
-/// The headers that PutObject can set again, and the ETag. User metadata is kept too.
-const STORED_HEADERS: [&str; 14] = [
-    "cache-control",
-    "content-disposition",
-    "content-encoding",
-    "content-language",
-    "content-type",
-    "etag",
-    "expires",
-    "x-amz-object-lock-legal-hold",
-    "x-amz-object-lock-mode",
-    "x-amz-object-lock-retain-until-date",
-    "x-amz-server-side-encryption",
-    "x-amz-server-side-encryption-aws-kms-key-id",
-    "x-amz-storage-class",
-    "x-amz-website-redirect-location",
-];
+/// The subresources that decide who may read the objects.
+const ACCESS_SETTINGS: [&str; 4] = [POLICY, "acl", "ownershipControls", "publicAccessBlock"];
+/// Passes over a bucket whose access settings keep changing.
+const PASSES_MAX: usize = 3;
+/// Reads of an object that keeps being replaced.
+const READS_MAX: usize = 16;
 
 pub(crate) async fn save(saver: &Saver<'_>, name: &str) -> Result<Backup> {
     let administration = administration(saver.cluster).await?;
     let owner = administration.bucket_owner(name).await?;
-    let client = administration.as_user(&owner).await?;
-    let (bucket, origin) = (Bucket { client: &client, name, version: None }, format!("bucket {name}"));
-    saver.meter.expect(administration.usage(Holder::Bucket(name)).await?.1);
-    let old = saver.previous(&origin, OBJECTS).await?.and_then(|(node, _)| node.subtree);
-    let (mut finder, mut builder, mut token) = (Finder::new(saver.old_tree(old).await?), Builder::new(OBJECTS), None);
-    loop {
-        let page = client.raw_list(name, token.as_deref()).await?;
-        let mut objects = Vec::new();
-        for listed in &page.objects {
-            objects.push((listed, finder.find(saver, &listed.key).await?));
-        }
-        let save = async |(listed, old): (&ListedObject, Option<Node>)| {
-            let outcome = Box::pin(bucket.save_object(saver, listed, old)).await;
-            outcome.map_err(|error| error.context(format!("the key `{}`", listed.key.escape_debug())))
-        };
-        let nodes: Vec<Option<Node>> = stream::iter(objects).map(save).buffered(OBJECTS_AT_ONCE).try_collect().await?;
-        for (listed, node) in page.objects.iter().zip(nodes) {
-            let Some(node) = node else { continue };
-            builder.add(saver, &listed.key, node).await?;
-        }
-        token = page.next_token;
-        if token.is_none() {
-            break;
-        }
+    let client = administration.as_privileged_user(&owner).await?;
+    let bucket = Bucket { client: &client, name };
+    let origin = format!("bucket {name}");
+    let mut base = [None; 2];
+    for (tree, directory) in base.iter_mut().zip([OBJECTS, VERSIONS]) {
+        *tree = saver.previous(&origin, directory).await?.and_then(|(node, _)| node.subtree);
     }
-    let (quota, rate_limit) = administration.limits(Holder::Bucket(name)).await?;
-    let settings = bucket.read_settings("", EARLY_SETTINGS.into_iter().chain(LATE_SETTINGS)).await?;
-    // After the objects, so that a version that is replaced meanwhile is saved twice and not never.
-    let versions = if settings.contains_key("versioning") { bucket.save_versions(saver, &origin).await? } else { None };
-    let properties = to_json(&Properties { version: DOCUMENT_VERSION, owner, quota, rate_limit, settings });
-    let mut root = vec![builder.finish(saver).await?, saver.save_file(PROPERTIES, properties).await?];
-    root.extend(versions);
-    saver.commit(root, origin, 0).await
+    let mut before = bucket.read_settings().await?;
+    for _ in 0..PASSES_MAX {
+        saver.meter.expect(administration.usage(Holder::Bucket(name)).await?.1);
+        let pass = Pass { saver, versions: Versions::open(&client, name).await? };
+        let [objects, versions, records] = pass.run(base).await?;
+        let settings = bucket.read_settings().await?;
+        if ACCESS_SETTINGS.iter().all(|name| settings.get(*name) == before.get(*name)) {
+            let (quota, rate_limit) = administration.limits(Holder::Bucket(name)).await?;
+            let properties = to_json(&Properties { version: DOCUMENT_VERSION_2, owner, quota, rate_limit, settings });
+            let root = vec![objects, versions, records, saver.save_file(PROPERTIES, properties).await?];
+            return saver.commit(root, origin, 0).await;
+        }
+        // An object that was deleted before the bucket became public must not be saved with the public settings.
+        saver.begin_again().await?;
+        base = [objects.subtree, versions.subtree];
+        before = settings;
+    }
+    Err(Error::retry("the bucket's policy, ACL, ownership or public access block keeps changing"))
+}
+
+/// What became of one listed version.
+enum Outcome {
+    /// A delete marker has no file.
+    Saved(Box<(Record, Option<Node>)>),
+    Deleted,
+    Unreadable(Error),
+}
+
+/// One pass over all versions.
+struct Pass<'a> {
+    saver: &'a Saver<'a>,
+    versions: Versions<'a>,
+}
+
+impl Pass<'_> {
+    /// Returns the directories `objects` and `versions`, and the records. `base` has the trees of earlier directories.
+    async fn run(&self, base: [Option<Id>; 2]) -> Result<[Node; 3]> {
+        let saver = self.saver;
+        let read = async |id| saver.old_tree(id).await;
+        let mut old_files = Files::new(read(base[0]).await?, read(base[1]).await?);
+        let mut objects = Builder::new(OBJECTS);
+        let mut versions = Builder::new(VERSIONS);
+        let mut records = LineWriter::new(saver, RECORDS);
+        let mut page = self.versions.list(None).await?;
+        while !page.is_empty() {
+            let mut work = Vec::new();
+            for listed in &page {
+                work.push((
+                    listed,
+                    old_files.find(&read, listed.key(), &listed.version_id(), listed.is_current()).await?,
+                ));
+            }
+            let save = async |(listed, old): (&Listed, Option<Node>)| {
+                let outcome = Box::pin(self.save_version(listed, old)).await;
+                outcome.map_err(|error| error.context(subject(listed.key(), &listed.version_id())))
+            };
+            let outcomes: Vec<Outcome> = stream::iter(work).map(save).buffered(OBJECTS_AT_ONCE).try_collect().await?;
+            for (listed, outcome) in page.iter().zip(outcomes) {
+                match outcome {
+                    Outcome::Saved(saved) => {
+                        let (record, node) = *saved;
+                        records.add(&record).await?;
+                        let Some(node) = node else { continue };
+                        let directory = if record.is_current() { &mut objects } else { &mut versions };
+                        directory
+                            .add(saver, &path_of(record.key(), &record.version_id(), record.is_current()), node)
+                            .await?;
+                    }
+                    Outcome::Deleted => {}
+                    Outcome::Unreadable(error) => {
+                        saver.omit(error.context(subject(listed.key(), &listed.version_id())))
+                    }
+                }
+            }
+            page = self.versions.list(page.last()).await?;
+        }
+        Ok([objects.finish(saver).await?, versions.finish(saver).await?, records.finish().await?])
+    }
+
+    /// If the version's data goes meanwhile, this saves the object that has replaced it, with that object's record.
+    async fn save_version(&self, listed: &Listed, old: Option<Node>) -> Result<Outcome> {
+        let mut found = self.versions.complete(listed).await?;
+        // One failure proves nothing, because the parts of a version can move to another pool.
+        let mut failed: Option<Listed> = None;
+        for _ in 0..READS_MAX {
+            let Some(listed) = found else { return Ok(Outcome::Deleted) };
+            let error = match self.attempt(&listed, old.as_ref()).await? {
+                Ok(saved) => return Ok(Outcome::Saved(Box::new(saved))),
+                Err(error) if concerns_one_item(&error) => error,
+                Err(error) => return Err(error),
+            };
+            found = self.versions.reload(&listed).await?;
+            if [&failed, &found].into_iter().all(|other| other.as_ref().is_some_and(|it| it.has_data_of(&listed))) {
+                return Ok(Outcome::Unreadable(error));
+            }
+            failed = Some(listed);
+        }
+        Ok(Outcome::Unreadable(Error::retry(format!("it was replaced during each of {READS_MAX} reads"))))
+    }
+
+    /// The outer error is the repository's, and the inner one the bucket's.
+    async fn attempt(&self, listed: &Listed, old: Option<&Node>) -> Result<Result<(Record, Option<Node>)>> {
+        let record = match self.versions.record(listed).await {
+            Ok(record) if record.is_marker() => return Ok(Ok((record, None))),
+            Ok(record) => record,
+            Err(error) => return Ok(Err(error)),
+        };
+        let mut node = Node::new("", NodeKind::File, 0o600);
+        node.mtime = Timestamp::from_milliseconds(record.modified_ms());
+        node.inode = inode_of(&record);
+        node.size = record.saved_size();
+        let is_reusable = |old: &&Node| {
+            // Release 4 kept the ETag in the node.
+            (old.inode == node.inode || old.ika["headers"]["etag"] == *format!("\"{}\"", record.etag()))
+                && (old.mtime, old.size) == (node.mtime, node.size)
+                && self.saver.repository.has_all(BlobKind::Data, old.blobs())
+        };
+        if let Some(old) = old.filter(is_reusable) {
+            node.content.clone_from(&old.content);
+            self.saver.meter.advance(node.size);
+            return Ok(Ok((record, Some(node))));
+        }
+        Ok(self.save_bytes(listed, node.size).await?.map(|content| {
+            node.content = Some(content);
+            (record, Some(node))
+        }))
+    }
+
+    /// The errors are as in [`Self::attempt`].
+    async fn save_bytes(&self, listed: &Listed, size: u64) -> Result<Result<Vec<Id>>> {
+        let mut body = match self.versions.read(listed).await {
+            Ok(body) => body,
+            Err(error) => return Ok(Err(error)),
+        };
+        let mut buffer = BytesMut::new();
+        let mut content = Vec::new();
+        let mut remaining = size;
+        while remaining > 0 {
+            let wanted = remaining.min(READ_BYTES);
+            while buffer.len() < length(wanted) {
+                match body.try_next().await {
+                    Ok(Some(bytes)) => buffer.extend_from_slice(&bytes),
+                    Ok(None) => return Ok(Err(Error::damaged(format!("it has fewer than its {size} bytes")))),
+                    Err(error) => return Ok(Err(error)),
+                }
+            }
+            self.saver.meter.transfer(wanted).await;
+            content.extend(self.saver.save_data(&buffer.split_to(length(wanted)).freeze(), FILE_CHUNK_BYTES).await?);
+            remaining -= wanted;
+        }
+        Ok(Ok(content))
+    }
 }
 
 impl Bucket<'_> {
-    /// The directory `versions`. `None` if it would be empty.
-    async fn save_versions(&self, saver: &Saver<'_>, origin: &str) -> Result<Option<Node>> {
-        let old = saver.previous(origin, VERSIONS).await?.and_then(|(node, _)| node.subtree);
-        let (mut finder, mut builder) = (Finder::new(saver.old_tree(old).await?), None);
-        let (mut last, mut newer) = (None::<RawVersion>, 0);
-        loop {
-            let (page, mut versions) = (self.client.raw_versions(self.name, last.as_ref()).await?, Vec::new());
-            if page.is_empty() {
-                break;
-            }
-            for version in page {
-                newer =
-                    if last.as_ref().is_some_and(|last| last.object.key == version.object.key) { newer + 1 } else { 0 };
-                last = Some(version.clone());
-                if newer > 0 || version.is_marker {
-                    let path = format!("{}@{}", version.object.key, encode_component(&version.id));
-                    versions.push((finder.find(saver, &path).await?, path, version, newer));
-                }
-            }
-            let save = async |(old, path, version, newer): (Option<Node>, String, RawVersion, u64)| {
-                let outcome = Box::pin(self.save_version(saver, &version, newer, old)).await;
-                outcome
-                    .map_err(|error| error.context(format!("the version `{}`", path.escape_debug())))
-                    .map(|node| (path, node))
-            };
-            let nodes: Vec<_> = stream::iter(versions).map(save).buffered(OBJECTS_AT_ONCE).try_collect().await?;
-            for (path, node) in nodes {
-                let Some(node) = node else { continue };
-                builder.get_or_insert_with(|| Builder::new(VERSIONS)).add(saver, &path, node).await?;
-            }
-        }
-        match builder {
-            Some(builder) => builder.finish(saver).await.map(Some),
-            None => Ok(None),
-        }
-    }
-
-    async fn save_version(
-        &self,
-        saver: &Saver<'_>,
-        version: &RawVersion,
-        newer: u64,
-        old: Option<Node>,
-    ) -> Result<Option<Node>> {
-        let mut node = if version.is_marker {
-            let mut marker = Node::new("", NodeKind::File, 0o600);
-            marker.mtime = Timestamp::from_milliseconds(version.object.modified_ms);
-            Some(marker)
-        } else {
-            Bucket { version: Some(("versionId", &version.id)), ..*self }
-                .save_object(saver, &version.object, old)
-                .await?
-        };
-        if let Some(node) = &mut node {
-            node.ika["standing"] = serde_json::json!(Standing { newer, is_marker: version.is_marker });
-        }
-        Ok(node)
-    }
-
     /// The documents of those subresources that are set.
-    async fn read_settings(&self, key: &str, names: impl Iterator<Item = &str>) -> Result<BTreeMap<String, String>> {
+    async fn read_settings(&self) -> Result<BTreeMap<String, String>> {
         let mut settings = BTreeMap::new();
-        for name in names {
-            let document = match self.setting("GET", key, name, "").await {
+        for name in EARLY_SETTINGS.into_iter().chain([POLICY]).chain(LATE_SETTINGS) {
+            let document = match self.setting("GET", "", name, "").await {
                 Err(failure) if failure.error.kind == ErrorKind::NotFound && !failure.is_any_of(&["NoSuchBucket"]) => {
                     continue;
                 }
@@ -151,67 +213,6 @@ impl Bucket<'_> {
             }
         }
         Ok(settings)
-    }
-
-    /// `None` if the object has been deleted since the listing.
-    async fn save_object(&self, saver: &Saver<'_>, listed: &ListedObject, old: Option<Node>) -> Result<Option<Node>> {
-        let mut node = Node::new("", NodeKind::File, 0o600);
-        node.mtime = Timestamp::from_milliseconds(listed.modified_ms);
-        let etag = format!("\"{}\"", listed.etag);
-        let mut old = old.filter(|old| {
-            (old.mtime, old.size) == (node.mtime, listed.size)
-                && old.ika["headers"]["etag"] == *etag
-                && saver.repository.has_all(BlobKind::Data, old.blobs())
-        });
-        // Locks and the storage class change without the data, so even an unchanged object takes a request.
-        let (headers, mut body) = loop {
-            let method = if old.is_some() { "HEAD" } else { "GET" };
-            let (headers, body) = match self.client.raw_download_or_failure(self.request(method, &listed.key)).await {
-                Err(failure)
-                    if failure.error.kind == ErrorKind::NotFound
-                        && (old.is_some() || failure.is_any_of(&["NoSuchKey", "NoSuchVersion"])) =>
-                {
-                    // A reply to HEAD does not say what is missing.
-                    if old.take().is_some() {
-                        continue;
-                    }
-                    return Ok(None);
-                }
-                reply => reply?,
-            };
-            let headers = BTreeMap::from_iter(headers);
-            if old.take_if(|_| headers.get("etag") != Some(&etag)).is_none() {
-                break (headers, body);
-            }
-        };
-        if let Some(old) = old {
-            (node.size, node.content) = (old.size, old.content);
-            saver.meter.advance(node.size);
-        } else {
-            let (mut buffer, mut content, mut has_ended) = (BytesMut::new(), Vec::new(), false);
-            while !has_ended || !buffer.is_empty() {
-                while !has_ended && buffer.len() < length(READ_BYTES) {
-                    let bytes = body.try_next().await?;
-                    has_ended = bytes.is_none();
-                    buffer.extend_from_slice(&bytes.unwrap_or_default());
-                }
-                let data = buffer.split_to(buffer.len().min(length(READ_BYTES))).freeze();
-                node.size += data.len() as u64;
-                saver.meter.transfer(data.len() as u64).await;
-                content.extend(saver.save_data(&data, FILE_CHUNK_BYTES).await?);
-            }
-            if headers.get("content-length") != Some(&node.size.to_string()) {
-                return Err(Error::damaged(format!("the object ended after {} bytes", node.size)));
-            }
-            node.content = Some(content);
-        }
-        let has_tags = headers.get("x-amz-tagging-count").is_some_and(|count| count != "0");
-        let settings =
-            self.read_settings(&listed.key, has_tags.then_some("tagging").into_iter().chain(["acl"])).await?;
-        let mut attributes = Attributes { headers, settings };
-        attributes.headers.retain(|name, _| name.starts_with("x-amz-meta-") || STORED_HEADERS.contains(&&**name));
-        node.ika = serde_json::json!(attributes);
-        Ok(Some(node))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Restores the files of a backup into a volume.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use backup_repository::{Node, NodeKind, Timestamp};
 use block::nonzero_runs;
@@ -9,7 +9,7 @@ use filesystem::{Credentials, Errno, FileKind, FileSystem, InodeId, SetAttr, Set
 use futures::{StreamExt, TryStreamExt, stream};
 use nix::libc::{O_EXCL, O_WRONLY};
 
-use super::{FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume, list};
+use super::{FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume, find_cut_files, list};
 use crate::{
     restore::{HOLE_BYTES, Restorer, already_exists, subtree},
     saver::{READ_BYTES, length},
@@ -22,7 +22,15 @@ pub(crate) async fn restore(
     file_system: &str,
     subvolume: Option<&str>,
 ) -> Result<Vec<String>> {
-    let Properties { quota_bytes, .. } = restorer.document(PROPERTIES).await?;
+    let contents = restorer.contents;
+    let quota_bytes = match contents.document::<Properties>(PROPERTIES).await {
+        Err(error) if error.kind == ErrorKind::Damaged && contents.needs_check() => {
+            contents.note_loss(error.context("the volume's quota is unknown"));
+            0
+        }
+        properties => properties?.quota_bytes,
+    };
+    let cut = Box::pin(find_cut_files(contents)).await?;
     let (volume, created) = match (Volume::find(cluster, file_system, subvolume).await, subvolume) {
         (Err(error), Some(name)) if error.kind == ErrorKind::NotFound => {
             cluster.command_line(&["fs", "subvolume", "create", "--", file_system, name], "").await?;
@@ -38,8 +46,11 @@ pub(crate) async fn restore(
         if !is_empty && !restorer.options.force {
             return Err(already_exists());
         }
-        let files = Files { restorer, mount: &mount, root: Credentials::root(), replaces: !is_empty };
-        Box::pin(files.volume(restorer.entry(FILES)?.clone())).await
+        if !is_empty {
+            restorer.check_may_overwrite()?;
+        }
+        let files = Files { restorer, mount: &mount, root: Credentials::root(), replaces: !is_empty, cut };
+        Box::pin(files.volume(contents.entry(FILES)?.clone())).await
     };
     let outcome = work.await;
     outcome.and(mount.unmount().await.map_err(Error::from))?;
@@ -61,6 +72,8 @@ struct Files<'a> {
     root: Credentials,
     /// Whether entries with the same names may exist.
     replaces: bool,
+    /// The backup's inode numbers of the files that are left out, because they may not be whole.
+    cut: HashSet<u64>,
 }
 
 enum Step {
@@ -84,7 +97,7 @@ impl Files<'_> {
             let entries = self.restorer.repository.tree(subtree(&node)?).await?.into_nodes();
             steps.push(Step::Finish(directory, node, path.clone()));
             let mut small = Vec::new();
-            for entry in entries {
+            for entry in entries.into_iter().filter(|entry| !self.cut.contains(&entry.inode)) {
                 let in_entry = |error| at(&path, &entry.name, error);
                 if entry.kind() == NodeKind::Dir {
                     let id = self.create(directory, &entry).await.map_err(in_entry)?;

@@ -10,10 +10,15 @@ use filesystem::{
 };
 use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
 
-use super::{FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume, list, stored_time};
+use super::{
+    FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume, list,
+    sizes::{self, SIZES},
+    stored_time,
+};
 use crate::{
     Backup,
-    restore::DOCUMENT_VERSION,
+    contents::{DOCUMENT_VERSION, DOCUMENT_VERSION_2},
+    lines::LineWriter,
     saver::{Chunk, FILE_CHUNK_BYTES, Layout, Saver, note_cleanup, snapshot_removed, to_json},
 };
 
@@ -62,7 +67,8 @@ async fn save_snapshot(
     let pool = cluster.pool(&pool.ok_or_else(|| Error::not_found("the volume's data pool does not exist"))?).await?;
     let (objects, mount) = (pool.namespace(volume.0.namespace()), volume.mount(cluster, true).await?);
     let scan = Scan { saver, mount: &mount, objects, snapshot, base: base.as_ref(), root: Credentials::root() };
-    let files = Box::pin(scan.volume(old)).await;
+    let mut sizes = LineWriter::new(saver, SIZES);
+    let files = Box::pin(scan.volume(old, &mut sizes)).await;
     let unmounted = mount.unmount().await;
     let remaining = admin.snapshots().await?;
     if !base.iter().chain([snapshot]).all(|needed| remaining.iter().any(|other| other.number == needed.number)) {
@@ -70,8 +76,10 @@ async fn save_snapshot(
     }
     let files = files?;
     unmounted?;
-    let properties = to_json(&Properties { version: DOCUMENT_VERSION, quota_bytes: volume.0.quota_bytes });
-    saver.commit(vec![files, saver.save_file(PROPERTIES, properties).await?], origin, snapshot.number).await
+    let version = if saver.has_omissions() { DOCUMENT_VERSION_2 } else { DOCUMENT_VERSION };
+    let properties = to_json(&Properties { version, quota_bytes: volume.0.quota_bytes });
+    let root = vec![files, sizes.finish().await?, saver.save_file(PROPERTIES, properties).await?];
+    saver.commit(root, origin, snapshot.number).await
 }
 
 struct Scan<'a> {
@@ -102,7 +110,7 @@ fn in_directory(path: &str, error: Error) -> Error {
 
 impl Scan<'_> {
     /// Without recursion, because a tree can have any depth.
-    async fn volume(&self, old: Option<Node>) -> Result<Node> {
+    async fn volume(&self, old: Option<Node>, sizes: &mut LineWriter<'_>) -> Result<Node> {
         let id = InodeId { snapshot: self.snapshot.number, ..self.mount.root() };
         let _preloaded = self.mount.preload(id).await?;
         let entry = DirEntry { name: FILES.into(), id, kind: FileKind::Directory, next: 0 };
@@ -114,7 +122,7 @@ impl Scan<'_> {
             } else if !top.waiting.is_empty() {
                 self.open_some(top).await?;
             } else {
-                let node = self.close(stack.pop().expect("the stack has a top")).await?;
+                let node = self.close(stack.pop().expect("the stack has a top"), sizes).await?;
                 match stack.last_mut() {
                     Some(parent) => parent.saved.push(node),
                     None => return Ok(node),
@@ -138,12 +146,15 @@ impl Scan<'_> {
         Ok(())
     }
 
-    async fn close(&self, Open { mut node, saved, .. }: Open) -> Result<Node> {
+    async fn close(&self, Open { mut node, mut saved, .. }: Open, sizes: &mut LineWriter<'_>) -> Result<Node> {
+        // In a fixed order, so that the next backup has the same lines.
+        saved.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        sizes::record(sizes, &node, &saved).await?;
         node.subtree = Some(self.saver.writer.save_tree(&Tree::new(saved)?).await?);
         Ok(node)
     }
 
-    /// Saves everything in a directory except its subdirectories.
+    /// Saves everything in a directory except its subdirectories, and omits the files whose data is damaged.
     async fn open(&self, directory: &DirEntry, old: Option<Node>, path: String) -> Result<Open> {
         let (node, entries, old) = futures::try_join!(
             self.node(directory, old.as_ref()),
@@ -155,9 +166,16 @@ impl Scan<'_> {
             entries.into_iter().partition(|entry| entry.kind == FileKind::Directory);
         let save = async |entry: DirEntry| {
             let shown = || format!("`{}`", format!("{path}/{}", String::from_utf8_lossy(&entry.name)).escape_debug());
-            Box::pin(self.node(&entry, old.find(&entry.name))).await.map_err(|error| error.context(shown()))
+            match Box::pin(self.node(&entry, old.find(&entry.name))).await.map_err(|error| error.context(shown())) {
+                Err(error) if error.kind == ErrorKind::Damaged => {
+                    self.saver.omit(error);
+                    Ok(None)
+                }
+                outcome => outcome.map(Some),
+            }
         };
-        let saved = stream::iter(files).map(save).buffer_unordered(FILES_AT_ONCE).try_collect().await?;
+        let saved: Vec<_> = stream::iter(files).map(save).buffer_unordered(FILES_AT_ONCE).try_collect().await?;
+        let saved = saved.into_iter().flatten().collect();
         let waiting = directories.into_iter().map(|entry| (entry.clone(), old.find(&entry.name).cloned())).collect();
         Ok(Open { node, path, saved, waiting, opened: Vec::new() })
     }

@@ -1,0 +1,92 @@
+//! A migration from a source whose only object is replaced between two requests.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::SeqCst},
+};
+
+use md5::{Digest, Md5};
+use s3::{ImportSource, MigrationKind, MigrationOptions};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+    net::TcpListener,
+};
+
+use super::s3_site::S3Site;
+
+#[derive(Default)]
+struct Source {
+    /// Whether the next request for the object's ACL finds a public successor.
+    is_armed: AtomicBool,
+    is_replaced: AtomicBool,
+}
+
+impl Source {
+    fn reply(&self, method: &str, target: &str) -> String {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let has = |name| query.split('&').any(|pair| pair.split('=').next() == Some(name));
+        if path == "/data/a" && has("acl") {
+            self.is_replaced.store(self.is_armed.load(SeqCst), SeqCst);
+        }
+        let (data, grantee) = match self.is_replaced.load(SeqCst) {
+            false => ("private", "<ID>owner</ID>"),
+            true => ("public", "<URI>http://acs.amazonaws.com/groups/global/AllUsers</URI>"),
+        };
+        let etag = hex::encode(Md5::digest(data));
+        let body = match path.trim_end_matches('/') {
+            "" => "<ListAllMyBucketsResult><Owner><ID>owner</ID></Owner><Buckets><Bucket><Name>data</Name></Bucket>\
+                   </Buckets></ListAllMyBucketsResult>"
+                .to_owned(),
+            "/data" if has("versions") => format!(
+                "<ListVersionsResult><Version><Key>a</Key><IsLatest>true</IsLatest><Size>{}</Size><ETag>{etag}</ETag>\
+                 <LastModified>2020-01-01T00:00:00.000Z</LastModified></Version></ListVersionsResult>",
+                data.len()
+            ),
+            "/data/a" if has("acl") => format!(
+                "<AccessControlPolicy><Owner><ID>owner</ID></Owner><AccessControlList><Grant><Grantee>{grantee}\
+                 </Grantee><Permission>READ</Permission></Grant></AccessControlList></AccessControlPolicy>"
+            ),
+            "/data/a" if query.is_empty() => data.to_owned(),
+            _ => return "HTTP/1.1 404 Not Found\r\nconnection: close\r\ncontent-length: 0\r\n\r\n".to_owned(),
+        };
+        let sent = if method == "HEAD" { "" } else { &body };
+        format!(
+            "HTTP/1.1 200 OK\r\nconnection: close\r\netag: \"{etag}\"\r\ncontent-length: {}\r\n\r\n{sent}",
+            body.len()
+        )
+    }
+
+    async fn serve(self: Arc<Self>, listener: TcpListener) {
+        loop {
+            let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+            let mut head = String::new();
+            while stream.read_line(&mut head).await.unwrap() > 2 {}
+            if let [method, target, ..] = head.split(' ').collect::<Vec<_>>()[..] {
+                stream.write_all(self.reply(method, target).as_bytes()).await.unwrap();
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_migrated_object_does_not_get_the_acl_of_its_successor() {
+    let site = S3Site::start().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut source = ImportSource::default();
+    source.endpoint = format!("http://{}", listener.local_addr().unwrap());
+    source.region = "here".into();
+    source.credentials = Some(("access".into(), "the secret".into()));
+    let server = Arc::new(Source::default());
+    tokio::spawn(Arc::clone(&server).serve(listener));
+    let mut options = MigrationOptions::default();
+    options.kind = MigrationKind::S3;
+    options.user = Some("ada".into());
+    assert_eq!(site.s3.migrate(&source, &options, &|_, _| {}).await.unwrap().copied, 1);
+
+    server.is_armed.store(true, SeqCst);
+    options.cut_over = true;
+    let outcome = site.s3.migrate(&source, &options, &|_, _| {}).await;
+    assert!(server.is_replaced.load(SeqCst), "{outcome:?}");
+    assert_eq!(site.ada.get("data/a").await.unwrap(), "private");
+    assert!(!site.ada.setting("data/a", "acl").await.contains("AllUsers"));
+}
