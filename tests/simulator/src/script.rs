@@ -7,13 +7,14 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use map::{ErasureLayout, PublishedMap};
 use osd_pg::Pg;
-use tests_kit::{Arrival, Content};
+use tests_kit::{Arrival, Content, Packet};
 use types::{
-    ClientId, ErrorKind, Extent, ObjectId, ObjectName, OsdId, PgId, PoolId, RequestId, Seed, ShardId, SnapshotId,
+    ClientId, ErrorKind, Extent, ObjectId, ObjectName, OsdId, PgId, PoolId, RequestId, Seed, ShardId, ShardedPgId,
+    SnapshotId,
 };
 use wire::{
-    ClientOp, Message, OpFailure, OpFlags, OpSuccess, OpTarget, PgInfo, PgStateFlags, SnapshotContext, StepSet, SubOp,
-    SubOpResult,
+    ClientOp, Message, OpFailure, OpFlags, OpSuccess, OpTarget, PgBody, PgInfo, PgStateFlags, SnapshotContext, StepSet,
+    SubOp, SubOpResult,
 };
 
 use crate::{
@@ -29,10 +30,14 @@ const WAIT_MAX: Duration = Duration::from_secs(240);
 /// Longer than any script.
 const FOREVER: Duration = Duration::from_secs(1_000_000);
 
+type MessageFilter = Box<dyn Fn(OsdId, &PgBody) -> bool>;
+
 /// A cluster with one spare OSD per replica, or one in all for an erasure-coded pool. The pool is named `p`.
 pub struct Script {
     world: World,
     replies: BTreeMap<u64, Result<OpSuccess, OpFailure>>,
+    must_drop: MessageFilter,
+    dropped_messages: usize,
     /// The number of the last request. A test lowers it to send a duplicate.
     pub sequence: u64,
     /// The oldest request that the client says it still waits for.
@@ -74,6 +79,8 @@ impl Script {
         let mut script = Self {
             world: World::new(Seed(0), scenario, Recorder::none()),
             replies: BTreeMap::new(),
+            must_drop: Box::new(|_, _| false),
+            dropped_messages: 0,
             sequence: 0,
             lowest_open: 1,
         };
@@ -88,7 +95,13 @@ impl Script {
         let end = self.world.stage.now() + WAIT_MAX;
         while !condition(self) {
             assert!(self.world.stage.now() < end, "timed out:\n{}", self.world.osds.describe_pg(PG).join("\n"));
-            match self.world.stage.queue.pop().expect("timers are always pending") {
+            let happening = self.world.stage.queue.pop().expect("timers are always pending");
+            if let Some(end_of_pause) = self.world.frozen_until(&happening) {
+                self.world.stage.queue.schedule_at(end_of_pause, happening);
+                continue;
+            }
+            match happening {
+                Happening::Packet(packet) if self.is_dropped(&packet) => self.dropped_messages += 1,
                 Happening::Packet(packet) if packet.to == CLIENT => {
                     if let Some(Arrival { content: Content::Message(letter), .. }) =
                         self.world.stage.network.arrive(packet)
@@ -100,6 +113,25 @@ impl Script {
                 other => self.world.happen(other).unwrap_or_else(|reason| panic!("{reason}")),
             }
         }
+    }
+
+    fn is_dropped(&self, packet: &Packet<Node, Letter>) -> bool {
+        match (packet.to, &packet.content) {
+            (Node::Osd(to), Content::Message(Letter::Data { message: Message::Pg(message), .. })) => {
+                (self.must_drop)(to, &message.body)
+            }
+            _ => false,
+        }
+    }
+
+    /// From now on, loses the PG's messages for which `filter` holds. The filter gets the receiver and the message.
+    pub fn drop_messages(&mut self, filter: impl Fn(OsdId, &PgBody) -> bool + 'static) {
+        self.must_drop = Box::new(filter);
+    }
+
+    /// The number of messages that [`Self::drop_messages`] has lost.
+    pub fn dropped_messages(&self) -> usize {
+        self.dropped_messages
     }
 
     /// Runs the cluster for at least this long.
@@ -163,6 +195,11 @@ impl Script {
         self.world.osds.committed_info(osd, PG.into())
     }
 
+    /// The durable PG info of the replica or shard that an OSD would have at this position of the acting set.
+    pub fn stored_shard_info(&self, osd: OsdId, position: usize) -> Option<PgInfo> {
+        self.world.osds.committed_info(osd, ShardedPgId { pg: PG, shard: self.shard_at(position) })
+    }
+
     /// The bytes of object data in an OSD's store.
     pub fn used_bytes(&self, osd: OsdId) -> u64 {
         self.world.osds.content(osd).allocated_bytes()
@@ -182,6 +219,17 @@ impl Script {
     pub fn kill(&mut self, osd: OsdId) {
         self.world.kill_for(Node::Osd(osd), FOREVER);
         self.command(&format!("osd down {osd}"));
+    }
+
+    /// Kills an OSD and marks it down. None of its unflushed transactions survives.
+    pub fn cut_power(&mut self, osd: OsdId) {
+        self.world.osds.store(osd).crash(0);
+        self.kill(osd);
+    }
+
+    /// Stops an OSD for this long, unless it is paused already. It receives no message and flushes nothing meanwhile.
+    pub fn pause(&mut self, osd: OsdId, time: Duration) {
+        self.world.osds.freeze(&mut self.world.stage, osd, time);
     }
 
     /// Starts an OSD and waits until it is up.
@@ -223,9 +271,12 @@ impl Script {
         self.world.osds.measure(&mut self.world.stage, osd);
     }
 
+    fn shard_at(&self, position: usize) -> ShardId {
+        if self.world.scenario.erasure.is_some() { ShardId::at(position) } else { ShardId::WHOLE }
+    }
+
     fn stored_object(&self, position: usize, name: &str) -> ObjectId {
-        let shard = if self.world.scenario.erasure.is_some() { ShardId::at(position) } else { ShardId::WHOLE };
-        ObjectId { pool: PG.pool.of_shard(shard), ..self.object(name) }
+        ObjectId { pool: PG.pool.of_shard(self.shard_at(position)), ..self.object(name) }
     }
 
     fn object(&self, name: &str) -> ObjectId {

@@ -350,7 +350,7 @@ impl World {
     }
 
     /// When a process that stands still will hear of it.
-    fn frozen_until(&self, happening: &Happening) -> Option<Time> {
+    pub fn frozen_until(&self, happening: &Happening) -> Option<Time> {
         let osd = match happening {
             Happening::Packet(Packet { to: Node::Osd(osd), .. })
             | Happening::Wake { node: Node::Osd(osd), .. }

@@ -3,7 +3,7 @@
 mod scripted;
 
 use tests_kit::{count, for_each_seed_in_parallel};
-use tests_machines::{DirectReads, ERASURE_SEEDS_FROM, Profile, Report, run, run_silently};
+use tests_machines::{DirectReads, ERASURE_SEEDS_FROM, Fault, Profile, Report, Scenario, run, run_silently};
 use types::Seed;
 
 fn must_hold(seed: Seed, profile: &Profile) {
@@ -59,52 +59,11 @@ fn sparse_objects_keep_their_holes_on_osds_that_fill_and_fail() {
     for_each_seed_in_parallel(0..count(8, 300), |seed| must_hold(seed, thin));
 }
 
-/// A temporary primary outside a complete up set requested an oversized acting set, and the PG stayed in peering.
-#[test]
-fn a_temporary_primary_yields_to_a_complete_up_set() {
-    for seed in [164, 194] {
-        must_hold(Seed(seed), Profile::named("thin").expect("there is such a profile"));
-    }
-}
-
 /// One host does not hear another, for ever: one side of the two goes, and writes go on.
 #[test]
 fn who_is_not_heard_by_one_host_stops_nobody_for_long() {
     let separated = Profile::named("separated").expect("there is such a profile");
     for_each_seed_in_parallel(0..count(5, 100), |seed| must_hold(seed, separated));
-}
-
-/// A primary let the only member of the interval before remove its copy, and died before its disk knew that the new interval had begun:
-/// the group waited for that witness for ever. `scripted/peering.rs` holds the rule, should this seed
-/// come to tell another story.
-#[test]
-fn a_primary_that_dies_as_it_lets_strays_go_needs_them_no_more() {
-    must_hold(Seed(754), Profile::named("absences").expect("there is such a profile"));
-}
-
-/// An OSD that stood still was stopped again for longer, and then heard two writes of one session in the wrong order.
-#[test]
-fn a_second_standstill_keeps_the_order_of_sessions() {
-    must_hold(Seed(357), Profile::named("hasty").expect("there is such a profile"));
-}
-
-/// The profile in which the next two seeds were found. Direct reads would give them other traces.
-fn hasty_without_direct_reads() -> Profile {
-    Profile { direct_reads: DirectReads::Off, ..*Profile::named("hasty").expect("there is such a profile") }
-}
-
-/// A backfill target received an object that was newer than its log, and then peering rolled the write back.
-#[test]
-fn a_backfill_target_is_complete_only_with_the_log_entries_of_what_it_received() {
-    must_hold(Seed(ERASURE_SEEDS_FROM + 7), &hasty_without_direct_reads());
-}
-
-/// An OSD died as a map gave it a shard, so that interval never had k witnesses.
-#[test]
-fn peering_does_not_wait_for_a_shard_that_was_never_created() {
-    for seed in [135, 196] {
-        must_hold(Seed(ERASURE_SEEDS_FROM + seed), &hasty_without_direct_reads());
-    }
 }
 
 #[test]
@@ -125,10 +84,18 @@ fn the_rules_hold_on_small_devices_across_two_rooms_with_wrong_clocks_and_under_
     }
 }
 
-/// These clusters have many OSDs and few PGs, so most OSDs watched only their neighbours.
+/// Most OSDs of these clusters have no PG, so they watch only their neighbours and a sample of the cluster.
 #[test]
 fn a_partition_settles_among_osds_that_share_no_pgs() {
-    for seed in [44, 272] {
-        must_hold(Seed(seed), Profile::named("two-rooms").expect("there is such a profile"));
+    let profile = Profile::named("two-rooms").expect("there is such a profile");
+    for seed in [44, 272].map(Seed) {
+        let Scenario { osds, pg_num, size, .. } = Scenario::draw(profile, seed);
+        assert!(
+            osds.len() >= 20 && 2 * (pg_num * size) as usize <= osds.len(),
+            "choose another seed: seed {seed} has {} OSDs for {pg_num} PGs of size {size}",
+            osds.len()
+        );
+        let report = run(seed, profile).unwrap_or_else(|failure| panic!("{failure}"));
+        assert!(report.faults.contains_key(&Fault::TwoRooms), "choose another seed: seed {seed} has no partition");
     }
 }

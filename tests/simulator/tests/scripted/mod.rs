@@ -8,6 +8,7 @@ mod monitor;
 mod peering;
 mod recovery;
 mod recovery_space;
+mod regressions;
 mod single;
 mod snapshots;
 mod space;
