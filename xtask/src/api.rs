@@ -1,4 +1,4 @@
-//! Compares the public API of the library crates with the last release's, using cargo-semver-checks.
+//! Compares the public API of the library crates with that of earlier releases, using cargo-semver-checks.
 
 use std::{
     fs,
@@ -10,11 +10,18 @@ use anyhow::{Context, Result, ensure};
 
 use crate::steps::{self, SHARED_FEATURES};
 
-/// The commit of the last release.
-const BASELINE: &str = "f6ee2f9c";
+/// A package name and a library name.
+type Library = (&'static str, &'static str);
 
-/// The libraries that the manual offers and the crates that they re-export, by package name and library name.
-const LIBRARIES: [(&str, &str); 15] = [
+/// The commit of each release, oldest first, and the libraries that it added.
+const RELEASES: [(&str, &[Library]); 2] = [
+    ("f6ee2f9c", &LIBRARIES_OF_RELEASE_3),
+    // The mirroring functions of `ika-block-transfer` return its types.
+    ("60413d40", &[("ika-mirror-state", "mirror_state")]),
+];
+
+/// The libraries that the manual offers and the crates that they re-export.
+const LIBRARIES_OF_RELEASE_3: [Library; 15] = [
     ("ika-auth", "auth"),
     ("ika-block", "block"),
     ("ika-block-transfer", "block_transfer"),
@@ -35,24 +42,30 @@ const LIBRARIES: [(&str, &str); 15] = [
 /// The enums of the MDS's protocol and store. `ika-fs` does not re-export them, and each release may add variants.
 const MDS_INTERNALS: [&str; 4] = ["ClientMessage", "Key", "Operation", "ServerMessage"];
 
-/// Fails if a program that compiles with the last release may not compile with this checkout.
+/// Fails if a program that compiles with one of the releases may not compile with this checkout.
 pub(crate) fn check(root: &Path) -> Result<()> {
-    let baseline = provide_baseline(root)?;
-    hide_enums(&description(&baseline, "ika-mds-state"), &MDS_INTERNALS)?;
     let current = steps::target_folder()?.join("api/current");
-    describe(root, steps::cargo_command().current_dir(root), &current)?;
+    let all: Vec<Library> = RELEASES.iter().flat_map(|(_, added)| added.iter().copied()).collect();
+    describe(root, steps::cargo_command().current_dir(root), &all, &current)?;
+    let mut libraries = Vec::new();
     let mut failed = Vec::new();
-    for (package, _) in LIBRARIES {
-        let mut command = steps::cargo_command();
-        command.args(["semver-checks", "--release-type=minor"]);
-        command.arg("--baseline-rustdoc").arg(description(&baseline, package));
-        command.arg("--current-rustdoc").arg(description(&current, package));
-        if let Err(error) = steps::run(&format!("cargo semver-checks {package}"), &mut command) {
-            eprintln!("dev: {error:#}");
-            failed.push(package);
+    for (commit, added) in RELEASES {
+        libraries.extend_from_slice(added);
+        let baseline = provide_baseline(root, commit, &libraries)?;
+        hide_enums(&description(&baseline, "ika-mds-state"), &MDS_INTERNALS)?;
+        for (package, _) in &libraries {
+            let mut command = steps::cargo_command();
+            command.args(["semver-checks", "--release-type=minor"]);
+            command.arg("--baseline-rustdoc").arg(description(&baseline, package));
+            command.arg("--current-rustdoc").arg(description(&current, package));
+            let comparison = format!("{package} against {commit}");
+            if let Err(error) = steps::run(&format!("cargo semver-checks {comparison}"), &mut command) {
+                eprintln!("dev: {error:#}");
+                failed.push(comparison);
+            }
         }
     }
-    ensure!(failed.is_empty(), "the API check against {BASELINE} failed for {}", failed.join(", "));
+    ensure!(failed.is_empty(), "the API check failed for {}", failed.join(", "));
     Ok(())
 }
 
@@ -72,34 +85,30 @@ fn hide_enums(path: &Path, names: &[&str]) -> Result<()> {
     fs::write(path, description.to_string()).with_context(|| format!("write {}", path.display()))
 }
 
-/// Describes the baseline's libraries, once for each toolchain. Returns the directory of the descriptions.
-fn provide_baseline(root: &Path) -> Result<PathBuf> {
+/// Describes the libraries of a release, once for each toolchain. Returns the directory of the descriptions.
+fn provide_baseline(root: &Path, commit: &str, libraries: &[Library]) -> Result<PathBuf> {
     let rustdoc = steps::output_of(root, "rustdoc", &["--version"])?;
     let version = rustdoc.split(' ').nth(1).context("rustdoc printed no version")?;
-    let directory = steps::target_folder()?.join(format!("api/{BASELINE}-{version}"));
-    if LIBRARIES.iter().all(|(package, _)| description(&directory, package).exists()) {
+    let directory = steps::target_folder()?.join(format!("api/{commit}-{version}"));
+    if libraries.iter().all(|(package, _)| description(&directory, package).exists()) {
         return Ok(directory);
     }
-    let tree = tempfile::tempdir().context("create a temporary directory")?;
-    let mut unpack = Command::new("bash");
-    unpack.args(["-o", "pipefail", "-c", r#"git archive "$0" | tar --extract --touch --directory "$1""#, BASELINE]);
-    steps::run(&format!("git archive {BASELINE}"), unpack.arg(tree.path()).current_dir(root))
-        .context("the API check needs the repository's history; in a shallow clone, run `git fetch --unshallow`")?;
+    let tree = steps::unpack_commit(root, commit)?;
     let mut cargo = steps::cargo_command();
-    // The wrapper's name is part of the output's names, so the two trees share only their dependencies.
+    // The wrapper's name is part of the output's names, so a release shares only dependencies with the checkout.
     cargo.env("RUSTC_WORKSPACE_WRAPPER", "env").current_dir(tree.path());
     cargo.args(["--config=profile.dev.debug=false", r#"--config=profile.dev.package."*".codegen-units=1"#]);
-    describe(root, &mut cargo, &directory).map(|()| directory)
+    describe(root, &mut cargo, libraries, &directory).map(|()| directory)
 }
 
 /// Writes rustdoc's JSON description of each library into `directory`.
-fn describe(root: &Path, cargo: &mut Command, directory: &Path) -> Result<()> {
+fn describe(root: &Path, cargo: &mut Command, libraries: &[Library], directory: &Path) -> Result<()> {
     let target = steps::target_folder()?;
     cargo.args(["doc", "--locked", "--no-deps", "--lib", SHARED_FEATURES]);
-    cargo.args(LIBRARIES.map(|(package, _)| format!("--package={package}")));
+    cargo.args(libraries.iter().map(|(package, _)| format!("--package={package}")));
     steps::run("cargo doc", cargo.env("RUSTDOC", root.join("xtask/rustdoc-json")).env("CARGO_TARGET_DIR", &target))?;
     fs::create_dir_all(directory).with_context(|| format!("create {}", directory.display()))?;
-    for (package, library) in LIBRARIES {
+    for (package, library) in libraries {
         let output = target.join(format!("doc/{library}.json"));
         fs::rename(&output, description(directory, package)).with_context(|| format!("move {}", output.display()))?;
     }

@@ -1,4 +1,6 @@
 //! Builds the container image. `deploy/image/assemble` writes the archive.
+//!
+//! With the same option, the image and `./dev package` contain the same `ika`.
 
 use std::{
     path::{Path, PathBuf},
@@ -15,6 +17,9 @@ pub(crate) struct Image {
     /// Package the development builds instead of building a release
     #[arg(long)]
     plain: bool,
+    /// Package the profile-guided build of the last `./dev release`
+    #[arg(long, conflicts_with = "plain")]
+    pgo: bool,
     /// Package this program, which is already built, and build nothing; can be repeated
     #[arg(long, value_name = "FILE", requires = "plain")]
     program: Vec<PathBuf>,
@@ -29,10 +34,14 @@ pub(crate) struct Image {
 pub(crate) fn build(root: &Path, image: Image) -> Result<()> {
     let (target, mut programs) = (steps::target_folder()?, image.program);
     if programs.is_empty() {
-        if image.plain {
+        let ika = if image.plain {
             steps::cargo(root, &["build", "--locked", steps::SHARED_FEATURES, "--package=ika"])?;
-        }
-        let ika = if image.plain { target.join("debug/ika") } else { release::ship(root)? };
+            target.join("debug/ika")
+        } else if image.pgo {
+            release::last_shipped()?
+        } else {
+            release::build_without_pgo(root)?
+        };
         programs = vec![ika, operator::build(root, !image.plain)?];
     }
     let output = image.output.unwrap_or_else(|| target.join("ika-image.tar"));

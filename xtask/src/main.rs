@@ -7,6 +7,8 @@ mod api;
 mod bench;
 mod dashboard;
 mod image;
+mod linters;
+mod nightly;
 mod operator;
 mod perl;
 mod python;
@@ -38,7 +40,7 @@ enum Word {
     Tidy,
     /// Check formatting, the house rules and lints
     Check {
-        /// Compare the libraries' public API with the last release's instead
+        /// Compare the libraries' public API with that of releases 3 and 4 instead
         #[arg(long)]
         api: bool,
     },
@@ -59,11 +61,13 @@ enum Word {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Run the checks that take hours; resumes the previous run of the same revision
+    Nightly(nightly::Options),
     /// Run simulated clusters; resumes the previous run, with failed seeds first
     Sim(simulator::Sitting),
     /// Print the trace of one seed: every event, or those of one PG or object
     Replay(simulator::Replay),
-    /// Build `ika` with PGO and BOLT and test it as real processes; takes an hour on two cores
+    /// Build `ika` with PGO and test it as real processes; takes an hour on two cores
     Release,
     /// Build the container image as an OCI archive, without a container engine
     Image(image::Image),
@@ -101,6 +105,7 @@ fn run(word: Word, root: &Path) -> Result<()> {
             dashboard::build(root, dashboard::Difference::Refused)?;
             python::check(root)?;
             perl::check(root)?;
+            linters::check(root)?;
             operator::check(root)?;
             let clippy = ["clippy", "--workspace", "--all-targets", "--locked", "--keep-going"];
             steps::cargo(root, &[&clippy[..], &["--", "-D", "warnings"]].concat())
@@ -114,6 +119,7 @@ fn run(word: Word, root: &Path) -> Result<()> {
             let tier = if long { test_run::Tier::Long } else { test_run::Tier::Default };
             test_run::run(root, tier, &arguments, None)
         }
+        Word::Nightly(options) => nightly::run(root, &options),
         Word::Sim(sitting) => simulator::sit(root, &sitting),
         Word::Replay(replay) => simulator::replay(root, &replay),
         Word::Release => {

@@ -1,10 +1,7 @@
-//! The programs as they are shipped: compiled a second time, with what the first ones were seen to do, rearranged, and tested.
+//! The release builds of `ika`: the default one, and the one with profile-guided optimization (PGO).
 //!
-//! A small write runs once through the code of a whole cluster, and no function has more than a few per cent of it. So the
-//! processor waits for instructions more than for anything else, and a fifth of its time is won by laying out side by side
-//! what runs one after the other (docs/internals/tuning.md#pgo).
-
-mod rearrange;
+//! A small write runs once through the code of a whole cluster, so the CPU mostly waits for instructions. PGO puts code
+//! that runs in sequence side by side (docs/internals/tuning.md#pgo).
 
 use std::{
     env, fs,
@@ -27,9 +24,6 @@ const WORK: [&[&str]; 4] = [
 ];
 /// How the file of a profile ends.
 const PROFILE_EXTENSION: &str = "profdata";
-/// How functions are named, in programs and profiles. The older way puts dots between modules, and BOLT takes whatever has `.warm` or
-/// `.cold` in its name for a part of another function.
-const MANGLING: &str = "v0";
 
 /// Which profile the programs are compiled with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +42,21 @@ struct Toolchain {
     host: String,
 }
 
-/// Builds `ika` anew and runs the tests of real processes with it. Only one that has passed them is put where this says.
+/// Builds the `ika` that `./dev package` builds by default, and returns its path.
+pub(crate) fn build_without_pgo(root: &Path) -> Result<PathBuf> {
+    steps::cargo(root, &["build", "--locked", "--release", "--bins", steps::SHARED_FEATURES, "--package=ika"])?;
+    Ok(steps::target_folder()?.join("release/ika"))
+}
+
+/// The program that the last `./dev release` built and tested.
+pub(crate) fn last_shipped() -> Result<PathBuf> {
+    let program = steps::target_folder()?.join("shipped/ika");
+    ensure!(program.exists(), "{} does not exist; run `./dev release` first", program.display());
+    Ok(program)
+}
+
+/// Builds `ika` with a new profile and runs the process tests with it. Only a program that passes is put at the
+/// returned path.
 pub(crate) fn ship(root: &Path) -> Result<PathBuf> {
     let built = build(root, Profile::Renewed)?.join("ika");
     test_run::run_with_program(root, &built)?;
@@ -63,11 +71,9 @@ pub(crate) fn ship(root: &Path) -> Result<PathBuf> {
 /// Builds `ika` and `ika-bench`; gives back the folder in which they are.
 pub(crate) fn build(root: &Path, wanted: Profile) -> Result<PathBuf> {
     let toolchain = Toolchain::at_hand(root)?;
-    // Nobody has seen what comes of it for other processors.
-    let tools = toolchain.host.starts_with("x86_64-").then(rearrange::Tools::find).transpose()?;
     let target = steps::target_folder()?;
     let compiled = target.join(&toolchain.host).join("release");
-    let profiles = target.join(format!("profiles-{}-{MANGLING}", toolchain.release));
+    let profiles = target.join(format!("profiles-{}", toolchain.release));
     fs::create_dir_all(&profiles).with_context(|| format!("make {}", profiles.display()))?;
     let kept = kept_profile(&profiles)?;
     let profile = match kept.filter(|_| wanted == Profile::Kept) {
@@ -76,14 +82,8 @@ pub(crate) fn build(root: &Path, wanted: Profile) -> Result<PathBuf> {
     };
     let profile = format!("-Cprofile-use={}", profile.display());
     // Functions that changed since are compiled without a profile; each one would be a warning.
-    let mut flags = vec![&profile, "-Cllvm-args=-no-pgo-warn-mismatch"];
-    // Code can be moved only if it is known what points to it.
-    flags.extend(tools.as_ref().map(|_| "-Clink-arg=-Wl,--emit-relocs"));
-    compile(root, &toolchain, &flags)?;
-    let Some(tools) = tools else { return Ok(compiled) };
-    let rearranged = target.join("rearranged");
-    tools.rearrange(&compiled, &rearranged)?;
-    Ok(rearranged)
+    compile(root, &toolchain, &[&profile, "-Cllvm-args=-no-pgo-warn-mismatch"])?;
+    Ok(compiled)
 }
 
 impl Toolchain {
@@ -138,8 +138,7 @@ fn watch(root: &Path, toolchain: &Toolchain, programs: &Path, profiles: &Path) -
 /// target, since the flags are for the programs and not for what only runs while they are compiled.
 fn compile(root: &Path, toolchain: &Toolchain, flags: &[&str]) -> Result<()> {
     ensure!(env::var_os("RUSTFLAGS").is_none(), "RUSTFLAGS is set and would replace the flags of a release; unset it");
-    let mangling = format!("-Csymbol-mangling-version={MANGLING}");
-    let flags = format!("target.'cfg(all())'.rustflags={:?}", [flags, &[&mangling]].concat());
+    let flags = format!("target.'cfg(all())'.rustflags={flags:?}");
     let programs = ["--bin", "ika", "--bin", "ika-bench"];
     let build = ["--config", &flags, "build", "--release", "--locked", "--target", &toolchain.host];
     steps::cargo(root, &[&build[..], &programs].concat())

@@ -5,7 +5,10 @@
 //!
 //! The simulations of the services are tests of their crates, which `--world` runs with the chosen seeds.
 
-use std::{path::Path, process::Command};
+use std::{
+    path::Path,
+    process::{Command, Stdio},
+};
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
@@ -45,8 +48,13 @@ impl World {
             Self::Fs => ["--package=ika-fs", "--test=fs"],
         };
         let test =
-            ["test", "--locked", steps::SHARED_FEATURES, package, target, "--", "--nocapture", "--test-threads=1"];
-        steps::cargo_with(root, &[&test[..], filters].concat(), variables)
+            |option| [&["test", "--locked", steps::SHARED_FEATURES, package, target, "--", option], filters].concat();
+        // Cargo succeeds if the filters match nothing.
+        let listed = steps::cargo_command().args(test("--list")).current_dir(root).stderr(Stdio::inherit()).output();
+        let listed = listed.context("start cargo")?;
+        ensure!(listed.status.success(), "the tests of {package} did not build");
+        ensure!(String::from_utf8_lossy(&listed.stdout).contains(": test"), "no test of {package} matches {filters:?}");
+        steps::cargo_with(root, &[test("--nocapture"), vec!["--test-threads=1"]].concat(), variables)
     }
 }
 
@@ -185,13 +193,8 @@ fn run(root: &Path, build: Build, word: &str, words: &[String]) -> Result<()> {
     Ok(())
 }
 
-/// The revision that figures belong to; a changed checkout is another one.
+/// The revision for which the simulator saves its progress.
 fn revision(root: &Path) -> Result<String> {
-    let git = |arguments: &[&str]| -> Result<String> {
-        let output = Command::new("git").args(arguments).current_dir(root).output().context("ask git")?;
-        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
-    };
-    let head = git(&["rev-parse", "--short=12", "HEAD"])?;
-    let changed = !git(&["status", "--porcelain", "--untracked-files=no"])?.is_empty();
-    Ok(if changed { format!("{head}-changed") } else { head })
+    // A source archive has no history.
+    if root.join(".git").exists() { steps::revision(root) } else { Ok("unknown".to_owned()) }
 }

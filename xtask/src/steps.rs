@@ -3,12 +3,14 @@
 use std::{
     env,
     ffi::OsStr,
+    hash::{DefaultHasher, Hash, Hasher},
     path::{Path, PathBuf},
     process::{Command, Stdio},
     time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, ensure};
+use tempfile::TempDir;
 
 /// Selects the package that gives any build the dependency features of the whole workspace.
 pub(crate) const SHARED_FEATURES: &str = "--package=ika-features";
@@ -54,6 +56,40 @@ pub(crate) fn target_folder() -> Result<PathBuf> {
     let own = env::current_exe().context("find the target folder")?;
     let target = own.ancestors().nth(2).context("a program lies in the target folder's folder of a profile")?;
     Ok(target.to_owned())
+}
+
+/// The directory for tools that all checkouts share. `./dev` makes the same choice.
+pub(crate) fn cache_directory() -> Result<PathBuf> {
+    let path = |variable| env::var_os(variable).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let users_cache = path("XDG_CACHE_HOME").or_else(|| Some(path("HOME")?.join(".cache")));
+    let cache = path("IKA_CACHE").or_else(|| Some(users_cache?.join("ika")));
+    cache.context("no cache directory: expected IKA_CACHE, XDG_CACHE_HOME or HOME to be set")
+}
+
+/// The commit of the checkout, followed by a digest of its changed and untracked files if it has any.
+pub(crate) fn revision(root: &Path) -> Result<String> {
+    const CHANGES: &str = "git diff --no-ext-diff --binary HEAD && git ls-files --others --exclude-standard -z |
+        xargs --null --no-run-if-empty sha256sum --";
+    let commit = output_of(root, "git", &["rev-parse", "--short=12", "HEAD"])?.trim().to_owned();
+    let changes = Command::new("bash").args(["-o", "pipefail", "-c", CHANGES]).current_dir(root).output();
+    let changes = changes.context("start bash")?;
+    ensure!(changes.status.success(), "cannot list the changed files: {}", String::from_utf8_lossy(&changes.stderr));
+    if changes.stdout.is_empty() {
+        return Ok(commit);
+    }
+    let mut hasher = DefaultHasher::new();
+    changes.stdout.hash(&mut hasher);
+    Ok(format!("{commit}-changed-{:016x}", hasher.finish()))
+}
+
+/// Writes the files of a commit into a temporary directory, with the current time as their modification time.
+pub(crate) fn unpack_commit(root: &Path, commit: &str) -> Result<TempDir> {
+    let tree = tempfile::tempdir().context("create a temporary directory")?;
+    let mut unpack = Command::new("bash");
+    unpack.args(["-o", "pipefail", "-c", r#"git archive "$0" | tar --extract --touch --directory "$1""#, commit]);
+    run(&format!("git archive {commit}"), unpack.arg(tree.path()).current_dir(root))
+        .context("this needs the repository's history; in a shallow clone, run `git fetch --unshallow`")?;
+    Ok(tree)
 }
 
 /// The cargo that runs this tool, or the one on the path.

@@ -11,7 +11,7 @@ use super::{
 const ARCHITECTURE_LINES_MAX: usize = 400;
 
 /// Files at the root. Whatever else lies there was left by somebody's measurement, and would be committed with the next change.
-const TOP_FILES: [&str; 13] = [
+const TOP_FILES: [&str; 14] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
@@ -21,6 +21,7 @@ const TOP_FILES: [&str; 13] = [
     "README.md",
     "SECURITY.md",
     "clippy.toml",
+    "deny.toml",
     "dev",
     "ruff.toml",
     "rust-toolchain.toml",

@@ -1,0 +1,295 @@
+//! `./dev nightly`: runs the checks that take hours, each as a call of `./dev`, and records their outcomes.
+//!
+//! `catalog` has the steps, and `record` decides which are left. This module keeps the record and one log per step in
+//! `target/nightly/`. The record is replaced atomically before and after each step, so a crash loses only that step.
+
+mod catalog;
+mod record;
+
+use std::{
+    fs::{self, File, TryLockError},
+    io::{BufRead, BufReader, ErrorKind, Write, pipe},
+    path::{Path, PathBuf},
+    process::{Command, ExitStatus},
+    thread,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use anyhow::{Context, Result, ensure};
+use clap::{Args, builder::PossibleValuesParser};
+
+use crate::steps;
+use catalog::{Call, Night, STEPS, Step};
+use record::{Outcome, Record};
+
+/// These variables would narrow a step, or make it test another program.
+const NARROWING_VARIABLES: [&str; 4] = ["IKA_SEED", "IKA_SEEDS", "IKA_SITUATIONS", "IKA_PROGRAM"];
+
+#[derive(Args)]
+pub(crate) struct Options {
+    /// Run only these steps [default: all]
+    #[arg(value_name = "STEP", value_parser = PossibleValuesParser::new(STEPS.map(|step| step.name)))]
+    steps: Vec<String>,
+    /// List the steps with their outcomes and commands, and run nothing
+    #[arg(long)]
+    list: bool,
+    /// Discard the recorded outcomes of the steps first
+    #[arg(long, conflicts_with = "list")]
+    again: bool,
+}
+
+pub(crate) fn run(root: &Path, options: &Options) -> Result<()> {
+    let directory = steps::target_folder()?.join("nightly");
+    let threads = thread::available_parallelism().context("count the CPUs")?.get();
+    Runner { root, directory, tonight: tonight()?, threads }.run(options)
+}
+
+#[expect(clippy::disallowed_methods, reason = "the date selects the seeds")]
+fn tonight() -> Result<Night> {
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).context("the clock is before 1970")?;
+    Ok(Night(since_1970.as_secs() / 86_400))
+}
+
+struct Runner<'a> {
+    root: &'a Path,
+    directory: PathBuf,
+    tonight: Night,
+    threads: usize,
+}
+
+impl Runner<'_> {
+    fn run(&self, options: &Options) -> Result<()> {
+        let is_chosen = |step: &&Step| options.steps.is_empty() || options.steps.iter().any(|name| name == step.name);
+        let chosen: Vec<&Step> = STEPS.iter().filter(is_chosen).collect();
+        if options.list {
+            self.print_list(&self.load()?, &chosen);
+            return Ok(());
+        }
+        let lock = self.lock()?;
+        let mut record = self.load()?;
+        if options.again {
+            chosen.iter().for_each(|step| record.forget(step));
+        }
+        for step in &chosen {
+            if let Some(night) = record.plan(step, self.tonight) {
+                self.run_step(&mut record, step, night, &lock)?;
+            }
+        }
+        self.print_summary(&record, &chosen);
+        let left: Vec<&str> =
+            chosen.iter().filter(|step| record.plan(step, self.tonight).is_some()).map(|step| step.name).collect();
+        ensure!(left.is_empty(), "these steps did not pass: {}", left.join(", "));
+        Ok(())
+    }
+
+    fn run_step(&self, record: &mut Record, step: &Step, night: Night, lock: &File) -> Result<()> {
+        record.start(step, night);
+        self.save(record)?;
+        let call = step.call(night, self.threads);
+        eprintln!("dev: nightly step {}: {call}", step.name);
+        let begun = steps::now();
+        let status = self.call_with_log(&call, &self.log_path(step), lock)?;
+        let revision = steps::revision(self.root)?;
+        ensure!(
+            revision == record.revision(),
+            "the checkout changed from {} to {revision} during the step {}, so its outcome is not recorded",
+            record.revision(),
+            step.name
+        );
+        let outcome = match status.code() {
+            Some(0) => Outcome::Passed,
+            Some(_) => Outcome::Failed,
+            None => Outcome::Interrupted,
+        };
+        record.finish(step, outcome, begun.elapsed().as_secs());
+        self.save(record)
+    }
+
+    /// Runs `./dev`, and copies its output to the log and to standard output.
+    fn call_with_log(&self, call: &Call, path: &Path, lock: &File) -> Result<ExitStatus> {
+        let mut log = File::create(path).with_context(|| format!("create {}", path.display()))?;
+        let mut write = |line: &str| writeln!(log, "{line}").with_context(|| format!("write {}", path.display()));
+        write(&call.to_string())?;
+        let (reader, writer) = pipe().context("create a pipe")?;
+        let mut command = steps::builder_command(self.root.join("dev"));
+        set_environment(command.args(&call.arguments).current_dir(self.root), call);
+        // A step that outlives this process keeps the lock, so the next run does not start beside it.
+        command.stdin(lock.try_clone().context("share the lock")?);
+        command.stdout(writer.try_clone().context("share a pipe")?).stderr(writer);
+        let mut child = command.spawn().context("start ./dev")?;
+        // The command holds the pipe's write ends, so the reader would never see the end of the output.
+        drop(command);
+        for line in BufReader::new(reader).split(b'\n') {
+            let line = line.context("read the output of ./dev")?;
+            let line = String::from_utf8_lossy(&line);
+            println!("{line}");
+            write(&line)?;
+        }
+        child.wait().context("wait for ./dev")
+    }
+
+    fn print_list(&self, record: &Record, chosen: &[&Step]) {
+        for step in chosen {
+            let night = record.plan(step, self.tonight).unwrap_or(self.tonight);
+            let last = record.attempt(step).filter(|last| last.night == night || !step.has_fresh_seeds());
+            let outcome = last.map_or("not run", |last| last.outcome.name());
+            println!("{:15} {outcome:11} {}", step.name, step.call(night, self.threads));
+        }
+    }
+
+    fn print_summary(&self, record: &Record, chosen: &[&Step]) {
+        println!("\nNightly steps at revision {}:", record.revision());
+        for step in chosen {
+            let last = record.attempt(step).expect("every chosen step has run");
+            println!("{:15} {:11} {:4} min", step.name, last.outcome.name(), last.seconds.div_ceil(60));
+            if last.outcome != Outcome::Passed {
+                println!("    command: {}", step.call(last.night, self.threads));
+                println!("    log:     {}", self.log_path(step).display());
+            }
+        }
+    }
+
+    fn log_path(&self, step: &Step) -> PathBuf {
+        self.directory.join(format!("{}.log", step.name))
+    }
+
+    fn lock(&self) -> Result<File> {
+        fs::create_dir_all(&self.directory).with_context(|| format!("create {}", self.directory.display()))?;
+        let path = self.directory.join("lock");
+        let file = File::options().read(true).append(true).create(true).open(&path);
+        let file = file.with_context(|| format!("open {}", path.display()))?;
+        let locked = match file.try_lock() {
+            Ok(()) => Ok(()),
+            Err(TryLockError::Error(error)) => Err(error),
+            Err(TryLockError::WouldBlock) => {
+                eprintln!("dev: waiting for another nightly run, or a step of one, to release {}", path.display());
+                file.lock()
+            }
+        };
+        locked.map(|()| file).with_context(|| format!("lock {}", path.display()))
+    }
+
+    fn load(&self) -> Result<Record> {
+        let revision = steps::revision(self.root)?;
+        let path = self.directory.join("record");
+        match fs::read_to_string(&path) {
+            Ok(text) => {
+                Record::decode(&text, &revision).with_context(|| format!("remove the damaged {}", path.display()))
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Record::new(&revision)),
+            Err(error) => Err(error).with_context(|| format!("read {}", path.display())),
+        }
+    }
+
+    fn save(&self, record: &Record) -> Result<()> {
+        let path = self.directory.join("record");
+        let part = path.with_extension("part");
+        let replace = || {
+            let mut file = File::create(&part)?;
+            file.write_all(record.encode().as_bytes())?;
+            file.sync_all()?;
+            fs::rename(&part, &path)
+        };
+        replace().with_context(|| format!("write {}", path.display()))
+    }
+}
+
+fn set_environment(command: &mut Command, call: &Call) {
+    for variable in NARROWING_VARIABLES {
+        command.env_remove(variable);
+    }
+    command.envs(call.seeds.as_ref().map(|seeds| ("IKA_SEEDS", seeds)));
+    // A test that cannot run on this machine then fails, so its step does not pass.
+    command.env("CI", "true");
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use tempfile::TempDir;
+
+    use super::*;
+
+    /// Notes its last argument, and then runs the script of that name if there is one.
+    const DEV: &str = r#"#!/usr/bin/env bash
+echo "${!#} CI=$CI" >>target/calls
+[[ ! -f target/${!#} ]] || . "target/${!#}"
+"#;
+
+    /// A repository with that `./dev`.
+    struct Checkout(TempDir);
+
+    impl Checkout {
+        fn new() -> Self {
+            let checkout = Self(tempfile::tempdir().unwrap());
+            fs::create_dir(checkout.0.path().join("target")).unwrap();
+            checkout.write(".gitignore", "/target\n");
+            checkout.write("dev", DEV);
+            fs::set_permissions(checkout.0.path().join("dev"), fs::Permissions::from_mode(0o755)).unwrap();
+            let commit = "export GIT_CONFIG_GLOBAL=/dev/null; git init -q && git add . &&
+                git -c user.name=test -c user.email=test@example.org commit -qm first";
+            steps::output_of(checkout.0.path(), "sh", &["-c", commit]).unwrap();
+            checkout
+        }
+
+        fn write(&self, path: &str, text: &str) {
+            fs::write(self.0.path().join(path), text).unwrap();
+        }
+
+        fn read(&self, path: &str) -> String {
+            fs::read_to_string(self.0.path().join(path)).unwrap()
+        }
+
+        /// Runs three steps. Returns the error, if any, and the services of the steps that ran.
+        fn run(&self) -> (String, String) {
+            self.write("target/calls", "");
+            let root = self.0.path();
+            let runner = Runner { root, directory: root.join("target/nightly"), tonight: Night(7), threads: 1 };
+            let steps = ["planted-block", "planted-index", "planted-fs"].map(str::to_owned).to_vec();
+            let error = runner.run(&Options { steps, list: false, again: false }).err();
+            let calls = self.read("target/calls").replace(" CI=true\n", " ");
+            (error.map(|error| error.to_string()).unwrap_or_default(), calls.trim_end().to_owned())
+        }
+    }
+
+    #[test]
+    fn a_run_continues_after_a_failure_and_the_next_repeats_only_what_did_not_pass() {
+        let checkout = Checkout::new();
+        checkout.write("target/block", "echo seed 5 fails >&2; exit 1");
+        checkout.write("target/index", "kill -KILL $$");
+        checkout.write("target/fs", "cp target/nightly/record target/record-during-fs");
+        let error = "these steps did not pass: planted-block, planted-index";
+        assert_eq!(checkout.run(), (error.into(), "block index fs".into()));
+        let log = checkout.read("target/nightly/planted-block.log");
+        assert_eq!(log, "./dev sim --planted --world block\nseed 5 fails\n");
+        let record = checkout.read("target/record-during-fs");
+        for line in ["planted-block failed", "planted-index interrupted", "planted-fs interrupted"] {
+            assert!(record.contains(line), "{record}");
+        }
+
+        checkout.write("target/block", "");
+        checkout.write("target/index", "");
+        assert_eq!(checkout.run(), (String::new(), "block index".into()));
+        assert_eq!(checkout.run(), (String::new(), String::new()));
+    }
+
+    #[test]
+    fn every_edit_is_another_revision() {
+        let checkout = Checkout::new();
+        checkout.run();
+        for (path, text) in [("new", "1"), ("new", "2"), (".gitignore", "target\n"), (".gitignore", "target/\n")] {
+            checkout.write(path, text);
+            assert_eq!(checkout.run(), (String::new(), "block index fs".into()), "{path}: {text}");
+        }
+    }
+
+    #[test]
+    fn a_step_during_which_the_checkout_changes_does_not_pass() {
+        let checkout = Checkout::new();
+        checkout.write("target/index", "touch new");
+        let (error, calls) = checkout.run();
+        assert!(error.starts_with("the checkout changed") && calls == "block index", "{error}: {calls}");
+        assert!(checkout.read("target/nightly/record").contains("planted-index interrupted"));
+    }
+}
