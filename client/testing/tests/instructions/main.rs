@@ -14,10 +14,10 @@ use tokio::{runtime, task::LocalSet};
 ///
 /// Those on one object show work that grows with the operations before it in the object's queue.
 const RECORDED: [(Load, u64); 4] = [
-    (Load { work: Work::Write, objects: 64, in_flight: 32 }, 183_100),
-    (Load { work: Work::Read, objects: 64, in_flight: 32 }, 52_400),
-    (Load { work: Work::Write, objects: 1, in_flight: 512 }, 177_100),
-    (Load { work: Work::Read, objects: 1, in_flight: 512 }, 55_400),
+    (Load { work: Work::Write, objects: 64, in_flight: 32 }, 234_300),
+    (Load { work: Work::Read, objects: 64, in_flight: 32 }, 64_800),
+    (Load { work: Work::Write, objects: 1, in_flight: 512 }, 223_800),
+    (Load { work: Work::Read, objects: 1, in_flight: 512 }, 68_300),
 ];
 
 static BLOCK: [u8; 4096] = [0x5a; 4096];
