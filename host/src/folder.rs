@@ -1,7 +1,7 @@
 //! The cluster directory: its layout, its lock, and the file `ika.toml`.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     fs::{self, File, OpenOptions},
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -105,6 +105,17 @@ struct LocalTable {
     /// The OSDs of a server that have a directory of their own, with the path at which it was last seen.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     directories: BTreeMap<Uuid, PathBuf>,
+    /// Which of `directories` may be used. Older programs do not record it; then all may be used.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    attached: Option<Attached>,
+}
+
+/// The directories that the last `ika server` was given. A copy of the cluster directory has another path, so it does not
+/// inherit them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Attached {
+    to: PathBuf,
+    osds: BTreeSet<Uuid>,
 }
 
 impl LocalTable {
@@ -123,6 +134,7 @@ impl LocalTable {
             osd,
             volumes,
             directories: BTreeMap::new(),
+            attached: None,
         }
     }
 }
@@ -307,6 +319,30 @@ impl Folder {
     /// The further directories of a server, by the UUID of their OSD.
     pub(crate) fn directories(&self) -> &BTreeMap<Uuid, PathBuf> {
         &self.file.local.directories
+    }
+
+    /// Those of [`Self::directories`] that this cluster directory may read and write.
+    pub(crate) fn attached_directories(&self) -> impl Iterator<Item = (&Uuid, &PathBuf)> {
+        let attached = self.file.local.attached.as_ref();
+        let is_attached =
+            move |osd: &Uuid| attached.is_none_or(|attached| attached.to == self.path && attached.osds.contains(osd));
+        self.directories().iter().filter(move |(osd, _)| is_attached(osd))
+    }
+
+    /// The directory of an OSD, if it has one that must not be used.
+    pub(crate) fn detached_directory(&self, osd: OsdId) -> Option<&PathBuf> {
+        let uuid = &self.added_osd(osd)?.uuid;
+        self.directories().get(uuid).filter(|_| !self.attached_directories().any(|(attached, _)| attached == uuid))
+    }
+
+    /// Allows the directories of exactly these OSDs to be used.
+    pub(crate) fn attach_directories(&mut self, osds: BTreeSet<Uuid>) -> Result<()> {
+        let attached = Some(Attached { to: self.path.clone(), osds });
+        if self.directories().is_empty() || self.file.local.attached == attached {
+            return Ok(());
+        }
+        self.file.local.attached = attached;
+        write_file(&self.path, &self.file)
     }
 
     /// Records the directory of an OSD, and the OSD itself if it is new.

@@ -25,6 +25,7 @@ mod devices;
 mod disks;
 mod erasure;
 mod folder;
+mod history;
 pub mod hosts;
 mod join;
 mod launch;

@@ -75,6 +75,9 @@ pub(crate) async fn locate_all(folder: &Folder, survey: &mut Survey, given: &[Pa
 }
 
 pub(crate) async fn locate(folder: &Folder, survey: &mut Survey, given: &[PathBuf], osd: OsdId) -> Location {
+    if let Some(directory) = folder.detached_directory(osd) {
+        return Location::Missing(format!("its directory {} was not given to `ika server`", directory.display()));
+    }
     let block = folder.block_path(osd);
     let Some(AddedOsd { uuid, medium: Medium::Device(recorded), .. }) = folder.added_osd(osd) else {
         let missing = |error| Location::Missing(format!("cannot access device {}: {error}", block.display()));

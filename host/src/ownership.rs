@@ -1,14 +1,31 @@
-//! Keeps root from leaving files in another user's cluster directory, which that user's daemons could not open.
+//! Refuses a cluster directory that is not the caller's to run: another user's, or a copy of one that is running.
 
 use std::{fs, os::unix::fs::MetadataExt};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use nix::unistd::Uid;
 
-use crate::{Folder, folder::random_bytes, hosts::uses_systemd};
+use crate::{Folder, RunningProcess, folder::random_bytes, hosts::uses_systemd};
 
-/// Refuses root in a directory that another user has set up. Under systemd, root hands each file over instead.
+/// Refuses a copy of a directory whose daemons still run. The copy's daemons would have the same identities and know the
+/// same monitor addresses, so they would displace the original's.
+pub(crate) fn check_not_a_copy(folder: &Folder) -> Result<()> {
+    for record in fs::read_dir(folder.path().join("run")).into_iter().flatten().flatten() {
+        if let Some(run) = RunningProcess::find_original(&record.path())? {
+            bail!(
+                "{} is a copy of {}, whose daemons are running; stop those before you use the copy",
+                folder.path().display(),
+                run.parent().unwrap_or(&run).display()
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a copy of a running directory. Also refuses root in a directory that another user has set up, whose daemons could
+/// not open root's files. Under systemd, root hands each file over instead.
 pub(crate) fn check_owner(folder: &Folder) -> Result<()> {
+    check_not_a_copy(folder)?;
     // `run` shows who starts the daemons. `ika.toml` may have been given to a user who only connects.
     let run = folder.path().join("run");
     if !Uid::effective().is_root() || uses_systemd(folder) || !run.exists() {

@@ -13,7 +13,7 @@ use crate::{
     Folder, Medium,
     added_osds::GROWING,
     folder::listen_default,
-    hosts::{HostRole, daemon_config_path, options_of, uses_systemd},
+    hosts::{BACKUPS_DIRECTORY, HostRole, daemon_config_path, options_of, uses_systemd},
 };
 
 /// The exports that the NFS servers of managed hosts serve.
@@ -239,6 +239,11 @@ pub(crate) fn standard_arguments(folder: &Folder, daemon: &Daemon) -> Vec<OsStri
     };
     if let Some((option, value)) = own_option {
         add(&mut arguments, option, value);
+    }
+    if daemon.role == Role::Mon {
+        for (_, directory) in folder.attached_directories() {
+            add(&mut arguments, "--backup-to", directory.join(BACKUPS_DIRECTORY));
+        }
     }
     arguments
 }

@@ -34,18 +34,36 @@ pub struct RunningProcess {
 }
 
 impl RunningProcess {
-    /// The process written down in this file, if it still runs.
+    /// The process written down in this file, if it still runs. A record that was copied from another directory names
+    /// no process.
     pub fn find(run_path: &Path) -> Result<Option<Self>> {
+        Ok(Self::read(run_path)?.filter(|(_, original)| original.is_none()).map(|(process, _)| process))
+    }
+
+    /// The directory from which this record was copied, if its process still runs.
+    pub(crate) fn find_original(run_path: &Path) -> Result<Option<PathBuf>> {
+        Ok(Self::read(run_path)?.and_then(|(_, original)| original))
+    }
+
+    /// A record is `PID START_TICKS DEVICE:INODE PATH`. The last two identify its directory; older programs omit
+    /// them. One of them suffices, since a directory can be renamed and some file systems have no stable inodes.
+    fn read(run_path: &Path) -> Result<Option<(Self, Option<PathBuf>)>> {
         let text = match fs::read(run_path) {
             Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error).with_context(|| format!("read {}", run_path.display())),
         };
-        let mut words = text.split_whitespace();
+        let mut words = text.trim_end_matches('\n').splitn(4, ' ');
         let (Some(pid), Some(ticks)) = (words.next(), words.next()) else { return Ok(None) };
         let (Ok(pid), Ok(start_ticks)) = (pid.parse(), ticks.parse()) else { return Ok(None) };
         let found = Self { pid, start_ticks };
-        Ok(found.is_running().then_some(found))
+        if !found.is_running() {
+            return Ok(None);
+        }
+        let Some((inode, path)) = words.next().zip(words.next()) else { return Ok(Some((found, None))) };
+        let (own_inode, own_path) =
+            identify_parent(run_path).with_context(|| format!("inspect {}", run_path.display()))?;
+        Ok(Some((found, (inode != own_inode && path != own_path).then(|| path.into()))))
     }
 
     /// Records a process that another program started. Returns false if the process has ended.
@@ -55,7 +73,8 @@ impl RunningProcess {
         let write = || {
             rename_if_exists(&spare_path(run_path), run_path)?;
             let mut file = OpenOptions::new().create(true).truncate(false).write(true).open(run_path)?;
-            let line = format!("{pid} {start_ticks}\n");
+            let (inode, path) = identify_parent(run_path)?;
+            let line = format!("{pid} {start_ticks} {inode} {path}\n");
             file.write_all(line.as_bytes()).and_then(|()| file.set_len(line.len() as u64))
         };
         write().map(|()| true).with_context(|| format!("write {}", run_path.display()))
@@ -98,6 +117,13 @@ impl RunningProcess {
             Err(error) => bail!("cannot send {signal} to process {}: {error}", self.pid),
         }
     }
+}
+
+/// The device and inode, and the canonical path, of the directory that holds a record.
+fn identify_parent(run_path: &Path) -> std::io::Result<(String, String)> {
+    let directory = run_path.with_file_name(".").canonicalize()?;
+    let metadata = fs::metadata(&directory)?;
+    Ok((format!("{}:{}", metadata.dev(), metadata.ino()), directory.display().to_string()))
 }
 
 /// Where the record `DIR/run/NAME` is kept while its daemon is stopped: `DIR/.run.NAME`.
@@ -264,6 +290,19 @@ mod tests {
         assert!(exit_cause(&log, 0).starts_with("open block: I/O error (see "));
         fs::write(&log, format!("{earlier}ERROR panic\n\n")).unwrap();
         assert!(exit_cause(&log, earlier.len() as u64).starts_with("ERROR panic (see "));
+    }
+
+    #[test]
+    fn a_record_moves_with_its_directory_but_a_copy_names_no_process() {
+        let place = tempfile::tempdir().unwrap();
+        let [original, copy, moved] = ["an original", "copy", "moved"].map(|name| place.path().join(name));
+        [&original, &copy].into_iter().try_for_each(fs::create_dir).unwrap();
+        assert!(RunningProcess::record(std::process::id().cast_signed(), &original.join("osd.0")).unwrap());
+        fs::copy(original.join("osd.0"), copy.join("osd.0")).unwrap();
+        assert_eq!(RunningProcess::find(&copy.join("osd.0")).unwrap(), None);
+        assert_eq!(RunningProcess::find_original(&copy.join("osd.0")).unwrap(), original.canonicalize().ok());
+        fs::rename(&original, &moved).unwrap();
+        assert!(RunningProcess::find(&moved.join("osd.0")).unwrap().is_some());
     }
 
     #[test]

@@ -8,6 +8,7 @@ use client::{Cluster, PasswordHash};
 use crate::{
     ErasureCode, Folder, Report,
     devices::Survey,
+    history::wait_for_boots,
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::{REPLY_TIMEOUT, command, connect},
     osds::{locate_all, report_missing, start_existing, start_new},
@@ -183,6 +184,9 @@ async fn complete(
         }
     }
     launcher.start(folder, READY_TIMEOUT, |daemon| daemon.role == Role::Mgr || joining.contains(daemon)).await;
+    if cluster.map().monitors.len() == 1 {
+        wait_for_boots(launcher, folder, cluster).await?;
+    }
     start_new(launcher, folder, cluster).await?;
     wait_for_manager(launcher, folder, cluster).await?;
     redundancy::fit_new_cluster(folder, cluster).await?;

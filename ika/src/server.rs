@@ -45,6 +45,7 @@ fn serve(arguments: &arguments::server::Server) -> Result<()> {
     (options.monitor_port, options.s3_port, options.dashboard_port) =
         (arguments.mon_port, arguments.s3_port, arguments.dashboard_port);
     (options.degraded, options.convert) = (arguments.degraded, arguments.convert);
+    options.no_create = arguments.no_create;
     current_thread()?.block_on(async {
         let mut shutdown = pin!(shutdown_signal()?);
         let server = Server::open(options).await?;

@@ -100,7 +100,8 @@ impl GenerationFence {
         if asker.kind == EntityKind::Osd && is_of_later_generation(seen, own) {
             let error = Error::closed(format!(
                 "this monitor is out of date and refuses all requests: it has epoch {own}, but {asker} has epoch {seen}; \
-                 if the monitors were rebuilt, stop this one"
+                 if the monitors were rebuilt, stop this one; if it is an older copy, stop it and the OSDs, and run \
+                 `ika mon rebuild` with --from-monitor and --from-osds"
             ));
             if blocked.is_none() {
                 tracing::error!("{}", error.message);

@@ -16,6 +16,7 @@
 //! or sent again by whoever sent it.
 
 mod admin;
+mod backups;
 mod calls;
 mod census;
 mod consensus;

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use map::{MapHistory, MonitorEntry};
+use map::{MapHistory, MonitorEntry, PublishedMap};
 use mon_state::{Rebuild, State};
 use net::{ClusterKey, Identity, control::ControlClient};
 use telemetry::clock::wall_clock_milliseconds;
@@ -62,7 +62,7 @@ pub struct Rebuilt {
     pub begins: Epoch,
     /// The number of OSDs whose maps were compared.
     pub osds: usize,
-    /// Whether the survivor is known to lack recent changes: an OSD has a newer map, or its store is damaged.
+    /// Whether the survivor is known to lack recent changes: an OSD has a newer map or another history, or its store is damaged.
     pub survivor_was_behind: bool,
 }
 
@@ -106,8 +106,10 @@ pub async fn rebuild(settings: RebuildSettings) -> Result<Rebuilt> {
         }
     }
     let (osds, newest) = (histories.len(), histories.iter().map(|history| history.newest.epoch()).max());
-    let survivor_was_behind =
-        survivor.as_ref().is_some_and(|survivor| survivor.is_damaged || newest > Some(survivor.state.epoch()));
+    let has_forked =
+        |map: &PublishedMap| histories.iter().any(|history| map.check_descends_from(&history.newest).is_err());
+    let survivor_was_behind = survivor.as_ref().is_some_and(|survivor| survivor.is_damaged)
+        || survivor_map.as_deref().is_some_and(has_forked);
     let backup = match survivor {
         Some(survivor) => Some(survivor.state),
         None => settings.backup.as_deref().map(State::from_backup).transpose()?,
@@ -153,8 +155,8 @@ fn most_advanced(folders: &[DataFolder]) -> Result<Option<Salvaged>> {
 
 fn unconfirmed(epoch: Epoch) -> Error {
     Error::invalid(format!(
-        "no OSD replied, so the monitor's map (epoch {epoch}) may be out of date, and OSDs would delete the pools that it \
-         lacks; pass stopped OSDs with --from-osds, or accept the map with --yes-i-really-mean-it"
+        "no OSD replied, so the monitor's map (epoch {epoch}) may be out of date, and OSDs refuse a map that lacks their \
+         pools; pass stopped OSDs with --from-osds, or accept the map with --yes-i-really-mean-it"
     ))
 }
 

@@ -25,6 +25,7 @@ use types::{BootNonce, ClusterId, EntityKind, EntityName, ErrorKind, MonGroup, M
 
 use crate::{
     Member, MonSettings, admin,
+    backups::{Backups, check_not_older},
     calls::Calls,
     consensus::{Alone, Consensus, RaftConsensus, RaftSettings, SharedState, open_store},
     data_folder::{DataFolder, Owner, Seat, random_uuid},
@@ -68,6 +69,7 @@ pub(crate) async fn run_on(
 ) -> Result<()> {
     settings.check()?;
     let mut folder = DataFolder::open(&settings)?;
+    check_not_older(&settings, &folder.store())?;
     let own = folder.owner().clone();
     let entity = EntityName::new(EntityKind::Mon, own.name.clone());
     let keys = KeyFile::open(&settings.data.join(KEYRING_FILE), entity.clone(), Some(settings.key.clone().into()))?;
@@ -219,6 +221,7 @@ impl Part<'_> {
             others,
             host,
             admin,
+            backups: Backups::new(&settings.backup_directories),
         };
         let found = |_| founding(own.cluster, seat, own.uuid, &own.founds, wall_clock_milliseconds());
         let ended = serve(monitor, found, consensus, shared, serving, until).await;
@@ -273,7 +276,8 @@ pub async fn run_in_memory(
     let (address, others, admin) = (SocketAddr::new(listen, 0), Vec::new(), AdminDesk::default());
     // Nothing is kept on its disk, so nobody asks how full that is.
     let host = Arc::new(ThisHost { store: PathBuf::from("/"), free: Arc::new(free_bytes) });
-    let monitor = Monitor { id: seat.id, address, identity, key, keys: None, others, host, admin };
+    let monitor =
+        Monitor { id: seat.id, address, identity, key, keys: None, others, host, admin, backups: Backups::default() };
     let found = |address| founding(cluster, seat, folder, &[Member { name, address }], wall_clock_milliseconds());
     let until = async {
         shutdown.await;
@@ -297,6 +301,7 @@ struct Monitor {
     host: Arc<dyn Host>,
     /// Where it declares what it answers its operator.
     admin: AdminDesk,
+    backups: Backups,
 }
 
 /// Everything above the consensus. `found` makes what the cluster is founded with, if this monitor does that, from where
@@ -309,13 +314,13 @@ async fn serve(
     serving: impl FnOnce(SocketAddr),
     until: impl Future<Output = Result<Ended>>,
 ) -> Result<Ended> {
-    let Monitor { id, address, identity, key, keys, others, host, admin } = monitor;
+    let Monitor { id, address, identity, key, keys, others, host, admin, backups } = monitor;
     let (name, cluster) = (identity.entity.id.clone(), identity.cluster);
     let (inquiries, heard) = mpsc::channel(INQUIRIES_MAX);
     let client = Arc::new(ControlClient::new(identity.clone(), others));
     let service = Service::new(id, Arc::clone(&consensus), Arc::clone(&shared), inquiries, client);
     let tickets = ControlClient::new(identity.clone(), Vec::new());
-    let service = service.with_keys(keys, Arc::new(tickets.for_managers()));
+    let service = service.with_keys(keys, Arc::new(tickets.for_managers())).with_backups(backups.clone());
     let (stop, stopping) = watch::channel(false);
     let stopped = async move {
         let mut stopping = stopping;
@@ -332,6 +337,7 @@ async fn serve(
     let secrets = Secrets { cluster: key.as_secret(), admin: key.admin_key(), source };
     let desk =
         tokio::spawn(Desk::new(id, founding, secrets, host, Arc::clone(&consensus), Arc::clone(&shared), heard).run());
+    let _backup_writers = backups.spawn_writers(&shared);
     let level = tokio::spawn(follow_log_level(shared, name.clone()));
     tracing::info!(
         name,

@@ -29,6 +29,7 @@ use types::{EntityKind, EntityName, Epoch, Error, ErrorKind, MonId, Release, Res
 use wire::{ControlReply, ControlRequest, MapShare};
 
 use crate::{
+    backups::Backups,
     calls::Calls,
     census::{CENSUS, Clients, take_census},
     consensus::{Consensus, SharedState, Standing, Voters},
@@ -61,6 +62,7 @@ pub(crate) struct Service {
     clients: Clients,
     next_upgrade_census: Mutex<Instant>,
     fence: GenerationFence,
+    backups: Backups,
 }
 
 /// The original sender of a request.
@@ -84,14 +86,19 @@ impl Service {
         desk: mpsc::Sender<Inquiry>,
         client: Arc<dyn Calls>,
     ) -> Self {
-        let (clients, fence) = Default::default();
+        let (clients, fence, backups) = Default::default();
         let (managers, next_upgrade_census) = (Arc::clone(&client), Mutex::new(Instant::now()));
-        Self { id, consensus, shared, desk, client, managers, keys: None, clients, next_upgrade_census, fence }
+        Self { id, consensus, shared, desk, client, managers, keys: None, clients, next_upgrade_census, fence, backups }
     }
 
     /// Adds the monitor's keyring, and a client that presents tickets to managers.
     pub fn with_keys(self, keys: Option<Arc<KeyFile>>, managers: Arc<dyn Calls>) -> Self {
         Self { keys, managers, ..self }
+    }
+
+    /// Makes the replies to commands wait until these backups have all keys.
+    pub fn with_backups(self, backups: Backups) -> Self {
+        Self { backups, ..self }
     }
 
     /// Takes a census for a command that needs one. During an upgrade, OSD beacons trigger one periodically.
@@ -333,6 +340,10 @@ impl ControlHandler for Service {
             }
             request => {
                 let reply = self.ask(Asker { entity: peer.entity, release: Some(peer.release) }, &request).await;
+                // Also after a read, which may reveal a key that another command has just stored.
+                if matches!(request, ControlRequest::Command(_)) {
+                    self.backups.flush(&self.shared).await;
+                }
                 self.relay_to_manager(&request, reply).await
             }
         }

@@ -116,13 +116,16 @@ pub struct MonSettings {
     pub entries_per_snapshot: u64,
     /// Where it declares what it answers its operator.
     pub admin: AdminDesk,
+    /// Existing directories, in each of which the monitor keeps a current backup named `monitors`.
+    pub backup_directories: Vec<PathBuf>,
 }
 
 impl MonSettings {
     /// Settings with the usual timing.
     pub fn new(cluster: ClusterId, key: ClusterKey, name: String, data: PathBuf, monitors: Vec<SocketAddr>) -> Self {
         let (timing, entries_per_snapshot) = (Timing::default(), ENTRIES_PER_SNAPSHOT);
-        Self { cluster, key, name, data, monitors, timing, entries_per_snapshot, admin: AdminDesk::default() }
+        let (admin, backup_directories) = Default::default();
+        Self { cluster, key, name, data, monitors, timing, entries_per_snapshot, admin, backup_directories }
     }
 
     /// Refuses settings that make no sense, before anything is touched.

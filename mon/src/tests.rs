@@ -24,6 +24,7 @@ use wire::{CommandAnswer, CommandId, CommandRequest, ControlReply, ControlReques
 
 use crate::{Beginning, CreateSettings, MonSettings, Timing, create, is_created, members_in_order, run, run::run_on};
 
+mod backups;
 mod old_clients;
 mod recovery;
 mod relocation;
@@ -47,6 +48,7 @@ struct Monitors {
     first: usize,
     entries_per_snapshot: u64,
     timing: Timing,
+    backup_directories: Vec<PathBuf>,
     running: BTreeMap<char, Runtime>,
 }
 
@@ -59,8 +61,9 @@ impl Monitors {
         let place = tempfile::tempdir().unwrap();
         // Some more than there are at first, for those that join later.
         let addresses = free_addresses(count + 4);
+        let (backup_directories, running) = Default::default();
         let mut monitors =
-            Self { place, addresses, first: count, entries_per_snapshot, timing, running: BTreeMap::new() };
+            Self { place, addresses, first: count, entries_per_snapshot, timing, backup_directories, running };
         for name in monitors.names() {
             monitors.begin(name);
         }
@@ -101,6 +104,7 @@ impl Monitors {
         let mut settings = MonSettings::new(cluster(), ClusterKey::new([3; 32]), name.to_string(), data, first);
         settings.entries_per_snapshot = self.entries_per_snapshot;
         settings.timing = self.timing;
+        settings.backup_directories.clone_from(&self.backup_directories);
         settings
     }
 

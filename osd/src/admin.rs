@@ -19,7 +19,10 @@ use telemetry::{
 };
 use types::{CacheCounts, ClusterId, Error, OsdUuid, PgId, Result, StoreCounts, Time};
 
-use crate::completions::{Completion, Completions, Look};
+use crate::{
+    completions::{Completion, Completions, Look},
+    monitors::ReportSequence,
+};
 
 /// How long the worker's thread may let an operator wait. It takes events in turns of milliseconds.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,7 +61,7 @@ impl Window {
 pub(crate) fn declare(
     desk: &AdminDesk,
     window: Window,
-    (visitors, store): (Visitors, Arc<dyn ObjectStore>),
+    (visitors, store, reports): (Visitors, Arc<dyn ObjectStore>, Arc<ReportSequence>),
     cluster: ClusterId,
     uuid: OsdUuid,
 ) {
@@ -115,6 +118,7 @@ pub(crate) fn declare(
     desk.declare(question, move |_| {
         let mut figures = through.look(performance)?;
         figures["connections"] = json!(visitors.counts().figures());
+        figures["reports"] = json!({ "sent": reports.sent(), "acknowledged": reports.acknowledged() });
         add_store_figures(&mut figures["store"], &store.counts());
         Ok(figures)
     });

@@ -4,7 +4,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicU32, Ordering},
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -15,7 +15,7 @@ use net::{ServiceTickets, control::ControlClient};
 use osd_state::Event;
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::{Semaphore, mpsc, watch};
-use types::Epoch;
+use types::{Epoch, ErrorKind, Result};
 use wire::{ControlReply, ControlRequest};
 
 use crate::{clock::Clock, worker::WorkerEvent};
@@ -29,15 +29,36 @@ const KEYS_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// How long to wait before subscribing again after a subscription broke.
 const SUBSCRIBE_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
+/// Numbers the statistics reports from 1, so that a caller can wait until a new one has reached the manager.
+#[derive(Debug, Default)]
+pub(crate) struct ReportSequence {
+    sent: AtomicU64,
+    acknowledged: AtomicU64,
+}
+
+impl ReportSequence {
+    /// The number of the latest report.
+    pub fn sent(&self) -> u64 {
+        self.sent.load(Ordering::Relaxed)
+    }
+
+    /// The highest number that a manager has acknowledged.
+    pub fn acknowledged(&self) -> u64 {
+        self.acknowledged.load(Ordering::Relaxed)
+    }
+}
+
 /// The OSD's side of the control plane.
 #[derive(Clone)]
 pub(crate) struct Monitors {
     pub clock: Clock,
+    pub reports: Arc<ReportSequence>,
     client: ControlClient,
     managers: ControlClient,
     questions: Arc<Semaphore>,
     events: mpsc::Sender<WorkerEvent>,
     epoch: Arc<AtomicU32>,
+    has_logged_refusal: Arc<AtomicBool>,
     map: watch::Sender<Option<Arc<PublishedMap>>>,
 }
 
@@ -46,11 +67,13 @@ impl Monitors {
         let managers = client.for_managers();
         Self {
             clock: Clock::new(client.clone()),
+            reports: Arc::default(),
             client,
             managers,
             questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
             events,
             epoch: Arc::default(),
+            has_logged_refusal: Arc::default(),
             map: watch::Sender::new(None),
         }
     }
@@ -83,7 +106,17 @@ impl Monitors {
                 tracing::debug!(%error, "cannot read the cluster time; the boot request will be repeated");
                 return;
             }
+            let is_boot = matches!(request, ControlRequest::Boot(_));
+            if is_boot && let Err(error) = this.present_map().await {
+                tracing::debug!(%error, "cannot present the newest map; the boot request will be repeated");
+                return;
+            }
             match this.client.call(request, ANSWER_DEADLINE).await {
+                Ok(ControlReply::Failed(error)) if is_boot && error.kind == ErrorKind::Internal => {
+                    if !this.has_logged_refusal.swap(true, Ordering::Relaxed) {
+                        tracing::warn!("the monitors refuse this OSD: {error}");
+                    }
+                }
                 Ok(ControlReply::Failed(error)) => tracing::debug!(%error, "monitors refused"),
                 Ok(reply) => {
                     let event = WorkerEvent::Machine(Event::MonitorsAnswered(Box::new(reply)));
@@ -94,6 +127,13 @@ impl Monitors {
             }
             drop(permit);
         });
+    }
+
+    /// Gives the leader the checksum that a boot request lacks. Its verdict comes as the reply to the boot request, and
+    /// an older leader does not know the command, so any reply will do.
+    async fn present_map(&self) -> Result<()> {
+        let Some(request) = self.map.borrow().as_deref().map(osd_state::present_map) else { return Ok(()) };
+        self.client.call(request, ANSWER_DEADLINE).await.map(drop)
     }
 
     /// Says farewell and waits until the map shows it, or the deadline has come.
@@ -110,9 +150,14 @@ impl Monitors {
     pub fn report(&self, manager: SocketAddr, request: ControlRequest) {
         let Ok(permit) = self.questions.clone().try_acquire_owned() else { return };
         let this = self.clone();
+        let is_numbered = matches!(request, ControlRequest::Statistics(_));
+        let number = if is_numbered { self.reports.sent.fetch_add(1, Ordering::Relaxed) + 1 } else { 0 };
         tokio::task::spawn_local(async move {
-            if let Err(error) = this.managers.call_at(manager, request, ANSWER_DEADLINE).await {
-                tracing::debug!(%error, %manager, "the manager did not take statistics");
+            match this.managers.call_at(manager, request, ANSWER_DEADLINE).await {
+                Ok(ControlReply::Failed(error)) | Err(error) => {
+                    tracing::debug!(%error, %manager, "the manager did not take statistics");
+                }
+                Ok(_) => _ = this.reports.acknowledged.fetch_max(number, Ordering::Relaxed),
             }
             drop(permit);
         });

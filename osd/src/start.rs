@@ -163,7 +163,7 @@ async fn serve(
     admin::declare(
         &settings.admin,
         Window::new(worker.completions.clone()),
-        (visitors, store.clone()),
+        (visitors, store.clone(), Arc::clone(&monitors.reports)),
         settings.cluster,
         uuid,
     );

@@ -15,7 +15,9 @@ use tokio::{net::TcpStream, time::timeout};
 use super::{HostState, agent::managed, prepare_daemon};
 use crate::{
     Folder,
+    join::connect_as_osd,
     launch::{Launcher, Progress, READY_TIMEOUT},
+    osds::is_in_map,
     plan::{Daemon, Role, daemons, fixed_address},
     port::check_free,
     stop::{clear_stopped, is_marked_stopped, stop_selected},
@@ -38,6 +40,7 @@ pub async fn set_address(
     }
     let listen = listen.unwrap_or(folder.topology().listen);
     check_address(&folder, listen)?;
+    check_not_a_clone(&folder, listen).await?;
     let mut monitors = if monitors.is_empty() { folder.config().monitors } else { monitors.to_vec() };
     for (_, before) in folder.monitors() {
         let own = SocketAddr::new(listen, before.port());
@@ -78,6 +81,28 @@ fn check_address(folder: &Folder, listen: IpAddr) -> Result<()> {
     }
     let mut fixed = daemons(folder).into_iter().filter_map(|daemon| fixed_address(folder, &daemon));
     fixed.try_for_each(|address| check_free(SocketAddr::new(listen, address.port())))
+}
+
+/// Refuses a new address while one of this host's OSDs runs on another machine. Without a quorum, nothing is checked.
+pub(super) async fn check_not_a_clone(folder: &Folder, listen: IpAddr) -> Result<()> {
+    if listen == folder.topology().listen {
+        return Ok(());
+    }
+    let Ok(cluster) = connect_as_osd(folder, PROBE_TIMEOUT).await else { return Ok(()) };
+    let map = cluster.map();
+    let own = folder.osds().into_iter().filter(|osd| is_in_map(folder, &map, *osd));
+    for (osd, address) in own.filter_map(|osd| Some((osd, map.osds.get(&osd)?.address?))) {
+        let is_remote = std::net::TcpListener::bind((address.ip(), 0)).is_err();
+        if is_remote && matches!(timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_))) {
+            bail!(Error::invalid(format!(
+                "this machine is a clone of host {}, whose osd.{osd} is running at {address}; to add it as a new host, \
+                 empty {} and run `ika join` with another --host",
+                folder.joined_as().unwrap_or_default(),
+                folder.path().display()
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// The monitor addresses to store in `ika.toml`: those of the map, unless they would cut this host off. Right after a

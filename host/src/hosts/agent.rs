@@ -39,6 +39,7 @@ use crate::{
     join::connect_as_osd,
     launch::Launcher,
     monitor_commands::REPLY_TIMEOUT,
+    ownership::check_not_a_copy,
     plan::{Daemon, Role, create_mon_arguments, daemons, run_arguments, service},
     ready::POLL_INTERVAL,
     stop::{clear_stopped, is_marked_stopped, stop_selected},
@@ -97,6 +98,7 @@ pub async fn run_agent(
 ) -> Result<()> {
     let folder = Folder::snapshot(data)?;
     let has_systemd = managed(&folder)?.systemd;
+    check_not_a_copy(&folder)?;
     let _lock = lock_agent(folder.path()).await?;
     let (agent, pid) = (Daemon::agent(), i32::try_from(std::process::id())?);
     RunningProcess::record(pid, &folder.run_path(&agent.name))?;

@@ -5,6 +5,8 @@
 //! DIR/backups/monitors.N     one backup of each of the last seven days; 1 is the newest
 //! DIR/backups/ika.toml       the cluster directory's file, which a rebuild needs
 //! ```
+//!
+//! In a further directory, the monitor itself keeps `monitors` current (decision 0521), and the agent writes the rest.
 
 use std::{
     fs,
@@ -17,10 +19,10 @@ use std::{
 use anyhow::{Context, Result};
 use telemetry::clock::boot_clock_now;
 
-use super::{agent::Repeating, cluster_key::monitor_config};
+use super::{agent::Repeating, cluster_key::monitor_config, server::holds_osd};
 use crate::{
     Folder,
-    folder::write_private,
+    folder::{sync_directory, write_private},
     monitor_commands::{REPLY_TIMEOUT, connect},
 };
 
@@ -28,6 +30,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const BACKUP_INTERVAL: Duration = Duration::from_secs(600);
 const DAY: Duration = Duration::from_secs(86_400);
 const DAILY_BACKUPS: u32 = 7;
+pub(crate) const BACKUPS_DIRECTORY: &str = "backups";
 const BACKUP_FILE: &str = "monitors";
 
 /// Takes a backup periodically, and soon after `ika.toml` has changed. It never returns.
@@ -43,14 +46,13 @@ pub(super) async fn back_up_monitors(data: &Path) {
             let cluster = connect(&monitor_config(&folder, monitor), REPLY_TIMEOUT).await?;
             let backup = cluster.command("mon backup", Default::default(), Vec::new()).await?.output;
             last = Some((boot_clock_now() + BACKUP_INTERVAL, text.clone()));
-            // A directory that is not mounted must not get the backup, which has all keys.
-            let mounted =
-                folder.added_osds().iter().filter(|osd| osd.id.is_some_and(|id| folder.osd_path(id).exists()));
-            let mut targets: Vec<PathBuf> =
-                mounted.filter_map(|osd| folder.directories().get(&osd.uuid).cloned()).collect();
-            targets.push(folder.path().to_owned());
             // One failed disk must neither block the agent nor keep the backup from the others.
-            let write = move || targets.iter().map(|target| store(target, &backup, &text)).fold(Ok(()), Result::and);
+            let write = move || {
+                let own = store(folder.path(), &backup, &text);
+                // A directory that is not mounted must not get the files, which have all keys.
+                let mounted = folder.attached_directories().filter(|(osd, directory)| holds_osd(directory, **osd));
+                mounted.map(|(_, directory)| complete(&provide_directory(directory)?, &text)).fold(own, Result::and)
+            };
             tokio::task::spawn_blocking(write).await?
         };
         let outcome = once.await;
@@ -58,13 +60,24 @@ pub(super) async fn back_up_monitors(data: &Path) {
     }
 }
 
-fn store(directory: &Path, backup: &[u8], cluster_file: &[u8]) -> Result<()> {
-    let backups = directory.join("backups");
+/// Creates the directory for backups in `directory`, and returns its path.
+pub(super) fn provide_directory(directory: &Path) -> Result<PathBuf> {
+    let backups = directory.join(BACKUPS_DIRECTORY);
     let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&backups);
     created.with_context(|| format!("create directory {}", backups.display()))?;
-    write_private(&backups, "ika.toml", cluster_file)?;
+    sync_directory(directory).map(|()| backups)
+}
+
+fn store(directory: &Path, backup: &[u8], cluster_file: &[u8]) -> Result<()> {
+    let backups = provide_directory(directory)?;
     write_private(&backups, BACKUP_FILE, backup)?;
-    rotate(&backups).with_context(|| format!("rotate the backups in {}", backups.display()))
+    complete(&backups, cluster_file)
+}
+
+/// Adds the cluster directory's file and the daily backups to the newest backup.
+fn complete(backups: &Path, cluster_file: &[u8]) -> Result<()> {
+    write_private(backups, "ika.toml", cluster_file)?;
+    rotate(backups).with_context(|| format!("rotate the backups in {}", backups.display()))
 }
 
 /// Keeps the newest backup as a daily one. Retention counts files, so a wrong clock drops at most one per jump.

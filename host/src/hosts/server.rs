@@ -3,16 +3,19 @@
 //! Invariants
 //! 1. A server changes nothing in a cluster directory before it holds the agent's lock.
 //! 2. A server never creates an OSD in place of one whose directory is missing, unless it starts degraded.
+//! 3. A server uses only the directories that it is given, and never starts beside the server that it is a copy of.
 
 mod conversion;
 mod directories;
 mod listeners;
+mod mounts;
 
 use std::{
     collections::BTreeSet,
     fs::{self, File},
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use anyhow::{Context, Result, bail, ensure};
@@ -21,6 +24,7 @@ use types::{ClusterId, Uuid};
 
 use super::{
     HostRole, HostState, Managed,
+    addresses::check_not_a_clone,
     agent::{apply_services, lock_agent, managed, run_duties},
     host_entity,
     keepalived::Keepalived,
@@ -31,19 +35,25 @@ use crate::{
     added_osds::{GROWING, GROWING_BYTES_MIN},
     devices::Survey,
     folder::random_bytes,
+    history::{MonitorsBehind, wait_for_boots},
     join::connect_as_osd,
     launch::{Launcher, Progress, READY_TIMEOUT},
     monitor_commands::connect,
     osds::{is_created, locate_all, report_missing, start_existing, start_new},
     ownership::check_owner,
     plan::{Daemon, daemons},
+    port::check_free,
     ready::wait_for_osds,
     shape::check_room,
     stop::{clear_stopped, stop_selected},
 };
 use directories::Directories;
+pub(super) use directories::holds_osd;
 pub(crate) use directories::link_directory;
 pub(crate) use listeners::Listeners;
+
+/// How long a monitor at the server's former address has to reply.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The options of `ika server`. `None` keeps the stored value, or selects the default for a new server.
 #[derive(Debug, Clone)]
@@ -68,13 +78,26 @@ pub struct ServerOptions {
     pub degraded: bool,
     /// Converts a cluster directory of `ika up`.
     pub convert: bool,
+    /// Fails instead of creating a new server.
+    pub no_create: bool,
 }
 
 impl ServerOptions {
     /// The default options for these directories and this executable.
     pub fn new(directories: Vec<PathBuf>, program: PathBuf) -> Self {
         let (host, listen, monitor_port, s3_port, dashboard_port, degraded, convert) = Default::default();
-        Self { directories, program, host, listen, monitor_port, s3_port, dashboard_port, degraded, convert }
+        Self {
+            directories,
+            program,
+            host,
+            listen,
+            monitor_port,
+            s3_port,
+            dashboard_port,
+            degraded,
+            convert,
+            no_create: false,
+        }
     }
 }
 
@@ -108,6 +131,8 @@ impl Server {
         let directories = Directories::inspect(&options.directories)?;
         let main = &directories.main;
         if directories.is_new {
+            ensure!(!options.no_create, "{} holds no server, and --no-create is given; is it mounted?", main.display());
+            directories.all().try_for_each(mounts::check_mounted)?;
             new_host_name(&options)?;
             Listeners::choose(None, &options)?.check_free(|_| true)?;
             directories.all().try_for_each(|path| check_room(path, GROWING_BYTES_MIN))?;
@@ -157,8 +182,10 @@ impl Server {
         let locations = locate_all(&folder, &mut Survey::new(&self.options.program), &[]).await?;
         start_existing(&mut launcher, &mut folder, &locations).await;
         report_missing(&mut launcher, &mut folder, &locations, None).await?;
-        if let Err(error) = complete_osds(&mut launcher, &mut folder).await {
-            launcher.fail("cluster", error);
+        match complete_osds(&mut launcher, &mut folder).await {
+            Err(error) if error.is::<MonitorsBehind>() => return Err(error),
+            Err(error) => launcher.fail("cluster", error),
+            Ok(()) => {}
         }
         match launcher.report.check() {
             Err(error) if is_alone && !self.options.degraded => {
@@ -173,7 +200,7 @@ impl Server {
     /// Brings `ika.toml` in line with the options, the directories and the host's addresses. No daemon runs afterwards.
     async fn prepare(&self, launcher: &mut Launcher<'_>) -> Result<Folder> {
         let options = &self.options;
-        let mut folder = Folder::open_if_made(self.directory())?.map_or_else(|| self.create(), Ok)?;
+        let mut folder = Folder::open_if_made(self.directory())?.map_or_else(|| self.create(launcher), Ok)?;
         for name in ["run", "log"] {
             fs::create_dir_all(folder.path().join(name)).with_context(|| format!("create the directory `{name}`"))?;
         }
@@ -192,6 +219,7 @@ impl Server {
         let (listeners, before) = (Listeners::choose(Some(&folder), options)?, folder.topology().listen);
         let roles = managed(&folder)?.roles;
         listeners.check_free(|role| roles.as_ref().is_none_or(|roles| roles.contains(&role)))?;
+        check_original_stopped(&folder, listeners.monitor).await?;
         if listeners.monitor.ip() != before {
             launcher.say(&format!("moving the daemons from {before} to {}", listeners.monitor.ip()));
         }
@@ -200,7 +228,12 @@ impl Server {
         Ok(folder)
     }
 
-    fn create(&self) -> Result<Folder> {
+    fn create(&self, launcher: &mut Launcher<'_>) -> Result<Folder> {
+        launcher.say(&format!(
+            "NOTE: creating a new, empty server in {}. If you expected data there, stop it and check the mounts; \
+             --no-create forbids this",
+            self.directory().display()
+        ));
         let Listeners { monitor, s3, dashboard } = Listeners::choose(None, &self.options)?;
         let topology = Topology {
             mons: 0,
@@ -303,6 +336,21 @@ fn is_only_monitor(folder: &Folder) -> bool {
     folder.monitors().next().is_some() && folder.config().monitors.len() == 1
 }
 
+/// Refuses to move a lone monitor while the cluster still replies at its former address. The OSDs have that address in
+/// their maps, and would displace the OSDs of the server that runs there.
+async fn check_original_stopped(folder: &Folder, wanted: SocketAddr) -> Result<()> {
+    let Some((_, former)) = folder.monitors().next().filter(|_| is_only_monitor(folder)) else {
+        return check_not_a_clone(folder, wanted.ip()).await;
+    };
+    if former == wanted || check_free(former).is_ok() || connect(&folder.config(), PROBE_TIMEOUT).await.is_err() {
+        return Ok(());
+    }
+    bail!(
+        "{} is a copy of the server that is running at {former}; stop that before you use the copy",
+        folder.path().display()
+    )
+}
+
 /// Returns how many were running.
 async fn stop_daemons(folder: &Folder) -> Result<usize> {
     stop_selected(folder, |name| name != Daemon::agent().name).await
@@ -316,5 +364,8 @@ async fn complete_osds(launcher: &mut Launcher<'_>, folder: &mut Folder) -> Resu
         return Ok(());
     }
     let cluster = connect_as_osd(folder, READY_TIMEOUT).await.context("connect to the monitors")?;
+    if is_only_monitor(folder) {
+        wait_for_boots(launcher, folder, &cluster).await?;
+    }
     if has_new { start_new(launcher, folder, &cluster).await } else { wait_for_osds(launcher, folder, &cluster).await }
 }

@@ -34,6 +34,9 @@ pub struct RunMon {
     /// Move the monitor to this address, which it keeps for later starts [default: its last address]
     #[arg(long, value_name = "IP:PORT")]
     pub address: Option<SocketAddr>,
+    /// Keep a current backup, with all keys, as `monitors` in this existing directory; may be repeated
+    #[arg(long, value_name = "DIR")]
+    pub backup_to: Vec<PathBuf>,
 }
 
 /// `ika mon rebuild`

@@ -34,4 +34,7 @@ pub struct Server {
     /// Convert a cluster directory of `ika up`; this cannot be undone
     #[arg(long)]
     pub convert: bool,
+    /// Fail instead of creating a new server, so that missing mounts cannot start an empty one
+    #[arg(long)]
+    pub no_create: bool,
 }

@@ -11,17 +11,14 @@ use store::StoreOptions;
 
 use super::{announce_ready, begin, crash_directory, current_thread, make_private, shutdown_signal};
 use crate::{
-    arguments::{
-        daemon::Daemon,
-        mon::{CreateMon, Mon, MonVerb, RebuildMon},
-    },
+    arguments::mon::{CreateMon, Mon, MonVerb, RebuildMon, RunMon},
     crash_reports,
 };
 
 /// Creates or runs a monitor.
 pub fn execute(arguments: &Mon) -> Result<()> {
     match &arguments.verb {
-        MonVerb::Run(run) => run_mon(&run.daemon, run.address),
+        MonVerb::Run(run) => run_mon(run),
         MonVerb::Create(create) => create_mon(create),
         MonVerb::Rebuild(rebuild) => rebuild_mon(rebuild),
     }
@@ -90,7 +87,8 @@ fn create_mon(arguments: &CreateMon) -> Result<()> {
     Ok(())
 }
 
-fn run_mon(daemon: &Daemon, address: Option<SocketAddr>) -> Result<()> {
+fn run_mon(arguments: &RunMon) -> Result<()> {
+    let daemon = &arguments.daemon;
     let (config, admin) = begin("mon", daemon)?;
     if mon::is_created(&daemon.data) {
         make_private(&daemon.data);
@@ -103,7 +101,8 @@ fn run_mon(daemon: &Daemon, address: Option<SocketAddr>) -> Result<()> {
         config.monitors.clone(),
     );
     settings.admin = admin.desk.clone();
-    if let Some(address) = address {
+    settings.backup_directories.clone_from(&arguments.backup_to);
+    if let Some(address) = arguments.address {
         mon::set_address(&settings, address)?;
     }
     let serving = |address: SocketAddr| announce_ready(&format!("mon.{} serves on {address}", daemon.id));

@@ -7,20 +7,20 @@ use crate::{RebuildSettings, Rebuilt, rebuild};
 
 impl Monitors {
     /// Runs a monitor that must stop by itself. Returns its error, and whether it served before that.
-    fn refusal(&self, name: char) -> (String, bool) {
+    pub(super) fn refusal(&self, name: char) -> (String, bool) {
         let mut served = false;
         let running = run(self.settings(name), |_| served = true, std::future::pending());
         let ended = runtime().block_on(async { timeout(COMMAND_DEADLINE, running).await });
         (format!("{:#}", ended.expect("the monitor stops").unwrap_err()), served)
     }
 
-    fn set_aside(&self, name: char) -> PathBuf {
+    pub(super) fn set_aside(&self, name: char) -> PathBuf {
         let aside = self.data(name).with_extension(format!("{name}.old"));
         fs::rename(self.data(name), &aside).unwrap();
         aside
     }
 
-    fn rebuild_from(&self, name: char, survivor: PathBuf) -> types::Result<Rebuilt> {
+    pub(super) fn rebuild_from(&self, name: char, survivor: PathBuf) -> types::Result<Rebuilt> {
         runtime().block_on(rebuild(RebuildSettings {
             cluster: cluster(),
             key: ClusterKey::new([3; 32]),

@@ -12,7 +12,8 @@
 //! Invariants
 //! 1. The new line's epochs are above every epoch that anybody may have seen of the old one, and lead there step by step
 //!    from the newest map that an OSD has (decision 0111).
-//! 2. Numbers that the old line gave to monitors and clients are not given again.
+//! 2. No OSD whose map was compared would delete a pool by following the new line (decision 0520).
+//! 3. Numbers that the old line gave to monitors and clients are not given again.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -23,7 +24,7 @@ use types::{ClientId, ClusterId, Epoch, Error, MonGroup, MonId, MonUuid, Result}
 use crate::{
     entry::{LogLevel, LogLine},
     roster::Roster,
-    state::State,
+    state::{State, reserved},
 };
 
 const MAGIC: &[u8; 8] = b"IKAMONBK";
@@ -40,7 +41,7 @@ pub struct Rebuild {
     pub cluster: ClusterId,
     /// What each OSD has.
     pub histories: Vec<MapHistory>,
-    /// A backup or the state of a surviving monitor, for what only monitors know: keys, mutes, the history of settings. Its map counts if it is the newest.
+    /// A backup or the state of a surviving monitor, for what only monitors know: keys, mutes, the history of settings. Its map counts if it continues those of the OSDs.
     pub backup: Option<State>,
     /// The new line.
     pub group: MonGroup,
@@ -58,6 +59,32 @@ impl State {
         [&MAGIC[..], &self.without_history().snapshot()].concat().into()
     }
 
+    /// The keys that nothing recreates, which include all secrets. The others are reports that change by themselves.
+    pub fn lasting_keys(&self) -> impl Iterator<Item = (&String, &Bytes)> {
+        const REPORTS: [&str; 4] = [reserved::CRASH_PREFIX, "health/", "hosts/status/", reserved::TIME_KEY];
+        self.keys().iter().filter(|(key, _)| !REPORTS.iter().any(|prefix| key.starts_with(prefix)))
+    }
+
+    /// A number that changes with [`State::lasting_keys`].
+    pub fn lasting_keys_checksum(&self) -> u32 {
+        let mut hasher = crc32fast::Hasher::new();
+        for (key, value) in self.lasting_keys() {
+            hasher.update(key.as_bytes());
+            hasher.update(&value.len().to_le_bytes());
+            hasher.update(value);
+        }
+        hasher.finalize()
+    }
+
+    /// Whether this state has changes that `other` has yet to make, or belongs to a later generation of monitors.
+    pub fn is_ahead_of(&self, other: &Self) -> bool {
+        if self.monitor_group() == other.monitor_group() {
+            self.sequence() > other.sequence()
+        } else {
+            self.epoch() > other.epoch()
+        }
+    }
+
     /// The state that a backup holds.
     ///
     /// # Errors
@@ -73,30 +100,35 @@ impl State {
 /// The state that the first monitor of a new line begins with, and the member that it is.
 ///
 /// # Errors
-/// `NotFound` when nobody has a map, `Invalid` when the maps are of another cluster.
+/// `NotFound` when nobody has a map, `Invalid` when the maps are of another cluster, or no history has the pools of all
+/// OSDs.
 pub fn rebuild(from: Rebuild) -> Result<(State, MonId)> {
     let backup_history = from.backup.as_ref().and_then(State::history);
+    let osd_count = from.histories.len();
     let histories: Vec<MapHistory> = from.histories.into_iter().chain(backup_history).collect();
-    // On a tie an OSD's map wins: it was certainly committed, while a survivor's last entry may not have been.
-    let newest = histories.iter().rev().max_by_key(|history| history.newest.epoch());
-    let newest = newest.ok_or_else(|| Error::not_found("none of these OSDs stores a cluster map"))?;
     if let Some(other) = histories.iter().find(|history| history.newest.cluster != from.cluster) {
         return Err(Error::invalid(format!(
             "one of the maps belongs to cluster {}, but the monitors belong to cluster {}",
             other.newest.cluster, from.cluster
         )));
     }
-    let mut steps = newest.steps(&histories);
+    let newest = choose(&histories, &histories[..osd_count])?;
+    let ancestors: Vec<MapHistory> = histories.iter().filter(|other| continues(newest, other)).cloned().collect();
+    let mut steps = newest.steps(&ancestors);
     let mut map = Arc::clone(&newest.newest);
     let known = map.epoch();
-    for _ in 0..EPOCHS_AHEAD {
+    // A history that was not chosen may have counted further.
+    let maps = || histories.iter().map(|history| &history.newest);
+    let highest = maps().map(|map| map.epoch()).fold(known, Epoch::max);
+    let client_next = maps().map(|map| map.client_next).fold(map.client_next, ClientId::max);
+    for _ in known.0..highest.0.saturating_add(EPOCHS_AHEAD) {
         map = step(&map, from.wall_ms, Vec::new(), &mut steps)?;
     }
-    let first = map.monitors.keys().next_back().map_or(1, |last| last.0 + 1);
+    let first = maps().flat_map(|map| map.monitors.keys()).max().map_or(1, |last| last.0 + 1);
     let mut changes: Vec<Change> = map.monitors.keys().map(|id| Change::Monitor(*id, None)).collect();
     let monitors = (first..).map(MonId).zip(from.monitors);
     changes.extend(monitors.map(|(id, monitor)| Change::Monitor(id, Some(monitor))));
-    changes.push(Change::ClientNext(ClientId(map.client_next.0.saturating_add(CLIENTS_AHEAD))));
+    changes.push(Change::ClientNext(ClientId(client_next.0.saturating_add(CLIENTS_AHEAD))));
     map = step(&map, from.wall_ms, changes, &mut steps)?;
 
     let id = MonId(first);
@@ -105,6 +137,40 @@ pub fn rebuild(from: Rebuild) -> Result<(State, MonId)> {
     let line = LogLine { time_ms: from.wall_ms, level: LogLevel::Warning, text };
     let before = from.backup.unwrap_or_default();
     Ok((before.continued(map, steps, roster.encode(), line), id))
+}
+
+/// The history to continue: it has the pools of all OSDs, most OSDs can follow it, and it is the newest such.
+fn choose<'a>(histories: &'a [MapHistory], osds: &[MapHistory]) -> Result<&'a MapHistory> {
+    let loss = |history: &MapHistory| osds.iter().find_map(|osd| history.newest.check_keeps_data_of(&osd.newest).err());
+    let followers = |history: &MapHistory| {
+        osds.iter().filter(|osd| continues(history, osd) || history.newest.is_rebuilt_since(&osd.newest)).count()
+    };
+    // On a tie an OSD's map wins: it was certainly committed, while a survivor's last entry may not have been.
+    let best = histories
+        .iter()
+        .rev()
+        .max_by_key(|history| (loss(history).is_none(), followers(history), history.newest.epoch()));
+    let best = best.ok_or_else(|| Error::not_found("none of these OSDs stores a cluster map"))?;
+    let Some(loss) = loss(best) else { return Ok(best) };
+    Err(Error::invalid(format!(
+        "these OSDs have different histories, and the map of epoch {} cannot continue them all, because {loss}; pass only \
+         the OSDs whose data is to be kept",
+        best.newest.epoch()
+    )))
+}
+
+/// Whether `later` has the map of `earlier` in its past. Increments prove it; without them the maps are compared.
+fn continues(later: &MapHistory, earlier: &MapHistory) -> bool {
+    let (epoch, map) = (earlier.newest.epoch(), &earlier.newest);
+    if later.newest.epoch() <= epoch {
+        return later.newest.epoch() == epoch && later.newest.checksum() == map.checksum();
+    }
+    let increment = |epoch: Epoch| map::decode_increment(later.increments.get(&epoch)?).ok();
+    match (increment(epoch), increment(epoch.next())) {
+        (Some(same), _) => same.result_checksum == map.checksum(),
+        (None, Some(next)) => map.map().apply(&next).is_ok(),
+        (None, None) => later.newest.check_descends_from(map).is_ok(),
+    }
 }
 
 /// The next map, with its step written down.

@@ -31,6 +31,7 @@ mod general;
 pub(crate) mod health;
 pub(crate) mod health_mute;
 mod health_space;
+pub(crate) mod history;
 mod hosts;
 mod jobs;
 mod join_token;

@@ -24,6 +24,7 @@ mod draft;
 mod entry;
 mod hierarchy;
 mod leader;
+mod lineage;
 mod memory;
 mod ownership;
 mod releases;

@@ -20,6 +20,7 @@ use wire::{ClusterDigest, FailureEvidence};
 use crate::{
     clock::Clock,
     commands::{pool_users::Announcements, service_map::ServiceMap, system_disk::FullDisks, time::WrongClocks},
+    lineage::Lineage,
     releases::Releases,
     services::{
         cluster_network::ClusterNetwork, failure::Patience, failure_domain::PossibleSince, mds::Beacons,
@@ -139,6 +140,7 @@ pub(crate) struct Memory {
     pub mon_skews_ms: BTreeMap<MonId, i64>,
     pub wrong_clocks: WrongClocks,
     pub full_disks: FullDisks,
+    pub lineage: Lineage,
     /// The epoch of the published map, and since when this leader knows it.
     pub epoch_since: Option<(Epoch, Time)>,
     /// Since when this leader leads.

@@ -190,6 +190,16 @@ impl State {
         self.increments.front().map_or(self.epoch(), |(first, _)| first.previous())
     }
 
+    /// The checksum of the map of an epoch, if that map or its increment is kept.
+    pub(crate) fn checksum_at(&self, epoch: Epoch) -> Option<u32> {
+        if epoch == self.epoch() {
+            return self.map.as_ref().map(|map| map.checksum());
+        }
+        let index = epoch.0.checked_sub(self.history_base().next().0)?;
+        let (_, bytes) = self.increments.get(usize::try_from(index).ok()?)?;
+        map::decode_increment(bytes).ok().map(|increment| increment.result_checksum)
+    }
+
     /// The key/value store.
     pub fn keys(&self) -> &BTreeMap<String, Bytes> {
         &self.keys

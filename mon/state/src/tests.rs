@@ -9,6 +9,7 @@ mod bytes;
 mod cluster_network;
 mod golden;
 mod join;
+mod lineage;
 mod ownership;
 mod partitions;
 mod permissions;

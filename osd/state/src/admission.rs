@@ -11,7 +11,7 @@ use wire::{
 };
 
 use crate::{
-    Action, Event, Osd, Owner, Peer,
+    Action, Osd, Owner, Peer,
     groups::{primary_shard, shards_of},
     rights::ClientRights,
 };
@@ -42,6 +42,8 @@ impl Osd {
         if let Some(epoch) = epoch {
             self.note_peer_epoch(session, from, epoch, actions);
             let waits = !matches!(message, Message::Ping(_) | Message::Pong(_)) && !planted(Bug::NewerEpochNotAwaited);
+            // The sender's epochs may be those of another history, so its message waits for the next map.
+            let epoch = if self.lineage.has_refused() { epoch.max(self.gate.epoch().next()) } else { epoch };
             if epoch > self.gate.epoch() && waits {
                 if !self.gate.wait(epoch, session, message) {
                     self.refused_waiting += 1;
@@ -66,7 +68,7 @@ impl Osd {
                 self.send_pong(session, from, pong, actions);
             }
             (Message::Pong(pong), Some(from)) => self.hear_pong(now, from, nonce, &pong, actions),
-            (Message::MapShare(share), Some(_)) => self.handle(now, Event::Maps(share), actions),
+            (Message::MapShare(share), Some(_)) => self.take_maps_of_peer(now, share, actions),
             (Message::MapRequest { have }, Some(from)) => {
                 let share = self.gate.share_since(have);
                 self.send(from, Message::MapShare(share), actions);

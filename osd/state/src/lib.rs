@@ -9,6 +9,7 @@
 //! 2. A message whose epoch is newer than the newest map waits; nothing is handled by a map it was not meant for.
 //! 3. What waits for the disk leaves only after `Event::Committed` of its ticket.
 //! 4. A placement group exists here exactly when the map names this OSD for it, or it still holds a copy.
+//! 5. A map of another history is never taken, so nothing is deleted because such a map lacks it.
 //!
 //! After a crash `Osd::open` rebuilds everything from stored maps and stored placement groups.
 
@@ -22,6 +23,7 @@ mod device_work;
 mod event;
 mod groups;
 mod heartbeat;
+mod lineage;
 mod map_gate;
 mod monitor_requests;
 mod osd;
@@ -37,5 +39,6 @@ pub use cluster_network::ClusterProbe;
 pub use config::OsdConfig;
 pub use device_time::RecoveryGoals;
 pub use event::{Action, ConfigChange, Event, Owner, Peer};
+pub use lineage::present_map;
 pub use osd::Osd;
 pub use stored::{PG_KEY_PREFIX, StoredOsd, is_step, map_key_range, pg_key};

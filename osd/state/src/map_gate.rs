@@ -16,6 +16,7 @@ use wire::{MapShare, Message};
 
 use crate::{
     ConfigChange, StoredOsd,
+    lineage::Lineage,
     stored::{full_key, increment_key},
 };
 
@@ -47,6 +48,8 @@ pub(crate) struct Taken {
     pub maps: Vec<Arc<PublishedMap>>,
     /// What must be stored before they take effect.
     pub changes: Vec<ConfigChange>,
+    /// Why the rest of the share could not be applied.
+    pub failure: Option<Error>,
 }
 
 impl MapGate {
@@ -92,8 +95,16 @@ impl MapGate {
     /// Takes what is new in a share. `lowest_needed` is the oldest epoch that a placement group may still ask for.
     ///
     /// A share that neither continues our maps nor brings a full one is ignored; the caller asks for what is missing.
-    pub fn take(&mut self, share: &MapShare, lowest_needed: Epoch) -> Result<Taken> {
+    /// So is a full map that `lineage` refuses.
+    pub fn take(&mut self, share: &MapShare, lowest_needed: Epoch, lineage: &mut Lineage) -> Taken {
         let mut taken = Taken::default();
+        taken.failure = self.advance(share, lineage, &mut taken).err();
+        self.forget_old_increments();
+        self.trim(lowest_needed, &mut taken);
+        taken
+    }
+
+    fn advance(&mut self, share: &MapShare, lineage: &mut Lineage, taken: &mut Taken) -> Result<()> {
         let continues = share.increments.iter().any(|(epoch, _)| *epoch == self.epoch().next());
         if let Some((epoch, bytes)) = &share.full
             && *epoch > self.epoch()
@@ -106,8 +117,11 @@ impl MapGate {
                     map.epoch()
                 )));
             }
+            if self.newest.as_ref().is_some_and(|own| !lineage.admits_jump(own, &map)) {
+                return Ok(());
+            }
             self.increments.clear();
-            self.store_full(&map, &mut taken);
+            self.store_full(&map, taken);
             self.newest = Some(map.clone());
             taken.maps.push(map);
         }
@@ -121,14 +135,12 @@ impl MapGate {
             self.stored_increments.insert(*epoch);
             self.increments.insert(*epoch, bytes.clone());
             if epoch.0.is_multiple_of(FULL_MAP_EVERY) {
-                self.store_full(&map, &mut taken);
+                self.store_full(&map, taken);
             }
             self.newest = Some(map.clone());
             taken.maps.push(map);
         }
-        self.forget_old_increments();
-        self.trim(lowest_needed, &mut taken);
-        Ok(taken)
+        Ok(())
     }
 
     /// What somebody lacks who has the map of epoch `have`.

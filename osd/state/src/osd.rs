@@ -10,7 +10,7 @@ use std::{
 use map::{Mapping, PublishedMap};
 use osd_pg::{Action as PgAction, AfterCommit, Event as PgEvent, Fullness, Pg, SessionId, Ticket};
 use types::{
-    BootNonce, ClientId, Epoch, OsdId, PgId, Result, ShardedPgId, StoreOp, StoreUsage, Time, Transaction,
+    BootNonce, ClientId, Epoch, Error, OsdId, PgId, Result, ShardedPgId, StoreOp, StoreUsage, Time, Transaction,
     simulation::{Bug, SituationBug, planted},
 };
 use wire::{
@@ -28,6 +28,7 @@ use crate::{
     device_work::{CommitFor, DeviceWork},
     groups::{Group, primary_shard},
     heartbeat::{Heartbeats, select_peers},
+    lineage::Lineage,
     map_gate::MapGate,
     monitor_requests::{MonitorRequests, is_booted},
     reservations::Reservations,
@@ -44,6 +45,7 @@ const SLOW_AFTER: Duration = Duration::from_secs(30);
 pub struct Osd {
     pub(crate) config: OsdConfig,
     pub(crate) gate: MapGate,
+    pub(crate) lineage: Lineage,
     pub(crate) groups: BTreeMap<ShardedPgId, Group>,
     pub(crate) timers: BTreeSet<(Time, ShardedPgId)>,
     pub(crate) sessions: BTreeMap<SessionId, Session>,
@@ -103,6 +105,7 @@ impl Osd {
         let (gate, maps) = MapGate::open(&stored)?;
         let mut osd = Self {
             gate,
+            lineage: Lineage::default(),
             groups: BTreeMap::new(),
             timers: BTreeSet::new(),
             sessions: BTreeMap::new(),
@@ -191,7 +194,10 @@ impl Osd {
     /// Hears one event and says what shall be done.
     pub fn handle(&mut self, now: Time, event: Event, actions: &mut Vec<Action>) {
         match event {
-            Event::Maps(share) => self.take_shared_maps(now, share, actions),
+            Event::Maps(share) => {
+                let failure = self.take_shared_maps(now, share, actions);
+                self.note_broken_chain(failure, actions);
+            }
             Event::SessionOpened { session, peer } => {
                 self.sessions.insert(session, Session::new(peer));
             }
@@ -220,14 +226,25 @@ impl Osd {
                 }
                 None => {}
             },
-            Event::MonitorsAnswered(reply) => {
-                if let ControlReply::Maps(share) = *reply {
-                    self.take_maps(now, &share, actions);
+            Event::MonitorsAnswered(reply) => match *reply {
+                ControlReply::Maps(share) => {
+                    let failure = self.take_maps(now, &share, actions);
+                    self.note_broken_chain(failure, actions);
                 }
-            }
+                // The only command that the machine sends presents a map whose successor it has refused.
+                ControlReply::Answer(_) if self.lineage.has_refused() => {
+                    self.lineage.note_confirmed();
+                    self.ask_for_next_maps(actions);
+                }
+                _ => {}
+            },
             Event::Usage(usage) => self.note_usage(now, usage, actions),
             Event::Tick => self.tick(now, actions),
         }
+        self.settle(now, actions);
+    }
+
+    fn settle(&mut self, now: Time, actions: &mut Vec<Action>) {
         self.settle_groups(now, actions);
         while self.settle_copies(now, actions) {
             self.settle_groups(now, actions);
@@ -360,28 +377,44 @@ impl Osd {
     /// Maps that were not asked for, or of a peer. A whole one among them is for who has none: a peer may not have the
     /// increments that are lacked here, and monitors may have been told that there was no map here yet. To jump over epochs is to
     /// know nothing of the intervals in them, so the monitors are asked for the steps; they keep what is needed (decision 0064).
-    fn take_shared_maps(&mut self, now: Time, mut share: MapShare, actions: &mut Vec<Action>) {
+    fn take_shared_maps(&mut self, now: Time, mut share: MapShare, actions: &mut Vec<Action>) -> Option<Error> {
         if self.gate.epoch() > Epoch::ZERO && share.full.is_some() && !planted(Bug::MapsJumped) {
             share.full = None;
             // Perhaps a peer was asked for this very epoch, and could not help.
             self.map_wanted = self.map_wanted.min(self.gate.epoch());
         }
-        self.take_maps(now, &share, actions);
+        self.take_maps(now, &share, actions)
     }
 
-    fn take_maps(&mut self, now: Time, share: &MapShare, actions: &mut Vec<Action>) {
-        let taken = match self.gate.take(share, self.lowest_needed()) {
-            Ok(taken) => taken,
-            Err(error) => {
-                // Our copy or the sender's diverged: only the monitors' full map can be trusted now.
-                tracing::error!(%error, epoch = %self.gate.epoch(), "cannot apply a map; requesting a full map from the monitors");
-                actions.push(Action::AskMonitors(Box::new(ControlRequest::GetMaps { have: Epoch::ZERO })));
-                return;
-            }
-        };
-        if share.newest > self.gate.epoch() && taken.maps.is_empty() && self.map_wanted < share.newest {
+    /// An increment of a peer that does not apply proves nothing about this OSD, because the peer may have diverged.
+    pub(crate) fn take_maps_of_peer(&mut self, now: Time, share: MapShare, actions: &mut Vec<Action>) {
+        if let Some(error) = self.take_shared_maps(now, share, actions) {
+            tracing::debug!(%error, "cannot apply a peer's map; requesting it from the monitors");
+            self.ask_for_next_maps(actions);
+        }
+        self.settle(now, actions);
+    }
+
+    fn ask_for_next_maps(&self, actions: &mut Vec<Action>) {
+        actions.push(Action::AskMonitors(Box::new(ControlRequest::GetMaps { have: self.gate.epoch() })));
+    }
+
+    /// The monitors' full map shows whether they were rebuilt, or have another history.
+    fn note_broken_chain(&mut self, failure: Option<Error>, actions: &mut Vec<Action>) {
+        if let Some(error) = failure {
+            actions.push(Action::AskMonitors(Box::new(self.lineage.note_broken(&error))));
+        }
+    }
+
+    /// Returns the error of a map that could not be applied. The maps before it have taken effect.
+    fn take_maps(&mut self, now: Time, share: &MapShare, actions: &mut Vec<Action>) -> Option<Error> {
+        let lowest_needed = self.lowest_needed();
+        let taken = self.gate.take(share, lowest_needed, &mut self.lineage);
+        if !taken.maps.is_empty() {
+            self.lineage = Lineage::default();
+        } else if taken.failure.is_none() && share.newest > self.gate.epoch() && self.map_wanted < share.newest {
             self.map_wanted = share.newest;
-            actions.push(Action::AskMonitors(Box::new(ControlRequest::GetMaps { have: self.gate.epoch() })));
+            self.ask_for_next_maps(actions);
         }
         if !taken.changes.is_empty() && !planted(Bug::MapsNotStored) {
             actions.push(Action::StoreConfig(taken.changes));
@@ -398,6 +431,7 @@ impl Osd {
                 self.receive(now, session, message, actions);
             }
         }
+        taken.failure
     }
 
     /// Who is up, and where, by this map. Sessions to those that are gone, or that are another process now, end.
@@ -478,6 +512,7 @@ impl Osd {
         let map = self.gate.newest().cloned();
         let mut requests = self.requests.round(now, &self.config, map.as_ref().map(|map| map.map()));
         requests.retain(|request| !matches!(request, ControlRequest::Boot(_)) || self.may_boot());
+        requests.retain(|_| !self.lineage.is_in_doubt());
         actions.extend(requests.into_iter().map(|request| Action::AskMonitors(Box::new(request))));
         if now >= self.beacon_next {
             self.beacon_next = now.next_beat(self.config.beacon_interval);
@@ -509,9 +544,11 @@ impl Osd {
     fn beacon(&mut self, actions: &mut Vec<Action>) {
         self.measure(actions);
         if self.gate.is_waited_for() {
-            actions.push(Action::AskMonitors(Box::new(ControlRequest::GetMaps { have: self.gate.epoch() })));
+            self.ask_for_next_maps(actions);
         }
-        if self.is_booted() {
+        if let Some(map) = self.gate.newest().filter(|_| self.lineage.is_in_doubt()) {
+            actions.extend(self.lineage.requests(map).map(|request| Action::AskMonitors(Box::new(request))));
+        } else if self.is_booted() {
             actions.push(Action::AskMonitors(Box::new(ControlRequest::Beacon {
                 osd: self.config.whoami,
                 nonce: self.config.nonce,

@@ -9,7 +9,7 @@
 //! Labels identify the directories, so their order and their mount points may change.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
@@ -21,10 +21,12 @@ use platform::durable::Replacement;
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, OsdId, Uuid};
 
+use super::mounts::check_mounted;
 use crate::{
     AddedOsd, Folder, Medium,
     added_osds::{GROWING, GROWING_BYTES_MIN, OSDS_MAX},
     folder::{find_foreign_entry, sync_directory, write_private},
+    hosts::backups,
     launch::Launcher,
     shape::check_room,
 };
@@ -49,6 +51,11 @@ impl Label {
 
 fn data_directory(directory: &Path, osd: Uuid) -> PathBuf {
     directory.join(format!("osd-{osd}"))
+}
+
+/// Whether a directory is mounted and has the label of this OSD.
+pub(in crate::hosts) fn holds_osd(directory: &Path, osd: Uuid) -> bool {
+    Label::read(directory).is_ok_and(|label| label.is_some_and(|label| label.osd_uuid == osd))
 }
 
 /// The directories on the command line, as absolute paths without links.
@@ -105,7 +112,11 @@ impl Directories {
                 bail!("{shown} and {} hold the same OSD: one is a copy", other.display());
             }
             if missing.remove(&label.osd_uuid).is_none() && data_directory(path, label.osd_uuid).exists() {
-                bail!("{shown} holds an OSD that this server does not have; omit the directory, or empty it");
+                bail!(
+                    "{shown} holds an OSD that this server does not have; omit the directory, or empty it. If {} is an \
+                     older copy, rebuild it from {shown}/backups instead, like a lost first directory",
+                    self.main.display()
+                );
             }
         }
         let Some((uuid, path)) = missing.first_key_value().filter(|_| !degraded) else { return Ok(()) };
@@ -118,16 +129,18 @@ impl Directories {
         )
     }
 
-    /// Records an OSD for each new directory, and the present paths of the others.
+    /// Records an OSD for each new directory, and the present paths of the others. No other directory is used afterwards.
     pub fn record(&self, folder: &mut Folder, launcher: &mut Launcher<'_>) -> Result<()> {
         let new_osd = || AddedOsd::new(Medium::SizeBytes(GROWING));
         if !folder.is_founded() && folder.osd_count() == 0 {
             folder.add_osds(vec![new_osd()?])?;
         }
+        let mut given = BTreeSet::new();
         for (path, label) in &self.others {
             let uuid = match label {
                 Some(label) => label.osd_uuid,
                 None => {
+                    check_mounted(path)?;
                     check_room(path, GROWING_BYTES_MIN)?;
                     let label = Label { cluster: folder.config().cluster, osd_uuid: new_osd()?.uuid };
                     fs::create_dir_all(path).with_context(|| format!("create directory {}", path.display()))?;
@@ -136,10 +149,13 @@ impl Directories {
                 }
             };
             folder.put_directory(AddedOsd { uuid, ..new_osd()? }, path)?;
-            if let Some(osd) = folder.added_osds().iter().find(|osd| osd.uuid == uuid).and_then(|osd| osd.id) {
-                link_directory(folder, osd)?;
-            }
+            backups::provide_directory(path)?;
+            given.insert(uuid);
         }
+        let numbered = folder.added_osds().iter().filter(|osd| given.contains(&osd.uuid));
+        let osds: Vec<OsdId> = numbered.filter_map(|osd| osd.id).collect();
+        folder.attach_directories(given)?;
+        osds.into_iter().try_for_each(|osd| link_directory(folder, osd))?;
         let mut file_systems = BTreeMap::new();
         for path in self.all() {
             let device = fs::metadata(path).with_context(|| format!("inspect {}", path.display()))?.dev();
@@ -186,6 +202,7 @@ fn label_of(path: &Path) -> Result<Option<Label>> {
 pub(crate) fn link_directory(folder: &Folder, osd: OsdId) -> Result<()> {
     let recorded = folder.added_osd(osd).and_then(|record| folder.directories().get_key_value(&record.uuid));
     let Some((uuid, directory)) = recorded else { return Ok(()) };
+    ensure!(folder.detached_directory(osd).is_none(), "its directory {} was not given", directory.display());
     let is_mounted = Label::read(directory)?.is_some_and(|label| label.osd_uuid == *uuid);
     ensure!(is_mounted, "its directory {} is missing or empty", directory.display());
     let (link, target) = (folder.osd_path(osd), data_directory(directory, *uuid));

@@ -42,6 +42,8 @@ pub(super) fn mon_dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> 
 
 /// The answer is the backup itself.
 pub(super) fn backup(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    // It would replace a backup that has the keys which these monitors lack.
+    view.memory.lineage.check_monitors(view.now, view.map)?;
     let status = format!("backup of the monitors at epoch {}", view.map.epoch());
     Ok(CommandAnswer { status, output: view.state.backup() })
 }

@@ -44,6 +44,11 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ),
     ("MGR_DOWN", "statistics are not being collected; clients are not affected", "ika mgr stat"),
     (
+        "MON_BEHIND",
+        "the monitors have lost history and accept no changes; the OSDs keep their data",
+        "ika mon rebuild --help",
+    ),
+    (
         "MON_CLOCK_SKEW",
         "log timestamps of different monitors will disagree; data consistency is not affected",
         "ika health detail",
@@ -79,6 +84,7 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ("OSD_FULL", "writes block or fail until space is freed or added", "ika osd df"),
     ("OSD_HOST_DOWN", "all OSDs of a host are down; check its power, its network and its daemons", "ika osd tree down"),
     ("OSD_NEARFULL", "these OSDs will soon be full; add capacity or delete data", "ika osd df"),
+    ("OSD_OTHER_HISTORY", "these OSDs have maps that the monitors never published", "ika health detail"),
     ("OSD_SCRUB_ERRORS", "the replicas of some objects differ", "ika pg ls inconsistent"),
     ("OSD_SLOW_DEVICE", "a device is much slower than the other devices of its class", "ika osd perf"),
     ("OSD_TOO_MANY_REPAIRS", "the device keeps returning damaged data and may fail", "ika osd out ID"),

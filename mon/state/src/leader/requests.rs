@@ -3,13 +3,13 @@
 //! Owns: that choice. Invariant: only what changes the replicated state is queued.
 
 use auth::{CommandAccess, Service};
-use types::{EntityKind, EntityName, Error, Result, Time, TimeReading};
+use types::{EntityKind, EntityName, Epoch, Error, Result, Time, TimeReading};
 use wire::{CommandRequest, ControlReply, ControlRequest};
 
 use super::{Action, Leader, QUEUE_MAX, Token, Work};
 use crate::{
     answers::Known,
-    commands::{self, Handler, pool_users::ANNOUNCE, system_disk, view::View},
+    commands::{self, Handler, history, pool_users::ANNOUNCE, system_disk, view::View},
     credentials::{cluster_key, ticket, ticket_keys},
     memory::{Heard, Said},
     releases::check_release,
@@ -51,6 +51,7 @@ impl Leader {
         let Some(map) = state.map() else {
             return Err(Error::retry("the cluster is still bootstrapping; try again in a moment"));
         };
+        let newest = self.newest_possible_epoch(state);
         let memory = &mut self.memory;
         let admitted = check_release(map, &work.asker, work.release);
         match work.release.filter(|_| work.asker.kind != EntityKind::Client) {
@@ -78,7 +79,9 @@ impl Leader {
                 })
             }
             ControlRequest::GetMaps { have } => Ok(Verdict::Now(ControlReply::Maps(state.share(*have)))),
-            ControlRequest::Beacon { osd, nonce, epoch: _, lowest_needed, usage } => {
+            ControlRequest::Beacon { osd, nonce, epoch, lowest_needed, usage } => {
+                // A follower may publish an entry that this leader has given up on.
+                memory.lineage.note_epoch(now, *osd, *epoch, state.epoch().next());
                 let known = map.map().osds.get(osd).filter(|known| known.up && known.nonce == *nonce);
                 if known.is_none() {
                     return Err(Error::refresh_map(format!(
@@ -144,8 +147,14 @@ impl Leader {
                 let reply = cluster_key(state, &self.secrets, &work.asker);
                 Ok(Verdict::IfLeading(reply.unwrap_or_else(ControlReply::Failed)))
             }
-            ControlRequest::Boot(_)
-            | ControlRequest::Farewell { .. }
+            ControlRequest::Boot(boot) => {
+                memory.lineage.note_epoch(now, boot.osd, boot.newest_map, newest);
+                Ok(match memory.lineage.check_osd(now, boot.osd) {
+                    Ok(()) => Verdict::Queue,
+                    Err(error) => Verdict::IfLeading(ControlReply::Failed(error)),
+                })
+            }
+            ControlRequest::Farewell { .. }
             | ControlRequest::Died { .. }
             | ControlRequest::UpThru { .. }
             | ControlRequest::PgTemp { .. }
@@ -155,6 +164,11 @@ impl Leader {
                 Err(Error::invalid("only monitors may send this request"))
             }
         }
+    }
+
+    /// A follower may publish the proposal in flight before this leader has applied it.
+    fn newest_possible_epoch(&self, state: &State) -> Epoch {
+        if self.in_flight.is_some() { state.epoch().next() } else { state.epoch() }
     }
 
     fn judge_command(&mut self, now: Time, state: &State, work: &Work, command: &CommandRequest) -> Result<Verdict> {
@@ -169,7 +183,8 @@ impl Leader {
             argument: &argument,
             needs: commands::required_permissions(state, &work.asker, spec, &arguments)?,
         };
-        let is_for_every_client = [TimeReading::COMMAND, ANNOUNCE, system_disk::REPORT].contains(&spec.prefix);
+        let is_for_every_client =
+            [TimeReading::COMMAND, ANNOUNCE, system_disk::REPORT, history::PRESENT].contains(&spec.prefix);
         if !(is_for_every_client && state.check_map_access(&work.asker).is_ok())
             && let Err(error) = state.check_access(&work.asker, &access)
             && !crate::daemon_keys::is_own_rotation(state, &work.asker, spec.prefix, arguments.given("entity"))
@@ -180,6 +195,10 @@ impl Leader {
             TimeReading::COMMAND => self.memory.wrong_clocks.note(now, state, &work.asker, &arguments)?,
             commands::service_map::BEACON => self.memory.service_map.note(now, &work.asker, &arguments)?,
             system_disk::REPORT => self.memory.full_disks.note(now, state, &work.asker, &arguments)?,
+            history::PRESENT => {
+                let newest = self.newest_possible_epoch(state);
+                history::note(now, &mut self.memory.lineage, (state, newest), &work.asker, &arguments)?;
+            }
             ANNOUNCE => self.memory.announcements.note(now, state, &work.asker, &arguments)?,
             _ => {}
         }

@@ -20,6 +20,7 @@ use crate::{
     credentials::Secrets,
     draft::Draft,
     entry::{Entry, LogLevel},
+    lineage,
     memory::{ClientBlock, Memory},
     releases::check_release,
     services::{
@@ -117,11 +118,18 @@ impl<'a> Round<'a> {
 
     fn run(mut self) -> Result<Planned> {
         let (now, state) = (self.input.now, self.input.state);
-        self.run_service("deadlines", |memory, draft| time::plan_deadlines(now, &memory.clock, state, draft));
-        self.run_service("exceptions", placement_requests::plan_stale_exceptions);
+        let behind = self.memory.lineage.check_monitors(now, self.map).err();
+        if behind.is_none() {
+            self.run_service("deadlines", |memory, draft| time::plan_deadlines(now, &memory.clock, state, draft));
+            self.run_service("exceptions", placement_requests::plan_stale_exceptions);
+        }
         for work in &self.input.batch {
             let checkpoint = self.draft.checkpoint();
-            let outcome = self.plan_work(work).and_then(|owed| self.check_part().map(|()| owed));
+            let outcome = match &behind {
+                // Without a client id, the operator could not even ask for the cluster's health.
+                Some(error) if !matches!(work.request, ControlRequest::NewClient(_)) => Err(error.clone()),
+                _ => self.plan_work(work).and_then(|owed| self.check_part().map(|()| owed)),
+            };
             match outcome {
                 Ok(Some(owed)) => self.owed.push((work.token, owed)),
                 Ok(None) => self.again.push(work.clone()),
@@ -131,9 +139,11 @@ impl<'a> Round<'a> {
                 }
             }
         }
-        self.run_services();
-        history::plan_forget(self.input.state, &self.memory, &mut self.draft);
-        time::plan_record(now, &self.memory.clock, &mut self.draft);
+        if behind.is_none() {
+            self.run_services();
+            history::plan_forget(self.input.state, &self.memory, &mut self.draft);
+            time::plan_record(now, &self.memory.clock, &mut self.draft);
+        }
         if self.draft.confirms_time {
             // The next round moves the deadlines and stores the result, as it does after any other step.
             self.memory.clock.confirm(now, self.draft.time.wall_ms());
@@ -226,6 +236,7 @@ impl<'a> Round<'a> {
     /// What time and reports call for. A service that fails is logged and leaves no trace; the others go on.
     fn run_services(&mut self) {
         let (now, settings) = (self.input.now, self.input.settings);
+        self.run_service("lineage", |memory, draft| lineage::plan_conflicts(now, memory, draft));
         self.run_service("failure", |memory, draft| failure::plan_failures(now, settings, memory, draft));
         self.run_service("cluster network", |memory, draft| cluster_network::plan_addresses(now, memory, draft));
         self.run_service("out", |memory, draft| out::plan_out(now, settings, memory, draft));

@@ -73,11 +73,11 @@ fn a_new_manager_hears_of_the_osd_at_once() {
 }
 
 /// The error with which the OSD refuses a request that names one client id on a session that proves another, or none.
-fn refusal(map: &ClusterMap, proven: Option<u64>, named: ClientId) -> Option<types::Error> {
+fn refusal(map: &ClusterMap, proven: Option<u64>, named: ClientId) -> Option<Error> {
     refusal_of(types::Release::CURRENT, map, proven, named)
 }
 
-fn refusal_of(release: types::Release, map: &ClusterMap, proven: Option<u64>, named: ClientId) -> Option<types::Error> {
+fn refusal_of(release: types::Release, map: &ClusterMap, proven: Option<u64>, named: ClientId) -> Option<Error> {
     let (now, session, mut actions) = (Time::from_milliseconds(1000), SessionId(1), Vec::new());
     let mut osd = started(BootNonce(1), map, now, &mut actions);
     let (entity, capabilities) = ("client.vm".parse().unwrap(), Some("allow *".parse().unwrap()));

@@ -6,6 +6,8 @@ use anyhow::{Context, Result, ensure};
 use client::{Cluster, OpBuilder};
 use tests_daemons::TestCluster;
 
+mod older_copy;
+
 const OBJECTS: u64 = 200;
 
 fn content(number: u64) -> Vec<u8> {

@@ -3,9 +3,9 @@
 use types::TimeReading;
 
 use crate::commands::{
-    mon, mon_members, pool_users, system_disk,
+    history, mon, mon_members, pool_users, system_disk,
     table::{
-        ArgumentKind::{Choice, Text, Words},
+        ArgumentKind::{Choice, Integer, Text, Words},
         CONFIRM, CommandSpec, DryRun, TEXT, change, may, need, query, read, read_secrets, write,
     },
     time,
@@ -101,6 +101,17 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         read("mon"),
         "Report that a host's system disk is full (sent by OSDs)",
         system_disk::noted,
+    ),
+    query(
+        history::PRESENT,
+        &[
+            need("epoch", Integer { min: 1, max: u32::MAX as u64 }),
+            need("checksum", Integer { min: 0, max: u32::MAX as u64 }),
+            may("refusal", TEXT),
+        ],
+        read("mon"),
+        "Compare an OSD's newest map with the monitors' history (sent by OSDs)",
+        history::accepted,
     ),
     query("mgr stat", &[], read("mgr"), "Show the active manager", mon::mgr_stat),
     query("mgr dump", &[], read("mgr"), "Show the active and standby managers", mon::mgr_dump),

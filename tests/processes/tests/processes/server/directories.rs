@@ -8,6 +8,8 @@ use tests_daemons::{Processes, TestCluster, program, temporary_folder};
 
 use super::{MIB, Running, S3, eventually, ika, in_own_network, refuses, server, stdout, wait_for_replicas};
 
+mod copies;
+
 #[test]
 fn directories_may_move_and_the_first_may_be_lost() -> Result<()> {
     in_own_network("directories::directories_may_move_and_the_first_may_be_lost", async {

@@ -1,0 +1,208 @@
+//! Current backups of the monitor's state in other directories, for a monitor that has no peers (decision 0521).
+//!
+//! Owns: the file `monitors` in each directory. Does not know: who restores from it.
+//!
+//! Invariants
+//! 1. A command's reply leaves only after each working directory has all keys, so no data depends on a key that exists
+//!    on one disk alone. A directory that fails or hangs is skipped, and is tried again every second.
+//! 2. A backup is never replaced by an older state, and one with keys that the monitor has lost is kept.
+//!
+//! After a crash: each file is a complete backup.
+
+use std::{
+    fs,
+    io::ErrorKind,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use mon_state::State;
+use platform::durable::Replacement;
+use tokio::{
+    sync::{Notify, watch},
+    task::JoinSet,
+    time::{Instant, MissedTickBehavior, interval, timeout_at},
+};
+use types::Epoch;
+
+use crate::{
+    MonSettings,
+    consensus::{SharedState, salvage},
+};
+
+const BACKUP_FILE: &str = "monitors";
+/// How soon a new map is written, and a failed write is repeated.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How soon other changes are written, such as lines of the cluster log.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
+/// How long a reply waits for a directory before that counts as hung.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What identifies a state for the purposes of a backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Version {
+    sequence: u64,
+    epoch: Epoch,
+    keys: u32,
+}
+
+impl Version {
+    fn of(state: &State) -> Self {
+        Self { sequence: state.sequence(), epoch: state.epoch(), keys: state.lasting_keys_checksum() }
+    }
+
+    fn has_keys_of(self, other: Self) -> bool {
+        self.sequence >= other.sequence || self.keys == other.keys
+    }
+}
+
+#[derive(Debug, Default)]
+struct Target {
+    file: PathBuf,
+    wanted: Notify,
+    /// The version of the last write that has ended, successfully or not.
+    attempted: watch::Sender<Option<Version>>,
+    is_hung: AtomicBool,
+}
+
+/// The backups of one monitor. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Backups(Vec<Arc<Target>>);
+
+impl Backups {
+    pub fn new(directories: &[PathBuf]) -> Self {
+        let target = |directory: &PathBuf| Arc::new(Target { file: directory.join(BACKUP_FILE), ..Target::default() });
+        Self(directories.iter().map(target).collect())
+    }
+
+    /// Keeps the backups current until the result is dropped.
+    pub fn spawn_writers(&self, shared: &Arc<SharedState>) -> JoinSet<()> {
+        self.0.iter().map(|target| keep_current(Arc::clone(target), Arc::clone(shared))).collect()
+    }
+
+    /// Waits until each directory has the keys of the applied state, or has failed.
+    pub async fn flush(&self, shared: &SharedState) {
+        if self.0.is_empty() {
+            return;
+        }
+        let needed = Version::of(&shared.read());
+        if needed.epoch == Epoch::ZERO {
+            return;
+        }
+        let is_done = |attempted: &Option<Version>| attempted.is_some_and(|version| version.has_keys_of(needed));
+        let is_due =
+            |target: &&Arc<Target>| !target.is_hung.load(Ordering::Relaxed) && !is_done(&target.attempted.borrow());
+        let due: Vec<&Arc<Target>> = self.0.iter().filter(is_due).collect();
+        due.iter().for_each(|target| target.wanted.notify_one());
+        let deadline = Instant::now() + WRITE_TIMEOUT;
+        for target in due {
+            let mut attempted = target.attempted.subscribe();
+            let is_late = timeout_at(deadline, attempted.wait_for(is_done)).await.is_err();
+            if is_late && !target.is_hung.swap(true, Ordering::Relaxed) {
+                tracing::warn!("writing {} takes too long; it may lack new keys", target.file.display());
+            }
+        }
+    }
+}
+
+async fn keep_current(target: Arc<Target>, shared: Arc<SharedState>) {
+    let mut check = interval(CHECK_INTERVAL);
+    check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut written: Option<(Version, Instant)> = None;
+    let mut last_error = None;
+    loop {
+        tokio::select! {
+            _ = check.tick() => {}
+            () = target.wanted.notified() => {}
+        }
+        let (version, state) = {
+            let state = shared.read();
+            let version = Version::of(&state);
+            let is_current = |(last, at): (Version, Instant)| {
+                (last.epoch, last.keys) == (version.epoch, version.keys) && at.elapsed() < REFRESH_INTERVAL
+            };
+            if version.epoch == Epoch::ZERO || written.is_some_and(is_current) {
+                continue;
+            }
+            (version, state.clone())
+        };
+        let (file, is_own) = (target.file.clone(), written.is_some());
+        let write = move || if is_own { write(&file, &state).map(|()| true) } else { take_over(&file, &state) };
+        let outcome = tokio::task::spawn_blocking(write).await.context("the task failed").flatten();
+        written = matches!(outcome, Ok(true)).then(|| (version, Instant::now()));
+        let error = outcome.err().map(|error| format!("{error:#}"));
+        if let Some(error) = error.as_ref().filter(|_| error != last_error) {
+            tracing::warn!("cannot keep the backup {} current: {error}; retrying", target.file.display());
+        }
+        last_error = error;
+        target.is_hung.store(false, Ordering::Relaxed);
+        target.attempted.send_replace(Some(version));
+    }
+}
+
+fn write(file: &Path, state: &State) -> Result<()> {
+    Ok(Replacement::of(file).private().write(state.backup())?)
+}
+
+/// Replaces a backup that this process has not written. Returns false, and changes nothing, if that backup is newer,
+/// as it is while the monitor replays its log.
+fn take_over(file: &Path, state: &State) -> Result<bool> {
+    let bytes = match fs::read(file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return write(file, state).map(|()| true),
+        bytes => bytes?,
+    };
+    let reason_to_keep = match State::from_backup(&bytes) {
+        Ok(found) => {
+            let cluster = |state: &State| state.map().map(|map| map.cluster);
+            ensure!(cluster(&found) == cluster(state), "it belongs to another cluster");
+            if found.is_ahead_of(state) {
+                return Ok(false);
+            }
+            let lost = found.lasting_keys().find(|(key, _)| !state.keys().contains_key(*key));
+            lost.map(|(key, _)| format!("it has the key `{key}`, which the monitor lacks"))
+        }
+        Err(error) => Some(error.message),
+    };
+    if let Some(reason) = reason_to_keep {
+        let kept = file.with_added_extension(format!("before-epoch-{}-{}", state.epoch(), state.sequence()));
+        Replacement::of(&kept).private().write(&bytes).with_context(|| format!("write {}", kept.display()))?;
+        tracing::warn!("kept the previous backup as {}: {reason}", kept.display());
+    }
+    write(file, state).map(|()| true)
+}
+
+/// Refuses the store of a lone monitor if one of its backups is newer. A monitor with peers catches up from them.
+pub(crate) fn check_not_older(settings: &MonSettings, store: &Path) -> Result<()> {
+    if settings.backup_directories.is_empty() {
+        return Ok(());
+    }
+    // Opening the store reports its damage, and the writer reports a backup that cannot be read.
+    let Some(own) = salvage(store).ok().filter(|own| !own.is_damaged).map(|own| own.state) else { return Ok(()) };
+    if own.map().is_none_or(|map| map.monitors.len() > 1) {
+        return Ok(());
+    }
+    let read = |directory: &PathBuf| {
+        let file = directory.join(BACKUP_FILE);
+        let backup = State::from_backup(&fs::read(&file).ok()?).ok()?;
+        (backup.map()?.cluster == settings.cluster && backup.is_ahead_of(&own)).then_some((file, backup))
+    };
+    let newer = settings.backup_directories.iter().filter_map(read);
+    let Some((file, backup)) = newer.max_by_key(|(_, backup)| (backup.epoch(), backup.sequence())) else {
+        return Ok(());
+    };
+    bail!(
+        "{data} is an older copy and would lose newer pools and keys: it ends at epoch {}, and the backup {file} has \
+         later changes, up to epoch {}. Move it aside, together with any OSD that returned from the same copy, and run \
+         `ika mon rebuild --id {} --data {data} --from-backup {file} --from-osds OSD...` with the other OSDs",
+        own.epoch(),
+        backup.epoch(),
+        settings.name,
+        data = settings.data.display(),
+        file = file.display(),
+    )
+}
