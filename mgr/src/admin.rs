@@ -25,7 +25,8 @@ pub(crate) fn declare(desk: &AdminDesk, name: &str, board: &Arc<Board>, visitors
     let known = Arc::clone(board);
     desk.declare(question, move |_| {
         let pages = json!({ "broken": known.broken_connections.value() });
-        Ok(json!({ "connections": visitors.counts().figures(), "dashboard": pages }))
+        let reports = json!({ "acknowledged": known.acknowledged_digests.value() });
+        Ok(json!({ "connections": visitors.counts().figures(), "dashboard": pages, "reports": reports }))
     });
 }
 

@@ -55,12 +55,14 @@ pub(crate) struct Board {
     snapshots: watch::Sender<Bytes>,
     /// Connections to the pages whose other side spoke no HTTP, took too long or left in the middle.
     pub broken_connections: Counter,
+    /// Digests that the monitors have acknowledged. The next one is composed only after that.
+    pub acknowledged_digests: Counter,
 }
 
 impl Default for Board {
     fn default() -> Self {
         let (view, snapshots) = (Mutex::default(), watch::Sender::new(Bytes::new()));
-        Self { view, snapshots, broken_connections: Counter::default() }
+        Self { view, snapshots, broken_connections: Counter::default(), acknowledged_digests: Counter::default() }
     }
 }
 

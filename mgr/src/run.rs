@@ -259,8 +259,10 @@ async fn beat(
             board.stand_by();
         }
         let request = ControlRequest::ManagerBeacon { name: name.to_owned(), address, nonce, digest };
-        if let Err(error) = control.call(request, ANSWER_DEADLINE).await {
-            tracing::info!(%error, "cannot send the beacon to any monitor");
+        match control.call(request, ANSWER_DEADLINE).await {
+            Ok(ControlReply::Done) if active => board.acknowledged_digests.increment(),
+            Ok(_) => {}
+            Err(error) => tracing::info!(%error, "cannot send the beacon to any monitor"),
         }
     }
 }
