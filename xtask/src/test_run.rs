@@ -1,9 +1,11 @@
 //! Runs the tests with cargo-nextest, then the documentation tests, and prints one closing count.
 
+mod durations;
+
 use std::{
     fmt,
     fs::{self, File},
-    io::{BufRead, BufReader, Write, pipe},
+    io::{BufRead, BufReader, ErrorKind, Write, pipe},
     path::{Path, PathBuf},
     process::Command,
     thread,
@@ -25,16 +27,25 @@ const PROGRAM_VARIABLE: &str = "IKA_PROGRAM";
 /// The variable that names the file to which `tests_kit::skip` appends.
 const SKIPS_VARIABLE: &str = "IKA_SKIPS";
 
-/// Packages of `tests/` that start real processes, each with the name of its test binary.
-const WITH_PROCESSES: [(&str, &str); 3] = [("daemons", "processes"), ("operations", "clusters"), ("compat", "clients")];
+/// The test binaries of `tests/` that start real processes.
+const WITH_PROCESSES: [&str; 3] = ["processes", "clusters", "clients"];
+
+/// The only test of `ika sim`, and the only test of the wheel.
+const SIMULATOR_TEST: &str = "simulator::a_user_runs_simulated_clusters";
+const WHEEL_TEST: &str = "python_package::objects_and_images";
 
 /// Prefixes of the arguments that select test binaries, and thereby exclude documentation tests.
 const TARGET_SELECTORS: [&str; 9] =
     ["--lib", "--bin", "--test", "--example", "--bench", "--all-targets", "--no-run", "-E", "--filterset"];
 
-/// Starts each test in its own mount namespace. In a shared one, a test that creates a namespace copies the mounts of
-/// concurrent tests, and the copies keep those file systems in use after they are unmounted.
-const MOUNT_ISOLATION: &str = "--config=target.'cfg(unix)'.runner=['unshare','--mount','--propagation=slave']";
+/// Gives each test its own temporary directory, and keeps the logs of a failed one.
+const RUNNER: &str = "--config=target.'cfg(unix)'.runner=['xtask/run-test']";
+
+/// Also gives each test its own mount, network and PID namespaces.
+const ISOLATING_RUNNER: &str = "--config=target.'cfg(unix)'.runner=['xtask/run-test','--isolate']";
+
+/// Installs the third-party programs of `tests/compat`.
+const INSTALLER: &str = "xtask/install-test-tools";
 
 /// The log of long runs, in the target directory.
 const LONG_RUNS_FILE: &str = "long-runs.txt";
@@ -48,9 +59,19 @@ pub(crate) enum Tier {
     Long,
 }
 
+impl Tier {
+    /// The profile in `.config/nextest.toml`.
+    fn profile(self) -> &'static str {
+        match self {
+            Self::Default => "default",
+            Self::Long => "long",
+        }
+    }
+}
+
 /// Runs the tests that start real processes, with `program` instead of the `ika` that is built beside them.
 pub(crate) fn run_with_program(root: &Path, program: &Path) -> Result<()> {
-    let arguments = WITH_PROCESSES.map(|(_, test)| format!("--test={test}"));
+    let arguments = WITH_PROCESSES.map(|test| format!("--test={test}"));
     run(root, Tier::Default, &arguments, Some(program))
 }
 
@@ -60,18 +81,18 @@ pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option
     // Read first: the checkout may change during the hours of a long run.
     let revision = if tier == Tier::Long { Some(revision(root)?) } else { None };
     let selection = Selection::of(arguments);
-    if selection.needs_programs {
-        let programs = ["--package=ika", "--package=ika-tests-machines", "--package=ika-c"];
-        steps::cargo(root, &[&["build", "--locked", SHARED_FEATURES], &programs[..]].concat())?;
-        link_libraries(root, &steps::target_folder()?.join("debug"))?;
-        python::build_wheel(root)?;
-    }
+    prepare(root, tier, &selection)?;
     if arguments.is_empty() {
         // A separate step, so that compiling and running are timed separately.
         steps::cargo(root, &["build", "--locked", "--workspace", "--tests"])?;
     }
     let skips_path = steps::target_folder()?.join(format!("skipped-tests.{}", std::process::id()));
     File::create(&skips_path).with_context(|| format!("create {}", skips_path.display()))?;
+    // nextest ignores CARGO_TARGET_DIR for this file.
+    let junit = root.join("target/nextest").join(tier.profile()).join("junit.xml");
+    if junit.exists() {
+        fs::remove_file(&junit).with_context(|| format!("remove {}", junit.display()))?;
+    }
     let (mut counts, mut is_success) = (Counts::default(), true);
     for runner in selection.runners(tier) {
         let mut command = steps::cargo_command();
@@ -87,6 +108,11 @@ pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option
     }
     let skips = fs::read_to_string(&skips_path).with_context(|| format!("read {}", skips_path.display()))?;
     fs::remove_file(&skips_path).with_context(|| format!("remove {}", skips_path.display()))?;
+    match fs::read_to_string(&junit) {
+        Ok(report) => print!("{}", durations::slowest(&report)),
+        Err(error) if error.kind() == ErrorKind::NotFound => {}
+        Err(error) => return Err(error).with_context(|| format!("read {}", junit.display())),
+    }
     for (test, reason) in counts.add_skips(&skips) {
         println!("SKIPPED {test}: {reason}");
     }
@@ -98,6 +124,33 @@ pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option
     }
     ensure!(is_success, if counts.failed == 0 { "some tests did not build or run" } else { "some tests failed" });
     ensure!(counts != Counts::default() || selection.is_build_only, "no test matches `{}`", arguments.join(" "));
+    Ok(())
+}
+
+/// Installs and builds what the selected tests start. Cargo builds only the tests themselves.
+fn prepare(root: &Path, tier: Tier, selection: &Selection) -> Result<()> {
+    let needs = |part| selection.needs.contains(&part);
+    if needs(Part::Tools) {
+        let mut installer = Command::new(root.join(INSTALLER));
+        if let Err(error) = steps::run(INSTALLER, installer.args((tier == Tier::Long).then_some("--long"))) {
+            eprintln!("dev: {error:#}; the tests that need a missing program are skipped, or fail with CI=true");
+        }
+    }
+    let packages = [
+        (Part::Program, "--package=ika"),
+        (Part::Simulator, "--package=ika-tests-machines"),
+        (Part::Libraries, "--package=ika-c"),
+    ];
+    let packages: Vec<_> = packages.into_iter().filter(|(part, _)| needs(*part)).map(|(_, package)| package).collect();
+    if !packages.is_empty() {
+        steps::cargo(root, &[&["build", "--locked", SHARED_FEATURES], &packages[..]].concat())?;
+    }
+    if needs(Part::Libraries) {
+        link_libraries(root, &steps::target_folder()?.join("debug"))?;
+    }
+    if needs(Part::Wheel) {
+        python::build_wheel(root)?;
+    }
     Ok(())
 }
 
@@ -114,13 +167,23 @@ pub(crate) fn link_libraries(root: &Path, programs: &Path) -> Result<PathBuf> {
     Ok(programs.join("lib"))
 }
 
+/// Something that tests start or load.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Program,
+    Simulator,
+    Libraries,
+    Wheel,
+    /// Third-party programs.
+    Tools,
+}
+
 /// What the arguments of `./dev test` ask for.
 #[derive(Debug, PartialEq, Eq)]
 struct Selection {
     /// The argument that completes the choice of packages.
     packages: &'static str,
-    /// Whether a selected test starts `ika`, which cargo does not build for the tests of other packages.
-    needs_programs: bool,
+    needs: Vec<Part>,
     has_binaries: bool,
     has_documentation: bool,
     is_build_only: bool,
@@ -131,10 +194,24 @@ impl Selection {
         let own = || arguments.iter().take_while(|argument| *argument != "--");
         let has = |prefixes: &[&str]| own().any(|argument| prefixes.iter().any(|prefix| argument.starts_with(prefix)));
         let names_packages = has(&["-p", "--package"]);
-        let names_processes = own().any(|argument| WITH_PROCESSES.iter().any(|(name, _)| argument.contains(name)));
+        let names_targets = has(&["--lib", "--bin", "--doc", "--test"]) && !has(&["--tests", "--test-"]);
+        let selects = |package: &str, binary: &str| {
+            (!names_packages || own().any(|argument| argument.ends_with(package)))
+                && (!names_targets || own().any(|argument| argument.ends_with(binary)))
+        };
+        let selects_processes = selects("ika-tests-daemons", "processes");
+        let selects_clients = selects("ika-tests-compat", "clients");
+        let selects_others = selects("ika-tests-operations", "clusters") || selects("ika-csi", "driver");
+        let needs = [
+            (Part::Program, selects_processes || selects_clients || selects_others),
+            (Part::Simulator, selects_processes && may_match(arguments, SIMULATOR_TEST)),
+            (Part::Libraries, selects_clients),
+            (Part::Wheel, selects_clients && may_match(arguments, WHEEL_TEST)),
+            (Part::Tools, selects_clients && !has(&["--no-run"])),
+        ];
         Self {
             packages: if names_packages { SHARED_FEATURES } else { "--workspace" },
-            needs_programs: !names_packages || names_processes || own().any(|argument| argument.ends_with("ika-csi")),
+            needs: needs.into_iter().filter_map(|(part, is_needed)| is_needed.then_some(part)).collect(),
             has_binaries: !has(&["--doc"]),
             has_documentation: !has(&TARGET_SELECTORS),
             is_build_only: has(&["--no-run"]),
@@ -145,13 +222,14 @@ impl Selection {
     fn runners(&self, tier: Tier) -> Vec<Vec<String>> {
         let mut runners = Vec::new();
         if self.has_binaries {
-            // More tests than cores, because many tests wait for timers and disks.
-            let threads = thread::available_parallelism().map_or(1, usize::from) + 1;
+            // More tests than cores, because many tests wait for timers and disks. A test takes two of these slots,
+            // and the odd one is for a test that only waits: see `.config/nextest.toml`.
+            let threads = 2 * (thread::available_parallelism().map_or(1, usize::from) + 1) + 1;
             let long = if tier == Tier::Long { "--profile=long --run-ignored=all" } else { "" };
             // Cargo's default selection also compiles the examples, which `./dev check` lints.
             let targets = if self.has_documentation { "--tests" } else { "" };
-            let isolation = if can_create_mount_namespaces() { MOUNT_ISOLATION } else { "" };
-            runners.push(format!("nextest run --no-tests=pass --test-threads={threads} {isolation} {long} {targets}"));
+            let runner = if can_create_namespaces() { ISOLATING_RUNNER } else { RUNNER };
+            runners.push(format!("nextest run --no-tests=pass --test-threads={threads} {runner} {long} {targets}"));
         }
         if self.has_documentation {
             runners.push(format!("test --no-fail-fast {}", if self.has_binaries { "--doc" } else { "" }));
@@ -160,8 +238,19 @@ impl Selection {
     }
 }
 
-fn can_create_mount_namespaces() -> bool {
-    Command::new("unshare").args(["--mount", "true"]).output().is_ok_and(|output| output.status.success())
+/// False only if the arguments have name filters, and none matches `test`.
+fn may_match(arguments: &[String], test: &str) -> bool {
+    // The word after an option may be its value.
+    let is_filter = |(index, word): (usize, &String)| {
+        let previous = index.checked_sub(1).map_or("", |previous| arguments[previous].as_str());
+        !word.starts_with('-') && (!previous.starts_with('-') || previous.contains('='))
+    };
+    !arguments.iter().enumerate().any(is_filter) || arguments.iter().any(|word| test.contains(word.as_str()))
+}
+
+fn can_create_namespaces() -> bool {
+    let probe = "--mount --net --pid --mount-proc --fork ip link set lo up";
+    Command::new("unshare").args(probe.split(' ')).output().is_ok_and(|output| output.status.success())
 }
 
 /// Runs a test runner, passes its output on and adds its closing counts to `counts`. Returns whether it succeeded.
@@ -247,7 +336,7 @@ fn record_long_run(text: &str) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{Part::*, *};
 
     #[test]
     fn counts_add_both_runners_and_a_skip_is_not_a_pass() {
@@ -269,11 +358,18 @@ mod tests {
     fn arguments_select_runners_and_programs() {
         let select = |line: &str| {
             let selection = Selection::of(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
-            (selection.has_binaries, selection.has_documentation, selection.needs_programs)
+            (selection.has_binaries, selection.has_documentation, selection.needs)
         };
-        assert_eq!(select(""), (true, true, true));
-        assert_eq!(select("-p ika-crush name -- --test-threads=1"), (true, true, false));
-        assert_eq!(select("-p ika-tests-daemons --test processes"), (true, false, true));
-        assert_eq!(select("-p ika-client --doc"), (false, true, false));
+        assert_eq!(select(""), (true, true, vec![Program, Simulator, Libraries, Wheel, Tools]));
+        assert_eq!(select("-p ika-crush name -- --test-threads=1"), (true, true, vec![]));
+        assert_eq!(select("-p ika-client --doc"), (false, true, vec![]));
+        assert_eq!(select("--lib"), (true, false, vec![]));
+        assert_eq!(select("--test=clusters"), (true, false, vec![Program]));
+        assert_eq!(select("-p ika-tests-daemons --test processes"), (true, false, vec![Program, Simulator]));
+        assert_eq!(select("-p ika-tests-daemons recovery::").2, [Program]);
+        assert_eq!(select("-p ika-tests-daemons recovery:: simulated").2, [Program, Simulator]);
+        assert_eq!(select("-p ika-tests-daemons -E all()").2, [Program, Simulator]);
+        assert_eq!(select("--package=ika-tests-compat dashboard").2, [Program, Libraries, Tools]);
+        assert_eq!(select("-p ika-tests-compat python_package").2, [Program, Libraries, Wheel, Tools]);
     }
 }

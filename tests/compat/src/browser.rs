@@ -20,15 +20,14 @@ use fantoccini::{
 use hyper::Method;
 use hyper_util::client::legacy::connect::HttpConnector;
 use serde_json::{Value, json};
-use telemetry::clock::{boot_clock_now, instant_of};
+use telemetry::clock::boot_clock_now;
+use tests_daemons::eventually_within;
 use url::{ParseError, Url};
 
 use crate::{Tools, http::ask};
 
 /// How long to wait for a condition on the page.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often to evaluate the condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the browser may take to exit.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The text before the port number in chromedriver's output.
@@ -112,13 +111,14 @@ impl Browser {
     /// Waits until an expression in the page is true; says how long that took.
     pub async fn wait_until(&self, expression: &str) -> Result<Duration> {
         let begun = boot_clock_now();
-        while self.value(&format!("Boolean({expression})")).await? != json!(true) {
-            if boot_clock_now().since(begun) > WAIT_TIMEOUT {
-                let text = self.value("document.body.innerText").await?;
-                bail!("`{expression}` did not become true within {} s; the page shows {text}", WAIT_TIMEOUT.as_secs());
-            }
-            tokio::time::sleep_until(instant_of(boot_clock_now() + POLL_INTERVAL).into()).await;
-        }
+        let has_ended = async || match self.value(&format!("Boolean({expression})")).await {
+            Ok(value) if value != true => bail!("it is false"),
+            ended => Ok(ended),
+        };
+        match eventually_within(&format!("`{expression}` is true"), WAIT_TIMEOUT, has_ended).await {
+            Ok(ended) => ended?,
+            Err(error) => bail!("{error}; the page shows {}", self.value("document.body.innerText").await?),
+        };
         Ok(boot_clock_now().since(begun))
     }
 

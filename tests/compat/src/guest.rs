@@ -7,7 +7,6 @@
 use std::{
     fmt::{Display, Write},
     fs,
-    os::unix::{fs::PermissionsExt, process::CommandExt},
     path::{Path, PathBuf},
     process::Command,
 };
@@ -16,9 +15,6 @@ use anyhow::{Context, Result, ensure};
 
 use crate::{Tools, Unpacked, run};
 
-const PACKAGES: [&str; 5] = ["linux-image-6.12-amd64", "busybox-static", "kmod", "e2fsprogs", "nfs-common"];
-/// The modules that the initial RAM disk needs in order to mount the root file system.
-const BOOT_MODULES: [&str; 4] = ["9pnet_virtio", "9p", "overlay", "virtio_net"];
 /// The address in the emulated network under which the host's ports appear, here and in [`INIT`].
 const RELAY_ADDRESS: &str = "10.0.2.100";
 /// Five-level paging and bytewise string instructions are slow to emulate.
@@ -29,16 +25,7 @@ const KERNEL_OPTIONS: &str = "console=ttyS0 quiet panic=-1 no_timer_check mitiga
 /// Seconds after which the emulator is ended.
 const TIME_LIMIT: &str = "1800";
 
-/// The first process. It is cached in the initial RAM disk, so it only loads the modules and continues with [`INIT`].
-const BOOT: &str = r#"#!/busybox sh
-/busybox mkdir -p /bin /job
-/busybox --install -s /bin
-for module in /modules/*; do insmod "$module"; done
-mount -t 9p -o trans=virtio job /job
-exec sh /job/init
-"#;
-
-/// Assembles the root file system, relays the ports, runs the script and powers off.
+/// Continues the initial RAM disk: assembles the root file system, relays the ports, runs the script and powers off.
 const INIT: &str = r#"
 share() { mkdir -p "$2" && mount -t 9p -o "trans=virtio,msize=262144$3" "$1" "$2"; }
 share host /host ,ro,cache=loose
@@ -82,9 +69,9 @@ pub struct Guest {
 }
 
 impl Guest {
-    /// Downloads about 170 MB the first time. `None` if that fails; the test then counts as skipped.
+    /// `None` if they are missing; the test then counts as skipped.
     pub fn find(tools: &Tools) -> Option<Self> {
-        Some(Self { qemu: Unpacked::qemu(tools)?, system: Unpacked::find(tools, "guest", &PACKAGES, prepare)? })
+        Some(Self { qemu: Unpacked::qemu(tools)?, system: Unpacked::find(tools, "guest")? })
     }
 
     /// Boots the guest and runs `script` as root with `bash -eux -o pipefail`. Returns its standard output.
@@ -151,32 +138,4 @@ impl Guest {
     pub fn busybox(&self) -> PathBuf {
         self.system.path("bin/busybox")
     }
-}
-
-/// Indexes the kernel's modules, and writes the files `kernel` and `initrd`.
-fn prepare(system: &Unpacked) -> Result<()> {
-    let modules = fs::read_dir(system.path("lib/modules"))?.next().context("the kernel has no modules")??;
-    let (version, root) = (modules.file_name().to_string_lossy().into_owned(), system.path(""));
-    fs::rename(system.path(&format!("boot/vmlinuz-{version}")), system.path("kernel"))?;
-    let kmod = |name: &str, arguments: &[&str]| run(Command::new(system.path("bin/kmod")).arg0(name).args(arguments));
-    let root = root.to_str().context("the cache's path is not UTF-8")?;
-    kmod("depmod", &["--basedir", root, &version])?;
-    let options = ["--dirname", root, "--set-version", &version, "--show-depends", "--all"];
-    let needed = String::from_utf8(kmod("modprobe", &[&options[..], &BOOT_MODULES].concat())?.stdout)?;
-
-    let stage = tempfile::tempdir()?;
-    fs::create_dir(stage.path().join("modules"))?;
-    let mut copied = Vec::new();
-    for path in needed.lines().filter_map(|line| line.strip_prefix("insmod ")).map(str::trim) {
-        if !copied.contains(&path) {
-            let module = run(Command::new("xz").args(["--decompress", "--stdout", "--force", path]))?.stdout;
-            fs::write(stage.path().join(format!("modules/{:02}.ko", copied.len())), module)?;
-            copied.push(path);
-        }
-    }
-    fs::copy(system.path("bin/busybox"), stage.path().join("busybox"))?;
-    fs::write(stage.path().join("init"), BOOT)?;
-    fs::set_permissions(stage.path().join("init"), fs::Permissions::from_mode(0o755))?;
-    let archive = run(Command::new("sh").args(["-c", "find . | ./busybox cpio -o -H newc"]).current_dir(&stage))?;
-    Ok(fs::write(system.path("initrd"), archive.stdout)?)
 }

@@ -1,7 +1,7 @@
 //! Programs of others against a real cluster: what their authors tested against the services they were written for.
 //!
-//! Owns: getting the programs, running them on a cluster's gateway. A program that cannot be had is said so, loudly,
-//! and its test is skipped: the registries are not part of this project.
+//! Owns: finding the programs, and running them on a cluster's gateway. `xtask/install-test-tools` installs them. A test
+//! whose program is missing is reported as skipped.
 
 mod browser;
 mod guest;

@@ -1,21 +1,14 @@
-//! Programs of others: found on this machine, or installed from the registries.
+//! Finds the third-party programs that `xtask/install-test-tools` has installed. Tests install nothing.
 
 use std::{
+    env,
     ffi::OsStr,
-    fs::{self, File},
+    fs,
     path::PathBuf,
     process::{Command, Output},
 };
 
 use anyhow::{Context, Result, ensure};
-use nix::fcntl::{Flock, FlockArg};
-
-/// What the Python clients are installed from.
-const PYTHON_PACKAGES: [&str; 2] = ["boto3", "awscli"];
-
-/// The packages of the AWS SDK for JavaScript.
-const JAVASCRIPT_PACKAGES: [&str; 4] =
-    ["@aws-sdk/client-s3", "@aws-sdk/lib-storage", "@aws-sdk/s3-presigned-post", "@aws-sdk/s3-request-presigner"];
 
 /// A program of others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,8 +31,6 @@ pub enum Tool {
     Curl,
     /// Runs JavaScript.
     Node,
-    /// Installs JavaScript packages.
-    Npm,
     /// Issues certificates.
     Openssl,
     /// Makes backups.
@@ -93,7 +84,6 @@ impl Tool {
             Self::Fio => "fio",
             Self::Curl => "curl",
             Self::Node => "node",
-            Self::Npm => "npm",
             Self::Openssl => "openssl",
             Self::Restic => "restic",
             Self::S3cmd => "s3cmd",
@@ -116,126 +106,69 @@ impl Tool {
         }
     }
 
-    /// Debian's package that has it.
-    fn package(self) -> &'static str {
+    /// The group in `xtask/install-test-tools` that has it, unless it is installed on the machine.
+    fn group(self) -> Option<&'static str> {
         match self {
-            Self::QemuImg => "qemu-utils",
-            Self::Nbdcopy | Self::Nbdinfo => "libnbd-bin",
-            Self::Node => "nodejs",
-            Self::Chromedriver => "chromium-driver",
-            Self::Promtool => "prometheus",
-            Self::Ceph => "ceph-common",
-            Self::LibradosHeader => "librados-dev",
-            Self::LibcephfsHeader => "libcephfs-dev",
-            Self::PythonCephfs => "python3-cephfs",
-            Self::LibrbdHeader => "librbd-dev",
-            Self::PythonRbd => "python3-rbd",
-            Self::PythonRados => "python3-rados",
-            other => other.program(),
+            Self::Aws | Self::Boto3 => Some("python"),
+            Self::Promtool | Self::Prometheus => Some("prometheus"),
+            _ => None,
         }
-    }
-
-    /// Whether it comes by `pip` into a folder of its own, or by `apt-get`.
-    fn is_python(self) -> bool {
-        matches!(self, Self::Aws | Self::Boto3)
     }
 }
 
-/// Where programs are looked for and installed.
+/// The installed test tools. If a method returns `None`, the calling test counts as skipped.
 #[derive(Debug)]
 pub struct Tools {
-    pub(crate) folder: PathBuf,
+    folder: PathBuf,
 }
 
 impl Tools {
-    /// The user's cache folder.
+    /// The tools in the cache directory that `./dev` uses.
     pub fn new() -> Result<Self> {
-        let cache = match std::env::var_os("XDG_CACHE_HOME") {
-            Some(cache) => PathBuf::from(cache),
-            None => PathBuf::from(std::env::var_os("HOME").context("HOME says where the cache is")?).join(".cache"),
-        };
-        let folder = cache.join("ika");
-        fs::create_dir_all(&folder).with_context(|| format!("make {}", folder.display()))?;
-        Ok(Self { folder })
+        let directory = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let cache = directory("IKA_CACHE")
+            .or_else(|| Some(directory("XDG_CACHE_HOME")?.join("ika")))
+            .or_else(|| Some(directory("HOME")?.join(".cache/ika")));
+        Ok(Self { folder: cache.context("cannot find the cache: set IKA_CACHE or HOME")?.join("test-tools") })
     }
 
-    /// The program, installed if need be. `None` if that fails; the test then counts as skipped.
+    /// The path of a program.
     pub fn find(&self, tool: Tool) -> Option<PathBuf> {
-        let found = if tool.is_python() { self.python(tool) } else { self.packaged(tool) };
-        match found {
-            Ok(program) => Some(program),
-            Err(error) => {
-                tests_kit::skip(format!("{} cannot be installed: {error:#}", tool.program()));
-                None
-            }
-        }
+        let directories = match tool.group() {
+            Some(group) => vec![self.group(group)?.join("bin")],
+            None => env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect(),
+        };
+        let found = directories.iter().map(|directory| directory.join(tool.program())).find(|path| path.is_file());
+        or_skip(found, &format!("{tool:?}"))
     }
 
-    /// Node.js, and the value of `NODE_PATH` with which it finds the AWS SDK. `None` as for [`Tools::find`].
+    /// Node.js, and the value of `NODE_PATH` with which it finds the AWS SDK.
     pub fn javascript_sdk(&self) -> Option<(PathBuf, PathBuf)> {
-        let (node, npm) = (self.find(Tool::Node)?, self.find(Tool::Npm)?);
-        let directory = self.folder.join("s3-javascript");
-        let install = || {
-            let (complete, _lock) = (directory.join("complete"), self.lock()?);
-            if !complete.exists() {
-                let options = ["install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefix"];
-                run(Command::new(npm).args(options).arg(&directory).args(JAVASCRIPT_PACKAGES))?;
-                fs::write(&complete, "").with_context(|| format!("write {}", complete.display()))?;
-            }
-            anyhow::Ok((node, directory.join("node_modules")))
-        };
-        install().map_err(|error| tests_kit::skip(format!("the JavaScript SDK cannot be installed: {error:#}"))).ok()
+        Some((self.find(Tool::Node)?, self.group("javascript")?.join("node_modules")))
     }
 
-    /// The directory of an environment with these packages from conda-forge. `None` as for [`Tools::find`].
+    /// The directory of an environment that has the named packages from conda-forge.
     pub fn conda(&self, packages: &[&str]) -> Option<PathBuf> {
-        let directory = self.folder.join(packages.join("+"));
-        let install = || {
-            let (complete, _lock) = (directory.join("complete"), self.lock()?);
-            if !complete.exists() {
-                let options = ["create", "--quiet", "--yes", "--override-channels", "-c", "conda-forge", "--prefix"];
-                run(Command::new("micromamba").args(options).arg(&directory).args(packages))?;
-                fs::write(&complete, "").with_context(|| format!("write {}", complete.display()))?;
-            }
-            anyhow::Ok(directory)
+        let has_packages = |directory: &PathBuf| {
+            let pins = fs::read_to_string(directory.join("complete")).unwrap_or_default();
+            let names: Vec<_> = pins.split_whitespace().filter_map(|pin| Some(pin.split_once('=')?.0)).collect();
+            packages.iter().all(|package| names.contains(package))
         };
-        install().map_err(|error| tests_kit::skip(format!("{packages:?} cannot be installed: {error:#}"))).ok()
+        let mut directories = fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|entry| entry.path());
+        or_skip(directories.find(has_packages), &packages.join(" with "))
     }
 
-    pub(crate) fn lock(&self) -> Result<Flock<File>> {
-        let path = self.folder.join("tools.lock");
-        let file = File::create(&path).with_context(|| format!("make {}", path.display()))?;
-        Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, error)| anyhow::anyhow!("lock the tools: {error}"))
+    /// The directory of a group in `xtask/install-test-tools`.
+    pub(crate) fn group(&self, name: &str) -> Option<PathBuf> {
+        or_skip(Some(self.folder.join(name)).filter(|directory| directory.join("complete").exists()), name)
     }
+}
 
-    fn python(&self, tool: Tool) -> Result<PathBuf> {
-        let environment = self.folder.join("s3-clients");
-        let program = environment.join("bin").join(tool.program());
-        let complete = environment.join("complete");
-        let _lock = self.lock()?;
-        if complete.exists() {
-            return Ok(program);
-        }
-        run(Command::new("python3").args(["-m", "venv"]).arg(&environment))?;
-        let pip = environment.join("bin/pip");
-        run(Command::new(pip).args(["install", "--quiet"]).args(PYTHON_PACKAGES))?;
-        fs::write(&complete, "").with_context(|| format!("write {}", complete.display()))?;
-        Ok(program)
+fn or_skip(found: Option<PathBuf>, name: &str) -> Option<PathBuf> {
+    if found.is_none() {
+        tests_kit::skip(format!("{name} is not installed; `xtask/install-test-tools [--long]` installs it"));
     }
-
-    fn packaged(&self, tool: Tool) -> Result<PathBuf> {
-        let find = || {
-            let folders = std::env::var_os("PATH").unwrap_or_default();
-            std::env::split_paths(&folders).map(|folder| folder.join(tool.program())).find(|program| program.is_file())
-        };
-        let _lock = self.lock()?;
-        if let Some(program) = find() {
-            return Ok(program);
-        }
-        let options = ["-o", "DPkg::Lock::Timeout=300", "install", "--yes", "--no-install-recommends"];
-        run(Command::new("apt-get").args(options).arg(tool.package()))?;
-        find().with_context(|| format!("{} was installed and is not there", tool.program()))
-    }
+    found
 }
 
 /// Runs a command that must succeed.

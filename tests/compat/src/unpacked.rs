@@ -1,17 +1,10 @@
-//! Debian 12 packages that are unpacked into the cache instead of being installed.
+//! Debian 12 packages that `xtask/install-test-tools` unpacks into the cache instead of installing them.
 //!
 //! Installing a kernel would change how the machine boots, and installing QEMU could replace the machine's own version.
 
-use std::{
-    fs,
-    os::unix::fs::symlink,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::path::PathBuf;
 
-use anyhow::{Context, Result};
-
-use crate::{Tools, run};
+use crate::Tools;
 
 /// A directory with packages and with those of their dependencies that the machine lacks.
 #[derive(Debug)]
@@ -20,84 +13,38 @@ pub struct Unpacked {
 }
 
 impl Unpacked {
-    /// QEMU's x86 emulator, its tools and its `rbd` driver. `None` if they cannot be had; the test is then skipped.
+    /// QEMU's x86 emulator, its tools and its `rbd` driver. `None` if they are missing; the test is then skipped.
     pub fn qemu(tools: &Tools) -> Option<Self> {
-        let packages = ["qemu-system-x86", "qemu-system-common", "qemu-system-data", "seabios", "qemu-block-extra"];
-        let packages = packages.into_iter().chain(["qemu-utils"]).map(|package| format!("{package}/bookworm"));
-        Self::find(tools, "qemu", &packages.collect::<Vec<_>>(), |_| Ok(()))
+        Self::find(tools, "qemu")
     }
 
     /// nfs-ganesha with its Ceph module, rpcbind and libnfs's tools. Installing them would start servers.
     pub fn nfs(tools: &Tools) -> Option<Self> {
-        Self::find(tools, "nfs", &["nfs-ganesha", "nfs-ganesha-ceph", "rpcbind", "libnfs-utils"], |_| Ok(()))
+        Self::find(tools, "nfs")
     }
 
     /// keepalived. Installing it would enable its service.
     pub fn keepalived(tools: &Tools) -> Option<Self> {
-        Self::find(tools, "keepalived", &["keepalived"], |_| Ok(()))
+        Self::find(tools, "keepalived")
     }
 
     /// containerd, runc and the network plugins. Installing them would start containerd.
     pub fn containerd(tools: &Tools) -> Option<Self> {
-        Self::find(tools, "containerd", &["containerd", "runc", "containernetworking-plugins"], |_| Ok(()))
+        Self::find(tools, "containerd")
     }
 
     /// Samba with its Ceph module, and its client.
     pub fn samba(tools: &Tools) -> Option<Self> {
-        Self::find(tools, "samba", &["samba", "samba-vfs-modules", "smbclient"], |_| Ok(()))
+        Self::find(tools, "samba")
     }
 
     /// OpenStack's drivers for volumes, backups and images.
     pub fn openstack(tools: &Tools) -> Option<Self> {
-        Self::find(tools, "openstack", &["python3-cinder", "python3-glance-store"], |_| Ok(()))
+        Self::find(tools, "openstack")
     }
 
-    /// Unpacks `packages` and runs `prepare` on the result, once for each `name`.
-    pub(crate) fn find(
-        tools: &Tools,
-        name: &str,
-        packages: &[impl AsRef<str>],
-        prepare: impl FnOnce(&Self) -> Result<()>,
-    ) -> Option<Self> {
-        let unpacked = Self { root: tools.folder.join(name) };
-        let complete = unpacked.path("complete");
-        let provided = tools.lock().and_then(|_lock| {
-            if !complete.exists() {
-                unpacked.unpack(packages)?;
-                prepare(&unpacked)?;
-                fs::write(&complete, "")?;
-            }
-            Ok(())
-        });
-        provided.map(|()| unpacked).map_err(|error| tests_kit::skip(format!("{name} is unavailable: {error:#}"))).ok()
-    }
-
-    fn unpack(&self, packages: &[impl AsRef<str>]) -> Result<()> {
-        if self.root.exists() {
-            fs::remove_dir_all(&self.root)?;
-        }
-        let archives = self.path("archives");
-        fs::create_dir_all(archives.join("partial"))?;
-        for directory in ["bin", "sbin", "lib"] {
-            fs::create_dir_all(self.path("usr").join(directory))?;
-            symlink(Path::new("usr").join(directory), self.path(directory))?;
-        }
-        let mut apt = Command::new("apt-get");
-        apt.args(["-o", "Debug::NoLocking=true", "-o"]).arg(format!("Dir::Cache::archives={}", archives.display()));
-        apt.args([
-            "install",
-            "--download-only",
-            "--reinstall",
-            "--allow-downgrades",
-            "--no-install-recommends",
-            "--yes",
-        ]);
-        run(apt.args(packages.iter().map(AsRef::as_ref)))?;
-        let script = r#"for package in "$0"/*.deb; do
-            dpkg-deb --fsys-tarfile "$package" | tar --extract --keep-directory-symlink --directory "$1"
-        done"#;
-        run(Command::new("bash").args(["-e", "-o", "pipefail", "-c", script]).arg(&archives).arg(&self.root))?;
-        fs::remove_dir_all(&archives).context("remove the downloaded packages")
+    pub(crate) fn find(tools: &Tools, group: &str) -> Option<Self> {
+        tools.group(group).map(|root| Self { root })
     }
 
     /// A path below the directory.

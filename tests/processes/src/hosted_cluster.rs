@@ -11,28 +11,26 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use client::{Cluster, ClusterKey, CommandArguments, Config};
 use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
 use serde_json::Value;
-use telemetry::clock::boot_clock_now;
+use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
 use tempfile::TempDir;
 use types::{ClusterId, Seed, SeededRandom, Uuid};
 
 use crate::{
+    eventually_within, evidence,
     hosts::Hosts,
-    test_cluster::{log_lines, program, temporary_folder},
+    temporary_folder,
+    test_cluster::{log_lines, program},
 };
 
 /// Where monitors listen on their hosts.
 const MONITOR_PORT: u16 = 3300;
-/// Bytes of each OSD's device.
-const OSD_BYTES: u64 = 2 << 30;
-/// How often health is asked for while a test waits for it.
-const HEALTH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The cluster. Its processes end with it.
 #[derive(Debug)]
@@ -51,7 +49,7 @@ impl HostedCluster {
         let hosts = Hosts::start(hosts)?;
         let folder = temporary_folder()?;
         let monitors = (0..hosts.count()).map(|host| SocketAddr::new(hosts.address(host), MONITOR_PORT)).collect();
-        let mut random = SeededRandom::new(Seed(u64::from(std::process::id())));
+        let mut random = SeededRandom::new(Seed(wall_clock_milliseconds()));
         let mut bytes = [0; 16];
         bytes.fill_with(|| random.draw().to_le_bytes()[0]);
         let config = Config::new(ClusterId(Uuid::from_random(bytes)), ClusterKey([7; 32]), monitors);
@@ -136,7 +134,7 @@ impl HostedCluster {
         let output = self
             .ika(&["osd", "create", "--id", &osd.to_string(), "--data", &data.to_string_lossy()], |command| {
                 command.args(["--config".as_ref(), self.path().join("ika.toml").as_os_str()]);
-                command.args(["--size", &OSD_BYTES.to_string()]);
+                command.arg("--growing");
             })
             .context("make an OSD")?;
         ensure!(output.status.success(), "cannot make osd.{osd}: {}", String::from_utf8_lossy(&output.stderr));
@@ -227,18 +225,12 @@ impl HostedCluster {
     pub async fn wait_for_health(&self, within: Duration) -> Result<Duration> {
         let client = self.connect().await?;
         let begun = boot_clock_now();
-        let mut again = tokio::time::interval(HEALTH_INTERVAL);
-        loop {
-            again.tick().await;
+        eventually_within("the cluster is healthy", within, async || {
             let health = self.health(&client).await?;
-            let took = boot_clock_now().since(begun);
-            if health["status"] == "HEALTH_OK" {
-                return Ok(took);
-            }
-            if took >= within {
-                bail!("not healthy after {within:?}: {health}");
-            }
-        }
+            ensure!(health["status"] == "HEALTH_OK", "{health}");
+            Ok(boot_clock_now().since(begun))
+        })
+        .await
     }
 
     /// Compares all replicas.
@@ -259,6 +251,7 @@ impl HostedCluster {
 
 impl Drop for HostedCluster {
     fn drop(&mut self) {
+        evidence::save_report(self.folder.path());
         for (name, child) in &mut self.daemons {
             if let Err(error) = child.kill().and_then(|()| child.wait().map(drop)) {
                 eprintln!("could not end {name}: {error}");

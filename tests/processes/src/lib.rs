@@ -4,16 +4,20 @@
 //! Owns: finding the binary, clusters in temporary folders that are stopped when the test ends, the load. Does not
 //! know: what any single test does to the processes.
 
+mod evidence;
 mod hosted_cluster;
 mod hosts;
 mod load;
 mod pause;
 mod releases;
 mod test_cluster;
+mod wait;
 
+pub use evidence::temporary_folder;
 pub use hosted_cluster::HostedCluster;
 pub use hosts::{Hosts, OwnNetwork, again_in_own_network, test_in_own_network};
 pub use load::{Load, LoadReport};
 pub use pause::PauseMeter;
 pub use releases::released_program;
-pub use test_cluster::{Processes, TestCluster, built_program, program, temporary_folder};
+pub use test_cluster::{Processes, TestCluster, built_program, program};
+pub use wait::{PATIENCE, eventually, eventually_within, wait_until};

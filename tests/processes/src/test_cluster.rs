@@ -5,12 +5,14 @@ use std::{
     process::{Command, Output},
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use client::Cluster;
 use local::{PortChoice, RunningProcess, StopOrder, UpOptions};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
+
+use crate::{eventually, evidence, temporary_folder};
 
 /// Names another binary for the tests to run, by its whole path: a release, for one.
 const PROGRAM_VARIABLE: &str = "IKA_PROGRAM";
@@ -36,19 +38,6 @@ pub fn built_program() -> Result<PathBuf> {
     Ok(program)
 }
 
-/// When this variable is set, clusters of tests leave their folders, logs and all, and say where they are.
-const KEEP_VARIABLE: &str = "IKA_KEEP";
-
-/// A folder for one test; removed with it, unless `IKA_KEEP` is set.
-pub fn temporary_folder() -> Result<TempDir> {
-    let mut folder = tempfile::tempdir().context("make a temporary folder")?;
-    if std::env::var_os(KEEP_VARIABLE).is_some() {
-        folder.disable_cleanup(true);
-        eprintln!("the test's files stay in {}", folder.path().display());
-    }
-    Ok(folder)
-}
-
 /// The cluster. Its processes end with it, whatever became of the test.
 #[derive(Debug)]
 pub struct TestCluster {
@@ -59,24 +48,32 @@ pub struct TestCluster {
 }
 
 impl TestCluster {
-    /// A healthy cluster of so many monitors and OSDs of 2 GiB, with an empty pool `test`.
+    /// A healthy cluster with an empty pool `test`. The OSDs' files grow with the data, so their capacity and their CRUSH
+    /// weights depend on the machine.
     pub async fn start(mons: u32, osds: u32) -> Result<Self> {
-        Self::start_sized(mons, osds, 2 << 30).await
+        Self::start_with(mons, osds, None, None).await
     }
 
-    /// The same with OSDs of so many bytes.
+    /// A healthy cluster with an empty pool `test`, whose OSDs reserve a fixed size. OSDs of 1 GiB start fastest: their
+    /// journals, which are written in full, have half the size of a growing file's.
     pub async fn start_sized(mons: u32, osds: u32, osd_size_bytes: u64) -> Result<Self> {
-        Self::start_with(mons, osds, osd_size_bytes, None).await
+        Self::start_with(mons, osds, Some(osd_size_bytes), None).await
     }
 
-    /// A healthy cluster with an S3 gateway, `s3.a`, and a dashboard.
-    pub async fn start_with_s3(mons: u32, osds: u32, osd_size_bytes: u64) -> Result<Self> {
-        Self::start_with(mons, osds, osd_size_bytes, Some(PortChoice::Any)).await
+    /// A healthy cluster with an S3 gateway, `s3.a`, and a dashboard. Without a size, the OSDs' files grow with the data.
+    pub async fn start_with_s3(mons: u32, osds: u32, osd_size_bytes: impl Into<Option<u64>>) -> Result<Self> {
+        Self::start_with(mons, osds, osd_size_bytes.into(), Some(PortChoice::Any)).await
     }
 
-    /// A healthy cluster of one monitor and so many OSDs, which CRUSH knows to be on one host.
+    /// A healthy cluster of one monitor and so many OSDs of 1 GiB, which CRUSH knows to be on one host.
     pub async fn start_on_one_host(osds: u32) -> Result<Self> {
-        Self::start_as(|options| (options.mons, options.osds, options.hosts) = (Some(1), Some(osds), Some(1))).await
+        Self::start_as(|options| {
+            options.mons = Some(1);
+            options.osds = Some(osds);
+            options.hosts = Some(1);
+            options.osd_size_bytes = Some(1 << 30);
+        })
+        .await
     }
 
     /// A healthy cluster of one monitor and so many OSDs of 1 GiB, whose pool `test` has an erasure code such as `4+2`.
@@ -106,11 +103,11 @@ impl TestCluster {
         Ok(cluster)
     }
 
-    async fn start_with(mons: u32, osds: u32, osd_size_bytes: u64, s3: Option<PortChoice>) -> Result<Self> {
+    async fn start_with(mons: u32, osds: u32, osd_size_bytes: Option<u64>, s3: Option<PortChoice>) -> Result<Self> {
         Self::start_as(|options| {
             options.mons = Some(mons);
             options.osds = Some(osds);
-            options.osd_size_bytes = Some(osd_size_bytes);
+            options.osd_size_bytes = osd_size_bytes;
             options.s3 = s3;
             // As `ika up` does it: both faces or, in tests of the daemons alone, none.
             options.dashboard = s3;
@@ -127,7 +124,6 @@ impl TestCluster {
     fn prepare(choose: impl FnOnce(&mut UpOptions)) -> Result<Self> {
         let folder = temporary_folder()?;
         let mut options = UpOptions::new(folder.path().join("cluster"), program()?);
-        options.osd_size_bytes = Some(2 << 30);
         options.pool = Some("test".to_owned());
         choose(&mut options);
         Ok(Self { _processes: Processes { folder: options.data.clone() }, folder, options })
@@ -201,8 +197,8 @@ impl TestCluster {
         std::fs::remove_dir_all(&data).with_context(|| format!("remove {}", data.display()))?;
         let (config, data) = (self.path().join("ika.toml"), data.display().to_string());
         let (config, id) = (config.display().to_string(), osd.to_string());
-        let size = self.options.osd_size_bytes.context("the size of OSDs is chosen at the start")?.to_string();
-        let words = ["osd", "create", "--config", &config, "--id", &id, "--data", &data, "--size", &size];
+        let size = self.options.osd_size_bytes.map_or_else(|| "--growing".to_owned(), |size| format!("--size={size}"));
+        let words = ["osd", "create", "--config", &config, "--id", &id, "--data", &data, &size];
         let output = self.ika(&words)?;
         if !output.status.success() {
             bail!("ika {} failed: {}", words.join(" "), String::from_utf8_lossy(&output.stderr));
@@ -240,6 +236,36 @@ impl TestCluster {
         }
         serde_json::from_slice(&output.stdout)
             .with_context(|| format!("ika {} printed {}", arguments.join(" "), String::from_utf8_lossy(&output.stdout)))
+    }
+
+    /// Waits until the monitors and the manager have statistics that every running OSD of this directory took after this
+    /// call began, like `flush_pg_stats` in Ceph's tests. All those OSDs must be up.
+    ///
+    /// The OSDs measure allocated space in the background, so a test must still wait for the `used` values that it expects.
+    pub async fn flush_pg_stats(&self) -> Result<()> {
+        let osds = local::running_daemons(self.path()).into_keys().filter(|name| name.starts_with("osd."));
+        let sent: Result<Vec<_>> = osds.map(|osd| Ok((self.report_counter(&osd, "sent")?, osd))).collect();
+        for (sent, osd) in sent? {
+            self.wait_for_report_counter(&osd, "acknowledged", sent + 1).await?;
+        }
+        // The manager may have composed the digest in flight before the last report arrived.
+        let manager = format!("mgr.{}", self.ika_json(&["mgr", "stat"])?["active_name"].as_str().unwrap_or_default());
+        let acknowledged = self.report_counter(&manager, "acknowledged")?;
+        self.wait_for_report_counter(&manager, "acknowledged", acknowledged + 2).await
+    }
+
+    fn report_counter(&self, daemon: &str, counter: &str) -> Result<u64> {
+        let counters = self.ika_json(&["daemon", daemon, "perf", "dump"])?;
+        counters["reports"][counter].as_u64().with_context(|| format!("{daemon} has no counter reports.{counter}"))
+    }
+
+    async fn wait_for_report_counter(&self, daemon: &str, counter: &str, wanted: u64) -> Result<()> {
+        eventually(&format!("the statistics of {daemon} have arrived"), || {
+            let value = self.report_counter(daemon, counter)?;
+            ensure!(value >= wanted, "reports.{counter} is {value}, expected {wanted}");
+            Ok(())
+        })
+        .await
     }
 
     /// ERROR lines in any daemon's log: a human would have to look, and in a test nobody expects them.
@@ -280,6 +306,9 @@ impl Drop for Processes {
         if !path.join("ika.toml").exists() {
             return;
         }
+        if !local::running_daemons(&path).is_empty() {
+            evidence::save_report(&path);
+        }
         let stopper = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.map(|runtime| runtime.block_on(local::kill(&path)))
@@ -288,5 +317,6 @@ impl Drop for Processes {
         if let Ok(Ok(Err(error))) = stopper.join() {
             eprintln!("could not end the processes of {}: {error:#}", self.folder.display());
         }
+        evidence::save_mounted_logs(&self.folder);
     }
 }

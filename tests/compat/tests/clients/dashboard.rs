@@ -19,10 +19,10 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use client::Cluster;
 use tests_compat::{Browser, Scheme, Tools, complaints_of_promtool, get_text};
-use tests_daemons::TestCluster;
+use tests_daemons::{PATIENCE, TestCluster, eventually_within};
 
-/// Bytes of each OSD's device.
-const OSD_BYTES: u64 = 3 << 30;
+/// The OSDs' files grow with the data.
+const OSD_BYTES: Option<u64> = None;
 /// How long a dead OSD may go unseen.
 const SEEN_WITHIN: Duration = Duration::from_secs(10);
 
@@ -92,18 +92,8 @@ async fn a_stalled_request_body_times_out() -> Result<()> {
 
 /// The address of the dashboard, once a manager has told it.
 pub async fn url_of(client: &Cluster) -> Result<String> {
-    let begun = telemetry::clock::boot_clock_now();
-    loop {
-        if let Some(url) = client.dashboard_url().await? {
-            return Ok(url);
-        }
-        ensure!(
-            telemetry::clock::boot_clock_now().since(begun) < Duration::from_secs(30),
-            "no dashboard was announced"
-        );
-        let again = telemetry::clock::boot_clock_now() + Duration::from_millis(200);
-        tokio::time::sleep_until(telemetry::clock::instant_of(again).into()).await;
-    }
+    let url = async || client.dashboard_url().await?.context("it has no URL");
+    eventually_within("a manager announces the dashboard", PATIENCE, url).await
 }
 
 async fn check_metrics(tools: &Tools, url: &str) -> Result<()> {
@@ -222,16 +212,8 @@ async fn hand_over(browser: &Browser, cluster: &TestCluster, client: &Cluster, u
         browser.wait_until("document.querySelector('#daemons').textContent.includes('y')").await?;
         cluster.kill("mgr.x").await?;
         client.wait_for(|map| map.managers.active.as_ref().is_some_and(|active| active.name == "y")).await?;
-        let begun = telemetry::clock::boot_clock_now();
-        let other = loop {
-            let now = url_of(client).await?;
-            if now != url {
-                break now;
-            }
-            ensure!(telemetry::clock::boot_clock_now().since(begun) < Duration::from_secs(30), "mgr.y said nothing");
-            let again = telemetry::clock::boot_clock_now() + Duration::from_millis(200);
-            tokio::time::sleep_until(telemetry::clock::instant_of(again).into()).await;
-        };
+        let new_url = async || client.dashboard_url().await?.filter(|new| new != url).context("it has no new URL");
+        let other = eventually_within("mgr.y announces its dashboard", PATIENCE, new_url).await?;
         // The first one comes back, and stands by: it sends browsers on and tells Prometheus of itself.
         cluster.start_daemon("mgr.x")?;
         client.wait_for(|map| map.managers.standbys.contains_key("x")).await?;

@@ -5,20 +5,26 @@ use std::{collections::BTreeMap, path::Path, process::Command};
 use anyhow::{Context, Result, bail};
 use tests_daemons::TestCluster;
 
-/// A cluster of three OSDs with a gateway.
+/// A cluster with a gateway.
 pub(crate) struct Gateway {
     pub cluster: TestCluster,
     exports: BTreeMap<String, String>,
 }
 
 impl Gateway {
-    pub async fn start(osd_size_bytes: u64) -> Result<Self> {
-        Self::of(TestCluster::start_with_s3(3, 3, osd_size_bytes).await?)
+    /// With three monitors, and three OSDs whose files grow.
+    pub async fn start() -> Result<Self> {
+        Self::of(TestCluster::start_with_s3(3, 3, None).await?)
     }
 
-    /// With one monitor and OSDs of 1 GiB.
+    /// With one monitor and three OSDs of 1 GiB.
     pub async fn start_small() -> Result<Self> {
         Self::of(TestCluster::start_with_s3(1, 3, 1 << 30).await?)
+    }
+
+    /// With one OSD, for a test of the gateway alone: every write costs a third.
+    pub async fn start_unreplicated() -> Result<Self> {
+        Self::of(TestCluster::start_with_s3(1, 1, 1 << 30).await?)
     }
 
     fn of(cluster: TestCluster) -> Result<Self> {

@@ -5,11 +5,11 @@ use std::{
     net::TcpListener,
     path::Path,
     process::{Command, Stdio},
-    time::Duration,
 };
 
 use anyhow::{Context, Result, bail, ensure};
 use tests_compat::{Tool, Tools, run};
+use tests_daemons::wait_until;
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::Child,
@@ -94,12 +94,10 @@ async fn kills_during_index_splits_lose_no_object_and_disturb_no_listing() -> Re
 
 async fn wait_for_writes(journal: &Path, load: &mut Child) -> Result<()> {
     let count = || fs::read_to_string(journal).map_or(0, |text| text.lines().count());
-    let (wanted, mut poll) = (count() + WRITES_BETWEEN, tokio::time::interval(Duration::from_millis(20)));
-    while count() < wanted {
-        poll.tick().await;
-        if let Some(status) = load.try_wait()? {
-            bail!("the load ended early with {status}");
-        }
-    }
-    Ok(())
+    let wanted = count() + WRITES_BETWEEN;
+    wait_until("more writes are acknowledged", || match load.try_wait()? {
+        Some(status) => bail!("the load ended early with {status}"),
+        None => Ok(count() >= wanted),
+    })
+    .await
 }

@@ -5,6 +5,7 @@ use std::{fs, path::Path, process::Stdio};
 
 use anyhow::{Context, Result, ensure};
 use tests_compat::{Tool, Tools, run};
+use tests_daemons::wait_until;
 
 use crate::{gateway::Gateway, is_long};
 
@@ -12,14 +13,11 @@ use crate::{gateway::Gateway, is_long};
 const ANSWERS_BETWEEN: usize = 150;
 const ROUNDS: usize = 3;
 const ROUNDS_LONG: usize = 20;
-/// Bytes of each OSD's device: what one run writes stays below half of it, and a machine with little disk can run it.
-const OSD_BYTES: u64 = 2 << 30;
-const OSD_BYTES_LONG: u64 = 4 << 30;
 
 #[tokio::test]
 async fn answered_puts_survive_killed_gateways_and_osds() -> Result<()> {
     let Some(python) = Tools::new()?.find(Tool::Boto3) else { return Ok(()) };
-    let gateway = Gateway::start(if is_long() { OSD_BYTES_LONG } else { OSD_BYTES }).await?;
+    let gateway = Gateway::start().await?;
     let journal = gateway.cluster.scratch().join("answered");
     let load = concat!(env!("CARGO_MANIFEST_DIR"), "/python/load.py");
     let mut writer = tokio::process::Command::from(gateway.command(&python));
@@ -55,12 +53,9 @@ fn answers(journal: &Path) -> usize {
 }
 
 async fn wait_for_answers(journal: &Path, count: usize, writer: &mut tokio::process::Child) -> Result<()> {
-    let mut look = tokio::time::interval(std::time::Duration::from_millis(50));
-    while answers(journal) < count {
-        look.tick().await;
-        if let Some(status) = writer.try_wait().context("look at the load")? {
-            anyhow::bail!("the load ended early with {status}");
-        }
-    }
-    Ok(())
+    wait_until("more writes are acknowledged", || match writer.try_wait()? {
+        Some(status) => anyhow::bail!("the load ended early with {status}"),
+        None => Ok(answers(journal) >= count),
+    })
+    .await
 }

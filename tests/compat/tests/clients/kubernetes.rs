@@ -12,8 +12,7 @@ use tests_daemons::{program, released_program};
 
 use crate::libraries::source;
 
-const PACKAGES: [&str; 5] =
-    ["kubernetes-server=1.34", "kubernetes-node=1.34", "kubernetes-client=1.34", "kubernetes-helm=4", "etcd"];
+const PACKAGES: [&str; 5] = ["kubernetes-server", "kubernetes-node", "kubernetes-client", "kubernetes-helm", "etcd"];
 const RELEASE_3: &str = "f6ee2f9c";
 const SCRATCH: &str = env!("CARGO_TARGET_TMPDIR");
 

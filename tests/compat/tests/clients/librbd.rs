@@ -34,7 +34,7 @@ async fn python3_rbd_and_the_example_of_the_manual() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "downloads OpenStack's drivers"]
+#[ignore = "needs OpenStack's drivers, which only --long installs"]
 async fn cinder_and_glance_work_with_the_keys_of_the_manual() -> Result<()> {
     let tools = Tools::new()?;
     let needed = [Tool::Ceph, Tool::PythonRbd].map(|tool| tools.find(tool));

@@ -5,13 +5,12 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tests_compat::{Tool, Tools, get_text, run};
-use tests_daemons::TestCluster;
+use tests_daemons::{PATIENCE, TestCluster, eventually_within};
 
 use crate::dashboard::url_of;
 
@@ -28,22 +27,18 @@ fn promtool_accepts_the_alert_rules_and_their_tests() -> Result<()> {
 /// Waits until a query returns series, and returns them.
 async fn series(port: u16, query: &str) -> Result<Vec<Value>> {
     let encoded: String = url::form_urlencoded::byte_serialize(query.as_bytes()).collect();
-    let (mut interval, mut last) = (tokio::time::interval(Duration::from_millis(500)), Ok(String::new()));
-    for _ in 0..240 {
-        interval.tick().await;
-        last = get_text(&format!("http://127.0.0.1:{port}/api/v1/query?query={encoded}")).await;
-        let reply: Value = last.as_deref().map_or(Ok(Value::Null), serde_json::from_str)?;
-        if let Some(found) = reply["data"]["result"].as_array().filter(|found| !found.is_empty()) {
-            return Ok(found.clone());
-        }
-    }
-    anyhow::bail!("`{query}` returns nothing: {last:?}")
+    eventually_within(&format!("`{query}` returns series"), PATIENCE, async || {
+        let reply = get_text(&format!("http://127.0.0.1:{port}/api/v1/query?query={encoded}")).await?;
+        let reply: Value = serde_json::from_str(&reply)?;
+        reply["data"]["result"].as_array().filter(|found| !found.is_empty()).cloned().with_context(|| reply.to_string())
+    })
+    .await
 }
 
 #[tokio::test]
 async fn prometheus_fires_alerts_when_an_osd_is_killed_and_the_quorum_is_lost() -> Result<()> {
     let Some(prometheus) = Tools::new()?.find(Tool::Prometheus) else { return Ok(()) };
-    let cluster = TestCluster::start_with_s3(1, 3, 2 << 30).await?;
+    let cluster = TestCluster::start_with_s3(1, 3, None).await?;
     let url = url_of(&cluster.connect().await?).await?;
     let target = url.trim_start_matches("http://").trim_end_matches('/');
     // JSON is valid YAML.

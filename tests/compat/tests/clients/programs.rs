@@ -13,8 +13,6 @@ use types::Seed;
 
 use crate::{gateway::Gateway, is_long, metrics::gateway_metrics, protocol::Extra};
 
-/// Bytes of each OSD's device in a long run. Each OSD has a copy of the file of 6 GiB, and little else by then.
-const OSD_BYTES_LONG: u64 = 7680 << 20;
 /// The most memory that the gateway may ever have had: its two budgets of 192 MiB for bytes on their way in and out, and
 /// as much again for everything else.
 const GATEWAY_MEMORY_MAX: u64 = 768 << 20;
@@ -27,7 +25,7 @@ const LARGE_BYTES_LONG: u64 = 6 << 30;
 
 #[tokio::test]
 async fn clients_find_what_they_stored() -> Result<()> {
-    let gateway = if is_long() { Gateway::start(OSD_BYTES_LONG).await } else { Gateway::start_small().await }?;
+    let gateway = if is_long() { Gateway::start().await } else { Gateway::start_small().await }?;
     let tools = Tools::new()?;
     if let Some(python) = tools.find(Tool::Boto3) {
         boto3(&gateway, &python)?;
@@ -54,7 +52,7 @@ async fn clients_find_what_they_stored() -> Result<()> {
 async fn clients_work_over_tls() -> Result<()> {
     let tools = Tools::new()?;
     let Some(openssl) = tools.find(Tool::Openssl) else { return Ok(()) };
-    let mut gateway = Gateway::start_small().await?;
+    let mut gateway = Gateway::start_unreplicated().await?;
     let arguments = "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=gateway -addext subjectAltName=IP:127.0.0.1 \
         -addext basicConstraints=critical,CA:FALSE -keyout tls.key -out tls.crt";
     run(Command::new(openssl).args(arguments.split_whitespace()).current_dir(gateway.cluster.scratch()))?;

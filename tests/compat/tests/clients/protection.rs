@@ -36,7 +36,7 @@ async fn minio_client_restic_with_a_role_and_vault_work() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "installs a very large provider, which takes seconds for each start"]
+#[ignore = "needs a very large provider, which takes seconds for each start"]
 async fn opentofu_applies_plans_no_change_and_destroys() -> Result<()> {
     check_with(&["opentofu", "terraform-provider-aws"], &["opentofu"]).await
 }
@@ -71,7 +71,7 @@ async fn a_minio_installation_migrates_and_its_data_moves_to_an_erasure_pool() -
 }
 
 #[tokio::test]
-#[ignore = "installs and starts a Ceph cluster"]
+#[ignore = "starts a Ceph cluster"]
 async fn a_radosgw_installation_migrates() -> Result<()> {
     let tools = Tools::new()?;
     if [Tool::CephMon, Tool::CephOsd, Tool::Radosgw].into_iter().any(|tool| tools.find(tool).is_none()) {

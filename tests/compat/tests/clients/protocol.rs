@@ -57,7 +57,7 @@ pub(crate) fn script(gateway: &Gateway, python: &Path, name: &str) -> Command {
 #[tokio::test]
 async fn requests_are_implemented_or_refused() -> Result<()> {
     let Some(python) = Tools::new()?.find(Tool::Boto3) else { return Ok(()) };
-    let gateway = Gateway::start_small().await?;
+    let gateway = Gateway::start_unreplicated().await?;
     run(&mut script(&gateway, &python, "protocol.py"))?;
     gateway.assert_no_errors()
 }
@@ -103,7 +103,7 @@ async fn a_full_cluster_serves_reads_and_deletions() -> Result<()> {
 async fn the_gateway_serves_tls_and_works_behind_a_proxy() -> Result<()> {
     let tools = Tools::new()?;
     let (Some(python), Some(openssl)) = (tools.find(Tool::Boto3), tools.find(Tool::Openssl)) else { return Ok(()) };
-    let gateway = Gateway::start_small().await?;
+    let gateway = Gateway::start_unreplicated().await?;
     for name in ["first", "second"] {
         let arguments = format!(
             "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN={name} -addext subjectAltName=IP:127.0.0.1 \
@@ -124,7 +124,7 @@ async fn the_gateway_serves_tls_and_works_behind_a_proxy() -> Result<()> {
 #[tokio::test]
 async fn s3cmd_works_with_its_default_region_and_given_keys() -> Result<()> {
     let Some(s3cmd) = Tools::new()?.find(Tool::S3cmd) else { return Ok(()) };
-    let gateway = Gateway::start_small().await?;
+    let gateway = Gateway::start_unreplicated().await?;
     let scratch = gateway.cluster.scratch();
     let secret = scratch.join("secret");
     fs::write(&secret, "\u{feff}old/secret+key\r\n")?;

@@ -9,7 +9,7 @@ use crate::{gateway::Gateway, protocol::script};
 /// Returns the gateway and the script's output. `None` if boto3 is not available.
 async fn check(arguments: &str) -> Result<Option<(Gateway, Vec<u8>)>> {
     let Some(python) = Tools::new()?.find(Tool::Boto3) else { return Ok(None) };
-    let gateway = Gateway::start_small().await?;
+    let gateway = Gateway::start_unreplicated().await?;
     let mut command = script(&gateway, &python, "sharing.py");
     command.env("IKA", gateway.cluster.program()).env("IKA_CONFIG", gateway.cluster.path().join("ika.toml"));
     let output = run(command.args(arguments.split(' ')))?;

@@ -35,8 +35,9 @@ fn every_service_keeps_the_rule_of_every_situation() -> Result<()> {
     harness.args(rows.split_whitespace());
     harness.arg("--program").arg(tests_daemons::program()?).arg("--libraries").arg(directory()?);
     harness.arg("--nfs-packages").arg(nfs.path(""));
-    // The short form mostly waits for time-outs, so two clusters share its rows.
-    harness.arg(if is_long() { "--long" } else { "--clusters=2" });
+    // Most short rows wait for timeouts, so two clusters share them. The usual rows cost less than a second cluster.
+    harness.args(is_long().then_some("--long"));
+    harness.args((!is_long() && rows != USUAL_ROWS).then_some("--clusters=2"));
     harness.args(env::var("IKA_SEED").map(|seed| format!("--seed={seed}")));
     harness.args(env::var_os("IKA_KEEP").map(|_| "--keep"));
     let status = harness.status().context("start the harness")?;

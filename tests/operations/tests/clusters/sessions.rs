@@ -21,7 +21,6 @@ use std::{
     io::Write,
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
-    time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
@@ -30,25 +29,23 @@ use nix::{
     unistd::Pid,
 };
 use serde_json::Value;
-use tests_daemons::TestCluster;
+use tests_daemons::{TestCluster, eventually, wait_until};
 use tests_kit::run_text_tests;
-use tokio::{runtime::Runtime, time::Instant};
+use tokio::runtime::Runtime;
 use types::Uuid;
-
-/// How long a cluster that nobody uses may take to rest, on a busy machine.
-const REST_MAX: Duration = Duration::from_secs(90);
 
 struct Session<'a> {
     cluster: &'a TestCluster,
+    runtime: &'a Runtime,
     folder: PathBuf,
     watching: Option<Child>,
 }
 
-impl Session<'_> {
-    fn new(cluster: &TestCluster, number: usize) -> Result<Session<'_>> {
+impl<'a> Session<'a> {
+    fn new(cluster: &'a TestCluster, runtime: &'a Runtime, number: usize) -> Result<Self> {
         let folder = cluster.scratch().join(format!("session-{number}"));
         fs::create_dir(&folder)?;
-        let session = Session { cluster, folder, watching: None };
+        let session = Session { cluster, runtime, folder, watching: None };
         for pool in ["test", "other"] {
             // Both kinds of snapshots exclude each other in a pool, so each session has pools of its own.
             session.run(&format!("osd pool rm {pool} {pool} --yes-i-really-really-mean-it"), "")?;
@@ -84,8 +81,9 @@ impl Session<'_> {
     }
 
     fn rest(&self) -> Result<()> {
-        let deadline = Instant::now() + REST_MAX;
-        loop {
+        // The statistics may still describe the previous session's pools.
+        self.runtime.block_on(self.cluster.flush_pg_stats())?;
+        self.runtime.block_on(eventually("the cluster rests", || {
             let status: Value = serde_json::from_slice(&self.run("status -f json", "")?.stdout)?;
             let (map, health) = (&status["pgmap"], &status["health"]["status"]);
             let moves = |name: &str| map[name].as_u64() != Some(0);
@@ -94,18 +92,12 @@ impl Session<'_> {
                     && states[0]["count"] == map["num_pgs"]
             });
             let rates = ["read_op_per_sec", "write_op_per_sec", "read_bytes_sec", "write_bytes_sec"];
-            // The statistics may still describe the previous session's pools. `ok-to-stop` says yes only with current ones.
+            // `ok-to-stop` says yes only when the PGs have reported on the current map.
             let is_current = || self.run("osd ok-to-stop 0", "").map(|output| output.status.success());
-            if health == "HEALTH_OK"
-                && is_clean
-                && !rates.into_iter().any(moves)
-                && is_current()?
-                && self.are_sizes_known()?
-            {
-                return Ok(());
-            }
-            ensure!(Instant::now() < deadline, "the cluster does not rest: {status}");
-        }
+            let is_idle = health == "HEALTH_OK" && is_clean && !rates.into_iter().any(moves);
+            ensure!(is_idle && is_current()? && self.are_sizes_known()?, "{status}");
+            Ok(())
+        }))
     }
 
     fn answer(&mut self, line: &str, input: &str) -> Result<String> {
@@ -115,15 +107,11 @@ impl Session<'_> {
             "show" => fs::read_to_string(self.folder.join(rest)).context("read the file"),
             "rest" => self.rest().map(|()| String::new()),
             "quiet" => self.run(rest, input).map(|output| shown(&Output { stdout: Vec::new(), ..output })),
-            "decided" => {
-                let deadline = Instant::now() + REST_MAX;
-                loop {
-                    let output = self.run(rest, input)?;
-                    if output.status.code() != Some(11) || Instant::now() >= deadline {
-                        return Ok(shown(&output));
-                    }
-                }
-            }
+            "decided" => self.runtime.block_on(eventually("the answer is known", || {
+                let output = self.run(rest, input)?;
+                ensure!(output.status.code() != Some(11), "{}", shown(&output));
+                Ok(shown(&output))
+            })),
             "figures" => self.run(rest, input).map(|output| without_numbers(&shown(&output))),
             // The monitors may log health changes at any time, so only the matching entries are shown.
             "logged" => self.run("log last 20", "").map(|output| {
@@ -139,7 +127,8 @@ impl Session<'_> {
             "begin" => {
                 self.watching = Some(self.start(rest)?);
                 let object = rest.rsplit(' ').next().context("it watches an object")?;
-                while self.run(&format!("object -p test listwatchers {object}"), "")?.stdout.is_empty() {}
+                let watchers = || self.run(&format!("object -p test listwatchers {object}"), "");
+                self.runtime.block_on(wait_until("the command watches", || Ok(!watchers()?.stdout.is_empty())))?;
                 Ok(String::new())
             }
             "end" => {
@@ -245,11 +234,13 @@ fn help_and_suggestions_need_no_cluster() -> Result<()> {
 
 #[test]
 fn the_command_line_says_what_was_approved() -> Result<()> {
-    let cluster = Runtime::new()?.block_on(TestCluster::start(1, 3))?;
+    let runtime = Runtime::new()?;
+    // The transcripts show the OSDs' sizes and weights.
+    let cluster = runtime.block_on(TestCluster::start_sized(1, 3, 2 << 30))?;
     let mut number = 0;
     let begin = || {
         number += 1;
-        Session::new(&cluster, number).unwrap()
+        Session::new(&cluster, &runtime, number).unwrap()
     };
     let mut said = BTreeSet::new();
     run_text_tests("tests/sessions", begin, |session, command| {

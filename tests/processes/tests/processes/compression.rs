@@ -1,8 +1,7 @@
 //! A pool that compresses: less space on every OSD, the same bytes for every reader, also after a crash.
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-use tests_daemons::TestCluster;
+use tests_daemons::{TestCluster, eventually};
 
 const OBJECTS: usize = 12;
 /// Bytes of user data, of which there are three copies.
@@ -16,17 +15,14 @@ fn text(object: usize) -> Vec<u8> {
 }
 
 /// Bytes before and after compression, once all OSDs have told of everything that was written.
-fn compressed(cluster: &TestCluster) -> Result<(u64, u64)> {
-    let mut df = Value::Null;
-    for _ in 0..1000 {
-        df = cluster.ika_json(&["df", "detail"])?;
+async fn compressed(cluster: &TestCluster) -> Result<(u64, u64)> {
+    eventually("all data counts as compressed", || {
+        let df = cluster.ika_json(&["df", "detail"])?;
         let of = |name: &str| df["stats"][name].as_u64().with_context(|| format!("{name} in {df}"));
-        let (from, to) = (of("compress_under_bytes")?, of("compress_bytes_used")?);
-        if from >= 3 * BYTES {
-            return Ok((from, to));
-        }
-    }
-    anyhow::bail!("not all of it was compressed: {df}")
+        ensure!(of("compress_under_bytes")? >= 3 * BYTES, "{df}");
+        Ok((of("compress_under_bytes")?, of("compress_bytes_used")?))
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -41,7 +37,7 @@ async fn a_pool_that_compresses_needs_less_space_and_reads_the_same() -> Result<
         pool.object(format!("log-{number}")).write_full(text(number)).await?;
     }
     // This text shrinks to less than a tenth, and space comes in units of 4 KiB.
-    let (from, to) = compressed(&cluster)?;
+    let (from, to) = compressed(&cluster).await?;
     ensure!(to < from / 4, "{from} bytes became {to}");
 
     cluster.kill("osd.0").await?;

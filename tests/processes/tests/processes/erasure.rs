@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use anyhow::{Context, Result, ensure};
 use client::{Options, Pool};
 use serde_json::Value;
-use tests_daemons::{Load, TestCluster};
+use tests_daemons::{Load, TestCluster, eventually};
 use types::{Seed, SeededRandom};
 
 use crate::new_host::wait_for;
@@ -331,9 +331,5 @@ async fn a_shard_is_exported_and_imported_and_a_rotten_block_is_decoded() -> Res
     ensure!(!cluster.ika(&["osd", "verify"])?.status.success(), "the damage is found");
     ensure!(pool.object("object-5").read_all().await? == content, "wrong bytes were read");
     run(&cluster, &format!("pg repair {pg}"))?;
-    let deadline = tokio::time::Instant::now() + GO_ON_WITHIN;
-    while !cluster.ika(&["osd", "verify"])?.status.success() {
-        ensure!(tokio::time::Instant::now() < deadline, "the shard was not repaired");
-    }
-    Ok(())
+    eventually("the shard is repaired", || run(&cluster, "osd verify").map(drop)).await
 }

@@ -35,7 +35,8 @@ async fn tokens_that_are_good_no_more_let_nobody_in() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_joins_with_one_command_and_takes_its_share() -> Result<()> {
-    let cluster = TestCluster::start(1, 3).await?;
+    // A new OSD's share depends on the weights of the others.
+    let cluster = TestCluster::start_sized(1, 3, 1 << 30).await?;
     let pool = cluster.connect().await?.pool("test").await?;
     pool.object("before").write_full("written before").await?;
     let host = NewHost::of(&cluster, "other")?;
@@ -43,7 +44,7 @@ async fn a_host_joins_with_one_command_and_takes_its_share() -> Result<()> {
     let file = cluster.scratch().join("token");
     fs::write(&file, format!("{token}\n"))?;
     let file = file.to_str().context("temporary folders have plain names")?;
-    let wanted = ["--token-file", file, "--osds", "2", "--osd-size", "2G"];
+    let wanted = ["--token-file", file, "--osds", "2", "--osd-size", "1G"];
 
     let planned = host.must_join(&[&wanted[..], &["--dry-run"]].concat())?;
     ensure!(planned.contains("add host other") && !host.data().exists(), "{planned}");
@@ -102,7 +103,7 @@ async fn copies_go_to_different_hosts_when_there_are_enough() -> Result<()> {
     let (token, _) = new_token(&cluster, "1h")?;
     let hosts = [NewHost::of(&cluster, "second")?, NewHost::of(&cluster, "third")?];
     for host in &hosts {
-        host.must_join(&["--token", &token, "--osd-size", "2G"])?;
+        host.must_join(&["--token", &token, "--osd-size", "1G"])?;
     }
     let could =
         |output: &Output| String::from_utf8_lossy(&output.stdout).contains("could use host as the failure domain");

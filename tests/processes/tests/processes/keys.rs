@@ -4,7 +4,7 @@ use std::{fs, process::Output, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use client::{Cluster, Config, ErrorKind};
-use tests_daemons::{Load, TestCluster};
+use tests_daemons::{Load, TestCluster, eventually_within};
 use types::Seed;
 
 use crate::operator::wait_for;
@@ -22,13 +22,8 @@ async fn is_refused(config: &Config) -> bool {
 
 /// Each monitor applies a revocation on its own, shortly after the command has committed it.
 async fn becomes_refused(config: &Config) -> bool {
-    let mut poll = tokio::time::interval(Duration::from_millis(100));
-    let refused = async {
-        while !is_refused(config).await {
-            poll.tick().await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(10), refused).await.is_ok()
+    let refused = async || is_refused(config).await.then_some(()).context("it is admitted");
+    eventually_within("the key is refused", Duration::from_secs(10), refused).await.is_ok()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

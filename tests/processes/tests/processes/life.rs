@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use tests_daemons::{TestCluster, program};
+use tests_daemons::{TestCluster, program, temporary_folder};
 
 fn ika(arguments: &[&str]) -> Result<Output> {
     Command::new(program()?).args(arguments).output().context("run ika")
@@ -73,7 +73,7 @@ async fn a_daemon_that_was_killed_a_moment_ago_is_started() -> Result<()> {
 
 #[test]
 fn an_interrupted_start_is_completed_by_the_next() -> Result<()> {
-    let place = tempfile::tempdir()?;
+    let place = temporary_folder()?;
     let data = place.path().join("cluster");
     let arguments = ["up", "--mons", "1", "--osds", "3", "--osd-size", "1G", "--data", text(&data)];
     let mut first = Command::new(program()?).args(arguments).stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
@@ -99,7 +99,7 @@ fn an_interrupted_start_is_completed_by_the_next() -> Result<()> {
 
 #[test]
 fn what_cannot_be_is_refused_with_a_sentence() -> Result<()> {
-    let place = tempfile::tempdir()?;
+    let place = temporary_folder()?;
     let file = place.path().join("a-file");
     fs::File::create(&file)?.write_all(b"not a folder")?;
     let inside_a_file = file.join("cluster");

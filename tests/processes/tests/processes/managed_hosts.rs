@@ -9,17 +9,14 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use client::{Cluster, Config};
 use serde_json::Value;
-use telemetry::clock::boot_clock_now;
 use tempfile::TempDir;
-use tests_daemons::{Hosts, Processes, program, temporary_folder, test_in_own_network};
+use tests_daemons::{Hosts, PATIENCE, Processes, eventually, program, temporary_folder, test_in_own_network};
 
 mod failures;
 mod networks;
-
-const PATIENCE: Duration = Duration::from_secs(180);
 
 struct Fleet {
     /// Declared first, so that the daemons end before their directories and namespaces.
@@ -143,21 +140,6 @@ fn stdout(output: Output) -> Result<String> {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(output.status.success(), "{}: {text}{}", output.status, String::from_utf8_lossy(&output.stderr));
     Ok(text)
-}
-
-pub(super) async fn eventually(what: &str, mut check: impl FnMut() -> Result<()>) -> Result<()> {
-    let (start, mut poll) = (boot_clock_now(), tokio::time::interval(Duration::from_millis(500)));
-    poll.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        poll.tick().await;
-        match check() {
-            Ok(()) => break,
-            Err(error) if boot_clock_now().since(start) > PATIENCE => bail!("timed out before {what}: {error:#}"),
-            Err(_) => {}
-        }
-    }
-    println!("{what} after {:.1?}", boot_clock_now().since(start));
-    Ok(())
 }
 
 #[test]

@@ -35,7 +35,8 @@ pub fn sum(rows: &Value, key: &str) -> u64 {
 
 /// Five OSDs with the balancer off, and a pool `data` of 128 PGs whose size the manager knows.
 async fn filled_cluster() -> Result<TestCluster> {
-    let cluster = TestCluster::start(1, 5).await?;
+    // The predictions and the balancer depend on the weights.
+    let cluster = TestCluster::start_sized(1, 5, 1 << 30).await?;
     run(&cluster, "balancer off")?;
     run(&cluster, "osd pool create data 128 --autoscale-mode off")?;
     run(&cluster, "osd pool application enable data test")?;
@@ -73,9 +74,7 @@ async fn check_prediction(
     })
     .await?;
     // A PG is reported clean before the OSDs that received its data have reported.
-    wait_for_json(cluster, &["osd", "df"], |df| recovered(df) - before >= predicted - predicted / 20)
-        .await
-        .with_context(|| format!("wait until about {predicted} bytes have moved"))?;
+    cluster.flush_pg_stats().await?;
     let moved = recovered(&cluster.ika_json(&["osd", "df"])?) - before;
     eprintln!("what-if {event} {osd}: {predicted} bytes predicted, {moved} moved");
     ensure!(moved.abs_diff(predicted) <= predicted / 20, "{predicted} bytes were predicted, but {moved} moved");
@@ -101,7 +100,7 @@ async fn what_if_predicts_the_bytes_that_move() -> Result<()> {
 async fn the_balancer_moves_data_under_load() -> Result<()> {
     let cluster = filled_cluster().await?;
     // CRUSH underfills a large OSD, because it holds at most one replica of a PG.
-    run(&cluster, "osd crush reweight osd.0 0.0035")?;
+    run(&cluster, "osd crush reweight osd.0 0.00175")?;
     run(&cluster, "config set global target_max_misplaced_ratio 0.03")?;
     let excess = || cluster.ika_json(&["balancer", "eval"])?["excess"].as_f64().context("excess");
     ensure!(excess()? > 0.03, "the start is uneven: {}", excess()?);

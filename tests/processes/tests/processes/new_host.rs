@@ -3,15 +3,10 @@
 use std::{
     path::Path,
     process::{Command, Output},
-    time::Duration,
 };
 
-use anyhow::{Context, Result, bail, ensure};
-use tests_daemons::{Processes, TestCluster};
-use tokio::time::{Instant, sleep_until};
-
-/// For what must show within moments, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+use anyhow::{Context, Result, ensure};
+use tests_daemons::{Processes, TestCluster, eventually};
 
 /// A machine that has nothing but the binary.
 pub struct NewHost<'c> {
@@ -65,27 +60,12 @@ pub fn new_token(cluster: &TestCluster, ttl: &str) -> Result<(String, String)> {
 }
 
 pub async fn wait_for(cluster: &TestCluster, words: &[&str], is_wanted: impl Fn(&Output) -> bool) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    eventually(&format!("`ika {}` prints what is expected", words.join(" ")), || {
         let output = cluster.ika(words)?;
-        if is_wanted(&output) {
-            return Ok(());
-        }
-        if Instant::now() > deadline {
-            bail!("ika {} says for too long: {}", words.join(" "), String::from_utf8_lossy(&output.stdout));
-        }
-        sleep_until(Instant::now() + Duration::from_millis(100)).await;
-    }
-}
-
-/// Polls until the condition holds.
-pub async fn wait_until(what: &str, condition: impl Fn() -> bool) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        ensure!(Instant::now() < deadline, "timed out waiting until {what}");
-        sleep_until(Instant::now() + Duration::from_millis(20)).await;
-    }
-    Ok(())
+        ensure!(is_wanted(&output), "{}", String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()));
+        Ok(())
+    })
+    .await
 }
 
 /// Requires this exit code and this text on standard output or standard error.

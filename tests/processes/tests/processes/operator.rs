@@ -1,14 +1,8 @@
 //! What a daemon answers an operator on its own host, also when nobody else is there.
 
-use std::time::Duration;
-
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
-use tests_daemons::TestCluster;
-use tokio::time::{Instant, sleep_until};
-
-/// For what must show within moments, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+use tests_daemons::{TestCluster, eventually, wait_until};
 
 /// Asks until the answer is as wanted.
 pub(crate) async fn wait_for(
@@ -16,22 +10,16 @@ pub(crate) async fn wait_for(
     words: &[&str],
     is_wanted: impl Fn(&Value) -> bool,
 ) -> Result<Value> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let answer = cluster.ika_json(words)?;
-        if is_wanted(&answer) {
-            return Ok(answer);
-        }
-        if Instant::now() > deadline {
-            bail!("ika {} says for too long: {answer}", words.join(" "));
-        }
-        sleep_until(Instant::now() + Duration::from_millis(100)).await;
-    }
+    let has_ended = || match cluster.ika_json(words) {
+        Ok(reply) if !is_wanted(&reply) => bail!("{reply}"),
+        ended => Ok(ended),
+    };
+    eventually(&format!("`ika {}` prints what is expected", words.join(" ")), has_ended).await?
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn daemons_answer_while_the_monitors_are_away() -> Result<()> {
-    let cluster = TestCluster::start_with_s3(1, 3, 2 << 30).await?;
+    let cluster = TestCluster::start_with_s3(1, 3, None).await?;
     let pool = cluster.connect().await?.pool("test").await?;
     pool.object("asked-for").write_full("some bytes").await?;
     let found = cluster.ika_json(&["osd", "map", "test", "asked-for"])?;
@@ -107,12 +95,7 @@ async fn a_crash_is_reported_at_the_next_start_and_shows_until_it_is_archived() 
     let id = crashes[0]["crash_id"].as_str().context("it has a name")?;
     ensure!(id == "2023-11-14T22:13:20.123000+0000_osd.1", "{crashes}");
     ensure!(cluster.ika_json(&["crash", "info", id])?["assert_msg"] == "panic: an invariant broke");
-    let is_empty = |folder: &std::path::Path| Ok::<_, anyhow::Error>(std::fs::read_dir(folder)?.next().is_none());
-    let deadline = Instant::now() + PATIENCE;
-    while !is_empty(&folder)? {
-        ensure!(Instant::now() < deadline, "the report stays where it was");
-        sleep_until(Instant::now() + Duration::from_millis(50)).await;
-    }
+    wait_until("the OSD has removed the report", || Ok(std::fs::read_dir(&folder)?.next().is_none())).await?;
     ensure!(cluster.ika(&["crash", "archive-all"])?.status.success());
     ensure!(cluster.ika_json(&["crash", "ls-new"])? == Value::Array(Vec::new()));
     Ok(())

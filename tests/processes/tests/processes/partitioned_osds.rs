@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use client::{Cluster, Config};
 use tempfile::TempDir;
-use tests_daemons::{Processes, program, temporary_folder, test_in_own_network};
+use tests_daemons::{Processes, eventually, program, temporary_folder, test_in_own_network};
 
 /// Returns the standard output.
 fn run(command: &mut Command) -> Result<String> {
@@ -160,7 +160,7 @@ fn a_reinstalled_host_gets_its_osds_and_its_monitor_back() -> Result<()> {
         rack.join(3, "--monitor --rejoin h3", &format!("--role mon {disks}"))?;
         rack.check_objects().await?;
         ensure!(rack.ika("osd ls")?.split_whitespace().eq(["0", "1"]));
-        super::managed_hosts::eventually("mon.h3 is in the quorum", || rack.ika("mon ok-to-stop h2").map(drop)).await
+        eventually("mon.h3 is in the quorum", || rack.ika("mon ok-to-stop h2").map(drop)).await
     })
 }
 

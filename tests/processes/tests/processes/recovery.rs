@@ -5,15 +5,12 @@ use std::{collections::BTreeMap, time::Duration};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use client::Pool;
-use telemetry::clock::{boot_clock_now, instant_of};
 use tests_daemons::{Load, TestCluster};
 use types::Seed;
 
 /// Objects that are there before anything happens, and the bytes of each.
 const OBJECTS: u64 = 32;
 const OBJECT_BYTES: u64 = 4 << 20;
-/// OSDs report every two seconds, managers a little later: what did not change for so long is the last word.
-const REPORTED_WITHIN: Duration = Duration::from_secs(5);
 
 async fn fill(pool: &Pool) -> Result<()> {
     let data = Bytes::from(vec![0x11; usize::try_from(OBJECT_BYTES)?]);
@@ -23,30 +20,12 @@ async fn fill(pool: &Pool) -> Result<()> {
     Ok(())
 }
 
-/// Bytes that each OSD has brought to others or to itself since it started.
-fn recovered(cluster: &TestCluster) -> Result<BTreeMap<u64, u64>> {
+/// Bytes that the OSDs have recovered, for others or for themselves, since they started.
+async fn recovered(cluster: &TestCluster) -> Result<u64> {
+    cluster.flush_pg_stats().await?;
     let rows = cluster.ika_json(&["osd", "df"])?;
     let nodes = rows["nodes"].as_array().context("`osd df` lists nodes")?;
-    nodes
-        .iter()
-        .map(|node| {
-            let id = node["id"].as_u64().context("a node has a number")?;
-            Ok((id, node["recovered_bytes"].as_u64().context("a node says what it recovered")?))
-        })
-        .collect()
-}
-
-/// The same once every OSD's last report has come through.
-async fn recovered_at_last(cluster: &TestCluster) -> Result<BTreeMap<u64, u64>> {
-    let mut before = recovered(cluster)?;
-    loop {
-        tokio::time::sleep_until(instant_of(boot_clock_now() + REPORTED_WITHIN).into()).await;
-        let now = recovered(cluster)?;
-        if now == before {
-            return Ok(now);
-        }
-        before = now;
-    }
+    nodes.iter().map(|node| node["recovered_bytes"].as_u64().context("a node says what it recovered")).sum()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -60,13 +39,14 @@ async fn a_rolling_restart_fails_no_operation_and_copies_only_what_was_missed() 
     for osd in 0..3_u64 {
         let name = format!("osd.{osd}");
         // What it did for others so far is forgotten with its process.
-        bytes += recovered(&cluster)?.get(&osd).copied().unwrap_or_default();
+        let counters = cluster.ika_json(&["daemon", &name, "perf", "dump"])?;
+        bytes += counters["osd"]["recovery_bytes"].as_u64().context("the OSD counts what it recovered")?;
         cluster.stop(&name).await?;
         load.wait_for_more(100, Duration::from_secs(60)).await.with_context(|| format!("without {name}"))?;
         cluster.start_daemon(&name)?;
         cluster.up().await.with_context(|| format!("with {name} again"))?;
     }
-    bytes += recovered_at_last(&cluster).await?.values().sum::<u64>();
+    bytes += recovered(&cluster).await?;
     let report = load.finish().await.context("no operation fails")?;
     let held = OBJECTS * OBJECT_BYTES;
     println!(
@@ -97,7 +77,7 @@ async fn an_osd_that_was_away_gets_only_the_bytes_that_changed() -> Result<()> {
     }
     cluster.start_daemon("osd.1")?;
     cluster.up().await.context("with osd.1 again")?;
-    let bytes: u64 = recovered_at_last(&cluster).await?.values().sum();
+    let bytes = recovered(&cluster).await?;
     println!("{changed} bytes changed, {bytes} recovered");
     ensure!(bytes >= changed, "{bytes} bytes recovered of {changed}: they are counted");
     ensure!(bytes * 10 <= changed * 11, "{bytes} bytes recovered for {changed} that changed");
@@ -113,7 +93,7 @@ async fn an_omap_larger_than_a_journal_record_is_cloned_and_recovered() -> Resul
     let cluster = TestCluster::start(1, 3).await?;
     let pool = cluster.connect().await?.pool("test").await?;
     let object = pool.object("index");
-    // Journals have 64 MiB here, and their records a sixteenth of that.
+    // Journals have 128 MiB here, and their records a sixteenth of that.
     let entries = |from: u32| -> BTreeMap<Vec<u8>, Bytes> {
         let keys = from..from + 8000;
         keys.map(|key| (format!("{key:08}").into_bytes(), Bytes::from(vec![0x33; 900]))).collect()

@@ -17,9 +17,7 @@ use nix::{
 };
 use serde_json::Value;
 use tempfile::TempDir;
-use tests_daemons::{Processes, program, temporary_folder, test_in_own_network};
-
-use crate::managed_hosts::eventually;
+use tests_daemons::{Processes, eventually, program, temporary_folder, test_in_own_network};
 
 mod directories;
 mod growth;
@@ -99,7 +97,7 @@ struct Running {
 
 impl Running {
     fn spawn(command: &mut Command) -> Result<Self> {
-        let output = tempfile::tempdir()?;
+        let output = temporary_folder()?;
         let log = File::create(output.path().join("log"))?;
         let child = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
         Ok(Self { child, output })

@@ -13,9 +13,9 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
-use tests_daemons::{Processes, TestCluster, program};
+use tests_daemons::{Processes, TestCluster, program, temporary_folder, wait_until};
 
-use crate::new_host::{expect, text, wait_until};
+use crate::new_host::{expect, text};
 
 fn signal(child: &Child, signal: Signal) -> Result<()> {
     Ok(kill(Pid::from_raw(child.id().cast_signed()), signal)?)
@@ -27,7 +27,7 @@ fn has_logged(data: &Path, daemon: &str, words: &str) -> bool {
 
 #[tokio::test]
 async fn sighup_reopens_every_log() -> Result<()> {
-    let directory = tempfile::tempdir()?;
+    let directory = temporary_folder()?;
     let processes = Processes { folder: directory.path().join("cluster") };
     let data = &processes.folder;
     let arguments = ["up", "--mons", "1", "--osds", "1", "--osd-size", "1G", "--data", text(data)];
@@ -41,7 +41,7 @@ async fn sighup_reopens_every_log() -> Result<()> {
     fs::create_dir(data.join("log"))?;
     signal(&up, Signal::SIGHUP)?;
     for (name, process) in &daemons {
-        wait_until(&format!("{name} reopens its log"), || has_logged(data, name, "reopened the log")).await?;
+        wait_until(&format!("{name} reopens its log"), || Ok(has_logged(data, name, "reopened the log"))).await?;
         let stderr = fs::read_link(format!("/proc/{}/fd/2", process.pid))?;
         ensure!(stderr.ends_with(format!("log/{name}.log")), "standard error of {name} is {}", stderr.display());
     }
@@ -51,7 +51,7 @@ async fn sighup_reopens_every_log() -> Result<()> {
     let watcher = fs::read_to_string(format!("/proc/{0}/task/{0}/children", osd.pid))?;
     kill(Pid::from_raw(watcher.trim().parse().context("the OSD has one child")?), Signal::SIGHUP)?;
     osd.signal(Signal::SIGKILL)?;
-    wait_until("the exit watcher reports", || has_logged(data, "osd.0", "its exit watcher is reporting")).await?;
+    wait_until("the exit watcher reports", || Ok(has_logged(data, "osd.0", "its exit watcher is reporting"))).await?;
 
     expect(&Command::new(program()?).args(["down", "--data", text(data)]).output()?, 0, "stopped 5 daemons")?;
     ensure!(up.wait()?.success(), "a foreground `up` exits after `ika down`");
@@ -67,7 +67,7 @@ async fn sigterm_ends_a_start_that_waits_and_stops_only_what_it_started() -> Res
     let mut up = Command::new(cluster.program());
     let mut up = up.args(["up", "--detach", "--data", text(cluster.path())]).stderr(Stdio::piped()).spawn()?;
     let mut lines = BufReader::new(up.stderr.take().context("piped")?).lines().map_while(Result::ok);
-    wait_until("the gateway is starting", || has_logged(cluster.path(), "s3.a", "daemon starting")).await?;
+    wait_until("the gateway is starting", || Ok(has_logged(cluster.path(), "s3.a", "daemon starting"))).await?;
     signal(&up, Signal::SIGTERM)?;
     ensure!(lines.any(|line| line.contains("interrupted; repeating")) && up.wait()?.code() == Some(1));
     ensure!(running_daemons(cluster.path()) == before);

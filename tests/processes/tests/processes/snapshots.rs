@@ -1,19 +1,14 @@
 //! Snapshots in a cluster of real processes: made and read while OSDs die, and their space when they are removed.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
 use client::{Cluster, CommandArguments, ErrorKind, Pool, SnapshotContext, SnapshotId};
-use tests_daemons::TestCluster;
-use tokio::time::{Instant, sleep_until};
+use tests_daemons::{PATIENCE, TestCluster, eventually_within};
 
 /// Bytes of each object: beyond what the store keeps in its database.
 const OBJECT_BYTES: usize = 256 << 10;
 const OBJECTS: usize = 24;
-/// How long the cluster may take to be clean again, or to trim. It takes seconds; a loaded machine takes longer.
-const PATIENCE: Duration = Duration::from_secs(120);
-/// Between two looks at what nothing tells of.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 fn name(index: usize) -> String {
     format!("object-{index}")
@@ -50,18 +45,14 @@ async fn used_bytes(cluster: &Cluster) -> Result<u64> {
 
 /// Waits until nothing of an object is kept but itself.
 async fn wait_for_trim(pool: &Pool) -> Result<()> {
-    let begun = Instant::now();
-    for index in 0..OBJECTS {
-        loop {
+    eventually_within("the clones are trimmed", PATIENCE, async || {
+        for index in 0..OBJECTS {
             let clones = pool.object(name(index)).clones().await?;
-            if clones.len() == 1 && clones[0].clone == SnapshotId::HEAD {
-                break;
-            }
-            ensure!(begun.elapsed() < PATIENCE, "{} still has {clones:?}", name(index));
-            sleep_until(Instant::now() + LOOK_EVERY).await;
+            ensure!(clones.len() == 1 && clones[0].clone == SnapshotId::HEAD, "{} has {clones:?}", name(index));
         }
-    }
-    Ok(())
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -101,6 +92,7 @@ async fn pool_snapshots_outlive_deaths_and_give_their_space_back() -> Result<()>
     expect_all(&pool, 1).await?;
     expect_all(&pool.at(tuesday.id), 2).await?;
 
+    cluster.flush_pg_stats().await?;
     let full = used_bytes(&client).await?;
     pool.snapshots().remove("tuesday").await?;
     cluster.kill("osd.2").await?;
@@ -112,17 +104,14 @@ async fn pool_snapshots_outlive_deaths_and_give_their_space_back() -> Result<()>
     let gone = pool.object(name(1)).at(monday.id).read_all().await;
     ensure!(gone.is_err_and(|error| error.kind == ErrorKind::NotFound), "a removed snapshot is not read");
 
-    // One of three generations is left. Statistics come in every few seconds.
-    let begun = Instant::now();
+    // One of three generations is left.
     let freed = (OBJECTS * OBJECT_BYTES * 3) as u64;
-    loop {
+    eventually_within("the space has returned", PATIENCE, async || {
         let used = used_bytes(&client).await?;
-        if used + freed / 2 <= full {
-            break;
-        }
-        ensure!(begun.elapsed() < PATIENCE, "{used} bytes are in use, {full} were before the snapshots went");
-        sleep_until(Instant::now() + LOOK_EVERY).await;
-    }
+        ensure!(used + freed / 2 <= full, "{used} bytes are in use, {full} were before the snapshots went");
+        Ok(())
+    })
+    .await?;
     let different = cluster.ika(&["osd", "verify", "test"])?;
     ensure!(different.status.success(), "{}", String::from_utf8_lossy(&different.stdout));
     let errors = cluster.error_lines()?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use telemetry::clock::{boot_clock_now, instant_of};
+use telemetry::clock::{boot_clock_now, instant_of, wall_clock_milliseconds};
 use tests_daemons::{HostedCluster, Load, test_in_own_network};
 use types::{Seed, SeededRandom};
 
@@ -93,7 +93,7 @@ fn a_storm_of_faults_loses_no_acknowledged_write() -> Result<()> {
 
 async fn storm() -> Result<()> {
     let number = std::env::var("IKA_SEED").ok().and_then(|text| text.parse().ok());
-    let seed = Seed(number.unwrap_or(u64::from(std::process::id())));
+    let seed = Seed(number.unwrap_or_else(wall_clock_milliseconds));
     let lasting = if std::env::var_os("IKA_LONG").is_some() { LONG } else { SHORT };
     println!("storm of {lasting:?}, IKA_SEED={}", seed.0);
     let mut random = SeededRandom::new(seed);

@@ -158,7 +158,7 @@ async fn check_service(cluster: &TestCluster, what: &str) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strangers_at_every_port_change_nothing() -> Result<()> {
-    let cluster = TestCluster::start_with_s3(3, 3, 2 << 30).await?;
+    let cluster = TestCluster::start_with_s3(3, 3, None).await?;
     let before = listening(&cluster)?;
     ensure!(before.len() == 8, "three monitors, three OSDs, a manager and a gateway, not {:?}", before.keys());
     let ports: Vec<SocketAddr> = before.values().flat_map(|(_, addresses)| addresses.iter().copied()).collect();

@@ -70,7 +70,7 @@ ika image unmap "$snapshot"
 "#;
 
 #[tokio::test]
-#[ignore = "downloads and boots an emulated machine"]
+#[ignore = "boots an emulated machine"]
 async fn ext4_on_a_mapped_image_survives_restarts_of_its_server() -> Result<()> {
     let Some(guest) = Guest::find(&Tools::new()?) else { return Ok(()) };
     let site = Site::start().await?;

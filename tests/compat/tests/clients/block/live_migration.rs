@@ -5,26 +5,14 @@ use std::{
     io::Write,
     path::PathBuf,
     process::{Child, Command, Stdio},
-    time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
 use tests_compat::{Tools, Unpacked, run};
-use tokio::time::{Instant, interval};
+use tests_daemons::wait_until;
 
 use super::fixture::Site;
 use crate::libraries::source;
-
-const PATIENCE: Duration = Duration::from_secs(120);
-
-async fn wait_until(when: &str, condition: impl Fn() -> Result<bool>) -> Result<()> {
-    let (deadline, mut poll) = (Instant::now() + PATIENCE, interval(Duration::from_millis(50)));
-    while !condition()? {
-        ensure!(Instant::now() < deadline, "QEMU makes no progress {when}");
-        poll.tick().await;
-    }
-    Ok(())
-}
 
 /// QEMU on one node, running `c/boot_sector.s`. Dropping it is a kill -9.
 struct Machine {
@@ -51,7 +39,7 @@ impl Machine {
     async fn verifies(&self, when: &str) -> Result<()> {
         let goal = fs::read(&self.output)?.len() + 3;
         let is_decided = |output: Vec<u8>| output.len() >= goal || output.contains(&b'!');
-        wait_until(when, || Ok(is_decided(fs::read(&self.output)?))).await?;
+        wait_until(&format!("the guest makes progress {when}"), || Ok(is_decided(fs::read(&self.output)?))).await?;
         ensure!(!fs::read(&self.output)?.contains(&b'!'), "the guest saw an I/O error or wrong data {when}");
         Ok(())
     }
@@ -78,7 +66,7 @@ async fn a_writing_guest_survives_live_migration_and_restarts_of_its_server() ->
     let (server_a, server_b) = (site.nbd("--socket a.sock")?, site.nbd("--socket b.sock")?);
     let mut on_a = Machine::start(&site, &qemu, "a", "")?;
     let on_b = Machine::start(&site, &qemu, "b", "-incoming unix:migration.sock")?;
-    wait_until("at its start", || Ok(site.path("migration.sock").exists())).await?;
+    wait_until("QEMU listens", || Ok(site.path("migration.sock").exists())).await?;
     on_a.verifies("after the boot").await?;
     site.image("snap create disk@running")?;
     writeln!(on_a.child.stdin.as_mut().context("stdin is a pipe")?, "migrate unix:migration.sock")?;

@@ -1,11 +1,11 @@
 //! An S3 user in the dashboard, in headless Chromium.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tests_compat::{Browser, Tool, Tools, get_text, run};
-use tests_daemons::TestCluster;
+use tests_daemons::{TestCluster, eventually_within};
 
 use super::{
     OSD_BYTES,
@@ -134,14 +134,12 @@ async fn check_versions_and_links(browser: &Browser, cluster: &TestCluster, ada:
     ensure!(head.contains("text/plain") && head.contains("-2\""), "{head}");
     shows(browser, "large.txt").await?;
     take_pictures(browser, "user-objects").await?;
-    let mut poll = tokio::time::interval(std::time::Duration::from_millis(200));
-    for _ in 0..100 {
-        poll.tick().await;
-        if get_text(&brief).await.is_err_and(|error| error.to_string().contains("403")) {
-            return Ok(());
-        }
-    }
-    anyhow::bail!("a link outlives its lifetime")
+    eventually_within("the brief link has expired", Duration::from_secs(20), async || {
+        let reply = get_text(&brief).await;
+        ensure!(reply.as_ref().is_err_and(|error| error.to_string().contains("403")), "{reply:?}");
+        Ok(())
+    })
+    .await
 }
 
 async fn check_settings(browser: &Browser, ada: &Curl<'_>) -> Result<()> {

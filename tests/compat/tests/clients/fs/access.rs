@@ -2,14 +2,14 @@
 
 use anyhow::{Result, ensure};
 
-use super::fixture::{Site, can_mount, start_cluster, wait_until};
+use super::fixture::{Site, can_mount, start_unreplicated, wait_until};
 
 #[tokio::test]
 async fn a_client_of_one_subvolume_reaches_nothing_of_another() -> Result<()> {
     if !can_mount() {
         return Ok(());
     }
-    let cluster = start_cluster().await?;
+    let cluster = start_unreplicated().await?;
     let (site, _mds) = Site::new(&cluster)?;
     site.ika("fs subvolume create home alice --uid 1000 --gid 1001 --mode 750")?;
     site.ika("fs subvolume create home bob")?;
@@ -62,7 +62,7 @@ async fn a_subvolume_has_a_quota_and_snapshots_and_is_purged() -> Result<()> {
     if !can_mount() {
         return Ok(());
     }
-    let cluster = start_cluster().await?;
+    let cluster = start_unreplicated().await?;
     let (site, _mds) = Site::new(&cluster)?;
     site.ika("fs subvolume create home work 8M")?;
     let mount = site.mount("home:/volumes/work", "work")?;

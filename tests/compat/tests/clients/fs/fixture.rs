@@ -6,7 +6,6 @@ use std::{
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
@@ -16,12 +15,9 @@ use nix::{
 };
 use serde_json::Value;
 use tests_daemons::TestCluster;
-use tokio::time::Instant;
+pub use tests_daemons::wait_until;
 
 use crate::libraries::{output, source};
-
-/// How long a condition may take on a busy machine.
-const WAIT_MAX: Duration = Duration::from_secs(120);
 
 /// Whether this process can mount. Otherwise the test counts as skipped.
 pub fn can_mount() -> bool {
@@ -36,13 +32,9 @@ pub async fn start_cluster() -> Result<TestCluster> {
     TestCluster::start_sized(1, 3, 1 << 30).await
 }
 
-pub async fn wait_until(what: &str, mut condition: impl FnMut() -> Result<bool>) -> Result<()> {
-    let (deadline, mut poll) = (Instant::now() + WAIT_MAX, tokio::time::interval(Duration::from_millis(100)));
-    while !condition()? {
-        ensure!(Instant::now() < deadline, "timed out waiting until {what}");
-        poll.tick().await;
-    }
-    Ok(())
+/// One OSD, for a test of the file system's semantics: every write costs a third.
+pub async fn start_unreplicated() -> Result<TestCluster> {
+    TestCluster::start_sized(1, 1, 1 << 30).await
 }
 
 /// A child process. Dropping it is a kill -9.

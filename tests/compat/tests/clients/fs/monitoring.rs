@@ -2,23 +2,20 @@
 
 use anyhow::{Result, ensure};
 use tests_compat::{Tools, complaints_of_promtool, get_text};
-use tests_daemons::TestCluster;
+use tests_daemons::{PATIENCE, TestCluster, eventually_within};
 
 use super::fixture::{Site, wait_until};
 
 /// Returns the metrics once they have all the lines.
 async fn metrics_with(site: Site<'_>, lines: &[&str]) -> Result<String> {
     let url = format!("{}metrics", site.ika("dashboard url")?.trim_end());
-    let mut poll = tokio::time::interval(std::time::Duration::from_millis(200));
-    let mut text = String::new();
-    for _ in 0..600 {
-        text = get_text(&url).await?;
-        if lines.iter().all(|line| text.lines().any(|other| other.starts_with(line))) {
-            return Ok(text);
-        }
-        poll.tick().await;
-    }
-    anyhow::bail!("{lines:#?}\nare not all in\n{text}")
+    eventually_within("the metrics have all lines", PATIENCE, async || {
+        let text = get_text(&url).await?;
+        let has = |line: &&str| text.lines().any(|other| other.starts_with(line));
+        ensure!(lines.iter().all(has), "{lines:#?}\nare not all in\n{text}");
+        Ok(text)
+    })
+    .await
 }
 
 #[tokio::test]

@@ -5,14 +5,14 @@ use std::os::unix::fs::symlink;
 use anyhow::{Result, ensure};
 use tests_compat::run;
 
-use super::fixture::{Process, Site, can_mount, python, start_cluster, wait_until};
+use super::fixture::{Process, Site, can_mount, python, start_cluster, start_unreplicated, wait_until};
 
 /// Runs classes of `fs_posix.py` on two mounts.
 async fn check_posix(classes: &[&str], option: &str) -> Result<()> {
     if !can_mount() {
         return Ok(());
     }
-    let cluster = start_cluster().await?;
+    let cluster = start_unreplicated().await?;
     let (site, _mds) = Site::new(&cluster)?;
     let first = site.mount(&format!("home -o suid,dev,{option}"), "first")?;
     let second = site.mount(&format!("home -o {option}"), "second")?;
@@ -88,7 +88,7 @@ async fn git_tar_a_compiler_and_sqlite_work() -> Result<()> {
     if !can_mount() {
         return Ok(());
     }
-    let cluster = start_cluster().await?;
+    let cluster = start_unreplicated().await?;
     let (site, _mds) = Site::new(&cluster)?;
     let mount = site.mount("home", "mnt")?;
     site.shell(
@@ -136,7 +136,7 @@ async fn the_command_returns_once_mounted_and_serves_as_a_mount_helper() -> Resu
     if !can_mount() {
         return Ok(());
     }
-    let cluster = start_cluster().await?;
+    let cluster = start_unreplicated().await?;
     let (site, mut mds) = Site::new(&cluster)?;
     let point = site.mount_point("mnt")?;
     site.refused("mount other mnt", "file system `other` does not exist")?;

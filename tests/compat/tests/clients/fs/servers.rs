@@ -193,7 +193,7 @@ async fn the_kernel_mounts_an_export_and_survives_a_restart() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "downloads Samba"]
+#[ignore = "needs Samba, which only --long installs"]
 async fn samba_serves_a_volume_through_vfs_ceph() -> Result<()> {
     if !enter_namespace(Unpacked::samba)? {
         return Ok(());

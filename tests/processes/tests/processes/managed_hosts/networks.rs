@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use client::Pool;
+use telemetry::clock::boot_clock_now;
 
 use super::*;
 
