@@ -27,6 +27,7 @@ mod stored_cluster;
 mod stored_erasure;
 mod stored_release_3;
 mod stored_release_4;
+mod stored_server;
 mod upgrade;
 
 /// Whether the tests shall do their full counts.

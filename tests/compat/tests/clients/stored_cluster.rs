@@ -1,12 +1,11 @@
 //! A cluster that the first release stored opens whole, before and after the upgrade gate is raised.
 
-use std::{path::Path, process::Command, time::Duration};
+use std::{path::Path, process::Command};
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use tests_compat::{Tool, Tools, run};
-use tests_daemons::{TestCluster, test_in_own_network};
-use tokio::time::{Instant, interval};
+use tests_daemons::{TestCluster, eventually, test_in_own_network};
 
 const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/stored/cluster-b48996e.tar.xz");
 const CHECKS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/python/stored_cluster.py");
@@ -15,7 +14,6 @@ const REMINDER: &str = "OSD_UPGRADE_FINISHED";
 /// The stored cluster has fixed ports, so it gets a network namespace of its own.
 #[test]
 fn a_cluster_of_the_first_release_opens_whole_below_and_above_the_gate() -> Result<()> {
-    // Installing boto3 needs the real network.
     let Some(python) = Tools::new()?.find(Tool::Boto3) else { return Ok(()) };
     let name = "stored_cluster::a_cluster_of_the_first_release_opens_whole_below_and_above_the_gate";
     test_in_own_network(name, 2, upgrade(&python))
@@ -55,7 +53,12 @@ pub fn check_content(cluster: &TestCluster, python: &Path, arguments: &[&str]) -
 /// Runs a script that must pass `count` checks.
 pub fn run_checks(cluster: &TestCluster, command: &mut Command, count: usize) -> Result<()> {
     command.env("HOME", cluster.scratch());
-    let output = run(command.env("IKA", cluster.program()).env("IKA_CONFIG", cluster.path().join("ika.toml")))?;
+    expect_passes(command.env("IKA", cluster.program()).env("IKA_CONFIG", cluster.path().join("ika.toml")), count)
+}
+
+/// Runs a script that has its environment, and must pass `count` checks.
+pub fn expect_passes(command: &mut Command, count: usize) -> Result<()> {
+    let output = run(command)?;
     let report = String::from_utf8_lossy(&output.stdout);
     ensure!(report.lines().filter(|line| line.starts_with("PASS ")).count() == count, "not all checks ran:\n{report}");
     Ok(())
@@ -63,27 +66,19 @@ pub fn run_checks(cluster: &TestCluster, command: &mut Command, count: usize) ->
 
 /// Waits until the gateway has given the stored bucket an ordered index.
 async fn wait_for_conversion(cluster: &TestCluster) -> Result<()> {
-    let deadline = Instant::now() + Duration::from_secs(180);
-    let mut pace = interval(Duration::from_millis(500));
-    loop {
-        pace.tick().await;
+    eventually("the bucket is converted", || {
         let buckets = cluster.ika_json(&["s3", "bucket", "ls"])?;
-        if buckets[0]["num_shards"] == 0 {
-            return Ok(());
-        }
-        ensure!(Instant::now() < deadline, "the bucket is not converted: {buckets}");
-    }
+        ensure!(buckets[0]["num_shards"] == 0, "{buckets}");
+        Ok(())
+    })
+    .await
 }
 
 pub async fn wait_for_reminder(cluster: &TestCluster) -> Result<()> {
-    let deadline = Instant::now() + Duration::from_secs(120);
-    let mut pace = interval(Duration::from_millis(250));
-    loop {
-        pace.tick().await;
+    eventually("health reminds of the gate", || {
         let health = cluster.ika_json(&["health"])?;
-        if !health["checks"][REMINDER].is_null() {
-            return Ok(());
-        }
-        ensure!(Instant::now() < deadline, "health does not remind of the gate: {health}");
-    }
+        ensure!(!health["checks"][REMINDER].is_null(), "{health}");
+        Ok(())
+    })
+    .await
 }

@@ -1,10 +1,10 @@
 //! Clusters that release 3 stored open whole. They have fixed ports, so each gets a network namespace of its own.
 
-use std::{process::Command, time::Duration};
+use std::process::Command;
 
 use anyhow::{Result, ensure};
 use tests_compat::{Tool, Tools};
-use tests_daemons::{TestCluster, test_in_own_network};
+use tests_daemons::{PATIENCE, TestCluster, eventually_within, test_in_own_network};
 
 use crate::{
     fs::fixture::can_mount,
@@ -14,7 +14,6 @@ use crate::{
 
 #[test]
 fn every_service_opens_whole_below_and_above_the_gate() -> Result<()> {
-    // Installing boto3 needs the real network.
     let Some(python) = Tools::new()?.find(Tool::Boto3).filter(|_| can_mount()) else { return Ok(()) };
     test_in_own_network("stored_release_3::every_service_opens_whole_below_and_above_the_gate", 2, async {
         let cluster = TestCluster::start_from_archive(&source("stored/cluster-f6ee2f9c.tar.xz")).await?;
@@ -44,14 +43,12 @@ fn every_service_opens_whole_below_and_above_the_gate() -> Result<()> {
 /// The gateway first waits half a minute for older gateways.
 async fn wait_for_partitions(cluster: &TestCluster) -> Result<()> {
     let users = cluster.connect().await?.pool(".s3.meta").await?.object("users");
-    let mut pace = tokio::time::interval(Duration::from_secs(1));
-    for _ in 0..180 {
-        pace.tick().await;
-        if users.omap_values(["~state"]).await?.values().eq(["partitioned"]) {
-            return Ok(());
-        }
-    }
-    anyhow::bail!("the users are not partitioned")
+    eventually_within("the users are partitioned", PATIENCE, async || {
+        let state = users.omap_values(["~state"]).await?;
+        ensure!(state.values().eq(["partitioned"]), "{state:?}");
+        Ok(())
+    })
+    .await
 }
 
 /// The archive is the directory of `ika up --mons 1 --osds 1`, whose OSD was created with `--external-journal`. The OSD

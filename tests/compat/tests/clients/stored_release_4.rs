@@ -11,7 +11,6 @@ use crate::{fs::fixture::can_mount, libraries::source, stored_cluster::run_check
 /// The stored cluster has fixed ports, so it gets a network namespace of its own.
 #[test]
 fn every_new_format_opens_whole() -> Result<()> {
-    // Installing boto3 needs the real network.
     let Some(python) = Tools::new()?.find(Tool::Boto3).filter(|_| can_mount()) else { return Ok(()) };
     test_in_own_network("stored_release_4::every_new_format_opens_whole", 2, async {
         let cluster = TestCluster::start_from_archive(&source("stored/cluster-release-4.tar.xz")).await?;

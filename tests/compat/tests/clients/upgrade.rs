@@ -1,4 +1,4 @@
-//! A cluster of release 3 is upgraded daemon by daemon, while its own commands, mounts and C libraries write.
+//! A cluster of release 3 or 4 is upgraded daemon by daemon, while its own commands, mounts and C libraries write.
 
 use std::{
     fs,
@@ -134,6 +134,16 @@ async fn upgrade(
 #[test]
 #[ignore = "builds release 3, unless IKA_THIRD_RELEASE names its program: ./dev test --long"]
 fn release_3_is_upgraded_under_the_load_of_its_clients() -> Result<()> {
+    upgrade_under_load("f6ee2f9c", "IKA_THIRD_RELEASE")
+}
+
+#[test]
+#[ignore = "builds release 4, unless IKA_FOURTH_RELEASE names its program: ./dev test --long"]
+fn release_4_is_upgraded_under_the_load_of_its_clients() -> Result<()> {
+    upgrade_under_load("60413d40", "IKA_FOURTH_RELEASE")
+}
+
+fn upgrade_under_load(commit: &str, variable: &str) -> Result<()> {
     let tools = Tools::new()?;
     if !can_mount() || tools.find(Tool::Curl).is_none() || tools.find(Tool::QemuImg).is_none() {
         return Ok(());
@@ -141,7 +151,7 @@ fn release_3_is_upgraded_under_the_load_of_its_clients() -> Result<()> {
     let temporary = temporary_folder()?;
     let directory = temporary.path();
     let processes = Processes { folder: directory.join("cluster") };
-    let released = released_program("f6ee2f9c", "IKA_THIRD_RELEASE", env!("CARGO_TARGET_TMPDIR"))?;
+    let released = released_program(commit, variable, env!("CARGO_TARGET_TMPDIR"))?;
     let old = Client { libraries: released.with_file_name("lib"), program: released, directory };
     let new = Client { libraries: libraries::directory()?, program: program()?, directory };
     let compile = r#"cc -Wall -Wextra -Werror "$SOURCE" -o load -I "$LIB/../include" -L "$LIB" -lcephfs -lrbd -lrados"#;

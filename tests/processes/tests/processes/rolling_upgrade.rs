@@ -12,8 +12,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use client::{Cluster, Config};
 use serde_json::Value;
-use tests_daemons::{Load, Processes, program, released_program, temporary_folder};
-use tokio::time::{Instant, interval};
+use tests_daemons::{Load, Processes, eventually_within, program, released_program, temporary_folder, wait_until};
 use types::Seed;
 
 const FIRST_RELEASE: &str = "b48996e";
@@ -122,28 +121,20 @@ async fn upgrade(new: &Cli<'_>, counts: &[AtomicU32; 2]) -> Result<()> {
     let progress = async |step: &str| {
         let before = counts.each_ref().map(|count| count.load(Relaxed));
         let has_progressed = || Ok(counts.iter().zip(before).all(|(count, before)| count.load(Relaxed) > before + 5));
-        wait_until(&format!("all writers have progressed after {step}"), PATIENCE, has_progressed).await
+        wait_until(&format!("all writers have progressed after {step}"), has_progressed).await
     };
     progress("the start").await?;
     stdout(new.command("upgrade start --timeout 600 --data").arg(new.data))?;
     progress("the restarts").await?;
     new.run("osd require-osd-release 4")?;
-    wait_until("the S3 metadata is converted", CONVERSION_TIME_MAX, || {
+    eventually_within("the S3 metadata is converted", CONVERSION_TIME_MAX, async || {
         let buckets: Value = serde_json::from_str(&new.run("s3 bucket ls --format json")?)?;
         let users = new.command("object -p .s3.meta getomapval users ~state").output()?;
-        Ok(buckets[0]["num_shards"] == 0 && users.stdout.starts_with(b"partitioned"))
+        ensure!(buckets[0]["num_shards"] == 0 && users.stdout.starts_with(b"partitioned"), "{buckets} {users:?}");
+        Ok(())
     })
     .await?;
     progress("the conversion").await
-}
-
-async fn wait_until(what: &str, limit: Duration, condition: impl Fn() -> Result<bool>) -> Result<()> {
-    let (deadline, mut poll) = (Instant::now() + limit, interval(Duration::from_secs(1)));
-    while !condition()? {
-        ensure!(Instant::now() < deadline, "timed out waiting until {what}");
-        poll.tick().await;
-    }
-    Ok(())
 }
 
 /// Returns the number of items that each client stored.

@@ -1,0 +1,51 @@
+//! The directories of an `ika server` of release 4 open whole. `python/stored_server.py` checks their content.
+
+use std::{
+    fs::{self, File},
+    path::Path,
+    process::Command,
+};
+
+use anyhow::{Result, ensure};
+use tests_compat::{Tool, Tools, run};
+use tests_daemons::{Processes, program, temporary_folder, test_in_own_network, wait_until};
+
+use crate::{
+    fs::fixture::{Process, can_mount},
+    libraries::source,
+    stored_cluster::expect_passes,
+};
+
+/// The server has fixed ports, so it gets a network namespace of its own.
+#[test]
+fn a_server_of_release_4_opens_whole() -> Result<()> {
+    let Some(python) = Tools::new()?.find(Tool::Boto3).filter(|_| can_mount()) else { return Ok(()) };
+    test_in_own_network("stored_server::a_server_of_release_4_opens_whole", 2, async {
+        let scratch = temporary_folder()?;
+        run(Command::new("tar").arg("-xf").arg(source("stored/server-60413d40.tar.xz")).current_dir(scratch.path()))?;
+        let sample = scratch.path().join("sample");
+        let _processes = Processes { folder: sample.join("disk1") };
+        let log = scratch.path().join("server.log");
+        let mut server = start_server(&sample, &log).await?;
+
+        let mut checks = Command::new(&python);
+        checks.arg("-B").arg(source("python/stored_server.py")).env("HOME", scratch.path());
+        expect_passes(checks.env("IKA", program()?).env("IKA_CONFIG", sample.join("disk1/ika.toml")), 18)?;
+        server.stop()
+    })
+}
+
+async fn start_server(sample: &Path, log: &Path) -> Result<Process> {
+    let output = File::create(log)?;
+    let mut command = Command::new(program()?);
+    command.args(["server", "disk1", "disk2"]).current_dir(sample).stdout(output.try_clone()?).stderr(output);
+    let mut server = Process(command.spawn()?);
+    wait_until("the server is ready", || {
+        let has_exited = server.0.try_wait()?.is_some();
+        let printed = fs::read_to_string(log)?;
+        ensure!(!has_exited, "the server has exited: {printed}");
+        Ok(printed.contains("is ready"))
+    })
+    .await?;
+    Ok(server)
+}
