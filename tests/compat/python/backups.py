@@ -1,10 +1,12 @@
-"""Backups and jobs on real processes. Usage: backups.py drill|jobs|failures|versions, in an empty directory.
+"""Backups and jobs on real processes. Usage: backups.py drill|jobs|failures|versions|repair, in an empty directory.
 
-The environment names the programs IKA, MINIO and RESTIC. All servers are started here and listen on loopback.
+The environment names the programs IKA, MINIO, RESTIC and NEW_RESTIC, which has `repair snapshots`. All servers are
+started here and listen on loopback.
 """
 
 import contextlib
 import datetime
+import errno
 import hashlib
 import http.client
 import http.server
@@ -223,7 +225,7 @@ def make_objects(s3):
 
 def describe_objects(s3):
     def plain(reply):
-        return {name: value for name, value in reply.items() if name not in ["ResponseMetadata", "LastModified", "VersionId"] and "Checksum" not in name}
+        return {name: value for name, value in reply.items() if name != "ResponseMetadata"}
     found = {}
     for key in [entry["Key"] for page in s3.get_paginator("list_objects_v2").paginate(Bucket="photos") for entry in page["Contents"]]:
         reply = plain(s3.get_object(Bucket="photos", Key=key))
@@ -231,8 +233,6 @@ def describe_objects(s3):
         if key.startswith("load/"):
             assert reply["Body"] == hashlib.sha256(key.encode()).hexdigest()
             continue
-        if reply.get("ServerSideEncryption") == "aws:kms":
-            del reply["ETag"]
         found[key] = (reply, [plain(call(Bucket="photos", Key=key)) for call in [s3.get_object_tagging, s3.get_object_acl]])
     for call in ["bucket_tagging", "bucket_cors", "bucket_lifecycle_configuration", "bucket_policy", "bucket_versioning",
                  "object_lock_configuration", "bucket_ownership_controls"]:
@@ -333,6 +333,8 @@ def drill():
     with cluster("b"):
         assert not ask(f"remote add site {offline}")["created"]
         refused("backup restore site bucket:photos", 3, "restore the source `cluster` first")
+        # As the root user of a new server, this one exists with a key of its own.
+        assert ask("s3 env --user ada") != key
         for source in ["cluster", "bucket:photos", "volume:home/ada", "volume:home", "image:demo/disk", "image:demo/busy"]:
             notes = ask(f"backup restore site {source}")["notes"]
             assert source == "cluster" or not notes, notes
@@ -541,13 +543,13 @@ def failures():
 
 def versions():
     def history(bucket):
-        """The bytes and tags of each key's versions, and its delete markers, newest first."""
+        """The ids, times, bytes and tags of each key's versions, and its delete markers, newest first."""
         found = {}
         for page in s3.get_paginator("list_object_versions").paginate(Bucket=bucket, PaginationConfig={"PageSize": 1}):
             for entry in page.get("Versions", []) + page.get("DeleteMarkers", []):
                 name = dict(Bucket=bucket, Key=entry["Key"], VersionId=entry["VersionId"])
                 version = "ETag" in entry and (s3.get_object(**name)["Body"].read(), s3.get_object_tagging(**name)["TagSet"])
-                found.setdefault(entry["Key"], []).append(version)
+                found.setdefault(entry["Key"], []).append((entry["VersionId"], entry["LastModified"], version))
         return found
 
     with cluster("a"):
@@ -570,8 +572,83 @@ def versions():
         assert s3.get_bucket_versioning(Bucket="copy")["Status"] == "Suspended"
 
 
+def overwrite(path, mark):
+    """Damages every copy of `mark`, which begins a block, in a sparse file. Returns whether there was one."""
+    found, offset = False, 0
+    with open(path, "r+b", buffering=0) as file:
+        while True:
+            try:
+                offset = file.seek(offset, os.SEEK_DATA)
+            except OSError as error:
+                assert error.errno == errno.ENXIO
+                os.fsync(file.fileno())
+                return found
+            data = file.read(MIB)
+            for at in range(0, len(data), 4096):
+                if data.startswith(mark, at):
+                    found = os.pwrite(file.fileno(), b"rot", offset + at) > 0
+            offset += len(data)
+
+
+def repair():
+    """Loses a pack each of a volume, a bucket and an image, and repairs the repository as `restic check` advises."""
+    def largest_new_pack(source):
+        before = set(pathlib.Path("repository").glob("data/*/*"))
+        ika(f"backup create site {source}")
+        return max(set(pathlib.Path("repository").glob("data/*/*")) - before, key=lambda path: path.stat().st_size)
+
+    with cluster("a"), mounted() as mount:
+        ika("remote add site ./repository --passphrase-file passphrase")
+        s3 = s3_client(ask("s3 env --user ada"))
+        for bucket in ["cut", "whole"]:
+            s3.create_bucket(Bucket=bucket)
+            s3.put_object(Bucket=bucket, Key="<line\tbreak>", Body=bucket.encode(), Metadata={"by": "ada"})
+        ika("fs subvolume create home ada")
+        (mount / "volumes/ada/odd\nname").write_bytes(b"odd")
+        warned = subprocess.run([IKA, *"backup create site volume:home".split()], capture_output=True, text=True, check=True)
+        assert "also back up volume:home/ada" in warned.stderr, warned
+        ika("backup create site volume:home/ada bucket:whole bucket:cut")
+        (mount / "volumes/ada/large").write_bytes(RANDOM.randbytes(18 * MIB))
+        s3.put_object(Bucket="cut", Key="large", Body=RANDOM.randbytes(18 * MIB))
+        import_image("disk", 18)
+        for pack in [largest_new_pack(source) for source in ["volume:home/ada", "bucket:cut", "image:demo/disk"]]:
+            pack.unlink()
+        restic = [os.environ["NEW_RESTIC"], "--no-cache", "--repo", "repository"]
+        run(*restic, "repair", "index")
+        run(*restic, "repair", "snapshots", "--forget")
+        assert "no errors" in run(*restic, "check")
+
+        verified = subprocess.run([IKA, *"backup verify site --format json".split()], capture_output=True, text=True)
+        assert verified.returncode == 8 and len(json.loads(verified.stdout)["damaged"]) == 3, verified
+        ika("backup verify site bucket:whole")
+        assert not ask("backup restore site bucket:whole --to bucket:whole-copy")["notes"]
+        refused("backup restore site bucket:cut --to bucket:cut-copy", 8, "`large`")
+        for bucket in ["cut", "whole"]:
+            [entry] = s3.list_objects_v2(Bucket=f"{bucket}-copy")["Contents"]
+            found = s3.get_object(Bucket=f"{bucket}-copy", Key=entry["Key"])
+            assert (found["Body"].read(), found["Metadata"]) == (bucket.encode(), {"by": "ada"})
+        refused("backup restore site image:demo/disk --to image:demo/copy", 8, "was cut")
+        assert ask("image ls demo") == ["disk"]
+        large = digest(mount / "volumes/ada/large")
+        (mount / "volumes/ada/odd\nname").unlink()
+        refused("backup restore site volume:home/ada --force", 8, "`/large` was cut")
+        assert digest(mount / "volumes/ada/large") == large and (mount / "volumes/ada/odd\nname").read_bytes() == b"odd"
+
+        ika("backup create site volume:home/ada bucket:cut image:demo/disk")
+        ika("backup verify site volume:home/ada bucket:cut image:demo/disk")
+
+        # A file whose only replica is damaged does not cost the others their backup.
+        mark = RANDOM.randbytes(32)
+        (mount / "good").write_bytes(b"good")
+        (mount / "bad").write_bytes(RANDOM.randbytes(MIB) + mark + RANDOM.randbytes(5 * MIB))
+        until("the OSD's device has the data", lambda: overwrite("a/osd.0/block", mark))
+        refused("backup create site volume:home", 8, "is incomplete: cannot read `/bad`")
+        refused("backup restore site volume:home --to volume:home/copy", 8, "not in the backup: `/bad`")
+        assert [(path.name, path.read_bytes()) for path in (mount / "volumes/copy").iterdir()] == [("good", b"good")]
+
+
 if __name__ == "__main__":
     pathlib.Path("passphrase").write_bytes(b"\xef\xbb\xbfcorrect horse\r\n")
     pathlib.Path("wrong").write_text("wrong\n")
     with CLEANUP:
-        {"drill": drill, "jobs": jobs, "failures": failures, "versions": versions}[sys.argv[1]]()
+        {"drill": drill, "jobs": jobs, "failures": failures, "versions": versions, "repair": repair}[sys.argv[1]]()

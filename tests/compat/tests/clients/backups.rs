@@ -15,7 +15,7 @@ use crate::{
 fn scenario(name: &str) -> Result<()> {
     let tools = Tools::new()?;
     let (Some(python), Some(restic), Some(minio), true) =
-        (tools.find(Tool::Boto3), tools.find(Tool::Restic), tools.conda(&["minio-server"]), can_mount())
+        (tools.find(Tool::Boto3), tools.find(Tool::Restic), tools.conda(&["minio-server", "restic"]), can_mount())
     else {
         return Ok(());
     };
@@ -25,6 +25,7 @@ fn scenario(name: &str) -> Result<()> {
     let _mounts = ["mount", "tiny"].map(|name| MountPoint(at(name)));
     let mut command = Command::new(python);
     command.arg("-B").arg(source("python").join("backups.py")).arg(name).current_dir(scratch.path());
+    command.env("NEW_RESTIC", minio.join("bin/restic"));
     run(command.env("IKA", program()?).env("RESTIC", restic).env("MINIO", minio.join("bin/minio"))).map(drop)
 }
 
@@ -41,6 +42,11 @@ fn jobs_continue_after_their_worker_is_killed() -> Result<()> {
 #[test]
 fn noncurrent_versions_and_delete_markers_are_restored_in_order() -> Result<()> {
     scenario("versions")
+}
+
+#[test]
+fn after_restics_repair_only_whole_files_are_restored_and_the_others_are_named() -> Result<()> {
+    scenario("repair")
 }
 
 #[test]
