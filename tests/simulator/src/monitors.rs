@@ -142,6 +142,18 @@ impl Monitors {
         }
     }
 
+    /// The committed entries.
+    pub fn log(&self) -> Vec<Bytes> {
+        self.log.clone()
+    }
+
+    /// Replaces the disks of the monitors, which must be down, with copies that hold this log.
+    pub fn restore(&mut self, log: Vec<Bytes>) {
+        assert!(self.mons.iter().all(|mon| !mon.up), "a running monitor cannot be restored");
+        self.mons.iter_mut().for_each(|mon| mon.state = State::new());
+        self.log = log;
+    }
+
     fn has_majority(&self) -> bool {
         self.mons.iter().filter(|mon| mon.up).count() * 2 > self.mons.len()
     }

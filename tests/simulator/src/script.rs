@@ -246,6 +246,27 @@ impl Script {
         self.wait_until(|script| script.map().is_up(osd));
     }
 
+    /// A copy of the monitor's disk.
+    pub fn copy_monitor(&self) -> Vec<Bytes> {
+        self.world.monitors.log()
+    }
+
+    /// Restarts the monitor from a copy of its disk.
+    pub fn restore_monitor(&mut self, copy: Vec<Bytes>) {
+        self.world.kill_for(Node::Mon(0), FOREVER);
+        // A proposal that is on its way must not reach the restored log.
+        self.pass(Duration::from_secs(1));
+        self.world.monitors.restore(copy);
+        self.world.restart(Node::Mon(0));
+        self.wait_until(|script| script.world.monitors.newest_map().is_some());
+    }
+
+    /// The number of replicas and shards of a pool's PGs that the running OSDs hold.
+    pub fn replicas_of(&self, pool: PoolId) -> usize {
+        let osds = &self.world.osds;
+        osds.ids().into_iter().flat_map(|osd| osds.groups(osd)).filter(|pg| pg.id().pool == pool).count()
+    }
+
     /// Declares a dead OSD lost. The checkers no longer expect the writes that were acknowledged so far.
     pub fn mark_lost(&mut self, osd: OsdId) {
         self.world.osds.accept_loss();

@@ -5,6 +5,7 @@ mod damage;
 mod direct_reads;
 mod fencing;
 mod monitor;
+mod older_monitor;
 mod peering;
 mod recovery;
 mod recovery_space;
