@@ -30,6 +30,7 @@ BY_HAND = {
             "Creating and adding monitors",
             "Changing a monitor's address",
             "Replacing a monitor",
+            "A monitor from an older copy",
             "Recovering from a surviving monitor",
             "Recovering after the loss of all monitors",
         ],
@@ -183,4 +184,14 @@ def monitors_by_hand(site):
     run("ika mon run --id a --data /srv/mon.a")
     start_osds()
     check_data()
+
+    stop("mon.a")
+    run("cp -a /srv/mon.a /srv/snapshot", "ika mon run --id a --data /srv/mon.a")
+    run("ika osd pool create newer 4", "echo later | ika object -p newer put note - --timeout 120")
+    stop("osd.0", "osd.1", "mon.a")
+    run("rm -r /srv/mon.a", "mv /srv/snapshot /srv/mon.a", *manual.lines("A monitor from an older copy"))
+    run("ika mon run --id a --data /srv/mon.a")
+    start_osds()
+    check_data()
+    expect(host.run("ika object -p newer get note - --timeout 120") == "later\n", "the newer pool is lost")
     manual.finish()
