@@ -234,7 +234,8 @@ async fn restore(call: &Invocation<'_>, repository: &Arc<Repository>, arguments:
         if *force || owner.is_some() || data_pool.is_some() || rate.limit.is_some() {
             return Err(Error::invalid("--force, --owner, --data-pool and --limit do not apply to a directory"));
         }
-        (directory.clone(), backup::restore_state_files(repository, backup, Path::new(directory)).await?)
+        backup::restore_state_files(repository, backup, Path::new(directory)).await?;
+        (directory.clone(), Vec::new())
     } else {
         let (mut options, meter) = (RestoreOptions::default(), Meter::new(rate.limit));
         options.target = to.as_deref().map(str::parse).transpose()?;

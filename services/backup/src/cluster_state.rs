@@ -96,7 +96,10 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, origin: 
             if !may_merge {
                 return Ok(Some("was left as it is; --force adds the backup's keys and IAM entities"));
             }
-            users.merge(name, &records).await.map(|()| Some("now also has the backup's keys and IAM entities"))
+            administration
+                .merge_user(name, records)
+                .await
+                .map(|()| Some("now also has the backup's keys and IAM entities"))
         };
         match add.await.map_err(|error: Error| error.context(&account)) {
             Ok(remark) => remarks.extend(remark.map(|remark| format!("{account} already exists, and {remark}"))),

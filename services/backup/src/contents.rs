@@ -94,7 +94,7 @@ impl<'a> Contents<'a> {
         matches!(self.expected, Expected::Sizes(_) | Expected::Lost)
     }
 
-    /// The warning for a backup that may have lost data without a trace.
+    /// Why the backup may have lost data without a trace.
     pub fn doubt(&self) -> Option<&'static str> {
         matches!(self.expected, Expected::Unknown).then_some(UNCHECKED)
     }
@@ -160,16 +160,17 @@ impl<'a> Contents<'a> {
         self.losses.borrow_mut().add(loss);
     }
 
-    /// Ends a restore. Fails if the target lacks anything that the source had.
-    pub fn conclude(&self, mut remarks: Vec<String>) -> Result<Vec<String>> {
-        remarks.extend(self.doubt().map(str::to_owned));
+    /// Ends a restore. Fails if the target lacks anything that the source had, or if that is unknown.
+    pub fn conclude(&self, remarks: Vec<String>) -> Result<Vec<String>> {
         let mut gaps = self.losses.borrow().lines();
         gaps.extend(self.omissions.lines().into_iter().map(|omission| format!("not in the backup: {omission}")));
+        let verdict = if gaps.is_empty() { "the restored data cannot be checked" } else { "only a part was restored" };
+        gaps.extend(self.doubt().map(str::to_owned));
         if gaps.is_empty() {
             return Ok(remarks);
         }
         gaps.extend(remarks.into_iter().map(|remark| format!("note: {remark}")));
-        Err(Error::damaged(format!("only a part was restored: {}", gaps.join("; "))))
+        Err(Error::damaged(format!("{verdict}: {}", gaps.join("; "))))
     }
 }
 

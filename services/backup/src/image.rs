@@ -129,7 +129,11 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, spec: &I
         Err(error) if error.kind == ErrorKind::NotFound => Ok(false),
         opened => {
             let image = opened?;
-            let allowed = if restorer.options.force { image.check_unused().await } else { Err(already_exists()) };
+            let allowed = if restorer.options.force {
+                restorer.check_may_overwrite().and(image.check_unused().await)
+            } else {
+                Err(already_exists())
+            };
             allowed.and(image.close().await).map(|()| true)
         }
     };

@@ -19,7 +19,7 @@
 //! 2. A chunk of an earlier backup is reused only if the repository still has it.
 //! 3. A restore needs only the repository, and changes nothing that exists unless it is forced. The exception is
 //!    an unused S3 user of another cluster, which takes over the keys of the backup's user with its name.
-//! 4. A restore never writes a file that is known to have been cut, and succeeds only if nothing is known to be missing.
+//! 4. A restore never writes a file that is known to have been cut, and succeeds only if it is known to be complete.
 //!
 //! A crash leaves a snapshot named `ika-backup-…`, which the next backup of that source removes.
 

@@ -54,7 +54,7 @@ pub(crate) fn already_exists() -> Error {
 /// Restores a backup into a cluster, and returns remarks for the operator. The repository's index must be loaded.
 ///
 /// Of a backup that is incomplete, or that another program has cut, it restores the files or objects that are whole,
-/// and then fails with `Damaged`.
+/// and then fails with `Damaged`. A backup that cannot be checked is restored only to a new target, and fails likewise.
 pub async fn restore(
     cluster: &Cluster,
     repository: &Arc<Repository>,
@@ -90,17 +90,12 @@ pub async fn restore(
     work.await.map_err(|error| error.context(format!("restore {target}")))
 }
 
-/// Writes the files of a backup of the cluster's state into a new directory, and returns remarks for the operator. It
-/// needs no cluster.
-pub async fn restore_state_files(
-    repository: &Arc<Repository>,
-    backup: &Backup,
-    directory: &Path,
-) -> Result<Vec<String>> {
+/// Writes the files of a backup of the cluster's state into a new directory. It needs no cluster.
+pub async fn restore_state_files(repository: &Arc<Repository>, backup: &Backup, directory: &Path) -> Result<()> {
     if backup.source != Source::Cluster {
         return Err(Error::invalid("only the source `cluster` is restored to a directory; for others, use restic"));
     }
     let contents = Contents::open(repository, backup).await?;
     cluster_state::write_files(&contents, directory).await?;
-    contents.conclude(Vec::new())
+    contents.conclude(Vec::new()).map(drop)
 }

@@ -12,19 +12,25 @@ mod record;
 mod write;
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::{Mutex, PoisonError},
 };
 
 use bytes::Bytes;
-use client::Result;
+use client::{
+    Result,
+    classes::s3_index::{decode, encode},
+};
 use futures::{future::BoxFuture, stream::BoxStream};
 pub use read::Listed;
 pub use record::Record;
-use s3_store::objects::Store;
+use s3_store::{objects::Store, users::UserState};
 pub use write::{Need, Slot};
 
 use crate::{Administration, UserClient};
+
+/// The first byte of the key of an exported [`UserState`].
+const USER_STATE: u8 = b'r';
 
 /// The bytes of a version.
 pub type Chunks = BoxStream<'static, Result<Bytes>>;
@@ -39,6 +45,19 @@ impl Administration {
     pub fn owns_buckets<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Result<bool>> {
         Box::pin(async move { Ok(!self.gateway.storage.buckets.list(Some(user)).await?.is_empty()) })
     }
+
+    /// Adds a user's exported records to the existing user with that name. A suspended user stays suspended.
+    pub fn merge_user<'a>(&'a self, user: &'a str, mut records: BTreeMap<Vec<u8>, Bytes>) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            if let Some((_, state)) = records.iter_mut().find(|(key, _)| key.first() == Some(&USER_STATE))
+                && self.is_suspended(user).await?
+            {
+                let saved: UserState = decode(state)?;
+                *state = encode(&UserState { is_suspended: true, ..saved });
+            }
+            self.users().merge(user, &records).await
+        })
+    }
 }
 
 /// The versions of one bucket.
@@ -48,12 +67,21 @@ pub struct Versions<'a> {
     store: Store,
     /// The unique ids of the accounts that ACLs have named. `None` for a name without an account.
     accounts: Mutex<HashMap<String, Option<String>>>,
+    /// The names in restored ACLs that now belong to a later account.
+    replaced: Mutex<BTreeSet<String>>,
 }
 
 impl<'a> Versions<'a> {
     /// Opens a bucket for a backup.
     pub fn open(client: &'a UserClient, bucket: &'a str) -> BoxFuture<'a, Result<Self>> {
-        Box::pin(async move { Ok(Self { client, store: client.store(bucket).await?, accounts: Mutex::default() }) })
+        Box::pin(async move {
+            Ok(Self {
+                client,
+                store: client.store(bucket).await?,
+                accounts: Mutex::default(),
+                replaced: Mutex::default(),
+            })
+        })
     }
 
     /// Opens a bucket for a restore, which needs an ordered index.
@@ -62,7 +90,7 @@ impl<'a> Versions<'a> {
             client.keep_alive();
             let found = client.store(bucket).await?;
             let store = found.storage.store(&found.storage.converted(&found.bucket).await?).await?;
-            Ok(Self { client, store, accounts: Mutex::default() })
+            Ok(Self { client, store, accounts: Mutex::default(), replaced: Mutex::default() })
         })
     }
 
@@ -72,6 +100,11 @@ impl<'a> Versions<'a> {
         let mut names: Vec<_> = accounts.iter().filter(|(_, id)| id.is_none()).map(|(name, _)| name.clone()).collect();
         names.sort();
         names
+    }
+
+    /// The names in the ACLs so far whose account was removed and created again after the backup, in order.
+    pub fn replaced_accounts(&self) -> Vec<String> {
+        self.replaced.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
 
     async fn account_id(&self, name: &str) -> Result<Option<String>> {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use client::{Error, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 use s3::RawRequest;
-use s3_http::xml::Element;
+use s3_http::{tags::xml_to_header, xml::Element};
 use serde::Deserialize;
 
 use super::{OBJECTS, OBJECTS_AT_ONCE, VERSIONS, keys::unescape, restore::Target};
@@ -123,7 +123,7 @@ impl Target<'_> {
     }
 
     async fn put_object(&self, key: &str, node: &Node) -> Result<()> {
-        let Attributes { mut headers, settings } = Option::deserialize(&node.ika)
+        let Attributes { mut headers, mut settings } = Option::deserialize(&node.ika)
             .map_err(|error| Error::damaged(format!("the backup has invalid attributes: {error}")))?
             .unwrap_or_default();
         let had_parts = headers.remove("etag").is_some_and(|etag| etag.contains('-'));
@@ -132,6 +132,11 @@ impl Target<'_> {
         if until.is_some_and(|until| until.milliseconds() <= self.now_ms) {
             headers
                 .retain(|name, _| !matches!(&**name, "x-amz-object-lock-retain-until-date" | "x-amz-object-lock-mode"));
+        }
+        // The tags go with the upload, because the bucket's policy may deny access by them.
+        if let Some(document) = settings.remove("tagging") {
+            let invalid = |error| Error::damaged(format!("the backup has invalid tags: {error}"));
+            headers.insert("x-amz-tagging".to_owned(), xml_to_header(&document).map_err(invalid)?);
         }
         let headers = Vec::from_iter(headers);
         if (had_parts && node.size > 0) || node.size > SINGLE_BYTES_MAX {

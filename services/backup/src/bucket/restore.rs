@@ -125,6 +125,11 @@ impl Target<'_> {
                  and then this backup with --force"
             ));
         }
+        for name in versions.replaced_accounts() {
+            self.remark(format!(
+                "the user `{name}` was removed and created again, so it does not get the former user's objects and grants"
+            ));
+        }
         Ok(())
     }
 

@@ -41,3 +41,16 @@ async fn an_unused_namesake_gets_the_saved_keys_and_an_account_in_use_only_by_fo
     assert!(has_key(&new, &root_key).await && has_key(&new, &ada_key).await);
     assert_eq!(new.s3.users().keys("ada").await.unwrap().len(), 2);
 }
+
+#[tokio::test]
+async fn a_forced_restore_does_not_lift_a_suspension() {
+    let site = S3Site::start().await;
+    // Only a user whose state has been set has a record of it in the backup.
+    site.s3.set_suspended("ada", false).await.unwrap();
+    let backup = site.back_up("cluster").await;
+    for is_suspended in [false, true] {
+        site.s3.set_suspended("ada", is_suspended).await.unwrap();
+        site.restore(&backup, "cluster", true).await.unwrap();
+        assert_eq!(site.s3.is_suspended("ada").await.unwrap(), is_suspended);
+    }
+}

@@ -147,6 +147,46 @@ async fn a_restore_grants_nothing_that_the_original_did_not() {
 }
 
 #[tokio::test]
+async fn a_user_created_after_the_backup_does_not_get_the_grants_of_its_namesake() {
+    let site = S3Site::start().await;
+    for name in ["bob", "eve"] {
+        site.s3.provide_user(name).await.unwrap();
+    }
+    site.s3.remove_user("eve").await.unwrap();
+    let eve = User::provide(&site.s3, "eve").await;
+    site.ada.0.create_bucket("data").await.unwrap();
+    site.ada.put("data/a", &[("x-amz-grant-read", "id=bob, id=eve")], "x").await;
+    let backup = site.back_up("bucket:data").await;
+    site.s3.remove_user("bob").await.unwrap();
+    let bob = User::provide(&site.s3, "bob").await;
+
+    let remarks = site.restore(&backup, "bucket:copy", false).await.unwrap();
+    assert!(matches!(&remarks[..], [remark] if remark.contains("`bob` was removed")), "{remarks:?}");
+    assert_eq!(bob.get("copy/a").await.unwrap_err().kind, ErrorKind::Denied);
+    assert_eq!(eve.get("copy/a").await.unwrap(), "x");
+}
+
+#[tokio::test]
+async fn a_forced_restore_does_not_change_a_later_version_with_the_same_bytes() {
+    let site = S3Site::start().await;
+    let ada = &site.ada;
+    ada.0.create_bucket("data").await.unwrap();
+    ada.set_versioning("data", "Enabled").await;
+    ada.put("data/a", &[("x-amz-meta-age", "saved")], "same").await;
+    let backup = site.back_up("bucket:data").await;
+    ada.put("data/a", &[("x-amz-meta-age", "later")], "same").await;
+    for _ in 0..2 {
+        site.restore(&backup, "bucket:data", true).await.unwrap();
+        let mut ages = Vec::new();
+        for version in ada.0.raw_versions("data", None).await.unwrap() {
+            let (headers, _) = ada.get_with("data/a", &[("versionId", &version.id)], &[]).await.unwrap();
+            ages.push(headers["x-amz-meta-age"].clone());
+        }
+        assert_eq!(ages, ["saved", "later", "saved"]);
+    }
+}
+
+#[tokio::test]
 async fn versions_keep_their_ids_times_etags_checksums_and_keys_and_are_restored_once() {
     let old = S3Site::start().await;
     let key = STANDARD.encode([7; 32]);

@@ -3,11 +3,14 @@
 use std::sync::Arc;
 
 use backup_repository::{BlobKind, Id, LockKind, Manifest, Node, NodeKind, Repository, Timestamp, Tree, Writer};
+use block::OpenOptions;
 use client::ErrorKind;
 use serde_json::{Value, json};
 
 use super::{MIB, Site, content, s3_site::S3Site};
 use crate::{Backup, check_rewritten, restore_state_files};
+
+const TAG: &str = "<Key>class</Key><Value>top secret+</Value>";
 
 /// Changes a node, which has this path. `false` removes it.
 type Edit<'a> = &'a dyn Fn(&str, &mut Node) -> bool;
@@ -65,7 +68,14 @@ fn an_image_that_may_have_been_cut_is_never_restored_as_whole() {
 
         let of_release_4 = rewrite(&site.repository, &backup, &|path, _| path != "/contents.json").await;
         assert!(check_rewritten(&site.repository, &of_release_4).await.unwrap_err().message.contains("release 4"));
-        assert!(site.restore(&of_release_4, true).await? == content(&image).await?);
+        assert_eq!(site.restore(&of_release_4, true).await.unwrap_err().kind, ErrorKind::Exists);
+        assert!(site.images.trash_list().await?.is_empty());
+        site.images.rename("copy", "good").await?;
+        let error = site.restore(&of_release_4, false).await.unwrap_err();
+        assert!(error.kind == ErrorKind::Damaged && error.message.contains("cannot be checked"), "{error}");
+        let copy = site.images.open("copy", &OpenOptions::read_only()).await?;
+        assert!(content(&copy).await? == content(&image).await?);
+        copy.close().await?;
         image.close().await
     });
 }
@@ -105,6 +115,12 @@ async fn a_cut_file_of_the_clusters_state_is_not_written() {
     let error = restore_state_files(&site.repository, &repaired, &state).await.unwrap_err();
     assert!(error.message.contains("`monitors.backup` was cut"), "{error}");
     assert!(state.join("auth.json").exists() && !state.join("monitors.backup").exists());
+
+    let of_release_4 = rewrite(&site.repository, &backup, &|path, _| path != "/contents.json").await;
+    let unchecked = scratch.path().join("unchecked");
+    let outcome: client::Result<()> = restore_state_files(&site.repository, &of_release_4, &unchecked).await;
+    assert_eq!(outcome.unwrap_err().kind, ErrorKind::Damaged);
+    assert!(unchecked.join("monitors.backup").exists());
 }
 
 /// Stores the bucket `data` as release 4 did. Its object `a` has the bytes `new`, and an earlier version.
@@ -124,8 +140,10 @@ async fn back_up_as_release_4(site: &S3Site, modified_ms: u64) -> Backup {
         node.subtree = Some(writer.save_tree(&Tree::new(vec![entry]).unwrap()).await.unwrap());
         node
     };
-    let current = json!({ "headers": { "etag": "\"22af645d1859cb5ca6da0c484f1f37ea\"", "x-amz-meta-by": "ada" } });
-    let earlier = json!({ "headers": {}, "standing": { "newer": 1, "is_marker": false } });
+    let settings = json!({ "tagging": format!("<Tagging><TagSet><Tag>{TAG}</Tag></TagSet></Tagging>") });
+    let headers = json!({ "etag": "\"22af645d1859cb5ca6da0c484f1f37ea\"", "x-amz-meta-by": "ada" });
+    let current = json!({ "headers": headers, "settings": settings });
+    let earlier = json!({ "headers": {}, "settings": settings, "standing": { "newer": 1, "is_marker": false } });
     let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     let properties = json!({ "version": 1, "owner": "ada", "quota": {}, "rate_limit": {}, "settings": { "versioning": versioning } });
     let root = vec![
@@ -143,6 +161,24 @@ async fn back_up_as_release_4(site: &S3Site, modified_ms: u64) -> Backup {
     };
     let id = writer.commit(&manifest).await.unwrap();
     Backup::of(id, manifest).unwrap()
+}
+
+#[tokio::test]
+async fn an_object_of_release_4_never_appears_without_its_tags() {
+    let site = S3Site::start().await;
+    let backup = back_up_as_release_4(&site, 1).await;
+    let restore = async { site.restore(&backup, "bucket:data", false).await.unwrap() };
+    let first_read = async {
+        loop {
+            match site.ada.get_with("data/a", &[], &[]).await {
+                Ok((headers, _)) => break headers,
+                Err(_) => tokio::task::yield_now().await,
+            }
+        }
+    };
+    let (_, headers) = futures::join!(restore, Box::pin(first_read));
+    assert!(headers.contains_key("x-amz-tagging-count"), "{headers:?}");
+    assert!(site.ada.setting("data/a", "tagging").await.contains(TAG));
 }
 
 #[tokio::test]

@@ -139,13 +139,11 @@ impl Versions<'_> {
         let Some(mut acl) = decode_object_acl(access).map_err(of_s3)? else { return Ok(None) };
         for id in accounts_in(&mut acl) {
             let name = account_name(id).to_owned();
-            *id = if *id == self.store.bucket.owner {
-                BUCKET_OWNER.to_owned()
-            } else if self.account_id(&name).await?.as_ref() == Some(id) {
-                name
-            } else {
-                defunct_id(&name)
-            };
+            if *id == self.store.bucket.owner {
+                BUCKET_OWNER.clone_into(id);
+            } else if self.account_id(&name).await?.as_ref() != Some(id) {
+                *id = defunct_id(&name);
+            }
         }
         Ok(Some(acl))
     }

@@ -18,6 +18,11 @@ pub(super) fn defunct_id(name: &str) -> String {
     account_id(name, u32::MAX)
 }
 
+/// How many removed accounts had the name before the account with this id.
+pub(super) fn incarnation(id: &str) -> u32 {
+    id.split_once(':').map_or(0, |(_, number)| number.parse().unwrap_or(u32::MAX))
+}
+
 /// The owner and every account that has a grant.
 pub(super) fn accounts_in(acl: &mut Acl) -> Vec<&mut String> {
     let grantees = acl.grants.iter_mut().filter_map(|grant| match &mut grant.grantee {
@@ -40,7 +45,7 @@ pub struct Record {
     pub(super) size: u64,
     pub(super) etag: String,
     pub(super) modified_ms: u64,
-    /// Names an account as [`BUCKET_OWNER`], by its name, or by a [`defunct_id`]. `None` is the owner's private ACL.
+    /// Names an account as [`BUCKET_OWNER`], by its unique id, or by a [`defunct_id`]. `None` is the owner's private ACL.
     pub(super) acl: Option<Acl>,
     pub(super) lock: Lock,
     /// Only SSE-C keeps its wrapped key, and its data is saved as ciphertext.

@@ -1,6 +1,6 @@
 //! Stores saved versions with their ids, times, ETags and checksums. A version appears with its ACL, tags and lock.
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 use client::{
@@ -24,7 +24,7 @@ use tokio::sync::Mutex;
 
 use super::{
     Chunks, Record, Versions,
-    record::{BUCKET_OWNER, accounts_in, defunct_id},
+    record::{BUCKET_OWNER, accounts_in, defunct_id, incarnation},
 };
 use crate::{
     access::{acls::encode_object_acl, administration::of_s3},
@@ -83,14 +83,18 @@ fn changed() -> Error {
 }
 
 impl Versions<'_> {
-    /// Finds out what the slot needs. If it has the version's bytes, this restores the metadata, tags and ACL.
+    /// Finds out what the slot needs. If it has the saved version itself, this restores the metadata, tags and ACL. A
+    /// later version is never changed, even if it has the same bytes.
     pub fn prepare<'a>(&'a self, record: &'a Record, slot: Slot) -> BoxFuture<'a, Result<Need>> {
         Box::pin(async move {
             let id = (slot == Slot::Original).then_some(record.id);
             let Some(found) = self.store.version(&record.key, id).await? else { return Ok(Need::Write) };
             let has_bytes = (found.is_marker, found.size, &found.etag) == (record.is_marker, record.size, &record.etag);
-            if has_bytes && (slot == Slot::Newest || found.modified_ms == record.modified_ms) {
+            if has_bytes && (found.id, found.modified_ms) == (record.id, record.modified_ms) {
                 return self.update(record, &found).await.map(|()| Need::Nothing);
+            }
+            if has_bytes && slot == Slot::Newest && self.with_saved_metadata(record, &found).await? == found {
+                return Ok(Need::Nothing);
             }
             Ok(if slot == Slot::Newest || self.replaces_null(record) { Need::Write } else { Need::Taken })
         })
@@ -101,12 +105,18 @@ impl Versions<'_> {
         record.is_current() && record.id == VersionId::Null && self.store.bucket.versioning() != Versioning::Enabled
     }
 
-    /// A lock never becomes weaker.
     async fn update(&self, record: &Record, found: &Version) -> Result<()> {
+        let new = self.with_saved_metadata(record, found).await?;
+        let is_stored = new == *found || self.store.replace(&record.key, found, &new, (&Silent, None)).await?;
+        is_stored.then_some(()).ok_or_else(changed)
+    }
+
+    /// `found` with the record's metadata, tags and ACL. A lock never becomes weaker.
+    async fn with_saved_metadata(&self, record: &Record, found: &Version) -> Result<Version> {
         let saved = record.version();
         let Attributes { storage_class, part_sizes, .. } = found.attributes.clone();
         let now_ms = self.store.storage.clock.now().earliest_ms();
-        let new = Version {
+        Ok(Version {
             attributes: Attributes { storage_class, part_sizes, ..saved.attributes },
             access: self.local_access(record).await?,
             lock: Lock {
@@ -114,9 +124,7 @@ impl Versions<'_> {
                 legal_hold: found.lock.legal_hold.max(saved.lock.legal_hold),
             },
             ..found.clone()
-        };
-        let is_stored = new == *found || self.store.replace(&record.key, found, &new, (&Silent, None)).await?;
-        is_stored.then_some(()).ok_or_else(changed)
+        })
     }
 
     /// Stores a version in a slot that needs it. `data` has [`Record::saved_size`] bytes.
@@ -153,13 +161,29 @@ impl Versions<'_> {
         let Some(mut acl) = record.acl.clone() else { return Ok(Vec::new()) };
         let owner = &self.store.bucket.owner;
         for id in accounts_in(&mut acl) {
-            if id == BUCKET_OWNER || id == owner {
-                id.clone_from(owner);
-            } else if account_name(id) == id {
-                *id = self.account_id(id).await?.unwrap_or_else(|| defunct_id(id));
-            }
+            *id = self.local_id(id).await?;
         }
         Ok(encode_object_acl(&acl, owner))
+    }
+
+    /// The id in this bucket of an account in a record's ACL. An account with the same name takes the saved one's place,
+    /// unless it is a later incarnation.
+    async fn local_id(&self, saved: &str) -> Result<String> {
+        let owner = &self.store.bucket.owner;
+        let name = account_name(saved);
+        let defunct = defunct_id(name);
+        if saved == defunct {
+            return Ok(defunct);
+        }
+        if saved == BUCKET_OWNER || name == owner {
+            return Ok(owner.clone());
+        }
+        let Some(local) = self.account_id(name).await? else { return Ok(defunct) };
+        if incarnation(&local) <= incarnation(saved) {
+            return Ok(local);
+        }
+        self.replaced.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned());
+        Ok(defunct)
     }
 
     async fn allow_foreign_ids(&self) -> Result<()> {
