@@ -1,11 +1,28 @@
 //! Refuses a cluster directory that is not the caller's to run: another user's, or a copy of one that is running.
 
-use std::{fs, os::unix::fs::MetadataExt};
+use std::{fs, net::SocketAddr, os::unix::fs::MetadataExt, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
+use client::Config;
 use nix::unistd::Uid;
 
-use crate::{Folder, RunningProcess, folder::random_bytes, hosts::uses_systemd};
+use crate::{
+    Folder, RunningProcess, folder::random_bytes, hosts::uses_systemd, monitor_commands::connect, port::check_free,
+};
+
+/// How long a monitor at a directory's recorded address has to reply.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Refuses a directory without running daemons whose cluster replies at the address of the directory's own monitor. Its OSDs
+/// have that address in their maps, and would displace the OSDs that run there.
+pub(crate) async fn check_address_unserved(folder: &Folder, address: SocketAddr) -> Result<()> {
+    let config = Config { monitors: vec![address], ..folder.config() };
+    if check_free(address).is_ok() || connect(&config, PROBE_TIMEOUT).await.is_err() {
+        return Ok(());
+    }
+    let path = folder.path().display();
+    bail!("{path} is a copy of the cluster that is running at {address}; stop that before you use the copy")
+}
 
 /// Refuses a copy of a directory whose daemons still run. The copy's daemons would have the same identities and know the
 /// same monitor addresses, so they would displace the original's.

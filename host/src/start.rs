@@ -12,6 +12,7 @@ use crate::{
     launch::{Launcher, READY_TIMEOUT},
     monitor_commands::{REPLY_TIMEOUT, command, connect},
     osds::{locate_all, report_missing, start_existing, start_new},
+    ownership::check_address_unserved,
     plan::{Daemon, Role, create_mon_arguments, daemons},
     ready::{health_warnings, provide_pool, wait_for_health, wait_for_manager},
     redundancy,
@@ -133,6 +134,11 @@ pub async fn launch_with(
                 bail!("{data} belongs to the managed host {host}; run it with `ika server {data}`")
             }
             _ => bail!("{data} belongs to host {host}, which joined a cluster; start it with `ika join`"),
+        }
+    }
+    if crate::running_daemons(folder.path()).is_empty() {
+        for (_, address) in folder.monitors() {
+            check_address_unserved(&folder, address).await?;
         }
     }
     apply_options(&mut folder, options)?;

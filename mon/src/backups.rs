@@ -43,6 +43,9 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
 /// How long a reply waits for a directory before that counts as hung.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long after its start a monitor may still be replaying its log.
+const REPLAY_TIME: Duration = Duration::from_secs(10);
+
 /// What identifies a state for the purposes of a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Version {
@@ -115,6 +118,7 @@ async fn keep_current(target: Arc<Target>, shared: Arc<SharedState>) {
     check.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut written: Option<(Version, Instant)> = None;
     let mut last_error = None;
+    let started = Instant::now();
     loop {
         tokio::select! {
             _ = check.tick() => {}
@@ -135,7 +139,11 @@ async fn keep_current(target: Arc<Target>, shared: Arc<SharedState>) {
         let write = move || if is_own { write(&file, &state).map(|()| true) } else { take_over(&file, &state) };
         let outcome = tokio::task::spawn_blocking(write).await.context("the task failed").flatten();
         written = matches!(outcome, Ok(true)).then(|| (version, Instant::now()));
-        let error = outcome.err().map(|error| format!("{error:#}"));
+        let error = match outcome {
+            Ok(false) if started.elapsed() >= REPLAY_TIME => Some("it is newer than this monitor's state".to_owned()),
+            Ok(_) => None,
+            Err(error) => Some(format!("{error:#}")),
+        };
         if let Some(error) = error.as_ref().filter(|_| error != last_error) {
             tracing::warn!("cannot keep the backup {} current: {error}; retrying", target.file.display());
         }
@@ -163,8 +171,12 @@ fn take_over(file: &Path, state: &State) -> Result<bool> {
             if found.is_ahead_of(state) {
                 return Ok(false);
             }
-            let lost = found.lasting_keys().find(|(key, _)| !state.keys().contains_key(*key));
-            lost.map(|(key, _)| format!("it has the key `{key}`, which the monitor lacks"))
+            // Within one generation, another value is the monitor's own later change.
+            let is_rebuilt = found.monitor_group() != state.monitor_group();
+            let lost = found.lasting_keys().find(|(key, value)| {
+                state.keys().get(*key).is_none_or(|own| is_rebuilt && own != *value && !key.starts_with("monitors/"))
+            });
+            lost.map(|(key, _)| format!("it has the key `{key}`, whose value the monitor lacks"))
         }
         Err(error) => Some(error.message),
     };
@@ -177,8 +189,8 @@ fn take_over(file: &Path, state: &State) -> Result<bool> {
 }
 
 /// Refuses the store of a lone monitor if one of its backups is newer. A monitor with peers catches up from them.
-pub(crate) fn check_not_older(settings: &MonSettings, store: &Path) -> Result<()> {
-    if settings.backup_directories.is_empty() {
+pub(crate) fn check_not_older(settings: &MonSettings, directories: &[PathBuf], store: &Path) -> Result<()> {
+    if directories.is_empty() {
         return Ok(());
     }
     // Opening the store reports its damage, and the writer reports a backup that cannot be read.
@@ -191,7 +203,7 @@ pub(crate) fn check_not_older(settings: &MonSettings, store: &Path) -> Result<()
         let backup = State::from_backup(&fs::read(&file).ok()?).ok()?;
         (backup.map()?.cluster == settings.cluster && backup.is_ahead_of(&own)).then_some((file, backup))
     };
-    let newer = settings.backup_directories.iter().filter_map(read);
+    let newer = directories.iter().filter_map(read);
     let Some((file, backup)) = newer.max_by_key(|(_, backup)| (backup.epoch(), backup.sequence())) else {
         return Ok(());
     };

@@ -57,19 +57,33 @@ pub async fn run(
     serving: impl FnOnce(SocketAddr),
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
-    run_on(settings, serving, shutdown, Arc::new(free_bytes)).await
+    run_with_backups(settings, Vec::new(), serving, shutdown).await
+}
+
+/// Like [`run`], and keeps a current backup named `monitors` in each of these existing directories.
+///
+/// # Errors
+/// Those of [`run`], and the store of a lone monitor that is older than one of the backups.
+pub async fn run_with_backups(
+    settings: MonSettings,
+    backup_directories: Vec<PathBuf>,
+    serving: impl FnOnce(SocketAddr),
+    shutdown: impl Future<Output = ()>,
+) -> Result<()> {
+    run_on(settings, backup_directories, serving, shutdown, Arc::new(free_bytes)).await
 }
 
 /// The same on a disk of which `free` tells how much is free.
 pub(crate) async fn run_on(
     settings: MonSettings,
+    backup_directories: Vec<PathBuf>,
     serving: impl FnOnce(SocketAddr),
     shutdown: impl Future<Output = ()>,
     free: FreeBytes,
 ) -> Result<()> {
     settings.check()?;
     let mut folder = DataFolder::open(&settings)?;
-    check_not_older(&settings, &folder.store())?;
+    check_not_older(&settings, &backup_directories, &folder.store())?;
     let own = folder.owner().clone();
     let entity = EntityName::new(EntityKind::Mon, own.name.clone());
     let keys = KeyFile::open(&settings.data.join(KEYRING_FILE), entity.clone(), Some(settings.key.clone().into()))?;
@@ -93,8 +107,15 @@ pub(crate) async fn run_on(
         let is_full = has_run_out(&settings.data, &free);
         if !is_full {
             let tell = |address| serving.take().into_iter().for_each(|serving| serving(address));
-            let part =
-                Part { settings: &settings, folder: &mut folder, own: &own, seat, identity: &identity, keys: &keys };
+            let part = Part {
+                settings: &settings,
+                folder: &mut folder,
+                own: &own,
+                seat,
+                identity: &identity,
+                keys: &keys,
+                backup_directories: &backup_directories,
+            };
             match part.take(tell, shutdown.as_mut(), &free).await? {
                 Ended::Asked => return Ok(()),
                 Ended::DiskFull => {}
@@ -146,6 +167,7 @@ struct Part<'a> {
     seat: Seat,
     identity: &'a Identity,
     keys: &'a Arc<KeyFile>,
+    backup_directories: &'a [PathBuf],
 }
 
 impl Part<'_> {
@@ -156,7 +178,7 @@ impl Part<'_> {
         shutdown: Pin<&mut impl Future<Output = ()>>,
         free: &FreeBytes,
     ) -> Result<Ended> {
-        let Self { settings, folder, own, seat, identity, keys } = self;
+        let Self { settings, folder, own, seat, identity, keys, backup_directories } = self;
         let others = others(settings, own);
         // Words of the consensus have a client of their own: they never wait behind a request that is passed on.
         let client: Arc<dyn Calls> = Arc::new(ControlClient::new(identity.clone(), others.clone()));
@@ -221,7 +243,7 @@ impl Part<'_> {
             others,
             host,
             admin,
-            backups: Backups::new(&settings.backup_directories),
+            backups: Backups::new(backup_directories),
         };
         let found = |_| founding(own.cluster, seat, own.uuid, &own.founds, wall_clock_milliseconds());
         let ended = serve(monitor, found, consensus, shared, serving, until).await;

@@ -116,16 +116,13 @@ pub struct MonSettings {
     pub entries_per_snapshot: u64,
     /// Where it declares what it answers its operator.
     pub admin: AdminDesk,
-    /// Existing directories, in each of which the monitor keeps a current backup named `monitors`.
-    pub backup_directories: Vec<PathBuf>,
 }
 
 impl MonSettings {
     /// Settings with the usual timing.
     pub fn new(cluster: ClusterId, key: ClusterKey, name: String, data: PathBuf, monitors: Vec<SocketAddr>) -> Self {
         let (timing, entries_per_snapshot) = (Timing::default(), ENTRIES_PER_SNAPSHOT);
-        let (admin, backup_directories) = Default::default();
-        Self { cluster, key, name, data, monitors, timing, entries_per_snapshot, admin, backup_directories }
+        Self { cluster, key, name, data, monitors, timing, entries_per_snapshot, admin: AdminDesk::default() }
     }
 
     /// Refuses settings that make no sense, before anything is touched.

@@ -22,7 +22,10 @@ use tokio::{
 use types::{BootNonce, ClusterId, EntityKind, EntityName, Epoch, ErrorKind, Uuid};
 use wire::{CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest};
 
-use crate::{Beginning, CreateSettings, MonSettings, Timing, create, is_created, members_in_order, run, run::run_on};
+use crate::{
+    Beginning, CreateSettings, MonSettings, Timing, create, is_created, members_in_order, run, run::run_on,
+    run_with_backups,
+};
 
 mod backups;
 mod old_clients;
@@ -104,7 +107,6 @@ impl Monitors {
         let mut settings = MonSettings::new(cluster(), ClusterKey::new([3; 32]), name.to_string(), data, first);
         settings.entries_per_snapshot = self.entries_per_snapshot;
         settings.timing = self.timing;
-        settings.backup_directories.clone_from(&self.backup_directories);
         settings
     }
 
@@ -113,9 +115,10 @@ impl Monitors {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let (told, serving) = mpsc::sync_channel(1);
         let settings = self.settings(name);
+        let backups = self.backup_directories.clone();
         runtime.spawn(async move {
             let serves = move |address| told.send(address).unwrap();
-            if let Err(error) = run(settings, serves, std::future::pending()).await {
+            if let Err(error) = run_with_backups(settings, backups, serves, std::future::pending()).await {
                 assert!(error.to_string().contains("was removed from the quorum"), "{error:#}");
             }
         });
@@ -503,7 +506,7 @@ fn a_full_disk_is_told_to_whoever_asks_and_the_monitor_comes_back_when_there_is_
     let settings = MonSettings::new(cluster(), key, name, data, addresses.clone());
     let told = Arc::clone(&free);
     let tell = Arc::new(move |_: &Path| Ok(told.load(Ordering::Relaxed)));
-    runtime.spawn(async move { run_on(settings, |_| {}, std::future::pending(), tell).await.unwrap() });
+    runtime.spawn(async move { run_on(settings, Vec::new(), |_| {}, std::future::pending(), tell).await.unwrap() });
     let client = ControlClient::new(identity, addresses);
     let mut operator = Operator { client: client.clone(), asker: 11, sequence: 0 };
     runtime.block_on(async {

@@ -15,7 +15,6 @@ use std::{
     fs::{self, File},
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use anyhow::{Context, Result, bail, ensure};
@@ -40,9 +39,8 @@ use crate::{
     launch::{Launcher, Progress, READY_TIMEOUT},
     monitor_commands::connect,
     osds::{is_created, locate_all, report_missing, start_existing, start_new},
-    ownership::check_owner,
+    ownership::{check_address_unserved, check_owner},
     plan::{Daemon, daemons},
-    port::check_free,
     ready::wait_for_osds,
     shape::check_room,
     stop::{clear_stopped, stop_selected},
@@ -51,9 +49,6 @@ use directories::Directories;
 pub(super) use directories::holds_osd;
 pub(crate) use directories::link_directory;
 pub(crate) use listeners::Listeners;
-
-/// How long a monitor at the server's former address has to reply.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The options of `ika server`. `None` keeps the stored value, or selects the default for a new server.
 #[derive(Debug, Clone)]
@@ -336,19 +331,12 @@ fn is_only_monitor(folder: &Folder) -> bool {
     folder.monitors().next().is_some() && folder.config().monitors.len() == 1
 }
 
-/// Refuses to move a lone monitor while the cluster still replies at its former address. The OSDs have that address in
-/// their maps, and would displace the OSDs of the server that runs there.
+/// Refuses a new address for a copy of a server or host that is still running.
 async fn check_original_stopped(folder: &Folder, wanted: SocketAddr) -> Result<()> {
     let Some((_, former)) = folder.monitors().next().filter(|_| is_only_monitor(folder)) else {
         return check_not_a_clone(folder, wanted.ip()).await;
     };
-    if former == wanted || check_free(former).is_ok() || connect(&folder.config(), PROBE_TIMEOUT).await.is_err() {
-        return Ok(());
-    }
-    bail!(
-        "{} is a copy of the server that is running at {former}; stop that before you use the copy",
-        folder.path().display()
-    )
+    if former == wanted { Ok(()) } else { check_address_unserved(folder, former).await }
 }
 
 /// Returns how many were running.

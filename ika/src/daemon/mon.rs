@@ -101,7 +101,6 @@ fn run_mon(arguments: &RunMon) -> Result<()> {
         config.monitors.clone(),
     );
     settings.admin = admin.desk.clone();
-    settings.backup_directories.clone_from(&arguments.backup_to);
     if let Some(address) = arguments.address {
         mon::set_address(&settings, address)?;
     }
@@ -110,7 +109,7 @@ fn run_mon(arguments: &RunMon) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let name = format!("mon.{}", daemon.id);
     runtime.block_on(async {
-        let running = mon::run(settings, serving, shutdown_signal()?);
+        let running = mon::run_with_backups(settings, arguments.backup_to.clone(), serving, shutdown_signal()?);
         crash_reports::beside(running, config, &name, &crash_directory(daemon)).await
     })
 }

@@ -55,3 +55,23 @@ fn an_older_copy_does_not_start_and_a_rebuild_from_it_keeps_the_lost_keys() {
     let mut files = fs::read_dir(&monitors.backup_directories[1]).unwrap().map(|entry| entry.unwrap().path());
     assert!(files.any(|kept| kept.to_string_lossy().contains("before-epoch") && has_key(&kept, "s3/master-key/1")));
 }
+
+#[test]
+fn a_rebuild_from_an_older_copy_keeps_the_newer_value_of_a_key() {
+    let (mut monitors, file) = start();
+    let (runtime, mut operator) = (runtime(), operator(&monitors));
+    runtime.block_on(operator.command("config-key set remote/a old"));
+    monitors.kill('a');
+    let older = monitors.place.path().join("older");
+    assert!(Command::new("cp").arg("-a").arg(monitors.data('a')).arg(&older).status().unwrap().success());
+    monitors.begin('a');
+    runtime.block_on(operator.command("config-key set remote/a new"));
+    monitors.kill('a');
+    let newest = fs::read(&file).unwrap();
+    monitors.set_aside('a');
+    monitors.rebuild_from('a', older).unwrap();
+    monitors.begin('a');
+    runtime.block_on(operator.command("config-key set other value"));
+    let mut files = fs::read_dir(&monitors.backup_directories[1]).unwrap().map(|entry| entry.unwrap().path());
+    assert!(files.any(|kept| kept != file && fs::read(kept).is_ok_and(|bytes| bytes == newest)));
+}

@@ -9,7 +9,8 @@ impl Monitors {
     /// Runs a monitor that must stop by itself. Returns its error, and whether it served before that.
     pub(super) fn refusal(&self, name: char) -> (String, bool) {
         let mut served = false;
-        let running = run(self.settings(name), |_| served = true, std::future::pending());
+        let backups = self.backup_directories.clone();
+        let running = run_with_backups(self.settings(name), backups, |_| served = true, std::future::pending());
         let ended = runtime().block_on(async { timeout(COMMAND_DEADLINE, running).await });
         (format!("{:#}", ended.expect("the monitor stops").unwrap_err()), served)
     }

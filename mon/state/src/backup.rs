@@ -31,6 +31,8 @@ const MAGIC: &[u8; 8] = b"IKAMONBK";
 /// Epochs left free for maps that the lost monitors may have published after the last one that an OSD or a backup has.
 /// With all OSDs down a cluster makes some epochs a minute at most; this is a working day of them.
 pub const EPOCHS_AHEAD: u32 = 1000;
+/// Ranks left free for monitors that were added after the newest map that is known. An OSD recognizes a rebuild by new ranks.
+const RANKS_AHEAD: u64 = 100;
 /// Client numbers left free for those that were given after the newest map that is known.
 const CLIENTS_AHEAD: u64 = 1 << 32;
 
@@ -124,7 +126,7 @@ pub fn rebuild(from: Rebuild) -> Result<(State, MonId)> {
     for _ in known.0..highest.0.saturating_add(EPOCHS_AHEAD) {
         map = step(&map, from.wall_ms, Vec::new(), &mut steps)?;
     }
-    let first = maps().flat_map(|map| map.monitors.keys()).max().map_or(1, |last| last.0 + 1);
+    let first = maps().flat_map(|map| map.monitors.keys()).max().map_or(1, |last| last.0 + RANKS_AHEAD + 1);
     let mut changes: Vec<Change> = map.monitors.keys().map(|id| Change::Monitor(*id, None)).collect();
     let monitors = (first..).map(MonId).zip(from.monitors);
     changes.extend(monitors.map(|(id, monitor)| Change::Monitor(id, Some(monitor))));
@@ -224,8 +226,8 @@ mod tests {
         assert_eq!(after.epoch(), Epoch(before.epoch().0 + EPOCHS_AHEAD + 1));
         assert_eq!(rebuilt.history_base(), Epoch(1), "whoever has epoch 1 is led on step by step");
         assert_eq!((&after.pools, &after.osds), (&before.pools, &before.osds));
-        assert_eq!(after.monitors.keys().copied().collect::<Vec<_>>(), [MonId(4), MonId(5)]);
-        assert_eq!(id, MonId(4));
+        assert_eq!(after.monitors.keys().copied().collect::<Vec<_>>(), [MonId(104), MonId(105)]);
+        assert_eq!(id, MonId(104));
         assert!(after.client_next.0 > before.client_next.0 + (1 << 31));
         assert_eq!(State::restore(&rebuilt.snapshot()).unwrap().snapshot(), rebuilt.snapshot());
     }

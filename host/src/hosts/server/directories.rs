@@ -103,6 +103,9 @@ impl Directories {
 
     /// Refuses directories of other clusters and of removed OSDs, and a start that lacks a directory.
     pub fn check_against(&self, folder: &Folder, degraded: bool) -> Result<()> {
+        // The mount point of a dead disk may stand in for it in a degraded start.
+        let mut new = self.others.iter().filter(|(_, label)| label.is_none() && !degraded);
+        new.try_for_each(|(path, _)| check_mounted(path))?;
         let mut missing = folder.directories().clone();
         let mut seen = BTreeMap::new();
         for (path, label) in &self.others {
@@ -140,7 +143,6 @@ impl Directories {
             let uuid = match label {
                 Some(label) => label.osd_uuid,
                 None => {
-                    check_mounted(path)?;
                     check_room(path, GROWING_BYTES_MIN)?;
                     let label = Label { cluster: folder.config().cluster, osd_uuid: new_osd()?.uuid };
                     fs::create_dir_all(path).with_context(|| format!("create directory {}", path.display()))?;

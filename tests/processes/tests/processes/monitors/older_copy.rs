@@ -1,9 +1,9 @@
-//! A lone monitor that returns from an older copy.
+//! A lone monitor that returns from an older copy, and a copy that is started beside its original.
 
 use std::{fs, process::Command};
 
 use anyhow::{Context, Result, ensure};
-use tests_daemons::TestCluster;
+use tests_daemons::{Processes, TestCluster};
 
 use super::{compare_objects, write_objects};
 
@@ -44,4 +44,18 @@ async fn an_osd_keeps_the_pool_that_an_older_monitor_lacks() -> Result<()> {
     ensure!(rebuilt.status.success() && said.contains("missed recent changes"), "{said}");
     cluster.up().await?;
     compare_objects(&cluster.connect().await?, "later").await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ika_up_refuses_a_copy_whose_original_runs() -> Result<()> {
+    let cluster = TestCluster::start_sized(1, 1, 1 << 30).await?;
+    // The refusal comes before any store is opened.
+    let copy = Processes { folder: cluster.scratch().join("copy") };
+    fs::create_dir(&copy.folder)?;
+    for name in ["ika.toml", "client.admin.keyring"] {
+        fs::copy(cluster.path().join(name), copy.folder.join(name))?;
+    }
+    let output = cluster.ika(&["up", "--detach", "--data", &copy.folder.to_string_lossy()])?;
+    ensure!(String::from_utf8_lossy(&output.stderr).contains("is a copy of the cluster that is running"), "{output:?}");
+    Ok(())
 }

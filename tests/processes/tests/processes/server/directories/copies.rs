@@ -79,7 +79,7 @@ fn a_copy_of_a_running_server_is_refused() -> Result<()> {
 
         let mut start = server(&[&copied])?;
         start.args(["--s3-port", "7481", "--dashboard-port", "8081", "--mon-port", "3301"]);
-        refuses(&mut start, "is a copy of the server that is running at")?;
+        refuses(&mut start, "is a copy of the cluster that is running at")?;
         // A copy that is made while the original runs also has its process records.
         copy(&original.join("run"), &copied)?;
         refuses(&mut start, "whose daemons are running")?;
