@@ -18,7 +18,8 @@ fn target_option() -> Result<String> {
 /// Checks the chart, formatting and lints.
 pub(crate) fn check(root: &Path) -> Result<()> {
     check_chart(root)?;
-    steps::cargo(root, &["fmt", MANIFEST, "--all", "--check"])?;
+    // `--all` would format the main workspace again, because the operator depends on two of its crates.
+    steps::cargo(root, &["fmt", MANIFEST, "--package=ika-operator", "--package=ika-reconciler", "--check"])?;
     let clippy = ["clippy", MANIFEST, "--workspace", "--all-targets", "--locked", &target_option()?];
     steps::cargo(root, &[&clippy[..], &["--", "-D", "warnings"]].concat())
 }
