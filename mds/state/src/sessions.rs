@@ -114,10 +114,15 @@ impl Session {
         self.phase = Phase::Revoked;
     }
 
-    /// Returns false if the client is already being fenced.
+    /// Returns false if the client is already being fenced. The first cause decides what happens to the locks: a replaced
+    /// server that notices the blocklist sends `Goodbye`, which must not release the locks of its successor.
     pub fn start_fencing(&mut self, locks: Locks) -> bool {
-        let locks = if self.phase == Phase::Revoked { Locks::Release } else { locks };
-        !matches!(mem::replace(&mut self.phase, Phase::Fencing(locks)), Phase::Fencing(_))
+        self.phase = match self.phase {
+            Phase::Fencing(_) => return false,
+            Phase::Revoked => Phase::Fencing(Locks::Release),
+            Phase::Open | Phase::Retired(_) => Phase::Fencing(locks),
+        };
+        true
     }
 }
 
@@ -287,5 +292,24 @@ impl Sessions {
             }
         };
         self.iter().filter(is_expired).map(|(client, _)| client).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_goodbye_during_fencing_leaves_the_locks_to_the_successor() {
+        let mut sessions = Sessions::new(Time::ZERO);
+        for client in [1, 2] {
+            let stored = format::Session { number: client, entity: "client.nfs".to_owned(), timeout_ms: 20_000 };
+            sessions.insert(client, stored, Time::ZERO, true);
+            let profile = Profile { name: "server".into(), retention_ms: 1, is_retired: false };
+            sessions.set_profile(client, profile, Time::ZERO);
+        }
+        assert!(sessions.existing(1).start_fencing(Locks::Retain));
+        assert!(!sessions.existing(1).start_fencing(Locks::Release));
+        assert!(sessions.succeeds(2, 1));
     }
 }
