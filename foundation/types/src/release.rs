@@ -21,8 +21,10 @@ impl Release {
     pub const THIRD: Self = Self(3);
     /// Adds cluster time, child client ids and recovery that omits holes.
     pub const FOURTH: Self = Self(4);
+    /// Adds the formats that the changelog lists for release 5.
+    pub const FIFTH: Self = Self(5);
     /// The release of this program.
-    pub const CURRENT: Self = Self::FOURTH;
+    pub const CURRENT: Self = Self::FIFTH;
 }
 
 impl fmt::Display for Release {
