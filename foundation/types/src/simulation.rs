@@ -136,10 +136,13 @@ bugs! {
     RecoveryFillsHoles: "osd/pg/src/recovery/sharing.rs", "Recovery stores holes as zeroes.";
     RecoveryIgnoresSpace: "osd/pg/src/recovery/space.rs", "Log-based recovery pushes to an OSD until its device is full.";
     BlocklistIgnored: "osd/pg/src/fence.rs", "The writes of a blocklisted client take effect.";
-    CutOffOsdBoots: "osd/state/src/osd.rs", "An OSD that cannot reach its peers boots again at once.";
+    CutOffOsdBoots: "osd/state/src/boot.rs", "An OSD that cannot reach its peers boots again at once.";
     WrongClockFollowed: "mon/state/src/clock.rs", "The cluster time follows one clock forward, and never back.";
     StaleShardRead: "client/ops/src/direct.rs", "A direct read uses a shard that lacks the object's current version.";
     ChangedShardRead: "osd/pg/src/erasure/direct.rs", "A shard replies to a direct read although the object changed during the read.";
+    HungOsdBoots: "osd/state/src/boot.rs", "An OSD whose device hangs boots again at once.";
+    HungReadIgnored: "osd/state/src/osd.rs", "An OSD whose reads hang replies to heartbeats as a healthy one does.";
+    HeartbeatsNotPadded: "osd/state/src/boot.rs", "An OSD that is down tests its links with small heartbeats.";
 }
 
 #[cfg(not(feature = "simulation"))]

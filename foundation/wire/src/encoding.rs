@@ -26,10 +26,10 @@ mod statistics;
 mod stream;
 
 pub use control::{
-    decode_control_reply, decode_control_request, decode_map_share, decode_space_report, encode_control_reply,
-    encode_control_request, encode_map_share, encode_space_report,
+    decode_control_reply, decode_control_request, decode_fault_report, decode_map_share, decode_space_report,
+    encode_control_reply, encode_control_request, encode_fault_report, encode_map_share, encode_space_report,
 };
-pub use message::{EncodedMessage, decode_message, encode_message};
+pub use message::{EncodedMessage, decode_message, encode_message, encode_padded_message};
 pub use persisted::{
     LogBundle, decode_history, decode_inconsistent_object, decode_log_bundle, decode_log_entry, decode_missing_object,
     decode_object_info, decode_past_intervals, decode_pg_info, decode_request_outcome, decode_scrub_record,

@@ -13,6 +13,7 @@ mod client_op;
 mod control;
 mod direct_read;
 mod encoding;
+mod faults;
 mod heartbeat;
 mod map_share;
 mod mds;
@@ -35,14 +36,15 @@ pub use control::{
 };
 pub use direct_read::{DIRECT_READ_BYTES_MIN, direct_read_of};
 pub use encoding::{
-    EncodedMessage, LogBundle, decode_control_reply, decode_control_request, decode_history,
+    EncodedMessage, LogBundle, decode_control_reply, decode_control_request, decode_fault_report, decode_history,
     decode_inconsistent_object, decode_log_bundle, decode_log_entry, decode_map_share, decode_message,
     decode_missing_object, decode_object_info, decode_past_intervals, decode_pg_info, decode_request_outcome,
     decode_scrub_record, decode_space_report, decode_undo, encode_control_reply, encode_control_request,
-    encode_history, encode_inconsistent_object, encode_log_entry, encode_map_share, encode_message,
-    encode_missing_object, encode_object_info, encode_past_intervals, encode_pg_info, encode_request_outcome,
-    encode_scrub_record, encode_space_report, encode_undo,
+    encode_fault_report, encode_history, encode_inconsistent_object, encode_log_entry, encode_map_share,
+    encode_message, encode_missing_object, encode_object_info, encode_padded_message, encode_past_intervals,
+    encode_pg_info, encode_request_outcome, encode_scrub_record, encode_space_report, encode_undo,
 };
+pub use faults::{FaultReport, SlowLink};
 pub use heartbeat::{NetworkStack, Ping, Pong};
 pub use map_share::MapShare;
 pub use mds::{MdsBeacon, VolumeReport, VolumeState};

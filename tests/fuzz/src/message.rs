@@ -50,6 +50,7 @@ fn check_round_trip<T: PartialEq + std::fmt::Debug>(
 pub(crate) fn control_plane(bytes: &[u8]) {
     let Some((which, bytes)) = bytes.split_first() else { return };
     check_round_trip(bytes, wire::decode_space_report, wire::encode_space_report);
+    check_round_trip(bytes, wire::decode_fault_report, wire::encode_fault_report);
     match which % 3 {
         0 => check_round_trip(bytes, decode_control_request, encode_control_request),
         1 => check_round_trip(bytes, decode_control_reply, encode_control_reply),

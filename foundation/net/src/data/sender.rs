@@ -23,7 +23,7 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use types::{Error, RequestId, limits};
-use wire::{EncodedMessage, Message, encode_message};
+use wire::{EncodedMessage, Message, encode_padded_message};
 
 use super::{
     admission::SessionPermits,
@@ -263,13 +263,13 @@ impl SessionSender {
         Self { outgoing }
     }
 
-    fn encode(message: &Message) -> Result<Queued, SendError> {
+    fn encode(message: &Message, padding_bytes: usize) -> Result<Queued, SendError> {
         let class = Class::of(message);
         let answers = match message {
             Message::ClientReply(reply) => Some(reply.request),
             _ => None,
         };
-        let message = encode_message(message);
+        let message = encode_padded_message(message, padding_bytes);
         let (body, payload) = (message.body.len(), message.payload_bytes());
         if body > limits::FRAME_BODY_BYTES_MAX || payload > limits::FRAME_PAYLOAD_BYTES_MAX {
             let text = format!("a message of {body} and {payload} bytes does not fit a frame");
@@ -284,12 +284,17 @@ impl SessionSender {
 
     /// Queues the message if there is room for it now. It arrives whole and in order, or the session ends.
     pub fn try_send(&self, message: &Message) -> Result<(), SendError> {
-        self.outgoing.enqueue(&mut Some(Self::encode(message)?), Self::is_urgent(message))
+        self.try_send_padded(message, 0)
+    }
+
+    /// Like [`Self::try_send`], with padding that the receiver skips. A padded heartbeat tests the path's MTU.
+    pub fn try_send_padded(&self, message: &Message, padding_bytes: usize) -> Result<(), SendError> {
+        self.outgoing.enqueue(&mut Some(Self::encode(message, padding_bytes)?), Self::is_urgent(message))
     }
 
     /// Queues the message as soon as there is room for it.
     pub async fn send(&self, message: &Message) -> Result<(), SendError> {
-        let mut queued = Some(Self::encode(message)?);
+        let mut queued = Some(Self::encode(message, 0)?);
         loop {
             let room = self.outgoing.room.notified();
             tokio::pin!(room);

@@ -10,7 +10,8 @@ use super::{
 };
 use crate::{
     ClientClaim, ClusterListener, CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest,
-    FailureEvidence, MapShare, MdsBeacon, OsdBoot, OsdFailure, PgSpace, Secret, SpaceReport, VolumeReport, VolumeState,
+    FailureEvidence, FaultReport, MapShare, MdsBeacon, OsdBoot, OsdFailure, PgSpace, Secret, SlowLink, SpaceReport,
+    VolumeReport, VolumeState,
 };
 
 record!(Secret { 1 bytes });
@@ -30,6 +31,11 @@ record!(MdsBeacon { 1 name, 2 address, 3 client, 4 is_stopping, 5 volumes });
 
 record!(PgSpace { 1 pg, 2 shard, 3 objects, 4 logical_bytes, 5 data_bytes, 6 omap_bytes });
 record!(SpaceReport { 1 pgs, 2 damaged_objects } check check_space_report);
+
+record!(SlowLink { 1 peer, 2 pings, 3 slow_pings, 4 longest });
+record!(FaultReport {
+    1 stalls, 2 stalled, 3 longest_stall, 4 since_stall, 5 slow_links, 6 device_wait, 7 unreachable,
+} check check_fault_report);
 
 choice!(ControlRequest {
     1 Command(1 command),
@@ -137,4 +143,22 @@ pub fn encode_space_report(report: &SpaceReport) -> Bytes {
 /// Decodes the input of [`SpaceReport::COMMAND`].
 pub fn decode_space_report(bytes: &[u8]) -> Result<SpaceReport> {
     decode("space report", bytes)
+}
+
+fn check_fault_report(report: &FaultReport) -> Result<()> {
+    let peers = report.slow_links.len().max(report.unreachable.len());
+    if peers <= FaultReport::PEERS_MAX {
+        return Ok(());
+    }
+    Err(Error::invalid(format!("a fault report lists {peers} peers; the limit is {}", FaultReport::PEERS_MAX)))
+}
+
+/// Encodes the input of [`FaultReport::COMMAND`].
+pub fn encode_fault_report(report: &FaultReport) -> Bytes {
+    encode(report)
+}
+
+/// Decodes the input of [`FaultReport::COMMAND`].
+pub fn decode_fault_report(bytes: &[u8]) -> Result<FaultReport> {
+    decode("fault report", bytes)
 }

@@ -23,6 +23,9 @@ const OLDEST_READER: u8 = 1;
 /// Bytes of an ordinary body: an operation with one write, or its replication with two log keys.
 const BODY_CAPACITY: usize = 512;
 
+/// Reserved in every message for padding.
+const PADDING_TAG: u32 = 2000;
+
 /// The bytes of a message: two parts of one frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EncodedMessage {
@@ -95,6 +98,11 @@ impl Message {
 
 /// The bytes of a message. Bulk bytes are shared, not copied.
 pub fn encode_message(message: &Message) -> EncodedMessage {
+    encode_padded_message(message, 0)
+}
+
+/// Encodes a message with an additional field of `padding_bytes` zeroes, which readers of every release skip.
+pub fn encode_padded_message(message: &Message, padding_bytes: usize) -> EncodedMessage {
     let mut out = Encoder::with_payload(BODY_CAPACITY);
     out.raw_byte(VERSION);
     out.raw_byte(OLDEST_READER);
@@ -110,6 +118,9 @@ pub fn encode_message(message: &Message) -> EncodedMessage {
         Message::VerifyPage(page) => page.put_fields(&mut out),
         Message::Notification(notification) => notification.put_fields(&mut out),
         Message::Mds(content) => MdsMessage { content: content.clone() }.put_fields(&mut out),
+    }
+    if padding_bytes > 0 {
+        out.delimited(PADDING_TAG, &vec![0; padding_bytes]);
     }
     let (mut body, mut payload) = out.finish();
     // A body without fields would be read as a spilled one, so it is written as one; a pong of zeroes is the only

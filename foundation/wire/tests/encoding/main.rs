@@ -341,3 +341,34 @@ fn a_space_report_has_fixed_bytes_and_ascending_pgs() {
     report.pgs.push(space);
     assert!(wire::decode_space_report(&wire::encode_space_report(&report)).is_err());
 }
+
+#[test]
+fn a_fault_report_has_fixed_bytes_and_a_limited_number_of_peers() {
+    let nanoseconds = std::time::Duration::from_nanos;
+    let mut link = wire::SlowLink::new(types::OsdId(5));
+    link.pings = 6;
+    link.slow_pings = 7;
+    link.longest = nanoseconds(8);
+    let mut report = wire::FaultReport::default();
+    report.stalls = 1;
+    report.stalled = nanoseconds(2);
+    report.longest_stall = nanoseconds(3);
+    report.since_stall = nanoseconds(4);
+    report.slow_links = vec![link];
+    report.device_wait = nanoseconds(9);
+    report.unreachable = vec![types::OsdId(0), types::OsdId(10)];
+    compare_golden("faults.txt", &[("report".to_owned(), hexadecimal(&wire::encode_fault_report(&report)))]);
+    report.unreachable.resize(wire::FaultReport::PEERS_MAX, types::OsdId(11));
+    assert_eq!(wire::decode_fault_report(&wire::encode_fault_report(&report)).as_ref(), Ok(&report));
+    report.unreachable.push(types::OsdId(12));
+    assert!(wire::decode_fault_report(&wire::encode_fault_report(&report)).is_err());
+}
+
+#[test]
+fn padding_is_a_field_that_the_reader_skips() {
+    let ping = Message::Ping(wire::Ping { epoch: types::Epoch(17), sent_nanoseconds: 1 });
+    assert_eq!(hexadecimal(&wire::encode_padded_message(&ping, 3).body), "010108111001827d03000000");
+    let EncodedMessage { kind, body, payload } = wire::encode_padded_message(&ping, 10_000);
+    assert!(body.len() > 10_000);
+    assert_eq!(decode_message(kind, &body, gather(&payload)), Ok(ping));
+}
