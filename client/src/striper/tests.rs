@@ -258,8 +258,11 @@ async fn readers_of_a_replaced_generation_are_told_and_uploads_do_not_disturb_ea
     let mut removed = striper.writer("x").unwrap();
     removed.write(Bytes::from_static(&[7; 100])).await.unwrap();
     removed.reserve(1).await.unwrap();
-    let mut aborted = striper.writer("y").unwrap();
+    // The upload exceeds the writer's buffer, so it has stored objects when it is aborted.
+    let wide = Striper::new(pool.clone(), StripeLayout { stripe_unit: 4096, stripe_count: 1, object_size: 4096 });
+    let mut aborted = wide.writer("y").unwrap();
     aborted.write(Bytes::from(vec![7; 5 << 20])).await.unwrap();
+    assert!(pool.names().iter().filter(|name| name.starts_with('y')).count() > 1);
     striper.remove("x").await.unwrap();
     assert_eq!(removed.finish().await.unwrap_err().kind, ErrorKind::Retry);
     aborted.abort().await.unwrap();

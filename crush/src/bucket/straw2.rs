@@ -304,7 +304,7 @@ mod tests {
                 let heaviest = weights.iter().copied().max().unwrap_or(0);
                 let straws = Straws { ids: &ids, weights: &weights, reciprocals: &reciprocals, heaviest };
                 let mut table = Table::default();
-                for x in 0..500 {
+                for x in 0..u32::try_from(tests_kit::count(50, 500)).unwrap() {
                     let expected = defined(&ids[..size], &weights, x, x % 5);
                     for registers in Registers::available() {
                         let picked = straw2_pick(registers, straws, x, x % 5);

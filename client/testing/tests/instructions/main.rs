@@ -12,7 +12,8 @@ use tokio::{runtime, task::LocalSet};
 
 /// Loads, and their instructions per operation as recorded on x86_64 with AVX2.
 ///
-/// Those on one object show work that grows with the operations before it in the object's queue.
+/// Those on one object show work that grows with the operations before it in the object's queue. They run
+/// only in a long run.
 const RECORDED: [(Load, u64); 4] = [
     (Load { work: Work::Write, objects: 64, in_flight: 32 }, 234_300),
     (Load { work: Work::Read, objects: 64, in_flight: 32 }, 64_800),
@@ -43,7 +44,8 @@ fn a_small_operation_costs_no_more_instructions_than_recorded() {
     if let Some(index) = case_to_count() {
         return count(RECORDED[index.parse::<usize>().expect("an index")].0);
     }
-    for (index, (load, recorded)) in RECORDED.into_iter().enumerate() {
+    let loads = usize::try_from(tests_kit::count(2, 4)).expect("a small number");
+    for (index, (load, recorded)) in RECORDED.into_iter().enumerate().take(loads) {
         let Some(all) = count_instructions(&index.to_string()) else { return };
         expect_instructions(&format!("{load:?}"), all / OPERATIONS, recorded);
     }

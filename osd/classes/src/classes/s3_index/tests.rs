@@ -36,13 +36,19 @@ impl Memory {
     }
 
     fn change(&mut self, change: Change) -> Vec<Outcome> {
+        let outcomes = self.change_unchecked(change);
+        self.assert_invariants();
+        outcomes
+    }
+
+    /// Omits the invariants, whose check reads the whole shard.
+    fn change_unchecked(&mut self, change: Change) -> Vec<Outcome> {
         let (outcomes, effects) = super::change(self, change).expect("the shard exists");
         for key in effects.remove {
             assert!(!effects.set.contains_key(&key));
             self.omap.remove(&key);
         }
         self.omap.extend(effects.set);
-        self.assert_invariants();
         outcomes
     }
 
@@ -218,7 +224,7 @@ fn only_an_empty_shard_is_closed_and_only_its_closer_opens_it() {
 fn a_subtree_costs_one_look() {
     let mut shard = Memory::made();
     for number in 0..3000 {
-        shard.change(put(&format!("big/{number:05}"), number));
+        shard.change_unchecked(put(&format!("big/{number:05}"), number));
     }
     shard.change(put("a", 1_000_001));
     shard.change(put("z", 1_000_002));
