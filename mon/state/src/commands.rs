@@ -54,6 +54,7 @@ mod shared_devices;
 mod snapshot_times;
 mod status;
 mod suggest;
+pub(crate) mod symptoms;
 pub(crate) mod system_disk;
 mod table;
 pub(crate) mod time;

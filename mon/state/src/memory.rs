@@ -19,12 +19,15 @@ use wire::{ClusterDigest, FailureEvidence};
 
 use crate::{
     clock::Clock,
-    commands::{pool_users::Announcements, service_map::ServiceMap, system_disk::FullDisks, time::WrongClocks},
+    commands::{
+        pool_users::Announcements, service_map::ServiceMap, symptoms::Symptoms, system_disk::FullDisks,
+        time::WrongClocks,
+    },
     lineage::Lineage,
     releases::Releases,
     services::{
-        cluster_network::ClusterNetwork, failure::Patience, failure_domain::PossibleSince, mds::Beacons,
-        separation::KeptDown, slow::GoodSince,
+        cluster_network::ClusterNetwork, failure::Patience, failure_domain::PossibleSince, flapping::Flapping,
+        mds::Beacons, separation::KeptDown, slow::GoodSince,
     },
     state::State,
 };
@@ -116,6 +119,8 @@ pub(crate) struct Memory {
     pub kept_down: BTreeMap<OsdId, KeptDown>,
     /// How much longer than others an OSD may be silent, since when.
     pub patience: BTreeMap<OsdId, Patience>,
+    pub flapping: Flapping,
+    pub symptoms: Symptoms,
     /// When OSDs that had been down booted, if that was recently.
     pub rejoined: BTreeMap<OsdId, Time>,
     /// Since when an OSD is seen down and in.

@@ -10,6 +10,7 @@ pub(crate) mod cluster_network;
 pub(crate) mod credentials;
 pub(crate) mod failure;
 pub(crate) mod failure_domain;
+pub(crate) mod flapping;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod managers;

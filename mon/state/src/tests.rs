@@ -8,6 +8,7 @@ mod availability;
 mod bytes;
 mod cluster_network;
 mod golden;
+mod gray;
 mod join;
 mod lineage;
 mod ownership;

@@ -95,6 +95,7 @@ pub(crate) const CODES: &[&str] = &[
     "OSD_OTHER_HISTORY",
     "OSD_SCRUB_ERRORS",
     "OSD_SLOW_DEVICE",
+    "OSD_SLOW_PING_TIME_BACK",
     "OSD_TOO_MANY_REPAIRS",
     "OSD_UPGRADE_FINISHED",
     "PG_AVAILABILITY",
@@ -144,6 +145,7 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         osd_full(view, "OSD_NEARFULL", Severity::Warning),
         slow_ops(view),
         osd_slow_device(view),
+        super::symptoms::check_links(view),
         pg_statistics_stale(view),
         pg_availability(view),
         pg_degraded(view),
@@ -225,7 +227,10 @@ fn osd_down(view: &View<'_>) -> Option<Check> {
         .osds
         .iter()
         .filter(|(_, osd)| !osd.up && osd.is_in())
-        .map(|(id, osd)| format!("osd.{id} (host={}) is down", osd.host))
+        .map(|(id, osd)| match super::symptoms::down_cause(view, *id) {
+            Some(cause) => format!("osd.{id} (host={}) is down: {cause}", osd.host),
+            None => format!("osd.{id} (host={}) is down", osd.host),
+        })
         .collect();
     let summary = format!("{} down", plural(detail.len(), "osds", "osds"));
     (!detail.is_empty()).then(|| Check::new("OSD_DOWN", Severity::Warning, summary, detail))
@@ -364,7 +369,10 @@ fn osd_slow_device(view: &View<'_>) -> Option<Check> {
             milliseconds(usual)
         )
     };
-    let detail: Vec<String> = view.fresh_digest()?.slow_osds.iter().map(line).collect();
+    let slow_osds = view.fresh_digest().into_iter().flat_map(|digest| &digest.slow_osds);
+    let mut lines: BTreeMap<_, _> = slow_osds.map(|slow| (slow.osd, line(slow))).collect();
+    lines.extend(super::symptoms::stalling_devices(view));
+    let detail: Vec<String> = lines.into_values().collect();
     let summary = format!("{} have a much slower device than their peers", plural(detail.len(), "osd(s)", "osd(s)"));
     (!detail.is_empty()).then(|| Check::new("OSD_SLOW_DEVICE", Severity::Warning, summary, detail))
 }

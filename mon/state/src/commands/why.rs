@@ -87,6 +87,7 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ("OSD_OTHER_HISTORY", "these OSDs have maps that the monitors never published", "ika health detail"),
     ("OSD_SCRUB_ERRORS", "the replicas of some objects differ", "ika pg ls inconsistent"),
     ("OSD_SLOW_DEVICE", "a device is much slower than the other devices of its class", "ika osd perf"),
+    ("OSD_SLOW_PING_TIME_BACK", "a link loses packets or a host is overloaded, which delays writes", "ika why slow"),
     ("OSD_TOO_MANY_REPAIRS", "the device keeps returning damaged data and may fail", "ika osd out ID"),
     ("OSD_UPGRADE_FINISHED", "new formats stay disabled until the upgrade gate is raised", "ika versions"),
     ("PG_AVAILABILITY", "client I/O to these PGs is blocked", "ika pg dump_stuck inactive"),
@@ -148,12 +149,13 @@ fn of_health(view: &View<'_>) -> Vec<Finding> {
 }
 
 fn of_slow(view: &View<'_>) -> Vec<Finding> {
-    const SLOW: [&str; 10] = [
+    const SLOW: [&str; 11] = [
         "MDS_ALL_DOWN",
         "FS_DEGRADED",
         "POOL_UNPLACEABLE",
         "SLOW_OPS",
         "OSD_SLOW_DEVICE",
+        "OSD_SLOW_PING_TIME_BACK",
         "OSD_FULL",
         "POOL_FULL",
         "PG_AVAILABILITY",
@@ -200,6 +202,13 @@ fn of_osd(view: &View<'_>, osd: OsdId) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
     if state.up {
         findings.push(finding(format!("osd.{osd} has been up since epoch {}", state.up_from), ""));
+        findings.extend(super::symptoms::findings(view, osd));
+    } else if let Some(cause) = super::symptoms::down_cause(view, osd) {
+        findings.push(Finding {
+            says: format!("osd.{osd} has been down since epoch {} although it runs: {cause}", state.down_at),
+            evidence: log_of(view, &format!("osd.{osd}")),
+            next: format!("check the device and the network of host {}; the OSD boots when they work", state.host),
+        });
     } else {
         let says = if state.dead_epoch >= state.down_at && state.dead_epoch.0 > 0 {
             format!(

@@ -70,6 +70,10 @@ impl Leader {
                 memory.space = wire::decode_space_report(&command.input)?.into();
                 Ok(Verdict::Now(ControlReply::Done))
             }
+            ControlRequest::Command(command) if command.prefix == wire::FaultReport::COMMAND => {
+                memory.symptoms.note(now, map.map(), &work.asker, &command.input)?;
+                Ok(Verdict::Now(ControlReply::Done))
+            }
             ControlRequest::Command(command) => self.judge_command(now, state, work, command),
             ControlRequest::NewClient(_) => {
                 state.check_map_access(&work.asker)?;

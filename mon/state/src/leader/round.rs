@@ -185,13 +185,15 @@ impl<'a> Round<'a> {
                 }
                 Ok(Some(Owed::ClientNumber(work.asker.clone())))
             }
-            ControlRequest::Boot(boot) => match boot::plan_boot(self.input.now, memory, draft, boot)? {
-                BootOutcome::Up => {
-                    memory.releases.note_osd(boot.osd, boot.nonce, work.release);
-                    Ok(done)
+            ControlRequest::Boot(boot) => {
+                match boot::plan_boot(self.input.now, self.input.settings, memory, draft, boot)? {
+                    BootOutcome::Up => {
+                        memory.releases.note_osd(boot.osd, boot.nonce, work.release);
+                        Ok(done)
+                    }
+                    BootOutcome::Again => Ok(None),
                 }
-                BootOutcome::Again => Ok(None),
-            },
+            }
             ControlRequest::Farewell { osd, nonce } => {
                 failure::plan_farewell(memory, draft, *osd, *nonce).map(|()| done)
             }

@@ -15,7 +15,8 @@ use crate::{
     entry::LogLevel,
     hierarchy,
     memory::{Heard, Memory},
-    services::{failure, separation},
+    services::{failure, flapping, separation},
+    settings::Settings,
 };
 
 /// What became of an introduction.
@@ -27,7 +28,13 @@ pub(crate) enum BootOutcome {
     Again,
 }
 
-pub(crate) fn plan_boot(now: Time, memory: &mut Memory, draft: &mut Draft, boot: &OsdBoot) -> Result<BootOutcome> {
+pub(crate) fn plan_boot(
+    now: Time,
+    settings: &Settings,
+    memory: &mut Memory,
+    draft: &mut Draft,
+    boot: &OsdBoot,
+) -> Result<BootOutcome> {
     check_boot(memory, draft, boot)?;
     let known = draft.map().osds.get(&boot.osd).cloned();
     if let Some(osd) = &known
@@ -51,6 +58,7 @@ pub(crate) fn plan_boot(now: Time, memory: &mut Memory, draft: &mut Draft, boot:
         return Err(Error::retry(format!("osd.{} stays down while the flag noup is set", boot.osd)));
     }
     separation::check_separated(now, memory, draft.map(), boot)?;
+    flapping::check_hold(now, settings, memory, draft.map(), boot)?;
     if known.as_ref().is_some_and(|osd| osd.nonce == boot.nonce && osd.dead_epoch == Epoch::ZERO) {
         failure::note_return(now, memory, boot.osd);
     }
@@ -71,6 +79,7 @@ pub(crate) fn plan_boot(now: Time, memory: &mut Memory, draft: &mut Draft, boot:
     memory.osds.insert(boot.osd, Heard { at: now, nonce: boot.nonce, said: None });
     memory.rejoined.extend(known.filter(|osd| osd.up_from > Epoch::ZERO).map(|_| (boot.osd, now)));
     memory.down_since.remove(&boot.osd);
+    memory.flapping.note_boot(now, boot.osd);
     Ok(BootOutcome::Up)
 }
 

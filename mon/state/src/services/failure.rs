@@ -104,7 +104,7 @@ fn plan_reported(now: Time, settings: &Settings, memory: &mut Memory, draft: &mu
         memory.failures.keys().copied().partition(|osd| may_be_cut_off(now, memory, *osd));
     for target in others {
         let Some((dead, why)) = judge(now, settings, memory, draft.map(), target) else { continue };
-        plan_down(memory, draft, target, dead, &why)?;
+        plan_failed(now, memory, draft, target, dead, &why)?;
     }
     live.retain(|osd| judge(now, settings, memory, draft.map(), *osd).is_some());
     let up = draft.map().up_osds().count();
@@ -121,7 +121,7 @@ fn plan_reported(now: Time, settings: &Settings, memory: &mut Memory, draft: &mu
     while let Some(target) = live.iter().copied().max_by_key(|osd| weakness(memory, *osd)) {
         live.remove(&target);
         let Some((dead, why)) = judge(now, settings, memory, draft.map(), target) else { continue };
-        plan_down(memory, draft, target, dead, &format!("{why}, although it still reaches the monitors"))?;
+        plan_failed(now, memory, draft, target, dead, &format!("{why}, although it still reaches the monitors"))?;
     }
     Ok(())
 }
@@ -153,6 +153,14 @@ fn is_unproven(map: &ClusterMap, osd: OsdId, nonce: BootNonce) -> bool {
     map.osds.get(&osd).is_some_and(|state| state.nonce == nonce && (state.up || state.dead_epoch == Epoch::ZERO))
 }
 
+/// Marks down an OSD that stopped responding. If its process returns, the failure counts toward a hold-down.
+fn plan_failed(now: Time, memory: &mut Memory, draft: &mut Draft, osd: OsdId, dead: Death, why: &str) -> Result<()> {
+    if let Some(state) = draft.map().osds.get(&osd).filter(|_| dead == Death::Possible) {
+        memory.flapping.note_failure(now, osd, state.nonce);
+    }
+    plan_down(memory, draft, osd, dead, why)
+}
+
 pub(crate) fn plan_down(memory: &mut Memory, draft: &mut Draft, osd: OsdId, dead: Death, why: &str) -> Result<()> {
     let dead = if planted(Bug::DeathAssumed) { Death::Proven } else { dead };
     draft.change(Change::OsdDown { osd, dead })?;
@@ -170,6 +178,7 @@ fn forget_stale_reports(now: Time, settings: &Settings, memory: &mut Memory, map
     memory
         .patience
         .retain(|osd, patience| map.osds.contains_key(osd) && now.since(patience.since) < PATIENCE_ENDS_AFTER);
+    memory.flapping.forget_old(now, map);
     memory.rejoined.retain(|_, at| now.since(*at) < REJOINED_FOR);
     memory.failures.retain(|target, reports| {
         reports
@@ -236,7 +245,7 @@ fn plan_silent(now: Time, settings: &Settings, memory: &mut Memory, draft: &mut 
     memory.osds.retain(|id, _| map.osds.get(id).is_some_and(|state| state.up));
     for osd in silent {
         let seconds = settings.osd_beacon_grace().as_secs();
-        plan_down(memory, draft, osd, Death::Possible, &format!("no beacon for {seconds} s"))?;
+        plan_failed(now, memory, draft, osd, Death::Possible, &format!("no beacon for {seconds} s"))?;
     }
     Ok(())
 }

@@ -18,7 +18,9 @@ pub(crate) fn plan_out(now: Time, settings: &Settings, memory: &mut Memory, draf
     let due: Vec<OsdId> = memory
         .down_since
         .iter()
-        .filter(|(_, since)| now.since(**since) >= settings.osd_down_out_interval())
+        .filter(|(osd, since)| {
+            now.since(**since) + memory.flapping.earlier_down_time(**osd) >= settings.osd_down_out_interval()
+        })
         .map(|(osd, _)| *osd)
         .collect();
     for osd in due {

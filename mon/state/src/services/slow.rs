@@ -1,6 +1,7 @@
 //! Slow devices lead nobody: reads go to the primary alone, and writes to it first.
 //!
-//! Who is slow the manager finds (its page is `mgr/src/slowness.rs`). Here such an OSD gets the primary affinity zero, so that
+//! Who is slow the manager finds (`mgr/src/slowness.rs`), and `commands/symptoms.rs` finds stalls.
+//! Here such an OSD gets the primary affinity zero, so that
 //! the map itself lets another member lead, with all that a change of primary means; what it had before is kept under a
 //! reserved key, and is given back when the device has been good for a while. Copies stay where they are: to take the OSD
 //! out is for a person to decide, and health says how.
@@ -9,13 +10,16 @@
 //! 1. At most a quarter of the OSDs that are up is passed over: beyond that it is not the devices that are bad.
 //! 2. What an operator sets meanwhile stays.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use map::{Change, Weight};
 use types::{Error, OsdId, Result, Time};
 
 use crate::{
-    commands::view::View,
+    commands::{symptoms, view::View},
     draft::Draft,
     entry::{LogLevel, encode_json},
     state::reserved,
@@ -34,13 +38,14 @@ pub(crate) fn plan_slow(now: Time, good_since: &mut GoodSince, view: &View<'_>, 
     let Some(digest) = view.fresh_digest() else { return Ok(()) };
     let before = passed_over(view)?;
     let mut kept = before.clone();
-    let is_slow = |osd: &OsdId| digest.slow_osds.iter().any(|slow| slow.osd == *osd);
+    let mut slow_osds: BTreeSet<OsdId> = digest.slow_osds.iter().map(|slow| slow.osd).collect();
+    slow_osds.extend(symptoms::stalling_devices(view).into_keys());
     for (osd, affinity) in &before {
         let Some(state) = draft.map().osds.get(osd).cloned() else {
             kept.remove(osd);
             continue;
         };
-        if is_slow(osd) {
+        if slow_osds.contains(osd) {
             good_since.remove(osd);
         } else if now.since(*good_since.entry(*osd).or_insert(now)) >= GOOD_FOR {
             kept.remove(osd);
@@ -52,21 +57,21 @@ pub(crate) fn plan_slow(now: Time, good_since: &mut GoodSince, view: &View<'_>, 
             draft.log(LogLevel::Info, format!("osd.{osd} can be primary again: its device is as fast as its peers"));
         }
     }
-    for slow in digest.slow_osds.iter().filter(|slow| !before.contains_key(&slow.osd)) {
+    for osd in slow_osds.into_iter().filter(|osd| !before.contains_key(osd)) {
         let osds = &draft.map().osds;
         let up = osds.values().filter(|state| state.up).count();
-        let Some(state) = osds.get(&slow.osd).filter(|state| state.up && state.primary_affinity > Weight::ZERO) else {
+        let Some(state) = osds.get(&osd).filter(|state| state.up && state.primary_affinity > Weight::ZERO) else {
             continue;
         };
         if (kept.len() + 1) * SHARE > up.max(SHARE) {
             break;
         }
-        kept.insert(slow.osd, state.primary_affinity.0);
+        kept.insert(osd, state.primary_affinity.0);
         let affinity = Weight::ZERO;
-        draft.change(Change::OsdPrimaryAffinity { osd: slow.osd, affinity })?;
+        draft.change(Change::OsdPrimaryAffinity { osd, affinity })?;
         draft.log(
             LogLevel::Warning,
-            format!("osd.{} is no longer preferred as primary: its device is much slower than its peers", slow.osd),
+            format!("osd.{osd} is no longer preferred as primary: its device is much slower than its peers"),
         );
     }
     good_since.retain(|osd, _| kept.contains_key(osd));

@@ -1,0 +1,187 @@
+//! Stalling devices, slow links, and the reasons why running OSDs stay down (decision 0560).
+//!
+//! Owns: the OSDs' latest fault reports, and the comparison between them. A symptom that most OSDs share means overload,
+//! and names no culprit. The reports live in the leader's memory.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use map::{ClusterMap, Weight};
+use replies::cluster::Finding;
+use types::{EntityName, Error, OsdId, Result, Time};
+use wire::{FaultReport, SlowLink};
+
+use super::{
+    health::{Check, Severity},
+    view::View,
+};
+use crate::services::flapping;
+
+/// An OSD repeats its report every 2 s.
+const LIFETIME: Duration = Duration::from_secs(6);
+/// A device is named from this many stalls within [`FaultReport::WINDOW`] on, if they add up to [`STALLED_MIN`].
+const STALLS_MIN: u32 = 4;
+const STALLED_MIN: Duration = Duration::from_secs(8);
+/// A device without a stall for this long has recovered.
+const RECOVERED_AFTER: Duration = Duration::from_secs(20);
+/// The devices of the same class without any stall that a comparison needs.
+const QUIET_DEVICES_MIN: usize = 2;
+/// A link is named from this many slow heartbeats within the window on. OSDs report links with far fewer, so a cluster
+/// whose links are all near this number has no quiet ones to compare with.
+const SLOW_PINGS_MIN: u32 = 8;
+
+/// The latest report of each OSD, and its arrival.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Symptoms(BTreeMap<OsdId, (Time, Arc<FaultReport>)>);
+
+impl Symptoms {
+    /// Records a report. Only an OSD of the map can send one.
+    pub fn note(&mut self, now: Time, map: &ClusterMap, sender: &EntityName, input: &[u8]) -> Result<()> {
+        let Some(osd) = sender.osd_id().filter(|osd| map.osds.contains_key(osd)) else {
+            return Err(Error::denied(format!("{sender} is not an OSD of the cluster")));
+        };
+        let report = wire::decode_fault_report(input)?;
+        self.0.retain(|_, (at, _)| now.since(*at) < LIFETIME);
+        self.0.insert(osd, (now, Arc::new(report)));
+        Ok(())
+    }
+}
+
+fn report_of<'a>(view: &'a View<'_>, osd: OsdId) -> Option<&'a FaultReport> {
+    let (at, report) = view.memory.symptoms.0.get(&osd)?;
+    (view.now.since(*at) < LIFETIME).then_some(report.as_ref())
+}
+
+/// The reports of the OSDs that are up.
+fn reports<'a>(view: &'a View<'_>) -> Vec<(OsdId, &'a FaultReport)> {
+    let up = view.memory.symptoms.0.keys().copied().filter(|osd| view.map.is_up(*osd));
+    up.filter_map(|osd| Some((osd, report_of(view, osd)?))).collect()
+}
+
+fn host_of(map: &ClusterMap, osd: OsdId) -> &str {
+    map.osds.get(&osd).map_or("", |state| state.host.as_str())
+}
+
+/// The OSDs whose device stalls again and again while most devices of its class never do, each with the evidence.
+pub(crate) fn stalling_devices(view: &View<'_>) -> BTreeMap<OsdId, String> {
+    let map = view.map.map();
+    let class_of = |osd: OsdId| i32::try_from(osd.0).ok().and_then(|item| map.crush.class_of(item));
+    let describe = |(osd, report): (OsdId, &FaultReport)| {
+        if report.stalls < STALLS_MIN || report.stalled < STALLED_MIN || report.since_stall >= RECOVERED_AFTER {
+            return None;
+        }
+        let others = map.up_osds().map(|(other, _)| other).filter(|other| *other != osd);
+        let others: Vec<OsdId> = others.filter(|other| class_of(*other) == class_of(osd)).collect();
+        let is_quiet = |other: &&OsdId| report_of(view, **other).is_none_or(|report| report.stalls == 0);
+        let quiet = others.iter().filter(is_quiet).count();
+        if quiet < QUIET_DEVICES_MIN || quiet * 2 <= others.len() {
+            return None;
+        }
+        let is_avoided = map.osds.get(&osd).is_some_and(|state| state.primary_affinity == Weight::ZERO);
+        let evidence = format!(
+            "the device of osd.{osd} on host {} stalled {} times in the last {} s, for {} s in all and for up to {} ms, \
+             while {quiet} comparable devices never did{}; `ika osd out {osd}` moves its data to other OSDs",
+            host_of(map, osd),
+            report.stalls,
+            FaultReport::WINDOW.as_secs(),
+            report.stalled.as_secs(),
+            report.longest_stall.as_millis(),
+            if is_avoided { "; its primary affinity is now 0" } else { "" },
+        );
+        Some((osd, evidence))
+    };
+    reports(view).into_iter().filter_map(describe).collect()
+}
+
+/// The links that are often slow, while most links that avoid one of their two hosts are not.
+fn slow_links(view: &View<'_>) -> Vec<(OsdId, SlowLink)> {
+    let map = view.map.map();
+    let mut links = Vec::new();
+    for (osd, report) in reports(view) {
+        let crosses_hosts = |link: &&SlowLink| map.is_up(link.peer) && host_of(map, link.peer) != host_of(map, osd);
+        links.extend(report.slow_links.iter().filter(crosses_hosts).map(|link| (osd, *link)));
+    }
+    if links.is_empty() {
+        return links;
+    }
+    let neighbours = neighbours(map, &links);
+    let pairs = neighbours.values().map(BTreeSet::len).sum::<usize>() / 2;
+    let hosts: BTreeSet<&str> = map.up_osds().map(|(_, state)| state.host.as_str()).collect();
+    let pairs_without_one = hosts.len().saturating_sub(1) * hosts.len().saturating_sub(2) / 2;
+    let stands_out = |osd: OsdId| (pairs - neighbours[host_of(map, osd)].len()) * 2 < pairs_without_one;
+    links.retain(|(osd, link)| link.slow_pings >= SLOW_PINGS_MIN && (stands_out(*osd) || stands_out(link.peer)));
+    links
+}
+
+/// For each host, the hosts at the other end of these links.
+fn neighbours<'a>(map: &'a ClusterMap, links: &[(OsdId, SlowLink)]) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
+    let mut neighbours: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (osd, link) in links {
+        let near = host_of(map, *osd);
+        let far = host_of(map, link.peer);
+        neighbours.entry(near).or_default().insert(far);
+        neighbours.entry(far).or_default().insert(near);
+    }
+    neighbours
+}
+
+fn describe_link(map: &ClusterMap, osd: OsdId, link: &SlowLink) -> String {
+    format!(
+        "{} of {} heartbeats from osd.{osd} on host {} to osd.{} on host {} took {} ms or more, and up to {} ms",
+        link.slow_pings,
+        link.pings,
+        host_of(map, osd),
+        link.peer,
+        host_of(map, link.peer),
+        SlowLink::SLOW_PING.as_millis(),
+        link.longest.as_millis()
+    )
+}
+
+/// Unlike Ceph: the check counts slow heartbeats. An average hides packet loss, which delays only some of them.
+pub(super) fn check_links(view: &View<'_>) -> Option<Check> {
+    let map = view.map.map();
+    let links = slow_links(view);
+    let neighbours = neighbours(map, &links);
+    let most = neighbours.values().map(BTreeSet::len).max()?;
+    let suspects: Vec<&str> = neighbours.iter().filter(|(_, far)| far.len() == most).map(|(host, _)| *host).collect();
+    let summary = format!("OSD heartbeats are often slow to and from {}", suspects.join(", "));
+    let detail = links.iter().map(|(osd, link)| describe_link(map, *osd, link)).collect();
+    Some(Check::new("OSD_SLOW_PING_TIME_BACK", Severity::Warning, summary, detail))
+}
+
+/// Why an OSD stays down although its process runs.
+pub(super) fn down_cause(view: &View<'_>, osd: OsdId) -> Option<String> {
+    let map = view.map.map();
+    match report_of(view, osd) {
+        Some(report) if !report.device_wait.is_zero() => {
+            Some(format!("its device has not completed a request for {} s", report.device_wait.as_secs()))
+        }
+        Some(report) if !report.unreachable.is_empty() => {
+            let name = |peer: &OsdId| format!("osd.{peer} on host {}", host_of(map, *peer));
+            let peers: Vec<String> = report.unreachable.iter().map(name).collect();
+            Some(format!("its large heartbeats get no reply from {}; check the network and its MTU", peers.join(", ")))
+        }
+        _ => flapping::describe_hold(view.now, view.settings, view.memory, map, osd),
+    }
+}
+
+/// What `ika why osd` says about the device and the links of an OSD.
+pub(super) fn findings(view: &View<'_>, osd: OsdId) -> Vec<Finding> {
+    let map = view.map.map();
+    let mut findings = Vec::new();
+    if let Some(evidence) = stalling_devices(view).remove(&osd) {
+        let says = "the OSD's device stalls, which delays all writes to its PGs".to_owned();
+        findings.push(Finding { says, evidence: vec![evidence], next: format!("ika osd out {osd}") });
+    }
+    let links = slow_links(view).into_iter().filter(|(from, link)| *from == osd || link.peer == osd);
+    let evidence: Vec<String> = links.map(|(from, link)| describe_link(map, from, &link)).collect();
+    if !evidence.is_empty() {
+        let says = "the OSD's heartbeats are often slow; a link may be losing packets".to_owned();
+        findings.push(Finding { says, evidence, next: "ika why slow".to_owned() });
+    }
+    findings
+}

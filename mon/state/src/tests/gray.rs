@@ -1,0 +1,273 @@
+//! Gray failures: the hold-down of flapping OSDs, and the health checks for stalling devices and slow links.
+
+use std::time::Duration;
+
+use map::Weight;
+use types::{BootNonce, EntityKind, EntityName, ErrorKind, OsdId, StoreUsage};
+use wire::{
+    ClusterDigest, ControlReply, ControlRequest, FailureEvidence, FaultReport, OsdFailure, PgStateFlags, SlowLink,
+};
+
+use super::rig::{Rig, admin, boot};
+
+const SECOND: Duration = Duration::from_secs(1);
+const OSDS: u32 = 4;
+
+/// One OSD on each of four hosts, and a pool with three replicas.
+struct Cluster {
+    rig: Rig,
+    /// What the manager reports of every PG; `None` if there is no manager.
+    pg_state: Option<PgStateFlags>,
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let mut cluster = Self { rig: Rig::new(), pg_state: Some(PgStateFlags::ACTIVE) };
+        (0..OSDS).for_each(|osd| assert!(cluster.boots(osd, 1)));
+        cluster.ask("osd pool create p 8");
+        cluster.ask("osd pool set p pg_autoscale_mode off");
+        cluster.pass(1);
+        cluster
+    }
+
+    /// The output of a command that must succeed.
+    fn ask(&mut self, line: &str) -> String {
+        match self.rig.command(line) {
+            ControlReply::Answer(answer) => String::from_utf8(answer.output.to_vec()).unwrap(),
+            other => panic!("{line}: {other:?}"),
+        }
+    }
+
+    fn boots(&mut self, osd: u32, nonce: u64) -> bool {
+        let request = boot(osd, &format!("h{osd}"), nonce, osd.into(), 1 << 40);
+        self.rig.ask(EntityName::osd(OsdId(osd)), request) == ControlReply::Done
+    }
+
+    fn pass(&mut self, seconds: u32) {
+        for _ in 0..seconds {
+            self.rig.wait(SECOND);
+            let up: Vec<_> = self.rig.map().up_osds().map(|(osd, state)| (osd, state.nonce)).collect();
+            for (osd, nonce) in up {
+                let epoch = self.rig.map().epoch;
+                let beacon =
+                    ControlRequest::Beacon { osd, nonce, epoch, lowest_needed: epoch, usage: StoreUsage::default() };
+                self.rig.ask(EntityName::osd(osd), beacon);
+            }
+            let Some(state) = self.pg_state else { continue };
+            let beacon = ControlRequest::ManagerBeacon {
+                name: "x".to_owned(),
+                address: ([127, 0, 0, 1], 7000).into(),
+                nonce: BootNonce(1),
+                digest: Some(Box::new(ClusterDigest { pg_states: vec![(state, 8)], ..ClusterDigest::default() })),
+            };
+            self.rig.ask(EntityName::new(EntityKind::Mgr, "x"), beacon);
+        }
+    }
+
+    /// The other OSDs report this one until it is down.
+    fn fail(&mut self, osd: u32) {
+        let target = OsdId(osd);
+        let nonce = self.rig.map().osds[&target].nonce;
+        for _ in 0..5 {
+            for reporter in (0..OSDS).map(OsdId).filter(|reporter| *reporter != target) {
+                let failure = OsdFailure { reporter, target, nonce, evidence: FailureEvidence::Silent(7 * SECOND) };
+                self.rig.ask(EntityName::osd(reporter), ControlRequest::Failure(failure));
+            }
+            if !self.rig.map().is_up(target) {
+                return;
+            }
+            self.pass(1);
+        }
+        panic!("osd.{osd} stays up");
+    }
+
+    /// The seconds until the first process of an OSD is admitted.
+    fn hold(&mut self, osd: u32) -> u32 {
+        let mut seconds = 0;
+        while !self.boots(osd, 1) {
+            assert!(seconds < 1000, "osd.{osd} is never admitted");
+            self.pass(1);
+            seconds += 1;
+        }
+        seconds
+    }
+
+    fn flap(&mut self, osd: u32, times: usize) -> Vec<u32> {
+        let once = |_| {
+            self.fail(osd);
+            self.hold(osd)
+        };
+        (0..times).map(once).collect()
+    }
+
+    fn report(&mut self, osd: u32, report: &FaultReport) {
+        assert_eq!(self.rig.ask(EntityName::osd(OsdId(osd)), report.to_request()), ControlReply::Done);
+    }
+}
+
+#[test]
+fn the_hold_down_grows_and_ends_with_a_restart_or_a_quiet_time() {
+    let mut cluster = Cluster::new();
+    assert_eq!(cluster.flap(3, 5), [0, 0, 15, 30, 60]);
+    cluster.fail(3);
+    for line in ["health detail", "why osd 3"] {
+        assert!(cluster.ask(line).contains("it has failed 6 times in a row, and is held down for 120 more seconds"));
+    }
+    assert!(cluster.boots(3, 2));
+
+    assert_eq!(cluster.flap(2, 2), [0, 0]);
+    cluster.pass(600);
+    assert_eq!(cluster.flap(2, 3), [0, 0, 15]);
+}
+
+#[test]
+fn restarts_and_the_operator_earn_no_hold_down() {
+    let mut cluster = Cluster::new();
+    for nonce in 2..8 {
+        cluster.fail(3);
+        assert!(cluster.boots(3, nonce));
+        cluster.ask("osd down 2");
+        assert!(cluster.boots(2, 1));
+    }
+}
+
+#[test]
+fn an_osd_that_a_pg_may_need_is_not_held_down() {
+    for (state, hold) in [
+        (PgStateFlags::PEERED, 0),
+        (PgStateFlags::PEERING.with(PgStateFlags::DOWN), 0),
+        (PgStateFlags::PEERING.with(PgStateFlags::INCOMPLETE), 0),
+        (PgStateFlags::ACTIVE.with(PgStateFlags::STALE), 10),
+        (PgStateFlags::PEERING, 10),
+    ] {
+        let mut cluster = Cluster::new();
+        cluster.pg_state = Some(state);
+        cluster.pass(1);
+        assert_eq!(cluster.flap(3, 4), [0, 0, hold, hold], "{state}");
+    }
+    let mut cluster = Cluster::new();
+    cluster.ask("osd pool set p min_size 3");
+    assert_eq!(cluster.flap(3, 4), [0; 4], "the pool needs every replica");
+    let mut cluster = Cluster::new();
+    cluster.pg_state = None;
+    cluster.pass(60);
+    assert_eq!(cluster.flap(3, 4), [0; 4], "the state of the PGs is unknown");
+}
+
+#[test]
+fn an_overloaded_cluster_holds_nothing_down() {
+    let mut cluster = Cluster::new();
+    for osd in (0..OSDS).cycle().take(20) {
+        assert_eq!(cluster.flap(osd, 1), [0]);
+    }
+}
+
+#[test]
+fn the_absences_of_a_flapping_osd_add_up_to_marking_it_out() {
+    let is_out_after = |is_restarted: bool| {
+        let mut cluster = Cluster::new();
+        cluster.ask("config set mon mon_osd_down_out_interval 60s");
+        cluster.fail(3);
+        cluster.pass(40);
+        assert!(cluster.boots(3, 1 + u64::from(is_restarted)));
+        cluster.fail(3);
+        (1..100).find(|_| {
+            cluster.pass(1);
+            !cluster.rig.map().osds[&OsdId(3)].is_in()
+        })
+    };
+    assert_eq!((is_out_after(false), is_out_after(true)), (Some(20), Some(60)));
+}
+
+fn stalls(count: u32) -> FaultReport {
+    let mut report = FaultReport::default();
+    report.stalls = count;
+    report.stalled = 3 * count * SECOND;
+    report.longest_stall = 3 * SECOND;
+    report
+}
+
+#[test]
+fn a_stalling_device_is_named_and_stops_being_primary() {
+    let mut cluster = Cluster::new();
+    cluster.report(3, &stalls(3));
+    assert!(!cluster.ask("health detail").contains("OSD_SLOW_DEVICE"));
+    cluster.report(3, &stalls(4));
+    cluster.pass(2);
+    assert_eq!(cluster.rig.map().osds[&OsdId(3)].primary_affinity, Weight::ZERO);
+    let evidence = "the device of osd.3 on host h3 stalled 4 times in the last 60 s, for 12 s in all and for up to 3000 ms, \
+                    while 3 comparable devices never did; its primary affinity is now 0";
+    for line in ["health detail", "why slow", "why osd 3"] {
+        assert!(cluster.ask(line).contains(evidence), "{line}");
+    }
+    let mut recovered = stalls(4);
+    recovered.since_stall = 20 * SECOND;
+    cluster.report(3, &recovered);
+    assert!(!cluster.ask("health detail").contains("OSD_SLOW_DEVICE"));
+    cluster.pass(302);
+    assert_eq!(cluster.rig.map().osds[&OsdId(3)].primary_affinity, Weight::ONE);
+}
+
+#[test]
+fn stalls_that_other_devices_share_name_nothing_and_move_nothing() {
+    let mut cluster = Cluster::new();
+    let epoch = cluster.rig.map().epoch;
+    for (osd, count) in [(0, 1), (1, 1), (3, 9)] {
+        cluster.report(osd, &stalls(count));
+    }
+    cluster.pass(2);
+    assert!(!cluster.ask("health detail").contains("OSD_SLOW_DEVICE"));
+    assert_eq!(cluster.rig.map().epoch, epoch);
+}
+
+/// Each OSD reports this many slow heartbeats to each peer.
+fn report_links(cluster: &mut Cluster, slow_pings: impl Fn(u32, u32) -> u32) {
+    for osd in 0..OSDS {
+        let mut report = FaultReport::default();
+        for peer in (0..OSDS).filter(|peer| *peer != osd && slow_pings(osd, *peer) > 0) {
+            let mut link = SlowLink::new(OsdId(peer));
+            link.pings = 60;
+            link.slow_pings = slow_pings(osd, peer);
+            link.longest = SECOND;
+            report.slow_links.push(link);
+        }
+        cluster.report(osd, &report);
+    }
+}
+
+#[test]
+fn a_lossy_link_is_named_with_both_ends_unless_all_links_are_slow() {
+    let mut cluster = Cluster::new();
+    let is_raised = |cluster: &mut Cluster| cluster.ask("health detail").contains("OSD_SLOW_PING_TIME_BACK");
+    report_links(&mut cluster, |osd, peer| if osd == 3 || peer == 3 { 7 } else { 0 });
+    assert!(!is_raised(&mut cluster));
+    report_links(&mut cluster, |osd, peer| if osd == 3 || peer == 3 { 20 } else { 3 });
+    assert!(!is_raised(&mut cluster), "the other links are slow too");
+    report_links(&mut cluster, |osd, peer| if osd + peer == 1 { 8 } else { 0 });
+    assert!(cluster.ask("health detail").contains("often slow to and from h0, h1\""));
+    report_links(&mut cluster, |osd, peer| if osd == 3 || peer == 3 { 8 } else { 0 });
+    assert!(cluster.ask("health detail").contains("often slow to and from h3\""));
+    let evidence =
+        "8 of 60 heartbeats from osd.0 on host h0 to osd.3 on host h3 took 200 ms or more, and up to 1000 ms";
+    for line in ["health detail", "why slow", "why osd 3"] {
+        assert!(cluster.ask(line).contains(evidence), "{line}");
+    }
+    cluster.pass(6);
+    assert!(!is_raised(&mut cluster));
+}
+
+#[test]
+fn health_says_why_a_running_osd_stays_down() {
+    let mut cluster = Cluster::new();
+    cluster.fail(3);
+    let mut report = FaultReport::default();
+    report.unreachable = vec![OsdId(1)];
+    cluster.report(3, &report);
+    let health = cluster.ask("health detail");
+    assert!(health.contains("osd.3 (host=h3) is down: its large heartbeats get no reply from osd.1 on host h1"));
+    report.device_wait = 30 * SECOND;
+    cluster.report(3, &report);
+    assert!(cluster.ask("why osd 3").contains("its device has not completed a request for 30 s"));
+    let reply = cluster.rig.ask(admin(), report.to_request());
+    assert!(matches!(reply, ControlReply::Failed(error) if error.kind == ErrorKind::Denied));
+}
