@@ -6,6 +6,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -23,6 +24,9 @@ use crate::{
     snapshot::{Snapshot, Sources},
     standing::Standing,
 };
+
+/// How long after a request for `/metrics` the buckets are still read, and how long a reading is exported.
+const BUCKET_METRICS_LIFETIME: Duration = Duration::from_secs(300);
 
 /// Whether this manager works.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -45,6 +49,8 @@ struct View {
     outlook: Option<Arc<Outlook>>,
     /// With the time at which they were read.
     buckets: Option<(Time, Arc<[BucketRow]>)>,
+    /// The last request for `/metrics`.
+    scraped: Option<Time>,
 }
 
 /// Everything that pages and figures are made of.
@@ -111,6 +117,21 @@ impl Board {
         self.snapshots.receiver_count() > 0
     }
 
+    /// Whether a page or a reader of `/metrics` needs the buckets.
+    pub fn needs_buckets(&self) -> bool {
+        self.is_watched() || self.view().scraped.is_some_and(|at| boot_clock_now().since(at) < BUCKET_METRICS_LIFETIME)
+    }
+
+    /// Also notes the request, which starts the reading of the buckets.
+    fn bucket_metrics(&self, now: Time) -> String {
+        let buckets = {
+            let mut view = self.view();
+            view.scraped = Some(now);
+            view.buckets.clone().filter(|(at, _)| now.since(*at) < BUCKET_METRICS_LIFETIME)
+        };
+        buckets.map(|(_, rows)| metrics::buckets::text(&rows)).unwrap_or_default()
+    }
+
     /// The past as JSON, and the snapshots from now on.
     pub fn watch(&self) -> (Bytes, watch::Receiver<Bytes>) {
         let updates = self.snapshots.subscribe();
@@ -164,6 +185,7 @@ impl Board {
             Some(map) => {
                 metrics::cluster_text(process.as_ref(), &map, &figures, standing.as_deref())
                     + &metrics::planning::text(&served, outlook.as_deref())
+                    + &self.bucket_metrics(now)
             }
             None => metrics::process_text(process.as_ref(), role == Role::Active),
         };
@@ -178,6 +200,25 @@ fn to_json(value: &impl serde::Serialize) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_scrape_starts_the_reading_of_buckets_and_an_old_reading_is_not_exported() {
+        let board = Board::default();
+        assert!(!board.needs_buckets());
+        assert_eq!(board.bucket_metrics(boot_clock_now()), "");
+        assert!(board.needs_buckets());
+        board.set_buckets(vec![BucketRow {
+            name: "b".into(),
+            owner: "ada".into(),
+            objects: 2,
+            bytes: 7,
+            created_ms: 0,
+        }]);
+        let text = board.bucket_metrics(boot_clock_now());
+        assert!(text.contains("ika_s3_bucket_size_bytes{bucket=\"b\",owner=\"ada\"} 7\n"), "{text}");
+        assert!(text.contains("ika_s3_bucket_objects{bucket=\"b\",owner=\"ada\"} 2\n"), "{text}");
+        assert_eq!(board.bucket_metrics(boot_clock_now() + BUCKET_METRICS_LIFETIME), "");
+    }
     use crate::{Collector, sample};
 
     #[test]

@@ -16,11 +16,11 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How long one answer may take.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(5);
-/// How often buckets are looked through while a page is open: it costs a read for each shard of each.
+/// How often buckets are looked through while a page or Prometheus needs them: it costs a read for each shard of each.
 const BUCKETS_INTERVAL: Duration = Duration::from_secs(15);
 /// How long that may take.
 const BUCKETS_DEADLINE: Duration = Duration::from_secs(30);
-/// Buckets that are looked through: as many as a page can show.
+/// Buckets that are looked through: as many as a page can show. It also bounds the series of `/metrics`.
 const BUCKETS_MAX: usize = 500;
 
 /// Asks the monitors until the future is dropped. `own_url` is where this manager's dashboard is.
@@ -48,7 +48,7 @@ pub(crate) async fn ask_for_buckets(cluster: &Cluster, board: &Board, source: Op
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         interval.tick().await;
-        if board.role() == Role::Standby || !board.is_watched() {
+        if board.role() == Role::Standby || !board.needs_buckets() {
             continue;
         }
         note(within(BUCKETS_DEADLINE, source.buckets(cluster, BUCKETS_MAX)).await, |rows| board.set_buckets(rows));

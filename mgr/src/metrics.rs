@@ -4,9 +4,11 @@
 //! working; what does not exist here has no sample rather than a zero. Names of our own begin with `ika_` or are those
 //! that every process exports.
 
+pub(crate) mod buckets;
 mod exposition;
 mod file_systems;
 pub(crate) mod planning;
+mod survival;
 
 use std::time::Duration;
 
@@ -53,6 +55,9 @@ pub(crate) fn cluster_text(
     let mut text = Exposition::default();
     own(&mut text, process, true);
     health(&mut text, figures, standing);
+    if let Some(summary) = standing.and_then(|standing| standing.protection.as_ref()) {
+        survival::write(&mut text, summary);
+    }
     daemons(&mut text, map, standing);
     capacity(&mut text, figures);
     osds(&mut text, map, figures);
@@ -418,6 +423,7 @@ mod tests {
             quorum: vec!["a".to_owned()],
             leader: Some("a".to_owned()),
             file_systems: None,
+            protection: None,
         };
         cluster_text(None, &map, &collector.figures(now, &map), Some(&standing))
     }

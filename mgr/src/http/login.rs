@@ -117,7 +117,7 @@ pub(super) async fn logout(State(site): State<Arc<Site>>, headers: HeaderMap) ->
 
 /// The client's IP address, for the audit log.
 pub(super) fn peer(head: &Parts) -> String {
-    head.extensions.get::<SocketAddr>().map(|peer| peer.ip().to_string()).unwrap_or_default()
+    head.extensions.get::<SocketAddr>().map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default()
 }
 
 pub(super) fn with_cookie(mut response: Response, cookie: &str) -> Response {
