@@ -12,7 +12,7 @@ use std::{
 use map::{ClusterMap, Weight};
 use replies::cluster::Finding;
 use types::{EntityName, Error, OsdId, Result, Time};
-use wire::{FaultReport, SlowLink};
+use wire::{ClusterDigest, FaultReport, SlowLink};
 
 use super::{
     health::{Check, Severity},
@@ -33,9 +33,14 @@ const QUIET_DEVICES_MIN: usize = 2;
 /// whose links are all near this number has no quiet ones to compare with.
 const SLOW_PINGS_MIN: u32 = 8;
 
-/// The latest report of each OSD, and its arrival.
+/// What the leader knows of the OSDs' devices and links.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Symptoms(BTreeMap<OsdId, (Time, Arc<FaultReport>)>);
+pub(crate) struct Symptoms {
+    /// The latest report of each OSD, and its arrival.
+    reports: BTreeMap<OsdId, (Time, Arc<FaultReport>)>,
+    /// The devices that have worked within [`RECOVERED_AFTER`]. An idle device never stalls, and proves nothing.
+    worked_at: BTreeMap<OsdId, Time>,
+}
 
 impl Symptoms {
     /// Records a report. Only an OSD of the map can send one.
@@ -44,20 +49,27 @@ impl Symptoms {
             return Err(Error::denied(format!("{sender} is not an OSD of the cluster")));
         };
         let report = wire::decode_fault_report(input)?;
-        self.0.retain(|_, (at, _)| now.since(*at) < LIFETIME);
-        self.0.insert(osd, (now, Arc::new(report)));
+        self.reports.retain(|_, (at, _)| now.since(*at) < LIFETIME);
+        self.reports.insert(osd, (now, Arc::new(report)));
         Ok(())
+    }
+
+    /// Records which devices are at work, by the manager's statistics.
+    pub fn note_work(&mut self, now: Time, digest: &ClusterDigest) {
+        self.worked_at.retain(|_, at| now.since(*at) < RECOVERED_AFTER);
+        let working = digest.osds.iter().filter(|osd| osd.device_cost_microseconds > 0);
+        self.worked_at.extend(working.map(|osd| (osd.osd, now)));
     }
 }
 
 fn report_of<'a>(view: &'a View<'_>, osd: OsdId) -> Option<&'a FaultReport> {
-    let (at, report) = view.memory.symptoms.0.get(&osd)?;
+    let (at, report) = view.memory.symptoms.reports.get(&osd)?;
     (view.now.since(*at) < LIFETIME).then_some(report.as_ref())
 }
 
 /// The reports of the OSDs that are up.
 fn reports<'a>(view: &'a View<'_>) -> Vec<(OsdId, &'a FaultReport)> {
-    let up = view.memory.symptoms.0.keys().copied().filter(|osd| view.map.is_up(*osd));
+    let up = view.memory.symptoms.reports.keys().copied().filter(|osd| view.map.is_up(*osd));
     up.filter_map(|osd| Some((osd, report_of(view, osd)?))).collect()
 }
 
@@ -65,7 +77,7 @@ fn host_of(map: &ClusterMap, osd: OsdId) -> &str {
     map.osds.get(&osd).map_or("", |state| state.host.as_str())
 }
 
-/// The OSDs whose device stalls again and again while most devices of its class never do, each with the evidence.
+/// The OSDs whose device stalls again and again while most busy devices of its class never do, each with the evidence.
 pub(crate) fn stalling_devices(view: &View<'_>) -> BTreeMap<OsdId, String> {
     let map = view.map.map();
     let class_of = |osd: OsdId| i32::try_from(osd.0).ok().and_then(|item| map.crush.class_of(item));
@@ -74,10 +86,11 @@ pub(crate) fn stalling_devices(view: &View<'_>) -> BTreeMap<OsdId, String> {
             return None;
         }
         let others = map.up_osds().map(|(other, _)| other).filter(|other| *other != osd);
-        let others: Vec<OsdId> = others.filter(|other| class_of(*other) == class_of(osd)).collect();
-        let is_quiet = |other: &&OsdId| report_of(view, **other).is_none_or(|report| report.stalls == 0);
-        let quiet = others.iter().filter(is_quiet).count();
-        if quiet < QUIET_DEVICES_MIN || quiet * 2 <= others.len() {
+        let (stalling, quiet): (Vec<OsdId>, Vec<OsdId>) = others
+            .filter(|other| class_of(*other) == class_of(osd))
+            .partition(|other| report_of(view, *other).is_some_and(|report| report.stalls > 0));
+        let quiet = quiet.iter().filter(|other| view.memory.symptoms.worked_at.contains_key(other)).count();
+        if quiet < QUIET_DEVICES_MIN || quiet <= stalling.len() {
             return None;
         }
         let is_avoided = map.osds.get(&osd).is_some_and(|state| state.primary_affinity == Weight::ZERO);

@@ -115,6 +115,9 @@ impl Leader {
             ControlRequest::ManagerBeacon { name, address, nonce, digest } => {
                 let active = map.map().managers.active.as_ref();
                 managers::note_beacon(now, memory, active, (name.clone(), *address, *nonce), digest.clone())?;
+                if let Some(digest) = digest {
+                    memory.symptoms.note_work(now, digest);
+                }
                 memory.releases.note_manager(name, *nonce, work.release, |name| memory.managers.contains_key(name));
                 let heard = memory.managers.get(name).map(|heard| &heard.entry);
                 let published = active.filter(|active| active.name == *name);

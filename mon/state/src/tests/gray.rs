@@ -5,7 +5,8 @@ use std::time::Duration;
 use map::Weight;
 use types::{BootNonce, EntityKind, EntityName, ErrorKind, OsdId, StoreUsage};
 use wire::{
-    ClusterDigest, ControlReply, ControlRequest, FailureEvidence, FaultReport, OsdFailure, PgStateFlags, SlowLink,
+    ClusterDigest, ControlReply, ControlRequest, FailureEvidence, FaultReport, OsdFailure, OsdStatistics, PgStateFlags,
+    SlowLink,
 };
 
 use super::rig::{Rig, admin, boot};
@@ -18,11 +19,13 @@ struct Cluster {
     rig: Rig,
     /// What the manager reports of every PG; `None` if there is no manager.
     pg_state: Option<PgStateFlags>,
+    /// The cost of a request on every device; zero if they are idle.
+    device_cost_microseconds: u64,
 }
 
 impl Cluster {
     fn new() -> Self {
-        let mut cluster = Self { rig: Rig::new(), pg_state: Some(PgStateFlags::ACTIVE) };
+        let mut cluster = Self { rig: Rig::new(), pg_state: Some(PgStateFlags::ACTIVE), device_cost_microseconds: 100 };
         (0..OSDS).for_each(|osd| assert!(cluster.boots(osd, 1)));
         cluster.ask("osd pool create p 8");
         cluster.ask("osd pool set p pg_autoscale_mode off");
@@ -54,11 +57,22 @@ impl Cluster {
                 self.rig.ask(EntityName::osd(osd), beacon);
             }
             let Some(state) = self.pg_state else { continue };
+            let statistics = |osd| OsdStatistics {
+                osd: OsdId(osd),
+                usage: StoreUsage::default(),
+                pgs: 6,
+                commit_latency_microseconds: 0,
+                device_cost_microseconds: self.device_cost_microseconds,
+                slow_ops: 0,
+                recovered_bytes: 0,
+                refused_connections: 0,
+            };
+            let osds = (0..OSDS).map(statistics).collect();
             let beacon = ControlRequest::ManagerBeacon {
                 name: "x".to_owned(),
                 address: ([127, 0, 0, 1], 7000).into(),
                 nonce: BootNonce(1),
-                digest: Some(Box::new(ClusterDigest { pg_states: vec![(state, 8)], ..ClusterDigest::default() })),
+                digest: Some(Box::new(ClusterDigest { osds, pg_states: vec![(state, 8)], ..ClusterDigest::default() })),
             };
             self.rig.ask(EntityName::new(EntityKind::Mgr, "x"), beacon);
         }
@@ -209,7 +223,7 @@ fn a_stalling_device_is_named_and_stops_being_primary() {
 }
 
 #[test]
-fn stalls_that_other_devices_share_name_nothing_and_move_nothing() {
+fn stalls_name_nothing_and_move_nothing_unless_other_devices_work_without_any() {
     let mut cluster = Cluster::new();
     let epoch = cluster.rig.map().epoch;
     for (osd, count) in [(0, 1), (1, 1), (3, 9)] {
@@ -217,6 +231,11 @@ fn stalls_that_other_devices_share_name_nothing_and_move_nothing() {
     }
     cluster.pass(2);
     assert!(!cluster.ask("health detail").contains("OSD_SLOW_DEVICE"));
+    cluster.device_cost_microseconds = 0;
+    cluster.pass(20);
+    cluster.report(3, &stalls(9));
+    cluster.pass(2);
+    assert!(!cluster.ask("health detail").contains("OSD_SLOW_DEVICE"), "the other devices are idle");
     assert_eq!(cluster.rig.map().epoch, epoch);
 }
 
