@@ -24,6 +24,7 @@ mod backups;
 mod client_daemons;
 mod cluster_key;
 mod confinement;
+mod disk_uses;
 mod disruption;
 mod floating_address;
 mod inventory;

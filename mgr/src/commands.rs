@@ -34,7 +34,7 @@ impl Manager {
             "what-if" => {
                 let event = if argument("event") == Some("remove") { Event::Remove } else { Event::Fail };
                 let targets = argument("targets").unwrap_or_default().to_owned();
-                let predicted = self.calculate(move |situation, history| {
+                let predicted = self.calculate_failures(move |situation, history| {
                     let targets: Vec<&str> = targets.split([' ', ',']).filter(|word| !word.is_empty()).collect();
                     mgr_planning::what_if(situation, event, &targets, history.recovery_speed())
                 });

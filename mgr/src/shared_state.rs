@@ -6,11 +6,13 @@ use std::{
     time::Duration,
 };
 
-use client::{Cluster, Error, Result};
+use client::{Cluster, CommandArguments, Error, ErrorKind, Result};
 use map::{ConfigOption, ConfigSubject, EffectiveSettings, Mapping};
 use mgr_planning::{Assumptions, Durability, History, Situation};
+use protection::Topology;
 use telemetry::clock::wall_clock_milliseconds;
 use tokio::time::MissedTickBehavior;
+use types::Release;
 use wire::ClusterDigest;
 
 use crate::{
@@ -60,6 +62,30 @@ impl Manager {
         &self,
         calculation: impl FnOnce(&Situation, &History) -> Result<T> + Send + 'static,
     ) -> Result<T> {
+        self.calculate_on(Topology::default(), calculation).await
+    }
+
+    /// Runs a calculation about failures, which also needs the disks of the OSDs and the places of the services.
+    pub async fn calculate_failures<T: Send + 'static>(
+        &self,
+        calculation: impl FnOnce(&Situation, &History) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let request = self.cluster.command_as("protection topology", CommandArguments::new());
+        let topology = match within(MONITORS_DEADLINE, request).await {
+            // Monitors before release 5 do not have the command.
+            Err(error) if error.kind == ErrorKind::Invalid && !self.cluster.map().daemons_support(Release::FIFTH) => {
+                Topology::default()
+            }
+            topology => topology?,
+        };
+        self.calculate_on(topology, calculation).await
+    }
+
+    async fn calculate_on<T: Send + 'static>(
+        &self,
+        topology: Topology,
+        calculation: impl FnOnce(&Situation, &History) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         let mut cached = Arc::clone(&self.mapping).lock_owned().await;
         let (map, collector) = (self.cluster.map(), Arc::clone(&self.collector));
         let is_warm = |seconds: u64| seconds >= WARM_UP_SECONDS || lock(&collector).knows_all_pgs(&map);
@@ -69,7 +95,7 @@ impl Manager {
         let task = tokio::task::spawn_blocking(move || {
             let mapping = cached.get_or_insert_with(|| Mapping::of(&map));
             mapping.follow(&map);
-            let situation = lock(&collector).situation(mapping.clone());
+            let situation = Situation { topology, ..lock(&collector).situation(mapping.clone()) };
             calculation(&situation, &history)
         });
         task.await.map_err(|error| Error::internal(format!("the calculation failed: {error}")))?
@@ -78,7 +104,7 @@ impl Manager {
     /// Computes durability for a yearly disk failure rate in percent.
     pub async fn durability(&self, failure_percent: f64) -> Result<Durability> {
         let down_out_interval = self.settings().duration(ConfigOption::OsdDownOutInterval);
-        let report = self.calculate(move |situation, history| {
+        let report = self.calculate_failures(move |situation, history| {
             let (annual_failure_rate, recovery_speed) = (failure_percent / 100.0, history.recovery_speed());
             Ok(mgr_planning::durability(
                 situation,

@@ -3,8 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use client::{CommandReply, Error, Result};
+use protection::Summary;
 use replies::{fs::FsStatus, health::Check, status::Status};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use types::Time;
 
 /// Lines of detail that are kept of one check.
@@ -45,6 +46,16 @@ pub(crate) struct Standing {
     pub leader: Option<String>,
     /// The reply to `fs status`; `None` if the cluster has no file system or the query has failed.
     pub file_systems: Option<FsStatus>,
+    /// What the cluster survives; `None` without a quorum, and with monitors before release 5.
+    pub protection: Option<Summary>,
+}
+
+/// The reply to `status`, with the key that Ceph's lacks.
+#[derive(Deserialize)]
+struct Reply {
+    #[serde(flatten)]
+    status: Status,
+    protection: Option<Summary>,
 }
 
 impl Standing {
@@ -67,12 +78,20 @@ impl Standing {
             muted: false,
         };
         let checks = [check].into_iter().chain(self.checks.iter().cloned()).collect();
-        Arc::new(Self { at: self.at, status, checks, quorum: Vec::new(), leader: None, file_systems: None })
+        Arc::new(Self {
+            at: self.at,
+            status,
+            checks,
+            quorum: Vec::new(),
+            leader: None,
+            file_systems: None,
+            protection: None,
+        })
     }
 
     /// Understands the answer to `status`.
     pub(crate) fn of(at: Time, answer: &CommandReply) -> Result<Self> {
-        let answer: Status = serde_json::from_slice(&answer.output)
+        let Reply { status: answer, protection } = serde_json::from_slice(&answer.output)
             .map_err(|error| Error::internal(format!("invalid status reply from the monitors: {error}")))?;
         let check = |(code, check): (String, Check)| HealthCheck {
             code,
@@ -89,6 +108,7 @@ impl Standing {
             quorum: answer.quorum_names,
             leader: answer.quorum_leader_name,
             file_systems: None,
+            protection,
         })
     }
 }

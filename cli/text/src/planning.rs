@@ -5,6 +5,7 @@ use std::fmt::Display;
 use mgr_planning::{
     Durability, Evaluation, Event, OsdShare, PoolDurability, PoolForecast, PoolImpact, RecoverySpeed, WhatIf,
 };
+use protection::Verdict;
 use replies::cluster::{Load, Top};
 
 use super::{progress::duration, reply::or_dash};
@@ -32,6 +33,10 @@ pub(super) fn what_if(effect: &WhatIf) -> String {
         (sum(|pool| pool.pgs_lost), sum(|pool| pool.pgs_unavailable), sum(|pool| pool.pgs_unplaceable));
     let verdict = if lost > 0 {
         format!("DATA IS LOST: {} in {lost} PGs", bytes(sum(|pool| pool.bytes_lost)))
+    } else if effect.services.iter().any(|finding| finding.verdict == Verdict::MayLoseData) {
+        "KEYS ARE LOST, and with them all encrypted data".to_owned()
+    } else if !effect.services.is_empty() && unavailable == 0 {
+        "no data is lost, but service stops".to_owned()
     } else if unavailable > 0 {
         format!("no data is lost, but {unavailable} PGs stop serving")
     } else {
@@ -39,6 +44,7 @@ pub(super) fn what_if(effect: &WhatIf) -> String {
     };
     let event = if effect.event == Event::Fail { "failure" } else { "removal" };
     let mut text = format!("{event} of {}: {verdict}\n", list(&effect.osds, "osd."));
+    text.extend(effect.services.iter().map(|finding| format!("{}\n", finding.cause)));
     let (moved, time) = (bytes(effect.bytes_to_move), duration(effect.seconds));
     text += &format!("{moved} moves in about {time} ({})\n", speed(effect.recovery_speed));
     if let Some(fullest) = effect.fullest {

@@ -47,7 +47,7 @@ pub fn text(words: &[&str], status: &str, value: &Value) -> Result<String> {
         ["fsid"] => parse::<Fsid>(value)?.fsid,
         ["osd", "new", ..] => parse::<NewOsd>(value)?.osdid.to_string(),
         ["auth", "get-key" | "print-key" | "get-or-create-key", ..] => parse::<Key>(value)?.key,
-        ["status" | "-s"] => status::text(&parse(value)?),
+        ["status" | "-s"] => status::text(&parse(value)?, value["protection"]["survives"].as_str()),
         ["progress", ..] => progress::text(&parse(value)?),
         ["what-if", ..] => planning::what_if(&parse(value)?),
         ["durability", ..] => planning::durability(&parse(value)?),

@@ -5,7 +5,8 @@ use replies::status::{PgSummary, Status};
 use super::progress;
 use crate::figures::{bytes, count};
 
-pub(super) fn text(status: &Status) -> String {
+/// Monitors before release 5 do not say what the cluster `survives`.
+pub(super) fn text(status: &Status, survives: Option<&str>) -> String {
     let mut text = String::new();
     let mut line = |line: String| {
         text.push_str(&line);
@@ -17,6 +18,9 @@ pub(super) fn text(status: &Status) -> String {
     line(format!("    health: {}", status.health.status));
     for check in status.health.checks.values() {
         line(format!("            {}", check.summary.message));
+    }
+    if let Some(survives) = survives {
+        line(format!("    survives: {survives}"));
     }
     line(String::new());
     line("  services:".into());

@@ -23,7 +23,9 @@ use super::{
     Assignment, DaemonStatus, FailoverStatus, HostRole, HostState, HostStatus, Managed, Request, SYSTEM_DIRECTORY,
     backups::back_up_monitors,
     client_daemons::{apply_job_worker, fetch_key},
-    cluster_key, enroll,
+    cluster_key,
+    disk_uses::disk_uses,
+    enroll,
     floating_address::{apply_floating_address, hold_floating_address},
     host_entity,
     inventory::{self, Verdicts, follow_smart_data},
@@ -357,5 +359,6 @@ fn status(folder: &Folder, program: &Path, request: u64, findings: &Findings) ->
         daemons: daemons.map(daemon_status).collect::<Result<_>>()?,
         devices: inventory::devices(folder, &findings.verdicts.borrow()),
         failover: findings.failover.borrow().clone(),
+        disks: disk_uses(folder),
     })
 }

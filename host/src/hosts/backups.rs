@@ -31,7 +31,7 @@ const BACKUP_INTERVAL: Duration = Duration::from_secs(600);
 const DAY: Duration = Duration::from_secs(86_400);
 const DAILY_BACKUPS: u32 = 7;
 pub(crate) const BACKUPS_DIRECTORY: &str = "backups";
-const BACKUP_FILE: &str = "monitors";
+pub(super) const BACKUP_FILE: &str = "monitors";
 
 /// Takes a backup periodically, and soon after `ika.toml` has changed. It never returns.
 pub(super) async fn back_up_monitors(data: &Path) {

@@ -21,6 +21,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use client::{Cluster, Error};
+use protection::DiskUse;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use types::OsdId;
 
@@ -181,6 +182,9 @@ pub struct HostStatus {
     /// The host's part in the floating address and in NFS.
     #[serde(default, skip_serializing_if = "FailoverStatus::is_idle")]
     pub failover: FailoverStatus,
+    /// The disks that the daemons depend on. The monitors count the daemons of one disk as failing together.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disks: Vec<DiskUse>,
 }
 
 /// What the operator's commands request from a host.
@@ -333,6 +337,9 @@ pub(super) mod tests {
         let failover = r#"}}],"failover":{"holds":"192.0.2.100","problem":null,"serves_nfs":true}}"#;
         let with_failover = STATUS.replace("}]}", &format!(r#","smart":{{"state":"warning","cause":"c"{failover}"#));
         assert_eq!(rewritten::<HostStatus>(&with_failover), with_failover);
+        let disks = r#"}],"disks":[{"path":"/dev/sdb","daemons":["osd.0"],"has_backup":true}]}"#;
+        let with_disks = STATUS.replace("}]}", disks);
+        assert_eq!(rewritten::<HostStatus>(&with_disks), with_disks);
         assert_eq!(rewritten::<Request>(request), request);
         assert_eq!(rewritten::<Assignment>(r#"{"roles":["mgr"],"later":1}"#), r#"{"roles":["mgr"]}"#);
     }

@@ -6,7 +6,7 @@ use clap::Command;
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Start a cluster", &["server", "up", "init", "join", "down"]),
     ("Store data", &["s3", "image", "fs", "mount", "nfs", "nbd", "csi", "object", "compat"]),
-    ("Protect data", &["backup", "mirror", "remote", "job", "schedule"]),
+    ("Protect data", &["protection", "backup", "mirror", "remote", "job", "schedule"]),
     ("Watch the cluster", &["status", "health", "watch", "df", "progress", "top", "log", "dashboard"]),
     ("Diagnose problems", &["why", "affected", "crash", "tell", "daemon", "report", "store"]),
     ("Manage hosts and disks", &["host", "node", "disk", "device", "upgrade", "versions", "features"]),

@@ -10,6 +10,7 @@ use std::{
 };
 
 use map::Pool;
+use protection::Copies;
 use serde::{Deserialize, Serialize};
 use types::{OsdId, PgId, PoolId};
 
@@ -46,9 +47,9 @@ pub struct PoolDurability {
     pub pool_id: PoolId,
     /// The pool's name.
     pub name: String,
-    /// The fewest OSD failures that lose data. Zero if a PG already depends on OSDs that are down.
+    /// The fewest disk failures that may lose data. Zero if a PG already depends on OSDs that are down.
     pub osd_failures: usize,
-    /// Such a set. While `recovering`, it can be larger than `osd_failures`, and a subset may suffice.
+    /// The OSDs of the PG on such a set of disks. While `recovering`, a subset may suffice.
     pub osds: Vec<OsdId>,
     /// The PG that those failures would lose.
     pub pg: PgId,
@@ -75,64 +76,37 @@ pub fn durability(situation: &Situation, assumptions: Assumptions) -> Durability
 fn of_pool(situation: &Situation, pool: &Pool, assumptions: Assumptions) -> Option<PoolDurability> {
     let is_empty = pool.pgs().all(|pg| situation.load(pg).objects == 0);
     let pgs = pool.pgs().filter(|pg| is_empty || situation.load(*pg).objects > 0);
-    let holders: BTreeMap<PgId, Vec<OsdId>> =
-        pgs.map(|pg| (pg, situation.mapping.place(pg).acting_osds().collect())).collect();
-    let fatal_count = |osds: &[OsdId]| (osds.len() + 1).saturating_sub(pool.data_shards() as usize);
-    let incomplete = |pg: PgId, osds: &[OsdId]| situation.incomplete(pg, osds.len());
-    let failures = |pg: PgId, osds: &[OsdId]| fatal_count(osds).saturating_sub(incomplete(pg, osds));
-    // While a PG is remapped, one OSD can hold several of its shards.
-    let osd_failures = |pg: PgId, osds: &[OsdId]| fewest(osds.iter().copied(), failures(pg, osds)).len();
-    let (pg, weakest) = holders.iter().min_by_key(|(pg, osds)| osd_failures(**pg, osds))?;
-    let hosts =
-        holders.iter().map(|(pg, osds)| fewest_hosts(situation, osds, failures(*pg, osds))).min_by_key(Vec::len)?;
+    let holders: BTreeMap<PgId, Copies> = pgs.map(|pg| (pg, situation.copies(pool, pg))).collect();
+    let disk_of = |osd| situation.topology.disk_of(osd);
+    let host_of = |osd| situation.map().osds.get(&osd).map_or("", |state| state.host.as_str());
+    let (pg, weakest) = holders.iter().min_by_key(|(_, copies)| copies.fewest_fatal(disk_of).len())?;
+    let mut hosts = holders.values().map(|copies| copies.fewest_fatal(host_of)).min_by_key(Vec::len)?;
+    hosts.sort_unstable();
+    let repaired = weakest.repaired();
+    let on_disk = |disk| weakest.osds().iter().copied().filter(|osd| disk_of(*osd) == disk).collect::<BTreeSet<_>>();
     let (repair_seconds, annual_loss_probability) = annual_loss(situation, pool, &holders, assumptions);
     Some(PoolDurability {
         pool_id: pool.id,
         name: pool.name.clone(),
-        osd_failures: osd_failures(*pg, weakest),
-        osds: fewest(weakest.iter().copied(), fatal_count(weakest)),
+        osd_failures: weakest.fewest_fatal(disk_of).len(),
+        osds: repaired.fewest_fatal(disk_of).into_iter().flat_map(on_disk).collect(),
         pg: *pg,
-        recovering: incomplete(*pg, weakest) > 0,
-        hosts,
+        recovering: repaired != *weakest,
+        hosts: hosts.into_iter().map(str::to_owned).collect(),
         repair_seconds: whole(repair_seconds),
         annual_loss_probability,
     })
-}
-
-/// The fewest hosts that have `count` of these OSDs.
-fn fewest_hosts(situation: &Situation, osds: &[OsdId], count: usize) -> Vec<String> {
-    let states = osds.iter().filter_map(|osd| situation.map().osds.get(osd));
-    let mut hosts: Vec<&str> = states.map(|state| state.host.as_str()).collect();
-    hosts.sort_unstable();
-    fewest(hosts, count).into_iter().map(str::to_owned).collect()
-}
-
-/// The fewest distinct values that fill `count` of the positions. Among equally frequent values, the first wins.
-fn fewest<T: PartialEq>(positions: impl IntoIterator<Item = T>, mut count: usize) -> Vec<T> {
-    let mut frequencies: Vec<(T, usize)> = Vec::new();
-    for value in positions {
-        match frequencies.iter_mut().find(|(known, _)| *known == value) {
-            Some((_, frequency)) => *frequency += 1,
-            None => frequencies.push((value, 1)),
-        }
-    }
-    frequencies.sort_by_key(|(_, frequency)| std::cmp::Reverse(*frequency));
-    let needed = frequencies.into_iter().take_while(|(_, frequency)| {
-        let is_needed = count > 0;
-        count = count.saturating_sub(*frequency);
-        is_needed
-    });
-    needed.map(|(value, _)| value).collect()
 }
 
 /// The repair time in seconds, and the yearly probability of a loss.
 fn annual_loss(
     situation: &Situation,
     pool: &Pool,
-    holders: &BTreeMap<PgId, Vec<OsdId>>,
+    holders: &BTreeMap<PgId, Copies>,
     assumptions: Assumptions,
 ) -> (f64, f64) {
-    let sets: BTreeSet<BTreeSet<OsdId>> = holders.values().map(|osds| osds.iter().copied().collect()).collect();
+    let sets: BTreeSet<BTreeSet<OsdId>> =
+        holders.values().map(|copies| copies.osds().iter().copied().collect()).collect();
     let osds: BTreeSet<OsdId> = sets.iter().flatten().copied().collect();
     let fullest = osds.iter().filter_map(|osd| situation.usage.get(osd)).map(|usage| usage.used_bytes).max();
     // Only OSDs that share a PG with the failed one take part in its recovery.
@@ -140,8 +114,15 @@ fn annual_loss(
     let peers = (pool.pg_num as usize * size * size / osds.len().max(1)).min(osds.len().saturating_sub(1));
     let copying = assumptions.recovery_speed.seconds_for(fullest.unwrap_or(0), peers);
     let repair_seconds = assumptions.down_out_interval.as_secs_f64() + copying;
-    let fatal = size + 1 - pool.data_shards() as usize;
-    let fatal_sets = (sets.len() as f64 * combinations(size, fatal)).min(combinations(osds.len().max(size), fatal));
+    // The PGs with the most copies on shared disks dominate the estimate.
+    let disks = |set: &BTreeSet<OsdId>| set.iter().map(|osd| situation.topology.disk_of(*osd)).collect::<BTreeSet<_>>();
+    let doubled = |set: &BTreeSet<OsdId>| set.len() - disks(set).len();
+    let most_doubled = sets.iter().map(doubled).max().unwrap_or(0);
+    let weakest: BTreeSet<_> = sets.iter().filter(|set| doubled(set) == most_doubled).map(disks).collect();
+    let width = size.saturating_sub(most_doubled).max(1);
+    let fatal = (width + 1).saturating_sub(pool.data_shards() as usize).max(1);
+    let all_sets = combinations(disks(&osds).len().max(width), fatal);
+    let fatal_sets = (weakest.len() as f64 * combinations(width, fatal)).min(all_sets);
     let rate = assumptions.annual_failure_rate;
     let overlap = (rate * repair_seconds / YEAR_SECONDS).min(1.0);
     let losses_per_year = fatal_sets * fatal as f64 * rate * overlap.powf((fatal - 1) as f64);

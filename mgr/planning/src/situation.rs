@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use map::{Change, Increment, Mapping, PublishedMap};
+use map::{Change, Increment, Mapping, Pool, PublishedMap};
+use protection::{Copies, Topology};
 use types::{OsdId, PgId, Result, StoreUsage};
 
 /// What the primary of a placement group (PG) last reported.
@@ -12,8 +13,6 @@ pub struct PgLoad {
     pub objects: u64,
     /// Bytes of user data, without redundancy.
     pub bytes: u64,
-    /// Missing or damaged replicas or shards, summed over all objects.
-    pub degraded_copies: u64,
 }
 
 /// The cluster at one moment.
@@ -25,6 +24,10 @@ pub struct Situation {
     pub pgs: BTreeMap<PgId, PgLoad>,
     /// The bytes that one replica or shard has allocated, for the PGs that the OSDs have measured.
     pub allocated: BTreeMap<PgId, u64>,
+    /// The copies of the PGs that have reported. The others count as complete on their acting set.
+    pub copies: BTreeMap<PgId, Copies>,
+    /// The OSDs that share a disk, and the places of the services. Only durability and what-if read it.
+    pub topology: Topology,
     /// Capacity and use of the OSDs that have reported.
     pub usage: BTreeMap<OsdId, StoreUsage>,
 }
@@ -38,11 +41,12 @@ impl Situation {
         self.pgs.get(&pg).copied().unwrap_or_default()
     }
 
-    /// How many of a PG's `acting` OSDs lack a good copy of some object, at least. The reports do not say which.
-    pub(crate) fn incomplete(&self, pg: PgId, acting: usize) -> usize {
-        let (load, size) = (self.load(pg), self.map().pools.get(&pg.pool).map_or(0, |pool| pool.size as usize));
-        let positions = usize::try_from(load.degraded_copies.div_ceil(load.objects.max(1))).unwrap_or(usize::MAX);
-        positions.saturating_sub(size.saturating_sub(acting))
+    /// The copies of a PG on the OSDs that are up.
+    pub(crate) fn copies(&self, pool: &Pool, pg: PgId) -> Copies {
+        match self.copies.get(&pg) {
+            Some(reported) => reported.without(|osd| !self.map().is_up(osd)),
+            None => Copies::complete(pool, self.mapping.place(pg).acting_osds()),
+        }
     }
 
     /// Logical bytes of one replica or shard of a PG.

@@ -6,8 +6,9 @@ use std::{
 };
 
 use map::{Change, Mapping, Pool, Remapper, Weight};
+use protection::{Copies, Place, Service, Topology};
 use tests_maps::{MapBuilder, replicated_pool};
-use types::{OsdId, PoolId, SeededRandom, StoreUsage};
+use types::{OsdId, PgId, PoolId, SeededRandom, StoreUsage};
 
 use crate::{situation::changed, *};
 
@@ -34,9 +35,10 @@ fn cluster(hosts: u32, osds_per_host: u32, pgs_per_osd: u32) -> Situation {
     let mapping = Mapping::of(&map.build().unwrap());
     let (mut random, mean) =
         (SeededRandom::new(types::Seed(count.into())), u64::from(count) * 4 * TIB / 5 / u64::from(pg_num));
-    let mut load =
-        |pg| (pg, PgLoad { objects: 1000, bytes: mean * 3 / 4 + random.below(mean / 2), degraded_copies: 0 });
-    with_usage(Situation { pgs: mapping.map().pgs().map(&mut load).collect(), allocated: [].into(), mapping, usage })
+    let mut load = |pg| (pg, PgLoad { objects: 1000, bytes: mean * 3 / 4 + random.below(mean / 2) });
+    let pgs = mapping.map().pgs().map(&mut load).collect();
+    let topology = Topology::default();
+    with_usage(Situation { pgs, allocated: [].into(), copies: [].into(), topology, mapping, usage })
 }
 
 fn with_usage(mut situation: Situation) -> Situation {
@@ -171,12 +173,53 @@ fn failure_sets_agree_with_brute_force() {
     }
 }
 
+/// Lets recovery still owe a PG of the first pool this many replicas of objects.
+fn set_missing(situation: &mut Situation, seed: u32, missing: u64) {
+    let pg = PgId { pool: PoolId(1), seed };
+    let copies = Copies::complete(&situation.map().pools[&pg.pool], situation.mapping.place(pg).acting_osds());
+    situation.copies.insert(pg, copies.lacking(missing));
+}
+
 #[test]
 fn a_recovering_replica_does_not_count() {
     let mut situation = cluster(4, 2, 10);
-    situation.pgs.values_mut().nth(2).unwrap().degraded_copies = 10;
-    let pool = durability(&situation, assumptions()).pools.remove(0);
-    assert_eq!((pool.osd_failures, pool.recovering, pool.pg.seed), (2, true, 2));
+    // Two missing replicas can be those of one object.
+    for (missing, failures) in [(1, 2), (2, 1), (10, 1)] {
+        set_missing(&mut situation, 2, missing);
+        let pool = durability(&situation, assumptions()).pools.remove(0);
+        assert_eq!((pool.osd_failures, pool.recovering, pool.pg.seed), (failures, true, 2));
+    }
+}
+
+fn place(host: &str, disk: &str) -> Place {
+    Place { disk: disk.to_owned(), host: host.to_owned(), room: None }
+}
+
+#[test]
+fn osds_of_one_disk_count_once() {
+    let healthy = cluster(4, 2, 10);
+    let first = healthy.mapping.map().pgs().next().unwrap();
+    let mut situation = apply(&healthy, vec![Change::PgUpmap(first, Some([0, 1, 2].map(OsdId).into()))]);
+    let apart = durability(&situation, assumptions()).pools.remove(0);
+    situation.topology.osds = [0, 1].map(|osd| (OsdId(osd), place("host0", "sda"))).into();
+    let shared = durability(&situation, assumptions()).pools.remove(0);
+    assert_eq!((apart.osd_failures, shared.osd_failures, shared.osds.len()), (3, 2, 3));
+    assert!(shared.annual_loss_probability > 100.0 * apart.annual_loss_probability);
+
+    let effect = |event, targets: &[&str]| what_if(&situation, event, targets, SPEED).unwrap();
+    assert_eq!((effect(Event::Fail, &["0"]).osds.len(), effect(Event::Remove, &["0"]).osds.len()), (2, 1));
+    assert_eq!(effect(Event::Fail, &["2"]).pools[0].pgs_unavailable, 1);
+    assert_eq!(effect(Event::Fail, &["0", "2"]).pools[0].pgs_lost, 1);
+}
+
+#[test]
+fn what_if_includes_the_monitors() {
+    let mut situation = cluster(4, 1, 10);
+    let places = vec![place("host0", "a"), place("host0", "b"), place("host1", "c")];
+    situation.topology.services = vec![Service { name: "monitors".to_owned(), places, needed: 2, holds_data: false }];
+    let failing = |target| what_if(&situation, Event::Fail, &[target], SPEED).unwrap().services;
+    assert_eq!(["osd.0", "host1", "host0", "default"].map(|target| failing(target).len()), [0, 0, 1, 1]);
+    assert_eq!(failing("host0")[0].cause, "1 of 2 required monitors would remain");
 }
 
 #[test]
@@ -263,7 +306,7 @@ fn thin_compressed_and_snapshotted_data_counts_as_allocated() {
 #[test]
 fn what_if_does_not_count_on_an_incomplete_replica() {
     let mut situation = cluster(3, 1, 10);
-    situation.pgs.values_mut().next().unwrap().degraded_copies = 1;
+    set_missing(&mut situation, 0, 1);
     let lost = |osds: &[&str]| what_if(&situation, Event::Fail, osds, SPEED).unwrap().pools[0].pgs_lost;
     assert_eq!((lost(&["0"]), lost(&["0", "1"])), (0, 1));
     assert_eq!(durability(&situation, assumptions()).pools[0].hosts.len(), 2);

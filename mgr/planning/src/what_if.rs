@@ -1,8 +1,12 @@
 //! The effect of losing or removing OSDs, computed by applying the change to a copy of the map.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use map::{Change, Death, Mapping, Pool, PublishedMap, Remapper, Weight, movement, stale_exceptions};
+use protection::{Finding, Place, Verdict};
 use serde::{Deserialize, Serialize};
 use types::{Error, OsdId, PgId, PoolId, Result};
 
@@ -27,10 +31,13 @@ pub enum Event {
 pub struct WhatIf {
     /// What happens.
     pub event: Event,
-    /// The OSDs to which it happens.
+    /// The OSDs to which it happens. A failure includes the other OSDs of their disks.
     pub osds: BTreeSet<OsdId>,
     /// The effect on each pool.
     pub pools: Vec<PoolImpact>,
+    /// The effect on the monitors, their keys and the gateways; empty if all of them continue.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<Finding>,
     /// Raw bytes that recovery and backfill would write.
     pub bytes_to_move: u64,
     /// How long that would take.
@@ -83,15 +90,20 @@ pub fn what_if(situation: &Situation, event: Event, targets: &[&str], speed: Rec
     for target in targets {
         osds.extend(resolve(map, target)?);
     }
+    let topology = &situation.topology;
+    if event == Event::Fail {
+        let disks: BTreeSet<_> = osds.iter().map(|osd| topology.disk_of(*osd)).collect();
+        osds.extend(map.osds.keys().filter(|osd| disks.contains(&topology.disk_of(**osd))));
+    }
     let after = mapping_after(before, event, &osds)?;
-    let survivors = |pg: PgId| {
-        let acting = before.place(pg).acting.into_iter().flatten();
-        acting.filter(|osd| event == Event::Remove || !osds.contains(osd)).count()
+    let has_failed = |osd: OsdId| event == Event::Fail && osds.contains(&osd);
+    let outcome = |pg: PgId| {
+        let copies = situation.copies(&map.pools[&pg.pool], pg);
+        (pg, (copies.verdict(topology, has_failed), copies.without(has_failed).osds().len()))
     };
-    // The OSDs with missing or damaged objects may be among the survivors.
-    let complete =
-        |pg: PgId| survivors(pg).saturating_sub(situation.incomplete(pg, before.place(pg).acting_osds().count()));
-    let is_lost = |pg: PgId| complete(pg) < map.pools[&pg.pool].data_shards() as usize;
+    let outcomes: BTreeMap<PgId, (Verdict, usize)> = map.pgs().map(outcome).collect();
+    let is_lost = |pg: PgId| outcomes[&pg].0 == Verdict::MayLoseData;
+    let survivors = |pg: PgId| outcomes[&pg].1;
     let sizes = Sizes::of(situation);
     let moved = movement(before, &after, |pg| if is_lost(pg) { 0 } else { sizes.shard_bytes(pg) });
 
@@ -99,7 +111,7 @@ pub fn what_if(situation: &Situation, event: Event, targets: &[&str], speed: Rec
         let count = |is: &dyn Fn(PgId) -> bool| {
             pool.pgs().filter(|pg| is(*pg)).fold((0, 0), |(pgs, bytes), pg| (pgs + 1, bytes + situation.load(pg).bytes))
         };
-        let serves = |pg| !is_lost(pg) && survivors(pg) >= pool.write_min_size() as usize;
+        let serves = |pg: PgId| outcomes[&pg].0 == Verdict::KeepsServing;
         let (pgs_lost, bytes_lost) = count(&is_lost);
         let (pgs_unavailable, bytes_unavailable) = count(&|pg| !serves(pg) && !is_lost(pg));
         PoolImpact {
@@ -126,6 +138,7 @@ pub fn what_if(situation: &Situation, event: Event, targets: &[&str], speed: Rec
     Ok(WhatIf {
         event,
         pools: map.pools.values().map(|pool| impact(pool)).collect(),
+        services: if event == Event::Fail { failing_services(situation, targets, &osds) } else { Vec::new() },
         bytes_to_move: moved.moved.bytes,
         seconds: whole(speed.seconds_for(moved.moved.bytes, taking_part.len()).ceil()),
         recovery_speed: speed,
@@ -133,6 +146,20 @@ pub fn what_if(situation: &Situation, event: Event, targets: &[&str], speed: Rec
         fullest: fills.map(|(fill, _)| fill).max_by(|one, other| one.ratio.total_cmp(&other.ratio)),
         osds,
     })
+}
+
+/// The services that depend on the disks of the failed OSDs, or on the hosts among and below the targets.
+fn failing_services(situation: &Situation, targets: &[&str], osds: &BTreeSet<OsdId>) -> Vec<Finding> {
+    let crush = &situation.map().crush;
+    let topology = &situation.topology;
+    let disks: BTreeSet<&String> = osds.iter().filter_map(|osd| Some(&topology.osds.get(osd)?.disk)).collect();
+    let is_lost = |place: &Place| {
+        let above = crush.item_by_name(&place.host).map(|host| crush.location_of(host)).unwrap_or_default();
+        let mut names = above.iter().map(|(_, name)| name).chain([&place.host]);
+        disks.contains(&place.disk) || names.any(|name| targets.contains(&name.as_str()))
+    };
+    let findings = topology.services.iter().map(|service| service.finding(is_lost));
+    findings.filter(|finding| finding.verdict < Verdict::KeepsServing).collect()
 }
 
 fn resolve(map: &PublishedMap, target: &str) -> Result<Vec<OsdId>> {

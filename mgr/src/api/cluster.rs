@@ -25,6 +25,8 @@ const fn change(
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     view("/status", &[], "status", "Show the status of the cluster"),
     view("/health", &[], "health", "Show the failing health checks"),
+    view("/protection", &[], "protection", "Show which failures the cluster survives now"),
+    change((Post, "/protection"), &["goal", "dry_run?"], "protection set", "Set the protection goal"),
     view("/hosts", &[], "node ls", "List daemons by host"),
     view("/osds", &[], "osd df", "List the OSDs with their usage"),
     change((Post, "/osds/{ids}/out"), &["dry_run?"], "osd out", "Mark OSDs out; `ids` is a comma-separated list"),

@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use map::{ClusterMap, Mapping, PublishedMap};
 use mgr_planning::{Observation, PgLoad, Situation};
+use protection::{Copies, Topology};
 use types::{PgId, Time};
 use wire::{OverduePgs, PgStateFlags, PgStatistics, ScrubRecord};
 
@@ -26,23 +27,21 @@ impl Collector {
 
     /// The input of the planning functions. A PG that was never reported gets the mean size of its pool's other PGs.
     pub(crate) fn situation(&self, mapping: Mapping) -> Situation {
-        let load = |pg: &PgStatistics| PgLoad {
-            objects: pg.objects,
-            bytes: pg.bytes,
-            degraded_copies: pg.degraded_copies + pg.scrub.as_ref().map_or(0, |scrub| scrub.errors),
-        };
+        let load = |pg: &PgStatistics| PgLoad { objects: pg.objects, bytes: pg.bytes };
         let pgs = mapping.map().pools.values().flat_map(|pool| {
             let known: Vec<&PgStatistics> = pool.pgs().filter_map(|pg| self.reported(pg)).collect();
             let mean = |of: fn(&PgStatistics) -> u64| {
                 known.iter().copied().map(of).sum::<u64>().div_ceil(known.len().max(1) as u64)
             };
-            let usual = PgLoad { objects: mean(|pg| pg.objects), bytes: mean(|pg| pg.bytes), degraded_copies: 0 };
+            let usual = PgLoad { objects: mean(|pg| pg.objects), bytes: mean(|pg| pg.bytes) };
             pool.pgs().map(move |pg| (pg, self.reported(pg).map_or(usual, load)))
         });
         let usage = self.osds.iter().map(|(osd, report)| (*osd, report.what.usage)).collect();
         let map = mapping.map();
         let allocated = map.pgs().filter_map(|pg| Some((pg, self.mean_space(map, pg)?.0.data_bytes))).collect();
-        Situation { pgs: pgs.collect(), allocated, usage, mapping }
+        let copies = |pg: PgId| Some((pg, Copies::reported(map.pools.get(&pg.pool)?, self.reported(pg)?)));
+        let copies = map.pgs().filter_map(copies).collect();
+        Situation { pgs: pgs.collect(), allocated, copies, topology: Topology::default(), usage, mapping }
     }
 
     /// The number of PGs that were not recently reported as clean on the OSDs where this mapping places them.

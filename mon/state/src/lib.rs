@@ -32,6 +32,7 @@ mod roster;
 mod services;
 mod settings;
 mod state;
+mod topology;
 
 pub use answers::{ANSWER_BYTES_MAX, ANSWERS_PER_ASKER_MAX, ASKERS_MAX};
 pub use backup::{EPOCHS_AHEAD, Rebuild, rebuild};

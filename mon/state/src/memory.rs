@@ -27,7 +27,7 @@ use crate::{
     releases::Releases,
     services::{
         cluster_network::ClusterNetwork, failure::Patience, failure_domain::PossibleSince, flapping::Flapping,
-        mds::Beacons, separation::KeptDown, slow::GoodSince,
+        mds::Beacons, protection::Assessor, separation::KeptDown, slow::GoodSince,
     },
     state::State,
 };
@@ -154,6 +154,7 @@ pub(crate) struct Memory {
     pub good_since: GoodSince,
     /// Since when copies of a pool could be on different hosts.
     pub wider_since: PossibleSince,
+    pub assessor: Assessor,
     /// When health is looked at again.
     pub health_next: Option<Time>,
     /// When the pools' numbers of placement groups are looked at again.

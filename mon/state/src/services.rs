@@ -17,6 +17,7 @@ pub(crate) mod managers;
 pub(crate) mod mds;
 pub(crate) mod out;
 pub(crate) mod placement_requests;
+pub(crate) mod protection;
 pub(crate) mod quotas;
 pub(crate) mod resizing;
 pub(crate) mod separation;

@@ -56,6 +56,8 @@ pub(crate) mod reserved {
     pub(crate) const TIME_KEY: &str = "monitors/time";
     /// The ids of the pools that S3 gateways have announced, as JSON. Written from release 4 on.
     pub(crate) const S3_POOLS_KEY: &str = "monitors/s3-pools";
+    /// The protection goal, as JSON. Written from release 5 on.
+    pub(crate) const PROTECTION_KEY: &str = "monitors/protection";
     /// What was wrong when the leader looked last.
     pub(crate) const HEALTH_KEY: &str = "health/checks";
     /// OSDs that lead nobody because their device is slow, with the primary affinity that they had.
@@ -102,6 +104,8 @@ pub(crate) mod reserved {
             Some("crash ls")
         } else if key.starts_with("health/") {
             Some("health detail")
+        } else if key == PROTECTION_KEY {
+            Some("protection set")
         } else if key.starts_with("monitors/nfs/") {
             Some("nfs export ls")
         } else if key.starts_with("monitors/") {

@@ -15,6 +15,7 @@ mod ownership;
 mod partitions;
 mod permissions;
 mod placement;
+mod protection;
 mod quorum;
 mod random;
 mod releases;

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Placement groups that a monitor compares: a quarter of a second of its time. Larger clusters are compared without one.
-const GROUPS_MAX: u64 = 1 << 15;
+pub(super) const GROUPS_MAX: u64 = 1 << 15;
 
 fn volume_json(volume: Volume) -> Value {
     json!({ "copies": volume.copies, "bytes": volume.bytes })

@@ -42,9 +42,12 @@ pub(crate) fn execute(
     let changes = draft.changes_since(&checkpoint);
     let outages = availability::outages(&before, draft.map(), changes, view.settings.pool_default_size())?;
     if is_dry_run {
-        let answer = dry_run::answer(view, &before, draft, &outages)?;
+        let mut report = dry_run::answer(view, &before, draft, &outages)?;
+        if spec.dry_run == DryRun::Explained {
+            report.status = format!("{}\n{}", report.status, answer.status);
+        }
         draft.roll_back(checkpoint);
-        return Ok(Executed::DryRun(answer));
+        return Ok(Executed::DryRun(report));
     }
     if outages.is_empty() {
         return Ok(Executed::Applied(answer));

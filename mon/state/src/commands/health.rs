@@ -115,6 +115,7 @@ pub(crate) const CODES: &[&str] = &[
     "POOL_TOO_FEW_PGS",
     "POOL_TOO_MANY_PGS",
     "POOL_UNPLACEABLE",
+    "PROTECTION_UNMET",
     "RECENT_CRASH",
     "S3_GATEWAY_DOWN",
     "S3_REPLICATION_BEHIND",
@@ -160,6 +161,7 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         pool_pg_num(view, "POOL_TOO_FEW_PGS"),
         pool_pg_num(view, "POOL_TOO_MANY_PGS"),
         pool_unplaceable(view),
+        super::protection::check(view),
         recent_crash(view),
         releases::upgrade_finished(view),
         releases::old_daemons(view),
@@ -285,7 +287,7 @@ fn too_few_osds(view: &View<'_>) -> Option<Check> {
 fn pool_low_redundancy(view: &View<'_>) -> Option<Check> {
     const SAFE_SIZE: u32 = 3;
     let map = view.map.map();
-    if view.settings.pool_default_size() >= SAFE_SIZE {
+    if view.settings.pool_default_size() >= SAFE_SIZE || super::protection::accepts_default_size(view) {
         return None;
     }
     let has_osds = map.osds.values().filter(|osd| osd.is_in()).count() >= SAFE_SIZE as usize;
@@ -579,7 +581,11 @@ fn pool_failure_domain(view: &View<'_>) -> Option<Check> {
              `osd pool set {name} failure_domain host`{then}"
         )
     };
-    let detail: Vec<String> = failure_domain::proposals(view).into_iter().map(line).collect();
+    let too_large = failure_domain::lacking_space(view).into_iter().map(|pool| {
+        let obstacle = failure_domain::obstacle(view, pool);
+        format!("pool '{}' has failure domain osd, although there are enough hosts: {obstacle}", pool.name)
+    });
+    let detail: Vec<String> = failure_domain::proposals(view).into_iter().map(line).chain(too_large).collect();
     let summary = format!("{} could use host as the failure domain", plural(detail.len(), "pool(s)", "pool(s)"));
     (!detail.is_empty()).then(|| Check::new("POOL_FAILURE_DOMAIN", Severity::Warning, summary, detail))
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use map::{ClusterMap, PgCondition, Pool, views};
+use protection::{Copies, Verdict};
 use replies::osd::{Latencies, OsdMetadata, OsdPerf, OsdStat, PerfInfo, PerfInfos};
 use serde_json::json;
 use types::{Error, OsdId, PgId, Result};
@@ -12,7 +13,7 @@ use super::{
     Arguments, pg,
     view::{View, answer_json, answer_value, object, reply},
 };
-use crate::hierarchy;
+use crate::{hierarchy, topology};
 
 pub(super) fn counts(map: &ClusterMap) -> OsdStat {
     OsdStat {
@@ -91,16 +92,37 @@ fn conditions(view: &View<'_>, is_no: impl Fn(&Pool, &PgCondition) -> bool) -> B
 
 pub(super) fn ok_to_stop(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let osds = osds_of(view, arguments)?;
+    let topology = topology::hardware(view)?.topology;
+    let keeps_serving = |copies: Copies| copies.verdict(&topology, |osd| osds.contains(&osd)) == Verdict::KeepsServing;
     let is_no = |pool: &Pool, pg: &PgCondition| {
-        !pg.acting.is_disjoint(&osds) && pg.acting.difference(&osds).count() < pool.write_min_size() as usize
+        !pg.acting.is_disjoint(&osds) && !keeps_serving(Copies::complete(pool, pg.acting.iter().copied()))
     };
-    let report = map::ok_to_stop(view.map.map(), &conditions(view, is_no), &osds);
+    let reported = view.settled_digest().map(|_| pg::reported(view)).unwrap_or_default();
+    let mut conditions = conditions(view, is_no);
+    conditions.retain(|pg, condition| {
+        let Some(pool) = view.map.pools.get(&pg.pool) else { return false };
+        let row = reported.get(pg);
+        let complete = || Copies::complete(pool, condition.acting.iter().copied());
+        if !keeps_serving(row.map_or_else(complete, |row| Copies::reported(pool, row))) {
+            condition.whole.clear();
+        }
+        // A stale report can still call its PG active.
+        let is_stale = condition.active && row.is_some_and(|row| !Copies::is_conclusive(row.state));
+        !is_stale || condition.acting.is_disjoint(&osds)
+    });
+    let report = map::ok_to_stop(view.map.map(), &conditions, &osds);
+    let shares_disks = |pg: &PgId| {
+        let acting = &conditions[pg].acting;
+        acting.iter().map(|osd| topology.disk_of(*osd)).collect::<BTreeSet<_>>().len() < acting.len()
+    };
+    let remark =
+        if report.bad_become_inactive.iter().any(shares_disks) { "; copies on one disk count once" } else { "" };
     let inactive = report.num_not_ok_pgs - report.unknown.len();
     let osds = names(&osds);
     let status = if report.ok_to_stop {
         format!("OSD(s) {osds} are ok to stop without reducing availability")
     } else if inactive > 0 {
-        format!("unsafe to stop OSD(s) {osds}: {inactive} PGs are or would become inactive")
+        format!("unsafe to stop OSD(s) {osds}: {inactive} PGs are or would become inactive{remark}")
     } else {
         format!("unsafe to stop OSD(s) {osds}: the state of {} PGs is unknown; try again later", report.unknown.len())
     };

@@ -202,7 +202,7 @@ fn describe(pg: PgId, place: &Placement, reported: Option<&PgStatistics>, otherw
 
 /// Whether a group that the digest does not list is clean for sure: every group was reported, and all that are not clean are
 /// listed.
-fn lists_all_unclean(view: &View<'_>) -> bool {
+pub(crate) fn lists_all_unclean(view: &View<'_>) -> bool {
     view.fresh_digest().is_some_and(|digest| {
         // Those that are scrubbed or inconsistent are clean, too, and listed all the same.
         let clean = PgStateFlags::ACTIVE.with(PgStateFlags::CLEAN);
@@ -213,11 +213,13 @@ fn lists_all_unclean(view: &View<'_>) -> bool {
     })
 }
 
-fn reported<'a>(view: &'a View<'_>) -> BTreeMap<PgId, &'a PgStatistics> {
+pub(super) fn reported<'a>(view: &'a View<'_>) -> BTreeMap<PgId, &'a PgStatistics> {
     view.fresh_digest().into_iter().flat_map(|digest| &digest.pgs_not_clean).map(|row| (row.pg, row)).collect()
 }
 
 /// What is known of each group's condition on the published map; groups of which nothing is known are not there.
+///
+/// `whole` is the acting set. Whether enough of it is complete is for [`protection::Copies`] to say.
 pub(super) fn conditions(view: &View<'_>) -> BTreeMap<PgId, PgCondition> {
     if view.settled_digest().is_none() {
         return BTreeMap::new();
@@ -229,19 +231,12 @@ pub(super) fn conditions(view: &View<'_>) -> BTreeMap<PgId, PgCondition> {
         if let Some(row) = reported.get(&pg) {
             let osds = |set: &[OsdId]| set.iter().copied().filter(|osd| *osd != HOLE).collect::<BTreeSet<_>>();
             let acting = osds(&row.acting);
-            // The report does not say which replicas of a degraded PG are complete, so only the primary's counts. The
-            // exception is an erasure-coded PG whose holes account for all that is degraded.
-            let holes = row.acting.iter().filter(|osd| **osd == HOLE).count() as u64;
-            let is_only_undersized = holes > 0 && row.degraded_copies == holes.saturating_mul(row.objects);
-            let lacks_objects = row.state.contains(PgStateFlags::DEGRADED) && !is_only_undersized;
-            let primary = row.acting.iter().copied().find(|osd| *osd != HOLE);
-            let whole = if lacks_objects { primary.into_iter().collect() } else { acting.clone() };
             let condition = PgCondition {
                 active: row.state.contains(PgStateFlags::ACTIVE),
                 clean: row.state.contains(PgStateFlags::CLEAN),
+                whole: acting.clone(),
                 acting,
                 up: osds(&row.up),
-                whole,
             };
             conditions.insert(pg, condition);
         } else if complete {

@@ -152,6 +152,13 @@ fn devices(map: &ClusterMap, records: BTreeMap<String, Record>) -> Vec<SharedDev
     records.into_values().map(resolve).filter(|device| device.osds.len() > 1).collect()
 }
 
+/// The host and the OSDs of each shared device.
+pub(crate) fn groups(view: &View<'_>) -> Result<Vec<(String, Vec<OsdId>)>> {
+    let records = records(view.state, None)?;
+    let devices = if records.is_empty() { Vec::new() } else { devices(view.map.map(), records) };
+    Ok(devices.into_iter().map(|device| (device.host, device.osds)).collect())
+}
+
 fn check_pools(map: &ClusterMap, devices: &[SharedDevice]) -> Result<()> {
     let mut rules = Rules::new(&map.crush);
     for device in devices {

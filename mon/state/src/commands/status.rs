@@ -1,9 +1,11 @@
 //! `status`: the cluster at a glance, in the fields of Ceph's.
 
+use protection::Summary;
 use replies::{
     Decimal,
     status::{MgrSummary, MonSummary, PgSummary, ServiceMap, StateCount, Status},
 };
+use serde::Serialize;
 use types::Result;
 use wire::CommandAnswer;
 
@@ -12,10 +14,20 @@ use super::{
     view::{View, answer_json},
 };
 
+/// Ceph's fields, and ika's own.
+#[derive(Serialize)]
+struct Reply {
+    #[serde(flatten)]
+    status: Status,
+    /// Absent if it cannot be computed; `protection` then says why.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    protection: Option<Summary>,
+}
+
 pub(super) fn status(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let map = view.map.map();
     let managers = &map.managers;
-    Ok(answer_json(&Status {
+    let status = Status {
         fsid: map.cluster.to_string(),
         health: health::report(view)?,
         election_epoch: view.memory.quorum.term,
@@ -35,7 +47,8 @@ pub(super) fn status(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
         servicemap: ServiceMap { services: super::service_map::summaries(view), ..ServiceMap::default() },
         progress_events: progress::events(view),
         digest_age_ms: view.digest_age_ms(),
-    }))
+    };
+    Ok(answer_json(&Reply { status, protection: super::protection::summary(view).ok() }))
 }
 
 fn pgmap(view: &View<'_>) -> PgSummary {

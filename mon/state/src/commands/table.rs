@@ -108,6 +108,8 @@ pub(crate) enum DryRun {
     /// The command can change data placement. `--dry-run` reports the data that would move. If the change would take
     /// PGs below `min_size`, it also requires `--yes-i-really-mean-it`; the command does not list either flag.
     Placement,
+    /// Like `Placement`, and the report of a dry run ends with the command's own message.
+    Explained,
 }
 
 /// The function that executes a command.
@@ -225,7 +227,7 @@ impl CommandSpec {
     pub fn all_arguments(&self) -> impl Iterator<Item = &'static ArgumentSpec> + use<> {
         let flags: &[ArgumentSpec] = match self.dry_run {
             DryRun::No => &[],
-            DryRun::Placement => &[CONFIRM, DRY_RUN],
+            DryRun::Placement | DryRun::Explained => &[CONFIRM, DRY_RUN],
         };
         self.arguments.iter().chain(flags)
     }

@@ -11,7 +11,7 @@ use wire::{ClusterDigest, CommandAnswer};
 use crate::{memory::Memory, settings::Settings, state::State};
 
 /// After a change of the map every OSD has reported on it and the manager has passed that on: several report intervals.
-const SETTLED_AFTER: Duration = Duration::from_secs(10);
+pub(crate) const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
 /// The replicated state and the leader's memory at one moment.
 pub(crate) struct View<'a> {

@@ -127,6 +127,7 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
         "client I/O blocks until the CRUSH rule, the hierarchy or the pool size is corrected",
         "ika osd tree",
     ),
+    ("PROTECTION_UNMET", "a failure that the goal includes would lose data or stop service", "ika protection"),
     ("RECENT_CRASH", "a daemon crashed; its crash report shows where", "ika crash ls-new"),
     ("S3_GATEWAY_DOWN", "S3 requests fail until a gateway runs", "ika health detail"),
     ("S3_REPLICATION_BEHIND", "the destinations of these buckets lack changes", "ika s3 replication status"),

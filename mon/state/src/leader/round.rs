@@ -27,7 +27,7 @@ use crate::{
         autoscale,
         boot::{self, BootOutcome},
         clients, cluster_network, credentials, failure, failure_domain, health, history, managers, mds, out,
-        placement_requests, quotas, resizing, slow, time,
+        placement_requests, protection, quotas, resizing, slow, time,
     },
     settings::Settings,
     state::State,
@@ -269,6 +269,14 @@ impl<'a> Round<'a> {
             let view = View { now, asker, state, map, memory, settings };
             let planned = failure_domain::plan_widening(now, &mut since, &view, draft);
             memory.wider_since = since;
+            planned
+        });
+        self.memory.assessor.follow(now, map);
+        self.run_service("protection", |memory, draft| {
+            let mut assessor = std::mem::take(&mut memory.assessor);
+            let view = View { now, asker, state, map, memory, settings };
+            let planned = protection::plan_protection(&mut assessor, &view, draft);
+            memory.assessor = assessor;
             planned
         });
         let has_figures = View { now, asker, state, map, memory: &self.memory, settings }.settled_digest().is_some();

@@ -21,6 +21,7 @@ use crate::{
     draft::Draft,
     entry::LogLevel,
     hierarchy::{self, from_crush},
+    services::protection::Record,
 };
 
 /// The pool's option with the operator's wish.
@@ -170,12 +171,82 @@ pub(crate) fn propose(
 /// The proposals of this moment; none while figures are old or copies are missing: those come first.
 pub(crate) fn proposals(view: &View<'_>) -> BTreeSet<PoolId> {
     // Asked at every tick; in most clusters that is all.
-    let Some(digest) = view.fresh_digest().filter(|_| !waiting(view.map.map()).is_empty()) else {
+    let Some(digest) = view.fresh_digest().filter(|_| !wanting_hosts(view).is_empty()) else {
         return BTreeSet::new();
     };
     let is_whole =
         digest.degraded_copies == 0 && digest.pg_states.iter().all(|(state, _)| state.contains(PgStateFlags::ACTIVE));
     if is_whole { propose(view.map.map(), &df::pool_sums(view), &df::usages(view)) } else { BTreeSet::new() }
+}
+
+/// The waiting pools, unless the operator has set a goal that does not include hosts.
+fn wanting_hosts<'v>(view: &View<'v>) -> Vec<&'v Pool> {
+    let mut pools = waiting(view.map.map());
+    if !pools.is_empty() && Record::of(view.state).is_ok_and(|record| record.declines_hosts()) {
+        pools.clear();
+    }
+    pools
+}
+
+/// The waiting pools that have enough hosts, but too little space on some of them.
+pub(crate) fn lacking_space<'v>(view: &View<'v>) -> Vec<&'v Pool> {
+    let mut pools = wanting_hosts(view);
+    if !pools.is_empty() {
+        let hosts = hosts(view.map.map()).len();
+        let fitting = propose(view.map.map(), &df::pool_sums(view), &df::usages(view));
+        pools.retain(|pool| hosts >= pool.size as usize && !fitting.contains(&pool.id));
+    }
+    pools
+}
+
+/// What keeps a pool with the failure domain `osd` from using hosts, with the remedy.
+pub(crate) fn obstacle(view: &View<'_>, pool: &Pool) -> String {
+    let hosts = hosts(view.map.map()).len();
+    if Wish::of(&pool.options) != Some(Wish::Auto) {
+        "its failure domain is `osd`, and ika does not change a rule that the operator chose".to_owned()
+    } else if hosts < pool.size as usize {
+        format!("its {0} replicas need {0} hosts with OSDs, and there are {hosts}", pool.size)
+    } else if lacking_space(view).iter().any(|other| other.id == pool.id) {
+        "some hosts are down or too small for their share of the data; add disks to the smaller hosts".to_owned()
+    } else {
+        format!("`ika osd pool set {} {OPTION} host` moves its data now", pool.name)
+    }
+}
+
+/// Whether a pool has the replica count and the rule that ika gives to new pools, and so follows the protection goal.
+pub(crate) fn is_managed(view: &View<'_>, pool: &Pool) -> bool {
+    let has_default_rule = || view.map.crush.rule_name(pool.crush_rule) == Some(Domain::Host.rule_name());
+    pool.erasure().is_none()
+        && pool.size >= view.settings.pool_default_size()
+        && Wish::of(&pool.options).map_or_else(has_default_rule, |wish| wish == Wish::Auto)
+}
+
+/// Gives pools a failure domain that the monitors may change again. Returns the names of those that had another.
+fn assign(draft: &mut Draft, pools: impl IntoIterator<Item = PoolId>, domain: Domain) -> Result<Vec<String>> {
+    let mut names = Vec::new();
+    for id in pools {
+        let rule = provide_rule(draft, domain)?;
+        let Some(pool) = draft.map().pools.get(&id).filter(|pool| pool.crush_rule != rule) else { continue };
+        let mut next = Pool { crush_rule: rule, ..Pool::clone(pool) };
+        next.options.insert(OPTION.to_owned(), Wish::Auto.name().to_owned());
+        names.push(next.name.clone());
+        draft.change(Change::PoolSet(Arc::new(next)))?;
+    }
+    Ok(names)
+}
+
+/// Spreads the waiting pools over hosts without the usual delay, as far as the hosts can hold them.
+pub(crate) fn widen_now(view: &View<'_>, draft: &mut Draft) -> Result<Vec<String>> {
+    // Without statistics, every pool would look empty.
+    let pools = view.fresh_digest().map(|_| propose(draft.map(), &df::pool_sums(view), &df::usages(view)));
+    assign(draft, pools.unwrap_or_default(), Domain::Host)
+}
+
+/// Lets the copies of managed pools share hosts, so that hosts can be removed.
+pub(crate) fn narrow_managed(view: &View<'_>, draft: &mut Draft) -> Result<Vec<String>> {
+    let pools = draft.map().pools.values().filter(|pool| pool.size > 1 && is_managed(view, pool));
+    let pools: Vec<PoolId> = pools.map(|pool| pool.id).collect();
+    assign(draft, pools, Domain::Osd)
 }
 
 /// Since when each pool's copies could be on different hosts.

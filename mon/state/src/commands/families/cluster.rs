@@ -2,7 +2,7 @@
 
 use crate::{
     commands::{
-        df, general, health, health_mute, progress, status,
+        df, general, health, health_mute, progress, protection, status,
         table::{
             ArgumentKind::{Choice, Confirm, Integer, Phrase},
             CommandSpec, DryRun, TEXT, change, may, need, query, read, write,
@@ -50,6 +50,28 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::No,
         "Unmute one health check, or all of them",
         health_mute::unmute,
+    ),
+    query(
+        "protection",
+        &[],
+        read("status"),
+        "Show which failures the cluster survives now, and whether that meets its goal",
+        protection::show,
+    ),
+    change(
+        "protection set",
+        &[need("goal", Choice(&["auto", "none", "disk", "host", "room"]))],
+        write("osd"),
+        DryRun::Explained,
+        "Set the largest failure that must lose no data, and move the data of managed pools accordingly",
+        protection::set,
+    ),
+    query(
+        "protection topology",
+        &[],
+        read("status"),
+        "Show the disk, host and room of each OSD, monitor and gateway",
+        protection::topology,
     ),
     query("fsid", &[], read("fsid"), "Show the cluster ID", general::fsid),
     query(

@@ -1,0 +1,19 @@
+//! What a cluster survives now: the loss of which disk, host or room leaves it serving, and which loses nothing.
+//!
+//! Owns: the one computation behind `status`, `protection`, health, `ok-to-stop`, `durability` and `what-if`
+//! (decision 0550). Does not know: how old a report is, or what the operator's goal is.
+//!
+//! Invariants
+//! 1. A copy counts only if a report proves that it is complete. Where a report does not say which copy is incomplete,
+//!    the verdict holds for every choice.
+//! 2. Daemons that depend on one disk fail together.
+
+mod copies;
+mod summary;
+mod survival;
+mod topology;
+
+pub use copies::Copies;
+pub use summary::{Goal, Summary, describe};
+pub use survival::{Finding, PoolSurvival, Survival, Verdict, assess, assess_pool};
+pub use topology::{Disk, DiskUse, Level, Place, Service, Topology, disk_names};

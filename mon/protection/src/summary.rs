@@ -1,0 +1,87 @@
+//! The protection goal, and the short form of an assessment that `status` and the metrics show.
+
+use std::{collections::BTreeSet, fmt};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Finding, Level, Survival, Topology, Verdict};
+
+/// The largest failure domain whose loss must lose nothing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Goal {
+    /// No failure.
+    #[default]
+    None,
+    /// Any one disk.
+    Disk,
+    /// Any one host.
+    Host,
+    /// Any one room.
+    Room,
+}
+
+impl Goal {
+    /// The level at which the goal is checked.
+    pub fn level(self) -> Option<Level> {
+        match self {
+            Self::None => None,
+            Self::Disk => Some(Level::Disk),
+            Self::Host => Some(Level::Host),
+            Self::Room => Some(Level::Room),
+        }
+    }
+}
+
+impl fmt::Display for Goal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.level() {
+            Some(level) => level.fmt(f),
+            None => f.write_str("none"),
+        }
+    }
+}
+
+/// The key `protection` of `status`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    /// The findings as one line.
+    pub survives: String,
+    /// The findings.
+    pub levels: Survival,
+    /// The goal.
+    pub goal: Goal,
+    /// False while health has `PROTECTION_UNMET`.
+    pub goal_met: bool,
+}
+
+/// Completes the sentence "The cluster survives …".
+pub fn describe(survival: &Survival, topology: &Topology) -> String {
+    if topology.osds.values().map(|place| &place.disk).collect::<BTreeSet<_>>().len() == 1 {
+        return "nothing: all data is on one disk".to_owned();
+    }
+    let serving = survival.iter().take_while(|(_, finding)| finding.verdict == Verdict::KeepsServing);
+    let serving: Vec<String> = serving.map(|(level, _)| level.to_string()).collect();
+    let mut parts = Vec::new();
+    if !serving.is_empty() {
+        parts.push(format!("any 1 {}", serving.join(" or ")));
+    }
+    for (level, Finding { verdict, domain, cause }) in survival.iter().skip(serving.len()) {
+        let lost = domain.as_ref().map_or_else(|| format!("a {level}"), |domain| format!("{level} {domain}"));
+        parts.push(match verdict {
+            Verdict::MayLoseData => format!("not the loss of {lost} ({cause})"),
+            Verdict::Unknown => format!("unknown ({cause})"),
+            Verdict::LosesNothing | Verdict::KeepsServing => {
+                format!("any 1 {level} without data loss, but service stops without {lost} ({cause})")
+            }
+        });
+        if *verdict < Verdict::LosesNothing {
+            break;
+        }
+    }
+    let has_assurance = survival.values().any(|finding| finding.verdict >= Verdict::LosesNothing);
+    if has_assurance && !topology.unknown_disks.is_empty() {
+        parts.push("this assumes that no daemons share a disk".to_owned());
+    }
+    parts.join("; ")
+}

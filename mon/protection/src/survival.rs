@@ -1,0 +1,144 @@
+//! The worst that the loss of any one disk, host or room does to a pool, to a service and to the whole cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use map::Pool;
+use serde::{Deserialize, Serialize};
+
+use crate::{Copies, Level, Place, Service, Topology};
+
+/// The effect of a failure, from worst to best.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// Acknowledged data or keys may be gone for good.
+    MayLoseData,
+    /// There are no current reports.
+    Unknown,
+    /// All data remains, but clients may have to wait for a repair.
+    LosesNothing,
+    /// All data remains, and clients continue to read and write.
+    KeepsServing,
+}
+
+/// The verdict on the worst failure of one kind.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// The verdict.
+    pub verdict: Verdict,
+    /// A failure domain whose loss has this verdict, unless the verdict holds for all of them.
+    pub domain: Option<String>,
+    /// Why the verdict is not better; empty for the best.
+    pub cause: String,
+}
+
+impl Finding {
+    const SAFE: Self = Self { verdict: Verdict::KeepsServing, domain: None, cause: String::new() };
+
+    fn unknown(cause: String) -> Self {
+        Self { verdict: Verdict::Unknown, domain: None, cause }
+    }
+}
+
+/// The findings for each level that the cluster has.
+pub type Survival = BTreeMap<Level, Finding>;
+
+/// What one pool survives.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PoolSurvival {
+    /// The findings.
+    pub levels: Survival,
+    /// The PGs whose verdict will be better once their data has been copied, for each level.
+    pub pgs_moving: BTreeMap<Level, u32>,
+}
+
+impl Service {
+    /// What the loss of some places means for the service.
+    pub fn finding(&self, is_lost: impl Fn(&Place) -> bool) -> Finding {
+        let left = self.places.iter().filter(|place| !is_lost(place)).count();
+        let cause = match left {
+            _ if left >= self.needed => return Finding::SAFE,
+            0 => format!("no {} would remain", self.name),
+            _ => format!("{left} of {} required {} would remain", self.needed, self.name),
+        };
+        let verdict = if self.holds_data { Verdict::MayLoseData } else { Verdict::LosesNothing };
+        Finding { verdict, domain: None, cause }
+    }
+
+    /// The worst that the loss of one failure domain means for the service.
+    pub fn worst(&self, level: Level) -> Finding {
+        let domains: BTreeSet<&str> = self.places.iter().map(|place| place.domain(level)).collect();
+        let without = |domain: &str| Finding {
+            domain: Some(domain.to_owned()),
+            ..self.finding(|place| place.domain(level) == domain)
+        };
+        worst([self.finding(|_| false)].into_iter().chain(domains.into_iter().map(without)))
+    }
+}
+
+/// The first of the worst findings.
+fn worst(findings: impl IntoIterator<Item = Finding>) -> Finding {
+    findings.into_iter().fold(Finding::SAFE, |worst, next| if next.verdict < worst.verdict { next } else { worst })
+}
+
+/// The verdict on the loss of each failure domain that has a copy.
+fn verdicts<'t>(
+    copies: &Copies,
+    topology: &'t Topology,
+    level: Level,
+) -> impl Iterator<Item = (Verdict, Option<&'t str>)> {
+    let domain_of = move |osd| topology.osds.get(&osd).map(|place| place.domain(level));
+    let mut domains: BTreeSet<Option<&str>> = copies.osds().iter().map(|osd| domain_of(*osd)).collect();
+    if domains.is_empty() {
+        domains.insert(None);
+    }
+    domains.into_iter().map(move |domain| (copies.verdict(topology, |osd| domain_of(osd) == domain), domain))
+}
+
+/// Assesses a pool. Each PG comes with its present copies, if they are known, and with those that the map plans.
+pub fn assess_pool(
+    pool: &Pool,
+    pgs: impl IntoIterator<Item = (Option<Copies>, Copies)>,
+    topology: &Topology,
+) -> PoolSurvival {
+    let pgs: Vec<(Option<Copies>, Copies)> = pgs.into_iter().collect();
+    let unknown = pgs.iter().filter(|(present, _)| present.is_none()).count();
+    let mut survival = PoolSurvival { levels: Survival::new(), pgs_moving: BTreeMap::new() };
+    for level in topology.levels() {
+        let mut affected: BTreeMap<(Verdict, Option<&str>), u32> = BTreeMap::new();
+        let mut moving = 0;
+        for (present, planned) in &pgs {
+            let Some(present) = present else { continue };
+            let mut least = Verdict::KeepsServing;
+            for found in verdicts(present, topology, level).filter(|(verdict, _)| *verdict < Verdict::KeepsServing) {
+                least = least.min(found.0);
+                *affected.entry(found).or_default() += 1;
+            }
+            let will_improve = || verdicts(planned, topology, level).all(|(verdict, _)| verdict > least);
+            moving += u32::from(least < Verdict::KeepsServing && will_improve());
+        }
+        let of_pool = format!("of {} PGs of pool '{}'", pgs.len(), pool.name);
+        let known = affected.first_key_value().map(|((verdict, domain), count)| {
+            let effect = if *verdict == Verdict::MayLoseData { "may lose data" } else { "would block writes" };
+            let remark = if moving > 0 { ", until their data has been copied" } else { "" };
+            let cause = format!("{count} {of_pool} {effect}{remark}");
+            Finding { verdict: *verdict, domain: domain.map(str::to_owned), cause }
+        });
+        let unknown = (unknown > 0).then(|| Finding::unknown(format!("{unknown} {of_pool} have no current report")));
+        survival.levels.insert(level, worst(known.into_iter().chain(unknown)));
+        survival.pgs_moving.insert(level, moving);
+    }
+    survival
+}
+
+/// Assesses the cluster. `pools` is `None` while the PGs have not reported on their present placement.
+pub fn assess(pools: Option<Vec<&PoolSurvival>>, topology: &Topology) -> Survival {
+    let of_level = |level: Level| {
+        let data = match &pools {
+            Some(pools) => worst(pools.iter().filter_map(|pool| pool.levels.get(&level).cloned())),
+            None => Finding::unknown("waiting for current PG statistics".to_owned()),
+        };
+        (level, worst([data].into_iter().chain(topology.services.iter().map(|service| service.worst(level)))))
+    };
+    topology.levels().into_iter().map(of_level).collect()
+}

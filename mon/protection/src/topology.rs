@@ -1,0 +1,141 @@
+//! Where the OSDs and the services are: on which disk, on which host, and in which room.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use serde::{Deserialize, Serialize};
+use types::OsdId;
+
+/// A kind of failure domain. Each contains those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Level {
+    /// A block device, or a file system that has none.
+    Disk,
+    /// A machine.
+    Host,
+    /// A CRUSH bucket of type `room`.
+    Room,
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Disk => "disk",
+            Self::Host => "host",
+            Self::Room => "room",
+        })
+    }
+}
+
+/// The failure domains of a daemon. Their names are unique in the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    /// `HOST:PATH`, or the daemon's name if its disk is not known.
+    pub disk: String,
+    /// The host's name, or else its IP address.
+    pub host: String,
+    /// All hosts without a room count as one further room.
+    pub room: Option<String>,
+}
+
+impl Place {
+    /// The name of the failure domain at a level.
+    pub fn domain(&self, level: Level) -> &str {
+        match level {
+            Level::Disk => &self.disk,
+            Level::Host => &self.host,
+            Level::Room => self.room.as_deref().unwrap_or("(none)"),
+        }
+    }
+}
+
+/// Something other than PGs that clients depend on: the monitors' quorum, their keys, or a kind of gateway.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Service {
+    /// What a failure leaves too few of, such as `monitors`.
+    pub name: String,
+    /// The instances that run, or the copies that are current.
+    pub places: Vec<Place>,
+    /// How many of them must remain.
+    pub needed: usize,
+    /// Whether the loss of the service loses data, rather than interrupting clients.
+    pub holds_data: bool,
+}
+
+/// The reply to `protection topology`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Topology {
+    /// An OSD that is not listed has a disk of its own.
+    pub osds: BTreeMap<OsdId, Place>,
+    /// The services.
+    pub services: Vec<Service>,
+    /// The OSDs and monitors whose disks no host agent has reported.
+    pub unknown_disks: BTreeSet<String>,
+}
+
+/// Equal for the OSDs that one failed disk takes away.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Disk<'t>(Result<&'t str, OsdId>);
+
+impl Topology {
+    /// The disk of an OSD.
+    pub fn disk_of(&self, osd: OsdId) -> Disk<'_> {
+        Disk(self.osds.get(&osd).map(|place| place.disk.as_str()).ok_or(osd))
+    }
+
+    /// The levels at which failures are assessed. Rooms count once an OSD is in one.
+    pub fn levels(&self) -> Vec<Level> {
+        let has_rooms = self.osds.values().any(|place| place.room.is_some());
+        [Level::Disk, Level::Host].into_iter().chain(has_rooms.then_some(Level::Room)).collect()
+    }
+}
+
+/// A disk of one host, as the host's agent reports it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DiskUse {
+    /// The block device, or a directory if the file system has none.
+    pub path: String,
+    /// The daemons that keep data or metadata on the disk.
+    pub daemons: BTreeSet<String>,
+    /// Whether the host's monitor keeps a current backup on the disk.
+    pub has_backup: bool,
+}
+
+/// The path of each daemon's disk. Disks that share a daemon count as one, named after the disk with most daemons.
+pub fn disk_names(disks: &[DiskUse]) -> BTreeMap<&str, &str> {
+    let mut by_use: Vec<&DiskUse> = disks.iter().collect();
+    by_use.sort_by_key(|disk| disk.daemons.len());
+    let mut names: BTreeMap<&str, &str> = BTreeMap::new();
+    for disk in by_use {
+        let joined: BTreeSet<&str> = disk.daemons.iter().filter_map(|name| names.get(name.as_str()).copied()).collect();
+        names.values_mut().filter(|path| joined.contains(**path)).for_each(|path| *path = &disk.path);
+        names.extend(disk.daemons.iter().map(|name| (name.as_str(), disk.path.as_str())));
+    }
+    names
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disks_that_share_a_daemon_count_as_one() {
+        let disk = |path: &str, daemons: &[&str]| DiskUse {
+            path: path.to_owned(),
+            daemons: daemons.iter().map(|name| (*name).to_owned()).collect(),
+            has_backup: false,
+        };
+        let disks = [
+            disk("db", &["osd.0", "osd.1", "osd.4"]),
+            disk("a", &["osd.0"]),
+            disk("b", &["osd.1", "osd.2"]),
+            disk("c", &["osd.3"]),
+        ];
+        let expected = [("osd.0", "db"), ("osd.1", "db"), ("osd.2", "db"), ("osd.3", "c"), ("osd.4", "db")];
+        assert_eq!(disk_names(&disks), expected.into());
+    }
+}

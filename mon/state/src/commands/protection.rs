@@ -1,0 +1,219 @@
+//! `protection`: what the cluster survives, the goal, and the health check that compares the two.
+
+use std::collections::BTreeMap;
+
+use protection::{
+    Copies, Goal, Level, PoolSurvival, Summary, Survival, Topology, Verdict, assess, assess_pool, describe,
+};
+use serde::Serialize;
+use types::{Error, Release, Result};
+use wire::CommandAnswer;
+
+use super::{
+    Arguments, dry_run,
+    health::{Check, Severity},
+    shared_devices,
+    table::DRY_RUN,
+    view::{View, answer_status, answer_value, reply},
+};
+use crate::{
+    draft::{Draft, preview},
+    services::{
+        failure_domain,
+        protection::{Record, pool_shortfalls},
+    },
+    topology::{MONITORS, hardware},
+};
+
+/// The size to which ika has lowered `osd_pool_default_size` in a cluster of managed hosts.
+const REDUCED_SIZE_KEY: &str = "host-planner/reduced_pool_size";
+
+#[derive(Serialize)]
+struct Report<'a> {
+    #[serde(flatten)]
+    summary: Summary,
+    /// Whether the operator has set the goal.
+    goal_stated: bool,
+    /// Why the goal is not met.
+    missing: Vec<String>,
+    pools: BTreeMap<&'a str, PoolReport<'a>>,
+}
+
+#[derive(Serialize)]
+struct PoolReport<'a> {
+    /// Whether the goal applies to the pool.
+    covered: bool,
+    /// `None` while the PGs have not reported on their present placement.
+    levels: Option<&'a Survival>,
+}
+
+/// Everything that keeps the cluster from its goal.
+fn shortfalls(view: &View<'_>, record: &Record, topology: &Topology) -> Vec<String> {
+    let Some(level) = record.goal.level() else { return Vec::new() };
+    if !topology.levels().contains(&level) {
+        return vec![format!("no OSD is in a {level}; `ika osd crush move HOST {level}=NAME` places a host")];
+    }
+    let (mut shortfalls, _) = pool_shortfalls(view, record, view.memory.assessor.pools(view, topology));
+    if shortfalls.is_empty() && !record.reached {
+        shortfalls.push("waiting for PG statistics that confirm the copies".to_owned());
+    }
+    // A single host has one monitor, so only its keys must outlast a disk.
+    let required = |name: &str, holds_data: bool| holds_data || (name == MONITORS && level > Level::Disk);
+    for service in topology.services.iter().filter(|service| required(&service.name, service.holds_data)) {
+        let finding = service.worst(level);
+        if finding.verdict < Verdict::KeepsServing {
+            let lost = finding.domain.map(|domain| format!("without {level} {domain}, ")).unwrap_or_default();
+            let remedy = match level {
+                Level::Disk => "three monitors must run, or a server needs directories on two disks".to_owned(),
+                _ => format!("three monitors must run in different {level}s"),
+            };
+            shortfalls.push(format!("{lost}{}; {remedy}", finding.cause));
+        }
+    }
+    shortfalls
+}
+
+fn summarize(view: &View<'_>, record: &Record, topology: &Topology) -> Summary {
+    let levels = assess(view.memory.assessor.pools(view, topology).map(|pools| pools.values().collect()), topology);
+    let goal_met = shortfalls(view, record, topology).is_empty();
+    Summary { survives: describe(&levels, topology), levels, goal: record.goal, goal_met }
+}
+
+/// The key `protection` of `status`.
+pub(super) fn summary(view: &View<'_>) -> Result<Summary> {
+    Ok(summarize(view, &Record::of(view.state)?, &hardware(view)?.topology))
+}
+
+pub(super) fn check(view: &View<'_>) -> Option<Check> {
+    let find = || -> Result<(String, Vec<String>)> {
+        let record = Record::of(view.state)?;
+        let summary = format!("the protection goal `{}` is not met", record.goal);
+        if record.goal == Goal::None {
+            return Ok((summary, Vec::new()));
+        }
+        Ok((summary, shortfalls(view, &record, &hardware(view)?.topology)))
+    };
+    let (summary, detail) =
+        find().unwrap_or_else(|error| ("the protection goal cannot be checked".to_owned(), vec![error.message]));
+    (!detail.is_empty()).then(|| Check::new("PROTECTION_UNMET", Severity::Warning, summary, detail))
+}
+
+/// Whether fewer than three replicas are no cause for a warning: the operator wants no protection, or ika has chosen
+/// the default size and the cluster has no disk for a further replica.
+pub(super) fn accepts_default_size(view: &View<'_>) -> bool {
+    let size = view.settings.pool_default_size();
+    let is_reduced = view.state.keys().get(REDUCED_SIZE_KEY).is_some_and(|stored| *stored == size.to_string());
+    let has_no_spare_disk = || hardware(view).is_ok_and(|hardware| hardware.disks <= size as usize);
+    Record::of(view.state).is_ok_and(|record| record.stated && record.goal == Goal::None)
+        || (view.map.daemons_support(Release::FIFTH) && is_reduced && has_no_spare_disk())
+}
+
+fn words(verdict: Verdict) -> &'static str {
+    match verdict {
+        Verdict::MayLoseData => "may lose data",
+        Verdict::Unknown => "unknown",
+        Verdict::LosesNothing => "loses nothing, but service stops",
+        Verdict::KeepsServing => "keeps serving",
+    }
+}
+
+impl Report<'_> {
+    fn text(&self) -> String {
+        let Summary { survives, levels, goal, goal_met } = &self.summary;
+        let origin = if self.goal_stated { "set by the operator" } else { "automatic" };
+        let state = if *goal_met { "met" } else { "NOT MET" };
+        let mut lines = vec![format!("survives: {survives}"), format!("goal:     {goal} ({origin}), {state}")];
+        lines.extend(self.missing.iter().map(|line| format!("missing:  {line}")));
+        lines.push(String::new());
+        for (level, finding) in levels {
+            let lost = finding.domain.as_ref().map(|domain| format!("without {domain}, ")).unwrap_or_default();
+            let cause = if finding.cause.is_empty() { String::new() } else { format!(" ({lost}{})", finding.cause) };
+            lines.push(format!("loss of 1 {level}: {}{cause}", words(finding.verdict)));
+        }
+        for (name, pool) in &self.pools {
+            let Some(levels) = pool.levels else { continue };
+            let verdicts = levels.iter().map(|(level, finding)| format!("{level}: {}", words(finding.verdict)));
+            let remark = if pool.covered { "" } else { " (has its own settings; the automatic goal does not apply)" };
+            lines.push(format!("pool '{name}'{remark}: {}", verdicts.collect::<Vec<_>>().join("; ")));
+        }
+        lines.join("\n")
+    }
+}
+
+pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    let record = Record::of(view.state)?;
+    let topology = hardware(view)?.topology;
+    let assessed = view.memory.assessor.pools(view, &topology);
+    let pools = view.map.pools.values().map(|pool| {
+        let levels = assessed.and_then(|pools| pools.get(&pool.id)).map(|survival| &survival.levels);
+        (pool.name.as_str(), PoolReport { covered: record.covers(view, pool), levels })
+    });
+    let report = Report {
+        summary: summarize(view, &record, &topology),
+        goal_stated: record.stated,
+        missing: shortfalls(view, &record, &topology),
+        pools: pools.collect(),
+    };
+    reply(report.text(), &report)
+}
+
+pub(super) fn topology(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    answer_value(&hardware(view)?.topology)
+}
+
+/// What the cluster will survive once all PGs are where the draft's map puts them.
+fn outlook(draft: &Draft, topology: &Topology) -> Result<String> {
+    let map = preview(draft.map())?;
+    let mut placer = map.placer();
+    let mut pools: Vec<PoolSurvival> = Vec::new();
+    for pool in map.pools.values() {
+        let planned = pool.pgs().map(|pg| Copies::complete(pool, placer.place(pg).up_osds()));
+        pools.push(assess_pool(pool, planned.map(|copies| (Some(copies.clone()), copies)), topology));
+    }
+    Ok(describe(&assess(Some(pools.iter().collect()), topology), topology))
+}
+
+pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    if !draft.map().daemons_support(Release::FIFTH) {
+        return Err(Error::invalid(
+            "a protection goal needs require_osd_release 5; upgrade all daemons and run `ika osd require-osd-release`",
+        ));
+    }
+    let hardware = hardware(view)?;
+    let stated = match arguments.text("goal") {
+        "auto" => None,
+        "none" => Some(Goal::None),
+        "disk" => Some(Goal::Disk),
+        "host" => Some(Goal::Host),
+        "room" => Some(Goal::Room),
+        other => return Err(Error::internal(format!("the goal `{other}` is declared but not handled"))),
+    };
+    let before = Record::of(view.state)?;
+    let mut record = Record { goal: stated.unwrap_or(hardware.allowed), stated: stated.is_some(), reached: false };
+    // OSDs that share a device must never be in one failure domain `osd`.
+    let (domain, changed) = if record.declines_hosts() && shared_devices::groups(view)?.is_empty() {
+        ("osd", failure_domain::narrow_managed(view, draft)?)
+    } else if record.goal >= Goal::Host {
+        ("host", failure_domain::widen_now(view, draft)?)
+    } else {
+        ("", Vec::new())
+    };
+    record.reached =
+        before.reached && changed.is_empty() && (before.goal, before.stated) == (record.goal, record.stated);
+    record.store(draft);
+
+    let mut lines =
+        vec![format!("protection goal: {}{}", record.goal, if record.stated { "" } else { " (automatic)" })];
+    if !changed.is_empty() {
+        let pools = changed.join(", ");
+        lines.push(format!("failure domain {domain} for {pools}; the replica count and the space in use stay"));
+    }
+    // Mapping all PGs takes as long as a dry run, which refuses larger clusters.
+    if view.pg_count() <= dry_run::GROUPS_MAX {
+        lines.push(format!("with all data in place, it survives {}", outlook(draft, &hardware.topology)?));
+    }
+    if !arguments.is_confirmed(DRY_RUN.name) && record.goal > Goal::None {
+        lines.push("`ika protection` shows what is still missing".to_owned());
+    }
+    Ok(answer_status(lines.join("\n")))
+}

@@ -1,0 +1,342 @@
+//! What `status`, `protection`, health and `ok-to-stop` say about managed hosts, from one directory to three hosts.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use types::{BootNonce, EntityKind, EntityName, LogVersion, OsdId, PgId, PoolId, StoreUsage};
+use wire::{ClusterDigest, ControlReply, ControlRequest, IoCounters, PgStateFlags, PgStatistics};
+
+use super::rig::{Rig, address, admin, boot, founding, quorum};
+use crate::Event;
+
+const GIB: u64 = 1 << 30;
+const PGS: u32 = 8;
+const CLEAN: PgStateFlags = PgStateFlags(PgStateFlags::ACTIVE.0 | PgStateFlags::CLEAN.0);
+/// Enough for the statistics to count as current.
+const SETTLING_SECONDS: u32 = 13;
+
+/// A cluster whose hosts a, b and c run the monitors of the same names.
+struct Fleet {
+    rig: Rig,
+    capacities: Vec<u64>,
+    /// The manager reports all other PGs as clean.
+    unclean: Vec<PgStatistics>,
+}
+
+impl Fleet {
+    fn new(monitors: &[u64]) -> Self {
+        let mut rig = Rig::with(founding(monitors, monitors));
+        rig.hear(Event::Quorum(quorum(monitors)));
+        Self { rig, capacities: Vec::new(), unclean: Vec::new() }
+    }
+
+    /// A server with one pool. Each of its disks has this many directories.
+    fn server(monitors: &[u64], directories: &[u32]) -> Self {
+        let mut fleet = Self::new(monitors);
+        fleet.add_host("a", directories, 100 * GIB);
+        let osds: u32 = directories.iter().sum();
+        if osds < 3 {
+            fleet.run(&format!("config set global osd_pool_default_size {osds}"));
+            fleet.run(&format!("config-key set host-planner/reduced_pool_size {osds}"));
+        }
+        fleet.run(&format!("osd pool create p {PGS}"));
+        fleet.run("osd pool application enable p test");
+        fleet
+    }
+
+    /// Boots the OSDs and stores the agent's report. The first disk has the monitor, and the others its backups.
+    fn add_host(&mut self, host: &str, osds_per_disk: &[u32], bytes: u64) {
+        let mut disks = Vec::new();
+        for (index, count) in osds_per_disk.iter().enumerate() {
+            let mut daemons = if index == 0 { vec![format!("mon.{host}"), format!("s3.{host}")] } else { Vec::new() };
+            for _ in 0..*count {
+                let osd = u32::try_from(self.capacities.len()).unwrap();
+                self.rig.ask(EntityName::osd(OsdId(osd)), boot(osd, host, 1, osd.into(), bytes));
+                self.capacities.push(bytes);
+                daemons.push(format!("osd.{osd}"));
+            }
+            disks.push(json!({ "path": format!("/d{}", index + 1), "daemons": daemons, "has_backup": index > 0 }));
+        }
+        let status = json!({
+            "address": "192.0.2.1:3300", "has_cluster_key": true, "monitor": host,
+            "daemons": { format!("s3.{host}"): { "pid": 7 } }, "disks": disks,
+        });
+        let mut request = self.rig.command_request(&format!("config-key set host/{host}/status"));
+        request.input = status.to_string().into();
+        assert!(matches!(self.rig.ask(admin(), ControlRequest::Command(request)), ControlReply::Answer(_)));
+    }
+
+    fn run(&mut self, line: &str) -> String {
+        match self.rig.command(line) {
+            ControlReply::Answer(answer) => answer.status,
+            reply => panic!("{line}: {reply:?}"),
+        }
+    }
+
+    fn json(&mut self, line: &str) -> Value {
+        let ControlReply::Answer(answer) = self.rig.command(line) else { panic!("`{line}` failed") };
+        serde_json::from_slice(&answer.output).unwrap()
+    }
+
+    fn survives(&mut self) -> String {
+        self.json("status")["protection"]["survives"].as_str().unwrap().to_owned()
+    }
+
+    fn warnings(&mut self) -> Vec<String> {
+        self.json("health")["checks"].as_object().unwrap().keys().cloned().collect()
+    }
+
+    fn missing(&mut self) -> String {
+        self.json("protection")["missing"].to_string()
+    }
+
+    /// One second, with the beacons of the OSDs that are up and a digest of 2 GiB of data.
+    fn tick(&mut self) {
+        self.rig.wait(Duration::from_secs(1));
+        for (osd, total_bytes) in (0..).map(OsdId).zip(self.capacities.clone()) {
+            if self.rig.map().osds[&osd].up {
+                let epoch = self.rig.map().epoch;
+                let usage = StoreUsage { total_bytes, ..StoreUsage::default() };
+                let beacon = ControlRequest::Beacon { osd, nonce: BootNonce(1), epoch, lowest_needed: epoch, usage };
+                self.rig.ask(EntityName::osd(osd), beacon);
+            }
+        }
+        let pgs: u32 = self.rig.map().pools.values().map(|pool| pool.pg_num).sum();
+        let clean = (CLEAN, pgs - u32::try_from(self.unclean.len()).unwrap());
+        let digest = ClusterDigest {
+            pools: vec![(PoolId(1), 100, 2 * GIB)],
+            pg_states: self.unclean.iter().map(|row| (row.state, 1)).chain([clean]).collect(),
+            pgs_not_clean: self.unclean.clone(),
+            ..ClusterDigest::default()
+        };
+        let digest = Some(Box::new(digest));
+        let beacon =
+            ControlRequest::ManagerBeacon { name: "x".to_owned(), address: address(7000), nonce: BootNonce(1), digest };
+        self.rig.ask(EntityName::new(EntityKind::Mgr, "x"), beacon);
+    }
+
+    fn settle(&mut self) {
+        (0..SETTLING_SECONDS).for_each(|_| self.tick());
+    }
+
+    /// Reports the first PG as active on these OSDs, which lack this many replicas of objects.
+    fn report(&mut self, state: PgStateFlags, acting: &[u32], degraded_copies: u64) {
+        let acting: Vec<OsdId> = acting.iter().copied().map(OsdId).collect();
+        self.unclean = vec![PgStatistics {
+            pg: PgId { pool: PoolId(1), seed: 0 },
+            state: PgStateFlags::ACTIVE.with(state),
+            epoch: self.rig.map().epoch,
+            last_update: LogVersion::ZERO,
+            up: acting.clone(),
+            acting,
+            objects: 10,
+            bytes: 10,
+            degraded_copies,
+            misplaced_copies: 0,
+            unfound_objects: 0,
+            last_epoch_clean: self.rig.map().epoch,
+            io: IoCounters::default(),
+            left_bytes: 0,
+            scrub: None,
+        }];
+    }
+
+    fn rule(&mut self) -> Value {
+        self.json("osd pool get p crush_rule")["crush_rule"].take()
+    }
+}
+
+/// A server on three disks, which two hosts with a disk of this size have joined.
+fn grown(bytes: u64) -> Fleet {
+    let mut fleet = Fleet::server(&[1, 2, 3], &[1, 1, 1]);
+    fleet.add_host("b", &[1], bytes);
+    fleet.add_host("c", &[1], bytes);
+    fleet.settle();
+    fleet
+}
+
+fn three_hosts() -> Fleet {
+    let mut fleet = grown(100 * GIB);
+    fleet.run("osd pool set p failure_domain host");
+    fleet.run("osd pool set p failure_domain auto");
+    fleet.settle();
+    assert_eq!((fleet.survives().as_str(), fleet.warnings().len()), ("any 1 disk or host", 0));
+    fleet
+}
+
+#[test]
+fn a_server_on_one_disk_is_healthy_and_survives_nothing() {
+    for directories in 1..=3 {
+        let mut fleet = Fleet::server(&[1], &[directories]);
+        fleet.tick();
+        assert_eq!(fleet.survives(), "nothing: all data is on one disk");
+        assert_eq!(fleet.warnings(), [""; 0]);
+        assert_eq!(fleet.json("protection")["goal"], "none");
+    }
+}
+
+#[test]
+fn a_server_on_several_disks_loses_nothing_but_stops_without_the_first() {
+    for disks in [&[1, 1][..], &[1, 1, 1]] {
+        let mut fleet = Fleet::server(&[1], disks);
+        fleet.tick();
+        assert_eq!(fleet.survives(), "unknown (waiting for current PG statistics)");
+        assert_eq!(fleet.warnings(), ["PROTECTION_UNMET"]);
+        fleet.settle();
+        assert_eq!(
+            fleet.survives(),
+            "any 1 disk without data loss, but service stops without disk a:/d1 (no monitors would remain); \
+             not the loss of host a (8 of 8 PGs of pool 'p' may lose data)"
+        );
+        assert_eq!(fleet.warnings(), [""; 0]);
+        let record = &fleet.rig.states[0].keys()["monitors/protection"];
+        assert_eq!(record, r#"{"goal":"disk","stated":false,"reached":true}"#);
+    }
+}
+
+#[test]
+fn directories_of_one_file_system_miss_the_goal_if_they_have_all_copies() {
+    let mut fleet = Fleet::server(&[1], &[1, 3]);
+    fleet.run("osd pg-upmap 1.0 1 2 3");
+    fleet.settle();
+    assert!(fleet.survives().starts_with("not the loss of disk a:/d2 ("), "{}", fleet.survives());
+    assert!(fleet.missing().contains("without disk a:/d2, "), "{}", fleet.missing());
+}
+
+#[test]
+fn health_says_that_new_hosts_are_too_small() {
+    let mut fleet = grown(GIB);
+    fleet.run("protection set host");
+    fleet.settle();
+    assert_eq!(fleet.rule(), "replicated_osd");
+    assert_eq!(fleet.warnings(), ["POOL_FAILURE_DOMAIN", "PROTECTION_UNMET"]);
+    assert!(fleet.missing().contains("too small"), "{}", fleet.missing());
+    assert!(fleet.survives().contains("not the loss of host a"), "{}", fleet.survives());
+
+    fleet.run("protection set disk");
+    fleet.settle();
+    assert_eq!(fleet.warnings(), [""; 0]);
+}
+
+#[test]
+fn health_is_not_ok_until_the_new_hosts_have_their_copies() {
+    let mut fleet = grown(100 * GIB);
+    assert_eq!(fleet.json("protection")["goal"], "host");
+    fleet.run("config set mon mon_failure_domain_widens_after 1s");
+    // The statistics call every PG clean for a few seconds after the rule has changed.
+    for second in 0..2 * SETTLING_SECONDS {
+        if second == 6 {
+            fleet.report(PgStateFlags::BACKFILLING, &[0, 1, 3], 0);
+        }
+        fleet.tick();
+        assert!(fleet.warnings().contains(&"PROTECTION_UNMET".to_owned()), "second {second}");
+    }
+    assert_eq!(fleet.rule(), "replicated_rule");
+    assert_eq!(fleet.missing(), r#"["1 PGs of pool 'p' are still being copied"]"#);
+    assert_eq!(fleet.json("protection")["levels"]["host"]["verdict"], "loses_nothing");
+
+    fleet.rig.elect();
+    fleet.tick();
+    assert_eq!(fleet.warnings(), ["PROTECTION_UNMET"]);
+    fleet.unclean.clear();
+    fleet.settle();
+    assert_eq!((fleet.survives().as_str(), fleet.warnings().len()), ("any 1 disk or host", 0));
+}
+
+#[test]
+fn an_assurance_ends_with_its_placement_its_statistics_and_its_quorum() {
+    let mut fleet = three_hosts();
+    fleet.run("osd set noscrub");
+    assert_eq!(fleet.survives(), "any 1 disk or host");
+
+    fleet.rig.hear(Event::Quorum(quorum(&[1, 2])));
+    assert!(fleet.survives().contains("1 of 2 required monitors would remain"), "{}", fleet.survives());
+    assert!(fleet.missing().contains("three monitors"), "{}", fleet.missing());
+    fleet.rig.hear(Event::Quorum(quorum(&[1, 2, 3])));
+
+    fleet.report(PgStateFlags::DEGRADED, &[0, 3, 4], 2);
+    (0..2).for_each(|_| fleet.tick());
+    assert!(fleet.survives().starts_with("not the loss of disk"), "{}", fleet.survives());
+    fleet.report(PgStateFlags::STALE, &[0, 3, 4], 0);
+    (0..2).for_each(|_| fleet.tick());
+    assert_eq!(fleet.survives(), "unknown (1 of 8 PGs of pool 'p' have no current report)");
+    assert_eq!(fleet.json("osd ok-to-stop 3")["ok_to_stop"], false);
+
+    fleet.unclean.clear();
+    (0..2).for_each(|_| fleet.tick());
+    assert_eq!(fleet.survives(), "any 1 disk or host");
+    fleet.run("osd down 3");
+    assert!(fleet.survives().starts_with("unknown"), "{}", fleet.survives());
+}
+
+#[test]
+fn only_the_operator_lowers_the_goal() {
+    let mut fleet = three_hosts();
+    fleet.run("osd out 4");
+    fleet.settle();
+    assert_eq!(fleet.json("protection")["goal"], "host");
+
+    let outlook = fleet.run("protection set disk --dry-run");
+    assert!(outlook.contains("would move") && outlook.contains("failure domain osd for p"), "{outlook}");
+    assert_eq!((fleet.json("protection")["goal"].take(), fleet.rule()), (json!("host"), json!("replicated_rule")));
+
+    fleet.run("osd in 4");
+    fleet.run("config set mon mon_failure_domain_widens_after 1s");
+    fleet.run("protection set disk");
+    fleet.settle();
+    assert_eq!((fleet.json("protection")["goal"].take(), fleet.rule()), (json!("disk"), json!("replicated_osd")));
+    assert_eq!(fleet.warnings(), [""; 0]);
+
+    assert!(fleet.run("protection set auto").contains("it survives any 1 disk or host"));
+    assert_eq!((fleet.json("protection")["goal"].take(), fleet.rule()), (json!("host"), json!("replicated_rule")));
+    assert_eq!(fleet.warnings(), ["PROTECTION_UNMET"]);
+}
+
+#[test]
+fn an_operators_pool_is_reported_and_never_changed() {
+    let mut fleet = three_hosts();
+    fleet.run("osd pool create scratch 4 --size 1");
+    fleet.settle();
+    assert!(fleet.survives().contains("of pool 'scratch' may lose data"), "{}", fleet.survives());
+    assert_eq!(fleet.warnings(), [""; 0]);
+    let before = fleet.rig.map().pools[&PoolId(2)].clone();
+    for goal in ["disk", "host"] {
+        fleet.run(&format!("protection set {goal}"));
+        assert!(fleet.missing().contains("pool 'scratch' has no redundancy"), "{}", fleet.missing());
+        assert_eq!(fleet.rig.map().pools[&PoolId(2)], before);
+    }
+}
+
+#[test]
+fn rooms_count_with_their_monitors() {
+    let mut fleet = three_hosts();
+    fleet.run("protection set room");
+    assert!(fleet.missing().contains("no OSD is in a room"), "{}", fleet.missing());
+    for (host, room) in [("a", "east"), ("b", "east"), ("c", "west")] {
+        fleet.run(&format!("osd crush move {host} room={room} root=default"));
+    }
+    fleet.settle();
+    let expected = "any 1 disk or host; any 1 room without data loss, but service stops without room east";
+    assert!(fleet.survives().starts_with(expected), "{}", fleet.survives());
+    assert!(fleet.missing().contains("without room east, 1 of 2 required monitors"), "{}", fleet.missing());
+}
+
+#[test]
+fn no_stop_may_leave_the_writes_on_one_disk() {
+    let mut fleet = Fleet::server(&[1], &[1, 2]);
+    fleet.settle();
+    assert!(fleet.run("osd ok-to-stop 0").ends_with("copies on one disk count once"));
+    assert_eq!([0, 1].map(|osd| fleet.json(&format!("osd ok-to-stop {osd}"))["ok_to_stop"].take()), [false, true]);
+
+    let mut fleet = Fleet::server(&[1], &[3]);
+    fleet.settle();
+    assert_eq!(fleet.json("osd ok-to-stop 0")["ok_to_stop"], true, "the writes are on one disk already");
+}
+
+#[test]
+fn the_primary_of_a_recovering_pg_may_lack_objects_too() {
+    let mut fleet = Fleet::server(&[1], &[1, 1]);
+    fleet.report(PgStateFlags::DEGRADED, &[0, 1], 1);
+    fleet.settle();
+    assert_eq!([0, 1].map(|osd| fleet.json(&format!("osd ok-to-stop {osd}"))["ok_to_stop"].take()), [false, false]);
+}

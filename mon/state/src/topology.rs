@@ -1,0 +1,221 @@
+//! Finds the disk, the host and the room of each OSD and service, from the map and the reports of the host agents.
+//!
+//! Without an agent's report, a daemon is assumed to have a disk of its own, and a monitor's host follows from its IP
+//! address.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+};
+
+use map::{ClusterMap, MonitorEntry, fs::FsMap};
+use protection::{DiskUse, Goal, Level, Place, Service, Topology, disk_names};
+use serde::Deserialize;
+use types::{OsdId, Result};
+
+use crate::{
+    commands::{shared_devices, view::View},
+    roster::Roster,
+};
+
+const HOST_PREFIX: &str = "host/";
+/// The hosts that a quorum needs to outlast one of them.
+const QUORUM_HOSTS: usize = 3;
+
+/// The parts of `host/HOST/status` that matter here.
+#[derive(Deserialize)]
+struct HostStatus {
+    address: SocketAddr,
+    roles: Option<Vec<String>>,
+    has_cluster_key: bool,
+    daemons: BTreeMap<String, Daemon>,
+    monitor: Option<String>,
+    #[serde(default)]
+    disks: Vec<DiskUse>,
+}
+
+#[derive(Deserialize)]
+struct Daemon {
+    pid: Option<i32>,
+}
+
+impl HostStatus {
+    fn may_run_monitor(&self) -> bool {
+        self.has_cluster_key && self.roles.as_ref().is_none_or(|roles| roles.iter().any(|role| role == "mon"))
+    }
+}
+
+/// The cluster's hardware.
+pub(crate) struct Hardware {
+    pub topology: Topology,
+    /// The highest goal that the hardware is known to allow.
+    pub allowed: Goal,
+    /// The disks with an OSD that is in.
+    pub disks: usize,
+}
+
+/// Collects the places of daemons.
+struct Survey<'m> {
+    map: &'m ClusterMap,
+    hosts: BTreeMap<&'m str, HostStatus>,
+    /// By host and daemon.
+    disks: BTreeMap<String, BTreeMap<String, String>>,
+    rooms: BTreeMap<String, String>,
+    unknown_disks: BTreeSet<String>,
+}
+
+impl<'m> Survey<'m> {
+    fn new(view: &View<'m>) -> Result<Self> {
+        let map = view.map.map();
+        let stored = view.state.keys().range(HOST_PREFIX.to_owned()..);
+        let stored = stored.map_while(|(key, value)| Some((key.strip_prefix(HOST_PREFIX)?, value)));
+        // An agent replaces an invalid record within a minute. Until then, its disks are unknown.
+        let hosts: BTreeMap<&str, HostStatus> = stored
+            .filter_map(|(key, value)| Some((key.strip_suffix("/status")?, serde_json::from_slice(value).ok()?)))
+            .collect();
+        let mut uses: BTreeMap<String, Vec<DiskUse>> =
+            hosts.iter().map(|(host, status)| ((*host).to_owned(), status.disks.clone())).collect();
+        for (host, osds) in shared_devices::groups(view)? {
+            let daemons: BTreeSet<String> = osds.iter().map(|osd| format!("osd.{osd}")).collect();
+            let disks = uses.entry(host).or_default();
+            if !disks.iter().any(|disk| disk.daemons.is_superset(&daemons)) {
+                disks.push(DiskUse { path: daemons.first().cloned().unwrap_or_default(), daemons, has_backup: false });
+            }
+        }
+        let name_disks = |(host, disks): (String, Vec<DiskUse>)| {
+            let names = disk_names(&disks).into_iter();
+            let names = names.map(|(daemon, path)| (daemon.to_owned(), format!("{host}:{}", path.escape_debug())));
+            (host.clone(), names.collect())
+        };
+        let disks = uses.into_iter().map(name_disks).collect();
+        Ok(Self { map, hosts, disks, rooms: rooms(map), unknown_disks: BTreeSet::new() })
+    }
+
+    fn place(&self, host: &str, daemon: &str) -> Place {
+        Place {
+            disk: self.disk(host, daemon).unwrap_or(daemon).to_owned(),
+            host: host.to_owned(),
+            room: self.rooms.get(host).cloned(),
+        }
+    }
+
+    fn disk(&self, host: &str, daemon: &str) -> Option<&str> {
+        Some(self.disks.get(host)?.get(daemon)?)
+    }
+
+    /// The place of an OSD or a monitor.
+    fn locate(&mut self, host: &str, daemon: String) -> Place {
+        let place = self.place(host, &daemon);
+        if self.disk(host, &daemon).is_none() {
+            self.unknown_disks.insert(daemon);
+        }
+        place
+    }
+
+    fn host_of(&self, monitor: &MonitorEntry) -> String {
+        let by_name = self.hosts.iter().find(|(_, status)| status.monitor.as_ref() == Some(&monitor.name));
+        if let Some((host, _)) =
+            by_name.or_else(|| self.hosts.iter().find(|(_, status)| status.address == monitor.address))
+        {
+            return (*host).to_owned();
+        }
+        let ip = monitor.address.ip();
+        let beside = self.map.osds.values().filter(|osd| osd.address.is_some_and(|address| address.ip() == ip));
+        let beside: BTreeSet<&String> = beside.map(|osd| &osd.host).collect();
+        beside.first().filter(|_| beside.len() == 1).map_or_else(|| ip.to_string(), |host| (*host).clone())
+    }
+
+    /// The backups that a host's monitor keeps current. A disk whose OSDs are down may have failed.
+    fn backups(&self, host: &str) -> Vec<Place> {
+        let is_up = |daemon: &&String| {
+            let osd = daemon.strip_prefix("osd.").and_then(|id| id.parse().ok());
+            osd.is_some_and(|osd| self.map.osds.get(&OsdId(osd)).is_some_and(|state| state.up))
+        };
+        let disks = self.hosts.get(host).into_iter().flat_map(|status| &status.disks).filter(|disk| disk.has_backup);
+        disks.filter_map(|disk| disk.daemons.iter().find(is_up)).map(|osd| self.place(host, osd)).collect()
+    }
+
+    /// The daemons of one role on managed hosts, if there are any. The report of a silent host is outdated.
+    fn service(&self, prefix: &str, name: &str, silent: &BTreeSet<&str>) -> Option<Service> {
+        let mut places = Vec::new();
+        for (host, status) in self.hosts.iter().filter(|(host, _)| !silent.contains(**host)) {
+            let running = status.daemons.iter().filter(|(name, own)| name.starts_with(prefix) && own.pid.is_some());
+            places.extend(running.map(|(daemon, _)| self.place(host, daemon)));
+        }
+        (!places.is_empty()).then(|| Service { name: name.to_owned(), places, needed: 1, holds_data: false })
+    }
+}
+
+/// The room of each CRUSH bucket below a room.
+fn rooms(map: &ClusterMap) -> BTreeMap<String, String> {
+    let crush = &map.crush;
+    let room_type = crush.type_by_name("room");
+    let mut rooms = BTreeMap::new();
+    for room in crush.buckets().filter(|bucket| room_type.is_some() && crush.item_type(bucket.id()) == room_type) {
+        let mut pending = room.items().to_vec();
+        while let Some(item) = pending.pop() {
+            let Some(bucket) = crush.bucket(item) else { continue };
+            let name = |item| crush.name(item).unwrap_or_default().to_owned();
+            if rooms.insert(name(item), name(room.id())).is_none() {
+                pending.extend(bucket.items());
+            }
+        }
+    }
+    rooms
+}
+
+fn count_domains<'p>(places: impl IntoIterator<Item = &'p Place>, level: Level) -> usize {
+    places.into_iter().map(|place| place.domain(level)).collect::<BTreeSet<_>>().len()
+}
+
+/// The hardware as the monitors know it now.
+pub(crate) fn hardware(view: &View<'_>) -> Result<Hardware> {
+    let map = view.map.map();
+    let mut survey = Survey::new(view)?;
+    let booted = map.osds.iter().filter(|(_, state)| !state.host.is_empty());
+    let osds: BTreeMap<OsdId, Place> =
+        booted.map(|(osd, state)| (*osd, survey.locate(&state.host, format!("osd.{osd}")))).collect();
+
+    let roster = Roster::of(view.state)?;
+    let mut voters = Vec::new();
+    for (id, monitor) in map.monitors.iter().filter(|(id, _)| roster.folder(**id).is_some()) {
+        let host = survey.host_of(monitor);
+        voters.push((survey.locate(&host, format!("mon.{}", monitor.name)), view.memory.quorum.members.contains(id)));
+    }
+    let quorum: Vec<Place> = voters.iter().filter(|(_, is_up)| *is_up).map(|(place, _)| place.clone()).collect();
+    let backups = quorum.iter().flat_map(|monitor| survey.backups(&monitor.host));
+    let keys: Vec<Place> = quorum.iter().cloned().chain(backups).collect();
+
+    let states = map.osds.values().map(|osd| (osd.host.as_str(), osd.up));
+    let states = states.chain(voters.iter().map(|(place, is_up)| (place.host.as_str(), *is_up)));
+    let mut silent: BTreeSet<&str> = states.clone().map(|(host, _)| host).collect();
+    for (host, _) in states.filter(|(_, is_up)| *is_up) {
+        silent.remove(host);
+    }
+    let has_file_systems = FsMap::of(map).is_ok_and(|fs_map| !fs_map.file_systems.is_empty());
+    let gateways = survey.service("s3.", "S3 gateway", &silent);
+    let metadata_servers = survey.service("mds.", "metadata server", &silent).filter(|_| has_file_systems);
+
+    let in_use = || osds.iter().filter(|(osd, _)| map.osds[*osd].is_in());
+    let known = || in_use().filter(|(osd, _)| !survey.unknown_disks.contains(&format!("osd.{osd}")));
+    let known_domains = |level| count_domains(known().map(|(_, place)| place), level);
+    let monitor_hosts = survey.hosts.values().filter(|status| status.may_run_monitor()).count();
+    let allowed = if known_domains(Level::Host).min(monitor_hosts) >= QUORUM_HOSTS {
+        Goal::Host
+    } else if known_domains(Level::Disk).min(count_domains(&keys, Level::Disk)) >= 2 {
+        Goal::Disk
+    } else {
+        Goal::None
+    };
+    let disks = count_domains(in_use().map(|(_, place)| place), Level::Disk);
+
+    let monitors = [
+        Service { name: "current copy of the cluster's keys".to_owned(), places: keys, needed: 1, holds_data: true },
+        Service { name: MONITORS.to_owned(), places: quorum, needed: voters.len() / 2 + 1, holds_data: false },
+    ];
+    let services = monitors.into_iter().chain(gateways).chain(metadata_servers).collect();
+    Ok(Hardware { topology: Topology { osds, services, unknown_disks: survey.unknown_disks }, allowed, disks })
+}
+
+/// The name of the service that is the monitors' quorum.
+pub(crate) const MONITORS: &str = "monitors";
