@@ -90,9 +90,12 @@ groups:
           description: "Run `ika why slow`."
   - name: ika-durability
     rules:
+      # The metric assumes the worst of a recovering PG, so the recovery after a routine restart is exempt.
       - alert: IkaLastCopy
         expr: >-
-          (ika_pool_fatal_osd_failures <= 1 and ceph_pool_size > 1) * on (job, instance, pool_id) group_left (name) ceph_pool_metadata
+          (ika_pool_fatal_osd_failures <= 1 and ceph_pool_size > 1
+          unless (ceph_pool_size > 2 and ceph_pg_undersized == 0 and ceph_pg_recovering + ceph_pg_recovery_wait > 0))
+          * on (job, instance, pool_id) group_left (name) ceph_pool_metadata
         for: 1m
         labels: { severity: critical }
         annotations:
