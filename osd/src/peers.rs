@@ -45,6 +45,9 @@ pub(crate) type Attempt = u64;
 /// What the machine must hear.
 type Heard = VecDeque<Event>;
 
+/// A message and the bytes of its padding.
+type Padded = (Message, usize);
+
 /// One life of another OSD's process.
 pub(crate) type Life = (OsdId, BootNonce);
 
@@ -73,7 +76,7 @@ enum State {
         attempt: Attempt,
         /// Attempts that were made unasked since the last session.
         unasked: u32,
-        waiting: VecDeque<Message>,
+        waiting: VecDeque<Padded>,
     },
     Open(Link),
     FailedAt(Time),
@@ -129,8 +132,12 @@ impl Peers {
 
     /// Answers on a session, if it is still there.
     pub fn reply(&mut self, session: SessionId, message: &Message, heard: &mut Heard) {
+        self.reply_padded(session, message, 0, heard);
+    }
+
+    pub fn reply_padded(&mut self, session: SessionId, message: &Message, padding_bytes: usize, heard: &mut Heard) {
         if let Some(sender) = self.senders.get(&session)
-            && let Err(error) = sender.try_send(message)
+            && let Err(error) = sender.try_send_padded(message, padding_bytes)
         {
             tracing::info!(%error, session = session.0, "closing a session whose send queue is full or closed");
             sender.close(&format!("cannot send a reply: {error}"));
@@ -139,7 +146,18 @@ impl Peers {
     }
 
     /// Sends, opening a session first where there is none.
-    pub fn send(&mut self, now: Time, (to, nonce): Life, address: SocketAddr, message: Message, heard: &mut Heard) {
+    pub fn send(&mut self, now: Time, life: Life, address: SocketAddr, message: Message, heard: &mut Heard) {
+        self.send_padded(now, life, address, (message, 0), heard);
+    }
+
+    pub fn send_padded(
+        &mut self,
+        now: Time,
+        (to, nonce): Life,
+        address: SocketAddr,
+        message: Padded,
+        heard: &mut Heard,
+    ) {
         if self.peers.get(&to).is_none_or(|peer| (peer.address, peer.nonce) != (address, nonce)) {
             // A peer that changes networks starts no new interval, so the machine must repeat what was under way.
             match self.peers.remove(&to).filter(|peer| peer.nonce == nonce).map(|peer| peer.state) {
@@ -163,10 +181,10 @@ impl Peers {
     }
 
     /// Sends on the session that is open.
-    fn send_all(&mut self, now: Time, to: OsdId, messages: impl IntoIterator<Item = Message>, heard: &mut Heard) {
+    fn send_all(&mut self, now: Time, to: OsdId, messages: impl IntoIterator<Item = Padded>, heard: &mut Heard) {
         let Some(peer) = self.peers.get_mut(&to) else { return };
         let State::Open(link) = &peer.state else { return };
-        match messages.into_iter().try_for_each(|message| link.sender.try_send(&message)) {
+        match messages.into_iter().try_for_each(|(message, padding)| link.sender.try_send_padded(&message, padding)) {
             // Of a closed one its task is about to tell.
             Ok(()) | Err(SendError::Closed) => {}
             Err(error) => {
@@ -178,7 +196,7 @@ impl Peers {
         }
     }
 
-    fn open(&mut self, (to, nonce): Life, address: SocketAddr, unasked: u32, waiting: VecDeque<Message>) {
+    fn open(&mut self, (to, nonce): Life, address: SocketAddr, unasked: u32, waiting: VecDeque<Padded>) {
         self.attempts += 1;
         let attempt = self.attempts;
         self.peers.insert(to, Peer { address, nonce, state: State::Opening { attempt, unasked, waiting } });

@@ -5,11 +5,12 @@ use std::{collections::VecDeque, fmt, future::poll_fn, sync::Arc, task::Poll};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use map::ConfigOption;
 use net::{Visitors, data::EncryptionRules};
-use osd_state::{Action, Event, Osd};
+use osd_state::{Action, Event, Osd, heartbeat_padding_bytes};
 use store::{ObjectStore, Then};
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::mpsc;
 use types::{Error, Time};
+use wire::Message;
 
 use crate::{
     completions::{Completion, Completions, Look},
@@ -210,6 +211,13 @@ impl Worker {
                 Action::Reply { session, message } => self.peers.reply(session, &message, &mut self.ready),
                 Action::Send { to, address, nonce, message } => {
                     self.peers.send(now, (to, nonce), address, message, &mut self.ready);
+                }
+                Action::PaddedPing { to, address, nonce, ping } => {
+                    let padded = (Message::Ping(ping), heartbeat_padding_bytes());
+                    self.peers.send_padded(now, (to, nonce), address, padded, &mut self.ready);
+                }
+                Action::PaddedPong { session, pong } => {
+                    self.peers.reply_padded(session, &Message::Pong(pong), heartbeat_padding_bytes(), &mut self.ready);
                 }
                 Action::Disconnect(osd) => self.peers.disconnect(osd),
                 Action::Commit { owner, ticket, transaction } => {

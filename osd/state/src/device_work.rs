@@ -12,8 +12,14 @@ use osd_pg::Ticket;
 use rustc_hash::FxHashMap;
 use types::{ShardedPgId, StoreRead, Time};
 
+use crate::symptoms::{Episodes, Summary};
+
 /// Bytes that count as much as asking at all.
 const BYTES_PER_UNIT: u64 = 64 << 10;
+/// A device with requests that completes none for this long has stalled. A busy hard disk needs a tenth of it.
+const STALL_MIN: Duration = Duration::from_secs(1);
+
+type ReadId = (ShardedPgId, Ticket);
 
 /// For whom a commit is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,7 +41,14 @@ struct Commit {
 #[derive(Debug)]
 pub(crate) struct DeviceWork {
     commits: VecDeque<Commit>,
-    reads: FxHashMap<(ShardedPgId, Ticket), (Time, u64)>,
+    reads: FxHashMap<ReadId, (Time, u64)>,
+    /// The start of each class call. Calls read the store, but their time says little about the device's cost.
+    calls: FxHashMap<ReadId, Time>,
+    /// The oldest read or call, and since when it has been the oldest.
+    oldest_read: Option<(ReadId, Time)>,
+    /// When the device last completed a read.
+    read_progress: Time,
+    stalls: Episodes,
     /// When a commit last became durable, or the first was asked for.
     progress: Time,
     latencies: Duration,
@@ -52,6 +65,10 @@ impl DeviceWork {
         Self {
             commits: VecDeque::new(),
             reads: FxHashMap::default(),
+            calls: FxHashMap::default(),
+            oldest_read: None,
+            read_progress: now,
+            stalls: Episodes::new(STALL_MIN),
             progress: now,
             latencies: Duration::ZERO,
             count: 0,
@@ -73,8 +90,9 @@ impl DeviceWork {
     /// The oldest is durable. Says for whom it was and how long it took.
     pub fn end_commit(&mut self, now: Time) -> Option<(CommitFor, Duration)> {
         self.pass(now);
-        self.progress = now;
+        let waiting_since = std::mem::replace(&mut self.progress, now);
         let Commit { began, whose, bytes } = self.commits.pop_front()?;
+        self.stalls.note_wait(now, waiting_since);
         let took = now.since(began);
         self.latencies += took;
         self.count += 1;
@@ -97,9 +115,55 @@ impl DeviceWork {
     /// It was answered. What was answered at once came from memory, and says nothing of the device.
     pub fn end_read(&mut self, now: Time, pg: ShardedPgId, ticket: Ticket) {
         self.pass(now);
-        if let Some((_, bytes)) = self.reads.remove(&(pg, ticket)).filter(|(began, _)| *began < now) {
+        self.oldest_read.take_if(|(oldest, _)| *oldest == (pg, ticket));
+        if let Some((began, bytes)) = self.reads.remove(&(pg, ticket)).filter(|(began, _)| *began < now) {
             self.units += 1 + bytes / BYTES_PER_UNIT;
+            self.stalls.note_wait(now, began.max(self.read_progress).max(self.progress));
+            self.read_progress = now;
         }
+    }
+
+    pub fn begin_call(&mut self, now: Time, pg: ShardedPgId, ticket: Ticket) {
+        self.calls.insert((pg, ticket), now);
+    }
+
+    pub fn end_call(&mut self, pg: ShardedPgId, ticket: Ticket) {
+        self.oldest_read.take_if(|(oldest, _)| *oldest == (pg, ticket));
+        self.calls.remove(&(pg, ticket));
+    }
+
+    /// Finds the oldest read, if the previous one has completed. The OSD calls this once per heartbeat interval, so
+    /// that the data path keeps no order of reads.
+    pub fn watch_reads(&mut self, now: Time) {
+        if self.oldest_read.is_none() {
+            self.oldest_read = self.pending_reads().min().map(|(_, read)| (read, now));
+        }
+    }
+
+    /// For how long the same read has been the oldest. This stays short on an overloaded device, however long its
+    /// queue is, and grows if a single read hangs while others complete.
+    pub fn read_age(&self, now: Time) -> Duration {
+        self.oldest_read.map_or(Duration::ZERO, |(_, since)| now.since(since))
+    }
+
+    /// The start of the oldest incomplete commit.
+    pub fn oldest_commit(&self) -> Option<Time> {
+        self.commits.front().map(|commit| commit.began)
+    }
+
+    /// The start of the oldest incomplete read or call.
+    pub fn oldest_read(&self) -> Option<Time> {
+        self.pending_reads().min().map(|(began, _)| began)
+    }
+
+    fn pending_reads(&self) -> impl Iterator<Item = (Time, ReadId)> {
+        let reads = self.reads.iter().map(|(read, (began, _))| (*began, *read));
+        reads.chain(self.calls.iter().map(|(call, began)| (*began, *call)))
+    }
+
+    /// The recent stalls, if there were any.
+    pub fn stalls(&self, now: Time) -> Option<Summary> {
+        self.stalls.summary(now)
     }
 
     /// For how long the device has been busy without finishing a commit.
@@ -176,6 +240,47 @@ mod tests {
         assert!(work.take_commit_latency() > Duration::from_millis(100));
         assert!(work.take_cost(at(4_200)) < Duration::from_millis(1));
         assert_eq!(work.take_cost(at(5_000)), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_long_queue_is_no_hang_and_no_stall_but_one_hung_read_shows() {
+        let pg = ShardedPgId::from(types::PgId { pool: PoolId(1), seed: 0 });
+        let mut work = DeviceWork::new(at(0));
+        // Each request takes 20 s, and one completes every half second.
+        let serve = |work: &mut DeviceWork, steps: std::ops::Range<u64>, hung: u64| {
+            let mut longest = Duration::ZERO;
+            for step in steps {
+                let now = at(step * 500);
+                work.begin_read(now, pg, Ticket(step + 40), &[]);
+                work.begin_commit(now, CommitFor::Other, 0);
+                longest = longest.max(work.read_age(now));
+                if step != hung {
+                    work.end_read(now, pg, Ticket(step));
+                }
+                work.end_commit(now);
+                work.watch_reads(now);
+            }
+            longest
+        };
+        (0..40).for_each(|ticket| work.begin_read(at(0), pg, Ticket(ticket), &[]));
+        (0..40).for_each(|_| work.begin_commit(at(0), CommitFor::Other, 0));
+        assert_eq!(serve(&mut work, 0..100, 100), Duration::from_millis(500));
+        assert_eq!(work.stalls(at(50_000)), None);
+        assert_eq!(serve(&mut work, 100..120, 100), Duration::from_secs(10));
+        work.end_read(at(60_000), pg, Ticket(100));
+        assert_eq!(work.read_age(at(60_000)), Duration::ZERO);
+    }
+
+    #[test]
+    fn reads_and_commits_that_wait_together_are_one_stall() {
+        let pg = ShardedPgId::from(types::PgId { pool: PoolId(1), seed: 0 });
+        let mut work = DeviceWork::new(at(0));
+        work.begin_commit(at(5_000), CommitFor::Client, 0);
+        work.begin_read(at(5_000), pg, Ticket(1), &[]);
+        work.end_read(at(8_000), pg, Ticket(1));
+        work.end_commit(at(8_001));
+        let stalls = work.stalls(at(9_000)).unwrap();
+        assert_eq!((stalls.count, stalls.total), (1, Duration::from_secs(3)));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use map::EffectiveSettings;
 use osd_pg::{CallOutcomes, ClassCalls, SessionId, Ticket};
 use types::{BootNonce, EntityName, OsdId, Result, ShardedPgId, StoreRead, StoreReadResult, StoreUsage, Transaction};
-use wire::{ControlReply, ControlRequest, MapShare, Message, StatisticsReport};
+use wire::{ControlReply, ControlRequest, MapShare, Message, Ping, Pong, StatisticsReport};
 
 /// Who is at the other end of a session that was opened to this OSD.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,6 +121,24 @@ pub enum Action {
         nonce: BootNonce,
         /// What.
         message: Message,
+    },
+    /// A heartbeat that is sent as with [`Action::Send`], and padded by [`crate::heartbeat_padding_bytes`].
+    PaddedPing {
+        /// The peer.
+        to: OsdId,
+        /// Its public or its cluster address.
+        address: SocketAddr,
+        /// Its process.
+        nonce: BootNonce,
+        /// The heartbeat.
+        ping: Ping,
+    },
+    /// The reply to the heartbeat of an OSD that is down, padded by [`crate::heartbeat_padding_bytes`].
+    PaddedPong {
+        /// The session on which the heartbeat arrived.
+        session: SessionId,
+        /// The reply.
+        pong: Pong,
     },
     /// The other OSD is down or has moved: close the session to it and forget what is queued.
     Disconnect(OsdId),

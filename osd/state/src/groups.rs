@@ -100,7 +100,10 @@ impl Osd {
                     self.device_work.begin_read(now, pg, ticket, &reads);
                     actions.push(Action::Read { owner: Owner::Pg(pg), ticket, reads });
                 }
-                PgAction::Call { ticket, reads, calls } => actions.push(Action::Call { pg, ticket, reads, calls }),
+                PgAction::Call { ticket, reads, calls } => {
+                    self.device_work.begin_call(now, pg, ticket);
+                    actions.push(Action::Call { pg, ticket, reads, calls });
+                }
                 PgAction::Copy { ticket, source } => self.copies.begin(now, pg, ticket, *source),
                 PgAction::ForgetCopies => self.copies.forget_pg(pg),
                 PgAction::WantUpThru(epoch) => self.requests.want_up_thru(epoch),

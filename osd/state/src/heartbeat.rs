@@ -4,18 +4,27 @@
 //! answers took long lately may be silent for as much longer, up to half of the grace.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
 use types::{BootNonce, OsdId, Seed, SeededRandom, Time};
-use wire::NetworkStack;
+use wire::{FaultReport, NetworkStack, SlowLink};
+
+use crate::symptoms::Episodes;
 
 /// OSDs with the next higher numbers that are watched although no placement group is shared, so that everyone is
 /// watched by somebody even while no pool exists.
 const NEIGHBOURS: usize = 3;
 /// An OSD watches at least this many peers, or a third of a smaller cluster.
 const PEERS_MIN: usize = 10;
+/// One round in this many is padded, so that an idle cluster finds a wrong MTU too. Under load, heartbeats wait behind
+/// the data of their session.
+const PADDED_EVERY: u64 = 32;
+/// A link is reported from this many slow heartbeats on. A restart or a pause causes one.
+const SLOW_PINGS_MIN: u32 = 3;
+/// A link without a slow heartbeat for this long has recovered.
+const LINK_RECOVERED_AFTER: Duration = Duration::from_secs(20);
 
 /// Selects the peers to watch among the other OSDs that are `up`. The `partners` share a PG with this OSD.
 ///
@@ -42,7 +51,7 @@ pub(crate) fn select_peers<T>(
     peers
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct Watched {
     /// When it last answered, or when watching began.
     heard: Time,
@@ -53,6 +62,9 @@ struct Watched {
     delay: Duration,
     /// What it leaves to work in the background, by its last answer.
     background_share: Option<u64>,
+    /// The arrival of each reply within [`FaultReport::WINDOW`]; empty for a peer in the same network stack.
+    replies: VecDeque<Time>,
+    slow_replies: Episodes,
 }
 
 /// Who is watched, and what was heard.
@@ -61,6 +73,7 @@ pub(crate) struct Heartbeats {
     interval: Duration,
     grace: Duration,
     next: Time,
+    rounds: u64,
     watched: BTreeMap<OsdId, Watched>,
 }
 
@@ -69,6 +82,8 @@ pub(crate) struct Heartbeats {
 pub(crate) struct Round {
     /// Whom to ping.
     pub ping: Vec<OsdId>,
+    /// Whether the pings test the MTU.
+    pub is_padded: bool,
     /// Who has been silent for longer than the grace, and for how long.
     pub silent: Vec<(OsdId, Duration)>,
 }
@@ -76,7 +91,7 @@ pub(crate) struct Round {
 impl Heartbeats {
     /// Watches nobody; the first round is due at once.
     pub fn new(now: Time, interval: Duration, grace: Duration) -> Self {
-        Self { interval, grace, next: now, watched: BTreeMap::new() }
+        Self { interval, grace, next: now, rounds: 0, watched: BTreeMap::new() }
     }
 
     /// From now on silence is measured by this.
@@ -98,6 +113,8 @@ impl Heartbeats {
                 network_stack: None,
                 delay: Duration::ZERO,
                 background_share: None,
+                replies: VecDeque::new(),
+                slow_replies: Episodes::new(SlowLink::SLOW_PING),
             });
         }
     }
@@ -149,9 +166,38 @@ impl Heartbeats {
         }
     }
 
-    /// The peers that were reported and have not replied since.
-    pub fn unreachable(&self) -> Vec<OsdId> {
-        self.watched.iter().filter(|(_, watched)| watched.reported).map(|(osd, _)| *osd).collect()
+    /// The watched peers. All of them are up.
+    pub fn peers(&self) -> impl Iterator<Item = OsdId> {
+        self.watched.keys().copied()
+    }
+
+    /// Whether a peer was reported and has not replied since.
+    pub fn is_reported(&self, osd: OsdId) -> bool {
+        self.watched.get(&osd).is_some_and(|watched| watched.reported)
+    }
+
+    /// Records the round trip of a heartbeat that crossed a network.
+    pub fn note_round_trip(&mut self, now: Time, osd: OsdId, sent: Time) {
+        let Some(watched) = self.watched.get_mut(&osd) else { return };
+        while watched.replies.pop_front_if(|at| now.since(*at) >= FaultReport::WINDOW).is_some() {}
+        watched.replies.push_back(now);
+        watched.slow_replies.note_wait(now, sent);
+    }
+
+    /// The links whose heartbeats are often slow, worst first.
+    pub fn slow_links(&self, now: Time) -> Vec<SlowLink> {
+        let describe = |(osd, watched): (&OsdId, &Watched)| {
+            let slow = watched.slow_replies.summary(now)?;
+            let mut link = SlowLink::new(*osd);
+            link.pings = u32::try_from(watched.replies.len()).unwrap_or(u32::MAX);
+            link.slow_pings = slow.count;
+            link.longest = slow.longest;
+            (slow.count >= SLOW_PINGS_MIN && slow.since_last < LINK_RECOVERED_AFTER).then_some(link)
+        };
+        let mut links: Vec<SlowLink> = self.watched.iter().filter_map(describe).collect();
+        links.sort_by_key(|link| std::cmp::Reverse(link.slow_pings));
+        links.truncate(FaultReport::PEERS_MAX);
+        links
     }
 
     /// The next round is due at once.
@@ -172,7 +218,8 @@ impl Heartbeats {
         // A round that comes late was delayed by this host, not by its peers: their silence does not count.
         let late = now.since(self.next);
         self.next = now.next_beat(self.interval);
-        let mut round = Round::default();
+        self.rounds += 1;
+        let mut round = Round { is_padded: self.rounds.is_multiple_of(PADDED_EVERY), ..Round::default() };
         for (osd, watched) in &mut self.watched {
             watched.heard = (watched.heard + late).min(now);
             round.ping.push(*osd);
@@ -250,6 +297,22 @@ mod tests {
         let after_delay = silence_reported(&mut heartbeats);
         assert!(after_delay > 5 * SECOND && after_delay <= 7 * SECOND, "{after_delay:?}");
         assert_eq!(silence_reported(&mut heartbeats), 5 * SECOND);
+    }
+
+    #[test]
+    fn a_lossy_link_is_reported_until_it_recovers_and_a_pause_is_not() {
+        let at = |second: u32| Time::ZERO + second * SECOND;
+        let mut heartbeats = Heartbeats::new(at(0), SECOND, 4 * SECOND);
+        heartbeats.watch(at(0), &BTreeSet::from([OsdId(1), OsdId(2)]));
+        for second in 0..100 {
+            let delay = if second % 5 == 0 { SlowLink::SLOW_PING } else { SlowLink::SLOW_PING / 2 };
+            heartbeats.note_round_trip(at(second) + delay, OsdId(1), at(second));
+            heartbeats.note_round_trip(at(if second < 90 { second } else { 99 }), OsdId(2), at(second));
+        }
+        let links = heartbeats.slow_links(at(100));
+        let counts: Vec<_> = links.iter().map(|link| (link.peer, link.slow_pings, link.pings)).collect();
+        assert_eq!(counts, [(OsdId(1), 12, 60)]);
+        assert_eq!(heartbeats.slow_links(at(116)), []);
     }
 
     #[test]

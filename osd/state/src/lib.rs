@@ -15,6 +15,7 @@
 
 mod admission;
 mod answered;
+mod boot;
 mod cluster_network;
 mod config;
 mod copies;
@@ -32,9 +33,11 @@ mod rights;
 mod scrub_places;
 mod settings;
 mod stored;
+mod symptoms;
 mod verify;
 
 pub use answered::{AnsweredOperation, AnsweredOperations};
+pub use boot::heartbeat_padding_bytes;
 pub use cluster_network::ClusterProbe;
 pub use config::OsdConfig;
 pub use device_time::RecoveryGoals;

@@ -14,14 +14,15 @@ use types::{
     simulation::{Bug, SituationBug, planted},
 };
 use wire::{
-    ControlReply, ControlRequest, FailureEvidence, MapShare, Message, OsdFailure, OsdStatistics, PgMessage, Ping, Pong,
-    StatisticsReport,
+    ControlReply, ControlRequest, FailureEvidence, FaultReport, MapShare, Message, OsdFailure, OsdStatistics,
+    PgMessage, Ping, Pong, StatisticsReport,
 };
 
 use crate::{
     Action, Event, OsdConfig, Owner, StoredOsd,
     admission::Session,
     answered::AnsweredOperations,
+    boot::{Boot, Obstacle, is_needed},
     cluster_network::Routes,
     copies::Copies,
     device_time::{DeviceTime, SHARE_FULL},
@@ -76,11 +77,7 @@ pub struct Osd {
     pub(crate) places: Option<Mapping>,
     peers: BTreeMap<OsdId, (SocketAddr, BootNonce)>,
     routes: Routes,
-    started: Time,
-    /// Whether the map before the newest showed this life of this OSD as up.
-    booted_before: bool,
-    /// Whether the last boot request was withheld.
-    is_cut_off: bool,
+    boot: Boot,
     /// The manager that the newest map names.
     manager: Option<BootNonce>,
     /// Groups that this OSD leads and that do not serve yet.
@@ -104,6 +101,7 @@ impl Osd {
     pub fn open(config: OsdConfig, mut stored: StoredOsd, now: Time, actions: &mut Vec<Action>) -> Result<Self> {
         let (gate, maps) = MapGate::open(&stored)?;
         let mut osd = Self {
+            boot: Boot::new(now, &config, gate.newest().map(|map| map.map())),
             gate,
             lineage: Lineage::default(),
             groups: BTreeMap::new(),
@@ -124,9 +122,6 @@ impl Osd {
             places: None,
             peers: BTreeMap::new(),
             routes: Routes::default(),
-            started: now,
-            booted_before: false,
-            is_cut_off: false,
             manager: None,
             peering: BTreeSet::new(),
             device_work: DeviceWork::new(now),
@@ -217,6 +212,7 @@ impl Osd {
                 self.deliver(now, pg, PgEvent::ReadDone { ticket, results }, actions);
             }
             Event::Called { pg, ticket, results, outcomes } => {
+                self.device_work.end_call(pg, ticket);
                 self.deliver(now, pg, PgEvent::Called { ticket, results, outcomes }, actions);
             }
             Event::ReadDone { owner: Owner::Osd, ticket, results } => match self.verifies.answered(ticket, results) {
@@ -333,15 +329,30 @@ impl Osd {
             message => message,
         };
         // To an OSD that is down nothing is sent: the map that says so has told every group, or will.
-        let Some((address, nonce)) = self.peer_address(to) else { return };
-        let address = self.routes.address_of(to).unwrap_or(address);
+        let Some((address, nonce)) = self.route_to(to) else { return };
         actions.push(Action::Send { to, address, nonce, message });
+    }
+
+    fn route_to(&self, osd: OsdId) -> Option<(SocketAddr, BootNonce)> {
+        let (address, nonce) = self.peer_address(osd)?;
+        Some((self.routes.address_of(osd).unwrap_or(address), nonce))
     }
 
     /// How long the device has been busy without finishing anything. The thread that answers pings is the worker
     /// itself, so a stuck worker needs no figure: it does not answer.
+    ///
+    /// A read that hangs for longer than the grace counts too, so that other OSDs take over and serve it.
     pub(crate) fn progress_age(&self, now: Time) -> Duration {
-        self.device_work.progress_age(now)
+        let commit_age = self.device_work.progress_age(now);
+        let read_age = self.device_work.read_age(now);
+        let fails_over = read_age > self.config.grace && !self.is_needed();
+        if fails_over && !SituationBug::HungReadIgnored.is_planted() { commit_age.max(read_age) } else { commit_age }
+    }
+
+    /// Whether a PG is inactive without this OSD. It then serves what it can, although a read hangs.
+    fn is_needed(&self) -> bool {
+        let pgs = self.groups.keys().map(|id| id.pg);
+        self.gate.newest().is_some_and(|map| is_needed(map, self.config.whoami, pgs))
     }
 
     /// Asks the store for a commit.
@@ -366,7 +377,7 @@ impl Osd {
     /// A restarted OSD does not know what leases it granted: it assumes one full lease from its start, with the margin that two
     /// clocks need.
     pub(crate) fn restart_lease(&self, now: Time) -> Duration {
-        self.config.pg.prior_lease.saturating_sub(now.since(self.started))
+        self.config.pg.prior_lease.saturating_sub(self.boot.uptime(now))
     }
 
     fn lowest_needed(&self) -> Epoch {
@@ -451,12 +462,10 @@ impl Osd {
         let watch = select_peers(whoami, self.partners(map), &self.peers, map.osds.len());
         self.heartbeats.watch(now, &watch);
         self.follow_settings(now, map, actions);
-        // Before release 4, peers do not reply to an OSD that is down, so it pings again as soon as it is up.
-        let booted = self.is_booted();
-        if booted && !self.booted_before {
+        // An OSD that went down tests its links at once. Before release 4, peers reply only once it is up again.
+        if self.boot.note_map(now, &self.config, map) {
             self.heartbeats.hasten(now);
         }
-        self.booted_before = booted;
         // A new manager knows nothing.
         let manager = map.managers.active.as_ref().map(|manager| manager.nonce);
         if manager != std::mem::replace(&mut self.manager, manager) {
@@ -511,7 +520,7 @@ impl Osd {
         self.ping_round(now, actions);
         let map = self.gate.newest().cloned();
         let mut requests = self.requests.round(now, &self.config, map.as_ref().map(|map| map.map()));
-        requests.retain(|request| !matches!(request, ControlRequest::Boot(_)) || self.may_boot());
+        requests.retain(|request| !matches!(request, ControlRequest::Boot(_)) || self.boot_obstacle(now).is_none());
         requests.retain(|_| !self.lineage.is_in_doubt());
         actions.extend(requests.into_iter().map(|request| Action::AskMonitors(Box::new(request))));
         if now >= self.beacon_next {
@@ -521,6 +530,7 @@ impl Osd {
         if now >= self.statistics_next {
             self.statistics_next = now.next_beat(self.config.statistics_interval);
             self.device_cost = self.device_work.take_cost(now);
+            self.report_faults(now, actions);
             self.answered.forget_old(now);
             self.slow_operations = self.count_slow_operations(now);
             let (left, moved) = (self.pgs().map(Pg::left_bytes).sum(), self.recovered_bytes());
@@ -565,29 +575,49 @@ impl Osd {
         let least = shares.min().unwrap_or(SHARE_FULL);
         self.device_time.set_share_of_others(least);
         let ping = Ping { epoch: self.gate.epoch(), sent_nanoseconds: now.as_nanoseconds() };
-        for osd in round.ping {
-            self.send(osd, Message::Ping(ping), actions);
+        self.device_work.watch_reads(now);
+        let is_padded = round.is_padded || !self.is_booted();
+        for to in round.ping {
+            if !is_padded {
+                self.send(to, Message::Ping(ping), actions);
+            } else if let Some((address, nonce)) = self.route_to(to) {
+                actions.push(Action::PaddedPing { to, address, nonce, ping });
+            }
         }
         for (osd, silence) in round.silent {
             self.report(osd, FailureEvidence::Silent(silence), actions);
         }
     }
 
-    /// A process that was marked down stays down until it reaches its peers (decision 0066). `nodown` lifts this,
-    /// because a dead peer then stays up in the map.
-    fn may_boot(&mut self) -> bool {
-        let Some(map) = self.gate.newest().filter(|map| map.daemons_support(types::Release::FOURTH)) else {
-            return true;
-        };
-        let was_up = map.osds.get(&self.config.whoami).is_some_and(|own| own.nonce == self.config.nonce);
-        let can_go_down = |peer: &map::OsdState| !map.flags.with(peer.flags).contains(map::ClusterFlags::NODOWN);
-        let mut peers = self.heartbeats.unreachable();
-        peers.retain(|peer| was_up && map.osds.get(peer).is_some_and(can_go_down));
-        if !peers.is_empty() && !self.is_cut_off {
-            tracing::warn!(?peers, "staying down until these peers reply to heartbeats; check the network");
+    fn boot_obstacle(&self, now: Time) -> Option<Obstacle> {
+        let read = self.device_work.oldest_read().filter(|_| !self.is_needed());
+        let oldest_request = read.into_iter().chain(self.device_work.oldest_commit()).min();
+        self.boot.obstacle(now, self.gate.newest()?, &self.heartbeats, oldest_request)
+    }
+
+    /// Tells the monitors of stalls, of slow links, and of what has kept this OSD down for longer than the grace.
+    fn report_faults(&mut self, now: Time, actions: &mut Vec<Action>) {
+        let mut report = FaultReport::default();
+        report.slow_links = self.heartbeats.slow_links(now);
+        if let Some(stalls) = self.device_work.stalls(now) {
+            report.stalls = stalls.count;
+            report.stalled = stalls.total;
+            report.longest_stall = stalls.longest;
+            report.since_stall = stalls.since_last;
         }
-        self.is_cut_off = !peers.is_empty();
-        peers.is_empty() || SituationBug::CutOffOsdBoots.is_planted()
+        if self.boot.down_time(now).is_some_and(|time| time > self.config.grace)
+            && let Some(obstacle) = self.boot_obstacle(now)
+        {
+            self.boot.log(&obstacle);
+            match obstacle {
+                Obstacle::Device(wait) => report.device_wait = wait,
+                Obstacle::Links(peers) => report.unreachable.extend(peers.into_iter().take(FaultReport::PEERS_MAX)),
+            }
+        }
+        let is_supported = self.gate.newest().is_some_and(|map| map.daemons_support(types::Release::FIFTH));
+        if is_supported && report != FaultReport::default() {
+            actions.push(Action::AskMonitors(Box::new(report.to_request())));
+        }
     }
 
     /// An OSD that is down gets its reply on its own session, and so learns when it may boot again.
@@ -595,7 +625,7 @@ impl Osd {
         if self.peers.contains_key(&to) {
             self.send(to, Message::Pong(pong), actions);
         } else if self.gate.newest().is_some_and(|map| map.daemons_support(types::Release::FOURTH)) {
-            actions.push(Action::Reply { session, message: Message::Pong(pong) });
+            actions.push(Action::PaddedPong { session, pong });
         }
     }
 
@@ -609,11 +639,16 @@ impl Osd {
     ) {
         self.heartbeats.note_network_stack(from, nonce, pong.network_stack);
         self.heartbeats.note_background_share(from, pong.background_share);
+        let sent = Time::from_nanoseconds(pong.sent_nanoseconds);
+        self.boot.note_pong(from, sent);
+        if !pong.network_stack.is_same_as(self.config.network_stack) {
+            self.heartbeats.note_round_trip(now, from, sent);
+        }
         // An OSD that answers but does nothing is missing all the same (docs/internals/invariants.md#heartbeats).
         if pong.progress_age > self.config.grace {
             return;
         }
-        if self.heartbeats.heard(now, from, Time::from_nanoseconds(pong.sent_nanoseconds)) {
+        if self.heartbeats.heard(now, from, sent) {
             self.report(from, FailureEvidence::Recovered, actions);
         }
     }

@@ -90,6 +90,11 @@ impl World {
             Fault::TwoRooms => self.separate_rooms(),
             Fault::ClockStep => self.step_clock(),
             Fault::Fence => self.fence(),
+            Fault::HungWrites | Fault::HungReads | Fault::SmallMtu => {
+                let osd = self.some_osd();
+                // No further fault is planned.
+                return self.make_gray_failure(fault, osd);
+            }
             Fault::RotBlock => {
                 let osd = self.some_osd();
                 self.osds.rot(&mut self.stage, osd);

@@ -34,6 +34,7 @@ fn digest(osds: &Osds) -> ClusterDigest {
     let mut digest = ClusterDigest::default();
     let mut pools: BTreeMap<PoolId, (u64, u64)> = BTreeMap::new();
     for report in osds.statistics() {
+        digest.osds.push(report.osd);
         for group in report.pgs {
             let (objects, bytes) = pools.entry(group.pg.pool).or_default();
             *objects += group.objects;

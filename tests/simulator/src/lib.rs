@@ -18,6 +18,7 @@
 //! 6. All monitors have the same state, and each of the operator's commands took effect once.
 //! 7. No device overflows, and replicas take the same space. The map settles during a partition. A wrong clock changes
 //!    no expiry. No write of a fenced client follows one of its successor.
+//! 8. An OSD whose device hangs goes down in time, and neither that nor a wrong MTU makes an OSD flap (`gray.rs`).
 //!
 //! How to add: an operation, `workload.rs`; a fault, `faults.rs`; a kind of world, `profile.rs`; a bug to plant,
 //! `foundation/types/src/simulation.rs`. A new action of a machine is carried out in `osds.rs`.
@@ -30,6 +31,7 @@ mod device;
 mod faults;
 mod fencing;
 mod figures;
+mod gray;
 mod monitors;
 mod operator;
 mod osds;
@@ -46,6 +48,7 @@ mod workload;
 mod world;
 
 pub use campaign::{Campaign, Progress};
+pub use gray::DeviceFault;
 pub use profile::{Clocks, DirectReads, Fault, Links, PROFILES, Profile};
 pub use recorder::{Coverage, Recorder};
 pub use run::{Failure, Report, describe_at, run, run_silently, run_until};

@@ -10,7 +10,9 @@ use std::{
 };
 
 use osd_pg::{Checks, Pg, PgConfig, ScrubConfig, SessionId, StoredPg, Ticket};
-use osd_state::{Action, Event, Osd, OsdConfig, Owner, PG_KEY_PREFIX, Peer, StoredOsd, map_key_range};
+use osd_state::{
+    Action, Event, Osd, OsdConfig, Owner, PG_KEY_PREFIX, Peer, StoredOsd, heartbeat_padding_bytes, map_key_range,
+};
 use store::{FaultyStore, MemoryStore, ObjectStore};
 use tests_kit::EventKey;
 use types::{
@@ -25,6 +27,7 @@ use wire::{
 use crate::{
     Profile, Scenario,
     device::Space,
+    gray::{DeviceFault, SickDevice},
     promises::{self, Promise},
     unchecked, workload,
     world::{Happening, Letter, Node, Stage},
@@ -57,6 +60,7 @@ struct OsdNode {
     frozen_until: Time,
     slow_until: Time,
     space: Space,
+    sick: SickDevice,
 }
 
 /// What a client wants, as far as its answer is a promise.
@@ -119,6 +123,7 @@ impl Osds {
                 frozen_until: Time::ZERO,
                 slow_until: Time::ZERO,
                 space: Space::default(),
+                sick: SickDevice::default(),
             };
             osds.nodes.insert(id, node);
             osds.restart(stage, id);
@@ -279,6 +284,20 @@ impl Osds {
         self.node(osd).slow_until = stage.now() + duration;
     }
 
+    pub fn spoil(&mut self, stage: &mut Stage, osd: OsdId, fault: DeviceFault, duration: Duration) {
+        stage.note(format_args!("the disk of osd.{osd} has {fault:?} for {duration:?}"));
+        self.node(osd).sick = SickDevice::new(fault, stage.now() + duration);
+    }
+
+    pub fn is_hung(&self, osd: OsdId) -> bool {
+        self.nodes[&osd].sick.is_hung
+    }
+
+    /// Whether a PG waits for a commit.
+    pub fn has_pg_commit(&self, osd: OsdId) -> bool {
+        self.nodes[&osd].commits.values().any(Option::is_some)
+    }
+
     /// The disk says that it is full.
     pub fn fill(&mut self, stage: &mut Stage, osd: OsdId, duration: Duration) {
         stage.note(format_args!("the disk of osd.{osd} is full for {duration:?}"));
@@ -386,6 +405,7 @@ impl Osds {
     }
 
     pub fn restart(&mut self, stage: &mut Stage, osd: OsdId) {
+        self.nodes.keys().for_each(|other| stage.mtu.end_session(osd, *other));
         let scenario = &self.scenario;
         let node = self.nodes.get_mut(&osd).expect("the OSD is one of this world's");
         node.life += 1;
@@ -661,7 +681,6 @@ impl OsdNode {
         let me = Node::Osd(self.id);
         match action {
             Action::Reply { session, message } => {
-                let to = self.sessions.iter().find(|(_, known)| **known == session).map(|(node, _)| *node);
                 let success = match &message {
                     Message::ClientReply(reply) => reply.outcome.as_ref().ok().map(|success| (reply.request, success)),
                     _ => None,
@@ -682,18 +701,24 @@ impl OsdNode {
                     let delay = stage.delay(300, 1_500);
                     stage.queue.schedule_after(delay, Happening::PowerFails);
                 }
-                if let Some(to) = to {
-                    stage.send(me, to, Letter::Data { nonce: None, message });
-                }
+                self.reply(stage, session, message, 0);
+            }
+            Action::PaddedPong { session, pong } => {
+                self.reply(stage, session, Message::Pong(pong), heartbeat_padding_bytes());
+            }
+            Action::PaddedPing { to, nonce, ping, .. } => {
+                done.sent_to.push((to, nonce));
+                self.send(stage, Node::Osd(to), Some(nonce), Message::Ping(ping), heartbeat_padding_bytes());
             }
             Action::Send { to, nonce, message, .. } => {
                 done.sent_to.push((to, nonce));
                 if let Message::Pg(message) = &message {
                     done.promises.extend(promises::of_message(message));
                 }
-                stage.send(me, Node::Osd(to), Letter::Data { nonce: Some(nonce), message });
+                self.send(stage, Node::Osd(to), Some(nonce), message, 0);
             }
             Action::Disconnect(other) => {
+                stage.mtu.end_session(self.id, other);
                 let packets = stage.network.reset(stage.now(), &me, &Node::Osd(other));
                 stage.put_on_the_way(packets);
             }
@@ -711,7 +736,8 @@ impl OsdNode {
             Action::Read { owner, ticket, reads } => {
                 let results: Vec<_> = reads.iter().map(|read| unchecked::read(&self.store, read)).collect();
                 let is_slow = stage.now() < self.slow_until;
-                if !is_slow && stage.random.chance(3, 4) {
+                let hang = self.sick.delay_read(stage.now());
+                if !is_slow && hang.is_zero() && stage.random.chance(3, 4) {
                     ready.push_back(Event::ReadDone { owner, ticket, results });
                     return;
                 }
@@ -721,7 +747,7 @@ impl OsdNode {
                 let is_early = (0..5).cycle().map(|bit| delay.as_micros() >> bit & 1 == 0);
                 let answers = results.into_iter().zip(is_early).map(|(result, is_early)| is_early.then_some(result));
                 let parts = reads.into_iter().zip(answers).collect();
-                stage.queue.schedule_after(delay, Happening::ReadDone { osd, life, owner, ticket, parts });
+                stage.queue.schedule_after(hang + delay, Happening::ReadDone { osd, life, owner, ticket, parts });
             }
             Action::Call { pg, ticket, reads, calls } => {
                 // A class may read several times; a slow disk shows in the answer as a whole.
@@ -729,11 +755,12 @@ impl OsdNode {
                 let results: Vec<_> = reads.iter().map(ask).collect();
                 let outcomes = calls.run(stage.wall_ms(), &ask);
                 let event = Event::Called { pg, ticket, results, outcomes };
-                if stage.now() >= self.slow_until && stage.random.chance(3, 4) {
+                let hang = self.sick.delay_read(stage.now());
+                if stage.now() >= self.slow_until && hang.is_zero() && stage.random.chance(3, 4) {
                     ready.push_back(event);
                     return;
                 }
-                let delay = stage.delay(50, 3_000);
+                let delay = hang + stage.delay(50, 3_000);
                 let (osd, life, event) = (self.id, self.life, Box::new(event));
                 stage.queue.schedule_after(delay, Happening::Told { osd, life, event });
             }
@@ -750,6 +777,18 @@ impl OsdNode {
                 let (osd, life) = (self.id, self.life);
                 stage.queue.schedule_after(Duration::ZERO, Happening::Stopped { osd, life });
             }
+        }
+    }
+
+    fn reply(&self, stage: &mut Stage, session: SessionId, message: Message, padding_bytes: usize) {
+        if let Some((to, _)) = self.sessions.iter().find(|(_, known)| **known == session) {
+            self.send(stage, *to, None, message, padding_bytes);
+        }
+    }
+
+    fn send(&self, stage: &mut Stage, to: Node, nonce: Option<BootNonce>, message: Message, padding_bytes: usize) {
+        if stage.mtu.carries(self.id, to, &message, padding_bytes) {
+            stage.send(Node::Osd(self.id), to, Letter::Data { nonce, message });
         }
     }
 
@@ -771,6 +810,7 @@ impl OsdNode {
         } else {
             stage.delay(200, 4_000)
         };
+        let delay = delay + self.sick.delay_flush(stage.now());
         stage.queue.schedule_after(delay, Happening::Flush { osd: self.id, life: self.life });
     }
 }

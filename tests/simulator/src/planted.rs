@@ -73,6 +73,9 @@ impl Bug {
             Self::Situation(SituationBug::RecoveryFillsHoles) => "thin",
             Self::Situation(SituationBug::RecoveryIgnoresSpace) => "small-devices",
             Self::Situation(SituationBug::CutOffOsdBoots) => "two-rooms",
+            Self::Situation(
+                SituationBug::HungOsdBoots | SituationBug::HungReadIgnored | SituationBug::HeartbeatsNotPadded,
+            ) => "gray",
             Self::Situation(SituationBug::BlocklistIgnored) => "fencing",
             Self::Situation(SituationBug::WrongClockFollowed) => "clock-steps",
             Self::Situation(SituationBug::StaleShardRead | SituationBug::ChangedShardRead) => "direct-reads",

@@ -43,11 +43,17 @@ pub enum Fault {
     ClockStep,
     /// The writer of an object is blocklisted and keeps sending, while a successor takes over.
     Fence,
+    /// An OSD's device completes no flush for a minute. A world has at most one of the three gray failures.
+    HungWrites,
+    /// An OSD's device completes no read for a minute.
+    HungReads,
+    /// The links between one OSD and the others lose large packets for a minute.
+    SmallMtu,
 }
 
 impl Fault {
     /// All kinds.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 22] = [
         Self::KillOsd,
         Self::KillFilled,
         Self::KillMonitor,
@@ -67,6 +73,9 @@ impl Fault {
         Self::TwoRooms,
         Self::ClockStep,
         Self::Fence,
+        Self::HungWrites,
+        Self::HungReads,
+        Self::SmallMtu,
     ];
 }
 
@@ -283,8 +292,12 @@ const DIRECT_READS: Profile = Profile {
     )
 };
 
-/// The profiles of `situations.rs`, `fencing.rs` and `device.rs`.
-const SITUATIONS: [Profile; 4] = [
+/// The profiles of `situations.rs`, `fencing.rs`, `device.rs` and `gray.rs`.
+const SITUATIONS: [Profile; 5] = [
+    Profile {
+        is_thin: true,
+        ..profile("gray", Links::Healthy, &[(Fault::HungWrites, 1), (Fault::HungReads, 1), (Fault::SmallMtu, 1)], 2_000)
+    },
     Profile {
         is_thin: true,
         ..profile("small-devices", Links::Healthy, &[(Fault::SmallDevice, 4), (Fault::KillOsd, 1)], 6_000)

@@ -10,7 +10,7 @@ use osd_pg::Pg;
 use tests_kit::{Arrival, Content, Packet};
 use types::{
     ClientId, ErrorKind, Extent, ObjectId, ObjectName, OsdId, PgId, PoolId, RequestId, Seed, ShardId, ShardedPgId,
-    SnapshotId,
+    SnapshotId, Time,
 };
 use wire::{
     ClientOp, Message, OpFailure, OpFlags, OpSuccess, OpTarget, PgBody, PgInfo, PgStateFlags, SnapshotContext, StepSet,
@@ -18,7 +18,7 @@ use wire::{
 };
 
 use crate::{
-    Place, Profile, Recorder, Scenario, audit,
+    DeviceFault, Place, Profile, Recorder, Scenario, audit,
     scenario::STRIPE_UNIT,
     world::{Happening, Letter, Node, World},
 };
@@ -232,9 +232,34 @@ impl Script {
         self.world.osds.freeze(&mut self.world.stage, osd, time);
     }
 
+    /// The simulated time.
+    pub fn now(&self) -> Time {
+        self.world.stage.now()
+    }
+
+    /// Gives an OSD's device a gray failure for this long.
+    pub fn spoil(&mut self, osd: OsdId, fault: DeviceFault, time: Duration) {
+        self.world.osds.spoil(&mut self.world.stage, osd, fault, time);
+    }
+
+    /// Makes each flush of an OSD's device take up to 2.5 s, for this long.
+    pub fn slow_down(&mut self, osd: OsdId, time: Duration) {
+        self.world.osds.slow_down(&mut self.world.stage, osd, time);
+    }
+
+    /// Makes the links between an OSD and the others lose large packets for this long.
+    pub fn shrink_mtu(&mut self, osd: OsdId, time: Duration) {
+        self.world.shrink_mtu(osd, time);
+    }
+
+    /// Starts an OSD.
+    pub fn start(&mut self, osd: OsdId) {
+        self.world.restart(Node::Osd(osd));
+    }
+
     /// Starts an OSD and waits until it is up.
     pub fn restart(&mut self, osd: OsdId) {
-        self.world.restart(Node::Osd(osd));
+        self.start(osd);
         self.wait_until(|script| script.map().is_up(osd));
     }
 

@@ -14,6 +14,7 @@ use crate::{
     faults::Faults,
     fencing::{FIRST_WRITER, Fencing},
     figures,
+    gray::{GrayFailure, SmallMtu},
     monitors::{ConsensusStep, Monitors},
     operator::Operator,
     osds::Osds,
@@ -143,6 +144,8 @@ pub(crate) enum Happening {
     /// Whoever is being filled dies, as soon as somebody is.
     FilledDies,
     FencedWrites,
+    MtuRepaired,
+    CheckGrayFailure,
     PowerFails,
     Restart(Node),
     Heal(Node, Node),
@@ -163,6 +166,7 @@ pub(crate) struct Stage {
     pub recorder: Recorder,
     /// Whether power fails after the next acknowledged write.
     pub is_trapped: bool,
+    pub mtu: SmallMtu,
     clocks: BTreeMap<Node, HostClock>,
     mons: usize,
 }
@@ -243,6 +247,7 @@ pub(crate) struct World {
     pub faults: Faults,
     pub fencing: Fencing,
     pub situations: Situations,
+    pub gray: Option<GrayFailure>,
     faults_ended: Option<Time>,
     founded: bool,
     pool: Option<PoolId>,
@@ -261,7 +266,16 @@ impl World {
             }
         }
         let (clocks, mons) = (scenario.clocks.clone(), scenario.mons);
-        let mut stage = Stage { queue: EventQueue::new(), network, random, recorder, is_trapped: false, clocks, mons };
+        let mut stage = Stage {
+            queue: EventQueue::new(),
+            network,
+            random,
+            recorder,
+            is_trapped: false,
+            mtu: SmallMtu::default(),
+            clocks,
+            mons,
+        };
         let monitors = Monitors::new(&scenario, &mut stage);
         let osds = Osds::new(&scenario, &mut stage);
         let clients = Clients::new(&scenario);
@@ -276,6 +290,7 @@ impl World {
             faults: Faults::default(),
             fencing: Fencing::default(),
             situations: Situations::default(),
+            gray: None,
             faults_ended: None,
             founded: false,
             pool: None,
@@ -395,6 +410,8 @@ impl World {
                 self.monitors.step(&mut self.stage, step)?;
                 self.check_situations()?;
             }
+            Happening::MtuRepaired => self.repair_mtu(),
+            Happening::CheckGrayFailure => self.check_gray_failure()?,
             Happening::FencedWrites => self.send_fenced_writes(),
             Happening::ClientBegins { client } => self.clients.begin(&mut self.stage, client)?,
             Happening::ClientAsks { client, number } => self.clients.ask(&mut self.stage, client, number),

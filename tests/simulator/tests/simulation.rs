@@ -99,3 +99,9 @@ fn a_partition_settles_among_osds_that_share_no_pgs() {
         assert!(report.faults.contains_key(&Fault::TwoRooms), "choose another seed: seed {seed} has no partition");
     }
 }
+
+#[test]
+fn hung_devices_and_a_wrong_mtu_lose_nothing_and_make_no_osd_flap() {
+    let profile = Profile::named("gray").expect("there is such a profile");
+    for_each_seed_in_parallel(0..count(12, 300), |seed| must_hold(seed, profile));
+}

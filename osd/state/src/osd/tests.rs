@@ -137,28 +137,65 @@ fn a_session_may_use_only_the_client_id_that_it_proved() {
     assert_eq!(kind(&map, Some(6), ClientId(6)), None);
 }
 
+const PEER: OsdId = OsdId(9);
+
+/// A map in which osd.0 is down and [`PEER`] is up.
+fn map_with_down(dead: map::Death) -> ClusterMap {
+    let map = copies::tests::map().map().clone();
+    let uuid = OsdUuid(Uuid([9; 16]));
+    let address = SocketAddr::from(([127, 0, 0, 9], 7000));
+    let changes = vec![
+        Change::OsdCreate { osd: PEER, uuid },
+        Change::OsdUp { osd: PEER, uuid, address, nonce: BootNonce(9), host: "far".to_owned() },
+        Change::OsdDown { osd: OsdId(0), dead },
+    ];
+    map.apply(&Increment::new(&map, 1, changes).unwrap()).unwrap()
+}
+
+fn at(second: u64) -> Time {
+    Time::from_milliseconds(second * 1000)
+}
+
+/// Whether the tick at this second sends a boot request.
+fn boots(osd: &mut Osd, second: u64) -> bool {
+    let mut actions = Vec::new();
+    osd.handle(at(second), Event::Tick, &mut actions);
+    assert!(!actions.iter().any(|action| matches!(action, Action::Send { .. })), "every heartbeat is padded");
+    actions
+        .iter()
+        .any(|action| matches!(action, Action::AskMonitors(sent) if matches!(**sent, ControlRequest::Boot(_))))
+}
+
+fn receive_pong(osd: &mut Osd, second: u64, sent: Time) {
+    let pong = Pong {
+        epoch: osd.gate.epoch(),
+        sent_nanoseconds: sent.as_nanoseconds(),
+        progress_age: Duration::ZERO,
+        background_share: SHARE_FULL,
+        network_stack: wire::NetworkStack::default(),
+    };
+    osd.hear_pong(at(second), PEER, BootNonce(9), &pong, &mut Vec::new());
+}
+
 #[test]
 fn an_osd_that_was_marked_down_boots_only_when_its_peers_reply() {
-    let (mut map, mut actions) = (copies::tests::map().map().clone(), Vec::new());
-    let (peer, uuid, nonce) = (OsdId(9), OsdUuid(Uuid([9; 16])), BootNonce(9));
-    let changes = vec![
-        Change::OsdCreate { osd: peer, uuid },
-        Change::OsdUp { osd: peer, uuid, address: ([127, 0, 0, 9], 7000).into(), nonce, host: "far".to_owned() },
-        Change::OsdDown { osd: OsdId(0), dead: map::Death::Possible },
-    ];
-    map = map.apply(&Increment::new(&map, 1, changes).unwrap()).unwrap();
-    let mut osd = started(BootNonce(1), &map, Time::ZERO, &mut actions);
-    let boots = |osd: &mut Osd, second: u64| {
-        let mut actions = Vec::new();
-        osd.handle(Time::from_milliseconds(second * 1000), Event::Tick, &mut actions);
-        actions
-            .iter()
-            .any(|action| matches!(action, Action::AskMonitors(sent) if matches!(**sent, ControlRequest::Boot(_))))
-    };
-    assert_eq!((0..60).filter(|second| boots(&mut osd, *second)).max(), Some(4), "the grace is 4 s");
-    let now = Time::from_milliseconds(59_000);
-    for peer in osd.heartbeats.unreachable() {
-        osd.heartbeats.heard(now, peer, now);
+    let mut osd = started(BootNonce(1), &map_with_down(map::Death::Possible), at(10), &mut Vec::new());
+    assert!((10..60).all(|second| !boots(&mut osd, second)));
+    receive_pong(&mut osd, 59, at(9));
+    assert!(!boots(&mut osd, 60), "that heartbeat left before the OSD was marked down, without padding");
+    receive_pong(&mut osd, 60, at(60));
+    assert!(boots(&mut osd, 61));
+}
+
+#[test]
+fn a_new_process_proves_its_links_only_if_its_predecessor_was_marked_down_while_it_ran() {
+    for (dead, must_wait) in [(map::Death::Possible, true), (map::Death::Proven, false)] {
+        let map = map_with_down(dead);
+        let mut osd = started(BootNonce(2), &map, at(0), &mut Vec::new());
+        assert!(boots(&mut osd, 0), "the predecessor did not store the map that marked it down");
+        osd.boot = Boot::new(at(0), &osd.config, Some(&map));
+        assert_eq!(boots(&mut osd, 1), !must_wait);
+        receive_pong(&mut osd, 1, at(1));
+        assert!(boots(&mut osd, 2));
     }
-    assert!(boots(&mut osd, 60));
 }

@@ -32,6 +32,10 @@ impl Trial {
         Self { seed, random: SeededRandom::new(Seed(seed)), script, written: BTreeMap::new() }
     }
 
+    fn index(&mut self, length: usize) -> usize {
+        usize::try_from(self.random.below(length as u64)).expect("it is below a length")
+    }
+
     fn settle(&mut self) {
         self.script.pass(QUIET);
         self.script.wait_until(|script| Copies::is_conclusive(script.state()));
@@ -39,7 +43,7 @@ impl Trial {
 
     /// One write leaves one object to recover; thirty outrun the log, so that a backfill follows.
     fn write(&mut self) {
-        let count = [1, 2, 30][usize::try_from(self.random.below(3)).unwrap()];
+        let count = [1, 2, 30][self.index(3)];
         for _ in 0..count {
             let name = format!("o{}", self.random.below(6));
             let data = self.random.draw().to_string();
@@ -63,12 +67,12 @@ impl Trial {
     /// Fails one or two OSDs. Returns the verdict that was given before, and whether the PG was clean.
     fn fail(&mut self) -> (Verdict, bool) {
         self.settle();
-        let report = self.script.primary().unwrap().statistics();
+        let report = self.script.primary().expect("a settled PG has a primary").statistics();
         let pool = self.script.map().pools[&PoolId(1)].clone();
         let mut victims: Vec<OsdId> = self.script.acting();
         let count = if self.random.below(3) == 0 { 2 } else { 1 };
         while victims.len() > count {
-            victims.remove(usize::try_from(self.random.below(victims.len() as u64)).unwrap());
+            victims.remove(self.index(victims.len()));
         }
         let verdict = Copies::reported(&pool, &report).verdict(&Topology::default(), |osd| victims.contains(&osd));
         if verdict >= Verdict::LosesNothing {

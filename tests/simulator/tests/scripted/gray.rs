@@ -1,0 +1,132 @@
+//! Gray failures: clients wait once, the map settles, and a cluster that is merely slow is left alone.
+
+use std::time::Duration;
+
+use map::Weight;
+use tests_machines::{DeviceFault, Script};
+use types::OsdId;
+use wire::SubOp;
+
+const FAULT_LASTS: Duration = Duration::from_secs(120);
+/// The rule of docs/concepts/reliability.md.
+const WAIT_MAX: Duration = Duration::from_secs(15);
+/// The OSD goes down, and the primary's `up_thru` follows. An erasure-coded PG may also change its primary.
+const EPOCHS_MAX: u32 = 4;
+
+/// Fills a stripe, so that every shard takes part and every message exceeds the MTU.
+fn write() -> SubOp {
+    SubOp::WriteFull(vec![7; 16 << 10].into())
+}
+
+/// Runs an operation, repeating it after each map change as a client does. Returns the time that it took.
+fn complete(script: &mut Script, op: &SubOp) -> Duration {
+    let began = script.now();
+    loop {
+        let epoch = script.map().epoch();
+        let request = script.send("o", vec![op.clone()]);
+        script.wait_until(|script| script.has_reply(request) || script.map().epoch() != epoch);
+        if script.has_reply(request) && script.reply(request).is_ok() {
+            return script.now().since(began);
+        }
+    }
+}
+
+/// Runs an operation twice a second. Returns the sum of the waits that exceed a slow flush of the simulated disks.
+fn load(script: &mut Script, op: &SubOp, duration: Duration) -> Duration {
+    let end = script.now() + duration;
+    let mut stalled = Duration::ZERO;
+    while script.now() < end {
+        let wait = complete(script, op);
+        if wait > Duration::from_secs(2) {
+            stalled += wait;
+        }
+        script.pass(Duration::from_millis(500));
+    }
+    stalled
+}
+
+/// Applies a fault to the OSDs at these acting positions in turn, in a replicated and in an erasure-coded pool.
+fn check_clients_wait_once(positions: &[usize], op: &SubOp, fault: impl Fn(&mut Script, OsdId)) {
+    for mut script in [Script::replicated(3), Script::erasure(2, 2)] {
+        for position in positions {
+            complete(&mut script, &write());
+            let victim = script.acting()[*position];
+            let before = script.map().epoch();
+            fault(&mut script, victim);
+            let stalled = load(&mut script, op, FAULT_LASTS - Duration::from_secs(5));
+            let epochs = script.map().epoch().0 - before.0;
+            println!("position {position}: clients waited for {stalled:?}, and the map changed {epochs} times");
+            assert!(!script.map().is_up(victim) && stalled <= WAIT_MAX && epochs <= EPOCHS_MAX);
+            script.wait_until(|script| script.map().is_up(victim));
+            script.wait_until_healed();
+        }
+    }
+}
+
+#[test]
+fn an_osd_with_a_hung_device_stays_down_until_the_device_works() {
+    check_clients_wait_once(&[0, 1], &write(), |script, osd| script.spoil(osd, DeviceFault::HungWrites, FAULT_LASTS));
+}
+
+#[test]
+fn other_osds_serve_the_reads_that_hang() {
+    check_clients_wait_once(&[0], &Script::READ, |script, osd| script.spoil(osd, DeviceFault::HungReads, FAULT_LASTS));
+}
+
+#[test]
+fn an_osd_with_a_wrong_mtu_stays_down_until_large_packets_arrive() {
+    check_clients_wait_once(&[0, 1], &write(), |script, osd| script.shrink_mtu(osd, FAULT_LASTS));
+}
+
+#[test]
+fn an_idle_cluster_finds_a_wrong_mtu_and_a_restart_does_not_hide_it() {
+    let mut script = Script::replicated(3);
+    let victim = script.acting()[1];
+    script.shrink_mtu(victim, FAULT_LASTS);
+    script.pass(Duration::from_secs(45));
+    let down_at = script.map().osds[&victim].down_at;
+    assert!(!script.map().is_up(victim));
+    script.kill(victim);
+    script.start(victim);
+    assert_eq!(load(&mut script, &write(), Duration::from_secs(60)), Duration::ZERO);
+    assert!(!script.map().is_up(victim) && script.map().osds[&victim].down_at == down_at);
+    script.wait_until(|script| script.map().is_up(victim));
+}
+
+#[test]
+fn an_osd_whose_reads_hang_serves_while_a_pg_needs_it() {
+    let mut script = Script::replicated(2);
+    script.write("o", "data");
+    let [victim, other] = script.acting()[..] else { panic!("the pool has two replicas") };
+    script.spoil(victim, DeviceFault::HungReads, Duration::from_secs(600));
+    complete(&mut script, &Script::READ);
+    assert!(!script.map().is_up(victim));
+    script.kill(other);
+    script.pass(Duration::from_secs(5));
+    let epoch = script.map().osds[&victim].up_from;
+    script.pass(Duration::from_secs(60));
+    assert!(script.map().is_up(victim) && script.map().osds[&victim].up_from == epoch);
+}
+
+#[test]
+fn a_stalling_device_stops_being_primary_within_a_minute() {
+    let mut script = Script::replicated(3);
+    let victim = script.acting()[0];
+    script.spoil(victim, DeviceFault::Stalls, FAULT_LASTS);
+    load(&mut script, &write(), Duration::from_secs(55));
+    assert_eq!(script.map().osds[&victim].primary_affinity, Weight::ZERO);
+    assert!(script.map().is_up(victim) && script.acting()[0] != victim);
+}
+
+/// Half of the OSDs are idle, and so never stall.
+#[test]
+fn uniformly_slow_devices_change_nothing_in_the_map() {
+    let mut script = Script::replicated(3);
+    let before = script.map();
+    for osd in before.osds.keys() {
+        script.slow_down(*osd, 2 * FAULT_LASTS);
+    }
+    load(&mut script, &write(), FAULT_LASTS);
+    load(&mut script, &Script::READ, FAULT_LASTS / 2);
+    assert_eq!(script.map().epoch(), before.epoch());
+}
