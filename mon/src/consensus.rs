@@ -7,6 +7,7 @@ mod alone;
 mod database;
 mod encoding;
 mod first_election;
+mod handover;
 mod key_values;
 mod log_store;
 mod network;

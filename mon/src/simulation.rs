@@ -228,3 +228,57 @@ fn large_entries_reach_followers_and_a_newcomer_over_a_slow_network() {
         world.settle().await
     });
 }
+
+/// Runs commands for this long, and returns the longest time that one took.
+async fn longest_command(operator: &mut Client, duration: Duration) -> Result<Duration, String> {
+    let end = Instant::now() + duration;
+    let mut longest = Duration::ZERO;
+    while Instant::now() < end {
+        let began = Instant::now();
+        operator.carry_out(&format!("config-key set probe {}", (end - began).as_millis())).await?;
+        longest = longest.max(began.elapsed());
+        sleep_until(Instant::now() + Duration::from_millis(500)).await;
+    }
+    Ok(longest)
+}
+
+fn leadership(world: &World) -> Result<(usize, u64), String> {
+    let leaders = world.places.iter().filter_map(|place| Some((place.index, place.leads_in()?)));
+    leaders.max_by_key(|(_, term)| *term).ok_or_else(|| "there is no leader".to_owned())
+}
+
+#[test]
+fn a_leader_with_a_slow_disk_hands_over_once_and_still_votes() {
+    for seed in 0..count(6, 300) {
+        world::play(Seed(seed), 3, async |world| {
+            let mut operator = operator_of_settled(world).await?;
+            let (slow, _) = leadership(world)?;
+            world.places[slow].disk.delay([700, 1_500, 3_000][usize::try_from(seed % 3).unwrap()]);
+            longest_command(&mut operator, Duration::from_secs(30)).await?;
+            let successor = leadership(world)?;
+            let longest = longest_command(&mut operator, Duration::from_secs(60)).await?;
+            if successor.0 == slow || leadership(world)? != successor || longest > Duration::from_millis(500) {
+                return Err(format!("monitor {slow} is slow, {successor:?} leads, and a command took {longest:?}"));
+            }
+            world.places[slow].disk.delay(100);
+            world.places[successor.0].crash(world);
+            operator.carry_out("log survived").await.map(drop)
+        });
+    }
+}
+
+#[test]
+fn a_slow_leader_stays_unless_faster_monitors_form_a_majority() {
+    for follower_delays in [[600, 600], [0, 600], [200, 200]] {
+        world::play(Seed(1), 3, async |world| {
+            let mut operator = operator_of_settled(world).await?;
+            let before = leadership(world)?;
+            world.places[before.0].disk.delay(600);
+            let followers = world.places[..3].iter().filter(|place| place.index != before.0);
+            followers.zip(follower_delays).for_each(|(place, delay)| place.disk.delay(delay));
+            longest_command(&mut operator, Duration::from_secs(60)).await?;
+            let after = leadership(world)?;
+            if after == before { Ok(()) } else { Err(format!("{after:?} succeeds {before:?}: {follower_delays:?}")) }
+        });
+    }
+}

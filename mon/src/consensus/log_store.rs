@@ -25,12 +25,16 @@ use openraft::{
     storage::{LogFlushed, RaftLogStorage},
 };
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::sync::{Mutex, watch};
+use tokio::{
+    sync::{Mutex, watch},
+    time::Instant,
+};
 use types::{Error, Result};
 
 use super::{
     database::Database,
     encoding::{decode, encode},
+    handover::SyncTimes,
     key_values::{Change, Durability, Family, KeyValues},
     raft::{LogEntry, Types},
     state_machine::Meta,
@@ -57,6 +61,7 @@ pub(crate) struct LogStore {
     /// Held while the snapshot is written or read. The library builds a snapshot in a separate task, which can finish
     /// after a newer snapshot from the leader was installed.
     snapshot_lock: Arc<Mutex<()>>,
+    sync_times: Arc<SyncTimes>,
 }
 
 /// The last index that a synced snapshot covers, or why there will be no more snapshots.
@@ -96,7 +101,17 @@ impl LogStore {
 
     /// A store on this disk.
     pub fn new(disk: Arc<dyn KeyValues>) -> Self {
-        Self { disk, covered: Arc::new(watch::Sender::new(Ok(None))), snapshot_lock: Arc::default() }
+        Self {
+            disk,
+            covered: Arc::new(watch::Sender::new(Ok(None))),
+            snapshot_lock: Arc::default(),
+            sync_times: Arc::default(),
+        }
+    }
+
+    /// How long the last appends took.
+    pub(super) fn sync_times(&self) -> Arc<SyncTimes> {
+        Arc::clone(&self.sync_times)
     }
 
     /// Whether this monitor has never voted or received anything.
@@ -239,8 +254,10 @@ impl RaftLogStorage<Types> for LogStore {
             let bytes = encode(&entry).map_err(|error| StorageIOError::write_log_entry(entry.log_id, any(&error)))?;
             changes.push(Change::Put(Family::Log, entry_key(entry.log_id.index), bytes.into()));
         }
+        let began = Instant::now();
         match self.disk.write(changes, Durability::Synced).await {
             Ok(()) => {
+                self.sync_times.note(began.elapsed());
                 callback.log_io_completed(Ok(()));
                 Ok(())
             }

@@ -86,6 +86,8 @@ pub(super) struct Contacts {
     led: Mutex<Option<Instant>>,
     logs: Mutex<BTreeMap<u64, FollowerLog>>,
     addresses: Mutex<BTreeMap<u64, (SocketAddr, Instant)>>,
+    /// The term whose leadership this monitor is handing over, and the end of the attempt.
+    silence: Mutex<Option<(u64, Instant)>>,
 }
 
 /// What a leader knows about a follower's log.
@@ -127,6 +129,16 @@ impl Contacts {
         let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
         addresses.retain(|_, (_, at)| at.elapsed() < REPORTED_ADDRESS_LIFETIME);
         addresses.get(&member).map(|(address, _)| *address)
+    }
+
+    /// Withholds the appends and heartbeats of a term, so that the followers elect another leader.
+    pub fn fall_silent(&self, term: u64, until: Instant) {
+        *self.silence.lock().unwrap_or_else(PoisonError::into_inner) = Some((term, until));
+    }
+
+    fn is_silent_in(&self, term: u64) -> bool {
+        let silence = *self.silence.lock().unwrap_or_else(PoisonError::into_inner);
+        silence.is_some_and(|(silent, until)| silent == term && Instant::now() < until)
     }
 
     pub fn note_leader(&self) {
@@ -179,6 +191,9 @@ impl Connection {
 
     /// Sends entries or a heartbeat, and checks that the follower still has what it acknowledged to this leader.
     pub async fn append(&self, rpc: &AppendEntriesRequest<Types>, ttl: Duration) -> Result<AppendEntriesResponse<u64>> {
+        if self.contacts.is_silent_in(rpc.vote.leader_id.term) {
+            return Err(Error::retry("this monitor is handing over the leadership"));
+        }
         let member = self.to.member;
         // Read before the call: an acknowledgement that arrives meanwhile says nothing about the time of this call.
         let acknowledged = match self.contacts.log_of(member) {

@@ -20,7 +20,7 @@ use openraft::{
     BasicNode, ChangeMembers, Config, EntryPayload, Raft, RaftLogReader, RaftMetrics, SnapshotPolicy, StorageError,
     Vote,
     error::{InstallSnapshotError, RaftError},
-    raft::AppendEntriesResponse,
+    raft::{AppendEntriesRequest, AppendEntriesResponse},
     storage::{RaftLogStorage, RaftStateMachine},
 };
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,7 @@ use super::{
     Consensus, Standing, Voters,
     encoding::encode,
     first_election::{Claim, FirstElection, Prospect},
+    handover::{Handover, SYNC_TIME, SyncTimes},
     log_store::LogStore,
     network::{
         APPEND, Addressee, Connection, Contacts, DISMISSED, HOST, HostReport, LOST, Network, PROSPECT, SNAPSHOT,
@@ -119,6 +120,8 @@ pub(crate) struct RaftConsensus {
     host: Arc<dyn Host>,
     standing: watch::Sender<Standing>,
     watcher: JoinHandle<()>,
+    handover: JoinHandle<()>,
+    sync_times: Arc<SyncTimes>,
     first_election: Arc<FirstElection>,
     lost_entries: Notify,
 }
@@ -160,6 +163,7 @@ impl RaftConsensus {
         forget_departure(&mut store, &mut machine, id).await.map_err(not_started)?;
         let last = store.get_log_state().await.map_err(not_started)?.last_log_id;
         let first_election = Arc::new(FirstElection::new(Claim { last, member: id.0 }));
+        let sync_times = store.sync_times();
         let raft = Raft::new(id.0, Arc::new(config), network, store, machine).await.map_err(not_started)?;
         let founded = raft.is_initialized().await.map_err(not_started)?;
         if let Some(address) = settings.founds_at.filter(|_| !founded) {
@@ -170,6 +174,13 @@ impl RaftConsensus {
         }
         let standing = watch::Sender::new(Standing::default());
         let watcher = tokio::spawn(watch_standing(id, raft.metrics(), Arc::clone(&contacts), standing.clone()));
+        let handover = Handover {
+            id,
+            raft: raft.clone(),
+            network: Network { group, client: Arc::clone(&settings.client), contacts: Arc::clone(&contacts) },
+            sync_times: Arc::clone(&sync_times),
+            standing: standing.subscribe(),
+        };
         let own = Addressee { group, member: id.0 };
         let (client, host) = (settings.client, settings.host);
         let consensus = Self {
@@ -181,6 +192,8 @@ impl RaftConsensus {
             host,
             standing,
             watcher,
+            handover: tokio::spawn(handover.run()),
+            sync_times,
             first_election,
             lost_entries: Notify::new(),
         };
@@ -501,8 +514,12 @@ impl Consensus for RaftConsensus {
             |error: &dyn std::fmt::Display| Error::retry(format!("this monitor cannot handle the call: {error}"));
         let reply = match method {
             APPEND => {
-                let request = self.own.open(&body, "append call")?;
+                let request: AppendEntriesRequest<Types> = self.own.open(&body, "append call")?;
                 self.first_election.end();
+                // On a slow disk the leader cancels the call before it ends. Requests can be forwarded all the same.
+                if request.vote == self.raft.metrics().borrow().vote {
+                    self.note_leader();
+                }
                 let response = self.raft.append_entries(request).await.map_err(|error| refused(&error))?;
                 if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
                     self.note_leader();
@@ -547,6 +564,10 @@ impl Consensus for RaftConsensus {
                 let () = self.own.open(&body, "host query")?;
                 encode(&HostReport { wall_ms: self.host.wall_ms(), free_bytes: self.host.free_bytes()? })?
             }
+            SYNC_TIME => {
+                let () = self.own.open(&body, "sync time query")?;
+                encode(&self.sync_times.longest_ms())?
+            }
             LOST => {
                 let () = self.own.open(&body, "report of lost entries")?;
                 self.lost_entries.notify_one();
@@ -563,6 +584,7 @@ impl Consensus for RaftConsensus {
             tracing::warn!(%error, "the consensus task did not shut down cleanly");
         }
         self.watcher.abort();
+        self.handover.abort();
         self.first_election.end();
     }
 }

@@ -32,6 +32,8 @@ struct Contents {
     buffered: BTreeMap<u64, Vec<Change>>,
     writes: u64,
     random: SeededRandom,
+    /// What every sync takes in addition.
+    sync_delay_ms: u64,
     /// A sync takes up to so long.
     sync_ms_max: u64,
 }
@@ -50,7 +52,16 @@ fn apply(pairs: &mut Pairs, changes: &[Change]) {
 impl Disk {
     pub fn new(random: SeededRandom) -> Self {
         let (pairs, synced, buffered) = Default::default();
-        Self(Mutex::new(Contents { life: 0, pairs, synced, buffered, writes: 0, random, sync_ms_max: 4 }))
+        Self(Mutex::new(Contents {
+            life: 0,
+            pairs,
+            synced,
+            buffered,
+            writes: 0,
+            random,
+            sync_delay_ms: 0,
+            sync_ms_max: 4,
+        }))
     }
 
     fn with<T>(&self, look: impl FnOnce(&mut Contents) -> T) -> T {
@@ -60,6 +71,11 @@ impl Disk {
     /// From now on a sync takes up to so long.
     pub fn slow_down(&self, sync_ms_max: u64) {
         self.with(|contents| contents.sync_ms_max = sync_ms_max.max(1));
+    }
+
+    /// From now on every sync takes this much longer.
+    pub fn delay(&self, sync_ms: u64) {
+        self.with(|contents| contents.sync_delay_ms = sync_ms);
     }
 
     /// The process that uses the disk loses its power.
@@ -121,7 +137,7 @@ impl KeyValues for Mounted {
         if durability == Durability::Buffered {
             return Ok(());
         }
-        self.wait(|contents| contents.random.below(contents.sync_ms_max + 1)).await?;
+        self.wait(|contents| contents.sync_delay_ms + contents.random.below(contents.sync_ms_max + 1)).await?;
         self.with(|contents| {
             let later = contents.buffered.split_off(&(number + 1));
             for changes in std::mem::replace(&mut contents.buffered, later).values() {
