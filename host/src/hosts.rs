@@ -21,6 +21,7 @@ mod addresses;
 mod agent;
 mod agent_connection;
 mod backups;
+mod certificates;
 mod client_daemons;
 mod cluster_key;
 mod confinement;

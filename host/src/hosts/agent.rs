@@ -22,6 +22,7 @@ use types::Time;
 use super::{
     Assignment, DaemonStatus, FailoverStatus, HostRole, HostState, HostStatus, Managed, Request, SYSTEM_DIRECTORY,
     backups::back_up_monitors,
+    certificates::certificate_problems,
     client_daemons::{apply_job_worker, fetch_key},
     cluster_key,
     disk_uses::disk_uses,
@@ -233,7 +234,7 @@ async fn synchronize(data: &Path, program: &Path, findings: &Findings) {
             };
             let host = folder.joined_as().unwrap_or_default();
             // The first call starts the reports with which health names a host whose clock is wrong.
-            cluster.clock().await?;
+            let clock = cluster.clock().await?;
             let request = Request::load(&cluster, host).await?.unwrap_or_default();
             findings.synchronized.send_replace(boot_clock_now());
             if is_leaving_maintenance(&folder) {
@@ -247,7 +248,7 @@ async fn synchronize(data: &Path, program: &Path, findings: &Findings) {
                 }
             }
             applying.finish(apply(&folder, program, &cluster, &request).await);
-            let status = status(&Folder::snapshot(data)?, program, request.number, findings)?;
+            let status = status(&Folder::snapshot(data)?, program, request.number, findings, clock.now().now_ms())?;
             if reported.as_ref().is_none_or(|(last, due)| *last != status || boot_clock_now() >= *due) {
                 HostStatus { reported_ms: wall_clock_milliseconds(), ..status.clone() }.store(&cluster, host).await?;
                 let interval = if status.failover.is_serving() { SERVING_REPORT_INTERVAL } else { REPORT_INTERVAL };
@@ -339,7 +340,7 @@ pub(super) fn is_monitor_created(folder: &Folder, mon: &Daemon) -> bool {
     folder.data_path(&mon.name).join("monitor.json").exists()
 }
 
-fn status(folder: &Folder, program: &Path, request: u64, findings: &Findings) -> Result<HostStatus> {
+fn status(folder: &Folder, program: &Path, request: u64, findings: &Findings, now_ms: u64) -> Result<HostStatus> {
     let managed = managed(folder)?;
     let daemon_status = |daemon: Daemon| {
         let process = RunningProcess::find(&folder.run_path(&daemon.name))?;
@@ -360,5 +361,6 @@ fn status(folder: &Folder, program: &Path, request: u64, findings: &Findings) ->
         devices: inventory::devices(folder, &findings.verdicts.borrow()),
         failover: findings.failover.borrow().clone(),
         disks: disk_uses(folder),
+        certificate_problems: certificate_problems(folder, now_ms),
     })
 }

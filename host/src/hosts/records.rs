@@ -185,6 +185,9 @@ pub struct HostStatus {
     /// The disks that the daemons depend on. The monitors count the daemons of one disk as failing together.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disks: Vec<DiskUse>,
+    /// What is wrong with the TLS certificates of the daemons.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub certificate_problems: Vec<String>,
 }
 
 /// What the operator's commands request from a host.

@@ -47,6 +47,7 @@ impl Summary {
             ("DEVICE_HEALTH", hosts.iter().flat_map(disk_problems).collect()),
             ("FLOATING_ADDRESS", address.map_or_else(Vec::new, |_| address_problems(hosts, &holders, nfs_host))),
             ("NFS_SERVER_DOWN", standbys.map(|host| format!("nfs.{} is not active", host.name)).collect()),
+            ("TLS_CERTIFICATE", hosts.iter().flat_map(certificate_problems).collect()),
         ];
         let checks = checks.into_iter().filter(|(_, detail)| !detail.is_empty());
         let shorten = |detail: Vec<String>| detail.iter().take(DETAIL_MAX).map(|line| format!("{line:.300}")).collect();
@@ -72,6 +73,10 @@ fn disk_problems(host: &Host) -> impl Iterator<Item = String> {
         let user = device.osd.map_or_else(|| "a DB device".to_owned(), |osd| format!("osd.{osd}"));
         Some(format!("{} on host {} ({user}): {smart}", device.path.display(), host.name))
     })
+}
+
+fn certificate_problems(host: &Host) -> impl Iterator<Item = String> {
+    host.status.certificate_problems.iter().map(|problem| format!("host {}: {problem}", host.name))
 }
 
 fn address_problems(hosts: &[Host], holders: &[&Host], nfs_host: Option<&Host>) -> Vec<String> {

@@ -120,6 +120,7 @@ pub(crate) const CODES: &[&str] = &[
     "S3_GATEWAY_DOWN",
     "S3_REPLICATION_BEHIND",
     "SLOW_OPS",
+    "TLS_CERTIFICATE",
     "TOO_FEW_OSDS",
     "TOO_MANY_PGS",
 ];

@@ -10,10 +10,11 @@ use super::{
 };
 
 const SUMMARY_KEY: &str = "host-planner/summary";
-const CHECKS: [(&str, &str); 3] = [
+const CHECKS: [(&str, &str); 4] = [
     ("DEVICE_HEALTH", "disks report SMART problems"),
     ("FLOATING_ADDRESS", "the floating address is not fully available"),
     ("NFS_SERVER_DOWN", "no NFS server is active"),
+    ("TLS_CERTIFICATE", "TLS certificates are invalid or expire soon"),
 ];
 
 #[derive(Deserialize)]

@@ -132,6 +132,7 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ("S3_GATEWAY_DOWN", "S3 requests fail until a gateway runs", "ika health detail"),
     ("S3_REPLICATION_BEHIND", "the destinations of these buckets lack changes", "ika s3 replication status"),
     ("SLOW_OPS", "client operations have been blocked for more than 30 seconds", "ika why slow"),
+    ("TLS_CERTIFICATE", "clients refuse an expired certificate; replace its file", "ika health detail"),
     ("TOO_FEW_OSDS", "the cluster has fewer OSDs than a pool has replicas", "ika osd tree"),
     ("TOO_MANY_PGS", "each PG costs its OSDs memory and peering time", "ika osd pool autoscale-status"),
 ];
