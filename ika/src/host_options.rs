@@ -19,6 +19,7 @@ use crate::{
         osd::{Osd, OsdVerb},
         s3::{S3, S3Verb},
     },
+    daemon::memory_limit::OSD_BYTES_DEFAULT,
     local_cluster::own_program,
 };
 
@@ -78,9 +79,8 @@ fn check(arguments: Vec<OsString>) -> Result<()> {
         Ok(Own::Mds(Mds { verb: MdsVerb::Run(run) })) => run.ports.candidates().map(drop),
         Ok(Own::Osd(Osd { verb: OsdVerb::Run(run) })) => {
             run.ports.candidates()?;
-            Ok(StoreOptions { memory_bytes: usize::try_from(run.memory)?, ..StoreOptions::default() }
-                .checked()
-                .map(drop)?)
+            let memory_bytes = usize::try_from(run.memory.unwrap_or(OSD_BYTES_DEFAULT))?;
+            Ok(StoreOptions { memory_bytes, ..StoreOptions::default() }.checked().map(drop)?)
         }
         Ok(_) => Ok(()),
         Err(error) => {

@@ -39,8 +39,9 @@ pub struct RunOsd {
     #[arg(long, value_name = "NAME")]
     pub host: Option<String>,
     /// Memory budget for the store's caches and write buffers; operations in flight use additional memory
-    #[arg(long, value_name = "SIZE", value_parser = parse_size, default_value = "1G")]
-    pub memory: u64,
+    /// [default: 1G, or less under a cgroup's memory limit]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    pub memory: Option<u64>,
     /// Use TCP instead of a Unix socket for peers and clients on the same host
     #[arg(long, env = "IKA_NO_LOCAL_SOCKET", value_parser = FalseyValueParser::new())]
     pub no_local_socket: bool,

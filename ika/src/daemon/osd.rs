@@ -9,7 +9,7 @@ use osd::{CreateSettings, DeviceSettings, FreeSpace, OsdSettings};
 use store::StoreOptions;
 use types::{OsdId, OsdUuid};
 
-use super::{announce_ready, begin, crash_directory, make_private, shutdown_signal, this_host};
+use super::{announce_ready, begin, crash_directory, make_private, memory_limit, shutdown_signal, this_host};
 use crate::{
     arguments::{
         daemon::Daemon,
@@ -84,8 +84,8 @@ fn run_osd(arguments: &RunOsd) -> Result<()> {
         local_socket: !arguments.no_local_socket,
         admin: admin.desk.clone(),
     };
-    let memory_bytes =
-        usize::try_from(arguments.memory).context("--memory exceeds the address space of this machine")?;
+    let memory = arguments.memory.unwrap_or_else(|| memory_limit::osd_bytes(&daemon.data));
+    let memory_bytes = usize::try_from(memory).context("--memory exceeds the address space of this machine")?;
     let device = DeviceSettings {
         data: daemon.data.clone(),
         store: StoreOptions { memory_bytes, ..StoreOptions::default() },
