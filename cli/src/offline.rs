@@ -14,6 +14,17 @@ pub type ArgumentCheck = fn(&[&str]) -> Result<()>;
 /// A longer word is no typo of any command, and comparing it would take time in proportion to its length.
 const WORD_BYTES_MAX: usize = 256;
 
+/// The first words of commands that users expect, each with the way to do that in ika.
+const ELSEWHERE: [(&str, &str); 4] = [
+    ("bucket", "the commands for buckets begin with `s3 bucket`, as in `ika s3 bucket ls`"),
+    ("pool", "the commands for pools begin with `osd pool`, as in `ika osd pool ls`"),
+    ("disk add", "run `ika join --device DEVICE` on the disk's host, or restart `ika server` with one more directory"),
+    (
+        "host add",
+        "run `ika auth join-token --monitor`, and then `ika join --mon ADDRESS --token TOKEN` on the new host",
+    ),
+];
+
 /// The command that the first words name, and the words after its name.
 fn descend<'t, 'w>(all: &'t Command, words: &'w [String]) -> (&'t Command, &'w [String]) {
     match words.split_first().and_then(|(word, rest)| Some((all.find_subcommand(word)?, rest))) {
@@ -67,7 +78,10 @@ pub fn unknown_command(all: &Command, words: &[String]) -> Error {
         path.push(next.get_name());
         command = next;
     }
-    let advice = if path.len() > known {
+    let elsewhere = ELSEWHERE.iter().find(|(start, _)| start.split(' ').eq(words.iter().take(known + 1)));
+    let advice = if let Some((_, advice)) = elsewhere {
+        (*advice).to_owned()
+    } else if path.len() > known {
         format!("did you mean `{}`?", path.join(" "))
     } else {
         format!("`{}` lists the commands", [&["ika help"][..], &path].concat().join(" "))

@@ -52,6 +52,12 @@ fn main() -> ExitCode {
     if !is_own(&arguments) {
         return cli::run_with_checks(arguments, manual::built_commands, mon_state::check_arguments);
     }
+    // Unlike the parser's error, the manual's names the right command.
+    if let [_, family, verb, ..] = &arguments[..]
+        && let Some(family) = ["disk", "host"].into_iter().find(|name| family == name && verb == "add")
+    {
+        return end_of_manual(manual::help(&[family.to_owned(), "add".to_owned()]));
+    }
     let outcome = match Own::parse_from(arguments) {
         Own::Sim(options) => simulator::run(&options),
         Own::Compat(arguments::compat::Compat::Env(options)) => compat::print_environment(&options),
