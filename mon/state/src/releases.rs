@@ -20,6 +20,11 @@ use crate::state::State;
 const REFUSED_MAX: usize = 256;
 /// How long a refusal is reported. A refused daemon retries every few seconds while it runs.
 const REFUSED_FOR: Duration = Duration::from_secs(30);
+/// Metadata servers and gateways whose releases are remembered.
+const SERVICES_MAX: usize = 1024;
+/// How long a report counts: several times the interval at which each kind of daemon reports.
+const MDS_LISTED_FOR: Duration = Duration::from_secs(3);
+const GATEWAY_LISTED_FOR: Duration = Duration::from_secs(25);
 
 /// What one monitor reports in a census. Monitors exchange it as JSON, so later releases can add fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +48,15 @@ pub(crate) struct Releases {
     osds: BTreeMap<OsdId, (BootNonce, Release)>,
     managers: BTreeMap<String, (BootNonce, Release)>,
     refused: BTreeMap<String, (Time, Release)>,
+    /// The daemons that the map does not list, by kind and name, each with the time at which its report ends.
+    services: BTreeMap<(ServiceKind, String), (Time, Option<Release>)>,
+}
+
+/// A kind of daemon that only `versions` counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ServiceKind {
+    Mds,
+    Gateway,
 }
 
 /// A daemon that the map lists as running.
@@ -68,6 +82,21 @@ impl Releases {
     ) {
         self.managers.extend(release.map(|release| (name.to_owned(), (nonce, release))));
         self.managers.retain(|name, _| is_known(name));
+    }
+
+    /// Notes the periodic report of a daemon, or its last one.
+    pub fn note_service(&mut self, now: Time, daemon: (ServiceKind, String), release: Option<Release>, is_last: bool) {
+        let lifetime = if daemon.0 == ServiceKind::Mds { MDS_LISTED_FOR } else { GATEWAY_LISTED_FOR };
+        self.services.retain(|known, (end, _)| now < *end && *known != daemon);
+        if !is_last && self.services.len() < SERVICES_MAX {
+            self.services.insert(daemon, (now + lifetime, release));
+        }
+    }
+
+    /// The release of each running daemon of a kind.
+    pub fn services(&self, now: Time, kind: ServiceKind) -> impl Iterator<Item = Option<Release>> {
+        let running = self.services.iter().filter(move |((own, _), (end, _))| *own == kind && now < *end);
+        running.map(|(_, (_, release))| *release)
     }
 
     pub fn note_refused(&mut self, now: Time, daemon: &EntityName, release: Release) {

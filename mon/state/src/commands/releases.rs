@@ -14,7 +14,10 @@ use super::{
     table::CONFIRM,
     view::{View, answer_status, reply},
 };
-use crate::{draft::Draft, releases::RunningDaemon};
+use crate::{
+    draft::Draft,
+    releases::{RunningDaemon, ServiceKind},
+};
 
 /// Maximum number of daemons that an error message names.
 const NAMED_MAX: usize = 8;
@@ -35,10 +38,10 @@ fn version_name(release: Option<Release>) -> String {
     }
 }
 
-/// Counts the daemons of one kind, or of all kinds, by release.
-fn count(daemons: &[RunningDaemon], kind: Option<EntityKind>) -> BTreeMap<Option<Release>, u64> {
+/// Counts the daemons of one kind by release.
+fn count(daemons: &[RunningDaemon], kind: EntityKind) -> BTreeMap<Option<Release>, u64> {
     let mut counts = BTreeMap::new();
-    for daemon in daemons.iter().filter(|daemon| kind.is_none_or(|kind| daemon.name.kind == kind)) {
+    for daemon in daemons.iter().filter(|daemon| daemon.name.kind == kind) {
         *counts.entry(daemon.release).or_default() += 1;
     }
     counts
@@ -49,14 +52,35 @@ struct Versions {
     mon: BTreeMap<String, u64>,
     mgr: BTreeMap<String, u64>,
     osd: BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    mds: BTreeMap<String, u64>,
+    /// The S3 gateways, under Ceph's name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    rgw: BTreeMap<String, u64>,
     overall: BTreeMap<String, u64>,
+}
+
+fn count_versions(releases: impl Iterator<Item = Option<Release>>) -> BTreeMap<String, u64> {
+    let mut counts = BTreeMap::new();
+    releases.for_each(|release| *counts.entry(version_name(release)).or_default() += 1);
+    counts
 }
 
 pub(super) fn versions(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let daemons = view.memory.releases.running(view.map);
-    let of = |kind| count(&daemons, kind).into_iter().map(|(release, num)| (version_name(release), num)).collect();
-    let (mon, mgr, osd) = (of(Some(EntityKind::Mon)), of(Some(EntityKind::Mgr)), of(Some(EntityKind::Osd)));
-    reply("", &Versions { mon, mgr, osd, overall: of(None) })
+    let of =
+        |kind| count_versions(daemons.iter().filter(|daemon| daemon.name.kind == kind).map(|daemon| daemon.release));
+    let services = |kind| view.memory.releases.services(view.now, kind);
+    let all = daemons.iter().map(|daemon| daemon.release);
+    let versions = Versions {
+        mon: of(EntityKind::Mon),
+        mgr: of(EntityKind::Mgr),
+        osd: of(EntityKind::Osd),
+        mds: count_versions(services(ServiceKind::Mds)),
+        rgw: count_versions(services(ServiceKind::Gateway)),
+        overall: count_versions(all.chain(services(ServiceKind::Mds)).chain(services(ServiceKind::Gateway))),
+    };
+    reply("", &versions)
 }
 
 #[derive(Serialize)]
@@ -79,8 +103,7 @@ struct Features {
 
 pub(super) fn features(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let daemons = view.memory.releases.running(view.map);
-    let of =
-        |kind| count(&daemons, Some(kind)).into_iter().map(|(release, num)| ReleaseGroup { release, num }).collect();
+    let of = |kind| count(&daemons, kind).into_iter().map(|(release, num)| ReleaseGroup { release, num }).collect();
     let clients = view.memory.releases.clients().into_iter();
     let features = Features {
         protocol_min: view.map.protocol_min,

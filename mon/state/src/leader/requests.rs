@@ -12,7 +12,7 @@ use crate::{
     commands::{self, Handler, history, pool_users::ANNOUNCE, system_disk, view::View},
     credentials::{cluster_key, ticket, ticket_keys},
     memory::{Heard, Said},
-    releases::check_release,
+    releases::{ServiceKind, check_release},
     services::{failure, managers, resizing},
     settings::Settings,
     state::State,
@@ -128,6 +128,8 @@ impl Leader {
             }
             ControlRequest::MdsBeacon(beacon) => {
                 self.attention |= memory.mds.note(now, map, beacon)?;
+                let daemon = (ServiceKind::Mds, beacon.name.clone());
+                memory.releases.note_service(now, daemon, work.release, beacon.is_stopping);
                 Ok(Verdict::Now(ControlReply::Done))
             }
             ControlRequest::GetTicket(claim) => {
@@ -206,7 +208,18 @@ impl Leader {
                 let newest = self.newest_possible_epoch(state);
                 history::note(now, &mut self.memory.lineage, (state, newest), &work.asker, &arguments)?;
             }
-            ANNOUNCE => self.memory.announcements.note(now, state, &work.asker, &arguments)?,
+            ANNOUNCE => {
+                self.memory.announcements.note(now, state, &work.asker, &arguments)?;
+                if arguments.text("kind") != "image" {
+                    let daemon = (ServiceKind::Gateway, format!("{} {}", work.asker, arguments.text("id")));
+                    self.memory.releases.note_service(
+                        now,
+                        daemon,
+                        work.release,
+                        arguments.words("pool_ids").is_empty(),
+                    );
+                }
+            }
             _ => {}
         }
         match state.known(self.secrets.command_key(state, &work.asker, command.id)) {
