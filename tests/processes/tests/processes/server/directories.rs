@@ -21,6 +21,13 @@ fn directories_may_move_and_the_first_may_be_lost() -> Result<()> {
         s3.create_bucket()?;
         s3.put("object", MIB)?;
         wait_for_replicas(&first, 2).await?;
+        eventually("the server counts its file system once", || {
+            let status = ika(&first, "status")?;
+            ensure!(status["protection"]["survives"] == "nothing: all data is on one disk", "{status}");
+            ensure!(status["health"]["checks"]["POOL_LOW_REDUNDANCY"].is_null(), "{status}");
+            Ok(())
+        })
+        .await?;
         running.stop()?;
 
         fs::rename(&second, &moved)?;

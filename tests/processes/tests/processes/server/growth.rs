@@ -55,7 +55,10 @@ fn two_hosts_join_under_load_and_outlive_the_server() -> Result<()> {
             stdout(join.args(["--token", token.as_str().context("no token")?, "--data"]).arg(&data[host]).output()?)?;
         }
         wait_for_replicas(&data[0], 3).await?;
+        ika(&data[0], "protection set host")?;
         eventually("the server may stop", || {
+            let protection = ika(&data[0], "protection")?;
+            ensure!(protection["survives"] == "any 1 disk or host" && protection["goal_met"] == true, "{protection}");
             ensure!(ika(&data[0], "quorum_status")?["quorum_names"].as_array().map(Vec::len) == Some(3));
             ika(&data[0], "mon ok-to-stop a").map(drop)
         })
