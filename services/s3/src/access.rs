@@ -269,7 +269,8 @@ impl Service {
                 require(action)?;
             }
         }
-        let acl = self.new_object_acl(head, &request.user.caller.id_in_acls(&side.bucket.owner), access).await?;
+        let writer = request.user.caller.id_in_acls(&side.bucket.owner);
+        let acl = self.new_object_acl(head, &writer, &side.settings).await?;
         if !acl.is_limited_to(&[&acl.owner, &side.bucket.owner]) {
             require("s3:PutObjectAcl")?;
         }

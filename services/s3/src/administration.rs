@@ -1,6 +1,7 @@
 //! What operators do with a cluster's S3: users, keys, a look at buckets, garbage.
 
 mod buckets;
+pub(crate) mod keys;
 pub(crate) mod layout;
 mod storage;
 
@@ -75,7 +76,7 @@ impl Administration {
             // The record of a dead gateway stays until another gateway removes it.
             let recorded = intents.gateways().await?;
             for gateway in recorded.iter().rev() {
-                if matches!(within(PROBE_TIMEOUT, probe(&gateway.record.endpoint)).await, Some(Ok(()))) {
+                if matches!(within(PROBE_TIMEOUT, probe(&gateway.record.endpoint)).await, Some(Ok(_))) {
                     return Ok(Some(gateway.record.endpoint.clone()));
                 }
             }
@@ -90,6 +91,29 @@ impl Administration {
             });
             Ok(gateways.pop().map(|gateway| gateway.record.endpoint))
         })
+    }
+
+    /// Succeeds if a gateway accepts requests and reaches the cluster. With TLS, a connection is enough.
+    pub fn check_serving(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let mut problem = "no S3 gateway is running".to_owned();
+            for gateway in self.gateway.storage.intents.gateways().await?.iter().rev() {
+                let endpoint = &gateway.record.endpoint;
+                problem = match within(PROBE_TIMEOUT, probe(endpoint)).await {
+                    Some(Ok(true)) => return Ok(()),
+                    Some(Ok(false)) => format!("the S3 gateway at {endpoint} cannot reach the cluster"),
+                    Some(Err(error)) => format!("the S3 gateway does not reply: {}", error.message),
+                    None => format!("the S3 gateway at {endpoint} does not reply within {PROBE_TIMEOUT:?}"),
+                };
+            }
+            Err(Error::retry(problem))
+        })
+    }
+
+    /// Brings the tables of a cluster without users into their current format. Otherwise a gateway converts them within
+    /// a minute of its start, and migrations and restores are refused until then.
+    pub async fn prepare_unused_tables(&self) -> Result<()> {
+        self.gateway.background.partition_if_unused().await.map(drop)
     }
 
     /// Users and keys.
@@ -163,12 +187,14 @@ impl Administration {
     }
 }
 
-/// Checks that a server replies. With TLS, whose certificate this host need not trust, a connection is enough.
-async fn probe(endpoint: &str) -> Result<()> {
+/// Checks that a server replies, and returns whether it is healthy. With TLS, whose certificate this host need not trust,
+/// a connection is enough.
+async fn probe(endpoint: &str) -> Result<bool> {
     let url = Url::parse(endpoint)?;
     if url.is_secure {
         let connected = tokio::net::TcpStream::connect((url.host.trim_matches(['[', ']']), url.port)).await;
-        return connected.map(drop).map_err(|error| Error::retry(format!("connect to {endpoint}: {error}")));
+        return connected.map(|_| true).map_err(|error| Error::retry(format!("connect to {endpoint}: {error}")));
     }
-    Client::new(&url, None)?.send(hyper::Request::builder().uri("/-/health"), bytes::Bytes::new()).await.map(drop)
+    let request = hyper::Request::builder().uri("/-/health");
+    Ok(Client::new(&url, None)?.send(request, bytes::Bytes::new()).await?.status().is_success())
 }

@@ -23,7 +23,7 @@ use s3s::{S3ErrorCode, S3Result};
 use telemetry::clock::boot_clock_now;
 use types::Time;
 
-use crate::{errors::of_cluster, iam::Tokens};
+use crate::{errors::of_cluster, iam::Tokens, key_usage::KeyUsage};
 
 /// How long keys and IAM policies are cached, and so how long other gateways may miss a change.
 pub(crate) const CACHE_LIFETIME: Duration = Duration::from_secs(5);
@@ -59,12 +59,14 @@ pub(crate) struct Credentials {
     pub secret: String,
     issued_ms: u64,
     expires_ms: u64,
+    /// `None` for temporary credentials.
+    permanent_key: Option<Arc<str>>,
 }
 
 impl Credentials {
-    /// Call only after the signature has been verified.
-    pub fn into_identity(self, is_v4: bool, place: &'static str, signed_at: Option<i64>) -> Identity {
-        Identity { signature: Some(Signature { is_v4, place, signed_at }), ..self.identity }
+    /// The identity that the key would have. It proves nothing about a request.
+    pub fn holder(&self) -> &Identity {
+        &self.identity
     }
 }
 
@@ -96,6 +98,7 @@ pub(crate) struct Keys {
     accounts: Arc<Accounts>,
     clock: ClusterClock,
     pub tokens: Tokens,
+    pub usage: KeyUsage,
     credentials: Cache<Credentials>,
     display_names: Cache<String>,
 }
@@ -108,9 +111,24 @@ impl Keys {
             accounts,
             clock,
             tokens,
+            usage: KeyUsage::default(),
             credentials: Cache(Mutex::default()),
             display_names: Cache(Mutex::default()),
         }
+    }
+
+    /// Call only after the signature has been verified.
+    pub fn accept(
+        &self,
+        credentials: Credentials,
+        is_v4: bool,
+        place: &'static str,
+        signed_at: Option<i64>,
+    ) -> Identity {
+        if let Some(key) = &credentials.permanent_key {
+            self.usage.note(key, self.clock.now().now_ms());
+        }
+        Identity { signature: Some(Signature { is_v4, place, signed_at }), ..credentials.identity }
     }
 
     pub async fn display_name(&self, account: &str) -> S3Result<String> {
@@ -179,6 +197,7 @@ impl Keys {
             secret,
             issued_ms: 0,
             expires_ms: u64::MAX,
+            permanent_key: Some(access_key.into()),
         }))
     }
 
@@ -187,7 +206,13 @@ impl Keys {
         let (issued_ms, expires_ms) = ticket.session.lifetime_ms.unwrap_or_default();
         let found =
             self.identity(&ticket.session).await?.filter(|(_, created_ms)| *created_ms == ticket.account_created_ms);
-        Ok(found.map(|(identity, _)| Credentials { identity, secret: ticket.secret, issued_ms, expires_ms }))
+        Ok(found.map(|(identity, _)| Credentials {
+            identity,
+            secret: ticket.secret,
+            issued_ms,
+            expires_ms,
+            permanent_key: None,
+        }))
     }
 
     /// Verifies the signature in the query or the `Authorization` header of an S3 request. A request without one is
@@ -208,7 +233,7 @@ impl Keys {
             let signed = self.near_either_bound(now, |now| sigv2::Signed::take(head, now))?;
             let credentials = self.credentials(&signed.access_key, head.header(TOKEN_HEADER).as_deref()).await?;
             signed.verify(head, &credentials.secret)?;
-            return Ok((credentials.into_identity(false, place(in_query_v2), None), None));
+            return Ok((self.accept(credentials, false, place(in_query_v2), None), None));
         }
         if in_query_v4 || in_header {
             return self.verify_v4(head, "s3", now).await.map(|(identity, verifier)| (identity, Some(verifier)));
@@ -259,7 +284,7 @@ impl Keys {
         let credentials = self.credentials(&signed.credential.access_key, token.as_deref()).await?;
         let signed_at = signed.signed_at;
         let verifier = signed.verify(head, &credentials.secret)?;
-        Ok((credentials.into_identity(true, place(in_query), Some(signed_at)), verifier))
+        Ok((self.accept(credentials, true, place(in_query), Some(signed_at)), verifier))
     }
 }
 

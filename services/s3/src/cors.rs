@@ -22,6 +22,23 @@ pub(crate) fn rules_of(rules: Vec<CORSRule>) -> S3Result<Vec<Rule>> {
     rules.into_iter().map(validate).collect()
 }
 
+/// A rule that permits these origins every request. As in MinIO, `*` also permits requests with credentials.
+pub(crate) fn open_rule(origins: &[String]) -> Rule {
+    const EXPOSED: &str = "ETag Date Accept-Ranges Content-Range Content-Encoding Content-Disposition \
+                           x-amz-request-id x-amz-version-id *";
+    let expand = |origin: &String| match origin.as_str() {
+        "*" => vec!["https://*".to_owned(), "http://*".to_owned(), origin.clone()],
+        _ => vec![origin.clone()],
+    };
+    Rule {
+        origins: origins.iter().flat_map(expand).collect(),
+        methods: METHODS.map(str::to_owned).into(),
+        headers: vec!["*".to_owned()],
+        exposed: EXPOSED.split(' ').map(str::to_owned).collect(),
+        ..Rule::default()
+    }
+}
+
 fn matches(pattern: &str, text: &str) -> bool {
     let (pattern, text) = (pattern.to_ascii_lowercase(), text.to_ascii_lowercase());
     match pattern.split_once('*') {

@@ -4,10 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use client::{Cluster, Result};
 use futures::future::BoxFuture;
-use s3_store::Storage;
+use s3_store::{Storage, options::Shared};
 use s3_workers::{Background, Progress, Statuses, Supervisor, Worker};
 
-use crate::{access::Access, access_log::LogWriter, metrics::Metrics, notifications::Internal};
+use crate::{
+    access::Access, access_log::LogWriter, defaults::BucketDefaults, key_usage::UsageWriter, metrics::Metrics,
+    notifications::Internal,
+};
 
 /// The region that a gateway shows unless told otherwise.
 pub const REGION_DEFAULT: &str = "us-east-1";
@@ -30,6 +33,7 @@ pub(crate) struct Gateway {
     pub background: Arc<Background>,
     pub workers: Statuses,
     pub access: Access,
+    pub defaults: Shared<BucketDefaults>,
     pub metrics: Metrics,
 }
 
@@ -42,7 +46,8 @@ impl Gateway {
                     .await?;
             let background = Background::new(Arc::clone(&storage), &Internal, &metrics.registry);
             let (workers, access) = (Statuses::new(&metrics.registry), Access::new(&storage));
-            Ok(Arc::new(Self { settings, storage, background, workers, access, metrics }))
+            let defaults = BucketDefaults::record(&storage);
+            Ok(Arc::new(Self { settings, storage, background, workers, access, defaults, metrics }))
         })
     }
 
@@ -50,6 +55,7 @@ impl Gateway {
     pub fn start_workers(self: &Arc<Self>) -> Supervisor {
         let mut workers = self.background.workers();
         workers.push(Box::new(LogWriter(Arc::clone(self))));
+        workers.push(Box::new(UsageWriter::new(Arc::clone(self))));
         let announcement = self.storage.cluster.announce_gateway(&self.settings.name, self.storage.pool_ids());
         workers.push(Box::new(Announcer(Arc::clone(&self.storage), announcement)));
         Supervisor::start(workers, &self.workers)

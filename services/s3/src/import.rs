@@ -279,8 +279,14 @@ impl Import<'_> {
                 call.head.headers.append(name, value.clone());
             }
         }
-        if header(&original.headers, "x-amz-tagging-count").is_some_and(|count| count != "0") {
-            call = call.with("x-amz-tagging", &self.remote.tags(original.key).await?)?;
+        let tags = match header(&original.headers, "x-amz-tagging-count") {
+            Some(count) if count == "0" => String::new(),
+            Some(_) => self.remote.tags(original.key).await?,
+            // Some servers send the count only with a GET.
+            None => self.remote.unannounced_tags(original.key).await?,
+        };
+        if !tags.is_empty() {
+            call = call.with("x-amz-tagging", &tags)?;
         }
         let call = self.destination.protect(call, &original.headers, self.client.time().earliest_ms())?;
         if keeps_etag && !self.destination.hides_etags { Ok(call) } else { call.with(SOURCE_ETAG, &original.etag) }

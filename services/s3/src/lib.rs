@@ -26,17 +26,20 @@ mod auth;
 mod body;
 mod checksum;
 mod cors;
+mod defaults;
 mod encryption;
 mod errors;
 mod form;
 mod gateway;
 mod iam;
 mod import;
+mod key_usage;
 mod lifecycle;
 mod limits;
 mod lock;
 mod metrics;
 mod migration;
+mod minio_paths;
 mod notifications;
 mod pipeline;
 mod quotas;
@@ -53,8 +56,10 @@ mod waiting;
 mod website;
 
 pub use access::administration::Holder;
+pub use administration::keys::ListedKey;
 pub use administration::layout::StoredVersion;
 pub use administration::{Administration, BucketUsage, Collection, SharedOptions};
+pub use defaults::check_cors_origin;
 pub use gateway::{REGION_DEFAULT, Settings};
 #[doc(hidden)]
 pub use iam::verify_id_token;
@@ -64,7 +69,7 @@ pub use migration::{
 };
 #[doc(hidden)]
 pub use raw_request::{RawRequest, RawVersion};
-pub use s3_policy::{Quota, RateLimit};
+pub use s3_policy::{KeyScope, Quota, RateLimit};
 pub use s3_store::buckets::Bucket;
 pub use s3_store::encryption::{EncryptionKey, vault::VaultKey};
 pub use s3_store::garbage::Collected;

@@ -15,6 +15,10 @@ pub(crate) struct Metrics {
     pub errors: CounterBy,
     pub responses: CounterBy,
     pub log_records: CounterBy,
+    /// By existing bucket. The registry counts all buckets after the first 1,000 as `other`.
+    bucket_requests: CounterBy,
+    bucket_client_errors: CounterBy,
+    bucket_server_errors: CounterBy,
     pub received: Counter,
     pub sent: Counter,
     pub latency: Histogram,
@@ -32,6 +36,19 @@ impl Default for Metrics {
             errors: registry.counter_by("errors", "", "code", "Authenticated requests that failed, by S3 error code."),
             responses: registry.counter_by("responses", "", "status", "Responses by HTTP status."),
             log_records: registry.counter_by("access_log_records", "", "outcome", "Access log records by outcome."),
+            bucket_requests: registry.counter_by("bucket_requests", "", "bucket", "Requests by bucket."),
+            bucket_client_errors: registry.counter_by(
+                "bucket_client_errors",
+                "",
+                "bucket",
+                "Responses with status 4xx by bucket.",
+            ),
+            bucket_server_errors: registry.counter_by(
+                "bucket_server_errors",
+                "",
+                "bucket",
+                "Responses with status 5xx by bucket.",
+            ),
             received: registry.counter("received", "bytes", "Bytes of object data received."),
             sent: registry.counter("sent", "bytes", "Bytes of object data in responses."),
             latency: registry.histogram(
@@ -108,6 +125,15 @@ fn older_text(open_metrics: &str) -> String {
 }
 
 impl Metrics {
+    pub fn note_bucket(&self, bucket: &str, status: u16) {
+        self.bucket_requests.with(bucket).increment();
+        match status {
+            400..500 => self.bucket_client_errors.with(bucket).increment(),
+            500.. => self.bucket_server_errors.with(bucket).increment(),
+            _ => {}
+        }
+    }
+
     /// Notes an answered request.
     pub fn note(&self, operation: &'static str, latency: Duration, error: Option<&str>) {
         self.requests.with(operation).increment();
@@ -126,6 +152,9 @@ mod tests {
     fn readers_get_the_format_that_they_ask_for() {
         let metrics = Metrics::default();
         metrics.note("PutObject", Duration::from_millis(3), Some("NoSuchBucket"));
+        for status in [200, 403, 404, 503] {
+            metrics.note_bucket("photos", status);
+        }
         let open = Format::accepted(Some("application/openmetrics-text;version=1.0.0,text/plain"))
             .convert(metrics.registry.render());
         assert!(open.contains("# TYPE ika_s3_requests counter\n") && open.ends_with("# EOF\n"), "{open}");
@@ -137,6 +166,9 @@ mod tests {
             "ika_s3_errors_total{code=\"NoSuchBucket\"} 1",
             "# TYPE ika_s3_request_latency_seconds histogram",
             "# TYPE ika_s3_connections gauge",
+            "ika_s3_bucket_requests_total{bucket=\"photos\"} 4",
+            "ika_s3_bucket_client_errors_total{bucket=\"photos\"} 2",
+            "ika_s3_bucket_server_errors_total{bucket=\"photos\"} 1",
         ] {
             assert!(older.lines().any(|other| other == line), "{line}\nis not in\n{older}");
         }

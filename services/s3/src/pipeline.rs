@@ -51,7 +51,7 @@ use crate::{
     errors::{of_cluster, of_store},
     form::{self, Form},
     gateway::Gateway,
-    iam,
+    iam, minio_paths,
     request::{Content, Exchange, Request},
     server::HttpOptions,
     service::{Service, control, replicas},
@@ -217,6 +217,9 @@ impl Pipeline {
     fn account_for(&self, exchange: &Exchange, summary: &Summary<'_>, received: u64) {
         exchange.note(|notes| {
             self.gateway.log_access(exchange, notes, summary);
+            if let Some((bucket, _)) = &notes.bucket {
+                self.gateway.metrics.note_bucket(&bucket.name, summary.status);
+            }
             let Some(user) = notes.user.as_ref().filter(|_| notes.is_admitted) else { return };
             let bucket = notes.bucket.as_ref().map(|(bucket, _)| &**bucket);
             let limited = bucket.and_then(|bucket| Some((bucket, bucket.access_settings().ok()?.rate_limit)));
@@ -249,12 +252,18 @@ impl Pipeline {
         {
             return Ok(self.health());
         }
+        if let Some(path) = minio_paths::Path::of(&head) {
+            if !self.has_minio_bucket(path).await? {
+                return Ok(path.reply(self));
+            }
+            if path.is_probe() {
+                return Box::pin(self.object_or_probe(head, path, exchange, cors)).await;
+            }
+        }
         let is_control = control::is_call(&head);
         exchange.note(|notes| notes.is_control = is_control);
         let target = if is_control { control::target(&head) } else { head.target() }?;
-        if let Some(bucket) = target.get_bucket_name().filter(|_| head.headers.contains_key("origin")) {
-            *cors = cors::reply_headers(&self.gateway.storage.cors_rules(bucket).await.map_err(of_cluster)?, &head)?;
-        }
+        *cors = self.cors_headers(&head, target.get_bucket_name()).await?;
         if head.method == Method::OPTIONS {
             return if cors.is_empty() { Err(cors::not_a_preflight()) } else { Ok(HttpResponse::default()) };
         }
@@ -313,6 +322,21 @@ impl Pipeline {
         let mut response = early_reply(Box::pin(async move { running.await.unwrap_or_else(error_response) }));
         response.headers_mut().extend(early.headers.clone());
         Ok(response)
+    }
+
+    /// The bucket's own rules decide, or else the default of the cluster.
+    pub async fn cors_headers(&self, head: &Head, bucket: Option<&str>) -> S3Result<HeaderMap> {
+        if !head.headers.contains_key("origin") {
+            return Ok(HeaderMap::new());
+        }
+        let mut rules = match bucket {
+            Some(bucket) => self.gateway.storage.cors_rules(bucket).await.map_err(of_cluster)?,
+            None => Vec::new(),
+        };
+        if rules.is_empty() {
+            rules = self.gateway.defaults.recent().await.map_err(of_cluster)?.cors_rules();
+        }
+        if rules.is_empty() && bucket.is_none() { Ok(HeaderMap::new()) } else { cors::reply_headers(&rules, head) }
     }
 
     fn is_website(&self, head: &Head, bucket: &str) -> bool {
@@ -375,18 +399,20 @@ impl Pipeline {
         })
     }
 
-    fn health(&self) -> HttpResponse {
-        let (status, text) = if self.gateway.storage.intents.reaches_cluster() {
-            (StatusCode::OK, "ok\n")
-        } else {
-            (StatusCode::SERVICE_UNAVAILABLE, "the gateway cannot reach the cluster\n")
-        };
-        let mut response = HttpResponse::new(text.to_owned().into());
-        *response.status_mut() = status;
-        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
-        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        response
+    pub fn health(&self) -> HttpResponse {
+        let is_cut_off = !self.gateway.storage.intents.reaches_cluster();
+        health_response(is_cut_off.then(|| "the gateway cannot reach the cluster".to_owned()))
     }
+}
+
+/// The reply to a health probe.
+pub(crate) fn health_response(problem: Option<String>) -> HttpResponse {
+    let status = if problem.is_some() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
+    let mut response = HttpResponse::new(format!("{}\n", problem.as_deref().unwrap_or("ok")).into());
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
 }
 
 /// Whether the body is that of PutObject or UploadPart.

@@ -23,8 +23,8 @@ impl Administration {
                 Err(error) if *error.code() == S3ErrorCode::InvalidAccessKeyId => return Ok(None),
                 found => found.map_err(|error| Error::retry(format!("look up an access key: {error}")))?,
             };
-            let (secret, identity) = (credentials.secret.clone(), credentials.into_identity(true, "", None));
-            Ok((!identity.is_suspended).then(|| (identity.caller.arn.clone(), secret)))
+            let identity = credentials.holder();
+            Ok((!identity.is_suspended).then(|| (identity.caller.arn.clone(), credentials.secret.clone())))
         })
     }
 

@@ -305,6 +305,7 @@ def check_minio(_):
         assert sums[0] == sums[1]
         assert json.loads(ika("s3", "quota", "get", "--bucket", plain, "-f", "json").stdout)["max_size"] == 1 << 30
         assert client(ENDPOINT).get_object(Bucket=plain, Key="dir")["Body"].read() == b"dir"
+        assert "*" in new.get_bucket_cors(Bucket=plain)["CORSRules"][0]["AllowedOrigins"]
         version = [entry[1] for entry in versions(old, history) if entry[0] == "k" and entry[4]][1]
         for name in [*users, *accounts.keys() - {"expiring"}]:
             theirs, ours = (decisions(client(url, (name, f"{name}-secret")), history, version) for url in (endpoint, ENDPOINT))

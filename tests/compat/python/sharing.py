@@ -491,6 +491,8 @@ def check_import_verifies(bucket):
 
     def reply(request, _):
         key = urllib.parse.urlsplit(request.path).path.removeprefix("/old").strip("/")
+        if key and "tagging" in urllib.parse.urlsplit(request.path).query:
+            return 200, {}, b"<Tagging><TagSet><Tag><Key>a</Key><Value>1</Value></Tag></TagSet></Tagging>"
         if key:
             return 200, {"ETag": f'"{etags[key]}"'}, os.urandom(4) if key == "unstable" else b"data"
         entry = "<Contents><Key>{}</Key><ETag>&quot;{}&quot;</ETag><Size>4</Size><LastModified>2020-01-01T00:00:00.000Z</LastModified></Contents>"
@@ -501,6 +503,7 @@ def check_import_verifies(bucket):
         outcome = ika(*command, status=1)
         assert (outcome["copied"], outcome["skipped"], outcome["failed"]) == (copied, 1 - copied, 3), outcome
     assert [item["Key"] for item in s3.list_objects_v2(Bucket=bucket)["Contents"]] == ["opaque"]
+    assert s3.get_object_tagging(Bucket=bucket, Key="opaque")["TagSet"] == [{"Key": "a", "Value": "1"}]
     assert "Uploads" not in s3.list_multipart_uploads(Bucket=bucket)
 
 

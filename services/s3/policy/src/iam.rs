@@ -1,5 +1,7 @@
 //! An account's IAM users, groups, roles, policies, identity providers and topics, and the API calls that change them.
 
+mod administrators;
+mod bucket_keys;
 mod call;
 mod identities;
 mod managed;
@@ -15,6 +17,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{Caller, Context, Resource, authorize, element, text_element};
+pub use bucket_keys::KeyScope;
 pub use call::{Call, Fault, format_time, parse_arn};
 pub use identities::IamKey;
 use identities::{Identity, Kind};

@@ -11,7 +11,11 @@ use s3_store::buckets::BucketInfo;
 use s3s::{S3Error, S3ErrorCode, S3Result, dto};
 
 use super::{acls_are_disabled, denied};
-use crate::{access::settings::AccessSettings, errors::of_cluster, service::Service};
+use crate::{
+    access::settings::{AccessSettings, Settings},
+    errors::of_cluster,
+    service::Service,
+};
 
 /// Grants of an ACL, as on AWS.
 const GRANTS_MAX: usize = 100;
@@ -187,12 +191,14 @@ impl Service {
     }
 
     /// The owner and ACL of an object that the account `writer` uploads. The bucket's owner owns anonymous uploads.
-    pub(super) async fn new_object_acl(&self, head: &Head, writer: &str, bucket: &BucketAccess) -> S3Result<Acl> {
+    pub(super) async fn new_object_acl(&self, head: &Head, writer: &str, settings: &Settings) -> S3Result<Acl> {
+        let bucket = &settings.access;
         let bucket_owner = bucket.acl.owner.as_str();
         let is_handed_over = head.header("x-amz-acl").as_deref() == Some(FULL_CONTROL_FOR_BUCKET_OWNER);
         let owner = match bucket.ownership {
             Some(Ownership::BucketOwnerEnforced) => bucket_owner,
             Some(Ownership::BucketOwnerPreferred) if is_handed_over => bucket_owner,
+            None if settings.owns_uploads => bucket_owner,
             _ if writer.is_empty() => bucket_owner,
             _ => writer,
         };

@@ -20,6 +20,8 @@ pub(crate) use client::classes::s3_index::encode;
 pub(crate) const ACL: &str = "acl";
 pub(crate) const POLICY: &str = "policy";
 pub(crate) const OWNERSHIP: &str = "ownership";
+/// Present if the bucket's owner owns all uploads while the bucket has no [`OWNERSHIP`].
+pub(crate) const OWNS_UPLOADS: &str = "owns-uploads";
 pub(crate) const PUBLIC_ACCESS_BLOCK: &str = "public-access-block";
 pub(crate) const WEBSITE: &str = "website";
 pub(crate) const NOTIFICATION: &str = "notification";
@@ -63,6 +65,7 @@ fn warn_of_mistakes(bucket: &BucketInfo, policy: &Policy) {
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub access: BucketAccess,
+    pub owns_uploads: bool,
     pub website: Option<dto::WebsiteConfiguration>,
     pub notification: Option<dto::NotificationConfiguration>,
     pub logging: Option<dto::LoggingEnabled>,
@@ -100,6 +103,7 @@ impl Settings {
         let logging: Option<dto::BucketLoggingStatus> = document(bucket, LOGGING)?;
         Ok(Self {
             access,
+            owns_uploads: bucket.setting(OWNS_UPLOADS).is_some(),
             website: document(bucket, WEBSITE)?,
             notification: document(bucket, NOTIFICATION)?,
             logging: logging.and_then(|status| status.logging_enabled),

@@ -38,7 +38,7 @@ pub(super) async fn authenticate(keys: &Keys, fields: &Fields, now: i64) -> S3Re
         let credentials = keys.credentials(fields.required("awsaccesskeyid")?, token).await?;
         sigv2::verify_text(&credentials.secret, text, signature)?;
         sigv2::check_expiry(expires, now)?;
-        return Ok(Some((credentials.into_identity(false, "POST", None), policy)));
+        return Ok(Some((keys.accept(credentials, false, "POST", None), policy)));
     }
     if fields.required("x-amz-algorithm")? != sigv4::ALGORITHM {
         return Err(invalid_argument(format!("The x-amz-algorithm field must be {}.", sigv4::ALGORITHM)));
@@ -57,7 +57,7 @@ pub(super) async fn authenticate(keys: &Keys, fields: &Fields, now: i64) -> S3Re
     if now > expires.min(signed_at + LIFETIME_SECONDS_MAX) {
         return Err(expired());
     }
-    Ok(Some((credentials.into_identity(true, "POST", Some(signed_at)), policy)))
+    Ok(Some((keys.accept(credentials, true, "POST", Some(signed_at)), policy)))
 }
 
 /// Checks that every condition holds and that every field has a condition. Returns the permitted sizes of the file.

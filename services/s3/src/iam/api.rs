@@ -1,6 +1,6 @@
 //! The IAM, STS and SNS APIs. They share the gateway's endpoint and use AWS's query protocol on the path `/`.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use hyper::{
@@ -15,9 +15,14 @@ use s3_policy::{
     CLUSTER_ACCOUNT, Call, Caller, CallerKind, Context, Fault, IamKey, Resource, Session, authorize, element,
     format_time, parse_arn, root_element, text_element,
 };
-use s3_store::users::{UserKey, random_bytes};
+use s3_store::{
+    Storage,
+    accounts::Stored,
+    users::{UserKey, random_bytes},
+};
 use s3_workers::Purpose;
 use s3s::{HttpResponse, S3Error, S3ErrorCode};
+use types::Release;
 
 use super::{numbers, tokens::Ticket};
 use crate::{
@@ -203,6 +208,34 @@ async fn issue(gateway: &Gateway, session: Session, call: &Call) -> Result<Strin
     Ok(element("Credentials", credentials) + &role)
 }
 
+/// Which of its two accounts an administrator's IAM call addresses.
+struct Route {
+    is_own: bool,
+    /// The account that the call does not address.
+    other: Arc<Stored>,
+    needs_release_5: bool,
+}
+
+async fn is_account(storage: &Storage, name: Option<&str>) -> client::Result<bool> {
+    let Some(name) = name else { return Ok(false) };
+    Ok(storage.users.find(name).await?.is_some())
+}
+
+impl Route {
+    async fn of(storage: &Storage, administrator: &str, call: &Call) -> Result<Self, Failure> {
+        let own = storage.accounts.load(administrator).await?;
+        let cluster = storage.accounts.load(CLUSTER_ACCOUNT).await?;
+        let names_account = is_account(storage, call.optional("UserName")).await?;
+        if (call.action == "CreateUser" && names_account) || is_account(storage, call.optional("NewUserName")).await? {
+            let message = "A user of `ika s3 user` has this name, so an administrator's IAM user cannot have it.";
+            return Err(Fault::new(409, "EntityAlreadyExists", message).into());
+        }
+        let is_own = own.account.is_addressed(call, &cluster.account, names_account);
+        let needs_release_5 = is_own && own.account.would_refer_to_cluster(call);
+        Ok(Self { is_own, other: if is_own { cluster } else { own }, needs_release_5 })
+    }
+}
+
 async fn execute_on_account(
     gateway: &Gateway,
     identity: &Identity,
@@ -214,9 +247,13 @@ async fn execute_on_account(
     let is_about_own_account = user == Some(&caller.account)
         && call.action != "CreateUser"
         && !gateway.storage.accounts.load(&caller.account).await?.account.has_user(&caller.account);
+    let route = match caller.is_admin && !call.is_for_topics() {
+        true => Some(Route::of(&gateway.storage, &caller.account, call).await?),
+        false => None,
+    };
     let name = match call.is_for_topics() {
         true => call.topic_arn().map_or(Ok(&*caller.account), account_in)?,
-        false if caller.is_admin || is_about_own_account => CLUSTER_ACCOUNT,
+        false if route.as_ref().map_or(is_about_own_account, |route| !route.is_own) => CLUSTER_ACCOUNT,
         false => &caller.account,
     };
     for url in call.webhooks() {
@@ -235,7 +272,10 @@ async fn execute_on_account(
         if let Some(user) = &enrolled {
             account.enroll(&user.name, user.created_ms);
         }
-        let xml = account.execute(caller, context, call)?;
+        let xml = match &route {
+            Some(route) => account.execute_beside(&route.other.account, caller, context, call)?,
+            None => account.execute(caller, context, call)?,
+        };
         // Only an authorized caller learns whether a principal exists.
         if let Some(ids) = ids.clone() {
             let code = if call.is_for_topics() { "InvalidParameter" } else { "MalformedPolicyDocument" };
@@ -250,6 +290,9 @@ async fn execute_on_account(
         return Ok(execute(&mut gateway.storage.accounts.load(name).await?.account.clone())?);
     }
     let gate = async {
+        if route.as_ref().is_some_and(|route| route.needs_release_5) {
+            gateway.storage.require_release(Release::FIFTH).await?;
+        }
         if call.needs_release_4() {
             gateway.storage.require_release_4().await?;
         }

@@ -79,9 +79,12 @@ impl<'a> Token<'a> {
         let field = |name: &str| key[name].as_str().map(|text| text.trim_end_matches('='));
         let number = |name| Some(decode(field(name)?)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
         let key = match alg {
-            Algorithm::RS256 | Algorithm::RS384 | Algorithm::RS512 => {
-                DecodingKey::from_rsa_raw_components(&number("n")?, &number("e")?)
-            }
+            Algorithm::RS256
+            | Algorithm::RS384
+            | Algorithm::RS512
+            | Algorithm::PS256
+            | Algorithm::PS384
+            | Algorithm::PS512 => DecodingKey::from_rsa_raw_components(&number("n")?, &number("e")?),
             Algorithm::ES256 | Algorithm::ES384 => DecodingKey::from_ec_components(field("x")?, field("y")?).ok()?,
             _ => return None,
         };
@@ -243,6 +246,24 @@ mod tests {
             let changed = String::from_utf8_lossy(&changed);
             assert!(changed.trim_end_matches('=') == token || !verifies(&changed, &key), "{changed}");
         }
+    }
+
+    #[test]
+    fn a_token_that_openssl_signed_with_ps256_is_accepted() {
+        let sample: Value = serde_json::from_str(include_str!("../tests/ps256.json")).unwrap();
+        let mut key = sample["key"].clone();
+        let verify = |key: &Value| {
+            verify_id_token(
+                sample["token"].as_str().unwrap(),
+                std::slice::from_ref(key),
+                "https://idp.test",
+                "app",
+                1000,
+            )
+        };
+        assert_eq!(verify(&key).unwrap()["sub"], "job");
+        key["alg"] = "RS256".into();
+        assert!(verify(&key).is_err());
     }
 
     #[test]

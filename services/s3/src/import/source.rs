@@ -29,6 +29,13 @@ async fn collect(reply: Reply) -> Result<Bytes> {
     reply.body(DOCUMENT_BYTES_MAX, IDLE_TIMEOUT).await
 }
 
+/// A `Tagging` document as the value of `x-amz-tagging`.
+fn encode_tags(root: &Element) -> String {
+    let pair =
+        |tag: &Element| ["Key", "Value"].map(|name| encode_component(tag.text(name).unwrap_or_default())).join("=");
+    root.all("TagSet").flat_map(|set| set.all("Tag")).map(pair).collect::<Vec<_>>().join("&")
+}
+
 impl Remote {
     pub fn new(source: ImportSource) -> Result<Arc<Self>> {
         if source.bucket.is_empty() || source.bucket.contains('/') {
@@ -98,6 +105,12 @@ impl Remote {
         collect(self.send(Method::GET, key, query, &[]).await?).await
     }
 
+    /// Whether the server's CORS rules let a page of `origin` read the bucket's replies.
+    pub async fn permits_origin(&self, origin: &str) -> Result<bool> {
+        let reply = self.send(Method::HEAD, "", &[], &[("origin", origin)]).await?;
+        Ok(reply.headers.contains_key("access-control-allow-origin"))
+    }
+
     /// A subresource. `None` if it is not set, or if the server does not implement it.
     pub fn optional<'a>(&'a self, key: &'a str, query: &'a [(&str, &str)]) -> BoxFuture<'a, Result<Option<Bytes>>> {
         Box::pin(async move {
@@ -156,9 +169,25 @@ impl Remote {
     pub async fn tags(&self, key: &str) -> Result<String> {
         let root = Element::parse(&self.document(key, &[("tagging", "")]).await?).filter(|root| root.name == "Tagging");
         let root = root.ok_or_else(|| Error::invalid("the reply to GetObjectTagging is not a Tagging document"))?;
-        let pair =
-            |tag: &Element| ["Key", "Value"].map(|name| encode_component(tag.text(name).unwrap_or_default())).join("=");
-        Ok(root.all("TagSet").flat_map(|set| set.all("Tag")).map(pair).collect::<Vec<_>>().join("&"))
+        Ok(encode_tags(&root))
+    }
+
+    /// [`Self::tags`] of an object whose HEAD has no count of tags. Empty if the server refuses or ignores the request.
+    pub async fn unannounced_tags(&self, key: &str) -> Result<String> {
+        let reply = self.exchange(Method::GET, key, &[("tagging", "")], &[]).await?;
+        let status = reply.status;
+        // A server that does not know the subresource may send the object, which has an ETag.
+        if status.is_success() && reply.headers.contains_key("etag") {
+            return Ok(String::new());
+        }
+        let document = collect(reply).await?;
+        match status.as_u16() {
+            200..300 | 400 | 403..=405 | 501 => Ok(Element::parse(&document)
+                .filter(|root| root.name == "Tagging")
+                .map(|root| encode_tags(&root))
+                .unwrap_or_default()),
+            _ => Err(self.refusal(status, &document)),
+        }
     }
 
     /// The whole object with this ETag, or `length` bytes of it from `start`.

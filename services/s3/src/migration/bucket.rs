@@ -40,20 +40,26 @@ async fn claim(run: &Run<'_>, source: &SourceBucket) -> Outcome<bool> {
     }
     let taken =
         |what: String| Err(Error::exists(format!("the cluster has a bucket with this name that {what}")).into());
-    if let Some(bucket) = run.storage().buckets.look(&source.name).await? {
+    let found = run.storage().buckets.look(&source.name).await?;
+    if let Some(bucket) = &found {
         match bucket.decoded::<Migration>(SETTING)? {
             Some(state) if state.source != run.origin => return taken(format!("came from {}", state.source)),
             Some(state) if state.is_finished => return Ok(true),
             _ if bucket.owner != source.owner => return taken(format!("belongs to `{}`", bucket.owner)),
             Some(_) => return Ok(false),
-            None if run.storage().store(&bucket).await?.versions_after(None).await?.is_empty() => {}
+            None if run.storage().store(bucket).await?.versions_after(None).await?.is_empty() => {}
             None => return taken("has objects of its own".to_owned()),
         }
-    } else if !run.options.dry_run {
+    }
+    // A source that redirects or refuses must not leave a claim, which would block the right endpoint.
+    with_retries(|| source.remote.optional("", &[("versioning", "")])).await?;
+    if found.is_none() && !run.options.dry_run {
         let create = Call::new(Method::PUT, &source.name, "", &[]);
         run.client.document_as(&source.owner, create, Bytes::new()).await.map_err(|failure| failure.error)?;
     }
     if !run.options.dry_run {
+        // The source's rule applies, not the default of this cluster.
+        run.s3.set_owns_uploads(&source.name, false).await?;
         mark(run, &*run.s3.existing_bucket(&source.name).await?, false).await?;
     }
     Ok(false)

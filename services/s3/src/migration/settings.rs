@@ -14,6 +14,7 @@ use super::{MigrationKind, Outcome, Problem, Run, SourceBucket, minio, omission,
 use crate::{
     Holder,
     access::settings::{ACL, encode},
+    cors,
     import::with_retries,
     user_client::Call,
 };
@@ -55,6 +56,9 @@ async fn request(
 async fn fetch(source: &SourceBucket, name: &str) -> Outcome<Option<Element>> {
     let query = [(name, "")];
     let Some(document) = with_retries(|| source.remote.optional("", &query)).await? else { return Ok(None) };
+    if document.trim_ascii().is_empty() {
+        return Ok(None);
+    }
     let root = Element::parse(&document).ok_or_else(|| Error::invalid("the source's reply is not valid XML"))?;
     let is_empty = root.children.iter().all(|child| child.children.is_empty() && child.text.trim().is_empty());
     // A server that does not know the subresource may list the bucket instead.
@@ -111,6 +115,9 @@ pub(super) async fn carry_versioning(run: &Run<'_>, source: &SourceBucket) -> Ou
 async fn copy(run: &Run<'_>, source: &SourceBucket, name: &str) -> Outcome {
     // radosgw shows a missing public access block as one that blocks nothing, and misnames its root element.
     let found = fetch(source, name).await?.filter(|root| root.children.iter().any(|child| child.text != "false"));
+    if found.is_none() && name == "cors" && run.options.kind == MigrationKind::Minio {
+        return copy_server_cors(run, source).await;
+    }
     let Some(mut root) = found else { return store(run, source, name, None).await };
     if name == "publicAccessBlock" {
         "PublicAccessBlockConfiguration".clone_into(&mut root.name);
@@ -120,6 +127,19 @@ async fn copy(run: &Run<'_>, source: &SourceBucket, name: &str) -> Outcome {
         provide_key(run, default.text("KMSMasterKeyID")).await?;
     }
     store(run, source, name, Some(root.to_string())).await
+}
+
+/// MinIO has one list of origins for all buckets, by default `*`. Only its replies show the list.
+async fn copy_server_cors(run: &Run<'_>, source: &SourceBucket) -> Outcome {
+    const ORIGINS: [&str; 2] = ["https://migration.invalid", "http://any.test"];
+    for origin in ORIGINS {
+        if !with_retries(|| source.remote.permits_origin(origin)).await? {
+            return omission("MinIO permits only certain origins, which it does not show; set them with PutBucketCors");
+        }
+    }
+    let rules = vec![cors::show(cors::open_rule(&["*".to_owned()]))];
+    let document = xml::format(&dto::CORSConfiguration { cors_rules: rules }).map_err(Problem::of_s3)?;
+    store(run, source, "cors", Some(document)).await
 }
 
 async fn copy_policy(run: &Run<'_>, source: &SourceBucket) -> Outcome {

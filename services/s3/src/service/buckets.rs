@@ -25,7 +25,7 @@ use s3s::{
 
 use super::Service;
 use crate::{
-    access::settings::{ACL, OWNERSHIP},
+    access::settings::{ACL, OWNERSHIP, OWNS_UPLOADS},
     cors,
     errors::{not_upgraded, of_cluster, of_store},
     request::Request,
@@ -73,6 +73,10 @@ impl Service {
         // Only its owner can use a bucket in the released format, so all ownership controls mean the same there.
         let has_settings = settings.iter().any(|(name, _)| *name != OWNERSHIP);
         let requested = settings.clone();
+        // A restored bucket gets the rule of its original.
+        if !request.exchange.is_privileged && self.gateway.defaults.read().await.map_err(of_cluster)?.owns_uploads {
+            settings.push((OWNS_UPLOADS, encode(&true).into()));
+        }
         let new = NewBucket {
             name: &input.bucket,
             id: storage.unique_id().await.map_err(of_store)?,

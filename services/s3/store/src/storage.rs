@@ -129,15 +129,20 @@ impl Storage {
 
     /// Fails until every gateway honors the settings of release 4.
     pub async fn require_release_4(&self) -> Result<()> {
-        let is_raised = |map: &client::PublishedMap| map.daemons_support(Release::FOURTH);
+        self.require_release(Release::FOURTH).await
+    }
+
+    /// Fails until every gateway honors the settings of `release`.
+    pub async fn require_release(&self, release: Release) -> Result<()> {
+        let is_raised = |map: &client::PublishedMap| map.daemons_support(release);
         if (is_raised(&self.cluster.map()) || is_raised(&*self.cluster.refresh_map().await?))
-            && self.intents.gateways().await?.iter().all(|gateway| gateway.release >= Release::FOURTH)
+            && self.intents.gateways().await?.iter().all(|gateway| gateway.release >= release)
         {
             return Ok(());
         }
-        Err(Error::invalid(
-            "this feature needs a finished upgrade: upgrade all gateways, and run `ika osd require-osd-release 4`",
-        ))
+        Err(Error::invalid(format!(
+            "this feature needs a finished upgrade: upgrade all gateways, and run `ika osd require-osd-release {release}`"
+        )))
     }
 
     /// Why requests may be unable to proceed, if a reason is known.

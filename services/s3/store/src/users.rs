@@ -100,7 +100,9 @@ pub struct GivenKey {
 }
 
 impl GivenKey {
-    fn complete(self, user: &str, created_ms: u64) -> Result<UserKey> {
+    /// Generates the missing parts, and validates the given ones.
+    #[doc(hidden)]
+    pub fn complete(self, user: &str, created_ms: u64) -> Result<UserKey> {
         const ACCESS_ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
         const SECRET_ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
         let access = self.access.map_or_else(|| random_text(ACCESS_CHARACTERS, ACCESS_ALPHABET), Ok)?;

@@ -106,6 +106,9 @@ pub(super) struct Identity {
     pub groups: BTreeSet<String>,
     pub keys: Vec<IamKey>,
     pub role: Option<Role>,
+    /// The identity's own account, while [`Account::execute_beside`] shows it in another.
+    #[serde(skip)]
+    pub home: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,7 +123,7 @@ pub(super) struct Role {
 }
 
 /// The kind that an action is about, and the action with `_` in place of the kind.
-fn classify(action: &str) -> Option<(Kind, String)> {
+pub(super) fn classify(action: &str) -> Option<(Kind, String)> {
     let kind = match action {
         "AddUserToGroup" | "RemoveUserFromGroup" => Kind::Group,
         _ if action.contains("AccessKey") => Kind::User,
@@ -135,21 +138,24 @@ impl Account {
     }
 
     /// Names ignore case, except those of accounts.
-    fn key_of(&self, kind: Kind, name: &str) -> String {
+    pub(super) fn key_of(&self, kind: Kind, name: &str) -> String {
         if self.name == CLUSTER_ACCOUNT && kind == Kind::User { name.to_owned() } else { name.to_ascii_lowercase() }
     }
 
     pub(super) fn find(&self, kind: Kind, name: &str) -> Result<&Identity, Fault> {
-        self.all(kind).get(&self.key_of(kind, name)).ok_or_else(|| Fault::missing(format!("{} `{name}`", kind.noun())))
+        let found = self.all(kind).get(&self.key_of(kind, name)).filter(|identity| identity.home.is_none());
+        found.ok_or_else(|| Fault::missing(format!("{} `{name}`", kind.noun())))
     }
 
     pub(super) fn find_mut(&mut self, kind: Kind, name: &str) -> Result<&mut Identity, Fault> {
         let key = self.key_of(kind, name);
-        self.identities[kind as usize].get_mut(&key).ok_or_else(|| Fault::missing(format!("{} `{name}`", kind.noun())))
+        let found = self.identities[kind as usize].get_mut(&key).filter(|identity| identity.home.is_none());
+        found.ok_or_else(|| Fault::missing(format!("{} `{name}`", kind.noun())))
     }
 
     pub(super) fn arn_of(&self, kind: Kind, identity: &Identity) -> String {
-        self.arn(kind.noun(), &identity.path, &identity.name)
+        let account = identity.home.as_ref().unwrap_or(&self.name);
+        format!("arn:aws:iam::{account}:{}{}{}", kind.noun(), identity.path, identity.name)
     }
 
     /// Whether the account has an IAM user with this name.
@@ -369,7 +375,7 @@ impl Account {
     }
 
     fn change_membership(&mut self, group: &str, call: &Call) -> Result<String, Fault> {
-        let id = self.find(Kind::Group, group)?.id.clone();
+        let id = self.joinable_group(group)?.id.clone();
         let groups = &mut self.find_mut(Kind::User, call.required("UserName")?)?.groups;
         groups.remove(&id);
         if call.action == "AddUserToGroup" {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Account, Call, ENTITIES_MAX, Execution, Fault, Kind, SharedPolicy,
+    Account, CLUSTER_ACCOUNT, Call, ENTITIES_MAX, Execution, Fault, Kind, SharedPolicy,
     call::policy_element,
     check_room, element, format_time,
     identities::Identity,
@@ -79,6 +79,10 @@ impl ManagedPolicy {
         Some(Self::new(arn.to_owned(), format!("ANPA{}", name.to_ascii_uppercase()), Arc::new(document), 0))
     }
 
+    pub fn arn(&self) -> &str {
+        &self.arn
+    }
+
     pub fn path(&self) -> &str {
         let start = self.arn.find('/').unwrap_or(0);
         &self.arn[start..self.arn.len() - name_in(&self.arn).len()]
@@ -128,7 +132,9 @@ fn name_in(arn: &str) -> &str {
 
 impl Account {
     fn managed(&self, arn: &str) -> Result<ManagedPolicy, Fault> {
-        let own = self.policies.get(&name_in(arn).to_ascii_lowercase()).filter(|policy| policy.arn == arn).cloned();
+        // `execute_beside` keeps the policies of another account under their ARNs.
+        let own = self.policies.get(arn).or_else(|| self.policies.get(&name_in(arn).to_ascii_lowercase()));
+        let own = own.filter(|policy| policy.arn == arn).cloned();
         own.or_else(|| ManagedPolicy::built_in(arn)).ok_or_else(|| Fault::missing(format!("policy `{arn}`")))
     }
 
@@ -140,7 +146,13 @@ impl Account {
 
     /// The ARN in `parameter`, if such a policy exists.
     pub(super) fn existing_policy(&self, call: &Call, parameter: &str) -> Result<String, Fault> {
-        self.managed(call.required(parameter)?).map(|policy| policy.arn)
+        let arn = self.managed(call.required(parameter)?)?.arn;
+        if self.name == CLUSTER_ACCOUNT && self.policies.contains_key(&arn) {
+            return Err(Fault::invalid(format!(
+                "Invalid {parameter} `{arn}`: expected a cluster-wide or built-in policy."
+            )));
+        }
+        Ok(arn)
     }
 
     fn holders<'a>(&'a self, kind: Kind, arn: &'a str) -> impl Iterator<Item = &'a Identity> {

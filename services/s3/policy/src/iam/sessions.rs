@@ -96,7 +96,7 @@ impl Account {
         self.add_number_to(&mut caller.attributes);
         caller.is_temporary = session.lifetime_ms.is_some();
         if let Ok(enrolled) = cluster.find(Kind::User, &self.name) {
-            caller.cluster_policies = cluster.policies_of(enrolled);
+            caller.cluster_policies = cluster.policies_of(enrolled, cluster);
         }
         let by_id =
             |account: &'_ Self, kind, id: &str| account.all(kind).values().find(|found| found.id == id).cloned();
@@ -118,13 +118,14 @@ impl Account {
                 caller.arn = format!("arn:aws:sts::{}:assumed-role/{}/{session}", home.name, role.name);
                 caller.role_arn = Some(home.arn_of(Kind::Role, &role));
                 if home.name == CLUSTER_ACCOUNT {
-                    caller.cluster_policies.extend(cluster.policies_of(&role));
+                    caller.cluster_policies.extend(cluster.policies_of(&role, cluster));
                 }
                 (home, role)
             }
         };
-        caller.policies = home.policies_of(&identity);
-        caller.boundary = identity.boundary.as_ref().map(|arn| home.document(arn).into_iter().collect());
+        caller.policies = home.policies_of(&identity, cluster);
+        let document = |arn: &String| home.document(arn).or_else(|| cluster.document(arn));
+        caller.boundary = identity.boundary.as_ref().map(|arn| document(arn).into_iter().collect());
         if session.policy.is_some() || !session.policy_arns.is_empty() {
             let managed = session.policy_arns.iter().filter_map(|arn| home.document(arn));
             caller.session = Some(session.policy.iter().cloned().chain(managed).collect());
@@ -141,13 +142,16 @@ impl Account {
         Some(caller)
     }
 
-    /// The inline and attached policies of an identity and of its groups.
-    fn policies_of(&self, identity: &Identity) -> Vec<SharedPolicy> {
-        let groups = self.all(Kind::Group).values().filter(|group| identity.groups.contains(&group.id));
+    /// The inline and attached policies of an identity and of its groups. An administrator's identities may also have
+    /// groups and policies of `cluster`.
+    fn policies_of(&self, identity: &Identity, cluster: &Self) -> Vec<SharedPolicy> {
+        let shared = cluster.all(Kind::Group).values().filter(|_| self.name != CLUSTER_ACCOUNT);
+        let groups = self.all(Kind::Group).values().chain(shared).filter(|group| identity.groups.contains(&group.id));
         let mut policies = Vec::new();
         for holder in std::iter::once(identity).chain(groups) {
             policies.extend(holder.inline.values().cloned());
-            policies.extend(holder.attached.iter().filter_map(|arn| self.document(arn)));
+            policies
+                .extend(holder.attached.iter().filter_map(|arn| self.document(arn).or_else(|| cluster.document(arn))));
         }
         policies
     }

@@ -4,7 +4,8 @@ use serde_json::json;
 
 use super::document;
 use crate::{
-    Account, BucketAccess, CLUSTER_ACCOUNT, Call, Caller, Context, Resource, Session, Subject, WebIdentity, authorize,
+    Account, BucketAccess, CLUSTER_ACCOUNT, Call, Caller, Context, IamKey, KeyScope, Resource, Session, Subject,
+    WebIdentity, authorize,
 };
 
 const TRUST: &str = r#"{"Statement":{"Effect":"Allow","Principal":{"AWS":"other"},"Action":"sts:AssumeRole"}}"#;
@@ -234,4 +235,152 @@ fn the_fields_of_release_4_have_fixed_names() {
     assert!(records["topic/n"].ends_with(br#""policy_ids":{"a":"a:1"},"tags":{"k":"v"},"display_name":"d"}"#));
     assert!(records["policy/p"].ends_with(br#""tags":{"k":"v"}}"#));
     assert!(records["role/r"].ends_with(br#""trust_ids":{"a":"a:1"}}}"#));
+}
+
+/// The account of the administrator `own`, and the cluster-wide account, in which `other` is an account too.
+struct Administrator {
+    own: Account,
+    cluster: Account,
+}
+
+impl Administrator {
+    fn new(own: Account) -> Self {
+        let mut cluster = empty(CLUSTER_ACCOUNT);
+        cluster.enroll("other", 0);
+        Self { own, cluster }
+    }
+
+    fn run(&mut self, line: &str) -> Result<String, &'static str> {
+        let call = call(line);
+        let caller = Caller { is_admin: true, ..Caller::root("own") };
+        let is_own = self.own.is_addressed(&call, &self.cluster, call.optional("UserName") == Some("other"));
+        let (target, other) = if is_own { (&mut self.own, &self.cluster) } else { (&mut self.cluster, &self.own) };
+        let mut changed = target.clone();
+        let xml = changed.execute_beside(other, &caller, &Context::default(), &call).map_err(|fault| fault.code)?;
+        *target = changed;
+        Ok(xml)
+    }
+
+    /// Whether the IAM user with the first key may list the buckets of its own account, and those of a third.
+    fn reach(&self) -> [bool; 2] {
+        let user = self.own.caller(&ada(&self.own), &self.cluster).unwrap();
+        ["own", "third"].map(|owner| may_list(&user, owner))
+    }
+}
+
+#[test]
+fn an_administrators_users_use_cluster_wide_groups_and_policies_within_their_account() {
+    let mut admin = Administrator::new(empty("own"));
+    let policy = "PolicyArn=arn:aws:iam:::policy/p";
+    let create = format!("CreatePolicy PolicyName=p PolicyDocument={ALLOW}");
+    for line in ["CreateUser UserName=app", "CreateAccessKey UserName=app", "CreateGroup GroupName=g", &create] {
+        admin.run(line).unwrap();
+    }
+    assert_eq!(admin.reach(), [false, false]);
+
+    let attach = format!("AttachUserPolicy UserName=app {policy}");
+    assert!(admin.own.would_refer_to_cluster(&call(&attach)));
+    admin.run(&attach).unwrap();
+    assert_eq!(admin.reach(), [true, false]);
+    assert_eq!(admin.run(&format!("DeletePolicy {policy}")), Err("DeleteConflict"));
+    admin.run(&format!("DetachUserPolicy UserName=app {policy}")).unwrap();
+    assert_eq!(admin.reach(), [false, false]);
+
+    assert!(admin.own.would_refer_to_cluster(&call("AddUserToGroup GroupName=g UserName=app")));
+    for user in ["app", "other"] {
+        admin.run(&format!("AddUserToGroup GroupName=g UserName={user}")).unwrap();
+    }
+    admin.run(&format!("AttachGroupPolicy GroupName=g {policy}")).unwrap();
+    assert_eq!(admin.reach(), [true, false]);
+    let account = empty("other").caller(&Session::permanent("other", Subject::Root), &admin.cluster).unwrap();
+    assert!(may_list(&account, "third"), "the group has lost its cluster-wide meaning");
+    for line in ["ListUsers", "GetGroup GroupName=g"] {
+        let xml = admin.run(line).unwrap();
+        assert!(xml.contains("arn:aws:iam::own:user/app") && xml.contains("arn:aws:iam:::user/other"), "{xml}");
+    }
+    assert!(admin.run("ListGroupsForUser UserName=app").unwrap().contains("arn:aws:iam:::group/g"));
+    admin.run("RemoveUserFromGroup GroupName=g UserName=app").unwrap();
+    assert_eq!(admin.reach(), [false, false]);
+    assert!(admin.own.records().into_keys().eq(["user/app"]));
+    assert!(admin.cluster.records().into_keys().eq(["group/g", "policy/p", "user/other"]));
+}
+
+#[test]
+fn an_administrator_reaches_the_existing_entities_of_its_account() {
+    let mut admin = Administrator::new(populated());
+    for (line, expected) in [
+        ("ListUsers", "arn:aws:iam::own:user/team/Ada"),
+        ("ListRoles", "arn:aws:iam::own:role/r"),
+        ("ListPolicies Scope=Local", "arn:aws:iam::own:policy/p"),
+        ("GetGroup GroupName=g", "arn:aws:iam::own:user/team/Ada"),
+        ("GetPolicy PolicyArn=arn:aws:iam::own:policy/p", "<AttachmentCount>1<"),
+    ] {
+        assert!(admin.run(line).unwrap().contains(expected), "{line}");
+    }
+    // Gateways look for the groups and policies of an account only in the cluster-wide account.
+    assert_eq!(admin.run("AddUserToGroup GroupName=g UserName=other"), Err("NoSuchEntity"));
+    assert_eq!(
+        admin.run("AttachUserPolicy UserName=other PolicyArn=arn:aws:iam::own:policy/p"),
+        Err("ValidationError")
+    );
+    assert_eq!(admin.run("DeleteGroup GroupName=g:"), Err("NoSuchEntity"));
+    assert_eq!(admin.run("CreateUser UserName=other"), Err("ValidationError"));
+
+    // An IAM user with the name of an account can still lose its key, and the name still means the account.
+    admin.run("UpdateUser UserName=ada NewUserName=other").unwrap();
+    let before = admin.own.clone();
+    admin.run(&format!("PutUserPolicy UserName=other PolicyName=i PolicyDocument={ALLOW}")).unwrap();
+    assert_eq!(admin.own, before);
+    let access = admin.own.keys().next().unwrap().1.access.clone();
+    admin.run(&format!("DeleteAccessKey UserName=other AccessKeyId={access}")).unwrap();
+    assert_eq!(admin.own.keys().count(), 0);
+}
+
+#[test]
+fn a_bucket_key_has_exactly_its_scope() {
+    let key = IamKey { access: "AK".into(), secret: "secret".into(), is_active: true, created_ms: 0 };
+    for (prefix, is_read_only) in [("", false), ("", true), ("app/", false)] {
+        let scope = KeyScope { bucket: "b".into(), prefix: prefix.into(), is_read_only };
+        let mut account = empty("own");
+        account.add_bucket_key("app", "AIDA1".into(), &scope, key.clone()).unwrap();
+        let user = account.caller(&ada(&account), &empty(CLUSTER_ACCOUNT)).unwrap();
+        let may = |action: &str, bucket: &str, name: &str| {
+            let access = BucketAccess::private(bucket, "own");
+            let mut context = Context::default();
+            context.add("s3:prefix", name);
+            let resource =
+                if action.contains("Bucket") { Resource::Bucket(&access) } else { Resource::Key(&access, name) };
+            authorize(&user, action, resource, &context).is_allowed()
+        };
+        for (action, is_allowed) in [
+            ("s3:GetObject", true),
+            ("s3:ListBucket", true),
+            ("s3:PutObject", !is_read_only),
+            ("s3:DeleteObject", !is_read_only),
+            ("s3:DeleteObjectVersion", false),
+            ("s3:PutObjectAcl", false),
+            ("s3:PutBucketPolicy", false),
+            ("s3:DeleteBucket", false),
+        ] {
+            assert_eq!(may(action, "b", "app/x"), is_allowed, "{action} with {scope:?}");
+            assert_eq!(may(action, "b", "apple"), is_allowed && prefix.is_empty(), "{action} with {scope:?}");
+            assert!(!may(action, "b2", "app/x"), "{action} with {scope:?}");
+        }
+        assert_eq!(account.keys_with_scopes().next().unwrap().2, Some(scope));
+        let widen = format!("PutUserPolicy UserName=app PolicyName=more PolicyDocument={ALLOW}");
+        run(&mut account, &Caller::root("own"), &widen).unwrap();
+        assert_eq!(account.keys_with_scopes().next().unwrap().2, None);
+        account.remove_key("AK").unwrap();
+        assert_eq!(account, empty("own"));
+    }
+    for (prefix, is_valid) in
+        [("a*", false), ("${aws:userid}", false), (&*"a".repeat(1025), false), (&*"a".repeat(1024), true)]
+    {
+        let scope = KeyScope { bucket: "b".into(), prefix: prefix.into(), is_read_only: false };
+        assert_eq!(
+            empty("own").add_bucket_key("app", "AIDA1".into(), &scope, key.clone()).is_ok(),
+            is_valid,
+            "{prefix}"
+        );
+    }
 }

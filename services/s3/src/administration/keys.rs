@@ -1,0 +1,128 @@
+//! The access keys of all accounts and IAM users, and keys for one bucket.
+
+use client::{Error, ErrorKind, Result};
+use futures::future::BoxFuture;
+use s3_policy::{Account, Fault, IamKey, KeyScope};
+use s3_store::{
+    Storage,
+    users::{GivenKey, UserKey, random_bytes},
+};
+
+use super::Administration;
+use crate::key_usage::last_uses;
+
+/// An access key without its secret.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct ListedKey {
+    /// The key's id.
+    pub access_key: String,
+    /// The user of `ika s3 user` whose account has the key.
+    pub account: String,
+    /// `None` for a key of the account's root user.
+    pub iam_user: Option<String>,
+    /// `None` for a key of the root user, and for an IAM user with other policies than a generated one.
+    pub scope: Option<KeyScope>,
+    /// Whether requests may use the key.
+    pub is_active: bool,
+    /// In milliseconds since 1970.
+    pub created_ms: u64,
+    /// In milliseconds since 1970. A later use appears within 10 minutes.
+    pub last_used_ms: Option<u64>,
+}
+
+fn of_fault(fault: Fault) -> Error {
+    match fault.code {
+        "NoSuchEntity" => Error::not_found(fault.message),
+        "EntityAlreadyExists" => Error::exists(fault.message),
+        _ => Error::invalid(fault.message),
+    }
+}
+
+/// The keys lack their last use.
+pub(crate) async fn all_keys(storage: &Storage) -> Result<Vec<ListedKey>> {
+    let mut keys = Vec::new();
+    for user in storage.users.list().await? {
+        let listed = |access: &str, is_active, created_ms| ListedKey {
+            access_key: access.to_owned(),
+            account: user.name.clone(),
+            is_active,
+            created_ms,
+            ..ListedKey::default()
+        };
+        for (key, is_active) in storage.users.keys_with_status(&user.name).await? {
+            keys.push(listed(&key.access, is_active, key.created_ms));
+        }
+        let stored = storage.accounts.load(&user.name).await?;
+        for (name, key, scope) in stored.account.keys_with_scopes() {
+            let iam_user = Some(name.to_owned());
+            keys.push(ListedKey { iam_user, scope, ..listed(&key.access, key.is_active, key.created_ms) });
+        }
+    }
+    Ok(keys)
+}
+
+impl Administration {
+    /// Creates a key in the account of the bucket's owner. Its IAM user has the `name`, or else one made of the bucket's
+    /// name and random digits. [`UserKey::user`] is that name.
+    ///
+    /// # Errors
+    /// `NotFound` when the bucket does not exist, `Exists` when the name or the access key is in use.
+    pub fn create_bucket_key<'a>(
+        &'a self,
+        scope: &'a KeyScope,
+        name: Option<&'a str>,
+        given: GivenKey,
+    ) -> BoxFuture<'a, Result<UserKey>> {
+        Box::pin(async move {
+            let storage = &self.gateway.storage;
+            let owner = self.bucket_owner(&scope.bucket).await?;
+            let digits = hex::encode_upper(random_bytes::<8>()?);
+            let name = name.map_or_else(|| format!("{:.55}-{}", scope.bucket, &digits[..8]), str::to_owned);
+            if self.is_admin(&owner).await? && self.users().find(&name).await?.is_some() {
+                return Err(Error::exists(format!("invalid name `{name}`: a user of `ika s3 user` has it")));
+            }
+            let key = given.complete(&name, storage.clock.now().now_ms())?;
+            let stored = IamKey {
+                access: key.access.clone(),
+                secret: key.secret.clone(),
+                is_active: true,
+                created_ms: key.created_ms,
+            };
+            let add =
+                |account: &mut Account| account.add_bucket_key(&name, format!("AIDA{digits}"), scope, stored.clone());
+            storage.accounts.change(&owner, storage.require_upgrade(), add).await?.map_err(of_fault)?;
+            Ok(key)
+        })
+    }
+
+    /// The keys of all accounts and of their IAM users, by account.
+    pub fn access_keys(&self) -> BoxFuture<'_, Result<Vec<ListedKey>>> {
+        Box::pin(async move {
+            let mut keys = all_keys(&self.gateway.storage).await?;
+            let uses = last_uses(&self.gateway.storage).await?;
+            for key in &mut keys {
+                // An earlier key may have had the same id.
+                key.last_used_ms = uses.get(&key.access_key).copied().filter(|used_ms| *used_ms >= key.created_ms);
+            }
+            Ok(keys)
+        })
+    }
+
+    /// Removes a key of an account or of an IAM user. Gateways refuse it within 5 seconds.
+    ///
+    /// # Errors
+    /// `NotFound` when the key does not exist.
+    pub fn remove_access_key<'a>(&'a self, access_key: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let missing = match self.users().remove_key(access_key).await {
+                Err(error) if error.kind == ErrorKind::NotFound => error,
+                outcome => return outcome,
+            };
+            let accounts = &self.gateway.storage.accounts;
+            let owner = accounts.owner_of_key(access_key).await?.ok_or(missing)?;
+            let remove = |account: &mut Account| account.remove_key(access_key);
+            accounts.change(&owner, async { Ok(()) }, remove).await?.map_err(of_fault)
+        })
+    }
+}
