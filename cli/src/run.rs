@@ -50,6 +50,11 @@ fn dispatch(arguments: Vec<OsString>, commands: Option<CommandTree>, check: Argu
             eprintln!("ika: {sentence}");
             ExitCode::from(USAGE)
         }
+        Ok(Meaning::Monitor(command)) if command.words == ["health", "--probe"] && !command.help => {
+            in_cluster(&command.global, async |cluster, console| {
+                s3_gateway::probe(cluster, console).await.map(|()| ExitCode::SUCCESS)
+            })
+        }
         Ok(Meaning::Monitor(command)) => {
             in_runtime(&command.global, async |console| run_monitor_command(&command, commands, check, console).await)
         }

@@ -1,8 +1,11 @@
 //! `ika s3 …`: users, keys, buckets and garbage of the S3 gateway.
 
 mod access;
+mod keys;
 mod migration;
 mod replication;
+
+use std::time::Duration;
 
 use client::{Cluster, Error, ErrorKind, Result};
 use s3::{Administration, Collection, GivenKey, Profile, Repairs, UserKey};
@@ -12,6 +15,8 @@ use crate::{
     arguments::{Format, S3Arguments, S3BucketCommand, S3Command, S3KeyArguments, S3KeyCommand, S3UserCommand},
     console::Console,
 };
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Carries a command out.
 pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console: Console) -> Result<()> {
@@ -75,6 +80,17 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console:
             console.show(plain, value)
         }
     }
+}
+
+/// `ika health --probe`: succeeds only if a gateway serves.
+pub(crate) async fn probe(cluster: Cluster, console: Console) -> Result<()> {
+    let check = async {
+        let s3 = Administration::open_existing(cluster).await?;
+        s3.ok_or_else(|| Error::retry("no S3 gateway is running"))?.check_serving().await
+    };
+    let stalled = |_| Error::retry(format!("the pools of S3 do not reply within {PROBE_TIMEOUT:?}"));
+    tokio::time::timeout(PROBE_TIMEOUT, check).await.map_err(stalled)??;
+    console.show(|| "S3 is served".to_owned(), || json!({ "s3": "served" }))
 }
 
 /// Prints shell exports. A client that may run this command may also read the key.
@@ -172,8 +188,12 @@ async fn user(s3: &Administration, command: S3UserCommand, console: Console) -> 
 
 async fn key(s3: &Administration, command: S3KeyCommand, console: Console) -> Result<()> {
     match command {
-        S3KeyCommand::Create { user, key } => show_key(&s3.users().add_key(&user, given_key(key)?).await?, console),
-        S3KeyCommand::Ls { user } => {
+        S3KeyCommand::Create { user: Some(user), key, .. } => {
+            show_key(&s3.users().add_key(&user, given_key(key)?).await?, console)
+        }
+        S3KeyCommand::Create { user: None, scope, key } => keys::create(s3, scope, given_key(key)?, console).await,
+        S3KeyCommand::Ls { user: None } => keys::list(s3, console).await,
+        S3KeyCommand::Ls { user: Some(user) } => {
             s3.users().user(&user).await?;
             let keys = s3.users().keys_with_status(&user).await?;
             let line = |(key, is_active): &(UserKey, bool)| {
@@ -187,7 +207,7 @@ async fn key(s3: &Administration, command: S3KeyCommand, console: Console) -> Re
             console.show(plain, value)
         }
         S3KeyCommand::Rm { access_key } => {
-            s3.users().remove_key(&access_key).await?;
+            s3.remove_access_key(&access_key).await?;
             console.remark(&format!("removed key {access_key}"));
             Ok(())
         }

@@ -153,22 +153,42 @@ pub(crate) struct S3KeyArguments {
     pub secret_key_file: Option<PathBuf>,
 }
 
+/// What a new key is limited to.
+#[derive(Debug, Args)]
+pub(crate) struct S3KeyScope {
+    /// Limit the key to the objects of this bucket
+    #[arg(long, value_name = "BUCKET")]
+    pub bucket: Option<String>,
+    /// Limit the key to the objects whose keys begin with this text, such as app/
+    #[arg(long, value_name = "TEXT", requires = "bucket")]
+    pub prefix: Option<String>,
+    /// Refuse uploads and deletions
+    #[arg(long, requires = "bucket")]
+    pub read_only: bool,
+    /// Name of the key's IAM user [default: the bucket's name and random digits]
+    #[arg(long, value_name = "NAME", requires = "bucket")]
+    pub label: Option<String>,
+}
+
 /// `ika s3 key`
 #[derive(Debug, Subcommand)]
 pub(crate) enum S3KeyCommand {
-    /// Create an access key and show it
+    /// Create an access key for a user, or with --bucket for one bucket, and show it
     Create {
         /// The user's name
-        user: String,
+        #[arg(required_unless_present = "bucket", conflicts_with_all = ["bucket", "prefix", "read_only", "label"])]
+        user: Option<String>,
+        #[command(flatten)]
+        scope: S3KeyScope,
         #[command(flatten)]
         key: S3KeyArguments,
     },
-    /// List a user's access keys, without their secrets
+    /// List all access keys with their scopes and last use, or those of one user; secrets are not shown
     Ls {
-        /// The user's name
-        user: String,
+        /// List only the ids of this user's own keys
+        user: Option<String>,
     },
-    /// Remove an access key; gateways refuse it within 5 seconds
+    /// Remove an access key of a user or an IAM user; gateways refuse it within 5 seconds
     Rm {
         /// The access key
         access_key: String,
