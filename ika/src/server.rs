@@ -1,13 +1,15 @@
 //! `ika server`: signals, the order of the start, and output.
 
 mod init_process;
+mod provisioning;
 mod root_user;
+mod settings;
 
-use std::{collections::BTreeSet, net::SocketAddr, pin::pin, process::ExitCode, time::Duration};
+use std::{collections::BTreeSet, ffi::OsString, net::SocketAddr, pin::pin, process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result};
 use client::Cluster;
-use local::hosts::{Server, ServerOptions};
+use local::hosts::Server;
 use s3::Administration;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -18,11 +20,11 @@ use crate::{
     arguments::{self, daemon::LogFormat},
     daemon::{current_thread, shutdown_signal, start_log},
     end,
-    host_network::resolve_listen,
     host_options::scheme_of,
     local_cluster::{own_program, print, row, say},
 };
-use root_user::Credentials;
+use provisioning::Pending;
+use settings::Settings;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the gateway may take to reply before the operator gets a hint.
@@ -38,21 +40,17 @@ pub fn run(arguments: &arguments::server::Server) -> ExitCode {
 
 fn serve(arguments: &arguments::server::Server) -> Result<()> {
     start_log("host", "agent", None, LogFormat::Text)?;
-    let credentials = Credentials::from_environment()?;
-    let mut options = ServerOptions::new(arguments.directories.clone(), own_program()?);
-    options.listen = arguments.listen.as_deref().map(resolve_listen).transpose()?;
-    options.host.clone_from(&arguments.host);
-    (options.monitor_port, options.s3_port, options.dashboard_port) =
-        (arguments.mon_port, arguments.s3_port, arguments.dashboard_port);
-    (options.degraded, options.convert) = (arguments.degraded, arguments.convert);
-    options.no_create = arguments.no_create;
+    let text = |text: OsString| text.to_string_lossy().into_owned();
+    let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+    let settings = Settings::new(arguments, own_program()?, variables)?;
+    settings.warnings.iter().for_each(|warning| say(warning));
     current_thread()?.block_on(async {
         let mut shutdown = pin!(shutdown_signal()?);
-        let server = Server::open(options).await?;
+        let server = Server::open(settings.options.clone()).await?;
         let outcome = loop {
             tokio::select! {
                 () = &mut shutdown => break Ok(()),
-                outcome = Box::pin(start_and_supervise(&server, credentials.as_ref())) => match outcome {
+                outcome = Box::pin(start_and_supervise(&server, &settings)) => match outcome {
                     Ok(()) => say("this host has lost its address; restarting the daemons"),
                     Err(error) => break Err(error),
                 },
@@ -64,7 +62,7 @@ fn serve(arguments: &arguments::server::Server) -> Result<()> {
 }
 
 /// Returns when the daemons must move to another address.
-async fn start_and_supervise(server: &Server, credentials: Option<&Credentials>) -> Result<()> {
+async fn start_and_supervise(server: &Server, settings: &Settings) -> Result<()> {
     server.start_storage(&mut say).await?;
     let is_first_start = server.is_first_start()?;
     // The first key exists before the gateway accepts a connection.
@@ -72,16 +70,14 @@ async fn start_and_supervise(server: &Server, credentials: Option<&Credentials>)
         let admin = server.connect().await?;
         let s3 = Administration::open(admin.clone()).await.context("open the S3 pools")?;
         tag_class_pools(&admin, &s3).await?;
-        match credentials {
-            Some(credentials) => credentials.apply(&admin, &s3, server.directory()).await?,
-            None => print(&root_user::generate(&admin, &s3, server.directory()).await?)?,
-        }
+        provisioning::set_up(&admin, &s3, server.directory(), settings).await?;
         server.enable_services(&admin).await?;
     }
     // A later start may have to wait for other hosts, so the agent runs meanwhile.
+    let pending = if is_first_start { None } else { Pending::hold_services(server, settings)? };
     let finish = async {
-        if let Some(credentials) = credentials.filter(|_| !is_first_start) {
-            credentials.apply_when_available(server).await?;
+        if let Some(pending) = pending {
+            pending.finish().await?;
         }
         announce(server).await?;
         std::future::pending().await
@@ -118,7 +114,13 @@ async fn announce(server: &Server) -> Result<()> {
             say(&format!("{role} does not reply yet; see `ika status` and {}", directory.join("log").display()));
             wait_for_reply(reachable).await;
         }
-        let note = if address == Some(reachable) { "" } else { " (and all other addresses of this host)" };
+        let note = match address {
+            Some(SocketAddr::V4(address)) if address.ip().is_unspecified() => {
+                " (and all other IPv4 addresses of this host)"
+            }
+            Some(SocketAddr::V6(address)) if address.ip().is_unspecified() => " (and all other addresses of this host)",
+            _ => "",
+        };
         row(&mut text, name, format_args!("{}://{reachable}{note}", scheme_of(directory, &addresses.host, role)?));
     }
     row(&mut text, "monitors", addresses.monitors.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));

@@ -40,10 +40,10 @@ use crate::{
     monitor_commands::connect,
     osds::{is_created, locate_all, report_missing, start_existing, start_new},
     ownership::{check_address_unserved, check_owner},
-    plan::{Daemon, daemons},
+    plan::{Daemon, daemons, service},
     ready::wait_for_osds,
     shape::check_room,
-    stop::{clear_stopped, stop_selected},
+    stop::{STOPPED_DIRECTORY, clear_stopped, stop_selected},
 };
 use directories::Directories;
 pub(super) use directories::holds_osd;
@@ -60,8 +60,8 @@ pub struct ServerOptions {
     pub program: PathBuf,
     /// The name of a new host; by default the hostname.
     pub host: Option<String>,
-    /// The only address to listen on. With an unspecified address, which is the default, S3 and the dashboard listen on
-    /// all addresses, and the other daemons follow the host's main address.
+    /// The only address to listen on. With an unspecified address, S3 and the dashboard listen on all IPv4 addresses,
+    /// with `::` also on IPv6, and the other daemons follow the host's main address. A new server's default is `::`.
     pub listen: Option<IpAddr>,
     /// The monitor's port.
     pub monitor_port: Option<u16>,
@@ -75,6 +75,8 @@ pub struct ServerOptions {
     pub convert: bool,
     /// Fails instead of creating a new server.
     pub no_create: bool,
+    /// Gives a new server MinIO's default ports, 9000 and 9001.
+    pub minio_ports: bool,
 }
 
 impl ServerOptions {
@@ -92,6 +94,7 @@ impl ServerOptions {
             degraded,
             convert,
             no_create: false,
+            minio_ports: false,
         }
     }
 }
@@ -252,6 +255,22 @@ impl Server {
         let Managed { roles, services, state, .. } = managed(&folder)?;
         let has_gateway = roles.is_some_and(|roles| roles.contains(&HostRole::S3));
         Ok(has_gateway && services.is_empty() && state == HostState::Active && is_only_monitor(&folder))
+    }
+
+    /// Keeps the agent from starting the daemon of a role, until [`Self::release`] or the server's next start.
+    pub fn hold(&self, role: HostRole) -> Result<()> {
+        let folder = Folder::snapshot(self.directory())?;
+        let Some(daemon) = service(role, folder.joined_as().unwrap_or_default()) else { return Ok(()) };
+        let directory = folder.path().join(STOPPED_DIRECTORY);
+        let marked = fs::create_dir_all(&directory).and_then(|()| fs::write(directory.join(&daemon.name), ""));
+        marked.with_context(|| format!("write to {}", directory.display()))
+    }
+
+    /// Ends [`Self::hold`].
+    pub fn release(&self, role: HostRole) -> Result<()> {
+        let folder = Folder::snapshot(self.directory())?;
+        let daemon = service(role, folder.joined_as().unwrap_or_default());
+        daemon.map_or(Ok(()), |daemon| clear_stopped(&folder, &daemon.name))
     }
 
     /// Connects as `client.admin`.

@@ -8,7 +8,8 @@ use clap::Args;
 #[derive(Debug, Args)]
 #[command(after_help = "IKA_ROOT_USER and IKA_ROOT_PASSWORD set the S3 access key and secret, and the dashboard's \
                         sign-in. IKA_ROOT_USER_FILE and IKA_ROOT_PASSWORD_FILE name files that hold them. Without \
-                        these variables, the first start generates keys and prints them.")]
+                        these variables, the first start generates keys and prints them. MINIO_ROOT_USER and \
+                        MINIO_ROOT_PASSWORD are aliases. `ika health --probe` checks that S3 is served.")]
 pub struct Server {
     /// Directories for the data, one per disk; each must be new, empty or one of this server
     #[arg(value_name = "DIR", required = true)]
@@ -22,7 +23,7 @@ pub struct Server {
     /// Port of the monitor, to which other hosts connect [default: 3300, a free port with --s3-port, or as before]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub mon_port: Option<u16>,
-    /// Listen only on this IP address or DNS name; 0.0.0.0 means all addresses [default: 0.0.0.0, or as before]
+    /// Listen only on this IP address or DNS name; 0.0.0.0 means all IPv4 addresses, and :: all [default: ::, or as before]
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<String>,
     /// Name of a new server in the CRUSH hierarchy [default: the hostname at the first start]
@@ -37,4 +38,16 @@ pub struct Server {
     /// Fail instead of creating a new server, so that missing mounts cannot start an empty one
     #[arg(long)]
     pub no_create: bool,
+    /// Create this bucket for the user root unless it exists; may be repeated [default: $IKA_BUCKETS, separated by commas]
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub bucket: Vec<String>,
+    /// Let pages of this origin use buckets without CORS rules; `*` for all; may be repeated [default: none, or as before]
+    #[arg(long, value_name = "ORIGIN", value_delimiter = ',')]
+    pub cors_origin: Vec<String>,
+    /// MinIO's form of --listen and --s3-port, such as :9000
+    #[arg(long, value_name = "HOST:PORT", conflicts_with_all = ["listen", "s3_port"])]
+    pub address: Option<String>,
+    /// MinIO's form of --dashboard-port, such as :9001
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "dashboard_port")]
+    pub console_address: Option<String>,
 }

@@ -1,57 +1,48 @@
 //! The first user of a server: the S3 user `root`, and an administrator of the dashboard.
 
-use std::{env, path::Path, time::Duration};
+use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 use client::{Cluster, DashboardRole, DashboardUser, ErrorKind, PasswordHash};
-use local::hosts::Server;
 use s3::{Administration, GivenKey};
 
-use crate::local_cluster::{row, say};
+use crate::local_cluster::row;
 
-const S3_USER: &str = "root";
+pub(super) const S3_USER: &str = "root";
 /// The `config-key` that holds the last `IKA_ROOT_USER`, so that its key ends when the variable changes.
 const APPLIED_NAME_KEY: &str = "server/root_user";
 const PASSWORD_FILE: &str = "dashboard-password";
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// `IKA_ROOT_USER` and `IKA_ROOT_PASSWORD`.
+/// `IKA_ROOT_USER` and `IKA_ROOT_PASSWORD`, or their aliases.
 pub(super) struct Credentials {
+    variables: [&'static str; 2],
     name: String,
     password: String,
 }
 
-/// The value of a variable, or the content of the file that `NAME_FILE` names. An empty variable counts as unset.
-fn variable(name: &str) -> Result<Option<String>> {
-    let get = |name: &str| env::var_os(name).filter(|value| !value.is_empty());
-    match (get(name), get(&format!("{name}_FILE"))) {
-        (Some(_), Some(_)) => bail!("both {name} and {name}_FILE are set: expected one"),
-        (None, Some(path)) => {
-            let text = client::read_text_file(Path::new(&path)).with_context(|| format!("invalid {name}_FILE"))?;
-            Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned()))
-        }
-        (value, None) => Ok(value.map(|value| value.to_string_lossy().into_owned())),
-    }
-}
-
 impl Credentials {
     /// Accepts only what both S3 and the dashboard accept.
-    pub fn from_environment() -> Result<Option<Self>> {
-        let (name, password) = match (variable("IKA_ROOT_USER")?, variable("IKA_ROOT_PASSWORD")?) {
-            (Some(name), Some(password)) => (name, password),
-            (None, None) => return Ok(None),
-            _ => bail!("only one of IKA_ROOT_USER and IKA_ROOT_PASSWORD is set: expected both or neither"),
-        };
+    pub fn new(variables: [&'static str; 2], name: String, password: String) -> Result<Self> {
+        let [name_variable, password_variable] = variables;
         ensure!(
             (3..=64).contains(&name.len())
                 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte)),
-            "invalid IKA_ROOT_USER {name:?}: expected 3 to 64 letters, digits or characters of -_.@"
+            "invalid {name_variable} {name:?}: expected 3 to 64 letters, digits or characters of -_.@"
         );
         ensure!(
             (8..=128).contains(&password.len()) && password.bytes().all(|byte| matches!(byte, b' '..=b'~')),
-            "invalid IKA_ROOT_PASSWORD: expected 8 to 128 printable ASCII characters"
+            "invalid {password_variable}: expected 8 to 128 printable ASCII characters"
         );
-        Ok(Some(Self { name, password }))
+        Ok(Self { variables, name, password })
+    }
+
+    /// The variables that gave the name and the password.
+    pub fn variables(&self) -> [&'static str; 2] {
+        self.variables
+    }
+
+    pub fn has_minio_names(&self) -> bool {
+        self.variables[0].starts_with("MINIO_")
     }
 
     /// Makes these the root user's credentials, and ends the previous ones. Unchanged credentials need no write, so a
@@ -60,7 +51,10 @@ impl Credentials {
         let (users, previous) = (s3.users(), admin.key_value(APPLIED_NAME_KEY).await?);
         let existing = users.key(&self.name).await?;
         if let Some(key) = existing.as_ref().filter(|key| key.user != S3_USER) {
-            bail!(client::Error::exists(format!("invalid IKA_ROOT_USER: user {} has that access key", key.user)));
+            bail!(client::Error::exists(format!(
+                "invalid {}: user {} has that access key",
+                self.variables[0], key.user
+            )));
         }
         if previous.as_ref() == Some(&self.name) && existing.is_some_and(|key| key.secret == self.password) {
             return Ok(());
@@ -83,24 +77,6 @@ impl Credentials {
         admin.set_key_value(APPLIED_NAME_KEY, self.name.clone()).await?;
         let key = GivenKey { access: Some(self.name.clone()), secret: Some(self.password.clone()) };
         users.add_key(S3_USER, key).await.map(drop).context("create the root user's key")
-    }
-
-    /// Retries until the cluster serves. Fails only if the cluster refuses the credentials.
-    pub async fn apply_when_available(&self, server: &Server) -> Result<()> {
-        let mut interval = tokio::time::interval(RETRY_INTERVAL);
-        loop {
-            interval.tick().await;
-            let attempt = async {
-                let admin = server.connect().await?;
-                self.apply(&admin, &Administration::open(admin.clone()).await?, server.directory()).await
-            };
-            let Err(error) = attempt.await else { return Ok(()) };
-            let kind = error.downcast_ref::<client::Error>().map(|error| error.kind);
-            if matches!(kind, Some(ErrorKind::Exists | ErrorKind::Invalid | ErrorKind::Denied | ErrorKind::NotFound)) {
-                return Err(error.context("apply IKA_ROOT_USER and IKA_ROOT_PASSWORD"));
-            }
-            say(&format!("cannot apply IKA_ROOT_USER and IKA_ROOT_PASSWORD yet: {error:#}"));
-        }
     }
 }
 

@@ -192,7 +192,7 @@ fn label_of(path: &Path) -> Result<Option<Label>> {
         return Ok(label);
     }
     if path.join(".minio.sys").exists() {
-        bail!("{} holds MinIO's data; start ika in an empty directory, and run `ika s3 import`", path.display());
+        bail!("{} holds MinIO's data; start ika in an empty directory, and run `ika s3 migrate minio`", path.display());
     }
     match find_foreign_entry(path)? {
         Some(name) => bail!("{} holds `{name}`: expected an empty directory, or one of an ika server", path.display()),

@@ -24,6 +24,8 @@ use crate::{
 };
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The ports of MinIO's S3 API and of its console.
+const MINIO_PORTS: [u16; 2] = [9000, 9001];
 
 /// The fixed addresses of a managed host. The other daemons use the monitor's IP address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,12 +48,16 @@ impl Listeners {
             !listen.is_loopback() || before == Some(listen) || folder.is_none_or(is_only_monitor),
             "this host belongs to a cluster, and needs an address that other hosts can reach, not {listen}"
         );
-        let any = if listen.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+        // An existing server does not open IPv6 by itself, because its firewall may cover only IPv4.
+        let wanted = options.listen.or(stored.as_ref().and_then(|stored| stored.s3).map(|address| address.ip()));
+        let has_ipv6 = listen.is_ipv6() || (wanted.is_none_or(|wanted| wanted.is_ipv6()) && has_dual_stack());
+        let any = if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+        let [s3_default, dashboard_default] = if options.minio_ports { MINIO_PORTS } else { [S3_PORT, DASHBOARD_PORT] };
         let service = |given: Option<u16>, stored: Option<SocketAddr>, default| {
             SocketAddr::new(fixed.unwrap_or(any), given.or(stored.map(|address| address.port())).unwrap_or(default))
         };
-        let s3 = service(options.s3_port, stored.as_ref().and_then(|stored| stored.s3), S3_PORT);
-        let dashboard = service(options.dashboard_port, stored.and_then(|stored| stored.dashboard), DASHBOARD_PORT);
+        let s3 = service(options.s3_port, stored.as_ref().and_then(|stored| stored.s3), s3_default);
+        let dashboard = service(options.dashboard_port, stored.and_then(|stored| stored.dashboard), dashboard_default);
         let monitor = match options.monitor_port.or(folder.and_then(Folder::managed).map(|host| host.monitor_port)) {
             Some(port) => SocketAddr::new(listen, port),
             None if s3.port() == S3_PORT => SocketAddr::new(listen, MONITOR_PORT),
@@ -80,6 +86,12 @@ impl Listeners {
 
 fn follows_host(folder: &Folder) -> bool {
     folder.topology().s3.is_some_and(|address| address.ip().is_unspecified())
+}
+
+/// Whether a socket on `::` can be opened, and also accepts IPv4.
+fn has_dual_stack() -> bool {
+    let setting = fs::read_to_string("/proc/sys/net/ipv6/bindv6only");
+    setting.is_ok_and(|setting| setting.trim() == "0") && is_own(Ipv6Addr::UNSPECIFIED.into())
 }
 
 fn is_own(address: IpAddr) -> bool {

@@ -19,6 +19,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tests_daemons::{Processes, eventually, program, temporary_folder, test_in_own_network};
 
+mod applications;
 mod directories;
 mod growth;
 mod restarts;

@@ -1,0 +1,134 @@
+//! What a server stores in its cluster before its gateway starts: bucket defaults, the root user and buckets.
+
+use std::{path::Path, time::Duration};
+
+use anyhow::{Context, Result};
+use client::{Cluster, ErrorKind};
+use local::hosts::{HostRole, Server};
+use s3::Administration;
+use types::Release;
+
+use super::{root_user, settings::Settings};
+use crate::local_cluster::{print, say};
+
+/// The `config-key` with the release that created the server. Servers before release 5 lack it.
+const CREATOR_KEY: &str = "server/created_by_release";
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the manager waits for the root user's credentials. After that, the operator needs it to find the cause.
+const MANAGER_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// Prepares a server that has never started its gateway. An interrupted call is completed by the next one.
+pub(super) async fn set_up(admin: &Cluster, s3: &Administration, directory: &Path, settings: &Settings) -> Result<()> {
+    // A converted or restored cluster has users, and keeps its defaults.
+    if admin.map().daemons_support(Release::FIFTH) && s3.users().list().await?.is_empty() {
+        s3.prepare_unused_tables().await.context("prepare the tables of S3")?;
+        s3.let_new_buckets_own_uploads().await?;
+        if settings.replaces_minio() && settings.cors_origins.is_none() {
+            s3.set_default_cors_origins(&["*".to_owned()]).await?;
+        }
+        admin.set_key_value(CREATOR_KEY, Release::CURRENT.to_string()).await?;
+    }
+    if !apply_credentials(admin, s3, directory, settings).await? {
+        print(&root_user::generate(admin, s3, directory).await?)?;
+    }
+    apply_to_buckets(s3, settings).await
+}
+
+/// Returns whether there were credentials to apply.
+async fn apply_credentials(
+    admin: &Cluster,
+    s3: &Administration,
+    directory: &Path,
+    settings: &Settings,
+) -> Result<bool> {
+    let Some(credentials) = &settings.credentials else { return Ok(false) };
+    let [user, password] = credentials.variables();
+    // Earlier releases ignored these variables, so applications use the key that the server has.
+    if credentials.has_minio_names() && admin.key_value(CREATOR_KEY).await?.is_none() {
+        say(&format!(
+            "warning: ignoring {user} and {password}: an earlier release created this server; set IKA_ROOT_USER and \
+             IKA_ROOT_PASSWORD to replace its root key"
+        ));
+        return Ok(false);
+    }
+    credentials.apply(admin, s3, directory).await.with_context(|| format!("apply {user} and {password}"))?;
+    Ok(true)
+}
+
+/// Unchanged settings need no write, so a full server starts too.
+async fn apply_to_buckets(s3: &Administration, settings: &Settings) -> Result<()> {
+    if let Some(origins) = &settings.cors_origins {
+        s3.set_default_cors_origins(origins).await.context("set the CORS origins")?;
+    }
+    for bucket in &settings.buckets {
+        let create = async {
+            match s3.bucket_owner(bucket).await {
+                Err(error) if error.kind == ErrorKind::NotFound => {}
+                found => return found.map(drop),
+            }
+            let client = s3.as_user(root_user::S3_USER).await?;
+            let created = client.create_bucket(bucket).await;
+            created.and(client.close().await).map(|()| say(&format!("created bucket {bucket}")))
+        };
+        match create.await {
+            // The operator needs the gateway to free space.
+            Err(error) if error.kind == ErrorKind::Full => {
+                say(&format!("warning: cannot create bucket {bucket}: {error}"))
+            }
+            outcome => outcome.with_context(|| format!("create bucket {bucket}"))?,
+        }
+    }
+    Ok(())
+}
+
+/// The settings of a later start. Until they are stored, neither the gateway nor the dashboard accepts an old password.
+pub(super) struct Pending<'a> {
+    server: &'a Server,
+    settings: &'a Settings,
+}
+
+impl<'a> Pending<'a> {
+    /// Call before the agent runs. `None` if there is nothing to store.
+    pub fn hold_services(server: &'a Server, settings: &'a Settings) -> Result<Option<Self>> {
+        if settings.credentials.is_none() && settings.buckets.is_empty() && settings.cors_origins.is_none() {
+            return Ok(None);
+        }
+        server.hold(HostRole::S3)?;
+        server.hold(HostRole::Mgr)?;
+        Ok(Some(Self { server, settings }))
+    }
+
+    /// Retries until the cluster serves, and then lets the services start. Fails only if the cluster refuses a setting.
+    pub async fn finish(self) -> Result<()> {
+        let mut applying = Box::pin(self.apply_when_available());
+        let outcome = tokio::time::timeout(MANAGER_WAIT_MAX, &mut applying).await;
+        self.server.release(HostRole::Mgr)?;
+        match outcome {
+            Ok(outcome) => outcome?,
+            Err(_) => {
+                say("the gateway starts once the cluster has stored this start's settings; see `ika status`");
+                applying.await?;
+            }
+        }
+        self.server.release(HostRole::S3)
+    }
+
+    async fn apply_when_available(&self) -> Result<()> {
+        let mut interval = tokio::time::interval(RETRY_INTERVAL);
+        loop {
+            interval.tick().await;
+            let attempt = async {
+                let admin = self.server.connect().await?;
+                let s3 = Administration::open(admin.clone()).await?;
+                apply_credentials(&admin, &s3, self.server.directory(), self.settings).await?;
+                apply_to_buckets(&s3, self.settings).await
+            };
+            let Err(error) = attempt.await else { return Ok(()) };
+            let kind = error.downcast_ref::<client::Error>().map(|error| error.kind);
+            if matches!(kind, Some(ErrorKind::Exists | ErrorKind::Invalid | ErrorKind::Denied | ErrorKind::NotFound)) {
+                return Err(error);
+            }
+            say(&format!("cannot store this start's settings yet: {error:#}"));
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! The settings of one start, from the command line and the environment, with MinIO's names as aliases (decision 0541).
+
+use std::{
+    collections::BTreeMap,
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use local::hosts::ServerOptions;
+
+use super::root_user::Credentials;
+use crate::{arguments::server::Server, host_network::resolve_listen};
+
+/// The variables of the root user's name and password, in the order of their precedence.
+const ROOT_VARIABLES: [[&str; 2]; 3] = [
+    ["IKA_ROOT_USER", "IKA_ROOT_PASSWORD"],
+    ["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"],
+    ["MINIO_ACCESS_KEY", "MINIO_SECRET_KEY"],
+];
+/// Where Compose mounts secrets. MinIO looks for a relative path there.
+const SECRETS_DIRECTORY: &str = "/run/secrets";
+/// Prefixes of MinIO's variables, each with ika's way.
+const ADVICE: [(&[&str], &str); 11] = [
+    (&["ROOT_", "ACCESS_KEY", "SECRET_KEY"], "other variables set the root user"),
+    (&["ADDRESS", "CONSOLE_ADDRESS", "DEFAULT_BUCKETS", "API_CORS_"], "an option or IKA_BUCKETS sets this"),
+    (&["DOMAIN"], "give the gateway --domain with `ika host options set s3`"),
+    (&["REGION", "SITE_REGION"], "every region is accepted; `ika host options set s3` can set --region"),
+    (&["SERVER_URL"], "give the gateway --endpoint with `ika host options set s3`"),
+    (&["BROWSER"], "the dashboard always runs; `ika host options set mgr` sets its options"),
+    (&["KMS_"], "uploads are encrypted only on request or by PutBucketEncryption; see `ika s3 kms`"),
+    (&["PROMETHEUS_"], "the dashboard's port serves /metrics"),
+    (&["NOTIFY_"], "use `ika s3 destination allow` and an SNS topic"),
+    (&["IDENTITY_"], "use an OpenID Connect provider of the IAM API"),
+    (&["VOLUMES", "STORAGE_CLASS_"], "name one directory per disk on the command line"),
+];
+
+/// The variables that have not been used yet. An empty variable counts as unset.
+struct Variables(BTreeMap<String, String>);
+
+impl Variables {
+    fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name) || self.0.contains_key(&format!("{name}_FILE"))
+    }
+
+    /// The value of a variable, or the content of the file that `NAME_FILE` names.
+    fn take_secret(&mut self, name: &str) -> Result<Option<String>> {
+        match (self.0.remove(name), self.0.remove(&format!("{name}_FILE"))) {
+            (Some(_), Some(_)) => bail!("both {name} and {name}_FILE are set: expected one"),
+            (None, Some(path)) => {
+                let secret = Path::new(SECRETS_DIRECTORY).join(&path);
+                let path = if !Path::new(&path).exists() && secret.exists() { secret } else { path.into() };
+                let text = client::read_text_file(&path).with_context(|| format!("invalid {name}_FILE"))?;
+                Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned()))
+            }
+            (value, None) => Ok(value),
+        }
+    }
+
+    fn take_credentials(&mut self) -> Result<Option<Credentials>> {
+        let Some(names) = ROOT_VARIABLES.into_iter().find(|names| names.iter().any(|name| self.has(name))) else {
+            return Ok(None);
+        };
+        let [user, password] = names;
+        match (self.take_secret(user)?, self.take_secret(password)?) {
+            (Some(name), Some(secret)) => Credentials::new(names, name, secret).map(Some),
+            _ => bail!("only one of {user} and {password} is set: expected both or neither"),
+        }
+    }
+
+    /// The option's values, or else those of the first of the variables that is set.
+    fn take_list(&mut self, given: &[String], names: &[&str]) -> Vec<String> {
+        if !given.is_empty() {
+            return given.to_vec();
+        }
+        let list = names.iter().find_map(|name| self.0.remove(*name)).unwrap_or_default();
+        list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
+    }
+
+    /// The values are left out, because they may be secret.
+    fn warnings(&self) -> Vec<String> {
+        let warning = |name: &String| {
+            let rest = name.strip_prefix("MINIO_")?;
+            let found = ADVICE.iter().find(|(prefixes, _)| prefixes.iter().any(|prefix| rest.starts_with(prefix)));
+            let advice = found.map_or("ika has no such setting; see `ika help server`", |(_, advice)| advice);
+            Some(format!("warning: ignoring {name}: {advice}"))
+        };
+        self.0.keys().filter_map(warning).collect()
+    }
+}
+
+/// MinIO's `[HOST]:PORT`. The host is `None` for all addresses.
+fn parse_address(option: &str, text: &str) -> Result<(Option<IpAddr>, u16)> {
+    let invalid = || format!("invalid {option} `{text}`: expected HOST:PORT or :PORT, with a port from 1 to 65535");
+    let (host, port) = text.rsplit_once(':').with_context(invalid)?;
+    let port = port.parse().ok().filter(|port| *port != 0).with_context(invalid)?;
+    let host = Some(host).filter(|host| !host.is_empty()).map(resolve_listen).transpose()?;
+    Ok((host.filter(|host| !host.is_unspecified()), port))
+}
+
+/// Refuses MinIO's patterns and URLs, which would become directories with those names.
+fn check_directory(path: &Path) -> Result<()> {
+    let text = path.to_string_lossy();
+    let is_pattern = (text.contains('{') && text.contains("...")) || text.contains("://");
+    ensure!(!is_pattern || path.exists(), "invalid directory `{text}`: expected each local directory by its own name");
+    Ok(())
+}
+
+pub(super) struct Settings {
+    pub options: ServerOptions,
+    pub credentials: Option<Credentials>,
+    pub buckets: Vec<String>,
+    /// `None` keeps the stored origins.
+    pub cors_origins: Option<Vec<String>>,
+    /// One for each variable of MinIO that has no effect.
+    pub warnings: Vec<String>,
+}
+
+impl Settings {
+    pub fn new(
+        arguments: &Server,
+        program: PathBuf,
+        variables: impl Iterator<Item = (String, String)>,
+    ) -> Result<Self> {
+        let mut variables = Variables(variables.filter(|(_, value)| !value.is_empty()).collect());
+        let credentials = variables.take_credentials()?;
+        arguments.directories.iter().try_for_each(|path| check_directory(path))?;
+        let mut options = ServerOptions::new(arguments.directories.clone(), program);
+        options.listen = arguments.listen.as_deref().map(resolve_listen).transpose()?;
+        options.host.clone_from(&arguments.host);
+        options.monitor_port = arguments.mon_port;
+        options.s3_port = arguments.s3_port;
+        options.dashboard_port = arguments.dashboard_port;
+        options.degraded = arguments.degraded;
+        options.convert = arguments.convert;
+        options.no_create = arguments.no_create;
+        options.minio_ports = credentials.as_ref().is_some_and(Credentials::has_minio_names);
+        apply_addresses(&mut options, arguments, &mut variables)?;
+
+        let buckets = variables.take_list(&arguments.bucket, &["IKA_BUCKETS", "MINIO_DEFAULT_BUCKETS"]);
+        buckets.iter().try_for_each(|bucket| s3::check_bucket_name(bucket))?;
+        let origins = variables.take_list(&arguments.cors_origin, &["MINIO_API_CORS_ALLOW_ORIGIN"]);
+        let cors_origins = match origins.as_slice() {
+            [] => None,
+            [only] if only == "none" => Some(Vec::new()),
+            _ => Some(origins),
+        };
+        cors_origins.iter().flatten().try_for_each(|origin| s3::check_cors_origin(origin))?;
+        Ok(Self { options, credentials, buckets, cors_origins, warnings: variables.warnings() })
+    }
+
+    /// Whether the server is started with MinIO's root variables or addresses.
+    pub fn replaces_minio(&self) -> bool {
+        self.options.minio_ports
+    }
+}
+
+fn apply_addresses(options: &mut ServerOptions, arguments: &Server, variables: &mut Variables) -> Result<()> {
+    let mut address = arguments.address.clone();
+    if address.is_none() && options.s3_port.is_none() && options.listen.is_none() {
+        address = variables.0.remove("MINIO_ADDRESS");
+    }
+    if let Some(address) = address {
+        let (host, port) = parse_address("--address", &address)?;
+        options.listen = host;
+        options.s3_port = Some(port);
+        options.minio_ports = true;
+    }
+    let mut console = arguments.console_address.clone();
+    if console.is_none() && options.dashboard_port.is_none() {
+        console = variables.0.remove("MINIO_CONSOLE_ADDRESS");
+    }
+    if let Some(console) = console {
+        let (host, port) = parse_address("--console-address", &console)?;
+        ensure!(
+            host.is_none() || host == options.listen,
+            "invalid --console-address `{console}`: expected :PORT, because the dashboard listens where S3 does"
+        );
+        options.dashboard_port = Some(port);
+        options.minio_ports = true;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::arguments::Own;
+
+    /// `line` has variables and options, as a shell would take them.
+    fn settings(line: &str) -> Result<Settings> {
+        let (variables, words): (Vec<_>, Vec<_>) = line.split_whitespace().partition(|word| word.contains('='));
+        let Own::Server(arguments) = Own::try_parse_from(["ika", "server", "data"].into_iter().chain(words))? else {
+            bail!("another command")
+        };
+        let pairs = variables.into_iter().filter_map(|word| word.split_once('='));
+        Settings::new(&arguments, "ika".into(), pairs.map(|(name, value)| (name.to_owned(), value.to_owned())))
+    }
+
+    #[test]
+    fn minios_names_are_aliases_and_its_other_variables_get_a_warning() {
+        let secret = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(secret.path(), "a long secret\n").unwrap();
+        let root = format!("MINIO_ROOT_USER=admin MINIO_ROOT_PASSWORD_FILE={}", secret.path().display());
+        let found = settings(&format!("{root} MINIO_DEFAULT_BUCKETS=one,two MINIO_KMS_SECRET_KEY=hidden")).unwrap();
+        assert!(found.replaces_minio() && found.buckets == ["one", "two"] && found.cors_origins.is_none());
+        assert!(matches!(&found.warnings[..], [only] if only.contains("ika s3 kms") && !only.contains("hidden")));
+
+        let found = settings(&format!("{root} IKA_ROOT_USER=other IKA_ROOT_PASSWORD=12345678")).unwrap();
+        assert!(!found.replaces_minio() && found.warnings.len() == 2);
+
+        let found = settings("MINIO_CONSOLE_ADDRESS=0.0.0.0:81 --address 127.0.0.1:80 --cors-origin none").unwrap();
+        assert!(found.replaces_minio() && found.warnings.is_empty() && found.cors_origins == Some(Vec::new()));
+        assert_eq!(found.options.listen, Some([127, 0, 0, 1].into()));
+        assert_eq!([found.options.s3_port, found.options.dashboard_port], [Some(80), Some(81)]);
+    }
+
+    #[test]
+    fn a_setting_that_cannot_be_honored_is_refused() {
+        for (line, cause) in [
+            ("MINIO_ROOT_USER=admin", "only one of MINIO_ROOT_USER and MINIO_ROOT_PASSWORD"),
+            ("MINIO_ACCESS_KEY=admin MINIO_SECRET_KEY=short", "invalid MINIO_SECRET_KEY"),
+            ("IKA_ROOT_USER=admin IKA_ROOT_USER_FILE=name", "both IKA_ROOT_USER and IKA_ROOT_USER_FILE"),
+            ("--console-address 127.0.0.1:9001", "the dashboard listens where S3 does"),
+            ("--address 9000", "invalid --address"),
+            ("--address :0", "invalid --address"),
+            ("IKA_BUCKETS=photos:public", "invalid bucket name"),
+            ("--cors-origin example.com", "invalid CORS origin"),
+            ("/data{1...4}", "invalid directory"),
+        ] {
+            let error = settings(line).err().expect(line).to_string();
+            assert!(error.contains(cause), "{line}: {error}");
+        }
+    }
+}
