@@ -44,6 +44,9 @@ struct Properties {
     rate_limit: RateLimit,
     /// The documents of the S3 API, by subresource.
     settings: BTreeMap<String, String>,
+    /// As [`Administration::owns_uploads`]. Absent before release 5.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    owns_uploads: bool,
 }
 
 pub(crate) async fn administration(cluster: &Cluster) -> Result<Administration> {

@@ -49,6 +49,9 @@ pub(crate) async fn restore(
     let outcome = Box::pin(target.fill(&properties, original, existing.is_none())).await;
     let remarks = target.remarks.into_inner();
     outcome.and(client.close().await)?;
+    if properties.owns_uploads {
+        administration.set_owns_uploads(name, true).await?;
+    }
     if properties.quota != Quota::default() {
         administration.set_quota(Holder::Bucket(name), properties.quota).await?;
     }

@@ -51,7 +51,9 @@ pub(crate) async fn save(saver: &Saver<'_>, name: &str) -> Result<Backup> {
         let settings = bucket.read_settings().await?;
         if ACCESS_SETTINGS.iter().all(|name| settings.get(*name) == before.get(*name)) {
             let (quota, rate_limit) = administration.limits(Holder::Bucket(name)).await?;
-            let properties = to_json(&Properties { version: DOCUMENT_VERSION_2, owner, quota, rate_limit, settings });
+            let owns_uploads = administration.owns_uploads(name).await?;
+            let properties =
+                to_json(&Properties { version: DOCUMENT_VERSION_2, owner, quota, rate_limit, settings, owns_uploads });
             let root = vec![objects, versions, records, saver.save_file(PROPERTIES, properties).await?];
             return saver.commit(root, origin, 0).await;
         }
