@@ -172,13 +172,7 @@ sub free_image ($class, $storeid, $scfg, $volname, @) {
     # A removal that was interrupted leaves an image that cannot be opened, and that `rm` finishes.
     my @snapshots = eval { snapshots($storeid, $scfg, $volname) };
     $class->unmap_volume($storeid, $scfg, $volname, $_) for undef, map { $_->{name} } @snapshots;
-    if (@snapshots) {
-        # `rm` would refuse too, but only after the snapshots are gone.
-        die "volume '$volname' is in use\n" if query($storeid, COMMAND_SECONDS, qw(image status), $spec)->{watchers}->@*;
-        image($storeid, qw(snap unprotect), "$spec\@$_->{name}") for grep { $_->{protected} eq 'true' } @snapshots;
-        image_without_timeout($storeid, qw(snap purge), $spec);
-    }
-    image_without_timeout($storeid, 'rm', $spec);
+    image_without_timeout($storeid, qw(rm --purge-snapshots), $spec);
     return;
 }
 

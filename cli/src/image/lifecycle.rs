@@ -39,6 +39,9 @@ pub(super) enum LifecycleCommand {
     Rm {
         /// An image without snapshots that no client has open
         image: String,
+        /// Remove the image's snapshots too, even protected ones; a refusal leaves all of them
+        #[arg(long)]
+        purge_snapshots: bool,
     },
     /// Rename an image within its pool and namespace
     #[command(visible_alias = "mv")]
@@ -131,9 +134,14 @@ pub(super) async fn run(session: &Session, command: LifecycleCommand) -> Result<
             let spec = session.destination_spec(&image, &destination)?;
             session.creator(&spec, &layout).await?.create_clone(&parent, &spec.image, &layout.options(None)).await
         }
-        LifecycleCommand::Rm { image } => {
+        LifecycleCommand::Rm { image, purge_snapshots } => {
             let spec = session.image_spec(&image)?;
-            session.images(&spec).await?.remove(&spec.image, &progress).await
+            let images = session.images(&spec).await?;
+            if purge_snapshots {
+                images.remove_with_snapshots(&spec.image, &progress).await
+            } else {
+                images.remove(&spec.image, &progress).await
+            }
         }
         LifecycleCommand::Rename { image, new_image } => {
             let old = session.image_spec(&image)?;

@@ -164,7 +164,7 @@ pub(crate) struct Saver<'a> {
 impl Saver<'_> {
     /// Begins the names of the snapshots that backups into this repository take.
     pub fn snapshot_prefix(&self) -> String {
-        format!("ika-backup-{}-", self.repository.id().short())
+        format!("{}{}-", block::BACKUP_SNAPSHOT_PREFIX, self.repository.id().short())
     }
 
     pub fn snapshot_name(&self) -> String {

@@ -205,7 +205,7 @@ impl Images {
             };
             let built = built.await;
             if built.is_err()
-                && let Err(error) = images.remove_id(&id, &|_, _| {}).await
+                && let Err(error) = images.remove_id(&id, removal::UserSnapshots::Refuse, &|_, _| {}).await
             {
                 tracing::warn!(image = id, %error, "cannot remove an incompletely created image");
             }

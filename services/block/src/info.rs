@@ -8,6 +8,19 @@ use crate::ImageSpec;
 /// Ceph's names of the features that an image has unless they are disabled.
 pub const FEATURES: &[&str] = &["layering", "exclusive-lock", "object-map", "fast-diff", "deep-flatten"];
 
+/// Begins the name of the snapshot that a backup keeps as the base of the next one.
+pub const BACKUP_SNAPSHOT_PREFIX: &str = "ika-backup-";
+
+/// Whether a backup took this snapshot of an image or a volume. The name has the repository's short id and a time.
+pub fn is_backup_snapshot(name: &str) -> bool {
+    let parts = name.strip_prefix(BACKUP_SNAPSHOT_PREFIX).and_then(|rest| rest.split_once('-'));
+    parts.is_some_and(|(repository, time)| {
+        repository.len() == 8
+            && repository.bytes().all(|digit| digit.is_ascii_hexdigit())
+            && time.parse::<u64>().is_ok()
+    })
+}
+
 /// Whether a metadata key holds the state of a mirror or a transfer, which clones and copies must not inherit.
 pub fn is_state_key(key: &str) -> bool {
     key == "ika_incomplete" || key.starts_with("ika_mirror_")

@@ -57,8 +57,9 @@ pub use groups::{Group, GroupSnapshot};
 pub use image::{Image, OpenOptions, REQUEST_BYTES_MAX};
 pub use images::{CreateOptions, Images, OBJECT_SIZE_DEFAULT};
 pub use info::{
-    ChildInfo, FEATURES, ImageEntry, ImageInfo, ImageOption, LockOwner, MIGRATION_SNAPSHOT, MIRROR_SNAPSHOT_PREFIX,
-    OptionSource, ParentInfo, SnapshotInfo, SnapshotKind, SnapshotRecord, TrashEntry, is_state_key,
+    BACKUP_SNAPSHOT_PREFIX, ChildInfo, FEATURES, ImageEntry, ImageInfo, ImageOption, LockOwner, MIGRATION_SNAPSHOT,
+    MIRROR_SNAPSHOT_PREFIX, OptionSource, ParentInfo, SnapshotInfo, SnapshotKind, SnapshotRecord, TrashEntry,
+    is_backup_snapshot, is_state_key,
 };
 pub use layout::nonzero_runs;
 pub use spec::ImageSpec;

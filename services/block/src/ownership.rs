@@ -180,7 +180,7 @@ impl Session {
                 *locked(&self.object_map) = map;
             }
             Step::Ask(owner) => {
-                return Ok(match self.ask(owner, &Message::Release { owner }).await? {
+                return Ok(match self.location.ask(owner, &Message::Release { owner }).await? {
                     Some(Reply::Refused) => Outcome::Refused,
                     Some(_) => Outcome::Done,
                     None => Outcome::Silent,

@@ -16,7 +16,7 @@ use tokio::{
 use types::ClientId;
 
 use crate::{
-    location::{NOTIFY_TIMEOUT, reserved},
+    location::{Location, NOTIFY_TIMEOUT, reserved},
     lock::Event,
     maintenance::{Job, Task},
     ownership::Permit,
@@ -94,14 +94,16 @@ impl Delegation {
     }
 }
 
-impl Session {
+impl Location {
     /// Sends a message and returns the reply of `owner`, or `None` if it did not reply in time.
     pub async fn ask(&self, owner: ClientId, message: &Message) -> Result<Option<Reply>> {
-        let outcome = self.location.header().notify(encode_json(message), NOTIFY_TIMEOUT).await?;
+        let outcome = self.header().notify(encode_json(message), NOTIFY_TIMEOUT).await?;
         let answer = outcome.answers.iter().find(|answer| answer.client == owner);
         Ok(answer.map(|answer| serde_json::from_slice(&answer.payload).unwrap_or(Reply::Declined)))
     }
+}
 
+impl Session {
     /// Has the lock owner run a task. If no other client owns the lock, this client takes it and runs the task.
     pub async fn run_at_owner(self: &Arc<Self>, task: Task, progress: Progress<'_>) -> Result<()> {
         self.delegate(self.job(task)?, progress).await
@@ -116,7 +118,7 @@ impl Session {
             header.operate(reserved().assert_exists().omap_set(authorization)).await?;
             let message = Message::Run { owner, job: job.clone() };
             loop {
-                match self.ask(owner, &message).await? {
+                match self.location.ask(owner, &message).await? {
                     Some(Reply::Running { done, total }) => progress(done, total),
                     Some(Reply::Done) => return self.refresh().await.map(drop),
                     Some(Reply::Failed { kind, message }) => return Err(Error { kind, message }),

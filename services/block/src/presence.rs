@@ -36,6 +36,23 @@ impl Location {
         Err(Error::coded(ErrorCode::Busy, message))
     }
 
+    /// Fails with `Busy` if the owner of the lock refuses to release it. Waits for a silent owner while it is present.
+    pub async fn check_not_held(&self) -> Result<()> {
+        while let Some(owner) = self.try_read().await?.and_then(|(header, _)| header.owner())
+            && self.is_present(owner).await?
+        {
+            match self.ask(owner, &Message::Release { owner }).await? {
+                Some(Reply::Refused) => {
+                    let message = format!("client.{owner} holds the image exclusively; stop that client first");
+                    return Err(Error::coded(ErrorCode::Busy, message));
+                }
+                Some(_) => break,
+                None => pause(POLL_INTERVAL).await,
+            }
+        }
+        Ok(())
+    }
+
     /// The watches on the object map, and then those on the header.
     pub async fn users(&self) -> Result<Vec<Watcher>> {
         let mut users = match self.map().watchers().await {
@@ -74,7 +91,7 @@ impl Session {
         let mut live = Vec::new();
         for holder in holders {
             while self.location.is_present(holder).await? {
-                if self.ask(holder, &Message::Ping).await?.is_some() {
+                if self.location.ask(holder, &Message::Ping).await?.is_some() {
                     live.push(holder);
                     break;
                 }

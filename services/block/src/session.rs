@@ -50,6 +50,9 @@ pub(crate) struct State {
 #[derive(Debug)]
 pub(crate) struct Session {
     pub location: Location,
+    /// The image as the holder of its advisory locks sees it: the client that opened the image, provided that a fence of
+    /// that client covers this session. Otherwise the session's own client.
+    pub locker: Location,
     pub overrides_protection: bool,
     pub is_read_only: bool,
     pub watch_timeout: Duration,
@@ -182,7 +185,9 @@ impl Session {
                 return Err(error);
             }
         };
+        let is_child = location.cluster().client_id().root() == image.cluster().client_id();
         let session = Arc::new(Self {
+            locker: if is_child { image.clone() } else { location.clone() },
             announcement: location.cluster().announce_image(name, state.head.pools()),
             location,
             watch_timeout: options.watch_timeout,

@@ -56,7 +56,7 @@ impl Session {
         let mut backoff = Backoff::new(DRAIN_PAUSE_MIN, POLL_INTERVAL);
         loop {
             self.check_open()?;
-            let has_replied = self.ask(client, &Message::Release { owner: client }).await?.is_some();
+            let has_replied = self.location.ask(client, &Message::Release { owner: client }).await?.is_some();
             // A client that closes the image leaves first and unwatches second. It needs no fence.
             let is_present = has_replied || self.location.is_present(client).await?;
             pause(backoff.next_pause()).await;

@@ -802,14 +802,14 @@ void rbd_lock_get_owners_cleanup(char **owners, size_t count);
 /* Blocklists the owner of the exclusive lock and frees the lock. Returns -EBUSY if the lock has another owner. */
 int rbd_lock_break(rbd_image_t image, rbd_lock_mode_t mode, const char *owner_name);
 
-/* Takes the advisory lock for this handle. Returns -EBUSY if it has another holder, and -EEXIST if this handle
+/* Takes the advisory lock for this client. Returns -EBUSY if it has another holder, and -EEXIST if this client
  * holds it with this cookie. The lock outlives the handle, and does not stop I/O. */
 int rbd_lock_exclusive(rbd_image_t image, const char *cookie);
 
 /* Takes the advisory lock together with the holders that use the same tag. */
 int rbd_lock_shared(rbd_image_t image, const char *cookie, const char *tag);
 
-/* Releases the advisory lock. Returns -ENOENT unless this handle holds it with this cookie. */
+/* Releases the advisory lock. Returns -ENOENT unless this client holds it with this cookie. */
 int rbd_unlock(rbd_image_t image, const char *cookie);
 
 /* Blocklists a holder from `rbd_list_lockers` and releases its lock. */

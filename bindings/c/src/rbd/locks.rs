@@ -100,7 +100,7 @@ export!(
         image.change(async |image| image.live.lock_break(client).await)
     }
 
-    /// Takes the advisory lock for this handle. Returns -EBUSY if it has another holder, and -EEXIST if this handle
+    /// Takes the advisory lock for this client. Returns -EBUSY if it has another holder, and -EEXIST if this client
     /// holds it with this cookie. The lock outlives the handle, and does not stop I/O.
     fn rbd_lock_exclusive(image: Rbd, cookie: Text) -> c_int {
         lock(image, cookie, None)
@@ -111,7 +111,7 @@ export!(
         lock(image, cookie, Some(tag.text()?))
     }
 
-    /// Releases the advisory lock. Returns -ENOENT unless this handle holds it with this cookie.
+    /// Releases the advisory lock. Returns -ENOENT unless this client holds it with this cookie.
     fn rbd_unlock(image: Rbd, cookie: Text) -> c_int {
         let cookie = cookie.text()?;
         image.change(async |image| image.live.advisory_unlock(cookie).await)

@@ -3,6 +3,7 @@
 //! An interrupted copy of a file volume is resumed. Any other interrupted creation is discarded and begins again under
 //! a new id. A deleted volume stays in the cluster until its snapshots and clones are gone.
 
+use block::is_backup_snapshot;
 use futures::future::BoxFuture;
 use tonic::Code;
 
@@ -165,10 +166,14 @@ impl Controller {
             if let Some(client) = usage.client {
                 return Err(Fault::precondition(format!("volume `{id}` is in use by client.{client}")));
             }
-            if let Some(name) = usage.snapshots.iter().find(|name| !is_own_snapshot(name)) {
+            if let Some(name) = usage.snapshots.iter().find(|name| !is_own_snapshot(name) && !is_backup_snapshot(name))
+            {
                 return Err(Fault::precondition(format!(
                     "volume `{id}` has the snapshot `{name}`, which was not taken through CSI; remove it first"
                 )));
+            }
+            for name in usage.snapshots.into_iter().filter(|name| is_backup_snapshot(name)) {
+                session.backend.remove_snapshot(&SnapshotId { volume: volume.clone(), name }).await?;
             }
         }
         session.delete(&catalog, &entry).await

@@ -1,4 +1,5 @@
-//! The advisory lock of an image. It outlives the handle that took it, and does not stop I/O.
+//! The advisory lock of an image. It belongs to the client that opened the image, outlives the handle,
+//! and does not stop I/O.
 
 use client::{
     ClientId, Error, ErrorKind, Result,
@@ -24,12 +25,12 @@ impl Image {
             Some(tag) => LockRequest::shared(ADVISORY_LOCK, tag),
             None => LockRequest::exclusive(ADVISORY_LOCK),
         };
-        self.header_object().lock(&LockRequest { cookie: cookie.to_owned(), ..request }).await
+        self.session.locker.header().lock(&LockRequest { cookie: cookie.to_owned(), ..request }).await
     }
 
-    /// Releases the advisory lock. Fails with `NotFound` unless this handle holds it with this cookie.
+    /// Releases the advisory lock. Fails with `NotFound` unless this client holds it with this cookie.
     pub async fn advisory_unlock(&self, cookie: &str) -> Result<()> {
-        self.header_object().unlock(ADVISORY_LOCK, cookie).await
+        self.session.locker.header().unlock(ADVISORY_LOCK, cookie).await
     }
 
     /// The holders of the advisory lock, or else the owner of the exclusive lock with the cookie `auto CLIENT`.
@@ -65,7 +66,7 @@ impl Image {
                 self.spec()
             )));
         }
-        if client != self.client_id() {
+        if client != self.session.locker.cluster().client_id() {
             self.session.location.cluster().blocklist(client).await?;
         }
         self.header_object()

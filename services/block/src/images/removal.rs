@@ -4,26 +4,43 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use client::{
     Error, ErrorCode, Object, Result, SnapshotId,
-    classes::rbd::{Change, DirectoryChange, Header, Stage},
+    classes::rbd::{Change, DirectoryChange, Header, Snapshot, Stage},
 };
 
 use crate::{
     Group, Images, Progress, SnapshotKind,
-    info::check_not_migrating,
+    info::{check_not_migrating, is_backup_snapshot},
     location::{Location, if_exists, reserved, unless_pool_is_gone},
     object_map::{ALL_OBJECTS, ObjectMap},
     tasks::for_each,
     view::View,
 };
 
+/// What the removal of an image does about the user's snapshots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum UserSnapshots {
+    Refuse,
+    Remove,
+}
+
 impl Images {
-    /// Removes an image, also on a full cluster.
+    /// Removes an image, also on a full cluster. The snapshots that mirrors and backups took go with it.
     ///
-    /// Fails with [`ErrorCode::NotEmpty`] if the image has snapshots or clones, and with [`ErrorCode::Busy`] while a
-    /// client has it open.
+    /// Fails with [`ErrorCode::NotEmpty`] if the image has other snapshots or clones, and with [`ErrorCode::Busy`] while
+    /// a client has it open.
     pub async fn remove(&self, name: &str, progress: Progress<'_>) -> Result<()> {
+        self.remove_named(name, UserSnapshots::Refuse, progress).await
+    }
+
+    /// [`remove`](Self::remove) together with the user's snapshots, protected or not. A refusal leaves all of them.
+    pub async fn remove_with_snapshots(&self, name: &str, progress: Progress<'_>) -> Result<()> {
+        self.remove_named(name, UserSnapshots::Remove, progress).await
+    }
+
+    async fn remove_named(&self, name: &str, snapshots: UserSnapshots, progress: Progress<'_>) -> Result<()> {
         let id = self.entry(name).await?.id;
-        self.remove_id(&id, progress).await.map_err(|error| error.context(format!("remove `{}`", self.spec(name))))
+        let removed = self.remove_id(&id, snapshots, progress).await;
+        removed.map_err(|error| error.context(format!("remove `{}`", self.spec(name))))
     }
 
     /// Unprotects and removes one snapshot, or all, of an image that cannot be opened because its data pool or the
@@ -39,9 +56,9 @@ impl Images {
         remove_snapshots(&location, &header, |name| snapshot.is_none_or(|wanted| wanted == name)).await.map(drop)
     }
 
-    pub(super) async fn remove_id(&self, id: &str, progress: Progress<'_>) -> Result<()> {
+    pub(super) async fn remove_id(&self, id: &str, snapshots: UserSnapshots, progress: Progress<'_>) -> Result<()> {
         let location = self.location(id);
-        if let Some(header) = begin_removal(&location).await? {
+        if let Some(header) = begin_removal(&location, snapshots).await? {
             for sharer in location.sharers().await? {
                 location.evict(sharer).await?;
             }
@@ -57,7 +74,9 @@ impl Images {
 }
 
 /// Makes the image unusable, and returns its final header. `None` if the header does not exist.
-async fn begin_removal(location: &Location) -> Result<Option<Header>> {
+///
+/// Every check that can refuse the removal precedes the first snapshot's removal.
+async fn begin_removal(location: &Location, user_snapshots: UserSnapshots) -> Result<Option<Header>> {
     let Some((mut header, _)) = location.try_read().await? else { return Ok(None) };
     if header.stage == Stage::Removing {
         return Ok(Some(header));
@@ -71,24 +90,28 @@ async fn begin_removal(location: &Location) -> Result<Option<Header>> {
     if header.snapshots.iter().any(|snapshot| snapshot.children > 0) {
         location.forget_lost_children().await?;
     }
-    // An image that cannot be opened loses its snapshots here. The others only free the removed ones.
-    let is_lost = !header.snapshots.is_empty() && has_lost_pool(location, &header).await?;
-    if is_lost {
-        location.check_unused(None).await?;
-    }
-    header = remove_snapshots(location, &header, |_| is_lost).await?;
+    // Frees the snapshots that were removed earlier.
+    header = remove_snapshots(location, &header, |_| false).await?;
     check_not_migrating(&header)?;
-    let mut without_mirror = header.clone();
-    without_mirror.snapshots.retain(|snapshot| {
-        SnapshotKind::of(&snapshot.name) != SnapshotKind::Mirror || snapshot.protected || snapshot.children > 0
-    });
-    if header.write_protected && without_mirror != header {
+    // No other command can remove all snapshots of an image that cannot be opened.
+    let is_lost = !header.snapshots.is_empty() && has_lost_pool(location, &header).await?;
+    let is_mirrored = header.snapshots.iter().any(|snapshot| SnapshotKind::of(&snapshot.name) == SnapshotKind::Mirror);
+    if header.write_protected && is_mirrored && !is_lost {
         return Err(Error::coded(
             ErrorCode::NotEmpty,
             "the image is a mirror's secondary; run `mirror disable --force` first",
         ));
     }
-    without_mirror.check_no_snapshots()?;
+    let goes_with_image = |snapshot: &Snapshot| match SnapshotKind::of(&snapshot.name) {
+        _ if is_lost => true,
+        SnapshotKind::User if user_snapshots == UserSnapshots::Remove => true,
+        SnapshotKind::User => is_backup_snapshot(&snapshot.name) && !snapshot.protected,
+        kind => kind == SnapshotKind::Mirror && !snapshot.protected,
+    };
+    let mut remaining = header.clone();
+    remaining.snapshots.iter_mut().for_each(|snapshot| snapshot.removed |= goes_with_image(snapshot));
+    remaining.snapshots.retain(|snapshot| !snapshot.is_garbage());
+    remaining.check_no_snapshots()?;
     location.check_unused(None).await?;
     if let Some(owner) = header.owner() {
         match location.break_lock(owner).await {
@@ -97,7 +120,7 @@ async fn begin_removal(location: &Location) -> Result<Option<Header>> {
             outcome => outcome?,
         }
     }
-    remove_snapshots(location, &header, |name| SnapshotKind::of(name) == SnapshotKind::Mirror).await?;
+    remove_snapshots(location, &header, |_| true).await?;
     location.change(&Change::BeginRemoval).await?;
     location.announce().await;
     Ok(location.try_read().await?.map(|(header, _)| header))

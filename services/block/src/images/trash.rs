@@ -7,14 +7,28 @@ use client::{
     classes::rbd::{DirectoryChange, Entry, Stage, TRASH_PREFIX},
 };
 
-use crate::{Images, Progress, TrashEntry, info::check_not_migrating};
+use super::removal::UserSnapshots;
+use crate::{Image, Images, Progress, TrashEntry, info::check_not_migrating};
 
 impl Images {
     /// Moves an image to the trash and returns its id. Its snapshots, clones and open handles keep working.
     ///
-    /// For the duration of `delay`, only a forced [`trash_remove`](Self::trash_remove) removes the image.
+    /// For the duration of `delay`, only a forced [`trash_remove`](Self::trash_remove) removes the image. Fails
+    /// with [`ErrorCode::Busy`] while a client keeps the image's lock with [`Image::lock_acquire`].
     pub async fn trash_move(&self, name: &str, delay: Duration) -> Result<String> {
         let id = self.entry(name).await?.id;
+        let unheld = self.location(&id).check_not_held().await;
+        unheld.map_err(|error| error.context(format!("move `{}` to the trash", self.spec(name))))?;
+        self.enter_trash(id, delay).await
+    }
+
+    /// [`trash_move`](Self::trash_move) for the handle that keeps the image's lock.
+    pub async fn trash_move_locked(&self, image: &Image, delay: Duration) -> Result<String> {
+        image.lock_acquire().await?;
+        self.enter_trash(image.id().to_owned(), delay).await
+    }
+
+    async fn enter_trash(&self, id: String, delay: Duration) -> Result<String> {
         let deleted_ms = self.pool.cluster().time().await?.now_ms();
         let expires_ms = deleted_ms.saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
         self.directory().change(&DirectoryChange::Trash { id: id.clone(), deleted_ms, expires_ms }).await?;
@@ -49,7 +63,7 @@ impl Images {
         }
         let set_removing = |removing| DirectoryChange::SetRemoving { id: id.to_owned(), removing };
         self.directory().change(&set_removing(true)).await?;
-        let removed = self.remove_id(id, progress).await;
+        let removed = self.remove_id(id, UserSnapshots::Refuse, progress).await;
         if removed.is_err()
             && self.location(id).try_read().await?.is_some_and(|(header, _)| header.stage == Stage::Ready)
         {

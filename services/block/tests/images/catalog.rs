@@ -273,3 +273,75 @@ async fn a_full_cluster_can_discard_and_remove_snapshots_and_images() {
     rig.remove(image).await;
     assert_eq!(rig.objects("rbd").await, [""; 0]);
 }
+
+#[tokio::test]
+async fn a_refused_removal_keeps_every_snapshot() {
+    let rig = Rig::start().await;
+    let image = rig.filled("a", 1, 1).await;
+    let taken = ["plain", "protected", "ika-backup-0123abcd-17", "cloned"];
+    for name in taken {
+        image.snapshot_create(name).await.unwrap();
+    }
+    image.snapshot_protect("protected").await.unwrap();
+    let id = image.id().to_owned();
+    let group = rig.images.group("g").unwrap();
+    assert_code(rig.images.remove_with_snapshots("a", QUIET).await, ErrorCode::Busy);
+    image.close().await.unwrap();
+    assert_code(rig.images.remove("a", QUIET).await, ErrorCode::NotEmpty);
+
+    let clone = rig.clone_of("a@cloned", "clone").await;
+    assert_code(rig.images.remove_with_snapshots("a", QUIET).await, ErrorCode::NotEmpty);
+    rig.remove(clone).await;
+    group.create().await.unwrap();
+    group.add_image(&rig.images, &id).await.unwrap();
+    assert_code(rig.images.remove_with_snapshots("a", QUIET).await, ErrorCode::Busy);
+    group.remove().await.unwrap();
+
+    let image = rig.open("a").await;
+    let left: Vec<String> = image.snapshots().await.unwrap().into_iter().map(|snapshot| snapshot.name).collect();
+    assert_eq!(left, taken);
+    image.close().await.unwrap();
+    rig.images.remove_with_snapshots("a", QUIET).await.unwrap();
+    assert_eq!(names(&rig.images).await, [""; 0]);
+}
+
+#[tokio::test]
+async fn only_the_snapshot_of_a_backup_goes_with_its_image() {
+    let rig = Rig::start().await;
+    for (name, is_removed) in [("ika-backup-0123abcd-17", true), ("ika-backup-by-hand", false)] {
+        let image = rig.create(name, 1).await;
+        image.snapshot_create(name).await.unwrap();
+        image.close().await.unwrap();
+        assert_eq!(rig.images.remove(name, QUIET).await.is_ok(), is_removed);
+    }
+}
+
+#[tokio::test]
+async fn an_image_that_a_client_holds_stays_out_of_the_trash() {
+    let rig = Rig::start().await;
+    let image = rig.create("a", 1).await;
+    image.lock_acquire().await.unwrap();
+    assert_code(rig.images.trash_move("a", Duration::ZERO).await, ErrorCode::Busy);
+    assert!(image.is_lock_owner());
+    image.lock_release().await.unwrap();
+    image.write(0, filled(1, 1)).await.unwrap();
+    rig.images.trash_move("a", Duration::ZERO).await.unwrap();
+    image.write(0, filled(2, 1)).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_advisory_lock_belongs_to_the_client_and_its_fence_covers_the_handles() {
+    let rig = Rig::start().await;
+    let first = rig.create("a", 1).await;
+    first.advisory_lock("mine", None).await.unwrap();
+    first.close().await.unwrap();
+    let second = rig.open("a").await;
+    second.advisory_unlock("mine").await.unwrap();
+
+    let other = Images::new(&rig.cluster.connect_again().await.unwrap(), "rbd", "").await.unwrap();
+    let theirs = other.open("a", &options()).await.unwrap();
+    theirs.advisory_lock("theirs", None).await.unwrap();
+    assert_eq!(second.advisory_unlock("theirs").await.unwrap_err().kind, ErrorKind::NotFound);
+    second.remove_locker(other.pool().cluster().client_id(), "theirs").await.unwrap();
+    assert_code(theirs.write(0, filled(1, 1)).await, ErrorCode::Blocklisted);
+}

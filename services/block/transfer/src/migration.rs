@@ -111,7 +111,7 @@ async fn build(
     };
     fill.await.and(destination.close().await)?;
     source.check_unused().await?;
-    from.trash_move(&status.source.name, TRASH_DELAY).await?;
+    from.trash_move_locked(source, TRASH_DELAY).await?;
     to.rename(&staged_name, &status.destination.name).await?;
     status.state = State::Prepared;
     status.store(source).await
