@@ -23,6 +23,29 @@ const REALLOCATED_MAX: u64 = 100;
 /// The part of a flash disk's rated endurance that leaves time to order another, in percent.
 const WEAR_MAX: u64 = 94;
 
+const PENDING: [&str; 3] = ["Current_Pending_Sector", "Pending_Sector_Count", "Total_Pending_Sectors"];
+const UNCORRECTABLE: [&str; 3] = ["Offline_Uncorrectable", "Total_Offl_Uncorrectabl", "Uncorrectable_Sector_Ct"];
+const REPORTED_ERRORS: [&str; 5] = [
+    "Reported_Uncorrect",
+    "Reported_UE_Counts",
+    "Uncor_Read_Error_Ct",
+    "Uncorrectable_ECC_Ct",
+    "Uncorrectable_Error_Cnt",
+];
+const REALLOCATED: [&str; 4] =
+    ["Reallocate_NAND_Blk_Cnt", "Reallocated_Block_Count", "Reallocated_Sector_Ct", "Retired_Block_Count"];
+/// Attributes whose normalized value falls from 100 as the flash wears.
+const LIFE_COUNTDOWNS: [&str; 5] = [
+    "Media_Wearout_Indicator",
+    "Perc_Rated_Life_Used",
+    "Percent_Lifetime_Remain",
+    "Percent_Lifetime_Used",
+    "Wear_Leveling_Count",
+];
+/// Attributes that have the remaining percentage in the normalized or in the raw value, depending on the vendor.
+const LIFE_LEFT: [&str; 5] =
+    ["DriveLife_Remaining%", "Lifetime_Left", "Lifetime_Remaining%", "Remaining_Lifetime_Perc", "SSD_Life_Left"];
+
 /// What a disk's SMART data says. Later states are worse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -64,28 +87,61 @@ impl fmt::Display for Smart {
     }
 }
 
+/// The rows of a report's table of ATA attributes.
+fn attributes(report: &Value) -> impl Iterator<Item = &Value> {
+    report["ata_smart_attributes"]["table"].as_array().into_iter().flatten()
+}
+
+/// Vendors give ids other meanings, so attributes are found by the names that smartctl's database gives them.
+fn attributes_named<'a>(report: &'a Value, names: &'a [&str]) -> impl Iterator<Item = &'a Value> {
+    attributes(report).filter(|row| names.iter().any(|name| row["name"] == *name))
+}
+
+/// Vendors pack further numbers into the raw value. smartctl prints the main one first.
+fn raw_value(row: &Value) -> Option<u64> {
+    row["raw"]["string"].as_str()?.split(|letter: char| !letter.is_ascii_digit()).next()?.parse().ok()
+}
+
+/// The largest of the counters with these names.
+fn counter(report: &Value, names: &[&str]) -> Option<u64> {
+    attributes_named(report, names).filter_map(raw_value).max()
+}
+
+/// The used part of the rated endurance, in percent. The standard indicators precede the vendors' attributes.
+fn wear(report: &Value) -> Option<u64> {
+    let pages = report["ata_device_statistics"]["pages"].as_array().into_iter().flatten();
+    let mut statistics = pages.flat_map(|page| page["table"].as_array().into_iter().flatten());
+    let statistic = statistics.find(|row| row["name"] == "Percentage Used Endurance Indicator");
+    let countdowns = attributes_named(report, &LIFE_COUNTDOWNS).filter_map(|row| row["value"].as_u64());
+    let life_left = attributes_named(report, &LIFE_LEFT)
+        .filter_map(|row| row["value"].as_u64().max(raw_value(row).filter(|percent| *percent <= 100)));
+    (statistic.and_then(|row| row["value"].as_u64()))
+        .or(report["nvme_smart_health_information_log"]["percentage_used"].as_u64())
+        .or(report["scsi_percentage_used_endurance_indicator"].as_u64())
+        .or(countdowns.chain(life_left).min().map(|left| 100_u64.saturating_sub(left)))
+        .or(report["endurance_used"]["current_percent"].as_u64())
+}
+
 /// `None` if the report has no SMART data, as for a virtual disk or one in standby.
 fn assess(report: &Value) -> Option<Smart> {
     let has_passed = report["smart_status"]["passed"].as_bool()?;
-    let nvme = &report["nvme_smart_health_information_log"];
-    let attributes = || report["ata_smart_attributes"]["table"].as_array().into_iter().flatten();
-    // Vendors give ids other meanings, and pack further numbers into the raw value. smartctl knows the names and formats.
-    let attribute = |name: &str| {
-        let raw = attributes().find(|row| row["name"] == name)?["raw"]["string"].as_str()?;
-        raw.split(|letter: char| !letter.is_ascii_digit()).next()?.parse::<u64>().ok()
-    };
-    let wear = nvme["percentage_used"].as_u64().or(report["scsi_percentage_used_endurance_indicator"].as_u64());
-    let reallocated = attribute("Reallocated_Sector_Ct").or(report["scsi_grown_defect_list"].as_u64());
+    let scsi_errors = ["read", "write", "verify"]
+        .iter()
+        .filter_map(|kind| report["scsi_error_counter_log"][kind]["total_uncorrected_errors"].as_u64())
+        .reduce(u64::saturating_add);
+    let pending = counter(report, &PENDING).or(report["scsi_pending_defects"]["count"].as_u64());
+    let reallocated = counter(report, &REALLOCATED).or(report["scsi_grown_defect_list"].as_u64());
     let counters = [
-        (attribute("Current_Pending_Sector"), 0, " pending sectors"),
-        (attribute("Offline_Uncorrectable"), 0, " uncorrectable sectors"),
-        (nvme["media_errors"].as_u64(), 0, " media errors"),
+        (pending, 0, " pending sectors"),
+        (counter(report, &UNCORRECTABLE), 0, " uncorrectable sectors"),
+        (counter(report, &REPORTED_ERRORS).or(scsi_errors), 0, " uncorrected errors"),
+        (report["nvme_smart_health_information_log"]["media_errors"].as_u64(), 0, " media errors"),
         (reallocated, REALLOCATED_MAX, " reallocated sectors"),
-        (wear, WEAR_MAX, "% of its endurance used"),
+        (wear(report), WEAR_MAX, "% of its endurance used"),
     ];
     let exceeded =
         |(count, max, unit): (Option<u64>, u64, &str)| Some(format!("{}{unit}", count.filter(|n| *n > max)?));
-    let failed = attributes().find(|row| row["when_failed"] == "now").and_then(|row| row["name"].as_str());
+    let failed = attributes(report).find(|row| row["when_failed"] == "now").and_then(|row| row["name"].as_str());
     let cause = failed.map(|name| format!("{name:.32} has failed")).or_else(|| counters.into_iter().find_map(exceeded));
     Some(match (has_passed, cause) {
         (true, None) => Smart { state: SmartState::Good, cause: None },
@@ -100,7 +156,9 @@ fn assess(report: &Value) -> Option<Smart> {
 pub(crate) async fn read(disk: &Path) -> Result<Option<Smart>> {
     let Ok(program) = path_of("smartctl") else { return Ok(None) };
     let mut smartctl = tokio::process::Command::new(program);
-    smartctl.args(["--json", "--nocheck=standby", "--health", "--attributes"]).arg(disk);
+    smartctl
+        .args(["--json", "--nocheck=standby", "--health", "--attributes", "--log=error", "--log=devstat"])
+        .arg(disk);
     // The exit status is a mask of findings, which the report also has.
     let output = tokio::time::timeout(TIMEOUT, smartctl.stdin(Stdio::null()).kill_on_drop(true).output()).await;
     let failed = || format!("run smartctl on {}", disk.display());
@@ -163,6 +221,36 @@ mod tests {
         assert_eq!(verdict(true, nvme(3, 2)), "warning: 2 media errors");
         assert_eq!(verdict(false, nvme(3, 0)), "failing: its self-assessment failed");
         assert_eq!(verdict(true, json!({ "scsi_grown_defect_list": 350 })), "warning: 350 reallocated sectors");
+    }
+
+    #[test]
+    fn other_names_and_logs_count_too() {
+        assert_eq!(verdict(true, ata("Pending_Sector_Count", "8", "")), "warning: 8 pending sectors");
+        assert_eq!(verdict(true, ata("Reported_Uncorrect", "3", "")), "warning: 3 uncorrected errors");
+        assert_eq!(verdict(true, json!({ "scsi_pending_defects": { "count": 2 } })), "warning: 2 pending sectors");
+        let errors = |count: u64| json!({ "total_uncorrected_errors": count });
+        let log = |read: u64| json!({ "scsi_error_counter_log": { "read": errors(read), "write": errors(0) } });
+        assert_eq!([0, 4].map(|read| verdict(true, log(read))), ["good", "warning: 4 uncorrected errors"]);
+    }
+
+    #[test]
+    fn the_wear_of_a_sata_disk_comes_from_its_statistics_or_else_its_attributes() {
+        let disk = |name: &str, value: u64, raw: &str| {
+            let mut report = ata(name, raw, "");
+            report["ata_smart_attributes"]["table"][0]["value"] = value.into();
+            report
+        };
+        assert_eq!(wear(&disk("Wear_Leveling_Count", 2, "2050")), Some(98));
+        assert_eq!(wear(&disk("Percent_Lifetime_Remain", 3, "97")), Some(97));
+        assert_eq!(wear(&disk("SSD_Life_Left", 3, "97")), Some(3));
+        assert_eq!(wear(&disk("SSD_Life_Left", 4, "0")), Some(96));
+        assert_eq!(wear(&disk("Power_On_Hours", 1, "90000")), None);
+        assert_eq!(wear(&json!({ "endurance_used": { "current_percent": 98 } })), Some(98));
+
+        let mut report = disk("Wear_Leveling_Count", 100, "0");
+        let row = json!({ "name": "Percentage Used Endurance Indicator", "value": 120 });
+        report["ata_device_statistics"] = json!({ "pages": [{ "number": 1 }, { "table": [row] }] });
+        assert_eq!(verdict(true, report), "warning: 120% of its endurance used");
     }
 
     #[test]
