@@ -1,5 +1,7 @@
 //! The operations on a mirror, as sequences of actions that can be interrupted anywhere.
 
+use std::cmp::Ordering;
+
 use types::{Error, Result};
 
 use crate::{Checkpoint, Replica, history::DEMOTED_SUFFIX, key};
@@ -291,7 +293,20 @@ fn check_promotion(replica: &Replica, force: bool) -> Result<()> {
     Err(Error::exists(format!("{replica} {defect}")))
 }
 
+/// Both sides name the same replica to demote: the one that was promoted earlier.
+fn split_brain(source: &Replica, target: &Replica) -> Result<Error> {
+    let remedy = match source.generation()?.cmp(&target.generation()?) {
+        Ordering::Less => "the peer was promoted later, so run `ika mirror demote` here",
+        Ordering::Greater => "this side was promoted later, so run `ika mirror demote` on the peer",
+        Ordering::Equal => "run `ika mirror demote` on the side whose writes you can give up",
+    };
+    Ok(Error::exists(format!("split brain: {remedy}; the peer's {target} is a primary too")))
+}
+
 fn check_pair(source: &Replica, target: &Replica) -> Result<()> {
+    if source.is_split_from(target) {
+        return Err(split_brain(source, target)?);
+    }
     let defect = if !target.has(key::ID) || target.get(key::ID) != source.get(key::ID) {
         "exists and is not a mirror of the source"
     } else if target.is_writable {

@@ -148,6 +148,27 @@ impl Replica {
             && !self.has(key::PROGRESS)
     }
 
+    /// Whether this replica and the peer are primaries of one mirror, as after a forced promotion.
+    pub fn is_split_from(&self, peer: &Self) -> bool {
+        self.is_writable && peer.is_writable && self.has(key::ID) && self.get(key::ID) == peer.get(key::ID)
+    }
+
+    /// For a demoted primary that has diverged from the new primary: their last common snapshot, and the demotion's.
+    ///
+    /// If both have the same content, a resync loses nothing, and the shell may request it by setting [`key::RESYNC`] to
+    /// the demotion's name.
+    pub fn divergence_from(&self, primary: &Self) -> Result<Option<(&str, &str)>> {
+        let is_busy = [key::DEMOTING, key::PROGRESS, key::CHANGED, key::RESYNC].iter().any(|key| self.has(key));
+        let is_pair = primary.is_writable && self.has(key::ID) && self.get(key::ID) == primary.get(key::ID);
+        let Some(demotion) = self.demotion().filter(|_| is_pair && !is_busy) else { return Ok(None) };
+        for snapshot in self.snapshots.iter().rev() {
+            if primary.descends_from(snapshot)? {
+                return Ok((snapshot != demotion).then_some((snapshot, demotion)));
+            }
+        }
+        Ok(None)
+    }
+
     pub(crate) fn history(&self) -> Result<History> {
         let history = History::decode(self.get(key::HISTORY)).map_err(|error| error.context(self))?;
         Ok(history.leading_to(self.newest()))

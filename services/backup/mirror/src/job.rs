@@ -6,11 +6,16 @@ use async_trait::async_trait;
 use client::{ClientId, Cluster, Config, Error, ErrorKind, Options, Result, mds::FsMap};
 use futures::future::LocalBoxFuture;
 use jobs::{Event, Job, Jobs, Kind, Run, State};
+use mirror_state::Replica;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
 use types::{ClusterId, Release};
 
-use crate::{Resource, pool::PoolSync, volume};
+use crate::{
+    Resource,
+    pool::{PoolSync, all_members},
+    volume,
+};
 
 /// How long the remote's monitors may take to reply. A run that waited for ever would keep other jobs from its worker.
 const MONITOR_TIMEOUT: Duration = Duration::from_secs(30);
@@ -86,6 +91,9 @@ pub(crate) struct Checkpoint {
     pub peer: Option<(ClusterId, u64)>,
     /// The first errors of the last run that has ended, by image.
     pub errors: BTreeMap<String, String>,
+    /// That run has found primaries on both sides. Since release 5.
+    #[serde(default)]
+    pub is_split: bool,
 }
 
 /// A mirror's job.
@@ -140,6 +148,18 @@ impl Mirror {
             }
             poll_pause().await;
         }
+    }
+
+    /// Whether the last run has found primaries on both sides.
+    pub(crate) fn is_split(&self) -> bool {
+        Checkpoint::deserialize(self.job.checkpoint()).is_ok_and(|checkpoint| checkpoint.is_split)
+    }
+
+    /// Why the job is behind its schedule although it has not failed, as when the peer does not reply.
+    pub(crate) fn delay(&self, now_ms: u64) -> Option<String> {
+        let is_last_run_good = self.job.last_outcome().is_none_or(|last| last.is_success);
+        let (_, cause) = self.job.deadline().filter(|_| is_last_run_good && self.job.is_overdue(now_ms))?;
+        Some(format!("the job {} {cause}", self.name))
     }
 
     /// Why the job does not sync a resource.
@@ -201,8 +221,12 @@ impl Kind for MirrorJob {
         let shorten = |(image, error): &(Resource, Error)| {
             (image.to_string(), error.message.chars().take(ERROR_CHARACTERS_MAX).collect())
         };
+        let has_failed = outcome.is_err() || !failures.is_empty();
+        // The run's own error says more than an error of this check.
+        let is_split = has_failed && Box::pin(is_split(run.cluster(), &peer, &spec)).await.unwrap_or(false);
         run.save_checkpoint(&Checkpoint {
             peer: None,
+            is_split,
             errors: failures.iter().take(ERRORS_MAX).map(shorten).collect(),
         })
         .await?;
@@ -233,6 +257,24 @@ async fn sync(
         }
         _ => Err(wrong_kinds()),
     }
+}
+
+/// Whether an image or volume of the mirror is a primary on both sides.
+pub(crate) async fn is_split(cluster: &Cluster, peer: &Cluster, spec: &MirrorSpec) -> Result<bool> {
+    let primaries = async |cluster, resource: &Resource| -> Result<Vec<Replica>> {
+        let replicas = match resource {
+            Resource::Pool(pool) => {
+                all_members(cluster, pool).await?.into_iter().map(|member| member.replica).collect()
+            }
+            Resource::Volume(file_system, name) => {
+                vec![volume::Record::find(cluster, file_system, name.as_deref()).await?.replica().await]
+            }
+            Resource::Image(_) => return Err(wrong_kinds()),
+        };
+        Ok(replicas.into_iter().flatten().filter(|replica| replica.is_writable).collect())
+    };
+    let own = primaries(cluster, &spec.source).await?;
+    Ok(primaries(peer, &spec.destination).await?.iter().any(|other| own.iter().any(|own| own.is_split_from(other))))
 }
 
 async fn until_unreachable(peer: &Cluster) -> Error {

@@ -215,7 +215,7 @@ impl<'a> PoolSync<'a> {
                 None => self.with_pair(&source, async |_, _| Ok(())).await,
                 Some(name) if name == source.spec.image => Ok(()),
                 Some(name) if has_primary_copy => {
-                    Err(Error::exists(format!("the peer's image `{name}` is a primary too")))
+                    Err(Error::exists(format!("split brain: the peer's image `{name}` is a primary too")))
                 }
                 Some(name) => self.peer.rename(&name, &source.spec.image).await,
             };

@@ -22,8 +22,8 @@ pub struct Status {
     pub resource: Resource,
     /// `None` if the state cannot be read.
     pub role: Option<Role>,
-    /// `first sync`, `synced`, `copying`, `stalled`, `last sync`, `promotable`, `changed`, `resync requested`,
-    /// `not mirrored` or `unknown`.
+    /// `first sync`, `synced`, `copying`, `stalled`, `split brain`, `last sync`, `promotable`, `changed`,
+    /// `resync requested`, `not mirrored` or `unknown`.
     pub state: &'static str,
     /// Increases with each promotion.
     pub generation: Option<u64>,
@@ -134,6 +134,12 @@ pub async fn status(cluster: &Cluster, wanted: &[Resource]) -> Result<Vec<Status
         if let Some(mirror) = mirror_of(&row.resource) {
             row.remote = Some(mirror.spec.remote.clone());
             row.error = row.error.take().or_else(|| mirror.error_of(&row.resource));
+            if row.role == Some(Role::Primary) && row.error.is_some() && mirror.is_split() {
+                row.state = "split brain";
+            }
+            if row.role != Some(Role::Secondary) {
+                row.error = row.error.take().or_else(|| mirror.delay(now_ms));
+            }
         }
         if row.state == "synced" && row.role == Some(Role::Primary) && row.error.is_some() {
             row.state = "stalled";

@@ -43,6 +43,7 @@ pub(crate) async fn sync(
             if !known.has(key::ID) {
                 pair(source, target).await?;
             }
+            rejoin_if_unwritten(source, target).await?;
             Machine::check(operation, &source.replica().await?, Some(&target.replica().await?))?;
             source.lock(false).await?;
             target.lock(false).await?;
@@ -51,6 +52,23 @@ pub(crate) async fn sync(
         .await
     })
     .await
+}
+
+/// Requests the resync of a former primary that has no change which the new primary lacks.
+async fn rejoin_if_unwritten(source: &Volume, target: &Volume) -> Result<()> {
+    let replica = target.replica().await?;
+    let Some((common, demotion)) = replica.divergence_from(&source.replica().await?)? else { return Ok(()) };
+    let snapshots = target.snapshots().await?;
+    let scan = async |name: &str| {
+        let removed = || Error::retry(format!("the snapshot `{name}` of {} has just been removed", target.record));
+        target.scan(snapshots.iter().find(|snapshot| snapshot.name == name).ok_or_else(removed)?).await
+    };
+    let before = scan(common).await?;
+    if before.is_same_version(&*scan(demotion).await?) {
+        target.record.set(key::RESYNC, demotion).await
+    } else {
+        Ok(())
+    }
 }
 
 /// Makes an empty volume the secondary.

@@ -9,6 +9,7 @@ use mirror_state::key;
 use super::small_cluster;
 use crate::{
     MirrorJob, MirrorSpec, Operation, Resource, Role, change_role,
+    job::is_split,
     pool::{PoolSync, with_image},
     status,
 };
@@ -111,7 +112,8 @@ async fn copies_follow_new_renamed_and_removed_images_in_both_directions() -> Re
 async fn a_pool_is_not_demoted_while_its_mirror_leaves_an_image_out() -> Result<()> {
     let (east, west) = (Site::start().await?, Site::start().await?);
     let spec = serde_json::json!(MirrorSpec::new("pool:vms".parse()?, "west"));
-    Jobs::new(&east.cluster).create("mirror", Definition::new(MirrorJob::KIND, spec, 0), false).await?;
+    let now_ms = east.cluster.time().await?.now_ms();
+    Jobs::new(&east.cluster).create("mirror", Definition::new(MirrorJob::KIND, spec, now_ms), false).await?;
     east.create("a.incomplete", "1").await?;
     east.sync(&west).await?;
     assert!(east.change(Operation::Demote).await.unwrap_err().message.contains("lack image:vms/a.incomplete"));
@@ -142,11 +144,12 @@ async fn an_old_primary_does_not_bring_back_an_image_that_the_new_one_has_remove
 
     west.change(Operation::Promote { force: true }).await?;
     west.images.remove("b", &|_, _| {}).await?;
+    east.write("a", "3").await?;
     east.sync(&west).await.unwrap_err();
     east.change(Operation::Demote).await?;
     assert!(east.sync(&west).await.unwrap_err().message.contains("has removed its copy"));
     west.sync(&east).await.unwrap_err();
-    assert_eq!((east.content().await?, west.content().await?), ("a=1 b=2".to_owned(), "a=1".to_owned()));
+    assert_eq!((east.content().await?, west.content().await?), ("a=3 b=2".to_owned(), "a=1".to_owned()));
     east.change(Operation::RequestResync).await?;
     west.sync(&east).await?;
     east.sync(&west).await?;
@@ -173,5 +176,49 @@ async fn a_pair_of_release_3_continues_without_a_resync() -> Result<()> {
     east.sync(&west).await?;
     assert_eq!(west.content().await?, "disk=2");
     assert_eq!(status(&west.cluster, &[]).await?[0].generation, Some(1));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_split_brain_has_one_remedy_and_only_written_images_need_a_resync() -> Result<()> {
+    let east = Site::start().await?;
+    let west = Site::start().await?;
+    let spec = MirrorSpec::new("pool:vms".parse()?, "west");
+    for name in ["idle", "resized", "written"] {
+        east.create(name, "1").await?;
+    }
+    east.sync(&west).await?;
+    assert!(!is_split(&east.cluster, &west.cluster, &spec).await?);
+    west.change(Operation::Promote { force: true }).await?;
+    for name in ["idle", "resized", "written"] {
+        west.write(name, "2").await?;
+    }
+    east.write("written", "3").await?;
+    let resized = east.images.open("resized", &OpenOptions::default()).await;
+    with_image(resized, async |image| image.resize(2 << 20, false, &|_, _| {}).await).await?;
+
+    assert!(is_split(&east.cluster, &west.cluster, &spec).await?);
+    assert!(east.sync(&west).await.unwrap_err().message.contains("`ika mirror demote` here"));
+    assert!(west.sync(&east).await.unwrap_err().message.contains("`ika mirror demote` on the peer"));
+    east.change(Operation::Demote).await?;
+    assert!(!is_split(&east.cluster, &west.cluster, &spec).await?);
+    assert!(west.sync(&east).await.unwrap_err().message.contains("changes that the source lacks"));
+    assert_eq!(east.content().await?, "idle=2 resized=1 written=3");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_mirror_whose_job_is_overdue_is_stalled() -> Result<()> {
+    let east = Site::start().await?;
+    let west = Site::start().await?;
+    east.create("a", "1").await?;
+    east.sync(&west).await?;
+    let spec = serde_json::json!(MirrorSpec::new("pool:vms".parse()?, "west"));
+    let now_ms = east.cluster.time().await?.now_ms();
+    for (due_ms, state) in [(now_ms, "synced"), (now_ms - 3_600_000, "stalled")] {
+        Jobs::new(&east.cluster).create("mirror", Definition::new(MirrorJob::KIND, spec.clone(), due_ms), true).await?;
+        let row = status(&east.cluster, &[]).await?.remove(0);
+        assert_eq!((row.state, row.error.is_some()), (state, state == "stalled"));
+    }
     Ok(())
 }

@@ -225,6 +225,7 @@ async fn run_model(seed: Seed) -> Result<()> {
             4 => {
                 rig.change(secondary, Operation::Promote { force: true }).await?;
                 assert!(complete.contains(&rig.content(secondary).await?), "round {round} has promoted a mixed state");
+                rig.mounted(primary, async |mount| Ok(write(mount, mount.root(), b"unsent", 0, b"1").await?)).await?;
                 rig.change(primary, Operation::Demote).await?;
                 (primary, secondary) = (secondary, primary);
                 assert!(
@@ -320,4 +321,20 @@ async fn a_mount_of_a_secondary_can_write_as_soon_as_it_is_promoted() -> Result<
         Ok(write(mount, mount.root(), b"f", 1, b"2").await?)
     })
     .await
+}
+
+#[tokio::test]
+async fn an_unwritten_volume_needs_no_resync_after_a_forced_promotion() -> Result<()> {
+    let rig = Rig::start().await?;
+    let put = async |side, name: &[u8]| {
+        rig.mounted(side, async |mount| Ok(write(mount, mount.root(), name, 0, b"1").await?)).await
+    };
+    put("east", b"old").await?;
+    rig.sync("east", "west").await?;
+    rig.change("west", Operation::Promote { force: true }).await?;
+    put("west", b"new").await?;
+    rig.change("east", Operation::Demote).await?;
+    rig.sync("west", "east").await?;
+    assert_eq!(rig.content("east").await?, rig.content("west").await?);
+    Ok(())
 }

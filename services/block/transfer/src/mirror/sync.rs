@@ -1,6 +1,6 @@
 //! Brings the secondary image up to date with the primary.
 
-use block::{CreateOptions, Image, Images};
+use block::{CreateOptions, DiffOptions, Image, Images};
 use client::Result;
 use futures::{FutureExt, future::BoxFuture};
 use mirror_state::{Action, Machine, Operation, Step, key};
@@ -10,6 +10,9 @@ use crate::{
     change::Progress,
     staging::{StagedImage, open_if_exists},
 };
+
+/// The bytes of one diff, which bounds the memory for its extents.
+const DIFF_BYTES: u64 = 4 << 30;
 
 /// Called with the length of each write of a sync, which waits for the returned future.
 pub type Throttle<'a> = &'a (dyn Fn(u64) -> BoxFuture<'a, ()> + Send + Sync);
@@ -79,12 +82,29 @@ pub async fn sync_throttled<'a>(
     throttle: Throttle<'a>,
 ) -> Result<Synced> {
     let operation = Operation::Sync { resync: divergence == Divergence::Resync };
+    rejoin_if_unwritten(primary, secondary).await?;
     // Before the lock is taken, so that a wrong target's users are not disturbed.
     Machine::check(operation, &state::replica(primary).await?, Some(&state::replica(secondary).await?))?;
     secondary.lock_acquire().await?;
     let synced = sync_locked(primary, secondary, operation, Copier::new(primary, secondary, progress, throttle)).await;
     let released = secondary.lock_release().await;
     synced.and_then(|synced| released.map(|()| synced))
+}
+
+/// Requests the resync of a former primary that has no write which the new primary lacks.
+async fn rejoin_if_unwritten(primary: &Image, secondary: &Image) -> Result<()> {
+    let (source, target) = futures::try_join!(state::replica(primary), state::replica(secondary))?;
+    let Some((common, demotion)) = target.divergence_from(&source)? else { return Ok(()) };
+    let (before, after) = futures::try_join!(secondary.at_snapshot(common), secondary.at_snapshot(demotion))?;
+    let since = DiffOptions { from_snapshot: Some(common.to_owned()), whole_object: true, ..DiffOptions::default() };
+    let mut is_written = before.size() != after.size();
+    let mut offset = after.skip_unwritten(0).await?;
+    while !is_written && offset < after.size() {
+        let end = offset.saturating_add(DIFF_BYTES);
+        is_written = !after.diff(offset..end, &since).await?.is_empty();
+        offset = after.skip_unwritten(end.min(after.size())).await?;
+    }
+    if is_written { Ok(()) } else { secondary.metadata_set(key::RESYNC, demotion).await }
 }
 
 async fn sync_locked(
