@@ -1,4 +1,4 @@
-//! A migration from a source whose only object is replaced between two requests.
+//! Migrations from a scripted source with one object.
 
 use std::sync::{
     Arc,
@@ -19,6 +19,13 @@ struct Source {
     /// Whether the next request for the object's ACL finds a public successor.
     is_armed: AtomicBool,
     is_replaced: AtomicBool,
+    /// Like Garage: it lists no versions, and replies to `GetBucketWebsite` without a body.
+    is_simple: bool,
+    has_versioning: AtomicBool,
+}
+
+fn without_body(status: &str) -> String {
+    format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n")
 }
 
 impl Source {
@@ -37,6 +44,17 @@ impl Source {
             "" => "<ListAllMyBucketsResult><Owner><ID>owner</ID></Owner><Buckets><Bucket><Name>data</Name></Bucket>\
                    </Buckets></ListAllMyBucketsResult>"
                 .to_owned(),
+            "/data" if self.is_simple && has("versions") => return without_body("501 Not Implemented"),
+            "/data" if self.is_simple && has("website") => return without_body("204 No Content"),
+            "/data" if has("versioning") && self.has_versioning.load(SeqCst) => {
+                "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>".to_owned()
+            }
+            "/data" if has("list-type") && has("start-after") => "<ListBucketResult/>".to_owned(),
+            "/data" if has("list-type") => format!(
+                "<ListBucketResult><Contents><Key>a</Key><Size>{}</Size><ETag>{etag}</ETag><LastModified>\
+                 2020-01-01T00:00:00.000Z</LastModified></Contents><IsTruncated>true</IsTruncated></ListBucketResult>",
+                data.len()
+            ),
             "/data" if has("versions") => format!(
                 "<ListVersionsResult><Version><Key>a</Key><IsLatest>true</IsLatest><Size>{}</Size><ETag>{etag}</ETag>\
                  <LastModified>2020-01-01T00:00:00.000Z</LastModified></Version></ListVersionsResult>",
@@ -47,7 +65,7 @@ impl Source {
                  </Grantee><Permission>READ</Permission></Grant></AccessControlList></AccessControlPolicy>"
             ),
             "/data/a" if query.is_empty() => data.to_owned(),
-            _ => return "HTTP/1.1 404 Not Found\r\nconnection: close\r\ncontent-length: 0\r\n\r\n".to_owned(),
+            _ => return without_body("404 Not Found"),
         };
         let sent = if method == "HEAD" { "" } else { &body };
         format!(
@@ -68,19 +86,37 @@ impl Source {
     }
 }
 
-#[tokio::test]
-async fn a_migrated_object_does_not_get_the_acl_of_its_successor() {
-    let site = S3Site::start().await;
+async fn start(server: &Arc<Source>) -> (ImportSource, MigrationOptions) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut source = ImportSource::default();
     source.endpoint = format!("http://{}", listener.local_addr().unwrap());
     source.region = "here".into();
     source.credentials = Some(("access".into(), "the secret".into()));
-    let server = Arc::new(Source::default());
-    tokio::spawn(Arc::clone(&server).serve(listener));
+    tokio::spawn(Arc::clone(server).serve(listener));
     let mut options = MigrationOptions::default();
     options.kind = MigrationKind::S3;
     options.user = Some("ada".into());
+    (source, options)
+}
+
+#[tokio::test]
+async fn a_source_without_version_listings_is_migrated_unless_it_has_versions() {
+    let site = S3Site::start().await;
+    let server = Arc::new(Source { is_simple: true, ..Source::default() });
+    let (source, options) = start(&server).await;
+    let report = site.s3.migrate(&source, &options, &|_, _| {}).await.unwrap();
+    assert_eq!((report.copied, report.failed), (1, 0));
+    assert_eq!(site.ada.get("data/a").await.unwrap(), "private");
+
+    server.has_versioning.store(true, SeqCst);
+    assert_eq!(site.s3.migrate(&source, &options, &|_, _| {}).await.unwrap().failed, 1);
+}
+
+#[tokio::test]
+async fn a_migrated_object_does_not_get_the_acl_of_its_successor() {
+    let site = S3Site::start().await;
+    let server = Arc::new(Source::default());
+    let (source, mut options) = start(&server).await;
     assert_eq!(site.s3.migrate(&source, &options, &|_, _| {}).await.unwrap().copied, 1);
 
     server.is_armed.store(true, SeqCst);

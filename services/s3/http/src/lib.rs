@@ -11,6 +11,7 @@ pub mod multipart;
 pub mod outbound;
 pub mod parameters;
 pub mod payload;
+mod proxy;
 pub mod s3_client;
 pub mod signature;
 pub mod socket;

@@ -1,4 +1,4 @@
-//! An HTTP/1.1 client for webhooks, identity providers and S3 servers. It follows no redirects and uses no proxy.
+//! An HTTP/1.1 client for webhooks, identity providers and S3 servers. It follows no redirects.
 
 use std::{
     path::PathBuf,
@@ -8,16 +8,19 @@ use std::{
 
 use bytes::Bytes;
 use futures::{TryStreamExt, future::BoxFuture, stream::BoxStream};
-use http_body_util::{BodyExt, Full, Limited, StreamBody, combinators::UnsyncBoxBody};
+use http_body_util::{
+    BodyExt, Full, LengthLimitError, Limited, StreamBody,
+    combinators::{BoxBody, UnsyncBoxBody},
+};
 use hyper::{
     Response, Uri,
-    body::{Frame, Incoming},
-    header::HOST,
+    body::{Body as _, Frame, Incoming},
+    header::{HOST, PROXY_AUTHORIZATION},
     http::request::Builder,
 };
 use hyper_rustls::HttpsConnector;
 use hyper_util::{
-    client::legacy::{self, connect::HttpConnector},
+    client::{legacy, proxy::matcher::Matcher},
     rt::TokioExecutor,
 };
 use rustls::{
@@ -25,6 +28,8 @@ use rustls::{
     pki_types::{CertificateDer, pem::PemObject},
 };
 use types::{Error, Result};
+
+use crate::proxy::Route;
 
 /// Where Linux distributions keep the certificates of the trusted authorities.
 const SYSTEM_BUNDLES: [&str; 3] =
@@ -106,6 +111,15 @@ impl Trust {
         Self::of(roots)
     }
 
+    /// Trusts no server.
+    pub(crate) fn none() -> Result<Self> {
+        Self::of(RootCertStore::empty())
+    }
+
+    fn for_server(url: &Url, authorities: Option<&str>) -> Result<Self> {
+        if url.is_secure { Self::new(authorities) } else { Self::none() }
+    }
+
     fn of(roots: RootCertStore) -> Result<Self> {
         #[expect(deprecated, reason = "ring has no post-quantum key exchange: decision 0122")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -120,7 +134,8 @@ type Body = UnsyncBoxBody<Bytes, Error>;
 
 /// A pool of connections to one server.
 pub struct Client {
-    pool: legacy::Client<HttpsConnector<HttpConnector>, Body>,
+    pool: legacy::Client<HttpsConnector<Route>, Body>,
+    route: Route,
     url: Url,
 }
 
@@ -134,13 +149,19 @@ pub async fn in_time<T>(url: &Url, limit: Duration, future: impl Future<Output =
 }
 
 impl Client {
-    /// `authorities` is as for [`Trust::new`].
+    /// Connects directly. `authorities` is as for [`Trust::new`].
     pub fn new(url: &Url, authorities: Option<&str>) -> Result<Self> {
-        let trust = if url.is_secure { Trust::new(authorities) } else { Trust::of(RootCertStore::empty()) }?;
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        Ok(Self { pool: legacy::Client::builder(TokioExecutor::new()).build((tcp, trust.0).into()), url: url.clone() })
+        Ok(Self::on_route(url, Trust::for_server(url, authorities)?, Route::direct()))
+    }
+
+    /// Follows the variables `HTTPS_PROXY`, `HTTP_PROXY`, `ALL_PROXY` and `NO_PROXY`, in upper or lower case.
+    pub fn with_proxy(url: &Url, authorities: Option<&str>) -> Result<Self> {
+        Ok(Self::on_route(url, Trust::for_server(url, authorities)?, Route::to(url, &Matcher::from_env())?))
+    }
+
+    pub(crate) fn on_route(url: &Url, trust: Trust, route: Route) -> Self {
+        let pool = legacy::Client::builder(TokioExecutor::new()).build((route.clone(), trust.0).into());
+        Self { pool, route, url: url.clone() }
     }
 
     /// Sends a request whose URI is a path and a query.
@@ -157,24 +178,42 @@ impl Client {
         self.exchange(request, StreamBody::new(body.map_ok(Frame::data)).boxed_unsync())
     }
 
-    fn exchange(&self, request: Builder, body: Body) -> BoxFuture<'_, Result<Response<Incoming>>> {
+    fn exchange(&self, mut request: Builder, body: Body) -> BoxFuture<'_, Result<Response<Incoming>>> {
         Box::pin(async move {
             let target = request.uri_ref().and_then(Uri::path_and_query).map_or("/", |target| target.as_str());
             let uri = self.url.origin() + target;
+            // A request in a tunnel goes to the server, which must not see the proxy's credentials.
+            if let Some(authorization) = self.route.authorization().filter(|_| !self.url.is_secure) {
+                request = request.header(PROXY_AUTHORIZATION, authorization);
+            }
             let request = (request.uri(uri).header(HOST, self.url.authority()).body(body))
                 .map_err(|error| Error::invalid(format!("invalid request to {}: {error}", self.url.origin())))?;
             self.pool.request(request).await.map_err(|error| {
                 // The outer errors name only the stage that failed.
                 let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
-                failed(&self.url, causes.last().unwrap_or(&error))
+                let cause = causes.last().unwrap_or(&error);
+                match self.route.proxy() {
+                    Some(proxy) => failed(&self.url, format_args!("through the proxy {proxy}: {cause}")),
+                    None => failed(&self.url, cause),
+                }
             })
         })
     }
 
-    /// Reads a body of at most `limit` bytes.
+    /// Reads a body. Fails with `Invalid` if it exceeds `limit` bytes.
     pub fn collect(&self, body: Incoming, limit: usize) -> BoxFuture<'_, Result<Bytes>> {
-        Box::pin(async move {
-            Ok(Limited::new(body, limit).collect().await.map_err(|error| failed(&self.url, error))?.to_bytes())
-        })
+        Box::pin(collect(&self.url, body.boxed(), limit))
+    }
+}
+
+pub(crate) async fn collect(url: &Url, body: BoxBody<Bytes, hyper::Error>, limit: usize) -> Result<Bytes> {
+    let too_large = || Error::invalid(format!("the reply of {} exceeds the limit of {limit} bytes", url.origin()));
+    if body.size_hint().lower() > limit as u64 {
+        return Err(too_large());
+    }
+    match Limited::new(body, limit).collect().await {
+        Ok(collected) => Ok(collected.to_bytes()),
+        Err(error) if error.is::<LengthLimitError>() => Err(too_large()),
+        Err(error) => Err(failed(url, error)),
     }
 }

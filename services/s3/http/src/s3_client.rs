@@ -1,8 +1,10 @@
 //! The client for other S3 servers: path-style requests, SigV4 signatures and error replies. Callers decide on retries.
+//!
+//! The client uses the proxy that the environment names, and signs for the region that the server names.
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -10,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Full, combinators::BoxBody};
 use hyper::{
     HeaderMap, Method, Request, StatusCode,
     body::{Body as _, Incoming},
@@ -20,13 +22,15 @@ use types::{Error, ErrorKind, Result};
 
 use crate::{
     head::{encode_component, encode_path, header_text},
-    outbound::{Client, Url, in_time},
+    outbound::{Client, Url, collect, in_time},
     signature::sigv4,
     times::{format_amz_date, seconds},
     xml::Element,
 };
 
 pub const REGION_DEFAULT: &str = "us-east-1";
+const ERROR_BYTES_MAX: usize = 1 << 20;
+const REGION_BYTES_MAX: usize = 64;
 const CONTENT_SHA256: &str = "x-amz-content-sha256";
 
 pub type Chunks = BoxStream<'static, Result<Bytes>>;
@@ -43,7 +47,7 @@ pub struct Credentials {
 pub struct S3Client {
     /// Its path precedes the bucket.
     pub url: Url,
-    region: String,
+    region: Arc<Mutex<String>>,
     /// `None` for anonymous requests.
     credentials: Option<Credentials>,
     http: Arc<Client>,
@@ -66,8 +70,7 @@ pub struct Call<'a> {
 pub struct Reply {
     pub status: StatusCode,
     pub headers: HeaderMap,
-    body: Incoming,
-    http: Arc<Client>,
+    body: BoxBody<Bytes, hyper::Error>,
     url: Url,
 }
 
@@ -82,7 +85,13 @@ pub struct Failure {
 impl S3Client {
     /// Does no I/O. `authorities` are PEM certificates that replace those of the operating system.
     pub fn new(url: Url, region: &str, credentials: Option<Credentials>, authorities: Option<&str>) -> Result<Self> {
-        Ok(Self { http: Arc::new(Client::new(&url, authorities)?), url, region: region.to_owned(), credentials })
+        let http = Arc::new(Client::with_proxy(&url, authorities)?);
+        Ok(Self { http, url, region: Arc::new(Mutex::new(region.to_owned())), credentials })
+    }
+
+    /// The region that requests are signed for.
+    pub fn region(&self) -> String {
+        self.region.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub fn with_credentials(&self, credentials: Credentials) -> Self {
@@ -118,7 +127,7 @@ impl S3Client {
             signed.sort();
             let signed: Vec<_> = signed.iter().map(|(name, value)| (*name, value.as_str())).collect();
             let line = format!("{method}\n{path}\n{query}");
-            let authorization = sigv4::sign(access_key, secret_key, &self.region, &date, &line, &signed);
+            let authorization = sigv4::sign(access_key, secret_key, &self.region(), &date, &line, &signed);
             request = request.header("authorization", authorization);
         }
         headers.into_iter().fold(request, |request, (name, value)| request.header(name, value.as_bytes()))
@@ -126,15 +135,31 @@ impl S3Client {
 
     fn reply(&self, response: hyper::Response<Incoming>) -> Reply {
         let (head, body) = response.into_parts();
-        Reply { status: head.status, headers: head.headers, body, http: Arc::clone(&self.http), url: self.url.clone() }
+        Reply { status: head.status, headers: head.headers, body: body.boxed(), url: self.url.clone() }
     }
 
-    /// Fails with `Retry` if the reply has not begun within `limit`.
+    /// Fails with `Retry` if the reply has not begun within `limit`. Repeats a request that was signed for the wrong region.
     pub fn send<'a>(&'a self, call: Call<'a>, body: Bytes, limit: Duration) -> BoxFuture<'a, Result<Reply>> {
         Box::pin(async move {
-            let request = self.request(&call, body.len() as u64, || sigv4::sha256_hex(&body));
-            Ok(self.reply(in_time(&self.url, limit, self.http.send(request, body)).await?))
+            let used = self.region();
+            let reply = self.send_once(&call, &body, limit).await?;
+            if reply.status != StatusCode::BAD_REQUEST {
+                return Ok(reply);
+            }
+            let document = in_time(&self.url, limit, collect(&self.url, reply.body, ERROR_BYTES_MAX)).await?;
+            match named_region(&reply.headers, &document).filter(|region| *region != used) {
+                Some(region) => {
+                    *self.region.lock().unwrap_or_else(PoisonError::into_inner) = region;
+                    self.send_once(&call, &body, limit).await
+                }
+                None => Ok(Reply { body: Full::new(document).map_err(|never| match never {}).boxed(), ..reply }),
+            }
         })
+    }
+
+    async fn send_once(&self, call: &Call<'_>, body: &Bytes, limit: Duration) -> Result<Reply> {
+        let request = self.request(call, body.len() as u64, || sigv4::sha256_hex(body));
+        Ok(self.reply(in_time(&self.url, limit, self.http.send(request, body.clone())).await?))
     }
 
     /// Sends `length` bytes that the signature does not cover. Fails with `Retry` after `idle` without progress.
@@ -160,6 +185,15 @@ impl S3Client {
     }
 }
 
+/// The bucket's region according to a refusal.
+fn named_region(headers: &HeaderMap, document: &[u8]) -> Option<String> {
+    let in_document = || Some(Element::parse(document)?.text("Region")?.to_owned());
+    let region =
+        headers.get("x-amz-bucket-region").map(|value| header_text(value).into_owned()).or_else(in_document)?;
+    let is_name = region.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    (is_name && (1..=REGION_BYTES_MAX).contains(&region.len())).then_some(region)
+}
+
 impl Reply {
     pub fn header(&self, name: &str) -> Option<String> {
         self.headers.get(name).map(|value| header_text(value).into_owned())
@@ -170,9 +204,10 @@ impl Reply {
         self.body.size_hint().exact()
     }
 
-    /// The body, of at most `bytes_max`, whatever the status is.
+    /// The body, whatever the status is. Fails with `Invalid` if it exceeds `bytes_max`, or 1 MiB for a refusal.
     pub async fn body(self, bytes_max: usize, limit: Duration) -> Result<Bytes> {
-        in_time(&self.url, limit, self.http.collect(self.body, bytes_max)).await
+        let bytes_max = if self.status.is_success() { bytes_max } else { bytes_max.min(ERROR_BYTES_MAX) };
+        in_time(&self.url, limit, collect(&self.url, self.body, bytes_max)).await
     }
 
     /// The body of a successful reply. Any other reply becomes its error.
@@ -182,11 +217,16 @@ impl Reply {
 
     /// The body of a successful reply. Any other reply becomes its error, with S3's error code.
     pub async fn document_or_failure(self, bytes_max: usize, limit: Duration) -> Result<Bytes, Failure> {
-        let (status, document) = (self.status, self.body(bytes_max, limit).await?);
+        let status = self.status;
+        let region = named_region(&self.headers, b"").filter(|_| status.is_redirection());
+        let document = self.body(bytes_max, limit).await?;
         if status.is_success() {
             return Ok(document);
         }
         let mut failure = Failure::of(status, &document);
+        if let Some(region) = region {
+            failure.error.message = format!("{}; its region is {region}", failure.error.message);
+        }
         // The network has cut the request short.
         if failure.is_any_of(&["IncompleteBody"]) {
             failure.error.kind = ErrorKind::Retry;
@@ -216,7 +256,7 @@ impl Failure {
             (507, _) => ErrorKind::Full,
             _ if code.ends_with("QuotaExceeded") => ErrorKind::Full,
             (412, _) | (_, "BucketAlreadyExists" | "BucketAlreadyOwnedByYou" | "BucketNotEmpty") => ErrorKind::Exists,
-            (408 | 429 | 500 | 502..=504, _) | (_, "OperationAborted" | "RequestTimeout" | "SlowDown") => {
+            (408 | 429 | 500 | 502..=504 | 520..=524, _) | (_, "OperationAborted" | "RequestTimeout" | "SlowDown") => {
                 ErrorKind::Retry
             }
             (401 | 403, _) => ErrorKind::Denied,
@@ -224,7 +264,9 @@ impl Failure {
             _ => ErrorKind::Invalid,
         };
         let message = field("Message").or(status.canonical_reason()).unwrap_or_default();
-        let message = format!("{code:.100}: {message:.300}").replace(char::is_control, " ");
+        let endpoint = field("Endpoint").map(|endpoint| format!("; the bucket is at {endpoint:.300}"));
+        let message =
+            format!("{code:.100}: {message:.300}{}", endpoint.unwrap_or_default()).replace(char::is_control, " ");
         Self { code: field("Code").map(str::to_owned), error: Error { kind, message } }
     }
 

@@ -32,10 +32,12 @@ struct Page {
     next: Option<(String, String)>,
 }
 
-fn parse_page(document: &[u8]) -> Option<Page> {
-    let root = Element::parse(document).filter(|root| root.name == "ListVersionsResult")?;
+/// Parses a page of `ListObjectVersions`, or of `ListObjectsV2`, whose objects become latest versions.
+fn parse_page(root: &Element) -> Option<Page> {
     let mut entries = Vec::new();
-    for entry in root.children.iter().filter(|child| matches!(child.name.as_str(), "Version" | "DeleteMarker")) {
+    for entry in
+        root.children.iter().filter(|child| matches!(child.name.as_str(), "Version" | "DeleteMarker" | "Contents"))
+    {
         let is_marker = entry.name == "DeleteMarker";
         let id = entry.text("VersionId").filter(|id| !id.is_empty()).unwrap_or(NULL);
         if id.len() > ID_BYTES_MAX || !id.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -44,12 +46,12 @@ fn parse_page(document: &[u8]) -> Option<Page> {
         let listed = Listed {
             id: id.to_owned(),
             is_marker,
-            is_latest: entry.text("IsLatest") == Some("true"),
+            is_latest: entry.name == "Contents" || entry.text("IsLatest") == Some("true"),
             size: if is_marker { 0 } else { entry.text("Size")?.parse().ok()? },
             etag: if is_marker { "" } else { entry.text("ETag")?.trim_matches('"') }.to_owned(),
             modified_ms: parse_iso_time(entry.text("LastModified")?)?,
         };
-        entries.push((decode_key(&root, entry.text("Key")?)?, listed));
+        entries.push((decode_key(root, entry.text("Key")?)?, listed));
     }
     // Some servers list delete markers apart from versions. Only the times then give the order.
     if !entries.is_sorted_by_key(|(key, listed)| (key, !listed.is_latest)) {
@@ -59,7 +61,7 @@ fn parse_page(document: &[u8]) -> Option<Page> {
         _ if root.text("IsTruncated") != Some("true") => None,
         // radosgw does not encode NextKeyMarker, so the last entry is the safer marker.
         Some((key, listed)) => Some((key.clone(), listed.id.clone())),
-        None => Some((decode_key(&root, root.text("NextKeyMarker")?)?, root.text("NextVersionIdMarker")?.to_owned())),
+        None => Some((decode_key(root, root.text("NextKeyMarker")?)?, root.text("NextVersionIdMarker")?.to_owned())),
     };
     Some(Page { entries, next })
 }
@@ -70,22 +72,45 @@ pub(super) struct SourceKeys<'a> {
     prefix: &'a str,
     entries: VecDeque<(String, Listed)>,
     next: Option<(String, String)>,
+    /// Cleared when the server turns out to lack `ListObjectVersions`, as Garage and R2 do.
+    lists_versions: bool,
 }
 
 impl<'a> SourceKeys<'a> {
     pub fn new(remote: &'a Remote, prefix: &'a str) -> Self {
-        Self { remote, prefix, entries: VecDeque::new(), next: Some(Default::default()) }
+        Self { remote, prefix, entries: VecDeque::new(), next: Some(Default::default()), lists_versions: true }
+    }
+
+    async fn fetch(&self, query: &[(&str, &str)], markers: &[(&str, &str)], name: &str) -> Result<Option<Element>> {
+        let given = markers.iter().copied().chain([("prefix", self.prefix)]).filter(|(_, value)| !value.is_empty());
+        let query: Vec<_> = given.chain(query.iter().copied()).chain([("encoding-type", "url")]).collect();
+        let document = with_retries(|| self.remote.optional("", &query)).await?;
+        Ok(document.and_then(|document| Element::parse(&document)).filter(|root| root.name == name))
+    }
+
+    async fn page_after(&mut self, key: &str, version: &str) -> Result<Page> {
+        let invalid = |call: &str| Error::invalid(format!("the reply to {call} is not a valid listing"));
+        if self.lists_versions {
+            let markers = [("key-marker", key), ("version-id-marker", version)];
+            if let Some(root) = self.fetch(&[("versions", "")], &markers, "ListVersionsResult").await? {
+                return parse_page(&root).ok_or_else(|| invalid("ListObjectVersions"));
+            }
+            // A listing of objects would omit the older versions of a bucket that has had versioning.
+            let versioning = with_retries(|| self.remote.optional("", &[("versioning", "")])).await?;
+            if versioning.as_deref().and_then(Element::parse).is_some_and(|root| root.text("Status").is_some()) {
+                return Err(invalid("ListObjectVersions"));
+            }
+            self.lists_versions = false;
+        }
+        let root = self.fetch(&[("list-type", "2")], &[("start-after", key)], "ListBucketResult").await?;
+        root.as_ref().and_then(parse_page).ok_or_else(|| invalid("ListObjectsV2"))
     }
 
     async fn peek(&mut self) -> Result<Option<&str>> {
         while self.entries.is_empty()
             && let Some(markers) = self.next.take()
         {
-            let query = [("prefix", self.prefix), ("key-marker", &markers.0), ("version-id-marker", &markers.1)];
-            let mut query: Vec<_> = query.into_iter().filter(|(_, value)| !value.is_empty()).collect();
-            query.extend([("versions", ""), ("encoding-type", "url")]);
-            let page = parse_page(&with_retries(|| self.remote.document("", &query)).await?);
-            let page = page.ok_or_else(|| Error::invalid("the reply to ListObjectVersions is not a valid listing"))?;
+            let page = self.page_after(&markers.0, &markers.1).await?;
             if page.next.as_ref() == Some(&markers) {
                 return Err(Error::invalid("the source's listing does not advance"));
             }
@@ -155,7 +180,12 @@ mod tests {
         };
         let text =
             format!("<ListVersionsResult>{}</ListVersionsResult>", entries.iter().map(entry).collect::<String>());
-        parse_page(text.as_bytes()).unwrap().entries.into_iter().map(|(_, listed)| listed.id).collect()
+        parse_page(&Element::parse(text.as_bytes()).unwrap())
+            .unwrap()
+            .entries
+            .into_iter()
+            .map(|(_, listed)| listed.id)
+            .collect()
     }
 
     #[test]

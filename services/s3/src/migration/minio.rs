@@ -16,6 +16,8 @@ use crate::import::{source::Remote, with_retries};
 
 /// Bytes of one file of the export, after decompression.
 const FILE_BYTES_MAX: u64 = 64 << 20;
+/// JSON values of one file. A value takes up to 700 bytes of memory.
+const FILE_VALUES_MAX: usize = 500_000;
 const S3_ARN: &str = "arn:aws:s3:::";
 /// The policy of the root user's service accounts.
 const ROOT_POLICY: &str = "minio-root";
@@ -77,7 +79,11 @@ impl Export {
             let mut archive = zip::ZipArchive::new(Cursor::new(archive)).map_err(|error| invalid(&error))?;
             let file = archive.by_name(&format!("iam-assets/{name}.json")).map_err(|error| invalid(&error))?;
             let mut text = Vec::new();
-            file.take(FILE_BYTES_MAX).read_to_end(&mut text).map_err(|error| invalid(&error))?;
+            file.take(FILE_BYTES_MAX + 1).read_to_end(&mut text).map_err(|error| invalid(&error))?;
+            let values = text.iter().filter(|byte| matches!(byte, b',' | b'{' | b'[')).count();
+            if text.len() as u64 > FILE_BYTES_MAX || values > FILE_VALUES_MAX {
+                return Err(invalid(&format_args!("it exceeds {FILE_BYTES_MAX} bytes or {FILE_VALUES_MAX} values")));
+            }
             // The parser's message may quote a secret.
             serde_json::from_slice(&text).map_err(|error| invalid(&format_args!("invalid at byte {}", error.column())))
         }
@@ -300,4 +306,20 @@ pub(super) async fn quota(server: &Remote, bucket: &str) -> Outcome<Quota> {
     let reply: Value = serde_json::from_slice(&reply).map_err(|_| Error::invalid("the quota is not valid JSON"))?;
     let bytes = ["size", "quota"].into_iter().filter_map(|name| reply[name].as_u64()).find(|bytes| *bytes > 0);
     Ok(Quota { bytes, objects: None })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    #[test]
+    fn an_export_with_too_many_values_is_refused() {
+        let mut archive = zip::ZipWriter::new(Cursor::new(Vec::new()));
+        archive.start_file("iam-assets/policies.json", zip::write::SimpleFileOptions::default()).unwrap();
+        write!(archive, r#"{{"p":[{}0]}}"#, "0,".repeat(FILE_VALUES_MAX)).unwrap();
+        let error = Export::read(archive.finish().unwrap().get_ref()).err().unwrap();
+        assert!(error.message.contains("500000 values"), "{error}");
+    }
 }

@@ -32,6 +32,11 @@ const DOUBLINGS_MAX: u32 = 6;
 /// The slowest transfer that does not time out, in bytes per second.
 const RATE_MIN: u64 = 32 << 10;
 
+/// A page of a listing has about 1 MiB.
+const DOCUMENT_BYTES_MAX: usize = 8 << 20;
+/// The files of one directory: 160 TiB of packs.
+const FILES_MAX: usize = 10_000_000;
+
 /// How to reach a bucket.
 #[derive(Clone)]
 #[non_exhaustive]
@@ -152,8 +157,10 @@ impl S3 {
         let limit = |bytes: u64| self.settings.timeout + Duration::from_secs(bytes / RATE_MIN);
         let reply = self.client.send(request, call.body.clone(), limit(call.body.len() as u64)).await?;
         self.has_replied.store(true, Ordering::Relaxed);
-        let (status, length) = (reply.status, reply.length().unwrap_or(1 << 20).min(READ_BYTES_MAX as u64));
-        match reply.document_or_failure(READ_BYTES_MAX, limit(length)).await {
+        let is_file = call.method == Method::GET && call.path.is_some();
+        let bytes_max = if is_file { READ_BYTES_MAX } else { DOCUMENT_BYTES_MAX };
+        let (status, length) = (reply.status, reply.length().unwrap_or(1 << 20).min(bytes_max as u64));
+        match reply.document_or_failure(bytes_max, limit(length)).await {
             Ok(body) => Ok((status, body)),
             Err(failure) if failure.is_any_of(&["NotImplemented"]) => {
                 Err(Error::coded(ErrorCode::Unsupported, failure.error))
@@ -179,7 +186,7 @@ impl Backend for S3 {
             Err(error) if error.kind == ErrorKind::NotFound => {}
             outcome => return outcome.map(drop),
         }
-        let body = match &*self.settings.region {
+        let body = match &*self.client.region() {
             REGION_DEFAULT => String::new(),
             region => format!(
                 "<CreateBucketConfiguration><LocationConstraint>{region}</LocationConstraint></CreateBucketConfiguration>"
@@ -230,6 +237,9 @@ impl Backend for S3 {
             }
             if page.text("IsTruncated") != Some("true") {
                 return Ok(files);
+            }
+            if files.len() > FILES_MAX {
+                return Err(Error::invalid(format!("{self} has more than {FILES_MAX} files in `{directory}`")));
             }
             let next = page.text("NextContinuationToken").filter(|next| Some(*next) != token.as_deref());
             token = Some(next.ok_or_else(invalid)?.to_owned());

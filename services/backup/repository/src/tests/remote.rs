@@ -17,6 +17,9 @@ const SLOW_DOWN: (u16, &str) = (503, "<Error><Code>SlowDown</Code><Message>Reduc
 /// The server sends nothing, or less than it announced, and keeps the connection open.
 const SILENCE: (u16, &str) = (0, "");
 const STALL: (u16, &str) = (1, "");
+/// The server announces 2 GiB, or sends a body without an end.
+const HUGE: (u16, &str) = (2, "");
+const ENDLESS: (u16, &str) = (3, "");
 const PATIENT: Duration = Duration::from_secs(60);
 
 /// A remote that gives these replies and then repeats the last one, and the request lines that it has received.
@@ -36,11 +39,14 @@ async fn scripted(replies: Vec<(u16, &'static str)>, timeout: Duration) -> (S3, 
             let reply = match status {
                 0 => String::new(),
                 1 => "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf".to_owned(),
+                2 => "HTTP/1.1 200 OK\r\ncontent-length: 2147483648\r\n\r\n".to_owned(),
+                3 => "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n".to_owned(),
                 _ => {
                     format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len())
                 }
             };
             drop(connection.write_all(reply.as_bytes()).await);
+            while *status == ENDLESS.0 && connection.write_all(&[b' '; 4096]).await.is_ok() {}
             open.push(connection);
         }
     });
@@ -91,4 +97,27 @@ async fn a_listing_is_complete_or_fails() {
         let (remote, _) = scripted(vec![(200, page)], PATIENT).await;
         assert_eq!(remote.list("index").await.unwrap_err().kind, ErrorKind::Invalid);
     }
+}
+
+#[tokio::test]
+async fn a_reply_past_its_limit_is_refused_and_not_fetched_again() {
+    let (remote, requests) = scripted(vec![ENDLESS, HUGE], PATIENT).await;
+    for error in [remote.list("index").await.unwrap_err(), remote.get("config", None).await.unwrap_err()] {
+        assert!(error.kind == ErrorKind::Invalid && error.message.contains("exceeds the limit"), "{error}");
+    }
+    assert_eq!(requests.lock().unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn the_region_that_the_server_names_is_used_and_another_endpoint_is_named() {
+    let region = "<Error><Code>AuthorizationHeaderMalformed</Code><Region>garage</Region></Error>";
+    let (remote, requests) = scripted(vec![(400, region), (520, ""), (200, "bytes"), (400, region)], PATIENT).await;
+    assert_eq!(remote.get("config", None).await.unwrap(), "bytes");
+    // The client now signs for that region, so it has no reason to repeat the request.
+    assert!(remote.get("config", None).await.unwrap_err().message.contains("AuthorizationHeaderMalformed"));
+    assert_eq!(requests.lock().unwrap().len(), 4);
+
+    let moved = "<Error><Code>PermanentRedirect</Code><Endpoint>s3.west.test</Endpoint></Error>";
+    let (remote, _) = scripted(vec![(301, moved)], PATIENT).await;
+    assert!(remote.get("config", None).await.unwrap_err().message.contains("the bucket is at s3.west.test"));
 }

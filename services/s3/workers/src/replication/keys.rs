@@ -84,6 +84,12 @@ impl Transfer<'_> {
     }
 }
 
+/// Garage and R2 have no versioning, but reply to `GetBucketVersioning` as if it were disabled.
+async fn lists_versions(client: &S3Client, destination: &Destination) -> Result<bool> {
+    let call = Call { bucket: &destination.bucket, query: &[("versions", ""), ("max-keys", "1")], ..Call::default() };
+    Ok(client.send(call, bytes::Bytes::new(), IDLE_TIMEOUT).await?.status != hyper::StatusCode::NOT_IMPLEMENTED)
+}
+
 impl Sender {
     /// Finds out whether the destination is an ika cluster.
     pub async fn connect(
@@ -101,7 +107,10 @@ impl Sender {
             let read = reply.document(REPLY_BYTES_MAX, IDLE_TIMEOUT).await;
             let document = read.map_err(|error| error.context(format_args!("GetBucketVersioning of {destination}")))?;
             // Otherwise versions would replace objects there, and delete markers would delete them for good.
-            if !is_ika && Element::parse(&document).is_none_or(|root| root.text("Status") != Some("Enabled")) {
+            if !is_ika
+                && Element::parse(&document).is_none_or(|root| root.text("Status") != Some("Enabled"))
+                && lists_versions(&client, &destination).await?
+            {
                 return Err(Error::invalid(format!("{destination} does not have versioning enabled")));
             }
         }
