@@ -1,6 +1,10 @@
 //! `ika remote`, and how other commands name a repository.
 
-use std::{env, path::absolute, sync::Arc};
+use std::{
+    env, fs,
+    path::{Path, PathBuf, absolute},
+    sync::Arc,
+};
 
 use backup::{Remote, Remotes};
 use backup_repository::Repository;
@@ -35,7 +39,7 @@ fn remote_at(location: &str, passphrase: &str, Secrets { region, ca_file, .. }: 
         let variable = |name| env::var(name).ok().filter(|value| !value.is_empty());
         (remote.access_key, remote.secret_key) = (variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY"));
         remote.session_token = variable("AWS_SESSION_TOKEN");
-        remote.region = region.clone().or_else(|| variable("AWS_DEFAULT_REGION"));
+        remote.region = region.clone().or_else(|| variable("AWS_REGION")).or_else(|| variable("AWS_DEFAULT_REGION"));
         remote.authorities = ca_file.as_deref().map(read_text_file).transpose()?;
         return Ok(remote);
     }
@@ -46,6 +50,16 @@ fn remote_at(location: &str, passphrase: &str, Secrets { region, ca_file, .. }: 
     let path = absolute(location).ok().filter(|_| !has_scheme);
     let invalid = || Error::invalid("invalid location: expected a directory, or s3:https://HOST/BUCKET[/PREFIX]");
     Ok(Remote::new(path.as_ref().and_then(|path| path.to_str()).ok_or_else(invalid)?, passphrase))
+}
+
+/// The directory with OSDs in which a location is.
+fn data_directory_around(location: &str) -> Option<PathBuf> {
+    let is_osd = |name: &str| name.strip_prefix("osd.").is_some_and(|number| number.parse::<u32>().is_ok());
+    let has_osds = |directory: &&Path| {
+        let mut entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        entries.any(|entry| entry.file_name().to_str().is_some_and(is_osd))
+    };
+    fs::canonicalize(location).ok()?.ancestors().find(has_osds).map(Path::to_owned)
 }
 
 impl Place {
@@ -76,7 +90,16 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &RemoteVerb) -> Result<()> 
                 (None, location) => remote_at(location, &read_passphrase(secrets)?, secrets)?,
             };
             let location = remote.location().to_owned();
+            let is_temporary = remote.session_token.is_some();
             let is_new = Remotes(call.cluster().await?).add(name, remote, *replace).await?;
+            if is_temporary {
+                call.console
+                    .remark("warning: the key is temporary, and ika does not renew it; jobs fail when it expires");
+            }
+            if let Some(directory) = data_directory_around(&location) {
+                let directory = directory.display();
+                call.console.remark(&format!("warning: the loss of {directory} takes both the data and these backups"));
+            }
             let text = || match secrets.passphrase_file {
                 None => format!("Added the remote {name} at {location}."),
                 Some(_) => format!(
@@ -101,5 +124,21 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &RemoteVerb) -> Result<()> 
             let text = || format!("Removed the remote {name}. Its backups stay, and so do the snapshots ika-backup-*.");
             call.console.show(text, || json!({ "name": name }))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repository_beside_an_osd_is_noticed() {
+        let scratch = tempfile::tempdir().unwrap();
+        let root = scratch.path().canonicalize().unwrap();
+        for directory in ["disk/osd.3", "disk/a/backups", "other/osd.notes"] {
+            fs::create_dir_all(root.join(directory)).unwrap();
+        }
+        let around = |path: &str| data_directory_around(root.join(path).to_str().unwrap());
+        assert_eq!([around("disk/a/backups"), around("other")], [Some(root.join("disk")), None]);
     }
 }

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
 use cli_backup::{Command, Connection, MirrorCommand, WorkerOptions};
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::{Admin, announce_ready, multi_thread, shutdown_signal, start_log, this_host};
 use crate::{arguments::daemon::LogFormat, end, local_cluster};
@@ -13,7 +14,11 @@ pub fn execute(command: &Command) -> ExitCode {
     if let Some((connection, options)) = command.worker() {
         return end(run_worker(connection, options));
     }
-    block_on("backup", async { Ok(cli_backup::run(command, shutdown_signal()?).await) })
+    block_on("backup", async {
+        // restic sends this signal to the holder of a lock, to see whether it is alive.
+        let _ignored = signal(SignalKind::hangup())?;
+        Ok(cli_backup::run(command, shutdown_signal()?).await)
+    })
 }
 
 /// Runs `ika mirror`.

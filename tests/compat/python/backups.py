@@ -516,7 +516,12 @@ def failures():
         refused("backup create files volume:home", 8, "move it out of the repository")
         trees.unlink()
         ika("backup create files volume:home")
-        ika("backup restore files volume:home --force")
+        with mounted() as mount:
+            (mount / "file").unlink()
+            (mount / "file/inner").mkdir(parents=True)
+            ika("backup restore files volume:home --force")
+            assert (mount / "file").read_bytes() == b"newer"
+            assert [path.name for path in mount.glob("before-restore-*/*")] == ["inner"]
 
         write_at(pack, 1000, b"rot")
         refused("backup verify local", 8, pack.name)

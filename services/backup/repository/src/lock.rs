@@ -112,8 +112,15 @@ impl Repository {
     async fn check_other_locks(&self, own_id: Id, own: &LockFile) -> Result<()> {
         for _ in 0..LISTINGS_MAX {
             let mut is_complete = true;
-            for id in self.list(LOCKS).await?.into_keys().filter(|id| *id != own_id) {
+            // An interrupted upload of restic can leave an empty file, whose writer holds no lock.
+            for (id, _) in self.list(LOCKS).await?.into_iter().filter(|(id, size)| *id != own_id && *size > 0) {
                 match self.read_file::<LockFile>(LOCKS, id).await {
+                    // Shared locks do not conflict, so a key that cannot delete may leave this one.
+                    Ok(other) if other.is_stale(own) && !other.exclusive && !own.exclusive => {
+                        if let Err(error) = self.remove_file(LOCKS, id).await {
+                            tracing::debug!(%error, "cannot remove a stale shared lock");
+                        }
+                    }
                     Ok(other) if other.is_stale(own) => {
                         // The holder may have refreshed the lock meanwhile; the next listing then shows its new file.
                         self.remove_file(LOCKS, id).await?;

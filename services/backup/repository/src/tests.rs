@@ -26,6 +26,8 @@ struct Contents {
     changes_left: Option<usize>,
     /// Packs are refused.
     is_full: bool,
+    /// Removals are refused.
+    is_append_only: bool,
 }
 
 #[derive(Default)]
@@ -44,6 +46,7 @@ impl Memory {
             match bytes {
                 Some(_) if contents.is_full && path.starts_with("data/") => return Err(Error::full("no space")),
                 Some(bytes) => contents.files.insert(path.to_owned(), bytes),
+                None if contents.is_append_only => return Err(Error::denied("the key cannot delete")),
                 None => contents.files.remove(path),
             };
             Ok(())

@@ -1,6 +1,9 @@
 //! Restores the files of a backup into a volume.
 
-use std::collections::{HashMap, HashSet};
+use std::{
+    cell::RefCell,
+    collections::{HashMap, HashSet},
+};
 
 use backup_repository::{Node, NodeKind, Timestamp};
 use block::nonzero_runs;
@@ -14,6 +17,9 @@ use crate::{
     restore::{HOLE_BYTES, Restorer, already_exists, subtree},
     saver::{READ_BYTES, length},
 };
+
+/// Begins the new name of a directory that is in the place of a file.
+const ASIDE_PREFIX: &str = "before-restore-";
 
 /// Creates a missing subvolume. An existing volume must be empty, unless the restore is forced.
 pub(crate) async fn restore(
@@ -49,21 +55,28 @@ pub(crate) async fn restore(
         if !is_empty {
             restorer.check_may_overwrite()?;
         }
-        let files = Files { restorer, mount: &mount, root: Credentials::root(), replaces: !is_empty, cut };
-        Box::pin(files.volume(contents.entry(FILES)?.clone())).await
+        let files = Files {
+            restorer,
+            mount: &mount,
+            root: Credentials::root(),
+            replaces: !is_empty,
+            cut,
+            moved: RefCell::default(),
+        };
+        Box::pin(files.volume(contents.entry(FILES)?.clone())).await.map(|()| files.moved.take())
     };
     let outcome = work.await;
-    outcome.and(mount.unmount().await.map_err(Error::from))?;
+    let unmounted = mount.unmount().await;
+    let mut notes = outcome?;
+    unmounted?;
     // Last, because a volume may hold more than its quota.
     if let Some(name) = created.filter(|_| quota_bytes > 0) {
         let quota = quota_bytes.to_string();
         cluster.command_line(&["fs", "subvolume", "resize", "--", file_system, name, &quota], "").await?;
     }
     let differs = created.is_none() && volume.0.quota_bytes != quota_bytes;
-    Ok(differs
-        .then(|| format!("the volume keeps its quota; the original's was {quota_bytes} bytes"))
-        .into_iter()
-        .collect())
+    notes.extend(differs.then(|| format!("the volume keeps its quota; the original's was {quota_bytes} bytes")));
+    Ok(notes)
 }
 
 struct Files<'a> {
@@ -74,6 +87,8 @@ struct Files<'a> {
     replaces: bool,
     /// The backup's inode numbers of the files that are left out, because they may not be whole.
     cut: HashSet<u64>,
+    /// A note for each directory that was renamed.
+    moved: RefCell<Vec<String>>,
 }
 
 enum Step {
@@ -131,7 +146,17 @@ impl Files<'_> {
             Ok(found) if found.kind == FileKind::Directory && node.kind() == NodeKind::Dir => {
                 return Ok(Some(found.id));
             }
-            Ok(found) if found.kind == FileKind::Directory => self.mount.rmdir(parent, name, root).await?,
+            Ok(found) if found.kind == FileKind::Directory => match self.mount.rmdir(parent, name, root).await {
+                // A restore removes nothing that the backup lacks.
+                Err(Errno::ENOTEMPTY) => {
+                    let aside = format!("{ASIDE_PREFIX}{:x}", found.id.ino);
+                    self.mount.rename(parent, name, parent, aside.as_bytes(), 0, root).await?;
+                    self.moved
+                        .borrow_mut()
+                        .push(format!("the directory `{}` was in the way, and is now `{aside}`", node.name));
+                }
+                removed => removed?,
+            },
             Ok(_) => self.mount.unlink(parent, name, root).await?,
             Err(errno) => return Err(errno.into()),
         }

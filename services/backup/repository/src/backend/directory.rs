@@ -1,11 +1,13 @@
 //! A repository in a directory. A file is written below `tmp`, synced, and then renamed.
+//!
+//! What root creates gets the owner of the repository's directory, so that the owner's scheduled backups can read it.
 
 use std::{
     fmt,
     fs::{self, DirBuilder, File},
     io::{self, Read, Seek, SeekFrom},
     ops::Range,
-    os::unix::fs::DirBuilderExt,
+    os::unix::fs::{DirBuilderExt, MetadataExt, lchown},
     path::{Path, PathBuf},
 };
 
@@ -42,6 +44,7 @@ impl Directory {
                     io::ErrorKind::NotFound => ErrorKind::NotFound,
                     io::ErrorKind::AlreadyExists => ErrorKind::Exists,
                     io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ErrorKind::Full,
+                    io::ErrorKind::FileTooLarge if verb == "read" => ErrorKind::Damaged,
                     io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => ErrorKind::Denied,
                     _ if verb == "read" && error.raw_os_error() == Some(nix::libc::EIO) => ErrorKind::Damaged,
                     _ => ErrorKind::Closed,
@@ -58,7 +61,7 @@ impl Directory {
             let (temporary, parent) = (root.join(TEMPORARY).join(name), path.parent().unwrap_or(root));
             provide(root, &root.join(TEMPORARY))?;
             provide(root, parent)?;
-            let file = Replacement::of(path).through(temporary).private();
+            let file = Replacement::of(path).through(temporary).private().owner(other_owner(root)?);
             if replaces { file.write(bytes) } else { file.write_if_absent(bytes) }?;
             // Another writer may have created a directory without having synced its parent yet.
             parent.ancestors().skip(1).take_while(|directory| directory.starts_with(root)).try_for_each(sync_directory)
@@ -73,8 +76,15 @@ fn provide(root: &Path, directory: &Path) -> io::Result<()> {
     provide(root, parent)?;
     match DirBuilder::new().mode(0o700).create(directory) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        outcome => outcome,
+        Err(error) => Err(error),
+        Ok(()) => other_owner(root)?.map_or(Ok(()), |(user, group)| lchown(directory, Some(user), Some(group))),
     }
+}
+
+/// The user and the group of `root`, if this process runs as root and the directory belongs to another user.
+fn other_owner(root: &Path) -> io::Result<Option<(u32, u32)>> {
+    let directory = fs::metadata(root)?;
+    Ok((nix::unistd::geteuid().is_root() && directory.uid() != 0).then_some((directory.uid(), directory.gid())))
 }
 
 fn unless_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
@@ -157,5 +167,24 @@ impl Backend for Directory {
             self.remove(&path).await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn what_root_writes_belongs_to_the_owner_of_the_repository() {
+        if !nix::unistd::geteuid().is_root() {
+            return tests_kit::skip("only root can write for another user");
+        }
+        let scratch = tempfile::tempdir().unwrap();
+        lchown(scratch.path(), Some(1500), Some(1501)).unwrap();
+        Directory::new(scratch.path()).put("data/ab/file", "x".into()).await.unwrap();
+        for path in ["tmp", "data", "data/ab", "data/ab/file"] {
+            let found = fs::metadata(scratch.path().join(path)).unwrap();
+            assert_eq!((found.uid(), found.gid()), (1500, 1501), "{path}");
+        }
     }
 }

@@ -174,3 +174,19 @@ async fn a_backup_whose_lock_was_broken_writes_no_manifest() {
     assert!(writer.commit(&manifest).await.unwrap_err().message.contains("removed this program's lock"));
     assert_eq!(memory.paths("snapshots/"), [""; 0]);
 }
+
+#[tokio::test]
+async fn an_empty_lock_and_a_key_that_cannot_delete_stop_no_backup() {
+    let (memory, repository) = create().await;
+    memory.change(&path_of("locks", Id::of(b"interrupted")), Some("".into())).unwrap();
+    let stale = |kind| LockFile { time: Timestamp::default(), ..LockFile::own(kind) };
+    repository.write_file("locks", &stale(LockKind::Shared)).await.unwrap();
+    memory.with(|contents| contents.is_append_only = true);
+    for _ in 0..2 {
+        let id = back_up(&repository, &chunks(0..3)).await.unwrap();
+        assert_eq!(restore(&repository, id).await.unwrap(), chunks(0..3).concat());
+    }
+    // The holder of an exclusive lock would go on removing data for as long as its file exists.
+    repository.write_file("locks", &stale(LockKind::Exclusive)).await.unwrap();
+    assert_eq!(back_up(&repository, &chunks(0..3)).await.unwrap_err().kind, ErrorKind::Denied);
+}
