@@ -82,6 +82,7 @@ pub(crate) const CODES: &[&str] = &[
     "MON_DOWN",
     "MON_TIME_UNCONFIRMED",
     "MON_TOO_FEW",
+    "NFS_EXPORT_DOWN",
     "NFS_SERVER_DOWN",
     "OBJECT_UNFOUND",
     "OSDMAP_FLAGS",

@@ -62,6 +62,7 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ),
     ("MON_TIME_UNCONFIRMED", "expired data is deleted late until the clock is corrected or confirmed", "ika mon time"),
     ("MON_TOO_FEW", "the quorum survives no failure until a third monitor is added", "ika mon stat"),
+    ("NFS_EXPORT_DOWN", "NFS clients cannot mount these exports; see the log of the server", "ika health detail"),
     ("NFS_SERVER_DOWN", "NFS clients wait; see the logs of the daemons nfs.HOST", "ika host ls"),
     ("OBJECT_UNFOUND", "no running OSD has the latest version of some objects", "ika pg dump_stuck unclean"),
     ("OSDMAP_FLAGS", "an operator has set cluster-wide flags that disable normal behavior", "ika osd unset FLAG"),
