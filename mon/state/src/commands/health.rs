@@ -61,6 +61,7 @@ impl Check {
 
 /// The codes of all checks.
 pub(crate) const CODES: &[&str] = &[
+    "BACKUP_MISSING",
     "DAEMON_OLD_VERSION",
     "DEVICE_HEALTH",
     "FLOATING_ADDRESS",
@@ -118,6 +119,7 @@ pub(crate) const CODES: &[&str] = &[
     "POOL_UNPLACEABLE",
     "PROTECTION_UNMET",
     "RECENT_CRASH",
+    "RESTORE_PENDING",
     "S3_GATEWAY_DOWN",
     "S3_REPLICATION_BEHIND",
     "SLOW_OPS",
@@ -133,6 +135,8 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         mon_too_few(view),
         super::pool_users::gateway_down(view),
         super::jobs::overdue(view),
+        super::jobs::backup_missing(view),
+        super::jobs::restore_pending(view),
         super::jobs::replication_behind(view),
         super::system_disk::check(view),
         super::history::check(view),

@@ -12,6 +12,22 @@ use super::{
 const DEADLINES_KEY: &str = "jobs/deadlines";
 /// S3 gateways write this key, in the same format.
 const REPLICATION_KEY: &str = "s3/replication-problems";
+/// Workers and commands write this key while a cluster with a backup schedule has sources outside all schedules.
+const MISSING_KEY: &str = "backup/missing";
+/// A restore of all sources writes this key.
+const RESTORE_KEY: &str = "backup/restore";
+
+#[derive(Deserialize)]
+struct Findings {
+    count: u64,
+    first: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Restore {
+    stage: String,
+    problems: Findings,
+}
 
 #[derive(Deserialize)]
 struct Deadline {
@@ -39,6 +55,36 @@ pub(super) fn overdue(view: &View<'_>) -> Option<Check> {
         count => format!("{count} jobs are overdue"),
     };
     Some(Check::new("JOB_OVERDUE", Severity::Warning, summary, detail))
+}
+
+pub(super) fn backup_missing(view: &View<'_>) -> Option<Check> {
+    let Findings { count, first } = serde_json::from_slice(view.state.keys().get(MISSING_KEY)?).ok()?;
+    let summary = match count {
+        1 => "1 source is in no backup schedule".to_owned(),
+        count => format!("{count} sources are in no backup schedule"),
+    };
+    let detail = first.iter().map(|source| format!("{source} is in no schedule").replace(char::is_control, " "));
+    Some(Check { count, ..Check::new("BACKUP_MISSING", Severity::Warning, summary, detail.collect()) })
+}
+
+pub(super) fn restore_pending(view: &View<'_>) -> Option<Check> {
+    let Restore { stage, problems } = serde_json::from_slice(view.state.keys().get(RESTORE_KEY)?).ok()?;
+    let state = match stage.as_str() {
+        "restoring" => "a restore of all sources is unfinished; if it has stopped, repeat its command",
+        "paused" => "jobs, lifecycle rules, notifications and access logs are paused until `ika backup resume`",
+        _ => return None,
+    };
+    let summary = match problems.count {
+        0 => state.to_owned(),
+        count => format!("{state}; problems of the restore: {count}"),
+    };
+    let detail = problems.first.iter().map(|problem| problem.replace(char::is_control, " "));
+    Some(Check::new(
+        "RESTORE_PENDING",
+        Severity::Warning,
+        summary,
+        [state.to_owned()].into_iter().chain(detail).collect(),
+    ))
 }
 
 pub(super) fn replication_behind(view: &View<'_>) -> Option<Check> {

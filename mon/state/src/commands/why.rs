@@ -25,6 +25,7 @@ fn finding(says: impl Into<String>, next: impl Into<String>) -> Finding {
 
 /// What a check means, and what to do about it. Every check of `health` stands here.
 pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
+    ("BACKUP_MISSING", "no schedule backs up these sources; the source `all` covers everything", "ika backup status"),
     ("DAEMON_OLD_VERSION", "these daemons cannot join until they are upgraded", "ika health detail"),
     ("DEVICE_HEALTH", "these disks may fail soon, and should be replaced", "ika device ls"),
     ("FLOATING_ADDRESS", "clients of the floating address may fail, now or at a failover", "ika host floating-address"),
@@ -130,6 +131,7 @@ pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
     ),
     ("PROTECTION_UNMET", "a failure that the goal includes would lose data or stop service", "ika protection"),
     ("RECENT_CRASH", "a daemon crashed; its crash report shows where", "ika crash ls-new"),
+    ("RESTORE_PENDING", "the cluster makes no backups until it is restored and resumed", "ika health detail"),
     ("S3_GATEWAY_DOWN", "S3 requests fail until a gateway runs", "ika health detail"),
     ("S3_REPLICATION_BEHIND", "the destinations of these buckets lack changes", "ika s3 replication status"),
     ("SLOW_OPS", "client operations have been blocked for more than 30 seconds", "ika why slow"),
