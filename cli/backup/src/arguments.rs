@@ -9,8 +9,8 @@ use jobs::Retention;
 use mirror::Resource;
 use types::EntityName;
 
-const SOURCES_HELP: &str = "image:POOL/[NAMESPACE/]IMAGE, volume:FS[/SUBVOLUME], bucket:NAME, or cluster for the \
-                            monitors' store and the S3 users";
+const SOURCES_HELP: &str = "image:POOL/[NAMESPACE/]IMAGE, volume:FS[/SUBVOLUME], bucket:NAME, cluster for the \
+                            monitors' store and the S3 users, or all for everything that exists at each run";
 
 const RESOURCE_HELP: &str = "pool:POOL, image:POOL/[NAMESPACE/]IMAGE or volume:FS[/SUBVOLUME]";
 
@@ -170,6 +170,17 @@ pub enum BackupVerb {
         #[arg(value_name = "SOURCE")]
         sources: Vec<Source>,
     },
+    /// List the files or objects in a backup
+    Files {
+        #[command(flatten)]
+        place: Place,
+        /// The id of a backup, or a source for its newest backup
+        backup: String,
+        /// List only this file or directory of a volume, or this key or prefix/ of a bucket
+        path: Option<String>,
+    },
+    /// Show the schedules with their last verification, and the newest backup of each source
+    Status,
     /// Read backups and check all their data
     Verify {
         #[command(flatten)]
@@ -181,8 +192,10 @@ pub enum BackupVerb {
         #[arg(long)]
         quick: bool,
     },
-    /// Restore a backup under a name that is not in use
+    /// Restore a backup, or a part of it, under a name that is not in use; or `all` into a cluster without data
     Restore(Restore),
+    /// Start the jobs, lifecycle rules, notifications and access logs that a restore of `all` has paused
+    Resume,
     /// Remove backups; `backup prune` then frees their space
     Rm {
         #[command(flatten)]
@@ -211,6 +224,7 @@ pub enum BackupVerb {
         place: Place,
     },
     /// Create a job that backs up the sources regularly
+    #[command(mut_arg("every", |it| it.required(false).default_value("1d")))]
     Schedule {
         /// The job's name
         job: String,
@@ -223,6 +237,10 @@ pub enum BackupVerb {
         /// Remove the job's backups that rules such as "7d 4w 12M" do not keep, and prune [default: keep all]
         #[arg(long, value_name = "RULES")]
         keep: Option<Retention>,
+        /// Read a share of the job's backups in each run, so that all data is verified in this time; 0 for never
+        /// [default: 30d]
+        #[arg(long, value_name = "DURATION", value_parser = types::parse_duration)]
+        verify_within: Option<Duration>,
         #[command(flatten)]
         rate: Rate,
     },
@@ -237,6 +255,9 @@ pub struct Restore {
     /// Restore to this source of the same kind; for `cluster`, write its files to this new directory
     #[arg(long, value_name = "TARGET")]
     pub to: Option<String>,
+    /// Restore only this file or directory of a volume, or the current objects with this key or prefix/ of a bucket
+    #[arg(long, value_name = "PATH", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub path: Option<String>,
     /// Use a target that exists: an image moves to the trash, files and objects with the same names are replaced, and
     /// S3 users get the keys and IAM entities of the backup
     #[arg(long)]

@@ -2,16 +2,19 @@
 
 use std::{path::Path, sync::Arc};
 
-use backup::{Backup, BackupJob, BackupSpec, Catalog, Remotes, RestoreOptions, Session, Source};
+use backup::{Backup, BackupJob, BackupSpec, Catalog, Remote, Remotes, RestoreOptions, Session, Source};
 use backup_repository::{Id, LockKind, Repository};
 use client::{Error, ErrorKind, Result};
 use jobs::{Kind, Meter, Retention};
 use serde_json::{Value, json};
+use types::Release;
 
 use crate::{
     arguments::{BackupVerb, Place, Rate, Restore, Timing},
+    coverage, files,
     invocation::{Invocation, with_progress},
     job_commands::create_job,
+    restore_all,
     text::{bytes, or_dash, table, time},
 };
 
@@ -19,11 +22,18 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &BackupVerb) -> Result<()> 
     match verb {
         BackupVerb::Create { place, sources, rate, background: None } => create(call, place, sources, rate).await,
         BackupVerb::Create { place, sources, rate, background: Some(job) } => {
-            let spec = BackupSpec { remote: place.remote.clone(), sources: sources.clone(), keep: None };
+            let spec = BackupSpec {
+                remote: place.remote.clone(),
+                sources: sources.clone(),
+                keep: None,
+                verify_within_ms: None,
+            };
             schedule(call, job, spec, None, rate).await
         }
-        BackupVerb::Schedule { job, remote, sources, timing, keep, rate } => {
-            let spec = BackupSpec { remote: remote.clone(), sources: sources.clone(), keep: keep.clone() };
+        BackupVerb::Schedule { job, remote, sources, timing, keep, verify_within, rate } => {
+            let verify_within_ms = verify_within.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+            let spec =
+                BackupSpec { remote: remote.clone(), sources: sources.clone(), keep: keep.clone(), verify_within_ms };
             schedule(call, job, spec, Some(timing), rate).await
         }
         BackupVerb::Ls { place, sources } => {
@@ -35,13 +45,21 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &BackupVerb) -> Result<()> 
             }
             catalog.damaged.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
         }
+        BackupVerb::Files { place, backup, path } => {
+            let repository = place.open(call).await?;
+            let path = path.as_deref().unwrap_or_default();
+            reading(call, &repository, files::list(call, place, &repository, backup, path)).await
+        }
+        BackupVerb::Status => coverage::show(call).await,
+        BackupVerb::Resume => restore_all::resume(call).await,
         BackupVerb::Verify { place, backups, quick } => {
             let repository = place.open(call).await?;
             reading(call, &repository, verify(call, &repository, backups, !quick)).await
         }
         BackupVerb::Restore(arguments) => {
-            let repository = arguments.place.open(call).await?;
-            reading(call, &repository, restore(call, &repository, arguments)).await
+            let remote = arguments.place.find(call).await?;
+            let repository = remote.open().await?;
+            reading(call, &repository, restore(call, &remote, &repository, arguments)).await
         }
         BackupVerb::Rm { place, ids } => {
             let repository = place.open(call).await?;
@@ -91,6 +109,9 @@ async fn check_sources(call: &Invocation<'_>, sources: &[Source]) -> Result<()> 
         if sources[..at].contains(source) {
             return Err(Error::invalid(format!("the source {source} is given twice")));
         }
+        if *source == Source::All && sources.len() > 1 {
+            return Err(Error::invalid("invalid sources: `all` includes the others, and must be the only one"));
+        }
         source.check_has_backups()?;
         source.check_exists(call.cluster().await?).await?;
     }
@@ -104,7 +125,14 @@ async fn create(call: &Invocation<'_>, place: &Place, sources: &[Source], rate: 
     check_sources(call, sources).await?;
     let (cluster, meter) = (call.cluster().await?, Meter::new(rate.limit));
     let (session, mut made, mut failure) = (Session::begin(&place.open(call).await?).await?, Vec::new(), None::<Error>);
+    let now_ms = cluster.time().await?.now_ms();
     let back_up_all = async {
+        if sources == [Source::All] {
+            let saved = session.back_up_all(cluster, now_ms, None, &meter).await;
+            made = saved.made;
+            failure = saved.failure;
+            return;
+        }
         for source in sources {
             let outcome = session.back_up(cluster, source, None, &meter).await.and_then(|backup| {
                 let outcome = backup.check_complete();
@@ -133,15 +161,29 @@ async fn schedule(
 ) -> Result<()> {
     Remotes(call.cluster().await?).get(&spec.remote).await?.check_holds_backups()?;
     check_sources(call, &spec.sources).await?;
-    create_job(call, job, BackupJob.name(), json!(spec), timing, rate.limit).await
+    if spec.needs_fifth_release() && !call.cluster().await?.refresh_map().await?.daemons_support(Release::FIFTH) {
+        return Err(Error::invalid(
+            "a job with `all` or --verify-within needs `require_osd_release` 5; finish the upgrade first",
+        ));
+    }
+    create_job(call, job, BackupJob.name(), json!(spec), timing, rate.limit).await?;
+    coverage::publish(call).await
 }
 
-/// Runs `work` under a shared lock. A remote that is full or read-only takes no lock, and must still be readable.
 async fn reading(
     call: &Invocation<'_>,
     repository: &Arc<Repository>,
     work: impl Future<Output = Result<()>>,
 ) -> Result<()> {
+    with_shared_lock(repository, &|warning| remark(call, warning), work).await
+}
+
+/// Runs `work` under a shared lock. A remote that is full or read-only takes no lock, and must still be readable.
+pub(crate) async fn with_shared_lock<T>(
+    repository: &Arc<Repository>,
+    warn: &dyn Fn(&str),
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     let work = Box::pin(work);
     match repository.lock(LockKind::Shared).await {
         Ok(lock) => {
@@ -149,14 +191,14 @@ async fn reading(
             lock.release_after(outcome).await
         }
         Err(error) if matches!(error.kind, ErrorKind::Full | ErrorKind::Denied) => {
-            remark(call, &format!("continuing without a lock: {error}"));
+            warn(&format!("continuing without a lock: {error}"));
             work.await
         }
         Err(error) => Err(error),
     }
 }
 
-fn remark(call: &Invocation<'_>, text: &str) {
+pub(crate) fn remark(call: &Invocation<'_>, text: &str) {
     let line =
         if call.console.format.is_json() { json!({ "warning": text }).to_string() } else { format!("warning: {text}") };
     call.console.remark(&line);
@@ -217,9 +259,17 @@ async fn verify(call: &Invocation<'_>, repository: &Arc<Repository>, names: &[St
     }
 }
 
-async fn restore(call: &Invocation<'_>, repository: &Arc<Repository>, arguments: &Restore) -> Result<()> {
-    let Restore { backup, to, force, owner, data_pool, rate, .. } = arguments;
+async fn restore(
+    call: &Invocation<'_>,
+    remote: &Remote,
+    repository: &Arc<Repository>,
+    arguments: &Restore,
+) -> Result<()> {
+    let Restore { backup, to, path, force, owner, data_pool, rate, .. } = arguments;
     let catalog = Catalog::read(repository).await?;
+    if catalog.select(backup)?.source == Source::All {
+        return Box::pin(restore_all::run(call, remote, repository, arguments)).await;
+    }
     let is_for_directory = to.is_some() && catalog.select(backup)?.source == Source::Cluster;
     let own = if is_for_directory { None } else { Some(call.cluster().await?.map().cluster.to_string()) };
     let (backup, others) = catalog.select_for(backup, own.as_deref())?;
@@ -234,19 +284,24 @@ async fn restore(call: &Invocation<'_>, repository: &Arc<Repository>, arguments:
         if *force || owner.is_some() || data_pool.is_some() || rate.limit.is_some() {
             return Err(Error::invalid("--force, --owner, --data-pool and --limit do not apply to a directory"));
         }
+        if path.is_some() {
+            return Err(Error::invalid("--path applies only to a bucket or a volume"));
+        }
         backup::restore_state_files(repository, backup, Path::new(directory)).await?;
         (directory.clone(), Vec::new())
     } else {
         let (mut options, meter) = (RestoreOptions::default(), Meter::new(rate.limit));
         options.target = to.as_deref().map(str::parse).transpose()?;
         (options.force, options.owner, options.data_pool) = (*force, owner.clone(), data_pool.clone());
+        options.path.clone_from(path);
         let work = backup::restore(call.cluster().await?, repository, backup, &options, &meter);
         (options.target.as_ref().unwrap_or(&backup.source).to_string(), with_progress(&meter, work).await?)
     };
     let text = || {
         let (id, time) = (backup.id.short(), time(backup.manifest.time.milliseconds()));
         let notes: String = remarks.iter().map(|remark| format!("\nNote: {remark}.")).collect();
-        format!("Restored the backup {id} of {time} to {target}.{notes}")
+        let part = path.as_ref().map(|path| format!("`{path}` of ")).unwrap_or_default();
+        format!("Restored {part}the backup {id} of {time} to {target}.{notes}")
     };
     call.console.show(text, || json!({ "backup": value_of(backup), "target": target, "notes": remarks }))
 }
@@ -260,7 +315,9 @@ async fn prune(
 ) -> Result<()> {
     let lock = if is_dry_run { None } else { Some(repository.lock(LockKind::Exclusive).await?) };
     let catalog = Catalog::read(repository).await?;
-    let expired = keep.map(|keep| catalog.expired(keep, |backup| is_among(backup, sources))).unwrap_or_default();
+    let is_selected =
+        |backup: &Backup| is_among(backup, sources) || (backup.run().is_some() && sources.contains(&Source::All));
+    let expired = keep.map(|keep| catalog.expired(keep, is_selected)).unwrap_or_default();
     let Some(lock) = lock else { return show(call, &expired) };
     for backup in &expired {
         repository.remove_manifest(backup.id).await?;

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{
     arguments::{JobVerb, Named, ScheduleVerb, Timing},
+    coverage,
     invocation::Invocation,
     text::{bytes, duration, or_dash, table, time},
 };
@@ -23,6 +24,7 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &JobVerb) -> Result<()> {
         }
         JobVerb::Cancel(Named { job: name }) => {
             jobs.cancel(name).await?;
+            coverage::publish(call).await?;
             return call.console.show(|| format!("Removed the job {name}."), || json!({ "name": name }));
         }
         JobVerb::Pause(Named { job }) => (job, jobs.control(job, Event::Pause).await?),

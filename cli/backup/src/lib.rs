@@ -4,13 +4,17 @@
 
 mod arguments;
 mod backups;
+mod coverage;
+mod files;
 mod invocation;
 mod job_commands;
 mod mirrors;
 mod remotes;
+mod restore_all;
 mod text;
 mod worker;
 
 pub use arguments::{Command, Connection, MirrorCommand, WorkerOptions};
 pub use invocation::{run, run_mirror};
+pub use restore_all::ServerRestore;
 pub use worker::run_worker;

@@ -19,7 +19,7 @@ use crate::{
 
 const PASSPHRASE_BYTES_MAX: usize = 1024;
 
-fn read_passphrase(Secrets { passphrase_file, .. }: &Secrets) -> Result<String> {
+pub(crate) fn read_passphrase(Secrets { passphrase_file, .. }: &Secrets) -> Result<String> {
     let file = passphrase_file.as_ref().ok_or_else(|| Error::invalid("a location needs --passphrase-file"))?;
     let text = read_text_input(file)?;
     // restic also ignores the blanks around a passphrase, so it can use the same file.
@@ -33,7 +33,7 @@ fn read_passphrase(Secrets { passphrase_file, .. }: &Secrets) -> Result<String> 
     Ok(passphrase.to_owned())
 }
 
-fn remote_at(location: &str, passphrase: &str, Secrets { region, ca_file, .. }: &Secrets) -> Result<Remote> {
+pub(crate) fn remote_at(location: &str, passphrase: &str, Secrets { region, ca_file, .. }: &Secrets) -> Result<Remote> {
     if location.starts_with("s3:") {
         let mut remote = Remote::new(location, passphrase);
         let variable = |name| env::var(name).ok().filter(|value| !value.is_empty());
@@ -63,17 +63,26 @@ fn data_directory_around(location: &str) -> Option<PathBuf> {
 }
 
 impl Place {
+    /// Whether it names a repository by itself, and not a remote of the cluster.
+    pub(crate) fn is_location(&self) -> bool {
+        self.remote.contains(['/', ':'])
+    }
+
     pub(crate) async fn open(&self, call: &Invocation<'_>) -> Result<Arc<Repository>> {
+        self.find(call).await?.open().await
+    }
+
+    pub(crate) async fn find(&self, call: &Invocation<'_>) -> Result<Remote> {
         let Self { remote, secrets } = self;
-        if remote.contains(['/', ':']) {
-            return remote_at(remote, &read_passphrase(secrets)?, secrets)?.open().await;
+        if self.is_location() {
+            return remote_at(remote, &read_passphrase(secrets)?, secrets);
         }
         if secrets.passphrase_file.is_some() || secrets.region.is_some() || secrets.ca_file.is_some() {
             return Err(Error::invalid(format!(
                 "the remote `{remote}` has its own passphrase and settings; for a directory, write ./{remote}"
             )));
         }
-        Remotes(call.cluster().await?).get(remote).await?.open().await
+        Remotes(call.cluster().await?).get(remote).await
     }
 }
 

@@ -9,7 +9,7 @@ use serde_json::json;
 use telemetry::admin::{AdminDesk, Question};
 use tokio::{net::TcpListener, time::timeout};
 
-use crate::{WorkerOptions, mirrors::MIRROR_JOB};
+use crate::{WorkerOptions, coverage, mirrors::MIRROR_JOB};
 
 /// The time for the removal of repository locks at the end.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -51,7 +51,10 @@ pub async fn run_worker(
         tokio::spawn(s3::serve_metrics(listener, Arc::new(move || metrics.render()), None));
     }
     ready();
-    let outcome = Box::pin(worker.run(shutdown)).await;
+    let outcome = tokio::select! {
+        outcome = Box::pin(worker.run(shutdown)) => outcome,
+        never = Box::pin(coverage::keep_publishing(&cluster)) => match never {},
+    };
     if timeout(PATIENCE, backup_repository::finish_unlocking()).await.is_err() {
         tracing::warn!("a repository stays locked until the lock is stale");
     }

@@ -1,12 +1,15 @@
-//! The job that backs up some sources, and expires and prunes its own older backups.
+//! The job that backs up some sources, verifies a share of its backups, and expires and prunes the older ones.
 
 use async_trait::async_trait;
-use backup_repository::{Id, LockKind};
+use backup_repository::{Id, LockKind, Repository};
 use client::{Error, ErrorKind, Result};
-use jobs::{Kind, Retention, Run};
+use jobs::{Job, Kind, Retention, Run};
 use serde::{Deserialize, Serialize};
 
-use crate::{Catalog, Remotes, Session, Source, omitted_subvolumes};
+use crate::{
+    Backup, Catalog, Remotes, Session, Source, omitted_subvolumes,
+    verification::{PASS_MS_DEFAULT, Verification, share_of},
+};
 
 /// The arguments of a [`BackupJob`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -18,6 +21,16 @@ pub struct BackupSpec {
     pub sources: Vec<Source>,
     /// `None` keeps all backups.
     pub keep: Option<Retention>,
+    /// The time in which the runs of a schedule read all its data once. The default is 30 days, and zero is never.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify_within_ms: Option<u64>,
+}
+
+impl BackupSpec {
+    /// Whether a worker of release 4 would refuse these arguments.
+    pub fn needs_fifth_release(&self) -> bool {
+        self.sources.contains(&Source::All) || self.verify_within_ms.is_some()
+    }
 }
 
 /// Keeps the checkpoint small.
@@ -31,6 +44,55 @@ struct Checkpoint {
     /// Why one of those backups is incomplete. It fails every attempt for that due time, so that health reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     incomplete: Option<String>,
+    /// The run of `all` for that due time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    run: Option<u64>,
+    /// Whether a share was verified for that due time. Damage fails every attempt, as an incomplete backup does.
+    #[serde(default)]
+    has_verified: bool,
+    /// Kept from one due time to the next.
+    #[serde(default)]
+    verification: Verification,
+}
+
+impl Checkpoint {
+    fn note_failure(&mut self, error: &Error) {
+        self.incomplete.get_or_insert(error.message.chars().take(MESSAGE_CHARACTERS_MAX).collect());
+    }
+}
+
+/// When the job's last pass of verification ended.
+pub(crate) fn verified_ms(job: &Job) -> Option<u64> {
+    Checkpoint::deserialize(job.checkpoint()).ok()?.verification.completed_ms()
+}
+
+fn is_of_job(backup: &Backup, run: &Run<'_>) -> bool {
+    backup.job.as_deref() == Some(run.name()) && backup.manifest.hostname == run.cluster().map().cluster.to_string()
+}
+
+/// Reads the next share of the job's backups. The caller holds a lock.
+async fn verify_share(
+    run: &Run<'_>,
+    spec: &BackupSpec,
+    repository: &Repository,
+    checkpoint: &mut Checkpoint,
+) -> Result<()> {
+    let pass_ms = spec.verify_within_ms.unwrap_or(PASS_MS_DEFAULT);
+    let Some(interval_ms) = run.interval_ms().filter(|_| pass_ms > 0 && !checkpoint.has_verified) else {
+        return Ok(());
+    };
+    let shares = checkpoint.verification.shares(interval_ms, pass_ms);
+    let mut backups = Catalog::read(repository).await?.backups;
+    backups.retain(|backup| is_of_job(backup, run) && shares.contains(&share_of(&backup.source)));
+    let manifests: Vec<_> = backups.into_iter().map(|backup| (backup.id, backup.manifest)).collect();
+    match repository.verify(&manifests, true, &|_, _| {}).await?.damaged_backups.first() {
+        Some((id, cause)) => {
+            checkpoint.note_failure(&Error::damaged(format!("the backup {} is damaged: {cause}", id.short())));
+        }
+        None => checkpoint.verification.advance(*shares.end(), run.cluster().time().await?.now_ms()),
+    }
+    checkpoint.has_verified = true;
+    run.save_checkpoint(checkpoint).await
 }
 
 /// The kind of job `backup`.
@@ -47,12 +109,23 @@ impl Kind for BackupJob {
         let (spec, cluster) = (run.spec::<BackupSpec>()?, run.cluster());
         let mut checkpoint = run.checkpoint::<Checkpoint>()?;
         if checkpoint.occurrence != run.occurrence() {
-            checkpoint = Checkpoint { occurrence: run.occurrence(), ..Checkpoint::default() };
+            let verification = checkpoint.verification;
+            checkpoint = Checkpoint { occurrence: run.occurrence(), verification, ..Checkpoint::default() };
         }
         let repository = Remotes(cluster).get(&spec.remote).await?.open().await?;
         let (session, mut made, mut failure) = (Session::begin(&repository).await?, Vec::<Id>::new(), None);
         for (at, source) in spec.sources.iter().enumerate() {
             if checkpoint.done.contains(&at) {
+                continue;
+            }
+            if *source == Source::All {
+                let id = *checkpoint.run.get_or_insert(cluster.time().await?.now_ms());
+                run.save_checkpoint(&checkpoint).await?;
+                let saved = session.back_up_all(cluster, id, Some(run.name()), run.meter()).await;
+                made.extend(saved.made.iter().map(|backup| backup.id));
+                checkpoint.done.extend(saved.failure.is_none().then_some(at));
+                run.save_checkpoint(&checkpoint).await?;
+                failure = failure.or(saved.failure);
                 continue;
             }
             // One source that fails must not keep the others from their backups.
@@ -61,27 +134,26 @@ impl Kind for BackupJob {
                     made.push(backup.id);
                     checkpoint.done.push(at);
                     if let Err(error) = backup.check_complete() {
-                        checkpoint
-                            .incomplete
-                            .get_or_insert(error.message.chars().take(MESSAGE_CHARACTERS_MAX).collect());
+                        checkpoint.note_failure(&error);
                     }
                     run.save_checkpoint(&checkpoint).await?;
                 }
                 Err(error) => failure = failure.or(Some(error)),
             }
         }
+        let verified = Box::pin(verify_share(run, &spec, &repository, &mut checkpoint)).await;
+        failure = failure.or(verified.err().map(|error| error.context("verify")));
         session.end(Ok(())).await?;
-        let (count, read, sent) = (checkpoint.done.len(), run.meter().transferred(), repository.bytes_sent());
+        let count = if checkpoint.run.is_some() { Source::All.to_string() } else { checkpoint.done.len().to_string() };
+        let (read, sent) = (run.meter().transferred(), repository.bytes_sent());
         let mut summary = format!("sources backed up: {count}; read {read} bytes, sent {sent} bytes");
         for warning in omitted_subvolumes(cluster, &spec.sources).await? {
             summary += &format!("; {warning}");
         }
         let expire = async {
             let Some(keep) = &spec.keep else { return Ok(()) };
-            let (catalog, origin) = (Catalog::read(&repository).await?, cluster.map().cluster.to_string());
-            let expired = catalog.expired(keep, |backup| {
-                backup.job.as_deref() == Some(run.name()) && backup.manifest.hostname == origin
-            });
+            let catalog = Catalog::read(&repository).await?;
+            let expired = catalog.expired(keep, |backup| is_of_job(backup, run));
             // Only a run that still has its lease removes anything.
             run.save_checkpoint(&checkpoint).await?;
             for backup in expired.iter().filter(|backup| !made.contains(&backup.id)) {

@@ -4,6 +4,7 @@
 
 mod keys;
 mod legacy;
+mod part;
 mod policy;
 mod records;
 mod restore;
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use client::{Cluster, Error, Result};
 pub(crate) use legacy::has_original_trees;
 use md5::{Digest, Md5};
+pub(crate) use part::visit_objects;
 pub(crate) use records::find_losses;
 pub(crate) use restore::restore;
 use s3::{Administration, Quota, RateLimit, RawRequest, UserClient};
@@ -34,6 +36,8 @@ const POLICY: &str = "policy";
 /// The subresources that would lock, expire or announce the restored objects.
 const LATE_SETTINGS: [&str; 8] =
     ["object-lock", "tagging", "cors", "website", "acl", "lifecycle", "logging", "notification"];
+/// The late subresources with which a bucket deletes or sends something by itself.
+const ACTIVE_SETTINGS: [&str; 3] = ["lifecycle", "logging", "notification"];
 
 #[derive(Serialize, Deserialize)]
 struct Properties {
@@ -53,6 +57,30 @@ pub(crate) async fn administration(cluster: &Cluster) -> Result<Administration> 
     cluster.refresh_map().await?;
     let found = Administration::open_existing(cluster.clone()).await?;
     found.ok_or_else(|| Error::not_found("the cluster has never had an S3 gateway; start one first"))
+}
+
+/// The time at which each bucket was created.
+pub(crate) async fn creation_times(cluster: &Cluster) -> Result<BTreeMap<String, u64>> {
+    let Some(administration) = Administration::open_existing(cluster.clone()).await? else {
+        return Ok(BTreeMap::new());
+    };
+    // Twice the number leaves room for the buckets that are created meanwhile.
+    let buckets = administration.buckets(2 * administration.all_bucket_names().await?.len() + 1).await?;
+    Ok(buckets.into_iter().map(|usage| (usage.bucket.name, usage.bucket.created_ms)).collect())
+}
+
+/// Sets a subresource of a bucket. Fails with `Exists` if the bucket has it.
+pub(crate) async fn add_setting(cluster: &Cluster, name: &str, setting: &str, document: &str) -> Result<()> {
+    let administration = administration(cluster).await?;
+    let client = administration.as_privileged_user(&administration.bucket_owner(name).await?).await?;
+    let bucket = Bucket { client: &client, name };
+    let add = async {
+        if bucket.read_settings().await?.contains_key(setting) {
+            return Err(Error::exists("the bucket has got this setting since the restore"));
+        }
+        Ok(bucket.setting("PUT", "", setting, document).await.map(drop)?)
+    };
+    add.await.and(client.close().await)
 }
 
 /// One bucket, as one user sees it.

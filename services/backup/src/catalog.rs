@@ -1,6 +1,6 @@
 //! The backups that ika has made in a repository.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use backup_repository::{Id, Manifest, Repository};
 use client::{Error, Result};
@@ -11,6 +11,7 @@ use crate::{Source, findings::Findings};
 
 pub(crate) const SOURCE_TAG: &str = "ika:";
 pub(crate) const JOB_TAG: &str = "ika-job:";
+pub(crate) const RUN_TAG: &str = "ika-run:";
 pub(crate) const INCOMPLETE_TAG: &str = "ika-incomplete";
 
 /// What a backup cost, and what the next one needs to know. A restore does not depend on it.
@@ -63,6 +64,11 @@ impl Backup {
         self.manifest.ika.is_null()
     }
 
+    /// The run of `all` that the backup belongs to: the time at which that run began, in milliseconds since 1970.
+    pub fn run(&self) -> Option<u64> {
+        self.manifest.tags.iter().find_map(|tag| tag.strip_prefix(RUN_TAG)?.parse().ok())
+    }
+
     /// Whether some files or objects of the source could not be read.
     pub fn is_incomplete(&self) -> bool {
         self.manifest.tags.iter().any(|tag| tag == INCOMPLETE_TAG)
@@ -89,7 +95,7 @@ pub struct Catalog {
 }
 
 fn is_source(text: &str) -> bool {
-    text.contains(':') || text == "cluster"
+    text.contains(':') || text == "cluster" || text == "all"
 }
 
 impl Catalog {
@@ -151,6 +157,9 @@ impl Catalog {
 
     /// The selected backups that `retention` does not keep. It applies to each source of each cluster by itself.
     /// The newest backup that is neither incomplete nor rewritten always stays.
+    ///
+    /// The backups of a run of `all` stay while that run does. They go with it if a later run is complete, so that
+    /// those of a deleted source expire too.
     pub fn expired(&self, retention: &Retention, is_selected: impl Fn(&Backup) -> bool) -> Vec<&Backup> {
         let mut series = BTreeMap::<_, Vec<&Backup>>::new();
         for backup in self.backups.iter().filter(|backup| is_selected(backup)) {
@@ -163,6 +172,27 @@ impl Catalog {
             let unkept = backups.into_iter().zip(retention.keeps(&times)).filter(|(_, kept)| !kept).map(|pair| pair.0);
             expired.extend(unkept.filter(|backup| Some(backup.id) != whole));
         }
-        expired
+        self.follow_runs(&expired, is_selected)
+    }
+
+    fn follow_runs(&self, expired: &[&Backup], is_selected: impl Fn(&Backup) -> bool) -> Vec<&Backup> {
+        let expired: HashSet<Id> = expired.iter().map(|backup| backup.id).collect();
+        let is_kept_run = |backup: &&Backup| backup.source == Source::All && !expired.contains(&backup.id);
+        let kept_runs: Vec<&Backup> = self.backups.iter().filter(is_kept_run).collect();
+        let goes = |backup: &&Backup| {
+            if backup.source == Source::All || backup.run().is_none() {
+                return expired.contains(&backup.id);
+            }
+            let runs = || kept_runs.iter().filter(|run| run.manifest.hostname == backup.manifest.hostname);
+            // Another job's run may have overtaken the run of this backup, which is then still in progress.
+            let is_superseded = runs().any(|run| {
+                run.run() > backup.run() && run.job == backup.job && !run.is_incomplete() && is_selected(run)
+            });
+            !runs().any(|run| run.run() == backup.run()) && (is_superseded || expired.contains(&backup.id))
+        };
+        let mut going: Vec<&Backup> = self.backups.iter().filter(|backup| is_selected(backup)).filter(goes).collect();
+        // A run goes before its backups, so that an interrupted removal leaves no run without them.
+        going.sort_by_key(|backup| (backup.source != Source::All, &backup.manifest.hostname, &backup.source));
+        going
     }
 }

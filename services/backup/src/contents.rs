@@ -160,6 +160,18 @@ impl<'a> Contents<'a> {
         self.losses.borrow_mut().add(loss);
     }
 
+    /// What the backup could not read.
+    pub fn omissions(&self) -> Vec<String> {
+        self.omissions.lines()
+    }
+
+    /// Forgets the omissions whose paths do not begin with `path`.
+    pub fn narrow_to(&mut self, path: &str) {
+        let path = path.trim_matches('/').escape_debug();
+        let starts = [format!("`{path}"), format!("`/{path}")];
+        self.omissions.retain(|omission| starts.iter().any(|start| omission.starts_with(start)));
+    }
+
     /// Ends a restore. Fails if the target lacks anything that the source had, or if that is unknown.
     pub fn conclude(&self, remarks: Vec<String>) -> Result<Vec<String>> {
         let mut gaps = self.losses.borrow().lines();

@@ -28,6 +28,13 @@ impl Findings {
         }
     }
 
+    /// The findings that are only counted stay.
+    pub fn retain(&mut self, is_kept: impl Fn(&String) -> bool) {
+        let before = self.first.len();
+        self.first.retain(is_kept);
+        self.count = self.count.saturating_sub((before - self.first.len()) as u64);
+    }
+
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }

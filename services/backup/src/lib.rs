@@ -8,6 +8,7 @@
 //! volume    files/…, sizes.jsonl, volume.json
 //! bucket    objects/…, versions/…, records.jsonl, bucket.json
 //! cluster   monitors.backup, s3.json, and exports for the operator
+//! all       all.json, which names the other backups of the run
 //! each      contents.json
 //! ```
 //!
@@ -23,14 +24,17 @@
 //!
 //! A crash leaves a snapshot named `ika-backup-…`, which the next backup of that source removes.
 
+mod all;
 mod backup_schedule;
 mod bucket;
 mod catalog;
 mod cluster_state;
 mod contents;
+mod coverage;
 mod findings;
 mod image;
 mod lines;
+mod listing;
 mod migration_job;
 mod remote;
 mod restore;
@@ -39,11 +43,15 @@ mod snapshot_schedule;
 mod source;
 #[cfg(test)]
 mod tests;
+mod verification;
 mod volume;
 
+pub use all::{Plan, Restored, Saved, Survey, is_restored, restore_all, resume};
 pub use backup_schedule::{BackupJob, BackupSpec};
 pub use catalog::{Backup, Catalog, Summary};
 pub use contents::check_rewritten;
+pub use coverage::{Schedule, publish_coverage};
+pub use listing::list_files;
 pub use migration_job::{MigrationJob, migration_throttle};
 pub use remote::{Remote, Remotes};
 pub use restore::{RestoreOptions, restore, restore_state_files};

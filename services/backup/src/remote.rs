@@ -102,6 +102,18 @@ impl Remote {
         &self.location
     }
 
+    /// This remote, with the id of the repository that it has opened.
+    pub(crate) fn bound_to(&self, repository: &Repository) -> Self {
+        Self { repository: Some(repository.id()), ..self.clone() }
+    }
+
+    /// This remote's record, if the stored `record` has the same repository at another location.
+    pub(crate) fn in_place_of(&self, record: &str) -> Option<Vec<u8>> {
+        let stored: Self = serde_json::from_str(record).ok()?;
+        (stored.repository.is_some() && stored.repository == self.repository && stored.location != self.location)
+            .then(|| crate::saver::to_json(self))
+    }
+
     fn backend(&self) -> Result<Arc<dyn Backend>> {
         let Some(url) = self.location.strip_prefix("s3:") else {
             if !Path::new(&self.location).is_absolute() {

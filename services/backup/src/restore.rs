@@ -6,7 +6,7 @@ use backup_repository::{Id, Node, Repository};
 use client::{Cluster, Error, Result};
 use jobs::Meter;
 
-use crate::{Backup, Source, bucket, cluster_state, contents::Contents, image, volume};
+use crate::{Backup, Source, all::Held, bucket, cluster_state, contents::Contents, image, volume};
 
 /// A run of zeroes of this length becomes a hole.
 pub(crate) const HOLE_BYTES: usize = 4096;
@@ -23,6 +23,10 @@ pub struct RestoreOptions {
     pub owner: Option<String>,
     /// The pool for an image's data, instead of the original one. Empty for the image's own pool.
     pub data_pool: Option<String>,
+    /// Restores only this file or directory of a volume, or this key or prefix of a bucket. A prefix ends with `/`.
+    pub path: Option<String>,
+    /// Set if the restore is part of one of `all`.
+    pub(crate) held: Option<Held>,
 }
 
 /// One backup, while it is restored.
@@ -69,10 +73,17 @@ pub async fn restore(
     if (options.owner.is_some() && kind != "bucket") || (options.data_pool.is_some() && kind != "image") {
         return Err(Error::invalid("--owner applies only to a bucket, and --data-pool only to an image"));
     }
+    if options.path.is_some() && !matches!(kind, "bucket" | "volume") {
+        return Err(Error::invalid("--path applies only to a bucket or a volume"));
+    }
     let work = async {
-        let contents = &Contents::open(repository, backup).await?;
+        let mut contents = Contents::open(repository, backup).await?;
+        match &options.path {
+            Some(path) => contents.narrow_to(path),
+            None => meter.expect(backup.summary.size),
+        }
+        let contents = &contents;
         let restorer = Restorer { repository, options, meter, contents };
-        meter.expect(backup.summary.size);
         let outcome = match target {
             Source::Image(spec) => Box::pin(image::restore(&restorer, cluster, spec)).await,
             Source::Volume(file_system, name) => {
@@ -83,6 +94,7 @@ pub async fn restore(
                 Box::pin(bucket::restore(&restorer, cluster, name, original)).await
             }
             Source::Cluster => Box::pin(cluster_state::restore(&restorer, cluster, &backup.manifest.hostname)).await,
+            Source::All => Err(Error::invalid("`all` is not restored as a single backup")),
             Source::Group(_) => target.check_has_backups().map(|()| Vec::new()),
         };
         contents.conclude(outcome?)

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 
 use crate::{
     Backup, Catalog, Source, Summary, bucket,
-    catalog::{INCOMPLETE_TAG, JOB_TAG, SOURCE_TAG},
+    catalog::{INCOMPLETE_TAG, JOB_TAG, RUN_TAG, SOURCE_TAG},
     cluster_state,
     contents::{DOCUMENT_VERSION, LISTING, Listing},
     findings::Findings,
@@ -85,6 +85,14 @@ pub(crate) enum Chunk {
     Read,
 }
 
+/// What a backup is part of.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Labels<'a> {
+    pub job: Option<&'a str>,
+    /// As [`Backup::run`].
+    pub run: Option<u64>,
+}
+
 /// Makes backups into one repository, under one shared lock.
 #[derive(Debug)]
 pub struct Session {
@@ -110,7 +118,22 @@ impl Session {
         job: Option<&str>,
         meter: &Meter,
     ) -> Result<Backup> {
-        let saver = Saver {
+        self.back_up_as(cluster, source, Labels { job, run: None }, meter).await
+    }
+
+    /// The backups that the repository had at the beginning.
+    pub(crate) fn catalog(&self) -> &Catalog {
+        &self.catalog
+    }
+
+    pub(crate) async fn saver<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        source: &'a Source,
+        labels: Labels<'a>,
+        meter: &'a Meter,
+    ) -> Result<Saver<'a>> {
+        Ok(Saver {
             cluster,
             repository: &self.repository,
             writer: Writer::new(&self.lock),
@@ -118,18 +141,29 @@ impl Session {
             time: Timestamp::from_milliseconds(cluster.time().await?.now_ms()),
             catalog: &self.catalog,
             source,
-            job,
+            labels,
             before: [meter.transferred(), self.repository.bytes_sent()],
             done_before: meter.progress().done.into(),
             omissions: RefCell::default(),
             buffer: Semaphore::new(BUFFER_KIB),
             holes: RefCell::default(),
-        };
+        })
+    }
+
+    pub(crate) async fn back_up_as(
+        &self,
+        cluster: &Cluster,
+        source: &Source,
+        labels: Labels<'_>,
+        meter: &Meter,
+    ) -> Result<Backup> {
+        let saver = self.saver(cluster, source, labels, meter).await?;
         let outcome = match source {
             Source::Image(spec) => Box::pin(image::save(&saver, spec)).await,
             Source::Volume(file_system, name) => Box::pin(volume::save(&saver, file_system, name.as_deref())).await,
             Source::Bucket(name) => Box::pin(bucket::save(&saver, name)).await,
             Source::Cluster => Box::pin(cluster_state::save(&saver)).await,
+            Source::All => Err(Error::invalid("`all` includes every other source, and must be the only one")),
             Source::Group(_) => return Err(source.check_has_backups().expect_err("a group has no backups")),
         };
         outcome.map_err(|error| error.context(format!("back up {source}")))
@@ -150,7 +184,7 @@ pub(crate) struct Saver<'a> {
     pub time: Timestamp,
     catalog: &'a Catalog,
     source: &'a Source,
-    job: Option<&'a str>,
+    labels: Labels<'a>,
     /// The counts of bytes read and sent at the start.
     before: [u64; 2],
     /// The count of bytes processed when the current pass over the source began.
@@ -317,18 +351,31 @@ impl Saver<'_> {
             origin,
             snapshot,
         };
-        let job = self.job.map(|job| format!("{JOB_TAG}{job}"));
+        let job = self.labels.job.map(|job| format!("{JOB_TAG}{job}"));
+        let run = self.labels.run.map(|run| format!("{RUN_TAG}{run}"));
         let incomplete = (!omissions.is_empty()).then(|| INCOMPLETE_TAG.to_owned());
         let manifest = Manifest {
             time: self.time,
             tree,
             paths: vec![format!("/{}", self.source.to_string().replacen(':', "/", 1))],
             hostname: self.cluster.map().cluster.to_string(),
-            tags: [format!("{SOURCE_TAG}{}", self.source)].into_iter().chain(job).chain(incomplete).collect(),
+            tags: [format!("{SOURCE_TAG}{}", self.source)]
+                .into_iter()
+                .chain(job)
+                .chain(run)
+                .chain(incomplete)
+                .collect(),
             ika: serde_json::json!(summary),
         };
         let id = self.writer.commit(&manifest).await?;
-        Ok(Backup { id, source: self.source.clone(), job: self.job.map(str::to_owned), manifest, summary, omissions })
+        Ok(Backup {
+            id,
+            source: self.source.clone(),
+            job: self.labels.job.map(str::to_owned),
+            manifest,
+            summary,
+            omissions,
+        })
     }
 }
 

@@ -37,7 +37,9 @@ impl SnapshotSpec {
     pub fn new(mut sources: Vec<Source>, keep: Retention) -> Result<Self> {
         sources.sort();
         sources.dedup();
-        if let Some(other) = sources.iter().find(|source| matches!(source, Source::Bucket(_) | Source::Cluster)) {
+        if let Some(other) =
+            sources.iter().find(|source| matches!(source, Source::Bucket(_) | Source::Cluster | Source::All))
+        {
             return Err(Error::invalid(format!("invalid source `{other}`: expected an image, a group or a volume")));
         }
         if !(1..=SOURCES_MAX).contains(&sources.len()) {
@@ -77,7 +79,9 @@ impl Member {
                 let volume = Volume::find(cluster, file_system, name.as_deref()).await?;
                 Ok(Self::Volume(volume.admin(cluster).await?, volume.id()))
             }
-            Source::Bucket(_) | Source::Cluster => Err(Error::invalid(format!("{source} has no snapshots"))),
+            Source::Bucket(_) | Source::Cluster | Source::All => {
+                Err(Error::invalid(format!("{source} has no snapshots")))
+            }
         }
     }
 

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{bucket, volume::Volume};
 
-/// `image:POOL/[NAMESPACE/]IMAGE`, `group:POOL/[NAMESPACE/]GROUP`, `volume:FS[/SUBVOLUME]`, `bucket:NAME` or `cluster`.
+/// `image:POOL/[NAMESPACE/]IMAGE`, `group:POOL/[NAMESPACE/]GROUP`, `volume:FS[/SUBVOLUME]`, `bucket:NAME`,
+/// `cluster` or `all`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 #[non_exhaustive]
@@ -23,6 +24,8 @@ pub enum Source {
     Bucket(String),
     /// The monitors' store, and the users of S3.
     Cluster,
+    /// Every bucket, image and volume that exists at the time, with `cluster` and the settings.
+    All,
 }
 
 impl Source {
@@ -34,6 +37,7 @@ impl Source {
             Self::Volume(..) => "volume",
             Self::Bucket(_) => "bucket",
             Self::Cluster => "cluster",
+            Self::All => "all",
         }
     }
 
@@ -45,7 +49,7 @@ impl Source {
                 Self::Group(spec) => images_of(cluster, spec).await?.group(&spec.image)?.images().await.map(drop),
                 Self::Volume(file_system, name) => Volume::find(cluster, file_system, name.as_deref()).await.map(drop),
                 Self::Bucket(name) => bucket::administration(cluster).await?.bucket_owner(name).await.map(drop),
-                Self::Cluster => Ok(()),
+                Self::Cluster | Self::All => Ok(()),
             }
         };
         check.await.map_err(|error| error.context(self))
@@ -71,13 +75,13 @@ impl FromStr for Source {
         let invalid = || {
             Error::invalid(format!(
                 "invalid source `{text}`: expected image:POOL/IMAGE, volume:FS[/SUBVOLUME], bucket:NAME, \
-                 group:POOL/GROUP or cluster"
+                 group:POOL/GROUP, cluster or all"
             ))
         };
         let spec =
             |name: &str| Some(name.parse::<ImageSpec>()?).filter(|spec| spec.snapshot.is_none()).ok_or_else(invalid);
         let Some((kind, name)) = text.split_once(':') else {
-            return if text == "cluster" { Ok(Self::Cluster) } else { Err(invalid()) };
+            return [Self::Cluster, Self::All].into_iter().find(|source| source.kind() == text).ok_or_else(invalid);
         };
         match (kind, &name.split('/').collect::<Vec<_>>()[..]) {
             (_, parts) if parts.contains(&"") => Err(invalid()),
@@ -98,7 +102,7 @@ impl fmt::Display for Source {
             Self::Image(spec) | Self::Group(spec) => write!(f, ":{spec}"),
             Self::Volume(name, None) | Self::Bucket(name) => write!(f, ":{name}"),
             Self::Volume(file_system, Some(name)) => write!(f, ":{file_system}/{name}"),
-            Self::Cluster => Ok(()),
+            Self::Cluster | Self::All => Ok(()),
         }
     }
 }

@@ -1,8 +1,10 @@
 //! Backups on a cluster in memory. Volumes need daemons, and restic is a program; those tests are in `tests/compat`.
 
 mod accounts;
+mod all;
 mod buckets;
 mod migration;
+mod parts;
 mod rewritten;
 mod s3_site;
 
@@ -191,7 +193,7 @@ fn no_image_of_a_group_changes_while_another_snapshot_is_taken_with_it() {
 
 #[test]
 fn the_names_and_layouts_of_stored_backups_are_fixed() {
-    for text in ["image:a/b", "image:a/b/c", "group:a/b", "volume:a", "volume:a/b", "bucket:a", "cluster"] {
+    for text in ["image:a/b", "image:a/b/c", "group:a/b", "volume:a", "volume:a/b", "bucket:a", "cluster", "all"] {
         assert_eq!(text.parse::<Source>().unwrap().to_string(), text);
     }
     for text in ["", "a/b", "image:", "image:a/b@c", "volume:a/", "volume:a/b/c", "bucket:a/b", "cluster:a", "pool:a"] {

@@ -14,7 +14,7 @@ pub(crate) use sizes::find_cut_files;
 
 use crate::Source;
 
-const FILES: &str = "files";
+pub(crate) const FILES: &str = "files";
 const PROPERTIES: &str = "volume.json";
 /// The files of one directory that are processed at once.
 const FILES_AT_ONCE: usize = 32;
@@ -77,6 +77,19 @@ impl Volume {
 
     pub async fn admin(&self, cluster: &Cluster) -> Result<VolumeAdmin> {
         VolumeAdmin::open(cluster, &self.0.file_system, self.0.subvolume.as_deref()).await
+    }
+
+    pub async fn is_empty(&self, cluster: &Cluster) -> Result<bool> {
+        let mount = self.mount(cluster, true).await?;
+        let outcome = self.shows_nothing(&mount).await;
+        mount.unmount().await?;
+        outcome
+    }
+
+    async fn shows_nothing(&self, mount: &FileSystem) -> Result<bool> {
+        let entries = list(mount, mount.root()).await?;
+        // The root volume also shows the directory of the subvolumes.
+        Ok(entries.iter().all(|entry| self.0.subvolume.is_none() && entry.name == b"volumes"))
     }
 
     async fn mount(&self, cluster: &Cluster, read_only: bool) -> Result<FileSystem> {

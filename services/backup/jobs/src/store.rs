@@ -132,6 +132,24 @@ impl Jobs {
 
     /// Creates a job. If the name is taken, `replaces` redefines that job; otherwise the call fails with `Exists`.
     pub async fn create(&self, name: &str, definition: Definition, replaces: bool) -> Result<Job> {
+        self.insert(name, Job::new(definition), replaces).await
+    }
+
+    /// Creates a job that no worker takes until it is resumed. Fails with `Exists` if the name is taken.
+    pub async fn create_paused(&self, name: &str, definition: Definition) -> Result<()> {
+        let mut job = Job::new(definition);
+        job.handle(Event::Pause, 0)?;
+        self.insert(name, job, false).await.map(drop)
+    }
+
+    /// An object beside the records, for state that is too large for one. Creates the pool if it is missing.
+    pub async fn provide_object(&self, name: &str) -> Result<Object> {
+        self.provide_pool().await?;
+        Ok(self.cluster.pool(JOBS_POOL).await?.object(name))
+    }
+
+    async fn insert(&self, name: &str, job: Job, replaces: bool) -> Result<Job> {
+        let definition = job.definition();
         check_name("job", name)?;
         check_size("arguments", &definition.spec)?;
         if definition.interval_ms.is_some_and(|interval_ms| interval_ms < 1000)
@@ -146,11 +164,10 @@ impl Jobs {
         if jobs.is_empty() {
             self.provide_pool().await?;
         } else if replaces && jobs.iter().any(|(other, _)| other == name) {
-            return self.control(name, Event::Redefine(definition)).await;
+            return self.control(name, Event::Redefine(definition.clone())).await;
         } else if jobs.len() >= JOBS_MAX {
             return Err(Error::full(format!("the limit of {JOBS_MAX} jobs is reached; cancel some first")));
         }
-        let job = Job::new(definition);
         if !self.swap(name, Bytes::new(), Some(&job)).await? {
             return Err(Error::exists(format!("job `{name}` already exists; add --replace to change it")));
         }

@@ -67,6 +67,11 @@ impl Run<'_> {
         self.occurrence
     }
 
+    /// `None` for a job that runs once.
+    pub fn interval_ms(&self) -> Option<u64> {
+        self.job.definition().interval_ms
+    }
+
     /// The job's arguments.
     pub fn spec<T: DeserializeOwned>(&self) -> Result<T> {
         T::deserialize(&self.job.definition().spec)

@@ -83,7 +83,8 @@ impl Target<'_> {
                 let key = path.rsplit_once('@').filter(|_| has_versions).map_or(&*path, |(key, _)| key);
                 match node.subtree {
                     Some(tree) => waiting.push((path + "/", tree)),
-                    None => keys.entry(key.to_owned()).or_default().push(node),
+                    None if self.is_selected(key) => keys.entry(key.to_owned()).or_default().push(node),
+                    None => {}
                 }
             }
             let put = async |(key, nodes): (String, Vec<Node>)| {

@@ -76,11 +76,11 @@ impl<'a> WholeVersions<'a> {
         Ok(Self { contents, records: contents.lines(RECORDS).await?, files })
     }
 
-    /// Some records, each with its file. That of a delete marker is empty. `None` at the end.
-    pub async fn next(&mut self) -> Result<Option<Vec<(Record, Node)>>> {
+    /// Some wanted records, each with its file. That of a delete marker is empty. `None` at the end.
+    pub async fn next(&mut self, is_wanted: &dyn Fn(&Record) -> bool) -> Result<Option<Vec<(Record, Node)>>> {
         let Some(records) = self.records.try_next().await? else { return Ok(None) };
         let mut whole = Vec::new();
-        for record in records {
+        for record in records.into_iter().filter(is_wanted) {
             match self.file_of(&record).await {
                 Ok(node) => whole.push((record, node)),
                 Err(error) if concerns_one_item(&error) => {
@@ -111,6 +111,6 @@ impl<'a> WholeVersions<'a> {
 /// Notes every loss of a rewritten backup.
 pub(crate) async fn find_losses(contents: &Contents<'_>) -> Result<()> {
     let mut versions = WholeVersions::open(contents).await?;
-    while versions.next().await?.is_some() {}
+    while versions.next(&|_| true).await?.is_some() {}
     Ok(())
 }

@@ -13,7 +13,9 @@ use s3::{
 };
 
 use super::{
-    Bucket, EARLY_SETTINGS, LATE_SETTINGS, OBJECTS_AT_ONCE, POLICY, PROPERTIES, Properties, administration,
+    ACTIVE_SETTINGS, Bucket, EARLY_SETTINGS, LATE_SETTINGS, OBJECTS_AT_ONCE, POLICY, PROPERTIES, Properties,
+    administration,
+    part::selects,
     records::{WholeVersions, subject},
 };
 use crate::{
@@ -31,9 +33,13 @@ pub(crate) async fn restore(
 ) -> Result<Vec<String>> {
     let administration = administration(cluster).await?;
     let properties: Properties = restorer.contents.document(PROPERTIES).await?;
+    let path = restorer.options.path.as_deref();
     let existing = match administration.bucket_owner(name).await {
+        Err(error) if error.kind == ErrorKind::NotFound && path.is_some() => {
+            return Err(error.context("--path needs an existing bucket"));
+        }
         Err(error) if error.kind == ErrorKind::NotFound => None,
-        Ok(_) if !restorer.options.force => return Err(already_exists()),
+        Ok(_) if !restorer.options.force && path.is_none() => return Err(already_exists()),
         owner => restorer.check_may_overwrite().and(owner.map(Some))?,
     };
     let owner = restorer.options.owner.as_ref().or(existing.as_ref()).unwrap_or(&properties.owner);
@@ -46,9 +52,15 @@ pub(crate) async fn restore(
     })?;
     let now_ms = cluster.time().await?.earliest_ms();
     let target = Target { bucket: Bucket { client: &client, name }, restorer, now_ms, remarks: RefCell::default() };
-    let outcome = Box::pin(target.fill(&properties, original, existing.is_none())).await;
+    let outcome = match path {
+        Some(path) => Box::pin(target.put_part(path, properties.version)).await,
+        None => Box::pin(target.fill(&properties, original, existing.is_none())).await,
+    };
     let remarks = target.remarks.into_inner();
     outcome.and(client.close().await)?;
+    if path.is_some() {
+        return Ok(remarks.lines());
+    }
     if properties.owns_uploads {
         administration.set_owns_uploads(name, true).await?;
     }
@@ -81,11 +93,14 @@ impl Target<'_> {
             let request = RawRequest { headers: &headers, ..self.bucket.request("PUT", "") };
             self.bucket.client.raw_document(request, Bytes::new()).await?;
         }
+        let held = self.restorer.options.held.as_ref();
+        // A restore of `all` finds only a bucket that it has created itself.
+        let has_defaults = is_new || held.is_some();
         for name in EARLY_SETTINGS {
             let outcome = match settings.get(name) {
                 Some(document) => self.bucket.setting("PUT", "", name, document).await,
                 // A new bucket may have defaults that the original did not.
-                None if is_new && name != "versioning" => self.bucket.setting("DELETE", "", name, "").await,
+                None if has_defaults && name != "versioning" => self.bucket.setting("DELETE", "", name, "").await,
                 None => continue,
             };
             outcome.map_err(|failure| failure.error.context(format!("set `{name}`")))?;
@@ -101,12 +116,20 @@ impl Target<'_> {
         }
         for name in LATE_SETTINGS {
             let Some(document) = settings.get(name) else { continue };
-            self.put_setting("", name, document).await?;
+            match held.filter(|_| ACTIVE_SETTINGS.contains(&name)) {
+                Some(held) => held.add_bucket_setting(self.bucket.name, name, document).await?,
+                None => _ = self.put_setting("", name, document).await?,
+            }
         }
         Ok(())
     }
 
-    async fn put_versions(&self) -> Result<()> {
+    /// Whether the key is to be restored.
+    pub fn is_selected(&self, key: &str) -> bool {
+        self.restorer.options.path.as_ref().is_none_or(|path| selects(path, key))
+    }
+
+    pub async fn put_versions(&self) -> Result<()> {
         let contents = self.restorer.contents;
         let versions = Versions::open_for_writing(self.bucket.client, self.bucket.name).await?;
         let put = async |(record, node): (Record, Node)| {
@@ -119,7 +142,11 @@ impl Target<'_> {
             Ok::<(), Error>(())
         };
         let mut saved = WholeVersions::open(contents).await?;
-        while let Some(batch) = saved.next().await? {
+        let is_whole = self.restorer.options.path.is_none();
+        let is_wanted = |record: &Record| {
+            is_whole || (record.is_current() && !record.is_marker() && self.is_selected(record.key()))
+        };
+        while let Some(batch) = saved.next(&is_wanted).await? {
             stream::iter(batch).map(&put).buffer_unordered(OBJECTS_AT_ONCE).try_collect::<()>().await?;
         }
         for name in versions.unknown_accounts() {
@@ -138,7 +165,8 @@ impl Target<'_> {
 
     /// The backup's current object also becomes the current one, above versions that the key has got since.
     async fn put_version(&self, versions: &Versions<'_>, record: &Record, node: &Node) -> Result<()> {
-        for slot in [Slot::Original].into_iter().chain(record.is_current().then_some(Slot::Newest)) {
+        let original = self.restorer.options.path.is_none().then_some(Slot::Original);
+        for slot in original.into_iter().chain(record.is_current().then_some(Slot::Newest)) {
             match versions.prepare(record, slot).await? {
                 Need::Write => {
                     self.restorer.meter.transfer(node.size).await;

@@ -201,7 +201,7 @@ impl Pass<'_> {
 
 impl Bucket<'_> {
     /// The documents of those subresources that are set.
-    async fn read_settings(&self) -> Result<BTreeMap<String, String>> {
+    pub(super) async fn read_settings(&self) -> Result<BTreeMap<String, String>> {
         let mut settings = BTreeMap::new();
         for name in EARLY_SETTINGS.into_iter().chain([POLICY]).chain(LATE_SETTINGS) {
             let document = match self.setting("GET", "", name, "").await {

@@ -12,8 +12,9 @@ use filesystem::{Credentials, Errno, FileKind, FileSystem, InodeId, SetAttr, Set
 use futures::{StreamExt, TryStreamExt, stream};
 use nix::libc::{O_EXCL, O_WRONLY};
 
-use super::{FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume, find_cut_files, list};
+use super::{FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume, find_cut_files};
 use crate::{
+    listing::nodes_along,
     restore::{HOLE_BYTES, Restorer, already_exists, subtree},
     saver::{READ_BYTES, length},
 };
@@ -37,6 +38,9 @@ pub(crate) async fn restore(
         properties => properties?.quota_bytes,
     };
     let cut = Box::pin(find_cut_files(contents)).await?;
+    let root = contents.entry(FILES)?;
+    let path = restorer.options.path.as_deref().unwrap_or_default();
+    let part = nodes_along(restorer.repository, subtree(root)?, path).await?;
     let (volume, created) = match (Volume::find(cluster, file_system, subvolume).await, subvolume) {
         (Err(error), Some(name)) if error.kind == ErrorKind::NotFound => {
             cluster.command_line(&["fs", "subvolume", "create", "--", file_system, name], "").await?;
@@ -46,10 +50,8 @@ pub(crate) async fn restore(
     };
     let mount = volume.mount(cluster, false).await?;
     let work = async {
-        let entries = list(&mount, mount.root()).await?;
-        // The root volume also shows the directory of the subvolumes.
-        let is_empty = entries.iter().all(|entry| subvolume.is_none() && entry.name == b"volumes");
-        if !is_empty && !restorer.options.force {
+        let is_empty = volume.shows_nothing(&mount).await?;
+        if !is_empty && !restorer.options.force && part.is_empty() {
             return Err(already_exists());
         }
         if !is_empty {
@@ -63,7 +65,16 @@ pub(crate) async fn restore(
             cut,
             moved: RefCell::default(),
         };
-        Box::pin(files.volume(contents.entry(FILES)?.clone())).await.map(|()| files.moved.take())
+        let steps = match part.split_last() {
+            Some((last, parents)) => Box::pin(files.begin_part(parents, last)).await?,
+            None => vec![Step::Fill(mount.root(), root.clone(), String::new())],
+        };
+        let outcome = Box::pin(files.run(steps)).await;
+        let moved = files.moved.take();
+        match outcome {
+            Err(error) if !moved.is_empty() => Err(error.context(moved.join("; "))),
+            outcome => outcome.map(|()| moved),
+        }
     };
     let outcome = work.await;
     let unmounted = mount.unmount().await;
@@ -74,7 +85,9 @@ pub(crate) async fn restore(
         let quota = quota_bytes.to_string();
         cluster.command_line(&["fs", "subvolume", "resize", "--", file_system, name, &quota], "").await?;
     }
-    let differs = created.is_none() && volume.0.quota_bytes != quota_bytes;
+    // A restore of `all` sets the quota afterwards.
+    let is_whole = part.is_empty() && restorer.options.held.is_none();
+    let differs = is_whole && created.is_none() && volume.0.quota_bytes != quota_bytes;
     notes.extend(differs.then(|| format!("the volume keeps its quota; the original's was {quota_bytes} bytes")));
     Ok(notes)
 }
@@ -98,8 +111,43 @@ enum Step {
 }
 
 impl Files<'_> {
-    async fn volume(&self, root: Node) -> Result<()> {
-        let (mut steps, mut linked) = (vec![Step::Fill(self.mount.root(), root, String::new())], HashMap::new());
+    /// Creates one entry with its missing parents, and returns the steps that remain. Existing parents stay as they are.
+    async fn begin_part(&self, parents: &[Node], last: &Node) -> Result<Vec<Step>> {
+        if self.cut.contains(&last.inode) {
+            return Ok(Vec::new());
+        }
+        let mut directory = self.mount.root();
+        let mut path = String::new();
+        let mut steps = Vec::new();
+        for node in parents {
+            path += &format!("/{}", node.name);
+            directory = match self.mount.lookup(directory, &node.name.0, &self.root).await {
+                Ok(found) if found.kind == FileKind::Directory => found.id,
+                Ok(_) => return Err(Error::exists(format!("`{path}` exists, and is not a directory"))),
+                Err(Errno::ENOENT) => {
+                    let id = self.create(directory, node).await?;
+                    steps.push(Step::Finish(id, node.clone(), path.clone()));
+                    id
+                }
+                Err(errno) => return Err(errno.into()),
+            };
+        }
+        path += &format!("/{}", last.name);
+        match self.mount.lookup(directory, &last.name.0, &self.root).await {
+            Ok(_) if !self.restorer.options.force => {
+                return Err(Error::exists(format!("`{path}` exists; add --force to replace it")));
+            }
+            Ok(_) | Err(Errno::ENOENT) => {}
+            Err(errno) => return Err(errno.into()),
+        }
+        let id = self.create(directory, last).await.map_err(|error| error.context(format!("`{path}`")))?;
+        steps.extend((last.kind() == NodeKind::Dir).then(|| Step::Fill(id, last.clone(), path)));
+        Ok(steps)
+    }
+
+    /// Takes the steps from the end.
+    async fn run(&self, mut steps: Vec<Step>) -> Result<()> {
+        let mut linked = HashMap::new();
         while let Some(step) = steps.pop() {
             let at = |path: &str, name: &dyn std::fmt::Display, error: Error| error.context(format!("`{path}/{name}`"));
             let (directory, node, path) = match step {

@@ -1,0 +1,111 @@
+//! `ika backup status`, and the updates of the health check `BACKUP_MISSING`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    time::Duration,
+};
+
+use backup::{Backup, Catalog, Remotes, Schedule, Source, Survey};
+use client::{Cluster, Result};
+use serde_json::{Value, json};
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::{
+    backups::remark,
+    invocation::Invocation,
+    text::{age, or_dash, table},
+};
+
+/// Each update may list all buckets and images.
+const PUBLISH_INTERVAL: Duration = Duration::from_mins(5);
+
+/// Follows a change of the schedules. A failure is only a warning, because a worker repeats the update.
+pub(crate) async fn publish(call: &Invocation<'_>) -> Result<()> {
+    if let Err(error) = Box::pin(backup::publish_coverage(call.cluster().await?)).await {
+        remark(call, &format!("cannot find the sources without a schedule: {error}"));
+    }
+    Ok(())
+}
+
+pub(crate) async fn keep_publishing(cluster: &Cluster) -> Infallible {
+    let mut ticks = interval(PUBLISH_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        if let Err(error) = backup::publish_coverage(cluster).await {
+            tracing::warn!(%error, "cannot find the sources without a backup schedule");
+        }
+    }
+}
+
+/// This cluster's newest backup of each source, with the name of its remote.
+async fn newest_backups(cluster: &Cluster, schedules: &[Schedule]) -> Result<BTreeMap<Source, (String, Backup)>> {
+    let own = cluster.map().cluster.to_string();
+    let mut backups = Vec::new();
+    for name in schedules.iter().map(|schedule| &schedule.spec.remote).collect::<BTreeSet<_>>() {
+        let read = async { Catalog::read(&*Remotes(cluster).get(name).await?.open().await?).await };
+        let catalog = read.await.map_err(|error| error.context(format!("read the remote {name}")))?;
+        backups.extend(catalog.backups.into_iter().map(|backup| (name.clone(), backup)));
+    }
+    backups.retain(|(_, backup)| backup.manifest.hostname == own);
+    backups.sort_by_key(|(_, backup)| backup.manifest.time);
+    Ok(backups.into_iter().map(|entry| (entry.1.source.clone(), entry)).collect())
+}
+
+pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
+    let cluster = call.cluster().await?;
+    let schedules = Schedule::list(cluster).await?;
+    let newest = newest_backups(cluster, &schedules).await?;
+    let mut sources = Survey::take(cluster).await?.complete()?;
+    sources.push(Source::Cluster);
+    let now_ms = cluster.time().await?.now_ms();
+    let ago = |time_ms: Option<u64>| time_ms.map(|time_ms| format!("{} ago", age(now_ms.saturating_sub(time_ms))));
+    let jobs_of = |source: &Source| -> Vec<&str> {
+        schedules.iter().filter(|schedule| schedule.covers(source)).map(|schedule| schedule.name.as_str()).collect()
+    };
+    let missing: Vec<String> = sources.iter().filter(|it| !newest.contains_key(it)).map(Source::to_string).collect();
+    let text = || {
+        if schedules.is_empty() {
+            return "No backup is scheduled; `ika backup schedule nightly REMOTE all` covers everything.".to_owned();
+        }
+        let job_row = |it: &Schedule| {
+            let [success, verified] = [it.job.last_success_ms(), it.verified_ms()].map(|time_ms| or_dash(ago(time_ms)));
+            [it.name.clone(), it.spec.remote.clone(), it.job.state(now_ms).name().to_owned(), success, verified]
+        };
+        let source_row = |source: &Source| {
+            let found = newest.get(source);
+            let time = ago(found.map(|(_, backup)| backup.manifest.time.milliseconds()));
+            let mark = if found.is_some_and(|(_, backup)| backup.is_incomplete()) { ", incomplete" } else { "" };
+            let jobs = Some(jobs_of(source).join(",")).filter(|jobs| !jobs.is_empty());
+            [source.to_string(), or_dash(time) + mark, or_dash(found.map(|(remote, _)| remote.clone())), or_dash(jobs)]
+        };
+        let jobs =
+            table(["SCHEDULE", "REMOTE", "STATE", "LAST SUCCESS", "ALL VERIFIED"], schedules.iter().map(job_row));
+        let rows = table(["SOURCE", "NEWEST BACKUP", "REMOTE", "SCHEDULE"], sources.iter().map(source_row));
+        let lacking = if missing.is_empty() { String::new() } else { format!("; missing: {}", missing.join(" ")) };
+        format!(
+            "{jobs}\n{rows}\nSources with a backup: {} of {}{lacking}",
+            sources.len() - missing.len(),
+            sources.len()
+        )
+    };
+    let job_value = |it: &Schedule| {
+        json!({
+            "name": it.name, "remote": it.spec.remote, "state": it.job.state(now_ms).name(),
+            "last_success_ms": it.job.last_success_ms(), "verified_ms": it.verified_ms(),
+        })
+    };
+    let source_value = |source: &Source| {
+        let backup = newest.get(source).map(|(remote, it)| {
+            json!({ "remote": remote, "id": it.id, "time": it.manifest.time, "incomplete": it.is_incomplete() })
+        });
+        json!({ "source": source, "schedules": jobs_of(source), "backup": backup })
+    };
+    let value = || {
+        let jobs: Value = schedules.iter().map(job_value).collect();
+        let rows: Value = sources.iter().map(source_value).collect();
+        json!({ "schedules": jobs, "sources": rows, "missing": missing })
+    };
+    call.console.show(text, value)
+}

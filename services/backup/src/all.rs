@@ -1,0 +1,105 @@
+//! The source `all` (decision 0570). A run backs up each source by itself, then `cluster`, and last writes a backup of
+//! its own with the file `all.json`. All backups of a run have the tag `ika-run:ID`, which restic's tools keep.
+//!
+//! Invariants
+//! 1. The inventory names only the sources that existed at the end of the run, so nothing deleted returns.
+//! 2. A run that lacks anything is tagged as incomplete.
+//! 3. A restore begins only in a cluster without data, and records each step in the monitors' key `backup/restore`.
+//! 4. A restored cluster deletes and sends nothing by itself until the operator resumes it.
+//!
+//! A crash during a run leaves backups without an inventory, which the job's next attempt takes over.
+
+mod held;
+mod plan;
+mod rebuild;
+mod restore;
+mod save;
+mod setup;
+mod survey;
+
+use std::collections::BTreeMap;
+
+use client::{Cluster, Error, Result};
+pub(crate) use held::Held;
+pub use held::resume;
+pub use plan::Plan;
+pub use restore::{Restored, is_restored, restore_all};
+pub use save::Saved;
+use serde::{Deserialize, Serialize};
+use setup::Setup;
+pub use survey::Survey;
+
+use crate::{Source, findings::Findings, saver::to_json};
+
+const INVENTORY: &str = "all.json";
+/// The monitors raise `RESTORE_PENDING` from this key.
+const RESTORE_KEY: &str = "backup/restore";
+
+/// The ids of the clusters that a cluster was restored from, directly or not, each with the time of that restore.
+type Origins = BTreeMap<String, u64>;
+
+/// The file [`INVENTORY`].
+#[derive(Serialize, Deserialize)]
+struct Inventory {
+    version: u32,
+    /// Without `cluster`. Includes the sources whose backup failed.
+    sources: Vec<Source>,
+    origins: Origins,
+    setup: Setup,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Stage {
+    Restoring,
+    Paused,
+    Resumed,
+}
+
+/// The value of [`RESTORE_KEY`].
+#[derive(Serialize, Deserialize)]
+struct RestoreRecord {
+    stage: Stage,
+    backup: backup_repository::Id,
+    origins: Origins,
+    /// Whether the pools, users and settings are restored.
+    has_setup: bool,
+    /// The number of the inventory's sources that are finished.
+    done: usize,
+    problems: Findings,
+}
+
+impl RestoreRecord {
+    async fn load(cluster: &Cluster) -> Result<Option<Self>> {
+        let invalid = |error| Error::damaged(format!("the config-key {RESTORE_KEY} is invalid: {error}"));
+        cluster.key_value(RESTORE_KEY).await?.map(|text| serde_json::from_str(&text).map_err(invalid)).transpose()
+    }
+
+    async fn store(&self, cluster: &Cluster) -> Result<()> {
+        cluster.command_line(&["config-key", "set", RESTORE_KEY], to_json(self)).await.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_documents_are_fixed() {
+        let inventory = concat!(
+            r#"{"version":1,"sources":["image:vms/db"],"origins":{"a":5},"setup":{"settings":[["global","a","b"]],"#,
+            r#""keys":{"remote/a":"{}"},"pools":{"vms":{"pg_num":32,"applications":{"rbd":{}},"options":{"nodelete":"#,
+            r#""true"},"quota_bytes":1,"quota_objects":2,"image_metadata":{"a":"b"},"namespaces":{"":{"g":["#,
+            r#""image:vms/db"]}}}},"file_systems":{"home":{"metadata_pool":"m","data_pools":["d"],"volumes":[{"id":2,"#,
+            r#""subvolume":"ada","data_pool":"d","quota_bytes":3}]}},"clients":{"client.a":{"key":"k","caps":{"mon":"#,
+            r#""allow r"}}},"s3":{"storage_classes":[["COLD","c"]],"destinations":[{"purpose":"Webhook","prefix":"p","#,
+            r#""authorities":null}],"disabled_keys":["k"],"bucket_defaults":"010100","index_leaf_keys":4,"#,
+            r#""lifecycle_day_ms":5,"inline_object_bytes":6,"inline_pool_bytes":null},"jobs":{"j":{"definition":{"#,
+            r#""kind":"backup","spec":null,"start_ms":7,"interval_ms":8,"bytes_per_second":null},"is_paused":false}}}}"#,
+        );
+        assert_eq!(to_json(&serde_json::from_str::<Inventory>(inventory).unwrap()), inventory.as_bytes());
+        let record = format!(r#"{{"stage":"paused","backup":"{}","origins":{{"a":5}},"#, "ab".repeat(32))
+            + r#""has_setup":true,"done":1,"problems":{"count":1,"first":["a"]}}"#;
+        assert_eq!(to_json(&serde_json::from_str::<RestoreRecord>(&record).unwrap()), record.as_bytes());
+    }
+}

@@ -1,0 +1,102 @@
+//! What a restore holds back until the operator resumes the cluster: the omap of the object `held` in the jobs' pool.
+//!
+//! ```text
+//! job/NAME              empty
+//! bucket/NAME/SETTING   {"held_ms": TIME, "document": XML}
+//! ```
+
+use std::collections::BTreeMap;
+
+use client::{Cluster, Error, ErrorKind, Object, Result};
+use jobs::{Event, Jobs};
+use serde::{Deserialize, Serialize};
+
+use super::{RestoreRecord, Stage};
+use crate::{bucket, findings::concerns_one_item, saver::to_json};
+
+#[derive(Serialize, Deserialize)]
+struct Setting {
+    /// A bucket that is created later is another one, and must not get the setting.
+    held_ms: u64,
+    document: String,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Held {
+    cluster: Cluster,
+    object: Object,
+}
+
+impl Held {
+    pub(super) async fn open(cluster: &Cluster) -> Result<Self> {
+        let object = Jobs::new(cluster).provide_object("held").await?;
+        Ok(Self { cluster: cluster.clone(), object })
+    }
+
+    pub(super) async fn add_job(&self, name: &str) -> Result<()> {
+        self.add(format!("job/{name}"), Vec::new()).await
+    }
+
+    pub async fn add_bucket_setting(&self, bucket: &str, name: &str, document: &str) -> Result<()> {
+        let setting = Setting { held_ms: self.cluster.time().await?.now_ms(), document: document.to_owned() };
+        self.add(format!("bucket/{bucket}/{name}"), to_json(&setting)).await
+    }
+
+    async fn add(&self, key: String, value: Vec<u8>) -> Result<()> {
+        self.object.omap_set(BTreeMap::from([(key.into_bytes(), value.into())])).await
+    }
+
+    /// Returns what has changed. `created` has the time at which each bucket was created.
+    async fn release(&self, key: &str, value: &[u8], created: &BTreeMap<String, u64>) -> Result<String> {
+        match key.split('/').collect::<Vec<_>>()[..] {
+            ["job", name] => {
+                Jobs::new(&self.cluster).control(name, Event::Resume).await?;
+                Ok(format!("resumed the job {name}"))
+            }
+            ["bucket", bucket, name] => {
+                let Setting { held_ms, document } =
+                    serde_json::from_slice(value).map_err(|error| Error::damaged(error.to_string()))?;
+                if created.get(bucket).is_none_or(|created_ms| *created_ms > held_ms) {
+                    return Err(Error::not_found("the restored bucket has been removed"));
+                }
+                Box::pin(bucket::add_setting(&self.cluster, bucket, name, &document)).await?;
+                Ok(format!("applied the setting `{name}` of bucket:{bucket}"))
+            }
+            _ => Err(Error::invalid("a later release of ika has paused it")),
+        }
+    }
+}
+
+/// Starts the jobs and applies the bucket settings that [`restore_all`](super::restore_all) has held back. Returns a
+/// line for each. A second call continues an interrupted one.
+pub async fn resume(cluster: &Cluster) -> Result<Vec<String>> {
+    let record = RestoreRecord::load(cluster).await?;
+    let mut record = record.ok_or_else(|| Error::not_found("nothing is paused: this cluster was not restored"))?;
+    if record.stage == Stage::Restoring {
+        return Err(Error::exists("the restore is unfinished; repeat it first"));
+    }
+    let held = Held::open(cluster).await?;
+    let created = Box::pin(bucket::creation_times(cluster)).await?;
+    let mut lines = Vec::new();
+    loop {
+        // The buckets come before the jobs, so that the first backup has their settings.
+        let page = held.object.omap_page("", "", 100).await;
+        let entries = match page {
+            Err(error) if error.kind == ErrorKind::NotFound => break,
+            page => page?.entries,
+        };
+        if entries.is_empty() {
+            break;
+        }
+        for (key, value) in entries {
+            let name = String::from_utf8_lossy(&key).into_owned();
+            lines.push(match held.release(&name, &value, &created).await {
+                Err(error) if concerns_one_item(&error) => format!("skipped {name}: {error}"),
+                line => line?,
+            });
+            held.object.omap_remove([key]).await?;
+        }
+    }
+    record.stage = Stage::Resumed;
+    record.store(cluster).await.map(|()| lines)
+}

@@ -1,0 +1,212 @@
+//! The order of a restore of all sources, its checks, and how it continues after an interruption.
+
+use std::{cell::RefCell, sync::Arc};
+
+use backup_repository::{Id, Repository};
+use client::{Cluster, CommandArguments, Error, ErrorKind, Result, mds::FsMap};
+use jobs::Meter;
+use replies::{fs::MdsStat, pool::Df};
+use types::Release;
+
+use super::{Held, Plan, RestoreRecord, Stage, Survey, rebuild::Rebuild};
+use crate::{
+    Backup, Remote, RestoreOptions, Source,
+    findings::{Findings, concerns_one_item},
+    restore,
+    volume::Volume,
+};
+
+/// Keeps the record below the monitors' limit for a value.
+const PROBLEM_CHARACTERS_MAX: usize = 300;
+
+/// The result of [`restore_all`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Restored {
+    /// The backup of `all`.
+    pub backup: Id,
+    /// Whether an earlier call had finished the restore, so that this one changed nothing.
+    pub was_finished: bool,
+    /// What is missing, or older than the run.
+    pub problems: Vec<String>,
+}
+
+/// Tells the operator what happens, and collects the problems.
+pub(super) struct Log<'a> {
+    say: &'a dyn Fn(&str),
+    problems: RefCell<Findings>,
+}
+
+impl Log<'_> {
+    pub fn note(&self, text: &str) {
+        (self.say)(&format!("note: {text}"));
+    }
+
+    fn problem(&self, text: &str) {
+        (self.say)(&format!("warning: {text}"));
+        self.problems.borrow_mut().add(format!("{text:.PROBLEM_CHARACTERS_MAX$}"));
+    }
+
+    /// Turns the failure of one item into a problem. An outage or a lack of space ends the restore.
+    pub fn check(&self, item: &str, outcome: Result<()>) -> Result<()> {
+        match outcome.map_err(|error| error.context(format!("restore {item}"))) {
+            Err(error) if concerns_one_item(&error) => self.problem(&error.message),
+            outcome => outcome?,
+        }
+        Ok(())
+    }
+}
+
+/// Whether a restore of all sources into the cluster has finished.
+pub async fn is_restored(cluster: &Cluster) -> Result<bool> {
+    Ok(RestoreRecord::load(cluster).await?.is_some_and(|record| record.stage != Stage::Restoring))
+}
+
+/// Restores a run of `all` into a cluster without data, or continues such a restore. `repository` is that of `remote`,
+/// `text` is as for [`Plan::read`], and `say` receives a line for each step.
+///
+/// The cluster's jobs and some settings of its buckets stay paused until [`resume`](super::resume).
+pub async fn restore_all(
+    cluster: &Cluster,
+    remote: &Remote,
+    repository: &Arc<Repository>,
+    text: &str,
+    meter: &Meter,
+    say: &dyn Fn(&str),
+) -> Result<Restored> {
+    let earlier = RestoreRecord::load(cluster).await?.filter(|record| record.stage != Stage::Resumed);
+    let plan = match &earlier {
+        None => Plan::read(repository, text).await?,
+        Some(record) => {
+            let id = record.backup.to_string();
+            let other = format!("this cluster has begun to restore the backup {}", record.backup.short());
+            if text != Source::All.to_string() && !id.starts_with(&text.to_ascii_lowercase()) {
+                return Err(Error::exists(other));
+            }
+            Plan::read(repository, &id).await.map_err(|error| error.context(other))?
+        }
+    };
+    let was_finished = earlier.as_ref().is_some_and(|record| record.stage == Stage::Paused);
+    let problems = earlier.as_ref().map(|record| record.problems.clone()).unwrap_or_default();
+    let log = Log { say, problems: RefCell::new(problems) };
+    if !was_finished {
+        let remote = &remote.bound_to(repository);
+        Box::pin(Restore { cluster, remote, repository, plan: &plan, meter, log: &log }.run(earlier)).await?;
+    }
+    Ok(Restored { backup: plan.run.id, was_finished, problems: log.problems.into_inner().lines() })
+}
+
+struct Restore<'a> {
+    cluster: &'a Cluster,
+    remote: &'a Remote,
+    repository: &'a Arc<Repository>,
+    plan: &'a Plan,
+    meter: &'a Meter,
+    log: &'a Log<'a>,
+}
+
+impl Restore<'_> {
+    async fn run(&self, earlier: Option<RestoreRecord>) -> Result<()> {
+        let Self { cluster, plan, log, .. } = *self;
+        self.check_services().await?;
+        // Only the source that an earlier call was working on may be partly there.
+        let interrupted = earlier.as_ref().filter(|record| record.has_setup).map(|record| record.done);
+        let mut record = match earlier {
+            Some(record) => record,
+            None => Box::pin(self.begin()).await?,
+        };
+        let rebuild = Rebuild { cluster, setup: &plan.inventory.setup, log };
+        if !record.has_setup {
+            (log.say)("restoring pools, users and settings");
+            Box::pin(rebuild.before_data(self.remote)).await?;
+            // A cluster without buckets has no user whose revoked keys could matter, except the original cluster.
+            let force = plan.state.manifest.hostname != cluster.map().cluster.to_string();
+            let options = RestoreOptions { force, ..RestoreOptions::default() };
+            let outcome = Box::pin(restore(cluster, self.repository, &plan.state, &options, self.meter)).await;
+            log.check("the S3 users", outcome.map(drop))?;
+            record.has_setup = true;
+            self.save(&mut record).await?;
+        }
+        let held = Held::open(cluster).await?;
+        for (at, member) in plan.members.iter().enumerate().skip(record.done) {
+            if let Some(backup) = member {
+                (log.say)(&format!("restoring {} ({} of {})", backup.source, at + 1, plan.members.len()));
+                Box::pin(self.restore_source(backup, &held, interrupted == Some(at))).await?;
+            }
+            record.done = at + 1;
+            self.save(&mut record).await?;
+        }
+        Box::pin(rebuild.after_data(&held)).await?;
+        record.stage = Stage::Paused;
+        self.save(&mut record).await
+    }
+
+    async fn save(&self, record: &mut RestoreRecord) -> Result<()> {
+        record.problems = self.log.problems.borrow().clone();
+        record.store(self.cluster).await
+    }
+
+    async fn check_services(&self) -> Result<()> {
+        let map = self.cluster.refresh_map().await?;
+        if !map.daemons_support(Release::FIFTH) {
+            return Err(Error::invalid("a restore of `all` needs `require_osd_release` 5; finish the upgrade first"));
+        }
+        if self.plan.has_file_systems() || !FsMap::of(map.map())?.file_systems.is_empty() {
+            let MdsStat { fsmap } = self.cluster.command_as("mds stat", CommandArguments::new()).await?;
+            if fsmap.standbys + fsmap.by_rank.len() == 0 {
+                return Err(Error::retry("the file systems need a metadata server; give a host the role `mds`"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks all that can refuse the restore, and then records it.
+    async fn begin(&self) -> Result<RestoreRecord> {
+        let Self { cluster, plan, log, .. } = *self;
+        for source in Survey::take(cluster).await?.complete()? {
+            if let Source::Volume(file_system, None) = &source
+                && Volume::find(cluster, file_system, None).await?.is_empty(cluster).await?
+            {
+                continue;
+            }
+            return Err(Error::exists(format!(
+                "the cluster already has {source}; `all` is restored only into a cluster without buckets, images, \
+                 subvolumes and files, so restore single sources instead"
+            )));
+        }
+        let Df { stats, .. } = cluster.command_as("df", CommandArguments::new()).await?;
+        // The space is unknown until the manager has a report of every OSD.
+        if stats.total_bytes > 0 && stats.num_osds >= cluster.map().osds.len() {
+            plan.check_space(stats.total_avail_bytes)?.inspect(|warning| log.note(warning));
+        }
+        plan.gaps.iter().for_each(|gap| log.problem(gap));
+        let mut origins = plan.inventory.origins.clone();
+        origins.insert(plan.run.manifest.hostname.clone(), cluster.time().await?.now_ms());
+        let mut record = RestoreRecord {
+            stage: Stage::Restoring,
+            backup: plan.run.id,
+            origins,
+            has_setup: false,
+            done: 0,
+            problems: Findings::default(),
+        };
+        self.save(&mut record).await.map(|()| record)
+    }
+
+    async fn restore_source(&self, backup: &Backup, held: &Held, was_interrupted: bool) -> Result<()> {
+        // An image gets its name only when it is complete.
+        if was_interrupted && matches!(backup.source, Source::Image(_)) {
+            match backup.source.check_exists(self.cluster).await {
+                Err(error) if error.kind == ErrorKind::NotFound => {}
+                found => return found,
+            }
+        }
+        let options = RestoreOptions { force: was_interrupted, held: Some(held.clone()), ..RestoreOptions::default() };
+        match Box::pin(restore(self.cluster, self.repository, backup, &options, self.meter)).await {
+            Ok(remarks) => remarks.iter().for_each(|it| self.log.problem(&format!("{}: {it}", backup.source))),
+            Err(error) if concerns_one_item(&error) => self.log.problem(&error.message),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+}

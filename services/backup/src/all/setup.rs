@@ -1,0 +1,223 @@
+//! What surrounds the data of a cluster, as far as it does not depend on the hosts, the disks or the redundancy.
+
+use std::collections::BTreeMap;
+
+use client::{Cluster, CommandArguments, Error, ErrorKind, Object, Result, mds::FsMap};
+use jobs::{Definition, Jobs, State};
+use replies::{auth::Entities, config::Setting};
+use s3::{Administration, Destination};
+use serde::{Deserialize, Serialize};
+
+use super::survey::{is_internal, may_hold_images, namespaces};
+use crate::Source;
+
+/// The beginnings of the saved keys of the monitors' key-value store.
+const KEY_PREFIXES: [&str; 6] =
+    ["remote/", "server/", "mgr/dashboard/password", "mgr/dashboard/role/", "mgr/dashboard/oidc", "mgr/balancer/"];
+/// The beginnings of the entities that belong to hosts and their daemons.
+const HOST_ENTITIES: [&str; 6] =
+    ["client.host.", "client.s3.", "client.job.", "client.nbd.", "client.nfs.", "client.join-"];
+/// The options that follow from the hardware.
+const HARDWARE_OPTIONS: [&str; 2] = ["osd_pool_default_size", "osd_pool_default_pg_num"];
+/// Ceph's bit of a pool that must not be removed.
+const NO_DELETE: u64 = 1 << 4;
+pub(super) const BUCKET_DEFAULTS: &str = "bucket-defaults";
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Setup {
+    /// The section, the name and the value of each option.
+    pub settings: Vec<[String; 3]>,
+    pub keys: BTreeMap<String, String>,
+    pub pools: BTreeMap<String, PoolSetup>,
+    pub file_systems: BTreeMap<String, FileSystemSetup>,
+    pub clients: BTreeMap<String, ClientSetup>,
+    pub s3: Option<S3Setup>,
+    /// The jobs that repeat.
+    pub jobs: BTreeMap<String, JobSetup>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct PoolSetup {
+    pub pg_num: u32,
+    pub applications: BTreeMap<String, BTreeMap<String, String>>,
+    /// As `osd pool set` takes them.
+    pub options: BTreeMap<String, String>,
+    pub quota_bytes: u64,
+    pub quota_objects: u64,
+    pub image_metadata: BTreeMap<String, String>,
+    /// The groups of each image namespace, with their members.
+    pub namespaces: BTreeMap<String, BTreeMap<String, Vec<Source>>>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct FileSystemSetup {
+    pub metadata_pool: String,
+    /// The first is the default.
+    pub data_pools: Vec<String>,
+    pub volumes: Vec<VolumeSetup>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct VolumeSetup {
+    /// The OSD capabilities of clients name the volume by it.
+    pub id: u64,
+    pub subvolume: Option<String>,
+    pub data_pool: String,
+    pub quota_bytes: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ClientSetup {
+    pub key: String,
+    pub caps: BTreeMap<String, String>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct S3Setup {
+    /// Each with its pool. STANDARD is the first.
+    pub storage_classes: Vec<(String, String)>,
+    pub destinations: Vec<Destination>,
+    pub disabled_keys: Vec<String>,
+    /// The stored record, in hexadecimal. It has a version of its own.
+    pub bucket_defaults: Option<String>,
+    pub index_leaf_keys: u64,
+    pub lifecycle_day_ms: u64,
+    pub inline_object_bytes: u64,
+    pub inline_pool_bytes: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct JobSetup {
+    pub definition: Definition,
+    pub is_paused: bool,
+}
+
+impl Setup {
+    /// Passes each part that cannot be read to `omit`, unless the monitors hold that part.
+    pub async fn read(cluster: &Cluster, omit: &dyn Fn(Error)) -> Result<Self> {
+        let mut setup = Self {
+            settings: settings(cluster).await?,
+            keys: keys(cluster).await?,
+            clients: clients(cluster).await?,
+            ..Self::default()
+        };
+        let map = cluster.refresh_map().await?;
+        for pool in map.pools.values().filter(|pool| !is_internal(&pool.name)) {
+            let mut options = pool.options.clone();
+            options.retain(|name, _| name.starts_with("compression_"));
+            options.extend((pool.flags.0 & NO_DELETE != 0).then(|| ("nodelete".to_owned(), "true".to_owned())));
+            let mut saved = PoolSetup {
+                pg_num: pool.pg_num_target(),
+                applications: pool.applications.clone(),
+                options,
+                quota_bytes: pool.quota_bytes,
+                quota_objects: pool.quota_objects,
+                ..PoolSetup::default()
+            };
+            if may_hold_images(&pool.name, pool.data_shards())
+                && let Err(error) = Box::pin(saved.read_images(cluster, &pool.name)).await
+            {
+                omit(error.context(format!("the namespaces and groups of the pool `{}`", pool.name)));
+            }
+            setup.pools.insert(pool.name.clone(), saved);
+        }
+        let name_of = |id| map.pools.get(&id).map(|pool| pool.name.clone()).unwrap_or_default();
+        let fs_map = FsMap::of(map.map())?;
+        for (name, entry) in &fs_map.file_systems {
+            let volumes = fs_map.volumes_of(name).filter(|volume| !volume.is_removed).map(|volume| VolumeSetup {
+                id: volume.id.0,
+                subvolume: volume.subvolume.clone(),
+                data_pool: name_of(volume.data_pool),
+                quota_bytes: volume.quota_bytes,
+            });
+            let saved = FileSystemSetup {
+                metadata_pool: name_of(entry.metadata_pool),
+                data_pools: entry.data_pools.iter().copied().map(name_of).collect(),
+                volumes: volumes.collect(),
+            };
+            setup.file_systems.insert(name.clone(), saved);
+        }
+        match Box::pin(S3Setup::read(cluster)).await {
+            Ok(s3) => setup.s3 = s3,
+            Err(error) => omit(error.context("the settings of S3")),
+        }
+        for (name, job) in Jobs::new(cluster).list().await? {
+            match job {
+                Ok(job) if job.definition().interval_ms.is_some() => {
+                    let is_paused = job.state(0) == State::Paused;
+                    setup.jobs.insert(name, JobSetup { definition: job.definition().clone(), is_paused });
+                }
+                Ok(_) => {}
+                Err(error) => omit(error.context(format!("the job `{name}`"))),
+            }
+        }
+        Ok(setup)
+    }
+}
+
+impl PoolSetup {
+    async fn read_images(&mut self, cluster: &Cluster, pool: &str) -> Result<()> {
+        for images in namespaces(cluster, pool).await? {
+            if images.namespace().is_empty() {
+                self.image_metadata = images.pool_metadata().await?;
+            }
+            let groups = self.namespaces.entry(images.namespace().to_owned()).or_default();
+            for name in images.groups().await? {
+                let members = images.group(&name)?.images().await?;
+                groups.insert(name, members.into_iter().map(Source::Image).collect());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The object with the records that all gateways share.
+pub(super) async fn s3_config(cluster: &Cluster) -> Result<Object> {
+    Ok(cluster.pool(".s3.meta").await?.object("config"))
+}
+
+impl S3Setup {
+    async fn read(cluster: &Cluster) -> Result<Option<Self>> {
+        let Some(s3) = Administration::open_existing(cluster.clone()).await? else { return Ok(None) };
+        let bucket_defaults = match s3_config(cluster).await?.omap_values([BUCKET_DEFAULTS]).await {
+            Err(error) if error.kind == ErrorKind::NotFound => None,
+            found => found?.into_values().next().map(hex::encode),
+        };
+        let disabled = s3.encryption_keys().await?.into_iter().filter(|key| !key.is_enabled);
+        let options = s3.options().await?;
+        Ok(Some(Self {
+            storage_classes: s3.storage_classes().await?,
+            destinations: s3.destinations().list().await?,
+            disabled_keys: disabled.map(|key| key.name).collect(),
+            bucket_defaults,
+            index_leaf_keys: options.index_leaf_keys,
+            lifecycle_day_ms: u64::try_from(options.lifecycle_day.as_millis()).unwrap_or(u64::MAX),
+            inline_object_bytes: options.inline_object_bytes,
+            inline_pool_bytes: options.inline_pool_bytes,
+        }))
+    }
+}
+
+/// The options for all daemons or for a type of daemon.
+pub(super) async fn settings(cluster: &Cluster) -> Result<Vec<[String; 3]>> {
+    let mut all: Vec<Setting> = cluster.command_as("config dump", CommandArguments::new()).await?;
+    all.retain(|it| it.mask.is_empty() && !it.section.contains('.') && !HARDWARE_OPTIONS.contains(&it.name.as_str()));
+    Ok(all.into_iter().map(|it| [it.section, it.name, it.value]).collect())
+}
+
+async fn keys(cluster: &Cluster) -> Result<BTreeMap<String, String>> {
+    let names: Vec<String> = cluster.command_as("config-key ls", CommandArguments::new()).await?;
+    let mut keys = BTreeMap::new();
+    for name in names.into_iter().filter(|name| KEY_PREFIXES.iter().any(|prefix| name.starts_with(prefix))) {
+        keys.extend(cluster.key_value(&name).await?.map(|value| (name, value)));
+    }
+    Ok(keys)
+}
+
+/// The entities of applications and operators, except `client.admin`.
+pub(super) async fn clients(cluster: &Cluster) -> Result<BTreeMap<String, ClientSetup>> {
+    let Entities { mut auth_dump } = cluster.command_as("auth ls", CommandArguments::new()).await?;
+    auth_dump.retain(|it| it.entity.starts_with("client.") && it.entity != "client.admin");
+    auth_dump.retain(|it| !HOST_ENTITIES.iter().any(|prefix| it.entity.starts_with(prefix)));
+    Ok(auth_dump.into_iter().map(|it| (it.entity, ClientSetup { key: it.key, caps: it.caps })).collect())
+}

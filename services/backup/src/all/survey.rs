@@ -1,0 +1,116 @@
+//! Finds the sources that a cluster has.
+
+use block::{ImageSpec, Images, OpenOptions};
+use client::{Cluster, Error, Result, mds::FsMap};
+use s3::Administration;
+
+use crate::Source;
+
+/// How `block_transfer` names and marks an image that it is still filling.
+const STAGED_SUFFIX: &str = ".incomplete";
+const STAGED_MARK: &str = "ika_incomplete";
+
+/// The buckets, images and volumes of a cluster.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Survey {
+    /// In order, without `cluster`.
+    pub sources: Vec<Source>,
+    /// What could not be listed: the text with which its sources begin, and the cause.
+    pub unlisted: Vec<(String, Error)>,
+}
+
+impl Survey {
+    /// A pool or a service that cannot be listed does not hide the others.
+    pub async fn take(cluster: &Cluster) -> Result<Self> {
+        let map = cluster.refresh_map().await?;
+        let mut survey = Self::default();
+        survey.add("bucket:", Box::pin(buckets(cluster)).await);
+        for pool in map.pools.values().filter(|pool| may_hold_images(&pool.name, pool.data_shards())) {
+            survey.add(&format!("image:{}/", pool.name), Box::pin(images(cluster, &pool.name)).await);
+        }
+        let volumes = FsMap::of(map.map())?.volumes.into_values().filter(|volume| !volume.is_removed);
+        survey.add("volume:", Ok(volumes.map(|volume| Source::Volume(volume.file_system, volume.subvolume)).collect()));
+        survey.sources.sort();
+        Ok(survey)
+    }
+
+    fn add(&mut self, prefix: &str, found: Result<Vec<Source>>) {
+        let found = found.unwrap_or_else(|error| {
+            self.unlisted.push((prefix.to_owned(), error.context(format!("list {prefix}*"))));
+            Vec::new()
+        });
+        for source in found {
+            let text = source.to_string();
+            if text.parse::<Source>().is_ok_and(|parsed| parsed == source) {
+                self.sources.push(source);
+            } else {
+                let error = Error::invalid(format!("cannot back up {text}: its name is ambiguous; rename its pool"));
+                self.unlisted.push((text, error));
+            }
+        }
+    }
+
+    /// The sources. Fails if there may be others.
+    pub fn complete(self) -> Result<Vec<Source>> {
+        self.unlisted.into_iter().next().map_or(Ok(self.sources), |(_, error)| Err(error))
+    }
+
+    /// Whether the survey proves that the source does not exist.
+    pub(super) fn lacks(&self, source: &Source) -> bool {
+        self.sources.binary_search(source).is_err() && !self.hides(source)
+    }
+
+    /// Whether the source would be in a part that could not be listed.
+    pub(super) fn hides(&self, source: &Source) -> bool {
+        self.unlisted.iter().any(|(prefix, _)| source.to_string().starts_with(prefix))
+    }
+}
+
+/// Whether a service creates the pool by itself.
+pub(super) fn is_internal(pool: &str) -> bool {
+    pool.starts_with(".s3.") || pool == types::JOBS_POOL
+}
+
+/// An image needs no tag on its pool, but its header needs the omap of a replicated pool.
+pub(super) fn may_hold_images(pool: &str, data_shards: u32) -> bool {
+    !is_internal(pool) && data_shards == 1
+}
+
+async fn buckets(cluster: &Cluster) -> Result<Vec<Source>> {
+    let Some(administration) = Administration::open_existing(cluster.clone()).await? else { return Ok(Vec::new()) };
+    Ok(administration.all_bucket_names().await?.into_iter().map(Source::Bucket).collect())
+}
+
+/// The pool's default namespace, and then its others.
+pub(super) async fn namespaces(cluster: &Cluster, pool: &str) -> Result<Vec<Images>> {
+    let mut all = vec![Images::new(cluster, pool, "").await?];
+    for name in all[0].namespace_list().await? {
+        all.push(Images::new(cluster, pool, &name).await?);
+    }
+    Ok(all)
+}
+
+async fn images(cluster: &Cluster, pool: &str) -> Result<Vec<Source>> {
+    let mut sources = Vec::new();
+    for images in namespaces(cluster, pool).await? {
+        for entry in images.list().await? {
+            if !is_staged(&images, &entry.name).await? {
+                let namespace = images.namespace().to_owned();
+                let spec = ImageSpec { pool: pool.to_owned(), namespace, image: entry.name, snapshot: None };
+                sources.push(Source::Image(spec));
+            }
+        }
+    }
+    Ok(sources)
+}
+
+async fn is_staged(images: &Images, name: &str) -> Result<bool> {
+    if !name.ends_with(STAGED_SUFFIX) {
+        return Ok(false);
+    }
+    let image = images.open(name, &OpenOptions::read_only()).await?;
+    let mark = image.metadata_get(STAGED_MARK).await;
+    image.close().await?;
+    Ok(mark?.is_some())
+}

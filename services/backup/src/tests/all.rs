@@ -1,0 +1,196 @@
+//! The source `all`: its runs, their retention, and the restore into another cluster.
+
+use std::cell::RefCell;
+
+use backup_repository::Id;
+use block::{CreateOptions, Images, OpenOptions};
+use client::{Cluster, ErrorKind, Result};
+use jobs::{Definition, Jobs, Meter, State};
+use serde_json::{Value, json};
+use tokio::sync::Notify;
+
+use super::{content, s3_site::S3Site};
+use crate::{Catalog, Plan, Remote, Restored, Saved, Session, Source, publish_coverage, restore_all, resume};
+
+const LIFECYCLE: &str = "<LifecycleConfiguration><Rule><ID>old</ID><Filter/><Status>Enabled</Status>\
+                         <Expiration><Days>9</Days></Expiration></Rule></LifecycleConfiguration>";
+
+async fn command(cluster: &Cluster, line: &str) -> Value {
+    let reply = cluster.command_line(&line.split(' ').collect::<Vec<_>>(), "").await.expect(line);
+    cluster.refresh_map().await.unwrap();
+    serde_json::from_slice(&reply.output).unwrap_or_default()
+}
+
+async fn health(cluster: &Cluster, code: &str) -> Value {
+    command(cluster, "health detail").await["checks"][code]["detail"][0]["message"].clone()
+}
+
+async fn create_image(images: &Images, name: &str) {
+    images.create(name, 4096, &CreateOptions::default()).await.unwrap();
+    let image = images.open(name, &OpenOptions::default()).await.unwrap();
+    image.write(0, name.to_owned().into()).await.unwrap();
+    image.close().await.unwrap();
+}
+
+async fn images_in_new_pool(site: &S3Site) -> Images {
+    command(&site.cluster, "osd pool create vms 1").await;
+    Images::new(&site.cluster, "vms", "").await.unwrap()
+}
+
+async fn schedule(cluster: &Cluster, source: &str) {
+    let mut definition = Definition::new("backup", json!({ "remote": "safe", "sources": [source], "keep": null }), 0);
+    definition.interval_ms = Some(86_400_000);
+    Jobs::new(cluster).create("nightly", definition, true).await.unwrap();
+}
+
+async fn back_up_all(site: &S3Site, into: &S3Site, run: u64) -> Saved {
+    let session = Session::begin(&into.repository).await.unwrap();
+    let saved = Box::pin(session.back_up_all(&site.cluster, run, None, &Meter::new(None))).await;
+    session.end(Ok(saved)).await.unwrap()
+}
+
+fn sources(saved: &Saved) -> Vec<String> {
+    saved.made.iter().map(|backup| backup.source.to_string()).collect()
+}
+
+async fn restore(new: &S3Site, old: &S3Site, say: &dyn Fn(&str)) -> Result<Restored> {
+    let remote = Remote::new("/elsewhere", "secret");
+    Box::pin(restore_all(&new.cluster, &remote, &old.repository, "all", &Meter::new(None), say)).await
+}
+
+#[tokio::test]
+async fn an_interrupted_restore_continues_and_stays_paused_until_it_is_resumed() {
+    let old = S3Site::start().await;
+    let images = images_in_new_pool(&old).await;
+    images.namespace_create("tenant").await.unwrap();
+    create_image(&Images::new(&old.cluster, "vms", "tenant").await.unwrap(), "disk").await;
+    create_image(&images, "deleted").await;
+    for line in ["osd pool create cold 1", "config set osd osd_max_scrubs 7", "osd pool set-quota vms max_objects 99"] {
+        command(&old.cluster, line).await;
+    }
+    old.cluster.command_line(&["auth", "add", "client.app", "mon", "allow command \"df\""], "").await.unwrap();
+    old.s3.set_storage_class("COLD", "cold").await.unwrap();
+    old.s3.let_new_buckets_own_uploads().await.unwrap();
+    for bucket in ["photos", "replaced"] {
+        old.ada.0.create_bucket(bucket).await.unwrap();
+        old.ada.set(bucket, "lifecycle", LIFECYCLE).await;
+    }
+    old.ada.put("photos/a", &[("x-amz-storage-class", "COLD")], "first").await;
+    schedule(&old.cluster, "all").await;
+    assert_eq!(back_up_all(&old, &old, 1).await.failure, None);
+    images.remove_with_snapshots("deleted", &|_, _| {}).await.unwrap();
+    let saved = back_up_all(&old, &old, 2).await;
+    assert_eq!(sources(&saved), ["image:vms/tenant/disk", "bucket:photos", "bucket:replaced", "cluster", "all"]);
+
+    let new = S3Site::start().await;
+    new.ada.0.create_bucket("other").await.unwrap();
+    assert!(restore(&new, &old, &|_| {}).await.unwrap_err().message.contains("already has bucket:other"));
+    assert_eq!(resume(&new.cluster).await.unwrap_err().kind, ErrorKind::NotFound);
+    new.ada.document("DELETE", "other", &[], &[], "").await;
+
+    let reached = Notify::new();
+    let stop_at_bucket = |line: &str| {
+        if line.contains("bucket:photos") {
+            reached.notify_one();
+        }
+    };
+    tokio::select! {
+        outcome = restore(&new, &old, &stop_at_bucket) => panic!("not interrupted: {outcome:?}"),
+        () = reached.notified() => {}
+    }
+    assert_eq!(resume(&new.cluster).await.unwrap_err().kind, ErrorKind::Exists);
+    // As if the interrupted call had created it.
+    new.s3.as_privileged_user("ada").await.unwrap().create_bucket("photos").await.unwrap();
+    let lines = RefCell::new(Vec::new());
+    let restored = restore(&new, &old, &|line| lines.borrow_mut().push(line.to_owned())).await.unwrap();
+    assert_eq!((restored.was_finished, restored.problems), (false, Vec::new()));
+    assert_eq!(lines.take(), ["restoring bucket:photos (2 of 3)", "restoring bucket:replaced (3 of 3)"]);
+    assert!(restore(&new, &old, &|line| panic!("{line}")).await.unwrap().was_finished);
+
+    let images = Images::new(&new.cluster, "vms", "tenant").await.unwrap();
+    let image = images.open("disk", &OpenOptions::read_only()).await.unwrap();
+    assert!(content(&image).await.unwrap().starts_with(b"disk"));
+    image.close().await.unwrap();
+    assert_eq!(Images::new(&new.cluster, "vms", "").await.unwrap().list().await.unwrap(), []);
+    let ada = super::s3_site::User::provide(&new.s3, "ada").await;
+    assert_eq!(ada.get("photos/a").await.unwrap(), "first");
+    assert_eq!(new.s3.storage_classes().await, old.s3.storage_classes().await);
+    for line in ["auth get client.app", "config get osd"] {
+        assert_eq!(command(&new.cluster, line).await, command(&old.cluster, line).await, "{line}");
+    }
+    assert!(new.cluster.map().pools.values().any(|pool| pool.name == "vms" && pool.quota_objects == 99));
+
+    let state = async || Jobs::new(&new.cluster).get("nightly").await.unwrap().state(0);
+    let has_rules = async |bucket| {
+        let request = s3::RawRequest { method: "GET", bucket, query: &[("lifecycle", "")], ..Default::default() };
+        ada.0.raw_document(request, "".into()).await.is_ok()
+    };
+    assert!(state().await == State::Paused && !has_rules("photos").await);
+    ada.document("DELETE", "replaced", &[], &[], "").await;
+    ada.0.create_bucket("replaced").await.unwrap();
+    assert_eq!(new.s3.owns_uploads("replaced").await, Ok(true));
+    assert!(health(&new.cluster, "RESTORE_PENDING").await.to_string().contains("ika backup resume"));
+    assert_eq!(resume(&new.cluster).await.unwrap().len(), 3);
+    assert_eq!(health(&new.cluster, "RESTORE_PENDING").await, Value::Null);
+    assert!(state().await != State::Paused && has_rules("photos").await && !has_rules("replaced").await);
+
+    // The successor's runs come before those of the cluster that it has replaced, unless that one is alive.
+    let newest = back_up_all(&new, &old, 3).await.made.pop().unwrap();
+    assert_eq!(Plan::read(&old.repository, "all").await.unwrap().run().id, newest.id);
+    back_up_all(&old, &old, 4).await;
+    assert!(Plan::read(&old.repository, "all").await.unwrap_err().message.contains("several clusters"));
+}
+
+#[tokio::test]
+async fn a_failing_source_costs_no_other_its_backup_and_keeps_its_last_one() {
+    let site = S3Site::start().await;
+    let images = images_in_new_pool(&site).await;
+    for name in ["bad", "deleted", "good"] {
+        create_image(&images, name).await;
+    }
+    let first = back_up_all(&site, &site, 1).await;
+    images.remove_with_snapshots("deleted", &|_, _| {}).await.unwrap();
+    let bad = images.open("bad", &OpenOptions::default()).await.unwrap();
+    bad.set_write_protected(true).await.unwrap();
+    let second = back_up_all(&site, &site, 2).await;
+    assert_eq!(sources(&second), ["image:vms/good", "cluster", "all"]);
+    assert!(second.failure.unwrap().message.contains("image:vms/bad") && second.made[2].is_incomplete());
+    let repeated = back_up_all(&site, &site, 2).await;
+    assert!(repeated.made.is_empty() && repeated.failure.is_some());
+    let expired = async || {
+        let catalog = Catalog::read(&site.repository).await.unwrap();
+        catalog.expired(&"1n".parse().unwrap(), |_| true).iter().map(|backup| backup.id).collect::<Vec<Id>>()
+    };
+    assert_eq!(expired().await, [], "the last complete run stays whole");
+
+    let new = S3Site::start().await;
+    let problems = restore(&new, &site, &|_| {}).await.unwrap().problems.join("\n");
+    assert!(problems.contains("image:vms/bad has the state of an earlier backup"), "{problems}");
+    let restored = Images::new(&new.cluster, "vms", "").await.unwrap().list().await.unwrap();
+    assert_eq!(restored.into_iter().map(|entry| entry.name).collect::<Vec<_>>(), ["bad", "good"]);
+
+    bad.set_write_protected(false).await.unwrap();
+    let completed = back_up_all(&site, &site, 2).await;
+    assert_eq!(sources(&completed), ["image:vms/bad", "cluster", "all"]);
+    let expired = expired().await;
+    assert!(completed.failure.is_none() && first.made.iter().all(|backup| expired.contains(&backup.id)));
+    assert!(completed.made.iter().chain(&second.made[..1]).all(|backup| !expired.contains(&backup.id)));
+    bad.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn sources_outside_the_schedules_are_named_once_there_is_a_schedule() {
+    let site = S3Site::start().await;
+    let missing = async || {
+        publish_coverage(&site.cluster).await.unwrap();
+        health(&site.cluster, "BACKUP_MISSING").await
+    };
+    for bucket in ["logs", "photos"] {
+        site.ada.0.create_bucket(bucket).await.unwrap();
+    }
+    assert_eq!(missing().await, Value::Null);
+    schedule(&site.cluster, "bucket:photos").await;
+    assert_eq!(missing().await, "bucket:logs is in no schedule");
+    schedule(&site.cluster, &Source::All.to_string()).await;
+    assert_eq!(missing().await, Value::Null);
+}
