@@ -2,6 +2,7 @@
 
 mod init_process;
 mod provisioning;
+mod restore;
 mod root_user;
 mod settings;
 
@@ -24,6 +25,7 @@ use crate::{
     local_cluster::{own_program, print, row, say},
 };
 use provisioning::Pending;
+use restore::Restore;
 use settings::Settings;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
@@ -46,11 +48,18 @@ fn serve(arguments: &arguments::server::Server) -> Result<()> {
     settings.warnings.iter().for_each(|warning| say(warning));
     current_thread()?.block_on(async {
         let mut shutdown = pin!(shutdown_signal()?);
+        let restore = tokio::select! {
+            () = &mut shutdown => return Ok(()),
+            restore = Box::pin(Restore::prepare(arguments)) => restore?,
+        };
         let server = Server::open(settings.options.clone()).await?;
+        if restore.is_some() {
+            Restore::check_unused(&server)?;
+        }
         let outcome = loop {
             tokio::select! {
                 () = &mut shutdown => break Ok(()),
-                outcome = Box::pin(start_and_supervise(&server, &settings)) => match outcome {
+                outcome = Box::pin(start_and_supervise(&server, &settings, restore.as_ref())) => match outcome {
                     Ok(()) => say("this host has lost its address; restarting the daemons"),
                     Err(error) => break Err(error),
                 },
@@ -62,9 +71,13 @@ fn serve(arguments: &arguments::server::Server) -> Result<()> {
 }
 
 /// Returns when the daemons must move to another address.
-async fn start_and_supervise(server: &Server, settings: &Settings) -> Result<()> {
+async fn start_and_supervise(server: &Server, settings: &Settings, restore: Option<&Restore>) -> Result<()> {
     server.start_storage(&mut say).await?;
-    let is_first_start = server.is_first_start()?;
+    let restore = match restore {
+        Some(restore) => restore.begin(server).await?.then_some(restore),
+        None => None,
+    };
+    let is_first_start = restore.is_none() && server.is_first_start()?;
     // The first key exists before the gateway accepts a connection.
     if is_first_start {
         let admin = server.connect().await?;
@@ -74,8 +87,11 @@ async fn start_and_supervise(server: &Server, settings: &Settings) -> Result<()>
         server.enable_services(&admin).await?;
     }
     // A later start may have to wait for other hosts, so the agent runs meanwhile.
-    let pending = if is_first_start { None } else { Pending::hold_services(server, settings)? };
+    let pending = if is_first_start || restore.is_some() { None } else { Pending::hold_services(server, settings)? };
     let finish = async {
+        if let Some(restore) = restore {
+            Box::pin(restore.finish(server, settings)).await?;
+        }
         if let Some(pending) = pending {
             pending.finish().await?;
         }

@@ -278,6 +278,14 @@ impl Server {
         connect(&Folder::snapshot(self.directory())?.config(), READY_TIMEOUT).await.context("connect to the monitors")
     }
 
+    /// Adds a role to those that the server has chosen, for [`Self::enable_services`].
+    pub fn add_role(&self, role: HostRole) -> Result<()> {
+        let mut folder = Folder::open(self.directory())?;
+        let mut managed = managed(&folder)?;
+        managed.roles = managed.roles.map(|roles| roles.into_iter().chain([role]).collect());
+        folder.set_managed(managed)
+    }
+
     /// Gives a new server its roles without waiting for the planner. The agent then starts their daemons.
     pub async fn enable_services(&self, admin: &Cluster) -> Result<()> {
         let folder = Folder::snapshot(self.directory())?;

@@ -38,6 +38,19 @@ pub struct Server {
     /// Fail instead of creating a new server, so that missing mounts cannot start an empty one
     #[arg(long)]
     pub no_create: bool,
+    /// Fill a new server from the newest backup of `all` in this directory or s3:URL; later starts restore nothing
+    #[arg(long, value_name = "LOCATION", requires = "passphrase_file", conflicts_with = "convert")]
+    pub restore: Option<String>,
+    /// Read the passphrase for --restore from this file; an S3 key comes from $AWS_ACCESS_KEY_ID and
+    /// $AWS_SECRET_ACCESS_KEY
+    #[arg(long, value_name = "FILE", requires = "restore")]
+    pub passphrase_file: Option<PathBuf>,
+    /// Restore the backup of `all` with this id instead of the newest
+    #[arg(long, value_name = "ID", requires = "restore")]
+    pub restore_backup: Option<String>,
+    /// Trust only the certificate authorities in this PEM file for --restore
+    #[arg(long, value_name = "FILE", requires = "restore")]
+    pub restore_ca_file: Option<PathBuf>,
     /// Create this bucket for the user root unless it exists; may be repeated [default: $IKA_BUCKETS, separated by commas]
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub bucket: Vec<String>,
