@@ -90,7 +90,7 @@ impl Restore {
             let logs = server.directory().join("log");
             waiting.await.with_context(|| format!("no metadata server has started; see {}", logs.display()))??;
         }
-        if let Err(error) = Box::pin(self.0.run(&admin, &|line| say(line))).await {
+        if let Err(error) = Box::pin(self.0.run(&admin, &say)).await {
             bail!("{error}; the next start with --restore continues the restore");
         }
         let s3 = Administration::open(admin.clone()).await.context("open the S3 pools")?;
