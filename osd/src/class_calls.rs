@@ -47,7 +47,8 @@ impl Worker {
                     drop(events.send(event).await);
                 }
                 Err(error) => {
-                    tracing::error!(%error, "a class method did not finish; its operation is blocked until the OSD restarts")
+                    tracing::error!(%error, "a class method did not finish; its operation is blocked until the OSD restarts");
+                    drop(events.send(WorkerEvent::Machine(Event::CallAborted { pg, ticket })).await);
                 }
             }
         });

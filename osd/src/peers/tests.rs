@@ -50,7 +50,9 @@ impl Node {
 
     fn say_last(&mut self, to: &Self) {
         let (message, mut heard) = (Message::MapRequest { have: Epoch(self.said) }, Heard::new());
-        self.peers.send(NOW, (to.osd, NONCE), to.address, message, &mut heard);
+        // Padding changes nothing for the receiver.
+        let padding_bytes = if self.said.is_multiple_of(2) { osd_state::heartbeat_padding_bytes() } else { 0 };
+        self.peers.send_padded(NOW, (to.osd, NONCE), to.address, (message, padding_bytes), &mut heard);
         self.follow(heard, to);
     }
 

@@ -4,8 +4,9 @@
 //! marked down. The monitors count that, and add a hold-down.
 //!
 //! Invariants
-//! 1. An OSD that was marked down while it ran boots only after its device has completed every request from that time,
-//!    and after each watched peer has replied to a padded heartbeat.
+//! 1. An OSD that was marked down while it ran boots only after its device has completed the commits from that time,
+//!    and after each watched peer has replied to a padded heartbeat. If it went down for a hung read, the same holds for
+//!    its reads, unless a PG needs it.
 //! 2. An OSD waits only for peers that are up, so two OSDs never wait for each other.
 //!
 //! After a crash the stored map shows whether the previous process was marked down while it ran. The new process then
@@ -31,6 +32,8 @@ pub fn heartbeat_padding_bytes() -> usize {
 pub(crate) struct Boot {
     started: Time,
     is_up: bool,
+    /// Whether the OSD asks to be replaced because a read hangs. This keeps its value while the OSD is down.
+    fails_over: bool,
     proof: Option<Proof>,
 }
 
@@ -58,7 +61,7 @@ impl Boot {
     pub fn new(now: Time, config: &OsdConfig, stored: Option<&ClusterMap>) -> Self {
         let own = stored.and_then(|map| map.osds.get(&config.whoami));
         let failed = own.filter(|own| !own.up && own.dead_epoch != own.down_at);
-        Self { started: now, is_up: false, proof: failed.map(|own| Proof::new(now, own.down_at)) }
+        Self { started: now, is_up: false, fails_over: false, proof: failed.map(|own| Proof::new(now, own.down_at)) }
     }
 
     pub fn uptime(&self, now: Time) -> Duration {
@@ -70,13 +73,26 @@ impl Boot {
         let was_up = std::mem::replace(&mut self.is_up, is_booted(config, Some(map)));
         let marked_down = map.osds.get(&config.whoami).filter(|own| !own.up && own.nonce == config.nonce);
         if self.is_up {
-            self.proof = None;
+            if self.proof.take().is_some() {
+                self.fails_over = false;
+            }
         } else if let Some(own) = marked_down
             && self.proof.as_ref().is_none_or(|proof| proof.down_at != own.down_at)
         {
             self.proof = Some(Proof::new(now, own.down_at));
         }
         was_up != self.is_up
+    }
+
+    pub fn fails_over(&self) -> bool {
+        self.fails_over
+    }
+
+    /// Has no effect while the OSD is down, because its PGs then learn nothing about their other replicas.
+    pub fn set_fails_over(&mut self, fails_over: bool) {
+        if self.is_up {
+            self.fails_over = fails_over;
+        }
     }
 
     /// Records a peer's reply to the heartbeat that left at `sent`.

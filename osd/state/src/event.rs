@@ -90,6 +90,13 @@ pub enum Event {
         /// The class methods'.
         outcomes: CallOutcomes,
     },
+    /// A class method of an [`Action::Call`] has panicked, so no [`Event::Called`] follows.
+    CallAborted {
+        /// The PG.
+        pg: ShardedPgId,
+        /// The call.
+        ticket: Ticket,
+    },
     /// The monitors' answer to the last [`Action::AskMonitors`] of this kind; unanswered ones are asked again.
     MonitorsAnswered(Box<ControlReply>),
     /// How full the store is; the answer to [`Action::MeasureUsage`].

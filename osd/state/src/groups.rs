@@ -333,8 +333,8 @@ impl Osd {
             self.groups.insert(pg, Group::new(group));
             self.carry_out(now, pg, &mut wanted, actions);
             self.pg_actions = wanted;
-            if self.fullness != Fullness::Room {
-                self.deliver(now, pg, PgEvent::Fullness(self.fullness), actions);
+            if self.space.fullness() != Fullness::Room {
+                self.deliver(now, pg, PgEvent::Fullness(self.space.fullness()), actions);
             }
         }
     }

@@ -65,6 +65,8 @@ struct Watched {
     /// The arrival of each reply within [`FaultReport::WINDOW`]; empty for a peer in the same network stack.
     replies: VecDeque<Time>,
     slow_replies: Episodes,
+    /// Whether its last reply said that its device makes no progress.
+    is_hung: bool,
 }
 
 /// Who is watched, and what was heard.
@@ -115,6 +117,7 @@ impl Heartbeats {
                 background_share: None,
                 replies: VecDeque::new(),
                 slow_replies: Episodes::new(SlowLink::SLOW_PING),
+                is_hung: false,
             });
         }
     }
@@ -174,6 +177,17 @@ impl Heartbeats {
     /// Whether a peer was reported and has not replied since.
     pub fn is_reported(&self, osd: OsdId) -> bool {
         self.watched.get(&osd).is_some_and(|watched| watched.reported)
+    }
+
+    pub fn note_hung(&mut self, osd: OsdId, is_hung: bool) {
+        if let Some(watched) = self.watched.get_mut(&osd) {
+            watched.is_hung = is_hung;
+        }
+    }
+
+    /// Whether a peer with a lower id says that its device hangs.
+    pub fn has_hung_peer_before(&self, osd: OsdId) -> bool {
+        self.watched.range(..osd).any(|(_, watched)| watched.is_hung)
     }
 
     /// Records the round trip of a heartbeat that crossed a network.

@@ -32,6 +32,7 @@ mod reservations;
 mod rights;
 mod scrub_places;
 mod settings;
+mod space;
 mod stored;
 mod symptoms;
 mod verify;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use map::{Mapping, PublishedMap};
-use osd_pg::{Action as PgAction, AfterCommit, Event as PgEvent, Fullness, Pg, SessionId, Ticket};
+use osd_pg::{Action as PgAction, AfterCommit, Event as PgEvent, Pg, SessionId, Ticket};
 use types::{
     BootNonce, ClientId, Epoch, Error, OsdId, PgId, Result, ShardedPgId, StoreOp, StoreUsage, Time, Transaction,
     simulation::{Bug, SituationBug, planted},
@@ -35,6 +35,7 @@ use crate::{
     reservations::Reservations,
     scrub_places::ScrubPlaces,
     settings::SettingsFollowed,
+    space::Space,
     verify::{Step, Verifies},
 };
 
@@ -84,14 +85,9 @@ pub struct Osd {
     pub(crate) peering: BTreeSet<ShardedPgId>,
     pub(crate) device_work: DeviceWork,
     pub(crate) device_time: DeviceTime,
-    usage: StoreUsage,
+    pub(crate) space: Space,
     commit_latency: Duration,
     device_cost: Duration,
-    pub(crate) fullness: Fullness,
-    /// The most that commits since the last measure may have added to what is used.
-    unmeasured_bytes: u64,
-    /// Whether a measure is on its way.
-    is_measuring: bool,
     beacon_next: Time,
     pub(crate) statistics_next: Time,
 }
@@ -130,12 +126,9 @@ impl Osd {
             copies: Copies::new(ClientId::of_osd(config.whoami, config.nonce)),
             answered: AnsweredOperations::default(),
             slow_operations: 0,
-            usage: StoreUsage::default(),
+            space: Space::new(),
             commit_latency: Duration::ZERO,
             device_cost: Duration::ZERO,
-            fullness: Fullness::Room,
-            unmeasured_bytes: 0,
-            is_measuring: false,
             beacon_next: now,
             statistics_next: now,
             config,
@@ -215,6 +208,7 @@ impl Osd {
                 self.device_work.end_call(pg, ticket);
                 self.deliver(now, pg, PgEvent::Called { ticket, results, outcomes }, actions);
             }
+            Event::CallAborted { pg, ticket } => self.device_work.end_call(pg, ticket),
             Event::ReadDone { owner: Owner::Osd, ticket, results } => match self.verifies.answered(ticket, results) {
                 Some(Step::Read(reads)) => actions.push(Action::Read { owner: Owner::Osd, ticket, reads }),
                 Some(Step::Finished(session, page)) => {
@@ -286,7 +280,7 @@ impl Osd {
         StatisticsReport {
             osd: OsdStatistics {
                 osd: self.config.whoami,
-                usage: self.usage,
+                usage: self.space.usage(),
                 pgs: u32::try_from(self.groups.len()).unwrap_or(u32::MAX),
                 commit_latency_microseconds: microseconds,
                 device_cost_microseconds: u64::try_from(self.device_cost.as_micros()).unwrap_or(u64::MAX),
@@ -344,9 +338,19 @@ impl Osd {
     /// A read that hangs for longer than the grace counts too, so that other OSDs take over and serve it.
     pub(crate) fn progress_age(&self, now: Time) -> Duration {
         let commit_age = self.device_work.progress_age(now);
-        let read_age = self.device_work.read_age(now);
-        let fails_over = read_age > self.config.grace && !self.is_needed();
-        if fails_over && !SituationBug::HungReadIgnored.is_planted() { commit_age.max(read_age) } else { commit_age }
+        if self.boot.fails_over() { commit_age.max(self.device_work.read_age(now)) } else { commit_age }
+    }
+
+    /// Decides whether a hung read takes this OSD out of service. The other OSDs must have all of its data, and of two
+    /// OSDs with hung reads one goes first, so that the other can see whether it is needed then.
+    fn watch_reads(&mut self, now: Time) {
+        self.device_work.watch_reads(now);
+        let is_clean = |pg: &Pg| pg.is_being_removed() || pg.info().history.last_epoch_clean >= pg.interval();
+        let fails_over = self.device_work.read_age(now) >= self.config.grace
+            && self.pgs().all(is_clean)
+            && !self.heartbeats.has_hung_peer_before(self.config.whoami)
+            && !self.is_needed();
+        self.boot.set_fails_over(fails_over && !SituationBug::HungReadIgnored.is_planted());
     }
 
     /// Whether a PG is inactive without this OSD. It then serves what it can, although a read hangs.
@@ -366,10 +370,10 @@ impl Osd {
         actions: &mut Vec<Action>,
     ) {
         self.device_work.begin_commit(now, whose, data_bytes(&change));
-        self.unmeasured_bytes = self.unmeasured_bytes.saturating_add(space_bound(&change));
+        self.space.note_commit(&change);
         actions.push(Action::Commit { owner: Owner::Pg(pg), ticket, transaction: change });
         // A device may fill between two beacons: as soon as it could have, it is looked at, before the next write is taken.
-        if !self.is_measuring && self.fullness_of(self.unmeasured_bytes) > self.fullness {
+        if self.space.needs_measurement(self.gate.newest().map(|map| map.map())) {
             self.measure(actions);
         }
     }
@@ -546,8 +550,7 @@ impl Osd {
 
     /// The answer tells of everything that was committed before.
     fn measure(&mut self, actions: &mut Vec<Action>) {
-        self.is_measuring = true;
-        self.unmeasured_bytes = 0;
+        self.space.begin_measurement();
         actions.push(Action::MeasureUsage);
     }
 
@@ -564,7 +567,7 @@ impl Osd {
                 nonce: self.config.nonce,
                 epoch: self.gate.epoch(),
                 lowest_needed: self.lowest_needed(),
-                usage: self.usage,
+                usage: self.space.usage(),
             })));
         }
     }
@@ -575,7 +578,7 @@ impl Osd {
         let least = shares.min().unwrap_or(SHARE_FULL);
         self.device_time.set_share_of_others(least);
         let ping = Ping { epoch: self.gate.epoch(), sent_nanoseconds: now.as_nanoseconds() };
-        self.device_work.watch_reads(now);
+        self.watch_reads(now);
         let is_padded = round.is_padded || !self.is_booted();
         for to in round.ping {
             if !is_padded {
@@ -590,12 +593,12 @@ impl Osd {
     }
 
     fn boot_obstacle(&self, now: Time) -> Option<Obstacle> {
-        let read = self.device_work.oldest_read().filter(|_| !self.is_needed());
+        let read = self.device_work.oldest_read().filter(|_| self.boot.fails_over() && !self.is_needed());
         let oldest_request = read.into_iter().chain(self.device_work.oldest_commit()).min();
         self.boot.obstacle(now, self.gate.newest()?, &self.heartbeats, oldest_request)
     }
 
-    /// Tells the monitors of stalls, of slow links, and of what has kept this OSD down for longer than the grace.
+    /// Tells the monitors of stalls, slow links and a hung device, and of what has kept this OSD down for longer than the grace.
     fn report_faults(&mut self, now: Time, actions: &mut Vec<Action>) {
         let mut report = FaultReport::default();
         report.slow_links = self.heartbeats.slow_links(now);
@@ -604,6 +607,10 @@ impl Osd {
             report.stalled = stalls.total;
             report.longest_stall = stalls.longest;
             report.since_stall = stalls.since_last;
+        }
+        let progress_age = self.progress_age(now);
+        if progress_age > self.config.grace {
+            report.device_wait = progress_age;
         }
         if self.boot.down_time(now).is_some_and(|time| time > self.config.grace)
             && let Some(obstacle) = self.boot_obstacle(now)
@@ -615,7 +622,7 @@ impl Osd {
             }
         }
         let is_supported = self.gate.newest().is_some_and(|map| map.daemons_support(types::Release::FIFTH));
-        if is_supported && report != FaultReport::default() {
+        if is_supported && !self.lineage.is_in_doubt() && report != FaultReport::default() {
             actions.push(Action::AskMonitors(Box::new(report.to_request())));
         }
     }
@@ -645,7 +652,9 @@ impl Osd {
             self.heartbeats.note_round_trip(now, from, sent);
         }
         // An OSD that answers but does nothing is missing all the same (docs/internals/invariants.md#heartbeats).
-        if pong.progress_age > self.config.grace {
+        let is_hung = pong.progress_age > self.config.grace;
+        self.heartbeats.note_hung(from, is_hung);
+        if is_hung {
             return;
         }
         if self.heartbeats.heard(now, from, sent) {
@@ -673,36 +682,13 @@ impl Osd {
     }
 
     fn note_usage(&mut self, now: Time, usage: StoreUsage, actions: &mut Vec<Action>) {
-        self.usage = usage;
-        self.is_measuring = false;
+        self.space.end_measurement(usage);
         self.commit_latency = self.device_work.take_commit_latency();
         self.note_fullness(now, actions);
     }
 
-    /// The class of the device with so many bytes more than were measured.
-    fn fullness_of(&self, unmeasured_bytes: u64) -> Fullness {
-        let Some(ratios) = self.gate.newest().map(|map| map.full_ratios) else { return Fullness::Room };
-        let used = u128::from(self.usage.used_bytes.saturating_add(unmeasured_bytes)) * 1000;
-        let at_least = |permille: u32| used >= u128::from(self.usage.total_bytes) * u128::from(permille);
-        if self.usage.total_bytes == 0 {
-            Fullness::Room
-        } else if at_least(reserve_end_permille(ratios.full_permille)) {
-            Fullness::Exhausted
-        } else if at_least(ratios.full_permille) {
-            Fullness::Full
-        } else if at_least(ratios.backfillfull_permille) {
-            Fullness::BackfillFull
-        } else {
-            Fullness::Room
-        }
-    }
-
     fn note_fullness(&mut self, now: Time, actions: &mut Vec<Action>) {
-        let fullness = self.fullness_of(self.unmeasured_bytes);
-        if fullness == self.fullness {
-            return;
-        }
-        self.fullness = fullness;
+        let Some(fullness) = self.space.update_fullness(self.gate.newest().map(|map| map.map())) else { return };
         let pgs: Vec<ShardedPgId> = self.groups.keys().copied().collect();
         for pg in pgs {
             self.deliver(now, pg, PgEvent::Fullness(fullness), actions);
@@ -710,29 +696,10 @@ impl Osd {
     }
 }
 
-/// Where the deletion reserve ends, in thousandths of the device: after four fifths of the space above the full ratio.
-/// The last fifth absorbs the writes that are in flight when the reserve ends.
-fn reserve_end_permille(full_permille: u32) -> u32 {
-    full_permille + 1000_u32.saturating_sub(full_permille) * 4 / 5
-}
-
 /// Bytes of data in a transaction.
 fn data_bytes(change: &Transaction) -> u64 {
     let bytes = |op: &StoreOp| if let StoreOp::Write { data, .. } = op { data.len() as u64 } else { 0 };
     change.ops.iter().map(bytes).sum()
-}
-
-/// Bytes that a transaction may add to a device at most: the store places data in units of 4 KiB, and a write or a change
-/// of size touches up to two units besides those that it fills. Large metadata lies there too for a while.
-fn space_bound(change: &Transaction) -> u64 {
-    const UNIT_BYTES: u64 = 4096;
-    let bound = |op: &StoreOp| match op {
-        StoreOp::Write { data, .. } => data.len() as u64 + 2 * UNIT_BYTES,
-        StoreOp::OmapSet { entries, .. } => entries.values().map(|value| value.len() as u64).sum(),
-        StoreOp::Zero { .. } | StoreOp::Truncate { .. } => 2 * UNIT_BYTES,
-        _ => 0,
-    };
-    change.ops.iter().map(bound).sum()
 }
 
 fn up_addresses(map: &PublishedMap, whoami: OsdId) -> BTreeMap<OsdId, (SocketAddr, BootNonce)> {

@@ -152,7 +152,9 @@ impl World {
             }
         }
         let has_spare = |pg: PgId| map.place(pg).acting_osds().count() > map.pools[&pg.pool].write_min_size() as usize;
-        let must_go = gray.fault == Fault::HungWrites || map.pgs().all(has_spare);
+        let is_clean = |pg: &osd_pg::Pg| pg.info().history.last_epoch_clean >= pg.interval();
+        let is_replaceable = map.pgs().all(has_spare) && self.osds.groups(gray.osd).all(is_clean);
+        let must_go = gray.fault == Fault::HungWrites || is_replaceable;
         if self.osds.is_hung(gray.osd) && (gray.fault == Fault::HungReads || self.osds.has_pg_commit(gray.osd)) {
             gray.hung_since.get_or_insert(now);
         }

@@ -32,6 +32,8 @@ const QUIET_DEVICES_MIN: usize = 2;
 /// A link is named from this many slow heartbeats within the window on. OSDs report links with far fewer, so a cluster
 /// whose links are all near this number has no quiet ones to compare with.
 const SLOW_PINGS_MIN: u32 = 8;
+/// In a large cluster, a host exchanges heartbeats with at least about this many others. Only those links can be quiet.
+const WATCHED_HOSTS: usize = 10;
 
 /// What the leader knows of the OSDs' devices and links.
 #[derive(Debug, Clone, Default)]
@@ -49,13 +51,18 @@ impl Symptoms {
             return Err(Error::denied(format!("{sender} is not an OSD of the cluster")));
         };
         let report = wire::decode_fault_report(input)?;
-        self.reports.retain(|_, (at, _)| now.since(*at) < LIFETIME);
         self.reports.insert(osd, (now, Arc::new(report)));
         Ok(())
     }
 
-    /// Records which devices are at work, by the manager's statistics.
+    /// Whether the OSD says that its device hangs. The network is then not the reason why its peers report it.
+    pub fn is_hung(&self, now: Time, osd: OsdId) -> bool {
+        self.reports.get(&osd).is_some_and(|(at, report)| now.since(*at) < LIFETIME && !report.device_wait.is_zero())
+    }
+
+    /// Records which devices are at work, by the manager's statistics, and forgets old reports.
     pub fn note_work(&mut self, now: Time, digest: &ClusterDigest) {
+        self.reports.retain(|_, (at, _)| now.since(*at) < LIFETIME);
         self.worked_at.retain(|_, at| now.since(*at) < RECOVERED_AFTER);
         let working = digest.osds.iter().filter(|osd| osd.device_cost_microseconds > 0);
         self.worked_at.extend(working.map(|osd| (osd.osd, now)));
@@ -81,16 +88,26 @@ fn host_of(map: &ClusterMap, osd: OsdId) -> &str {
 pub(crate) fn stalling_devices(view: &View<'_>) -> BTreeMap<OsdId, String> {
     let map = view.map.map();
     let class_of = |osd: OsdId| i32::try_from(osd.0).ok().and_then(|item| map.crush.class_of(item));
-    let describe = |(osd, report): (OsdId, &FaultReport)| {
-        if report.stalls < STALLS_MIN || report.stalled < STALLED_MIN || report.since_stall >= RECOVERED_AFTER {
-            return None;
+    let mut suspects = reports(view);
+    suspects.retain(|(_, report)| {
+        report.stalls >= STALLS_MIN && report.stalled >= STALLED_MIN && report.since_stall < RECOVERED_AFTER
+    });
+    if suspects.is_empty() {
+        return BTreeMap::new();
+    }
+    let mut classes: BTreeMap<Option<&str>, (usize, usize)> = BTreeMap::new();
+    for (osd, _) in map.up_osds() {
+        let (stalling, quiet) = classes.entry(class_of(osd)).or_default();
+        if report_of(view, osd).is_some_and(|report| report.stalls > 0) {
+            *stalling += 1;
+        } else if view.memory.symptoms.worked_at.contains_key(&osd) {
+            *quiet += 1;
         }
-        let others = map.up_osds().map(|(other, _)| other).filter(|other| *other != osd);
-        let (stalling, quiet): (Vec<OsdId>, Vec<OsdId>) = others
-            .filter(|other| class_of(*other) == class_of(osd))
-            .partition(|other| report_of(view, *other).is_some_and(|report| report.stalls > 0));
-        let quiet = quiet.iter().filter(|other| view.memory.symptoms.worked_at.contains_key(other)).count();
-        if quiet < QUIET_DEVICES_MIN || quiet <= stalling.len() {
+    }
+    let describe = |(osd, report): (OsdId, &FaultReport)| {
+        // The suspect is one of the stalling devices.
+        let (stalling, quiet) = *classes.get(&class_of(osd))?;
+        if quiet < QUIET_DEVICES_MIN || quiet < stalling {
             return None;
         }
         let is_avoided = map.osds.get(&osd).is_some_and(|state| state.primary_affinity == Weight::ZERO);
@@ -106,7 +123,7 @@ pub(crate) fn stalling_devices(view: &View<'_>) -> BTreeMap<OsdId, String> {
         );
         Some((osd, evidence))
     };
-    reports(view).into_iter().filter_map(describe).collect()
+    suspects.into_iter().filter_map(describe).collect()
 }
 
 /// The links that are often slow, while most links that avoid one of their two hosts are not.
@@ -123,7 +140,8 @@ fn slow_links(view: &View<'_>) -> Vec<(OsdId, SlowLink)> {
     let neighbours = neighbours(map, &links);
     let pairs = neighbours.values().map(BTreeSet::len).sum::<usize>() / 2;
     let hosts: BTreeSet<&str> = map.up_osds().map(|(_, state)| state.host.as_str()).collect();
-    let pairs_without_one = hosts.len().saturating_sub(1) * hosts.len().saturating_sub(2) / 2;
+    let others = hosts.len().saturating_sub(1);
+    let pairs_without_one = others * others.saturating_sub(1).min(WATCHED_HOSTS) / 2;
     let stands_out = |osd: OsdId| (pairs - neighbours[host_of(map, osd)].len()) * 2 < pairs_without_one;
     links.retain(|(osd, link)| link.slow_pings >= SLOW_PINGS_MIN && (stands_out(*osd) || stands_out(link.peer)));
     links

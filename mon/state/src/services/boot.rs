@@ -77,9 +77,9 @@ pub(crate) fn plan_boot(
     plan_location(draft, boot)?;
     draft.log(LogLevel::Info, format!("osd.{} [{}] on {} boot", boot.osd, boot.address, boot.host));
     memory.osds.insert(boot.osd, Heard { at: now, nonce: boot.nonce, said: None });
+    memory.flapping.note_boot(now, boot.osd, known.as_ref().is_some_and(map::OsdState::is_in));
     memory.rejoined.extend(known.filter(|osd| osd.up_from > Epoch::ZERO).map(|_| (boot.osd, now)));
     memory.down_since.remove(&boot.osd);
-    memory.flapping.note_boot(now, boot.osd);
     Ok(BootOutcome::Up)
 }
 

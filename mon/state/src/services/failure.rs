@@ -70,7 +70,7 @@ pub(crate) fn note_report(now: Time, memory: &mut Memory, map: &ClusterMap, fail
     if !target_lives || !reporter_lives || failure.reporter == failure.target {
         return;
     }
-    if cluster_network::absorb_report(now, memory, map, failure) {
+    if !memory.symptoms.is_hung(now, failure.target) && cluster_network::absorb_report(now, memory, map, failure) {
         return;
     }
     let reports = memory.failures.entry(failure.target).or_default();
@@ -126,11 +126,13 @@ fn plan_reported(now: Time, settings: &Settings, memory: &mut Memory, draft: &mu
     Ok(())
 }
 
-/// Whether the OSD still sends beacons and no report proves its death. A closed port may be a firewall.
+/// Whether the OSD still sends beacons, and neither its death nor its device explains the reports. A closed port may be a
+/// firewall.
 fn may_be_cut_off(now: Time, memory: &Memory, osd: OsdId) -> bool {
     let mut reports = memory.failures.get(&osd).into_iter().flat_map(BTreeMap::values);
     memory.osds.get(&osd).is_some_and(|heard| heard.said.is_some() && now.since(heard.at) < ALIVE_WITHIN)
         && reports.all(|report| report.evidence != FailureEvidence::Refused)
+        && !memory.symptoms.is_hung(now, osd)
 }
 
 /// An OSD stops on purpose.

@@ -34,7 +34,7 @@ struct History {
     is_down: bool,
     /// The time of the last failure or return.
     since: Time,
-    /// The length of the absences that have ended.
+    /// The sum of the absences that have ended since the OSD was last marked out, without those of free failures.
     down_time: Duration,
 }
 
@@ -47,9 +47,10 @@ impl Flapping {
         self.0.insert(osd, History { nonce, failures, is_down: true, since: now, down_time });
     }
 
-    pub fn note_boot(&mut self, now: Time, osd: OsdId) {
+    pub fn note_boot(&mut self, now: Time, osd: OsdId, was_in: bool) {
         if let Some(history) = self.0.get_mut(&osd).filter(|history| history.is_down) {
-            history.down_time += now.since(history.since);
+            let counts = was_in && history.failures > FREE_FAILURES;
+            history.down_time = if counts { history.down_time + now.since(history.since) } else { Duration::ZERO };
             history.is_down = false;
             history.since = now;
         }
@@ -63,9 +64,16 @@ impl Flapping {
         });
     }
 
-    /// The earlier absences of an OSD that has failed again. They count toward marking it out.
-    pub fn earlier_down_time(&self, osd: OsdId) -> Duration {
-        self.0.get(&osd).filter(|history| history.is_down).map_or(Duration::ZERO, |history| history.down_time)
+    /// The earlier absences of a flapping OSD that has failed again. They count toward marking it out.
+    pub fn earlier_down_time(&self, map: &ClusterMap, osd: OsdId) -> Duration {
+        self.history_if_flapping(map, osd).map_or(Duration::ZERO, |history| history.down_time)
+    }
+
+    /// The history of an OSD that is down and has used up its free failures. If most OSDs fail, the cluster is
+    /// overloaded, and fewer OSDs would make that worse.
+    fn history_if_flapping(&self, map: &ClusterMap, osd: OsdId) -> Option<&History> {
+        let is_overloaded = self.0.len() * 2 > map.osds.len();
+        self.0.get(&osd).filter(|history| history.is_down && history.failures > FREE_FAILURES && !is_overloaded)
     }
 }
 
@@ -77,13 +85,11 @@ pub(crate) fn describe_hold(
     map: &ClusterMap,
     osd: OsdId,
 ) -> Option<String> {
-    let history = memory.flapping.0.get(&osd).filter(|history| history.is_down)?;
-    let doublings = history.failures.checked_sub(FREE_FAILURES + 1)?;
+    let history = memory.flapping.history_if_flapping(map, osd)?;
+    let doublings = history.failures - FREE_FAILURES - 1;
     let hold = HOLD_FIRST.saturating_mul(2_u32.saturating_pow(doublings)).min(HOLD_MAX);
     let down_for = now.since(history.since);
-    // If most OSDs fail, the cluster is overloaded, and fewer OSDs would make that worse.
-    let is_overloaded = memory.flapping.0.len() * 2 > map.osds.len();
-    if down_for >= hold || is_overloaded || may_be_needed(map, fresh_digest(now, memory, settings)?, down_for) {
+    if down_for >= hold || may_be_needed(map, fresh_digest(now, memory, settings)?, down_for) {
         return None;
     }
     Some(format!(

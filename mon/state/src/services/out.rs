@@ -19,7 +19,8 @@ pub(crate) fn plan_out(now: Time, settings: &Settings, memory: &mut Memory, draf
         .down_since
         .iter()
         .filter(|(osd, since)| {
-            now.since(**since) + memory.flapping.earlier_down_time(**osd) >= settings.osd_down_out_interval()
+            now.since(**since) + memory.flapping.earlier_down_time(draft.map(), **osd)
+                >= settings.osd_down_out_interval()
         })
         .map(|(osd, _)| *osd)
         .collect();

@@ -29,7 +29,8 @@ impl Cluster {
         (0..OSDS).for_each(|osd| assert!(cluster.boots(osd, 1)));
         cluster.ask("osd pool create p 8");
         cluster.ask("osd pool set p pg_autoscale_mode off");
-        cluster.pass(1);
+        // The first beacon makes the manager active, and the second brings its statistics.
+        cluster.pass(2);
         cluster
     }
 
@@ -178,19 +179,22 @@ fn an_overloaded_cluster_holds_nothing_down() {
 
 #[test]
 fn the_absences_of_a_flapping_osd_add_up_to_marking_it_out() {
-    let is_out_after = |is_restarted: bool| {
-        let mut cluster = Cluster::new();
-        cluster.ask("config set mon mon_osd_down_out_interval 60s");
+    let mut cluster = Cluster::new();
+    cluster.ask("config set mon mon_osd_down_out_interval 60s");
+    // Returns the seconds after which the OSD was marked out during an absence of 40 s.
+    let absence = |_| {
         cluster.fail(3);
-        cluster.pass(40);
-        assert!(cluster.boots(3, 1 + u64::from(is_restarted)));
-        cluster.fail(3);
-        (1..100).find(|_| {
+        let out_after = (1..=40).find(|_| {
             cluster.pass(1);
             !cluster.rig.map().osds[&OsdId(3)].is_in()
-        })
+        });
+        cluster.hold(3);
+        out_after
     };
-    assert_eq!((is_out_after(false), is_out_after(true)), (Some(20), Some(60)));
+    assert_eq!([(); 4].map(absence), [None, None, None, Some(20)], "the first two failures are free");
+    cluster.fail(3);
+    cluster.pass(59);
+    assert!(cluster.rig.map().osds[&OsdId(3)].is_in(), "the count begins again after a mark-out");
 }
 
 fn stalls(count: u32) -> FaultReport {

@@ -109,6 +109,34 @@ fn an_osd_whose_reads_hang_serves_while_a_pg_needs_it() {
 }
 
 #[test]
+fn an_osd_whose_reads_hang_stays_up_while_it_has_the_only_current_replica() {
+    let mut script = Script::replicated(2);
+    let [victim, other] = script.acting()[..] else { panic!("the pool has two replicas") };
+    script.kill(other);
+    complete(&mut script, &write());
+    script.spoil(victim, DeviceFault::HungReads, FAULT_LASTS);
+    let read = script.send("o", vec![Script::READ]);
+    let down_at = script.map().osds[&victim].down_at;
+    script.restart(other);
+    script.pass(Duration::from_secs(60));
+    assert!(!script.has_reply(read));
+    assert_eq!(script.map().osds[&victim].down_at, down_at);
+}
+
+#[test]
+fn of_two_shards_whose_reads_hang_only_one_goes_down() {
+    let mut script = Script::erasure(2, 2);
+    complete(&mut script, &write());
+    let victims = [script.acting()[0], script.acting()[1]];
+    victims.iter().for_each(|osd| script.spoil(*osd, DeviceFault::HungReads, FAULT_LASTS));
+    // The primary has the object's metadata in memory, and reads both data shards.
+    script.send("o", vec![Script::READ]);
+    script.pass(Duration::from_secs(90));
+    let map = script.map();
+    assert_eq!(victims.iter().filter(|osd| map.osds[osd].down_at.0 > 0).count(), 1);
+}
+
+#[test]
 fn a_stalling_device_stops_being_primary_within_a_minute() {
     let mut script = Script::replicated(3);
     let victim = script.acting()[0];
