@@ -50,6 +50,10 @@ pub(crate) async fn restore(
         ErrorKind::NotFound => error.context("restore the source `cluster` first, or name another owner with --owner"),
         _ => error,
     })?;
+    if existing.is_some() && path.is_none() && !properties.owns_uploads {
+        // Before the policy, which would otherwise publish the private uploads of other accounts.
+        administration.set_owns_uploads(name, false).await?;
+    }
     let now_ms = cluster.time().await?.earliest_ms();
     let target = Target { bucket: Bucket { client: &client, name }, restorer, now_ms, remarks: RefCell::default() };
     let outcome = match path {
@@ -61,15 +65,13 @@ pub(crate) async fn restore(
     if path.is_some() {
         return Ok(remarks.lines());
     }
-    if properties.owns_uploads {
-        administration.set_owns_uploads(name, true).await?;
-    }
     if properties.quota != Quota::default() {
         administration.set_quota(Holder::Bucket(name), properties.quota).await?;
     }
     if properties.rate_limit != RateLimit::default() {
         administration.set_rate_limit(Holder::Bucket(name), properties.rate_limit).await?;
     }
+    administration.set_owns_uploads(name, properties.owns_uploads).await?;
     Ok(remarks.lines())
 }
 
