@@ -52,6 +52,8 @@ def chapter(name: str, page: Path, unlisted: set[Path], number: list[int] | None
     path = site_path(page)
     if path is None:
         sys.exit(f"invalid chapter {page}: expected a page in docs/ or at the top of the repository")
+    if page.is_relative_to(DOCS) and page not in unlisted:
+        sys.exit(f"invalid chapter {page}: expected a page that exists and is listed once")
     unlisted.discard(page)
     children = []
     if number and page.name == INDEX.name:
