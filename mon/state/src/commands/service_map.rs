@@ -19,6 +19,8 @@ use super::{
 };
 
 pub(crate) const BEACON: &str = "service beacon";
+/// An NFS server sends a beacon of this service each time it fails to mount an export. It stands for no daemon.
+const EXPORT_FAILURE: &str = "nfs-export-failure";
 /// Daemons send a beacon every 10 s.
 const LIFETIME: Duration = Duration::from_secs(25);
 /// Registered daemons. One takes at most 17 KiB.
@@ -93,11 +95,22 @@ impl Service<'_> {
 fn services<'a>(view: &View<'a>) -> BTreeMap<&'a str, Service<'a>> {
     let mut services = BTreeMap::<&str, Service<'_>>::new();
     for ((service, name), daemon) in view.memory.service_map.0.iter() {
-        if view.now.since(daemon.at) < LIFETIME {
+        if view.now.since(daemon.at) < LIFETIME && service != EXPORT_FAILURE {
             services.entry(service).or_default().daemons.insert(name, daemon);
         }
     }
     services
+}
+
+/// The cluster id and the pseudo path of each export that an NFS server has recently failed to mount.
+pub(super) fn export_failures<'a>(view: &View<'a>) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
+    let now = view.now;
+    let reports = view.memory.service_map.0.iter();
+    reports
+        .filter(move |((service, _), report)| service == EXPORT_FAILURE && now.since(report.at) < LIFETIME)
+        .filter_map(|(_, report)| {
+            Some((report.status.get("cluster_id")?.as_str(), report.status.get("pseudo")?.as_str()))
+        })
 }
 
 /// One line about each service, for `status`.

@@ -1,14 +1,23 @@
 //! The exports that the monitors list, and the configuration files that serve them.
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use client::{Cluster, CommandArguments, Error, Result};
 use replies::{
     auth::Key,
     fs::{NfsBackend, NfsClients, NfsExport},
 };
+use serde_json::json;
+use tokio::time::timeout;
 
 use crate::lease::POOL;
+
+/// The service whose beacons the monitors take as reports of failed exports.
+const FAILURE_SERVICE: &str = "nfs-export-failure";
+/// The monitors' limit for the name in a beacon.
+const BEACON_NAME_BYTES_MAX: usize = 256;
+/// A report ends before the next attempt to mount its export.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The settings of one NFS server.
 #[derive(Debug, Clone)]
@@ -59,6 +68,20 @@ pub(crate) async fn fetch_exports(cluster: &Cluster, cluster_id: &str) -> Result
         }
     }
     Ok(exports)
+}
+
+/// Raises the health check `NFS_EXPORT_DOWN` for 25 seconds.
+pub(crate) async fn report_failure(cluster: Cluster, cluster_id: String, pseudo: String) {
+    let name = format!("{}:{pseudo}", cluster.client_id().0);
+    let name = name[..name.floor_char_boundary(BEACON_NAME_BYTES_MAX)].to_owned();
+    let status = json!({ "cluster_id": cluster_id, "pseudo": pseudo }).to_string();
+    let arguments = [("service", FAILURE_SERVICE.to_owned()), ("daemon", name), ("status", status)];
+    let arguments = CommandArguments::from(arguments.map(|(name, value)| (name.to_owned(), value)));
+    match timeout(REPORT_TIMEOUT, cluster.command("service beacon", arguments, "")).await {
+        Ok(Ok(_)) => {}
+        Ok(Err(error)) => tracing::warn!(%error, "cannot report the export to the monitors"),
+        Err(_) => tracing::warn!("cannot report the export, because the monitors do not reply"),
+    }
 }
 
 /// The `ceph.conf` that the library reads inside Ganesha. A mount must not hold up Ganesha's start for long. After a

@@ -27,8 +27,8 @@ const INSTALL: &str = "install the packages nfs-ganesha and nfs-ganesha-ceph";
 #[derive(Debug)]
 pub(crate) enum Event {
     Ready,
-    /// An export could not be mounted. Ganesha goes on without it.
-    ExportFailed,
+    /// The export with this pseudo path could not be mounted. Ganesha goes on without it.
+    ExportFailed(String),
     /// The module for Ceph is not installed.
     ModuleMissing,
     Exited(ExitStatus),
@@ -36,6 +36,12 @@ pub(crate) enum Event {
 
 pub(crate) fn module_missing() -> anyhow::Error {
     anyhow::anyhow!("nfs-ganesha cannot load its Ceph module; {INSTALL}")
+}
+
+/// The first path in ` for (PSEUDO) to (PATH)`.
+fn pseudo_path(paths: &str) -> &str {
+    let paths = paths.trim_start_matches(" for (");
+    paths.split_once(") to (").map_or(paths, |(pseudo, _)| pseudo)
 }
 
 /// Finds `ganesha.nfsd`. The error names the packages to install.
@@ -88,8 +94,8 @@ impl Ganesha {
             tracing::info!("ganesha: {}", line.split_once("] ").map_or(&*line, |(_, message)| message));
             if line.contains("NFS SERVER INITIALIZED") {
                 return Ok(Event::Ready);
-            } else if line.contains("Could not create export") {
-                return Ok(Event::ExportFailed);
+            } else if let Some((_, paths)) = line.split_once("Could not create export") {
+                return Ok(Event::ExportFailed(pseudo_path(paths).to_owned()));
             } else if line.contains("Could not dlopen module") {
                 return Ok(Event::ModuleMissing);
             }
@@ -115,5 +121,15 @@ impl Ganesha {
             Ok(())
         };
         tokio::time::timeout(STOP_TIMEOUT, exit).await.context("Ganesha did not exit in time and was killed")?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_log_names_the_export_that_has_failed() {
+        assert_eq!(pseudo_path(" for (/old (2020)) to (/projects)"), "/old (2020)");
     }
 }

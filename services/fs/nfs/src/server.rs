@@ -26,7 +26,7 @@ use tokio::{
 
 use crate::{
     Settings,
-    configuration::{RecordsUser, ceph_conf, fetch_exports, fetch_key},
+    configuration::{RecordsUser, ceph_conf, fetch_exports, fetch_key, report_failure},
     ganesha::{Event, Ganesha, Identity, find_program, module_missing},
     lease::Lease,
 };
@@ -243,8 +243,9 @@ impl Server {
                         self.is_active.store(true, Ordering::Relaxed);
                         ready();
                     }
-                    Event::ExportFailed => {
-                        tracing::warn!("an export cannot be mounted; trying again in {RETRY_INTERVAL:?}");
+                    Event::ExportFailed(pseudo) => {
+                        tracing::warn!(pseudo, "an export cannot be mounted; trying again in {RETRY_INTERVAL:?}");
+                        tokio::spawn(report_failure(cluster.clone(), self.settings.cluster_id.clone(), pseudo));
                         retry_at = Some(Instant::now() + RETRY_INTERVAL);
                     }
                     Event::ModuleMissing => return Err(module_missing()),

@@ -48,6 +48,7 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         ("MDS_CLIENT_LATE_RELEASE", Severity::Warning, "volume(s) waiting for a client", late.collect()),
         ("MDS_DAMAGE", Severity::Error, "volume(s) with damaged metadata", in_state(&["damaged"])),
         ("MDS_INSUFFICIENT_STANDBY", Severity::Warning, "file system(s) with too few standby MDS", short.collect()),
+        ("NFS_EXPORT_DOWN", Severity::Warning, "NFS export(s) cannot be mounted", super::nfs::failed_exports(view)),
     ]
     .into_iter()
     .filter(|(.., detail)| !detail.is_empty())

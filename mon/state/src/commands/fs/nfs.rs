@@ -15,7 +15,7 @@ use wire::CommandAnswer;
 use super::{access, check_name};
 use crate::{
     commands::{
-        Arguments, config_key,
+        Arguments, config_key, service_map,
         view::{View, answer_json, answer_status, answer_value, reply},
     },
     credentials::entity_state_key,
@@ -78,6 +78,20 @@ fn exports(view: &View<'_>, draft: Option<&Draft>) -> Result<Vec<Export>> {
     let keys: BTreeSet<&String> = stored.chain(planned.filter(|key| key.starts_with(NFS_EXPORT_PREFIX))).collect();
     let value = |key: &String| draft.map_or(view.state.keys().get(key), |draft| draft.key(view.state, key));
     keys.into_iter().filter_map(value).map(|bytes| decode_versioned(bytes, "an NFS export")).collect()
+}
+
+/// Describes the exports that a server has recently failed to mount.
+pub(super) fn failed_exports(view: &View<'_>) -> Vec<String> {
+    let failed: BTreeSet<_> = service_map::export_failures(view).collect();
+    if failed.is_empty() {
+        return Vec::new();
+    }
+    let describe = |Export { cluster_id, pseudo, file_system, path, .. }: Export| {
+        failed.contains(&(&*cluster_id, &*pseudo)).then(|| {
+            format!("the NFS export {pseudo} of {cluster_id} cannot mount {file_system}:{path}; check that it exists")
+        })
+    };
+    exports(view, None).map_or_else(|error| vec![error.message], |all| all.into_iter().filter_map(describe).collect())
 }
 
 /// A normalized absolute path that can stand between quotes in Ganesha's configuration.
