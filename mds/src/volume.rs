@@ -7,7 +7,7 @@ use std::{
 };
 
 use client::{
-    Cluster,
+    Cluster, ClusterClock,
     mds::{Volume, VolumeReport, VolumeState},
 };
 use mds_state::{
@@ -100,7 +100,8 @@ impl VolumeHandle {
         let (inputs, received) = mpsc::channel(INPUTS_MAX);
         let status = Status { state: VolumeState::Replay, statistics: Statistics::default(), message: String::new() };
         let (reported, status) = watch::channel(status);
-        let task = tasks.spawn(Task { cluster, assignment: assigned, status: reported, news }.run(received));
+        let clock = ClusterClock::local();
+        let task = tasks.spawn(Task { cluster, clock, assignment: assigned, status: reported, news }.run(received));
         Self { assignment, inputs, status, task }
     }
 
@@ -139,17 +140,16 @@ impl VolumeHandle {
 
 struct Task {
     cluster: Cluster,
+    clock: ClusterClock,
     assignment: watch::Receiver<Assignment>,
     status: watch::Sender<Status>,
     news: Arc<Notify>,
 }
 
-fn now() -> Now {
+fn now(clock: &ClusterClock) -> Now {
     let wall = wall_clock_now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Now {
-        time: boot_clock_now(),
-        wall: Timestamp { seconds: wall.as_secs().cast_signed(), nanoseconds: wall.subsec_nanos() },
-    }
+    let wall = Timestamp { seconds: wall.as_secs().cast_signed(), nanoseconds: wall.subsec_nanos() };
+    Now { time: boot_clock_now(), wall: wall.corrected(clock.now()) }
 }
 
 fn configure(config: &mut Config, assignment: &Assignment) {
@@ -161,6 +161,10 @@ fn configure(config: &mut Config, assignment: &Assignment) {
 
 impl Task {
     async fn run(mut self, mut inputs: mpsc::Receiver<Input>) {
+        match self.cluster.clock().await {
+            Ok(clock) => self.clock = clock,
+            Err(error) => tracing::warn!(%error, "cannot read the cluster time; files get the time of this host"),
+        }
         let volume = self.assignment.borrow().volume.clone();
         let pools = match Pools::open(&self.cluster, &volume).await {
             Ok(pools) => pools,
@@ -195,7 +199,7 @@ impl Task {
                 Input::Salvage(request) if !is_loss(damage) => return request.report(Err(damage.clone())),
                 Input::Salvage(request) if !request.repair => request.report(Ok(Some(damage.message.clone()))),
                 Input::Salvage(request) => {
-                    let outcome = salvage::run(pools, &damage.message, now().wall).await;
+                    let outcome = salvage::run(pools, &damage.message, now(&self.clock).wall).await;
                     tracing::warn!(?outcome, "the salvage of a volume has ended");
                     return drop(request.reply.send(outcome));
                 }
@@ -221,7 +225,7 @@ impl Task {
         };
         configure(&mut config, &self.assignment.borrow());
         let batches = stored.batches.len();
-        let (storage, mut server) = (Arc::new(storage), Server::open(config, stored, now())?);
+        let (storage, mut server) = (Arc::new(storage), Server::open(config, stored, now(&self.clock))?);
         tracing::info!(volume = %volume.id, path = volume.path(), batches, "replayed the journal of a volume");
         let (mut senders, mut operations, mut actions) =
             (BTreeMap::<_, SessionSender>::new(), JoinSet::new(), Vec::new());
@@ -234,6 +238,8 @@ impl Task {
                     let assignment = self.assignment.borrow();
                     configure(&mut server.config, &assignment);
                     server.config.is_full = storage.is_full();
+                    // The check visits every session and grant, which is too much for each event.
+                    server.assert_invariants();
                     self.publish(&server, storage.damage(), is_draining);
                     if assignment.volume.is_removed && !std::mem::replace(&mut is_draining, true) { Event::Drain } else { Event::Tick }
                 }
@@ -267,7 +273,7 @@ impl Task {
             if let Event::Closed(connection) = &event {
                 senders.remove(connection);
             }
-            server.handle(now(), event, &mut actions);
+            server.handle(now(&self.clock), event, &mut actions);
             for action in actions.drain(..) {
                 match action {
                     Action::Send(connection, message) => {

@@ -1,4 +1,4 @@
-//! Requests about a volume as a whole (decision 0480). Since release 4.
+//! Requests about a volume as a whole (decision 0480), and for the delegation of locks. Since release 4.
 //!
 //! Each travels as the name in a `GetXattr` of inode zero, to which an older MDS replies with `ESTALE`.
 
@@ -16,8 +16,10 @@ pub const MIRROR_SESSION: &str = "ika.mirror";
 pub const MIRROR_SNAPSHOT_PREFIX: &str = ".mirror.";
 /// How long a pause lasts at most, from the arrival of its request.
 pub const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The serial of a `Recall` that concerns the delegation of a file's locks, and no lease.
+pub const LOCKS_RECALL: u64 = u64::MAX;
 
-/// A request about the whole volume.
+/// A request that `Operation` has no variant for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Control {
@@ -35,6 +37,8 @@ pub enum Control {
     ScanInodes(Vec<u8>),
     /// Reads a snapshot's directory entries as `ScanInodes` reads its inodes.
     ScanEntries(Vec<u8>),
+    /// Takes `Lock::DELEGATION` on a file. Fails with `EAGAIN` if the file has any lock. Since release 5.
+    DelegateLocks(Ino),
 }
 
 impl From<&Control> for Operation {

@@ -46,6 +46,7 @@ numbers! {
     EROFS = 30, "read-only file system";
     EMLINK = 31, "too many links";
     ERANGE = 34, "out of range";
+    EDEADLK = 35, "waiting for the lock would deadlock";
     ENAMETOOLONG = 36, "name too long";
     ENOLCK = 37, "no locks available";
     ENOTEMPTY = 39, "directory not empty";

@@ -1,6 +1,7 @@
 //! Inodes, callers' credentials and the permission check that clients and the MDS share.
 
 use serde::{Deserialize, Serialize};
+use types::ClusterTime;
 
 use crate::{Acl, Errno, Holes};
 
@@ -35,6 +36,8 @@ pub const SET_GID: u32 = 0o2000;
 pub(crate) const STICKY: u32 = 0o1000;
 
 const NANOSECONDS: u32 = 1_000_000_000;
+/// How far a wall clock may be from the cluster time and still be used for stamps.
+const SKEW_SECONDS_MAX: i64 = 5;
 
 /// A wall-clock time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -53,6 +56,29 @@ impl Timestamp {
             nanoseconds if nanoseconds < NANOSECONDS => Self { seconds: earlier.seconds, nanoseconds },
             _ => Self { seconds: earlier.seconds.saturating_add(1), nanoseconds: 0 },
         })
+    }
+
+    /// Returns this reading of a wall clock, or the cluster time if the clock is wrong by more than five seconds.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn corrected(self, cluster: ClusterTime) -> Self {
+        let seconds = |milliseconds: u64| (milliseconds / 1000).cast_signed();
+        let is_near = |milliseconds| self.seconds.abs_diff(seconds(milliseconds)) <= SKEW_SECONDS_MAX.unsigned_abs();
+        if is_near(cluster.confirmed_ms()) || is_near(cluster.wall_ms()) {
+            return self;
+        }
+        Self { seconds: seconds(cluster.now_ms()), nanoseconds: (cluster.now_ms() % 1000) as u32 * 1_000_000 }
+    }
+
+    /// Whether only a wrong clock can have made this stamp. Two usable clocks may err in opposite directions.
+    #[doc(hidden)]
+    pub fn is_far_ahead_of(self, now: Self) -> bool {
+        self.seconds > now.seconds.saturating_add(2 * SKEW_SECONDS_MAX + 2)
+    }
+
+    /// The stamp of a change at this time: later than the `previous` stamp, unless a wrong clock has made that one.
+    pub(crate) fn succeeding(self, previous: Self) -> Self {
+        if previous.is_far_ahead_of(self) { self } else { self.after(previous) }
     }
 
     pub(crate) fn is_valid(self) -> bool {

@@ -21,6 +21,8 @@ struct Lease {
     serial: u64,
     /// The client has held this level since before its connection, so it may have missed a recall.
     is_reclaimed: bool,
+    /// The client has released a write lock under this shared lease, so it may have dirty pages from that time.
+    has_unlocked: bool,
 }
 
 #[derive(Debug, Default)]
@@ -65,17 +67,29 @@ impl Leases {
         self.table.get(&(ino, client)).is_some_and(|lease| lease.level == Level::Shared && lease.is_reclaimed)
     }
 
+    /// Records that the client has released or downgraded a write lock.
+    pub fn note_unlock(&mut self, client: u64, ino: Ino) {
+        if let Some(lease) = self.table.get_mut(&(ino, client)) {
+            lease.has_unlocked = true;
+        }
+    }
+
+    pub fn has_unlocked(&self, client: u64, ino: Ino) -> bool {
+        self.table.get(&(ino, client)).is_some_and(|lease| lease.level == Level::Shared && lease.has_unlocked)
+    }
+
     /// Grants a lease and returns its serial.
     pub fn grant(&mut self, client: u64, ino: Ino, level: Level) -> u64 {
         self.serial += 1;
         let is_reclaimed = self.is_reclaimed_sharer(client, ino);
-        self.insert(client, ino, Lease { level, serial: self.serial, is_reclaimed });
+        let has_unlocked = self.has_unlocked(client, ino);
+        self.insert(client, ino, Lease { level, serial: self.serial, is_reclaimed, has_unlocked });
         self.serial
     }
 
     /// Records the shared lease that a client has assumed for a deferred creation.
     pub fn adopt(&mut self, client: u64, ino: Ino) {
-        self.insert(client, ino, Lease { level: Level::Shared, serial: 0, is_reclaimed: false });
+        self.insert(client, ino, Lease { level: Level::Shared, serial: 0, is_reclaimed: false, has_unlocked: false });
     }
 
     fn insert(&mut self, client: u64, ino: Ino, lease: Lease) {
@@ -128,7 +142,11 @@ impl Leases {
             self.table.remove(&(ino, client));
         }
         for claim in claims.iter().filter(|claim| claim.level > Level::None) {
-            self.insert(client, claim.ino, Lease { level: claim.level, serial: 0, is_reclaimed: true });
+            self.insert(
+                client,
+                claim.ino,
+                Lease { level: claim.level, serial: 0, is_reclaimed: true, has_unlocked: false },
+            );
         }
         previous
     }

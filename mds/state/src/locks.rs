@@ -29,12 +29,18 @@ pub struct Lock {
 }
 
 impl Lock {
+    /// The `fcntl` lock by which the MDS records that a client decides on all locks of a file (decision 0530).
+    #[doc(hidden)]
+    pub const DELEGATION: Self =
+        Self { kind: LockKind::Write, start: 0, end: u64::MAX, owner: u64::MAX, pid: u32::MAX };
+
     pub(crate) fn is_whole_file(&self) -> bool {
         self.start == 0 && self.end >= i64::MAX.cast_unsigned()
     }
 
     /// Whether two different owners cannot hold both locks.
-    pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
+    #[doc(hidden)]
+    pub fn conflicts_with(&self, other: &Self) -> bool {
         self.start <= other.end
             && other.start <= self.end
             && matches!(
@@ -44,7 +50,8 @@ impl Lock {
     }
 
     /// The locks of one client after this request.
-    pub(crate) fn applied_to(mut self, held: &[Self]) -> Vec<Self> {
+    #[doc(hidden)]
+    pub fn applied_to(mut self, held: &[Self]) -> Vec<Self> {
         let mut locks = Vec::new();
         let (start, end) = (self.start, self.end);
         for &old in held {

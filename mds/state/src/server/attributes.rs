@@ -130,7 +130,7 @@ impl Server {
         }
         let mut edit = Edit::default();
         let inode = edit.inode(ino, &stored);
-        let now = self.now.wall.after(stored.ctime);
+        let now = self.now.wall.succeeding(stored.ctime);
         if let Some(size) = changes.size {
             self.await_quota(job, ino, stored.size, size)?;
             if size < stored.data_end {
@@ -166,7 +166,7 @@ impl Server {
         self.await_quota(job, ino, stored.size, size)?;
         let mut edit = Edit::default();
         let inode = edit.inode(ino, &stored);
-        (inode.size, inode.mtime) = (size, self.now.wall.after(stored.ctime));
+        (inode.size, inode.mtime) = (size, self.now.wall.succeeding(stored.ctime));
         self.commit(job, edit)
     }
 

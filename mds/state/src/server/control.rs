@@ -42,6 +42,7 @@ impl Server {
                 self.end_pause(client);
                 return Ok(Outcome::Done(0));
             }
+            (Control::DelegateLocks(ino), _) => self.delegate_locks(job, client, ino).map(|()| ino)?,
             _ if !self.may_write(client) => return Err(Errno::EROFS.into()),
             (Control::CheckWritable, _) => return Ok(Outcome::Done(0)),
             (Control::Pause, _) => return self.pause(job, client, &request.caller).map(done),
@@ -60,7 +61,7 @@ impl Server {
     }
 
     /// The freeze makes every write that has returned durable. The requests that wait for it are then refused.
-    fn set_read_only(&mut self, job: &Job, client: u64, is_read_only: bool) -> Step<()> {
+    fn set_read_only(&mut self, job: &mut Job, client: u64, is_read_only: bool) -> Step<()> {
         if !self.is_mirror(client) {
             return Err(Errno::EPERM.into());
         }

@@ -167,6 +167,10 @@ impl Server {
         let window = start - start % OBJECT_BYTES..end.min(self.window_limit(ino, stored.size, needed));
         let mut inode = stored.clone();
         inode.holes.open_window(inode.data_end.max(self.grants.windows_end(ino)), &window, self.config.hole_bytes);
+        // The writer stamps its writes later than the change time.
+        if inode.ctime.is_far_ahead_of(self.now.wall) {
+            inode.ctime = self.now.wall;
+        }
         if inode != stored {
             self.put_inode(ino, Some(&stored), &inode);
         }
@@ -228,8 +232,8 @@ impl Server {
     pub(super) fn record_writes(&mut self, job: &Job, ino: Ino, client: u64, mut written: Written) -> Step<()> {
         let stored: Inode = self.get(job, &Key::Inode(ino))?.ok_or(Errno::EIO)?;
         written.data_end = written.data_end.min(self.grants.window(ino, client).end.max(stored.data_end));
-        if !written.mtime.is_valid() {
-            written.mtime = self.now.wall;
+        if !written.mtime.is_valid() || written.mtime.is_far_ahead_of(self.now.wall) {
+            written.mtime = self.now.wall.succeeding(stored.ctime);
         }
         if self.grants.has_ranges(ino) {
             // The writer of another range may have reported a later write.
@@ -257,7 +261,8 @@ impl Server {
                 };
                 // Only the writer can hold a shared lease, and it fetches the inode again after a reconnect.
                 let stored: Inode = self.get(job, &Key::Inode(ino))?.ok_or(Errno::EIO)?;
-                self.record_writes(job, ino, client, Written { data_end, mtime: self.now.wall.after(stored.ctime) })?;
+                let mtime = self.now.wall.succeeding(stored.ctime);
+                self.record_writes(job, ino, client, Written { data_end, mtime })?;
             }
             _ => {}
         }

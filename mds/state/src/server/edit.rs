@@ -49,7 +49,7 @@ impl Edit {
     pub fn stamp(&mut self, now: Timestamp) {
         for (&ino, (old, inode)) in &mut self.inodes {
             if let Some(old) = old {
-                inode.ctime = now.after(old.ctime);
+                inode.ctime = now.succeeding(old.ctime);
             }
             if self.entries.iter().any(|(name, _)| name.directory == ino) {
                 inode.mtime = inode.ctime;

@@ -77,6 +77,10 @@ pub(super) struct Job {
     pub keeps_lease: bool,
     /// When a request for a pause fails.
     pub deadline: Option<Time>,
+    /// The client from which the job has recalled the delegation of a file's locks.
+    pub recalled: Option<u64>,
+    /// How often the job has frozen the volume.
+    pub freezes: u32,
     pub check: Option<Box<Check>>,
     /// The inodes in whose queues the job stands until it finishes.
     wanted: BTreeSet<Ino>,
@@ -126,6 +130,14 @@ impl Jobs {
     /// Whether a `Resize` other than the running job waits for the inode.
     pub fn has_resize(&self, ino: Ino) -> bool {
         self.queue(ino).any(|job| self.all.get(&job).is_some_and(|(job, _)| job.keeps_lease))
+    }
+
+    /// Whether an earlier change of a lock by the job's client waits for the inode.
+    pub fn has_earlier_lock(&self, job: &Job, ino: Ino) -> bool {
+        self.queue(ino).filter(|&other| other < job.id).filter_map(|other| self.all.get(&other)).any(|(other, work)| {
+            other.client == job.client
+                && matches!(work, Work::Request { request, .. } if matches!(request.operation, Operation::SetLock { .. }))
+        })
     }
 
     /// Whether the job is a check that has finished its scan.

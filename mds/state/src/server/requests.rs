@@ -95,7 +95,7 @@ impl Server {
             }
             Operation::Apply(entries) => self.apply_log(job, client, entries, request.sequence).map(done),
             &Operation::Sync { ino, flush } => self.sync(job, client, ino, flush).map(done),
-            &Operation::TestLock { ino, lock } => Ok(Outcome::Lock(self.conflicting_lock(client, ino, &lock, false))),
+            &Operation::TestLock { ino, lock } => self.test_lock(job, client, ino, &lock).map(Outcome::Lock),
             Operation::ListSnapshots => Ok(Outcome::Snapshots(self.list_snapshots())),
             Operation::Status => Ok(Outcome::Status(self.status(access.administer))),
             Operation::Check { .. } | Operation::Evict(_) if !access.administer => Err(Errno::EACCES.into()),
@@ -118,8 +118,7 @@ impl Server {
     fn change(&mut self, job: &mut Job, client: u64, request: &Request) -> Step<u64> {
         let (access, caller) = (self.session(client).access(), &request.caller);
         if let &Operation::SetLock { ino, lock, is_flock } = &request.operation {
-            self.await_journal(job)?;
-            return Ok(self.set_lock(client, ino, lock, is_flock).map(|()| ino)?);
+            return self.set_lock(job, client, ino, lock, is_flock).map(|()| ino);
         }
         let is_about_snapshot =
             matches!(request.operation, Operation::CreateSnapshot(_) | Operation::RemoveSnapshot(_));
@@ -179,7 +178,7 @@ impl Server {
     /// is read again afterwards.
     fn read_dir(&mut self, job: &mut Job, client: u64, directory: Ino, position: u64) -> Step<Outcome> {
         self.check_not_leased(job, directory)?;
-        if job.snapshot != 0 || !self.sessions.is_identified(client) {
+        if !self.sessions.is_identified(client) {
             return self.read_page(job, directory, position);
         }
         let Some(parent) = self.get::<Inode>(job, &Key::Inode(directory))?.filter(Inode::is_directory) else {
@@ -197,7 +196,7 @@ impl Server {
         {
             for &(_, Entry { ino, .. }) in entries {
                 match self.get::<Inode>(job, &Key::Inode(ino)) {
-                    Ok(Some(inode)) if !self.grants.contains(ino) => inodes.push((ino, inode)),
+                    Ok(Some(inode)) if job.snapshot != 0 || !self.grants.contains(ino) => inodes.push((ino, inode)),
                     Err(Stop::Wait) => job.loading.push(ino),
                     // The client looks the name up, which recalls the writer or reports the damage.
                     Ok(_) | Err(Stop::Failed(_) | Stop::Leased(_)) => {}
@@ -208,7 +207,7 @@ impl Server {
             return Err(Stop::Wait);
         }
         inodes.into_iter().chain([(directory, parent)]).for_each(|(ino, inode)| self.offer(job, ino, inode));
-        self.updates.inodes.retain(|update| update.lease.is_some());
+        self.updates.inodes.retain(|update| job.snapshot != 0 || update.lease.is_some());
         Ok(page)
     }
 

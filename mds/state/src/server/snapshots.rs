@@ -1,5 +1,7 @@
 //! Snapshots of the whole volume: one self-managed snapshot in each pool, taken while nothing changes.
 
+use std::time::Duration;
+
 use super::{
     Server,
     jobs::{Job, Step, Work},
@@ -7,12 +9,15 @@ use super::{
 use crate::{
     Credentials, Errno, Io, IoResult, ROOT, check_name,
     control::MIRROR_SNAPSHOT_PREFIX,
+    deferred::ALL_EXCLUSIVE,
     format::{self, Key, Snapshot, SnapshotIds},
     protocol::{Context, SnapshotInfo},
 };
 
 /// Snapshots of one volume. Every write carries their ids.
 const SNAPSHOTS_MAX: usize = 512;
+/// How long a job's first freeze waits for a client. Each further freeze waits twice as long, so slow writers succeed.
+const FREEZE_PATIENCE: Duration = Duration::from_secs(1);
 
 impl Server {
     /// The snapshot context of the pool that `id` selects.
@@ -42,11 +47,24 @@ impl Server {
     }
 
     /// Stops all changes until the job has finished, and waits until every write grant and exclusive lease has ended.
-    pub(super) fn freeze(&mut self, job: &Job) -> Step<()> {
+    /// While a client is late with that, the other clients go on.
+    pub(super) fn freeze(&mut self, job: &mut Job) -> Step<()> {
         self.await_thaw(job)?;
-        self.frozen_by = Some(job.id);
-        self.recall_grants(self.grants.files());
-        if !self.recall_all_exclusive() && self.grants.is_empty() { Ok(()) } else { Err(self.jobs.stall(job)) }
+        let patience = FREEZE_PATIENCE.saturating_mul(2u32.saturating_pow(job.freezes.saturating_sub(1)));
+        let is_awaited = |(client, ino)| ino == ALL_EXCLUSIVE || self.grants.may_write(ino, client);
+        if job.flush_through.is_none() && self.leases.late_recalls(self.now.time, patience).any(is_awaited) {
+            if self.frozen_by.take().is_some() {
+                self.jobs.wake_stalled();
+            }
+        } else {
+            job.freezes += u32::from(self.frozen_by.replace(job.id).is_none());
+            self.recall_grants(self.grants.files());
+            if !self.recall_all_exclusive() && self.grants.is_empty() {
+                return Ok(());
+            }
+        }
+        self.jobs.wake_at_tick(job);
+        Err(self.jobs.stall(job))
     }
 
     pub(super) fn create_snapshot(

@@ -39,9 +39,10 @@ fn the_formats_are_fixed() {
         Control::Resume,
         Control::ScanInodes(key()),
         Control::ScanEntries(key()),
+        Control::DelegateLocks(16),
     ];
     let encoded = all.each_ref().map(|control| hex::encode(format::encode(control)));
-    assert_eq!(encoded, ["0100", "010101", "0102", "01030161", "0104", "01050107", "01060107"]);
+    assert_eq!(encoded, ["0100", "010101", "0102", "01030161", "0104", "01050107", "01060107", "010710"]);
     assert_eq!(Operation::from(&all[0]), Operation::GetXattr { ino: 0, name: vec![1, 0] });
     assert_eq!((READ_ONLY_KEY, format::decode::<ReadOnly>(&[1, 9]).unwrap().after_snapshot), (&b"mo"[..], 9));
 }

@@ -4,6 +4,8 @@
 mod control;
 mod costs;
 mod formats;
+mod locks;
 mod repair;
 mod requests;
 mod sessions;
+mod times;

@@ -1,9 +1,9 @@
 //! Shorthands for requests.
 
 use mds_state::{
-    Config, FileKind, Ino,
+    Config, Errno, FileKind, Ino,
     memory::{MemoryVolume, Objects},
-    protocol::{CheckReport, ClientMessage, Identity, Name, NewInode, Operation, Outcome},
+    protocol::{CheckReport, ClientMessage, Identity, Name, NewInode, Operation, Outcome, ServerMessage},
 };
 
 pub fn name(directory: Ino, name: &str) -> Name {
@@ -41,4 +41,12 @@ pub fn identify(volume: &mut MemoryVolume, client: u64, name: &str) {
         client,
         ClientMessage::Identify(Identity { name: name.into(), predecessor: name.into(), retention_ms: 1 }),
     );
+}
+
+/// The result of the newest reply to a client, if it has one since `sent` was cleared.
+pub fn last_result(volume: &MemoryVolume, client: u64) -> Option<Result<Outcome, Errno>> {
+    volume.sent.iter().rev().find_map(|sent| match sent {
+        (to, ServerMessage::Reply(reply)) if *to == client => Some(reply.result.clone()),
+        _ => None,
+    })
 }

@@ -8,7 +8,7 @@ use mds_state::{
     },
 };
 
-use crate::requests::{create, done, identify, name, open};
+use crate::requests::{create, done, identify, last_result, name, open};
 
 /// Returns the seconds until client 2 gets a reply, while the given clients keep renewing.
 fn seconds_until_reply(volume: &mut MemoryVolume, renewing: &[u64]) -> u32 {
@@ -33,6 +33,23 @@ fn a_client_that_keeps_a_recalled_lease_is_reported_and_evicted_only_when_it_sto
     assert_eq!(seconds_until_reply(&mut volume, &[2]), 20);
     assert!(volume.sent.contains(&(1, ServerMessage::Ended)) && volume.server.late_releases().is_empty());
     assert!(volume.sent.iter().any(|sent| matches!(sent, (2, ServerMessage::Reply(reply)) if reply.barrier > 0)));
+}
+
+#[test]
+fn a_snapshot_that_waits_for_a_frozen_writer_stops_the_other_clients_for_one_second() {
+    let volume = &mut open(Objects::default());
+    (1..=4).for_each(|client| volume.connect(client));
+    let directory = done(volume, 3, create(ROOT, "d", FileKind::Directory, false));
+    volume.send(3, ClientMessage::Goodbye);
+    done(volume, 1, create(directory, "f", FileKind::File, true));
+    volume.sent.clear();
+    assert_eq!(volume.call(2, 0, Operation::CreateSnapshot("s".into())), None);
+    assert_eq!(volume.call(4, 0, create(ROOT, "waits", FileKind::File, false)), None);
+    renew(volume, &[2, 4], 1);
+    assert!(last_result(volume, 4).is_some_and(|result| result.is_ok()));
+    done(volume, 4, create(ROOT, "goes on", FileKind::File, false));
+    assert_eq!(seconds_until_reply(volume, &[2, 4]), 19);
+    assert_eq!(volume.server.statistics().snapshots, 1);
 }
 
 fn renew(volume: &mut MemoryVolume, clients: &[u64], seconds: u32) {
