@@ -42,7 +42,10 @@ pub fn execute(mut arguments: Mount) -> Result<()> {
     config.name = arguments.name.clone().unwrap_or(config.name);
     config.keyring = arguments.keyring.clone().or(config.keyring);
     if !arguments.foreground && !arguments.detached {
-        return detach();
+        // `mount -a` does not recognize such a mount, because its source is a loop device.
+        let is_repeated =
+            arguments.defers_metadata && fuse::Mount::is_deferring_on(&arguments.source, &arguments.directory);
+        return if is_repeated { Ok(()) } else { detach() };
     }
     if arguments.detached {
         nix::unistd::setsid().context("leave the terminal's session")?;

@@ -23,7 +23,7 @@ pub struct Subvolume {
 pub trait Backend: Send + Sync + 'static {
     /// A monotonic clock that keeps running while the host is suspended.
     fn now(&self) -> Time;
-    /// The wall clock.
+    /// The time for stamps.
     fn wall(&self) -> Timestamp;
     /// The id of the root volume.
     fn root_volume(&self) -> u64;
@@ -39,6 +39,10 @@ pub trait Attachment: Send + Sync + 'static {
     fn client(&self) -> u64;
     /// Whether the release gate allows the messages of release 4.
     fn has_release_4(&self) -> bool {
+        true
+    }
+    /// Whether the release gate allows the delegation of locks.
+    fn has_release_5(&self) -> bool {
         true
     }
     /// Makes later attachments use ids that the monitors assign. Returns whether this attachment has a child id.

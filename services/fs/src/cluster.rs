@@ -7,7 +7,7 @@ use std::sync::{
 
 use bytes::Bytes;
 use client::{
-    Cluster, CommandArguments, OpBuilder, Pool, SnapshotContext, SnapshotId,
+    Cluster, ClusterClock, CommandArguments, OpBuilder, Pool, SnapshotContext, SnapshotId,
     mds::{FsMap, MdsEntry, VolumeId},
 };
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
@@ -26,6 +26,7 @@ use crate::{
 
 pub(crate) struct ClusterBackend {
     cluster: Cluster,
+    clock: ClusterClock,
     name: String,
     root: VolumeId,
     /// An MDS has taken a child id for the id of its parent.
@@ -37,10 +38,13 @@ impl ClusterBackend {
     pub async fn open(cluster: &Cluster, name: &str) -> Result<(Arc<Self>, FsMap)> {
         let map = FsMap::of(cluster.refresh_map().await?.map())?;
         let root = map.file_system(name)?.root;
-        Ok((
-            Arc::new(Self { cluster: cluster.clone(), name: name.to_owned(), root, avoids_child_ids: Arc::default() }),
-            map,
-        ))
+        let clock = cluster.clock().await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read the cluster time; files get the time of this host");
+            ClusterClock::local()
+        });
+        let backend =
+            Self { cluster: cluster.clone(), clock, name: name.to_owned(), root, avoids_child_ids: Arc::default() };
+        Ok((Arc::new(backend), map))
     }
 
     /// A handle without timeouts: a write that timed out could still take effect after its lease was returned.
@@ -62,7 +66,7 @@ impl Backend for ClusterBackend {
     }
 
     fn wall(&self) -> Timestamp {
-        timestamp(wall_clock_now())
+        timestamp(wall_clock_now()).corrected(self.clock.now())
     }
 
     fn root_volume(&self) -> u64 {
@@ -168,6 +172,10 @@ impl Attachment for VolumeAttachment {
 
     fn has_release_4(&self) -> bool {
         self.pool.cluster().map().map().daemons_support(Release::FOURTH)
+    }
+
+    fn has_release_5(&self) -> bool {
+        self.pool.cluster().map().map().daemons_support(Release::FIFTH)
     }
 
     fn give_up_child_ids(&self) -> bool {

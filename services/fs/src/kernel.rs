@@ -3,17 +3,19 @@
 use std::{num::NonZeroU64, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::{FutureExt, future::BoxFuture};
 use mds_state::{Credentials, Errno, FileKind, protocol::IO_BYTES_MAX};
 
 use crate::{
     Attr, FileSystem, Handle, InodeId, Result,
     mount::SUBVOLUMES,
-    volume::{VALIDITY, Volume},
+    volume::{Resizing, VALIDITY, Volume},
 };
 
 /// The longest write that the kernel sends in one request.
 pub const WRITE_BYTES_MAX: u32 = 1 << 20;
+/// Ends the name of the file that SQLite shares between the users of a database in WAL mode.
+const WAL_INDEX_SUFFIX: &[u8] = b"-shm";
 
 /// Invalidates the kernel's caches. An invalidation goes on when its future is dropped.
 pub trait KernelCache: Send + Sync + 'static {
@@ -27,6 +29,29 @@ pub trait KernelCache: Send + Sync + 'static {
     fn raise_size(&self, id: InodeId, size: NonZeroU64) -> BoxFuture<'static, ()>;
     /// Waits for the directory's lock.
     fn expire_names(&self, directory: InodeId, names: Vec<Vec<u8>>) -> BoxFuture<'static, ()>;
+    /// Waits until the threads that have received a size or a page of the file have acted on it. Waits for no request.
+    fn await_replies(&self, _: InodeId) -> BoxFuture<'static, ()> {
+        std::future::ready(()).boxed()
+    }
+    /// Whether [`Self::prune`] has an effect.
+    fn can_prune(&self) -> bool {
+        false
+    }
+    /// Makes the kernel forget those of the inodes that it does not use. Returns at once.
+    fn prune(&self, _: Vec<InodeId>) {}
+}
+
+/// A truncation that the kernel has requested.
+pub struct Truncation(Option<Resizing>);
+
+impl Truncation {
+    /// Returns the reply that gives the kernel the new size. Drop the reply after it has been sent.
+    pub fn finish(self, reply: Bytes, size: u64) -> Bytes {
+        match self.0 {
+            Some(resizing) => resizing.finish(reply, size),
+            None => reply,
+        }
+    }
 }
 
 /// How a read or a write relates to the page cache.
@@ -71,6 +96,65 @@ impl FileSystem {
         if let Some(volume) = self.leasing(id) {
             volume.forget(id.number(), count);
         }
+    }
+
+    /// Whether the kernel has references to the inode.
+    pub fn is_referenced(&self, id: InodeId) -> bool {
+        self.leasing(id).is_some_and(|volume| volume.is_referenced(id.number()))
+    }
+
+    /// Records the name under which the kernel references an inode.
+    pub fn note_name(&self, id: InodeId, name: &[u8]) {
+        if name.ends_with(WAL_INDEX_SUFFIX)
+            && let Some(volume) = self.leasing(id)
+        {
+            volume.note_wal_index(id.number());
+        }
+    }
+
+    /// Records that a reply carries the attributes of a referenced inode.
+    pub fn note_attributes(&self, attr: &Attr) {
+        if attr.kind == FileKind::File
+            && let Some(volume) = self.leasing(attr.id)
+        {
+            volume.note_sent_size(attr.id.number(), attr.size);
+        }
+    }
+
+    /// Must precede a change of the size.
+    pub fn start_truncation(&self, id: InodeId) -> Truncation {
+        Truncation(self.leasing(id).map(|volume| volume.start_resize(id.number())))
+    }
+
+    /// Whether another client has changed the inode within the last second.
+    pub fn is_changing_elsewhere(&self, id: InodeId) -> bool {
+        self.leasing(id).is_some_and(|volume| volume.is_changing_elsewhere(id.number()))
+    }
+
+    /// Whether a crash of this process would lose nothing that was written through the handle.
+    pub fn is_stored(&self, handle: Handle) -> bool {
+        self.file(handle).is_ok_and(|file| file.volume.is_stored(file.id.number(), handle))
+    }
+
+    /// Whether the mount has [`MountOptions::defers_metadata`](crate::MountOptions::defers_metadata).
+    pub fn defers_metadata(&self) -> bool {
+        self.mount.front_end.defers_metadata
+    }
+
+    /// Makes everything durable that was written through this mount. Unlike [`Self::sync`], it leaves the errors of
+    /// files and directories to their own syncs.
+    pub async fn sync_for_kernel(&self) -> Result<()> {
+        let volumes: Vec<_> = self.mount.tables().volumes.values().cloned().collect();
+        futures::future::join_all(volumes.iter().map(Volume::sync_for_kernel)).await.into_iter().collect()
+    }
+
+    /// Syncs for an unmount, which cannot report an error, and therefore waits for a full pool.
+    pub async fn sync_for_unmount(&self) -> Result<()> {
+        let volumes: Vec<_> = self.mount.tables().volumes.values().cloned().collect();
+        for volume in volumes {
+            volume.await_refused_data().await;
+        }
+        self.sync_for_kernel().await
     }
 
     /// Counts a reference to a file that an earlier process had open, and drops its pages as after a lost session.
@@ -143,7 +227,8 @@ impl FileSystem {
         self.peek(id).await.map(|inode| inode.mode)
     }
 
-    /// Reads for the kernel, which has checked the handle's access mode.
+    /// Reads for the kernel, which has checked the handle's access mode. Drop the result after the reply has been sent.
+    /// A read that fills pages fails with `EINTR` if the file has shrunk and the kernel would ignore that.
     pub async fn read_for_kernel(&self, handle: Handle, offset: u64, length: u32, route: Route) -> Result<Bytes> {
         let (file, end) = (self.file(handle)?, offset.saturating_add(IO_BYTES_MAX.min(length.into())));
         file.volume.read(file.id.number(), &file.source, offset..end, route).await

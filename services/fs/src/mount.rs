@@ -329,11 +329,7 @@ impl FileSystem {
 
     /// The id in the data pool of the snapshot that the inode is in.
     pub(crate) async fn data_snapshot(&self, id: InodeId) -> Result<u64> {
-        if let Some(preloaded) = self.volume(id)?.preloaded(id.snapshot) {
-            return Ok(preloaded.data_snapshot);
-        }
-        let snapshot = self.snapshots(id).await?.into_iter().find(|snapshot| snapshot.number == id.snapshot);
-        Ok(snapshot.ok_or(Errno::ESTALE)?.data_snapshot)
+        self.volume(id)?.data_snapshot(id.snapshot).await
     }
 
     /// Reads the inodes and directories of the snapshot that `id` is in, a thousand with each request and up to 192 MiB.

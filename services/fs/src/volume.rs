@@ -3,25 +3,30 @@
 //! `session` keeps the connection, `cache` holds the leases, `io` and `writes` move file data, and `coherence`, `mirror`
 //! and `sizes` follow the kernel's caches. The state's mutex is never held across an await, and no task holds a lease
 //! while it waits for another client's, so a recall can always finish. `deferring` and `log` hold the changes that
-//! the MDS does not have yet, and `room` limits deferred data to pools with space. `preloaded` holds the metadata of
-//! snapshots.
+//! the MDS does not have yet, and `room` limits deferred data to pools with space. `snapshots` and `preloaded` hold
+//! the metadata of snapshots. `locking` changes the locks that `lock_table` records, and `write_errors` holds unreported
+//! losses.
 
 mod cache;
 mod coherence;
 mod deferring;
 mod io;
+mod lock_table;
+mod locking;
 mod log;
 mod mirror;
 mod preloaded;
 mod room;
 mod session;
 mod sizes;
+mod snapshots;
+mod write_errors;
 mod writes;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -39,8 +44,18 @@ use tokio::{
 use types::{Backoff, Error, Time};
 
 pub use self::preloaded::PreloadedSnapshot;
-pub(crate) use self::{cache::Lease, io::Source, mirror::VALIDITY};
-use self::{cache::Node, deferring::Deferring, log::Log, mirror::Mirror, preloaded::Preloaded, writes::WriteError};
+pub(crate) use self::{
+    cache::Lease,
+    io::Source,
+    lock_table::{LockChange, Owner},
+    locking::{END, whole_file},
+    mirror::VALIDITY,
+    sizes::Resizing,
+};
+use self::{
+    cache::Node, deferring::Deferring, lock_table::LockTable, log::Log, mirror::Mirror, snapshots::Snapshots,
+    write_errors::WriteErrors,
+};
 use crate::{
     InodeId, Result,
     backend::{Attachment, Backend, Sender},
@@ -113,12 +128,9 @@ struct State {
     entries_added: usize,
     uses: u64,
     buffered_bytes: usize,
-    failed_flushes: u64,
-    /// By snapshot number.
-    preloaded: BTreeMap<u64, Weak<Preloaded>>,
-    /// The files that have lost written data since they were last synced without a handle. An NFS server commits that
-    /// way, possibly after it has closed the handle that wrote.
-    write_errors: BTreeMap<Ino, WriteError>,
+    snapshots: Snapshots,
+    write_errors: WriteErrors,
+    locks: LockTable,
 }
 
 struct Pending {
@@ -157,6 +169,11 @@ impl State {
 
     fn has_release_4(&self) -> bool {
         self.is_identified || self.attachment.as_ref().is_some_and(|attachment| attachment.has_release_4())
+    }
+
+    /// Fails with `EIO` if the session of this generation is lost.
+    fn check_generation(&self, generation: u64) -> Result<()> {
+        if self.generation == generation { Ok(()) } else { Err(Errno::EIO) }
     }
 
     fn check_usable(&self) -> Result<()> {
@@ -253,12 +270,24 @@ impl Volume {
     /// Sends a request and waits for its reply, across reconnects and failovers. A change whose session is lost
     /// meanwhile fails with `EIO`, and may have been applied. An extension that the MDS lacks fails with `EOPNOTSUPP`.
     pub async fn call(&self, snapshot: u64, caller: &Credentials, operation: Operation) -> Result<Response> {
+        self.call_in(None, snapshot, caller, operation).await
+    }
+
+    /// With a generation, the request fails with `EIO` instead of leaving in a later session.
+    async fn call_in(
+        &self,
+        generation: Option<u64>,
+        snapshot: u64,
+        caller: &Credentials,
+        operation: Operation,
+    ) -> Result<Response> {
         let (is_change, mut backoff) = (is_change(&operation), BACKOFF);
         let _changing = self.follow_log(&operation).await?;
         loop {
             let mut permit = Some(Arc::clone(&self.slots).acquire_owned().await.map_err(|_| Errno::ENOTCONN)?);
             let (generation, reply) = self
                 .when_valid(|state| {
+                    generation.map_or(Ok(()), |generation| state.check_generation(generation))?;
                     if operation.is_extension() && !state.has_extensions {
                         return Err(Errno::EOPNOTSUPP);
                     }
@@ -299,6 +328,11 @@ impl Volume {
     pub async fn inode(&self, snapshot: u64, ino: Ino) -> Result<Inode> {
         if snapshot != 0
             && let Some(inode) = self.preloaded(snapshot).and_then(|preloaded| preloaded.inode(ino))
+        {
+            return Ok(inode);
+        }
+        if snapshot != 0
+            && let Some(inode) = self.lock().snapshots.inode(snapshot, ino, self.backend.now())
         {
             return Ok(inode);
         }
@@ -349,7 +383,7 @@ impl Volume {
     pub async fn lookup(&self, snapshot: u64, directory: Ino, name: &[u8]) -> Result<(Ino, Inode)> {
         loop {
             let cached = |state: &mut State| match state.nodes.get(&directory).and_then(|node| node.entry(name)) {
-                _ if snapshot != 0 => Ok(None),
+                _ if snapshot != 0 => Ok(state.snapshots.lookup(snapshot, directory, name, self.backend.now())),
                 Some(0) => Err(Errno::ENOENT),
                 Some(ino) => Ok(state.cached(ino).map(|inode| (ino, inode))),
                 None => Ok(None),

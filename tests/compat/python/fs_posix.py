@@ -62,6 +62,14 @@ def together(*calls):
         return [running.result() for running in [pool.submit(*call) for call in calls]]
 
 
+def eventually(probe):
+    """Returns the first true result of a function, or its last result after two minutes."""
+    deadline = time.monotonic() + 120
+    while not (result := probe()) and time.monotonic() < deadline:
+        time.sleep(0.05)
+    return result
+
+
 def copy_with(transfer, fd, offset):
     """Copies from an offset to the end, without a call that makes the kernel request the size."""
     with tempfile.TemporaryFile() as copy:
@@ -356,12 +364,23 @@ class TwoMounts(Case):
             self.assertEqual(read_mapped(two, number * page, page), b"x" * page)
             lock(two, fcntl.LOCK_UN)
 
-    def test_data_beyond_the_old_end_is_sent_once_the_writer_has_closed_the_file(self):
-        reader, deadline = self.open(self.b / "file", os.O_RDONLY | os.O_CREAT), time.monotonic() + 120
-        (self.a / "file").write_bytes(b"data")
-        while not (data := copy_with(send, reader, 0)) and time.monotonic() < deadline:
-            time.sleep(0.05)
-        self.assertEqual(data, b"data")
+    def test_data_beyond_the_old_end_is_sent_while_the_writer_has_the_file_open(self):
+        reader = self.open(self.b / "file", os.O_RDONLY | os.O_CREAT)
+        os.write(self.open(self.a / "file"), b"data")
+        self.assertEqual(eventually(lambda: copy_with(send, reader, 0)), b"data")
+
+    def test_a_working_directory_follows_its_move(self):
+        def working_directory():
+            with contextlib.suppress(FileNotFoundError):
+                return os.getcwd()
+
+        (self.a / "queue/job").mkdir(parents=True)
+        (self.a / "done").mkdir()
+        self.addCleanup(os.chdir, os.getcwd())
+        os.chdir(self.b / "queue/job")
+        (self.a / "queue/job").rename(self.a / "done/moved")
+        self.assertFalse((self.b / "queue/job").exists())
+        self.assertEqual((eventually(working_directory), os.listdir("..")), (str(self.b / "done/moved"), ["moved"]))
 
     def test_a_moved_directory_has_its_new_parent_once_its_path_is_used(self):
         (self.a / "old/moved").mkdir(parents=True)
@@ -511,6 +530,21 @@ class TwoMounts(Case):
         readers = [(follow, self.open(side / "log", os.O_RDONLY)) for side in [self.a] * 3 + [self.b]]
         together(*readers, (lambda: [os.write(writer, b"x" * 100) for _ in range(200)],))
 
+    def test_readers_of_a_file_that_is_rewritten_see_no_zeros(self):
+        def rewrite():
+            try:
+                for _ in range(30):
+                    (self.a / "file").write_bytes(b"x" * 2000)
+            finally:
+                done.set()
+
+        def read(fd):
+            while not done.is_set():
+                self.assertNotIn(0, os.pread(fd, 4096, 0))
+
+        done = threading.Event()
+        together((rewrite,), *[(read, self.open(side / "file")) for side in (self.a, self.b)])
+
     def test_appends_of_a_mebibyte_stay_whole(self):
         def append(side, letter):
             fd = self.open(side / "log", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
@@ -530,6 +564,47 @@ class TwoMounts(Case):
         add = ["begin immediate", "insert into t select count(*), randomblob(9000) from t", "commit"] * 8
         together((run, self.a, *add), (run, self.b, "pragma mmap_size = 1000000", *add))
         self.assertEqual(run(self.b, "pragma integrity_check", "select count(distinct n) from t"), [("ok",), (16,)])
+
+    def test_a_second_mount_cannot_use_a_database_in_wal_mode(self):
+        def start_use(fd):
+            """What SQLite does first with a WAL index. It would repeat this for ten seconds."""
+            with contextlib.suppress(BlockingIOError):
+                fcntl.lockf(fd, fcntl.LOCK_SH | fcntl.LOCK_NB, 1, 128)
+                return True
+
+        with contextlib.closing(sqlite3.connect(self.a / "db", isolation_level=None)) as database:
+            database.executescript("pragma journal_mode = wal; create table t (n); insert into t values (1)")
+            index = self.open(self.b / "db-shm")
+            self.assertFalse(start_use(index))
+        self.assertTrue(eventually(lambda: start_use(index)))
+        with contextlib.closing(sqlite3.connect(self.b / "db")) as database:
+            self.assertEqual(database.execute("select n from t").fetchall(), [(1,)])
+
+    def test_each_kind_of_lock_passes_on_mapped_stores(self):
+        def lock_open_file(fd, kind):
+            kind = fcntl.F_WRLCK if kind == fcntl.LOCK_EX else fcntl.F_UNLCK
+            fcntl.fcntl(fd, fcntl.F_OFD_SETLKW, struct.pack("hhqqi4x", kind, 0, 0, 1, 0))
+
+        (self.a / "file").write_bytes(bytes(1))
+        files = [self.open(side / "file") for side in (self.a, self.b)]
+        with mmap.mmap(files[0], 1) as one, mmap.mmap(files[1], 1) as two:
+            for lock in fcntl.lockf, fcntl.flock, lock_open_file:
+                for fd, view in [(files[0], one), (files[1], two)] * 3:
+                    lock(fd, fcntl.LOCK_EX)
+                    view[0] += 1
+                    lock(fd, fcntl.LOCK_UN)
+        self.assertEqual(os.pread(files[0], 1, 0), bytes([18]))
+
+    def test_a_close_releases_its_flock_although_the_kernel_reuses_the_owner(self):
+        def lock_twice(path):
+            for _ in range(2):
+                with path.open("w") as file:
+                    fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+        names = [str(number) for number in range(8)]
+        together(*[(lock_twice, self.a / name) for name in names])
+        for name in names:
+            fcntl.flock(self.open(self.b / name), fcntl.LOCK_EX)
 
     def test_byte_range_locks(self):
         one, two = self.open(self.a / "file"), self.open(self.b / "file")

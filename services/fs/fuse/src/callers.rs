@@ -1,6 +1,6 @@
 //! What `/proc` says about a calling thread. A thread outside the mount's PID namespace is not visible there.
 
-use std::{fs, path::Path, process};
+use std::{fs, path::Path, process, time::Duration};
 
 use filesystem::Credentials;
 
@@ -24,6 +24,17 @@ impl Caller {
 
     fn mask(&self, name: &str) -> u64 {
         u64::from_str_radix(self.field(name), 16).unwrap_or(0)
+    }
+
+    /// The CPU time of a visible thread. `None` if the kernel keeps no such statistics.
+    pub fn run_time(thread: u32) -> Option<Duration> {
+        let statistics = fs::read_to_string(format!("/proc/{thread}/schedstat")).ok()?;
+        statistics.split(' ').next()?.parse().ok().map(Duration::from_nanos)
+    }
+
+    /// Whether the thread runs or waits for a CPU.
+    pub fn is_runnable(&self) -> bool {
+        self.field("State:").starts_with('R')
     }
 
     pub fn is_zombie(&self) -> bool {

@@ -21,25 +21,51 @@ use nix::{
 
 use crate::{
     Options,
+    loop_device::LoopDevice,
     replies::{Body, count},
 };
 
 /// The size of `fuse_out_header`.
 const HEADER_BYTES: usize = 16;
+/// The block size of a `fuseblk` mount.
+const BLOCK_BYTES: usize = 4096;
+
+fn settings(options: &Options) -> String {
+    format!("default_permissions{}", if options.allow_other { ",allow_other" } else { "" })
+}
+
+fn mount_data(device: &File, options: &Options) -> String {
+    format!("fd={},rootmode=40000,user_id={},group_id={},{}", device.as_raw_fd(), getuid(), getgid(), settings(options))
+}
 
 #[derive(Debug)]
 pub(crate) struct Device(pub File);
 
 impl Device {
+    fn open() -> io::Result<File> {
+        let file = File::options().read(true).write(true).open("/dev/fuse");
+        file.map_err(|error| io::Error::new(error.kind(), format!("cannot open /dev/fuse: {error}")))
+    }
+
+    /// Mounts the type `fuseblk`. Also returns the mount namespace, which must stay open while the mount is served.
+    /// Otherwise a process that is killed as the last one in its namespace would wait for its own reply to DESTROY.
+    pub fn mount_on_block_device(source: &str, directory: &Path, options: &Options) -> io::Result<(Self, File)> {
+        let namespace = File::open("/proc/self/ns/mnt")?;
+        let block_device = LoopDevice::attach(source)?;
+        let file = Self::open()?;
+        let data = format!("{},blksize={BLOCK_BYTES}", mount_data(&file, options));
+        let flags = options.kernel_flags();
+        nix::mount::mount(Some(block_device.path()), directory, Some("fuseblk.ika"), flags, Some(&*data))?;
+        Ok((Self(file), namespace))
+    }
+
     /// Mounts directly, or through `fusermount3` if this process lacks the privilege.
     pub fn mount(source: &str, directory: &Path, options: &Options) -> io::Result<Self> {
         // A comma would begin another option.
         let source = source.replace([',', '\\'], "_");
-        let settings = format!("default_permissions{}", if options.allow_other { ",allow_other" } else { "" });
-        let file = File::options().read(true).write(true).open("/dev/fuse");
-        let file = file.map_err(|error| io::Error::new(error.kind(), format!("cannot open /dev/fuse: {error}")))?;
-        let data =
-            format!("fd={},rootmode=40000,user_id={},group_id={},{}", file.as_raw_fd(), getuid(), getgid(), settings);
+        let settings = settings(options);
+        let file = Self::open()?;
+        let data = mount_data(&file, options);
         match nix::mount::mount(Some(&*source), directory, Some("fuse.ika"), options.kernel_flags(), Some(&*data)) {
             Ok(()) => Ok(Self(file)),
             Err(Errno::EPERM) => {
@@ -102,6 +128,11 @@ impl Device {
         self.send(0, code, &Bytes::from(body))
     }
 
+    /// Whether the kernel accepts a notice that older kernels do not know.
+    pub fn accepts_notice(&self, code: i32, body: Body) -> bool {
+        self.write(0, code, &Bytes::from(body)).is_ok()
+    }
+
     /// Sends a notice that ends with one byte at the null address, so that the kernel fails to copy that byte.
     pub fn notify_with_unreadable_byte(&self, code: i32, body: Body) {
         let body = Bytes::from(body);
@@ -119,9 +150,13 @@ impl Device {
         }
     }
 
-    fn send(&self, unique: u64, code: i32, body: &[u8]) -> bool {
+    fn write(&self, unique: u64, code: i32, body: &[u8]) -> io::Result<usize> {
         let header = Body::default().u32s(&[count(HEADER_BYTES + body.len()), code.cast_unsigned()]).u64s(&[unique]);
-        let sent = (&self.0).write_vectored(&[IoSlice::new(&Bytes::from(header)), IoSlice::new(body)]);
+        (&self.0).write_vectored(&[IoSlice::new(&Bytes::from(header)), IoSlice::new(body)])
+    }
+
+    fn send(&self, unique: u64, code: i32, body: &[u8]) -> bool {
+        let sent = self.write(unique, code, body);
         if let Err(error) = &sent
             && !matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV))
             && self.is_connected()

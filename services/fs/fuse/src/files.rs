@@ -24,11 +24,15 @@ fn set_id_bits(mode: u32) -> u32 {
 
 impl Requests {
     /// Appends bypass the page cache, which would split them at page boundaries. So do the readers of a log that this
-    /// mount appends to: each append would invalidate their page.
+    /// mount appends to: each append would invalidate their page. So do the readers of a file that another host is
+    /// changing.
     pub fn opened(&self, body: Body, id: InodeId, handle: Handle, flags: i32) -> Result<Bytes> {
         let is_reader = flags & libc::O_ACCMODE == libc::O_RDONLY;
         let is_direct = match is_reader {
-            true => self.features & feature::DIRECT_IO_ALLOW_MMAP != 0 && self.handles.any_has(id, libc::O_APPEND),
+            true => {
+                self.features & feature::DIRECT_IO_ALLOW_MMAP != 0
+                    && (self.handles.any_has(id, libc::O_APPEND) || self.fs.is_changing_elsewhere(id))
+            }
             false => flags & libc::O_APPEND != 0,
         };
         // Pages that the library does not know of are from an earlier process of the mount.
@@ -67,14 +71,26 @@ impl Requests {
         }
     }
 
-    pub async fn serve_file(&self, file: FileKey, call: FileCall, interrupt: &CancellationToken) -> Result<Bytes> {
+    pub async fn serve_file(
+        &self,
+        file: FileKey,
+        call: FileCall,
+        thread: u32,
+        interrupt: &CancellationToken,
+    ) -> Result<Bytes> {
         let (fs, handles, id) = (&self.fs, &self.handles, file.0);
         let handle = match handles.get(file) {
             Err(Errno::EIO) if matches!(call, FileCall::Release) => return handles.remove(file).map(empty),
             handle => handle?,
         };
         match call {
-            FileCall::Read { offset, length, route } => fs.read_for_kernel(handle, offset, length, route).await,
+            FileCall::Read { offset, length, route } => {
+                let data = fs.read_for_kernel(handle, offset, length, route).await?;
+                if route == Route::Cached {
+                    self.notices.wakeups.note(id, thread);
+                }
+                Ok(data)
+            }
             FileCall::Write { offset, data, route, flags, clears_set_id } => {
                 // When a write bypasses the page cache, the kernel neither removes privileges nor syncs.
                 if clears_set_id && self.clear_mode_bits(id, set_id_bits).await? {

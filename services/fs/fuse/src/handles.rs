@@ -123,6 +123,22 @@ impl Handles {
         self.files().open.range((id, 0)..=(id, u64::MAX)).any(|(_, open)| flags_of(open.marks) & flag != 0)
     }
 
+    pub fn is_open(&self, id: InodeId) -> bool {
+        self.files().open.range((id, 0)..=(id, u64::MAX)).next().is_some()
+    }
+
+    /// Marks the files as clean whose data the library has flushed by itself. A write marks its file only after it is
+    /// in the buffer, and needs the lock of the table for that.
+    pub fn note_stored(&self, fs: &FileSystem) -> Result<()> {
+        for (&key, open) in self.files().open.iter_mut().filter(|(_, open)| open.marks & DIRTY != 0) {
+            if open.handle.is_some_and(|handle| fs.is_stored(handle)) {
+                self.save(key, open.record, open.marks & !DIRTY)?;
+                open.marks &= !DIRTY;
+            }
+        }
+        Ok(())
+    }
+
     /// `change` returns the new marks.
     fn update(&self, key: FileKey, change: impl FnOnce(&mut Open) -> u64) -> Result<()> {
         let mut files = self.files();

@@ -11,7 +11,9 @@ mod device;
 mod directories;
 mod files;
 mod handles;
+mod loop_device;
 mod mount;
+mod moves;
 mod nodes;
 mod notices;
 mod options;
@@ -22,6 +24,7 @@ mod replies;
 mod requests;
 mod session;
 mod standby;
+mod wakeups;
 
 pub use mount::Mount;
 pub use options::Options;

@@ -10,23 +10,37 @@ use crate::{
     device::Device,
     nodes::Nodes,
     replies::{Body, count},
+    wakeups::Wakeups,
 };
 
 const INVAL_INODE: i32 = 2;
 const INVAL_ENTRY: i32 = 3;
 const STORE: i32 = 4;
+const PRUNE: i32 = 9;
 /// Without this flag the kernel also detaches the mounts and working directories below the name.
 const EXPIRE_ONLY: u32 = 1;
 /// The offset -1.
 const NO_PAGES: u64 = u64::MAX;
 
 pub(crate) struct Notices {
-    pub device: Arc<Device>,
-    pub nodes: Arc<Nodes>,
-    pub page_bytes: u64,
+    device: Arc<Device>,
+    nodes: Arc<Nodes>,
+    page_bytes: u64,
+    can_prune: bool,
+    pub wakeups: Wakeups,
+}
+
+/// `fuse_notify_prune_out` with its nodes.
+fn prune_notice(nodes: &[u64]) -> Body {
+    Body::default().u32s(&[count(nodes.len()), 0]).u64s(&[0]).u64s(nodes)
 }
 
 impl Notices {
+    pub fn new(device: Arc<Device>, nodes: Arc<Nodes>, page_bytes: u64) -> Self {
+        let can_prune = device.accepts_notice(PRUNE, prune_notice(&[]));
+        Self { device, nodes, page_bytes, can_prune, wakeups: Wakeups::default() }
+    }
+
     fn invalidate(&self, id: InodeId, offset: u64, length: u64) -> BoxFuture<'static, bool> {
         let (device, body) = (Arc::clone(&self.device), Body::default().u64s(&[self.nodes.live(id), offset, length]));
         spawn_blocking(move || device.notify(INVAL_INODE, body)).map(|found| found.unwrap_or(false)).boxed()
@@ -63,5 +77,19 @@ impl KernelCache for Notices {
             }
         };
         spawn_blocking(expire).map(drop).boxed()
+    }
+
+    fn await_replies(&self, id: InodeId) -> BoxFuture<'static, ()> {
+        self.wakeups.await_threads(id).boxed()
+    }
+
+    fn can_prune(&self) -> bool {
+        self.can_prune
+    }
+
+    fn prune(&self, ids: Vec<InodeId>) {
+        let nodes: Vec<u64> = ids.into_iter().map(|id| self.nodes.live(id)).collect();
+        let device = Arc::clone(&self.device);
+        spawn_blocking(move || device.notify(PRUNE, prune_notice(&nodes)));
     }
 }

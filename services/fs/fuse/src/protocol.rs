@@ -143,6 +143,8 @@ pub enum Call {
     ReleaseDirectory(u64),
     SyncDirectory,
     Ioctl,
+    /// An unmount of the type `fuseblk` waits for the reply.
+    Destroy,
 }
 
 /// A request on an open file.
@@ -342,6 +344,7 @@ fn parse_call(opcode: u32, body: &mut Fields, features: u64) -> Result<Call> {
             umask: body.u32()?,
             name: (opcode == 35).then_some(body.skip(4)?.name()?),
         },
+        38 => Call::Destroy,
         39 => Call::Ioctl,
         43 => {
             body.on_file(|body| Ok(FileCall::Allocate { offset: body.u64()?, length: body.u64()?, mode: body.i32()? }))?

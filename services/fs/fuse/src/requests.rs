@@ -1,15 +1,23 @@
 //! Translates each FUSE request into calls of the library. `files` has the requests that open and use regular files.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
-use filesystem::{Attr, Credentials, Errno, FileSystem, InodeId, Result, SetAttr};
+use filesystem::{Attr, Credentials, Errno, FileKind, FileSystem, InodeId, Result, SetAttr};
 use nix::unistd::{SysconfVar, sysconf};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     directories::Directories,
     handles::Handles,
+    moves::Moves,
     nodes::Nodes,
     notices::Notices,
     protocol::{Call, Header, feature},
@@ -22,6 +30,9 @@ pub(crate) struct Requests {
     pub notices: Arc<Notices>,
     pub features: u64,
     pub handles: Handles,
+    pub moves: Moves,
+    /// The kernel has passed on a `syncfs`.
+    pub has_synced: Arc<AtomicBool>,
     nodes: Arc<Nodes>,
     directories: Directories,
 }
@@ -35,21 +46,34 @@ impl Requests {
         let Connection { device, records, features, takeovers, root } = connection.clone();
         let page_bytes = sysconf(SysconfVar::PAGE_SIZE)?.ok_or(io::ErrorKind::Unsupported)?.unsigned_abs();
         let nodes = Arc::new(Nodes::new(root, Arc::clone(&records))?);
-        let notices = Arc::new(Notices { device, nodes: Arc::clone(&nodes), page_bytes });
+        let notices = Arc::new(Notices::new(device, Arc::clone(&nodes), page_bytes));
         fs.attach_kernel(notices.clone())?;
         // Each process of a mount has its own range of handle numbers.
         let (handles, directories) = (Handles::new(records, takeovers << 44), Directories::new(takeovers << 44));
-        Ok(Self { fs: fs.clone(), notices, features, handles, nodes, directories })
+        Ok(Self {
+            fs: fs.clone(),
+            notices,
+            features,
+            handles,
+            moves: Moves::default(),
+            has_synced: Arc::default(),
+            nodes,
+            directories,
+        })
     }
 
     pub fn forget(&self, node: u64, count: u64) {
-        self.nodes.inode(node).into_iter().for_each(|id| self.fs.forget(id, count));
+        let Ok(id) = self.nodes.inode(node) else { return };
+        self.fs.forget(id, count);
+        if !self.fs.is_referenced(id) {
+            self.moves.forget(id);
+        }
     }
 
     pub async fn serve(&self, header: Header, call: Call, interrupt: &CancellationToken) -> Result<Bytes> {
         let (fs, node, caller) = (&self.fs, header.node, &Credentials::checked(header.uid, header.gid));
         let id = self.nodes.inode(node)?;
-        let created = |attr: Attr| self.created(node, attr).map(Bytes::from);
+        let created = |name: &[u8], attr: Attr| self.created((node, id), Some(name), attr).map(Bytes::from);
         match call {
             Call::Lookup(name) => {
                 let found = match fs.lookup_for_kernel(id, &name, caller).await {
@@ -60,39 +84,53 @@ impl Requests {
             }
             Call::GetAttr => {
                 let attr = fs.getattr_for_kernel(id).await?;
+                if self.handles.is_open(id) {
+                    self.notices.wakeups.note(id, header.thread);
+                }
                 Ok(replies::attributes(&self.describe(node, attr, fs.cache_attributes(&attr))?))
             }
             Call::SetAttr(changes, handle) => {
                 let handle = handle.map(|file| self.handles.get((id, file))).transpose()?;
+                let truncation = changes.size.map(|_| fs.start_truncation(id));
                 let attr = Box::pin(fs.setattr(id, &changes, handle, caller)).await?;
-                Ok(replies::attributes(&self.describe(node, attr, Duration::ZERO)?))
+                let reply = replies::attributes(&self.describe(node, attr, Duration::ZERO)?);
+                let Some(truncation) = truncation else { return Ok(reply) };
+                self.notices.wakeups.note(id, header.thread);
+                Ok(truncation.finish(reply, attr.size))
             }
             Call::ReadLink => fs.readlink(id).await.map(Bytes::from),
-            Call::Symlink { name, target } => created(fs.symlink(id, &name, &target, caller).await?),
+            Call::Symlink { name, target } => created(&name, fs.symlink(id, &name, &target, caller).await?),
             Call::MakeNode { mode, device, umask, name } => {
-                created(fs.mknod(id, &name, mode, umask, device.into(), caller).await?)
+                created(&name, fs.mknod(id, &name, mode, umask, device.into(), caller).await?)
             }
-            Call::MakeDirectory { mode, umask, name } => created(fs.mkdir(id, &name, mode, umask, caller).await?),
-            Call::Link { target, name } => created(fs.link(self.nodes.inode(target)?, id, &name, caller).await?),
+            Call::MakeDirectory { mode, umask, name } => {
+                created(&name, fs.mkdir(id, &name, mode, umask, caller).await?)
+            }
+            Call::Link { target, name } => created(&name, fs.link(self.nodes.inode(target)?, id, &name, caller).await?),
             Call::Unlink(name) => fs.unlink(id, &name, caller).await.map(empty),
             Call::RemoveDirectory(name) => fs.rmdir(id, &name, caller).await.map(empty),
             Call::Rename { new_parent, flags, name, new_name } => {
                 let new_parent = self.nodes.inode(new_parent)?;
                 fs.rename(id, &name, new_parent, &new_name, flags, caller).await?;
-                fs.move_cached_names((id, &name), (new_parent, &new_name), flags & libc::RENAME_EXCHANGE != 0).await;
+                let is_exchange = flags & libc::RENAME_EXCHANGE != 0;
+                self.moves.note_renamed((id, &name), (new_parent, &new_name), is_exchange);
+                fs.move_cached_names((id, &name), (new_parent, &new_name), is_exchange).await;
                 Ok(Bytes::new())
             }
             Call::Open { flags } => self.opened(Body::default(), id, fs.open(id, flags, caller).await?, flags),
             Call::Create { flags, mode, umask, name } => {
-                let (attr, handle) = match name {
-                    Some(name) => Box::pin(self.create(&header, (id, &name), (mode, umask), flags)).await?,
+                let (attr, handle) = match &name {
+                    Some(name) => Box::pin(self.create(&header, (id, name), (mode, umask), flags)).await?,
                     None => fs.create_unnamed(id, mode, umask, flags, caller).await?,
                 };
-                self.opened(self.created(node, attr)?, attr.id, handle, flags)
+                self.opened(self.created((node, id), name.as_deref(), attr)?, attr.id, handle, flags)
             }
-            Call::File(file, call) => self.serve_file((id, file), call, interrupt).await,
+            Call::File(file, call) => self.serve_file((id, file), call, header.thread, interrupt).await,
             Call::StatFs => fs.statfs_with_unused(id).await.map(|(space, unused)| replies::space(&space, unused)),
-            Call::SyncFs => fs.sync().await.map(empty),
+            Call::SyncFs => {
+                self.has_synced.store(true, Ordering::Relaxed);
+                fs.sync_for_kernel().await.map(empty)
+            }
             Call::SetXattr { flags, clears_set_gid, name, value } => {
                 if clears_set_gid && name == "system.posix_acl_access" {
                     self.clear_mode_bits(id, |_| libc::S_ISGID).await?;
@@ -114,19 +152,28 @@ impl Requests {
                 Ok(Bytes::new())
             }
             Call::SyncDirectory => fs.sync_directory(id).await.map(empty),
+            Call::Destroy => fs.sync_for_unmount().await.map(empty),
             Call::Ioctl => Err(Errno(libc::ENOTTY)),
         }
     }
 
     fn describe(&self, node: u64, attr: Attr, validity: Duration) -> Result<Described> {
+        self.fs.note_attributes(&attr);
         Ok(Described { node, number: self.nodes.number(attr.id)?, attr, validity })
     }
 
     /// The reply to a change is never cached: the kernel does not check whether an invalidation has overtaken it.
-    fn created(&self, parent: u64, attr: Attr) -> Result<Body> {
-        let inode = self.describe(self.nodes.child(parent, attr.id, attr.kind)?, attr, Duration::ZERO)?;
+    fn created(&self, (node, id): (u64, InodeId), name: Option<&[u8]>, attr: Attr) -> Result<Body> {
+        let child = self.nodes.child(node, attr.id, attr.kind)?;
         self.fs.remember(attr.id, attr.kind);
-        Ok(Body::default().entry(Some(&inode), Duration::ZERO))
+        name.into_iter().for_each(|name| self.note_name(id, name, Some(attr)));
+        Ok(Body::default().entry(Some(&self.describe(child, attr, Duration::ZERO)?), Duration::ZERO))
+    }
+
+    fn note_name(&self, parent: InodeId, name: &[u8], attr: Option<Attr>) {
+        attr.into_iter().for_each(|attr| self.fs.note_name(attr.id, name));
+        let directory = attr.filter(|attr| attr.kind == FileKind::Directory && attr.id.snapshot == InodeId::LIVE);
+        self.moves.note_found(parent, name, directory.map(|attr| attr.id));
     }
 
     /// Adds the result of a lookup, whose reference the library has counted.
@@ -135,6 +182,7 @@ impl Requests {
             self.describe(self.nodes.child(node, attr.id, attr.kind)?, attr, self.fs.cache_attributes(&attr))
         };
         let inode = attr.map(describe).transpose()?;
+        self.note_name(id, name, attr);
         let can_expire = self.features & feature::EXPIRE_ONLY != 0;
         let validity = if can_expire { self.fs.cache_name(id, name, attr.map(|attr| attr.id)) } else { Duration::ZERO };
         Ok(body.entry(inode.as_ref(), validity))

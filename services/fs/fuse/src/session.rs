@@ -4,6 +4,7 @@ use std::{
     collections::HashMap,
     io,
     panic::AssertUnwindSafe,
+    path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -31,6 +32,9 @@ const REQUEST_BYTES_MAX: usize = WRITE_BYTES_MAX as usize + 4096;
 const KILL_POLL: Duration = Duration::from_millis(100);
 /// With `intr`, how long a signalled caller that is not visible waits before it gets `EINTR`. A failover takes less.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(30);
+/// How often the mount marks flushed files as clean, and how often it looks for moved directories.
+const CLEAN_INTERVAL: Duration = Duration::from_secs(1);
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Without these, permissions, locks or cached data would be wrong.
 const REQUIRED: u64 = feature::POSIX_ACL
@@ -113,6 +117,26 @@ impl Session {
 
     fn waiting(&self) -> MutexGuard<'_, HashMap<u64, CancellationToken>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Does the work that no request starts. Never resolves.
+    pub async fn maintain(self: Arc<Self>, mount_point: PathBuf) {
+        let Requests { fs, handles, moves, .. } = &self.requests;
+        let clean = async {
+            loop {
+                sleep_until(Instant::now() + CLEAN_INTERVAL).await;
+                if let Err(errno) = handles.note_stored(fs) {
+                    tracing::warn!(%errno, "cannot record that a file is flushed; a takeover would fail it");
+                }
+            }
+        };
+        let follow = async {
+            loop {
+                sleep_until(Instant::now() + FOLLOW_INTERVAL).await;
+                moves.follow(fs, &mount_point).await;
+            }
+        };
+        let ((), ()) = tokio::join!(clean, follow);
     }
 
     /// Serves requests until the unmount. Blocks the thread, which must have entered a runtime.

@@ -14,7 +14,7 @@ use crate::{
     buffer::length,
     kernel::Route,
     mount::{OpenFile, SUBVOLUMES},
-    volume::{Lease, Source},
+    volume::{Lease, Owner, Source},
 };
 
 // The flags of `open` and `fallocate` on Linux.
@@ -308,15 +308,10 @@ impl FileSystem {
         self.finish(&file, |_, used| used == handle).await
     }
 
-    async fn finish(&self, file: &OpenFile, is_released: impl Fn((u64, bool), Handle) -> bool) -> Result<()> {
+    async fn finish(&self, file: &OpenFile, is_released: impl Fn(Owner, Handle) -> bool) -> Result<()> {
         let (Some(handle), ino) = (file.live(), file.id.number()) else { return Ok(()) };
-        let mut result = if file.is_writable() { file.volume.flush(ino, handle).await } else { Ok(()) };
-        for (owner, used) in file.volume.lock_owners(ino) {
-            if is_released(owner, used) {
-                result = result.and(self.unlock_all(file, owner).await);
-            }
-        }
-        result
+        let flush = async { if file.is_writable() { file.volume.flush(ino, handle).await } else { Ok(()) } };
+        file.volume.release_locks_after(ino, flush, is_released).await
     }
 
     /// Makes the file's data, size and modification time durable, and reports failed writes.

@@ -116,8 +116,6 @@ pub(super) struct Node {
     /// The file was created without a name, and may get one.
     pub is_unnamed: bool,
     pub opens: BTreeMap<Handle, Open>,
-    /// The lock owners, for `fcntl` and for `flock`, that may hold locks, with the handle that each used last.
-    pub lock_owners: BTreeMap<(u64, bool), Handle>,
     /// The kernel may have cached the file's data.
     pub was_opened: bool,
     last_use: u64,
@@ -158,6 +156,11 @@ impl Node {
             grant.ends_in_log = true;
         }
         (self.level, self.inode) = (Level::Shared, Some(inode));
+    }
+
+    /// Whether the inode is known to have a name. Another client cannot remove it without a recall.
+    pub fn is_linked(&self) -> bool {
+        self.inode.as_ref().is_some_and(|inode| inode.nlink > 0)
     }
 
     pub fn has_range_grant(&self) -> bool {
@@ -336,7 +339,19 @@ impl Volume {
         state.barrier = state.barrier.max(barrier);
         let outcome = result?;
         if request.snapshot != 0 {
-            let inodes = inodes.into_iter().map(|update| (update.ino, update.inode)).collect();
+            let inodes: Vec<_> = inodes.into_iter().map(|update| (update.ino, update.inode)).collect();
+            // Other front ends notice the removal of a snapshot at once.
+            if self.front_end.kernel.get().is_some() {
+                let mut names = entries;
+                if let (&Operation::ReadDir { directory, .. }, Outcome::Entries { entries, .. }) =
+                    (&request.operation, &outcome)
+                {
+                    names.extend(
+                        entries.iter().map(|(_, entry)| (Name { directory, name: entry.name.clone() }, entry.ino)),
+                    );
+                }
+                state.snapshots.absorb(request.snapshot, &inodes, names, self.backend.now());
+            }
             return Ok(Response { outcome, inodes, lease: None });
         }
         match (write, &outcome, &inodes[..]) {
@@ -371,7 +386,8 @@ impl Volume {
             let (ino, is_unlinked) = (update.ino, update.inode.nlink == 0);
             views.extend(state.update(update).map(|inode| (ino, inode)));
             if is_unlinked {
-                self.note_unlinked(state, ino);
+                let is_own = matches!(request.operation, Operation::Remove { .. } | Operation::Rename { .. });
+                self.note_unlinked(state, ino, is_own);
             }
         }
         for (name, ino) in entries {
@@ -390,6 +406,7 @@ impl Volume {
                 state.nodes.entry(directory).or_default().entries.pages.insert(position, page);
                 state.entries_added += 1;
             }
+            (Operation::RemoveSnapshot(_), _) => state.snapshots.forget_seen(),
             (Operation::Delegate { .. }, Outcome::Value(encoded)) => {
                 state.accept_delegation(encoded, self.backend.now())?
             }
@@ -408,7 +425,14 @@ impl Volume {
         Ok(Response { outcome, inodes: views, lease })
     }
 
-    pub(super) fn note_unlinked(self: &Arc<Self>, state: &mut State, ino: Ino) {
+    /// `is_own` says that this client has removed the last name.
+    pub(super) fn note_unlinked(self: &Arc<Self>, state: &mut State, ino: Ino, is_own: bool) {
+        if state.kernel(ino, Mirror::is_pinned) {
+            let mirror = state.timed_mirror(ino);
+            if is_own && !self.can_prune() {
+                mirror.note_own_removal();
+            }
+        }
         if state.nodes.get(&ino).is_some_and(|node| node.opens.is_empty()) && !state.kernel(ino, Mirror::is_pinned) {
             self.give_up(state, ino, Level::Pin);
         }
@@ -502,6 +526,7 @@ impl Volume {
         }
         if level < Level::Shared {
             self.note_outdated_size(state, ino);
+            state.expiring.extend(is_pinned.then_some(ino));
         }
         state.send_release(release);
     }
@@ -573,7 +598,8 @@ impl Volume {
 
     /// Drops the leases of a lost session. A handle survives unless data or a lock that it may rely on is lost.
     pub(super) fn lose_leases(self: &Arc<Self>, state: &mut State) {
-        let had_locks = state.nodes.values().any(|node| !node.lock_owners.is_empty());
+        let locked = state.locks.lose_session();
+        let had_locks = !locked.is_empty();
         for ino in state.writers() {
             if state.nodes[&ino].buffer.bytes() > 0 {
                 state.fail_writes(ino, Errno::EIO);
@@ -585,7 +611,7 @@ impl Volume {
         assert_eq!(std::mem::take(&mut state.buffered_bytes), dropped, "the buffers and their total disagree");
         state.nodes.retain(|&ino, node| {
             self.lose_shared(ino, node);
-            let (had_data, was_locked) = (node.buffer.bytes() > 0, !node.lock_owners.is_empty());
+            let (had_data, was_locked) = (node.buffer.bytes() > 0, locked.contains(&ino));
             let mut opens = std::mem::take(&mut node.opens);
             for open in opens.values_mut() {
                 assert!(!had_data || open.error.is_some(), "buffered data is dropped silently");

@@ -75,6 +75,10 @@ impl Volume {
         &**self.front_end.kernel.get().expect("only a front end with a kernel makes these calls")
     }
 
+    pub(super) fn can_prune(&self) -> bool {
+        self.front_end.kernel.get().is_some_and(|kernel| kernel.can_prune())
+    }
+
     pub(super) fn page_bytes(&self) -> u64 {
         self.kernel().page_bytes()
     }
@@ -92,8 +96,21 @@ impl Volume {
         let mirror = state.timed_mirror(ino);
         mirror.remember(FileKind::File, self.backend.now());
         mirror.note_pages(true);
+        mirror.raise_size(FILE_BYTES_MAX);
         mirror.lose_session();
         self.invalidate(&mut state, ino);
+    }
+
+    pub fn is_referenced(&self, ino: Ino) -> bool {
+        self.lock().kernel(ino, Mirror::is_referenced)
+    }
+
+    pub fn is_changing_elsewhere(&self, ino: Ino) -> bool {
+        self.lock().kernel(ino, |mirror| mirror.is_changing_elsewhere(self.backend.now()))
+    }
+
+    pub fn note_wal_index(&self, ino: Ino) {
+        self.lock().mirrors.get_mut(&ino).into_iter().for_each(Mirror::note_wal_index);
     }
 
     pub fn has_cached_pages(&self, ino: Ino) -> bool {
@@ -220,15 +237,25 @@ impl Volume {
         self.call(0, caller, Operation::SetAttr { ino, changes, is_open }).await
     }
 
-    /// Returns the leases that were kept for something that has timed out.
+    /// Returns the leases that were kept for something that has timed out. A file that another client may have removed
+    /// stays pinned only if the kernel does not forget it on request.
     pub(super) fn expire_mirrors(self: &Arc<Self>, state: &mut State, now: Time) {
+        let can_prune = self.can_prune();
+        let mut pruned = Vec::new();
         for ino in mem::take(&mut state.expiring) {
             let Some(mirror) = state.mirrors.get_mut(&ino) else { continue };
             let before = (mirror.is_pinned(), mirror.awaits_append());
-            state.expiring.extend(mirror.expire(now).then_some(ino));
+            let is_linked = state.nodes.get(&ino).is_some_and(|node| node.is_linked());
+            if !is_linked && mirror.expire_pin(now, can_prune) && can_prune {
+                pruned.push(self.root.sibling(ino));
+            }
+            state.expiring.extend((mirror.expire(now) || (!is_linked && mirror.has_timed_pin())).then_some(ino));
             if before != (mirror.is_pinned(), mirror.awaits_append()) {
                 self.relax(state, ino);
             }
+        }
+        if !pruned.is_empty() {
+            self.kernel().prune(pruned);
         }
     }
 
@@ -260,6 +287,8 @@ impl Volume {
         }
         if cached.has_pages {
             self.drop_pages(ino, 0..FILE_BYTES_MAX).await;
+            // A reader compares the size with its page only after it has found the page.
+            self.kernel().await_replies(id).await;
         }
         self.until(|state| {
             let mirror = state.mirrors.get_mut(&ino).expect("a mirror outlives its invalidation");
@@ -283,6 +312,7 @@ impl Volume {
     pub(super) async fn drop_tail(self: Arc<Self>, ino: Ino, old_size: u64) {
         let page = self.page_bytes();
         self.drop_pages(ino, old_size - old_size % page..old_size.next_multiple_of(page)).await;
+        self.kernel().await_replies(self.root.sibling(ino)).await;
         if let Some(mirror) = self.lock().mirrors.get_mut(&ino) {
             mirror.finish_tail_drop();
         }

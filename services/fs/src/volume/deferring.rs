@@ -3,7 +3,12 @@
 //! Every request waits for the log entries before it. No change is deferred while a request is unfinished that
 //! changes inodes itself, so the cache is always the state on which the MDS will apply the next entry.
 
-use std::{collections::BTreeSet, mem, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::Arc,
+    time::Duration,
+};
 
 use mds_state::{
     Credentials, Errno, Ino, Inode,
@@ -11,7 +16,7 @@ use mds_state::{
     format,
     protocol::{ClientMessage, Level, Name, Operation, Outcome, Reply, WriteGrant},
 };
-use types::Time;
+use types::{Error, Time};
 
 use super::{Response, State, Volume, cache::Grant, is_change, log::Log, room::Room};
 use crate::Result;
@@ -32,11 +37,18 @@ const REFUSED_FOR: Duration = Duration::from_secs(1);
 pub(super) struct Deferring {
     /// The number of [`Changing`] values, and since when there has been one.
     changing: (usize, Option<Time>),
-    /// The files whose `close` has not waited for their data.
-    closed: BTreeSet<Ino>,
+    /// The files whose `close` has not waited for their data, each with the newest refusal of that data.
+    closed: BTreeMap<Ino, Option<(Errno, Time)>>,
     /// A loss that no sync of a directory or of the mount has reported.
     pub error: Option<Errno>,
     pub room: Room,
+}
+
+impl Deferring {
+    /// The error with which a full pool has refused the data of a closed file, if it has done so since `time`.
+    pub fn refusal_since(&self, ino: Ino, time: Time) -> Option<Errno> {
+        self.closed.get(&ino).copied().flatten().filter(|&(_, at)| at >= time).map(|(errno, _)| errno)
+    }
 }
 
 /// What the log holds of one inode.
@@ -109,7 +121,7 @@ impl State {
 
     /// Records that a file's buffer is empty, because it was written or dropped.
     pub(super) fn note_flushed(&mut self, ino: Ino, error: Option<Errno>) {
-        if self.deferring.closed.remove(&ino)
+        if self.deferring.closed.remove(&ino).is_some()
             && let Some(errno) = error
         {
             self.note_loss([ino], errno);
@@ -131,7 +143,7 @@ impl State {
     /// Drops the log of a lost session.
     pub(super) fn lose_log(&mut self) {
         self.log = Log::default();
-        let mut lost = mem::take(&mut self.deferring.closed);
+        let mut lost: BTreeSet<Ino> = mem::take(&mut self.deferring.closed).into_keys().collect();
         lost.extend(self.nodes.iter().filter(|(_, node)| node.logged.entries > 0).map(|(&ino, _)| ino));
         if !lost.is_empty() {
             tracing::error!(inodes = lost.len(), "deferred changes are lost with the session");
@@ -235,6 +247,10 @@ impl Volume {
             _ => return Err(Obstacle::Unsuitable),
         };
         let time = directory.iter().chain(&target).fold(self.backend.wall(), |time, inode| time.after(inode.ctime));
+        // Only the MDS corrects the stamp of a wrong clock.
+        if time.is_far_ahead_of(self.backend.wall()) {
+            return Err(Obstacle::Unsuitable);
+        }
         let change = Change { ino, time, caller: caller.clone(), kind: kind.clone() };
         let inodes = change.predict(directory.as_ref(), target.as_ref()).ok_or(Obstacle::Unsuitable)?;
         // The report of a write would turn a modification time in the future into the change time.
@@ -281,7 +297,7 @@ impl Volume {
         state.log.push(LogEntry::Change(Box::new(change)));
         state.send_log();
         if state.cached(ino).is_some_and(|inode| inode.nlink == 0) {
-            self.note_unlinked(state, ino);
+            self.note_unlinked(state, ino, true);
         }
         self.trim(state);
     }
@@ -386,23 +402,44 @@ impl Volume {
             && state.deferring.error.is_none()
             && self.has_room(state);
         if is_deferred {
-            state.deferring.closed.insert(ino);
+            state.deferring.closed.entry(ino).or_default();
             self.start_flush(state, ino);
         }
         is_deferred
     }
 
+    /// Decides whether data that a full pool has refused is sent again. No call could report its loss, because the
+    /// `close` of its file has succeeded. The removal of the file ends the attempts.
+    pub(super) fn keep_refused(&self, generation: u64, ino: Ino, error: &Error) -> bool {
+        let state = &mut *self.lock();
+        let is_wanted = state.generation == generation && state.cached(ino).is_none_or(|inode| inode.nlink > 0);
+        let Some(refusal) = state.deferring.closed.get_mut(&ino).filter(|_| is_wanted) else { return false };
+        if refusal.replace((error.into(), self.backend.now())).is_none() {
+            tracing::warn!(volume = self.id, ino, %error, "the data of a closed file waits for space in the pool");
+        }
+        state.deferring.room.stored_at = None;
+        self.changed.notify_waiters();
+        true
+    }
+
     /// Keeps a file from getting a durable name without the data that was written before its `close`.
     async fn await_data(self: &Arc<Self>, ino: Ino) -> Result<()> {
-        if self.lock().deferring.closed.contains(&ino) {
-            self.await_flush(ino).await;
+        if self.lock().deferring.closed.contains_key(&ino) {
+            self.await_flush(ino).await?;
         }
-        self.lock().unseen_error(ino).map_or(Ok(()), Err)
+        self.lock().write_errors.unseen(ino).map_or(Ok(()), Err)
+    }
+
+    /// Waits until the data of each closed file is stored or lost, however long the pool is full.
+    pub async fn await_refused_data(&self) {
+        self.until(|state| state.deferring.closed.is_empty().then_some(())).await;
     }
 
     async fn await_closed_files(self: &Arc<Self>) -> Result<()> {
         let (closed, mut result) = (self.lock().deferring.closed.clone(), Ok(()));
-        for ino in closed {
+        for ino in closed.into_keys() {
+            // Each further file would wait for another refusal.
+            self.await_flush(ino).await?;
             result = result.and(self.await_data(ino).await);
         }
         result

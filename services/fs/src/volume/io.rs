@@ -1,4 +1,4 @@
-//! Open files: their leases, reads, and the record of their locks.
+//! Open files: their leases and their reads.
 
 use std::{ops::Range, sync::Arc};
 
@@ -206,11 +206,17 @@ impl Volume {
         if state.nodes.get_mut(&ino).and_then(|node| node.opens.remove(&handle)).is_some() {
             self.relax(&mut state, ino);
         }
+        if state.locks.contains(ino) {
+            drop(state);
+            self.runtime.spawn(Arc::clone(self).release_closed(ino, handle));
+        }
     }
 
     pub async fn read(self: &Arc<Self>, ino: Ino, source: &Source, range: Range<u64>, route: Route) -> Result<Bytes> {
+        let offset = range.start;
         loop {
             let (mut resizes, mut reaches_end) = (None, false);
+            let mut lowers_size = false;
             let bounds = |inode: &Inode| (range.start.min(inode.size)..range.end.min(inode.size), inode.data_end);
             let (access, (range, data_end), buffered, snapshot, lease) = match source {
                 Source::Snapshot(inode, snapshot) => {
@@ -218,19 +224,31 @@ impl Volume {
                 }
                 &Source::Live(handle) => {
                     let request = (route == Route::Cached).then(|| self.register(ino, &range, PageUse::Filling));
-                    resizes = Some(self.until(|state| state.resizes(ino)).await);
+                    let size_events = self.lock().mirrors.get(&ino).map(Mirror::size_events);
+                    let is_held_back = |state: &State| request.is_some() && state.kernel(ino, Mirror::is_resizing);
+                    resizes = Some(self.until(|state| state.resizes(ino).filter(|_| !is_held_back(state))).await);
                     let start = |state: &mut State, inode: Inode| {
+                        if is_held_back(state) {
+                            return Ok(Some(None));
+                        }
                         reaches_end = range.end >= inode.size;
                         let mut buffered = state.open_node(ino, handle)?.buffer.read(&bounds(&inode).0);
                         if let Some(request) = &request {
                             let mirror = state.mirrors.entry(ino).or_default();
+                            lowers_size = range.end > inode.size && mirror.may_exceed(inode.size);
+                            // The kernel would ignore the short reply, and show zeros up to its own size. It repeats
+                            // a readahead that fails.
+                            if lowers_size && size_events != Some(mirror.size_events()) {
+                                return Err(Errno::EINTR);
+                            }
                             mirror.remove_request(request.id);
                             buffered.extend(mirror.waiting_writes_in(&bounds(&inode).0));
                             mirror.note_pages(range.end > inode.size);
                         }
-                        Ok(Some((state.access()?, bounds(&inode), buffered, 0, Some(self.hold(state, ino)))))
+                        Ok(Some(Some((state.access()?, bounds(&inode), buffered, 0, Some(self.hold(state, ino))))))
                     };
-                    self.with_lease(ino, Some(handle), Need::Read, start).await?
+                    let Some(started) = self.with_lease(ino, Some(handle), Need::Read, start).await? else { continue };
+                    started
                 }
             };
             if let Some(lease) = &lease {
@@ -244,7 +262,8 @@ impl Volume {
                 Ok(state.generation == access.generation && (resizes.is_none() || state.resizes(ino) == resizes))
             };
             if self.when_valid(is_intact).await? {
-                return Ok(assemble(&range, parts?.into_iter().chain(buffered).collect()));
+                let data = assemble(&range, parts?.into_iter().chain(buffered).collect());
+                return Ok(if lowers_size { self.lower_size(ino, offset, data, lease) } else { data });
             }
         }
     }
@@ -267,23 +286,6 @@ impl Volume {
             self.lose_session(&mut state);
         }
         error.into()
-    }
-
-    /// Records that a lock owner may hold locks on the file, or that it holds none.
-    pub fn note_lock_owner(&self, ino: Ino, handle: Handle, owner: (u64, bool), may_hold: bool) -> Result<()> {
-        let mut state = self.lock();
-        let owners = &mut state.open_node(ino, handle)?.lock_owners;
-        if may_hold {
-            owners.insert(owner, handle)
-        } else {
-            owners.remove(&owner)
-        };
-        Ok(())
-    }
-
-    /// The owners that may hold locks on the file, each with the handle that it used last.
-    pub fn lock_owners(&self, ino: Ino) -> Vec<((u64, bool), Handle)> {
-        self.lock().nodes.get(&ino).into_iter().flat_map(|node| node.lock_owners.clone()).collect()
     }
 }
 

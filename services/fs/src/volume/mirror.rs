@@ -14,7 +14,8 @@ pub(crate) const VALIDITY: Duration = Duration::from_secs(1);
 pub(super) const REPLY_DELAY: Duration = Duration::from_millis(100);
 /// How long after a recall the kernel caches no names and attributes of the inode.
 const CONTENDED_FOR: Duration = Duration::from_secs(10);
-/// How long a lookup keeps a regular file from being purged. The kernel may not forget a removed file for days.
+/// How long after a lookup the mount checks whether the kernel still uses a regular file that may have been removed.
+/// By itself, the kernel may not forget such a file for days.
 const PINNED_FOR: Duration = Duration::from_secs(5);
 /// How long the write grant is kept for the rest of an append that the kernel has split.
 const SPLIT_APPEND_FOR: Duration = Duration::from_secs(2);
@@ -44,6 +45,16 @@ pub(super) struct Mirror {
     references: u64,
     /// The file type and the time of the last lookup, while the inode must not be purged.
     pin: Option<(FileKind, Time)>,
+    /// The kernel has no name of the inode left, so it forgets the inode when it no longer uses it.
+    is_removed_here: bool,
+    /// The file was reached by the name of an SQLite WAL index.
+    is_wal_index: bool,
+    /// No size that the kernel may have is larger.
+    size_max: u64,
+    /// Counts the events that make the kernel ignore the size in the reply to an earlier read.
+    size_events: u64,
+    /// The truncations of this mount whose result the kernel has not applied yet.
+    resizes: u32,
     attributes_until: Option<Time>,
     /// The names in this directory, each with its inode and the time at which the kernel received it.
     names: BTreeMap<Vec<u8>, (Ino, Time)>,
@@ -94,12 +105,75 @@ impl Mirror {
         self.pin.take_if(|(kind, _)| matches!(kind, FileKind::File | FileKind::Directory | FileKind::Symlink));
     }
 
-    /// Drops what has timed out. Returns whether anything is left that will time out.
+    /// Records that this mount has removed the last name. After a change by another client, the kernel may have another.
+    pub fn note_own_removal(&mut self) {
+        self.is_removed_here = self.recalled_at.is_none();
+    }
+
+    /// Whether the pin of a regular file lasts only as long as the kernel is known to use the file.
+    pub fn has_timed_pin(&self) -> bool {
+        matches!(self.pin, Some((FileKind::File, _))) && !self.is_removed_here
+    }
+
+    /// Returns whether a timed pin is due. It is then renewed if `is_kept`, and otherwise dropped.
+    pub fn expire_pin(&mut self, now: Time, is_kept: bool) -> bool {
+        let is_due = self.has_timed_pin() && self.pin.is_some_and(|(_, at)| now.since(at) >= PINNED_FOR);
+        if is_due {
+            self.pin = is_kept.then_some((FileKind::File, now));
+        }
+        is_due
+    }
+
+    pub fn note_wal_index(&mut self) {
+        self.is_wal_index = true;
+    }
+
+    pub fn is_wal_index(&self) -> bool {
+        self.is_wal_index
+    }
+
+    /// Records that the kernel may take this size.
+    pub fn raise_size(&mut self, size: u64) {
+        self.size_max = self.size_max.max(size);
+        self.size_events += 1;
+    }
+
+    /// Records that the kernel certainly takes this size if its own is larger.
+    pub fn lower_size(&mut self, size: u64) {
+        self.size_max = self.size_max.min(size);
+    }
+
+    /// Whether the kernel's size may be larger than `size`.
+    pub fn may_exceed(&self, size: u64) -> bool {
+        self.size_max > size
+    }
+
+    pub fn size_events(&self) -> u64 {
+        self.size_events
+    }
+
+    pub fn start_resize(&mut self) {
+        self.resizes += 1;
+    }
+
+    pub fn finish_resize(&mut self) {
+        self.resizes = self.resizes.saturating_sub(1);
+    }
+
+    pub fn is_resizing(&self) -> bool {
+        self.resizes > 0
+    }
+
+    /// Whether another client has changed the inode within the last second.
+    pub fn is_changing_elsewhere(&self, now: Time) -> bool {
+        self.recalled_at.is_some_and(|at| now.since(at) < VALIDITY)
+    }
+
+    /// Drops the names and the split append that have timed out. Returns whether one is left that will time out.
     pub fn expire(&mut self, now: Time) -> bool {
         self.names.retain(|_, (_, sent)| now < expiry(*sent));
-        self.pin.take_if(|(kind, at)| *kind == FileKind::File && now.since(*at) >= PINNED_FOR);
         self.split_append_at.take_if(|at| now.since(*at) >= SPLIT_APPEND_FOR);
-        !self.names.is_empty() || matches!(self.pin, Some((FileKind::File, _))) || self.awaits_append()
+        !self.names.is_empty() || self.awaits_append()
     }
 
     pub fn note_recall(&mut self, now: Time) {
@@ -174,6 +248,7 @@ impl Mirror {
     pub fn finish_invalidation(&mut self) {
         assert!(mem::take(&mut self.is_invalidating), "one invalidation of an inode runs at a time");
         self.names.clear();
+        self.size_events += 1;
         self.is_stale &= self.has_pages;
         self.has_tail &= self.has_pages;
     }

@@ -6,7 +6,7 @@ use mds_state::{
     Errno, Ino, Inode,
     control::Control,
     format::{self, Entries, Key},
-    protocol::Outcome,
+    protocol::{Operation, Outcome},
 };
 
 use super::Volume;
@@ -82,7 +82,20 @@ impl Preloaded {
 
 impl Volume {
     pub fn preloaded(&self, snapshot: u64) -> Option<Arc<Preloaded>> {
-        self.lock().preloaded.get(&snapshot)?.upgrade()
+        self.lock().snapshots.preloaded(snapshot)
+    }
+
+    /// The id of a snapshot in the data pool.
+    pub async fn data_snapshot(&self, snapshot: u64) -> Result<u64> {
+        if let Some(id) = self.lock().snapshots.data_snapshot(snapshot, self.backend.now()) {
+            return Ok(id);
+        }
+        let Outcome::Snapshots(all) = self.ask(0, Operation::ListSnapshots).await?.outcome else {
+            return Err(Errno::EIO);
+        };
+        let id = all.into_iter().find(|found| found.number == snapshot).ok_or(Errno::ESTALE)?.data_snapshot;
+        self.lock().snapshots.note_data_snapshot(snapshot, id);
+        Ok(id)
     }
 
     pub async fn preload(&self, snapshot: u64, data_snapshot: u64) -> Result<PreloadedSnapshot> {
@@ -90,9 +103,8 @@ impl Volume {
             self.load_table(snapshot, Control::ScanInodes, INODE_BYTES_MAX),
             self.load_table(snapshot, Control::ScanEntries, ENTRY_BYTES_MAX),
         )?;
-        let (tables, mut state) = (Arc::new(Preloaded { data_snapshot, inodes, entries }), self.lock());
-        state.preloaded.retain(|_, other| other.strong_count() > 0);
-        state.preloaded.insert(snapshot, Arc::downgrade(&tables));
+        let tables = Arc::new(Preloaded { data_snapshot, inodes, entries });
+        self.lock().snapshots.add_preloaded(snapshot, &tables);
         Ok(PreloadedSnapshot { _tables: tables })
     }
 

@@ -5,6 +5,7 @@ use std::{mem, sync::Arc, time::Duration};
 use futures::StreamExt;
 use mds_state::{
     Errno,
+    control::LOCKS_RECALL,
     protocol::{Claim, ClientMessage, Hello, Identity, Level, SLOTS, ServerMessage},
 };
 use tokio::time::{Instant, sleep_until, timeout};
@@ -167,6 +168,8 @@ impl Volume {
                     state.send(&ClientMessage::Request(Box::new(batch.clone())));
                 }
                 state.send_log();
+                // A recall may have been lost with the previous connection.
+                state.locks.files().into_iter().for_each(|ino| self.recall_delegation(&state, ino, false));
             }
             ServerMessage::Renewed(sent) => {
                 // The margin covers the difference between the rates of the two clocks.
@@ -190,6 +193,7 @@ impl Volume {
                     }
                 }
             }
+            ServerMessage::Recall { ino, serial: LOCKS_RECALL, .. } => self.recall_delegation(&state, ino, true),
             ServerMessage::Recall { ino, serial, keep } => self.recall(&mut state, ino, serial, keep),
             ServerMessage::Ended => {
                 tracing::warn!(volume = self.id, "the MDS has evicted this client; starting a new session");
@@ -230,7 +234,7 @@ impl Volume {
 
     /// Writes all buffered data and ends the session. Fails if a write has failed that its handle has not reported.
     pub async fn close(self: &Arc<Self>) -> Result<()> {
-        let failed_flushes = self.lock().failed_flushes;
+        let losses = self.lock().write_errors.count();
         let result = self
             .until(|state| {
                 for ino in state.writers() {
@@ -243,7 +247,7 @@ impl Volume {
                         .filter(|open| open.is_writable)
                         .find_map(|open| open.error)
                         .or(state.deferring.error.take());
-                    unreported.or((state.failed_flushes != failed_flushes).then_some(Errno::EIO)).map_or(Ok(()), Err)
+                    unreported.or((state.write_errors.count() != losses).then_some(Errno::EIO)).map_or(Ok(()), Err)
                 })
             })
             .await;

@@ -1,21 +1,72 @@
-//! Tells the kernel that an open file has grown on another host (decision 0320).
+//! Keeps the kernel's size of a file in agreement with its pages (decisions 0320 and 0531).
 //!
 //! The kernel requests the size for `read` and `stat`, but not for a page fault, `splice` or `copy_file_range`. The
 //! mount therefore sends the size whenever it has the lease again. It sends no size without the lease: the kernel
 //! would discard a reply with a newer size that is on its way.
 
-use std::{num::NonZeroU64, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use mds_state::Ino;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::{
+    task::JoinHandle,
+    time::{Instant, sleep_until, timeout},
+};
 
-use super::{Lease, State, Volume, coherence::PATIENCE, io::Need};
+use super::{Lease, State, Volume, coherence::PATIENCE, io::Need, mirror::Mirror};
 use crate::Result;
 
-/// How often the mount checks whether the writers of such a file have closed it.
+/// How often the mount requests the size of an open file that another client may have extended.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a notice may delay a recall. A request that waits for the lease may have locked the last page.
 const NOTICE_MAX: Duration = Duration::from_secs(1);
+
+/// Holds back the reads that fill pages of a file. The kernel ignores a short reply until it has applied its own
+/// truncation. Dropping this takes the volume's lock.
+pub(crate) struct Resizing {
+    volume: Arc<Volume>,
+    ino: Ino,
+}
+
+impl Resizing {
+    /// Ends when the kernel has applied this reply, which sets its size.
+    pub fn finish(self, reply: Bytes, size: u64) -> Bytes {
+        self.volume.lock().mirrors.get_mut(&self.ino).into_iter().for_each(|mirror| mirror.lower_size(size));
+        Arc::clone(&self.volume).keep_until_applied(self.ino, reply, self)
+    }
+}
+
+impl Drop for Resizing {
+    fn drop(&mut self) {
+        self.volume.lock().mirrors.get_mut(&self.ino).into_iter().for_each(Mirror::finish_resize);
+        self.volume.changed.notify_waiters();
+    }
+}
+
+/// The body of a reply, which the front end drops after it has sent it.
+struct Reply<T: Send + 'static> {
+    body: Bytes,
+    volume: Arc<Volume>,
+    ino: Ino,
+    kept: Option<T>,
+}
+
+impl<T: Send> AsRef<[u8]> for Reply<T> {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
+}
+
+impl<T: Send> Drop for Reply<T> {
+    fn drop(&mut self) {
+        let applied = self.volume.kernel().await_replies(self.volume.root.sibling(self.ino));
+        let kept = self.kept.take();
+        self.volume.runtime.spawn(async move {
+            applied.await;
+            drop(kept);
+        });
+    }
+}
 
 impl State {
     fn has_readers(&self, ino: Ino) -> bool {
@@ -37,6 +88,34 @@ impl State {
 }
 
 impl Volume {
+    /// Keeps a value until the front end has dropped the returned reply, and the kernel has applied it.
+    fn keep_until_applied(self: &Arc<Self>, ino: Ino, body: Bytes, kept: impl Send + 'static) -> Bytes {
+        Bytes::from_owner(Reply { body, volume: Arc::clone(self), ino, kept: Some(kept) })
+    }
+
+    /// Returns the short reply to a read from `offset`, which lowers the kernel's size. The lease keeps an invalidation
+    /// from overtaking it.
+    pub(super) fn lower_size(self: &Arc<Self>, ino: Ino, offset: u64, reply: Bytes, lease: Option<Lease>) -> Bytes {
+        let mut state = self.lock();
+        if let Some(inode) = state.cached(ino)
+            && let Some(mirror) = state.mirrors.get_mut(&ino)
+        {
+            mirror.lower_size(inode.size.max(offset));
+        }
+        drop(state);
+        self.keep_until_applied(ino, reply, lease)
+    }
+
+    pub fn start_resize(self: &Arc<Self>, ino: Ino) -> Resizing {
+        self.lock().mirrors.get_mut(&ino).into_iter().for_each(Mirror::start_resize);
+        Resizing { volume: Arc::clone(self), ino }
+    }
+
+    /// Records that a reply or a notice carries a size.
+    pub fn note_sent_size(&self, ino: Ino, size: u64) {
+        self.lock().mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.raise_size(size));
+    }
+
     /// Records that another client may change the size of a file, or may have changed it.
     pub(super) fn note_outdated_size(&self, state: &mut State, ino: Ino) {
         if self.front_end.kernel.get().is_some() && state.has_readers(ino) {
@@ -52,6 +131,7 @@ impl Volume {
         };
         let Some(size) = size else { return };
         if let Some(size) = NonZeroU64::new(size) {
+            self.note_sent_size(ino, size.get());
             let patience = if locks_end { PATIENCE } else { NOTICE_MAX };
             if timeout(patience, self.kernel().raise_size(self.root.sibling(ino), size)).await.is_err() {
                 tracing::debug!(ino, "the notice of a size waits for the last page");
@@ -73,18 +153,10 @@ impl Volume {
         Ok(())
     }
 
-    /// Sends the size if no other client writes the file. A reader that is idle must not make writers flush.
-    async fn poll_size(self: &Arc<Self>, ino: Ino) -> Result<()> {
-        self.peek(ino).await?;
-        let hold = |state: &mut State| Ok(state.keeps_shared(ino).then(|| self.hold(state, ino)));
-        if let Some(lease) = self.when_valid(hold).await? {
-            self.send_size(ino, &lease, false).await;
-        }
-        Ok(())
-    }
-
     /// Serves the programs that start beyond the old end of a file, which causes no request.
     pub(super) async fn poll_sizes(self: Arc<Self>) {
+        // A file whose writer is frozen must not delay the others.
+        let mut running = BTreeMap::<Ino, JoinHandle<()>>::new();
         while self.failure().is_none() {
             sleep_until(Instant::now() + POLL_INTERVAL).await;
             let files = {
@@ -92,13 +164,19 @@ impl Volume {
                 let files: Vec<Ino> =
                     state.outdated_sizes.iter().copied().filter(|&ino| state.has_readers(ino)).collect();
                 state.outdated_sizes = files.iter().copied().collect();
-                files
+                // Parallel writers must keep their range grants.
+                files.into_iter().filter(|ino| !state.nodes[ino].has_range_grant()).collect::<Vec<_>>()
             };
+            running.retain(|_, task| !task.is_finished());
             for ino in files {
-                if let Err(errno) = self.poll_size(ino).await {
-                    tracing::debug!(ino, %errno, "cannot read the size of an open file");
-                }
+                running.entry(ino).or_insert_with(|| self.runtime.spawn(Arc::clone(&self).poll_size(ino)));
             }
+        }
+    }
+
+    async fn poll_size(self: Arc<Self>, ino: Ino) {
+        if let Err(errno) = self.update_size(ino).await {
+            tracing::debug!(ino, %errno, "cannot read the size of an open file");
         }
     }
 }

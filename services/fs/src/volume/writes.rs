@@ -1,15 +1,17 @@
 //! Buffered writes, their flushes, and the errors of flushes that have failed.
 
-use std::{collections::BTreeSet, mem, ops::Range, sync::Arc};
+use std::{collections::BTreeSet, mem, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::{FutureExt, StreamExt, stream};
+use futures::{FutureExt, StreamExt, future::join_all, stream};
 use mds_state::{
     Errno, FILE_BYTES_MAX, Ino, Inode, OBJECT_BYTES,
     deferred::FIRST_GRANT,
     format::object_extents,
     protocol::{Context, Level, Operation, WriteIntent, Written},
 };
+use tokio::time::{Instant, sleep_until};
+use types::ErrorKind;
 
 use super::{
     State, Volume,
@@ -30,15 +32,8 @@ const FLUSH_BYTES: usize = 4 << 20;
 const BUFFER_BYTES_MAX: usize = 64 << 20;
 /// A write that skips this much gets a new grant, so that the MDS records the hole.
 const GAP_BYTES: u64 = 4 * OBJECT_BYTES;
-/// Files whose write error outlives their handles. The errors of the oldest inodes are dropped first.
-const WRITE_ERRORS_MAX: usize = 65_536;
-
-/// Written data of a file is lost.
-pub(super) struct WriteError {
-    errno: Errno,
-    /// No `fsync` has reported the error. As in Linux, a handle that is opened later then reports it.
-    is_unseen: bool,
-}
+/// The pause before data of a closed file is sent again that a full pool has refused.
+const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
 fn is_within(inner: &Range<u64>, outer: &Range<u64>) -> bool {
     outer.start <= inner.start && inner.end <= outer.end
@@ -61,13 +56,9 @@ impl Grant {
 impl State {
     /// Records that written data of a file is lost, for each of its handles and for the next sync without a handle.
     pub(super) fn fail_writes(&mut self, ino: Ino, errno: Errno) {
-        self.failed_flushes += 1;
         let opens = self.nodes.get_mut(&ino).into_iter().flat_map(|node| node.opens.values_mut());
         opens.for_each(|open| (open.error, open.fails_write, open.fails_close) = (Some(errno), true, true));
-        if self.write_errors.len() >= WRITE_ERRORS_MAX {
-            self.write_errors.pop_first();
-        }
-        self.write_errors.insert(ino, WriteError { errno, is_unseen: true });
+        self.write_errors.add(ino, errno);
     }
 
     fn open(&mut self, ino: Ino, handle: Handle) -> Result<&mut Open> {
@@ -81,17 +72,12 @@ impl State {
         open.error.filter(|_| is_first).map_or(Ok(()), Err)
     }
 
-    pub(super) fn unseen_error(&self, ino: Ino) -> Option<Errno> {
-        self.write_errors.get(&ino).filter(|error| error.is_unseen).map(|error| error.errno)
-    }
-
     /// Reports a failed flush to a sync, and clears it.
     pub(super) fn take_error(&mut self, ino: Ino, handle: Option<Handle>) -> Result<()> {
         let Some(handle) = handle else {
-            return self.write_errors.remove(&ino).map_or_else(|| self.check_usable(), |error| Err(error.errno));
+            return self.write_errors.take(ino).map_or_else(|| self.check_usable(), Err);
         };
-        let unseen =
-            self.write_errors.get_mut(&ino).and_then(|error| mem::take(&mut error.is_unseen).then_some(error.errno));
+        let unseen = self.write_errors.take_unseen(ino);
         self.open(ino, handle)?.error.take().or(unseen).map_or(Ok(()), Err)
     }
 }
@@ -190,7 +176,8 @@ impl Volume {
             if fills_pages && lease.is_none() {
                 mirror.note_pages(false);
             }
-            let drops_tail = written.end > inode.size && !inode.size.is_multiple_of(page) && mirror.start_tail_drop();
+            mirror.raise_size(written.end.max(offset.saturating_add(length)));
+            let drops_tail = written.end > inode.size && mirror.start_tail_drop();
             let tail = drops_tail.then(|| self.runtime.spawn(Arc::clone(self).drop_tail(ino, inode.size)));
             let filled = lease.map(|lease| self.runtime.spawn(Arc::clone(self).drop_filled(ino, written, lease)));
             Ok(Some([tail, filled]))
@@ -258,7 +245,7 @@ impl Volume {
         let (access, context, ranges, lease) = self.with_lease(ino, Some(handle), Need::Write(intent), start).await?;
         let volume = Arc::clone(self);
         let work = async move {
-            volume.await_flush(ino).await;
+            volume.await_flush(ino).await?;
             volume.lock().check_write(ino, handle)?;
             let zero = |(index, range)| (index, DataOperation::Zero(range, Arc::clone(&context)));
             let mut result = Ok(());
@@ -271,8 +258,10 @@ impl Volume {
         self.runtime.spawn(work).await.map_err(|_| Errno::EIO)?
     }
 
-    /// Waits until everything that was written before the call is on the OSDs or has failed.
-    pub(super) async fn await_flush(self: &Arc<Self>, ino: Ino) {
+    /// Waits until everything that was written before the call is on the OSDs or has failed. Returns an error
+    /// only if a full pool refuses the data of a closed file, which then stays in the buffer.
+    pub(super) async fn await_flush(self: &Arc<Self>, ino: Ino) -> Result<()> {
+        let started = self.backend.now();
         let (generation, target) = {
             let mut state = self.lock();
             let node = state.nodes.get(&ino);
@@ -286,15 +275,18 @@ impl Volume {
         self.until(|state| {
             let is_done =
                 state.nodes.get(&ino).is_none_or(|node| node.flushes_finished >= target || node.buffer.bytes() == 0);
-            (state.generation != generation || is_done).then_some(())
+            if state.generation != generation || is_done {
+                return Some(Ok(()));
+            }
+            state.deferring.refusal_since(ino, started).map(Err)
         })
-        .await;
+        .await
     }
 
     /// Delays an error until the kernel no longer shows the data that was lost.
     async fn report(&self, ino: Ino, mut error: impl FnMut(&mut State) -> Result<()>) -> Result<()> {
         self.until(|state| {
-            let is_shown = state.write_errors.contains_key(&ino) && state.kernel(ino, Mirror::is_invalidating);
+            let is_shown = state.write_errors.contains(ino) && state.kernel(ino, Mirror::is_invalidating);
             (!is_shown).then(|| error(state))
         })
         .await
@@ -303,7 +295,7 @@ impl Volume {
     /// Flushes for a `close`. An error stays, because child processes and duplicates close the same handle.
     pub async fn flush(self: &Arc<Self>, ino: Ino, handle: Handle) -> Result<()> {
         if !self.defer_flush(ino) {
-            self.await_flush(ino).await;
+            self.await_flush(ino).await?;
         }
         self.report(ino, |state| {
             state.open(ino, handle).and_then(|open| open.error.filter(|_| open.fails_close).map_or(Ok(()), Err))
@@ -314,18 +306,40 @@ impl Volume {
     /// Flushes the data, and then makes the size and the modification time durable. Reports a failed write once per
     /// handle, and once without a handle.
     pub async fn sync(self: &Arc<Self>, ino: Ino, handle: Option<Handle>) -> Result<()> {
-        self.await_flush(ino).await;
+        self.await_flush(ino).await?;
         self.await_log().await;
         self.report(ino, |state| state.take_error(ino, handle)).await?;
-        let flush = self.lock().nodes.get(&ino).and_then(|node| node.flush_report());
-        self.ask(0, Operation::Sync { ino, flush }).await?;
+        self.sync_size(ino).await?;
         handle.map_or(Ok(()), |handle| self.check_handle(ino, handle))
+    }
+
+    async fn sync_size(&self, ino: Ino) -> Result<()> {
+        let flush = self.lock().nodes.get(&ino).and_then(|node| node.flush_report());
+        self.ask(0, Operation::Sync { ino, flush }).await.map(drop)
+    }
+
+    /// Makes everything durable for `syncfs`. Reports once that data was lost, and leaves that error to `fsync` too.
+    pub async fn sync_for_kernel(self: &Arc<Self>) -> Result<()> {
+        let files = self.lock().writers();
+        let flushed = join_all(files.iter().map(|&ino| self.await_flush(ino))).await;
+        let synced: Vec<_> =
+            stream::iter(files).map(|ino| self.sync_size(ino)).buffered(PARALLEL_OBJECTS).collect().await;
+        self.await_log().await;
+        let lost = self.lock().write_errors.take_of_volume().map_or(Ok(()), Err);
+        flushed.into_iter().chain(synced).chain([lost]).collect()
+    }
+
+    /// Whether the OSDs have all data that was written through the handle, and a new MDS would find the file.
+    pub fn is_stored(&self, ino: Ino, handle: Handle) -> bool {
+        let mut state = self.lock();
+        state.open(ino, handle).is_ok_and(|open| open.error.is_none())
+            && state.nodes.get(&ino).is_some_and(|node| node.buffer.bytes() == 0 && !node.logged.is_new)
     }
 
     /// Records that a sync without a handle has reported the file's last failure.
     pub fn note_reported(&self, ino: Ino) {
         let mut state = self.lock();
-        if !state.write_errors.contains_key(&ino) {
+        if !state.write_errors.contains(ino) {
             let opens = state.nodes.get_mut(&ino).into_iter().flat_map(|node| node.opens.values_mut());
             opens.for_each(|open| open.fails_close = false);
         }
@@ -336,7 +350,7 @@ impl Volume {
     }
 
     pub fn has_write_errors(&self) -> bool {
-        !self.lock().write_errors.is_empty()
+        self.lock().write_errors.files().next().is_some()
     }
 
     /// Takes over the unreported losses of the failed client that this one replaces.
@@ -348,16 +362,14 @@ impl Volume {
 
     /// Records that a file was emptied, so that its earlier losses do not concern handles that are opened later.
     pub fn note_emptied(&self, ino: Ino) {
-        if let Some(error) = self.lock().write_errors.get_mut(&ino) {
-            error.is_unseen = false;
-        }
+        self.lock().write_errors.take_unseen(ino);
     }
 
     pub async fn sync_all(self: &Arc<Self>) -> Result<()> {
         let deferred = self.sync_deferred(None).await;
         let files: BTreeSet<Ino> = {
             let state = self.lock();
-            state.writers().into_iter().chain(state.write_errors.keys().copied()).collect()
+            state.writers().into_iter().chain(state.write_errors.files()).collect()
         };
         let results: Vec<_> =
             stream::iter(files).map(|ino| self.sync(ino, None)).buffered(PARALLEL_OBJECTS).collect().await;
@@ -381,7 +393,15 @@ impl Volume {
         let (volume, generation, access) = (Arc::clone(self), state.generation, state.access());
         self.runtime.spawn(async move {
             let (stored_end, result) = match access {
-                Ok(access) => store(&access, ino, operations, context, range, stored_end).await,
+                Ok(access) => loop {
+                    let stored = store(&access, ino, &operations, &context, &range, stored_end).await;
+                    match &stored.1 {
+                        Err(error) if error.kind == ErrorKind::Full && volume.keep_refused(generation, ino, error) => {
+                            sleep_until(Instant::now() + REFUSED_PAUSE).await;
+                        }
+                        _ => break stored,
+                    }
+                },
                 Err(errno) => (stored_end, Err(errno.into())),
             };
             let error = result.err().map(|error| volume.errno_of(generation, ino, &error));
@@ -423,22 +443,22 @@ impl Volume {
 async fn store(
     access: &Access,
     ino: Ino,
-    operations: Vec<(u64, Extents)>,
-    context: Arc<Context>,
-    granted: Range<u64>,
+    operations: &[(u64, Extents)],
+    context: &Arc<Context>,
+    granted: &Range<u64>,
     mut stored_end: u64,
 ) -> (u64, types::Result<()>) {
     let (mut ends, mut writes, mut succeeded) = (Vec::new(), Vec::new(), BTreeSet::new());
-    for (index, parts) in operations {
+    for (index, parts) in operations.iter().cloned() {
         ends.push((index, index * OBJECT_BYTES + parts.last().map_or(0, |(at, data)| at + data.len() as u64)));
-        writes.push((index, DataOperation::Write(parts, Arc::clone(&context))));
+        writes.push((index, DataOperation::Write(parts, Arc::clone(context))));
     }
     let result = change_objects(access, ino, writes.into_iter(), |number| succeeded.extend([number])).await;
     for (rank, number) in succeeded.into_iter().enumerate() {
         let (index, end) = ends[number];
         let object = index * OBJECT_BYTES..(index + 1) * OBJECT_BYTES;
-        let is_beyond_gap = number > rank && object.start >= stored_end && is_within(&object, &granted);
-        let removal = DataOperation::Zero(0..OBJECT_BYTES, Arc::clone(&context));
+        let is_beyond_gap = number > rank && object.start >= stored_end && is_within(&object, granted);
+        let removal = DataOperation::Zero(0..OBJECT_BYTES, Arc::clone(context));
         if !is_beyond_gap || access.attachment.data(access.barrier, ino, index, removal).await.is_err() {
             stored_end = stored_end.max(end);
         }

@@ -9,10 +9,13 @@ mod control;
 mod deferred;
 mod faults;
 mod kernel;
+mod locks;
 mod model;
 mod objects;
+mod pins;
 mod ranges;
 mod scripted;
+mod sizes;
 mod world;
 
 use std::{

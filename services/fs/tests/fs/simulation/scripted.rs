@@ -3,17 +3,17 @@
 use std::{sync::Arc, time::Duration};
 
 use filesystem::{Errno, FileSystem, LockKind, MountOptions};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use types::Seed;
 
 use super::{
     mount, run,
     world::{Host, Path, SESSION_TIMEOUT_MS, State, World, pause},
 };
-use crate::harness::{APPEND, create, get, list, mkdir, put, rename, stat};
+use crate::harness::{APPEND, create, get, list, mkdir, put, rename, stat, unlink};
 
 /// Runs a script with the mounts of hosts 0 and 1. The first one may defer its changes.
-fn script(
+pub fn script(
     defers_metadata: bool,
     steps: impl AsyncFnOnce(&Arc<World>, FileSystem, FileSystem) -> filesystem::Result<()>,
 ) {
@@ -26,7 +26,7 @@ fn script(
     run(Seed(0), None, scenario).unwrap();
 }
 
-fn cut_off(world: &World, path: Path) {
+pub fn cut_off(world: &World, path: Path) {
     world.lock().held_until.insert(path, Instant::now() + Duration::from_millis(9 * SESSION_TIMEOUT_MS));
 }
 
@@ -146,13 +146,52 @@ fn a_close_reports_a_full_pool_that_the_statistics_do_not_show_yet() {
     });
 }
 
+#[test]
+fn a_closed_file_that_a_full_pool_refuses_is_stored_when_there_is_space() {
+    script(true, async |world, one, other| {
+        put(&one, "/first", "first").await?;
+        world.lock().is_full = true;
+        for path in ["/moved", "/removed"] {
+            put(&one, path, "moved").await?;
+        }
+        assert_eq!(one.sync_for_kernel().await, Err(Errno::ENOSPC));
+        assert_eq!(put(&one, "/next", "next").await, Err(Errno::ENOSPC));
+        assert_eq!(rename(&one, "/moved", "/first", 0).await, Err(Errno::ENOSPC));
+        unlink(&one, "/removed").await?;
+        assert!(timeout(Duration::from_secs(5), one.sync_for_unmount()).await.is_err(), "an unmount waits for space");
+        world.lock().is_full = false;
+        assert_eq!(get(&other, "/moved").await?, b"moved");
+        assert_eq!(world.lock().objects.data_ends().len(), 2, "the data of the removed file is not stored");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_syncfs_makes_deferred_files_durable_and_leaves_a_loss_to_fsync_too() {
+    script(true, async |world, one, other| {
+        put(&one, "/first", "first").await?;
+        put(&one, "/closed", "closed").await?;
+        one.write(create(&one, "/open", 0).await?, 0, b"open").await?;
+        one.sync_for_kernel().await?;
+        cut_off(world, Path::HostToOsds(0));
+        cut_off(world, Path::HostToMds(0));
+        put(&one, "/lost", "lost").await?;
+        assert_eq!((get(&other, "/closed").await?, get(&other, "/open").await?), (b"closed".into(), b"open".into()));
+        assert_eq!((one.sync_for_kernel().await, one.sync_for_kernel().await), (Err(Errno::EIO), Ok(())));
+        assert_eq!(one.sync_directory(one.root()).await, Err(Errno::EIO));
+        Ok(())
+    });
+}
+
 /// Most kernels do not pass `sync` on to a FUSE mount.
 #[test]
 fn the_data_of_an_open_file_is_durable_after_two_seconds() {
     script(false, async |world, one, other| {
         let file = create(&one, "/log", 0).await?;
         one.write(file, 0, b"written").await?;
+        assert!(!one.is_stored(file));
         pause(2200).await;
+        assert!(one.is_stored(file));
         cut_off(world, Path::HostToOsds(0));
         cut_off(world, Path::HostToMds(0));
         assert_eq!(get(&other, "/log").await?, b"written");

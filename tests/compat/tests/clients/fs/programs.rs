@@ -46,6 +46,14 @@ async fn mv_into_a_full_pool_keeps_its_source_although_metadata_is_deferred() ->
     let cluster = start_cluster().await?;
     let (site, _mds) = Site::new(&cluster)?;
     let _mounts = (site.mount("home", "other")?, site.mount("home -o nowsync", "mnt")?);
+    // Only this type receives `syncfs`. `mount -a` repeats the command, which must not add a second mount.
+    site.shell(
+        r#"
+        test -e /dev/loop-control || exit 0
+        $IKA mount home mnt -o nowsync
+        test "$(findmnt -no FSTYPE mnt)" = fuseblk.ika
+        "#,
+    )?;
     site.shell("head -c 2M /dev/zero >other/filler; $IKA osd pool set-quota cephfs.home.data max_bytes 1M")?;
     wait_until("the pool is full", || Ok(site.shell("echo x >other/probe; sync other/probe").is_err())).await?;
     site.shell("echo thesis >source; if mv source mnt/; then exit 1; fi; test $(cat source) = thesis").map(drop)

@@ -1,0 +1,98 @@
+//! The threads that a reply has woken, and that may not have acted on it yet (decision 0531).
+//!
+//! A thread applies a size, or compares its page with the size, between its wakeup and its next sleep. The kernel does
+//! not report that moment, so the mount watches the thread in `/proc`.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use filesystem::InodeId;
+use tokio::time::{Instant, sleep_until};
+
+use crate::callers::Caller;
+
+/// How long after a reply the mount waits at most for a thread that is ready to run.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long after a reply the mount waits for a thread that it cannot see.
+const WAIT_UNSEEN: Duration = Duration::from_millis(20);
+/// The CPU time in which a thread has certainly acted on a reply.
+const RUN_TIME: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// Entries below which old ones are not removed.
+const SWEPT_MIN: usize = 1024;
+
+#[derive(Debug, Default)]
+struct Table {
+    /// By inode and thread.
+    replied_at: BTreeMap<(InodeId, u32), Instant>,
+    /// The number of entries at which old ones are removed next.
+    sweep_at: usize,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Wakeups(Mutex<Table>);
+
+impl Wakeups {
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Must precede the reply.
+    pub fn note(&self, id: InodeId, thread: u32) {
+        let mut table = self.table();
+        table.replied_at.insert((id, thread), Instant::now());
+        if table.replied_at.len() >= table.sweep_at {
+            table.replied_at.retain(|_, at| at.elapsed() < WAIT_MAX);
+            table.sweep_at = SWEPT_MIN.max(2 * table.replied_at.len());
+        }
+    }
+
+    /// Resolves when each thread that has received a reply about the inode so far has slept or run.
+    pub fn await_threads(&self, id: InodeId) -> impl Future<Output = ()> + use<> {
+        let table = self.table();
+        let threads: Vec<_> =
+            table.replied_at.range((id, 0)..=(id, u32::MAX)).map(|(&(_, thread), &at)| (thread, at)).collect();
+        async move {
+            for (thread, replied_at) in threads {
+                await_thread(thread, replied_at).await;
+            }
+        }
+    }
+}
+
+async fn await_thread(thread: u32, replied_at: Instant) {
+    let mut first_run_time = None;
+    while replied_at.elapsed() < WAIT_MAX {
+        match Caller::find(thread) {
+            None => return sleep_until(replied_at + WAIT_UNSEEN).await,
+            Some(caller) if !caller.is_runnable() => return,
+            Some(_) => {}
+        }
+        let Some(run_time) = Caller::run_time(thread) else { return sleep_until(replied_at + WAIT_UNSEEN).await };
+        if run_time >= *first_run_time.get_or_insert(run_time) + RUN_TIME {
+            return;
+        }
+        sleep_until(Instant::now() + POLL_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_thread_in_another_pid_namespace_gets_a_fixed_time_after_its_reply() {
+        let wakeups = Wakeups::default();
+        let replied_at = Instant::now();
+        wakeups.note(InodeId::live(7), 0);
+        wakeups.await_threads(InodeId::live(8)).await;
+        assert_eq!(replied_at.elapsed(), Duration::ZERO);
+        for _ in 0..2 {
+            wakeups.await_threads(InodeId::live(7)).await;
+            assert_eq!(replied_at.elapsed(), WAIT_UNSEEN);
+        }
+    }
+}
