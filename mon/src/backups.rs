@@ -5,6 +5,7 @@
 //! Invariants
 //! 1. A command's reply leaves only after each working directory has all keys, so no data depends on a key that exists
 //!    on one disk alone. A directory that fails or hangs is skipped, and is tried again every second.
+//!    The file `backups-behind` in the monitor's own directory lists such backups, so that the host agent omits them.
 //! 2. A backup is never replaced by an older state, and one with keys that the monitor has lost is kept.
 //!
 //! After a crash: each file is a complete backup.
@@ -36,6 +37,8 @@ use crate::{
 };
 
 const BACKUP_FILE: &str = "monitors";
+/// One path on each line; absent while all backups are current.
+const BEHIND_FILE: &str = "backups-behind";
 /// How soon a new map is written, and a failed write is repeated.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How soon other changes are written, such as lines of the cluster log.
@@ -71,26 +74,61 @@ struct Target {
     /// The version of the last write that has ended, successfully or not.
     attempted: watch::Sender<Option<Version>>,
     is_hung: AtomicBool,
+    has_failed: AtomicBool,
 }
 
 /// The backups of one monitor. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Backups(Vec<Arc<Target>>);
+pub(crate) struct Backups {
+    targets: Vec<Arc<Target>>,
+    behind_file: PathBuf,
+}
 
 impl Backups {
-    pub fn new(directories: &[PathBuf]) -> Self {
+    pub fn new(directories: &[PathBuf], data: &Path) -> Self {
         let target = |directory: &PathBuf| Arc::new(Target { file: directory.join(BACKUP_FILE), ..Target::default() });
-        Self(directories.iter().map(target).collect())
+        Self { targets: directories.iter().map(target).collect(), behind_file: data.join(BEHIND_FILE) }
     }
 
     /// Keeps the backups current until the result is dropped.
     pub fn spawn_writers(&self, shared: &Arc<SharedState>) -> JoinSet<()> {
-        self.0.iter().map(|target| keep_current(Arc::clone(target), Arc::clone(shared))).collect()
+        let writers = self.targets.iter().map(|target| keep_current(Arc::clone(target), Arc::clone(shared)));
+        let mut tasks: JoinSet<()> = writers.collect();
+        if !self.targets.is_empty() {
+            tasks.spawn(self.clone().list_behind());
+        }
+        tasks
+    }
+
+    async fn list_behind(self) {
+        let mut check = interval(CHECK_INTERVAL);
+        check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut listed = None;
+        loop {
+            check.tick().await;
+            let is_behind = |target: &&Arc<Target>| {
+                target.is_hung.load(Ordering::Relaxed) || target.has_failed.load(Ordering::Relaxed)
+            };
+            let lines = self.targets.iter().filter(is_behind).map(|target| format!("{}\n", target.file.display()));
+            let text: String = lines.collect();
+            if listed.as_ref() == Some(&text) {
+                continue;
+            }
+            let written = match text.as_str() {
+                "" if !self.behind_file.exists() => Ok(()),
+                "" => tokio::fs::remove_file(&self.behind_file).await,
+                text => tokio::fs::write(&self.behind_file, text).await,
+            };
+            match written {
+                Ok(()) => listed = Some(text),
+                Err(error) => tracing::warn!("cannot update {}: {error}; retrying", self.behind_file.display()),
+            }
+        }
     }
 
     /// Waits until each directory has the keys of the applied state, or has failed.
     pub async fn flush(&self, shared: &SharedState) {
-        if self.0.is_empty() {
+        if self.targets.is_empty() {
             return;
         }
         let needed = Version::of(&shared.read());
@@ -100,7 +138,7 @@ impl Backups {
         let is_done = |attempted: &Option<Version>| attempted.is_some_and(|version| version.has_keys_of(needed));
         let is_due =
             |target: &&Arc<Target>| !target.is_hung.load(Ordering::Relaxed) && !is_done(&target.attempted.borrow());
-        let due: Vec<&Arc<Target>> = self.0.iter().filter(is_due).collect();
+        let due: Vec<&Arc<Target>> = self.targets.iter().filter(is_due).collect();
         due.iter().for_each(|target| target.wanted.notify_one());
         let deadline = Instant::now() + WRITE_TIMEOUT;
         for target in due {
@@ -147,6 +185,7 @@ async fn keep_current(target: Arc<Target>, shared: Arc<SharedState>) {
         if let Some(error) = error.as_ref().filter(|_| error != last_error) {
             tracing::warn!("cannot keep the backup {} current: {error}; retrying", target.file.display());
         }
+        target.has_failed.store(error.is_some(), Ordering::Relaxed);
         last_error = error;
         target.is_hung.store(false, Ordering::Relaxed);
         target.attempted.send_replace(Some(version));

@@ -243,7 +243,7 @@ impl Part<'_> {
             others,
             host,
             admin,
-            backups: Backups::new(backup_directories),
+            backups: Backups::new(backup_directories, &settings.data),
         };
         let found = |_| founding(own.cluster, seat, own.uuid, &own.founds, wall_clock_milliseconds());
         let ended = serve(monitor, found, consensus, shared, serving, until).await;

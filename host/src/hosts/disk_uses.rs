@@ -1,11 +1,12 @@
 //! Finds the disks that a host's daemons depend on, so that the monitors count the daemons of one disk once.
 //!
-//! A partition belongs to its disk, and so does a device-mapper device on a single disk. An array of several disks counts
-//! as one disk of its own, and so does a file system without a block device.
+//! A partition belongs to its disk, a volume or an array to all disks below it, and a loop device to the disks of its
+//! file. A file system without a block device counts as a disk.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
+    io::ErrorKind,
     os::unix::fs::{FileTypeExt, MetadataExt},
     path::{Path, PathBuf},
 };
@@ -16,11 +17,13 @@ use protection::DiskUse;
 use super::backups::{BACKUP_FILE, BACKUPS_DIRECTORY};
 use crate::{
     Folder,
-    plan::{Role, daemons},
+    plan::{Daemon, Role, daemons},
 };
 
 /// Stacked block devices that are followed, such as dm-crypt on LVM on a partition.
 const LAYERS_MAX: usize = 8;
+/// The monitor lists the backups that it cannot keep current in this file of its directory.
+const BEHIND_FILE: &str = "backups-behind";
 
 /// What tells one disk from another.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,13 +40,14 @@ pub(super) fn disk_uses(folder: &Folder) -> Vec<DiskUse> {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let mut disks: BTreeMap<Identity, DiskUse> = BTreeMap::new();
     let mut note = |path: &Path, daemon: Option<&str>| {
-        let Some(identity) = identify(path, &mounts) else { return };
-        let name = match &identity {
-            Identity::Named(name) => name.clone(),
-            Identity::Anonymous(_) => path.display().to_string(),
-        };
-        let disk = disks.entry(identity).or_insert_with(|| DiskUse { path: name, ..DiskUse::default() });
-        disk.daemons.extend(daemon.map(str::to_owned));
+        for identity in identify(path, &mounts, LAYERS_MAX) {
+            let name = match &identity {
+                Identity::Named(name) => name.clone(),
+                Identity::Anonymous(_) => path.display().to_string(),
+            };
+            let disk = disks.entry(identity).or_insert_with(|| DiskUse { path: name, ..DiskUse::default() });
+            disk.daemons.extend(daemon.map(str::to_owned));
+        }
     };
     // The directories come first, because they are the best names for their file systems.
     note(folder.path(), None);
@@ -57,40 +61,55 @@ pub(super) fn disk_uses(folder: &Folder) -> Vec<DiskUse> {
             Role::Mgr | Role::Nbd | Role::Nfs | Role::Job | Role::Agent => {}
         }
     }
-    for (_, directory) in folder.attached_directories().filter(|_| folder.monitors().next().is_some()) {
-        let backup = identify(&directory.join(BACKUPS_DIRECTORY).join(BACKUP_FILE), &mounts);
-        if let Some(disk) = backup.and_then(|identity| disks.get_mut(&identity)) {
-            disk.has_backup = true;
+    for backup in current_backups(folder) {
+        for identity in identify(&backup, &mounts, LAYERS_MAX) {
+            disks.entry(identity).and_modify(|disk| disk.has_backup = true);
         }
     }
     disks.into_values().filter(|disk| !disk.daemons.is_empty()).collect()
 }
 
-fn identify(path: &Path, mounts: &str) -> Option<Identity> {
-    let file = fs::metadata(path).ok()?;
-    let number = if file.file_type().is_block_device() { file.rdev() } else { file.dev() };
-    let of_mount = || {
-        let source = pool_of(&path.canonicalize().ok()?, mounts)?;
-        let device = fs::metadata(&source).ok().filter(|device| device.file_type().is_block_device());
-        device.and_then(|device| disk_name(device.rdev())).or(Some(source))
+/// The files that the host's monitor keeps current in the further directories of a server.
+fn current_backups(folder: &Folder) -> Vec<PathBuf> {
+    let Some((monitor, _)) = folder.monitors().next() else { return Vec::new() };
+    let behind = match fs::read_to_string(folder.data_path(&Daemon::new(Role::Mon, monitor).name).join(BEHIND_FILE)) {
+        Ok(behind) => behind,
+        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+        Err(_) => return Vec::new(),
     };
-    Some(disk_name(number).or_else(of_mount).map_or(Identity::Anonymous(number), Identity::Named))
+    let files = folder.attached_directories().map(|(_, directory)| directory.join(BACKUPS_DIRECTORY).join(BACKUP_FILE));
+    files.filter(|file| behind.lines().all(|line| Path::new(line) != file)).collect()
 }
 
-fn disk_name(number: u64) -> Option<String> {
-    let entry = fs::canonicalize(format!("/sys/dev/block/{}:{}", major(number), minor(number))).ok()?;
-    Some(format!("/dev/{}", whole_disk(entry, LAYERS_MAX).file_name()?.to_string_lossy()))
+/// The disks below a file or a block device; none if it does not exist.
+fn identify(path: &Path, mounts: &str, layers: usize) -> Vec<Identity> {
+    let Ok(file) = fs::metadata(path) else { return Vec::new() };
+    let number = if file.file_type().is_block_device() { file.rdev() } else { file.dev() };
+    let Ok(entry) = fs::canonicalize(format!("/sys/dev/block/{}:{}", major(number), minor(number))) else {
+        let pool = path.canonicalize().ok().and_then(|path| pool_of(&path, mounts));
+        let device = pool.as_ref().filter(|pool| layers > 0 && pool.starts_with("/dev/"));
+        let below = device.map(|device| identify(Path::new(device), "", layers - 1)).filter(|below| !below.is_empty());
+        return below.unwrap_or_else(|| vec![pool.map_or(Identity::Anonymous(number), Identity::Named)]);
+    };
+    let mut identities = Vec::new();
+    for disk in whole_disks(entry, layers) {
+        if let Some(file) = fs::read_to_string(disk.join("loop/backing_file")).ok().filter(|_| layers > 0) {
+            identities.extend(identify(Path::new(file.trim_end()), mounts, layers - 1));
+        }
+        identities.extend(disk.file_name().map(|name| Identity::Named(format!("/dev/{}", name.to_string_lossy()))));
+    }
+    identities
 }
 
-/// The sysfs directory of the disk below the block device in `entry`.
-fn whole_disk(mut entry: PathBuf, layers: usize) -> PathBuf {
+/// The sysfs directories of the disks below the block device in `entry`.
+fn whole_disks(mut entry: PathBuf, layers: usize) -> BTreeSet<PathBuf> {
     if entry.join("partition").exists() {
         entry.pop();
     }
     let below = fs::read_dir(entry.join("slaves")).into_iter().flatten().flatten().filter(|_| layers > 0);
     let below = below.filter_map(|link| link.path().canonicalize().ok());
-    let mut disks: BTreeSet<PathBuf> = below.map(|device| whole_disk(device, layers - 1)).collect();
-    disks.pop_first().filter(|_| disks.is_empty()).unwrap_or(entry)
+    let disks: BTreeSet<PathBuf> = below.flat_map(|device| whole_disks(device, layers - 1)).collect();
+    if disks.is_empty() { [entry].into() } else { disks }
 }
 
 /// The btrfs device or the ZFS pool of a path. Their subvolumes and datasets have device numbers of their own.
@@ -111,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn partitions_and_volumes_belong_to_their_disk_and_an_array_is_its_own() {
+    fn partitions_and_volumes_belong_to_all_disks_below_them() {
         let directory = tempfile::tempdir().unwrap();
         let sysfs = directory.path().canonicalize().unwrap();
         for partition in ["sda/sda1", "sda/sda2", "sdb/sdb1"] {
@@ -125,8 +144,9 @@ mod tests {
             fs::create_dir_all(&slaves).unwrap();
             std::os::unix::fs::symlink(sysfs.join(below), slaves.join(below.replace('/', "-"))).unwrap();
         }
-        for (device, disk) in [("sdb", "sdb"), ("sda/sda2", "sda"), ("dm-1", "sda"), ("md0", "md0")] {
-            assert_eq!(whole_disk(sysfs.join(device), LAYERS_MAX), sysfs.join(disk), "{device}");
+        for (device, disks) in [("sdb", "sdb"), ("sda/sda2", "sda"), ("dm-1", "sda"), ("md0", "sda sdb")] {
+            let expected: BTreeSet<PathBuf> = disks.split(' ').map(|disk| sysfs.join(disk)).collect();
+            assert_eq!(whole_disks(sysfs.join(device), LAYERS_MAX), expected, "{device}");
         }
     }
 
