@@ -39,7 +39,12 @@ impl Collector {
         let usage = self.osds.iter().map(|(osd, report)| (*osd, report.what.usage)).collect();
         let map = mapping.map();
         let allocated = map.pgs().filter_map(|pg| Some((pg, self.mean_space(map, pg)?.0.data_bytes))).collect();
-        let copies = |pg: PgId| Some((pg, Copies::reported(map.pools.get(&pg.pool)?, self.reported(pg)?)));
+        let copies = |pg: PgId| {
+            let report = self.reported(pg)?;
+            // A PG that is still peering does not know yet which objects its OSDs lack.
+            let unknown = if Copies::is_conclusive(report.state) || report.objects == 0 { 0 } else { u64::MAX };
+            Some((pg, Copies::reported(map.pools.get(&pg.pool)?, report).lacking(unknown)))
+        };
         let copies = map.pgs().filter_map(copies).collect();
         Situation { pgs: pgs.collect(), allocated, copies, topology: Topology::default(), usage, mapping }
     }

@@ -58,7 +58,8 @@ impl Copies {
     #[must_use]
     pub fn lacking(self, missing: u64) -> Self {
         let redundant = self.osds.len().saturating_sub(self.data_shards);
-        Self { incomplete: usize::try_from(missing).unwrap_or(usize::MAX).min(redundant), ..self }
+        let incomplete = usize::try_from(missing).unwrap_or(usize::MAX).min(redundant);
+        Self { incomplete: incomplete.max(self.incomplete), ..self }
     }
 
     /// The copies that are left without some OSDs.

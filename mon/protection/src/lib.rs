@@ -15,5 +15,5 @@ mod topology;
 
 pub use copies::Copies;
 pub use summary::{Goal, Summary, describe};
-pub use survival::{Finding, PoolSurvival, Survival, Verdict, assess, assess_pool};
+pub use survival::{Finding, PoolSurvival, Survival, Tally, Verdict, assess};
 pub use topology::{Disk, DiskUse, Level, Place, Service, Topology, disk_names};

@@ -49,7 +49,7 @@ pub struct PoolSurvival {
     /// The findings.
     pub levels: Survival,
     /// The PGs whose verdict will be better once their data has been copied, for each level.
-    pub pgs_moving: BTreeMap<Level, u32>,
+    pub pgs_moving: BTreeMap<Level, u64>,
 }
 
 impl Service {
@@ -95,40 +95,67 @@ fn verdicts<'t>(
     domains.into_iter().map(move |domain| (copies.verdict(topology, |osd| domain_of(osd) == domain), domain))
 }
 
-/// Assesses a pool. Each PG comes with its present copies, if they are known, and with those that the map plans.
-pub fn assess_pool(
-    pool: &Pool,
-    pgs: impl IntoIterator<Item = (Option<Copies>, Copies)>,
-    topology: &Topology,
-) -> PoolSurvival {
-    let pgs: Vec<(Option<Copies>, Copies)> = pgs.into_iter().collect();
-    let unknown = pgs.iter().filter(|(present, _)| present.is_none()).count();
-    let mut survival = PoolSurvival { levels: Survival::new(), pgs_moving: BTreeMap::new() };
-    for level in topology.levels() {
-        let mut affected: BTreeMap<(Verdict, Option<&str>), u32> = BTreeMap::new();
-        let mut moving = 0;
-        for (present, planned) in &pgs {
-            let Some(present) = present else { continue };
-            let mut least = Verdict::KeepsServing;
-            for found in verdicts(present, topology, level).filter(|(verdict, _)| *verdict < Verdict::KeepsServing) {
-                least = least.min(found.0);
-                *affected.entry(found).or_default() += 1;
-            }
-            let will_improve = || verdicts(planned, topology, level).all(|(verdict, _)| verdict > least);
-            moving += u32::from(least < Verdict::KeepsServing && will_improve());
-        }
-        let of_pool = format!("of {} PGs of pool '{}'", pgs.len(), pool.name);
-        let known = affected.first_key_value().map(|((verdict, domain), count)| {
-            let effect = if *verdict == Verdict::MayLoseData { "may lose data" } else { "would block writes" };
-            let remark = if moving > 0 { ", until their data has been copied" } else { "" };
-            let cause = format!("{count} {of_pool} {effect}{remark}");
-            Finding { verdict: *verdict, domain: domain.map(str::to_owned), cause }
-        });
-        let unknown = (unknown > 0).then(|| Finding::unknown(format!("{unknown} {of_pool} have no current report")));
-        survival.levels.insert(level, worst(known.into_iter().chain(unknown)));
-        survival.pgs_moving.insert(level, moving);
+/// Counts the PGs of one pool that the loss of each failure domain would harm.
+#[derive(Debug, Clone, Default)]
+pub struct Tally {
+    harmed: BTreeMap<(Level, Verdict, Option<String>), i64>,
+    moving: BTreeMap<Level, i64>,
+    unknown: u32,
+}
+
+impl Tally {
+    /// Adds a PG with its present copies, and with those that the map plans.
+    pub fn add(&mut self, present: &Copies, planned: &Copies, topology: &Topology, levels: &[Level]) {
+        self.count(1, present, planned, topology, levels);
     }
-    survival
+
+    /// Undoes [`Self::add`].
+    pub fn remove(&mut self, present: &Copies, planned: &Copies, topology: &Topology, levels: &[Level]) {
+        self.count(-1, present, planned, topology, levels);
+    }
+
+    /// Notes that this many PGs may have fewer copies than were added.
+    pub fn doubt(&mut self, pgs: u32) {
+        self.unknown += pgs;
+    }
+
+    fn count(&mut self, change: i64, present: &Copies, planned: &Copies, topology: &Topology, levels: &[Level]) {
+        for level in levels.iter().copied() {
+            let mut least = Verdict::KeepsServing;
+            for (verdict, domain) in verdicts(present, topology, level) {
+                least = least.min(verdict);
+                if verdict < Verdict::KeepsServing {
+                    *self.harmed.entry((level, verdict, domain.map(str::to_owned))).or_default() += change;
+                }
+            }
+            if least < Verdict::KeepsServing && verdicts(planned, topology, level).all(|(verdict, _)| verdict > least) {
+                *self.moving.entry(level).or_default() += change;
+            }
+        }
+    }
+
+    /// What the pool survives.
+    pub fn finish(&self, pool: &Pool, levels: &[Level]) -> PoolSurvival {
+        let of_pool = format!("of {} PGs of pool '{}'", pool.pg_num, pool.name);
+        let mut survival = PoolSurvival { levels: Survival::new(), pgs_moving: BTreeMap::new() };
+        for level in levels.iter().copied() {
+            let moving = self.moving.get(&level).map_or(0, |pgs| pgs.unsigned_abs());
+            let harmed = self.harmed.iter().find(|((own, ..), count)| *own == level && **count > 0);
+            let known = harmed.map(|((_, verdict, domain), count)| {
+                let effect = if *verdict == Verdict::MayLoseData { "may lose data" } else { "would block writes" };
+                let remark = if moving > 0 { ", until their data has been copied" } else { "" };
+                Finding {
+                    verdict: *verdict,
+                    domain: domain.clone(),
+                    cause: format!("{count} {of_pool} {effect}{remark}"),
+                }
+            });
+            let unknown = || Finding::unknown(format!("{} {of_pool} have no current report", self.unknown));
+            survival.levels.insert(level, worst(known.into_iter().chain((self.unknown > 0).then(unknown))));
+            survival.pgs_moving.insert(level, moving);
+        }
+        survival
+    }
 }
 
 /// Assesses the cluster. `pools` is `None` while the PGs have not reported on their present placement.

@@ -6,6 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
+    sync::Arc,
 };
 
 use map::{ClusterMap, MonitorEntry, fs::FsMap};
@@ -21,6 +22,10 @@ use crate::{
 const HOST_PREFIX: &str = "host/";
 /// The hosts that a quorum needs to outlast one of them.
 const QUORUM_HOSTS: usize = 3;
+/// An agent reports every minute.
+const REPORT_AGE_MAX_MS: u64 = 180_000;
+/// The name of the service that is the monitors' quorum.
+pub(crate) const MONITORS: &str = "monitors";
 
 /// The parts of `host/HOST/status` that matter here.
 #[derive(Deserialize)]
@@ -30,6 +35,7 @@ struct HostStatus {
     has_cluster_key: bool,
     daemons: BTreeMap<String, Daemon>,
     monitor: Option<String>,
+    reported_ms: u64,
     #[serde(default)]
     disks: Vec<DiskUse>,
 }
@@ -46,12 +52,15 @@ impl HostStatus {
 }
 
 /// The cluster's hardware.
+#[derive(Debug)]
 pub(crate) struct Hardware {
     pub topology: Topology,
     /// The highest goal that the hardware is known to allow.
     pub allowed: Goal,
     /// The disks with an OSD that is in.
     pub disks: usize,
+    /// Whether one of those disks has several such OSDs.
+    pub has_shared_disk: bool,
 }
 
 /// Collects the places of daemons.
@@ -135,14 +144,15 @@ impl<'m> Survey<'m> {
         disks.filter_map(|disk| disk.daemons.iter().find(is_up)).map(|osd| self.place(host, osd)).collect()
     }
 
-    /// The daemons of one role on managed hosts, if there are any. The report of a silent host is outdated.
+    /// The running daemons of one role, if a managed host has that role. The report of a silent host is outdated.
     fn service(&self, prefix: &str, name: &str, silent: &BTreeSet<&str>) -> Option<Service> {
         let mut places = Vec::new();
         for (host, status) in self.hosts.iter().filter(|(host, _)| !silent.contains(**host)) {
             let running = status.daemons.iter().filter(|(name, own)| name.starts_with(prefix) && own.pid.is_some());
             places.extend(running.map(|(daemon, _)| self.place(host, daemon)));
         }
-        (!places.is_empty()).then(|| Service { name: name.to_owned(), places, needed: 1, holds_data: false })
+        let exists = self.hosts.values().flat_map(|status| status.daemons.keys()).any(|name| name.starts_with(prefix));
+        exists.then(|| Service { name: name.to_owned(), places, needed: 1, holds_data: false })
     }
 }
 
@@ -169,7 +179,12 @@ fn count_domains<'p>(places: impl IntoIterator<Item = &'p Place>, level: Level) 
 }
 
 /// The hardware as the monitors know it now.
-pub(crate) fn hardware(view: &View<'_>) -> Result<Hardware> {
+pub(crate) fn hardware(view: &View<'_>) -> Result<Arc<Hardware>> {
+    view.memory.assessor.hardware(view)
+}
+
+/// Computes [`hardware`].
+pub(crate) fn survey(view: &View<'_>) -> Result<Hardware> {
     let map = view.map.map();
     let mut survey = Survey::new(view)?;
     let booted = map.osds.iter().filter(|(_, state)| !state.host.is_empty());
@@ -188,7 +203,10 @@ pub(crate) fn hardware(view: &View<'_>) -> Result<Hardware> {
 
     let states = map.osds.values().map(|osd| (osd.host.as_str(), osd.up));
     let states = states.chain(voters.iter().map(|(place, is_up)| (place.host.as_str(), *is_up)));
-    let mut silent: BTreeSet<&str> = states.clone().map(|(host, _)| host).collect();
+    // A host's clock may be wrong, so the age of its report matters only if it has neither an OSD nor a monitor.
+    let now_ms = view.memory.clock.at(view.now).now_ms();
+    let late = survey.hosts.iter().filter(|(_, status)| now_ms.saturating_sub(status.reported_ms) > REPORT_AGE_MAX_MS);
+    let mut silent: BTreeSet<&str> = states.clone().map(|(host, _)| host).chain(late.map(|(host, _)| *host)).collect();
     for (host, _) in states.filter(|(_, is_up)| *is_up) {
         silent.remove(host);
     }
@@ -208,14 +226,17 @@ pub(crate) fn hardware(view: &View<'_>) -> Result<Hardware> {
         Goal::None
     };
     let disks = count_domains(in_use().map(|(_, place)| place), Level::Disk);
+    let has_shared_disk = in_use().count() > disks;
 
     let monitors = [
         Service { name: "current copy of the cluster's keys".to_owned(), places: keys, needed: 1, holds_data: true },
         Service { name: MONITORS.to_owned(), places: quorum, needed: voters.len() / 2 + 1, holds_data: false },
     ];
     let services = monitors.into_iter().chain(gateways).chain(metadata_servers).collect();
-    Ok(Hardware { topology: Topology { osds, services, unknown_disks: survey.unknown_disks }, allowed, disks })
+    Ok(Hardware {
+        topology: Topology { osds, services, unknown_disks: survey.unknown_disks },
+        allowed,
+        disks,
+        has_shared_disk,
+    })
 }
-
-/// The name of the service that is the monitors' quorum.
-pub(crate) const MONITORS: &str = "monitors";

@@ -92,8 +92,9 @@ fn conditions(view: &View<'_>, is_no: impl Fn(&Pool, &PgCondition) -> bool) -> B
 
 pub(super) fn ok_to_stop(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let osds = osds_of(view, arguments)?;
-    let topology = topology::hardware(view)?.topology;
-    let keeps_serving = |copies: Copies| copies.verdict(&topology, |osd| osds.contains(&osd)) == Verdict::KeepsServing;
+    let hardware = topology::hardware(view)?;
+    let topology = &hardware.topology;
+    let keeps_serving = |copies: Copies| copies.verdict(topology, |osd| osds.contains(&osd)) == Verdict::KeepsServing;
     let is_no = |pool: &Pool, pg: &PgCondition| {
         !pg.acting.is_disjoint(&osds) && !keeps_serving(Copies::complete(pool, pg.acting.iter().copied()))
     };

@@ -202,7 +202,7 @@ fn describe(pg: PgId, place: &Placement, reported: Option<&PgStatistics>, otherw
 
 /// Whether a group that the digest does not list is clean for sure: every group was reported, and all that are not clean are
 /// listed.
-pub(crate) fn lists_all_unclean(view: &View<'_>) -> bool {
+fn lists_all_unclean(view: &View<'_>) -> bool {
     view.fresh_digest().is_some_and(|digest| {
         // Those that are scrubbed or inconsistent are clean, too, and listed all the same.
         let clean = PgStateFlags::ACTIVE.with(PgStateFlags::CLEAN);

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use protection::{
-    Copies, Goal, Level, PoolSurvival, Summary, Survival, Topology, Verdict, assess, assess_pool, describe,
-};
+use protection::{Copies, Goal, Level, PoolSurvival, Summary, Survival, Tally, Topology, Verdict, assess, describe};
 use serde::Serialize;
 use types::{Error, Release, Result};
 use wire::CommandAnswer;
@@ -121,7 +119,13 @@ impl Report<'_> {
     fn text(&self) -> String {
         let Summary { survives, levels, goal, goal_met } = &self.summary;
         let origin = if self.goal_stated { "set by the operator" } else { "automatic" };
-        let state = if *goal_met { "met" } else { "NOT MET" };
+        let is_unknown =
+            goal.level().and_then(|level| levels.get(&level)).is_some_and(|at| at.verdict == Verdict::Unknown);
+        let state = match goal_met {
+            true if is_unknown => "met at the last assessment",
+            true => "met",
+            false => "NOT MET",
+        };
         let mut lines = vec![format!("survives: {survives}"), format!("goal:     {goal} ({origin}), {state}")];
         lines.extend(self.missing.iter().map(|line| format!("missing:  {line}")));
         lines.push(String::new());
@@ -142,16 +146,17 @@ impl Report<'_> {
 
 pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let record = Record::of(view.state)?;
-    let topology = hardware(view)?.topology;
-    let assessed = view.memory.assessor.pools(view, &topology);
+    let hardware = hardware(view)?;
+    let topology = &hardware.topology;
+    let assessed = view.memory.assessor.pools(view, topology);
     let pools = view.map.pools.values().map(|pool| {
         let levels = assessed.and_then(|pools| pools.get(&pool.id)).map(|survival| &survival.levels);
         (pool.name.as_str(), PoolReport { covered: record.covers(view, pool), levels })
     });
     let report = Report {
-        summary: summarize(view, &record, &topology),
+        summary: summarize(view, &record, topology),
         goal_stated: record.stated,
-        missing: shortfalls(view, &record, &topology),
+        missing: shortfalls(view, &record, topology),
         pools: pools.collect(),
     };
     reply(report.text(), &report)
@@ -166,9 +171,13 @@ fn outlook(draft: &Draft, topology: &Topology) -> Result<String> {
     let map = preview(draft.map())?;
     let mut placer = map.placer();
     let mut pools: Vec<PoolSurvival> = Vec::new();
+    let levels = topology.levels();
     for pool in map.pools.values() {
-        let planned = pool.pgs().map(|pg| Copies::complete(pool, placer.place(pg).up_osds()));
-        pools.push(assess_pool(pool, planned.map(|copies| (Some(copies.clone()), copies)), topology));
+        let mut tally = Tally::default();
+        for planned in pool.pgs().map(|pg| Copies::complete(pool, placer.place(pg).up_osds())) {
+            tally.add(&planned, &planned, topology, &levels);
+        }
+        pools.push(tally.finish(pool, &levels));
     }
     Ok(describe(&assess(Some(pools.iter().collect()), topology), topology))
 }
@@ -190,8 +199,10 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     };
     let before = Record::of(view.state)?;
     let mut record = Record { goal: stated.unwrap_or(hardware.allowed), stated: stated.is_some(), reached: false };
-    // OSDs that share a device must never be in one failure domain `osd`.
-    let (domain, changed) = if record.declines_hosts() && shared_devices::groups(view)?.is_empty() {
+    // With the failure domain `osd`, CRUSH could choose several OSDs of one disk.
+    let needs_hosts =
+        (record.goal == Goal::Disk && hardware.has_shared_disk) || !shared_devices::groups(view)?.is_empty();
+    let (domain, changed) = if record.declines_hosts() && !needs_hosts {
         ("osd", failure_domain::narrow_managed(view, draft)?)
     } else if record.goal >= Goal::Host {
         ("host", failure_domain::widen_now(view, draft)?)
@@ -207,6 +218,9 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     if !changed.is_empty() {
         let pools = changed.join(", ");
         lines.push(format!("failure domain {domain} for {pools}; the replica count and the space in use stay"));
+    }
+    if record.declines_hosts() && needs_hosts {
+        lines.push("the pools keep their failure domains, because some OSDs share a disk".to_owned());
     }
     // Mapping all PGs takes as long as a dry run, which refuses larger clusters.
     if view.pg_count() <= dry_run::GROUPS_MAX {

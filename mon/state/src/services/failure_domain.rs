@@ -242,9 +242,11 @@ pub(crate) fn widen_now(view: &View<'_>, draft: &mut Draft) -> Result<Vec<String
     assign(draft, pools.unwrap_or_default(), Domain::Host)
 }
 
-/// Lets the copies of managed pools share hosts, so that hosts can be removed.
+/// Lets the copies of managed pools share hosts, so that hosts can be removed. A pool whose size the operator has
+/// raised keeps its rule.
 pub(crate) fn narrow_managed(view: &View<'_>, draft: &mut Draft) -> Result<Vec<String>> {
-    let pools = draft.map().pools.values().filter(|pool| pool.size > 1 && is_managed(view, pool));
+    let size = view.settings.pool_default_size();
+    let pools = draft.map().pools.values().filter(|pool| size > 1 && pool.size == size && is_managed(view, pool));
     let pools: Vec<PoolId> = pools.map(|pool| pool.id).collect();
     assign(draft, pools, Domain::Osd)
 }

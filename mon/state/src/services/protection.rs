@@ -3,30 +3,33 @@
 //!
 //! Invariants
 //! 1. An assessment is made only from PG statistics that describe the present placement, and ends with that placement.
-//! 2. A goal that is new, or that the pools have missed, counts as reached only after such an assessment.
+//! 2. No round maps more than [`PGS_PER_ROUND`] PGs, apart from the unhealthy ones that a digest lists.
+//! 3. A goal that is new, or that the pools have missed, counts as reached only after such an assessment.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
-use map::{ClusterMap, OsdState, Pool, PublishedMap};
-use protection::{Copies, Goal, Level, Place, PoolSurvival, Topology, Verdict, assess_pool};
+use map::{ClusterMap, OsdState, Placer, Pool, PublishedMap};
+use protection::{Copies, Goal, Level, Place, PoolSurvival, Tally, Topology, Verdict};
 use serde::{Deserialize, Serialize};
-use types::{Error, OsdId, PgId, PoolId, Release, Result, Time};
+use types::{Error, MonId, OsdId, PgId, PoolId, Release, Result, Time};
+use wire::ClusterDigest;
 
 use super::failure_domain::{self, Domain};
 use crate::{
-    commands::{
-        pg,
-        view::{SETTLED_AFTER, View},
-    },
+    commands::view::{SETTLED_AFTER, View},
     draft::Draft,
     entry::{LogLevel, encode_json},
     state::{State, reserved::PROTECTION_KEY},
-    topology::hardware,
+    topology::{Hardware, survey},
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// Each second between two assessments allows this many PGs. Mapping them takes less than 1 % of that time.
-const PGS_PER_SECOND: u64 = 1024;
+/// The PGs that one round maps, which takes some tens of milliseconds.
+const PGS_PER_ROUND: usize = 1024;
 
 /// The stored goal.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,11 +63,18 @@ impl Record {
     }
 }
 
+/// The pools as they would be if the acting sets of all PGs were complete.
+#[derive(Debug, Clone)]
+struct Baseline {
+    places: BTreeMap<OsdId, Place>,
+    pools: BTreeMap<PoolId, Tally>,
+    /// The PGs that are counted so far, in the order of the map.
+    counted: usize,
+}
+
+/// The baseline, corrected by the reports.
 #[derive(Debug)]
 struct Assessment {
-    at: Time,
-    /// The inputs: where the OSDs are, and what is known of the PGs that are not healthy.
-    places: BTreeMap<OsdId, Place>,
     unhealthy: Unhealthy,
     pools: BTreeMap<PoolId, PoolSurvival>,
 }
@@ -78,15 +88,24 @@ struct Unhealthy {
 }
 
 impl Unhealthy {
-    fn of(view: &View<'_>) -> Self {
-        let is_complete = pg::lists_all_unclean(view);
-        let rows = view.digest().into_iter().flat_map(|digest| &digest.pgs_not_clean);
-        let pgs = rows.filter(|row| !is_complete || !row.state.is_healthy()).map(|row| {
-            let pool = view.map.pools.get(&row.pg.pool).filter(|_| Copies::is_conclusive(row.state));
-            (row.pg, pool.map(|pool| Copies::reported(pool, row)))
-        });
-        Self { pgs: pgs.collect(), is_complete }
+    fn of(view: &View<'_>, digest: &ClusterDigest) -> Self {
+        let rows = digest.pgs_not_clean.iter().filter(|row| !row.state.is_healthy());
+        let pgs: BTreeMap<PgId, Option<Copies>> = rows
+            .map(|row| {
+                let pool = view.map.pools.get(&row.pg.pool).filter(|_| Copies::is_conclusive(row.state));
+                (row.pg, pool.map(|pool| Copies::reported(pool, row)))
+            })
+            .collect();
+        let healthy = digest.pg_states.iter().filter(|(state, _)| state.is_healthy());
+        let healthy: u64 = healthy.map(|(_, count)| u64::from(*count)).sum();
+        Self { is_complete: healthy + pgs.len() as u64 == view.pg_count(), pgs }
     }
+}
+
+/// The copies of a PG if its acting set is complete, and those that the map plans.
+fn placed_copies(placer: &mut Placer<'_>, pool: &Pool, pg: PgId) -> [Copies; 2] {
+    let placement = placer.place(pg);
+    [Copies::complete(pool, placement.acting_osds()), Copies::complete(pool, placement.up_osds())]
 }
 
 /// The leader's memory of this service.
@@ -94,52 +113,101 @@ impl Unhealthy {
 pub(crate) struct Assessor {
     /// The newest map, and since when its placement holds.
     placed: Option<(Arc<PublishedMap>, Time)>,
+    /// The last survey, with the state's sequence number and the quorum that it describes.
+    surveyed: Option<(u64, BTreeSet<MonId>, Arc<Hardware>)>,
+    baseline: Option<Arc<Baseline>>,
     assessment: Option<Arc<Assessment>>,
     next: Time,
 }
 
 impl Assessor {
+    /// The hardware, from the last survey if nothing has changed since.
+    pub fn hardware(&self, view: &View<'_>) -> Result<Arc<Hardware>> {
+        match &self.surveyed {
+            Some((sequence, quorum, hardware))
+                if *sequence == view.state.sequence() && *quorum == view.memory.quorum.members =>
+            {
+                Ok(Arc::clone(hardware))
+            }
+            _ => survey(view).map(Arc::new),
+        }
+    }
+
     /// What each pool survives, if that is known for the present placement and topology.
     pub fn pools(&self, view: &View<'_>, topology: &Topology) -> Option<&BTreeMap<PoolId, PoolSurvival>> {
         let (placed, _) = self.placed.as_ref()?;
-        let assessment = self.assessment.as_ref().filter(|known| known.places == topology.osds)?;
-        (view.fresh_digest().is_some() && has_same_placement(placed, view.map)).then_some(&assessment.pools)
+        let is_current = self.baseline.as_ref()?.places == topology.osds && has_same_placement(placed, view.map);
+        Some(&self.assessment.as_ref().filter(|_| is_current && view.fresh_digest().is_some())?.pools)
     }
 
     /// Notes each published map.
     pub fn follow(&mut self, now: Time, map: &Arc<PublishedMap>) {
         let since = self.placed.as_ref().filter(|(known, _)| has_same_placement(known, map)).map(|(_, since)| *since);
         if since.is_none() {
+            self.baseline = None;
             self.assessment = None;
         }
         self.placed = Some((Arc::clone(map), since.unwrap_or(now)));
     }
 
+    /// The digest, if it describes the present placement.
+    fn settled_digest<'v>(&self, view: &'v View<'_>) -> Option<&'v ClusterDigest> {
+        let ((_, since), (at, _)) = self.placed.as_ref().zip(view.memory.digest.as_ref())?;
+        view.fresh_digest().filter(|_| *at >= *since + SETTLED_AFTER)
+    }
+
+    fn is_counting(&self, view: &View<'_>) -> bool {
+        self.baseline.as_ref().is_some_and(|baseline| (baseline.counted as u64) < view.pg_count())
+    }
+
+    /// Adds the next PGs to an unfinished baseline.
+    fn count_more(&mut self, view: &View<'_>, topology: &Topology) {
+        let Some(baseline) = self.baseline.as_mut().map(Arc::make_mut) else { return };
+        let levels = topology.levels();
+        let mut placer = view.map.placer();
+        for pg in view.map.pgs().skip(baseline.counted).take(PGS_PER_ROUND) {
+            let [present, planned] = placed_copies(&mut placer, &view.map.pools[&pg.pool], pg);
+            baseline.pools.entry(pg.pool).or_default().add(&present, &planned, topology, &levels);
+            baseline.counted += 1;
+        }
+    }
+
     fn assess(&mut self, view: &View<'_>, topology: &Topology) {
-        let times = self.placed.as_ref().zip(view.memory.digest.as_ref());
-        if view.fresh_digest().is_none() || times.is_none_or(|((_, since), (at, _))| *at < *since + SETTLED_AFTER) {
+        let Some(digest) = self.settled_digest(view) else {
             self.assessment = None;
             return;
-        }
-        let unhealthy = Unhealthy::of(view);
-        let pause = Duration::from_secs(view.pg_count() / PGS_PER_SECOND);
-        let is_current = |known: &Arc<Assessment>| {
-            known.places == topology.osds && (known.unhealthy == unhealthy || view.now < known.at + pause)
         };
-        if self.assessment.as_ref().is_some_and(is_current) {
+        if self.baseline.as_ref().is_none_or(|baseline| baseline.places != topology.osds) {
+            self.assessment = None;
+            self.baseline = Some(Arc::new(Baseline { places: topology.osds.clone(), pools: [].into(), counted: 0 }));
+        }
+        if self.is_counting(view) {
+            self.count_more(view, topology);
+        }
+        let Some(baseline) = self.baseline.as_ref().filter(|_| !self.is_counting(view)) else { return };
+        let unhealthy = Unhealthy::of(view, digest);
+        if self.assessment.as_ref().is_some_and(|known| known.unhealthy == unhealthy) {
             return;
         }
+        let levels = topology.levels();
         let mut placer = view.map.placer();
         let mut pools = BTreeMap::new();
         for pool in view.map.pools.values() {
-            let pgs = pool.pgs().map(|pg| {
-                let placement = placer.place(pg);
-                let healthy = || unhealthy.is_complete.then(|| Copies::complete(pool, placement.acting_osds()));
-                (unhealthy.pgs.get(&pg).cloned().unwrap_or_else(healthy), Copies::complete(pool, placement.up_osds()))
-            });
-            pools.insert(pool.id, assess_pool(pool, pgs, topology));
+            let mut tally = baseline.pools.get(&pool.id).cloned().unwrap_or_default();
+            let mut unlisted = pool.pg_num;
+            for (pg, reported) in unhealthy.pgs.iter().filter(|(pg, _)| pg.pool == pool.id && pg.seed < pool.pg_num) {
+                let [assumed, planned] = placed_copies(&mut placer, pool, *pg);
+                tally.remove(&assumed, &planned, topology, &levels);
+                match reported {
+                    Some(reported) => tally.add(reported, &planned, topology, &levels),
+                    None => tally.doubt(1),
+                }
+                unlisted -= 1;
+            }
+            tally.doubt(if unhealthy.is_complete { 0 } else { unlisted });
+            pools.insert(pool.id, tally.finish(pool, &levels));
         }
-        self.assessment = Some(Arc::new(Assessment { at: view.now, places: topology.osds.clone(), unhealthy, pools }));
+        self.assessment = Some(Arc::new(Assessment { unhealthy, pools }));
     }
 }
 
@@ -194,14 +262,18 @@ pub(crate) fn pool_shortfalls(
 
 /// Assesses the pools when that is due, and updates the stored goal.
 pub(crate) fn plan_protection(assessor: &mut Assessor, view: &View<'_>, draft: &mut Draft) -> Result<()> {
-    // A command of this round may have set the goal.
-    if view.now < assessor.next || draft.planned_keys().contains_key(PROTECTION_KEY) {
+    if view.now < assessor.next {
+        if let Some((.., hardware)) = assessor.surveyed.clone().filter(|_| assessor.is_counting(view)) {
+            assessor.count_more(view, &hardware.topology);
+        }
         return Ok(());
     }
     assessor.next = view.now + INTERVAL;
-    let hardware = hardware(view)?;
+    let hardware = Arc::new(survey(view)?);
+    assessor.surveyed = Some((view.state.sequence(), view.memory.quorum.members.clone(), Arc::clone(&hardware)));
     assessor.assess(view, &hardware.topology);
-    if !view.map.daemons_support(Release::FIFTH) {
+    // A command of this round may have set the goal.
+    if !view.map.daemons_support(Release::FIFTH) || draft.planned_keys().contains_key(PROTECTION_KEY) {
         return Ok(());
     }
     let stored = Record::of(view.state)?;

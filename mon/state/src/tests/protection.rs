@@ -58,7 +58,7 @@ impl Fleet {
             disks.push(json!({ "path": format!("/d{}", index + 1), "daemons": daemons, "has_backup": index > 0 }));
         }
         let status = json!({
-            "address": "192.0.2.1:3300", "has_cluster_key": true, "monitor": host,
+            "address": "192.0.2.1:3300", "has_cluster_key": true, "monitor": host, "reported_ms": self.rig.wall_ms,
             "daemons": { format!("s3.{host}"): { "pid": 7 } }, "disks": disks,
         });
         let mut request = self.rig.command_request(&format!("config-key set host/{host}/status"));
@@ -168,7 +168,7 @@ fn three_hosts() -> Fleet {
 fn a_server_on_one_disk_is_healthy_and_survives_nothing() {
     for directories in 1..=3 {
         let mut fleet = Fleet::server(&[1], &[directories]);
-        fleet.tick();
+        (0..2).for_each(|_| fleet.tick());
         assert_eq!(fleet.survives(), "nothing: all data is on one disk");
         assert_eq!(fleet.warnings(), [""; 0]);
         assert_eq!(fleet.json("protection")["goal"], "none");
@@ -179,7 +179,7 @@ fn a_server_on_one_disk_is_healthy_and_survives_nothing() {
 fn a_server_on_several_disks_loses_nothing_but_stops_without_the_first() {
     for disks in [&[1, 1][..], &[1, 1, 1]] {
         let mut fleet = Fleet::server(&[1], disks);
-        fleet.tick();
+        (0..2).for_each(|_| fleet.tick());
         assert_eq!(fleet.survives(), "unknown (waiting for current PG statistics)");
         assert_eq!(fleet.warnings(), ["PROTECTION_UNMET"]);
         fleet.settle();
@@ -305,6 +305,41 @@ fn an_operators_pool_is_reported_and_never_changed() {
         assert!(fleet.missing().contains("pool 'scratch' has no redundancy"), "{}", fleet.missing());
         assert_eq!(fleet.rig.map().pools[&PoolId(2)], before);
     }
+}
+
+#[test]
+fn a_lower_goal_does_not_put_copies_on_one_disk() {
+    let mut fleet = three_hosts();
+    fleet.add_host("d", &[2], 100 * GIB);
+    assert!(fleet.run("protection set disk").contains("some OSDs share a disk"));
+    assert_eq!(fleet.rule(), "replicated_rule");
+}
+
+#[test]
+fn the_gateway_of_a_silent_host_does_not_count() {
+    let mut fleet = Fleet::server(&[1], &[1, 1]);
+    fleet.add_host("g", &[0], 0);
+    let gateways =
+        |fleet: &mut Fleet| fleet.json("protection topology")["services"][2]["places"].as_array().unwrap().len();
+    assert_eq!(gateways(&mut fleet), 2);
+    (0..200).for_each(|_| fleet.tick());
+    assert_eq!(gateways(&mut fleet), 1);
+    fleet.run("osd down 0 1");
+    fleet.rig.hear(Event::Quorum(quorum(&[])));
+    assert_eq!(gateways(&mut fleet), 0);
+}
+
+#[test]
+fn a_large_pool_is_assessed_over_several_rounds() {
+    let mut fleet = three_hosts();
+    fleet.run("config set global mon_max_pg_per_osd 1000");
+    fleet.run("osd pool create large 2048 --size 1 --autoscale_mode off");
+    fleet.run("osd pool create last 4 --size 1");
+    fleet.settle();
+    fleet.settle();
+    let report = fleet.json("protection");
+    assert_eq!(report["pools"]["large"]["levels"]["disk"]["verdict"], "may_lose_data");
+    assert_eq!(report["pools"]["last"]["levels"]["host"]["verdict"], "may_lose_data");
 }
 
 #[test]
