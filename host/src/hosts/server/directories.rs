@@ -67,6 +67,8 @@ pub(super) struct Directories {
     pub is_new: bool,
     /// The other directories. One without a label is empty.
     others: Vec<(PathBuf, Option<Label>)>,
+    /// Why further directories cannot be used, such as a file system that has turned read-only after an error.
+    unusable: Vec<String>,
 }
 
 impl Directories {
@@ -81,19 +83,29 @@ impl Directories {
                 bail!("{} and {} overlap: expected separate directories", other.display(), path.display());
             }
         }
-        let (clusters, others): (Vec<_>, Vec<_>) = paths.into_iter().partition(|path| path.join("ika.toml").exists());
+        let mut usable = Vec::new();
+        let mut unusable = Vec::new();
+        for path in paths {
+            match check_writable(&path) {
+                Ok(()) => usable.push(path),
+                Err(error) if path.join("ika.toml").exists() => return Err(error),
+                Err(error) => unusable.push(error.to_string()),
+            }
+        }
+        let (clusters, others): (Vec<_>, Vec<_>) = usable.into_iter().partition(|path| path.join("ika.toml").exists());
         let mut others: Vec<_> =
             others.into_iter().map(|path| Ok((path.clone(), label_of(&path)?))).collect::<Result<_>>()?;
         match (clusters.as_slice(), others.iter().find(|(_, label)| label.is_some())) {
-            ([main], _) => Ok(Self { main: main.clone(), is_new: false, others }),
+            ([main], _) => Ok(Self { main: main.clone(), is_new: false, others, unusable }),
             ([first, second, ..], _) => {
                 bail!("both {} and {} hold a cluster: expected one", first.display(), second.display())
             }
+            ([], _) if !unusable.is_empty() => bail!("{}", unusable[0]),
             ([], Some((path, _))) => bail!(
                 "{} belongs to a server whose first directory, with ika.toml, is missing; mount it and name it too",
                 path.display()
             ),
-            ([], None) => Ok(Self { main: others.remove(0).0, is_new: true, others }),
+            ([], None) => Ok(Self { main: others.remove(0).0, is_new: true, others, unusable }),
         }
     }
 
@@ -103,6 +115,9 @@ impl Directories {
 
     /// Refuses directories of other clusters and of removed OSDs, and a start that lacks a directory.
     pub fn check_against(&self, folder: &Folder, degraded: bool) -> Result<()> {
+        if let Some(cause) = self.unusable.first().filter(|_| !degraded) {
+            bail!("{cause}; --degraded starts the server without that directory");
+        }
         // The mount point of a dead disk may stand in for it in a degraded start.
         let mut new = self.others.iter().filter(|(_, label)| label.is_none() && !degraded);
         new.try_for_each(|(path, _)| check_mounted(path))?;
@@ -138,6 +153,7 @@ impl Directories {
         if !folder.is_founded() && folder.osd_count() == 0 {
             folder.add_osds(vec![new_osd()?])?;
         }
+        self.unusable.iter().for_each(|cause| launcher.say(&format!("warning: {cause}; starting without it")));
         let mut given = BTreeSet::new();
         for (path, label) in &self.others {
             let uuid = match label {
@@ -173,16 +189,22 @@ impl Directories {
     }
 }
 
-/// Resolves a directory that need not exist yet, and checks that this user can write to it.
+/// Resolves a directory that need not exist yet.
 fn resolve(path: &Path) -> Result<PathBuf> {
     let absolute = std::path::absolute(path).with_context(|| format!("invalid directory `{}`", path.display()))?;
     let existing = absolute.ancestors().find(|ancestor| ancestor.exists()).context("a file system has a root")?;
     ensure!(existing.is_dir(), "invalid directory {}: {} is a file", path.display(), existing.display());
+    let resolved = existing.canonicalize().with_context(|| format!("resolve {}", existing.display()))?;
+    Ok(resolved.components().chain(absolute.strip_prefix(existing)?.components()).collect())
+}
+
+/// Checks that this user can write to a directory, or create it.
+fn check_writable(path: &Path) -> Result<()> {
+    let existing = path.ancestors().find(|ancestor| ancestor.exists()).context("a file system has a root")?;
     if let Err(error) = access(existing, AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK) {
         bail!("{} is not writable by user {}: {}", existing.display(), Uid::effective(), error.desc());
     }
-    let resolved = existing.canonicalize().with_context(|| format!("resolve {}", existing.display()))?;
-    Ok(resolved.components().chain(absolute.strip_prefix(existing)?.components()).collect())
+    Ok(())
 }
 
 /// The label of a directory without `ika.toml`. Refuses one with other content.
