@@ -42,6 +42,8 @@ const LIFE_COUNTDOWNS: [&str; 5] = [
     "Percent_Lifetime_Used",
     "Wear_Leveling_Count",
 ];
+/// Western Digital and SanDisk have one of those names at this id, where it rises.
+const COUNTS_UP: u64 = 230;
 /// Attributes that have the remaining percentage in the normalized or in the raw value, depending on the vendor.
 const LIFE_LEFT: [&str; 5] =
     ["DriveLife_Remaining%", "Lifetime_Left", "Lifetime_Remaining%", "Remaining_Lifetime_Perc", "SSD_Life_Left"];
@@ -112,7 +114,9 @@ fn wear(report: &Value) -> Option<u64> {
     let pages = report["ata_device_statistics"]["pages"].as_array().into_iter().flatten();
     let mut statistics = pages.flat_map(|page| page["table"].as_array().into_iter().flatten());
     let statistic = statistics.find(|row| row["name"] == "Percentage Used Endurance Indicator");
-    let countdowns = attributes_named(report, &LIFE_COUNTDOWNS).filter_map(|row| row["value"].as_u64());
+    let countdowns = attributes_named(report, &LIFE_COUNTDOWNS)
+        .filter(|row| row["id"] != COUNTS_UP)
+        .filter_map(|row| row["value"].as_u64());
     let life_left = attributes_named(report, &LIFE_LEFT)
         .filter_map(|row| row["value"].as_u64().max(raw_value(row).filter(|percent| *percent <= 100)));
     (statistic.and_then(|row| row["value"].as_u64()))
@@ -246,6 +250,10 @@ mod tests {
         assert_eq!(wear(&disk("SSD_Life_Left", 4, "0")), Some(96));
         assert_eq!(wear(&disk("Power_On_Hours", 1, "90000")), None);
         assert_eq!(wear(&json!({ "endurance_used": { "current_percent": 98 } })), Some(98));
+
+        let mut new_disk = disk("Media_Wearout_Indicator", 1, "0x0104");
+        new_disk["ata_smart_attributes"]["table"][0]["id"] = 230.into();
+        assert_eq!(wear(&new_disk), None);
 
         let mut report = disk("Wear_Leveling_Count", 100, "0");
         let row = json!({ "name": "Percentage Used Endurance Indicator", "value": 120 });

@@ -149,7 +149,7 @@ impl Replica {
     }
 
     /// Whether this replica and the peer are primaries of one mirror, as after a forced promotion.
-    pub fn is_split_from(&self, peer: &Self) -> bool {
+    pub(crate) fn is_split_from(&self, peer: &Self) -> bool {
         self.is_writable && peer.is_writable && self.has(key::ID) && self.get(key::ID) == peer.get(key::ID)
     }
 

@@ -1,6 +1,9 @@
 //! The job that syncs one pool or volume to a remote.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use client::{ClientId, Cluster, Config, Error, ErrorKind, Options, Result, mds::FsMap};
@@ -22,6 +25,8 @@ const MONITOR_TIMEOUT: Duration = Duration::from_secs(30);
 /// The errors of single images that a checkpoint keeps, and the characters of each.
 const ERRORS_MAX: usize = 20;
 const ERROR_CHARACTERS_MAX: usize = 200;
+/// The mirror ids of split brains that a checkpoint keeps.
+const SPLITS_MAX: usize = 400;
 /// How often a command looks whether another process has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -91,9 +96,9 @@ pub(crate) struct Checkpoint {
     pub peer: Option<(ClusterId, u64)>,
     /// The first errors of the last run that has ended, by image.
     pub errors: BTreeMap<String, String>,
-    /// That run has found primaries on both sides. Since release 5.
-    #[serde(default)]
-    pub is_split: bool,
+    /// The first mirror ids for which that run has found primaries on both sides. Since release 5.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub splits: BTreeSet<String>,
 }
 
 /// A mirror's job.
@@ -150,9 +155,10 @@ impl Mirror {
         }
     }
 
-    /// Whether the last run has found primaries on both sides.
-    pub(crate) fn is_split(&self) -> bool {
-        Checkpoint::deserialize(self.job.checkpoint()).is_ok_and(|checkpoint| checkpoint.is_split)
+    /// Whether the last run has found that the peer's copy of a primary is a primary too.
+    pub(crate) fn is_split(&self, replica: &Replica) -> bool {
+        let Checkpoint { splits, .. } = Checkpoint::deserialize(self.job.checkpoint()).unwrap_or_default();
+        replica.is_writable && replica.mirror_id().is_ok_and(|id| splits.contains(id))
     }
 
     /// Why the job is behind its schedule although it has not failed, as when the peer does not reply.
@@ -211,8 +217,16 @@ impl Kind for MirrorJob {
         run.save_checkpoint(&checkpoint).await?;
         let peer = peer.map_err(in_remote)?;
         let mut failures = Vec::new();
-        let outcome = tokio::select! {
-            outcome = Box::pin(sync(run, &peer, &spec, &mut failures)) => outcome,
+        let work = async {
+            let outcome = sync(run, &peer, &spec, &mut failures).await;
+            if outcome.is_ok() && failures.is_empty() {
+                return (outcome, BTreeSet::new());
+            }
+            // The run's own error says more than an error of this search.
+            (outcome, find_splits(run.cluster(), &peer, &spec).await.unwrap_or_default())
+        };
+        let (outcome, splits) = tokio::select! {
+            ended = Box::pin(work) => ended,
             error = until_unreachable(&peer) => {
                 checkpoint.errors.clear();
                 return run.save_checkpoint(&checkpoint).await.and(Err(in_remote(error)));
@@ -221,12 +235,9 @@ impl Kind for MirrorJob {
         let shorten = |(image, error): &(Resource, Error)| {
             (image.to_string(), error.message.chars().take(ERROR_CHARACTERS_MAX).collect())
         };
-        let has_failed = outcome.is_err() || !failures.is_empty();
-        // The run's own error says more than an error of this check.
-        let is_split = has_failed && Box::pin(is_split(run.cluster(), &peer, &spec)).await.unwrap_or(false);
         run.save_checkpoint(&Checkpoint {
             peer: None,
-            is_split,
+            splits,
             errors: failures.iter().take(ERRORS_MAX).map(shorten).collect(),
         })
         .await?;
@@ -259,9 +270,9 @@ async fn sync(
     }
 }
 
-/// Whether an image or volume of the mirror is a primary on both sides.
-pub(crate) async fn is_split(cluster: &Cluster, peer: &Cluster, spec: &MirrorSpec) -> Result<bool> {
-    let primaries = async |cluster, resource: &Resource| -> Result<Vec<Replica>> {
+/// The first mirror ids of the images or volumes that are primaries on both sides.
+pub(crate) async fn find_splits(cluster: &Cluster, peer: &Cluster, spec: &MirrorSpec) -> Result<BTreeSet<String>> {
+    let primaries = async |cluster, resource: &Resource| -> Result<BTreeSet<String>> {
         let replicas = match resource {
             Resource::Pool(pool) => {
                 all_members(cluster, pool).await?.into_iter().map(|member| member.replica).collect()
@@ -271,10 +282,11 @@ pub(crate) async fn is_split(cluster: &Cluster, peer: &Cluster, spec: &MirrorSpe
             }
             Resource::Image(_) => return Err(wrong_kinds()),
         };
-        Ok(replicas.into_iter().flatten().filter(|replica| replica.is_writable).collect())
+        let writable = replicas.into_iter().flatten().filter(|replica| replica.is_writable);
+        Ok(writable.filter_map(|replica| Some(replica.mirror_id().ok()?.to_owned())).collect())
     };
     let own = primaries(cluster, &spec.source).await?;
-    Ok(primaries(peer, &spec.destination).await?.iter().any(|other| own.iter().any(|own| own.is_split_from(other))))
+    Ok(primaries(peer, &spec.destination).await?.intersection(&own).take(SPLITS_MAX).cloned().collect())
 }
 
 async fn until_unreachable(peer: &Cluster) -> Error {

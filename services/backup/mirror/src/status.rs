@@ -48,7 +48,7 @@ impl Status {
         resource: &Resource,
         replica: &Replica,
         snapshot_ms: Option<u64>,
-        has_job: bool,
+        mirror: Option<&Mirror>,
         now_ms: u64,
     ) -> Result<Self> {
         let role = replica.role()?;
@@ -57,6 +57,7 @@ impl Status {
             None => snapshot_ms.filter(|_| !replica.has(key::HISTORY)),
         };
         let state = match role {
+            _ if mirror.is_some_and(|mirror| mirror.is_split(replica)) => "split brain",
             _ if replica.has(key::RESYNC) => "resync requested",
             _ if replica.has(key::CHANGED) => "changed",
             Role::Demoted if !replica.has(key::PROGRESS) => "last sync",
@@ -70,7 +71,7 @@ impl Status {
         let generation = replica.generation()?;
         // `ika image mirror run` sends an image without a job.
         let needs_job = role != Role::Secondary && (replica.has(PEER_KEY) || matches!(resource, Resource::Volume(..)));
-        let error = (needs_job && !has_job).then(|| "no job sends it; see `ika mirror enable`".to_owned());
+        let error = (needs_job && mirror.is_none()).then(|| "no job sends it; see `ika mirror enable`".to_owned());
         Ok(Self { role: Some(role), state, generation, synced_ms, lag_ms, ..Self::unknown(resource.clone(), error) })
     }
 }
@@ -114,10 +115,10 @@ pub async fn status(cluster: &Cluster, wanted: &[Resource]) -> Result<Vec<Status
 
     let now_ms = cluster.time().await?.now_ms();
     for (resource, replica, snapshot_ms) in found {
-        let has_job = mirror_of(&resource).is_some();
-        let is_mirrored = has_job || replica.as_ref().map_or(true, |it| it.has(key::ID));
+        let mirror = mirror_of(&resource);
+        let is_mirrored = mirror.is_some() || replica.as_ref().map_or(true, |it| it.has(key::ID));
         if is_mirrored && is_wanted(&resource) {
-            let status = replica.and_then(|replica| Status::of(&resource, &replica, snapshot_ms, has_job, now_ms));
+            let status = replica.and_then(|replica| Status::of(&resource, &replica, snapshot_ms, mirror, now_ms));
             rows.push(status.unwrap_or_else(|error| Status::unknown(resource, Some(error.message))));
         }
     }
@@ -134,9 +135,6 @@ pub async fn status(cluster: &Cluster, wanted: &[Resource]) -> Result<Vec<Status
         if let Some(mirror) = mirror_of(&row.resource) {
             row.remote = Some(mirror.spec.remote.clone());
             row.error = row.error.take().or_else(|| mirror.error_of(&row.resource));
-            if row.role == Some(Role::Primary) && row.error.is_some() && mirror.is_split() {
-                row.state = "split brain";
-            }
             if row.role != Some(Role::Secondary) {
                 row.error = row.error.take().or_else(|| mirror.delay(now_ms));
             }

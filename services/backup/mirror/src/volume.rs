@@ -64,7 +64,8 @@ async fn rejoin_if_unwritten(source: &Volume, target: &Volume) -> Result<()> {
         target.scan(snapshots.iter().find(|snapshot| snapshot.name == name).ok_or_else(removed)?).await
     };
     let before = scan(common).await?;
-    if before.is_same_version(&*scan(demotion).await?) {
+    // A repair may have changed the volume since the demotion.
+    if before.is_same_version(&*scan(demotion).await?) && before.is_same_version(&target.scan_live().await?) {
         target.record.set(key::RESYNC, demotion).await
     } else {
         Ok(())

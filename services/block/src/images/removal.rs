@@ -92,9 +92,11 @@ async fn begin_removal(location: &Location, user_snapshots: UserSnapshots) -> Re
     }
     // Frees the snapshots that were removed earlier.
     header = remove_snapshots(location, &header, |_| false).await?;
-    check_not_migrating(&header)?;
     // No other command can remove all snapshots of an image that cannot be opened.
     let is_lost = !header.snapshots.is_empty() && has_lost_pool(location, &header).await?;
+    if !is_lost {
+        check_not_migrating(&header)?;
+    }
     let is_mirrored = header.snapshots.iter().any(|snapshot| SnapshotKind::of(&snapshot.name) == SnapshotKind::Mirror);
     if header.write_protected && is_mirrored && !is_lost {
         return Err(Error::coded(

@@ -166,10 +166,12 @@ async fn a_pool_and_a_volume_fail_over_and_back() -> Result<()> {
     east.cluster.up().await?;
     let _east_worker = worker(east)?;
     ensure!(sync(east).await?.iter().all(|result| result["message"].to_string().contains("is a primary")));
+    ensure!(status(east)?.iter().all(|row| row["state"] == "split brain"), "{:?}", status(east)?);
     for_both(east, "demote")?;
     sync(west).await?;
     let refusals = status(west)?.into_iter().filter(|row| row["error"].to_string().contains("that the source lacks"));
-    ensure!(refusals.count() == 3, "{:?}", status(west)?);
+    // The image `new` was never written, so it needs no resync.
+    ensure!(refusals.count() == 2, "{:?}", status(west)?);
     expect_content(east, &diverged)?;
     for_both(east, "resync")?;
     expect_synced(west, east).await?;

@@ -9,7 +9,7 @@ use mirror_state::key;
 use super::small_cluster;
 use crate::{
     MirrorJob, MirrorSpec, Operation, Resource, Role, change_role,
-    job::is_split,
+    job::find_splits,
     pool::{PoolSync, with_image},
     status,
 };
@@ -188,7 +188,7 @@ async fn a_split_brain_has_one_remedy_and_only_written_images_need_a_resync() ->
         east.create(name, "1").await?;
     }
     east.sync(&west).await?;
-    assert!(!is_split(&east.cluster, &west.cluster, &spec).await?);
+    assert_eq!(find_splits(&east.cluster, &west.cluster, &spec).await?.len(), 0);
     west.change(Operation::Promote { force: true }).await?;
     for name in ["idle", "resized", "written"] {
         west.write(name, "2").await?;
@@ -197,11 +197,11 @@ async fn a_split_brain_has_one_remedy_and_only_written_images_need_a_resync() ->
     let resized = east.images.open("resized", &OpenOptions::default()).await;
     with_image(resized, async |image| image.resize(2 << 20, false, &|_, _| {}).await).await?;
 
-    assert!(is_split(&east.cluster, &west.cluster, &spec).await?);
+    assert_eq!(find_splits(&east.cluster, &west.cluster, &spec).await?.len(), 3);
     assert!(east.sync(&west).await.unwrap_err().message.contains("`ika mirror demote` here"));
     assert!(west.sync(&east).await.unwrap_err().message.contains("`ika mirror demote` on the peer"));
     east.change(Operation::Demote).await?;
-    assert!(!is_split(&east.cluster, &west.cluster, &spec).await?);
+    assert_eq!(find_splits(&east.cluster, &west.cluster, &spec).await?.len(), 0);
     assert!(west.sync(&east).await.unwrap_err().message.contains("changes that the source lacks"));
     assert_eq!(east.content().await?, "idle=2 resized=1 written=3");
     Ok(())

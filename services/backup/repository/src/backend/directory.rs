@@ -1,18 +1,23 @@
 //! A repository in a directory. A file is written below `tmp`, synced, and then renamed.
 //!
-//! What root creates gets the owner of the repository's directory, so that the owner's scheduled backups can read it.
+//! What root creates gets the owner of its directory, so that the owner's scheduled backups can read it.
 
 use std::{
     fmt,
     fs::{self, DirBuilder, File},
     io::{self, Read, Seek, SeekFrom},
     ops::Range,
-    os::unix::fs::{DirBuilderExt, MetadataExt, lchown},
+    os::unix::fs::{DirBuilderExt, MetadataExt},
     path::{Path, PathBuf},
 };
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use nix::{
+    errno::Errno,
+    fcntl::AtFlags,
+    unistd::{fchownat, geteuid},
+};
 use platform::durable::{Replacement, sync_directory};
 use types::{Error, ErrorKind, Result};
 
@@ -61,8 +66,9 @@ impl Directory {
             let (temporary, parent) = (root.join(TEMPORARY).join(name), path.parent().unwrap_or(root));
             provide(root, &root.join(TEMPORARY))?;
             provide(root, parent)?;
-            let file = Replacement::of(path).through(temporary).private().owner(other_owner(root)?);
+            let file = Replacement::of(path).through(temporary).private();
             if replaces { file.write(bytes) } else { file.write_if_absent(bytes) }?;
+            pass_to_owner(path)?;
             // Another writer may have created a directory without having synced its parent yet.
             parent.ancestors().skip(1).take_while(|directory| directory.starts_with(root)).try_for_each(sync_directory)
         })
@@ -76,15 +82,27 @@ fn provide(root: &Path, directory: &Path) -> io::Result<()> {
     provide(root, parent)?;
     match DirBuilder::new().mode(0o700).create(directory) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        Err(error) => Err(error),
-        Ok(()) => other_owner(root)?.map_or(Ok(()), |(user, group)| lchown(directory, Some(user), Some(group))),
+        outcome => outcome.and_then(|()| pass_to_owner(directory)),
     }
 }
 
-/// The user and the group of `root`, if this process runs as root and the directory belongs to another user.
-fn other_owner(root: &Path) -> io::Result<Option<(u32, u32)>> {
-    let directory = fs::metadata(root)?;
-    Ok((nix::unistd::geteuid().is_root() && directory.uid() != 0).then_some((directory.uid(), directory.gid())))
+/// Gives an entry that root has created to the owner of its directory.
+///
+/// The owner and the entry are found through one descriptor, so a link gains its maker nothing in another's directory.
+fn pass_to_owner(path: &Path) -> io::Result<()> {
+    let Some((parent, name)) = path.parent().zip(path.file_name()).filter(|_| geteuid().is_root()) else {
+        return Ok(());
+    };
+    let directory = File::open(parent)?;
+    let owner = directory.metadata()?;
+    if owner.uid() == 0 {
+        return Ok(());
+    }
+    match fchownat(&directory, name, Some(owner.uid().into()), Some(owner.gid().into()), AtFlags::AT_SYMLINK_NOFOLLOW) {
+        // NFS and containers may deny root this right.
+        Ok(()) | Err(Errno::EPERM | Errno::EINVAL) => Ok(()),
+        Err(errno) => Err(errno.into()),
+    }
 }
 
 fn unless_missing<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
@@ -176,15 +194,20 @@ mod tests {
 
     #[tokio::test]
     async fn what_root_writes_belongs_to_the_owner_of_the_repository() {
-        if !nix::unistd::geteuid().is_root() {
+        if !geteuid().is_root() {
             return tests_kit::skip("only root can write for another user");
         }
         let scratch = tempfile::tempdir().unwrap();
-        lchown(scratch.path(), Some(1500), Some(1501)).unwrap();
+        std::os::unix::fs::chown(scratch.path(), Some(1500), Some(1501)).unwrap();
         Directory::new(scratch.path()).put("data/ab/file", "x".into()).await.unwrap();
         for path in ["tmp", "data", "data/ab", "data/ab/file"] {
             let found = fs::metadata(scratch.path().join(path)).unwrap();
             assert_eq!((found.uid(), found.gid()), (1500, 1501), "{path}");
         }
+
+        let of_root = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink(of_root.path(), scratch.path().join("index")).unwrap();
+        Directory::new(scratch.path()).put("index/file", "x".into()).await.unwrap();
+        assert_eq!(fs::metadata(of_root.path().join("file")).unwrap().uid(), 0);
     }
 }
