@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Backup, Catalog, Remotes, Session, Source, omitted_subvolumes,
-    verification::{PASS_MS_DEFAULT, Verification, share_of},
+    verification::{PASS_MS_DEFAULT, Verification},
 };
 
 /// The arguments of a [`BackupJob`].
@@ -70,7 +70,7 @@ fn is_of_job(backup: &Backup, run: &Run<'_>) -> bool {
     backup.job.as_deref() == Some(run.name()) && backup.manifest.hostname == run.cluster().map().cluster.to_string()
 }
 
-/// Reads the next share of the job's backups. The caller holds a lock.
+/// Checks that the job's backups have all their data, and reads the next share of it. The caller holds a lock.
 async fn verify_share(
     run: &Run<'_>,
     spec: &BackupSpec,
@@ -83,9 +83,9 @@ async fn verify_share(
     };
     let shares = checkpoint.verification.shares(interval_ms, pass_ms);
     let mut backups = Catalog::read(repository).await?.backups;
-    backups.retain(|backup| is_of_job(backup, run) && shares.contains(&share_of(&backup.source)));
+    backups.retain(|backup| is_of_job(backup, run));
     let manifests: Vec<_> = backups.into_iter().map(|backup| (backup.id, backup.manifest)).collect();
-    match repository.verify(&manifests, true, &|_, _| {}).await?.damaged_backups.first() {
+    match repository.verify_shares(&manifests, shares.clone()).await?.damaged_backups.first() {
         Some((id, cause)) => {
             checkpoint.note_failure(&Error::damaged(format!("the backup {} is damaged: {cause}", id.short())));
         }

@@ -26,7 +26,7 @@ struct Site {
     images: Images,
     repository: Arc<Repository>,
     random: SeededRandom,
-    _directory: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Site {
@@ -34,7 +34,7 @@ impl Site {
         let directory = tempfile::tempdir().unwrap();
         let repository = Repository::create(Arc::new(Directory::new(directory.path())), "secret").await?;
         let (images, random) = (Images::new(cluster, "demo", "").await?, SeededRandom::new(Seed(1)));
-        Ok(Self { cluster: cluster.clone(), images, repository, random, _directory: directory })
+        Ok(Self { cluster: cluster.clone(), images, repository, random, directory })
     }
 
     async fn create(&self, name: &str, size: u64) -> Result<Image> {
@@ -90,6 +90,29 @@ fn a_change_of_one_percent_costs_at_most_three() {
         assert_eq!(site.restore(&first, false).await.unwrap_err().kind, ErrorKind::Exists);
         assert!(site.restore(&first, true).await? == original);
         assert_eq!(site.images.trash_list().await?.len(), 1);
+        image.close().await
+    });
+}
+
+#[test]
+fn exactly_one_share_of_a_verification_finds_a_damaged_pack() {
+    testing::run(async |pool| {
+        let mut site = Site::new(pool.cluster()).await?;
+        let image = site.create("disk", MIB).await?;
+        site.write(&image, 0, MIB).await?;
+        let backup = site.back_up("disk").await?;
+        let entries = |path: &std::path::Path| std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
+        let packs = entries(&site.directory.path().join("data")).flat_map(|directory| entries(&directory));
+        let largest = packs.max_by_key(|pack| pack.metadata().unwrap().len()).unwrap();
+        let mut bytes = std::fs::read(&largest).unwrap();
+        bytes[500_000] ^= 1;
+        std::fs::remove_file(&largest).and_then(|()| std::fs::write(&largest, bytes)).unwrap();
+        let mut damaged = 0;
+        for shares in [0..=0x7fff, 0x8000..=0xffff] {
+            let report = site.repository.verify_shares(&[(backup.id, backup.manifest.clone())], shares).await?;
+            damaged += report.damaged_backups.len();
+        }
+        assert_eq!(damaged, 1);
         image.close().await
     });
 }

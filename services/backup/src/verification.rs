@@ -4,16 +4,10 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Source, lines::short_hash};
-
 /// The default for the time in which a schedule reads all of its data once.
 pub(crate) const PASS_MS_DEFAULT: u64 = 30 * 86_400_000;
+/// As `Repository::verify_shares` divides the packs.
 const SHARES: u64 = 1 << 16;
-
-/// The backups of one source have most of their data in common, so they are verified together.
-pub(crate) fn share_of(source: &Source) -> u16 {
-    u16::try_from(short_hash(source.to_string().as_bytes()) % SHARES).expect("a share has 16 bits")
-}
 
 /// A schedule's place in its pass over the shares.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

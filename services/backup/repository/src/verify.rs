@@ -1,6 +1,9 @@
 //! Checks that backups are complete and that their data is intact.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    ops::RangeInclusive,
+};
 
 use futures::{StreamExt, stream};
 use types::{Error, ErrorKind, Result};
@@ -35,6 +38,21 @@ impl Repository {
         reads_data: bool,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<Verified> {
+        self.verify_packs(backups, reads_data.then_some(0..=u16::MAX), progress).await
+    }
+
+    /// Checks that all blobs of these backups exist, and reads the packs in `shares`. The first two bytes of its id are
+    /// the share of a pack, so the shares have about the same size.
+    pub async fn verify_shares(&self, backups: &[(Id, Manifest)], shares: RangeInclusive<u16>) -> Result<Verified> {
+        self.verify_packs(backups, Some(shares), &|_, _| {}).await
+    }
+
+    async fn verify_packs(
+        &self,
+        backups: &[(Id, Manifest)],
+        shares: Option<RangeInclusive<u16>>,
+        progress: &(dyn Fn(u64, u64) + Sync),
+    ) -> Result<Verified> {
         let inventory = self.take_inventory().await?;
         let lost = |id: &Id| format!("the pack `{}` is missing or has the wrong size", path_of(DATA, *id));
         let problems =
@@ -42,9 +60,8 @@ impl Repository {
         let mut report = Verified { problems: problems.collect(), ..Verified::default() };
         let (mut packs, mut damaged) = (BTreeSet::new(), HashMap::new());
         report.damaged_backups = self.find_damaged(backups, &damaged, &mut packs).await?;
-        if !reads_data {
-            return Ok(report);
-        }
+        let Some(shares) = shares else { return Ok(report) };
+        packs.retain(|id| shares.contains(&u16::from_be_bytes([id.0[0], id.0[1]])));
         let total = packs.iter().map(|id| inventory.packs[id]).sum();
         let read = |id| async move { (id, self.verify_pack(id).await) };
         let mut outcomes = stream::iter(packs).map(read).buffer_unordered(REQUESTS_AT_ONCE);

@@ -1,23 +1,28 @@
 //! The order of a restore of all sources, its checks, and how it continues after an interruption.
 
-use std::{cell::RefCell, sync::Arc};
+use std::{cell::RefCell, sync::Arc, time::Duration};
 
 use backup_repository::{Id, Repository};
-use client::{Cluster, CommandArguments, Error, ErrorKind, Result, mds::FsMap};
+use block::ImageSpec;
+use client::{Cluster, CommandArguments, Error, ErrorCode, ErrorKind, Result, mds::FsMap};
 use jobs::Meter;
 use replies::{fs::MdsStat, pool::Df};
+use tokio::time::interval;
 use types::Release;
 
-use super::{Held, Plan, RestoreRecord, Stage, Survey, rebuild::Rebuild};
+use super::{Held, Plan, RestoreRecord, Stage, Survey, rebuild::Rebuild, survey::STAGED_SUFFIX};
 use crate::{
     Backup, Remote, RestoreOptions, Source,
     findings::{Findings, concerns_one_item},
     restore,
+    source::images_of,
     volume::Volume,
 };
 
 /// Keeps the record below the monitors' limit for a value.
 const PROBLEM_CHARACTERS_MAX: usize = 300;
+/// One each second. A client that was killed keeps an image open for 30 seconds.
+const REMOVAL_ATTEMPTS_MAX: u32 = 120;
 
 /// The result of [`restore_all`].
 #[derive(Debug)]
@@ -195,9 +200,9 @@ impl Restore<'_> {
 
     async fn restore_source(&self, backup: &Backup, held: &Held, was_interrupted: bool) -> Result<()> {
         // An image gets its name only when it is complete.
-        if was_interrupted && matches!(backup.source, Source::Image(_)) {
+        if was_interrupted && let Source::Image(spec) = &backup.source {
             match backup.source.check_exists(self.cluster).await {
-                Err(error) if error.kind == ErrorKind::NotFound => {}
+                Err(error) if error.kind == ErrorKind::NotFound => remove_staged(self.cluster, spec).await?,
                 found => return found,
             }
         }
@@ -208,5 +213,20 @@ impl Restore<'_> {
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+}
+
+/// Removes what an interrupted restore has left of an image, at any stage of its creation.
+async fn remove_staged(cluster: &Cluster, spec: &ImageSpec) -> Result<()> {
+    let name = format!("{}{STAGED_SUFFIX}", spec.image);
+    let mut attempts = interval(Duration::from_secs(1));
+    let mut remaining = REMOVAL_ATTEMPTS_MAX;
+    loop {
+        attempts.tick().await;
+        match async { images_of(cluster, spec).await?.remove(&name, &|_, _| {}).await }.await {
+            Err(error) if error.kind == ErrorKind::NotFound => return Ok(()),
+            Err(error) if error.code() == Some(ErrorCode::Busy) && remaining > 0 => remaining -= 1,
+            outcome => return outcome,
+        }
     }
 }

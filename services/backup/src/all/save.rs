@@ -64,8 +64,9 @@ impl Session {
 impl Run<'_> {
     async fn save_everything(&mut self) -> Result<()> {
         let record = RestoreRecord::load(self.cluster).await?;
-        if record.as_ref().is_some_and(|record| record.stage == Stage::Restoring) {
-            return Err(Error::exists("a restore into this cluster is unfinished; repeat it first"));
+        // The run would lack what the restore holds back, and yet be the one that the next restore selects.
+        if record.as_ref().is_some_and(|record| record.stage != Stage::Resumed) {
+            return Err(Error::exists("finish the restore of this cluster, and run `ika backup resume`"));
         }
         let before = Survey::take(self.cluster).await?;
         for source in &before.sources {

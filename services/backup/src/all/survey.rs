@@ -7,7 +7,7 @@ use s3::Administration;
 use crate::Source;
 
 /// How `block_transfer` names and marks an image that it is still filling.
-const STAGED_SUFFIX: &str = ".incomplete";
+pub(super) const STAGED_SUFFIX: &str = ".incomplete";
 const STAGED_MARK: &str = "ika_incomplete";
 
 /// The buckets, images and volumes of a cluster.

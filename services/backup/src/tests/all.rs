@@ -89,15 +89,22 @@ async fn an_interrupted_restore_continues_and_stays_paused_until_it_is_resumed()
     new.ada.document("DELETE", "other", &[], &[], "").await;
 
     let reached = Notify::new();
-    let stop_at_bucket = |line: &str| {
-        if line.contains("bucket:photos") {
-            reached.notify_one();
+    let interrupt_at = async |source: &str| {
+        let say = |line: &str| {
+            if line.contains(source) {
+                reached.notify_one();
+            }
+        };
+        tokio::select! {
+            biased;
+            () = reached.notified() => {}
+            outcome = restore(&new, &old, &say) => panic!("not interrupted: {outcome:?}"),
         }
     };
-    tokio::select! {
-        outcome = restore(&new, &old, &stop_at_bucket) => panic!("not interrupted: {outcome:?}"),
-        () = reached.notified() => {}
-    }
+    interrupt_at("image:vms/tenant/disk").await;
+    // As if the interrupted call had created the image, and not yet marked it.
+    create_image(&Images::new(&new.cluster, "vms", "tenant").await.unwrap(), "disk.incomplete").await;
+    interrupt_at("bucket:photos").await;
     assert_eq!(resume(&new.cluster).await.unwrap_err().kind, ErrorKind::Exists);
     // As if the interrupted call had created it.
     new.s3.as_privileged_user("ada").await.unwrap().create_bucket("photos").await.unwrap();
@@ -130,6 +137,7 @@ async fn an_interrupted_restore_continues_and_stays_paused_until_it_is_resumed()
     ada.0.create_bucket("replaced").await.unwrap();
     assert_eq!(new.s3.owns_uploads("replaced").await, Ok(true));
     assert!(health(&new.cluster, "RESTORE_PENDING").await.to_string().contains("ika backup resume"));
+    assert!(back_up_all(&new, &old, 3).await.failure.unwrap().message.contains("ika backup resume"));
     assert_eq!(resume(&new.cluster).await.unwrap().len(), 3);
     assert_eq!(health(&new.cluster, "RESTORE_PENDING").await, Value::Null);
     assert!(state().await != State::Paused && has_rules("photos").await && !has_rules("replaced").await);
