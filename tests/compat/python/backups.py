@@ -1,4 +1,5 @@
-"""Backups and jobs on real processes. Usage: backups.py drill|jobs|failures|versions|repair, in an empty directory.
+"""Backups and jobs on real processes. Usage: backups.py drill|server|jobs|failures|versions|repair, in an empty
+directory.
 
 The environment names the programs IKA, MINIO, RESTIC and NEW_RESTIC, which has `repair snapshots`. All servers are
 started here and listen on loopback.
@@ -116,9 +117,9 @@ def cluster(name):
 
 
 @contextlib.contextmanager
-def mounted():
+def mounted(options="", source="home"):
     os.makedirs("mount", exist_ok=True)
-    process = start(IKA, "mount", "--foreground", "home", "mount", start_new_session=True)
+    process = start(IKA, "mount", "--foreground", *options.split(), source, "mount", start_new_session=True)
     until("the mount exists", lambda: os.path.ismount("mount"))
     try:
         yield pathlib.Path("mount")
@@ -359,6 +360,87 @@ def drill():
             ika("backup restore site volume:home/ada --force")
             assert_same(describe_files(volume), files)
         ika("fs check home")
+
+
+def start_server(name, options, awaited="is ready"):
+    os.environ["IKA_CONFIG"] = os.path.abspath(f"{name}/ika.toml")
+    log = pathlib.Path(f"{name}.log")
+    with log.open("w") as output:
+        process = subprocess.Popen([IKA, "server", name, *shlex.split(options)], stdout=output, stderr=output)
+    CLEANUP.callback(stop_server, process)
+
+    def has_printed():
+        assert process.poll() is None, log.read_text()
+        return awaited in log.read_text()
+    until(f"the server prints {awaited!r}", has_printed)
+    return process
+
+
+def stop_server(process):
+    process.terminate()
+    process.wait(240)
+
+
+def server():
+    port = free_port()
+    options = f"--listen 127.0.0.1 --s3-port {port} --dashboard-port {free_port()} --mon-port {free_port()}"
+    restore = f"{options} --restore ./repository --passphrase-file passphrase"
+    first = start_server("a", f"{options} --bucket photos")
+    refused(f"server b {restore}", 1, "has no backup repository")
+    ika("join --data a --role mon,mgr,s3,mds")
+    for line in ["config set global osd_pool_default_pg_num 4", "osd pool create demo", "image pool init demo",
+                 "fs volume create home", "fs subvolume create home deleted", "fs subvolume create home ada 1G",
+                 "fs subvolume rm home deleted", "fs authorize home client.ada /volumes/ada rw -o ada.keyring"]:
+        ika(line)
+    root = ask("s3 env --user root")
+    key = ask("s3 key create --bucket photos")
+    config = botocore.config.Config(s3={"addressing_style": "path"}, read_timeout=240, proxies={})
+    application = boto3.client("s3", endpoint_url=f"http://127.0.0.1:{port}", region_name="us-east-1", config=config,
+                               aws_access_key_id=key["access_key"], aws_secret_access_key=key["secret_key"])
+    application.put_object(Bucket="photos", Key="2026/cat", Body=b"cat")
+    disk = import_image("disk", 4)
+    with mounted() as mount:
+        (mount / "volumes/ada/notes/old").mkdir(parents=True, mode=0o750)
+        for name in ["notes/old/first", "notes/second", "third"]:
+            (mount / "volumes/ada" / name).write_text(name)
+        files = describe_files(mount / "volumes/ada")
+    ika("remote add safe repository --passphrase-file passphrase")
+    refused("backup create safe all cluster", 2, "must be the only one")
+    ika("backup schedule nightly safe all --verify-within 1d")
+    job_until("nightly", "has run", lambda job: job["successes"])
+    status = ask("backup status")
+    assert len(status["sources"]) == 5 and not status["missing"] and status["schedules"][0]["verified_ms"], status
+    stop_server(first)
+    refused(f"server a {restore}", 1, "never overwrites")
+    shutil.rmtree("a")
+
+    kill(start_server("b", restore, "restoring image:demo/disk"))
+    second = start_server("b", restore)
+    assert "warning" not in pathlib.Path("b.log").read_text(), pathlib.Path("b.log").read_text()
+    assert application.get_object(Bucket="photos", Key="2026/cat")["Body"].read() == b"cat"
+    assert ask("s3 env --user root") == root and image_digest("demo/disk") == disk
+    assert ask("fs subvolume info home ada")["bytes_quota"] == 1 << 30
+    assert ask("job show nightly")["state"] == "paused" and "RESTORE_PENDING" in ask("health detail")["checks"]
+    with mounted("--name client.ada --keyring ada.keyring", "home:/volumes/ada") as volume:
+        assert_same(describe_files(volume), files)
+        listed = ask("backup files safe volume:home/ada notes")
+        assert [entry["path"] for entry in listed] == ["/notes", "/notes/old", "/notes/old/first", "/notes/second"]
+        shutil.rmtree(volume / "notes")
+        (volume / "third").write_text("changed")
+        ika("backup restore safe volume:home/ada --path /notes/old/first")
+        assert [path.name for path in (volume / "notes").iterdir()] == ["old"]
+        assert stat.S_IMODE((volume / "notes/old").stat().st_mode) == 0o750
+        refused("backup restore safe volume:home/ada --path notes", 4, "exists; add --force")
+        ika("backup restore safe volume:home/ada --path notes --force")
+        assert [(volume / name).read_text() for name in ["notes/second", "third"]] == ["notes/second", "changed"]
+    ika("backup resume")
+    job_until("nightly", "has run", lambda job: job["successes"])
+    application.delete_object(Bucket="photos", Key="2026/cat")
+    stop_server(second)
+
+    os.rename("repository", "unreachable")
+    start_server("b", restore)
+    assert application.list_objects_v2(Bucket="photos")["KeyCount"] == 0
 
 
 def worker(name, *more):
@@ -656,4 +738,5 @@ if __name__ == "__main__":
     pathlib.Path("passphrase").write_bytes(b"\xef\xbb\xbfcorrect horse\r\n")
     pathlib.Path("wrong").write_text("wrong\n")
     with CLEANUP:
-        {"drill": drill, "jobs": jobs, "failures": failures, "versions": versions, "repair": repair}[sys.argv[1]]()
+        {"drill": drill, "server": server, "jobs": jobs, "failures": failures, "versions": versions,
+         "repair": repair}[sys.argv[1]]()

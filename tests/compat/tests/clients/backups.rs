@@ -35,6 +35,11 @@ fn a_destroyed_cluster_is_restored_by_ika_and_by_restic() -> Result<()> {
 }
 
 #[test]
+fn a_destroyed_server_is_restored_by_one_command_and_the_old_keys_work() -> Result<()> {
+    scenario("server")
+}
+
+#[test]
 fn jobs_continue_after_their_worker_is_killed() -> Result<()> {
     scenario("jobs")
 }
