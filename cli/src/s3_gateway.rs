@@ -16,7 +16,7 @@ use crate::{
     console::Console,
 };
 
-const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Carries a command out.
 pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console: Console) -> Result<()> {

@@ -18,12 +18,14 @@ use s3_store::{
     write_intents::BEAT_INTERVAL,
 };
 use s3_workers::Swept;
+use telemetry::clock::boot_clock_now;
 
 use crate::gateway::{Gateway, REGION_DEFAULT, Settings};
 
 pub use storage::SharedOptions;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+const BEAT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A bucket with what is in it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,20 +95,27 @@ impl Administration {
         })
     }
 
-    /// Succeeds if a gateway accepts requests and reaches the cluster. With TLS, a connection is enough.
+    /// Succeeds if a gateway reports itself healthy. If no endpoint confirms that, because it has TLS or is a proxy's or
+    /// cannot be reached from here, a new heartbeat counts instead, which takes some seconds.
     pub fn check_serving(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async move {
-            let mut problem = "no S3 gateway is running".to_owned();
-            for gateway in self.gateway.storage.intents.gateways().await?.iter().rev() {
-                let endpoint = &gateway.record.endpoint;
-                problem = match within(PROBE_TIMEOUT, probe(endpoint)).await {
-                    Some(Ok(true)) => return Ok(()),
-                    Some(Ok(false)) => format!("the S3 gateway at {endpoint} cannot reach the cluster"),
-                    Some(Err(error)) => format!("the S3 gateway does not reply: {}", error.message),
-                    None => format!("the S3 gateway at {endpoint} does not reply within {PROBE_TIMEOUT:?}"),
-                };
+            let intents = &self.gateway.storage.intents;
+            let recorded = intents.gateways().await?;
+            let deadline = boot_clock_now() + BEAT_INTERVAL + PROBE_TIMEOUT;
+            if let Some(newest) = recorded.last()
+                && matches!(within(PROBE_TIMEOUT, probe(&newest.record.endpoint)).await, Some(Ok(true)))
+            {
+                return Ok(());
             }
-            Err(Error::retry(problem))
+            while !recorded.is_empty() && boot_clock_now() < deadline {
+                pause(BEAT_POLL_INTERVAL).await;
+                for now in intents.gateways().await? {
+                    if recorded.iter().all(|then| (then.writer, then.record.beat) != (now.writer, now.record.beat)) {
+                        return Ok(());
+                    }
+                }
+            }
+            Err(Error::retry("no S3 gateway is running"))
         })
     }
 
@@ -187,13 +196,13 @@ impl Administration {
     }
 }
 
-/// Checks that a server replies, and returns whether it is healthy. With TLS, whose certificate this host need not trust,
+/// Checks that a server replies, and returns whether it says that it is healthy. With TLS, whose certificate this host need not trust,
 /// a connection is enough.
 async fn probe(endpoint: &str) -> Result<bool> {
     let url = Url::parse(endpoint)?;
     if url.is_secure {
         let connected = tokio::net::TcpStream::connect((url.host.trim_matches(['[', ']']), url.port)).await;
-        return connected.map(|_| true).map_err(|error| Error::retry(format!("connect to {endpoint}: {error}")));
+        return connected.map(|_| false).map_err(|error| Error::retry(format!("connect to {endpoint}: {error}")));
     }
     let request = hyper::Request::builder().uri("/-/health");
     Ok(Client::new(&url, None)?.send(request, bytes::Bytes::new()).await?.status().is_success())

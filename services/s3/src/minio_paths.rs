@@ -2,13 +2,14 @@
 //!
 //! `minio` is a valid bucket name here. If that bucket exists, it gets every request except the probes that it refuses.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use hyper::{
     HeaderMap, Method, StatusCode,
     header::{CONTENT_TYPE, HeaderValue},
 };
 use s3_http::head::Head;
+use s3_store::timers::within;
 use s3s::{HttpResponse, S3Result};
 use serde_json::json;
 
@@ -20,6 +21,7 @@ use crate::{
 };
 
 const BUCKET: &str = "minio";
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Path {
@@ -72,13 +74,14 @@ fn not_implemented() -> HttpResponse {
 }
 
 impl Pipeline {
-    /// A probe must not wait for a cluster that the gateway cannot reach, so it gets `false` then.
+    /// A probe must not depend on the bucket table, so it gets `false` if the table does not reply in time.
     pub async fn has_minio_bucket(&self, path: Path) -> S3Result<bool> {
         let storage = &self.gateway.storage;
-        if path.is_probe() && !storage.intents.reaches_cluster() {
-            return Ok(false);
+        let lookup = storage.buckets.find(BUCKET);
+        if !path.is_probe() {
+            return Ok(lookup.await.map_err(of_cluster)?.is_some());
         }
-        Ok(storage.buckets.find(BUCKET).await.map_err(of_cluster)?.is_some())
+        Ok(storage.intents.reaches_cluster() && matches!(within(LOOKUP_TIMEOUT, lookup).await, Some(Ok(Some(_)))))
     }
 
     /// The public object at a probe's path, or else the reply to the probe.

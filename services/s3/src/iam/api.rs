@@ -231,7 +231,7 @@ impl Route {
             return Err(Fault::new(409, "EntityAlreadyExists", message).into());
         }
         let is_own = own.account.is_addressed(call, &cluster.account, names_account);
-        let needs_release_5 = is_own && own.account.would_refer_to_cluster(call);
+        let needs_release_5 = is_own && cluster.account.is_referred_to(call);
         Ok(Self { is_own, other: if is_own { cluster } else { own }, needs_release_5 })
     }
 }

@@ -132,14 +132,25 @@ async fn copy(run: &Run<'_>, source: &SourceBucket, name: &str) -> Outcome {
 /// MinIO has one list of origins for all buckets, by default `*`. Only its replies show the list.
 async fn copy_server_cors(run: &Run<'_>, source: &SourceBucket) -> Outcome {
     const ORIGINS: [&str; 2] = ["https://migration.invalid", "http://any.test"];
+    let open = cors::open_rule(&["*".to_owned()]);
+    let mut is_open = true;
     for origin in ORIGINS {
-        if !with_retries(|| source.remote.permits_origin(origin)).await? {
-            return omission("MinIO permits only certain origins, which it does not show; set them with PutBucketCors");
-        }
+        is_open &= with_retries(|| source.remote.permits_origin(origin)).await?;
     }
-    let rules = vec![cors::show(cors::open_rule(&["*".to_owned()]))];
-    let document = xml::format(&dto::CORSConfiguration { cors_rules: rules }).map_err(Problem::of_s3)?;
-    store(run, source, "cors", Some(document)).await
+    // Without a rule, the bucket would fall under the cluster's default, which may permit every origin.
+    let closed = cors::open_rule(&["https://no-origin.invalid".to_owned()]);
+    if !is_open && run.storage().cors_rules(&source.name).await?.iter().any(|rule| *rule != open && *rule != closed) {
+        return Ok(());
+    }
+    let cors_rules = vec![cors::show(if is_open { open } else { closed })];
+    let document = xml::format(&dto::CORSConfiguration { cors_rules }).map_err(Problem::of_s3)?;
+    store(run, source, "cors", Some(document)).await?;
+    if is_open {
+        return Ok(());
+    }
+    omission(
+        "MinIO permits only certain origins, which it does not show; ika permits none until PutBucketCors sets them",
+    )
 }
 
 async fn copy_policy(run: &Run<'_>, source: &SourceBucket) -> Outcome {

@@ -40,15 +40,15 @@ impl Account {
         name.is_some_and(|name| self.find(kind, name).is_ok() && cluster.find(kind, name).is_err())
     }
 
-    /// Whether a call on this account stores a reference to a cluster-wide group or policy. Gateways before release 5
-    /// would ignore its `Deny` statements.
-    pub fn would_refer_to_cluster(&self, call: &Call) -> bool {
+    /// Whether a call on an administrator's own account stores a reference to a group or policy of this account, which is
+    /// the cluster-wide one. Gateways before release 5 would ignore its `Deny` statements.
+    pub fn is_referred_to(&self, call: &Call) -> bool {
         let action = call.action.as_str();
         let is_shared = |parameter| account_of(call, parameter) == Some(CLUSTER_ACCOUNT);
-        let lacks_group = call.optional("GroupName").is_some_and(|name| self.find(Kind::Group, name).is_err());
+        let has_group = call.optional("GroupName").is_some_and(|name| self.find(Kind::Group, name).is_ok());
         is_shared("PermissionsBoundary")
             || (action.starts_with("Attach") && is_shared("PolicyArn"))
-            || (action == "AddUserToGroup" && lacks_group)
+            || (action == "AddUserToGroup" && has_group)
     }
 
     /// Executes an administrator's call on one of its two accounts, in which the entities of `other` are visible.
@@ -83,11 +83,14 @@ impl Account {
         outcome
     }
 
-    /// A group of this account, or else a visible one of the cluster-wide account.
-    pub(super) fn joinable_group(&self, name: &str) -> Result<&Identity, Fault> {
-        self.find(Kind::Group, name).or_else(|missing| {
-            let shared = self.all(Kind::Group).get(&format!("{}:", self.key_of(Kind::Group, name)));
-            shared.filter(|_| self.name != CLUSTER_ACCOUNT).ok_or(missing)
-        })
+    /// The ids of the groups with this name that a user of this account can be in. The first is the one that the name
+    /// means in other calls too: a visible cluster-wide group, or else that of this account.
+    pub(super) fn group_ids(&self, name: &str) -> Result<Vec<String>, Fault> {
+        let shared = self.all(Kind::Group).get(&format!("{}:", self.key_of(Kind::Group, name)));
+        let groups = match (shared.filter(|_| self.name != CLUSTER_ACCOUNT), self.find(Kind::Group, name)) {
+            (None, own) => vec![own?],
+            (Some(shared), own) => [shared].into_iter().chain(own.ok()).collect(),
+        };
+        Ok(groups.into_iter().map(|group| group.id.clone()).collect())
     }
 }

@@ -105,13 +105,13 @@ impl Account {
         users.flat_map(|user| user.keys.iter().map(move |key| (user.name.as_str(), key, KeyScope::of(user))))
     }
 
-    /// Removes the key of an IAM user. The user of a bucket key is removed with its last key.
+    /// Removes the key of an IAM user. The user of a bucket key is removed with its last key, unless its policies were changed.
     pub fn remove_key(&mut self, access: &str) -> Result<(), Fault> {
         let users = &mut self.identities[Kind::User as usize];
         let found = users.iter_mut().find(|(_, user)| user.keys.iter().any(|key| key.access == access));
         let (name, user) = found.ok_or_else(|| Fault::missing(format!("access key `{access}`")))?;
         user.keys.retain(|key| key.access != access);
-        if user.keys.is_empty() && user.path == PATH {
+        if user.keys.is_empty() && user.path == PATH && KeyScope::of(user).is_some() {
             let name = name.clone();
             users.remove(&name);
         }

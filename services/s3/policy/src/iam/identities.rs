@@ -375,12 +375,14 @@ impl Account {
     }
 
     fn change_membership(&mut self, group: &str, call: &Call) -> Result<String, Fault> {
-        let id = self.joinable_group(group)?.id.clone();
+        let ids = self.group_ids(group)?;
         let groups = &mut self.find_mut(Kind::User, call.required("UserName")?)?.groups;
-        groups.remove(&id);
         if call.action == "AddUserToGroup" {
+            groups.remove(&ids[0]);
             check_room(groups.len(), GROUPS_MAX, "groups per user")?;
-            groups.insert(id);
+            groups.insert(ids[0].clone());
+        } else {
+            groups.retain(|id| !ids.contains(id));
         }
         Ok(String::new())
     }

@@ -279,14 +279,14 @@ fn an_administrators_users_use_cluster_wide_groups_and_policies_within_their_acc
     assert_eq!(admin.reach(), [false, false]);
 
     let attach = format!("AttachUserPolicy UserName=app {policy}");
-    assert!(admin.own.would_refer_to_cluster(&call(&attach)));
+    assert!(admin.cluster.is_referred_to(&call(&attach)));
     admin.run(&attach).unwrap();
     assert_eq!(admin.reach(), [true, false]);
     assert_eq!(admin.run(&format!("DeletePolicy {policy}")), Err("DeleteConflict"));
     admin.run(&format!("DetachUserPolicy UserName=app {policy}")).unwrap();
     assert_eq!(admin.reach(), [false, false]);
 
-    assert!(admin.own.would_refer_to_cluster(&call("AddUserToGroup GroupName=g UserName=app")));
+    assert!(admin.cluster.is_referred_to(&call("AddUserToGroup GroupName=g UserName=app")));
     for user in ["app", "other"] {
         admin.run(&format!("AddUserToGroup GroupName=g UserName={user}")).unwrap();
     }
@@ -337,6 +337,18 @@ fn an_administrator_reaches_the_existing_entities_of_its_account() {
 }
 
 #[test]
+fn a_group_name_of_both_accounts_means_the_cluster_wide_group_and_a_removal_means_both() {
+    let mut admin = Administrator::new(populated());
+    admin.run("CreateGroup GroupName=g Path=/shared/").unwrap();
+    assert_eq!(admin.reach(), [true, false]);
+    admin.run("RemoveUserFromGroup GroupName=g UserName=ada").unwrap();
+    assert_eq!(admin.reach(), [false, false]);
+    admin.run("AddUserToGroup GroupName=g UserName=ada").unwrap();
+    assert_eq!(admin.reach(), [false, false]);
+    assert!(admin.run("GetGroup GroupName=g").unwrap().contains("user/team/Ada"));
+}
+
+#[test]
 fn a_bucket_key_has_exactly_its_scope() {
     let key = IamKey { access: "AK".into(), secret: "secret".into(), is_active: true, created_ms: 0 };
     for (prefix, is_read_only) in [("", false), ("", true), ("app/", false)] {
@@ -368,8 +380,11 @@ fn a_bucket_key_has_exactly_its_scope() {
         }
         assert_eq!(account.keys_with_scopes().next().unwrap().2, Some(scope));
         let widen = format!("PutUserPolicy UserName=app PolicyName=more PolicyDocument={ALLOW}");
-        run(&mut account, &Caller::root("own"), &widen).unwrap();
-        assert_eq!(account.keys_with_scopes().next().unwrap().2, None);
+        let mut widened = account.clone();
+        run(&mut widened, &Caller::root("own"), &widen).unwrap();
+        assert_eq!(widened.keys_with_scopes().next().unwrap().2, None);
+        widened.remove_key("AK").unwrap();
+        assert!(widened.has_user("app") && widened.keys().next().is_none());
         account.remove_key("AK").unwrap();
         assert_eq!(account, empty("own"));
     }
