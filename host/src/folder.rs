@@ -687,7 +687,8 @@ fn refuse_strangers(path: &Path) -> Result<()> {
 
 /// An entry that neither the file system nor an interrupted first start has left in a directory.
 pub(crate) fn find_foreign_entry(path: &Path) -> Result<Option<String>> {
-    let ours = ["run", "log", "lock", "agent.lock", "ika.toml.new", "ika-directory.toml.new", "lost+found"];
+    let ours =
+        ["run", "log", "lock", "agent.lock", "ika.toml.new", "ika-directory.toml.new", "minio-aliases", "lost+found"];
     for entry in fs::read_dir(path).with_context(|| format!("list {}", path.display()))? {
         let name = entry.with_context(|| format!("list {}", path.display()))?.file_name();
         if !ours.iter().chain(&[ADMIN_KEYRING, "client.admin.keyring.new"]).any(|known| *known == name) {

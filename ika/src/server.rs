@@ -53,6 +53,7 @@ fn serve(arguments: &arguments::server::Server) -> Result<()> {
             restore = Box::pin(Restore::prepare(arguments)) => restore?,
         };
         let server = Server::open(settings.options.clone()).await?;
+        settings::enable_aliases_if_new(server.directory())?;
         if restore.is_some() {
             Restore::check_unused(&server)?;
         }
@@ -60,7 +61,7 @@ fn serve(arguments: &arguments::server::Server) -> Result<()> {
             tokio::select! {
                 () = &mut shutdown => break Ok(()),
                 outcome = Box::pin(start_and_supervise(&server, &settings, restore.as_ref())) => match outcome {
-                    Ok(()) => say("this host has lost its address; restarting the daemons"),
+                    Ok(()) => say("this host's address has changed; restarting the daemons"),
                     Err(error) => break Err(error),
                 },
             }

@@ -215,8 +215,8 @@ mod tests {
             created_ms: 0,
         }]);
         let text = board.bucket_metrics(boot_clock_now());
-        assert!(text.contains("ika_s3_bucket_size_bytes{bucket=\"b\",owner=\"ada\"} 7\n"), "{text}");
-        assert!(text.contains("ika_s3_bucket_objects{bucket=\"b\",owner=\"ada\"} 2\n"), "{text}");
+        assert!(text.contains("ika_s3_bucket_size_bytes{bucket=\"b\"} 7\n"), "{text}");
+        assert!(text.contains("ika_s3_bucket_objects{bucket=\"b\"} 2\n"), "{text}");
         assert_eq!(board.bucket_metrics(boot_clock_now() + BUCKET_METRICS_LIFETIME), "");
     }
     use crate::{Collector, sample};

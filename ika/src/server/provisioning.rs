@@ -8,11 +8,12 @@ use local::hosts::{HostRole, Server};
 use s3::Administration;
 use types::Release;
 
-use super::{root_user, settings::Settings};
+use super::{
+    root_user::{self, Credentials},
+    settings::Settings,
+};
 use crate::local_cluster::{print, say};
 
-/// The `config-key` with the release that created the server. Servers before release 5 lack it.
-const CREATOR_KEY: &str = "server/created_by_release";
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the manager waits for the root user's credentials. After that, the operator needs it to find the cause.
 const MANAGER_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -26,39 +27,34 @@ pub(super) async fn set_up(admin: &Cluster, s3: &Administration, directory: &Pat
         if settings.replaces_minio() && settings.cors_origins.is_none() {
             s3.set_default_cors_origins(&["*".to_owned()]).await?;
         }
-        admin.set_key_value(CREATOR_KEY, Release::CURRENT.to_string()).await?;
     }
-    if !apply_credentials(admin, s3, directory, settings).await? {
-        print(&root_user::generate(admin, s3, directory).await?)?;
+    match &settings.credentials {
+        Some(credentials) => apply_credentials(admin, s3, directory, credentials).await?,
+        None => print(&root_user::generate(admin, s3, directory).await?)?,
     }
     apply_to_buckets(s3, settings).await
 }
 
-/// Returns whether there were credentials to apply.
 async fn apply_credentials(
     admin: &Cluster,
     s3: &Administration,
     directory: &Path,
-    settings: &Settings,
-) -> Result<bool> {
-    let Some(credentials) = &settings.credentials else { return Ok(false) };
+    credentials: &Credentials,
+) -> Result<()> {
     let [user, password] = credentials.variables();
-    // Earlier releases ignored these variables, so applications use the key that the server has.
-    if credentials.has_minio_names() && admin.key_value(CREATOR_KEY).await?.is_none() {
-        say(&format!(
-            "warning: ignoring {user} and {password}: an earlier release created this server; set IKA_ROOT_USER and \
-             IKA_ROOT_PASSWORD to replace its root key"
-        ));
-        return Ok(false);
-    }
-    credentials.apply(admin, s3, directory).await.with_context(|| format!("apply {user} and {password}"))?;
-    Ok(true)
+    credentials.apply(admin, s3, directory).await.with_context(|| format!("apply {user} and {password}"))
 }
 
 /// Unchanged settings need no write, so a full server starts too.
 async fn apply_to_buckets(s3: &Administration, settings: &Settings) -> Result<()> {
     if let Some(origins) = &settings.cors_origins {
-        s3.set_default_cors_origins(origins).await.context("set the CORS origins")?;
+        match s3.set_default_cors_origins(origins).await {
+            // The upgrade gate can be raised only while the server runs.
+            Err(error) if error.kind == ErrorKind::Invalid => {
+                say(&format!("warning: cannot set the CORS origins: {error}"))
+            }
+            outcome => outcome.context("set the CORS origins")?,
+        }
     }
     for bucket in &settings.buckets {
         let create = async {
@@ -120,7 +116,9 @@ impl<'a> Pending<'a> {
             let attempt = async {
                 let admin = self.server.connect().await?;
                 let s3 = Administration::open(admin.clone()).await?;
-                apply_credentials(&admin, &s3, self.server.directory(), self.settings).await?;
+                if let Some(credentials) = &self.settings.credentials {
+                    apply_credentials(&admin, &s3, self.server.directory(), credentials).await?;
+                }
                 apply_to_buckets(&s3, self.settings).await
             };
             let Err(error) = attempt.await else { return Ok(()) };

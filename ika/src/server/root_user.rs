@@ -50,14 +50,15 @@ impl Credentials {
     pub async fn apply(&self, admin: &Cluster, s3: &Administration, directory: &Path) -> Result<()> {
         let (users, previous) = (s3.users(), admin.key_value(APPLIED_NAME_KEY).await?);
         let existing = users.key(&self.name).await?;
-        if let Some(key) = existing.as_ref().filter(|key| key.user != S3_USER) {
-            bail!(client::Error::exists(format!(
-                "invalid {}: user {} has that access key",
-                self.variables[0], key.user
-            )));
-        }
-        if previous.as_ref() == Some(&self.name) && existing.is_some_and(|key| key.secret == self.password) {
+        let is_current = existing.is_some_and(|key| key.user == S3_USER && key.secret == self.password);
+        if is_current && previous.as_ref() == Some(&self.name) {
             return Ok(());
+        }
+        // Inactive keys and those of IAM users count too. Their holder must not become an administrator.
+        let holder = s3.access_keys().await?.into_iter().find(|key| key.access_key == self.name);
+        if let Some(key) = holder.filter(|key| key.account != S3_USER || key.iam_user.is_some()) {
+            let user = key.iam_user.unwrap_or(key.account);
+            bail!(client::Error::exists(format!("invalid {}: user {user} has that access key", self.variables[0])));
         }
         if let Some(previous) = previous.as_deref().filter(|previous| *previous != self.name) {
             admin.remove_dashboard_user(previous).await?;

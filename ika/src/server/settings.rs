@@ -18,6 +18,9 @@ const ROOT_VARIABLES: [[&str; 2]; 3] = [
     ["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"],
     ["MINIO_ACCESS_KEY", "MINIO_SECRET_KEY"],
 ];
+/// An empty file in the cluster directory of a server that honors MinIO's variables. Release 4 ignored them, so its servers
+/// must not change their keys or ports because of one that is left over.
+const ALIASES_FILE: &str = "minio-aliases";
 /// Where Compose mounts secrets. MinIO looks for a relative path there.
 const SECRETS_DIRECTORY: &str = "/run/secrets";
 /// Prefixes of MinIO's variables, each with ika's way.
@@ -123,6 +126,12 @@ impl Settings {
         variables: impl Iterator<Item = (String, String)>,
     ) -> Result<Self> {
         let mut variables = Variables(variables.filter(|(_, value)| !value.is_empty()).collect());
+        let has = |name: &str| arguments.directories.iter().any(|directory| directory.join(name).exists());
+        let mut warnings = Vec::new();
+        if has("ika.toml") && !has(ALIASES_FILE) {
+            let ignored = variables.0.extract_if(.., |name, _| name.starts_with("MINIO_"));
+            warnings.extend(ignored.map(|(name, _)| format!("warning: ignoring {name}: this server was not created with aliases for MinIO's variables; see `ika help server`")));
+        }
         let credentials = variables.take_credentials()?;
         arguments.directories.iter().try_for_each(|path| check_directory(path))?;
         let mut options = ServerOptions::new(arguments.directories.clone(), program);
@@ -146,13 +155,24 @@ impl Settings {
             _ => Some(origins),
         };
         cors_origins.iter().flatten().try_for_each(|origin| s3::check_cors_origin(origin))?;
-        Ok(Self { options, credentials, buckets, cors_origins, warnings: variables.warnings() })
+        warnings.extend(variables.warnings());
+        Ok(Self { options, credentials, buckets, cors_origins, warnings })
     }
 
     /// Whether the server is started with MinIO's root variables or addresses.
     pub fn replaces_minio(&self) -> bool {
         self.options.minio_ports
     }
+}
+
+/// Lets later starts of a new server honor MinIO's variables too. Call before `ika.toml` is written, which also makes the
+/// file durable.
+pub(super) fn enable_aliases_if_new(directory: &Path) -> Result<()> {
+    if directory.join("ika.toml").exists() {
+        return Ok(());
+    }
+    let path = directory.join(ALIASES_FILE);
+    std::fs::write(&path, "").with_context(|| format!("write {}", path.display()))
 }
 
 fn apply_addresses(options: &mut ServerOptions, arguments: &Server, variables: &mut Variables) -> Result<()> {
@@ -215,6 +235,16 @@ mod tests {
         assert!(found.replaces_minio() && found.warnings.is_empty() && found.cors_origins == Some(Vec::new()));
         assert_eq!(found.options.listen, Some([127, 0, 0, 1].into()));
         assert_eq!([found.options.s3_port, found.options.dashboard_port], [Some(80), Some(81)]);
+    }
+
+    #[test]
+    fn a_server_from_release_4_ignores_minios_variables() {
+        let directory = tempfile::tempdir().unwrap();
+        let line = format!("MINIO_ADDRESS=:9000 MINIO_ACCESS_KEY=alone {}", directory.path().display());
+        std::fs::write(directory.path().join("ika.toml"), "").unwrap();
+        enable_aliases_if_new(directory.path()).unwrap();
+        let found = settings(&line).unwrap();
+        assert!(found.options.s3_port.is_none() && found.credentials.is_none() && found.warnings.len() == 2);
     }
 
     #[test]

@@ -125,14 +125,15 @@ fn default_interface(routes: &str) -> Option<&str> {
     })
 }
 
-/// Returns when a server that follows its host has lost its address, and can use another.
+/// Returns when a server that follows its host has lost its address and can use another, or has got its first.
 pub(super) async fn wait_for_other_address(data: &Path) {
     let mut repeating = Repeating::new("check the host's address", CHECK_INTERVAL);
     loop {
         repeating.tick().await;
         let Some(folder) = repeating.finish(Folder::snapshot(data)) else { continue };
         let is_lost = follows_host(&folder) && !is_own(folder.topology().listen);
-        if is_lost && (is_only_monitor(&folder) || !main_address(None).is_loopback()) {
+        let has_none = is_lost || (follows_host(&folder) && folder.topology().listen.is_loopback());
+        if (is_lost && is_only_monitor(&folder)) || (has_none && !main_address(None).is_loopback()) {
             return;
         }
     }

@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tests_daemons::{Processes, program, temporary_folder};
 
-use super::{Running, eventually, ika, in_own_network, stdout};
+use super::{Running, eventually, ika, in_own_network, refuses, stdout};
 
 const S3: &str = "http://127.0.0.1:9000";
 const ROOT: &str = "admin:a first secret";
@@ -150,7 +150,7 @@ fn a_server_takes_the_place_of_minio() -> Result<()> {
         metrics()?;
         check_ownership(&data, directory.path())?;
         eventually("the metrics have the bucket, and the key's use is stored", || {
-            ensure!(metrics()?.contains("ika_s3_bucket_size_bytes{bucket=\"photos\",owner=\"root\"} 8\n"));
+            ensure!(metrics()?.contains("ika_s3_bucket_size_bytes{bucket=\"photos\"} 8\n"));
             let keys = ika(&data, "s3 key ls")?;
             let found = keys.as_array().into_iter().flatten().find(|key| key["iam_user"] == "app");
             ensure!(
@@ -173,6 +173,9 @@ fn a_server_takes_the_place_of_minio() -> Result<()> {
         expect(403, &key, "GET /photos/app/a", &[])?;
         preflight(403, "https://any.test")?;
         preflight(200, "https://app.test")?;
-        second.stop()
+        let other = ika(&data, "s3 key create --bucket photos")?;
+        second.stop()?;
+        let access = other["access_key"].as_str().unwrap_or_default();
+        refuses(minio(&data, "a third secret")?.env("MINIO_ROOT_USER", access), "has that access key")
     })
 }
