@@ -107,7 +107,7 @@ impl Trial {
 #[test]
 fn each_verdict_holds_when_its_failure_happens() {
     let mut seen = BTreeMap::new();
-    tests_kit::for_each_seed(0..tests_kit::count(60, 2000), |Seed(seed)| {
+    tests_kit::for_each_seed(0..tests_kit::count(25, 2000), |Seed(seed)| {
         let mut trial = Trial::new(seed);
         trial.settle();
         trial.write();

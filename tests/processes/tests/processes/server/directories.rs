@@ -6,7 +6,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tests_daemons::{Processes, TestCluster, program, temporary_folder};
 
-use super::{MIB, Running, S3, eventually, ika, in_own_network, refuses, server, stdout, wait_for_replicas};
+use super::{
+    MIB, Mount, Running, S3, eventually, ika, in_own_network, refuses, run, server, stdout, wait_for_replicas,
+};
 
 mod copies;
 
@@ -58,6 +60,46 @@ fn directories_may_move_and_the_first_may_be_lost() -> Result<()> {
         wait_for_replicas(&first, 2).await?;
         s3.check("object", MIB)?;
         running.stop()
+    })
+}
+
+#[test]
+fn a_server_on_two_disks_says_what_it_survives_and_starts_without_a_read_only_one() -> Result<()> {
+    let name = "directories::a_server_on_two_disks_says_what_it_survives_and_starts_without_a_read_only_one";
+    in_own_network(name, async {
+        let directory = temporary_folder()?;
+        let mount = |name| Mount::new(directory.path().join(name), "size=2g,mode=755");
+        let disks = [mount("first")?, mount("second")?];
+        let [first, second] = disks.each_ref().map(|disk| disk.0.as_path());
+        let _processes = Processes { folder: first.to_owned() };
+        let running = Running::start(&mut server(&[first, second])?).await?;
+        let s3 = S3::local();
+        s3.create_bucket()?;
+        s3.put("object", MIB)?;
+        let verdict_is = |expected: &str| {
+            let protection = ika(first, "protection")?;
+            ensure!(
+                protection["levels"]["disk"]["verdict"] == expected && protection["goal"] == "disk",
+                "{protection}"
+            );
+            Ok(())
+        };
+        eventually("the second disk has all data and keys", || verdict_is("loses_nothing")).await?;
+
+        let backups = second.join("backups");
+        run(&format!("mount --bind -o ro '{0}' '{0}'", backups.display()))?;
+        ika(first, "config-key set newer-than-the-backup value")?;
+        eventually("the outdated backup does not count", || verdict_is("may_lose_data")).await?;
+        running.stop()?;
+
+        run(&format!("umount '{}' && mount -o remount,ro '{}'", backups.display(), second.display()))?;
+        refuses(&mut server(&[first, second])?, "Read-only file system; --degraded starts")?;
+        let running = Running::start(server(&[first, second])?.arg("--degraded")).await?;
+        s3.check("object", MIB)?;
+
+        // The server has started before the network.
+        run("ip link add eth0 up type bridge && ip addr add 10.99.0.11/24 dev eth0")?;
+        running.wait_until_it_says("http://10.99.0.11:7480").await?.stop()
     })
 }
 
