@@ -414,7 +414,7 @@ def server():
     refused(f"server a {restore}", 1, "never overwrites")
     shutil.rmtree("a")
 
-    kill(start_server("b", restore, "restoring image:demo/disk"))
+    kill(start_server("b", restore, "restoring pools"))
     second = start_server("b", restore)
     assert "warning" not in pathlib.Path("b.log").read_text(), pathlib.Path("b.log").read_text()
     assert application.get_object(Bucket="photos", Key="2026/cat")["Body"].read() == b"cat"
