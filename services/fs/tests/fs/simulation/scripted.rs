@@ -149,18 +149,19 @@ fn a_close_reports_a_full_pool_that_the_statistics_do_not_show_yet() {
 #[test]
 fn a_closed_file_that_a_full_pool_refuses_is_stored_when_there_is_space() {
     script(true, async |world, one, other| {
-        put(&one, "/first", "first").await?;
+        mkdir(&one, "/d").await?;
+        put(&one, "/d/first", "first").await?;
         world.lock().is_full = true;
-        for path in ["/moved", "/removed"] {
+        for path in ["/d/moved", "/d/removed"] {
             put(&one, path, "moved").await?;
         }
         assert_eq!(one.sync_for_kernel().await, Err(Errno::ENOSPC));
-        assert_eq!(put(&one, "/next", "next").await, Err(Errno::ENOSPC));
-        assert_eq!(rename(&one, "/moved", "/first", 0).await, Err(Errno::ENOSPC));
-        unlink(&one, "/removed").await?;
+        assert_eq!(put(&one, "/d/next", "next").await, Err(Errno::ENOSPC));
+        assert_eq!(rename(&one, "/d/moved", "/d/first", 0).await, Err(Errno::ENOSPC));
+        unlink(&one, "/d/removed").await?;
         assert!(timeout(Duration::from_secs(5), one.sync_for_unmount()).await.is_err(), "an unmount waits for space");
         world.lock().is_full = false;
-        assert_eq!(get(&other, "/moved").await?, b"moved");
+        assert_eq!(get(&other, "/d/moved").await?, b"moved");
         assert_eq!(world.lock().objects.data_ends().len(), 2, "the data of the removed file is not stored");
         Ok(())
     });
@@ -169,14 +170,18 @@ fn a_closed_file_that_a_full_pool_refuses_is_stored_when_there_is_space() {
 #[test]
 fn a_syncfs_makes_deferred_files_durable_and_leaves_a_loss_to_fsync_too() {
     script(true, async |world, one, other| {
-        put(&one, "/first", "first").await?;
-        put(&one, "/closed", "closed").await?;
-        one.write(create(&one, "/open", 0).await?, 0, b"open").await?;
+        mkdir(&one, "/d").await?;
+        put(&one, "/d/first", "first").await?;
+        put(&one, "/d/closed", "closed").await?;
+        one.write(create(&one, "/d/open", 0).await?, 0, b"open").await?;
         one.sync_for_kernel().await?;
         cut_off(world, Path::HostToOsds(0));
         cut_off(world, Path::HostToMds(0));
-        put(&one, "/lost", "lost").await?;
-        assert_eq!((get(&other, "/closed").await?, get(&other, "/open").await?), (b"closed".into(), b"open".into()));
+        put(&one, "/d/lost", "lost").await?;
+        assert_eq!(
+            (get(&other, "/d/closed").await?, get(&other, "/d/open").await?),
+            (b"closed".into(), b"open".into())
+        );
         assert_eq!((one.sync_for_kernel().await, one.sync_for_kernel().await), (Err(Errno::EIO), Ok(())));
         assert_eq!(one.sync_directory(one.root()).await, Err(Errno::EIO));
         Ok(())
