@@ -31,6 +31,8 @@ use settings::Settings;
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the gateway may take to reply before the operator gets a hint.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a manager that replies may take to become active before the server is announced without it.
+const ACTIVATION_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Runs the server until SIGTERM or SIGINT.
 pub fn run(arguments: &arguments::server::Server) -> ExitCode {
@@ -131,6 +133,10 @@ async fn announce(server: &Server) -> Result<()> {
             say(&format!("{role} does not reply yet; see `ika status` and {}", directory.join("log").display()));
             wait_for_reply(reachable).await;
         }
+        if role == "mgr" && tokio::time::timeout(ACTIVATION_WAIT_MAX, wait_for_active_manager(reachable)).await.is_err()
+        {
+            say("no manager is active yet; see `ika status`");
+        }
         let note = match address {
             Some(SocketAddr::V4(address)) if address.ip().is_unspecified() => {
                 " (and all other IPv4 addresses of this host)"
@@ -143,6 +149,21 @@ async fn announce(server: &Server) -> Result<()> {
     row(&mut text, "monitors", addresses.monitors.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
     row(&mut text, "commands", format_args!("export IKA_CONFIG={}", directory.join("ika.toml").display()));
     print(&text)
+}
+
+/// The dashboard replies with 503 until a manager is active. With TLS, the reply is an alert, and this returns at once.
+async fn wait_for_active_manager(address: SocketAddr) {
+    let is_active = async || {
+        let mut stream = TcpStream::connect(address).await?;
+        stream.write_all(b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await?;
+        let mut reply = [0; 4096];
+        stream.read(&mut reply).await.map(|length| !reply[..length].starts_with(b"HTTP/1.1 503"))
+    };
+    let mut interval = tokio::time::interval(PROBE_INTERVAL);
+    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    while !is_active().await.unwrap_or(false) {
+        interval.tick().await;
+    }
 }
 
 /// A daemon binds its port before it serves, so a connection alone proves nothing. A TLS server replies with an alert.
