@@ -145,7 +145,7 @@ async fn wait_for_mds(admin: &Cluster) -> Result<()> {
 
 /// Removes the file with the dashboard's generated password if the backup has replaced that password.
 async fn remove_replaced_password(admin: &Cluster, directory: &Path) -> Result<()> {
-    let path = directory.join("dashboard-password");
+    let path = directory.join(root_user::PASSWORD_FILE);
     if !path.exists() {
         return Ok(());
     }

@@ -11,7 +11,7 @@ use crate::local_cluster::row;
 pub(super) const S3_USER: &str = "root";
 /// The `config-key` that holds the last `IKA_ROOT_USER`, so that its key ends when the variable changes.
 const APPLIED_NAME_KEY: &str = "server/root_user";
-const PASSWORD_FILE: &str = "dashboard-password";
+pub(super) const PASSWORD_FILE: &str = "dashboard-password";
 
 /// `IKA_ROOT_USER` and `IKA_ROOT_PASSWORD`, or their aliases.
 pub(super) struct Credentials {

@@ -50,6 +50,9 @@ struct Checkpoint {
     /// Whether a share was verified for that due time. Damage fails every attempt, as an incomplete backup does.
     #[serde(default)]
     has_verified: bool,
+    /// Whether that verification has found damage. No backup expires then, because it may be the last intact one.
+    #[serde(default)]
+    has_damage: bool,
     /// Kept from one due time to the next.
     #[serde(default)]
     verification: Verification,
@@ -82,11 +85,15 @@ async fn verify_share(
         return Ok(());
     };
     let shares = checkpoint.verification.shares(interval_ms, pass_ms);
-    let mut backups = Catalog::read(repository).await?.backups;
+    let Catalog { mut backups, damaged } = Catalog::read(repository).await?;
     backups.retain(|backup| is_of_job(backup, run));
     let manifests: Vec<_> = backups.into_iter().map(|backup| (backup.id, backup.manifest)).collect();
-    match repository.verify_shares(&manifests, shares.clone()).await?.damaged_backups.first() {
+    let verified = repository.verify_shares(&manifests, shares.clone()).await?;
+    // The owner of a damaged manifest is unknown, and such a manifest hides which backup is the newest.
+    let unreadable = damaged.into_iter().map(|(id, error)| (id, error.message));
+    match verified.damaged_backups.into_iter().chain(unreadable).next() {
         Some((id, cause)) => {
+            checkpoint.has_damage = true;
             checkpoint.note_failure(&Error::damaged(format!("the backup {} is damaged: {cause}", id.short())));
         }
         None => checkpoint.verification.advance(*shares.end(), run.cluster().time().await?.now_ms()),
@@ -151,7 +158,7 @@ impl Kind for BackupJob {
             summary += &format!("; {warning}");
         }
         let expire = async {
-            let Some(keep) = &spec.keep else { return Ok(()) };
+            let Some(keep) = spec.keep.as_ref().filter(|_| !checkpoint.has_damage) else { return Ok(()) };
             let catalog = Catalog::read(&repository).await?;
             let expired = catalog.expired(keep, |backup| is_of_job(backup, run));
             // Only a run that still has its lease removes anything.

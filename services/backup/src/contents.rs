@@ -165,11 +165,9 @@ impl<'a> Contents<'a> {
         self.omissions.lines()
     }
 
-    /// Forgets the omissions whose paths do not begin with `path`.
-    pub fn narrow_to(&mut self, path: &str) {
-        let path = path.trim_matches('/').escape_debug();
-        let starts = [format!("`{path}"), format!("`/{path}")];
-        self.omissions.retain(|omission| starts.iter().any(|start| omission.starts_with(start)));
+    /// Forgets the omissions outside `path`: a path of a volume, or a key or a prefix of a bucket.
+    pub fn narrow_to(&mut self, path: &str, is_volume: bool) {
+        self.omissions.retain(|omission| is_within(omission, path, is_volume));
     }
 
     /// Ends a restore. Fails if the target lacks anything that the source had, or if that is unknown.
@@ -213,4 +211,31 @@ pub async fn check_rewritten(repository: &Arc<Repository>, backup: &Backup) -> R
     }
     let losses = contents.losses.into_inner();
     if losses.is_empty() { Ok(()) } else { Err(Error::damaged(losses.to_string())) }
+}
+
+/// An omission begins with its path or key in backquotes.
+fn is_within(omission: &str, path: &str, is_volume: bool) -> bool {
+    let names = path.split('/').filter(|name| !matches!(*name, "" | "."));
+    let path = if is_volume { names.flat_map(|name| ["/", name]).collect() } else { path.to_owned() };
+    let rest = omission.strip_prefix('`').and_then(|rest| rest.strip_prefix(&path.escape_debug().to_string()));
+    let selects_prefix = path.is_empty() || path.ends_with('/');
+    rest.is_some_and(|rest| {
+        (!is_volume && selects_prefix) || rest.starts_with('`') || (is_volume && rest.starts_with('/'))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_within;
+
+    #[test]
+    fn an_omission_counts_for_every_spelling_of_its_directory_and_for_no_other() {
+        let counts = |path| is_within("`/notes/x`: I/O error", path, true);
+        assert_eq!(
+            ["./notes", ".", "/notes/", "notes//x", "note", "notes/y"].map(counts),
+            [true, true, true, true, false, false]
+        );
+        let counts = |path| is_within("`2026/x`: I/O error", path, false);
+        assert_eq!(["2026/", "2026/x", "202", "2027/"].map(counts), [true, true, false, false]);
+    }
 }

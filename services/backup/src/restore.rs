@@ -6,7 +6,7 @@ use backup_repository::{Id, Node, Repository};
 use client::{Cluster, Error, Result};
 use jobs::Meter;
 
-use crate::{Backup, Source, all::Held, bucket, cluster_state, contents::Contents, image, volume};
+use crate::{Backup, Source, bucket, cluster_state, contents::Contents, image, volume};
 
 /// A run of zeroes of this length becomes a hole.
 pub(crate) const HOLE_BYTES: usize = 4096;
@@ -25,8 +25,7 @@ pub struct RestoreOptions {
     pub data_pool: Option<String>,
     /// Restores only this file or directory of a volume, or this key or prefix of a bucket. A prefix ends with `/`.
     pub path: Option<String>,
-    /// Set if the restore is part of one of `all`.
-    pub(crate) held: Option<Held>,
+    pub(crate) is_part_of_all: bool,
 }
 
 /// One backup, while it is restored.
@@ -79,7 +78,7 @@ pub async fn restore(
     let work = async {
         let mut contents = Contents::open(repository, backup).await?;
         match &options.path {
-            Some(path) => contents.narrow_to(path),
+            Some(path) => contents.narrow_to(path, kind == "volume"),
             None => meter.expect(backup.summary.size),
         }
         let contents = &contents;

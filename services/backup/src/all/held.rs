@@ -12,7 +12,11 @@ use jobs::{Event, Jobs};
 use serde::{Deserialize, Serialize};
 
 use super::{RestoreRecord, Stage};
-use crate::{bucket, findings::concerns_one_item, saver::to_json};
+use crate::{
+    bucket,
+    findings::{Findings, concerns_one_item},
+    saver::to_json,
+};
 
 #[derive(Serialize, Deserialize)]
 struct Setting {
@@ -33,6 +37,14 @@ impl Held {
         Ok(Self { cluster: cluster.clone(), object })
     }
 
+    /// `None` unless the cluster was restored and has not been resumed.
+    pub async fn while_paused(cluster: &Cluster) -> Result<Option<Self>> {
+        match RestoreRecord::load(cluster).await? {
+            Some(record) if record.stage != Stage::Resumed => Self::open(cluster).await.map(Some),
+            _ => Ok(None),
+        }
+    }
+
     pub(super) async fn add_job(&self, name: &str) -> Result<()> {
         self.add(format!("job/{name}"), Vec::new()).await
     }
@@ -49,15 +61,15 @@ impl Held {
     /// Returns what has changed. `created` has the time at which each bucket was created.
     async fn release(&self, key: &str, value: &[u8], created: &BTreeMap<String, u64>) -> Result<String> {
         match key.split('/').collect::<Vec<_>>()[..] {
-            ["job", name] => {
-                Jobs::new(&self.cluster).control(name, Event::Resume).await?;
-                Ok(format!("resumed the job {name}"))
-            }
+            ["job", name] => match Jobs::new(&self.cluster).control(name, Event::Resume).await {
+                Err(error) if error.kind == ErrorKind::NotFound => Ok(format!("skipped {key}: {error}")),
+                resumed => resumed.map(|_| format!("resumed the job {name}")),
+            },
             ["bucket", bucket, name] => {
                 let Setting { held_ms, document } =
                     serde_json::from_slice(value).map_err(|error| Error::damaged(error.to_string()))?;
                 if created.get(bucket).is_none_or(|created_ms| *created_ms > held_ms) {
-                    return Err(Error::not_found("the restored bucket has been removed"));
+                    return Ok(format!("skipped {key}: the restored bucket has been removed"));
                 }
                 Box::pin(bucket::add_setting(&self.cluster, bucket, name, &document)).await?;
                 Ok(format!("applied the setting `{name}` of bucket:{bucket}"))
@@ -68,7 +80,7 @@ impl Held {
 }
 
 /// Starts the jobs and applies the bucket settings that [`restore_all`](super::restore_all) has held back. Returns a
-/// line for each. A second call continues an interrupted one.
+/// line for each. A second call continues an interrupted one, and repeats what the cluster has refused.
 pub async fn resume(cluster: &Cluster) -> Result<Vec<String>> {
     let record = RestoreRecord::load(cluster).await?;
     let mut record = record.ok_or_else(|| Error::not_found("nothing is paused: this cluster was not restored"))?;
@@ -78,9 +90,11 @@ pub async fn resume(cluster: &Cluster) -> Result<Vec<String>> {
     let held = Held::open(cluster).await?;
     let created = Box::pin(bucket::creation_times(cluster)).await?;
     let mut lines = Vec::new();
+    let mut refused = Findings::default();
+    let mut after = Vec::new();
     loop {
         // The buckets come before the jobs, so that the first backup has their settings.
-        let page = held.object.omap_page("", "", 100).await;
+        let page = held.object.omap_page(after.clone(), "", 100).await;
         let entries = match page {
             Err(error) if error.kind == ErrorKind::NotFound => break,
             page => page?.entries,
@@ -90,13 +104,23 @@ pub async fn resume(cluster: &Cluster) -> Result<Vec<String>> {
         }
         for (key, value) in entries {
             let name = String::from_utf8_lossy(&key).into_owned();
+            after.clone_from(&key);
             lines.push(match held.release(&name, &value, &created).await {
-                Err(error) if concerns_one_item(&error) => format!("skipped {name}: {error}"),
+                // The operator has made a newer setting.
+                Err(error) if error.kind == ErrorKind::Exists => format!("skipped {name}: {error}"),
+                Err(error) if concerns_one_item(&error) => {
+                    refused.add(error.context(name));
+                    continue;
+                }
                 line => line?,
             });
             held.object.omap_remove([key]).await?;
         }
     }
     record.stage = Stage::Resumed;
-    record.store(cluster).await.map(|()| lines)
+    record.store(cluster).await?;
+    if refused.is_empty() {
+        return Ok(lines);
+    }
+    Err(Error::invalid(format!("the cluster is resumed, except for these; fix the causes and resume again: {refused}")))
 }

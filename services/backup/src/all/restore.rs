@@ -7,12 +7,13 @@ use block::ImageSpec;
 use client::{Cluster, CommandArguments, Error, ErrorCode, ErrorKind, Result, mds::FsMap};
 use jobs::Meter;
 use replies::{fs::MdsStat, pool::Df};
+use s3::Administration;
 use tokio::time::interval;
 use types::Release;
 
 use super::{Held, Plan, RestoreRecord, Stage, Survey, rebuild::Rebuild, survey::STAGED_SUFFIX};
 use crate::{
-    Backup, Remote, RestoreOptions, Source,
+    Backup, Catalog, Remote, RestoreOptions, Source,
     findings::{Findings, concerns_one_item},
     restore,
     source::images_of,
@@ -124,24 +125,31 @@ impl Restore<'_> {
         if !record.has_setup {
             (log.say)("restoring pools, users and settings");
             Box::pin(rebuild.before_data(self.remote)).await?;
+            // The run may have saved buckets, but not the settings of S3.
+            let has_buckets = plan.inventory.sources.iter().any(|source| matches!(source, Source::Bucket(_)));
+            if has_buckets && plan.inventory.setup.s3.is_none() {
+                Administration::open(cluster.clone()).await?.prepare_unused_tables().await?;
+            }
             // A cluster without buckets has no user whose revoked keys could matter, except the original cluster.
             let force = plan.state.manifest.hostname != cluster.map().cluster.to_string();
             let options = RestoreOptions { force, ..RestoreOptions::default() };
             let outcome = Box::pin(restore(cluster, self.repository, &plan.state, &options, self.meter)).await;
+            if outcome.is_err() {
+                self.check_remote().await?;
+            }
             log.check("the S3 users", outcome.map(drop))?;
             record.has_setup = true;
             self.save(&mut record).await?;
         }
-        let held = Held::open(cluster).await?;
         for (at, member) in plan.members.iter().enumerate().skip(record.done) {
             if let Some(backup) = member {
                 (log.say)(&format!("restoring {} ({} of {})", backup.source, at + 1, plan.members.len()));
-                Box::pin(self.restore_source(backup, &held, interrupted == Some(at))).await?;
+                Box::pin(self.restore_source(backup, interrupted == Some(at))).await?;
             }
             record.done = at + 1;
             self.save(&mut record).await?;
         }
-        Box::pin(rebuild.after_data(&held)).await?;
+        Box::pin(rebuild.after_data(&Held::open(cluster).await?)).await?;
         record.stage = Stage::Paused;
         self.save(&mut record).await
     }
@@ -198,7 +206,7 @@ impl Restore<'_> {
         self.save(&mut record).await.map(|()| record)
     }
 
-    async fn restore_source(&self, backup: &Backup, held: &Held, was_interrupted: bool) -> Result<()> {
+    async fn restore_source(&self, backup: &Backup, was_interrupted: bool) -> Result<()> {
         // An image gets its name only when it is complete.
         if was_interrupted && let Source::Image(spec) = &backup.source {
             match backup.source.check_exists(self.cluster).await {
@@ -206,13 +214,22 @@ impl Restore<'_> {
                 found => return found,
             }
         }
-        let options = RestoreOptions { force: was_interrupted, held: Some(held.clone()), ..RestoreOptions::default() };
+        let options = RestoreOptions { force: was_interrupted, is_part_of_all: true, ..RestoreOptions::default() };
         match Box::pin(restore(self.cluster, self.repository, backup, &options, self.meter)).await {
             Ok(remarks) => remarks.iter().for_each(|it| self.log.problem(&format!("{}: {it}", backup.source))),
-            Err(error) if concerns_one_item(&error) => self.log.problem(&error.message),
+            Err(error) if concerns_one_item(&error) => {
+                self.check_remote().await.map_err(|failure| failure.context(&error))?;
+                self.log.problem(&error.message);
+            }
             Err(error) => return Err(error),
         }
         Ok(())
+    }
+
+    /// A remote that has gone or refuses the key fails every source alike. That must end the restore, so that it can
+    /// be continued.
+    async fn check_remote(&self) -> Result<()> {
+        Catalog::read(self.repository).await?.complete_id(&self.plan.run.id.to_string()).map(drop)
     }
 }
 

@@ -80,7 +80,13 @@ impl Run<'_> {
             }
         }
         let after = Survey::take(self.cluster).await?;
-        let mut sources: BTreeSet<Source> = before.sources.iter().cloned().collect();
+        // A source that was renamed meanwhile has no backup under its old name.
+        for source in after.sources.iter().filter(|source| before.sources.binary_search(source).is_err()) {
+            if self.of_this_run(source).is_none() {
+                self.save(source).await;
+            }
+        }
+        let mut sources: BTreeSet<Source> = before.sources.iter().chain(&after.sources).cloned().collect();
         sources.extend(self.known_sources().filter(|source| before.hides(source)).cloned());
         sources.retain(|source| !after.lacks(source));
         self.failures.retain(|(source, _)| !after.lacks(source));

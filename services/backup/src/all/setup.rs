@@ -8,7 +8,7 @@ use replies::{auth::Entities, config::Setting};
 use s3::{Administration, Destination};
 use serde::{Deserialize, Serialize};
 
-use super::survey::{is_internal, may_hold_images, namespaces};
+use super::survey::{impatient, is_internal, may_hold_images, namespaces};
 use crate::Source;
 
 /// The beginnings of the saved keys of the monitors' key-value store.
@@ -18,7 +18,7 @@ const KEY_PREFIXES: [&str; 6] =
 const HOST_ENTITIES: [&str; 6] =
     ["client.host.", "client.s3.", "client.job.", "client.nbd.", "client.nfs.", "client.join-"];
 /// The options that follow from the hardware.
-const HARDWARE_OPTIONS: [&str; 2] = ["osd_pool_default_size", "osd_pool_default_pg_num"];
+const HARDWARE_OPTIONS: [&str; 3] = ["cluster_network", "osd_pool_default_size", "osd_pool_default_pg_num"];
 /// Ceph's bit of a pool that must not be removed.
 const NO_DELETE: u64 = 1 << 4;
 pub(super) const BUCKET_DEFAULTS: &str = "bucket-defaults";
@@ -95,6 +95,7 @@ pub(super) struct JobSetup {
 impl Setup {
     /// Passes each part that cannot be read to `omit`, unless the monitors hold that part.
     pub async fn read(cluster: &Cluster, omit: &dyn Fn(Error)) -> Result<Self> {
+        let cluster = &impatient(cluster);
         let mut setup = Self {
             settings: settings(cluster).await?,
             keys: keys(cluster).await?,

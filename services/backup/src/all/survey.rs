@@ -1,5 +1,7 @@
 //! Finds the sources that a cluster has.
 
+use std::time::Duration;
+
 use block::{ImageSpec, Images, OpenOptions};
 use client::{Cluster, Error, Result, mds::FsMap};
 use s3::Administration;
@@ -9,6 +11,13 @@ use crate::Source;
 /// How `block_transfer` names and marks an image that it is still filling.
 pub(super) const STAGED_SUFFIX: &str = ".incomplete";
 const STAGED_MARK: &str = "ika_incomplete";
+/// A listing in an inactive PG would otherwise wait for ever.
+const LIST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A handle for listings, whose operations fail during an outage.
+pub(super) fn impatient(cluster: &Cluster) -> Cluster {
+    cluster.with_timeouts(Some(LIST_TIMEOUT), Some(LIST_TIMEOUT))
+}
 
 /// The buckets, images and volumes of a cluster.
 #[derive(Debug, Default)]
@@ -23,6 +32,7 @@ pub struct Survey {
 impl Survey {
     /// A pool or a service that cannot be listed does not hide the others.
     pub async fn take(cluster: &Cluster) -> Result<Self> {
+        let cluster = &impatient(cluster);
         let map = cluster.refresh_map().await?;
         let mut survey = Self::default();
         survey.add("bucket:", Box::pin(buckets(cluster)).await);

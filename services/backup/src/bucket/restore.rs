@@ -19,6 +19,7 @@ use super::{
     records::{WholeVersions, subject},
 };
 use crate::{
+    all::Held,
     contents::DOCUMENT_VERSION,
     findings::{Findings, concerns_one_item},
     restore::{Restorer, already_exists},
@@ -56,9 +57,10 @@ pub(crate) async fn restore(
     }
     let now_ms = cluster.time().await?.earliest_ms();
     let target = Target { bucket: Bucket { client: &client, name }, restorer, now_ms, remarks: RefCell::default() };
+    let held = Held::while_paused(cluster).await?;
     let outcome = match path {
         Some(path) => Box::pin(target.put_part(path, properties.version)).await,
-        None => Box::pin(target.fill(&properties, original, existing.is_none())).await,
+        None => Box::pin(target.fill(&properties, original, existing.is_none(), held.as_ref())).await,
     };
     let remarks = target.remarks.into_inner();
     outcome.and(client.close().await)?;
@@ -88,6 +90,7 @@ impl Target<'_> {
         Properties { version, settings, .. }: &Properties,
         original: &str,
         is_new: bool,
+        held: Option<&Held>,
     ) -> Result<()> {
         if is_new {
             let has_lock = settings.contains_key("object-lock").to_string();
@@ -95,9 +98,8 @@ impl Target<'_> {
             let request = RawRequest { headers: &headers, ..self.bucket.request("PUT", "") };
             self.bucket.client.raw_document(request, Bytes::new()).await?;
         }
-        let held = self.restorer.options.held.as_ref();
         // A restore of `all` finds only a bucket that it has created itself.
-        let has_defaults = is_new || held.is_some();
+        let has_defaults = is_new || self.restorer.options.is_part_of_all;
         for name in EARLY_SETTINGS {
             let outcome = match settings.get(name) {
                 Some(document) => self.bucket.setting("PUT", "", name, document).await,

@@ -105,6 +105,15 @@ async fn an_interrupted_restore_continues_and_stays_paused_until_it_is_resumed()
     // As if the interrupted call had created the image, and not yet marked it.
     create_image(&Images::new(&new.cluster, "vms", "tenant").await.unwrap(), "disk.incomplete").await;
     interrupt_at("bucket:photos").await;
+    // A remote that disappears ends the restore, instead of failing each source.
+    let away = old.directory.path().with_extension("away");
+    let unmount = |line: &str| {
+        if line.contains("bucket:photos") {
+            std::fs::rename(old.directory.path(), &away).unwrap();
+        }
+    };
+    assert_eq!(restore(&new, &old, &unmount).await.unwrap_err().kind, ErrorKind::NotFound);
+    std::fs::rename(&away, old.directory.path()).unwrap();
     assert_eq!(resume(&new.cluster).await.unwrap_err().kind, ErrorKind::Exists);
     // As if the interrupted call had created it.
     new.s3.as_privileged_user("ada").await.unwrap().create_bucket("photos").await.unwrap();

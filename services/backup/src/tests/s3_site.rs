@@ -21,7 +21,7 @@ pub(super) struct S3Site {
     pub s3: Administration,
     pub ada: User,
     pub repository: Arc<Repository>,
-    _directory: tempfile::TempDir,
+    pub directory: tempfile::TempDir,
     _daemons: testing::Cluster,
 }
 
@@ -36,7 +36,7 @@ impl S3Site {
         let directory = tempfile::tempdir().unwrap();
         let repository = Repository::create(Arc::new(Directory::new(directory.path())), "secret").await.unwrap();
         let ada = User::provide(&s3, "ada").await;
-        Self { cluster, s3, ada, repository, _directory: directory, _daemons: daemons }
+        Self { cluster, s3, ada, repository, directory, _daemons: daemons }
     }
 
     pub async fn back_up_with(&self, source: &str, meter: &Meter) -> Backup {

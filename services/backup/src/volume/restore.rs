@@ -86,7 +86,7 @@ pub(crate) async fn restore(
         cluster.command_line(&["fs", "subvolume", "resize", "--", file_system, name, &quota], "").await?;
     }
     // A restore of `all` sets the quota afterwards.
-    let is_whole = part.is_empty() && restorer.options.held.is_none();
+    let is_whole = part.is_empty() && !restorer.options.is_part_of_all;
     let differs = is_whole && created.is_none() && volume.0.quota_bytes != quota_bytes;
     notes.extend(differs.then(|| format!("the volume keeps its quota; the original's was {quota_bytes} bytes")));
     Ok(notes)
