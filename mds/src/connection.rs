@@ -85,7 +85,8 @@ async fn conclude(sender: &SessionSender, mut receiver: SessionReceiver, reply: 
 }
 
 async fn serve(connection: ConnectionId, session: Session, rules: (ServiceTickets, EncryptionRules), volumes: Volumes) {
-    let Session { peer, sender, mut receiver, is_encrypted, .. } = session;
+    let is_confidential = session.is_confidential();
+    let Session { peer, sender, mut receiver, .. } = session;
     let Ok(Some(first)) = timeout(HELLO_TIMEOUT, next(&mut receiver)).await else { return };
     let (id, claimed) = match &first {
         ClientMessage::Hello(hello) => (hello.volume, hello.client),
@@ -126,7 +127,7 @@ async fn serve(connection: ConnectionId, session: Session, rules: (ServiceTicket
             let message = next(&mut receiver).await?;
             // The client reconnects with a new ticket or with encryption, and resends its requests.
             let is_expired = peer.rights.as_ref().is_some_and(|rights| !tickets.is_good(rights.generation));
-            if is_expired || (!is_encrypted && encryption.is_required_of(peer.entity.kind)) {
+            if is_expired || (!is_confidential && encryption.is_required_of(peer.entity.kind)) {
                 return Some(());
             }
             inputs.send(Input::Event(Event::Message { connection, message })).await.ok()?;

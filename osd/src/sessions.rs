@@ -92,7 +92,8 @@ impl Sessions {
 
     async fn hear(self, id: SessionId, session: Session, opener: Opener) {
         let Self { own, tickets, encryption, events, activity, .. } = self;
-        let Session { peer, sender, mut receiver, is_encrypted, .. } = session;
+        let is_confidential = session.is_confidential();
+        let Session { peer, sender, mut receiver, .. } = session;
         let name = peer.entity.to_string();
         // The ticket of an OSD only authenticates it.
         let rights = peer.rights.as_ref().filter(|_| peer.entity.osd_id().is_none());
@@ -119,7 +120,7 @@ impl Sessions {
                 tracing::debug!(peer = %name, "a session ends with its ticket or key");
                 break;
             }
-            if !is_encrypted && encryption.is_required_of(kind) {
+            if !is_confidential && encryption.is_required_of(kind) {
                 tracing::debug!(peer = %name, "a session in clear ends: it must be encrypted now");
                 break;
             }

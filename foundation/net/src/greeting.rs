@@ -74,6 +74,8 @@ pub(crate) const FEATURE_ENCRYPTED_SESSIONS: u64 = 2;
 pub(crate) const FEATURE_RECEIPTS: u64 = 4;
 /// An OSD hears another on a session that it has opened itself.
 pub(crate) const FEATURE_TWO_WAY: u64 = 8;
+/// The sender's end of this connection is a local socket. It describes the connection, so it is not among `FEATURES`.
+pub(crate) const FEATURE_LOCAL: u64 = 16;
 /// Features, one bit each.
 const FEATURES: u64 = FEATURE_ENCRYPTED_SEALS | FEATURE_ENCRYPTED_SESSIONS | FEATURE_RECEIPTS | FEATURE_TWO_WAY;
 

@@ -17,7 +17,7 @@ use std::{
 
 use ring::{rand::SystemRandom, signature::Ed25519KeyPair};
 use rustls::{
-    ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme,
+    CipherSuite, ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme,
     client::{
         Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -84,7 +84,10 @@ impl EncryptionRules {
 
 #[expect(deprecated, reason = "it says that no key exchange here withstands quantum computers: decision 0122")]
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    let mut provider = rustls::crypto::ring::default_provider();
+    // AES-128 takes a fifth less CPU time than AES-256, and is as strong as the key exchange (X25519).
+    provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    Arc::new(provider)
 }
 
 fn internal(what: &str, error: impl std::fmt::Display) -> Error {

@@ -1,7 +1,7 @@
 //! The handshake of a connection, seen from either side: greeting, greeting, proof, proof.
 //!
 //! The connector proves first, so that a stranger who connects learns nothing but a greeting. What follows is encrypted when
-//! one of the greetings requires it.
+//! one of the greetings requires it. The acceptor does not require it if both ends are local sockets (decision 0136).
 
 use std::{fmt, net::SocketAddr};
 
@@ -19,8 +19,8 @@ use crate::{
     ClientAccess, Identity, Peer, PeerAddress, Refusal, RefusalReason, Rights,
     access::{Candidate, OSD_CAPABILITIES},
     greeting::{
-        BLOCK_BYTES, Block, FEATURE_ENCRYPTED_SESSIONS, FEATURE_RECEIPTS, FEATURE_TWO_WAY, Greeting, Role, Step,
-        decode_step, encode_proof, encode_refusal,
+        BLOCK_BYTES, Block, FEATURE_ENCRYPTED_SESSIONS, FEATURE_LOCAL, FEATURE_RECEIPTS, FEATURE_TWO_WAY, Greeting,
+        Role, Step, decode_step, encode_proof, encode_refusal,
     },
     identity::random_bytes,
     proof::{Prover, SessionKey, Transcript},
@@ -111,6 +111,8 @@ pub(super) struct Proved {
     /// Whether large payloads that need no encryption may go to him without a copy.
     pub(super) may_lend: bool,
     pub(super) is_two_way: bool,
+    /// Whether both sides have proved that their end is a local socket.
+    pub(super) is_local: bool,
     wants_encryption: bool,
 }
 
@@ -119,8 +121,17 @@ impl Proved {
         let wants_encryption = transcript.wants_encryption();
         let may_lend = transcript.both_support(FEATURE_RECEIPTS) && may_lend(own, &peer);
         let is_two_way = transcript.both_support(FEATURE_TWO_WAY);
-        Self { peer, key: transcript.session_key(secret), may_lend, is_two_way, wants_encryption }
+        let is_local = transcript.both_support(FEATURE_LOCAL);
+        Self { peer, key: transcript.session_key(secret), may_lend, is_two_way, is_local, wants_encryption }
     }
+}
+
+/// The greeting with the kind of socket that it is sent on.
+fn sent_on(stream: &dyn Connection, mut greeting: Greeting) -> Greeting {
+    if stream.is_local() {
+        greeting.features_supported |= FEATURE_LOCAL;
+    }
+    greeting
 }
 
 /// The connector's side. `wanted` says whom it expects.
@@ -148,7 +159,7 @@ async fn connect_steps(
     wanted: &PeerAddress,
 ) -> Result<Proved, HandshakeError> {
     let expected = (wanted.entity.clone(), wanted.nonce);
-    let connector = Greeting::of_connector(own, expected, random_bytes()?).encode();
+    let connector = sent_on(stream, Greeting::of_connector(own, expected, random_bytes()?)).encode();
     let (secret, attachment) = (own.credential.secret(), own.credential.attachment());
     stream.write_all(&[&connector[..], &attachment].concat()).await?;
     let (greeting, acceptor) = read_greeting(stream).await?;
@@ -225,8 +236,10 @@ async fn accept_steps(
     let mut attachment = vec![0; usize::from(greeting.attachment_bytes)];
     stream.read_exact(&mut attachment).await?;
     let Candidate { secrets, rights } = access.candidate(own, &greeting, &attachment).map_err(refused)?;
-    let mut answer = Greeting::of_acceptor(own, &greeting, random_bytes()?);
-    if encryption.is_required_of(greeting.entity.kind) {
+    let mut answer = sent_on(stream, Greeting::of_acceptor(own, &greeting, random_bytes()?));
+    // A relay from the network can connect to the local socket, but cannot alter the connector's proved greeting.
+    let is_local = greeting.features_supported & answer.features_supported & FEATURE_LOCAL != 0;
+    if !is_local && encryption.is_required_of(greeting.entity.kind) {
         answer.features_required |= FEATURE_ENCRYPTED_SESSIONS;
     }
     let acceptor = answer.encode();

@@ -99,10 +99,16 @@ pub struct SessionReceiver {
     is_finished: bool,
     /// Where frames are counted that nobody can have sent like that.
     visitors: Visitors,
+    is_local: bool,
 }
 
 impl SessionReceiver {
-    pub(super) fn new(incoming: Box<dyn ReadStream>, outgoing: Arc<Outgoing>, visitors: Visitors) -> Self {
+    pub(super) fn new(
+        incoming: Box<dyn ReadStream>,
+        outgoing: Arc<Outgoing>,
+        visitors: Visitors,
+        is_local: bool,
+    ) -> Self {
         let heard = Instant::now();
         Self {
             incoming,
@@ -116,7 +122,13 @@ impl SessionReceiver {
             alarm: Box::pin(sleep_until(heard + DEAD_AFTER)),
             is_finished: false,
             visitors,
+            is_local,
         }
+    }
+
+    /// Whether both sides have proved that their end is a local socket.
+    pub(super) fn is_local(&self) -> bool {
+        self.is_local
     }
 
     /// The next message. An error ends the session; then, and after a proper end, comes `None`.

@@ -18,7 +18,7 @@ pub struct Session {
     pub peer: Peer,
     /// A number for logs that both ends have.
     pub id: u64,
-    /// Whether nobody else can read it.
+    /// Whether it runs inside TLS.
     pub is_encrypted: bool,
     /// Whether an OSD that has opened it hears another on it. Older ones only speak there.
     pub is_two_way: bool,
@@ -39,7 +39,7 @@ impl Session {
         slot: Option<Slot>,
     ) -> Self {
         let Stream { incoming, outgoing: writing, is_encrypted } = stream;
-        let Proved { peer, key, may_lend, is_two_way, .. } = proved;
+        let Proved { peer, key, may_lend, is_two_way, is_local, .. } = proved;
         let outgoing = Arc::new(Outgoing::new(SessionPermits::new(admission)));
         let writer = write_frames(outgoing.clone(), writing, may_lend);
         tokio::spawn(async move {
@@ -53,7 +53,12 @@ impl Session {
             is_encrypted,
             is_two_way,
             sender: SessionSender::new(outgoing.clone()),
-            receiver: SessionReceiver::new(incoming, outgoing, visitors),
+            receiver: SessionReceiver::new(incoming, outgoing, visitors, is_local),
         }
+    }
+
+    /// Whether the session satisfies a requirement of encryption: it is encrypted, or it never leaves the kernel.
+    pub fn is_confidential(&self) -> bool {
+        self.is_encrypted || self.receiver.is_local()
     }
 }

@@ -50,6 +50,9 @@ pub(super) trait Socket: Send {
 
 /// Both directions of a connection together, as its handshake uses it.
 pub(super) trait Connection: AsyncRead + AsyncWrite + fmt::Debug + Send + Unpin {
+    /// Whether this end is a local socket. The other end may still be a relay.
+    fn is_local(&self) -> bool;
+
     /// The two directions.
     fn split(self: Box<Self>) -> io::Result<(Box<dyn ReadStream>, Box<dyn WriteStream>)>;
 }
@@ -120,6 +123,10 @@ impl<S: Socket + fmt::Debug + Unpin> WriteStream for PlainWriter<S> {
 }
 
 impl Connection for TcpStream {
+    fn is_local(&self) -> bool {
+        false
+    }
+
     fn split(self: Box<Self>) -> io::Result<(Box<dyn ReadStream>, Box<dyn WriteStream>)> {
         let (incoming, outgoing) = self.into_split();
         Ok((Box::new(incoming), Box::new(PlainWriter(outgoing))))
@@ -127,6 +134,10 @@ impl Connection for TcpStream {
 }
 
 impl Connection for UnixStream {
+    fn is_local(&self) -> bool {
+        true
+    }
+
     fn split(self: Box<Self>) -> io::Result<(Box<dyn ReadStream>, Box<dyn WriteStream>)> {
         let (incoming, outgoing) = local::split(*self)?;
         Ok((Box::new(incoming), Box::new(PlainWriter(outgoing))))

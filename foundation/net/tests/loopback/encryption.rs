@@ -1,14 +1,14 @@
 //! Sessions that nobody in between can read, nor change.
 
-use std::io;
+use std::{io, net::SocketAddr};
 
 use net::{
-    ClientAccess,
-    data::{Listener, Session, connect},
+    ClientAccess, RefusalReason,
+    data::{ConnectError, Listener, Session, connect},
 };
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream, tcp},
+    io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional},
+    net::{TcpListener, TcpStream, UnixListener, UnixStream, tcp},
 };
 use wire::SubOp;
 
@@ -66,6 +66,83 @@ fn who_must_come_encrypted_does_and_is_not_overheard() {
         encryption.require(false, true);
         assert!(is_encrypted(pair(&mut listener, "osd.4").await));
         assert!(!is_encrypted(pair(&mut listener, "client.admin").await));
+    });
+}
+
+fn local_name(address: SocketAddr) -> String {
+    format!("\0ika/{address}")
+}
+
+async fn listener_that_requires_encryption() -> Listener {
+    let mut listener = Listener::bind(anywhere(), identity("osd.3"), ClientAccess::ClusterKey).expect("bound");
+    listener.listen_beside().expect("the name is free");
+    listener.encryption().require(true, true);
+    listener
+}
+
+#[test]
+fn a_session_between_two_local_sockets_needs_no_cipher() {
+    run(async {
+        let mut listener = listener_that_requires_encryption().await;
+        for name in ["client.admin", "osd.4"] {
+            for session in <[Session; 2]>::from(pair(&mut listener, name).await) {
+                assert!(!session.is_encrypted && session.is_confidential(), "{name}");
+            }
+        }
+        assert_eq!(listener.visitors().counts().encrypted, 0);
+    });
+}
+
+#[test]
+fn a_relay_between_the_network_and_a_local_socket_gets_an_encrypted_session() {
+    run(async {
+        let mut listener = listener_that_requires_encryption().await;
+        let address = listener.local_address();
+        for is_connector_local in [false, true] {
+            let proxy = TcpListener::bind(anywhere()).await.expect("bound");
+            let proxy_address = proxy.local_addr().expect("an address");
+            let local_proxy = is_connector_local.then(|| UnixListener::bind(local_name(proxy_address)).expect("bound"));
+            tokio::spawn(async move {
+                if let Some(local_proxy) = local_proxy {
+                    let mut server = TcpStream::connect(address).await?;
+                    copy_bidirectional(&mut local_proxy.accept().await?.0, &mut server).await
+                } else {
+                    let mut server = UnixStream::connect(local_name(address)).await?;
+                    copy_bidirectional(&mut proxy.accept().await?.0, &mut server).await
+                }
+            });
+            let own = identity("client.admin");
+            let wanted = at(proxy_address);
+            let (client, server) = tokio::join!(connect(&own, &wanted), listener.accept());
+            assert!(client.expect("connected").is_encrypted && server.expect("accepted").is_encrypted);
+        }
+    });
+}
+
+#[test]
+fn a_relay_that_declares_the_connector_local_is_refused() {
+    run(async {
+        let mut listener = listener_that_requires_encryption().await;
+        let address = listener.local_address();
+        let proxy = TcpListener::bind(anywhere()).await.expect("bound");
+        let own = identity("client.admin");
+        let wanted = at(proxy.local_addr().expect("an address"));
+        tokio::spawn(async move {
+            let (mut client, _) = proxy.accept().await?;
+            let mut greeting = [0; 256];
+            client.read_exact(&mut greeting).await?;
+            greeting[16] |= 16;
+            let checksum = crc32fast::hash(&greeting[..252]);
+            greeting[252..].copy_from_slice(&checksum.to_le_bytes());
+            let mut server = UnixStream::connect(local_name(address)).await?;
+            server.write_all(&greeting).await?;
+            copy_bidirectional(&mut client, &mut server).await
+        });
+        let outcome = tokio::select! {
+            outcome = connect(&own, &wanted) => outcome,
+            session = listener.accept() => panic!("accepted {session:?}"),
+        };
+        assert!(matches!(outcome, Err(ConnectError::Mismatch(refusal)) if refusal.reason == RefusalReason::WrongKey));
     });
 }
 

@@ -121,7 +121,7 @@ fn payloads_of_all_sizes_travel_unchanged() {
         travel_unchanged(pair(&mut listener, "client.admin").await).await;
         listener.encryption().require(true, true);
         let encrypted = pair(&mut listener, "client.admin").await;
-        assert!(encrypted.0.is_encrypted);
+        assert!(encrypted.0.is_confidential());
         travel_unchanged(encrypted).await;
     });
 }

@@ -1,6 +1,6 @@
 //! Turning encryption on while clients write.
 
-use std::time::Duration;
+use std::{process::Command, time::Duration};
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
@@ -20,6 +20,11 @@ fn configure(cluster: &TestCluster, words: &[&str]) -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_become_encrypted_under_load_and_clear_again() -> Result<()> {
     let cluster = TestCluster::start(1, 3).await?;
+    cluster.kill_all().await?;
+    let mut up = Command::new(cluster.program());
+    let output =
+        up.args(["up", "--detach", "--data"]).arg(cluster.path()).env("IKA_NO_LOCAL_SOCKET", "true").output()?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let client = cluster.connect().await?;
     let mut load = Load::start(&client, "test", 4, Seed(4)).await?;
     load.wait_for_more(50, PATIENCE).await?;
@@ -31,6 +36,14 @@ async fn sessions_become_encrypted_under_load_and_clear_again() -> Result<()> {
         wait_for(&cluster, &["daemon", osd, "perf", "dump"], are_encrypted).await?;
     }
     load.wait_for_more(200, PATIENCE).await?;
+    // The restarted OSD has a local socket again, on which sessions stay open without a cipher.
+    cluster.kill("osd.2").await?;
+    cluster.start_daemon("osd.2")?;
+    let counters = ["daemon", "osd.2", "perf", "dump"];
+    wait_for(&cluster, &counters, |figures| figures["connections"]["accepted"].as_u64() >= Some(3)).await?;
+    load.wait_for_more(200, PATIENCE).await?;
+    let connections = &cluster.ika_json(&counters)?["connections"];
+    ensure!(connections["encrypted"] == 0 && connections["accepted"].as_u64() < Some(50), "{connections}");
     configure(&cluster, &["set", "global", "ms_service_mode", "crc"])?;
     configure(&cluster, &["rm", "global", "ms_cluster_mode"])?;
     // Whoever starts anew finds the old ways, and those that are encrypted go on.
