@@ -15,6 +15,7 @@ pub(crate) mod codec;
 mod engine;
 mod external_journal;
 mod few;
+mod fragments;
 mod fsck;
 mod group;
 mod growth;

@@ -17,6 +17,7 @@ use types::{Cursor, Error, Extent, ObjectId, ObjectMeta, OmapPage, Result, Store
 use super::{
     engine::Engine,
     few::Few,
+    fragments::read_fragmented,
     keys::{OMAP_PREFIX_BYTES, cursor_key, decode_header_key, omap_key, omap_range, prefix_range},
     object::SEGMENT_UNITS,
     overlay::Pending,
@@ -386,6 +387,8 @@ impl Engine {
         }
         let object_start = range.start - range.start % UNIT_BYTES;
         let mut buffer = AlignedBuffer::recycled(origins.len() * UNIT_LENGTH);
+        let place = |origin: &Origin| if let Origin::Device(unit) = origin { Some(unit.place) } else { None };
+        let is_read = read_fragmented(&*self.device, origins.iter().map(place), &mut buffer);
         // Of the units from the first on, as long as they come from the device and were compared.
         let mut checksums = Vec::new();
         let mut index = 0;
@@ -413,7 +416,7 @@ impl Engine {
                     let count = (first.place..).zip(&origins[index..]).take_while(follows).count();
                     let target = &mut buffer[index * UNIT_LENGTH..(index + count) * UNIT_LENGTH];
                     let at = |unit: usize| object_start + (unit * UNIT_LENGTH) as u64;
-                    if let Err(error) = self.device.read(first.place * UNIT_BYTES, target) {
+                    if !is_read && let Err(error) = self.device.read(first.place * UNIT_BYTES, target) {
                         let message = format!("object {object} at offset {}: {error}", at(index));
                         return Err(Error::damaged(message));
                     }
