@@ -34,21 +34,22 @@ impl World {
             Self::Index => &["simulation::concurrent_clients"],
             Self::Fs => &["simulation::clients_and_servers", "simulation::warm_kernel_caches"],
         };
-        self.test(root, filters, &[(variable, seeds)])
+        self.test(root, &[], filters, &[(variable, seeds)])
     }
 
     fn find_planted_bugs(self, root: &Path) -> Result<()> {
-        self.test(root, &["planted_bugs", "simulation::finds_"], &[])
+        let features: &[&str] = if matches!(self, Self::Fs) { &["--features=ika-fs/simulation"] } else { &[] };
+        self.test(root, features, &["planted_bugs", "simulation::finds_"], &[])
     }
 
-    fn test(self, root: &Path, filters: &[&str], variables: &[(&str, &str)]) -> Result<()> {
+    fn test(self, root: &Path, features: &[&str], filters: &[&str], variables: &[(&str, &str)]) -> Result<()> {
         let [package, target] = match self {
             Self::Block => ["--package=ika-block", "--lib"],
             Self::Index => ["--package=ika-index", "--test=index"],
             Self::Fs => ["--package=ika-fs", "--test=fs"],
         };
-        let test =
-            |option| [&["test", "--locked", steps::SHARED_FEATURES, package, target, "--", option], filters].concat();
+        let selection = ["test", "--locked", steps::SHARED_FEATURES, package, target];
+        let test = |option| [&selection, features, &["--", option], filters].concat();
         // Cargo succeeds if the filters match nothing.
         let listed = steps::cargo_command().args(test("--list")).current_dir(root).stderr(Stdio::inherit()).output();
         let listed = listed.context("start cargo")?;

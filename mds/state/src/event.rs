@@ -49,9 +49,16 @@ pub struct Config {
     pub hole_bytes: u64,
     /// The pools are full: only operations that need no new space are allowed.
     pub is_full: bool,
-    /// A deliberate fault, with which the simulation proves that it finds such faults.
+    /// A deliberate fault, with which the simulation proves that it finds such faults. It needs the feature `simulation`.
     #[doc(hidden)]
     pub planted: Option<PlantedBug>,
+}
+
+impl Config {
+    /// Without the feature `simulation` this is the constant `false`, so the compiler removes the bugs.
+    pub(crate) fn is_planted(&self, bug: PlantedBug) -> bool {
+        cfg!(feature = "simulation") && self.planted == Some(bug)
+    }
 }
 
 impl Default for Config {

@@ -142,8 +142,11 @@ impl Server {
     /// # Errors
     /// `Damaged` if the journal has a gap or a record that the volume cannot start without is unreadable.
     pub fn open(config: Config, mut stored: Stored, now: Now) -> Result<Self> {
+        if config.planted.is_some_and(|bug| !config.is_planted(bug)) {
+            return Err(Error::invalid("this build of the MDS has no planted bugs"));
+        }
         let mut store = Store::new(stored.checkpoint);
-        if config.planted == Some(PlantedBug::LastBatchNotReplayed) && stored.batches.len() > 1 {
+        if config.is_planted(PlantedBug::LastBatchNotReplayed) && stored.batches.len() > 1 {
             stored.batches.pop();
         }
         for batch in &stored.batches {
@@ -339,7 +342,7 @@ impl Server {
     }
 
     fn is_planted(&self, bug: PlantedBug) -> bool {
-        self.config.planted == Some(bug)
+        self.config.is_planted(bug)
     }
 
     fn put(&mut self, key: &Key, value: &impl Serialize) {

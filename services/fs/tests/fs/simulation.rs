@@ -186,6 +186,7 @@ fn a_seed_determines_its_run() {
     assert_eq!(simulate(Seed(1), None), simulate(Seed(1), None));
 }
 
+#[cfg(feature = "simulation")]
 macro_rules! planted {
     ($($name:ident: $bug:ident,)*) => {$(
         #[test]
@@ -197,6 +198,7 @@ macro_rules! planted {
     )*};
 }
 
+#[cfg(feature = "simulation")]
 planted! {
     finds_a_shared_lease_that_is_not_recalled: SharedLeaseNotRecalled,
     finds_a_writer_that_is_not_recalled: WriterNotRecalled,
