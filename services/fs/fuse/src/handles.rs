@@ -123,10 +123,6 @@ impl Handles {
         self.files().open.range((id, 0)..=(id, u64::MAX)).any(|(_, open)| flags_of(open.marks) & flag != 0)
     }
 
-    pub fn is_open(&self, id: InodeId) -> bool {
-        self.files().open.range((id, 0)..=(id, u64::MAX)).next().is_some()
-    }
-
     /// Marks the files as clean whose data the library has flushed by itself. A write marks its file only after it is
     /// in the buffer, and needs the lock of the table for that.
     pub fn note_stored(&self, fs: &FileSystem) -> Result<()> {

@@ -80,22 +80,21 @@ impl Requests {
                     Err(Errno::ENOENT) => None,
                     found => Some(found?),
                 };
+                found.iter().for_each(|attr| self.note_wakeup(attr, header.thread));
                 self.found(Body::default(), (node, id), &name, found).map(Bytes::from)
             }
             Call::GetAttr => {
                 let attr = fs.getattr_for_kernel(id).await?;
-                if self.handles.is_open(id) {
-                    self.notices.wakeups.note(id, header.thread);
-                }
+                self.note_wakeup(&attr, header.thread);
                 Ok(replies::attributes(&self.describe(node, attr, fs.cache_attributes(&attr))?))
             }
             Call::SetAttr(changes, handle) => {
                 let handle = handle.map(|file| self.handles.get((id, file))).transpose()?;
                 let truncation = changes.size.map(|_| fs.start_truncation(id));
                 let attr = Box::pin(fs.setattr(id, &changes, handle, caller)).await?;
+                self.note_wakeup(&attr, header.thread);
                 let reply = replies::attributes(&self.describe(node, attr, Duration::ZERO)?);
                 let Some(truncation) = truncation else { return Ok(reply) };
-                self.notices.wakeups.note(id, header.thread);
                 Ok(truncation.finish(reply, attr.size))
             }
             Call::ReadLink => fs.readlink(id).await.map(Bytes::from),
@@ -145,7 +144,7 @@ impl Requests {
             Call::RemoveXattr(name) => fs.remove_xattr(id, &name, caller).await.map(empty),
             Call::OpenDirectory => Ok(Body::default().opened(self.directories.open(), 0).into()),
             Call::ReadDirectory { handle, position, capacity } => {
-                self.list((node, id), handle, position, capacity).await
+                self.list((node, id), (handle, position), capacity, header.thread).await
             }
             Call::ReleaseDirectory(handle) => {
                 self.directories.close(handle);
@@ -154,6 +153,13 @@ impl Requests {
             Call::SyncDirectory => fs.sync_directory(id).await.map(empty),
             Call::Destroy => fs.sync_for_unmount().await.map(empty),
             Call::Ioctl => Err(Errno(libc::ENOTTY)),
+        }
+    }
+
+    /// Records the thread that will apply the size in these attributes.
+    fn note_wakeup(&self, attr: &Attr, thread: u32) {
+        if attr.kind == FileKind::File {
+            self.notices.wakeups.note(attr.id, thread);
         }
     }
 
@@ -188,7 +194,13 @@ impl Requests {
         Ok(body.entry(inode.as_ref(), validity))
     }
 
-    async fn list(&self, (node, id): (u64, InodeId), handle: u64, position: u64, capacity: u32) -> Result<Bytes> {
+    async fn list(
+        &self,
+        (node, id): (u64, InodeId),
+        (handle, position): (u64, u64),
+        capacity: u32,
+        thread: u32,
+    ) -> Result<Bytes> {
         let ((entries, first), mut body) =
             (self.directories.read(&self.fs, handle, id, position).await?, Body::default());
         for entry in &entries[first..] {
@@ -196,7 +208,10 @@ impl Requests {
                 break;
             }
             body = match self.fs.listed_attributes(id, &entry.name, entry.id) {
-                Some(attr) => self.found(body, (node, id), &entry.name, Some(attr))?,
+                Some(attr) => {
+                    self.note_wakeup(&attr, thread);
+                    self.found(body, (node, id), &entry.name, Some(attr))?
+                }
                 None => body.entry(None, Duration::ZERO),
             };
             body = body.listed(self.nodes.number(entry.id)?, entry);

@@ -3,7 +3,7 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, future::OptionFuture, stream};
 use mds_state::{
     Errno, Ino, Inode, OBJECT_BYTES,
     format::object_extents,
@@ -225,6 +225,7 @@ impl Volume {
                 &Source::Live(handle) => {
                     let request = (route == Route::Cached).then(|| self.register(ino, &range, PageUse::Filling));
                     let size_events = self.lock().mirrors.get(&ino).map(Mirror::size_events);
+                    let unapplied_size = self.lock().mirrors.get(&ino).map_or(0, Mirror::unapplied_size);
                     let is_held_back = |state: &State| request.is_some() && state.kernel(ino, Mirror::is_resizing);
                     resizes = Some(self.until(|state| state.resizes(ino).filter(|_| !is_held_back(state))).await);
                     let start = |state: &mut State, inode: Inode| {
@@ -238,7 +239,8 @@ impl Volume {
                             lowers_size = range.end > inode.size && mirror.may_exceed(inode.size);
                             // The kernel would ignore the short reply, and show zeros up to its own size. It repeats
                             // a readahead that fails.
-                            if lowers_size && size_events != Some(mirror.size_events()) {
+                            let is_overtaken = size_events != Some(mirror.size_events()) || unapplied_size > inode.size;
+                            if lowers_size && is_overtaken {
                                 return Err(Errno::EINTR);
                             }
                             mirror.remove_request(request.id);
@@ -247,7 +249,13 @@ impl Volume {
                         }
                         Ok(Some(Some((state.access()?, bounds(&inode), buffered, 0, Some(self.hold(state, ino))))))
                     };
-                    let Some(started) = self.with_lease(ino, Some(handle), Need::Read, start).await? else { continue };
+                    let started = self.with_lease(ino, Some(handle), Need::Read, start).await;
+                    if started.is_err() && lowers_size {
+                        // Otherwise the same reply could overtake the repeated read too.
+                        let applied = self.await_sent_sizes(&mut self.lock(), ino);
+                        OptionFuture::from(applied).await;
+                    }
+                    let Some(started) = started? else { continue };
                     started
                 }
             };

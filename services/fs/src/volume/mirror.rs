@@ -1,6 +1,12 @@
 //! The record of what the kernel holds of one inode. It does no I/O, and outlives leases and sessions.
 
-use std::{collections::BTreeMap, mem, ops::Range, time::Duration};
+use std::{
+    collections::BTreeMap,
+    mem,
+    ops::Range,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use mds_state::{FileKind, Ino};
@@ -53,6 +59,10 @@ pub(super) struct Mirror {
     size_max: u64,
     /// Counts the events that make the kernel ignore the size in the reply to an earlier read.
     size_events: u64,
+    /// The largest size that was sent since the last wait for the kernel's threads began.
+    sent_size: u64,
+    /// The largest size that was sent before that wait, for as long as it lasts.
+    awaited_size: Weak<u64>,
     /// The truncations of this mount whose result the kernel has not applied yet.
     resizes: u32,
     attributes_until: Option<Time>,
@@ -138,9 +148,29 @@ impl Mirror {
         self.size_events += 1;
     }
 
-    /// Records that the kernel certainly takes this size if its own is larger.
+    /// Records a size that a thread of the kernel applies some time later.
+    pub fn note_sent_size(&mut self, size: u64) {
+        self.raise_size(size);
+        self.sent_size = self.sent_size.max(size);
+    }
+
+    /// The largest size that a thread of the kernel may still apply.
+    pub fn unapplied_size(&self) -> u64 {
+        self.sent_size.max(self.awaited_size.upgrade().map_or(0, |size| *size))
+    }
+
+    /// Starts a wait for the threads that have received a size. The sizes count as applied once the result is dropped.
+    pub fn start_awaiting_sizes(&mut self) -> Arc<u64> {
+        let size = Arc::new(self.unapplied_size());
+        self.sent_size = 0;
+        self.awaited_size = Arc::downgrade(&size);
+        size
+    }
+
+    /// Records that the kernel certainly takes this size if its own is larger, and that no earlier reply raises it.
     pub fn lower_size(&mut self, size: u64) {
         self.size_max = self.size_max.min(size);
+        self.sent_size = self.sent_size.min(size);
     }
 
     /// Whether the kernel's size may be larger than `size`.

@@ -113,7 +113,7 @@ impl Volume {
 
     /// Records that a reply or a notice carries a size.
     pub fn note_sent_size(&self, ino: Ino, size: u64) {
-        self.lock().mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.raise_size(size));
+        self.lock().mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.note_sent_size(size));
     }
 
     /// Records that another client may change the size of a file, or may have changed it.
@@ -121,6 +121,20 @@ impl Volume {
         if self.front_end.kernel.get().is_some() && state.has_readers(ino) {
             state.outdated_sizes.insert(ino);
         }
+        if let Some(applied) = self.await_sent_sizes(state, ino) {
+            self.runtime.spawn(applied);
+        }
+    }
+
+    /// Waits until the kernel has applied the sizes that were sent so far. `None` if it has already.
+    pub(super) fn await_sent_sizes(&self, state: &mut State, ino: Ino) -> Option<impl Future<Output = ()> + use<>> {
+        let mirror = state.mirrors.get_mut(&ino).filter(|mirror| mirror.unapplied_size() > 0)?;
+        let applied = self.front_end.kernel.get()?.await_replies(self.root.sibling(ino));
+        let awaited = mirror.start_awaiting_sizes();
+        Some(async move {
+            applied.await;
+            drop(awaited);
+        })
     }
 
     /// Sends the size if the kernel's may be too small. A caller that has locked the last page sets `locks_end`.

@@ -1,7 +1,7 @@
 //! A model of how the kernel keeps the size and the last page of one file, and programs that must read no zeros.
 //!
-//! As in Linux, a thread acts on a page or a truncation some time after it was woken, and a reader compares the size
-//! with its page only then. The kernel ignores a size or a short read that an invalidation or another size has overtaken.
+//! As in Linux, a thread acts on a reply some time after it was woken, and a reader compares the size with its page
+//! only then. The kernel ignores a size or a short read that an invalidation or another size has overtaken.
 
 use std::{
     collections::BTreeSet,
@@ -138,13 +138,13 @@ impl Kernel {
         }
     }
 
-    /// The request that precedes a `read`. Its reply is applied at once, because the library does not protect one that
-    /// is applied only after another host's truncation (decision 0531).
+    /// The request that precedes a `read`.
     async fn update_size(&self) -> Result<()> {
         let version = self.inode().version;
         let attr = self.fs.getattr_for_kernel(self.id).await?;
         self.describe(&attr);
         self.fs.cache_attributes(&attr);
+        self.wake(()).await;
         if self.inode().version == version && !self.inode().is_truncating {
             self.set_size(attr.size);
         }
