@@ -1,5 +1,7 @@
 //! The cluster directory: its layout, its lock, and the file `ika.toml`.
 
+mod copies;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -24,6 +26,7 @@ use crate::{
     port::choose_free,
     volumes::Volumes,
 };
+pub(crate) use copies::{Overwrite, SavedCopy};
 
 /// How many of what a local cluster has. Stands in the cluster's file under `[local]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,6 +111,12 @@ struct LocalTable {
     /// Which of `directories` may be used. Older programs do not record it; then all may be used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     attached: Option<Attached>,
+    /// The OSDs whose loss the operator has accepted, until they are purged.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    lost: BTreeSet<OsdId>,
+    /// Counts the changes of a file that has copies in `directories`, so that the newest copy can be found.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
 }
 
 /// The directories that the last `ika server` was given. A copy of the cluster directory has another path, so it does not
@@ -135,6 +144,8 @@ impl LocalTable {
             volumes,
             directories: BTreeMap::new(),
             attached: None,
+            lost: BTreeSet::new(),
+            revision: None,
         }
     }
 }
@@ -254,6 +265,19 @@ impl Folder {
         Ok(Self { path, file, _lock: None })
     }
 
+    /// Writes `ika.toml`, and then its copies. A failed copy prevents no change; the agent repeats it.
+    fn save(&mut self) -> Result<()> {
+        let local = &mut self.file.local;
+        if !local.directories.is_empty() {
+            local.revision = Some(local.revision.unwrap_or(0).saturating_add(1));
+        }
+        write_file(&self.path, &self.file)?;
+        if let Err(error) = self.update_copies(Overwrite::OlderRevisions) {
+            tracing::warn!("cannot update a copy of {CLUSTER_FILE}: {error:#}");
+        }
+        Ok(())
+    }
+
     /// The host agent's settings, if an agent runs the daemons.
     pub(crate) fn managed(&self) -> Option<&Managed> {
         self.file.local.managed.as_ref()
@@ -261,13 +285,13 @@ impl Folder {
 
     pub(crate) fn set_managed(&mut self, managed: Managed) -> Result<()> {
         self.file.local.managed = Some(managed);
-        write_file(&self.path, &self.file)
+        self.save()
     }
 
     /// Records the only monitor of a managed host.
     pub(crate) fn set_monitor(&mut self, monitor: Option<(&str, SocketAddr)>) -> Result<()> {
         self.file.local.monitor = monitor_lines(monitor);
-        write_file(&self.path, &self.file)
+        self.save()
     }
 
     /// Moves all of this host's listeners to `listen`, and replaces the monitor addresses, in one write.
@@ -278,7 +302,7 @@ impl Folder {
         let services = services.filter(|address| !address.ip().is_unspecified());
         services.chain(monitor.iter_mut().map(|line| &mut line.address)).for_each(|address| address.set_ip(listen));
         self.file.config.monitors = monitors;
-        write_file(&self.path, &self.file)
+        self.save()
     }
 
     /// Changes the addresses and ports of a managed host in one write. Unchanged ones need no space on the disk.
@@ -296,7 +320,7 @@ impl Folder {
             config.monitors.push(monitor);
             line.address = monitor;
         }
-        write_file(&self.path, &self.file)
+        self.save()
     }
 
     /// Turns a directory of `ika up` into that of a managed host whose daemons have no keys yet.
@@ -313,7 +337,7 @@ impl Folder {
         (local.joined_as, local.managed) = (Some(host.to_owned()), Some(managed));
         local.monitor = monitor_lines(Some(monitor));
         self.file.config.monitors = vec![monitor.1];
-        write_file(&self.path, &self.file)
+        self.save()
     }
 
     /// The further directories of a server, by the UUID of their OSD.
@@ -342,7 +366,7 @@ impl Folder {
             return Ok(());
         }
         self.file.local.attached = attached;
-        write_file(&self.path, &self.file)
+        self.save()
     }
 
     /// Records the directory of an OSD, and the OSD itself if it is new.
@@ -353,7 +377,27 @@ impl Folder {
             Some(_) => {}
             None => local.osd.push(osd),
         }
-        write_file(&self.path, &self.file)
+        self.save()
+    }
+
+    /// Drops the record of a further directory, and that of its OSD unless the OSD has an id.
+    pub(crate) fn forget_directory(&mut self, osd: Uuid) -> Result<()> {
+        let local = &mut self.file.local;
+        local.directories.remove(&osd);
+        local.osd.retain(|record| record.uuid != osd || record.id.is_some());
+        self.save()
+    }
+
+    /// The OSDs whose loss the operator has accepted. They are never started.
+    pub(crate) fn lost_osds(&self) -> &BTreeSet<OsdId> {
+        &self.file.local.lost
+    }
+
+    /// Replaces [`Self::lost_osds`], atomically with the record of a new OSD.
+    pub(crate) fn set_lost_osds(&mut self, lost: BTreeSet<OsdId>, replacement: Option<AddedOsd>) -> Result<()> {
+        self.file.local.lost = lost;
+        self.file.local.osd.extend(replacement);
+        self.save()
     }
 
     pub(crate) fn options(&self) -> &BTreeMap<String, Vec<String>> {
@@ -363,12 +407,12 @@ impl Folder {
     pub(crate) fn set_options(&mut self, target: &str, options: &[String]) -> Result<()> {
         self.file.local.options.insert(target.to_owned(), options.to_vec());
         self.file.local.options.retain(|_, options| !options.is_empty());
-        write_file(&self.path, &self.file)
+        self.save()
     }
 
     pub(crate) fn change_config(&mut self, change: impl FnOnce(&mut Config)) -> Result<()> {
         change(&mut self.file.config);
-        write_file(&self.path, &self.file)
+        self.save()
     }
 
     /// The folder itself.
@@ -438,7 +482,7 @@ impl Folder {
     /// Writes down that the founding monitor was made.
     pub(crate) fn set_founded(&mut self) -> Result<()> {
         self.file.local.is_founded = true;
-        write_file(&self.path, &self.file)
+        self.save()
     }
 
     /// Writes down more monitors, on free ports.
@@ -450,7 +494,7 @@ impl Folder {
         self.file.local.monitor.extend(lines);
         self.file.config.monitors.extend(addresses);
         self.file.local.topology.mons += count;
-        write_file(&self.path, &self.file)
+        self.save()
     }
 
     /// This host's name, when it joined a cluster that began elsewhere.
@@ -458,9 +502,10 @@ impl Folder {
         self.file.local.joined_as.as_deref()
     }
 
-    /// The ids of this host's OSDs. An OSD without an id yet is omitted.
+    /// The ids of this host's OSDs. An OSD without an id yet is omitted, and so is one that was accepted as lost.
     pub fn osds(&self) -> Vec<OsdId> {
-        self.first_osds().chain(self.file.local.osd.iter().filter_map(|osd| osd.id)).collect()
+        let recorded = self.first_osds().chain(self.file.local.osd.iter().filter_map(|osd| osd.id));
+        recorded.filter(|osd| !self.lost_osds().contains(osd)).collect()
     }
 
     fn first_osds(&self) -> impl Iterator<Item = OsdId> {
@@ -494,7 +539,7 @@ impl Folder {
             return Ok(());
         }
         self.file.local.osd.extend(osds);
-        write_file(&self.path, &self.file)
+        self.save()
     }
 
     /// Adds or replaces the record of an OSD, atomically with that of its volumes.
@@ -513,7 +558,7 @@ impl Folder {
                 None => local.osd.push(record),
             }
         }
-        write_file(&self.path, &self.file)
+        self.save()
     }
 
     /// The UUID under which the monitors know the disk of an OSD, if it was planned with several OSDs.
@@ -546,7 +591,7 @@ impl Folder {
     pub(crate) fn change_osd(&mut self, uuid: Uuid, change: impl FnOnce(&mut AddedOsd)) -> Result<()> {
         let record = self.file.local.osd.iter_mut().find(|record| record.uuid == uuid);
         change(record.with_context(|| format!("{CLUSTER_FILE} has no OSD with UUID {uuid}"))?);
-        write_file(&self.path, &self.file)
+        self.save()
     }
 
     /// Removes the record of an OSD. Its data directory must have been set aside.
@@ -564,7 +609,8 @@ impl Folder {
         local.volumes.retain(|uuid, _| local.osd.iter().any(|record| record.uuid == *uuid));
         local.directories.retain(|uuid, _| local.osd.iter().any(|record| record.uuid == *uuid));
         local.retired.extend(is_first.then_some(osd));
-        write_file(&self.path, &self.file)
+        local.lost.remove(&osd);
+        self.save()
     }
 
     /// Moves an OSD's data directory into `removed`, and returns its new path. Returns `None` if there is no directory.
@@ -593,7 +639,7 @@ impl Folder {
 
     pub(crate) fn set_reduced_pool_size(&mut self, size: Option<u32>) -> Result<()> {
         self.file.local.reduced_pool_size = size;
-        write_file(&self.path, &self.file)
+        self.save()
     }
 
     /// The number of metadata servers, or `None` if it was never chosen.
@@ -612,13 +658,13 @@ impl Folder {
             }
         }
         self.file.local.mds = Some(count);
-        write_file(&self.path, &self.file)
+        self.save()
     }
 
     /// Writes down another shape.
     pub fn set_topology(&mut self, topology: Topology) -> Result<()> {
         self.file.local.topology = topology;
-        write_file(&self.path, &self.file)
+        self.save()
     }
 }
 
@@ -687,11 +733,15 @@ fn refuse_strangers(path: &Path) -> Result<()> {
 
 /// An entry that neither the file system nor an interrupted first start has left in a directory.
 pub(crate) fn find_foreign_entry(path: &Path) -> Result<Option<String>> {
-    let ours =
-        ["run", "log", "lock", "agent.lock", "ika.toml.new", "ika-directory.toml.new", "minio-aliases", "lost+found"];
+    let ours = ["run", "log", "lock", "agent.lock", "ika.toml.new", "ika-directory.toml.new", "lost+found"];
     for entry in fs::read_dir(path).with_context(|| format!("list {}", path.display()))? {
         let name = entry.with_context(|| format!("list {}", path.display()))?.file_name();
-        if !ours.iter().chain(&[ADMIN_KEYRING, "client.admin.keyring.new"]).any(|known| *known == name) {
+        if !ours
+            .iter()
+            .chain(&copies::MARKERS)
+            .chain(&[ADMIN_KEYRING, "client.admin.keyring.new"])
+            .any(|known| *known == name)
+        {
             return Ok(Some(name.to_string_lossy().into_owned()));
         }
     }

@@ -272,7 +272,7 @@ pub(crate) async fn allocate_id(
         arguments.extend([("device", device.as_str()), ("host", folder.joined_as().unwrap_or_default())]);
     }
     let osd = OsdId(query::<NewOsd>(cluster, "osd new", &arguments).await?.osdid);
-    if folder.osds().contains(&osd) {
+    if folder.osds().contains(&osd) || folder.lost_osds().contains(&osd) {
         // The monitors reuse only ids that are not in the map.
         if process_of(folder, osd)?.is_some() {
             bail!("the monitors allocated id {osd}, but an osd.{osd} is still running here; stop that process first");

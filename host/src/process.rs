@@ -80,6 +80,18 @@ impl RunningProcess {
         write().map(|()| true).with_context(|| format!("write {}", run_path.display()))
     }
 
+    /// The processes that this process has started and that still run.
+    pub(crate) fn children() -> Result<Vec<Self>> {
+        let own = format!("PPid:\t{}", std::process::id());
+        let child = |entry: fs::DirEntry| {
+            let pid = entry.file_name().to_str()?.parse().ok()?;
+            let process = Self { pid, start_ticks: start_ticks_of(pid)? };
+            let status = fs::read_to_string(entry.path().join("status")).ok()?;
+            status.lines().any(|line| line == own).then_some(process)
+        };
+        Ok(fs::read_dir("/proc").context("list the processes")?.flatten().filter_map(child).collect())
+    }
+
     /// Removes the record of a process that has ended.
     pub(crate) fn forget(run_path: &Path) -> Result<()> {
         rename_if_exists(run_path, &spare_path(run_path)).with_context(|| format!("remove {}", run_path.display()))

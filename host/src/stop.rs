@@ -94,6 +94,16 @@ pub(crate) async fn stop_selected(folder: &Folder, selected: impl Fn(&str) -> bo
     Ok(stopped)
 }
 
+/// Stops the daemons that this process has started, when their records are gone with the cluster directory.
+pub(crate) async fn stop_children() -> Result<()> {
+    let children = RunningProcess::children()?;
+    children.iter().try_for_each(|child| child.signal(Signal::SIGTERM))?;
+    for child in children {
+        wait_until_ended("a daemon", child).await?;
+    }
+    Ok(())
+}
+
 /// The running daemons of a cluster directory, by name. It takes no lock, and a missing directory has no daemons.
 pub fn running_daemons(path: &Path) -> BTreeMap<String, RunningProcess> {
     let running = |entry: fs::DirEntry| {

@@ -3,7 +3,7 @@
 //! Owns: the file `monitors` in each directory. Does not know: who restores from it.
 //!
 //! Invariants
-//! 1. A command's reply leaves only after each working directory has all keys, so no data depends on a key that exists
+//! 1. A command's reply leaves only after each working directory has all keys and the map, so no change exists
 //!    on one disk alone. A directory that fails or hangs is skipped, and is tried again every second.
 //!    The file `backups-behind` in the monitor's own directory lists such backups, so that the host agent omits them.
 //! 2. A backup is never replaced by an older state, and one with keys that the monitor has lost is kept.
@@ -62,8 +62,9 @@ impl Version {
         Self { sequence: state.sequence(), epoch: state.epoch(), keys: state.lasting_keys_checksum() }
     }
 
-    fn has_keys_of(self, other: Self) -> bool {
-        self.sequence >= other.sequence || self.keys == other.keys
+    /// Whether this version has the keys and the map of `other`.
+    fn covers(self, other: Self) -> bool {
+        self.sequence >= other.sequence || (self.epoch, self.keys) == (other.epoch, other.keys)
     }
 }
 
@@ -126,7 +127,7 @@ impl Backups {
         }
     }
 
-    /// Waits until each directory has the keys of the applied state, or has failed.
+    /// Waits until each directory has the keys and the map of the applied state, or has failed.
     pub async fn flush(&self, shared: &SharedState) {
         if self.targets.is_empty() {
             return;
@@ -135,7 +136,7 @@ impl Backups {
         if needed.epoch == Epoch::ZERO {
             return;
         }
-        let is_done = |attempted: &Option<Version>| attempted.is_some_and(|version| version.has_keys_of(needed));
+        let is_done = |attempted: &Option<Version>| attempted.is_some_and(|version| version.covers(needed));
         let is_due =
             |target: &&Arc<Target>| !target.is_hung.load(Ordering::Relaxed) && !is_done(&target.attempted.borrow());
         let due: Vec<&Arc<Target>> = self.targets.iter().filter(is_due).collect();

@@ -6,7 +6,8 @@
 //! DIR/backups/ika.toml       the cluster directory's file, which a rebuild needs
 //! ```
 //!
-//! In a further directory, the monitor itself keeps `monitors` current (decision 0521), and the agent writes the rest.
+//! In a further directory, the monitor itself keeps `monitors` current (decision 0521), and each change of `ika.toml`
+//! is copied at once. The agent rotates the backups, and repeats a copy that has failed.
 
 use std::{
     fs,
@@ -22,7 +23,7 @@ use telemetry::clock::boot_clock_now;
 use super::{agent::Repeating, cluster_key::monitor_config, server::holds_osd};
 use crate::{
     Folder,
-    folder::{sync_directory, write_private},
+    folder::{Overwrite, sync_directory, write_private},
     monitor_commands::{REPLY_TIMEOUT, connect},
 };
 
@@ -51,7 +52,9 @@ pub(super) async fn back_up_monitors(data: &Path) {
                 let own = store(folder.path(), &backup, &text);
                 // A directory that is not mounted must not get the files, which have all keys.
                 let mounted = folder.attached_directories().filter(|(osd, directory)| holds_osd(directory, **osd));
-                mounted.map(|(_, directory)| complete(&provide_directory(directory)?, &text)).fold(own, Result::and)
+                let rotated: Vec<_> =
+                    mounted.map(|(_, directory)| keep_daily(&provide_directory(directory)?)).collect();
+                rotated.into_iter().fold(own.and(repair_copies(&folder)), Result::and)
             };
             tokio::task::spawn_blocking(write).await?
         };
@@ -71,12 +74,15 @@ pub(super) fn provide_directory(directory: &Path) -> Result<PathBuf> {
 fn store(directory: &Path, backup: &[u8], cluster_file: &[u8]) -> Result<()> {
     let backups = provide_directory(directory)?;
     write_private(&backups, BACKUP_FILE, backup)?;
-    complete(&backups, cluster_file)
+    write_private(&backups, "ika.toml", cluster_file)?;
+    keep_daily(&backups)
 }
 
-/// Adds the cluster directory's file and the daily backups to the newest backup.
-fn complete(backups: &Path, cluster_file: &[u8]) -> Result<()> {
-    write_private(backups, "ika.toml", cluster_file)?;
+fn repair_copies(seen: &Folder) -> Result<()> {
+    if seen.has_outdated_copies()? { Folder::open(seen.path())?.update_copies(Overwrite::All) } else { Ok(()) }
+}
+
+fn keep_daily(backups: &Path) -> Result<()> {
     rotate(backups).with_context(|| format!("rotate the backups in {}", backups.display()))
 }
 

@@ -1,12 +1,13 @@
 //! Keeps a host that has the cluster key usable after `ika auth rotate-cluster-key`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use client::{ClusterKey, Config};
 use replies::auth::{Entities, Entity};
 use types::{EntityKind, EntityName};
 
+use super::agent::{Repeating, SYNC_INTERVAL};
 use crate::{
     Folder,
     folder::{ADMIN_KEYRING, write_private},
@@ -31,6 +32,29 @@ pub(super) async fn refresh(seen: &Folder) -> Result<()> {
     store(&mut Folder::open(seen.path())?, key).await
 }
 
+/// Keeps the cluster key in `ika.toml` of a server with several directories current, because a rebuilt monitor returns
+/// to the key of that file's copy. It never returns.
+pub(super) async fn follow_rotations(data: &Path) {
+    let mut repeating = Repeating::new("store the rotated cluster key", SYNC_INTERVAL);
+    let mut handled = None;
+    loop {
+        repeating.tick().await;
+        let once = async {
+            let folder = Folder::snapshot(data)?;
+            let monitor = folder.monitors().next().filter(|_| !folder.directories().is_empty());
+            // The file exists from the first rotation on.
+            let keyring = monitor.and_then(|(id, _)| std::fs::read(monitor_keyring(&folder, id)).ok());
+            if keyring != handled {
+                refresh(&folder).await?;
+                handled = keyring;
+            }
+            Ok(())
+        };
+        let outcome = once.await;
+        repeating.finish(outcome);
+    }
+}
+
 /// Stores the current cluster key.
 pub(super) async fn store(folder: &mut Folder, key: ClusterKey) -> Result<()> {
     if folder.config().key == Some(key) {
@@ -46,10 +70,15 @@ pub(super) async fn store(folder: &mut Folder, key: ClusterKey) -> Result<()> {
 
 /// Stores the key of `client.admin`, which can be derived only from the cluster's first key.
 pub(super) async fn provide_admin_keyring(folder: &Folder, key: ClusterKey) -> Result<()> {
+    fetch_admin_keyring(folder, &Config { key: Some(key), ..monitor_config(folder, "joining") }).await
+}
+
+/// Stores the key of `client.admin` unless the host has it. `monitor` authenticates as a monitor.
+pub(super) async fn fetch_admin_keyring(folder: &Folder, monitor: &Config) -> Result<()> {
     if folder.path().join(ADMIN_KEYRING).exists() {
         return Ok(());
     }
-    let cluster = connect(&Config { key: Some(key), ..monitor_config(folder, "joining") }, REPLY_TIMEOUT).await?;
+    let cluster = connect(monitor, REPLY_TIMEOUT).await?;
     let entities: Entities = query(&cluster, "auth ls", &[]).await?;
     match entities.auth_dump.iter().find(|entry| entry.entity == "client.admin") {
         Some(Entity { key, .. }) => {

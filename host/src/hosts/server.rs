@@ -2,12 +2,14 @@
 //!
 //! Invariants
 //! 1. A server changes nothing in a cluster directory before it holds the agent's lock.
-//! 2. A server never creates an OSD in place of one whose directory is missing, unless it starts degraded.
+//! 2. A server never creates an OSD in place of one whose directory is missing, unless it starts degraded or the
+//!    operator accepts the loss.
 //! 3. A server uses only the directories that it is given, and never starts beside the server that it is a copy of.
 
 mod conversion;
 mod directories;
 mod listeners;
+mod loss;
 mod mounts;
 
 use std::{
@@ -24,7 +26,8 @@ use types::{ClusterId, Uuid};
 use super::{
     HostRole, HostState, Managed,
     addresses::check_not_a_clone,
-    agent::{apply_services, lock_agent, managed, run_duties},
+    agent::{apply_services, is_monitor_created, lock_agent, managed, run_duties},
+    cluster_key::follow_rotations,
     host_entity,
     keepalived::Keepalived,
     setup::{FIRST_MONITOR, bootstrap, check_host_name, start_monitor},
@@ -40,14 +43,13 @@ use crate::{
     monitor_commands::connect,
     osds::{is_created, locate_all, report_missing, start_existing, start_new},
     ownership::{check_address_unserved, check_owner},
-    plan::{Daemon, daemons, service},
+    plan::{Daemon, Role, daemons, service},
     ready::wait_for_osds,
     shape::check_room,
-    stop::{STOPPED_DIRECTORY, clear_stopped, stop_selected},
+    stop::{STOPPED_DIRECTORY, clear_stopped, stop_children, stop_selected},
 };
-use directories::Directories;
-pub(super) use directories::holds_osd;
-pub(crate) use directories::link_directory;
+use directories::{Directories, MainState};
+pub(crate) use directories::{holds_osd, link_directory};
 pub(crate) use listeners::Listeners;
 
 /// The options of `ika server`. `None` keeps the stored value, or selects the default for a new server.
@@ -71,6 +73,8 @@ pub struct ServerOptions {
     pub dashboard_port: Option<u16>,
     /// Starts even if directories are missing or OSDs fail.
     pub degraded: bool,
+    /// Gives up the missing directories, also the first, and recreates their data from the others.
+    pub accept_loss: bool,
     /// Converts a cluster directory of `ika up`.
     pub convert: bool,
     /// Fails instead of creating a new server.
@@ -93,6 +97,7 @@ impl ServerOptions {
             dashboard_port,
             degraded,
             convert,
+            accept_loss: false,
             no_create: false,
             minio_ports: false,
         }
@@ -126,23 +131,28 @@ pub struct Server {
 impl Server {
     /// Checks and locks the directories.
     pub async fn open(options: ServerOptions) -> Result<Self> {
-        let directories = Directories::inspect(&options.directories)?;
+        let directories = Directories::inspect(&options)?;
         let main = &directories.main;
-        if directories.is_new {
-            ensure!(!options.no_create, "{} holds no server, and --no-create is given; is it mounted?", main.display());
-            directories.all().try_for_each(mounts::check_mounted)?;
-            new_host_name(&options)?;
-            Listeners::choose(None, &options)?.check_free(|_| true)?;
-            directories.all().try_for_each(|path| check_room(path, GROWING_BYTES_MIN))?;
-        } else {
-            let folder = Folder::snapshot(main)?;
-            check_owner(&folder)?;
-            check_existing(&folder, &options)?;
+        match directories.state {
+            MainState::New => check_new(&directories, &options)?,
+            MainState::Present => {
+                let folder = Folder::snapshot(main)?;
+                check_owner(&folder)?;
+                check_existing(&folder, &options)?;
+            }
+            MainState::Lost => {
+                let former = loss::find_copy(&directories)?.preview();
+                check_existing(&former, &options)?;
+                directories.check_against(&former, &options)?;
+            }
         }
         fs::create_dir_all(main).with_context(|| format!("create directory {}", main.display()))?;
         let lock = lock_agent(main).await?;
         // Another server may have set the directories up in the meantime.
-        let directories = Directories::inspect(&options.directories)?;
+        let directories = Directories::inspect(&options)?;
+        if directories.state == MainState::Lost {
+            loss::find_copy(&directories)?.restore(&directories.main)?;
+        }
         Ok(Self { options, directories, _lock: lock })
     }
 
@@ -159,23 +169,29 @@ impl Server {
             launcher.say("this host is in maintenance; its daemons start after `ika host maintenance exit`");
             return Ok(());
         }
-        // A cluster directory that was restored from a backup has no keyrings.
-        if !folder.is_founded() || !folder.path().join(format!("{}.keyring", host_entity(&folder))).exists() {
+        // A host of a larger cluster keeps running, so that it can form a quorum with hosts that start later.
+        let is_alone = is_only_monitor(&folder);
+        if folder.is_founded() {
+            let has_monitor = folder.monitors().all(|(id, _)| is_monitor_created(&folder, &Daemon::new(Role::Mon, id)));
+            if is_alone && !has_monitor {
+                ensure!(
+                    self.options.accept_loss,
+                    "the monitor's directory is missing; --accept-loss recreates it from `backups/monitors`"
+                );
+                loss::rebuild_monitor(&mut folder, &mut launcher).await?;
+            }
+            start_monitor(&folder, &mut launcher).await?;
+        } else {
             folder.set_managed(Managed { services: BTreeSet::new(), ..managed(&folder)? })?;
             let osds = folder.osd_count();
             bootstrap(&mut folder, &mut launcher, osds).await?;
-        } else {
-            start_monitor(&folder, &mut launcher).await?;
         }
-        // A host of a larger cluster keeps running, so that it can form a quorum with hosts that start later.
-        let is_alone = is_only_monitor(&folder);
         if is_alone {
             launcher.report.check()?;
-            let has_run = launcher.report.started.iter().any(|name| name.starts_with("mon."));
-            ensure!(
-                has_run,
-                "the monitor's directory is missing; `ika mon rebuild` recreates it from `backups/monitors`"
-            );
+        }
+        // A cluster directory that was restored from a backup has no keyrings.
+        if !folder.path().join(format!("{}.keyring", host_entity(&folder))).exists() {
+            loss::restore_keys(&mut folder, &mut launcher).await?;
         }
         let locations = locate_all(&folder, &mut Survey::new(&self.options.program), &[]).await?;
         start_existing(&mut launcher, &mut folder, &locations).await;
@@ -202,8 +218,9 @@ impl Server {
         for name in ["run", "log"] {
             fs::create_dir_all(folder.path().join(name)).with_context(|| format!("create the directory `{name}`"))?;
         }
-        let directories = Directories::inspect(&options.directories)?;
-        directories.check_against(&folder, options.degraded)?;
+        let directories = Directories::inspect(options)?;
+        directories.absorb_own_osd(&mut folder)?;
+        directories.check_against(&folder, options)?;
         // The daemons of a server that was killed are still running.
         if stop_daemons(&folder).await? > 0 {
             launcher.say("stopped the daemons of the previous run");
@@ -222,6 +239,7 @@ impl Server {
             launcher.say(&format!("moving the daemons from {before} to {}", listeners.monitor.ip()));
         }
         folder.set_listeners(&listeners)?;
+        loss::note_lost_osds(&mut folder, &directories, options, launcher)?;
         directories.record(&mut folder, launcher)?;
         Ok(folder)
     }
@@ -311,6 +329,8 @@ impl Server {
     pub async fn supervise(&self) {
         tokio::select! {
             () = run_duties(self.directory(), &self.options.program) => {}
+            () = loss::retire_lost_osds(self.directory(), &self.options.program) => {}
+            () = follow_rotations(self.directory()) => {}
             () = listeners::wait_for_other_address(self.directory()) => {}
         }
     }
@@ -318,10 +338,13 @@ impl Server {
     /// Gives up the floating address, and stops the daemons.
     pub async fn stop(&self) -> Result<()> {
         if !self.directory().join("ika.toml").exists() {
-            return Ok(());
+            return stop_children().await;
         }
         let released = Keepalived::new(self.directory()).stop().await;
-        stop_daemons(&Folder::snapshot(self.directory())?).await.and(released)
+        let stopped = async { stop_daemons(&Folder::snapshot(self.directory())?).await }.await;
+        // The disk of the cluster directory may have failed.
+        let rest = if stopped.is_ok() { Ok(()) } else { stop_children().await };
+        stopped.and(rest).and(released)
     }
 }
 
@@ -337,6 +360,19 @@ fn new_host_name(options: &ServerOptions) -> Result<String> {
         Some(host) => check_host_name(host).map(|()| host.clone()),
         None => Ok(Some(hostname()).filter(|name| check_host_name(name).is_ok()).unwrap_or_else(|| "server".into())),
     }
+}
+
+fn check_new(directories: &Directories, options: &ServerOptions) -> Result<()> {
+    let main = directories.main.display();
+    ensure!(!options.no_create, "{main} holds no server, and --no-create is given; is it mounted?");
+    ensure!(
+        !options.accept_loss,
+        "no directory holds a server, so --accept-loss has nothing to continue from; check the mounts, or use --restore"
+    );
+    directories.all().try_for_each(mounts::check_mounted)?;
+    new_host_name(options)?;
+    Listeners::choose(None, options)?.check_free(|_| true)?;
+    directories.all().try_for_each(|path| check_room(path, GROWING_BYTES_MIN))
 }
 
 fn check_existing(folder: &Folder, options: &ServerOptions) -> Result<()> {
@@ -382,5 +418,11 @@ async fn complete_osds(launcher: &mut Launcher<'_>, folder: &mut Folder) -> Resu
     if is_only_monitor(folder) {
         wait_for_boots(launcher, folder, &cluster).await?;
     }
-    if has_new { start_new(launcher, folder, &cluster).await } else { wait_for_osds(launcher, folder, &cluster).await }
+    if has_new {
+        start_new(launcher, folder, &cluster).await?;
+    } else {
+        wait_for_osds(launcher, folder, &cluster).await?;
+    }
+    loss::warn_of_too_few_osds(folder, &cluster, launcher);
+    Ok(())
 }

@@ -278,7 +278,7 @@ async fn config_for_roles(cluster: &Cluster, roles: Option<&BTreeSet<HostRole>>)
     Ok(config)
 }
 
-async fn enroll_host(folder: &Folder, cluster: &Cluster) -> Result<()> {
+pub(super) async fn enroll_host(folder: &Folder, cluster: &Cluster) -> Result<()> {
     let host = folder.joined_as().unwrap_or_default();
     let enrolled = cluster.enroll(&host_entity(folder), host, folder.path()).await;
     enrolled.map(drop).with_context(|| format!("get a key for host {host}; if that name is taken, use --host"))

@@ -54,9 +54,10 @@ pub struct RebuildMon {
     /// Data directories or devices of stopped OSDs; give as many as possible, so that the newest map is found
     #[arg(long, value_name = "OSD", num_args = 1.., required_unless_present_any = ["from_backup", "from_monitor"])]
     pub from_osds: Vec<PathBuf>,
-    /// A file from `ika mon backup`, to restore what OSDs do not store: keys, mutes and configuration history
-    #[arg(long, value_name = "FILE")]
-    pub from_backup: Option<PathBuf>,
+    /// A file from `ika mon backup`, to restore what OSDs do not store: keys, mutes and configuration history; of
+    /// several files, the newest is used
+    #[arg(long, value_name = "FILE", num_args = 1..)]
+    pub from_backup: Vec<PathBuf>,
     /// Data directories of stopped surviving monitors; keeps client keys, and retires these directories
     #[arg(long, value_name = "DIR", num_args = 1.., conflicts_with = "from_backup")]
     pub from_monitor: Vec<PathBuf>,

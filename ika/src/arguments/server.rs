@@ -32,6 +32,9 @@ pub struct Server {
     /// Start even if directories are missing or OSDs fail; an empty directory gets a new OSD
     #[arg(long)]
     pub degraded: bool,
+    /// Give up the directories that are missing or empty, also the first, and recreate their data from the others
+    #[arg(long, conflicts_with_all = ["convert", "restore"])]
+    pub accept_loss: bool,
     /// Convert a cluster directory of `ika up`; this cannot be undone
     #[arg(long)]
     pub convert: bool,

@@ -5,6 +5,7 @@ use std::{net::SocketAddr, path::PathBuf};
 use anyhow::{Context, Result};
 use client::Config;
 use map::MapHistory;
+use mon_state::State;
 use net::ClusterKey;
 use osd::{StoppedOsd, StorePaths};
 use store::StoreOptions;
@@ -36,10 +37,6 @@ fn rebuild_mon(arguments: &RebuildMon) -> Result<()> {
         open().with_context(|| format!("read the maps of {}", place.display()))
     };
     let histories: Vec<Option<MapHistory>> = arguments.from_osds.iter().map(history).collect::<Result<_>>()?;
-    let backup = arguments
-        .from_backup
-        .as_ref()
-        .map(|path| std::fs::read(path).with_context(|| format!("read {}", path.display())));
     let rebuilt = current_thread()?.block_on(mon::rebuild(mon::RebuildSettings {
         cluster: config.cluster,
         key: ClusterKey::new(config.cluster_key()?.0),
@@ -47,7 +44,7 @@ fn rebuild_mon(arguments: &RebuildMon) -> Result<()> {
         data: arguments.data.clone(),
         monitors: mon::members_in_order(&config.monitors),
         histories: histories.into_iter().flatten().collect(),
-        backup: backup.transpose()?,
+        backup: newest_backup(&arguments.from_backup)?,
         survivors: arguments.from_monitor.clone(),
         accept_unconfirmed_map: arguments.yes_i_really_mean_it,
     }))?;
@@ -67,6 +64,24 @@ fn rebuild_mon(arguments: &RebuildMon) -> Result<()> {
         "start this monitor, then move the other monitors' directories aside and recreate them with `ika mon create --join`"
     );
     Ok(())
+}
+
+/// The content of the newest of these backups. An unreadable one is an error only if all are.
+fn newest_backup(files: &[PathBuf]) -> Result<Option<Vec<u8>>> {
+    let mut newest: Option<(State, Vec<u8>)> = None;
+    for (index, file) in files.iter().enumerate() {
+        let read = || -> Result<(State, Vec<u8>)> {
+            let bytes = std::fs::read(file)?;
+            Ok((State::from_backup(&bytes)?, bytes))
+        };
+        match read().with_context(|| format!("read {}", file.display())) {
+            Ok(found) if newest.as_ref().is_none_or(|(best, _)| found.0.is_ahead_of(best)) => newest = Some(found),
+            Ok(_) => {}
+            Err(error) if newest.is_none() && index + 1 == files.len() => return Err(error),
+            Err(error) => eprintln!("warning: skipping a backup: {error:#}"),
+        }
+    }
+    Ok(newest.map(|(_, bytes)| bytes))
 }
 
 fn create_mon(arguments: &CreateMon) -> Result<()> {

@@ -126,7 +126,9 @@ impl Settings {
         variables: impl Iterator<Item = (String, String)>,
     ) -> Result<Self> {
         let mut variables = Variables(variables.filter(|(_, value)| !value.is_empty()).collect());
-        let has = |name: &str| arguments.directories.iter().any(|directory| directory.join(name).exists());
+        // The other directories have the files of a lost first directory among their backups.
+        let places = || arguments.directories.iter().flat_map(|path| [path.clone(), path.join("backups")]);
+        let has = |name: &str| places().any(|directory| directory.join(name).exists());
         let mut warnings = Vec::new();
         if has("ika.toml") && !has(ALIASES_FILE) {
             let ignored = variables.0.extract_if(.., |name, _| name.starts_with("MINIO_"));
@@ -141,6 +143,7 @@ impl Settings {
         options.s3_port = arguments.s3_port;
         options.dashboard_port = arguments.dashboard_port;
         options.degraded = arguments.degraded;
+        options.accept_loss = arguments.accept_loss;
         options.convert = arguments.convert;
         options.no_create = arguments.no_create;
         options.minio_ports = credentials.as_ref().is_some_and(Credentials::has_minio_names);

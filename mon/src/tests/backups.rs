@@ -34,6 +34,9 @@ fn a_key_is_in_every_working_backup_before_it_is_acknowledged() {
         runtime.block_on(operator.command(line));
         assert!(has_key(&file, key), "{key}");
     }
+    runtime.block_on(operator.command("osd pool create last 1"));
+    let backup = State::from_backup(&fs::read(&file).unwrap()).unwrap();
+    assert!(backup.map().unwrap().pools.values().any(|pool| pool.name == "last"));
     assert!(!monitors.backup_directories[0].exists(), "an unmounted directory gets no keys");
 }
 

@@ -21,7 +21,7 @@ use platform::durable::Replacement;
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, OsdId, Uuid};
 
-use super::mounts::check_mounted;
+use super::{ServerOptions, mounts::check_mounted};
 use crate::{
     AddedOsd, Folder, Medium,
     added_osds::{GROWING, GROWING_BYTES_MIN, OSDS_MAX},
@@ -54,8 +54,19 @@ fn data_directory(directory: &Path, osd: Uuid) -> PathBuf {
 }
 
 /// Whether a directory is mounted and has the label of this OSD.
-pub(in crate::hosts) fn holds_osd(directory: &Path, osd: Uuid) -> bool {
+pub(crate) fn holds_osd(directory: &Path, osd: Uuid) -> bool {
     Label::read(directory).is_ok_and(|label| label.is_some_and(|label| label.osd_uuid == osd))
+}
+
+/// What the cluster directory holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MainState {
+    /// Nothing yet, like all other directories.
+    New,
+    /// A cluster.
+    Present,
+    /// Nothing, or only an OSD. The directory takes the place of a lost cluster directory.
+    Lost,
 }
 
 /// The directories on the command line, as absolute paths without links.
@@ -63,8 +74,7 @@ pub(in crate::hosts) fn holds_osd(directory: &Path, osd: Uuid) -> bool {
 pub(super) struct Directories {
     /// The cluster directory.
     pub main: PathBuf,
-    /// Whether `main` holds no cluster yet.
-    pub is_new: bool,
+    pub state: MainState,
     /// The other directories. One without a label is empty.
     others: Vec<(PathBuf, Option<Label>)>,
     /// Why further directories cannot be used, such as a file system that has turned read-only after an error.
@@ -73,7 +83,8 @@ pub(super) struct Directories {
 
 impl Directories {
     /// Refuses directories that cannot belong to one server. Changes nothing.
-    pub fn inspect(given: &[PathBuf]) -> Result<Self> {
+    pub fn inspect(options: &ServerOptions) -> Result<Self> {
+        let given = &options.directories;
         let count = given.len();
         ensure!((1..=OSDS_MAX as usize).contains(&count), "invalid number of directories {count}: expected 1 to 64");
         let paths: Vec<PathBuf> = given.iter().map(|path| resolve(path)).collect::<Result<_>>()?;
@@ -96,16 +107,21 @@ impl Directories {
         let mut others: Vec<_> =
             others.into_iter().map(|path| Ok((path.clone(), label_of(&path)?))).collect::<Result<_>>()?;
         match (clusters.as_slice(), others.iter().find(|(_, label)| label.is_some())) {
-            ([main], _) => Ok(Self { main: main.clone(), is_new: false, others, unusable }),
+            ([main], _) => Ok(Self { main: main.clone(), state: MainState::Present, others, unusable }),
             ([first, second, ..], _) => {
                 bail!("both {} and {} hold a cluster: expected one", first.display(), second.display())
             }
+            ([], Some(_)) if options.accept_loss => {
+                let empty = others.iter().position(|(_, label)| label.is_none());
+                Ok(Self { main: others.remove(empty.unwrap_or(0)).0, state: MainState::Lost, others, unusable })
+            }
             ([], _) if !unusable.is_empty() => bail!("{}", unusable[0]),
             ([], Some((path, _))) => bail!(
-                "{} belongs to a server whose first directory, with ika.toml, is missing; mount it and name it too",
+                "{} belongs to a server whose first directory, with ika.toml, is missing; mount it and name it too. If \
+                 it is lost, start with --accept-loss",
                 path.display()
             ),
-            ([], None) => Ok(Self { main: others.remove(0).0, is_new: true, others, unusable }),
+            ([], None) => Ok(Self { main: others.remove(0).0, state: MainState::New, others, unusable }),
         }
     }
 
@@ -113,13 +129,51 @@ impl Directories {
         [self.main.as_path()].into_iter().chain(self.others.iter().map(|(path, _)| path.as_path()))
     }
 
+    /// The directories that have an OSD of their own, with the OSD's UUID.
+    pub fn labelled(&self) -> Result<Vec<(&Path, Uuid)>> {
+        let others = self.others.iter().map(|(path, label)| (path.as_path(), *label));
+        let all = [(self.main.as_path(), Label::read(&self.main)?)].into_iter().chain(others);
+        Ok(all.filter_map(|(path, label)| Some((path, label?.osd_uuid))).collect())
+    }
+
+    /// Refuses to replace a lost cluster directory while one of the server's OSDs runs, or with a directory of another
+    /// cluster.
+    pub fn check_replacement(&self, cluster: ClusterId) -> Result<()> {
+        check_mounted(&self.main)?;
+        for (path, osd) in self.labelled()? {
+            let shown = path.display();
+            let is_own = Label::read(path)?.is_some_and(|label| label.cluster == cluster);
+            ensure!(is_own, "{shown} belongs to another cluster than the other directories");
+            // A running OSD holds this lock.
+            let block = fs::File::open(data_directory(path, osd).join("block"));
+            let is_locked = block.is_ok_and(|block| matches!(block.try_lock(), Err(fs::TryLockError::WouldBlock)));
+            ensure!(!is_locked, "the OSD in {shown} is running; stop the previous server and all its daemons first");
+        }
+        Ok(())
+    }
+
+    /// Turns the OSD of a further directory that has become the cluster directory into one of the cluster directory.
+    /// The label goes last, so the next start completes an interrupted call.
+    pub fn absorb_own_osd(&self, folder: &mut Folder) -> Result<()> {
+        let Some(Label { osd_uuid, .. }) = Label::read(&self.main)? else { return Ok(()) };
+        let data = data_directory(&self.main, osd_uuid);
+        let id = folder.added_osds().iter().find(|osd| osd.uuid == osd_uuid).and_then(|osd| osd.id);
+        if let Some(target) = id.filter(|_| data.exists()).map(|id| folder.osd_path(id)) {
+            fs::rename(&data, &target).with_context(|| format!("move {} to {}", data.display(), target.display()))?;
+            sync_directory(&self.main)?;
+        }
+        folder.forget_directory(osd_uuid)?;
+        fs::remove_file(self.main.join(LABEL_FILE)).with_context(|| format!("remove {LABEL_FILE}"))
+    }
+
     /// Refuses directories of other clusters and of removed OSDs, and a start that lacks a directory.
-    pub fn check_against(&self, folder: &Folder, degraded: bool) -> Result<()> {
-        if let Some(cause) = self.unusable.first().filter(|_| !degraded) {
+    pub fn check_against(&self, folder: &Folder, options: &ServerOptions) -> Result<()> {
+        let tolerates_missing = options.degraded || options.accept_loss;
+        if let Some(cause) = self.unusable.first().filter(|_| !tolerates_missing) {
             bail!("{cause}; --degraded starts the server without that directory");
         }
         // The mount point of a dead disk may stand in for it in a degraded start.
-        let mut new = self.others.iter().filter(|(_, label)| label.is_none() && !degraded);
+        let mut new = self.others.iter().filter(|(_, label)| label.is_none() && !options.degraded);
         new.try_for_each(|(path, _)| check_mounted(path))?;
         let mut missing = folder.directories().clone();
         let mut seen = BTreeMap::new();
@@ -132,16 +186,18 @@ impl Directories {
             if missing.remove(&label.osd_uuid).is_none() && data_directory(path, label.osd_uuid).exists() {
                 bail!(
                     "{shown} holds an OSD that this server does not have; omit the directory, or empty it. If {} is an \
-                     older copy, rebuild it from {shown}/backups instead, like a lost first directory",
+                     older copy, empty that instead, and start with --accept-loss",
                     self.main.display()
                 );
             }
         }
-        let Some((uuid, path)) = missing.first_key_value().filter(|_| !degraded) else { return Ok(()) };
-        let id = folder.added_osds().iter().find(|osd| osd.uuid == *uuid).and_then(|osd| osd.id);
+        let id_of = |uuid: &Uuid| folder.added_osds().iter().find(|osd| osd.uuid == *uuid).and_then(|osd| osd.id);
+        missing.retain(|uuid, _| id_of(uuid).is_none_or(|id| !folder.lost_osds().contains(&id)));
+        let Some((uuid, path)) = missing.first_key_value().filter(|_| !tolerates_missing) else { return Ok(()) };
+        let id = id_of(uuid);
         bail!(
             "the directory of {}, last seen at {}, is missing or empty; mount it and name it on the command line. If \
-             it is lost, start with --degraded",
+             it is lost, start with --accept-loss; --degraded starts without it for now",
             id.map_or_else(|| "a new OSD".to_owned(), |id| format!("osd.{id}")),
             path.display()
         )

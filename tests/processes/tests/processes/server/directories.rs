@@ -4,13 +4,14 @@ use std::{fs, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tests_daemons::{Processes, TestCluster, program, temporary_folder};
+use tests_daemons::{Processes, TestCluster, temporary_folder};
 
 use super::{
     MIB, Mount, Running, S3, eventually, ika, in_own_network, refuses, run, server, stdout, wait_for_replicas,
 };
 
 mod copies;
+mod loss;
 
 #[test]
 fn directories_may_move_and_the_first_may_be_lost() -> Result<()> {
@@ -46,15 +47,9 @@ fn directories_may_move_and_the_first_may_be_lost() -> Result<()> {
         s3.put("after-the-backup", MIB)?;
         running.stop()?;
 
-        // "A lost directory" in the manual.
         fs::remove_dir_all(&first)?;
-        let restore = r#"mkdir "$1" && cp "$2/backups/ika.toml" "$1" &&
-            "$0" mon rebuild --config "$1/ika.toml" --id a --data "$1/mon.a" \
-                --from-backup "$2/backups/monitors" --from-osds "$2"/osd-*"#;
-        stdout(Command::new("sh").args(["-c", restore]).arg(program()?).args([&first, &moved]).output()?)?;
-        let running = Running::start(server(&[&first, &moved])?.arg("--degraded")).await?;
+        let running = Running::start(server(&[&first, &moved])?.arg("--accept-loss")).await?;
         s3.check("after-the-backup", MIB)?;
-        ika(&first, &format!("disk replace 0 --data {}", first.display()))?;
         running.stop()?;
         let running = Running::start(&mut server(&[&first, &moved])?).await?;
         wait_for_replicas(&first, 2).await?;
