@@ -117,7 +117,7 @@ impl DiskPlan {
             }
             None if uuid.is_some() => {
                 drain::check_placement(&map, osd)?;
-                drain::check_capacity(&cluster, &[osd], &format!("osd.{osd}")).await?;
+                drain::check_capacity(&cluster, &[osd], &format!("osd.{osd}"), 1000).await?;
                 None
             }
             None => None,

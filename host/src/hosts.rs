@@ -37,6 +37,7 @@ mod planner;
 mod records;
 mod server;
 mod setup;
+mod shrinking;
 mod summary;
 mod supervisor;
 mod systemd;
@@ -52,12 +53,14 @@ pub use floating_address::{
     FailoverStatus, FloatingAddress, floating_address, remove_floating_address, set_floating_address,
 };
 pub use inventory::Device;
-pub use operations::{drain_host, enter_maintenance, exit_maintenance, remove_host, undrain_host};
+pub use operations::{
+    drain_and_remove_host, drain_host, enter_maintenance, exit_maintenance, remove_host, undrain_host,
+};
 pub(crate) use options::options_of;
 pub use options::{daemon_options, restart_daemons, set_daemon_options};
 pub(crate) use records::Managed;
 pub use records::{Assignment, DaemonStatus, Host, HostRole, HostState, HostStatus, Request, list_hosts};
-pub(crate) use server::{Listeners, link_directory};
+pub(crate) use server::{Listeners, holds_osd, link_directory};
 pub use server::{Server, ServerAddresses, ServerOptions};
 pub use setup::{HostOptions, SetUp, Supervisor, init, is_managed_join, join};
 pub use summary::Summary;

@@ -64,8 +64,12 @@ pub fn host(arguments: &fleet::Host) -> ExitCode {
                 hosts::undrain_host(cluster, host).await?;
                 (host, "active", format!("Host {host} is active again."))
             }
-            HostVerb::Rm(Named { host }) => {
-                if hosts::remove_host(cluster, host, progress).await? {
+            HostVerb::Rm { named: Named { host }, drain } => {
+                let had_cluster_key = match drain {
+                    true => Box::pin(hosts::drain_and_remove_host(cluster, host, progress)).await?,
+                    false => hosts::remove_host(cluster, host, progress).await?,
+                };
+                if had_cluster_key {
                     progress(&format!(
                         "host {host} had the cluster key; erase its disks, or rotate the cluster key and the key of client.admin"
                     ));

@@ -159,13 +159,14 @@ pub(crate) fn check_placement_without(map: &PublishedMap, osds: &[OsdId], subjec
 }
 
 /// Refuses if the data would fill the other OSDs beyond the backfillfull ratio even when spread evenly.
-pub(crate) async fn check_capacity(cluster: &Cluster, osds: &[OsdId], subject: &str) -> Result<()> {
+/// `kept_permille` of the space in use is still needed afterwards.
+pub(crate) async fn check_capacity(cluster: &Cluster, osds: &[OsdId], subject: &str, kept_permille: u64) -> Result<()> {
     let (rows, map) = (query::<OsdDf>(cluster, "osd df", &[]).await?.nodes, cluster.map());
     let remains = |row: &&OsdUsage| {
         let mut others = map.osds.iter().filter(|(other, state)| !osds.contains(other) && state.up && state.is_in());
         others.any(|(other, _)| row.id == other.0)
     };
-    let used: u64 = rows.iter().map(|row| row.kb_used).sum();
+    let used = rows.iter().map(|row| row.kb_used).sum::<u64>() * kept_permille / 1000;
     let capacity: u64 = rows.iter().filter(remains).map(|row| row.kb).sum();
     let permille = map.full_ratios.backfillfull_permille.into();
     Ok(retirement::check_capacity(used, capacity, permille, subject).map_err(Error::full)?)

@@ -1,6 +1,6 @@
 //! `ika host maintenance`, `drain`, `undrain` and `rm`. Each may be interrupted and repeated, and none has a force option.
 
-use std::{path::Path, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Result, bail};
 use client::{Cluster, Error, ErrorKind};
@@ -11,6 +11,7 @@ use super::{
     Assignment, Host, HostRole, HostState, HostStatus, Request,
     disruption::request_stop,
     records::{Record, load_host, send_request},
+    shrinking::Shrink,
 };
 use crate::{
     disks::drain::{Drain, check_capacity, check_placement_without, is_transient},
@@ -153,9 +154,13 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
     let (host, map) = (load_host(cluster, name).await?, cluster.refresh_map().await?);
     check_state(&host, &[HostState::Active, HostState::Draining])?;
     let (osds, subject) = (host.osds(cluster), format!("host {name}"));
+    let mut shrink = None;
     if !osds.is_empty() {
-        check_placement_without(&map, &osds, &subject, "add a host first")?;
-        check_capacity(cluster, &osds, &subject).await?;
+        shrink = Shrink::plan(cluster, &map, &osds).await?;
+        let planned = shrink.as_ref().map_or_else(|| Ok(Arc::clone(&map)), |shrink| shrink.preview(&map))?;
+        let advice = "add a host first, or lower the goal with `ika protection set`";
+        check_placement_without(&planned, &osds, &subject, advice)?;
+        check_capacity(cluster, &osds, &subject, shrink.as_ref().map_or(1000, Shrink::remaining_permille)).await?;
     }
     let usage: OsdDf = query(cluster, "osd df", &[]).await?;
     let weight = |osd: &OsdId| {
@@ -168,6 +173,9 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
     })
     .await?;
     say(&format!("draining host {name}; `ika host undrain {name}` cancels"));
+    if let Some(shrink) = &shrink {
+        shrink.prepare(cluster, say).await?;
+    }
     for osd in &osds {
         let drain = Drain {
             cluster,
@@ -176,7 +184,18 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
         };
         drain.begin(&mut Launcher::new(Path::new(""), &mut |_| {})).await?;
     }
+    if let Some(shrink) = &shrink {
+        shrink.finish(cluster, say).await?;
+    }
     wait_until(say, async || obstacle_to_removal(cluster, name).await).await
+}
+
+/// [`drain_host`], and then [`remove_host`].
+pub async fn drain_and_remove_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<bool> {
+    if load_host(cluster, name).await?.request.state != HostState::Removed {
+        drain_host(cluster, name, say).await?;
+    }
+    remove_host(cluster, name, say).await
 }
 
 async fn obstacle_to_removal(cluster: &Cluster, name: &str) -> Result<Option<String>> {
@@ -216,7 +235,7 @@ pub async fn undrain_host(cluster: &Cluster, name: &str) -> Result<()> {
 pub async fn remove_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<bool> {
     let host = load_host(cluster, name).await?;
     if !matches!(host.request.state, HostState::Draining | HostState::Removed) {
-        bail!(Error::exists(format!("host {name} is not drained; run `ika host drain {name}` first")));
+        bail!(Error::exists(format!("host {name} is not drained; run `ika host drain {name}` first, or add --drain")));
     }
     wait_until(say, async || obstacle_to_removal(cluster, name).await).await?;
     let number = send_request(cluster, name, |request| request.state = HostState::Removed).await?;

@@ -47,7 +47,13 @@ pub enum HostVerb {
     /// Cancel a drain, and give the host's OSDs their weights back
     Undrain(Named),
     /// Remove a drained host: purge its OSDs and revoke its keys
-    Rm(Named),
+    Rm {
+        #[command(flatten)]
+        named: Named,
+        /// Drain the host first
+        #[arg(long)]
+        drain: bool,
+    },
     /// Stop a host's daemons for a while, or start them again
     #[command(subcommand)]
     Maintenance(Maintenance),

@@ -8,11 +8,13 @@
 //!    the verdict holds for every choice.
 //! 2. Daemons that depend on one disk fail together.
 
+mod conversion;
 mod copies;
 mod summary;
 mod survival;
 mod topology;
 
+pub use conversion::{S3_DATA_POOL, Stage};
 pub use copies::Copies;
 pub use summary::{Goal, Summary, describe};
 pub use survival::{Finding, PoolSurvival, Survival, Tally, Verdict, assess};

@@ -119,7 +119,17 @@ const TABLE: &[Row] = &[
     row(
         "ika-mgr-services",
         "face",
-        &["ika-types", "ika-client", "ika-mgr", "ika-s3", "ika-s3-http", "ika-block", "ika-jobs", "ika-local"],
+        &[
+            "ika-types",
+            "ika-client",
+            "ika-mgr",
+            "ika-s3",
+            "ika-s3-http",
+            "ika-block",
+            "ika-backup",
+            "ika-jobs",
+            "ika-local",
+        ],
     ),
     row("ika-tls", "shell", &["ika-client"]),
     row(
@@ -149,7 +159,7 @@ const TABLE: &[Row] = &[
     row(
         "ika-s3-store",
         "face",
-        &["ika-s3-policy", "ika-types", "ika-replies", "ika-client", "ika-index", "ika-telemetry"],
+        &["ika-s3-policy", "ika-types", "ika-buffers", "ika-replies", "ika-client", "ika-index", "ika-telemetry"],
     ),
     row("ika-s3-http", "face", &["ika-types", "ika-telemetry"]),
     row(
@@ -232,6 +242,7 @@ const TABLE: &[Row] = &[
             "ika-crush",
             "ika-map",
             "ika-mgr-planning",
+            "ika-protection",
             "ika-replies",
             "ika-client",
             "ika-telemetry",

@@ -23,8 +23,14 @@ fn volume_json(volume: Volume) -> Value {
     json!({ "copies": volume.copies, "bytes": volume.bytes })
 }
 
-/// The answer of a command that was only tried.
-pub(crate) fn answer(view: &View<'_>, before: &ClusterMap, draft: &Draft, outages: &[Outage]) -> Result<CommandAnswer> {
+/// The answer of a command that was only tried. It ends with the lines of `explanation`.
+pub(crate) fn answer(
+    view: &View<'_>,
+    before: &ClusterMap,
+    draft: &Draft,
+    outages: &[Outage],
+    explanation: Option<&str>,
+) -> Result<CommandAnswer> {
     if view.pg_count() > GROUPS_MAX {
         return Err(Error::invalid(format!(
             "the cluster has {} PGs, and --dry-run supports at most {GROUPS_MAX}; \
@@ -42,11 +48,15 @@ pub(crate) fn answer(view: &View<'_>, before: &ClusterMap, draft: &Draft, outage
     let homeless = copies(&before).saturating_sub(copies(&followed));
     let mut report = movement_json(view, &found, homeless);
     report["num_pgs_unavailable"] = json!(outages.iter().map(|outage| outage.pgs).sum::<usize>());
+    if let Some(explanation) = explanation {
+        report["explanation"] = explanation.lines().collect();
+    }
     let mut answer = answer_json(&report);
     answer.status = sentence(&found, homeless);
     if !outages.is_empty() {
         answer.status += &format!("; client I/O would block: {}", availability::describe(outages));
     }
+    answer.status.extend(explanation.map(|explanation| format!("\n{explanation}")));
     Ok(answer)
 }
 

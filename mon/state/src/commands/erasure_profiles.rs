@@ -69,6 +69,15 @@ impl Profile {
         Self(settings.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
     }
 
+    /// The defaults with another code and failure domain.
+    pub fn of_code(map: &ClusterMap, [k, m]: [u32; 2], domain: &str) -> Result<Self> {
+        let mut profile = Self::defaults(map);
+        for setting in [format!("k={k}"), format!("m={m}"), format!("{FAILURE_DOMAIN}={domain}")] {
+            profile.set(&setting)?;
+        }
+        Ok(profile)
+    }
+
     pub fn by_name(map: &ClusterMap, name: &str) -> Result<Self> {
         let mut all = all(map)?;
         all.remove(name).ok_or_else(|| {

@@ -42,10 +42,8 @@ pub(crate) fn execute(
     let changes = draft.changes_since(&checkpoint);
     let outages = availability::outages(&before, draft.map(), changes, view.settings.pool_default_size())?;
     if is_dry_run {
-        let mut report = dry_run::answer(view, &before, draft, &outages)?;
-        if spec.dry_run == DryRun::Explained {
-            report.status = format!("{}\n{}", report.status, answer.status);
-        }
+        let explanation = (spec.dry_run == DryRun::Explained).then_some(answer.status.as_str());
+        let report = dry_run::answer(view, &before, draft, &outages, explanation)?;
         draft.roll_back(checkpoint);
         return Ok(Executed::DryRun(report));
     }

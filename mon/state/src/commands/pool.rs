@@ -9,6 +9,7 @@ use map::{
     COMPRESSION_ALGORITHM, COMPRESSION_MODE, COMPRESSION_OPTIONS, COMPRESSION_REQUIRED_RATIO, Change, ClusterMap, Pool,
     PoolCompression, PoolFlags, PoolKind, PoolOptions, check_compression_option,
 };
+use protection::Stage;
 use serde_json::{Value, json};
 use types::{Error, Result, limits, parse_size};
 use wire::CommandAnswer;
@@ -79,8 +80,19 @@ pub(super) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     }
     let mode = arguments.text_if("autoscale_mode").map(|mode| (autoscale::MODE.to_owned(), mode.to_owned()));
     let options: PoolOptions = mode.into_iter().collect();
-    let map = draft.map();
-    let pool = Pool {
+    let pool = Pool { pgp_num, options, ..blank(draft.map(), name, size, pg_num) };
+    let is_erasure = arguments.text_if("pool_type") == Some("erasure");
+    let prepare = if is_erasure { erasure_pools::prepare } else { with_replicated_rule };
+    let pool = Arc::new(prepare(draft, pool, arguments)?);
+    check_pgs_per_osd(settings, draft.map(), u64::from(pg_num) * u64::from(pool.size))?;
+    draft.change(Change::PoolSet(Arc::clone(&pool)))?;
+    let notes = if is_erasure { erasure_pools::review(draft.map(), &pool, arguments)? } else { String::new() };
+    Ok(answer_status(format!("pool '{name}' created{notes}")))
+}
+
+/// The next pool of a map, replicated and without options.
+pub(super) fn blank(map: &ClusterMap, name: &str, size: u32, pg_num: u32) -> Pool {
+    Pool {
         id: map.pool_next,
         name: name.to_owned(),
         kind: PoolKind::Replicated,
@@ -89,7 +101,7 @@ pub(super) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
         crush_rule: DEFAULT_RULE,
         object_hash: OBJECT_HASH_RJENKINS,
         pg_num,
-        pgp_num,
+        pgp_num: pg_num,
         resizing: map::Resizing::default(),
         flags: PoolFlags::HASHPSPOOL,
         quota_bytes: 0,
@@ -98,17 +110,10 @@ pub(super) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
         snapshot_sequence: 0,
         snapshots: BTreeMap::new(),
         removed_snapshots: types::SnapshotRanges::default(),
-        options,
+        options: PoolOptions::new(),
         created: map.epoch,
         changed: map.epoch,
-    };
-    let is_erasure = arguments.text_if("pool_type") == Some("erasure");
-    let prepare = if is_erasure { erasure_pools::prepare } else { with_replicated_rule };
-    let pool = Arc::new(prepare(draft, pool, arguments)?);
-    check_pgs_per_osd(settings, draft.map(), u64::from(pg_num) * u64::from(pool.size))?;
-    draft.change(Change::PoolSet(Arc::clone(&pool)))?;
-    let notes = if is_erasure { erasure_pools::review(draft.map(), &pool, arguments)? } else { String::new() };
-    Ok(answer_status(format!("pool '{name}' created{notes}")))
+    }
 }
 
 fn with_replicated_rule(draft: &mut Draft, mut pool: Pool, arguments: &Arguments) -> Result<Pool> {
@@ -145,7 +150,7 @@ pub(super) fn rule_by_name(map: &ClusterMap, name: &str) -> Result<u32> {
 }
 
 /// Ceph: `mon_max_pg_per_osd`, over the OSDs that are in, but as if there were enough for one copy each.
-fn check_pgs_per_osd(settings: &Settings, map: &ClusterMap, more: u64) -> Result<()> {
+pub(super) fn check_pgs_per_osd(settings: &Settings, map: &ClusterMap, more: u64) -> Result<()> {
     let present: u64 = map.pools.values().map(|pool| u64::from(pool.pg_num_target()) * u64::from(pool.size)).sum();
     let osds_in = map.osds.values().filter(|osd| osd.is_in()).count();
     let osds = u64::try_from(osds_in).unwrap_or(u64::MAX).max(u64::from(settings.pool_default_size()));
@@ -191,11 +196,16 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
     super::fs::check_pool_unused(draft.map(), pool.id)?;
     pool_users::check_unused(view, draft.map(), pool, arguments, "remove")?;
     let pool = Arc::clone(pool);
+    remove(view, draft, &pool)?;
+    Ok(answer_status(format!("pool '{name}' removed")))
+}
+
+/// Removes a pool and all its data, without any check.
+pub(crate) fn remove(view: &View<'_>, draft: &mut Draft, pool: &Pool) -> Result<()> {
     draft.map().drop_snapshot_archive(pool.id).into_iter().try_for_each(|change| draft.change(change))?;
     super::snapshot_times::forget_pool(view, draft, pool.id);
     draft.change(Change::PoolRemove(pool.id))?;
-    erasure_pools::remove_rule(draft, &pool)?;
-    Ok(answer_status(format!("pool '{name}' removed")))
+    erasure_pools::remove_rule(draft, pool)
 }
 
 pub(super) fn rename(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -231,7 +241,7 @@ fn setting(map: &ClusterMap, pool: &Pool, name: &str) -> Option<Value> {
         _ => {
             let mut compression = PoolCompression::of(&pool.options).values().into_iter();
             let value = compression.find(|(option, _)| *option == name).map(|(_, value)| value);
-            json!(value.or_else(|| Wishes::of(&pool.options).value(name))?)
+            json!(value.or_else(|| Wishes::of_pool(pool).value(name))?)
         }
     })
 }
@@ -283,7 +293,10 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
                 note = "; writes are now accepted without redundancy, so one more failure can lose them";
             }
         }
-        "crush_rule" if is_erasure => pool.crush_rule = erasure_pools::positional_rule(draft.map(), value)?,
+        "crush_rule" if is_erasure => {
+            pool.crush_rule = erasure_pools::positional_rule(draft.map(), value)?;
+            end_management(&mut pool);
+        }
         "crush_rule" => {
             pool.crush_rule = rule_by_name(draft.map(), value)?;
             // Who chooses a rule leaves nothing to the monitors.
@@ -342,6 +355,15 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     Ok(answer_status(sentence))
 }
 
+/// Makes an erasure-coded pool of `protection set` the operator's, so that ika neither changes nor removes it.
+fn end_management(pool: &mut Pool) {
+    if Stage::of(pool).is_some()
+        && let Some(settings) = pool.applications.get_mut(Stage::APPLICATION)
+    {
+        settings.remove(Stage::KEY);
+    }
+}
+
 /// The number is reached step by step (`services/resizing.rs`).
 fn set_pg_num(view: &View<'_>, draft: &mut Draft, mut pool: Pool, arguments: &Arguments) -> Result<CommandAnswer> {
     let wanted = number("pg_num", arguments.text("val"), 1, limits::POOL_PG_NUM_MAX)?;
@@ -368,7 +390,7 @@ pub(crate) fn aim_at_pg_num(settings: &Settings, map: &ClusterMap, pool: &mut Po
     Ok(())
 }
 
-fn set_size(view: &View<'_>, draft: &mut Draft, mut pool: Pool, arguments: &Arguments) -> Result<CommandAnswer> {
+fn set_size(view: &View<'_>, draft: &mut Draft, pool: Pool, arguments: &Arguments) -> Result<CommandAnswer> {
     let value = arguments.text("val");
     let size = number("size", value, 1, limits::POOL_SIZE_MAX)?;
     if size == 1 && pool.size != 1 && !arguments.is_confirmed("yes_i_really_mean_it") {
@@ -377,6 +399,13 @@ fn set_size(view: &View<'_>, draft: &mut Draft, mut pool: Pool, arguments: &Argu
             pool.name
         )));
     }
+    let id = pool.id;
+    resize(view, draft, pool, size)?;
+    Ok(answer_status(format!("set pool {id} size to {value}")))
+}
+
+/// Stores a replicated pool with another size, and the `min_size` that follows from it.
+pub(crate) fn resize(view: &View<'_>, draft: &mut Draft, mut pool: Pool, size: u32) -> Result<()> {
     if size > pool.size {
         let more = u64::from(pool.pg_num) * u64::from(size - pool.size);
         check_pgs_per_osd(view.settings, draft.map(), more)?;
@@ -398,7 +427,7 @@ fn set_size(view: &View<'_>, draft: &mut Draft, mut pool: Pool, arguments: &Argu
     for pg in upmaps {
         draft.change(Change::PgUpmap(pg, None))?;
     }
-    Ok(answer_status(format!("set pool {id} size to {value}")))
+    Ok(())
 }
 
 fn number(name: &str, text: &str, min: u32, max: u32) -> Result<u32> {
@@ -490,6 +519,10 @@ fn application<'p>(pool: &'p mut Pool, app: &str) -> Result<&'p mut BTreeMap<Str
 pub(super) fn application_set(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let mut pool = Pool::clone(pool_by_name(draft.map(), arguments.text("pool"))?);
     let (app, key, value) = (arguments.text("app"), arguments.text("key"), arguments.text("value"));
+    // The operator has given the pool to a storage class again.
+    if key != Stage::KEY && Stage::of(&pool) == Some(Stage::Retired) {
+        end_management(&mut pool);
+    }
     let settings = application(&mut pool, app)?;
     settings.insert(key.to_owned(), value.to_owned());
     if settings.len() > APPLICATION_SETTINGS_MAX {

@@ -1,8 +1,12 @@
 //! `protection`: what the cluster survives, the goal, and the health check that compares the two.
 
+mod erasure;
+
 use std::collections::BTreeMap;
 
-use protection::{Copies, Goal, Level, PoolSurvival, Summary, Survival, Tally, Topology, Verdict, assess, describe};
+use protection::{
+    Copies, Goal, Level, PoolSurvival, Stage, Summary, Survival, Tally, Topology, Verdict, assess, describe,
+};
 use serde::Serialize;
 use types::{Error, Release, Result};
 use wire::CommandAnswer;
@@ -17,7 +21,7 @@ use super::{
 use crate::{
     draft::{Draft, preview},
     services::{
-        failure_domain,
+        failure_domain::{self, rooms},
         protection::{Record, pool_shortfalls},
     },
     topology::{MONITORS, hardware},
@@ -47,6 +51,20 @@ struct PoolReport<'a> {
 
 /// Everything that keeps the cluster from its goal.
 fn shortfalls(view: &View<'_>, record: &Record, topology: &Topology) -> Vec<String> {
+    unfinished_move(view, record).into_iter().chain(missing_copies(view, record, topology)).collect()
+}
+
+fn unfinished_move(view: &View<'_>, record: &Record) -> Option<String> {
+    erasure::moving_pools(view.map).next()?;
+    let goal = if record.stated { record.goal.to_string() } else { "auto".to_owned() };
+    let has_target = view.map.pools.values().any(|pool| Stage::of(pool).is_some_and(Stage::is_target));
+    let option = if has_target { " --erasure" } else { "" };
+    Some(format!(
+        "the S3 data has not finished moving; if that has stopped, repeat `ika protection set {goal}{option}`"
+    ))
+}
+
+fn missing_copies(view: &View<'_>, record: &Record, topology: &Topology) -> Vec<String> {
     let Some(level) = record.goal.level() else { return Vec::new() };
     if !topology.levels().contains(&level) {
         return vec![format!("no OSD is in a {level}; `ika osd crush move HOST {level}=NAME` places a host")];
@@ -87,7 +105,7 @@ pub(super) fn check(view: &View<'_>) -> Option<Check> {
         let record = Record::of(view.state)?;
         let summary = format!("the protection goal `{}` is not met", record.goal);
         if record.goal == Goal::None {
-            return Ok((summary, Vec::new()));
+            return Ok((summary, unfinished_move(view, &record).into_iter().collect()));
         }
         Ok((summary, shortfalls(view, &record, &hardware(view)?.topology)))
     };
@@ -166,20 +184,58 @@ pub(super) fn topology(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> 
     answer_value(&hardware(view)?.topology)
 }
 
-/// What the cluster will survive once all PGs are where the draft's map puts them.
-fn outlook(draft: &Draft, topology: &Topology) -> Result<String> {
+/// What the cluster will survive once all PGs are where the draft's map puts them, and the S3 data has moved.
+fn outlook(draft: &Draft, topology: &Topology) -> Result<Survival> {
     let map = preview(draft.map())?;
     let mut placer = map.placer();
     let mut pools: Vec<PoolSurvival> = Vec::new();
     let levels = topology.levels();
-    for pool in map.pools.values() {
+    for pool in map.pools.values().filter(|pool| Stage::of(pool).is_none_or(Stage::is_target)) {
         let mut tally = Tally::default();
         for planned in pool.pgs().map(|pg| Copies::complete(pool, placer.place(pg).up_osds())) {
             tally.add(&planned, &planned, topology, &levels);
         }
         pools.push(tally.finish(pool, &levels));
     }
-    Ok(describe(&assess(Some(pools.iter().collect()), topology), topology))
+    Ok(assess(Some(pools.iter().collect()), topology))
+}
+
+fn describe_maintenance(survival: &Survival) -> String {
+    let serving = survival.iter().take_while(|(_, finding)| finding.verdict == Verdict::KeepsServing);
+    match serving.last() {
+        Some((level, _)) => format!("maintenance: one {level} at a time can stop while clients continue"),
+        None => "maintenance: stopping a disk or a host can interrupt clients".to_owned(),
+    }
+}
+
+/// Gives the managed replicated pools the rules and sizes for a goal. Returns one line for each kind of change.
+fn place_replicas(view: &View<'_>, draft: &mut Draft, record: &Record, may_share_hosts: bool) -> Result<Vec<String>> {
+    let mut lines = Vec::new();
+    let mut note = |pools: Vec<String>, domain: &str, effect: &str| {
+        lines
+            .extend((!pools.is_empty()).then(|| format!("failure domain {domain} for {}; {effect}", pools.join(", "))));
+    };
+    let same_size = "the replica count and the space in use stay";
+    let layout = (record.goal == Goal::Room).then(|| rooms::Layout::choose(view));
+    match &layout {
+        Some(Ok(layout)) => {
+            note(layout.apply(view, draft)?, "room", &format!("each object has {} replicas", layout.size()))
+        }
+        Some(Err(_)) => {}
+        None => note(rooms::leave(view, draft)?, "host", "each object has 3 replicas"),
+    }
+    if may_share_hosts {
+        note(failure_domain::narrow_managed(view, draft)?, "osd", same_size);
+    } else if record.goal >= Goal::Host {
+        note(failure_domain::widen_now(view, draft)?, "host", same_size);
+    }
+    if let Some(Err(cause)) = layout {
+        lines.push(format!("the pools do not move to separate rooms: {cause}; repeat this command afterwards"));
+    }
+    if record.declines_hosts() && !may_share_hosts {
+        lines.push("the pools keep their failure domains, because some OSDs share a disk".to_owned());
+    }
+    Ok(lines)
 }
 
 pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -202,29 +258,29 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     // With the failure domain `osd`, CRUSH could choose several OSDs of one disk.
     let needs_hosts =
         (record.goal == Goal::Disk && hardware.has_shared_disk) || !shared_devices::groups(view)?.is_empty();
-    let (domain, changed) = if record.declines_hosts() && !needs_hosts {
-        ("osd", failure_domain::narrow_managed(view, draft)?)
-    } else if record.goal >= Goal::Host {
-        ("host", failure_domain::widen_now(view, draft)?)
-    } else {
-        ("", Vec::new())
-    };
-    record.reached =
-        before.reached && changed.is_empty() && (before.goal, before.stated) == (record.goal, record.stated);
-    record.store(draft);
+    let may_share_hosts = record.declines_hosts() && !needs_hosts;
 
+    let checkpoint = draft.checkpoint();
     let mut lines =
         vec![format!("protection goal: {}{}", record.goal, if record.stated { "" } else { " (automatic)" })];
-    if !changed.is_empty() {
-        let pools = changed.join(", ");
-        lines.push(format!("failure domain {domain} for {pools}; the replica count and the space in use stay"));
+    let mut target = None;
+    if arguments.is_confirmed("erasure") {
+        let (pool, cost) = erasure::provide_pool(view, draft, &hardware, stated.unwrap_or(Goal::None))?;
+        target = Some(pool);
+        lines.push(cost);
     }
-    if record.declines_hosts() && needs_hosts {
-        lines.push("the pools keep their failure domains, because some OSDs share a disk".to_owned());
-    }
+    erasure::release_others(draft, target, may_share_hosts)?;
+    lines.extend(place_replicas(view, draft, &record, may_share_hosts)?);
+    lines.extend(erasure::review_move(view, draft.map(), target)?);
+    let is_unchanged = draft.changes_since(&checkpoint).is_empty();
+    record.reached = before.reached && is_unchanged && (before.goal, before.stated) == (record.goal, record.stated);
+    record.store(draft);
+
     // Mapping all PGs takes as long as a dry run, which refuses larger clusters.
     if view.pg_count() <= dry_run::GROUPS_MAX {
-        lines.push(format!("with all data in place, it survives {}", outlook(draft, &hardware.topology)?));
+        let survival = outlook(draft, &hardware.topology)?;
+        lines.push(format!("with all data in place, it survives {}", describe(&survival, &hardware.topology)));
+        lines.push(describe_maintenance(&survival));
     }
     if !arguments.is_confirmed(DRY_RUN.name) && record.goal > Goal::None {
         lines.push("`ika protection` shows what is still missing".to_owned());

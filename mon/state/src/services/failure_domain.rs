@@ -5,6 +5,8 @@
 //!
 //! On one host copies can only be on different OSDs. When hosts come, they can be on different hosts, and should.
 
+pub(crate) mod rooms;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -93,21 +95,25 @@ pub(crate) fn of_rule<'m>(map: &'m ClusterMap, pool: &Pool) -> Option<&'m str> {
     map.crush.type_name(type_id)
 }
 
-/// For each host below the root of all pools those of its OSDs that get data; hosts without any do not count.
 fn hosts(map: &ClusterMap) -> Vec<Vec<OsdId>> {
-    let host_type = map.crush.type_by_name("host");
+    domains(map, "host")
+}
+
+/// For each bucket of a type below the root of all pools, its OSDs that get data. Buckets without any do not count.
+pub(crate) fn domains(map: &ClusterMap, kind: &str) -> Vec<Vec<OsdId>> {
+    let wanted = map.crush.type_by_name(kind);
     let mut pending: Vec<i32> = map.crush.item_by_name(hierarchy::ROOT).into_iter().collect();
-    let mut hosts = Vec::new();
+    let mut found = Vec::new();
     while let Some(bucket) = pending.pop() {
-        if map.crush.item_type(bucket) != host_type {
+        if map.crush.item_type(bucket) != wanted {
             pending.extend(map.crush.bucket(bucket).into_iter().flat_map(|bucket| bucket.items()));
             continue;
         }
         let is_in = |osd: &OsdId| map.osds.get(osd).is_some_and(OsdState::is_in);
-        hosts.push(hierarchy::osds_below(&map.crush, bucket).into_iter().filter(is_in).collect());
+        found.push(hierarchy::osds_below(&map.crush, bucket).into_iter().filter(is_in).collect());
     }
-    hosts.retain(|osds: &Vec<OsdId>| !osds.is_empty());
-    hosts
+    found.retain(|osds: &Vec<OsdId>| !osds.is_empty());
+    found
 }
 
 /// Whether all OSDs that receive data are on one host.
@@ -149,20 +155,24 @@ fn waiting(map: &ClusterMap) -> Vec<&Pool> {
     map.pools.values().map(Arc::as_ref).filter(waits).collect()
 }
 
-/// Those of them whose copies could be on different hosts.
-pub(crate) fn propose(
-    map: &ClusterMap,
-    stored: &BTreeMap<PoolId, (u64, u64)>,
-    usages: &BTreeMap<OsdId, StoreUsage>,
-) -> BTreeSet<PoolId> {
+/// The usable bytes of each of these failure domains that has some.
+fn capacities(map: &ClusterMap, domains: &[Vec<OsdId>], usages: &BTreeMap<OsdId, StoreUsage>) -> Vec<u64> {
     // Up to where health warns. An OSD of unknown size holds nothing for sure.
     let usable = |osd: &OsdId| {
         let total = usages.get(osd).map_or(0, |usage| usage.total_bytes);
         total / 1000 * u64::from(map.full_ratios.nearfull_permille)
     };
     let is_up = |osd: &&OsdId| map.osds.get(osd).is_some_and(|state| state.up);
-    let capacities: Vec<u64> =
-        hosts(map).iter().map(|osds| osds.iter().filter(is_up).map(usable).sum()).filter(|bytes| *bytes > 0).collect();
+    domains.iter().map(|osds| osds.iter().filter(is_up).map(usable).sum::<u64>()).filter(|bytes| *bytes > 0).collect()
+}
+
+/// The waiting pools whose copies could be on different hosts.
+pub(crate) fn propose(
+    map: &ClusterMap,
+    stored: &BTreeMap<PoolId, (u64, u64)>,
+    usages: &BTreeMap<OsdId, StoreUsage>,
+) -> BTreeSet<PoolId> {
+    let capacities = capacities(map, &hosts(map), usages);
     // As if all pools were to be spread like this one: those that are not take their part of the hosts, too.
     let data = stored.values().map(|(_, bytes)| *bytes).sum();
     waiting(map).into_iter().filter(|pool| can_hold(&capacities, pool.size, data)).map(|pool| pool.id).collect()

@@ -5,6 +5,7 @@
 //! 1. An assessment is made only from PG statistics that describe the present placement, and ends with that placement.
 //! 2. No round maps more than [`PGS_PER_ROUND`] PGs, apart from the unhealthy ones that a digest lists.
 //! 3. A goal that is new, or that the pools have missed, counts as reached only after such an assessment.
+//! 4. A pool is removed only if it is recorded as retired, and all its PGs have reported no objects for [`EMPTY_FOR`].
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,15 +13,18 @@ use std::{
     time::Duration,
 };
 
-use map::{ClusterMap, OsdState, Placer, Pool, PublishedMap};
-use protection::{Copies, Goal, Level, Place, PoolSurvival, Tally, Topology, Verdict};
+use map::{ClusterMap, OsdState, Placer, Pool, PoolFlags, PublishedMap};
+use protection::{Copies, Goal, Level, Place, PoolSurvival, Stage, Tally, Topology, Verdict};
 use serde::{Deserialize, Serialize};
 use types::{Error, MonId, OsdId, PgId, PoolId, Release, Result, Time};
 use wire::ClusterDigest;
 
 use super::failure_domain::{self, Domain};
 use crate::{
-    commands::view::{SETTLED_AFTER, View},
+    commands::{
+        df, pool,
+        view::{SETTLED_AFTER, View},
+    },
     draft::Draft,
     entry::{LogLevel, encode_json},
     state::{State, reserved::PROTECTION_KEY},
@@ -30,6 +34,8 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The PGs that one round maps, which takes some tens of milliseconds.
 const PGS_PER_ROUND: usize = 1024;
+/// How long a retired pool must be empty. An upload that began before the move has ended or failed by then.
+const EMPTY_FOR: Duration = Duration::from_mins(5);
 
 /// The stored goal.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +65,7 @@ impl Record {
 
     /// Whether the goal applies to a pool.
     pub fn covers(&self, view: &View<'_>, pool: &Pool) -> bool {
-        self.stated || failure_domain::is_managed(view, pool)
+        (self.stated && Stage::of(pool) != Some(Stage::Retired)) || failure_domain::is_managed(view, pool)
     }
 }
 
@@ -117,6 +123,8 @@ pub(crate) struct Assessor {
     surveyed: Option<(u64, BTreeSet<MonId>, Arc<Hardware>)>,
     baseline: Option<Arc<Baseline>>,
     assessment: Option<Arc<Assessment>>,
+    /// Since when each retired pool has been empty.
+    empty_since: BTreeMap<PoolId, Time>,
     next: Time,
 }
 
@@ -211,6 +219,31 @@ impl Assessor {
     }
 }
 
+/// Removes the erasure-coded pools that the S3 data has left. Even when empty, they would keep hosts from stopping.
+fn remove_retired_pools(assessor: &mut Assessor, view: &View<'_>, draft: &mut Draft) -> Result<()> {
+    let is_reported = |id: PoolId| {
+        let unhealthy = assessor.assessment.as_ref().map(|assessment| &assessment.unhealthy);
+        unhealthy.is_some_and(|unhealthy| unhealthy.is_complete && unhealthy.pgs.keys().all(|pg| pg.pool != id))
+    };
+    let is_unused = |pool: &&Arc<Pool>| {
+        Stage::of(pool) == Some(Stage::Retired)
+            && pool.applications.len() == 1
+            && !pool.flags.contains(PoolFlags::NO_DELETE)
+            && view.settings.is_pool_removal_allowed()
+            && is_reported(pool.id)
+            && df::pool_sums(view).get(&pool.id).is_none_or(|sums| *sums == (0, 0))
+    };
+    let unused: Vec<Arc<Pool>> = draft.map().pools.values().filter(is_unused).cloned().collect();
+    assessor.empty_since.retain(|id, _| unused.iter().any(|pool| pool.id == *id));
+    for retired in unused {
+        if view.now.since(*assessor.empty_since.entry(retired.id).or_insert(view.now)) >= EMPTY_FOR {
+            draft.log(LogLevel::Info, format!("removed pool '{}', which the S3 data has left", retired.name));
+            pool::remove(view, draft, &retired)?;
+        }
+    }
+    Ok(())
+}
+
 /// Whether two maps give every PG the same OSDs and `min_size`, and no OSD has restarted in between.
 fn has_same_placement(old: &ClusterMap, new: &ClusterMap) -> bool {
     let osd = |(id, state): (&OsdId, &OsdState)| (*id, state.up, state.up_from, state.weight);
@@ -276,6 +309,7 @@ pub(crate) fn plan_protection(assessor: &mut Assessor, view: &View<'_>, draft: &
     if !view.map.daemons_support(Release::FIFTH) || draft.planned_keys().contains_key(PROTECTION_KEY) {
         return Ok(());
     }
+    remove_retired_pools(assessor, view, draft)?;
     let stored = Record::of(view.state)?;
     let mut record = stored;
     if !record.stated && hardware.allowed > record.goal {

@@ -21,13 +21,15 @@ struct Fleet {
     capacities: Vec<u64>,
     /// The manager reports all other PGs as clean.
     unclean: Vec<PgStatistics>,
+    /// The pool that has the data.
+    filled: PoolId,
 }
 
 impl Fleet {
     fn new(monitors: &[u64]) -> Self {
         let mut rig = Rig::with(founding(monitors, monitors));
         rig.hear(Event::Quorum(quorum(monitors)));
-        Self { rig, capacities: Vec::new(), unclean: Vec::new() }
+        Self { rig, capacities: Vec::new(), unclean: Vec::new(), filled: PoolId(1) }
     }
 
     /// A server with one pool. Each of its disks has this many directories.
@@ -73,6 +75,17 @@ impl Fleet {
         }
     }
 
+    fn refusal(&mut self, line: &str) -> String {
+        let ControlReply::Failed(error) = self.rig.command(line) else { panic!("`{line}` succeeded") };
+        error.message
+    }
+
+    /// The size, `min_size` and the rule of a pool.
+    fn layout(&mut self, pool: &str) -> String {
+        let settings = self.json(&format!("osd pool get {pool} all"));
+        format!("{} {} {}", settings["size"], settings["min_size"], settings["crush_rule"].as_str().unwrap())
+    }
+
     fn json(&mut self, line: &str) -> Value {
         let ControlReply::Answer(answer) = self.rig.command(line) else { panic!("`{line}` failed") };
         serde_json::from_slice(&answer.output).unwrap()
@@ -104,7 +117,7 @@ impl Fleet {
         let pgs: u32 = self.rig.map().pools.values().map(|pool| pool.pg_num).sum();
         let clean = (CLEAN, pgs - u32::try_from(self.unclean.len()).unwrap());
         let digest = ClusterDigest {
-            pools: vec![(PoolId(1), 100, 2 * GIB)],
+            pools: vec![(self.filled, 100, 2 * GIB)],
             pg_states: self.unclean.iter().map(|row| (row.state, 1)).chain([clean]).collect(),
             pgs_not_clean: self.unclean.clone(),
             ..ClusterDigest::default()
@@ -162,6 +175,135 @@ fn three_hosts() -> Fleet {
     fleet.settle();
     assert_eq!((fleet.survives().as_str(), fleet.warnings().len()), ("any 1 disk or host", 0));
     fleet
+}
+
+/// Three hosts whose data is in the replicated pool of S3.
+fn with_s3_data() -> Fleet {
+    let mut fleet = three_hosts();
+    fleet.run("osd pool rename p .s3.data");
+    fleet
+}
+
+const CODED: &str = ".s3.data.k2m1";
+
+#[test]
+fn an_erasure_code_follows_from_the_hosts_and_says_what_it_gives_up() {
+    let mut fleet = with_s3_data();
+    let outlook = fleet.run("protection set host --erasure --dry-run");
+    for expected in [
+        "erasure code 2+1 across hosts: the S3 data survives 1 failure instead of 2, and S3 uploads wait",
+        "2048 MiB of S3 data moves to pool '.s3.data.k2m1', which writes 3072 MiB and then frees 6144 MiB",
+        "block images and file systems stay replicated",
+        "maintenance: stopping a disk or a host can interrupt clients",
+    ] {
+        assert!(outlook.contains(expected), "{outlook}");
+    }
+    assert_eq!(fleet.rig.map().pools.len(), 1);
+
+    for _ in 0..2 {
+        fleet.run("protection set host --erasure");
+    }
+    fleet.settle();
+    assert_eq!(fleet.layout(CODED), "3 3 erasure_host");
+    assert!(fleet.missing().contains("repeat `ika protection set host --erasure`"), "{}", fleet.missing());
+    fleet.run(&format!("osd pool application set {CODED} rgw protection active"));
+    assert_eq!(fleet.missing(), "[]");
+
+    fleet.add_host("d", &[1], 100 * GIB);
+    let outlook = fleet.run("protection set host --erasure");
+    assert!(outlook.contains("maintenance: one host at a time"), "{outlook}");
+    assert_eq!(fleet.layout(".s3.data.k2m2"), "4 3 erasure_host");
+    assert_eq!(fleet.json(&format!("osd pool application get {CODED} rgw protection")), "draining");
+}
+
+#[test]
+fn a_conversion_that_cannot_work_changes_nothing() {
+    assert!(three_hosts().refusal("protection set host --erasure").contains("no S3 gateway"));
+    let mut fleet = with_s3_data();
+    for (preparation, goal, cause) in [
+        ("status", "none", "needs the goal disk, host or room"),
+        ("status", "auto", "needs the goal disk, host or room"),
+        ("status", "room", "at least 3 rooms"),
+        ("osd down 0", "host", "osd.0 is down"),
+        ("osd pool set .s3.data failure_domain host", "disk", "has the operator's settings"),
+    ] {
+        fleet.run(preparation);
+        let refusal = fleet.refusal(&format!("protection set {goal} --erasure"));
+        assert!(refusal.contains(cause), "{refusal}");
+    }
+    assert_eq!((fleet.rig.map().pools.len(), fleet.json("protection")["goal_stated"].take()), (1, json!(false)));
+}
+
+#[test]
+fn the_data_returns_to_replicas_only_if_they_fit() {
+    let mut fleet = with_s3_data();
+    fleet.run("protection set host --erasure");
+    fleet.filled = PoolId(2);
+    fleet.capacities.fill(GIB / 2);
+    fleet.settle();
+    assert!(fleet.refusal("protection set host").contains("has room for"));
+}
+
+#[test]
+fn a_pool_that_the_data_has_left_is_removed_only_when_it_is_retired_and_empty() {
+    let mut fleet = with_s3_data();
+    let remains = |fleet: &mut Fleet| {
+        (0..320).for_each(|_| fleet.tick());
+        fleet.rig.map().pools.len() == 2
+    };
+    let mark = |fleet: &mut Fleet, setting: &str| fleet.run(&format!("osd pool application set {CODED} rgw {setting}"));
+    fleet.run("protection set host --erasure");
+    fleet.run("protection set disk");
+    assert_eq!([fleet.layout(CODED), fleet.layout(".s3.data")], ["3 3 erasure_osd", "3 2 replicated_osd"]);
+    assert!(fleet.missing().contains("repeat `ika protection set disk`"), "{}", fleet.missing());
+    assert!(remains(&mut fleet), "the move is unfinished");
+
+    mark(&mut fleet, "protection retired");
+    mark(&mut fleet, "use storage-class");
+    assert!(remains(&mut fleet), "the operator uses the pool");
+
+    mark(&mut fleet, "protection retired");
+    fleet.filled = PoolId(2);
+    assert!(remains(&mut fleet), "it has objects");
+    fleet.filled = PoolId(1);
+    fleet.report(PgStateFlags::STALE, &[0, 1, 2], 0);
+    fleet.unclean[0].pg.pool = PoolId(2);
+    assert!(remains(&mut fleet), "a PG has no report");
+    fleet.unclean.clear();
+    assert!(!remains(&mut fleet));
+}
+
+#[test]
+fn the_goal_room_spreads_the_replicas_over_two_or_three_rooms() {
+    let mut fleet = three_hosts();
+    fleet.add_host("d", &[1], 100 * GIB);
+    fleet.tick();
+    assert!(fleet.run("protection set room").contains("some hosts are in no room"));
+    for (host, room) in [("a", "east"), ("b", "east"), ("c", "west"), ("d", "west")] {
+        fleet.run(&format!("osd crush move {host} room={room} root=default"));
+    }
+    fleet.run("protection set room");
+    assert_eq!(fleet.layout("p"), "4 2 replicated_two_rooms");
+    fleet.settle();
+    assert_eq!(fleet.json("protection")["pools"]["p"]["levels"]["room"]["verdict"], "keeps_serving");
+    fleet.run("protection set disk");
+    assert_eq!(fleet.layout("p"), "3 2 replicated_osd");
+
+    fleet.run("osd crush move b room=north root=default");
+    fleet.run("protection set room");
+    assert_eq!(fleet.layout("p"), "3 2 replicated_room");
+    fleet.run("protection set host");
+    assert_eq!(fleet.layout("p"), "3 2 replicated_rule");
+}
+
+#[test]
+fn a_gateways_report_of_its_vault_token_is_a_warning_until_it_is_outdated() {
+    let mut fleet = three_hosts();
+    for (age_minutes, expected) in [(14, &["S3_VAULT_TOKEN"][..]), (16, &[])] {
+        let report = json!({ "problem": "expires", "checked_ms": fleet.rig.wall_ms - age_minutes * 60_000 });
+        fleet.run(&format!("config-key set s3/vault-token/s3.a {report}"));
+        assert_eq!(fleet.warnings(), expected);
+    }
 }
 
 #[test]

@@ -11,7 +11,7 @@ use s3::Administration;
 use super::{
     Held,
     restore::Log,
-    setup::{self, BUCKET_DEFAULTS, ClientSetup, FileSystemSetup, JobSetup, PoolSetup, S3Setup, Setup},
+    setup::{self, BUCKET_DEFAULTS, ClientSetup, ExportSetup, FileSystemSetup, JobSetup, PoolSetup, S3Setup, Setup},
 };
 use crate::{BackupJob, Remote, SnapshotJob, Source, source::images_of};
 
@@ -19,6 +19,8 @@ use crate::{BackupJob, Remote, SnapshotJob, Source, source::images_of};
 const PGS_PER_OSD: usize = 8;
 /// File systems and storage classes tag their pools themselves.
 const SELF_TAGGING: [&str; 2] = ["cephfs", "rgw"];
+/// The kind of job of the crate `ika-mirror`.
+const MIRROR_KIND: &str = "mirror";
 
 pub(super) struct Rebuild<'a> {
     pub cluster: &'a Cluster,
@@ -81,6 +83,16 @@ impl Rebuild<'_> {
         for name in self.setup.s3.iter().flat_map(|saved| &saved.disabled_keys) {
             let s3 = Administration::open(self.cluster.clone()).await?;
             self.log.check(&format!("the encryption key `{name}`"), s3.enable_encryption_key(name, false).await)?;
+        }
+        for (remote, user) in self.setup.s3.iter().flat_map(|saved| &saved.replication_users) {
+            let outcome = Administration::open(self.cluster.clone()).await?.allow_replication(remote, user).await;
+            self.log.check(&format!("the permission of `{user}` to replicate to {remote}"), outcome)?;
+        }
+        for export in &self.setup.nfs_exports {
+            self.log.check(&format!("the NFS export {}", export.pseudo_path), self.add_export(export).await)?;
+        }
+        if !self.setup.nfs_exports.is_empty() {
+            self.log.note("the NFS exports need a host with the role `nfs`, and their clients must mount them again");
         }
         for (name, job) in &self.setup.jobs {
             self.log.check(&format!("the job {name}"), Box::pin(self.add_job(name, job, held)).await)?;
@@ -209,7 +221,8 @@ impl Rebuild<'_> {
     async fn prepare_s3(&self, saved: &S3Setup) -> Result<()> {
         let s3 = Administration::open(self.cluster.clone()).await?;
         s3.prepare_unused_tables().await?;
-        for class in &saved.storage_classes {
+        // The erasure-coded pools of `ika protection set` depend on the hardware, so their data returns to replicas.
+        for class in saved.storage_classes.iter().filter(|(_, pool)| !pool.starts_with(".s3.data.")) {
             // A class that follows STANDARD gets no pool of its own.
             if !s3.storage_classes().await?.contains(class) {
                 let outcome = s3.set_storage_class(&class.0, &class.1).await;
@@ -232,10 +245,25 @@ impl Rebuild<'_> {
         setup::s3_config(self.cluster).await?.omap_set(BTreeMap::from([(BUCKET_DEFAULTS.into(), record.into())])).await
     }
 
-    /// A mirror or a migration would continue from a state that the new cluster does not have.
+    async fn add_export(&self, saved: &ExportSetup) -> Result<()> {
+        let clients = saved.clients.join(",");
+        let mut arguments = vec![
+            ("cluster_id", saved.cluster_id.as_str()),
+            ("pseudo_path", &saved.pseudo_path),
+            ("fsname", &saved.file_system),
+            ("path", &saved.path),
+            ("squash", &saved.squash),
+            ("client_addr", &clients),
+        ];
+        arguments.extend(saved.is_read_only.then_some(("readonly", "true")));
+        self.command("nfs export create cephfs", &arguments).await
+    }
+
+    /// A mirror or a migration would continue from a state that the new cluster does not have. So a mirror stays paused,
+    /// and a migration is left out.
     async fn add_job(&self, name: &str, saved: &JobSetup, held: &Held) -> Result<()> {
         let kind = saved.definition.kind.as_str();
-        if ![BackupJob.name(), SnapshotJob.name()].contains(&kind) {
+        if ![BackupJob.name(), SnapshotJob.name(), MIRROR_KIND].contains(&kind) {
             self.log.note(&format!("the job {name} of the kind `{kind}` is not restored; create it again"));
             return Ok(());
         }
@@ -243,6 +271,11 @@ impl Rebuild<'_> {
         unless_exists(jobs.create_paused(name, saved.definition.clone()).await)?;
         if *jobs.get(name).await?.definition() != saved.definition {
             return Err(Error::exists("the cluster has another job with this name"));
+        }
+        if kind == MIRROR_KIND {
+            self.log
+                .note(&format!("the mirror {name} is paused, because its peer's copies belong to the lost cluster"));
+            return held.add_mirror(name).await;
         }
         if saved.is_paused { Ok(()) } else { held.add_job(name).await }
     }

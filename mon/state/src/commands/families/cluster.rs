@@ -25,7 +25,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "why",
         &[may("what", Phrase)],
         read("why"),
-        "Diagnose the cluster, or `slow`, `osd N`, `pg X.Y`, `pool P` or `object P/O`, and suggest next steps",
+        "Diagnose the cluster, a health check, `slow`, `osd N`, `pg X.Y`, `pool P` or `object P/O`",
         why::why,
     ),
     query(
@@ -60,10 +60,11 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     change(
         "protection set",
-        &[need("goal", Choice(&["auto", "none", "disk", "host", "room"]))],
+        &[need("goal", Choice(&["auto", "none", "disk", "host", "room"])), may("erasure", Confirm)],
         write("osd"),
         DryRun::Explained,
-        "Set the largest failure that must lose no data, and move the data of managed pools accordingly",
+        "Set the largest failure that must lose no data, and move the data of managed pools accordingly; S3 data is \
+         erasure-coded with --erasure, and replicated without it",
         protection::set,
     ),
     query(

@@ -1,6 +1,8 @@
-//! A server becomes a cluster while it serves, and its S3 data then moves to an erasure pool.
+//! A server becomes a cluster while it serves, and its S3 data then moves to an erasure pool. A cluster shrinks again.
 
 use std::{
+    path::PathBuf,
+    process::Command,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -36,6 +38,17 @@ fn start_load(s3: &S3, prefix: &'static str) -> impl Future<Output = Result<Vec<
     }
 }
 
+/// Joins the second and the third host to the server on the first, and waits for three replicas.
+async fn join_two_hosts(hosts: &Hosts, data: &[PathBuf; 3]) -> Result<()> {
+    let token = ika(&data[0], "auth join-token --monitor")?["token"].take();
+    for host in [1, 2] {
+        let mut join = hosts.command(host, &program()?);
+        join.args(["join", "--mon", &hosts.address(0).to_string(), "--osds", "1", "--host", &format!("h{host}")]);
+        stdout(join.args(["--token", token.as_str().context("no token")?, "--data"]).arg(&data[host]).output()?)?;
+    }
+    wait_for_replicas(&data[0], 3).await
+}
+
 #[test]
 fn two_hosts_join_under_load_and_outlive_the_server() -> Result<()> {
     in_own_network("growth::two_hosts_join_under_load_and_outlive_the_server", async {
@@ -48,13 +61,7 @@ fn two_hosts_join_under_load_and_outlive_the_server() -> Result<()> {
 
         let load = start_load(&s3[0], "joining");
 
-        let token = ika(&data[0], "auth join-token --monitor")?["token"].take();
-        for host in [1, 2] {
-            let mut join = hosts.command(host, &program()?);
-            join.args(["join", "--mon", &hosts.address(0).to_string(), "--osds", "1", "--host", &format!("h{host}")]);
-            stdout(join.args(["--token", token.as_str().context("no token")?, "--data"]).arg(&data[host]).output()?)?;
-        }
-        wait_for_replicas(&data[0], 3).await?;
+        join_two_hosts(&hosts, &data).await?;
         ika(&data[0], "protection set host")?;
         eventually("the server may stop", || {
             let protection = ika(&data[0], "protection")?;
@@ -77,17 +84,46 @@ fn two_hosts_join_under_load_and_outlive_the_server() -> Result<()> {
         let server = Running::start(&mut with_server(hosts.command(0, &program()?), &[&data[0]])).await?;
         eventually("the server is back", || s3[0].check("afterwards", OBJECT_BYTES)).await?;
 
-        ika(&data[1], "osd erasure-code-profile set three k=2 m=1 crush-failure-domain=host")?;
-        ika(&data[1], "osd pool create wide 8 erasure three")?;
         wait_for_replicas(&data[1], 3).await?;
         let load = start_load(&s3[1], "moving");
-        ika(&data[1], "s3 storage-class move STANDARD wide")?;
+        ika(&data[1], "protection set host --erasure")?;
         let meanwhile = load.await.context("no write failed during the move")?;
-        let moved = ika(&data[1], "object -p wide ls --all")?;
+        let moved = ika(&data[1], "object -p .s3.data.k2m1 ls --all")?;
         ensure!(moved.as_array().is_some_and(|objects| objects.len() >= stored.len()), "{moved}");
         // Only the erasure pool can serve the objects afterwards.
         ika(&data[1], "object purge .s3.data --yes-i-really-really-mean-it --force")?;
         stored.iter().chain(&meanwhile).try_for_each(|name| s3[2].check(name, OBJECT_BYTES))?;
+        server.stop()
+    })
+}
+
+#[test]
+#[ignore = "takes minutes: ./dev test --long"]
+fn a_cluster_shrinks_to_one_disk_under_load() -> Result<()> {
+    in_own_network("growth::a_cluster_shrinks_to_one_disk_under_load", async {
+        let (directory, hosts) = (temporary_folder()?, Hosts::start(3)?);
+        let data = [0, 1, 2].map(|host| directory.path().join(format!("h{host}")));
+        let _processes = data.clone().map(|folder| Processes { folder });
+        let server = Running::start(&mut with_server(hosts.command(0, &program()?), &[&data[0]])).await?;
+        let s3 = S3::root(hosts.address(0));
+        s3.create_bucket()?;
+        let load = start_load(&s3, "shrinking");
+        join_two_hosts(&hosts, &data).await?;
+
+        let refusal = |line| ika(&data[0], line).err().map(|error| format!("{error:#}")).unwrap_or_default();
+        ensure!(refusal("host rm h1 --drain").contains("lower the goal"));
+        ika(&data[0], "protection set disk")?;
+        let patiently = |line: &str| {
+            let mut command = Command::new(program()?);
+            stdout(command.args(line.split(' ')).env("IKA_CONFIG", data[0].join("ika.toml")).output()?)
+        };
+        patiently("host rm h1 --drain --timeout 10m")?;
+        wait_for_replicas(&data[0], 2).await?;
+        ensure!(refusal("host rm h2 --drain").contains("lower the goal"));
+        ika(&data[0], "protection set none")?;
+        patiently("host rm h2 --drain --timeout 10m")?;
+        wait_for_replicas(&data[0], 1).await?;
+        load.await?.iter().try_for_each(|name| s3.check(name, OBJECT_BYTES))?;
         server.stop()
     })
 }
