@@ -23,6 +23,7 @@
 
 mod affected;
 mod arguments;
+mod config;
 mod console;
 mod daemon;
 mod dashboard;
@@ -36,6 +37,7 @@ mod offline;
 mod placement_group;
 mod placement_tools;
 mod progress;
+mod protection_goal;
 mod quorum;
 mod run;
 mod s3_gateway;
@@ -46,6 +48,7 @@ use cli_text::figures;
 
 pub use arguments::{Format, command, parse_rate, parse_size};
 pub use cli_text::{new_lines as new_log_entries, plain as format_reply, verdict_errno};
+pub use config::HostSettings;
 pub use console::{Console, exit_code};
 pub use monitor::KEY_COMMANDS;
 pub use offline::{ArgumentCheck, CommandTree, unknown_command};
@@ -53,4 +56,4 @@ pub use placement_group::COMMANDS as COMMANDS_OF_GROUPS;
 pub use placement_tools::PlacementTool;
 pub use progress::{Progress, Unit};
 pub use quorum::unless_quorum_is_lost;
-pub use run::{run, run_with_checks, run_with_commands};
+pub use run::{run, run_with_checks, run_with_commands, run_with_host_settings};

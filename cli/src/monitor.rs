@@ -25,8 +25,10 @@ use serde_json::Value;
 
 use crate::{
     arguments::MonitorCommand,
+    config::{self, HostSettings},
     console::Console,
     offline::{self, CommandTree},
+    protection_goal,
 };
 
 pub(crate) use log::watch;
@@ -42,6 +44,7 @@ pub(crate) async fn carry_out(
     cluster: &Cluster,
     command: &MonitorCommand,
     commands: Option<CommandTree>,
+    host: Option<&dyn HostSettings>,
     console: Console,
 ) -> Result<ExitCode> {
     let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
@@ -75,12 +78,20 @@ pub(crate) async fn carry_out(
     }
     let input = command.input.as_deref().map(client::read_input).transpose()?.unwrap_or_default();
     let question = Question::of(&words);
+    let sets_goal = words.starts_with(&["protection", "set"]);
+    if sets_goal {
+        Box::pin(protection_goal::check(cluster, &words)).await?;
+    }
     let reply = match Box::pin(crate::s3_storage::configure(cluster, &words)).await? {
         Some(reply) => Ok(reply),
+        None if words.starts_with(&["fs", "subvolume", "rm"]) => {
+            Box::pin(crate::fs::remove_subvolume(cluster, &words, console)).await
+        }
         None => cluster.command_line(&words, input).await,
     };
     let reply = match reply {
-        Ok(reply) => reply,
+        Ok(reply) if words == ["status"] => with_backup_status(cluster, reply).await,
+        Ok(reply) => Box::pin(config::complete(cluster, command, host, reply, console)).await?,
         Err(error) => {
             let error = explain(cluster, &command.words, commands, error).await;
             let usual = console.fail(&error);
@@ -95,6 +106,10 @@ pub(crate) async fn carry_out(
         console.remark("the old key is no longer valid; store this one:");
         show(&words, &reply, console)?;
     }
+    // Only a dry run has output.
+    if sets_goal && reply.output.is_empty() {
+        Box::pin(protection_goal::move_data(cluster, console)).await?;
+    }
     match question.map_or(0, |question| question.exit_code(&reply.output)) {
         0 => printed.map(|()| ExitCode::SUCCESS),
         // A closed pipe normally counts as success, but it must not turn a no into a yes.
@@ -105,6 +120,15 @@ pub(crate) async fn carry_out(
             Ok(ExitCode::from(code))
         }
     }
+}
+
+async fn with_backup_status(cluster: &Cluster, mut reply: CommandReply) -> CommandReply {
+    if let Ok(mut status) = serde_json::from_slice::<Value>(&reply.output)
+        && backup::Status::add_to(cluster, &mut status).await
+    {
+        reply.output = status.to_string().into();
+    }
+    reply
 }
 
 pub(crate) async fn describe_commands(cluster: &Cluster) -> Result<Vec<Description>> {

@@ -9,6 +9,7 @@ use types::{EntityKind, EntityName};
 
 use crate::{
     arguments::{Arguments, Command, GlobalOptions, Meaning, MonitorCommand, VerifyArguments, understand},
+    config::{self, HostSettings},
     console::Console,
     daemon, dashboard, image, monitor, object,
     offline::{self, ArgumentCheck, CommandTree},
@@ -25,7 +26,7 @@ const UNKNOWN_COMMAND_WAIT: Duration = Duration::from_secs(3);
 
 /// Carries out an operator's command; `arguments` begins with the program's name.
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
-    dispatch(arguments, None, |_| Ok(()))
+    dispatch(arguments, None, |_| Ok(()), None)
 }
 
 /// Like [`run`], but corrects mistyped commands and prints help from `commands` where the monitors cannot.
@@ -35,10 +36,25 @@ pub fn run_with_commands(arguments: Vec<OsString>, commands: CommandTree) -> Exi
 
 /// Like [`run_with_commands`], but also reports invalid arguments if the connection fails.
 pub fn run_with_checks(arguments: Vec<OsString>, commands: CommandTree, check: ArgumentCheck) -> ExitCode {
-    dispatch(arguments, Some(commands), check)
+    dispatch(arguments, Some(commands), check, None)
 }
 
-fn dispatch(arguments: Vec<OsString>, commands: Option<CommandTree>, check: ArgumentCheck) -> ExitCode {
+/// Like [`run_with_checks`], but `config` also covers the options of this host's daemons.
+pub fn run_with_host_settings(
+    arguments: Vec<OsString>,
+    commands: CommandTree,
+    check: ArgumentCheck,
+    host: &dyn HostSettings,
+) -> ExitCode {
+    dispatch(arguments, Some(commands), check, Some(host))
+}
+
+fn dispatch(
+    arguments: Vec<OsString>,
+    commands: Option<CommandTree>,
+    check: ArgumentCheck,
+    host: Option<&dyn HostSettings>,
+) -> ExitCode {
     let words: Option<Vec<String>> = arguments.into_iter().skip(1).map(|word| word.into_string().ok()).collect();
     let Some(words) = words else {
         eprintln!("ika: invalid command line: expected UTF-8 text");
@@ -56,7 +72,10 @@ fn dispatch(arguments: Vec<OsString>, commands: Option<CommandTree>, check: Argu
             })
         }
         Ok(Meaning::Monitor(command)) => {
-            in_runtime(&command.global, async |console| run_monitor_command(&command, commands, check, console).await)
+            in_runtime(&command.global, async |console| match config::run_locally(&command, host, console) {
+                Some(outcome) => outcome.map(|()| ExitCode::SUCCESS),
+                None => run_monitor_command(&command, commands, check, host, console).await,
+            })
         }
         Ok(Meaning::Watch(global)) => in_cluster(&global, async |cluster, console| {
             monitor::watch(&cluster, console).await.map(|()| ExitCode::SUCCESS)
@@ -122,6 +141,7 @@ async fn run_monitor_command(
     command: &MonitorCommand,
     commands: Option<CommandTree>,
     argument_check: ArgumentCheck,
+    host: Option<&dyn HostSettings>,
     console: Console,
 ) -> Result<ExitCode> {
     let check = || commands.filter(|_| !command.help).map_or(Ok(()), |all| offline::check(&all(), &command.words));
@@ -135,7 +155,7 @@ async fn run_monitor_command(
     };
     match (connected, commands) {
         (Ok((config, cluster)), _) => {
-            let work = until_interrupted(monitor::carry_out(&cluster, command, commands, console));
+            let work = until_interrupted(monitor::carry_out(&cluster, command, commands, host, console));
             unless_quorum_is_lost(&config, command.global.timeout, work).await
         }
         (Err(_), Some(all)) if command.help && !console.format.is_json() => {
@@ -198,7 +218,7 @@ async fn connect_to(config: &Config, global: &GlobalOptions) -> Result<Cluster> 
     Cluster::connect_with(config, Options { timeout: global.timeout, ..Options::default() }).await
 }
 
-fn config_of(global: &GlobalOptions) -> Result<Config> {
+pub(crate) fn config_of(global: &GlobalOptions) -> Result<Config> {
     let mut config = Config::load(&Config::find(global.config.as_deref())?)?;
     let by_id = global.entity_id.as_ref().map(|id| EntityName::new(EntityKind::Client, id));
     if let Some(name) = global.entity.clone().or(by_id) {

@@ -6,7 +6,10 @@ use clap::ValueEnum;
 use client::{Cluster, CommandArguments, CommandReply, Error, Result};
 use indicatif::{HumanBytes, ProgressBar};
 use map::{ConfigTarget, DeclaredOption};
-use replies::commands::{Syntax, find};
+use replies::{
+    commands::{Syntax, find},
+    config::Setting,
+};
 use s3::{Administration, EncryptionKey, SharedOptions};
 use serde_json::json;
 
@@ -70,7 +73,7 @@ async fn storage_class(s3: &Administration, command: S3ClassCommand, console: Co
     }
 }
 
-async fn move_class(s3: &Administration, class: &str, pool: &str, console: Console) -> Result<()> {
+pub(crate) async fn move_class(s3: &Administration, class: &str, pool: &str, console: Console) -> Result<()> {
     let bar = ProgressBar::new_spinner();
     let progress = |versions, bytes| bar.set_message(format!("moved {versions} versions ({})", HumanBytes(bytes)));
     let outcome = s3.move_storage_class(class, pool, &progress).await;
@@ -116,8 +119,6 @@ async fn kms(s3: &Administration, command: S3KmsCommand, console: Console) -> Re
 
 /// Executes `config ls`, and `config get`, `set` or `rm` on an option of the gateways. Returns `None` for every other
 /// command, and for invalid syntax, which the monitors report.
-///
-/// `config dump` omits these options: the OSDs store their values, and the command must work while PGs are down.
 pub(crate) async fn configure(cluster: &Cluster, words: &[&str]) -> Result<Option<CommandReply>> {
     if words == ["config", "ls"] {
         let mut names: Vec<String> = cluster.command_as("config ls", CommandArguments::new()).await?;
@@ -162,6 +163,28 @@ pub(crate) async fn configure(cluster: &Cluster, words: &[&str]) -> Result<Optio
         _ => return Ok(None),
     };
     Ok(Some(CommandReply { status, output: Vec::new().into() }))
+}
+
+/// The options of the gateways that differ from their defaults, as rows of `config dump`.
+pub(crate) async fn changed_options(cluster: &Cluster) -> Result<Vec<Setting>> {
+    let Some(s3) = Administration::open_existing(cluster.clone()).await? else { return Ok(Vec::new()) };
+    let stored = s3.options().await?;
+    let mut rows = Vec::new();
+    for option in DeclaredOption::all() {
+        let Some(field) = gateway_option(&option) else { continue };
+        let value = option.canonical(&option_text(&stored, field))?;
+        if value != option.default_text() {
+            let name = option.name.to_owned();
+            rows.push(Setting {
+                section: "global".to_owned(),
+                mask: String::new(),
+                name,
+                value,
+                can_update_at_runtime: true,
+            });
+        }
+    }
+    Ok(rows)
 }
 
 fn gateway_option(option: &DeclaredOption) -> Option<S3Option> {

@@ -1,14 +1,14 @@
 //! `ika host options`: checks the extra options of this host's daemons with the daemons' own parser, and stores them.
 
-use std::{ffi::OsString, path::Path};
+use std::{collections::BTreeMap, ffi::OsString, path::Path};
 
 use anyhow::{Result, bail};
-use clap::Parser;
-use cli::Console;
+use clap::{Arg, CommandFactory, Parser};
+use cli::{Console, HostSettings};
 use local::{Progress, hosts};
 use serde_json::json;
 use store::StoreOptions;
-use types::Error;
+use types::{Error, ErrorKind};
 
 use crate::{
     arguments::{
@@ -25,6 +25,57 @@ use crate::{
 
 /// The agent decides these, although it does not pass them to every daemon.
 const RESERVED: [&str; 3] = ["--address", "--keyring", "--log"];
+/// The options that the agent passes to every daemon that has them.
+const STANDARD: [&str; 10] = [
+    "--backup-to",
+    "--config",
+    "--dashboard-port",
+    "--data",
+    "--failover",
+    "--host",
+    "--id",
+    "--listen",
+    "--name",
+    "--socket",
+];
+/// The roles whose options `ika config` covers.
+const ROLES: [&str; 7] = ["mon", "osd", "mgr", "s3", "mds", "nbd", "nfs"];
+
+/// The options of this host's daemons, for `ika config`.
+pub struct Settings;
+
+impl HostSettings for Settings {
+    fn declarations(&self) -> Vec<(&'static str, Arg)> {
+        let all = Own::command();
+        let mut declarations = Vec::new();
+        for role in ROLES {
+            let run = all.find_subcommand(role).and_then(|family| family.find_subcommand("run"));
+            let is_free = |option: &&Arg| {
+                let flag = format!("--{}", option.get_long().unwrap_or_default());
+                let is_agents_port = flag == "--port" && ["s3", "nbd"].contains(&role);
+                !is_agents_port && !RESERVED.iter().chain(&STANDARD).any(|other| *other == flag)
+            };
+            let options = run.into_iter().flat_map(clap::Command::get_arguments).filter(is_free);
+            declarations.extend(options.map(|option| (role, option.clone())));
+        }
+        declarations
+    }
+
+    fn load(&self, directory: &Path) -> types::Result<Option<BTreeMap<String, Vec<String>>>> {
+        // The directory of `--config ika.toml` is the empty path.
+        let directory = directory.join(".");
+        directory.join("agent.lock").exists().then(|| hosts::daemon_options(&directory)).transpose().map_err(with_kind)
+    }
+
+    fn store(&self, directory: &Path, target: &str, options: &[String]) -> types::Result<Vec<String>> {
+        hosts::set_daemon_options(&directory.join("."), target, options, check).map_err(with_kind)
+    }
+}
+
+fn with_kind(error: anyhow::Error) -> Error {
+    let kind = error.downcast_ref::<Error>().map_or(ErrorKind::Closed, |cause| cause.kind);
+    Error { kind, message: format!("{error:#}") }
+}
 
 /// Runs `ika host options`.
 pub async fn run(arguments: &DaemonOptions, console: Console, progress: Progress<'_>) -> Result<()> {
@@ -101,4 +152,19 @@ fn check_certificate(chain: Option<&Path>, key: Option<&Path>) -> Result<()> {
         bail!(Error::invalid(format!("invalid path `{}`: expected an absolute path", path.display())));
     }
     Ok(s3::Certificate::load(chain, key).map(drop)?)
+}
+
+#[cfg(test)]
+#[test]
+fn config_covers_the_options_that_the_agent_leaves_to_the_operator() {
+    let name = |(role, option): (&str, Arg)| Some(format!("{role}_{}", option.get_long()?.replace('-', "_")));
+    let names: Vec<String> = Settings.declarations().into_iter().filter_map(name).collect();
+    let has = |name: &str| names.iter().any(|other| other == name);
+    assert!(
+        ["mon_log_format", "osd_memory", "mgr_tls_cert", "s3_domain", "mds_cache_size", "nbd_read_only", "nfs_port"]
+            .into_iter()
+            .all(has)
+    );
+    assert!(!["osd_listen", "s3_port", "mon_address", "mgr_dashboard_port"].into_iter().any(has));
+    assert!(names.iter().all(|name| map::DeclaredOption::by_name(name).is_none()));
 }

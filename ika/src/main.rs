@@ -50,7 +50,12 @@ fn main() -> ExitCode {
     }
     let arguments = moved.filter(|moved| is_own(moved)).unwrap_or(arguments);
     if !is_own(&arguments) {
-        return cli::run_with_checks(arguments, manual::built_commands, mon_state::check_arguments);
+        return cli::run_with_host_settings(
+            arguments,
+            manual::built_commands,
+            mon_state::check_arguments,
+            &host_options::Settings,
+        );
     }
     // Unlike the parser's error, the manual's names the right command.
     if let [_, family, verb, ..] = &arguments[..]

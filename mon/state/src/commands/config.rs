@@ -180,8 +180,14 @@ pub(super) fn ls(_: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
 }
 
 pub(super) fn help(_: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
-    let spec = option_by_name(arguments.text("key"))?;
-    Ok(answer_json(&OptionHelp {
+    Ok(match arguments.text_if("key") {
+        Some(name) => answer_json(&describe(option_by_name(name)?)),
+        None => answer_json(&DeclaredOption::all().map(describe).collect::<Vec<_>>()),
+    })
+}
+
+fn describe(spec: DeclaredOption) -> OptionHelp {
+    OptionHelp {
         name: spec.name.to_owned(),
         kind: spec.kind().to_owned(),
         accepts: spec.expectation(),
@@ -189,7 +195,7 @@ pub(super) fn help(_: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer>
         desc: spec.effect.to_owned(),
         can_update_at_runtime: spec.takes == Takes::AtOnce,
         since: spec.since.to_owned(),
-    }))
+    }
 }
 
 pub(super) fn log(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {

@@ -53,9 +53,9 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     query("config ls", &[], read("config"), "List the option names", config::ls),
     query(
         "config help",
-        &[need("key", OPTION)],
+        &[may("key", OPTION)],
         read("config"),
-        "Show the description, type and default of an option",
+        "Show the description, type and default of an option, or of all options; works without a cluster",
         config::help,
     ),
     query(
