@@ -59,6 +59,7 @@ pub(crate) mod symptoms;
 pub(crate) mod system_disk;
 mod table;
 pub(crate) mod time;
+mod vault_token;
 pub(crate) mod view;
 mod why;
 

@@ -121,7 +121,9 @@ pub(crate) const CODES: &[&str] = &[
     "RECENT_CRASH",
     "RESTORE_PENDING",
     "S3_GATEWAY_DOWN",
+    "S3_INLINE_LIMIT",
     "S3_REPLICATION_BEHIND",
+    "S3_VAULT_TOKEN",
     "SLOW_OPS",
     "TLS_CERTIFICATE",
     "TOO_FEW_OSDS",
@@ -134,10 +136,12 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         mon_down(view),
         mon_too_few(view),
         super::pool_users::gateway_down(view),
+        super::pool_users::inline_limit(view),
         super::jobs::overdue(view),
         super::jobs::backup_missing(view),
         super::jobs::restore_pending(view),
         super::jobs::replication_behind(view),
+        super::vault_token::check(view),
         super::system_disk::check(view),
         super::history::check(view),
         mgr_down(view),
@@ -548,15 +552,15 @@ fn pool_full(view: &View<'_>) -> Option<Check> {
     (!detail.is_empty()).then(|| Check::new("POOL_FULL", Severity::Warning, summary, detail))
 }
 
-/// Pools that are far from the number of placement groups that fits what they hold, where an operator wants to be told.
+/// Pools that are far from the number of placement groups that fits them, where only the operator can change that.
 fn pool_pg_num(view: &View<'_>, code: &'static str) -> Option<Check> {
     let map = view.map.map();
-    let is_asked = |pool: &map::Pool| Wishes::of(&pool.options).mode == Mode::Warn;
-    if !map.pools.values().any(|pool| is_asked(pool)) {
+    let is_watched = |pool: &map::Pool| matches!(Wishes::of_pool(pool).mode, Mode::Warn | Mode::Auto);
+    if map.osds.len() < autoscale::WARNING_OSDS_MIN && !map.pools.values().any(|pool| is_watched(pool)) {
         return None;
     }
     let line = |proposal: &Proposal| {
-        let pool = map.pools.get(&proposal.pool).filter(|pool| is_asked(pool) && proposal.is_due)?;
+        let pool = map.pools.get(&proposal.pool).filter(|pool| autoscale::needs_operator(view, proposal, pool))?;
         let is_few = pool.pg_num_target() < proposal.pg_num;
         (is_few == (code == "POOL_TOO_FEW_PGS")).then(|| {
             let (name, now, then) = (&pool.name, pool.pg_num_target(), proposal.pg_num);

@@ -22,6 +22,7 @@ use crate::{
     partitioning::PartitioningWorker,
     queue_worker::{Handler, QueueWorker},
     replication::{ReplicationWorker, Replicator, status::StatusWorker},
+    vault::TokenWorker,
     worker::{Progress, Worker},
 };
 
@@ -107,6 +108,7 @@ impl Background {
             Box::new(PartitioningWorker::new(Arc::clone(storage))),
             Box::new(GarbageScanWorker(Arc::clone(self))),
             Box::new(EarlyGarbageWorker(Arc::clone(self))),
+            Box::new(TokenWorker(Arc::clone(storage))),
         ]
     }
 

@@ -1,5 +1,7 @@
 //! The client of Vault's transit engine.
 
+mod token;
+
 use std::time::Duration;
 
 use client::{Error, Result};
@@ -13,6 +15,8 @@ use s3_store::{
     },
 };
 use serde_json::{Value, json};
+
+pub(crate) use token::TokenWorker;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const REPLY_BYTES_MAX: usize = 64 << 10;
