@@ -9,6 +9,7 @@
 //!
 //! [Inline data](crate::inline) passes through the same calls, which neither write nor remove anything for it.
 
+mod cache;
 mod download;
 mod layout;
 
@@ -25,17 +26,20 @@ use futures::{
     stream::{self, BoxStream, FuturesUnordered},
 };
 use serde::{Deserialize, Serialize};
+use telemetry::MetricRegistry;
 
 use crate::{
     StoreError, StoreResult,
     body::Body,
     encryption::{self, ObjectKey},
+    hashing::Lanes,
     inline::{self, is_inline},
     memory::{Budget, Extent},
     objects::Part,
     write_intents::{Lease, WriteIntents},
 };
-use download::Span;
+use cache::Cache;
+use download::{Memory, Span};
 
 /// Bytes in a piece: large enough that the cost of an operation is small beside that of its bytes, small enough that
 /// a piece's way through memory is short.
@@ -46,6 +50,8 @@ pub(crate) const PIECES_IN_FLIGHT: usize = 4;
 const WRITE_MEMORY_BYTES: usize = 192 << 20;
 /// Bytes of all shared buffers of downloads.
 const READ_MEMORY_BYTES: usize = 192 << 20;
+/// Bytes of all buffers that the consumers of downloads reference.
+const REFERENCED_MEMORY_BYTES: usize = 96 << 20;
 /// Pieces removed at once.
 const REMOVALS_AT_ONCE: usize = 8;
 /// The attribute of a first piece that says who owns it.
@@ -75,7 +81,18 @@ pub struct Blobs {
     pool: Pool,
     intents: Arc<WriteIntents>,
     write_memory: Budget,
-    read_memory: Budget,
+    read_memory: Memory,
+    cache: Cache,
+    lanes: Arc<Lanes>,
+}
+
+/// Where a read may take its bytes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Freshness {
+    /// The data pool, whose OSDs verify their checksums. For data that is stored again, or compared.
+    Stored,
+    /// The gateway's cache, or else the data pool.
+    Cached,
 }
 
 /// What was written, with its tag until the index names it.
@@ -99,13 +116,30 @@ impl Written {
 }
 
 impl Blobs {
-    pub fn new(pool: Pool, intents: Arc<WriteIntents>) -> Self {
+    pub fn new(pool: Pool, intents: Arc<WriteIntents>, registry: &MetricRegistry) -> Self {
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             pool,
             intents,
             write_memory: Budget::new(WRITE_MEMORY_BYTES),
-            read_memory: Budget::new(READ_MEMORY_BYTES),
+            read_memory: Memory {
+                buffers: Budget::new(READ_MEMORY_BYTES),
+                referenced: Budget::new(REFERENCED_MEMORY_BYTES),
+                copied: registry.counter("download_copied", "bytes", "Bytes of downloads that the gateway copied."),
+            },
+            cache: Cache::new(registry),
+            lanes: Arc::new(Lanes::new(cpus, registry)),
         }
+    }
+
+    /// Sets the capacity of the cache for [`Freshness::Cached`], which is zero at first.
+    pub fn set_cache_bytes(&self, bytes: usize) {
+        self.cache.set_capacity(bytes);
+    }
+
+    /// Frees the cache's expired entries, and never returns.
+    pub(crate) async fn expire_cache(&self) {
+        self.cache.expire().await;
     }
 
     /// `None` if the pool has been deleted.
@@ -146,10 +180,14 @@ impl Blobs {
         body: &'a mut Body,
     ) -> BoxFuture<'a, StoreResult<Written>> {
         Box::pin(async move {
+            body.use_lanes(&self.lanes);
             let Some(first) = body.extent(PIECE_BYTES as usize, &self.write_memory).await? else {
+                body.assert_complete(0);
                 return Ok(Written { data: Data::Nothing, inline: None, pool, lease: None });
             };
             if body.is_at_end() && body.received() <= inline_bytes_max {
+                body.catch_up().await?;
+                body.assert_complete(first.bytes.len() as u64);
                 let data = inline::new_data(first.bytes.len() as u64)?;
                 return Ok(Written { data, inline: Some(first.bytes), pool, lease: None });
             }
@@ -158,6 +196,7 @@ impl Blobs {
             let tag = lease.tag();
             match self.write_extents(&target, tag, owner, first, body).await {
                 Ok(size) => {
+                    body.assert_complete(size);
                     let data = Data::Blob(Blob { tag, size, piece_bytes: PIECE_BYTES });
                     Ok(Written { data, inline: None, pool, lease: Some(lease) })
                 }
@@ -185,6 +224,7 @@ impl Blobs {
             let mut next = Some(first);
             while let Some(extent) = next {
                 let is_first = size == 0;
+                assert!(in_flight.len() < PIECES_IN_FLIGHT, "an orphan scan searches only so far beyond a gap");
                 // An upload has one private buffer, which must be written before the next is filled.
                 let limit = if extent.share.is_some() { PIECES_IN_FLIGHT - 1 } else { 0 };
                 let offset = size;
@@ -220,7 +260,9 @@ impl Blobs {
         while let Some(written) = in_flight.next().await {
             outcome = outcome.and(written.map_err(StoreError::from));
         }
-        outcome.map(|()| size)
+        outcome?;
+        body.catch_up().await?;
+        Ok(size)
     }
 
     /// Writes an extent at `offset` of a blob. The first write records the `owner`.
@@ -232,8 +274,10 @@ impl Blobs {
         is_last: bool,
         owner: Option<&Bytes>,
     ) -> Result<()> {
+        assert_eq!(owner.is_some(), offset == 0, "the first write of a blob records its owner");
         let (number, offset) = (offset / u64::from(PIECE_BYTES), offset % u64::from(PIECE_BYTES));
         let Extent { bytes, share: _share } = extent;
+        assert!(offset + bytes.len() as u64 <= u64::from(PIECE_BYTES), "an extent lies within one stripe object");
         let is_whole_piece = offset == 0 && (is_last || bytes.len() == PIECE_BYTES as usize);
         let operation = OpBuilder::new().full_try();
         let mut operation =
@@ -329,6 +373,18 @@ impl Blobs {
         range: Range<u64>,
         key: Option<&ObjectKey>,
     ) -> Result<BoxStream<'static, Result<Bytes>>> {
+        self.read_from(Freshness::Stored, data, parts, range, key)
+    }
+
+    /// Reads as [`Self::read`] does. With [`Freshness::Cached`], the removal of the data may go unnoticed.
+    pub fn read_from(
+        self: &Arc<Self>,
+        freshness: Freshness,
+        data: Data,
+        parts: Vec<Part>,
+        range: Range<u64>,
+        key: Option<&ObjectKey>,
+    ) -> Result<BoxStream<'static, Result<Bytes>>> {
         let pin = match data {
             Data::Nothing => return Ok(stream::empty().boxed()),
             _ if is_inline(data) => return read_inline(&parts, range, key),
@@ -341,12 +397,15 @@ impl Blobs {
                 range = section.stored_range();
                 sections.push(section);
             }
+            if blob.piece_bytes == 0 {
+                return Err(Error::damaged(format!("part {} has no stripe size", part.number)));
+            }
             pools.extend(part.placement.pool.map(|pool| (blob.tag, pool)));
             ranges.push((blob, range));
         }
         let blobs = Arc::clone(self);
         let bytes = download::stream(ranges, self.read_memory.clone(), move |span| {
-            Arc::clone(&blobs).read_span(pools.get(&span.tag).copied(), span)
+            Arc::clone(&blobs).read_span(freshness, pools.get(&span.tag).copied(), span)
         });
         let bytes = if key.is_some() { encryption::decrypt(bytes, sections) } else { bytes };
         Ok(bytes
@@ -356,7 +415,20 @@ impl Blobs {
             .boxed())
     }
 
-    async fn read_span(self: Arc<Self>, pool: Option<u64>, span: Span) -> Result<Bytes> {
+    async fn read_span(self: Arc<Self>, freshness: Freshness, pool: Option<u64>, span: Span) -> Result<Bytes> {
+        if freshness == Freshness::Stored {
+            return self.read_stored(pool, span).await;
+        }
+        let key = (pool, span.clone());
+        if let Some(bytes) = self.cache.get(&key) {
+            return Ok(bytes);
+        }
+        let bytes = self.read_stored(pool, span).await?;
+        self.cache.offer(&key, &bytes);
+        Ok(bytes)
+    }
+
+    async fn read_stored(&self, pool: Option<u64>, span: Span) -> Result<Bytes> {
         let Span { tag, piece: number, range } = span;
         let wanted = range.end - range.start;
         let object = piece(&self.existing_pool(pool).await?, tag, number);

@@ -1,13 +1,16 @@
 //! The data of an upload or copy: cut into extents, counted, and hashed as it passes.
 
-use bytes::{Bytes, BytesMut};
+use std::sync::Arc;
+
+use buffers::AlignedBuffer;
+use bytes::{BufMut, Bytes, BytesMut};
 use futures::{StreamExt, future::BoxFuture, stream::BoxStream};
-use md5::{Digest, Md5};
 
 use crate::{
     StoreError, StoreResult,
     checksum::{Algorithm, Checksum, Hasher, Scope},
-    encryption::Encryptor,
+    encryption::{Encryptor, stored_size},
+    hashing::{Lanes, Md5Stream},
     memory::{Budget, Extent, HOLD_MAX, PRIVATE_BYTES},
     timers::within,
 };
@@ -41,7 +44,7 @@ pub struct Body {
     received: u64,
     room: u64,
     ended: bool,
-    md5: Md5,
+    md5: Md5Stream,
     checksum: Option<Hasher>,
     /// With it, extents hold ciphertext. The size and the hashes always describe the plaintext.
     encryptor: Option<Encryptor>,
@@ -74,7 +77,7 @@ impl Body {
             received: 0,
             room: u64::MAX,
             ended: false,
-            md5: Md5::new(),
+            md5: Md5Stream::new(),
             checksum,
             encryptor: None,
         }
@@ -83,6 +86,22 @@ impl Body {
     /// Call before the first extent.
     pub fn encrypt(&mut self, encryptor: Encryptor) {
         self.encryptor = Some(encryptor);
+    }
+
+    /// Lets the MD5 of large extents be computed in the background. [`Self::catch_up`] must then precede the end.
+    pub(crate) fn use_lanes(&mut self, lanes: &Arc<Lanes>) {
+        self.md5.use_lanes(lanes);
+    }
+
+    /// Waits until every extent is hashed.
+    pub(crate) async fn catch_up(&mut self) -> StoreResult<()> {
+        Ok(self.md5.catch_up().await?)
+    }
+
+    /// Asserts that the body has ended, and that its extents had `stored` bytes in all.
+    pub(crate) fn assert_complete(&self, stored: u64) {
+        let expected = if self.encryptor.is_some() { stored_size(self.received) } else { self.received };
+        assert!(self.is_at_end() && stored == expected, "a blob has every byte of its body");
     }
 
     /// Makes the body fail as soon as it has more bytes than a quota has left.
@@ -111,23 +130,37 @@ impl Body {
         let stored = |rest: u64| self.encryptor.as_ref().map_or(rest, |encryptor| encryptor.output_for(rest));
         let remaining = self.length.and_then(|length| usize::try_from(stored(length - self.received)).ok());
         let expected = remaining.map_or(limit, |remaining| limit.min(remaining.saturating_add(self.rest.len())));
-        let mut buffer = BytesMut::with_capacity(expected.min(PRIVATE_BYTES));
-        self.fill(&mut buffer, limit.min(PRIVATE_BYTES)).await?;
-        let share = if buffer.len() < expected && !self.is_at_end() { budget.try_take(expected) } else { None };
-        if share.is_some() {
-            buffer.reserve(expected - buffer.len());
-            within(HOLD_MAX, self.fill(&mut buffer, limit)).await.transpose()?;
+        let mut private = BytesMut::with_capacity(expected.min(PRIVATE_BYTES)).limit(limit.min(PRIVATE_BYTES));
+        self.fill(&mut private).await?;
+        let mut bytes = private.into_inner().freeze();
+        if bytes.is_empty() {
+            return Ok(None);
         }
-        Ok((!buffer.is_empty()).then(|| Extent { bytes: buffer.freeze(), share }))
+        let share = if bytes.len() < expected && !self.is_at_end() { budget.try_take(expected) } else { None };
+        if share.is_some() {
+            let mut buffer = AlignedBuffer::recycled(expected);
+            let mut unfilled = &mut buffer[..expected];
+            unfilled.put_slice(&bytes);
+            within(HOLD_MAX, self.fill(&mut unfilled)).await.transpose()?;
+            // The rest of a recycled buffer has the data of other requests.
+            let filled = expected - unfilled.len();
+            bytes = buffer.freeze().slice(..filled);
+        }
+        let extent = Extent { bytes, share: share.map(Arc::new) };
+        if self.encryptor.is_none() {
+            self.md5.absorb(&extent).await?;
+        }
+        Ok(Some(extent))
     }
 
-    /// Appends until `buffer` has `limit` bytes or the body ends. Cancellation-safe.
-    async fn fill(&mut self, buffer: &mut BytesMut, limit: usize) -> StoreResult<()> {
+    /// Appends until `buffer` is full or the body ends. Cancellation-safe.
+    async fn fill<B: BufMut + Send>(&mut self, buffer: &mut B) -> StoreResult<()> {
         loop {
-            buffer.extend_from_slice(&self.rest.split_to(self.rest.len().min(limit - buffer.len())));
+            let taken = self.rest.len().min(buffer.remaining_mut());
+            buffer.put_slice(&self.rest.split_to(taken));
             // After the last announced byte, the hashes and signatures are still to be verified.
             let only_end_is_left = self.rest.is_empty() && self.length == Some(self.received);
-            if self.is_at_end() || (buffer.len() == limit && !only_end_is_left) {
+            if self.is_at_end() || (!buffer.has_remaining_mut() && !only_end_is_left) {
                 return Ok(());
             }
             let chunk = self.source.next_chunk().await?;
@@ -143,11 +176,11 @@ impl Body {
             if self.received > self.room {
                 return Err(StoreError::OverQuota);
             }
-            self.md5.update(&self.rest);
             if let Some(hasher) = &mut self.checksum {
                 hasher.update(&self.rest);
             }
             if let Some(encryptor) = &mut self.encryptor {
+                self.md5.update(&self.rest);
                 self.rest = encryptor.update(&self.rest, self.ended)?;
             }
         }
@@ -155,12 +188,13 @@ impl Body {
 
     /// Call at the end of the body. Fails if the source refuses the digests.
     pub fn finish(self) -> StoreResult<Digests> {
+        assert!(self.is_at_end(), "only a body that has ended has digests");
         let checksum = (self.checksum).map(|hasher| Checksum {
             algorithm: hasher.algorithm(),
             scope: Scope::Whole,
             value: hasher.finish(),
         });
-        let digests = Digests { size: self.received, md5: self.md5.finalize().into(), checksum };
+        let digests = Digests { size: self.received, md5: self.md5.finish(), checksum };
         self.source.verify(&digests)?;
         Ok(digests)
     }
@@ -169,6 +203,7 @@ impl Body {
 #[cfg(test)]
 mod tests {
     use futures::stream;
+    use md5::{Digest, Md5};
 
     use super::*;
 
@@ -210,6 +245,33 @@ mod tests {
         let mut waiting = std::pin::pin!(body.extent(LIMIT, &budget));
         assert!(within(10 * HOLD_MAX, &mut waiting).await.is_none());
         assert!(budget.try_take(LIMIT).is_some());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_buffer_is_reused_and_shows_none_of_its_earlier_bytes() {
+        // No other test uses buffers of this size.
+        const SIZE: usize = 11 * PRIVATE_BYTES;
+        let mut earlier = AlignedBuffer::recycled(SIZE);
+        earlier.fill(9);
+        let address = earlier.as_ptr().addr();
+        drop(earlier);
+        for sent in [SIZE, PRIVATE_BYTES + 9, SIZE] {
+            let mut body = Body::new(Box::new(chunks(&[sent]).chain(stream::pending()).boxed()), None, None);
+            let bytes = body.extent(SIZE, &Budget::new(SIZE)).await.unwrap().unwrap().bytes;
+            assert!(bytes == vec![7; sent]);
+            assert_eq!(bytes.as_ptr().addr(), address);
+        }
+    }
+
+    #[tokio::test]
+    async fn an_encrypted_body_has_the_md5_of_its_plaintext() {
+        let size = LIMIT + 3 * PRIVATE_BYTES;
+        let mut body = Body::of_object(chunks(&[5, size - 5]), size as u64, None);
+        let key = crate::encryption::ObjectKey(crate::encryption::Secret([7; 32]));
+        body.encrypt(key.encryptor(0).unwrap().1);
+        let sizes = extent_sizes(&mut body, &Budget::new(LIMIT)).await.unwrap();
+        body.assert_complete(sizes.iter().sum::<usize>() as u64);
+        assert_eq!(body.finish().unwrap().md5, <[u8; 16]>::from(Md5::digest(vec![7; size])));
     }
 
     #[tokio::test]

@@ -5,7 +5,10 @@
 //! request never waits for it.
 
 use std::{
-    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    sync::atomic::{
+        AtomicBool, AtomicU64,
+        Ordering::{self, Acquire, Relaxed},
+    },
     time::Duration,
 };
 
@@ -56,11 +59,24 @@ pub struct Inlining {
     /// Whether the upgrade gate has been found open.
     is_supported: AtomicBool,
     object_bytes: AtomicU64,
+    is_at_limit: AtomicBool,
+    is_reviewed: AtomicBool,
 }
 
 impl Inlining {
     pub(crate) fn new(config: Object) -> Self {
-        Self { options: Shared::new(config, "inline"), is_supported: false.into(), object_bytes: 0.into() }
+        Self {
+            options: Shared::new(config, "inline"),
+            is_supported: false.into(),
+            object_bytes: 0.into(),
+            is_at_limit: false.into(),
+            is_reviewed: false.into(),
+        }
+    }
+
+    /// Whether the index pool has reached a limit other than zero. `None` before the first review.
+    pub fn is_at_limit(&self) -> Option<bool> {
+        self.is_reviewed.load(Acquire).then(|| self.is_at_limit.load(Relaxed))
     }
 
     pub(crate) fn is_supported(&self) -> bool {
@@ -116,15 +132,19 @@ impl Storage {
         let (mut object_bytes, mut reason) = (0, "the upgrade is not finished");
         // Commands write objects too, and should not report the usual first decision.
         let is_first = !self.inlining.is_supported();
+        let mut is_at_limit = false;
         if self.supports_inline().await? {
             self.inlining.is_supported.store(true, Relaxed);
             let options = self.inlining.options.read().await?;
             (object_bytes, reason) = if options.object_bytes == 0 || self.has_room_inline(options.pool_bytes).await? {
                 (options.object_bytes.min(OBJECT_BYTES_MAX), "the option inline_object_bytes")
             } else {
+                is_at_limit = options.pool_bytes != Some(0);
                 (0, "the index pool has reached inline_pool_bytes")
             };
         }
+        self.inlining.is_at_limit.store(is_at_limit, Relaxed);
+        self.inlining.is_reviewed.store(true, Ordering::Release);
         if self.inlining.object_bytes.swap(object_bytes, Relaxed) != object_bytes && !is_first {
             tracing::info!(object_bytes, reason, "the size limit of inline objects has changed");
         }

@@ -30,6 +30,7 @@ mod error;
 pub mod garbage;
 #[cfg(test)]
 mod golden;
+mod hashing;
 pub mod indexes;
 pub mod inline;
 mod key_locks;

@@ -38,6 +38,6 @@ impl Budget {
 #[derive(Debug)]
 pub struct Extent {
     pub bytes: Bytes,
-    /// `None` for a private buffer.
-    pub share: Option<Share>,
+    /// `None` for a private buffer. The write and the hashing of an upload's extent each hold it.
+    pub share: Option<Arc<Share>>,
 }

@@ -7,6 +7,7 @@
 pub(crate) mod golden;
 mod indexed;
 mod inline;
+mod invariants;
 mod listing;
 pub mod migrated;
 pub mod records;
@@ -372,6 +373,7 @@ impl Store {
     }
 
     async fn apply_as_given(&self, actor: &dyn Actor, key: &str, edit: &Edit<'_>) -> StoreResult<bool> {
+        edit.assert_invariants(|tag| self.storage.intents.is_open(tag));
         actor.check_waiting()?;
         Ok(on_backend!(self.apply(key, edit)))
     }
@@ -429,6 +431,10 @@ impl Store {
                 {
                     return Ok(None);
                 }
+                assert!(
+                    current.is_none_or(|old| version.position > old.position || replaced.as_ref() == Some(old)),
+                    "a new version replaces the current one or lies above it"
+                );
                 let events = self.events(&bucket, actor, event, key, &version);
                 let changes = self.track_creation(&bucket, key, &mut version)?;
                 let (old, new) = (replaced.as_ref(), Some(&version));
@@ -468,8 +474,11 @@ impl Store {
         let (below, now_ms) = (current.map(|current| current.position), self.storage.clock.now().now_ms());
         let above = match bucket.replication()? {
             Some(_) => next_position(below, now_ms),
-            None => below.map_or(1, |below| below + 1).max(now_ms << 10),
+            None => below.map_or(1, |below| below.saturating_add(1)).max(now_ms << 10),
         };
+        if below >= Some(above) {
+            return Err(Error::damaged("the current version has the highest possible position").into());
+        }
         if bucket.versioning() == Versioning::Enabled {
             version.position = above;
             version.id = VersionId::Unique { position: above, nonce: records::random()? };
@@ -639,6 +648,8 @@ impl Store {
         actor: &'a dyn Actor,
     ) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
+            assert!(!crate::inline::is_inline(part.data), "a part is never inline");
+            invariants::assert_new_data(part.data, |tag| self.storage.intents.is_open(tag));
             let _exclusive = self.storage.key_locks.lock((self.bucket.id, key.to_owned())).await;
             let mut conflicts = Conflicts::default();
             loop {
@@ -714,6 +725,8 @@ impl Store {
         new: &'a Part,
     ) -> BoxFuture<'a, StoreResult<bool>> {
         Box::pin(async move {
+            assert_eq!((new.number, new.size), (old.number, old.size), "a move changes only where a part is stored");
+            invariants::assert_new_data(new.data, |tag| self.storage.intents.is_open(tag));
             let backend = self.backend();
             let Backend::Indexed(index) = &backend else { return Ok(false) };
             match index.move_part(key, version, old, new).await {

@@ -78,6 +78,15 @@ impl<T: Default + Serialize + DeserializeOwned> Shared<T> {
         Ok(value)
     }
 
+    /// Reads the value as [`Self::read`] does, and returns another omap value of the object from the same operation.
+    pub async fn read_beside(&self, other: &'static str) -> Result<Option<Bytes>> {
+        let started = boot_clock_now();
+        let mut found = unless_missing(self.object.omap_values([self.key, other]).await)?.unwrap_or_default();
+        let value: T = found.get(self.key.as_bytes()).map(|bytes| decode(bytes)).transpose()?.unwrap_or_default();
+        *self.cached() = Some((Arc::new(value), started));
+        Ok(found.remove(other.as_bytes()))
+    }
+
     /// The value, which may be up to two seconds old.
     pub async fn recent(&self) -> Result<Arc<T>> {
         let cached = self.cached().clone().filter(|(_, read)| boot_clock_now().since(*read) < CACHE_TIME);

@@ -39,7 +39,7 @@ impl Pools {
 }
 
 /// Creates an object of the meta pool unless it exists. Works on a full cluster.
-pub(crate) async fn provide_object(object: &Object) -> Result<()> {
+pub async fn provide_object(object: &Object) -> Result<()> {
     match object.stat().await {
         Err(error) if error.kind == ErrorKind::NotFound => {
             object.operate(OpBuilder::new().create().use_reserve().full_try()).await?;

@@ -99,7 +99,7 @@ impl Storage {
             directory.table.refresh().await?;
             let index_calls = registry.counter_by("index_calls", "", "method", "Calls of ordered bucket indexes.");
             Ok(Arc::new(Self {
-                blobs: Arc::new(Blobs::new(pools.data.clone(), Arc::clone(&intents))),
+                blobs: Arc::new(Blobs::new(pools.data.clone(), Arc::clone(&intents), registry)),
                 buckets: Buckets::open(&pools, Arc::clone(&intents)).await?,
                 users: Users { directory: directory.clone() },
                 accounts: Arc::new(Accounts::new(directory)),
@@ -187,6 +187,7 @@ impl Storage {
                 error = self.intents.run() => error,
                 () = self.indexes.outboxes.run(&self.indexes) => Error::internal("the forwarding of garbage has stopped"),
                 () = self.follow_inlining() => Error::internal("the review of inline data has stopped"),
+                () = self.blobs.expire_cache() => Error::internal("the expiry of cached data has stopped"),
             }
         })
     }

@@ -118,8 +118,9 @@ struct Range {
 }
 
 impl State {
+    /// The end of the tags that may be issued. The newest range may have been forgotten before an older one.
     fn end(&self) -> u64 {
-        self.ranges.last_key_value().map_or(self.next, |(end, _)| *end)
+        self.ranges.last_key_value().map_or(self.next, |(end, _)| self.next.max(*end))
     }
 
     fn take(&mut self) -> Option<u64> {
@@ -128,7 +129,9 @@ impl State {
         }
         let sequence = self.next;
         self.next += 1;
-        self.range_of(sequence).open += 1;
+        let range = self.range_of(sequence);
+        assert!(range.first <= sequence, "a tag is issued only from a recorded range");
+        range.open += 1;
         Some(sequence)
     }
 
@@ -140,6 +143,22 @@ impl State {
     fn settle(&mut self, sequence: u64) {
         let range = self.range_of(sequence);
         range.open = range.open.checked_sub(1).expect("a tag is settled once");
+    }
+
+    /// Whether the tag has been issued, and its range has an unsettled tag.
+    fn is_open(&self, sequence: u64) -> bool {
+        let range = self.ranges.range(sequence.saturating_add(1)..).next();
+        sequence < self.next && range.is_some_and(|(_, range)| range.first <= sequence && range.open > 0)
+    }
+
+    fn assert_invariants(&self) {
+        let mut previous_end = 0;
+        for (end, range) in &self.ranges {
+            assert!(previous_end <= range.first && range.first < *end, "ranges of tags do not overlap");
+            let issued = self.next.min(*end).saturating_sub(range.first);
+            assert!(range.open <= issued, "only an issued tag is unsettled");
+            previous_end = *end;
+        }
     }
 
     /// Forgets ranges whose tags are all handed out and settled.
@@ -175,6 +194,11 @@ impl WriteIntents {
 
     pub fn writer(&self) -> u64 {
         self.writer
+    }
+
+    /// Whether this gateway has issued the tag, and an orphan scan would still check it.
+    pub(crate) fn is_open(&self, tag: Tag) -> bool {
+        tag.writer == self.writer && self.state().is_open(tag.sequence)
     }
 
     /// The records of all writers, the newest last.
@@ -258,6 +282,7 @@ impl WriteIntents {
         let ranges = {
             let mut state = self.state();
             state.forget_settled();
+            state.assert_invariants();
             state.ranges.iter().map(|(end, range)| (range.first, *end)).chain(more).collect()
         };
         let record = WriterRecord { name: self.name.clone(), endpoint: self.endpoint.clone(), beat: *beat, ranges };
@@ -414,5 +439,17 @@ mod tests {
         state.forget_settled();
         assert!(state.ranges.is_empty());
         assert_eq!(state.end(), 5, "numbers are not used again");
+    }
+
+    #[test]
+    fn the_next_range_follows_the_last_tag_while_an_older_range_is_open() {
+        let ranges = [(2, Range { first: 1, open: 0 }), (3, Range { first: 2, open: 0 })].into();
+        let mut state = State { next: 1, ranges };
+        assert_eq!([state.take(), state.take()], [Some(1), Some(2)]);
+        state.settle(2);
+        state.forget_settled();
+        state.assert_invariants();
+        assert_eq!((state.end(), state.take()), (3, None));
+        assert_eq!([0, 1, 2, 3].map(|sequence| state.is_open(sequence)), [false, true, false, false]);
     }
 }

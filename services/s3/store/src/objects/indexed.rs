@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use client::{
-    Result,
+    Error, Result,
     classes::s3_index::{Data, Tag, encode},
 };
 use index::{Batch, Expectation, Update, Updated};
@@ -182,7 +182,13 @@ impl Indexed {
     }
 
     pub async fn upload(&self, key: &str, id: Tag) -> Served<Option<Upload>> {
-        Ok(self.0.get(&records::upload_key(key, id)).await?.map(|value| Upload::of_value(&value)).transpose()?)
+        let upload = self.0.get(&records::upload_key(key, id)).await?.map(|value| Upload::of_value(&value));
+        match upload.transpose()? {
+            Some(upload) if upload.id != id || upload.object.is_marker => {
+                Err(Error::damaged(format!("the record of upload {id} does not describe that upload")).into())
+            }
+            upload => Ok(upload),
+        }
     }
 
     /// Lists the upload first, so that no upload exists without being listed.

@@ -62,6 +62,7 @@ async fn objects_are_inline_only_behind_the_gate_and_within_the_limits() {
     storage.intents.forget(1).await.unwrap();
 
     assert_eq!(set_options(storage, InlineOptions { object_bytes: 5, pool_bytes: Some(0) }).await, 0);
+    assert_eq!(storage.inlining.is_at_limit(), Some(false), "a limit of zero turns inline objects off");
     assert_eq!(set_options(storage, InlineOptions { object_bytes: 5, pool_bytes: None }).await, 5);
     assert_eq!([put_is_inline(&store, "third").await, put_is_inline(&store, "fourth").await], [true, false]);
     command(storage, "osd pool set-quota", &[("pool", ".s3.data"), ("field", "max_objects"), ("val", "99")]).await;
