@@ -4,6 +4,7 @@ mod access;
 mod keys;
 mod migration;
 mod replication;
+mod trace;
 
 use std::time::Duration;
 
@@ -62,6 +63,12 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console:
         S3Command::Import(arguments) => access::import(&s3, arguments, console).await,
         S3Command::Migrate(arguments) => migration::migrate(&s3, &cluster, *arguments, console).await,
         S3Command::Replication(command) => replication::run(&s3, &cluster, command, console).await,
+        S3Command::Trace { bucket, errors } => {
+            let mut filter = s3::TraceFilter::default();
+            filter.bucket = bucket;
+            filter.only_errors = errors;
+            trace::run(&s3, filter, console).await
+        }
         S3Command::Gc { half_written } => {
             let what = if half_written { Collection::GarbageAndHalfWritten } else { Collection::Garbage };
             let (collected, swept) = s3.collect(what).await?;

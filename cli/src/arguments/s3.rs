@@ -48,6 +48,15 @@ pub(crate) enum S3Command {
     /// Show the lag of bucket replication, and decide who may replicate to a remote
     #[command(subcommand)]
     Replication(S3ReplicationCommand),
+    /// Follow the requests of all gateways, with the reason for each denial, until Ctrl-C
+    Trace {
+        /// Show only requests to this bucket
+        #[arg(long, value_name = "BUCKET")]
+        bucket: Option<String>,
+        /// Show only requests that failed or were denied
+        #[arg(long)]
+        errors: bool,
+    },
     /// Remove the data of replaced and deleted objects now; running downloads of such data fail
     Gc {
         /// Also remove orphaned data of dead gateways; takes a minute

@@ -72,6 +72,9 @@ pub struct RunS3 {
     /// Maximum number of open connections; further clients wait
     #[arg(long, value_name = "COUNT", default_value_t = 2048, value_parser = clap::value_parser!(u16).range(1..))]
     pub max_connections: u16,
+    /// Memory for objects that are downloaded repeatedly; 0 for none [default: 512M, or an eighth of the memory]
+    #[arg(long, value_name = "SIZE", env = "IKA_S3_CACHE_SIZE", value_parser = parse_cache_size)]
+    pub cache_size: Option<u64>,
 }
 
 fn parse_domain(text: &str) -> Result<String, String> {
@@ -82,6 +85,10 @@ fn parse_domain(text: &str) -> Result<String, String> {
         return Ok(text.to_owned());
     }
     Err("expected a host name without a scheme or port, such as s3.example.com".to_owned())
+}
+
+fn parse_cache_size(text: &str) -> Result<u64, String> {
+    types::parse_size(text).map_err(|error| error.to_string())
 }
 
 fn parse_idle_timeout(text: &str) -> Result<Duration, String> {

@@ -9,6 +9,8 @@ use std::{
 /// cache need the rest.
 const OSD_DIVISOR: u64 = 4;
 const MDS_DIVISOR: u64 = 8;
+const S3_DIVISOR: u64 = 8;
+const S3_BYTES_DEFAULT: u64 = 512 << 20;
 /// Bytes below which no limit reduces a cache.
 const CACHE_BYTES_MIN: u64 = 32 << 20;
 /// The default of `ika osd run --memory`.
@@ -75,6 +77,13 @@ pub fn osd_bytes(data: &Path) -> u64 {
 /// The cache size of a metadata server, if no option sets it.
 pub fn mds_bytes(default: u64) -> u64 {
     Limit::of_process().map_or(default, |limit| limit.fit(default, MDS_DIVISOR))
+}
+
+/// The size of an S3 gateway's read cache, if no option sets it. The host's memory counts as a limit too.
+pub fn s3_bytes() -> u64 {
+    let installed = nix::sys::sysinfo::sysinfo().map_or(u64::MAX, |info| info.ram_total());
+    let default = S3_BYTES_DEFAULT.min(installed / S3_DIVISOR);
+    Limit::of_process().map_or(default, |limit| limit.fit(default, S3_DIVISOR))
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use s3_http::{
     },
     tags::Tags,
 };
-use s3_policy::{Acl, Context, Decision, Operation, Ownership, Resource, Scope, authorize};
+use s3_policy::{Acl, Context, Decision, Operation, Ownership, Resource, Scope, authorize, explain_denial};
 use s3_store::{Storage, accounts::Stored, buckets::BucketInfo};
 use s3s::{S3Error, S3ErrorCode, S3Result, dto::CopySource};
 
@@ -110,8 +110,11 @@ pub(crate) struct Authorization {
     reservation: Mutex<Option<Reservation>>,
 }
 
+/// The message of a denial whose reason only a trace shows.
+pub(crate) const DENIED: &str = "Access Denied";
+
 fn denied() -> S3Error {
-    access_denied("Access Denied")
+    access_denied(DENIED)
 }
 
 /// The copy source as the protocol library receives it.
@@ -133,7 +136,7 @@ impl Service {
                 return Err(no_such_bucket());
             }
             request.exchange.note(|notes| notes.bucket = Some((Arc::clone(&side.bucket), key.to_owned())));
-            self.check_owner(&side, head.header("x-amz-expected-bucket-owner")).await?;
+            self.check_owner(request, &side, head.header("x-amz-expected-bucket-owner")).await?;
             target = Some(side);
         }
         let mut source = None;
@@ -144,7 +147,7 @@ impl Service {
                 return Err(not_implemented("Access points are not supported."));
             };
             let side = self.side(&bucket, &key, version_id.as_deref()).await?;
-            self.check_owner(&side, head.header("x-amz-source-expected-bucket-owner")).await?;
+            self.check_owner(request, &side, head.header("x-amz-source-expected-bucket-owner")).await?;
             source = Some(side);
         }
         let has_policies = request.user.caller.has_policies()
@@ -190,9 +193,16 @@ impl Service {
     }
 
     /// `expected` is the name or the number of an account.
-    async fn check_owner(&self, side: &Side, expected: Option<String>) -> S3Result<()> {
+    async fn check_owner(&self, request: &Request, side: &Side, expected: Option<String>) -> S3Result<()> {
         let is_named = expected.as_ref().is_none_or(|expected| *expected == side.bucket.owner);
-        if is_named || expected == self.owner(side).await?.account.number { Ok(()) } else { Err(denied()) }
+        if is_named || expected == self.owner(side).await?.account.number {
+            return Ok(());
+        }
+        let bucket = &side.bucket;
+        let reason =
+            || format!("the request expects another owner: bucket {} belongs to {}", bucket.name, bucket.owner);
+        request.exchange.note_denial(|| Some(reason()));
+        Err(denied())
     }
 
     async fn side(&self, name: &str, key: &str, version: Option<&str>) -> S3Result<Side> {
@@ -208,6 +218,9 @@ impl Service {
         let require = |action: &str| {
             let resource = Resource::Other { arn: &arn, owner: account, policy: None };
             let decision = request.decide(action, resource, |context| context.add("s3:ResourceAccount", account));
+            if account.is_empty() {
+                request.exchange.note_denial(|| Some(format!("implicit deny of {action}: the request is not signed")));
+            }
             if decision.is_allowed() && !account.is_empty() { Ok(()) } else { Err(denied()) }
         };
         require(authorization.operation.action(None))?;
@@ -251,6 +264,9 @@ impl Service {
             && request.account() != side.bucket.owner
         {
             // Logs and replicas would be written with the permissions of the bucket's owner.
+            request
+                .exchange
+                .note_denial(|| Some(format!("only the account that owns the bucket may call {}", operation.name)));
             return Err(denied());
         }
         if matches!(operation.name, "CreateMultipartUpload" | "CompleteMultipartUpload") {
@@ -350,12 +366,15 @@ impl Request {
         if let Some(context) = &mut context {
             describe(context);
         }
-        let decision = authorize(&self.user.caller, action, resource, &context.unwrap_or_default());
+        let context = context.unwrap_or_default();
+        let decision = authorize(&self.user.caller, action, resource, &context);
         if decision.is_allowed() {
             self.exchange.note(|notes| {
                 notes.is_allowed = true;
                 notes.needed_acl |= decision == Decision::AllowByAcl;
             });
+        } else {
+            self.exchange.note_denial(|| explain_denial(&self.user.caller, action, resource, &context));
         }
         decision
     }
@@ -389,12 +408,16 @@ impl Request {
         }
         let Some(object) = object else {
             // Only a caller that could list the key may learn that it is missing.
-            let decision =
-                self.decide(action, Resource::Object(access, &side.key, None), |context| side.describe(context));
             let listing = self.decide("s3:ListBucket", Resource::Bucket(access), |context| {
                 side.describe(context);
                 context.replace("s3:prefix", Some(side.key.clone()));
             });
+            self.exchange.note_denial(|| {
+                let denial = self.exchange.note(|notes| notes.denial.take());
+                denial.map(|denial| format!("the key does not exist, which is hidden by the {denial}"))
+            });
+            let decision =
+                self.decide(action, Resource::Object(access, &side.key, None), |context| side.describe(context));
             return if decision != Decision::ExplicitDeny && listing.is_allowed() { Ok(()) } else { Err(denied()) };
         };
         let acl = acls::decode_object_acl(object.access)?;

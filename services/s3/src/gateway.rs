@@ -8,8 +8,14 @@ use s3_store::{Storage, options::Shared};
 use s3_workers::{Background, Progress, Statuses, Supervisor, Worker};
 
 use crate::{
-    access::Access, access_log::LogWriter, defaults::BucketDefaults, key_usage::UsageWriter, metrics::Metrics,
+    access::Access,
+    access_log::LogWriter,
+    defaults::BucketDefaults,
+    inline_limit::InlineLimitReporter,
+    key_usage::UsageWriter,
+    metrics::Metrics,
     notifications::Internal,
+    trace::{FOLLOWER_KEY, Tracer},
 };
 
 /// The region that a gateway shows unless told otherwise.
@@ -35,6 +41,7 @@ pub(crate) struct Gateway {
     pub access: Access,
     pub defaults: Shared<BucketDefaults>,
     pub metrics: Metrics,
+    pub tracer: Tracer,
 }
 
 impl Gateway {
@@ -47,7 +54,16 @@ impl Gateway {
             let background = Background::new(Arc::clone(&storage), &Internal, &metrics.registry);
             let (workers, access) = (Statuses::new(&metrics.registry), Access::new(&storage));
             let defaults = BucketDefaults::record(&storage);
-            Ok(Arc::new(Self { settings, storage, background, workers, access, defaults, metrics }))
+            Ok(Arc::new(Self {
+                settings,
+                storage,
+                background,
+                workers,
+                access,
+                defaults,
+                metrics,
+                tracer: Tracer::default(),
+            }))
         })
     }
 
@@ -56,14 +72,16 @@ impl Gateway {
         let mut workers = self.background.workers();
         workers.push(Box::new(LogWriter(Arc::clone(self))));
         workers.push(Box::new(UsageWriter::new(Arc::clone(self))));
+        workers.push(Box::new(InlineLimitReporter::new(Arc::clone(&self.storage))));
         let announcement = self.storage.cluster.announce_gateway(&self.settings.name, self.storage.pool_ids());
-        workers.push(Box::new(Announcer(Arc::clone(&self.storage), announcement)));
+        workers.push(Box::new(Announcer(Arc::clone(self), announcement)));
         Supervisor::start(workers, &self.workers)
     }
 }
 
-/// Tells the monitors that the gateway runs and which pools it uses, so that they guard those pools.
-struct Announcer(Arc<Storage>, client::Announcement);
+/// Tells the monitors that the gateway runs and which pools it uses, so that they guard those pools. The read of the
+/// options also finds a new follower of the request trace.
+struct Announcer(Arc<Gateway>, client::Announcement);
 
 impl Worker for Announcer {
     fn name(&self) -> &'static str {
@@ -72,8 +90,9 @@ impl Worker for Announcer {
 
     fn work(&mut self) -> BoxFuture<'_, Result<Progress>> {
         Box::pin(async move {
-            self.0.options.recent().await?;
-            self.1.set_pools(self.0.pool_ids());
+            let Gateway { storage, tracer, .. } = &*self.0;
+            tracer.note_follower(storage.options.read_beside(FOLLOWER_KEY).await?);
+            self.1.set_pools(storage.pool_ids());
             Ok(Progress::Idle(Duration::from_secs(2)))
         })
     }

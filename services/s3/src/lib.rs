@@ -33,6 +33,7 @@ mod form;
 mod gateway;
 mod iam;
 mod import;
+mod inline_limit;
 mod key_usage;
 mod lifecycle;
 mod limits;
@@ -51,6 +52,7 @@ mod service;
 mod signed_request;
 #[cfg(test)]
 mod tests;
+mod trace;
 mod user_client;
 mod waiting;
 mod website;
@@ -79,4 +81,5 @@ pub use s3_workers::{Destination, Destinations, Purpose};
 #[doc(hidden)]
 pub use server::serve_metrics;
 pub use server::{Certificate, HttpOptions, Server, listen};
+pub use trace::{Trace, TraceEvent, TraceFilter, TracedRequest};
 pub use user_client::{ListedObject, Listing, UserClient, check_bucket_name};

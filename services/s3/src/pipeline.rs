@@ -123,6 +123,7 @@ impl Pipeline {
             address: *peer,
             is_secure: tls_version.is_some(),
             tls_version: *tls_version,
+            is_traced: self.gateway.tracer.is_followed(),
             silence_max: Some(SILENCE_MAX),
             _connection: Some(Arc::clone(slot)),
             ..Exchange::default()
@@ -176,6 +177,11 @@ impl Pipeline {
             elapsed: boot_clock_now().since(started),
         };
         self.account_for(&exchange, &summary, received.load(Ordering::Relaxed));
+        if exchange.is_traced {
+            let document = response.body().bytes().filter(|_| summary.status >= 400).unwrap_or_default();
+            let received = received.load(Ordering::Relaxed);
+            exchange.note(|notes| self.gateway.tracer.record(&exchange, notes, &summary, &document, received));
+        }
         // The query is left out of the log, because it may hold a signature.
         match response.status() {
             StatusCode::INTERNAL_SERVER_ERROR => {
@@ -263,6 +269,10 @@ impl Pipeline {
         let is_control = control::is_call(&head);
         exchange.note(|notes| notes.is_control = is_control);
         let target = if is_control { control::target(&head) } else { head.target() }?;
+        if exchange.is_traced {
+            let [bucket, key] = [target.get_bucket_name(), target.get_object_key()].map(Option::unwrap_or_default);
+            exchange.note(|notes| notes.target = Some((bucket.to_owned(), key.to_owned())));
+        }
         *cors = self.cors_headers(&head, target.get_bucket_name()).await?;
         if head.method == Method::OPTIONS {
             return if cors.is_empty() { Err(cors::not_a_preflight()) } else { Ok(HttpResponse::default()) };

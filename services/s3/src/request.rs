@@ -37,6 +37,8 @@ pub(crate) struct Exchange {
     pub tls_version: Option<&'static str>,
     /// Whether a backup or a restore makes the request. No policy, ACL, rate limit or suspension then applies.
     pub is_privileged: bool,
+    /// Whether an operator followed the gateway's requests when this one arrived.
+    pub is_traced: bool,
     pub notes: Mutex<Notes>,
     /// How long a copy may run before its reply begins. `None` if the client has no time-out.
     pub silence_max: Option<Duration>,
@@ -52,7 +54,7 @@ pub(crate) struct EarlyReply {
     pub version: VersionId,
 }
 
-/// What the pipeline learns about a request on its way, for rate limits and access logs.
+/// What the pipeline learns about a request on its way, for rate limits, access logs and traces.
 #[derive(Default)]
 pub(crate) struct Notes {
     pub user: Option<Identity>,
@@ -71,11 +73,23 @@ pub(crate) struct Notes {
     /// Whether the request is a call of S3 Control.
     pub is_control: bool,
     pub waiting: Waiting,
+    /// Only if traced: the bucket and the key in the address, each of which may be empty.
+    pub target: Option<(String, String)>,
+    /// Only if traced: the reason for the latest denial, which the reply must not reveal.
+    pub denial: Option<String>,
 }
 
 impl Exchange {
     pub fn note<T>(&self, change: impl FnOnce(&mut Notes) -> T) -> T {
         change(&mut self.notes.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Calls `reason` only if the request is traced.
+    pub fn note_denial(&self, reason: impl FnOnce() -> Option<String>) {
+        if self.is_traced {
+            let reason = reason();
+            self.note(|notes| notes.denial = reason);
+        }
     }
 }
 

@@ -58,6 +58,8 @@ pub struct HttpOptions {
     pub idle_timeout: Duration,
     /// Open connections; more wait to be accepted.
     pub connections_max: usize,
+    /// Bytes of memory for the data of objects that clients download repeatedly. The default is zero, for no cache.
+    pub cache_bytes: usize,
 }
 
 impl Default for HttpOptions {
@@ -69,6 +71,7 @@ impl Default for HttpOptions {
             behind_proxy: false,
             idle_timeout: Duration::from_secs(60),
             connections_max: 2048,
+            cache_bytes: 0,
         }
     }
 }
@@ -140,6 +143,8 @@ impl Server {
             if let Some(certificate) = self.options.certificate.clone() {
                 background.spawn(certificate.reload_on_change());
             }
+            background.spawn(Arc::clone(&self.gateway).send_traces());
+            self.gateway.storage.blobs.set_cache_bytes(self.options.cache_bytes);
             self.gateway.storage.indexes.split_in_background();
             let (workers, mut running) = (self.gateway.start_workers(), self.gateway.storage.keep_alive());
             loop {

@@ -2,6 +2,7 @@
 
 mod copies;
 mod inline;
+mod served;
 
 use bytes::Bytes;
 use client::ErrorKind;

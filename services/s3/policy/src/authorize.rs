@@ -67,6 +67,16 @@ pub enum Resource<'a> {
     Object(&'a BucketAccess, &'a str, Option<&'a Acl>),
 }
 
+impl Resource<'_> {
+    pub(crate) fn arn(self) -> String {
+        match self {
+            Self::Other { arn, .. } | Self::Role { arn, .. } => arn.to_owned(),
+            Self::Bucket(bucket) => format!("arn:aws:s3:::{}", bucket.name),
+            Self::Key(bucket, key) | Self::Object(bucket, key, _) => format!("arn:aws:s3:::{}/{key}", bucket.name),
+        }
+    }
+}
+
 /// The result of [`authorize`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decision {
@@ -96,11 +106,7 @@ struct Offer<'a> {
 
 /// Decides whether `caller` may perform `action`, such as `s3:GetObject`. `context` includes the caller's keys.
 pub fn authorize(caller: &Caller, action: &str, resource: Resource<'_>, context: &Context) -> Decision {
-    let arn = match resource {
-        Resource::Other { arn, .. } | Resource::Role { arn, .. } => arn.to_owned(),
-        Resource::Bucket(bucket) => format!("arn:aws:s3:::{}", bucket.name),
-        Resource::Key(bucket, key) | Resource::Object(bucket, key, _) => format!("arn:aws:s3:::{}/{key}", bucket.name),
-    };
+    let arn = resource.arn();
     let query = Query { caller, action: action.to_ascii_lowercase(), resource: &arn, context };
     let ask = |policies: &Vec<Arc<Policy>>| query.ask(policies.iter().map(Arc::as_ref));
     let (identity, cluster) = (ask(&caller.policies), ask(&caller.cluster_policies));

@@ -48,6 +48,8 @@ pub struct Caller {
     pub(crate) session: Option<Vec<Arc<Policy>>>,
     /// Set by an administrator of the cluster. They apply to the resources of every account.
     pub(crate) cluster_policies: Vec<Arc<Policy>>,
+    /// The names of the policies above, for the explanation of a denial. An inline session policy has none.
+    pub(crate) policy_names: Vec<(Arc<Policy>, String)>,
     /// Principal tags and token claims.
     pub(crate) attributes: Context,
 }

@@ -12,6 +12,7 @@ mod acl;
 mod authorize;
 mod caller;
 mod condition;
+mod explain;
 mod iam;
 mod numbers;
 mod operations;
@@ -25,6 +26,7 @@ pub use acl::{Acl, Grant, Grantee, Ownership, Permission, PublicAccessBlock};
 pub use authorize::{BucketAccess, Decision, Resource, authorize};
 pub use caller::{Caller, CallerKind, account_id, account_name};
 pub use condition::Context;
+pub use explain::explain_denial;
 pub use iam::{
     Account, AccountSettings, CLUSTER_ACCOUNT, Call, Fault, ForeignIdentities, ForeignUser, IamKey, KeyScope, Provider,
     Quota, RateLimit, Session, Subject, Topic, WebIdentity, format_time, parse_arn,

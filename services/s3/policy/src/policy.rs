@@ -49,6 +49,8 @@ impl<T> Selection<T> {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Statement {
+    /// The `Sid` as JSON.
+    id: Option<String>,
     allows: bool,
     principals: Option<Selection<Principal>>,
     /// In lower case.
@@ -99,6 +101,14 @@ impl Query<'_> {
             }
         }
         verdict
+    }
+
+    /// Names the first statement that denies the request, by its number from 1 and its `Sid`.
+    pub fn denying_statement(&self, policy: &Policy) -> Option<String> {
+        let denies = |statement: &Statement| !statement.allows && self.applies(statement, &policy.ids).is_some();
+        let index = policy.statements.iter().position(denies)?;
+        let id = policy.statements[index].id.as_ref().map(|id| format!(" (Sid {id})")).unwrap_or_default();
+        Some(format!("statement {}{id}", index + 1))
     }
 
     fn applies(&self, statement: &Statement, ids: &PrincipalIds) -> Option<Named> {
@@ -187,10 +197,11 @@ impl TryFrom<String> for Policy {
         let mut parsed = Vec::new();
         for statement in statements {
             let mut statement = into_object(statement, "a statement")?;
-            if let Some(id) = statement.remove("Sid").filter(|id| id != "" && !ids.insert(id.to_string())) {
+            let id = statement.remove("Sid").filter(|id| id != "").map(|id| id.to_string());
+            if let Some(id) = id.as_ref().filter(|id| !ids.insert((*id).clone())) {
                 return Err(format!("the Sid {id} appears more than once"));
             }
-            parsed.push(Statement::parse(statement, has_variables)?);
+            parsed.push(Statement { id, ..Statement::parse(statement, has_variables)? });
         }
         Ok(Self { text, statements: parsed, ids: PrincipalIds::new() })
     }
@@ -231,7 +242,8 @@ impl Statement {
             }
         }
         refuse_rest(&fields)?;
-        Ok(Self { allows, principals, actions: actions.ok_or("a statement has no Action")?, resources, conditions })
+        let actions = actions.ok_or("a statement has no Action")?;
+        Ok(Self { id: None, allows, principals, actions, resources, conditions })
     }
 
     fn check(&self, kind: PolicyKind) -> Result<(), String> {

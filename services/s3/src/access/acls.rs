@@ -3,14 +3,14 @@
 use client::classes::s3_index::{decode, encode};
 use hyper::StatusCode;
 use s3_http::{
-    errors::{custom, invalid_argument, invalid_request, refuse},
+    errors::{access_denied, custom, invalid_argument, invalid_request, refuse},
     head::Head,
 };
 use s3_policy::{Acl, BucketAccess, Grant, Grantee, Ownership, Permission, account_name};
 use s3_store::buckets::BucketInfo;
 use s3s::{S3Error, S3ErrorCode, S3Result, dto};
 
-use super::{acls_are_disabled, denied};
+use super::acls_are_disabled;
 use crate::{
     access::settings::{AccessSettings, Settings},
     errors::of_cluster,
@@ -52,7 +52,10 @@ pub(crate) fn conflicts_with_ownership() -> S3Error {
 
 /// Refuses an ACL that the bucket's public access block forbids.
 pub(crate) fn check_public(bucket: &BucketAccess, acl: &Acl) -> S3Result<()> {
-    if acl.is_public() && bucket.block.is_some_and(|block| block.block_public_acls) { Err(denied()) } else { Ok(()) }
+    if acl.is_public() && bucket.block.is_some_and(|block| block.block_public_acls) {
+        return Err(access_denied("Access Denied because the ACL is public, and the bucket has BlockPublicAcls."));
+    }
+    Ok(())
 }
 
 fn malformed(message: &'static str) -> S3Error {
@@ -122,7 +125,7 @@ impl Service {
             }
             (None, grants, Some(document)) if grants.is_empty() => {
                 if document.owner.and_then(|named| named.id).is_some_and(|named| named != account_name(owner)) {
-                    return Err(denied());
+                    return Err(access_denied("Access Denied because the ACL names another owner."));
                 }
                 document.grants.into_iter().flatten().map(grant_in_document).collect::<S3Result<_>>()?
             }

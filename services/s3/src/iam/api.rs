@@ -160,6 +160,7 @@ async fn dispatch(
     }
     let (service, _) = api_of(call);
     let identity = access.keys.authenticate_call(head, body, service, seconds(call.now_ms)).await?;
+    exchange.note(|notes| notes.user = Some(identity.clone()));
     access.throttle.admit(&identity, None, &head.method)?;
     gateway.metrics.requests.with(service).increment();
     let call = &numbers::by_name(&gateway.storage.accounts, call).await?;

@@ -9,7 +9,7 @@ use s3_http::{
 use s3_store::{
     StoreError,
     attributes::Attributes,
-    blobs::Written,
+    blobs::{Freshness, Written},
     body::{Body, SINGLE_BYTES_MAX},
     buckets::Versioning,
     checksum::Algorithm,
@@ -110,7 +110,7 @@ impl Service {
         self.reserve(request, length).await?;
         let envelope = found.version.encryption.as_ref();
         let key = encryption::open(envelope, &self.gateway.storage.keys, &request.head, Headers::CopySource).await?;
-        let Some(bytes) = self.open(found, range, key.as_ref()).await? else { return Ok(None) };
+        let Some(bytes) = self.open(found, range, key.as_ref(), Freshness::Stored).await? else { return Ok(None) };
         let mut writing = std::pin::pin!(self.write_data(target, Body::of_object(bytes, length, checksum)));
         let written = tokio::select! {
             written = &mut writing => written,

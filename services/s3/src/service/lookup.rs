@@ -13,6 +13,7 @@ use s3_http::{
     times::{format_http_date, seconds},
 };
 use s3_store::{
+    blobs::Freshness,
     buckets::{BucketInfo, Versioning},
     encryption::ObjectKey,
     objects::{Store, Version, VersionId},
@@ -133,6 +134,7 @@ impl Service {
         found: &Found,
         range: Range<u64>,
         key: Option<&ObjectKey>,
+        freshness: Freshness,
     ) -> S3Result<Option<BoxStream<'static, Result<Bytes>>>> {
         if range.is_empty() {
             return Ok(Some(stream::empty().boxed()));
@@ -141,7 +143,8 @@ impl Service {
             return Ok(None);
         };
         let length = range.end - range.start;
-        let mut bytes = self.gateway.storage.blobs.read(found.version.data, parts, range, key).map_err(of_cluster)?;
+        let blobs = &self.gateway.storage.blobs;
+        let mut bytes = blobs.read_from(freshness, found.version.data, parts, range, key).map_err(of_cluster)?;
         match bytes.next().await {
             Some(Err(error)) if error.kind == ErrorKind::NotFound => Ok(None),
             Some(Err(error)) => Err(of_cluster(error)),

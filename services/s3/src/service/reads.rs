@@ -8,7 +8,7 @@ use s3_http::{
     errors::{busy, custom, internal_error, invalid_argument, refuse},
     times::{format_http_date, seconds, timestamp},
 };
-use s3_store::{attributes::Attributes, checksum::Checksum, storage::BEGINNINGS_MAX};
+use s3_store::{attributes::Attributes, blobs::Freshness, checksum::Checksum, storage::BEGINNINGS_MAX};
 use s3s::{
     S3Error, S3ErrorCode, S3Result,
     dto::{
@@ -109,7 +109,7 @@ impl Service {
             let section = select(request, &found, Wanted { range: input.range, part: input.part_number })?;
             let envelope = found.version.encryption.as_ref();
             let key = encryption::open(envelope, &self.gateway.storage.keys, &request.head, Headers::Target).await?;
-            let Some(bytes) = self.open(&found, section.range.clone(), key.as_ref()).await? else {
+            let Some(bytes) = self.open(&found, section.range.clone(), key.as_ref(), Freshness::Cached).await? else {
                 if missed.replace(found.version.data) == Some(found.version.data) {
                     tracing::error!(bucket = input.bucket, key = input.key, "a listed object has no data");
                     return Err(internal_error());

@@ -95,8 +95,14 @@ impl Account {
         let mut caller = Caller::root(&self.name);
         self.add_number_to(&mut caller.attributes);
         caller.is_temporary = session.lifetime_ms.is_some();
+        let mut names = Vec::new();
+        let mut remember = |named: Vec<(SharedPolicy, String)>| {
+            let policies: Vec<SharedPolicy> = named.iter().map(|(policy, _)| SharedPolicy::clone(policy)).collect();
+            names.extend(named);
+            policies
+        };
         if let Ok(enrolled) = cluster.find(Kind::User, &self.name) {
-            caller.cluster_policies = cluster.policies_of(enrolled, cluster);
+            caller.cluster_policies = remember(cluster.policies_of(enrolled, cluster));
         }
         let by_id =
             |account: &'_ Self, kind, id: &str| account.all(kind).values().find(|found| found.id == id).cloned();
@@ -118,18 +124,19 @@ impl Account {
                 caller.arn = format!("arn:aws:sts::{}:assumed-role/{}/{session}", home.name, role.name);
                 caller.role_arn = Some(home.arn_of(Kind::Role, &role));
                 if home.name == CLUSTER_ACCOUNT {
-                    caller.cluster_policies.extend(cluster.policies_of(&role, cluster));
+                    caller.cluster_policies.extend(remember(cluster.policies_of(&role, cluster)));
                 }
                 (home, role)
             }
         };
-        caller.policies = home.policies_of(&identity, cluster);
-        let document = |arn: &String| home.document(arn).or_else(|| cluster.document(arn));
-        caller.boundary = identity.boundary.as_ref().map(|arn| document(arn).into_iter().collect());
+        caller.policies = remember(home.policies_of(&identity, cluster));
+        let document = |arn: &String| Some((home.document(arn).or_else(|| cluster.document(arn))?, arn.clone()));
+        caller.boundary = identity.boundary.as_ref().map(|arn| remember(document(arn).into_iter().collect()));
         if session.policy.is_some() || !session.policy_arns.is_empty() {
-            let managed = session.policy_arns.iter().filter_map(|arn| home.document(arn));
-            caller.session = Some(session.policy.iter().cloned().chain(managed).collect());
+            let managed = session.policy_arns.iter().filter_map(|arn| Some((home.document(arn)?, arn.clone())));
+            caller.session = Some(session.policy.iter().cloned().chain(remember(managed.collect())).collect());
         }
+        caller.policy_names = names;
         // A session tag replaces the role's tag with the same key.
         for (key, value) in &identity.tags {
             caller.attributes.add(&format!("aws:PrincipalTag/{key}"), value);
@@ -142,16 +149,20 @@ impl Account {
         Some(caller)
     }
 
-    /// The inline and attached policies of an identity and of its groups. An administrator's identities may also have
-    /// groups and policies of `cluster`.
-    fn policies_of(&self, identity: &Identity, cluster: &Self) -> Vec<SharedPolicy> {
+    /// The inline and attached policies of an identity and of its groups, with their names. An administrator's
+    /// identities may also have groups and policies of `cluster`.
+    fn policies_of(&self, identity: &Identity, cluster: &Self) -> Vec<(SharedPolicy, String)> {
         let shared = cluster.all(Kind::Group).values().filter(|_| self.name != CLUSTER_ACCOUNT);
         let groups = self.all(Kind::Group).values().chain(shared).filter(|group| identity.groups.contains(&group.id));
         let mut policies = Vec::new();
         for holder in std::iter::once(identity).chain(groups) {
-            policies.extend(holder.inline.values().cloned());
-            policies
-                .extend(holder.attached.iter().filter_map(|arn| self.document(arn).or_else(|| cluster.document(arn))));
+            for (name, policy) in &holder.inline {
+                policies.push((SharedPolicy::clone(policy), format!("{name} of {}", holder.name)));
+            }
+            for arn in &holder.attached {
+                let policy = self.document(arn).or_else(|| cluster.document(arn));
+                policies.extend(policy.map(|policy| (policy, arn.clone())));
+            }
         }
         policies
     }

@@ -399,3 +399,19 @@ fn a_bucket_key_has_exactly_its_scope() {
         );
     }
 }
+
+#[test]
+fn a_denial_names_the_policy_and_its_statement() {
+    let deny = r#"{"Statement":{"Sid":"No","Effect":"Deny","Action":"s3:GetObject","Resource":"*"}}"#;
+    let mut account = populated();
+    run(&mut account, &Caller::root("own"), &format!("PutGroupPolicy GroupName=g PolicyName=n PolicyDocument={deny}"))
+        .unwrap();
+    let (id, _) = account.keys().next().unwrap();
+    let session = Session::permanent("own", Subject::User(id.to_owned()));
+    let caller = account.caller(&session, &empty(CLUSTER_ACCOUNT)).unwrap();
+    let bucket = BucketAccess::private("b", "own");
+    assert_eq!(
+        crate::explain_denial(&caller, "s3:GetObject", Resource::Object(&bucket, "k", None), &Context::default()),
+        Some(r#"explicit deny of s3:GetObject: statement 1 (Sid "No") of the identity policy n of g"#.to_owned())
+    );
+}

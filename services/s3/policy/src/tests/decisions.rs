@@ -118,3 +118,32 @@ fn the_public_access_block_disables_existing_grants() {
     open.block = Some(PublicAccessBlock { ignore_public_acls: true, ..block });
     assert_eq!(read(&Caller::default(), &open, public.as_ref()), Decision::ImplicitDeny);
 }
+
+#[test]
+fn a_denial_is_explained_by_its_cause() {
+    let private = BucketAccess::private("b", "own");
+    let public = Acl::canned("public-read", "own", "own").unwrap();
+    let foreign = Acl::private("other");
+    let block = Some(PublicAccessBlock { ignore_public_acls: true, ..PublicAccessBlock::default() });
+    let blocked = BucketAccess { block, ..private.clone() };
+    let enforced = BucketAccess { ownership: Some(Ownership::BucketOwnerEnforced), ..private.clone() };
+    let denying = bucket("Deny", "Principal", json!("*"));
+    let allowed = || user("own", everything("Allow"));
+    let explain = |caller: &Caller, bucket: &BucketAccess, acl: Option<&Acl>| {
+        crate::explain_denial(caller, "s3:GetObject", Resource::Object(bucket, "k", acl), &Context::default())
+    };
+    assert_eq!(explain(&allowed(), &private, None), None);
+    for (caller, bucket, acl, cause) in [
+        (allowed(), &denying, None, "statement 1 of the policy of bucket b"),
+        (Caller { session: Some(everything("Deny")), ..allowed() }, &private, None, "1 of the session policy"),
+        (Caller { boundary: Some(vec![]), ..allowed() }, &private, None, "the permissions boundary does not allow it"),
+        (user("own", vec![]), &private, None, "no identity policy of arn:aws:iam::own:user/u allows it"),
+        (Caller::default(), &private, None, "bucket b belongs to own, it has no policy, and no ACL allows it"),
+        (Caller::default(), &blocked, Some(&public), "(IgnorePublicAcls) overrides the ACL"),
+        (Caller::default(), &enforced, Some(&public), "BucketOwnerEnforced disables the ACL"),
+        (Caller::root("own"), &private, Some(&foreign), "the object belongs to other, and its ACL does not allow it"),
+    ] {
+        let reason = explain(&caller, bucket, acl).unwrap();
+        assert!(reason.ends_with(cause), "{reason}");
+    }
+}
