@@ -4,6 +4,7 @@
 //! monitors never diverge.
 
 mod arguments;
+mod autoscale;
 mod availability;
 mod bytes;
 mod cluster_network;

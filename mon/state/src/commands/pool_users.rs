@@ -30,6 +30,8 @@ use crate::{
 pub(crate) const ANNOUNCE: &str = "mon announce";
 /// Senders repeat an announcement every 10 s.
 const LIFETIME: Duration = Duration::from_secs(25);
+/// How long a new leader waits for the announcements of images: their interval, and the deadline of one request.
+const LEARNING: Duration = Duration::from_secs(15);
 /// Announcements of each kind. One takes about 300 bytes.
 const ANNOUNCEMENTS_MAX: usize = 65_536;
 /// Pools in one announcement: more than S3 has storage classes, or an image has ancestors.
@@ -53,6 +55,8 @@ pub(crate) struct Announcements {
     images: Table,
     gateways: Table,
     next_expiry: Time,
+    /// The pools from this ID on were created under this leader.
+    first_new_pool: Option<PoolId>,
 }
 
 impl Announcements {
@@ -87,7 +91,8 @@ impl Announcements {
     }
 
     /// Forgets the announcements that were not repeated. Scans at most once a second.
-    pub fn expire(&mut self, now: Time) {
+    pub fn expire(&mut self, now: Time, state: &State) {
+        self.first_new_pool.get_or_insert_with(|| state.map().map_or(PoolId(0), |map| map.pool_next));
         if now >= self.next_expiry {
             self.next_expiry = now + Duration::from_secs(1);
             for table in [&mut self.images, &mut self.gateways] {
@@ -157,7 +162,20 @@ fn user(view: &View<'_>, map: &ClusterMap, pool: &Pool) -> Result<Option<String>
         return Ok(Some("the cluster's jobs".to_owned()));
     }
     let image = view.memory.announcements.images.iter().find(|(_, image)| image.pools.contains(&pool.id));
+    if image.is_none() && may_have_unknown_images(view, pool) {
+        return Err(Error::retry(format!(
+            "a new leader is still learning which images of pool '{}' are open",
+            pool.name
+        )));
+    }
     Ok(image.map(|((sender, _), image)| format!("image '{}', which {sender} has open", image.name)))
+}
+
+/// Whether an image may have been announced only to an earlier leader.
+fn may_have_unknown_images(view: &View<'_>, pool: &Pool) -> bool {
+    pool.applications.contains_key("rbd")
+        && view.memory.announcements.first_new_pool.is_some_and(|first| pool.id < first)
+        && view.memory.begun.is_some_and(|begun| view.now.since(begun) < LEARNING)
 }
 
 /// The reply to `osd pool in-use`.
@@ -194,4 +212,14 @@ pub(super) fn gateway_down(view: &View<'_>) -> Option<Check> {
     let detail = format!("start a gateway, or run `ika health mute {CODE} --sticky` if S3 is no longer needed");
     (has_heard_all || was_raised(view, CODE))
         .then(|| Check::new(CODE, Severity::Warning, "no S3 gateway is running".to_owned(), vec![detail]))
+}
+
+/// Gateways keep the key `s3/inline-limit` while they store no new object inline for lack of room (decision 0500).
+pub(super) fn inline_limit(view: &View<'_>) -> Option<Check> {
+    let is_reached = view.state.keys().contains_key("s3/inline-limit") && s3_metadata_pool(view.map).is_some();
+    is_reached.then(|| {
+        let summary = "small S3 objects are no longer stored inline".to_owned();
+        let detail = "pool '.s3.index' has reached inline_pool_bytes; see `ika s3 option ls`".to_owned();
+        Check::new("S3_INLINE_LIMIT", Severity::Warning, summary, vec![detail])
+    })
 }

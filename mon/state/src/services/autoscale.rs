@@ -4,12 +4,17 @@
 //! not know: how a pool gets to another number; that is in `resizing.rs`.
 //!
 //! Each OSD is to hold about `mon_target_pg_per_osd` copies of groups. Pools share them by the space that they take, or are said
-//! to take one day.
+//! to take one day. The pools that ika manages for S3 have a fixed share instead, and only grow.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use map::{Change, ClusterMap, Pool, PoolOptions};
-use types::{Error, OsdId, PoolId, Result, StoreUsage, Time, limits};
+use protection::{S3_DATA_POOL, Stage};
+use types::{Error, OsdId, PoolId, Release, Result, StoreUsage, Time, limits};
 use wire::PgStateFlags;
 
 use crate::{
@@ -41,6 +46,13 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const BIAS_PERMILLE_MAX: u64 = 1_000_000;
 /// Shares are counted in millionths: pure crates have no floating point.
 pub(crate) const WHOLE: u64 = 1_000_000;
+/// The share of each OSD's PG replicas that a managed pool of S3 data gets. By default that is 25 replicas, and no
+/// fewer than 8 just before the pool grows.
+const S3_DATA_SHARE: u64 = WHOLE / 4;
+/// The share of the bucket indexes, which are small but take an operation for each request.
+const S3_INDEX_SHARE: u64 = WHOLE / 20;
+/// With fewer OSDs, a pool that misses some of them is not worth a warning that the operator has not asked for.
+pub(crate) const WARNING_OSDS_MIN: usize = 16;
 
 /// Who acts on proposals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -52,13 +64,16 @@ pub(crate) enum Mode {
     Warn,
     /// The leading monitor.
     On,
+    /// The leading monitor, by the number of OSDs and only upward, since release 5. This is never stored: it is the
+    /// mode of a managed pool that has none.
+    Auto,
 }
 
 const MODES: [(&str, Mode); 3] = [("off", Mode::Off), ("warn", Mode::Warn), ("on", Mode::On)];
 
 impl Mode {
     pub fn name(self) -> &'static str {
-        MODES.iter().find(|(_, mode)| *mode == self).map_or("off", |(name, _)| name)
+        MODES.iter().find(|(_, mode)| *mode == self).map_or("auto", |(name, _)| name)
     }
 }
 
@@ -89,6 +104,13 @@ impl Wishes {
         }
     }
 
+    /// The pool's options, with the default mode of a managed pool.
+    pub fn of_pool(pool: &Pool) -> Self {
+        let wishes = Self::of(&pool.options);
+        let is_auto = managed_share(pool).is_some() && !pool.options.contains_key(MODE);
+        Self { mode: if is_auto { Mode::Auto } else { wishes.mode }, ..wishes }
+    }
+
     /// Each wish as operators write it.
     pub fn value(&self, option: &str) -> Option<String> {
         let decimal = |thousandths: u64| {
@@ -104,6 +126,15 @@ impl Wishes {
             PG_NUM_MAX => self.pg_num_max.to_string(),
             _ => return None,
         })
+    }
+}
+
+/// In millionths. `None` for a pool whose number of PGs ika leaves to the operator.
+fn managed_share(pool: &Pool) -> Option<u64> {
+    match pool.name.as_str() {
+        ".s3.index" => Some(S3_INDEX_SHARE),
+        S3_DATA_POOL => Some(S3_DATA_SHARE),
+        _ => Stage::of(pool).is_some_and(Stage::is_target).then_some(S3_DATA_SHARE),
     }
 }
 
@@ -151,6 +182,8 @@ pub(crate) struct Proposal {
     pub wishes: Wishes,
     /// The CRUSH item that its rule takes devices from.
     pub root: i32,
+    /// The number of these devices.
+    pub osds: u64,
     /// What these devices hold together.
     pub capacity_bytes: u64,
     pub stored_bytes: u64,
@@ -174,13 +207,14 @@ pub(crate) fn propose(
     wanted: u32,
     pg_num_default: u32,
 ) -> Vec<Proposal> {
+    let mut sizes = BTreeMap::new();
     let mut proposals: Vec<Proposal> = map
         .pools
         .values()
         .filter_map(|pool| {
             let root = root_of(map, pool)?;
-            let capacity_bytes = devices(map, usages, root).map(|usage| usage.total_bytes).sum();
-            let wishes = Wishes::of(&pool.options);
+            let (osds, capacity_bytes) = *sizes.entry(root).or_insert_with(|| size_of_root(map, usages, root));
+            let wishes = Wishes::of_pool(pool);
             let stored_bytes = stored.get(&pool.id).map_or(0, |(_, bytes)| *bytes);
             let taken = share_of(pool.raw_bytes(stored_bytes.max(wishes.target_bytes)), capacity_bytes)?;
             let (id, pg_num) = (pool.id, pool.pg_num_target());
@@ -189,6 +223,7 @@ pub(crate) fn propose(
                 pool: id,
                 wishes,
                 root,
+                osds,
                 capacity_bytes,
                 stored_bytes,
                 taken,
@@ -203,13 +238,17 @@ pub(crate) fn propose(
         let target = target_of(&proposals, index);
         let proposal = &mut proposals[index];
         let Some(pool) = map.pools.get(&proposal.pool) else { continue };
-        let osds = u64::try_from(devices(map, usages, proposal.root).count()).unwrap_or(u64::MAX);
-        let copies = u128::from(osds) * u128::from(wanted) * u128::from(proposal.taken.max(target));
+        let managed = managed_share(pool).filter(|_| proposal.wishes.mode == Mode::Auto);
+        let share = managed.unwrap_or(proposal.taken.max(target));
+        let copies = u128::from(proposal.osds) * u128::from(wanted) * u128::from(share);
         let groups = copies * u128::from(proposal.wishes.bias_permille)
             / (u128::from(WHOLE) * 1000 * u128::from(pool.size.max(1)));
         proposal.target = target;
         proposal.ideal = u64::try_from(groups).unwrap_or(u64::MAX);
-        proposal.pg_num = bounded(nearest_power(proposal.ideal), &proposal.wishes, pg_num_default);
+        proposal.pg_num = match managed {
+            Some(_) => bounded(nearest_power(proposal.ideal), &proposal.wishes, 1).max(pool.pg_num_target()),
+            None => bounded(nearest_power(proposal.ideal), &proposal.wishes, pg_num_default),
+        };
         let (now, then) = (u64::from(pool.pg_num_target()), u64::from(proposal.pg_num));
         proposal.is_due = now >= then * FACTOR_TO_ACT || then >= now * FACTOR_TO_ACT;
     }
@@ -242,17 +281,22 @@ fn root_of(map: &ClusterMap, pool: &Pool) -> Option<i32> {
     })
 }
 
-/// The devices below an item that get data.
-fn devices<'m>(
-    map: &'m ClusterMap,
-    usages: &'m BTreeMap<OsdId, StoreUsage>,
-    root: i32,
-) -> impl Iterator<Item = &'m StoreUsage> {
-    let is_used = move |osd: &OsdId| {
-        let is_in = map.osds.get(osd).is_some_and(map::OsdState::is_in);
-        is_in && map.crush.subtree_contains(root, crate::hierarchy::device_of(*osd))
+/// The number and the bytes of the devices below an item that get data.
+fn size_of_root(map: &ClusterMap, usages: &BTreeMap<OsdId, StoreUsage>, root: i32) -> (u64, u64) {
+    let mut items = BTreeSet::new();
+    let mut pending = vec![root];
+    while let Some(item) = pending.pop() {
+        if items.insert(item)
+            && let Some(bucket) = map.crush.bucket(item)
+        {
+            pending.extend(bucket.items());
+        }
+    }
+    let is_used = |osd: &OsdId| {
+        map.osds.get(osd).is_some_and(map::OsdState::is_in) && items.contains(&crate::hierarchy::device_of(*osd))
     };
-    usages.iter().filter(move |(osd, _)| is_used(osd)).map(|(_, usage)| usage)
+    let used = usages.iter().filter(|(osd, _)| is_used(osd));
+    used.fold((0, 0), |(osds, bytes), (_, usage)| (osds + 1, bytes + usage.total_bytes))
 }
 
 /// The power of two that is nearest by factor; one for zero.
@@ -279,11 +323,35 @@ pub(crate) fn proposals(view: &View<'_>) -> Option<Vec<Proposal>> {
     is_whole.then(|| propose(view.map.map(), &df::allocated_sums(view), &df::usages(view), wanted, least))
 }
 
+/// Whether the monitors carry out the proposals of a pool in this mode.
+fn is_automatic(view: &View<'_>, mode: Mode) -> bool {
+    mode == Mode::On || (mode == Mode::Auto && view.map.daemons_support(Release::FIFTH))
+}
+
+/// Whether health shows a proposal, because it is due and only the operator can carry it out.
+pub(crate) fn needs_operator(view: &View<'_>, proposal: &Proposal, pool: &Pool) -> bool {
+    let now = u64::from(pool.pg_num_target());
+    let is_refused = || pool::aim_at_pg_num(view.settings, view.map.map(), &mut pool.clone(), proposal.pg_num).is_err();
+    proposal.is_due
+        && match proposal.wishes.mode {
+            Mode::Warn => true,
+            Mode::On => false,
+            Mode::Auto => !is_automatic(view, Mode::Auto) || is_refused(),
+            // The pool holds much data, and cannot even use all OSDs.
+            Mode::Off => {
+                !pool.options.contains_key(MODE)
+                    && proposal.osds >= WARNING_OSDS_MIN as u64
+                    && now * u64::from(pool.size) < proposal.osds
+                    && proposal.ideal >= now * FACTOR_TO_ACT
+            }
+        }
+}
+
 /// Gives pools the number that is proposed, where an operator leaves that to the monitors. Called when figures are of the present
 /// map: soon after a change they may still be of the one before it.
 pub(crate) fn plan_autoscaling(view: &View<'_>, draft: &mut Draft) -> Result<()> {
-    let due = proposals(view).unwrap_or_default().into_iter().filter(|one| one.is_due && one.wishes.mode == Mode::On);
-    for proposal in due {
+    let is_due = |proposal: &Proposal| proposal.is_due && is_automatic(view, proposal.wishes.mode);
+    for proposal in proposals(view).unwrap_or_default().into_iter().filter(is_due) {
         let Some(pool) = draft.map().pools.get(&proposal.pool).filter(|pool| !pool.resizing.is_under_way()) else {
             continue;
         };
