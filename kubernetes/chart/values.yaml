@@ -1,4 +1,5 @@
-# An image with the programs `ika` and `ika-operator` on its PATH. This is the tag of `./dev image`.
+# An image with the programs `ika` and `ika-operator` on its PATH. This is the tag of `./dev image`; no registry has it.
+# See docs/operating/install.md#the-container-image.
 image: localhost/ika:0.1.0
 imagePullSecrets: []
 
@@ -46,6 +47,8 @@ csi:
   # Of the pods on the nodes.
   nodeSelector: { kubernetes.io/os: linux }
   tolerations: [{ operator: Exists }]
+  # The chart grants the rights that these versions need. Later ones may need more: csi-provisioner 6.2 updates
+  # VolumeSnapshots.
   sidecars:
     attacher: registry.k8s.io/sig-storage/csi-attacher:v4.9.0
     provisioner: registry.k8s.io/sig-storage/csi-provisioner:v5.3.0

@@ -1,5 +1,8 @@
 //! Checks and tests the Kubernetes operator, which is a cargo workspace of its own.
 
+#[cfg(test)]
+mod sidecars;
+
 use std::{
     path::{Path, PathBuf},
     process::Command,

@@ -1,18 +1,22 @@
-{{- /* Only the sidecars call the Kubernetes API. */}}
+{{- /*
+Only the sidecars call the Kubernetes API. These are the rights that the versions in values.yaml request for the features
+in use; xtask/src/operator/sidecars.rs lists them by sidecar.
+*/}}
 {{- define "ika.csi.rules" -}}
-- { apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, list, watch, create, update] }
+- { apiGroups: [coordination.k8s.io], resources: [leases], verbs: [get, list, watch, create, update, delete] }
 {{- end }}
 {{- define "ika.csi.clusterRules" -}}
 - { apiGroups: [""], resources: [persistentvolumes], verbs: [get, list, watch, create, patch, delete] }
 - { apiGroups: [""], resources: [persistentvolumeclaims], verbs: [get, list, watch, update] }
 - { apiGroups: [""], resources: [persistentvolumeclaims/status], verbs: [patch] }
 - { apiGroups: [""], resources: [nodes, pods], verbs: [get, list, watch] }
-- { apiGroups: [""], resources: [events], verbs: [create, update, patch] }
+- { apiGroups: [""], resources: [events], verbs: [list, watch, create, update, patch] }
 - { apiGroups: [storage.k8s.io], resources: [storageclasses, csinodes, volumeattributesclasses], verbs: [get, list, watch] }
 - { apiGroups: [storage.k8s.io], resources: [volumeattachments], verbs: [get, list, watch, patch] }
 - { apiGroups: [storage.k8s.io], resources: [volumeattachments/status], verbs: [patch] }
 {{- if .Values.csi.snapshots }}
-- { apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshots, volumesnapshotclasses], verbs: [get, list, watch] }
+- { apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshots], verbs: [get, list] }
+- { apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshotclasses], verbs: [get, list, watch] }
 - { apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshotcontents], verbs: [get, list, watch, update, patch] }
 - { apiGroups: [snapshot.storage.k8s.io], resources: [volumesnapshotcontents/status], verbs: [update, patch] }
 {{- end }}
