@@ -78,7 +78,7 @@ impl Row {
     fn ratios(&self) -> impl Iterator<Item = (&Peer, Ratio)> {
         self.peers.iter().filter_map(|peer| {
             let spread = Spread::of(self.own.iter().zip(&peer.samples).map(|(own, other)| own.rate / other.rate))?;
-            Some((peer, Ratio { name: format!("{} / {}", self.name, peer.name), spread, target: peer.target }))
+            Some((peer, Ratio { name: format!("{} / {}", self.name, peer.name), spread }))
         })
     }
 }
@@ -111,7 +111,8 @@ fn table(rows: &[Row]) -> String {
         if row.ratios().next().is_none() {
             lines.push(format!("{own} |{}", " – |".repeat(6)));
         }
-        lines.extend(row.ratios().map(|(peer, Ratio { spread, target, .. })| {
+        lines.extend(row.ratios().map(|(peer, Ratio { spread, .. })| {
+            let target = peer.target;
             let shown = target.map_or("–".to_owned(), |target| target.to_string());
             format!("{own} | {} | {} | {} | {shown} |", peer.name, medians(&peer.samples), spread.against(target))
         }));

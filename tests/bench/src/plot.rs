@@ -34,11 +34,10 @@ pub(crate) struct Tick {
     pub(crate) label: String,
 }
 
-/// A measured ratio and its target.
+/// A measured ratio.
 pub(crate) struct Ratio {
     pub(crate) name: String,
     pub(crate) spread: Spread,
-    pub(crate) target: Option<f64>,
 }
 
 /// Pixels of each of the two panels, without its labels.
@@ -140,28 +139,25 @@ fn as_number(count: usize) -> f64 {
     count as f64
 }
 
-/// One bar per ratio on a logarithmic axis, with a line for the range and a mark for the target.
+/// One bar per ratio on a logarithmic axis, with a line for the range.
 pub(crate) fn draw_ratios(ratios: &[Ratio]) -> String {
     const ROW: f64 = 22.0;
     let x_of = |ratio: f64| 460.0 + 80.0 * ratio.clamp(0.25, 32.0).log2();
     let (one, bottom) = (x_of(1.0), TOP + ROW * as_number(ratios.len()));
     let mut canvas = Canvas::of_height(bottom + 30.0);
-    let title = "ika's rate over the peer's: median (bar), range of the rounds (line), target (orange mark)";
+    let title = "ika's rate over the peer's: median (bar) and range of the rounds (line)";
     canvas.text(450.0, TOP - 22.0, "middle", title);
     for ratio in [0.25, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0, 32.0] {
         let x = x_of(ratio);
         canvas.add(format_args!(r##"<path d="M{x} {TOP}V{bottom}" stroke="#ddd"/>"##));
         canvas.text(x, bottom + 16.0, "middle", &ratio.to_string());
     }
-    for (row, Ratio { name, spread, target }) in ratios.iter().enumerate() {
+    for (row, Ratio { name, spread }) in ratios.iter().enumerate() {
         let y = TOP + ROW * (as_number(row) + 0.5);
         let [median, least, most] = [spread.median, spread.least, spread.most].map(x_of);
         canvas.text(290.0, y + 4.0, "end", name);
         canvas.add(format_args!(r#"<path d="M{one} {y}H{median:.1}" stroke="{}" stroke-width="14"/>"#, COLOURS[0]));
         canvas.add(format_args!(r#"<path d="M{least:.1} {y}H{most:.1}" stroke="black" stroke-width="2"/>"#));
-        if let Some(x) = target.map(x_of) {
-            canvas.add(format_args!(r#"<path d="M{x:.1} {y}m0 -9v18" stroke="{}" stroke-width="3"/>"#, COLOURS[1]));
-        }
     }
     canvas.end()
 }
