@@ -1,7 +1,9 @@
-//! `ika why`: what ails the cluster, an OSD, a pool, a placement group or an object; by what one sees it; what to do next.
+//! `ika why`: what is wrong with the cluster, an OSD, a pool, a PG or an object, with the evidence and the next command.
 //!
-//! Ceph has no such command: its operators know by heart which of its others to ask. Everything said here is a function of the
-//! map and the manager's figures; what only a daemon knows is one of the next commands.
+//! Ceph has no such command. Every finding follows from the map and the manager's statistics. For what only a daemon
+//! knows, a finding names the command that asks it.
+
+mod checks;
 
 use map::{ClusterFlags, Pool, PoolFlags};
 use replies::cluster::Finding;
@@ -23,127 +25,10 @@ fn finding(says: impl Into<String>, next: impl Into<String>) -> Finding {
     Finding { says: says.into(), evidence: Vec::new(), next: next.into() }
 }
 
-/// What a check means, and what to do about it. Every check of `health` stands here.
-pub(crate) const MEANINGS: &[(&str, &str, &str)] = &[
-    ("BACKUP_MISSING", "no schedule backs up these sources; the source `all` covers everything", "ika backup status"),
-    ("DAEMON_OLD_VERSION", "these daemons cannot join until they are upgraded", "ika health detail"),
-    ("DEVICE_HEALTH", "these disks may fail soon, and should be replaced", "ika device ls"),
-    ("FLOATING_ADDRESS", "clients of the floating address may fail, now or at a failover", "ika host floating-address"),
-    ("FS_DEGRADED", "requests wait while a metadata server replays the journal and clients reconnect", "ika fs status"),
-    ("FS_VOLUME_FULL", "files in these volumes cannot grow", "ika fs subvolume resize FS SUBVOLUME SIZE"),
-    ("HOST_CLOCK_SKEW", "log timestamps of these hosts are wrong; expiry follows the cluster time", "ika mon time"),
-    ("HOST_DISK_FULL", "monitors on these hosts are suspended; free space on their system disks", "ika health detail"),
-    ("JOB_OVERDUE", "scheduled backups or snapshots are not being made; check the job workers", "ika job ls"),
-    ("MDS_ALL_DOWN", "access to these volumes blocks until a metadata server runs", "ika mds run"),
-    ("MDS_CLIENT_LATE_RELEASE", "files wait for a client, which usually waits for the OSDs", "ika fs client ls FS"),
-    ("MDS_DAMAGE", "a metadata server cannot read the metadata of these volumes", "ika health detail"),
-    ("MDS_INSUFFICIENT_STANDBY", "the failure of a metadata server may take volumes offline", "ika mds run"),
-    (
-        "MGR_DIGEST_STALE",
-        "PG statistics are stale because no manager is reporting; the cluster map is not affected",
-        "ika mgr stat",
-    ),
-    ("MGR_DOWN", "statistics are not being collected; clients are not affected", "ika mgr stat"),
-    (
-        "MON_BEHIND",
-        "the monitors have lost history and accept no changes; the OSDs keep their data",
-        "ika mon rebuild --help",
-    ),
-    (
-        "MON_CLOCK_SKEW",
-        "log timestamps of different monitors will disagree; data consistency is not affected",
-        "ika health detail",
-    ),
-    ("MON_DISK_CRIT", "a monitor is about to leave the quorum; free space on its disk", "ika mon stat"),
-    ("MON_DISK_LOW", "a monitor leaves the quorum when its disk is full", "ika mon stat"),
-    (
-        "MON_DOWN",
-        "the remaining monitors still have a quorum; without a majority, the cluster map cannot change",
-        "ika quorum_status",
-    ),
-    ("MON_TIME_UNCONFIRMED", "expired data is deleted late until the clock is corrected or confirmed", "ika mon time"),
-    ("MON_TOO_FEW", "the quorum survives no failure until a third monitor is added", "ika mon stat"),
-    ("NFS_EXPORT_DOWN", "NFS clients cannot mount these exports; see the log of the server", "ika health detail"),
-    ("NFS_SERVER_DOWN", "NFS clients wait; see the logs of the daemons nfs.HOST", "ika host ls"),
-    ("OBJECT_UNFOUND", "no running OSD has the latest version of some objects", "ika pg dump_stuck unclean"),
-    ("OSDMAP_FLAGS", "an operator has set cluster-wide flags that disable normal behavior", "ika osd unset FLAG"),
-    ("OSD_BACKFILLFULL", "these OSDs are too full to accept backfill", "ika osd df"),
-    (
-        "OSD_CLUSTER_NETWORK",
-        "replication competes with clients for the public network; check the cluster network of these hosts",
-        "ika health detail",
-    ),
-    (
-        "OSD_DOWN",
-        "their replicas are unavailable until the OSDs restart, or are marked out and recovered elsewhere",
-        "ika osd tree down",
-    ),
-    (
-        "OSD_FLAGS",
-        "an operator has set flags that disable normal behavior for these OSDs",
-        "ika osd unset-group FLAG OSD",
-    ),
-    ("OSD_FULL", "writes block or fail until space is freed or added", "ika osd df"),
-    ("OSD_HOST_DOWN", "all OSDs of a host are down; check its power, its network and its daemons", "ika osd tree down"),
-    ("OSD_NEARFULL", "these OSDs will soon be full; add capacity or delete data", "ika osd df"),
-    ("OSD_OTHER_HISTORY", "these OSDs have maps that the monitors never published", "ika health detail"),
-    ("OSD_SCRUB_ERRORS", "the replicas of some objects differ", "ika pg ls inconsistent"),
-    ("OSD_SLOW_DEVICE", "a device is much slower than the other devices of its class", "ika osd perf"),
-    ("OSD_SLOW_PING_TIME_BACK", "a link loses packets or a host is overloaded, which delays writes", "ika why slow"),
-    ("OSD_TOO_MANY_REPAIRS", "the device keeps returning damaged data and may fail", "ika osd out ID"),
-    ("OSD_UPGRADE_FINISHED", "new formats stay disabled until the upgrade gate is raised", "ika versions"),
-    ("PG_AVAILABILITY", "client I/O to these PGs is blocked", "ika pg dump_stuck inactive"),
-    ("PG_BACKFILL_FULL", "backfill waits for space on its targets; add capacity or delete data", "ika osd df"),
-    ("PG_DAMAGED", "replicas differ or contain unreadable data", "ika pg ls inconsistent"),
-    (
-        "PG_DEGRADED",
-        "some objects have too few replicas; recovery restores them if enough OSDs are available",
-        "ika progress",
-    ),
-    ("PG_NOT_DEEP_SCRUBBED", "damaged data in these PGs would go unnoticed", "ika pg deep-scrub PGID"),
-    ("PG_NOT_SCRUBBED", "differences between replicas of these PGs would go unnoticed", "ika pg scrub PGID"),
-    ("PG_RECOVERY_FULL", "recovery needs space on full OSDs; add capacity or delete data", "ika osd df"),
-    ("PG_SHARED_DEVICE", "one failed disk costs these PGs two copies until their data has moved", "ika pg ls remapped"),
-    (
-        "POOL_APP_NOT_ENABLED",
-        "the pool is in use but is not tagged with an application",
-        "ika osd pool application enable POOL APP",
-    ),
-    ("POOL_BACKFILLFULL", "these pools cannot move data to some of their OSDs", "ika osd df"),
-    (
-        "POOL_FAILURE_DOMAIN",
-        "replicas can share a host, so the loss of one host can lose all replicas of an object",
-        "ika osd pool set POOL failure_domain host --dry-run",
-    ),
-    ("POOL_FULL", "the pool has reached its quota, so writes to it block or fail", "ika osd pool get-quota POOL"),
-    ("POOL_LOW_REDUNDANCY", "one or two failed disks lose data of these pools", "ika health detail"),
-    ("POOL_NEAR_FULL", "these pools will soon stop accepting writes", "ika forecast"),
-    ("POOL_TOO_FEW_PGS", "the pool's data is distributed unevenly across OSDs", "ika osd pool autoscale-status"),
-    (
-        "POOL_TOO_MANY_PGS",
-        "the pool uses more memory and network traffic than necessary",
-        "ika osd pool autoscale-status",
-    ),
-    (
-        "POOL_UNPLACEABLE",
-        "client I/O blocks until the CRUSH rule, the hierarchy or the pool size is corrected",
-        "ika osd tree",
-    ),
-    ("PROTECTION_UNMET", "a failure that the goal includes would lose data or stop service", "ika protection"),
-    ("RECENT_CRASH", "a daemon crashed; its crash report shows where", "ika crash ls-new"),
-    ("RESTORE_PENDING", "the cluster makes no backups until it is restored and resumed", "ika health detail"),
-    ("S3_GATEWAY_DOWN", "S3 requests fail until a gateway runs", "ika health detail"),
-    ("S3_REPLICATION_BEHIND", "the destinations of these buckets lack changes", "ika s3 replication status"),
-    ("SLOW_OPS", "client operations have been blocked for more than 30 seconds", "ika why slow"),
-    ("TLS_CERTIFICATE", "clients refuse an expired certificate; replace its file", "ika health detail"),
-    ("TOO_FEW_OSDS", "the cluster has fewer OSDs than a pool has replicas", "ika osd tree"),
-    ("TOO_MANY_PGS", "each PG costs its OSDs memory and peering time", "ika osd pool autoscale-status"),
-];
-
 fn of_health(view: &View<'_>) -> Vec<Finding> {
     let explain = |check: health::Check| {
-        let known = MEANINGS.iter().find(|(code, ..)| *code == check.code);
-        let (_, meaning, next) = known.copied().unwrap_or((check.code, "", "ika health detail"));
+        let known = checks::find(check.code).map(|known| (known.effect, known.next));
+        let (meaning, next) = known.unwrap_or(("", "ika health detail"));
         Finding {
             says: format!("{}: {}: {meaning}", check.code, check.summary),
             evidence: check.detail,
@@ -151,6 +36,16 @@ fn of_health(view: &View<'_>) -> Vec<Finding> {
         }
     };
     health::checks(view).into_iter().map(explain).collect()
+}
+
+/// Explains a check, whether or not it is raised.
+fn of_check(view: &View<'_>, check: &checks::Explanation) -> Vec<Finding> {
+    let raised = of_health(view).into_iter().find(|found| found.says.starts_with(&format!("{}: ", check.code)));
+    vec![
+        raised.unwrap_or_else(|| finding(format!("the monitors do not report {} now", check.code), "")),
+        finding(format!("cause: {}", check.cause), ""),
+        Finding { evidence: vec![format!("see {}", check.guide)], ..finding(format!("remedy: {}", check.remedy), "") },
+    ]
 }
 
 fn of_slow(view: &View<'_>) -> Vec<Finding> {
@@ -391,23 +286,13 @@ pub(super) fn why(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
         ["pg", pg] => of_pg(view, pg.parse()?)?,
         ["pool", pool] => of_pool(view, pool)?,
         ["object", path] => of_object(view, path)?,
+        [code] if let Some(check) = checks::find(code) => of_check(view, check),
         _ => {
             return Err(Error::invalid(format!(
-                "invalid subject `{}`: expected health, slow, osd N, pg X.Y, pool P or object P/O",
+                "invalid subject `{}`: expected health, a health check, slow, osd N, pg X.Y, pool P or object P/O",
                 words.join(" ")
             )));
         }
     };
     answer_value(&findings)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_check_of_health_is_explained() {
-        let explained: Vec<&str> = MEANINGS.iter().map(|(code, ..)| *code).collect();
-        assert_eq!(explained, health::CODES);
-    }
 }
