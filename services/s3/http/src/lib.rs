@@ -4,6 +4,7 @@
 
 #![allow(missing_docs, reason = "internal to the gateway, whose public API is `ika-s3`")]
 
+pub mod credential_chain;
 pub mod errors;
 pub mod head;
 pub mod keep_alive;
@@ -13,6 +14,8 @@ pub mod parameters;
 pub mod payload;
 mod proxy;
 pub mod s3_client;
+#[cfg(test)]
+mod scripted_server;
 pub mod signature;
 pub mod socket;
 pub mod tags;

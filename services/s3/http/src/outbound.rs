@@ -166,7 +166,17 @@ impl Client {
 
     /// Sends a request whose URI is a path and a query.
     pub fn send(&self, request: Builder, body: Bytes) -> BoxFuture<'_, Result<Response<Incoming>>> {
-        self.exchange(request, Full::new(body).map_err(|never| match never {}).boxed_unsync())
+        self.send_to(&self.url, request, body)
+    }
+
+    /// Sends a request to `server`, which is this client's server under another name.
+    pub(crate) fn send_to<'a>(
+        &'a self,
+        server: &'a Url,
+        request: Builder,
+        body: Bytes,
+    ) -> BoxFuture<'a, Result<Response<Incoming>>> {
+        self.exchange(server, request, Full::new(body).map_err(|never| match never {}).boxed_unsync())
     }
 
     /// Sends a body as it is produced. An error of the body breaks the request off.
@@ -175,26 +185,41 @@ impl Client {
         request: Builder,
         body: BoxStream<'static, Result<Bytes>>,
     ) -> BoxFuture<'_, Result<Response<Incoming>>> {
-        self.exchange(request, StreamBody::new(body.map_ok(Frame::data)).boxed_unsync())
+        self.stream_to(&self.url, request, body)
     }
 
-    fn exchange(&self, mut request: Builder, body: Body) -> BoxFuture<'_, Result<Response<Incoming>>> {
+    /// Acts as [`Self::send_stream`], with a `server` as for [`Self::send_to`].
+    pub(crate) fn stream_to<'a>(
+        &'a self,
+        server: &'a Url,
+        request: Builder,
+        body: BoxStream<'static, Result<Bytes>>,
+    ) -> BoxFuture<'a, Result<Response<Incoming>>> {
+        self.exchange(server, request, StreamBody::new(body.map_ok(Frame::data)).boxed_unsync())
+    }
+
+    fn exchange<'a>(
+        &'a self,
+        server: &'a Url,
+        mut request: Builder,
+        body: Body,
+    ) -> BoxFuture<'a, Result<Response<Incoming>>> {
         Box::pin(async move {
             let target = request.uri_ref().and_then(Uri::path_and_query).map_or("/", |target| target.as_str());
-            let uri = self.url.origin() + target;
+            let uri = server.origin() + target;
             // A request in a tunnel goes to the server, which must not see the proxy's credentials.
             if let Some(authorization) = self.route.authorization().filter(|_| !self.url.is_secure) {
                 request = request.header(PROXY_AUTHORIZATION, authorization);
             }
-            let request = (request.uri(uri).header(HOST, self.url.authority()).body(body))
-                .map_err(|error| Error::invalid(format!("invalid request to {}: {error}", self.url.origin())))?;
+            let request = (request.uri(uri).header(HOST, server.authority()).body(body))
+                .map_err(|error| Error::invalid(format!("invalid request to {}: {error}", server.origin())))?;
             self.pool.request(request).await.map_err(|error| {
                 // The outer errors name only the stage that failed.
                 let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
                 let cause = causes.last().unwrap_or(&error);
                 match self.route.proxy() {
-                    Some(proxy) => failed(&self.url, format_args!("through the proxy {proxy}: {cause}")),
-                    None => failed(&self.url, cause),
+                    Some(proxy) => failed(server, format_args!("through the proxy {proxy}: {cause}")),
+                    None => failed(server, cause),
                 }
             })
         })

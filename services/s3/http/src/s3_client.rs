@@ -1,6 +1,10 @@
-//! The client for other S3 servers: path-style requests, SigV4 signatures and error replies. Callers decide on retries.
+//! The client for other S3 servers: addresses, SigV4 signatures and error replies. Callers decide on retries.
 //!
-//! The client uses the proxy that the environment names, and signs for the region that the server names.
+//! The client uses the proxy that the environment names, and signs for the region that the server names. It puts the
+//! bucket into the path until the server refuses that, and then into the host name.
+
+#[cfg(test)]
+mod tests;
 
 use std::{
     sync::{
@@ -21,6 +25,7 @@ use telemetry::clock::wall_clock_milliseconds;
 use types::{Error, ErrorKind, Result};
 
 use crate::{
+    credential_chain::Chain,
     head::{encode_component, encode_path, header_text},
     outbound::{Client, Url, collect, in_time},
     signature::sigv4,
@@ -32,6 +37,9 @@ pub const REGION_DEFAULT: &str = "us-east-1";
 const ERROR_BYTES_MAX: usize = 1 << 20;
 const REGION_BYTES_MAX: usize = 64;
 const CONTENT_SHA256: &str = "x-amz-content-sha256";
+/// The error codes with which Alibaba OSS, Tencent COS and Huawei OBS refuse a bucket in the path.
+const PATH_REFUSALS: [&str; 3] =
+    ["SecondLevelDomainForbidden", "PathStyleDomainForbidden", "VirtualHostDomainRequired"];
 
 pub type Chunks = BoxStream<'static, Result<Bytes>>;
 
@@ -42,14 +50,27 @@ pub struct Credentials {
     pub session_token: Option<String>,
 }
 
+#[derive(Clone)]
+enum Key {
+    Anonymous,
+    Fixed(Credentials),
+    Chain(Arc<Chain>),
+}
+
+/// What the server's refusals have corrected so far.
+#[derive(Clone, PartialEq, Eq)]
+struct Addressing {
+    region: String,
+    is_virtual_host: bool,
+}
+
 /// One server. Clones share their connections.
 #[derive(Clone)]
 pub struct S3Client {
     /// Its path precedes the bucket.
     pub url: Url,
-    region: Arc<Mutex<String>>,
-    /// `None` for anonymous requests.
-    credentials: Option<Credentials>,
+    addressing: Arc<Mutex<Addressing>>,
+    key: Key,
     http: Arc<Client>,
 }
 
@@ -86,20 +107,57 @@ impl S3Client {
     /// Does no I/O. `authorities` are PEM certificates that replace those of the operating system.
     pub fn new(url: Url, region: &str, credentials: Option<Credentials>, authorities: Option<&str>) -> Result<Self> {
         let http = Arc::new(Client::with_proxy(&url, authorities)?);
-        Ok(Self { http, url, region: Arc::new(Mutex::new(region.to_owned())), credentials })
+        let addressing = Arc::new(Mutex::new(Addressing { region: region.to_owned(), is_virtual_host: false }));
+        Ok(Self { http, url, addressing, key: credentials.map_or(Key::Anonymous, Key::Fixed) })
     }
 
     /// The region that requests are signed for.
     pub fn region(&self) -> String {
-        self.region.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.addressing().region
+    }
+
+    fn addressing(&self) -> Addressing {
+        self.addressing.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub fn with_credentials(&self, credentials: Credentials) -> Self {
-        Self { credentials: Some(credentials), ..self.clone() }
+        Self { key: Key::Fixed(credentials), ..self.clone() }
     }
 
-    fn request(&self, call: &Call<'_>, length: u64, hash: impl FnOnce() -> String) -> hyper::http::request::Builder {
+    /// Signs with the key that this process finds in [its environment](crate::credential_chain).
+    pub fn with_credential_chain(self) -> Self {
+        Self { key: Key::Chain(Arc::new(Chain::of_process())), ..self }
+    }
+
+    async fn credentials(&self) -> Result<Option<Credentials>> {
+        match &self.key {
+            Key::Anonymous => Ok(None),
+            Key::Fixed(credentials) => Ok(Some(credentials.clone())),
+            Key::Chain(chain) => Box::pin(chain.key()).await.map(Some),
+        }
+    }
+
+    /// The server with the bucket in its name. `None` if that is not a host name.
+    fn virtual_host(&self, bucket: &str) -> Option<Url> {
+        let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+        let is_name = bucket.split('.').all(|label| !label.is_empty() && label.bytes().all(is_allowed));
+        let is_address = self.url.host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
+        (is_name && !is_address).then(|| Url { host: format!("{bucket}.{}", self.url.host), ..self.url.clone() })
+    }
+
+    /// The server's name for this request, and the request.
+    fn request(
+        &self,
+        call: &Call<'_>,
+        (addressing, credentials): (&Addressing, Option<&Credentials>),
+        length: u64,
+        hash: impl FnOnce() -> String,
+    ) -> (Url, hyper::http::request::Builder) {
         let Call { method, bucket, key, query, headers } = call;
+        let (server, bucket) = match addressing.is_virtual_host.then(|| self.virtual_host(bucket)).flatten() {
+            Some(server) => (server, ""),
+            None => (self.url.clone(), *bucket),
+        };
         let separator = if key.is_empty() || bucket.is_empty() { "" } else { "/" };
         let path =
             format!("{}/{}{separator}{}", self.url.path.trim_end_matches('/'), encode_path(bucket), encode_path(key));
@@ -108,7 +166,7 @@ impl S3Client {
         let query = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&");
         let date = format_amz_date(seconds(wall_clock_milliseconds())).unwrap_or_default();
         let hash = headers.iter().all(|(name, _)| *name != CONTENT_SHA256).then(hash);
-        let token = self.credentials.as_ref().and_then(|credentials| credentials.session_token.as_deref());
+        let token = credentials.and_then(|credentials| credentials.session_token.as_deref());
         let mut headers = headers.to_vec();
         headers.push(("x-amz-date", &date));
         headers.extend(hash.as_deref().map(|hash| (CONTENT_SHA256, hash)));
@@ -118,19 +176,19 @@ impl S3Client {
         if matches!(*method, Method::PUT | Method::POST) {
             request = request.header("content-length", length);
         }
-        if let Some(Credentials { access_key, secret_key, .. }) = &self.credentials {
+        if let Some(Credentials { access_key, secret_key, .. }) = credentials {
             // Proxies may change other headers.
             let signed = headers.iter().filter(|(name, _)| name.starts_with("x-amz-") || *name == "content-md5");
             let fold = |value: &str| value.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
             let mut signed: Vec<_> = signed.map(|(name, value)| (*name, fold(value))).collect();
-            signed.push(("host", self.url.authority()));
+            signed.push(("host", server.authority()));
             signed.sort();
             let signed: Vec<_> = signed.iter().map(|(name, value)| (*name, value.as_str())).collect();
             let line = format!("{method}\n{path}\n{query}");
-            let authorization = sigv4::sign(access_key, secret_key, &self.region(), &date, &line, &signed);
+            let authorization = sigv4::sign(access_key, secret_key, &addressing.region, &date, &line, &signed);
             request = request.header("authorization", authorization);
         }
-        headers.into_iter().fold(request, |request, (name, value)| request.header(name, value.as_bytes()))
+        (server, headers.into_iter().fold(request, |request, (name, value)| request.header(name, value.as_bytes())))
     }
 
     fn reply(&self, response: hyper::Response<Incoming>) -> Reply {
@@ -138,28 +196,46 @@ impl S3Client {
         Reply { status: head.status, headers: head.headers, body: body.boxed(), url: self.url.clone() }
     }
 
-    /// Fails with `Retry` if the reply has not begun within `limit`. Repeats a request that was signed for the wrong region.
+    /// Fails with `Retry` if the reply has not begun within `limit`. Repeats a request that the server has refused for
+    /// its region or for the form of its address.
     pub fn send<'a>(&'a self, call: Call<'a>, body: Bytes, limit: Duration) -> BoxFuture<'a, Result<Reply>> {
         Box::pin(async move {
-            let used = self.region();
-            let reply = self.send_once(&call, &body, limit).await?;
-            if reply.status != StatusCode::BAD_REQUEST {
-                return Ok(reply);
-            }
-            let document = in_time(&self.url, limit, collect(&self.url, reply.body, ERROR_BYTES_MAX)).await?;
-            match named_region(&reply.headers, &document).filter(|region| *region != used) {
-                Some(region) => {
-                    *self.region.lock().unwrap_or_else(PoisonError::into_inner) = region;
-                    self.send_once(&call, &body, limit).await
+            let mut used = self.addressing();
+            // One correction each for the region and for the address.
+            for _ in 0..2 {
+                let reply = self.send_once(&call, &used, &body, limit).await?;
+                if !matches!(reply.status, StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN) {
+                    return Ok(reply);
                 }
-                None => Ok(Reply { body: Full::new(document).map_err(|never| match never {}).boxed(), ..reply }),
+                let document = in_time(&self.url, limit, collect(&self.url, reply.body, ERROR_BYTES_MAX)).await?;
+                let region = named_region(&reply.headers, &document).filter(|_| reply.status != StatusCode::FORBIDDEN);
+                let needs_host = Failure::of(reply.status, &document).is_any_of(&PATH_REFUSALS)
+                    && self.virtual_host(call.bucket).is_some();
+                let corrected = Addressing {
+                    region: region.unwrap_or_else(|| used.region.clone()),
+                    is_virtual_host: used.is_virtual_host || needs_host,
+                };
+                if corrected == used {
+                    return Ok(Reply { body: Full::new(document).map_err(|never| match never {}).boxed(), ..reply });
+                }
+                self.addressing.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&corrected);
+                used = corrected;
             }
+            self.send_once(&call, &used, &body, limit).await
         })
     }
 
-    async fn send_once(&self, call: &Call<'_>, body: &Bytes, limit: Duration) -> Result<Reply> {
-        let request = self.request(call, body.len() as u64, || sigv4::sha256_hex(body));
-        Ok(self.reply(in_time(&self.url, limit, self.http.send(request, body.clone())).await?))
+    async fn send_once(
+        &self,
+        call: &Call<'_>,
+        addressing: &Addressing,
+        body: &Bytes,
+        limit: Duration,
+    ) -> Result<Reply> {
+        let credentials = self.credentials().await?;
+        let (server, request) =
+            self.request(call, (addressing, credentials.as_ref()), body.len() as u64, || sigv4::sha256_hex(body));
+        Ok(self.reply(in_time(&server, limit, self.http.send_to(&server, request, body.clone())).await?))
     }
 
     /// Sends `length` bytes that the signature does not cover. Fails with `Retry` after `idle` without progress.
@@ -170,11 +246,13 @@ impl S3Client {
         idle: Duration,
     ) -> BoxFuture<'a, Result<Reply>> {
         Box::pin(async move {
-            let request = self.request(&call, length, || "UNSIGNED-PAYLOAD".to_owned());
+            let credentials = self.credentials().await?;
+            let (server, request) = self
+                .request(&call, (&self.addressing(), credentials.as_ref()), length, || "UNSIGNED-PAYLOAD".to_owned());
             let has_progress = Arc::new(AtomicBool::new(false));
             let flag = Arc::clone(&has_progress);
             let body = body.inspect(move |_| flag.store(true, Ordering::Relaxed)).boxed();
-            let mut sending = self.http.send_stream(request, body);
+            let mut sending = self.http.stream_to(&server, request, body);
             loop {
                 match in_time(&self.url, idle, async { Ok((&mut sending).await) }).await {
                     Err(_) if has_progress.swap(false, Ordering::Relaxed) => {}
