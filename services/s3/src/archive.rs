@@ -69,6 +69,7 @@ pub struct Versions<'a> {
     accounts: Mutex<HashMap<String, Option<String>>>,
     /// The names in restored ACLs that now belong to a later account.
     replaced: Mutex<BTreeSet<String>>,
+    keeps_existing: bool,
 }
 
 impl<'a> Versions<'a> {
@@ -80,6 +81,7 @@ impl<'a> Versions<'a> {
                 store: client.store(bucket).await?,
                 accounts: Mutex::default(),
                 replaced: Mutex::default(),
+                keeps_existing: false,
             })
         })
     }
@@ -90,8 +92,14 @@ impl<'a> Versions<'a> {
             client.keep_alive();
             let found = client.store(bucket).await?;
             let store = found.storage.store(&found.storage.converted(&found.bucket).await?).await?;
-            Ok(Self { client, store, accounts: Mutex::default(), replaced: Mutex::default() })
+            Ok(Self { client, store, accounts: Mutex::default(), replaced: Mutex::default(), keeps_existing: false })
         })
+    }
+
+    /// Changes and replaces no version that the bucket has. [`Slot::Newest`] is then never free.
+    #[must_use]
+    pub fn keeping_existing(self) -> Self {
+        Self { keeps_existing: true, ..self }
     }
 
     /// The names in the ACLs so far that have no account in this cluster, in order.

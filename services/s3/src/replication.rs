@@ -48,7 +48,12 @@ impl Administration {
         remotes::allow(&self.gateway.storage, remote, user).await
     }
 
-    /// Takes that permission back. The user's rules stay, and fail within ten seconds.
+    /// Each remote with each user whose buckets may replicate to it.
+    pub fn replication_permissions(&self) -> BoxFuture<'_, Result<Vec<(String, String)>>> {
+        Box::pin(remotes::permissions(&self.gateway.storage))
+    }
+
+    /// Takes a permission back. The user's rules stay, and fail within ten seconds.
     pub async fn revoke_replication(&self, remote: &str, user: &str) -> Result<()> {
         remotes::revoke(&self.gateway.storage.cluster, remote, user).await
     }

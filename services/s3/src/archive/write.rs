@@ -88,9 +88,15 @@ impl Versions<'_> {
     pub fn prepare<'a>(&'a self, record: &'a Record, slot: Slot) -> BoxFuture<'a, Result<Need>> {
         Box::pin(async move {
             let id = (slot == Slot::Original).then_some(record.id);
-            let Some(found) = self.store.version(&record.key, id).await? else { return Ok(Need::Write) };
+            let Some(found) = self.store.version(&record.key, id).await? else {
+                return Ok(if self.keeps_existing && slot == Slot::Newest { Need::Taken } else { Need::Write });
+            };
             let has_bytes = (found.is_marker, found.size, &found.etag) == (record.is_marker, record.size, &record.etag);
-            if has_bytes && (found.id, found.modified_ms) == (record.id, record.modified_ms) {
+            let is_saved = has_bytes && (found.id, found.modified_ms) == (record.id, record.modified_ms);
+            if self.keeps_existing {
+                return Ok(if is_saved { Need::Nothing } else { Need::Taken });
+            }
+            if is_saved {
                 return self.update(record, &found).await.map(|()| Need::Nothing);
             }
             if has_bytes && slot == Slot::Newest && self.with_saved_metadata(record, &found).await? == found {
@@ -102,7 +108,10 @@ impl Versions<'_> {
 
     /// Whether the record takes the place of another null version, as a client's write would.
     fn replaces_null(&self, record: &Record) -> bool {
-        record.is_current() && record.id == VersionId::Null && self.store.bucket.versioning() != Versioning::Enabled
+        !self.keeps_existing
+            && record.is_current()
+            && record.id == VersionId::Null
+            && self.store.bucket.versioning() != Versioning::Enabled
     }
 
     async fn update(&self, record: &Record, found: &Version) -> Result<()> {

@@ -143,7 +143,15 @@ impl Versions<'_> {
         head.headers = match with_retries(|| self.source.remote.head(key, &query)).await {
             Err(error) if error.kind == ErrorKind::NotFound => return Ok(None),
             Err(error) if error.kind == ErrorKind::Invalid => {
-                return omission(format!("the source refuses to read it, as for a customer's key (SSE-C): {error}"));
+                // The refusal of a HEAD has no body, so only a GET names the cause.
+                let cause =
+                    self.source.remote.read(key, self.id(&listed.id), &listed.etag, None).await.err().unwrap_or(error);
+                if cause.kind == ErrorKind::Invalid && cause.message.to_ascii_lowercase().contains("encrypt") {
+                    return omission(format!(
+                        "the source refuses to read it without a customer's key (SSE-C): {cause}"
+                    ));
+                }
+                return Err(cause.into());
             }
             headers => headers?,
         };

@@ -4,7 +4,7 @@ use std::{
     ops::Range,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -43,6 +43,7 @@ pub(super) struct Sender {
     destination: Destination,
     client: S3Client,
     is_ika: bool,
+    lacks_tags: AtomicBool,
     lease_end_ms: Arc<AtomicU64>,
 }
 
@@ -50,6 +51,8 @@ pub(super) struct Sender {
 pub(super) struct Transfer<'a> {
     pub store: &'a Store,
     pub client: &'a S3Client,
+    /// Set once the destination has shown that it has no tags.
+    pub lacks_tags: &'a AtomicBool,
     pub rule: &'a Rule,
     pub key: &'a str,
     pub version: &'a Version,
@@ -115,7 +118,16 @@ impl Sender {
             }
         }
         let (store, stream) = (replicator.storage.store(bucket).await?, Stream::new(bucket, destination.id()));
-        Ok(Self { replicator, store, stream, destination, client, is_ika, lease_end_ms })
+        Ok(Self {
+            replicator,
+            store,
+            stream,
+            destination,
+            client,
+            is_ika,
+            lacks_tags: AtomicBool::new(false),
+            lease_end_ms,
+        })
     }
 
     fn now_ms(&self) -> u64 {
@@ -187,7 +199,8 @@ impl Sender {
         if self.now_ms() >= self.lease_end_ms.load(Relaxed) {
             return Err(Error::retry("the lease of the stream has ended").into());
         }
-        let transfer = Transfer { store: &self.store, client: &self.client, rule, key, version };
+        let transfer =
+            Transfer { store: &self.store, client: &self.client, lacks_tags: &self.lacks_tags, rule, key, version };
         let outcome = match (self.is_ika, progress.phase) {
             (true, Phase::Data) if self.now_ms() > progress.queued_ms + ATTEMPTS_MS => Outcome::Impossible,
             (true, Phase::Data) => to_ika::send_version(&transfer).await.map(|()| Outcome::Sent(None))?,

@@ -22,8 +22,9 @@ const VERSION: u32 = 1;
 pub struct Access {
     version: u32,
     location: String,
-    access_key: String,
-    secret_key: String,
+    /// `None` if each gateway has a role of its own. Since release 5.
+    access_key: Option<String>,
+    secret_key: Option<String>,
     session_token: Option<String>,
     region: Option<String>,
     authorities: Option<String>,
@@ -77,13 +78,14 @@ impl Access {
 
     pub(super) fn client(&self) -> Result<S3Client> {
         let Self { access_key, secret_key, session_token, region, authorities, .. } = self.clone();
-        let credentials = Some(Credentials { access_key, secret_key, session_token });
-        S3Client::new(
-            self.server()?.0,
-            region.as_deref().unwrap_or(REGION_DEFAULT),
-            credentials,
-            authorities.as_deref(),
-        )
+        let region = region.as_deref().unwrap_or(REGION_DEFAULT);
+        let client = S3Client::new(self.server()?.0, region, None, authorities.as_deref())?;
+        Ok(match access_key.zip(secret_key) {
+            Some((access_key, secret_key)) => {
+                client.with_credentials(Credentials { access_key, secret_key, session_token })
+            }
+            None => client.with_credential_chain(),
+        })
     }
 }
 
@@ -144,6 +146,21 @@ pub async fn allowed_remotes(cluster: &Cluster) -> Result<Vec<AllowedRemote>> {
         }));
     }
     Ok(remotes)
+}
+
+/// Each remote with each user that may use it now. A later user with the name of an allowed one is not among them.
+pub async fn permissions(storage: &Storage) -> Result<Vec<(String, String)>> {
+    let mut found = Vec::new();
+    for AllowedRemote { name, .. } in allowed_remotes(&storage.cluster).await? {
+        for (user, created_ms) in load(&storage.cluster, &name).await?.into_iter().flat_map(|allowed| allowed.users) {
+            match storage.users.user(&user).await {
+                Ok(current) if current.created_ms == created_ms => found.push((name.clone(), user)),
+                Err(error) if error.kind != client::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// How the buckets of `owner` reach a destination. `None` if they may not.

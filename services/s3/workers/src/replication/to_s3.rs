@@ -1,6 +1,6 @@
 //! Sends a version to any S3 service, with ordinary requests. The service chooses the version's id and time.
 
-use std::{ops::Range, time::Duration};
+use std::{ops::Range, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use bytes::Bytes;
 use client::{Error, ErrorKind, Result, classes::s3_index::Data};
@@ -137,7 +137,7 @@ impl Requests<'_> {
         let tags = version.attributes.extension.tags.iter();
         let tags: Vec<_> =
             tags.map(|(name, value)| [name, value].map(|text| encode_component(text)).join("=")).collect();
-        add("x-amz-tagging", (!tags.is_empty()).then(|| tags.join("&")));
+        add("x-amz-tagging", (!tags.is_empty() && !self.0.lacks_tags.load(Relaxed)).then(|| tags.join("&")));
         add("x-amz-storage-class", self.0.storage_class().cloned());
         add("x-amz-object-lock-mode", self.retention().map(|kept| kept.mode.name().to_owned()));
         add("x-amz-object-lock-retain-until-date", self.retention().and_then(|kept| format_iso_time(kept.until_ms)));
@@ -201,7 +201,28 @@ impl Requests<'_> {
         Ok(version_id(reply, COMPLETION_TIMEOUT).await?)
     }
 
+    /// Returns whether the failure says that the service has no tags, as Backblaze B2, R2 and Garage do.
+    fn note_missing_tags(&self, failure: &Failure, request_has_only_tags: bool) -> bool {
+        let names_header = failure.error.kind == ErrorKind::Invalid && failure.error.message.contains("x-amz-tagging");
+        let is_missing = names_header || (request_has_only_tags && failure.is_any_of(&["NotImplemented"]));
+        if is_missing && !self.0.lacks_tags.swap(true, Relaxed) {
+            let destination = &self.0.rule.destination;
+            tracing::warn!(%destination, "the destination has no object tags, so objects are replicated without them");
+        }
+        is_missing
+    }
+
+    /// An object without its tags is of more use at the destination than none.
     async fn put_object(&self) -> Result<String, SendError> {
+        match Box::pin(self.put_object_once()).await {
+            Err(SendError::Destination(failure)) if self.note_missing_tags(&failure, false) => {
+                Box::pin(self.put_object_once()).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn put_object_once(&self) -> Result<String, SendError> {
         let (version, parts) = (self.0.version, self.0.parts().await?);
         let sizes = part_sizes(&version.attributes.part_sizes, version.size);
         if sizes.is_empty() {
@@ -258,7 +279,10 @@ impl Requests<'_> {
             let tags =
                 tags.map(|(name, value)| element("Tag", text_element("Key", name) + &text_element("Value", value)));
             let document = root_element("Tagging", NAMESPACE, &element("TagSet", tags.collect::<String>()));
-            self.subresource(Method::PUT, id, "tagging", document).await?;
+            match self.subresource(Method::PUT, id, "tagging", document).await {
+                Err(failure) if !self.note_missing_tags(&failure, true) => return Err(failure),
+                _ => {}
+            }
         }
         Ok(())
     }
