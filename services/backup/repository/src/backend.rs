@@ -9,7 +9,9 @@ use async_trait::async_trait;
 use bytes::Bytes;
 pub use directory::Directory;
 pub use s3::{S3, S3Settings};
-use types::Result;
+use types::{Error, Result};
+
+use crate::ObjectLock;
 
 /// The bytes of one read: the largest blob, in a pack that was almost full.
 const READ_BYTES_MAX: usize = crate::pack::PLAIN_BYTES_MAX + (128 << 20);
@@ -38,5 +40,15 @@ pub trait Backend: fmt::Display + Send + Sync {
     /// Removes what interrupted writes have left behind. Concurrent writes may fail.
     async fn remove_unfinished(&self) -> Result<()> {
         Ok(())
+    }
+
+    /// How the store locks new files, if it does.
+    async fn object_lock(&self) -> Result<Option<ObjectLock>> {
+        Ok(None)
+    }
+
+    /// Makes sure that a file cannot be deleted before `until_ms`. A lock never becomes shorter or weaker.
+    async fn extend_lock(&self, path: &str, _mode: &str, _until_ms: u64) -> Result<()> {
+        Err(Error::invalid(format!("{self} cannot lock `{path}`")))
     }
 }

@@ -14,7 +14,11 @@ pub struct Id(pub(crate) [u8; 32]);
 impl Id {
     /// The id of these bytes.
     pub fn of(bytes: &[u8]) -> Self {
-        Self(digest::digest(&digest::SHA256, bytes).as_ref().try_into().expect("SHA-256 has 32 bytes"))
+        Self::of_digest(digest::digest(&digest::SHA256, bytes))
+    }
+
+    pub(crate) fn of_digest(sha256: digest::Digest) -> Self {
+        Self(sha256.as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }
 
     /// The first eight digits, as restic shows them.

@@ -23,12 +23,14 @@ mod cipher;
 mod id;
 mod index;
 mod keys;
+mod large_tree;
 mod lock;
 mod manifest;
 mod pack;
 mod prune;
 mod reader;
 mod repository;
+mod retention;
 #[cfg(test)]
 mod tests;
 mod timestamp;
@@ -40,11 +42,13 @@ mod writer;
 
 pub use backend::{Backend, Directory, S3, S3Settings};
 pub use id::Id;
+pub use large_tree::{PagedTree, TreeBuilder};
 pub use lock::{Lock, LockKind, finish_unlocking};
 pub use manifest::{Manifest, Manifests};
 pub use pack::BlobKind;
 pub use prune::Pruned;
 pub use repository::Repository;
+pub use retention::ObjectLock;
 pub use timestamp::Timestamp;
 pub use tree::{Name, Node, NodeKind, Tree, Xattr};
 pub use verify::Verified;

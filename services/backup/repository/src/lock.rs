@@ -87,8 +87,14 @@ pub struct Lock {
 }
 
 impl Repository {
-    /// Takes a lock, and removes stale ones. Fails with `Exists` if another program holds a conflicting lock.
+    /// Takes a lock, and removes stale ones. Fails with `Exists` if another program holds a conflicting lock,
+    /// and with `Denied` if the lock is exclusive and the key cannot delete.
     pub async fn lock(self: &Arc<Self>, kind: LockKind) -> Result<Lock> {
+        if kind == LockKind::Exclusive {
+            // A lock that its holder cannot remove would block every later backup. No file has this name.
+            let removed = self.remove_file(LOCKS, Id::of(b"")).await;
+            removed.map_err(|error| error.context("check that the key can delete"))?;
+        }
         let own = LockFile::own(kind);
         let id = self.write_file(LOCKS, &own).await.map_err(|error| error.context("lock the repository"))?;
         let file = Arc::new(Mutex::new(Some(id)));

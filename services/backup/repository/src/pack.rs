@@ -7,8 +7,12 @@
 //! ```
 //! Numbers are little-endian.
 
-use std::{io::Read, ops::Range};
+use std::{
+    io::{self, BufReader, Read, Write},
+    ops::Range,
+};
 
+use ring::digest;
 use serde::{Deserialize, Serialize};
 use types::{Error, Result};
 
@@ -22,6 +26,8 @@ pub(crate) const PLAIN_BYTES_MAX: usize = 1 << 30;
 /// A pack is closed at this size or number of blobs. The number keeps its index entry far below 8 MiB.
 const PACK_BYTES: usize = if cfg!(test) { 64 << 10 } else { 16 << 20 };
 const PACK_BLOBS: usize = 20_000;
+/// A blob with more plain bytes is read as a stream where that is possible.
+const STREAMED_BYTES_MIN: u64 = if cfg!(test) { 64 << 10 } else { 8 << 20 };
 const COMPRESSION_LEVEL: i32 = 3;
 
 /// What a blob holds. A pack has blobs of one kind.
@@ -70,7 +76,90 @@ pub(crate) fn decompress(compressed: &[u8], bytes_max: usize) -> Result<Vec<u8>>
     Ok(plain)
 }
 
+/// Hashes and counts what is read.
+pub(crate) struct Plaintext {
+    source: Box<dyn Read>,
+    hash: digest::Context,
+    length: u64,
+}
+
+impl Read for Plaintext {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.source.read(buffer)?;
+        self.hash.update(&buffer[..count]);
+        self.length += count as u64;
+        Ok(count)
+    }
+}
+
 impl Blob {
+    /// Acts as [`Self::seal`] for the bytes that `produce` passes on, and keeps only their compressed form.
+    pub fn seal_stream(
+        cipher: &Cipher,
+        kind: BlobKind,
+        produce: impl FnOnce(&mut dyn FnMut(&[u8]) -> Result<()>) -> Result<()>,
+    ) -> Result<(Self, Vec<u8>)> {
+        let failed = |error: io::Error| Error::internal(format!("compress: {error}"));
+        let mut encoder = zstd::Encoder::new(Vec::new(), COMPRESSION_LEVEL).map_err(failed)?;
+        let mut hash = digest::Context::new(&digest::SHA256);
+        let mut length = 0;
+        produce(&mut |bytes| {
+            length += bytes.len();
+            if length > PLAIN_BYTES_MAX {
+                return Err(Error::invalid(format!("a blob exceeds the limit of {PLAIN_BYTES_MAX} bytes")));
+            }
+            hash.update(bytes);
+            encoder.write_all(bytes).map_err(failed)
+        })?;
+        let sealed = cipher.seal(&encoder.finish().map_err(failed)?)?;
+        let id = Id::of_digest(hash.finish());
+        let uncompressed_length = u32::try_from(length).expect("the length is within its limit");
+        Ok((Self { id, kind, offset: 0, length: length_of(&sealed), uncompressed_length }, sealed))
+    }
+
+    pub fn is_large(&self) -> bool {
+        self.plain_length() > STREAMED_BYTES_MIN
+    }
+
+    fn decrypt(&self, cipher: &Cipher, bytes: &[u8], start: u32) -> Result<Vec<u8>> {
+        let sealed = bytes.get((self.offset - start) as usize..).and_then(|rest| rest.get(..self.length as usize));
+        cipher.open(sealed.ok_or_else(|| Error::damaged("the pack is too short"))?)
+    }
+
+    fn check_plaintext(&self, length: u64, id: Id) -> Result<()> {
+        if length != self.plain_length() || id != self.id {
+            return Err(Error::damaged(format!("the blob {} does not match its id", self.id.short())));
+        }
+        Ok(())
+    }
+
+    /// Acts as [`Self::open`], but lets `read` consume the plaintext. What it has read is valid only if this succeeds.
+    pub fn open_stream(
+        &self,
+        cipher: &Cipher,
+        (bytes, start): (impl AsRef<[u8]>, u32),
+        read: impl FnOnce(&mut BufReader<Plaintext>) -> Result<()>,
+    ) -> Result<()> {
+        let invalid = |error: io::Error| Error::damaged(format!("decompress: {error}"));
+        let stored = io::Cursor::new(self.decrypt(cipher, bytes.as_ref(), start)?);
+        drop(bytes);
+        let limit = self.plain_length().min(PLAIN_BYTES_MAX as u64) + 1;
+        let source: Box<dyn Read> = match self.uncompressed_length {
+            0 => Box::new(stored),
+            _ => Box::new(zstd::Decoder::with_buffer(stored).map_err(invalid)?.take(limit)),
+        };
+        let mut reader = BufReader::new(Plaintext { source, hash: digest::Context::new(&digest::SHA256), length: 0 });
+        read(&mut reader)?;
+        io::copy(&mut reader, &mut io::sink()).map_err(invalid)?;
+        let Plaintext { hash, length, .. } = reader.into_inner();
+        self.check_plaintext(length, Id::of_digest(hash.finish()))
+    }
+
+    /// Verifies the blob in the bytes of its whole pack.
+    pub fn check(&self, cipher: &Cipher, pack: &[u8]) -> Result<()> {
+        self.open_stream(cipher, (pack, 0), |_| Ok(()))
+    }
+
     /// Compresses and encrypts a blob. Its offset is set when it joins a pack.
     pub fn seal(cipher: &Cipher, kind: BlobKind, id: Id, plain: &[u8]) -> Result<(Self, Vec<u8>)> {
         if plain.len() > PLAIN_BYTES_MAX {
@@ -84,15 +173,11 @@ impl Blob {
 
     /// Decrypts and verifies the blob. `bytes` is the part of its pack that begins at the offset `start`.
     pub fn open(&self, cipher: &Cipher, bytes: &[u8], start: u32) -> Result<Vec<u8>> {
-        let sealed = bytes.get((self.offset - start) as usize..).and_then(|rest| rest.get(..self.length as usize));
-        let mut plain = cipher.open(sealed.ok_or_else(|| Error::damaged("the pack is too short"))?)?;
+        let mut plain = self.decrypt(cipher, bytes, start)?;
         if self.uncompressed_length > 0 {
             plain = decompress(&plain, PLAIN_BYTES_MAX.min(self.uncompressed_length as usize))?;
         }
-        if plain.len() as u64 != self.plain_length() || Id::of(&plain) != self.id {
-            return Err(Error::damaged(format!("the blob {} does not match its id", self.id.short())));
-        }
-        Ok(plain)
+        self.check_plaintext(plain.len() as u64, Id::of(&plain)).map(|()| plain)
     }
 
     pub fn plain_length(&self) -> u64 {

@@ -86,7 +86,7 @@ impl Lock {
             let bytes = repository.backend.get(&path_of(DATA, *id), None).await?;
             let mut copies = Vec::new();
             for blob in blobs {
-                blob.open(&repository.cipher, &bytes, 0).map_err(|error| in_pack(*id, error))?;
+                blob.check(&repository.cipher, &bytes).map_err(|error| in_pack(*id, error))?;
                 copies.push((*blob, bytes[blob.offset as usize..][..blob.length as usize].to_vec()));
             }
             writer.append(copies).await?;

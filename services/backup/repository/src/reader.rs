@@ -13,8 +13,9 @@ use futures::{
 use types::{Error, ErrorKind, Result};
 
 use crate::{
-    BlobKind, Id, Node, Repository, Tree,
+    BlobKind, Id, Node, PagedTree, Repository, Tree, TreeBuilder,
     index::Index,
+    large_tree::decode_entries,
     pack::{Blob, Pack, decode_header, header_range},
     repository::{DATA, REQUESTS_AT_ONCE, blocking, path_of},
 };
@@ -30,6 +31,21 @@ struct Request {
     blobs: Vec<(u64, Blob)>,
 }
 
+/// The blobs that the entries of a tree name.
+#[derive(Default)]
+struct References {
+    data: Vec<Id>,
+    subtrees: Vec<Id>,
+}
+
+impl References {
+    fn add(&mut self, node: Node) -> Result<()> {
+        self.data.extend(node.blobs());
+        self.subtrees.extend(node.subtree);
+        Ok(())
+    }
+}
+
 pub(crate) fn missing(id: Id) -> Error {
     Error::damaged(format!("the blob {} is missing from the repository", id.short()))
 }
@@ -43,6 +59,30 @@ impl Repository {
     pub async fn tree(&self, id: Id) -> Result<Tree> {
         let (pack, blob) = self.locate(BlobKind::Tree, id).await?;
         Tree::decode(&self.fetch(Request { pack, blobs: vec![(0, blob)] }).await?[0].1)
+    }
+
+    /// Reads a tree for lookups, in a fraction of the memory that a large [`Tree`] takes.
+    pub async fn paged_tree(&self, id: Id) -> Result<PagedTree> {
+        let builder = self.fold_tree(id, TreeBuilder::push).await?;
+        if builder.is_large() { blocking(move || PagedTree::new(builder)).await } else { PagedTree::new(builder) }
+    }
+
+    /// Passes each entry of a tree to `add`. A large tree is never in memory as a whole.
+    async fn fold_tree<T: Default + Send + 'static>(&self, id: Id, add: fn(&mut T, Node) -> Result<()>) -> Result<T> {
+        let (pack, blob) = self.locate(BlobKind::Tree, id).await?;
+        let mut state = T::default();
+        if !blob.is_large() {
+            self.tree(id).await?.into_nodes().into_iter().try_for_each(|node| add(&mut state, node))?;
+            return Ok(state);
+        }
+        let bytes = self.backend.get(&path_of(DATA, pack), Some(blob.range())).await?;
+        let cipher = self.cipher.clone();
+        let read = move || {
+            let mut visit = |node| add(&mut state, node);
+            blob.open_stream(&cipher, (bytes, blob.offset), |json| decode_entries(json, &mut visit))?;
+            Ok(state)
+        };
+        blocking(read).await.map_err(|error| in_pack(pack, error))
     }
 
     /// The chunks of a file in order, each with its offset. With `skips_holes`, chunks of zeroes may be left out.
@@ -102,10 +142,10 @@ impl Repository {
         while !waiting.is_empty() {
             let batch = waiting.split_off(waiting.len().saturating_sub(REQUESTS_AT_ONCE));
             batch.iter().try_for_each(|id| visit(BlobKind::Tree, *id))?;
-            let trees = futures::future::try_join_all(batch.into_iter().map(|id| self.tree(id))).await?;
-            for node in trees.into_iter().flat_map(Tree::into_nodes) {
-                node.blobs().iter().try_for_each(|id| visit(BlobKind::Data, *id))?;
-                waiting.extend(node.subtree.filter(|id| seen.insert(*id)));
+            let trees = batch.into_iter().map(|id| self.fold_tree(id, References::add));
+            for References { data, subtrees } in futures::future::try_join_all(trees).await? {
+                data.into_iter().try_for_each(|id| visit(BlobKind::Data, id))?;
+                waiting.extend(subtrees.into_iter().filter(|id| seen.insert(*id)));
             }
         }
         Ok(())

@@ -21,11 +21,11 @@ use crate::{
     cipher::{Cipher, random},
     index::{Index, IndexFile},
     keys::{Config, KeyFile},
-    pack::{PLAIN_BYTES_MAX, compress, decompress},
+    pack::{compress, decompress},
 };
 
-const CONFIG: &str = "config";
-const KEYS: &str = "keys";
+pub(crate) const CONFIG: &str = "config";
+pub(crate) const KEYS: &str = "keys";
 pub(crate) const DATA: &str = "data";
 pub(crate) const INDEX: &str = "index";
 pub(crate) const LOCKS: &str = "locks";
@@ -35,6 +35,8 @@ pub(crate) const SNAPSHOTS: &str = "snapshots";
 pub(crate) const REQUESTS_AT_ONCE: usize = 4;
 /// Key files that a passphrase is tried on. Each takes a fraction of a second.
 const KEYS_MAX: usize = 32;
+/// The bytes of an index file, a manifest or a lock, stored or as JSON. An index file usually has at most 8 MiB.
+const FILE_BYTES_MAX: usize = 128 << 20;
 /// Begins the plaintext of a file whose JSON is compressed.
 const COMPRESSED: u8 = 2;
 
@@ -181,7 +183,13 @@ impl Repository {
         let files = self.list(INDEX).await?;
         let mut found = Inventory { packs: self.list(DATA).await?, ..Inventory::default() };
         *self.index_mut() = Index::default();
-        let read = |(id, _)| async move { (id, self.read_file::<IndexFile>(INDEX, id).await) };
+        let read = |(id, size): (Id, u64)| async move {
+            if size > FILE_BYTES_MAX as u64 {
+                let path = path_of(INDEX, id);
+                return (id, Err(Error::damaged(format!("`{path}` has {size} bytes; the limit is {FILE_BYTES_MAX}"))));
+            }
+            (id, self.read_file::<IndexFile>(INDEX, id).await)
+        };
         let (mut files, mut seen) = (stream::iter(files).map(read).buffered(REQUESTS_AT_ONCE), HashSet::new());
         while let Some((id, outcome)) = files.next().await {
             let file = match outcome {
@@ -237,7 +245,7 @@ impl Repository {
         let decode = || {
             check_id(id, &sealed)?;
             match &self.cipher.open(&sealed)?[..] {
-                [COMPRESSED, compressed @ ..] => from_json(&decompress(compressed, PLAIN_BYTES_MAX)?),
+                [COMPRESSED, compressed @ ..] => from_json(&decompress(compressed, FILE_BYTES_MAX)?),
                 json => from_json(json),
             }
         };

@@ -2,6 +2,7 @@
 
 mod failures;
 mod formats;
+mod large_trees;
 mod remote;
 
 use std::{

@@ -247,6 +247,17 @@ impl Node {
     }
 }
 
+/// Checks an entry that follows the name `previous` in a tree.
+pub(crate) fn check_entry(previous: Option<&Name>, node: &Node) -> Result<()> {
+    let is_invalid = matches!(&node.name.0[..], b"" | b"." | b"..")
+        || node.name.0.iter().any(|byte| matches!(byte, b'/' | 0))
+        || node.subtree.is_some() != (node.kind == NodeKind::Dir);
+    if is_invalid || previous == Some(&node.name) {
+        return Err(Error::damaged(format!("a tree has the invalid or repeated entry `{}`", node.name)));
+    }
+    Ok(())
+}
+
 /// The entries of a directory, sorted by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tree {
@@ -257,16 +268,9 @@ impl Tree {
     /// Fails if a name occurs twice or could leave the directory, or if a directory has no tree.
     pub fn new(mut nodes: Vec<Node>) -> Result<Self> {
         nodes.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-        let is_invalid = |node: &&Node| {
-            matches!(&node.name.0[..], b"" | b"." | b"..")
-                || node.name.0.iter().any(|byte| matches!(byte, b'/' | 0))
-                || node.subtree.is_some() != (node.kind == NodeKind::Dir)
-        };
-        let repeated = nodes.windows(2).find(|pair| pair[0].name == pair[1].name).map(|pair| &pair[0]);
-        match nodes.iter().find(is_invalid).or(repeated) {
-            Some(node) => Err(Error::damaged(format!("a tree has the invalid or repeated entry `{}`", node.name))),
-            None => Ok(Self { nodes }),
-        }
+        let previous = [None].into_iter().chain(nodes.iter().map(|node| Some(&node.name)));
+        previous.zip(&nodes).try_for_each(|(previous, node)| check_entry(previous, node))?;
+        Ok(Self { nodes })
     }
 
     pub(crate) fn decode(json: &[u8]) -> Result<Self> {

@@ -119,7 +119,7 @@ impl Repository {
             });
             let mut failure = check_id(id, &bytes).err().or(header.as_ref().err().cloned());
             let mut intact = header.unwrap_or_default();
-            intact.retain(|blob| blob.open(&cipher, &bytes, 0).map_err(|error| failure = Some(error)).is_ok());
+            intact.retain(|blob| blob.check(&cipher, &bytes).map_err(|error| failure = Some(error)).is_ok());
             Ok(failure.map(|error| (error, intact)))
         })
         .await

@@ -12,7 +12,7 @@ use tokio::{task::JoinSet, time::Instant};
 use types::{Error, Result};
 
 use crate::{
-    BlobKind, Id, Lock, Manifest, Tree,
+    BlobKind, Id, Lock, Manifest, Tree, TreeBuilder,
     index::IndexFile,
     pack::{Blob, OpenPack, Pack},
     repository::{DATA, INDEX, SNAPSHOTS, blocking},
@@ -81,6 +81,22 @@ impl<'a> Writer<'a> {
     /// Stores a tree.
     pub async fn save_tree(&self, tree: &Tree) -> Result<Id> {
         Ok(self.save(BlobKind::Tree, vec![tree.encode().into()]).await?[0])
+    }
+
+    /// Stores a tree of any size. Fails as [`Tree::new`] does.
+    pub async fn save_entries(&self, entries: TreeBuilder) -> Result<Id> {
+        if !entries.is_large() {
+            return self.save_tree(&Tree::new(entries.into_sorted().collect::<Result<_>>()?)?).await;
+        }
+        let repository = self.lock.repository();
+        let cipher = repository.cipher.clone();
+        let (blob, sealed) =
+            blocking(move || Blob::seal_stream(&cipher, BlobKind::Tree, |write| entries.encode(write))).await?;
+        let is_new = {
+            let mut claimed = guard(&self.claimed);
+            repository.index().find(blob.kind, blob.id).is_none() && claimed.insert((blob.kind, blob.id))
+        };
+        self.append(Vec::from_iter(is_new.then_some((blob, sealed)))).await.map(|()| blob.id)
     }
 
     /// Makes all blobs durable, and then writes the manifest. Returns the backup's id.

@@ -1,4 +1,4 @@
-//! A repository in a bucket of any S3 service, with path-style requests and retries.
+//! A repository in a bucket of any S3 service, with retries.
 
 use std::{
     fmt,
@@ -16,13 +16,14 @@ use s3_http::{
     head::encode_path,
     outbound::Url,
     s3_client::{self, Credentials, Failure, REGION_DEFAULT, S3Client},
-    xml::Element,
+    times::{format_iso_time, parse_iso_time},
+    xml::{Element, NAMESPACE},
 };
 use tokio::time::{Instant, sleep_until};
 use types::{Backoff, Error, ErrorCode, ErrorKind, Result, Seed};
 
 use super::{Backend, READ_BYTES_MAX};
-use crate::{Id, cipher::random, repository::blocking};
+use crate::{Id, ObjectLock, cipher::random, repository::blocking};
 
 /// Attempts of one request: over two minutes of pauses. A server that has never replied gets fewer.
 const ATTEMPTS_MAX: u32 = 14;
@@ -37,6 +38,9 @@ const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 /// The files of one directory: 160 TiB of packs.
 const FILES_MAX: usize = 10_000_000;
 
+const RETENTION: &[(&str, &str)] = &[("retention", "")];
+const COMPLIANCE: &str = "COMPLIANCE";
+
 /// How to reach a bucket.
 #[derive(Clone)]
 #[non_exhaustive]
@@ -45,7 +49,7 @@ pub struct S3Settings {
     pub url: String,
     /// The region that requests are signed for.
     pub region: String,
-    /// The access key.
+    /// The access key. If it is empty, the process finds a key in its environment, and renews it.
     pub access_key: String,
     /// The secret key.
     pub secret_key: String,
@@ -111,18 +115,21 @@ impl S3 {
         let (bucket, prefix) =
             path.split_once('/').map_or((path, String::new()), |(one, rest)| (one, format!("{rest}/")));
         let S3Settings { region, access_key, secret_key, session_token, authorities, .. } = settings.clone();
-        let (server, credentials) =
-            (Url { path: "/".to_owned(), ..url.clone() }, Credentials { access_key, secret_key, session_token });
-        let (bucket, client) =
-            (bucket.to_owned(), S3Client::new(server, &region, Some(credentials), authorities.as_deref())?);
+        let client = S3Client::new(Url { path: "/".to_owned(), ..url.clone() }, &region, None, authorities.as_deref())?;
+        let client = if access_key.is_empty() {
+            client.with_credential_chain()
+        } else {
+            client.with_credentials(Credentials { access_key, secret_key, session_token })
+        };
+        let bucket = bucket.to_owned();
         Ok(Self { settings, url, bucket, prefix, client, has_replied: AtomicBool::new(false) })
     }
 
     /// Sends a request until it succeeds or fails for good. Every request is idempotent.
     async fn send(&self, mut call: Call<'_>) -> Result<(StatusCode, Bytes)> {
         // The name of a file is its SHA-256, except for `config`.
-        let id =
-            call.path.filter(|_| call.method == Method::PUT).and_then(|path| path.rsplit('/').next()?.parse().ok());
+        let is_upload = call.method == Method::PUT && call.query.is_empty();
+        let id = call.path.filter(|_| is_upload).and_then(|path| path.rsplit('/').next()?.parse().ok());
         let hash = id.unwrap_or_else(|| Id::of(&call.body)).to_string();
         // A bucket with object lock refuses a write without this.
         let body = call.body.clone();
@@ -149,6 +156,23 @@ impl S3 {
         Err(error.context(format!("{} {self}/{}", call.method, call.path.unwrap_or_default())))
     }
 
+    async fn put_retention(&self, path: &str, mode: &str, until_ms: u64) -> Result<()> {
+        let until =
+            format_iso_time(until_ms).ok_or_else(|| Error::invalid("the retention ends after the year 9999"))?;
+        let body = format!(
+            "<Retention xmlns=\"{NAMESPACE}\"><Mode>{mode}</Mode><RetainUntilDate>{until}</RetainUntilDate></Retention>"
+        );
+        let call = Call { method: Method::PUT, path: Some(path), query: RETENTION, ..Call::default() };
+        self.send(Call { body: body.into(), ..call }).await.map(drop)
+    }
+
+    /// Whether the file's lock is in compliance mode, and its end. `None` if the server does not tell.
+    async fn retention(&self, path: &str) -> Option<(bool, u64)> {
+        let (_, document) = self.send(Call { path: Some(path), query: RETENTION, ..Call::default() }).await.ok()?;
+        let root = Element::parse(&document)?;
+        Some((root.text("Mode")? == COMPLIANCE, parse_iso_time(root.text("RetainUntilDate")?)?))
+    }
+
     async fn attempt(&self, call: &Call<'_>) -> Result<(StatusCode, Bytes)> {
         let key = &call.path.map_or(String::new(), |path| format!("{}{path}", self.prefix));
         let headers: &Vec<_> = &call.headers.iter().map(|(name, value)| (*name, &**value)).collect();
@@ -157,7 +181,7 @@ impl S3 {
         let limit = |bytes: u64| self.settings.timeout + Duration::from_secs(bytes / RATE_MIN);
         let reply = self.client.send(request, call.body.clone(), limit(call.body.len() as u64)).await?;
         self.has_replied.store(true, Ordering::Relaxed);
-        let is_file = call.method == Method::GET && call.path.is_some();
+        let is_file = call.method == Method::GET && call.path.is_some() && call.query.is_empty();
         let bytes_max = if is_file { READ_BYTES_MAX } else { DOCUMENT_BYTES_MAX };
         let (status, length) = (reply.status, reply.length().unwrap_or(1 << 20).min(bytes_max as u64));
         match reply.document_or_failure(bytes_max, limit(length)).await {
@@ -250,6 +274,38 @@ impl Backend for S3 {
         match self.send(Call { method: Method::DELETE, path: Some(path), ..Call::default() }).await {
             Err(error) if error.kind == ErrorKind::NotFound => Ok(()),
             outcome => outcome.map(drop),
+        }
+    }
+
+    async fn object_lock(&self) -> Result<Option<ObjectLock>> {
+        let document = match self.send(Call { query: &[("object-lock", "")], ..Call::default() }).await {
+            // The bucket or the service has no object lock.
+            Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Invalid) => return Ok(None),
+            reply => reply?.1,
+        };
+        let root = Element::parse(&document);
+        let rules = root.iter().flat_map(|root| root.all("Rule"));
+        let Some(default) = rules.flat_map(|rule| rule.all("DefaultRetention")).next() else { return Ok(None) };
+        let number = |name| default.text(name).and_then(|text| text.parse::<u32>().ok()).map_or(0, u64::from);
+        let days = number("Days") + 366 * number("Years");
+        match default.text("Mode") {
+            Some(mode @ (COMPLIANCE | "GOVERNANCE")) if days > 0 => {
+                Ok(Some(ObjectLock { mode: mode.to_owned(), period: Duration::from_hours(24 * days) }))
+            }
+            _ => Err(Error::invalid(format!("{self} has an invalid default retention: expected a mode and a period"))),
+        }
+    }
+
+    async fn extend_lock(&self, path: &str, mode: &str, until_ms: u64) -> Result<()> {
+        let refusal = match self.put_retention(path, mode, until_ms).await {
+            Err(error) if matches!(error.kind, ErrorKind::Denied | ErrorKind::Invalid) => error,
+            outcome => return outcome,
+        };
+        // The bucket's default may have been longer or stricter when the file was written.
+        match self.retention(path).await {
+            Some((_, end_ms)) if end_ms >= until_ms => Ok(()),
+            Some((true, _)) if mode != COMPLIANCE => self.put_retention(path, COMPLIANCE, until_ms).await,
+            _ => Err(refusal),
         }
     }
 }

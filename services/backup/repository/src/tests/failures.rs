@@ -183,10 +183,20 @@ async fn an_empty_lock_and_a_key_that_cannot_delete_stop_no_backup() {
     repository.write_file("locks", &stale(LockKind::Shared)).await.unwrap();
     memory.with(|contents| contents.is_append_only = true);
     for _ in 0..2 {
+        assert_eq!(prune(&repository).await.unwrap_err().kind, ErrorKind::Denied);
         let id = back_up(&repository, &chunks(0..3)).await.unwrap();
         assert_eq!(restore(&repository, id).await.unwrap(), chunks(0..3).concat());
     }
     // The holder of an exclusive lock would go on removing data for as long as its file exists.
     repository.write_file("locks", &stale(LockKind::Exclusive)).await.unwrap();
     assert_eq!(back_up(&repository, &chunks(0..3)).await.unwrap_err().kind, ErrorKind::Denied);
+}
+
+#[tokio::test]
+async fn an_index_file_beyond_the_limit_is_damaged_without_being_read() {
+    let (memory, repository) = create().await;
+    let id = back_up(&repository, &chunks(0..3)).await.unwrap();
+    memory.change(&path_of("index", Id::of(b"stray")), Some(vec![0; (128 << 20) + 1].into())).unwrap();
+    assert_eq!(restore(&repository, id).await.unwrap(), chunks(0..3).concat());
+    assert!(prune(&repository).await.unwrap_err().message.contains("the limit is"));
 }
