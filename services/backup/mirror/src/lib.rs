@@ -13,6 +13,7 @@
 //!
 //! A crash leaves an unfinished copy, which the next run continues and a forced promotion undoes.
 
+mod attributes;
 mod job;
 mod pool;
 mod resource;

@@ -13,7 +13,7 @@ use futures::{FutureExt, StreamExt, stream};
 use jobs::Meter;
 use mirror_state::{Replica, Role, key};
 
-use crate::Resource;
+use crate::{Resource, attributes};
 
 /// `CLUSTER POOL_ID IMAGE_ID` of the other image of a pair that a job has synced.
 pub(crate) const PEER_KEY: &str = "ika_mirror_peer";
@@ -249,6 +249,7 @@ impl<'a> PoolSync<'a> {
             forgotten => forgotten?,
         }
         with_image(mirror::open(&self.peer, &copy.spec.image).await, async |image| {
+            Box::pin(attributes::leave_group(&self.peer, image)).await?;
             self.peer.trash_move(&copy.spec.image, TRASH_DELAY).await?;
             mirror::disable(image, true).await
         })
@@ -273,7 +274,8 @@ impl<'a> PoolSync<'a> {
         };
         let synced = self.with_pair(source, async |primary, secondary| {
             let (own, other) = futures::try_join!(mirror::replica(primary), mirror::replica(secondary))?;
-            if other.has(key::ID) && own.get(key::ID) == other.get(key::ID) {
+            let is_pair = other.has(key::ID) && own.get(key::ID) == other.get(key::ID);
+            if is_pair {
                 for (image, stored, peer) in [
                     (primary, own.get(PEER_KEY), site(&self.peer) + secondary.id()),
                     (secondary, other.get(PEER_KEY), site(&self.local) + primary.id()),
@@ -284,7 +286,17 @@ impl<'a> PoolSync<'a> {
                 }
             }
             let throttle = |bytes| self.meter.transfer(bytes).boxed();
-            mirror::sync_throttled(primary, secondary, Divergence::Refuse, &progress, &throttle).await.map(drop)
+            let copy_attributes = || Box::pin(attributes::copy((&self.local, primary), (&self.peer, secondary)));
+            // The last sync of a demotion allows a promotion, so the attributes come first. A former primary keeps its
+            // own until the sync has accepted it.
+            let early =
+                if is_pair && other.role() == Ok(Role::Secondary) { Some(copy_attributes().await) } else { None };
+            mirror::sync_throttled(primary, secondary, Divergence::Refuse, &progress, &throttle).await?;
+            let copied = match early {
+                Some(copied) => copied,
+                None => copy_attributes().await,
+            };
+            copied.map_err(|error| error.context("copy the metadata and the group"))
         });
         let synced = synced.await;
         progress(source.size, 0);

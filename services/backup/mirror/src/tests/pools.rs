@@ -222,3 +222,52 @@ async fn a_mirror_whose_job_is_overdue_is_stalled() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn copies_follow_the_metadata_and_the_group_and_keep_what_the_peer_has_added() -> Result<()> {
+    let east = Site::start().await?;
+    let west = Site::start().await?;
+    let edit = async |site: &Site, key: &str, value: Option<&str>| {
+        with_image(mirror::open(&site.images, "a").await, async |image| match value {
+            Some(value) => image.metadata_set(key, value).await,
+            None => image.metadata_remove(key).await,
+        })
+        .await
+    };
+    let describe = async |site: &Site| {
+        let metadata = with_image(mirror::open(&site.images, "a").await, async |it| it.metadata_list().await).await?;
+        let pairs = metadata.iter().filter(|(key, _)| !block::is_state_key(key));
+        let mut words: Vec<String> = pairs.map(|(key, value)| format!("{key}={value}")).collect();
+        for name in site.images.groups().await? {
+            let members = site.images.group(&name)?.images().await?;
+            words.push(format!("{name}:{}", members.len()));
+        }
+        Ok::<_, Error>(words.join(" "))
+    };
+    let group = east.images.group("machine")?;
+    group.create().await?;
+    for name in ["a", "b"] {
+        east.create(name, "1").await?;
+        group.add_image(&east.images, &east.images.id_of(name).await?).await?;
+    }
+    edit(&east, "colour", Some("blue")).await?;
+    edit(&east, "owner", Some("ada")).await?;
+    east.sync(&west).await?;
+    assert_eq!(describe(&west).await?, "colour=blue owner=ada machine:2");
+
+    edit(&west, "rack", Some("7")).await?;
+    edit(&east, "colour", None).await?;
+    group.remove_image(&east.images, &east.images.id_of("b").await?).await?;
+    east.images.remove("b", &|_, _| {}).await?;
+    group.rename("guest").await?;
+    east.change(Operation::Demote).await?;
+    east.sync(&west).await?;
+    assert_eq!(describe(&west).await?, "owner=ada rack=7 guest:1");
+
+    west.change(Operation::Promote { force: false }).await?;
+    edit(&west, "owner", None).await?;
+    west.images.group("guest")?.remove().await?;
+    west.sync(&east).await?;
+    assert_eq!(describe(&east).await?, "rack=7");
+    Ok(())
+}
