@@ -3,7 +3,7 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
-use client::{Cluster, CommandArguments, Error, ErrorKind, Result, mds::FsMap};
+use client::{Cluster, CommandArguments, CommandReply, Error, ErrorCode, ErrorKind, Result, mds::FsMap};
 use filesystem::{SnapshotInfo, VolumeAdmin};
 use replies::fs::FsStatus;
 use serde_json::{Value, json};
@@ -253,6 +253,30 @@ async fn snapshots(cluster: &Cluster, command: SnapshotCommand, console: Console
         },
     })
     .await
+}
+
+/// Runs `fs subvolume rm`. If only the snapshots of backups keep the subvolume, this removes them first.
+pub(crate) async fn remove_subvolume(cluster: &Cluster, words: &[&str], console: Console) -> Result<CommandReply> {
+    let refusal = match cluster.command_line(words, "").await {
+        Err(error) if error.code() == Some(ErrorCode::NotEmpty) => error,
+        outcome => return outcome,
+    };
+    let mut names = words[3..].iter().filter(|word| !word.starts_with('-') && **word != "_nogroup");
+    let is_named = |(_, name): &(&&str, &&str)| refusal.message.contains(&format!("subvolume '{name}'"));
+    let Some((file_system, subvolume)) = names.next().zip(names.next()).filter(is_named) else { return Err(refusal) };
+    let clear = async |admin: &VolumeAdmin| {
+        let snapshots = admin.snapshots().await?;
+        if !snapshots.iter().all(|snapshot| block::is_backup_snapshot(&snapshot.name)) {
+            return Err(refusal.clone());
+        }
+        for snapshot in snapshots {
+            admin.remove_snapshot(&snapshot.name).await?;
+        }
+        await_report(cluster, admin, file_system, subvolume, console).await;
+        Ok(())
+    };
+    in_volume(cluster, file_system, Some(subvolume), clear).await?;
+    cluster.command_line(words, "").await
 }
 
 /// Waits until the monitors know the number of snapshots, by which they accept or refuse a following `subvolume rm`.

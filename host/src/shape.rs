@@ -1,8 +1,10 @@
 //! Turns the options of `ika up` into the topology of a new or existing cluster directory.
 
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    path::Path,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
 };
 
 use anyhow::{Context, Result, bail};
@@ -122,14 +124,29 @@ pub(crate) fn free_bytes(directory: &Path) -> Result<u64> {
     Ok(statistics.blocks_available().saturating_mul(statistics.fragment_size()))
 }
 
+/// The directory itself if it exists.
+fn existing_ancestor(directory: &Path) -> Result<PathBuf> {
+    let directory = std::path::absolute(directory).with_context(|| format!("resolve {}", directory.display()))?;
+    directory.ancestors().find(|path| path.exists()).map(Path::to_owned).context("a file system has a root")
+}
+
+/// The free bytes of the file systems of some directories, which need not exist yet. Each file system counts once.
+pub fn total_free_bytes(directories: &[PathBuf]) -> Result<u64> {
+    let mut free = BTreeMap::new();
+    for directory in directories {
+        let existing = existing_ancestor(directory)?;
+        let device = existing.metadata().with_context(|| format!("examine {}", existing.display()))?.dev();
+        free.insert(device, free_bytes(&existing)?);
+    }
+    Ok(free.into_values().fold(0, u64::saturating_add))
+}
+
 /// Refuses if the file system of a directory, which need not exist yet, has no room for backing files of this size.
 pub(crate) fn check_room(directory: &Path, bytes: u64) -> Result<()> {
     if bytes == 0 {
         return Ok(());
     }
-    let directory = std::path::absolute(directory).with_context(|| format!("resolve {}", directory.display()))?;
-    let existing = directory.ancestors().find(|path| path.exists()).context("a file system has a root")?;
-    let available = free_bytes(existing)?;
+    let available = free_bytes(&existing_ancestor(directory)?)?;
     let needed = bytes.saturating_add(SPARE_BYTES);
     if needed > available {
         bail!(

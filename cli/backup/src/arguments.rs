@@ -115,7 +115,7 @@ pub struct Timing {
 #[derive(Debug, Subcommand)]
 pub enum RemoteVerb {
     /// Add a remote, and create its repository if it has none; an S3 key comes from $AWS_ACCESS_KEY_ID and
-    /// $AWS_SECRET_ACCESS_KEY
+    /// $AWS_SECRET_ACCESS_KEY, an AWS profile or a role
     #[command(mut_arg("passphrase_file", |it| it.required_unless_present_any(["peer_config", "for_replication"])))]
     Add {
         /// The remote's name
@@ -194,7 +194,7 @@ pub enum BackupVerb {
     },
     /// Restore a backup, or a part of it, under a name that is not in use; or `all` into a cluster without data
     Restore(Restore),
-    /// Start the jobs, lifecycle rules, notifications and access logs that a restore of `all` has paused
+    /// Start the jobs, replication, lifecycle rules, notifications and access logs that a restore of `all` has paused
     Resume,
     /// Remove backups; `backup prune` then frees their space
     Rm {

@@ -68,6 +68,7 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &BackupVerb) -> Result<()> 
             for id in &ids {
                 repository.remove_manifest(*id).await?;
             }
+            coverage::follow_backups(call, place, &repository).await;
             let text = || ids.iter().map(|id| format!("Removed the backup {}.\n", id.short())).collect();
             call.console.show(text, || json!({ "removed": ids }))
         }
@@ -124,7 +125,10 @@ async fn check_sources(call: &Invocation<'_>, sources: &[Source]) -> Result<()> 
 async fn create(call: &Invocation<'_>, place: &Place, sources: &[Source], rate: &Rate) -> Result<()> {
     check_sources(call, sources).await?;
     let (cluster, meter) = (call.cluster().await?, Meter::new(rate.limit));
-    let (session, mut made, mut failure) = (Session::begin(&place.open(call).await?).await?, Vec::new(), None::<Error>);
+    let repository = place.open(call).await?;
+    let session = Session::begin(&repository).await?;
+    let mut made = Vec::new();
+    let mut failure = None::<Error>;
     let now_ms = cluster.time().await?.now_ms();
     let back_up_all = async {
         if sources == [Source::All] {
@@ -145,8 +149,10 @@ async fn create(call: &Invocation<'_>, place: &Place, sources: &[Source], rate: 
         }
     };
     with_progress(&meter, back_up_all).await;
-    let outcome = session.end(failure.map_or(Ok(()), Err)).await;
+    let locked = session.extend_object_lock(|backup| made.iter().any(|new| new.id == backup.id)).await;
+    let outcome = session.end(failure.map_or(locked, Err)).await;
     if !made.is_empty() {
+        coverage::follow_backups(call, place, &repository).await;
         show(call, &made.iter().collect::<Vec<_>>())?;
     }
     outcome

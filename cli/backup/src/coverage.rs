@@ -1,4 +1,4 @@
-//! `ika backup status`, and the updates of the health check `BACKUP_MISSING`.
+//! `ika backup status`, and the updates of the health check `BACKUP_MISSING` and of the line in `ika status`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,11 +7,14 @@ use std::{
 };
 
 use backup::{Backup, Catalog, Remotes, Schedule, Source, Survey};
-use client::{Cluster, Result};
+use backup_repository::Repository;
+use client::{Cluster, Error, Result};
+use jobs::State;
 use serde_json::{Value, json};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::{
+    arguments::Place,
     backups::remark,
     invocation::Invocation,
     text::{age, or_dash, table},
@@ -19,6 +22,8 @@ use crate::{
 
 /// Each update may list all buckets and images.
 const PUBLISH_INTERVAL: Duration = Duration::from_mins(5);
+/// How often a worker checks whether a schedule has changed or has ended a run.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Follows a change of the schedules. A failure is only a warning, because a worker repeats the update.
 pub(crate) async fn publish(call: &Invocation<'_>) -> Result<()> {
@@ -28,12 +33,39 @@ pub(crate) async fn publish(call: &Invocation<'_>) -> Result<()> {
     Ok(())
 }
 
+/// Follows a command that has added or removed backups. A location may belong to no cluster.
+pub(crate) async fn follow_backups(call: &Invocation<'_>, place: &Place, repository: &Repository) {
+    let follow = async {
+        let cluster = call.cluster().await?;
+        if Schedule::list(cluster).await?.iter().any(|schedule| schedule.spec.remote == place.remote) {
+            backup::record_newest(cluster, repository).await?;
+            backup::publish_coverage(cluster).await?;
+        }
+        Ok::<(), Error>(())
+    };
+    if !place.is_location()
+        && let Err(error) = Box::pin(follow).await
+    {
+        remark(call, &format!("cannot update the backup line of `ika status`: {error}"));
+    }
+}
+
 pub(crate) async fn keep_publishing(cluster: &Cluster) -> Infallible {
-    let mut ticks = interval(PUBLISH_INTERVAL);
+    let mut published = None;
+    let mut due = Instant::now();
+    let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        if let Err(error) = backup::publish_coverage(cluster).await {
+        let progress = |it: Schedule| (it.name, it.job.last_outcome().cloned(), it.job.state(0) == State::Paused);
+        // The update reports a failure of this listing.
+        let seen = Schedule::list(cluster).await.ok().map(|all| all.into_iter().map(progress).collect::<Vec<_>>());
+        if seen == published && Instant::now() < due {
+            continue;
+        }
+        published = seen;
+        due = Instant::now() + PUBLISH_INTERVAL;
+        if let Err(error) = Box::pin(backup::publish_coverage(cluster)).await {
             tracing::warn!(%error, "cannot find the sources without a backup schedule");
         }
     }

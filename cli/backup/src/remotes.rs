@@ -1,14 +1,14 @@
 //! `ika remote`, and how other commands name a repository.
 
 use std::{
-    env, fs,
+    fs,
     path::{Path, PathBuf, absolute},
     sync::Arc,
 };
 
 use backup::{Remote, Remotes};
 use backup_repository::Repository;
-use client::{Config, Error, Result, read_text_file, read_text_input};
+use client::{Config, Error, ErrorKind, Result, read_text_file, read_text_input};
 use serde_json::json;
 
 use crate::{
@@ -36,10 +36,8 @@ pub(crate) fn read_passphrase(Secrets { passphrase_file, .. }: &Secrets) -> Resu
 pub(crate) fn remote_at(location: &str, passphrase: &str, Secrets { region, ca_file, .. }: &Secrets) -> Result<Remote> {
     if location.starts_with("s3:") {
         let mut remote = Remote::new(location, passphrase);
-        let variable = |name| env::var(name).ok().filter(|value| !value.is_empty());
-        (remote.access_key, remote.secret_key) = (variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY"));
-        remote.session_token = variable("AWS_SESSION_TOKEN");
-        remote.region = region.clone().or_else(|| variable("AWS_REGION")).or_else(|| variable("AWS_DEFAULT_REGION"));
+        remote.find_key()?;
+        remote.region = region.clone().or(remote.region.take());
         remote.authorities = ca_file.as_deref().map(read_text_file).transpose()?;
         return Ok(remote);
     }
@@ -86,6 +84,21 @@ impl Place {
     }
 }
 
+async fn describe_object_lock(call: &Invocation<'_>, remote: &Remote) -> Result<()> {
+    match remote.open().await?.object_lock().await {
+        Ok(Some(lock)) => {
+            let days = lock.period.as_secs() / 86_400;
+            call.console.remark(&format!("note: each backup is locked in {} mode; days: {days}", lock.mode));
+        }
+        Ok(None) => {}
+        Err(error) if error.kind == ErrorKind::Denied => call.console.remark(
+            "warning: the key lacks s3:GetBucketObjectLockConfiguration, so backups do not extend any object lock",
+        ),
+        Err(error) => call.console.remark(&format!("warning: cannot read the bucket's object lock: {error}")),
+    }
+    Ok(())
+}
+
 pub(crate) async fn run(call: &Invocation<'_>, verb: &RemoteVerb) -> Result<()> {
     match verb {
         RemoteVerb::Add { remote: name, location, secrets, peer_config, for_replication, replace } => {
@@ -100,7 +113,14 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &RemoteVerb) -> Result<()> 
             };
             let location = remote.location().to_owned();
             let is_temporary = remote.session_token.is_some();
-            let is_new = Remotes(call.cluster().await?).add(name, remote, *replace).await?;
+            let is_new = Remotes(call.cluster().await?).add(name, remote.clone(), *replace).await?;
+            if remote.uses_role() {
+                call.console
+                    .remark("note: no key is stored; workers and gateways need a role in their own environment");
+            }
+            if location.starts_with("s3:") && secrets.passphrase_file.is_some() {
+                describe_object_lock(call, &remote).await?;
+            }
             if is_temporary {
                 call.console
                     .remark("warning: the key is temporary, and ika does not renew it; jobs fail when it expires");

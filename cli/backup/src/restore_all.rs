@@ -7,7 +7,7 @@ use backup_repository::Repository;
 use client::{Cluster, Error, Result};
 use jobs::Meter;
 use serde_json::json;
-use tokio::time::{Instant, interval_at};
+use tokio::time::{Instant, interval, interval_at};
 
 use crate::{
     arguments::{Restore, Secrets},
@@ -19,6 +19,7 @@ use crate::{
 
 /// How often a server logs its progress.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
+const MDS_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 fn conclusion(restored: &Restored) -> String {
     let id = restored.backup.short();
@@ -27,7 +28,9 @@ fn conclusion(restored: &Restored) -> String {
     } else {
         format!("Restored the backup {id}.")
     };
-    format!("{first} Jobs, lifecycle rules, notifications and access logs are paused until `ika backup resume`.")
+    format!(
+        "{first} Jobs, replication, lifecycle rules, notifications and access logs are paused until `ika backup resume`."
+    )
 }
 
 fn check_whole(Restored { problems, .. }: &Restored) -> Result<()> {
@@ -61,6 +64,7 @@ pub(crate) async fn run(
 
 pub(crate) async fn resume(call: &Invocation<'_>) -> Result<()> {
     let lines = Box::pin(backup::resume(call.cluster().await?)).await?;
+    crate::coverage::publish(call).await?;
     let text = || lines.iter().map(|line| format!("{line}\n")).collect::<String>() + "The cluster is resumed.";
     call.console.show(text, || json!({ "changes": lines }))
 }
@@ -94,6 +98,15 @@ impl ServerRestore {
     /// What the repository offers.
     pub fn plan(&self) -> &Plan {
         &self.plan
+    }
+
+    /// Waits without a limit until a metadata server has registered.
+    pub async fn wait_for_mds(cluster: &Cluster) -> Result<()> {
+        let mut ticks = interval(MDS_POLL_INTERVAL);
+        while !backup::has_mds(cluster).await? {
+            ticks.tick().await;
+        }
+        Ok(())
     }
 
     /// Restores or continues, and passes the progress to `say`. Parts that cannot be restored are only warnings, so

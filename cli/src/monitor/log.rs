@@ -15,7 +15,8 @@ const LINES_LOOKED_AT: usize = 200;
 
 /// Shows the cluster at a glance, and then its log for as long as somebody looks.
 pub(crate) async fn watch(cluster: &Cluster, console: Console) -> Result<()> {
-    let glance = ask(cluster, "status").await?;
+    let mut glance = ask(cluster, "status").await?;
+    backup::Status::add_to(cluster, &mut glance).await;
     let status = text(&["status"], "", &glance)?;
     console.show(|| status, || glance)?;
     let newest = format!("log last {LINES_LOOKED_AT}");

@@ -47,7 +47,9 @@ pub fn text(words: &[&str], status: &str, value: &Value) -> Result<String> {
         ["fsid"] => parse::<Fsid>(value)?.fsid,
         ["osd", "new", ..] => parse::<NewOsd>(value)?.osdid.to_string(),
         ["auth", "get-key" | "print-key" | "get-or-create-key", ..] => parse::<Key>(value)?.key,
-        ["status" | "-s"] => status::text(&parse(value)?, value["protection"]["survives"].as_str()),
+        ["status" | "-s"] => {
+            status::text(&parse(value)?, value["protection"]["survives"].as_str(), value["backup"]["summary"].as_str())
+        }
         ["progress", ..] => progress::text(&parse(value)?),
         ["what-if", ..] => planning::what_if(&parse(value)?),
         ["durability", ..] => planning::durability(&parse(value)?),

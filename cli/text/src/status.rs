@@ -5,8 +5,8 @@ use replies::status::{PgSummary, Status};
 use super::progress;
 use crate::figures::{bytes, count};
 
-/// Monitors before release 5 do not say what the cluster `survives`.
-pub(super) fn text(status: &Status, survives: Option<&str>) -> String {
+/// Monitors before release 5 do not say what the cluster `survives`. A cluster without a schedule has no `backup`.
+pub(super) fn text(status: &Status, survives: Option<&str>, backup: Option<&str>) -> String {
     let mut text = String::new();
     let mut line = |line: String| {
         text.push_str(&line);
@@ -21,6 +21,9 @@ pub(super) fn text(status: &Status, survives: Option<&str>) -> String {
     }
     if let Some(survives) = survives {
         line(format!("    survives: {survives}"));
+    }
+    if let Some(backup) = backup {
+        line(format!("    backup: {backup}"));
     }
     line(String::new());
     line("  services:".into());

@@ -3,17 +3,13 @@
 //! Files in the cluster directory say whether a restore has begun or ended, so that a later start needs neither the
 //! remote nor a quorum to know. The cluster itself records how far the restore is.
 
-use std::{
-    fs::{self, File},
-    os::unix::fs::MetadataExt,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{fs, path::Path, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use cli_backup::ServerRestore;
-use client::{Cluster, CommandArguments, ErrorKind};
+use client::{Cluster, ErrorKind};
 use local::hosts::{HostRole, Server};
+use platform::durable::Replacement;
 use s3::Administration;
 
 use super::{provisioning::Pending, root_user, settings::Settings};
@@ -24,7 +20,6 @@ use crate::{
 
 const BEGUN_FILE: &str = "restore-begun";
 const FINISHED_FILE: &str = "restore-finished";
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a new metadata server may take to register.
 const MDS_WAIT_MAX: Duration = Duration::from_mins(5);
 
@@ -47,7 +42,7 @@ impl Restore {
         let prepare = ServerRestore::prepare(location, passphrase_file, ca_file, arguments.restore_backup.as_deref());
         let restore = Box::pin(prepare).await.context("read the backup for --restore")?;
         if !has("ika.toml")
-            && let Some(warning) = restore.plan().check_space(free_bytes(&arguments.directories)?)?
+            && let Some(warning) = restore.plan().check_space(local::total_free_bytes(&arguments.directories)?)?
         {
             say(&format!("warning: {warning}"));
         }
@@ -86,7 +81,7 @@ impl Restore {
     pub async fn finish(&self, server: &Server, settings: &Settings) -> Result<()> {
         let admin = server.connect().await?;
         if self.0.plan().has_file_systems() {
-            let waiting = tokio::time::timeout(MDS_WAIT_MAX, wait_for_mds(&admin));
+            let waiting = tokio::time::timeout(MDS_WAIT_MAX, ServerRestore::wait_for_mds(&admin));
             let logs = server.directory().join("log");
             waiting.await.with_context(|| format!("no metadata server has started; see {}", logs.display()))??;
         }
@@ -114,33 +109,7 @@ impl Restore {
 
 fn mark(directory: &Path, name: &str) -> Result<()> {
     let path = directory.join(name);
-    let written = File::create(&path).and_then(|file| file.sync_all()).and_then(|()| File::open(directory)?.sync_all());
-    written.with_context(|| format!("write {}", path.display()))
-}
-
-/// The sum over the file systems of the directories, which need not exist yet.
-fn free_bytes(directories: &[PathBuf]) -> Result<u64> {
-    let mut free = std::collections::BTreeMap::new();
-    for directory in directories {
-        let path = std::path::absolute(directory).with_context(|| format!("invalid {}", directory.display()))?;
-        let existing = path.ancestors().find(|ancestor| ancestor.exists()).context("a file system has a root")?;
-        let failed = || format!("get the free space of {}", existing.display());
-        let statistics = nix::sys::statvfs::statvfs(existing).with_context(failed)?;
-        let bytes = statistics.blocks_available().saturating_mul(statistics.fragment_size());
-        free.insert(fs::metadata(existing).with_context(failed)?.dev(), bytes);
-    }
-    Ok(free.into_values().fold(0, u64::saturating_add))
-}
-
-async fn wait_for_mds(admin: &Cluster) -> Result<()> {
-    let mut interval = tokio::time::interval(POLL_INTERVAL);
-    loop {
-        interval.tick().await;
-        let status: serde_json::Value = admin.command_as("mds stat", CommandArguments::new()).await?;
-        if status["fsmap"]["up:standby"] != 0 || !status["fsmap"]["by_rank"][0].is_null() {
-            return Ok(());
-        }
-    }
+    Replacement::of(&path).write("").with_context(|| format!("write {}", path.display()))
 }
 
 /// Removes the file with the dashboard's generated password if the backup has replaced that password.

@@ -6,6 +6,7 @@
 //! 2. A run that lacks anything is tagged as incomplete.
 //! 3. A restore begins only in a cluster without data, and records each step in the monitors' key `backup/restore`.
 //! 4. A restored cluster deletes and sends nothing by itself until the operator resumes it.
+//! 5. A restore replaces no object, image or file that a client has written meanwhile.
 //!
 //! A crash during a run leaves backups without an inventory, which the job's next attempt takes over.
 
@@ -23,11 +24,12 @@ use client::{Cluster, Error, Result};
 pub(crate) use held::Held;
 pub use held::resume;
 pub use plan::Plan;
-pub use restore::{Restored, is_restored, restore_all};
+pub use restore::{Restored, has_mds, is_restored, restore_all};
 pub use save::Saved;
 use serde::{Deserialize, Serialize};
 use setup::Setup;
 pub use survey::Survey;
+pub(crate) use survey::impatient;
 
 use crate::{Source, findings::Findings, saver::to_json};
 
@@ -97,7 +99,16 @@ mod tests {
             r#""lifecycle_day_ms":5,"inline_object_bytes":6,"inline_pool_bytes":null},"jobs":{"j":{"definition":{"#,
             r#""kind":"backup","spec":null,"start_ms":7,"interval_ms":8,"bytes_per_second":null},"is_paused":false}}}}"#,
         );
-        assert_eq!(to_json(&serde_json::from_str::<Inventory>(inventory).unwrap()), inventory.as_bytes());
+        let exports = concat!(
+            r#""is_paused":false}},"nfs_exports":[{"cluster_id":"c","pseudo_path":"/p","file_system":"home","path":"/","#,
+            r#""is_read_only":true,"squash":"all_squash","clients":["*"]}]"#
+        );
+        let with_exports = inventory
+            .replace(r#""is_paused":false}}"#, exports)
+            .replace(r#""inline_pool_bytes":null"#, r#""inline_pool_bytes":null,"replication_users":[["r","u"]]"#);
+        for inventory in [inventory, &with_exports] {
+            assert_eq!(to_json(&serde_json::from_str::<Inventory>(inventory).unwrap()), inventory.as_bytes());
+        }
         let record = format!(r#"{{"stage":"paused","backup":"{}","origins":{{"a":5}},"#, "ab".repeat(32))
             + r#""has_setup":true,"done":1,"problems":{"count":1,"first":["a"]}}"#;
         assert_eq!(to_json(&serde_json::from_str::<RestoreRecord>(&record).unwrap()), record.as_bytes());

@@ -7,7 +7,8 @@ use jobs::{Job, Kind, Retention, Run};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Backup, Catalog, Remotes, Session, Source, omitted_subvolumes,
+    Backup, Catalog, Remotes, Session, Source, omitted_subvolumes, record_newest,
+    sandbox::with_remedy,
     verification::{PASS_MS_DEFAULT, Verification},
 };
 
@@ -39,6 +40,9 @@ const MESSAGE_CHARACTERS_MAX: usize = 500;
 #[derive(Default, Serialize, Deserialize)]
 struct Checkpoint {
     occurrence: [u64; 3],
+    /// When the first attempt for that due time began.
+    #[serde(default)]
+    began_ms: u64,
     /// The positions of the sources that are backed up for that due time.
     done: Vec<usize>,
     /// Why one of those backups is incomplete. It fails every attempt for that due time, so that health reports it.
@@ -117,10 +121,15 @@ impl Kind for BackupJob {
         let mut checkpoint = run.checkpoint::<Checkpoint>()?;
         if checkpoint.occurrence != run.occurrence() {
             let verification = checkpoint.verification;
-            checkpoint = Checkpoint { occurrence: run.occurrence(), verification, ..Checkpoint::default() };
+            let began_ms = cluster.time().await?.earliest_ms();
+            checkpoint = Checkpoint { occurrence: run.occurrence(), began_ms, verification, ..Checkpoint::default() };
         }
-        let repository = Remotes(cluster).get(&spec.remote).await?.open().await?;
-        let (session, mut made, mut failure) = (Session::begin(&repository).await?, Vec::<Id>::new(), None);
+        let remote = Remotes(cluster).get(&spec.remote).await?;
+        let explain = |error| with_remedy(error, remote.location());
+        let repository = remote.open().await.map_err(explain)?;
+        let session = Session::begin(&repository).await.map_err(explain)?;
+        let mut made = Vec::<Id>::new();
+        let mut failure = None;
         for (at, source) in spec.sources.iter().enumerate() {
             if checkpoint.done.contains(&at) {
                 continue;
@@ -148,6 +157,10 @@ impl Kind for BackupJob {
                 Err(error) => failure = failure.or(Some(error)),
             }
         }
+        // An earlier attempt may have ended before this step.
+        let is_new =
+            |backup: &Backup| is_of_job(backup, run) && backup.manifest.time.milliseconds() >= checkpoint.began_ms;
+        failure = failure.or(session.extend_object_lock(is_new).await.err());
         let verified = Box::pin(verify_share(run, &spec, &repository, &mut checkpoint)).await;
         failure = failure.or(verified.err().map(|error| error.context("verify")));
         session.end(Ok(())).await?;
@@ -177,7 +190,13 @@ impl Kind for BackupJob {
             }
         };
         // Also after a failure, because that may be a lack of space.
-        let expired = expire.await.map_err(|error| error.context("prune"));
+        let expired = expire.await.map_err(|error| match error.kind {
+            ErrorKind::Denied => {
+                error.context("prune; with a key that cannot delete, omit --keep and prune with another")
+            }
+            _ => error.context("prune"),
+        });
+        let expired = expired.and(Box::pin(record_newest(cluster, &repository)).await);
         failure.or(checkpoint.incomplete.map(Error::damaged)).map_or(expired, Err).map(|()| summary)
     }
 }

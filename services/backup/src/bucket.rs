@@ -21,7 +21,7 @@ pub(crate) use part::visit_objects;
 pub(crate) use records::find_losses;
 pub(crate) use restore::restore;
 use s3::{Administration, Quota, RateLimit, RawRequest, UserClient};
-use s3_http::s3_client::Failure;
+use s3_http::{s3_client::Failure, xml::Element};
 pub(crate) use save::save;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +36,8 @@ const POLICY: &str = "policy";
 /// The subresources that would lock, expire or announce the restored objects.
 const LATE_SETTINGS: [&str; 8] =
     ["object-lock", "tagging", "cors", "website", "acl", "lifecycle", "logging", "notification"];
+/// Only a restore of `all` brings it back. A copy of the bucket must not write to the original's destination.
+const REPLICATION: &str = "replication";
 /// The late subresources with which a bucket deletes or sends something by itself.
 const ACTIVE_SETTINGS: [&str; 3] = ["lifecycle", "logging", "notification"];
 
@@ -81,6 +83,19 @@ pub(crate) async fn add_setting(cluster: &Cluster, name: &str, setting: &str, do
         Ok(bucket.setting("PUT", "", setting, document).await.map(drop)?)
     };
     add.await.and(client.close().await)
+}
+
+/// The replication rules with `ExistingObjectReplication` disabled. `None` if no rule has it enabled.
+///
+/// The destination may have later objects than the backup. The restored ones would hide or replace them there.
+pub(crate) fn without_existing_objects(document: &str) -> Option<String> {
+    let original = Element::parse(document.as_bytes())?;
+    let mut root = original.clone();
+    let options = root.children.iter_mut().flat_map(|rule| &mut rule.children);
+    for option in options.filter(|option| option.name == "ExistingObjectReplication") {
+        option.children.iter_mut().for_each(|status| "Disabled".clone_into(&mut status.text));
+    }
+    (root != original).then(|| root.to_string())
 }
 
 /// One bucket, as one user sees it.

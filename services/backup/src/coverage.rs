@@ -4,8 +4,14 @@ use client::{Cluster, Result};
 use jobs::{Job, Jobs, Kind};
 use serde::Deserialize;
 use serde_json::json;
+use types::Release;
 
-use crate::{BackupJob, BackupSpec, Source, Survey, backup_schedule::verified_ms};
+use crate::{
+    BackupJob, BackupSpec, Source, Survey,
+    all::impatient,
+    backup_schedule::verified_ms,
+    status::{Published, STATUS_KEY},
+};
 
 /// The monitors raise `BACKUP_MISSING` from this key.
 const MISSING_KEY: &str = "backup/missing";
@@ -46,21 +52,36 @@ impl Schedule {
     }
 }
 
-/// Tells the monitors which sources are in no schedule, if the cluster has a schedule.
+/// Tells the monitors which sources are in no schedule and which have a backup, if the cluster has a schedule.
 pub async fn publish_coverage(cluster: &Cluster) -> Result<()> {
+    let cluster = &impatient(cluster);
     let schedules = Schedule::list(cluster).await?;
-    let is_covered = |source: &Source| schedules.iter().any(|schedule| schedule.covers(source));
-    let mut missing = Vec::new();
-    if !schedules.is_empty() && !is_covered(&Source::All) {
-        missing = Survey::take(cluster).await?.complete()?;
-        missing.push(Source::Cluster);
-        missing.retain(|source| !is_covered(source));
+    if schedules.is_empty() {
+        publish(cluster, MISSING_KEY, None).await?;
+        return publish(cluster, STATUS_KEY, None).await;
     }
-    let named = &missing[..missing.len().min(NAMED_MAX)];
-    let wanted = (!missing.is_empty()).then(|| json!({ "count": missing.len(), "first": named }).to_string());
-    if cluster.key_value(MISSING_KEY).await? == wanted {
+    let is_covered = |source: &Source| schedules.iter().any(|schedule| schedule.covers(source));
+    let Survey { mut sources, unlisted } = Survey::take(cluster).await?;
+    sources.push(Source::Cluster);
+    if unlisted.is_empty() || is_covered(&Source::All) {
+        let missing: Vec<&Source> = sources.iter().filter(|source| !is_covered(source)).collect();
+        let named = &missing[..missing.len().min(NAMED_MAX)];
+        let value = (!missing.is_empty()).then(|| json!({ "count": missing.len(), "first": named }).to_string());
+        publish(cluster, MISSING_KEY, value).await?;
+    }
+    if cluster.map().daemons_support(Release::FIFTH) {
+        // What cannot be listed counts as one source without a backup, so that the status assures nothing about it.
+        let unknown = unlisted.iter().map(|(prefix, _)| format!("{prefix}*")).collect();
+        let status = Box::pin(Published::gather(cluster, &schedules, &sources, unknown)).await?;
+        publish(cluster, STATUS_KEY, Some(json!(status).to_string())).await?;
+    }
+    unlisted.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
+}
+
+async fn publish(cluster: &Cluster, key: &str, value: Option<String>) -> Result<()> {
+    if cluster.key_value(key).await? == value {
         return Ok(());
     }
-    let verb = if wanted.is_some() { "set" } else { "rm" };
-    cluster.command_line(&["config-key", verb, MISSING_KEY], wanted.unwrap_or_default()).await.map(drop)
+    let verb = if value.is_some() { "set" } else { "rm" };
+    cluster.command_line(&["config-key", verb, key], value.unwrap_or_default()).await.map(drop)
 }

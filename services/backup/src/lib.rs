@@ -38,15 +38,17 @@ mod listing;
 mod migration_job;
 mod remote;
 mod restore;
+mod sandbox;
 mod saver;
 mod snapshot_schedule;
 mod source;
+mod status;
 #[cfg(test)]
 mod tests;
 mod verification;
 mod volume;
 
-pub use all::{Plan, Restored, Saved, Survey, is_restored, restore_all, resume};
+pub use all::{Plan, Restored, Saved, Survey, has_mds, is_restored, restore_all, resume};
 pub use backup_schedule::{BackupJob, BackupSpec};
 pub use catalog::{Backup, Catalog, Summary};
 pub use contents::check_rewritten;
@@ -58,4 +60,5 @@ pub use restore::{RestoreOptions, restore, restore_state_files};
 pub use saver::Session;
 pub use snapshot_schedule::{SnapshotJob, SnapshotSpec};
 pub use source::Source;
+pub use status::{Status, record_newest};
 pub use volume::omitted_subvolumes;

@@ -21,7 +21,7 @@ pub struct Remote {
     passphrase: String,
     /// The repository that was at the location when the remote was added.
     repository: Option<Id>,
-    /// For S3.
+    /// For S3. Without it, each process that uses the remote finds a key in its environment. That is new in release 5.
     pub access_key: Option<String>,
     /// For S3.
     pub secret_key: Option<String>,
@@ -102,6 +102,27 @@ impl Remote {
         &self.location
     }
 
+    /// Whether this is an S3 remote that has no stored key.
+    pub fn uses_role(&self) -> bool {
+        self.location.starts_with("s3:") && self.access_key.is_none()
+    }
+
+    /// Takes the S3 key and the region that the environment of this process offers. A role has no key to take.
+    pub fn find_key(&mut self) -> Result<()> {
+        let found = s3_http::credential_chain::find()?;
+        self.region = found.region;
+        if let Some(key) = found.key {
+            self.access_key = Some(key.access_key);
+            self.secret_key = Some(key.secret_key);
+            self.session_token = key.session_token;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn repository(&self) -> Option<Id> {
+        self.repository
+    }
+
     /// This remote, with the id of the repository that it has opened.
     pub(crate) fn bound_to(&self, repository: &Repository) -> Self {
         Self { repository: Some(repository.id()), ..self.clone() }
@@ -123,9 +144,7 @@ impl Remote {
             }
             return Ok(Arc::new(Directory::new(&self.location)));
         };
-        let (access_key, secret_key) = self.access_key.as_ref().zip(self.secret_key.as_ref()).ok_or_else(|| {
-            Error::invalid("an S3 remote needs a key; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
-        })?;
+        let (access_key, secret_key) = self.access_key.as_deref().zip(self.secret_key.as_deref()).unwrap_or_default();
         let mut settings = S3Settings::new(url, access_key, secret_key);
         settings.region = self.region.clone().unwrap_or(settings.region);
         (settings.session_token, settings.authorities) = (self.session_token.clone(), self.authorities.clone());
@@ -157,6 +176,9 @@ impl Remotes<'_> {
         // Older monitors would show the secrets to every client that may read their store.
         if !self.0.refresh_map().await?.daemons_support(Release::FOURTH) {
             return Err(Error::invalid("remotes need `require_osd_release` 4; finish the upgrade first"));
+        }
+        if remote.uses_role() && !self.0.map().daemons_support(Release::FIFTH) {
+            return Err(Error::invalid("a remote with a role needs `require_osd_release` 5; finish the upgrade first"));
         }
         let key = format!("{KEY_PREFIX}{name}");
         if self.0.key_value(&key).await?.is_some() && !replaces {

@@ -7,7 +7,9 @@ use std::{
     sync::Arc,
 };
 
-use backup_repository::{BlobKind, Id, Lock, LockKind, Manifest, Node, NodeKind, Repository, Timestamp, Tree, Writer};
+use backup_repository::{
+    BlobKind, Id, Lock, LockKind, Manifest, Node, NodeKind, PagedTree, Repository, Timestamp, Tree, Writer,
+};
 use bytes::Bytes;
 use client::{Cluster, Error, ErrorKind, Result};
 use futures::{StreamExt, stream};
@@ -169,6 +171,22 @@ impl Session {
         outcome.map_err(|error| error.context(format!("back up {source}")))
     }
 
+    /// If the remote has object lock, keeps all that these backups need locked for as long as their manifests.
+    pub async fn extend_object_lock(&self, is_selected: impl Fn(&Backup) -> bool) -> Result<()> {
+        let extend = async {
+            let lock = match self.repository.object_lock().await {
+                // `ika remote add` warns of such a key.
+                Err(error) if error.kind == ErrorKind::Denied => None,
+                lock => lock?,
+            };
+            let Some(lock) = lock else { return Ok(()) };
+            let backups = Catalog::read(&self.repository).await?.backups;
+            let roots: Vec<Id> = backups.iter().filter(|it| is_selected(it)).map(|it| it.manifest.tree).collect();
+            if roots.is_empty() { Ok(()) } else { self.repository.extend_object_lock(&lock, &roots).await }
+        };
+        Box::pin(extend).await.map_err(|error| error.context("extend the object lock of reused data"))
+    }
+
     /// Releases the lock, and returns `outcome`.
     pub async fn end<T>(self, outcome: Result<T>) -> Result<T> {
         self.lock.release_after(outcome).await
@@ -230,16 +248,16 @@ impl Saver<'_> {
             return Ok(None);
         };
         let root = self.old_tree(Some(last.manifest.tree)).await?;
-        Ok(root.find(name.as_bytes()).map(|node| (node.clone(), last.summary.snapshot)))
+        Ok(root.find(name.as_bytes())?.map(|node| (node, last.summary.snapshot)))
     }
 
     /// A tree of an earlier backup. A missing one counts as empty, so that its files are read again.
-    pub async fn old_tree(&self, id: Option<Id>) -> Result<Tree> {
+    pub async fn old_tree(&self, id: Option<Id>) -> Result<PagedTree> {
         let Some(id) = id.filter(|id| self.repository.has_all(BlobKind::Tree, &[*id])) else {
-            return Ok(Tree::default());
+            return Ok(PagedTree::default());
         };
         // The index has a damaged tree too, so the new backup would refer to it instead of storing it again.
-        self.repository.tree(id).await.map_err(|error| match error.kind {
+        self.repository.paged_tree(id).await.map_err(|error| match error.kind {
             ErrorKind::Damaged => Error::damaged(format!("{error}; move it out of the repository and back up again")),
             _ => error,
         })

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! job/NAME              empty
+//! mirror/JOB            empty
 //! bucket/NAME/SETTING   {"held_ms": TIME, "document": XML}
 //! ```
 
@@ -49,6 +50,11 @@ impl Held {
         self.add(format!("job/{name}"), Vec::new()).await
     }
 
+    /// The job stays paused, and the resumption says so.
+    pub(super) async fn add_mirror(&self, job: &str) -> Result<()> {
+        self.add(format!("mirror/{job}"), Vec::new()).await
+    }
+
     pub async fn add_bucket_setting(&self, bucket: &str, name: &str, document: &str) -> Result<()> {
         let setting = Setting { held_ms: self.cluster.time().await?.now_ms(), document: document.to_owned() };
         self.add(format!("bucket/{bucket}/{name}"), to_json(&setting)).await
@@ -65,14 +71,20 @@ impl Held {
                 Err(error) if error.kind == ErrorKind::NotFound => Ok(format!("skipped {key}: {error}")),
                 resumed => resumed.map(|_| format!("resumed the job {name}")),
             },
+            ["mirror", job] => Ok(format!(
+                "the mirror {job} stays paused: remove the peer's copies, which may be newer, and run `ika job resume {job}`"
+            )),
             ["bucket", bucket, name] => {
                 let Setting { held_ms, document } =
                     serde_json::from_slice(value).map_err(|error| Error::damaged(error.to_string()))?;
                 if created.get(bucket).is_none_or(|created_ms| *created_ms > held_ms) {
                     return Ok(format!("skipped {key}: the restored bucket has been removed"));
                 }
-                Box::pin(bucket::add_setting(&self.cluster, bucket, name, &document)).await?;
-                Ok(format!("applied the setting `{name}` of bucket:{bucket}"))
+                let narrowed = bucket::without_existing_objects(&document);
+                Box::pin(bucket::add_setting(&self.cluster, bucket, name, narrowed.as_ref().unwrap_or(&document)))
+                    .await?;
+                let limit = narrowed.map_or("", |_| ", with ExistingObjectReplication disabled");
+                Ok(format!("applied the setting `{name}` of bucket:{bucket}{limit}"))
             }
             _ => Err(Error::invalid("a later release of ika has paused it")),
         }

@@ -68,6 +68,12 @@ pub async fn is_restored(cluster: &Cluster) -> Result<bool> {
     Ok(RestoreRecord::load(cluster).await?.is_some_and(|record| record.stage != Stage::Restoring))
 }
 
+/// Whether a metadata server has registered.
+pub async fn has_mds(cluster: &Cluster) -> Result<bool> {
+    let MdsStat { fsmap } = cluster.command_as("mds stat", CommandArguments::new()).await?;
+    Ok(fsmap.standbys + fsmap.by_rank.len() > 0)
+}
+
 /// Restores a run of `all` into a cluster without data, or continues such a restore. `repository` is that of `remote`,
 /// `text` is as for [`Plan::read`], and `say` receives a line for each step.
 ///
@@ -164,11 +170,9 @@ impl Restore<'_> {
         if !map.daemons_support(Release::FIFTH) {
             return Err(Error::invalid("a restore of `all` needs `require_osd_release` 5; finish the upgrade first"));
         }
-        if self.plan.has_file_systems() || !FsMap::of(map.map())?.file_systems.is_empty() {
-            let MdsStat { fsmap } = self.cluster.command_as("mds stat", CommandArguments::new()).await?;
-            if fsmap.standbys + fsmap.by_rank.len() == 0 {
-                return Err(Error::retry("the file systems need a metadata server; give a host the role `mds`"));
-            }
+        let needs_mds = self.plan.has_file_systems() || !FsMap::of(map.map())?.file_systems.is_empty();
+        if needs_mds && !has_mds(self.cluster).await? {
+            return Err(Error::retry("the file systems need a metadata server; give a host the role `mds`"));
         }
         Ok(())
     }
@@ -211,7 +215,9 @@ impl Restore<'_> {
         if was_interrupted && let Source::Image(spec) = &backup.source {
             match backup.source.check_exists(self.cluster).await {
                 Err(error) if error.kind == ErrorKind::NotFound => remove_staged(self.cluster, spec).await?,
-                found => return found,
+                found => {
+                    return found.map(|()| self.log.note(&format!("{} exists, and stays as it is", backup.source)));
+                }
             }
         }
         let options = RestoreOptions { force: was_interrupted, is_part_of_all: true, ..RestoreOptions::default() };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use client::{Cluster, CommandArguments, Error, ErrorKind, Object, Result, mds::FsMap};
 use jobs::{Definition, Jobs, State};
-use replies::{auth::Entities, config::Setting};
+use replies::{auth::Entities, config::Setting, fs::NfsExport};
 use s3::{Administration, Destination};
 use serde::{Deserialize, Serialize};
 
@@ -14,9 +14,9 @@ use crate::Source;
 /// The beginnings of the saved keys of the monitors' key-value store.
 const KEY_PREFIXES: [&str; 6] =
     ["remote/", "server/", "mgr/dashboard/password", "mgr/dashboard/role/", "mgr/dashboard/oidc", "mgr/balancer/"];
-/// The beginnings of the entities that belong to hosts and their daemons.
-const HOST_ENTITIES: [&str; 6] =
-    ["client.host.", "client.s3.", "client.job.", "client.nbd.", "client.nfs.", "client.join-"];
+/// The beginnings of the entities that belong to hosts, their daemons and NFS exports.
+const HOST_ENTITIES: [&str; 7] =
+    ["client.host.", "client.s3.", "client.job.", "client.nbd.", "client.nfs.", "client.nfs-export.", "client.join-"];
 /// The options that follow from the hardware.
 const HARDWARE_OPTIONS: [&str; 3] = ["cluster_network", "osd_pool_default_size", "osd_pool_default_pg_num"];
 /// Ceph's bit of a pool that must not be removed.
@@ -34,6 +34,19 @@ pub(super) struct Setup {
     pub s3: Option<S3Setup>,
     /// The jobs that repeat.
     pub jobs: BTreeMap<String, JobSetup>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nfs_exports: Vec<ExportSetup>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct ExportSetup {
+    pub cluster_id: String,
+    pub pseudo_path: String,
+    pub file_system: String,
+    pub path: String,
+    pub is_read_only: bool,
+    pub squash: String,
+    pub clients: Vec<String>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -84,6 +97,9 @@ pub(super) struct S3Setup {
     pub lifecycle_day_ms: u64,
     pub inline_object_bytes: u64,
     pub inline_pool_bytes: Option<u64>,
+    /// Each remote with each user whose buckets may replicate to it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replication_users: Vec<(String, String)>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -100,6 +116,7 @@ impl Setup {
             settings: settings(cluster).await?,
             keys: keys(cluster).await?,
             clients: clients(cluster).await?,
+            nfs_exports: nfs_exports(cluster).await?,
             ..Self::default()
         };
         let map = cluster.refresh_map().await?;
@@ -195,6 +212,7 @@ impl S3Setup {
             lifecycle_day_ms: u64::try_from(options.lifecycle_day.as_millis()).unwrap_or(u64::MAX),
             inline_object_bytes: options.inline_object_bytes,
             inline_pool_bytes: options.inline_pool_bytes,
+            replication_users: s3.replication_permissions().await?,
         }))
     }
 }
@@ -204,6 +222,24 @@ pub(super) async fn settings(cluster: &Cluster) -> Result<Vec<[String; 3]>> {
     let mut all: Vec<Setting> = cluster.command_as("config dump", CommandArguments::new()).await?;
     all.retain(|it| it.mask.is_empty() && !it.section.contains('.') && !HARDWARE_OPTIONS.contains(&it.name.as_str()));
     Ok(all.into_iter().map(|it| [it.section, it.name, it.value]).collect())
+}
+
+async fn nfs_exports(cluster: &Cluster) -> Result<Vec<ExportSetup>> {
+    let mut exports = Vec::new();
+    for cluster_id in cluster.command_as::<Vec<String>>("nfs cluster ls", CommandArguments::new()).await? {
+        let arguments = [("cluster_id".to_owned(), cluster_id), ("detailed".to_owned(), "true".to_owned())];
+        let listed: Vec<NfsExport> = cluster.command_as("nfs export ls", arguments.into()).await?;
+        exports.extend(listed.into_iter().map(|export| ExportSetup {
+            cluster_id: export.cluster_id,
+            pseudo_path: export.pseudo,
+            file_system: export.fsal.fs_name,
+            path: export.path,
+            is_read_only: export.clients.iter().all(|clients| clients.access_type == "RO"),
+            squash: export.squash,
+            clients: export.clients.into_iter().flat_map(|clients| clients.addresses).collect(),
+        }));
+    }
+    Ok(exports)
 }
 
 async fn keys(cluster: &Cluster) -> Result<BTreeMap<String, String>> {

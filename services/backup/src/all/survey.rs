@@ -15,7 +15,7 @@ const STAGED_MARK: &str = "ika_incomplete";
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A handle for listings, whose operations fail during an outage.
-pub(super) fn impatient(cluster: &Cluster) -> Cluster {
+pub(crate) fn impatient(cluster: &Cluster) -> Cluster {
     cluster.with_timeouts(Some(LIST_TIMEOUT), Some(LIST_TIMEOUT))
 }
 

@@ -7,7 +7,7 @@
 //! `a` beside `a/…`       a%o
 //! ```
 
-use backup_repository::{Id, Node, NodeKind, Tree};
+use backup_repository::{Id, Node, NodeKind, PagedTree, TreeBuilder};
 use client::Result;
 
 use crate::saver::Saver;
@@ -40,40 +40,46 @@ fn common_depth<T>(stack: &[(String, T)], directories: &[String]) -> usize {
 }
 
 /// Finds the nodes of a backup. With keys in their order, it reads each tree once.
-pub(super) struct Finder(Vec<(String, Tree)>);
+pub(super) struct Finder(Vec<(String, PagedTree)>);
 
 impl Finder {
-    pub fn new(root: Tree) -> Self {
+    pub fn new(root: PagedTree) -> Self {
         Self(vec![(String::new(), root)])
     }
 
-    pub async fn find(&mut self, read: &impl AsyncFn(Option<Id>) -> Result<Tree>, key: &str) -> Result<Option<Node>> {
+    pub async fn find(
+        &mut self,
+        read: &impl AsyncFn(Option<Id>) -> Result<PagedTree>,
+        key: &str,
+    ) -> Result<Option<Node>> {
         let (directories, file) = split(key);
         self.0.truncate(common_depth(&self.0, &directories));
         for name in &directories[self.0.len() - 1..] {
-            let id = self.0[self.0.len() - 1].1.find(name.as_bytes()).and_then(|node| node.subtree);
+            let id = self.0[self.0.len() - 1].1.find(name.as_bytes())?.and_then(|node| node.subtree);
             self.0.push((name.clone(), read(id).await?));
         }
-        let find = |name: &str| self.0[self.0.len() - 1].1.find(name.as_bytes()).filter(|node| node.subtree.is_none());
-        Ok(find(&file).or_else(|| find(&format!("{file}{OBJECT_SUFFIX}"))).cloned())
+        let tree = &self.0[self.0.len() - 1].1;
+        match tree.find(file.as_bytes())? {
+            Some(node) if node.subtree.is_none() => Ok(Some(node)),
+            _ => Ok(tree.find(format!("{file}{OBJECT_SUFFIX}").as_bytes())?.filter(|node| node.subtree.is_none())),
+        }
     }
 }
 
 /// Builds the trees from keys in their order, in which all keys of one directory are adjacent.
-pub(super) struct Builder(Vec<(String, Vec<Node>)>);
+pub(super) struct Builder(Vec<(String, TreeBuilder)>);
 
 impl Builder {
     pub fn new(root: &str) -> Self {
-        Self(vec![(root.to_owned(), Vec::new())])
+        Self(vec![(root.to_owned(), TreeBuilder::default())])
     }
 
     pub async fn add(&mut self, saver: &Saver<'_>, key: &str, mut node: Node) -> Result<()> {
         let (directories, file) = split(key);
         self.close_to(saver, common_depth(&self.0, &directories)).await?;
-        self.0.extend(directories[self.0.len() - 1..].iter().map(|name| (name.clone(), Vec::new())));
+        self.0.extend(directories[self.0.len() - 1..].iter().map(|name| (name.clone(), TreeBuilder::default())));
         node.name.0 = file.into();
-        self.push(node);
-        Ok(())
+        self.push(node)
     }
 
     pub async fn finish(mut self, saver: &Saver<'_>) -> Result<Node> {
@@ -81,36 +87,42 @@ impl Builder {
         self.close(saver).await
     }
 
-    fn push(&mut self, node: Node) {
-        self.0.last_mut().expect("the root is open").1.push(node);
+    fn push(&mut self, node: Node) -> Result<()> {
+        self.0.last_mut().expect("the root is open").1.push(node)
     }
 
     async fn close_to(&mut self, saver: &Saver<'_>, depth: usize) -> Result<()> {
         while self.0.len() > depth {
             let directory = self.close(saver).await?;
-            self.push(directory);
+            self.push(directory)?;
         }
         Ok(())
     }
 
     async fn close(&mut self, saver: &Saver<'_>) -> Result<Node> {
-        let (name, mut nodes) = self.0.pop().expect("the root is closed last");
-        nodes.sort_by(|one, other| (&one.name, one.subtree).cmp(&(&other.name, other.subtree)));
-        for at in 1..nodes.len() {
-            if nodes[at - 1].name == nodes[at].name {
-                nodes[at - 1].name.0.extend(OBJECT_SUFFIX.bytes());
+        let (name, entries) = self.0.pop().expect("the root is closed last");
+        let mut directory = Node::new(name, NodeKind::Dir, 0o700);
+        let mut newest = None;
+        let mut distinct = TreeBuilder::default();
+        let mut nodes = entries.into_sorted().peekable();
+        while let Some(mut node) = nodes.next().transpose()? {
+            if matches!(nodes.peek(), Some(Ok(next)) if next.name == node.name) {
+                node.name.0.extend(OBJECT_SUFFIX.bytes());
             }
+            newest = newest.max(Some(node.mtime));
+            distinct.push(node)?;
         }
         // Times that follow from the objects keep the trees of unchanged directories the same.
-        let mut directory = Node::new(name, NodeKind::Dir, 0o700);
-        directory.mtime = nodes.iter().map(|node| node.mtime).max().unwrap_or_default();
-        directory.subtree = Some(saver.writer.save_tree(&Tree::new(nodes)?).await?);
+        directory.mtime = newest.unwrap_or_default();
+        directory.subtree = Some(saver.writer.save_entries(distinct).await?);
         Ok(directory)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use backup_repository::Tree;
+
     use super::*;
 
     #[test]

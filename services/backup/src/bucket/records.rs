@@ -1,7 +1,7 @@
 //! The file `records.jsonl` has the record of every version, by key and newest first. A record names its file by its
 //! key and version id, and the file's inode number is a hash of what identifies its bytes.
 
-use backup_repository::{Id, Node, Tree};
+use backup_repository::{Id, Node, PagedTree};
 use client::{Error, Result};
 use futures::{TryStreamExt, stream::LocalBoxStream};
 use s3::archive::Record;
@@ -39,13 +39,13 @@ pub(super) struct Files {
 
 impl Files {
     /// Takes the trees of the directories `objects` and `versions`.
-    pub fn new(objects: Tree, versions: Tree) -> Self {
+    pub fn new(objects: PagedTree, versions: PagedTree) -> Self {
         Self { objects: Finder::new(objects), versions: Finder::new(versions) }
     }
 
     pub async fn find(
         &mut self,
-        read: &impl AsyncFn(Option<Id>) -> Result<Tree>,
+        read: &impl AsyncFn(Option<Id>) -> Result<PagedTree>,
         key: &str,
         id: &str,
         is_current: bool,
@@ -55,10 +55,10 @@ impl Files {
     }
 }
 
-async fn read_tree(contents: &Contents<'_>, id: Option<Id>) -> Result<Tree> {
+async fn read_tree(contents: &Contents<'_>, id: Option<Id>) -> Result<PagedTree> {
     match id {
-        Some(id) => contents.repository.tree(id).await,
-        None => Ok(Tree::default()),
+        Some(id) => contents.repository.paged_tree(id).await,
+        None => Ok(PagedTree::default()),
     }
 }
 

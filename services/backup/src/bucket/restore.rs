@@ -14,7 +14,7 @@ use s3::{
 
 use super::{
     ACTIVE_SETTINGS, Bucket, EARLY_SETTINGS, LATE_SETTINGS, OBJECTS_AT_ONCE, POLICY, PROPERTIES, Properties,
-    administration,
+    REPLICATION, administration,
     part::selects,
     records::{WholeVersions, subject},
 };
@@ -125,6 +125,13 @@ impl Target<'_> {
                 None => _ = self.put_setting("", name, document).await?,
             }
         }
+        match (settings.get(REPLICATION), held.filter(|_| self.restorer.options.is_part_of_all)) {
+            (Some(document), Some(held)) => held.add_bucket_setting(self.bucket.name, REPLICATION, document).await?,
+            (Some(_), None) if is_new => {
+                self.remark("the replication rules were not restored; the backup's `bucket.json` has them".to_owned());
+            }
+            _ => {}
+        }
         Ok(())
     }
 
@@ -136,6 +143,8 @@ impl Target<'_> {
     pub async fn put_versions(&self) -> Result<()> {
         let contents = self.restorer.contents;
         let versions = Versions::open_for_writing(self.bucket.client, self.bucket.name).await?;
+        // The gateways of a cluster keep serving during a restore of `all`.
+        let versions = if self.restorer.options.is_part_of_all { versions.keeping_existing() } else { versions };
         let put = async |(record, node): (Record, Node)| {
             let outcome = Box::pin(self.put_version(&versions, &record, &node)).await;
             self.restorer.meter.advance(node.size);
@@ -167,7 +176,8 @@ impl Target<'_> {
         Ok(())
     }
 
-    /// The backup's current object also becomes the current one, above versions that the key has got since.
+    /// The backup's current object also becomes the current one, above versions that the key has got since. A restore
+    /// of `all` leaves those on top.
     async fn put_version(&self, versions: &Versions<'_>, record: &Record, node: &Node) -> Result<()> {
         let original = self.restorer.options.path.is_none().then_some(Slot::Original);
         for slot in original.into_iter().chain(record.is_current().then_some(Slot::Newest)) {
@@ -180,6 +190,10 @@ impl Target<'_> {
                 Need::Taken if !record.is_current() => self.remark(format!(
                     "the earlier version {} of `{}` was not restored: the key has another one with this id",
                     record.version_id().escape_debug(),
+                    record.key().escape_debug()
+                )),
+                Need::Taken if slot == Slot::Newest => self.remark(format!(
+                    "a client has changed `{}` during the restore, and that change stays",
                     record.key().escape_debug()
                 )),
                 Need::Taken | Need::Nothing => {}

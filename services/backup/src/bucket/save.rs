@@ -13,8 +13,8 @@ use s3::{
 use s3_http::xml::Element;
 
 use super::{
-    Bucket, EARLY_SETTINGS, LATE_SETTINGS, OBJECTS, OBJECTS_AT_ONCE, POLICY, PROPERTIES, Properties, VERSIONS,
-    administration,
+    Bucket, EARLY_SETTINGS, LATE_SETTINGS, OBJECTS, OBJECTS_AT_ONCE, POLICY, PROPERTIES, Properties, REPLICATION,
+    VERSIONS, administration,
     keys::Builder,
     records::{Files, RECORDS, inode_of, path_of, subject},
 };
@@ -203,7 +203,7 @@ impl Bucket<'_> {
     /// The documents of those subresources that are set.
     pub(super) async fn read_settings(&self) -> Result<BTreeMap<String, String>> {
         let mut settings = BTreeMap::new();
-        for name in EARLY_SETTINGS.into_iter().chain([POLICY]).chain(LATE_SETTINGS) {
+        for name in EARLY_SETTINGS.into_iter().chain([POLICY, REPLICATION]).chain(LATE_SETTINGS) {
             let document = match self.setting("GET", "", name, "").await {
                 Err(failure) if failure.error.kind == ErrorKind::NotFound && !failure.is_any_of(&["NoSuchBucket"]) => {
                     continue;

@@ -10,7 +10,10 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 
 use super::{content, s3_site::S3Site};
-use crate::{Catalog, Plan, Remote, Restored, Saved, Session, Source, publish_coverage, restore_all, resume};
+use crate::{
+    Catalog, Plan, Remote, Remotes, Restored, Saved, Session, Source, Status, publish_coverage, record_newest,
+    restore_all, resume,
+};
 
 const LIFECYCLE: &str = "<LifecycleConfiguration><Rule><ID>old</ID><Filter/><Status>Enabled</Status>\
                          <Expiration><Days>9</Days></Expiration></Rule></LifecycleConfiguration>";
@@ -210,4 +213,97 @@ async fn sources_outside_the_schedules_are_named_once_there_is_a_schedule() {
     assert_eq!(missing().await, "bucket:logs is in no schedule");
     schedule(&site.cluster, &Source::All.to_string()).await;
     assert_eq!(missing().await, Value::Null);
+}
+
+#[tokio::test]
+async fn the_status_counts_the_backups_that_the_repository_has() {
+    let site = S3Site::start().await;
+    let status = async || {
+        publish_coverage(&site.cluster).await.unwrap();
+        Status::read(&site.cluster).await.unwrap()
+    };
+    let record = async || record_newest(&site.cluster, &site.repository).await.unwrap();
+    let remote = Remote::new(site.directory.path().to_str().unwrap(), "secret");
+    Remotes(&site.cluster).add("safe", remote, false).await.unwrap();
+    site.ada.0.create_bucket("photos").await.unwrap();
+    assert_eq!(status().await, None);
+    schedule(&site.cluster, "all").await;
+    assert_eq!(status().await.unwrap().summary, "unknown until a schedule has run");
+
+    let saved = back_up_all(&site, &site, 1).await;
+    record().await;
+    let whole = status().await.unwrap();
+    assert!(whole.is_whole && whole.summary.starts_with("2 of 2 sources, "), "{whole:?}");
+    assert_eq!(whole.oldest_ms, Some(saved.made[0].manifest.time.milliseconds()));
+    site.ada.0.create_bucket("logs").await.unwrap();
+    site.repository.remove_manifest(saved.made[0].id).await.unwrap();
+    record().await;
+    let partial = status().await.unwrap();
+    assert!(!partial.is_whole && partial.summary.ends_with("missing: bucket:logs, bucket:photos"), "{partial:?}");
+    Jobs::new(&site.cluster).cancel("nightly").await.unwrap();
+    assert_eq!(status().await, None);
+}
+
+#[tokio::test]
+async fn a_restore_keeps_what_clients_write_meanwhile_and_holds_back_replication_and_mirrors() {
+    const RULES: &str = "<ReplicationConfiguration><Role>west</Role><Rule><Status>Enabled</Status><Filter/>\
+        <DeleteMarkerReplication><Status>Disabled</Status></DeleteMarkerReplication>\
+        <ExistingObjectReplication><Status>Enabled</Status></ExistingObjectReplication>\
+        <Destination><Bucket>arn:aws:s3:::copy</Bucket></Destination></Rule></ReplicationConfiguration>";
+    let old = S3Site::start().await;
+    // No gateway serves in this test, so no request goes there.
+    let mut west = Remote::new("s3:http://west.test/copy", "");
+    west.access_key = Some("a".to_owned());
+    west.secret_key = Some("s".to_owned());
+    Remotes(&old.cluster).add("west", west, false).await.unwrap();
+    old.s3.allow_replication("west", "ada").await.unwrap();
+    for bucket in ["flat", "versioned"] {
+        old.ada.0.create_bucket(bucket).await.unwrap();
+    }
+    old.ada.set_versioning("versioned", "Enabled").await;
+    old.ada.set("versioned", "replication", RULES).await;
+    for path in ["flat/changed", "flat/kept", "versioned/changed"] {
+        old.ada.put(path, &[], "saved").await;
+    }
+    let mut mirror = Definition::new("mirror", json!({ "source": "pool:vms" }), 0);
+    mirror.interval_ms = Some(60_000);
+    Jobs::new(&old.cluster).create("to-west", mirror, false).await.unwrap();
+    assert_eq!(back_up_all(&old, &old, 1).await.failure, None);
+
+    let new = S3Site::start().await;
+    for bucket in ["flat", "versioned"] {
+        let reached = Notify::new();
+        let say = |line: &str| {
+            if line.starts_with(&format!("restoring bucket:{bucket}")) {
+                reached.notify_one();
+            }
+        };
+        tokio::select! {
+            biased;
+            () = reached.notified() => {}
+            outcome = restore(&new, &old, &say) => panic!("not interrupted: {outcome:?}"),
+        }
+        // As if the interrupted call had created the bucket.
+        let ada = super::s3_site::User::provide(&new.s3, "ada").await;
+        ada.0.create_bucket(bucket).await.unwrap();
+        if bucket == "versioned" {
+            ada.set_versioning(bucket, "Enabled").await;
+        }
+        ada.put(&format!("{bucket}/changed"), &[], "newer").await;
+    }
+    let problems = restore(&new, &old, &|_| {}).await.unwrap().problems;
+    assert!(problems.len() == 2 && problems.iter().all(|it| it.contains("changed `changed`")), "{problems:?}");
+    let ada = super::s3_site::User::provide(&new.s3, "ada").await;
+    for (path, content) in [("flat/changed", "newer"), ("flat/kept", "saved"), ("versioned/changed", "newer")] {
+        assert_eq!(ada.get(path).await.unwrap(), content);
+    }
+    assert_eq!(ada.versions("versioned").await.matches("<Version>").count(), 2);
+
+    assert!(new.s3.replication_status().await.unwrap().is_empty());
+    let lines = resume(&new.cluster).await.unwrap().join("\n");
+    assert!(lines.contains("the mirror to-west stays paused"), "{lines}");
+    assert_eq!(Jobs::new(&new.cluster).get("to-west").await.unwrap().state(0), State::Paused);
+    let rules = ada.setting("versioned", "replication").await;
+    assert!(rules.contains("<ExistingObjectReplication><Status>Disabled<"), "{rules}");
+    assert_eq!(new.s3.replication_status().await.unwrap().len(), 1);
 }

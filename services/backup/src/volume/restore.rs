@@ -12,15 +12,17 @@ use filesystem::{Credentials, Errno, FileKind, FileSystem, InodeId, SetAttr, Set
 use futures::{StreamExt, TryStreamExt, stream};
 use nix::libc::{O_EXCL, O_WRONLY};
 
-use super::{FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume, find_cut_files};
+use super::{FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume, find_cut_files, stored_time};
 use crate::{
     listing::nodes_along,
     restore::{HOLE_BYTES, Restorer, already_exists, subtree},
     saver::{READ_BYTES, length},
 };
 
-/// Begins the new name of a directory that is in the place of a file.
+/// Begins the new name of an entry that is in the way and must stay.
 const ASIDE_PREFIX: &str = "before-restore-";
+/// The permissions of a file until it is complete. They tell it from a client's file after an interruption.
+const UNFINISHED_MODE: u32 = 0;
 
 /// Creates a missing subvolume. An existing volume must be empty, unless the restore is forced.
 pub(crate) async fn restore(
@@ -100,7 +102,7 @@ struct Files<'a> {
     replaces: bool,
     /// The backup's inode numbers of the files that are left out, because they may not be whole.
     cut: HashSet<u64>,
-    /// A note for each directory that was renamed.
+    /// A note for each entry that was renamed.
     moved: RefCell<Vec<String>>,
 }
 
@@ -196,13 +198,7 @@ impl Files<'_> {
             }
             Ok(found) if found.kind == FileKind::Directory => match self.mount.rmdir(parent, name, root).await {
                 // A restore removes nothing that the backup lacks.
-                Err(Errno::ENOTEMPTY) => {
-                    let aside = format!("{ASIDE_PREFIX}{:x}", found.id.ino);
-                    self.mount.rename(parent, name, parent, aside.as_bytes(), 0, root).await?;
-                    self.moved
-                        .borrow_mut()
-                        .push(format!("the directory `{}` was in the way, and is now `{aside}`", node.name));
-                }
+                Err(Errno::ENOTEMPTY) => self.move_aside(parent, node, found.id, "the directory").await?,
                 removed => removed?,
             },
             Ok(_) => self.mount.unlink(parent, name, root).await?,
@@ -211,7 +207,35 @@ impl Files<'_> {
         Ok(None)
     }
 
+    async fn move_aside(&self, parent: InodeId, node: &Node, found: InodeId, what: &str) -> Result<()> {
+        let aside = format!("{ASIDE_PREFIX}{:x}", found.ino);
+        self.mount.rename(parent, &node.name.0, parent, aside.as_bytes(), 0, &self.root).await?;
+        self.moved.borrow_mut().push(format!("{what} `{}` was in the way, and is now `{aside}`", node.name));
+        Ok(())
+    }
+
+    /// The continuation of a restore of `all` replaces only what that restore has written itself.
+    async fn spare_foreign_entry(&self, parent: InodeId, node: &Node) -> Result<()> {
+        if !self.replaces || !self.restorer.options.is_part_of_all {
+            return Ok(());
+        }
+        let found = match self.mount.lookup(parent, &node.name.0, &self.root).await {
+            Err(Errno::ENOENT) => return Ok(()),
+            found => found?,
+        };
+        let is_own = match found.kind {
+            kind if !KINDS.contains(&(kind, node.kind())) => false,
+            FileKind::File => {
+                found.mode == UNFINISHED_MODE || (found.size, stored_time(found.mtime)) == (node.size, node.mtime)
+            }
+            FileKind::Symlink => self.mount.readlink(found.id).await?[..] == *node.link_target(),
+            _ => true,
+        };
+        if is_own { Ok(()) } else { self.move_aside(parent, node, found.id, "a client's entry").await }
+    }
+
     async fn link(&self, id: InodeId, parent: InodeId, node: &Node) -> Result<()> {
+        self.spare_foreign_entry(parent, node).await?;
         self.make_room(parent, node).await?;
         self.mount.link(id, parent, &node.name.0, &self.root).await?;
         self.restorer.meter.advance(node.size);
@@ -220,6 +244,7 @@ impl Files<'_> {
 
     /// Creates an entry. Except for a directory, it is complete afterwards.
     async fn create(&self, parent: InodeId, node: &Node) -> Result<InodeId> {
+        self.spare_foreign_entry(parent, node).await?;
         if self.replaces && node.kind() == NodeKind::File {
             return self.replace_file(parent, node).await;
         }
@@ -260,7 +285,8 @@ impl Files<'_> {
 
     async fn create_file(&self, parent: InodeId, node: &Node) -> Result<InodeId> {
         let mut content = self.restorer.repository.content(node, true).await?;
-        let (attr, handle) = self.mount.create(parent, &node.name.0, 0o600, 0, O_WRONLY | O_EXCL, &self.root).await?;
+        let (attr, handle) =
+            self.mount.create(parent, &node.name.0, UNFINISHED_MODE, 0, O_WRONLY | O_EXCL, &self.root).await?;
         let write = async {
             let mut done = 0;
             while let Some((offset, chunk)) = content.try_next().await? {

@@ -3,7 +3,7 @@
 //! A file is unchanged if the last backup has the same inode number and ctime at its path; the MDS increases the ctime
 //! with every change. Of a large file that has changed, only the objects that differ between the snapshots are read.
 
-use backup_repository::{BlobKind, Node, NodeKind, Tree, Xattr};
+use backup_repository::{BlobKind, Node, NodeKind, PagedTree, TreeBuilder, Xattr};
 use client::{Error, ErrorKind, Pool, Result, SnapshotId};
 use filesystem::{
     Attr, Credentials, DirEntry, Errno, FileKind, FileSystem, InodeId, OBJECT_BYTES, SnapshotInfo, VolumeAdmin,
@@ -97,9 +97,10 @@ struct Scan<'a> {
 struct Open {
     node: Node,
     path: String,
-    saved: Vec<Node>,
-    /// Each with its entry in the last backup.
-    waiting: Vec<(DirEntry, Option<Node>)>,
+    saved: TreeBuilder,
+    /// The directory in the last backup.
+    old: PagedTree,
+    waiting: Vec<DirEntry>,
     /// The subdirectories whose files are saved.
     opened: Vec<Open>,
 }
@@ -124,7 +125,7 @@ impl Scan<'_> {
             } else {
                 let node = self.close(stack.pop().expect("the stack has a top"), sizes).await?;
                 match stack.last_mut() {
-                    Some(parent) => parent.saved.push(node),
+                    Some(parent) => parent.saved.push(node)?,
                     None => return Ok(node),
                 }
             }
@@ -136,8 +137,9 @@ impl Scan<'_> {
         let (mut opening, mut entries) = (Vec::new(), 0);
         while opening.len() < DIRECTORIES_AT_ONCE
             && entries < ENTRIES_AT_ONCE
-            && let Some((entry, old)) = parent.waiting.pop()
+            && let Some(entry) = parent.waiting.pop()
         {
+            let old = parent.old.find(&entry.name)?;
             let path = format!("{}/{}", parent.path, String::from_utf8_lossy(&entry.name));
             entries += self.mount.getattr(entry.id).await.map_err(|errno| in_directory(&path, errno.into()))?.size;
             opening.push(async move { self.open(&entry, old, path).await });
@@ -146,27 +148,27 @@ impl Scan<'_> {
         Ok(())
     }
 
-    async fn close(&self, Open { mut node, mut saved, .. }: Open, sizes: &mut LineWriter<'_>) -> Result<Node> {
-        // In a fixed order, so that the next backup has the same lines.
-        saved.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-        sizes::record(sizes, &node, &saved).await?;
-        node.subtree = Some(self.saver.writer.save_tree(&Tree::new(saved)?).await?);
+    async fn close(&self, Open { mut node, saved, .. }: Open, sizes: &mut LineWriter<'_>) -> Result<Node> {
+        let saved = sizes::record(sizes, &node, saved).await?;
+        node.subtree = Some(self.saver.writer.save_entries(saved).await?);
         Ok(node)
     }
 
     /// Saves everything in a directory except its subdirectories, and omits the files whose data is damaged.
     async fn open(&self, directory: &DirEntry, old: Option<Node>, path: String) -> Result<Open> {
-        let (node, entries, old) = futures::try_join!(
+        let (node, mut files, old) = futures::try_join!(
             self.node(directory, old.as_ref()),
             list(self.mount, directory.id),
             self.saver.old_tree(old.as_ref().and_then(|old| old.subtree)),
         )
         .map_err(|error| in_directory(&path, error))?;
-        let (directories, files): (Vec<_>, Vec<_>) =
-            entries.into_iter().partition(|entry| entry.kind == FileKind::Directory);
+        // Lookups in the last backup are fast in this order.
+        files.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        let waiting = files.extract_if(.., |entry| entry.kind == FileKind::Directory).collect();
         let save = async |entry: DirEntry| {
             let shown = || format!("`{}`", format!("{path}/{}", String::from_utf8_lossy(&entry.name)).escape_debug());
-            match Box::pin(self.node(&entry, old.find(&entry.name))).await.map_err(|error| error.context(shown())) {
+            let old = old.find(&entry.name)?;
+            match Box::pin(self.node(&entry, old.as_ref())).await.map_err(|error| error.context(shown())) {
                 Err(error) if error.kind == ErrorKind::Damaged => {
                     self.saver.omit(error);
                     Ok(None)
@@ -174,10 +176,10 @@ impl Scan<'_> {
                 outcome => outcome.map(Some),
             }
         };
-        let saved: Vec<_> = stream::iter(files).map(save).buffer_unordered(FILES_AT_ONCE).try_collect().await?;
-        let saved = saved.into_iter().flatten().collect();
-        let waiting = directories.into_iter().map(|entry| (entry.clone(), old.find(&entry.name).cloned())).collect();
-        Ok(Open { node, path, saved, waiting, opened: Vec::new() })
+        let mut saved = TreeBuilder::default();
+        let add = |node: Option<Node>| std::future::ready(node.map_or(Ok(()), |node| saved.push(node)));
+        stream::iter(files).map(save).buffer_unordered(FILES_AT_ONCE).try_for_each(add).await?;
+        Ok(Open { node, path, saved, old, waiting, opened: Vec::new() })
     }
 
     async fn node(&self, entry: &DirEntry, old: Option<&Node>) -> Result<Node> {

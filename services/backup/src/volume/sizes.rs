@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use backup_repository::{Node, NodeKind};
+use backup_repository::{Node, NodeKind, TreeBuilder};
 use client::Result;
 use futures::TryStreamExt;
 
@@ -16,13 +16,19 @@ use crate::{
 
 pub(super) const SIZES: &str = "sizes.jsonl";
 
-/// Records a directory and its regular files.
-pub(super) async fn record(sizes: &mut LineWriter<'_>, directory: &Node, entries: &[Node]) -> Result<()> {
-    sizes.add(&[directory.inode, entries.len() as u64]).await?;
-    for file in entries.iter().filter(|entry| entry.kind() == NodeKind::File) {
-        sizes.add(&[file.inode, file.size]).await?;
+/// Records a directory and its regular files, and returns the entries.
+pub(super) async fn record(sizes: &mut LineWriter<'_>, directory: &Node, entries: TreeBuilder) -> Result<TreeBuilder> {
+    sizes.add(&[directory.inode, entries.count() as u64]).await?;
+    let mut recorded = TreeBuilder::default();
+    // In a fixed order, so that the next backup has the same lines.
+    for entry in entries.into_sorted() {
+        let entry = entry?;
+        if entry.kind() == NodeKind::File {
+            sizes.add(&[entry.inode, entry.size]).await?;
+        }
+        recorded.push(entry)?;
     }
-    Ok(())
+    Ok(recorded)
 }
 
 /// Whether an xattr's name or a link's target has lost the bytes that were not UTF-8.
