@@ -3,7 +3,7 @@
 use crate::{
     Action, Kind, Observed, Plan, Storage,
     context::{Context, Stage},
-    csi, dashboard, disruption, drains, monitors,
+    csi, dashboard, disruption, drains, job_worker, monitors,
     observed::Osd,
     osds, pods, quorum_recovery,
     reconcile::parse_spec,
@@ -83,6 +83,7 @@ pub(crate) fn plan(context: &Context<'_>, plan: &mut Plan) -> Stage {
     if stage == Stage::Open {
         plan.status["image"] = context.image().into();
     }
+    job_worker::plan(context, storage, plan, stage);
     if !storage.status.mgrmap.available {
         plan.wait("WaitingForPods", "no manager is active");
     }

@@ -6,7 +6,7 @@
 use replies::auth::Entity;
 use serde_json::{Value, json};
 
-use crate::{Action, CONFIG_FILE, Kind, Plan, Storage, context::Context, object::secret_data, pods};
+use crate::{Action, CONFIG_FILE, Kind, Plan, Storage, context::Context, job_worker, object::secret_data, pods};
 
 /// Where the init container leaves the key of a daemon that is named after its pod.
 const POD_KEYRING: &str = "/run/keyring";
@@ -29,6 +29,15 @@ fn host_entity(host: &str) -> String {
     format!("client.host.{host}")
 }
 
+/// A job worker needs an administrator's rights, which no enrolled key has.
+fn creation(role: &str, entity: &str, host: &str) -> Action {
+    if role != job_worker::ROLE {
+        return Action::run(&["auth", "enroll", entity, host]);
+    }
+    let all = "allow *";
+    Action::run(&["auth", "get-or-create", entity, "mon", all, "mgr", all, "osd", all, "mds", all])
+}
+
 /// Plans a workload's keys, and gives them to its pod in place of the cluster key. Returns whether the keys exist.
 pub(crate) fn provide(
     context: &Context<'_>,
@@ -43,11 +52,12 @@ pub(crate) fn provide(
         // The pods of managers also run the commands of `kubectl exec`.
         "mgr" => (None, Some("client.admin".to_owned())),
         "s3" => (None, Some(format!("client.s3.{host}"))),
+        job_worker::ROLE => (None, Some(format!("client.job.{host}"))),
         _ => (Some(host_entity(host)), osd.map(|id| format!("osd.{id}"))),
     };
     let names = || setup.iter().chain(&own);
     let Some(entities) = names().map(|name| storage.entity(name)).collect::<Option<Vec<_>>>() else {
-        plan.add(names().map(|name| Action::run(&["auth", "enroll", name, host])));
+        plan.add(names().map(|name| creation(&role, name, host)));
         return false;
     };
     let name = secret_name(host);

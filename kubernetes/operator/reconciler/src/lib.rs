@@ -17,6 +17,7 @@ mod dashboard;
 mod disruption;
 mod drains;
 mod file_systems;
+mod job_worker;
 mod keys;
 mod monitors;
 mod object;

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::{
     Action, CLUSTER_LABEL, CONFIG_FILE, Kind, Object, Plan, Storage,
     context::{Context, Stage},
-    keys,
+    job_worker, keys,
     object::digest,
     secret_name,
     spec::DaemonSpec,
@@ -38,13 +38,14 @@ const UNPRIVILEGED_USER: u32 = 65532;
 const HOST_KEY: &str = "kubernetes.io/hostname";
 pub(crate) const ZONE_KEY: &str = "topology.kubernetes.io/zone";
 
-/// The spec of an unprivileged pod that runs `ika ROLE run ARGUMENTS` with an empty volume `data`.
+/// The spec of an unprivileged pod that runs the daemon of a role, with an empty volume `data`.
 pub(crate) fn pod(context: &Context<'_>, role: &str, image: &str, arguments: &[&str], resources: &Value) -> Value {
     let field = |name: &str, path: &str| json!({ "name": name, "valueFrom": { "fieldRef": { "fieldPath": path } } });
     let memory = MEMORY_REQUEST_MIB + if role == "osd" { context.spec.osds.memory_mib() } else { 0 };
     let requests = json!({ "requests": { "cpu": "100m", "memory": format!("{memory}Mi") } });
     let resources = if resources.is_null() { &requests } else { resources };
     let priority = if ["mon", "osd"].contains(&role) { "system-node-critical" } else { "system-cluster-critical" };
+    let verb = if role == job_worker::ROLE { "worker" } else { "run" };
     json!({
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
@@ -61,7 +62,7 @@ pub(crate) fn pod(context: &Context<'_>, role: &str, image: &str, arguments: &[&
         "containers": [{
             "name": role,
             "image": image,
-            "command": ["ika", role, "run"],
+            "command": ["ika", role, verb],
             "args": arguments,
             "env": [
                 { "name": "IKA_CONFIG", "value": format!("{CONFIG_PATH}/{CONFIG_FILE}") },

@@ -78,3 +78,21 @@ fn the_host_key_of_an_osd_has_a_valid_name_in_every_cluster() {
         assert!(format!("host.{host}").len() <= 64 && host.starts_with('c') == (length <= 18), "{host}");
     }
 }
+
+#[test]
+fn a_worker_with_its_own_key_starts_with_the_first_job() {
+    let mut world = World::running();
+    add_pool(&mut world, "Retain");
+    assert_eq!(world.get(Kind::Deployment, "c-job"), None);
+    let mut pool = world.pools[0].clone();
+    pool["pool_name"] = ".jobs".into();
+    pool["application_metadata"] = json!({ "jobs": {} });
+    world.pools.push(pool);
+    world.settle();
+    assert_eq!(world.reason(Kind::IkaCluster, "c"), "Reconciled");
+    assert_eq!(world.entities["client.job.c-job"]["osd"], "allow *");
+    let pod = &world.get(Kind::Deployment, "c-job").unwrap().0["spec"]["template"]["spec"];
+    assert_eq!(pod["containers"][0]["command"], json!(["ika", "job", "worker"]));
+    assert_eq!(pod["containers"][0]["args"], json!(["--id", "$(POD_NAME)"]));
+    assert_eq!(pod["volumes"][1]["secret"]["items"][0]["key"], "client.job.c-job.keyring");
+}
