@@ -56,6 +56,7 @@ pub use launch::{Failure, Progress, Report, start_daemon};
 pub use preparation::Preparation;
 pub use process::RunningProcess;
 pub use released::{Daemon, Role};
+pub use shape::total_free_bytes;
 pub use smart::{Smart, SmartState, read_smart_data};
 pub use start::{Launched, MoreOptions, PortChoice, UpOptions, launch, launch_erasure_coded, launch_with};
 pub use started::{Started, up};

@@ -49,6 +49,7 @@ class Model:
     def __init__(self, volume: str) -> None:
         self.volume = volume
         self._newest = 0
+        self._history: Model | None = None
         # The versions that each slot may have, by snapshot. `None` is the live volume.
         self._views: dict[str | None, list[frozenset[int]]] = {None: [frozenset([0])] * len(SLOTS)}
 
@@ -62,7 +63,19 @@ class Model:
         self._newest += 1
         version = 0 if is_deletion else self._newest
         self._views[None][slot] |= {version}
+        if self._history:
+            self._history._views[None][slot] |= {version}
         return version
+
+    def begin_history(self) -> None:
+        self._history = Model(self.volume)
+        self._history._views[None] = list(self._views[None])
+
+    def end_history(self) -> "Model":
+        """A model whose live volume may have each version that a slot had since `begin_history`."""
+        history, self._history = self._history, None
+        assert history
+        return history
 
     @contextmanager
     def change(self, slot: int, is_deletion: bool = False) -> Iterator[bytes]:

@@ -1,5 +1,5 @@
-"""Backups and jobs on real processes. Usage: backups.py drill|server|jobs|failures|versions|repair, in an empty
-directory.
+"""Backups and jobs on real processes. Usage: backups.py drill|server|jobs|failures|versions|repair|interrupted|many,
+in an empty directory.
 
 The environment names the programs IKA, MINIO, RESTIC and NEW_RESTIC, which has `repair snapshots`. All servers are
 started here and listen on loopback.
@@ -390,7 +390,8 @@ def server():
     ika("join --data a --role mon,mgr,s3,mds")
     for line in ["config set global osd_pool_default_pg_num 4", "osd pool create demo", "image pool init demo",
                  "fs volume create home", "fs subvolume create home deleted", "fs subvolume create home ada 1G",
-                 "fs subvolume rm home deleted", "fs authorize home client.ada /volumes/ada rw -o ada.keyring"]:
+                 "fs subvolume rm home deleted", "fs authorize home client.ada /volumes/ada rw -o ada.keyring",
+                 "nfs export create cephfs nas /ada home /volumes/ada --readonly --client_addr 192.0.2.0/24 ::1"]:
         ika(line)
     root = ask("s3 env --user root")
     key = ask("s3 key create --bucket photos")
@@ -406,10 +407,19 @@ def server():
         files = describe_files(mount / "volumes/ada")
     ika("remote add safe repository --passphrase-file passphrase")
     refused("backup create safe all cluster", 2, "must be the only one")
+    assert "backup" not in ask("status")
+    export = ask("nfs export info nas /ada")
     ika("backup schedule nightly safe all --verify-within 1d")
     job_until("nightly", "has run", lambda job: job["successes"])
     status = ask("backup status")
     assert len(status["sources"]) == 5 and not status["missing"] and status["schedules"][0]["verified_ms"], status
+    until("status shows the run", lambda: ask("status")["backup"]["verified_ms"])
+    assert "backup: 5 of 5 sources, " in ika("status") and ask("status")["backup"]["is_whole"]
+    ika("fs subvolume snapshot create home ada mine")
+    refused("fs subvolume rm home ada", 4, "has snapshots")
+    assert len(ask("fs subvolume snapshot ls home ada")) == 2
+    ika("fs subvolume snapshot rm home ada mine")
+    ika("fs subvolume rm home ada")
     stop_server(first)
     refused(f"server a {restore}", 1, "never overwrites")
     shutil.rmtree("a")
@@ -420,6 +430,7 @@ def server():
     assert application.get_object(Bucket="photos", Key="2026/cat")["Body"].read() == b"cat"
     assert ask("s3 env --user root") == root and image_digest("demo/disk") == disk
     assert ask("fs subvolume info home ada")["bytes_quota"] == 1 << 30
+    assert ask("nfs export info nas /ada") == export
     assert ask("job show nightly")["state"] == "paused" and "RESTORE_PENDING" in ask("health detail")["checks"]
     with mounted("--name client.ada --keyring ada.keyring", "home:/volumes/ada") as volume:
         assert_same(describe_files(volume), files)
@@ -734,9 +745,50 @@ def repair():
         assert [(path.name, path.read_bytes()) for path in (mount / "volumes/copy").iterdir()] == [("good", b"good")]
 
 
+def interrupted() -> None:
+    """A client changes a volume whose restore was killed."""
+    restore = "backup restore ./repository --passphrase-file passphrase all"
+    with cluster("a"), mounted() as mount:
+        for name in ["changed", "kept"]:
+            (mount / name).write_text("saved")
+        (mount / "last").mkdir()
+        (mount / "last/large").write_bytes(RANDOM.randbytes(6 * MIB))
+        large = digest(mount / "last/large")
+        ika("remote add safe repository --passphrase-file passphrase")
+        ika("backup create safe all")
+    with cluster("b"), mounted() as mount:
+        first = start(IKA, *restore.split(), "--limit", "256K")
+        until("the last file is begun", (mount / "last/large").exists)
+        kill(first)
+        (mount / "changed").write_text("newer")
+        refused(restore, 8, "a client's entry `changed` was in the way")
+        [aside] = mount.rglob("before-restore-*")
+        assert [path.read_text() for path in [aside, mount / "changed", mount / "kept"]] == ["newer", "saved", "saved"]
+        assert digest(mount / "last/large") == large
+
+
+def many() -> None:
+    """The memory of a first and of a second backup of FILES files with different contents."""
+    count = int(os.environ["FILES"])
+    with cluster("a"):
+        with mounted("-o nowsync") as mount:
+            for number in range(count):
+                if number % 1000 == 0:
+                    directory = mount / str(number)
+                    directory.mkdir()
+                (directory / f"file-{number}").write_text(str(number))
+            run("sync", str(directory))
+        ika("remote add safe repository --passphrase-file passphrase")
+        for _ in range(2):
+            _, status, usage = os.wait4(start(IKA, *"backup create safe volume:home".split()).pid, 0)
+            print(f"the backup took {usage.ru_maxrss >> 10} MiB")
+            assert status == 0 and usage.ru_maxrss << 10 <= 512 * MIB, (status, usage)
+        assert ika("backup files safe volume:home").count("/file-") == count
+
+
 if __name__ == "__main__":
     pathlib.Path("passphrase").write_bytes(b"\xef\xbb\xbfcorrect horse\r\n")
     pathlib.Path("wrong").write_text("wrong\n")
     with CLEANUP:
         {"drill": drill, "server": server, "jobs": jobs, "failures": failures, "versions": versions,
-         "repair": repair}[sys.argv[1]]()
+         "repair": repair, "interrupted": interrupted, "many": many}[sys.argv[1]]()

@@ -27,9 +27,9 @@ ODD_KEYS = ["a b+c%20&<>", "ü/日本", "folder/"]
 ON, OFF = {"Status": "Enabled"}, {"Status": "Disabled"}
 
 
-def client(endpoint, access, secret):
+def client(endpoint, access, secret, region="us-east-1"):
     config = botocore.config.Config(s3={"addressing_style": "path"}, read_timeout=240, proxies={})
-    return boto3.client("s3", endpoint_url=endpoint, region_name="us-east-1", config=config, aws_access_key_id=access,
+    return boto3.client("s3", endpoint_url=endpoint, region_name=region, config=config, aws_access_key_id=access,
                         aws_secret_access_key=secret)
 
 

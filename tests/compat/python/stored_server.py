@@ -172,6 +172,22 @@ def backups() -> bool:
     )
 
 
+def continued_backups() -> bool:
+    """New backups build on the stored ones, and stay whole when those are pruned."""
+    repository = f"{SAMPLE}/repository --passphrase-file -"
+    sources = "bucket:versions volume:home/work image:vms/log"
+    made = json.loads(ika(f"backup create {repository} {sources} --format json", PASSPHRASE))
+    for line in "prune {} --keep 1n", "prune {}", "verify {}", "restore {} bucket:versions --to bucket:next":
+        ika("backup " + line.format(repository), PASSPHRASE)
+    ika(f"backup restore {repository} volume:home/work --to volume:home/next", PASSPHRASE)
+    return (
+        made[0]["bytes_read"] == 0
+        and made[1]["bytes_read"] <= len(PATCH)
+        and has_versions("next")
+        and eventually(lambda: has_files("volumes/next", f1=PATCH))
+    )
+
+
 def growth() -> bool:
     s3.put_object(Bucket="small", Key="larger", Body=2 * LARGE)
     return body("small", "larger") == 2 * LARGE
@@ -197,6 +213,7 @@ report(
         "paused job": lambda: all(word in ika("job show nightly") for word in (b"paused", b"bucket:versions")),
         "remote": remote,
         "backups": backups,
+        "continued backups": continued_backups,
         "the backing files grow": growth,
         "replicas agree": lambda: eventually(lambda: ika("osd verify") is not None),
     }

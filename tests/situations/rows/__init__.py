@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from ..world import World
-from . import checker, clients, clock, combined, daemons, damage, guards, network, space
+from . import checker, clients, clock, combined, daemons, damage, disaster, guards, network, space
 
 # Several clusters take these in turn.
 ROWS: dict[str, Callable[[World], None]] = {
@@ -18,6 +18,7 @@ ROWS: dict[str, Callable[[World], None]] = {
     "damage": damage.damage,
     "guards": guards.guards,
     "system-disk": space.system_disk,
+    "lost": disaster.lost,
     "combined": combined.combined,
     # Last, because its short form leaves a further OSD in the cluster.
     "move": space.move,

@@ -160,12 +160,12 @@ class S3(Service):
         self.cluster.create_pool(self.pool(True), "rgw", is_erasure=True)
         self.cluster.run(f"s3 storage-class set ERASURE {self.pool(True)}")
 
-    def _gateway(self, host: Host) -> Gateway:
+    def gateway(self, host: Host) -> Gateway:
         return Gateway(host.address, self._keys["AWS_ACCESS_KEY_ID"], self._keys["AWS_SECRET_ACCESS_KEY"])
 
     def start_server(self, server: Server) -> None:
         """The host's agent starts the gateway."""
-        until("the gateway serves", lambda: self._gateway(self._hosts[server]).request("GET", "/"))
+        until("the gateway serves", lambda: self.gateway(self._hosts[server]).request("GET", "/"))
 
     def server_processes(self, server: Server) -> list[int]:
         return [self.cluster.pid(self._hosts[server], "s3")]
@@ -175,13 +175,13 @@ class S3(Service):
         self.start_server(server)
 
     def create(self, volume: Volume) -> None:
-        gateway = self._gateway(self._hosts[Server.MAIN])
+        gateway = self.gateway(self._hosts[Server.MAIN])
         gateway.request("PUT", f"/{volume.name}")
         enable = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
         gateway.request("PUT", f"/{volume.name}?versioning", enable)
 
     def client_arguments(self, volume: Volume, server: Server) -> tuple[object, ...]:
-        return self._gateway(self._hosts[server]), volume.name, "ERASURE" if volume.is_erasure else "STANDARD"
+        return self.gateway(self._hosts[server]), volume.name, "ERASURE" if volume.is_erasure else "STANDARD"
 
     def collect_garbage(self) -> None:
         self.cluster.run("s3 gc")
@@ -193,7 +193,7 @@ class S3(Service):
         return dict.fromkeys([".s3.meta", ".s3.index", self.pool(False), self.pool(True)], "S3")
 
     def create_deadlines(self) -> None:
-        gateway = self._gateway(self._hosts[Server.MAIN])
+        gateway = self.gateway(self._hosts[Server.MAIN])
         gateway.request("PUT", "/retained", bucket_object_lock_enabled="true")
         date = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(time.time() + 30 * DAY))
         gateway.request(
@@ -203,14 +203,14 @@ class S3(Service):
         gateway.request("PUT", "/expiring/young", b"kept")
 
     def check_deadlines(self, host: Host) -> None:
-        for gateway in map(self._gateway, self._hosts.values()):
+        for gateway in map(self.gateway, self._hosts.values()):
             status, _ = gateway.send("GET", "/expiring/young", lifetime=-3600)
             expect(status == 403, f"s3: a URL that expired an hour ago got the status {status}")
             version = ElementTree.fromstring(gateway.request("GET", "/retained?versions")).findtext(".//{*}VersionId")
             status, _ = gateway.send("DELETE", f"/retained/record?versionId={version}")
             expect(status == 403, f"s3: the deletion of a version with 30 days of retention got the status {status}")
         # A pass removes `zero`, which is due by its date, after it has examined the other keys.
-        gateway = self._gateway(host if host in self._hosts.values() else self._hosts[Server.MAIN])
+        gateway = self.gateway(host if host in self._hosts.values() else self._hosts[Server.MAIN])
         for key in "written-meanwhile", "zero":
             gateway.request("PUT", f"/expiring/{key}", b"kept")
         due = {"young": "<Days>90</Days>", "written": "<Days>90</Days>", "zero": "<Date>2020-01-01T00:00:00Z</Date>"}

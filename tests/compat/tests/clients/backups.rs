@@ -25,8 +25,43 @@ fn scenario(name: &str) -> Result<()> {
     let _mounts = ["mount", "tiny"].map(|name| MountPoint(at(name)));
     let mut command = Command::new(python);
     command.arg("-B").arg(source("python").join("backups.py")).arg(name).current_dir(scratch.path());
-    command.env("NEW_RESTIC", minio.join("bin/restic"));
+    command.env("NEW_RESTIC", minio.join("bin/restic")).env("FILES", "1000000");
     run(command.env("IKA", program()?).env("RESTIC", restic).env("MINIO", minio.join("bin/minio"))).map(drop)
+}
+
+/// Runs one scenario of `remotes.py`. Each program is a variable and a file of the conda package.
+fn with_service(name: &str, package: &str, programs: &[(&str, &str)]) -> Result<()> {
+    let tools = Tools::new()?;
+    let (Some(python), Some(service)) = (tools.find(Tool::Boto3), tools.conda(&[package])) else { return Ok(()) };
+    let scratch = temporary_folder()?;
+    let _cluster = Processes { folder: scratch.path().join("a") };
+    let mut command = Command::new(python);
+    command.arg("-B").arg(source("python").join("remotes.py")).arg(name).current_dir(scratch.path());
+    command.envs(programs.iter().map(|(variable, file)| (variable, service.join(file))));
+    run(command.env("IKA", program()?)).map(drop)
+}
+
+#[test]
+fn a_key_that_cannot_delete_extends_object_lock_and_another_key_prunes() -> Result<()> {
+    with_service("locked", "minio-server", &[("MINIO", "bin/minio"), ("MC", "bin/mc")])
+}
+
+#[test]
+#[ignore = "needs Garage"]
+fn migration_backups_and_replication_work_with_garage() -> Result<()> {
+    with_service("garage", "garage", &[("GARAGE", "bin/garage")])
+}
+
+#[test]
+#[ignore = "starts two clusters, and waits for the session of a killed client to end"]
+fn the_continuation_of_a_restore_keeps_a_file_that_a_client_has_changed() -> Result<()> {
+    scenario("interrupted")
+}
+
+#[test]
+#[ignore = "creates a million files"]
+fn a_backup_of_a_million_files_stays_within_512_mib() -> Result<()> {
+    scenario("many")
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn a_server_of_release_4_opens_whole() -> Result<()> {
 
         let mut checks = Command::new(&python);
         checks.arg("-B").arg(source("python/stored_server.py")).env("HOME", scratch.path());
-        expect_passes(checks.env("IKA", program()?).env("IKA_CONFIG", sample.join("disk1/ika.toml")), 18)?;
+        expect_passes(checks.env("IKA", program()?).env("IKA_CONFIG", sample.join("disk1/ika.toml")), 19)?;
         server.stop()
     })
 }
