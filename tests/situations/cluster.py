@@ -32,7 +32,6 @@ class Cluster:
         self.osd_hosts = [self.hosts[name] for name in OSD_HOSTS]
         self.logs = root / "log"
         self.logs.mkdir()
-        self._terms: dict[int, float] = {}
         os.environ["IKA_CONFIG"] = str(self.directory(self.site) / "ika.toml")
 
     def directory(self, host: Host) -> Path:
@@ -146,11 +145,6 @@ class Cluster:
     def leader(self) -> Host:
         name = "mon." + self.json("quorum_status")["quorum_leader_name"]
         return next(host for host in self.with_role("mon") if self.daemon(host, "mon") == name)
-
-    def seconds_since_election(self) -> float:
-        """A lower bound: the time since a call of this method first saw the present term."""
-        term = self.json("quorum_status")["election_epoch"]
-        return time.monotonic() - self._terms.setdefault(term, time.monotonic())
 
     def up_osds(self) -> set[int]:
         return {osd["osd"] for osd in self.json("osd dump")["osds"] if osd["up"]}

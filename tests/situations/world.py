@@ -56,7 +56,6 @@ class World:
     def start(self) -> None:
         cluster, options = self.cluster, self.options
         cluster.start(mds_session_timeout=20 if self.is_long else 10)
-        cluster.seconds_since_election()
         self.say("the cluster runs")
         environment = cluster.json(f"compat env --lib-dir {options.libraries}")
         self.services = [kind(cluster, environment) for kind in (Objects, S3, Nbd, Librbd, Fuse)]
@@ -168,7 +167,6 @@ class World:
         self.expect_progress()
         self.health.wait_until_ok()
         self.say("health is HEALTH_OK")
-        self.cluster.seconds_since_election()
         with self.paused():
             in_parallel("keep locks and watches", lambda each: each.connection.call("check_held"), self.workloads)
             in_parallel("verify the data", Workload.verify, self.workloads)

@@ -183,7 +183,7 @@ impl Leader {
         self.heard_at = now;
         self.memory.note_epoch(now, state.epoch());
         self.memory.clock.advance(now, wall_ms, state, &self.memory.vitals);
-        self.memory.announcements.expire(now);
+        self.memory.announcements.expire(now, state);
         match event {
             Event::Request { token, asker, release, request } => {
                 self.handle_request(now, state, Work { token, asker, release, request }, actions);

@@ -11,8 +11,6 @@ def removal(pool: str) -> str:
 def guards(world: World) -> None:
     """The command names the user and is refused, unless forced by a further flag. An application tag is no use."""
     cluster = world.cluster
-    # A new leader learns within 10 s which images are open.
-    world.wait(20 - cluster.seconds_since_election())
     for service in world.services:
         for pool, user in service.guarded_pools().items():
             purge = f"object purge {pool} --yes-i-really-really-mean-it"
