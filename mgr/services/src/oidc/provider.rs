@@ -1,4 +1,4 @@
-//! The manager's requests to an OpenID Connect provider, and the checks of its ID tokens.
+//! The manager's requests to an OpenID Connect provider, and the checks of its tokens.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -32,7 +32,15 @@ pub(super) struct Discovery {
     authorization_endpoint: String,
     token_endpoint: String,
     jwks_uri: String,
+    userinfo_endpoint: Option<String>,
     token_endpoint_auth_methods_supported: Option<Vec<String>>,
+}
+
+/// The reply of the token endpoint.
+#[derive(Deserialize)]
+struct Tokens {
+    id_token: String,
+    access_token: Option<String>,
 }
 
 /// Refuses a URL to which codes, secrets or keys would travel in clear text.
@@ -97,7 +105,7 @@ impl Settings {
         self.redirect_uri.as_deref().unwrap_or(&attempt.redirect_uri)
     }
 
-    async fn id_token(&self, discovery: &Discovery, attempt: &Attempt, code: &str) -> Result<String> {
+    async fn tokens(&self, discovery: &Discovery, attempt: &Attempt, code: &str) -> Result<Tokens> {
         let mut request =
             Request::builder().method(Method::POST).header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
         let mut fields = vec![
@@ -119,23 +127,58 @@ impl Settings {
             None => fields.push(("client_id", &self.client_id)),
         }
         let reply = self.request(&discovery.token_endpoint, request, form(&fields)).await?;
-        reply["id_token"].as_str().map(str::to_owned).ok_or_else(|| Error::denied("the provider sent no ID token"))
+        serde_json::from_value(reply).map_err(|_| Error::denied("the provider sent no ID token"))
     }
 
-    /// The name and role in the claims of a verified token.
-    fn user(&self, claims: &Value, nonce: &str) -> Result<(String, DashboardRole)> {
+    /// Checks that the claims of a verified ID token belong to this client and this sign-in.
+    fn check_recipient(&self, claims: &Value, nonce: &str) -> Result<()> {
         // The gateway also accepts access tokens, in which only one of the two claims names the client.
         let is_for_client = strings(&claims["aud"]).any(|audience| audience == self.client_id)
             && (claims["azp"].is_null() || claims["azp"] == *self.client_id);
         if !is_for_client || claims["nonce"] != nonce {
             return Err(Error::denied("the ID token was issued for another client or another sign-in"));
         }
-        let names = ["preferred_username", "email", "sub"].map(|claim| claims[claim].as_str().unwrap_or_default());
-        let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or_default();
-        let name: String = name.chars().take(NAME_CHARACTERS_MAX).collect();
+        Ok(())
+    }
+
+    /// The value of the claim that grants roles, or null.
+    fn groups<'a>(&self, claims: &'a Value) -> &'a Value {
         // Some providers name claims by URLs, which contain dots.
         let nested = || self.roles_claim.split('.').fold(claims, |value, name| &value[name]);
-        let values = claims.get(&self.roles_claim).unwrap_or_else(nested);
+        claims.get(&self.roles_claim).unwrap_or_else(nested)
+    }
+
+    /// The claims for an ID token without groups. Keycloak has them only in the access token, and other providers only
+    /// at the UserInfo endpoint.
+    async fn further_claims(
+        &self,
+        discovery: &Discovery,
+        access_token: &str,
+        verify: impl Fn(&str) -> Result<Value>,
+    ) -> Result<Value> {
+        // An access token may be opaque, or meant for another audience.
+        let signed = verify(access_token).ok().filter(|claims| !self.groups(claims).is_null());
+        match (signed, &discovery.userinfo_endpoint) {
+            (Some(claims), _) => Ok(claims),
+            (None, Some(url)) => {
+                let request = Request::builder().header(header::AUTHORIZATION, format!("Bearer {access_token}"));
+                self.request(url, request, String::new()).await
+            }
+            (None, None) => Ok(Value::Null),
+        }
+    }
+
+    /// The name and role in the claims of the ID token, or else in further claims about the same subject.
+    fn user(&self, claims: &Value, further: &Value) -> Result<(String, DashboardRole)> {
+        // OpenID Connect Core 1.0, section 5.3.2.
+        if !further.is_null() && (further["sub"].is_null() || further["sub"] != claims["sub"]) {
+            return Err(Error::denied("the provider's claims are about another user than its ID token"));
+        }
+        let names = [claims, further].map(|claims| [&claims["preferred_username"], &claims["email"]]);
+        let mut names = names.into_iter().flatten().chain([&claims["sub"]]).filter_map(Value::as_str);
+        let name = names.find(|name| !name.is_empty()).unwrap_or_default();
+        let name: String = name.chars().take(NAME_CHARACTERS_MAX).collect();
+        let values = Some(self.groups(claims)).filter(|values| !values.is_null()).unwrap_or(self.groups(further));
         let has_one_of = |wanted: &[String]| strings(values).any(|value| wanted.iter().any(|other| other == value));
         if has_one_of(&self.admin_values) {
             Ok((name, DashboardRole::Admin))
@@ -173,10 +216,17 @@ impl IdentityProvider for Settings {
 
     async fn redeem(&self, attempt: &Attempt, code: &str, now_ms: u64) -> Result<(String, DashboardRole)> {
         let discovery = self.discover().await?;
-        let token = self.id_token(&discovery, attempt, code).await?;
+        let tokens = self.tokens(&discovery, attempt, code).await?;
         let keys = self.request(&discovery.jwks_uri, Request::builder(), String::new()).await?;
         let keys = keys["keys"].as_array().map(Vec::as_slice).unwrap_or_default();
-        self.user(&s3::verify_id_token(&token, keys, &self.issuer, &self.client_id, now_ms / 1000)?, &attempt.nonce)
+        let verify = |token: &str| s3::verify_id_token(token, keys, &self.issuer, &self.client_id, now_ms / 1000);
+        let claims = verify(&tokens.id_token)?;
+        self.check_recipient(&claims, &attempt.nonce)?;
+        let further = match tokens.access_token.filter(|_| self.groups(&claims).is_null()) {
+            Some(access_token) => self.further_claims(&discovery, &access_token, verify).await?,
+            None => Value::Null,
+        };
+        self.user(&claims, &further)
     }
 }
 
@@ -203,8 +253,22 @@ mod tests {
         ] {
             let mut claims = json!({ "sub": "7", "aud": "ika", "nonce": "n", "realm": { "roles": ["dev", "ops"] } });
             claims.as_object_mut().unwrap().extend(changed.as_object().unwrap().clone());
-            assert_eq!(settings.user(&claims, "n").ok(), expected.map(|role| ("7".to_owned(), role)), "{changed}");
+            let user = settings.check_recipient(&claims, "n").and_then(|()| settings.user(&claims, &Value::Null));
+            assert_eq!(user.ok(), expected.map(|role| ("7".to_owned(), role)), "{changed}");
         }
+    }
+
+    #[test]
+    fn further_claims_count_only_for_the_same_subject_and_an_id_token_without_groups() {
+        let settings: Settings = serde_json::from_str(STORED).unwrap();
+        let user = |claims: Value, subject: Value| {
+            let further = json!({ "sub": subject, "email": "a@example.test", "realm": { "roles": ["ops"] } });
+            settings.user(&claims, &further).ok()
+        };
+        assert_eq!(user(json!({ "sub": "7" }), json!("7")), Some(("a@example.test".to_owned(), DashboardRole::Admin)));
+        assert_eq!(user(json!({ "sub": "7" }), json!("8")), None);
+        assert_eq!(user(json!({}), Value::Null), None);
+        assert_eq!(user(json!({ "sub": "7", "realm": { "roles": [] } }), json!("7")), None);
     }
 
     #[test]
