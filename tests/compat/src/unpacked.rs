@@ -33,6 +33,16 @@ impl Unpacked {
         Self::find(tools, "containerd")
     }
 
+    /// Docker's engine with Compose.
+    pub fn docker(tools: &Tools) -> Option<Self> {
+        Self::find(tools, "docker")
+    }
+
+    /// Applications that use S3: a container registry, PostgreSQL with pgBackRest, and two reverse proxies.
+    pub fn applications(tools: &Tools) -> Option<Self> {
+        Self::find(tools, "applications")
+    }
+
     /// Samba with its Ceph module, and its client.
     pub fn samba(tools: &Tools) -> Option<Self> {
         Self::find(tools, "samba")

@@ -1,6 +1,6 @@
 //! Managed hosts with keepalived and Ganesha, and the manual's procedures. `python/hosts` has the scenarios.
 
-use std::process::Command;
+use std::{path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use tests_compat::{Tool, Tools, Unpacked};
@@ -11,6 +11,14 @@ use crate::{
 };
 
 fn run(scenario: &str, packages: &[fn(&Tools) -> Option<Unpacked>]) -> Result<()> {
+    run_with(scenario, packages, &[])
+}
+
+pub(crate) fn run_with(
+    scenario: &str,
+    packages: &[fn(&Tools) -> Option<Unpacked>],
+    variables: &[(&str, &Path)],
+) -> Result<()> {
     if !Command::new("unshare").args(["--net", "--mount", "--pid", "--fork", "true"]).status()?.success() {
         tests_kit::skip("namespaces are unavailable");
         return Ok(());
@@ -23,7 +31,7 @@ fn run(scenario: &str, packages: &[fn(&Tools) -> Option<Unpacked>]) -> Result<()
     let mut harness = Command::new("setpriv");
     harness.args(["--pdeathsig", "KILL", "python3", "-B", "-m", "hosts", scenario]).current_dir(source("python"));
     // The scenarios import the helpers of `tests/situations`.
-    harness.env("PYTHONPATH", source(".."));
+    harness.env("PYTHONPATH", source("..")).envs(variables.iter().copied());
     harness.arg("--program").arg(tests_daemons::program()?);
     for package in packages {
         harness.arg("--packages").arg(package.path(""));
