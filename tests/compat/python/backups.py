@@ -391,7 +391,7 @@ def server():
     for line in ["config set global osd_pool_default_pg_num 4", "osd pool create demo", "image pool init demo",
                  "fs volume create home", "fs subvolume create home deleted", "fs subvolume create home ada 1G",
                  "fs subvolume rm home deleted", "fs authorize home client.ada /volumes/ada rw -o ada.keyring",
-                 "nfs export create cephfs nas /ada home /volumes/ada --readonly --client_addr 192.0.2.0/24 ::1"]:
+                 "nfs export create cephfs nas /ada home /volumes/ada --readonly --client_addr 192.0.2.0/24,::1"]:
         ika(line)
     root = ask("s3 env --user root")
     key = ask("s3 key create --bucket photos")
