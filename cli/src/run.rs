@@ -8,7 +8,7 @@ use telemetry::logging::{self, Destination, LineKind};
 use types::{EntityKind, EntityName};
 
 use crate::{
-    arguments::{Arguments, Command, GlobalOptions, Meaning, MonitorCommand, VerifyArguments, understand},
+    arguments::{Arguments, Command, GlobalOptions, Meaning, MonitorCommand, S3Command, VerifyArguments, understand},
     config::{self, HostSettings},
     console::Console,
     daemon, dashboard, image, monitor, object,
@@ -121,6 +121,13 @@ fn dispatch(
                 Command::Affected(command) => in_cluster(&arguments.global, async |cluster, console| {
                     crate::affected::execute(&cluster, &command, arguments.global.timeout, console).await
                 }),
+                // SIGINT is the normal end of a trace, which then still removes its watch.
+                Command::S3(s3) if matches!(s3.command, S3Command::Trace { .. }) => {
+                    in_runtime(&arguments.global, async |console| {
+                        let cluster = connect_or_give_up(&arguments.global).await?;
+                        s3_gateway::carry_out(cluster, s3, console).await.map(|()| ExitCode::SUCCESS)
+                    })
+                }
                 Command::S3(s3) => in_cluster(&arguments.global, async |cluster, console| {
                     s3_gateway::carry_out(cluster, s3, console).await.map(|()| ExitCode::SUCCESS)
                 }),

@@ -1,6 +1,7 @@
 //! The gateway and the dashboard as their users see them, on real processes.
 
 mod affected;
+mod applications;
 mod backups;
 mod block;
 mod dashboard;
@@ -13,6 +14,7 @@ mod kubernetes;
 mod librados;
 mod libraries;
 mod librbd;
+mod manual;
 mod metrics;
 mod mirror;
 mod monitoring;
@@ -28,6 +30,7 @@ mod stored_erasure;
 mod stored_release_3;
 mod stored_release_4;
 mod stored_server;
+mod trace;
 mod upgrade;
 
 /// Whether the tests shall do their full counts.
