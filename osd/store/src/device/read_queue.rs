@@ -52,7 +52,7 @@ impl ReadQueue {
         Self { ring, reads: std::iter::repeat_with(|| None).take(places).collect(), free: (0..places).collect() }
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         !self.free.is_empty()
     }
 
@@ -109,6 +109,14 @@ impl ReadQueue {
             }
         }
     }
+
+    /// Waits for all reads, and calls back for them.
+    pub(crate) fn finish(&mut self) {
+        while !self.is_idle() {
+            enter(&self.ring, 1);
+            self.end_completed();
+        }
+    }
 }
 
 impl AsRawFd for ReadQueue {
@@ -123,9 +131,6 @@ impl Drop for ReadQueue {
             // The ring may be what has failed.
             return std::mem::forget(std::mem::take(&mut self.reads));
         }
-        while !self.is_idle() {
-            enter(&self.ring, 1);
-            self.end_completed();
-        }
+        self.finish();
     }
 }

@@ -3,13 +3,13 @@
 //! An overwrite of shared data moves single blocks away, and leaves the others in order around them. One read covers
 //! those others, and the blocks in its gaps are discarded.
 
-use std::sync::mpsc;
+use std::{cell::RefCell, sync::mpsc};
 
 use types::{Error, Result};
 
 use super::staging::UNIT_LENGTH;
 use crate::{
-    device::{AlignedBuffer, BlockDevice},
+    device::{AlignedBuffer, BlockDevice, ReadQueue},
     object_store::UNIT_BYTES,
 };
 
@@ -17,6 +17,11 @@ use crate::{
 const RUNS_MIN: usize = 5;
 /// The largest gap that one read spans, in blocks.
 const GAP_MAX: usize = 16;
+
+thread_local! {
+    /// The reading thread's own queue. The device's thread repeats reads too, so it must never be waited for.
+    static QUEUE: RefCell<Option<ReadQueue>> = const { RefCell::new(None) };
+}
 
 /// Blocks that follow each other in the range and on the device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,20 +88,30 @@ pub(super) fn read_fragmented(
 ) -> bool {
     let runs = if places.len() < RUNS_MIN { Vec::new() } else { runs(places) };
     runs.len() >= RUNS_MIN
-        && read_together(device, &plan(runs), buffer)
+        && QUEUE
+            .with_borrow_mut(|queue| read_together(device, queue, &plan(runs), buffer))
             .inspect_err(|error| tracing::debug!(%error, "reading a fragmented range run by run"))
             .is_ok()
 }
 
-fn read_together(device: &dyn BlockDevice, reads: &[Vec<Run>], buffer: &mut [u8]) -> Result<()> {
+fn read_together(
+    device: &dyn BlockDevice,
+    queue: &mut Option<ReadQueue>,
+    reads: &[Vec<Run>],
+    buffer: &mut [u8],
+) -> Result<()> {
+    if queue.is_none() && device.reads_alone() {
+        *queue = Some(ReadQueue::new().map_err(|error| Error::closed(format!("create an io_uring: {error}")))?);
+    }
     let (sender, results) = mpsc::sync_channel(reads.len());
     for (number, read) in reads.iter().enumerate() {
         let length = (read[read.len() - 1].end() - read[0].index) * UNIT_LENGTH;
         let sender = sender.clone();
-        // The receiver is gone only after another read has failed.
-        let done = Box::new(move |filled| drop(sender.send((number, filled))));
-        device.begin_read(read[0].place * UNIT_BYTES, AlignedBuffer::recycled(length), None, done);
+        let done = Box::new(move |filled| sender.send((number, filled)).expect("the receiver outlives the reads"));
+        queue.iter_mut().filter(|queue| !queue.has_room()).for_each(ReadQueue::finish);
+        device.begin_read(read[0].place * UNIT_BYTES, AlignedBuffer::recycled(length), queue.as_mut(), done);
     }
+    queue.iter_mut().for_each(ReadQueue::finish);
     drop(sender);
     for _ in reads {
         let (number, filled) = results.recv().map_err(|_| Error::closed("the device has dropped a read"))?;
@@ -169,5 +184,13 @@ mod tests {
         assert!(buffer.chunks(UNIT_LENGTH).eq(content.chunks(UNIT_LENGTH).rev()));
         let beyond_the_end = [3, 1, 9, 7, BLOCKS].map(Some);
         assert!(!read_fragmented(&*device, beyond_the_end.into_iter(), &mut buffer));
+
+        // The engine repeats a read that a write has overtaken in its completion, on the device's own thread.
+        let (sender, outcome) = mpsc::sync_channel(1);
+        let inner = std::sync::Arc::clone(&device);
+        let repeat =
+            move |_| sender.send(read_fragmented(&*inner, [3, 1, 9, 7, 5].map(Some).into_iter(), &mut buffer)).unwrap();
+        device.begin_read(0, AlignedBuffer::recycled(UNIT_LENGTH), None, Box::new(repeat));
+        assert!(outcome.recv().unwrap());
     }
 }
