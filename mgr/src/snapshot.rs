@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use map::{ClusterFlags, PublishedMap};
+use protection::Summary;
 use serde::Serialize;
 use types::{OsdId, PoolId, Time};
 use wire::{IoCounters, OsdStatistics, PgStateFlags};
@@ -29,6 +30,8 @@ pub(crate) struct Snapshot<'a> {
     epoch: u32,
     flags: Vec<&'static str>,
     health: Health<'a>,
+    /// `None` without a quorum, and with monitors before release 5.
+    protection: Option<&'a Summary>,
     monitors: Vec<Monitor<'a>>,
     managers: Vec<Manager<'a>>,
     capacity: Capacity,
@@ -96,6 +99,7 @@ struct OsdRow<'a> {
     #[serde(rename = "in")]
     inside: bool,
     reweight: f64,
+    primary_affinity: f64,
     class: &'a str,
     total: u64,
     used: u64,
@@ -214,6 +218,7 @@ impl<'a> Snapshot<'a> {
                 checks: standing.map_or(&[], |standing| &standing.checks),
                 age_ms: standing.map(|standing| sources.now.since(standing.at).as_millis()),
             },
+            protection: standing.and_then(|standing| standing.protection.as_ref()),
             monitors: monitors(map, standing),
             managers: managers(map),
             capacity,
@@ -284,6 +289,7 @@ fn osd_row<'a>(map: &PublishedMap, osds: &BTreeMap<OsdId, &OsdStatistics>, id: O
         up: is_up,
         inside: state.is_some_and(map::OsdState::is_in),
         reweight: state.map_or(0.0, |state| f64::from(state.weight.0) / 65_536.0),
+        primary_affinity: state.map_or(1.0, |state| f64::from(state.primary_affinity.0) / 65_536.0),
         class,
         total: said.map_or(0, |said| said.usage.total_bytes),
         used: said.map_or(0, |said| said.usage.used_bytes),

@@ -74,7 +74,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     ),
 ];
 
-fn error_of(error: anyhow::Error) -> Error {
+pub(crate) fn error_of(error: anyhow::Error) -> Error {
     let kind = error.downcast_ref::<Error>().map_or(ErrorKind::Internal, |cause| cause.kind);
     Error { kind, message: format!("{error:#}") }
 }

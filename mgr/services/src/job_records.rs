@@ -1,4 +1,4 @@
-//! Endpoints of jobs.
+//! Endpoints of jobs, and of the backups that they make.
 
 use client::Result;
 use jobs::{Event, Jobs};
@@ -7,6 +7,7 @@ use mgr::api::{
     Call, Endpoint, Reply,
     Verb::{Get, Post},
 };
+use serde_json::json;
 
 use crate::api::{data, done, function};
 
@@ -15,10 +16,21 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new((Post, "/jobs/{name}/pause"), &[], Audited, "Pause a job", function!(pause)),
     Endpoint::new((Post, "/jobs/{name}/resume"), &[], Audited, "Resume a job", function!(resume)),
     Endpoint::new((Post, "/jobs/{name}/run"), &[], Audited, "Make a job due at once", function!(run)),
+    Endpoint::new(
+        (Get, "/backup"),
+        &[],
+        View,
+        "Show what the backups cover; null without a schedule",
+        function!(coverage),
+    ),
 ];
 
 async fn list(call: Call) -> Result<Reply> {
     data(Jobs::new(&call.cluster).describe_all().await?)
+}
+
+async fn coverage(call: Call) -> Result<Reply> {
+    data(json!(backup::Status::read(&call.cluster).await?))
 }
 
 async fn control(call: Call, event: Event, state: &str) -> Result<Reply> {

@@ -2,6 +2,7 @@
 //! objects, and sign-in with S3 keys and OpenID Connect.
 
 mod api;
+mod deployment;
 mod directory;
 mod hosts;
 mod images;

@@ -1,5 +1,7 @@
 //! Endpoints of S3 users and buckets. All requests for a bucket go through a [`Requester`], so its policy applies.
 
+mod batches;
+mod bucket_keys;
 mod keys;
 mod objects;
 mod requester;
@@ -19,7 +21,10 @@ use s3::{Administration, RawRequest};
 use serde_json::json;
 
 use self::requester::{Requester, administration, on_bucket, own_key, time_ms};
-use crate::api::{Services, data, done, function};
+use crate::{
+    api::{Services, data, done, function},
+    deployment::s3_user_of,
+};
 
 const BUCKETS_MAX: usize = 500;
 
@@ -49,12 +54,20 @@ const BUCKETS: &[Endpoint] = &[
         "List the first 500 buckets; an S3 user gets its own",
         function!(buckets),
     ),
-    Endpoint::new((Post, "/s3/buckets"), &["bucket", "owner?"], Audited, "Create a bucket", function!(create_bucket)),
+    Endpoint::new(
+        (Post, "/s3/buckets"),
+        &["bucket", "owner?"],
+        Audited,
+        "Create a bucket; the default owner is your own S3 user",
+        function!(create_bucket),
+    ),
     Endpoint::new((Delete, "/s3/buckets/{bucket}"), &[], Audited, "Remove an empty bucket", function!(remove_bucket)),
 ];
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    let shared = [BUCKETS, objects::ENDPOINTS, settings::ENDPOINTS, keys::ENDPOINTS].concat();
+    let shared =
+        [BUCKETS, objects::ENDPOINTS, batches::ENDPOINTS, settings::ENDPOINTS, keys::ENDPOINTS, bucket_keys::ENDPOINTS]
+            .concat();
     USERS.iter().copied().chain(shared.into_iter().map(Endpoint::for_s3_users)).collect()
 }
 
@@ -82,14 +95,27 @@ fn named_user<'a>(call: &'a Call, parameter: &str) -> Result<Option<&'a str>> {
     }
 }
 
+/// An optional boolean parameter.
+fn flag(call: &Call, name: &str) -> Result<bool> {
+    match call.text(name) {
+        "" | "false" => Ok(false),
+        "true" => Ok(true),
+        other => Err(Error::invalid(format!("invalid {name} `{other}`: expected true or false"))),
+    }
+}
+
 async fn users(call: Call) -> Result<Reply> {
+    let own = s3_user_of(&call).await?;
     let Some(s3) = Administration::open_existing(call.cluster).await? else { return data(json!([])) };
     data(
         s3.users()
             .list()
             .await?
             .into_iter()
-            .map(|user| json!({ "name": user.name, "created_ms": user.created_ms }))
+            .map(|user| {
+                let is_own = own.as_ref() == Some(&user.name);
+                json!({ "name": user.name, "created_ms": user.created_ms, "is_own": is_own })
+            })
             .collect(),
     )
 }
@@ -118,7 +144,13 @@ async fn buckets(call: Call) -> Result<Reply> {
     )
 }
 
-async fn create_bucket(call: Call) -> Result<Reply> {
+async fn create_bucket(mut call: Call) -> Result<Reply> {
+    if own_key(&call).is_none()
+        && call.given("owner").is_none()
+        && let Some(user) = s3_user_of(&call).await?
+    {
+        call.parameters.insert("owner".to_owned(), user);
+    }
     match named_user(&call, "owner")? {
         Some(owner) => administration(&call).await?.as_user(owner).await?.create_bucket(call.text("bucket")).await?,
         None => drop(Requester::open(&call).await?.document(on_bucket(&call, "PUT", &[])?, "").await?),

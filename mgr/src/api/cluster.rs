@@ -25,6 +25,7 @@ const fn change(
 pub(crate) const ENDPOINTS: &[Endpoint] = &[
     view("/status", &[], "status", "Show the status of the cluster"),
     view("/health", &[], "health", "Show the failing health checks"),
+    view("/why", &["what?"], "why", "Explain the health checks, or a subject such as `slow` or `osd 3`"),
     view("/protection", &[], "protection", "Show which failures the cluster survives now"),
     change((Post, "/protection"), &["goal", "dry_run?"], "protection set", "Set the protection goal"),
     view("/hosts", &[], "node ls", "List daemons by host"),

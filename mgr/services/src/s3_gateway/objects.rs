@@ -17,21 +17,23 @@ use s3_http::{
 };
 use serde_json::{Value, json};
 
-use super::requester::{
-    Requester, Signer, administration, header, leaf, on_bucket, on_object, own_key, parent, time_ms,
+use super::{
+    flag,
+    requester::{Requester, Signer, administration, header, leaf, on_bucket, on_object, own_key, parent, time_ms},
 };
 use crate::api::{data, done, function};
 
 const PAGE_ENTRIES: &str = "200";
+const RECURSIVE_PAGE_ENTRIES: &str = "1000";
 /// The limit of Signature Version 4.
 const LINK_SECONDS_MAX: u64 = 7 * 86_400;
 
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         (Get, "/s3/buckets/{bucket}/objects"),
-        &["prefix?", "token?"],
+        &["prefix?", "token?", "recursive?"],
         Inspect,
-        "List one page of objects and common prefixes",
+        "List one page of objects and common prefixes, or with `recursive` of all objects below the prefix",
         function!(list),
     ),
     Endpoint::new(
@@ -134,14 +136,13 @@ fn entry(element: &Element) -> Value {
 
 /// One page of a listing, and its common prefixes.
 async fn page(call: &Call, kind: (&str, &str), position: &[(&str, &str)]) -> Result<(Element, Value)> {
-    let common = [
-        kind,
-        ("encoding-type", "url"),
-        ("delimiter", "/"),
-        ("max-keys", PAGE_ENTRIES),
-        ("prefix", call.text("prefix")),
-    ];
-    let query = [&common[..], &optional(call, position)].concat();
+    let common = [kind, ("encoding-type", "url"), ("prefix", call.text("prefix"))];
+    let extent: &[(&str, &str)] = if flag(call, "recursive")? {
+        &[("max-keys", RECURSIVE_PAGE_ENTRIES)]
+    } else {
+        &[("max-keys", PAGE_ENTRIES), ("delimiter", "/")]
+    };
+    let query = [&common[..], extent, &optional(call, position)].concat();
     let page = Requester::open(call).await?.element(on_bucket(call, "GET", &query)?).await?;
     let prefixes = page.all("CommonPrefixes").filter_map(|entry| key_in(entry, "Prefix")).collect();
     Ok((page, prefixes))

@@ -24,6 +24,7 @@ use s3_http::{
 /// The `Host` of signed requests, which never leave this process.
 const HOST: &str = "localhost";
 const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
+const KEY_BYTES_MAX: usize = 1024;
 
 type Headers = Vec<(String, String)>;
 type Chunks = BoxStream<'static, Result<Bytes>>;
@@ -50,14 +51,21 @@ pub(super) fn on_bucket<'a>(
     Ok(RawRequest { method, bucket, query, ..RawRequest::default() })
 }
 
-/// A request to the object that the call names. Without a key, it would address the bucket.
+/// A request to an object of the bucket that the call names. With an empty key, it would address the bucket.
+pub(super) fn on_key<'a>(call: &'a Call, method: &'a str, key: &'a str) -> Result<RawRequest<'a>> {
+    if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
+        return Err(Error::invalid(format!("invalid key of {} bytes: expected 1 to {KEY_BYTES_MAX} bytes", key.len())));
+    }
+    Ok(RawRequest { key, ..on_bucket(call, method, &[])? })
+}
+
+/// A request to the object that the call names.
 pub(super) fn on_object<'a>(
     call: &'a Call,
     method: &'a str,
     query: &'a [(&'a str, &'a str)],
 ) -> Result<RawRequest<'a>> {
-    let key = call.given("key").ok_or_else(|| Error::invalid("invalid key: expected 1 to 1024 bytes"))?;
-    Ok(RawRequest { key, ..on_bucket(call, method, query)? })
+    Ok(RawRequest { query, ..on_key(call, method, call.text("key"))? })
 }
 
 /// Turns the S3 error with this code into `None`.
