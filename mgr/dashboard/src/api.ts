@@ -21,20 +21,40 @@ export function url(route: string, query: Values = {}): string {
 /** A failure that says nothing about the request: the manager or the cluster is unavailable. */
 class Unavailable extends Error {}
 
-async function send<T>(method: string, target: string, body?: BodyInit): Promise<Reply<T>> {
+/** The manager has refused the request without running it, and may accept it later. */
+export class Busy extends Error {}
+
+const statusText = (response: Response): string => `the manager replied with status ${String(response.status)}`;
+
+/** Returns only a successful response. */
+async function request(method: string, target: string, body?: BodyInit, signal?: AbortSignal): Promise<Response> {
   const headers = { "X-Requested-With": "dashboard" };
-  const response = await fetch(target, { method, headers, body, cache: "no-store", credentials: "same-origin" }).catch(() => {
+  const response = await fetch(target, { method, headers, body, signal, cache: "no-store", credentials: "same-origin" }).catch(() => {
+    signal?.throwIfAborted();
     throw new Unavailable("the manager is not responding");
   });
-  const fallback = { message: `the manager replied with status ${String(response.status)}` };
-  const reply = (await response.json().catch(() => fallback)) as Reply<T>;
-  if (!response.ok) throw response.status > 500 ? new Unavailable(reply.message) : new Error(reply.message);
-  return reply;
+  if (response.ok) return response;
+  const { message } = (await response.json().catch(() => ({ message: statusText(response) }))) as Reply;
+  if (response.status === 429) throw new Busy(message);
+  throw response.status > 500 ? new Unavailable(message) : new Error(message);
 }
 
-export const get = async <T>(route: string, query?: Values): Promise<T> => (await send<T>("GET", url(route, query))).result;
+async function send<T>(method: string, target: string, body?: BodyInit, signal?: AbortSignal): Promise<Reply<T>> {
+  const response = await request(method, target, body, signal);
+  return (await response.json().catch(() => {
+    signal?.throwIfAborted();
+    throw new Unavailable("the manager's reply is incomplete");
+  })) as Reply<T>;
+}
+
+export const get = async <T>(route: string, query?: Values, signal?: AbortSignal): Promise<T> => (await send<T>("GET", url(route, query), undefined, signal)).result;
 export const remove = (route: string, query?: Values): Promise<Reply> => send("DELETE", url(route, query));
-export const upload = <T = unknown>(route: string, query: Values, data: Blob): Promise<Reply<T>> => send("PUT", url(route, query), data);
+export const upload = <T>(route: string, query: Values, data: BodyInit, signal?: AbortSignal): Promise<Reply<T>> => send("PUT", url(route, query), data, signal);
+
+/** The content at a {@link url}. */
+export async function download(target: string, signal: AbortSignal): Promise<ReadableStream<Uint8Array<ArrayBuffer>>> {
+  return (await request("GET", target, undefined, signal)).body ?? new Blob().stream();
+}
 
 /** Leaves out empty values, which stand for optional parameters. */
 export function post<T = unknown>(route: string, values: Values = {}): Promise<Reply<T>> {
@@ -67,14 +87,15 @@ export function useQuery<T>(route: string, query: Values = {}, pauseMs = 10_000)
     setRound((count) => count + 1);
   }, []);
   useEffect(() => {
-    let isCurrent = true;
+    // A browser has six connections, which abandoned requests must not occupy during an outage.
+    const controller = new AbortController();
     let timer: number | undefined;
     const settle = (next: Query<T>, isOutage = false): void => {
-      if (!isCurrent) return;
+      if (controller.signal.aborted) return;
       setState((last) => ({ ...(isOutage && last.target === target ? last : {}), ...next, target }));
       timer = window.setTimeout(again, isOutage ? Math.min(pauseMs, RETRY_MS) : pauseMs);
     };
-    send<T>("GET", target).then(
+    send<T>("GET", target, undefined, controller.signal).then(
       (reply) => {
         settle({ data: reply.result, times: { loaded: Date.now(), stale: Date.now() + pauseMs + GRACE_MS } });
       },
@@ -84,7 +105,7 @@ export function useQuery<T>(route: string, query: Values = {}, pauseMs = 10_000)
     );
     document.addEventListener(CHANGED, again);
     return () => {
-      isCurrent = false;
+      controller.abort();
       window.clearTimeout(timer);
       document.removeEventListener(CHANGED, again);
     };

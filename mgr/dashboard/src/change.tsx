@@ -2,6 +2,8 @@
 import { type ComponentChildren, type JSX, createContext } from "preact";
 import { useContext, useEffect, useRef, useState } from "preact/hooks";
 import { CHANGED, messageOf } from "./api";
+import { Progress } from "./progress";
+import type { Transfer } from "./transfer";
 
 export interface Field<Name extends string> {
   name: Name;
@@ -12,7 +14,7 @@ export interface Field<Name extends string> {
   choices?: string[];
   optional?: boolean;
   /** A line of text by default. */
-  kind?: "file" | "password" | "text";
+  kind?: "file" | "folder" | "password" | "text";
   /** The height of a text. */
   rows?: number;
   /** Shares its row with the next field. */
@@ -30,8 +32,10 @@ export interface Change<Name extends string = string> {
   fields?: Field<Name>[];
   /** Whether the change destroys data. */
   danger?: boolean;
-  effect(values: Record<Name, string>, files: File[]): ComponentChildren | Promise<ComponentChildren>;
-  apply(values: Record<Name, string>, files: File[], progress: (text: string) => void): Promise<Outcome>;
+  /** `closed` aborts when the user closes the dialog. */
+  effect(values: Record<Name, string>, files: File[], closed: AbortSignal): ComponentChildren | Promise<ComponentChildren>;
+  /** The dialog runs a transfer, and shows its progress. */
+  apply(values: Record<Name, string>): Promise<Outcome | Transfer>;
 }
 
 /** Opens the dialog. Absent for read-only users, who see no buttons. */
@@ -71,42 +75,48 @@ function Input({ field }: { field: Field<string> }): JSX.Element {
   }
   const common = { name, defaultValue: value, placeholder: hint, required: !optional, spellcheck: false };
   if (kind === "text") return <textarea {...common} rows={rows} />;
+  if (kind === "folder") return <input {...common} type="file" {...{ webkitdirectory: true }} />;
   return <input {...common} type={kind ?? "text"} multiple={kind === "file"} autocomplete={kind === "password" ? "new-password" : "off"} />;
 }
 
-type Step = { name: "edit" } | { name: "confirm"; effect: ComponentChildren } | { name: "done"; outcome: Outcome };
+type Step =
+  | { name: "edit" }
+  | { name: "confirm"; effect: ComponentChildren }
+  | { name: "transfer"; transfer: Transfer }
+  | { name: "done"; outcome: Outcome };
 
 export function Dialog({ change, close }: { change: Change; close: () => void }): JSX.Element {
   const [dialog, form] = [useRef<HTMLDialogElement>(null), useRef<HTMLFormElement>(null)];
   const [step, setStep] = useState<Step>({ name: "edit" });
   const [error, setError] = useState("");
   const [isBusy, setBusy] = useState(false);
-  const [progress, setProgress] = useState("");
+  const [closed] = useState(() => new AbortController());
 
   async function advance(): Promise<void> {
     const entries = [...new FormData(form.current ?? undefined)];
     const values = Object.fromEntries(entries.map(([name, value]) => [name, typeof value === "string" ? value : value.name]));
-    const files = entries.map(([, value]) => value).filter((value) => value instanceof File);
+    const files = [...form.current?.querySelectorAll("input") ?? []].flatMap((input) => [...input.files ?? []]);
     setBusy(true);
     setError("");
     try {
       if (step.name === "edit") {
-        setStep({ name: "confirm", effect: await change.effect(values, files) });
+        setStep({ name: "confirm", effect: await change.effect(values, files, closed.signal) });
       } else {
-        setStep({ name: "done", outcome: await change.apply(values, files, setProgress) });
+        const result = await change.apply(values);
+        setStep("items" in result ? { name: "transfer", transfer: result } : { name: "done", outcome: result });
       }
     } catch (failure) {
       setError(messageOf(failure));
     }
     // A change that has failed may have done a part of its work.
     if (step.name === "confirm") document.dispatchEvent(new Event(CHANGED));
-    setProgress("");
     setBusy(false);
   }
 
   useEffect(() => {
     dialog.current?.showModal();
     if (!change.fields) void advance();
+    return () => { closed.abort(); };
   }, []);
   const submit = (event: Event): void => {
     event.preventDefault();
@@ -118,13 +128,14 @@ export function Dialog({ change, close }: { change: Change; close: () => void })
   const isConfirming = step.name === "confirm";
   return (
     <dialog ref={dialog} class="card" onClose={close} data-step={step.name} aria-label={change.title}>
-      <form ref={form} onSubmit={submit} onInput={edit}>
-        <h3>{change.title}</h3>
+      <h3>{change.title}</h3>
+      {step.name === "transfer" && <Progress transfer={step.transfer} close={close} />}
+      {step.name !== "transfer" && <form ref={form} onSubmit={submit} onInput={edit}>
         <fieldset disabled={isBusy} hidden={step.name === "done"}>
           {change.fields?.map((field) => <label key={field.name} class={field.half ? "short" : ""}>{field.label}<Input field={field} /></label>)}
         </fieldset>
         {isConfirming && <div class="effect">{step.effect}</div>}
-        {isBusy && <p class="hint" role="status">{progress || "Working …"}</p>}
+        {isBusy && <p class="hint" role="status">Working …</p>}
         {step.name === "done" && <><div class="effect" role="status">{step.outcome.message || "Done."}</div>{step.outcome.details}</>}
         {error && <p class="refusal" role="alert">{error}</p>}
         <div class="buttons">
@@ -135,7 +146,7 @@ export function Dialog({ change, close }: { change: Change; close: () => void })
             </button>
           )}
         </div>
-      </form>
+      </form>}
     </dialog>
   );
 }

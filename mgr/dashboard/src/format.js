@@ -24,6 +24,8 @@ export function count(value, round) {
   return unit ? `${number} ${unit}` : number;
 }
 
+export const plural = (value, noun) => `${value.toLocaleString("en")} ${noun}${value === 1 ? "" : "s"}`;
+
 export const percent = (part, whole) => (whole > 0 ? `${((100 * part) / whole).toFixed(part / whole < 0.1 ? 1 : 0)} %` : "–");
 
 export function age(milliseconds) {

@@ -4,6 +4,7 @@ import { Curves } from "./curves.jsx";
 import { bytes, bytesParts, bytesRate, count, countParts, percent } from "./format.js";
 import { Card, Figure, Meter, Squid } from "./parts.jsx";
 import { Groups } from "./groups.jsx";
+import { Health, Protection } from "./health.tsx";
 import { Sections } from "./sections.tsx";
 import { Stale } from "./stale.tsx";
 import { Buckets, Pools, Tree } from "./tables.jsx";
@@ -33,7 +34,7 @@ export function Page(state) {
         <Top snapshot={snapshot} isLost={state.silentMs !== null} isStale={stale !== null} again={again} />
         {stale && <Stale id="stale" {...stale} />}
       </div>
-      <Sections session={session} snapshot={snapshot}>{snapshot && <Overview snapshot={snapshot} history={history} isStale={stale !== null} />}</Sections>
+      <Sections session={session} snapshot={snapshot} isStale={stale !== null}>{snapshot && <Overview snapshot={snapshot} history={history} isStale={stale !== null} />}</Sections>
       {snapshot && <footer>ika {snapshot.version} · cluster {snapshot.cluster} · map epoch {snapshot.epoch}</footer>}
     </div>
   );
@@ -41,10 +42,11 @@ export function Page(state) {
 
 function Overview({ snapshot, history, isStale }) {
   return (
-    <div class="grid">
+    <div class="grid" data-section="overview">
       <Health snapshot={snapshot} isStale={isStale} />
       <Capacity snapshot={snapshot} />
       <Daemons snapshot={snapshot} />
+      <Protection snapshot={snapshot} isStale={isStale} />
       <Card id="io" title="Client I/O" note="last five minutes" wide>
         <div class="pair">
           <Curves label="Throughput" history={history} format={bytesRate} binary series={[
@@ -97,36 +99,12 @@ function Top({ snapshot, isLost, isStale, again }) {
   return (
     <nav>
       <h1><Squid /> ika</h1>
-      {snapshot && <span class={`badge ${MOODS[status] ?? "unknown"}`} id="status">{status ?? "HEALTH ?"}</span>}
+      {snapshot && <a class={`badge ${MOODS[status] ?? "unknown"}`} id="status" href="#/overview">{status ?? "HEALTH ?"}</a>}
       {snapshot?.flags.map((flag) => <span class="badge unknown" key={flag}>{flag}</span>)}
       <span class="stretch" />
       <button type="button" class="plain" onClick={change} aria-label="Switch between the light and dark themes">◐</button>
       <button type="button" class="plain" id="logout" onClick={signOut}>Sign out</button>
     </nav>
-  );
-}
-
-function Health({ snapshot, isStale }) {
-  const { checks } = snapshot.health;
-  return (
-    <Card id="health" title="Health">
-      {snapshot.health.status === null && <p class="hint">Waiting for the monitors.</p>}
-      {snapshot.health.status !== null && checks.length === 0 && (
-        <p class="fine"><i class={`dot ${isStale ? "unknown" : "clean"}`} />{isStale ? "The current health is unknown." : "All health checks pass."}</p>
-      )}
-      {checks.map((check) => (
-        <details key={check.code} class="check">
-          <summary>
-            <i class={`dot ${check.muted ? "unknown" : check.severity === "HEALTH_ERR" ? "stuck" : "degraded"}`} />
-            <b>{check.code}</b> <span>{check.message}{check.muted ? " (muted)" : ""}</span>
-          </summary>
-          <ul>
-            {check.detail.map((line) => <li key={line}>{line}</li>)}
-            {check.count > check.detail.length && check.detail.length > 0 && <li>… {check.count} in total</li>}
-          </ul>
-        </details>
-      ))}
-    </Card>
   );
 }
 

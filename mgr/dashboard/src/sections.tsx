@@ -2,6 +2,7 @@
 import "./sections.css";
 import type { ComponentChildren, FunctionComponent, JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { useQuery } from "./api";
 import { type Change, Dialog, OpenChange } from "./change";
 import { Activity } from "./sections/activity";
 import { Configuration } from "./sections/configuration";
@@ -21,7 +22,7 @@ import type { PageProps, SectionProps, Session, Snapshot } from "./snapshot";
 type Section<Props> = [name: string, title: string, view?: FunctionComponent<Props>];
 
 const SECTIONS: Section<SectionProps>[] = [
-  ["", "Overview"],
+  ["overview", "Overview"],
   ["outlook", "Outlook", Outlook],
   ["activity", "Activity", Activity],
   ["hosts", "Hosts", Hosts],
@@ -38,6 +39,22 @@ const SECTIONS: Section<SectionProps>[] = [
 
 const S3_SECTIONS: Section<PageProps>[] = [["s3", "Buckets", S3], ["keys", "Access keys", Keys]];
 
+/** The reply of /deployment. */
+interface Deployment {
+  is_server: boolean;
+  has_s3: boolean;
+  has_images: boolean;
+  has_file_systems: boolean;
+}
+
+/** A server begins with its buckets. The pages of services that it does not run have no tab, but their URLs work. */
+function serverSections({ has_s3: hasS3, has_images: hasImages, has_file_systems: hasFileSystems }: Deployment, session: Session): Section<SectionProps>[] {
+  const first: Section<SectionProps>[] = hasS3 ? [["s3", "Buckets", S3], ["keys", session.role === "admin" ? "Access keys" : "", Keys]] : [];
+  const runs: Record<string, boolean> = { s3: hasS3, images: hasImages, files: hasFileSystems };
+  const others = SECTIONS.filter(([name]) => first.every(([other]) => other !== name));
+  return [...first, ...others.map(([name, title, view]): Section<SectionProps> => [name, runs[name] === false ? "" : title, view])];
+}
+
 function fragment(): string[] {
   try {
     return window.location.hash.slice(2).split("/").map(decodeURIComponent);
@@ -46,7 +63,48 @@ function fragment(): string[] {
   }
 }
 
-export function Sections({ session, snapshot, children }: { session: Session; snapshot: Snapshot | null; children: ComponentChildren }): JSX.Element {
+function Tabs<Props>({ sections, current, session }: { sections: Section<Props>[]; current?: string; session: Session }): JSX.Element {
+  return (
+    <div class="tabs" role="navigation">
+      {sections.map(([name, title]) => title && <a key={name} href={`#/${name}`} aria-current={name === current ? "page" : undefined}>{title}</a>)}
+      <span class="stretch" />
+      <span class="note" id="user">{session.user} · {session.role === "s3" ? "S3 user" : session.role}</span>
+    </div>
+  );
+}
+
+interface PagesProps {
+  wanted?: string;
+  page: PageProps;
+}
+
+function S3UserPages({ wanted, page }: PagesProps): JSX.Element {
+  const [name, , View] = S3_SECTIONS.find(([other]) => other === wanted) ?? S3_SECTIONS[0] ?? [];
+  return (
+    <>
+      <Tabs sections={S3_SECTIONS} current={name} session={page.session} />
+      <div class="grid" data-section={name}>{View && <View {...page} />}</div>
+    </>
+  );
+}
+
+function ClusterPages({ wanted, page, snapshot, isStale, overview }: PagesProps & { snapshot: Snapshot; isStale: boolean; overview: ComponentChildren }): JSX.Element {
+  const { data, error } = useQuery<Deployment>("/deployment", {}, 60_000);
+  // Without the monitors, the overview shows the cause.
+  const isKnown = data !== undefined || error !== undefined || isStale;
+  const sections = data?.is_server ? serverSections(data, page.session) : SECTIONS;
+  const [name, , View] = sections.find(([other]) => other === wanted) ?? (isKnown ? sections[0] : undefined) ?? [];
+  return (
+    <>
+      <Tabs sections={isKnown ? sections : []} current={name} session={page.session} />
+      {View && <div class="grid" data-section={name}><View {...page} snapshot={snapshot} /></div>}
+      {name === "overview" && overview}
+      {name === undefined && <p class="waiting">Loading …</p>}
+    </>
+  );
+}
+
+export function Sections({ session, snapshot, isStale, children }: { session: Session; snapshot: Snapshot | null; isStale: boolean; children: ComponentChildren }): JSX.Element {
   const [[wanted, ...rest], setFragment] = useState(fragment);
   const [change, setChange] = useState<Change>();
   useEffect(() => {
@@ -58,22 +116,13 @@ export function Sections({ session, snapshot, children }: { session: Session; sn
       window.removeEventListener("hashchange", follow);
     };
   }, []);
-  const choose = <Props,>(sections: Section<Props>[]): Section<Props> | undefined => sections.find(([other]) => other === wanted) ?? sections[0];
-  const [tabs, props] = [snapshot ? SECTIONS : S3_SECTIONS, { session, open: setChange, rest }];
-  const [[name, , View] = [], [s3Name, , S3View] = []] = [choose(SECTIONS), choose(S3_SECTIONS)];
-  const current = snapshot ? name : s3Name;
-  const view = snapshot ? View && <View {...props} snapshot={snapshot} /> : S3View && <S3View {...props} />;
+  const page = { session, open: setChange, rest };
   const close = (): void => {
     setChange(undefined);
   };
   return (
     <OpenChange.Provider value={session.role === "read-only" ? undefined : setChange}>
-      <div class="tabs" role="navigation">
-        {tabs.map(([other, title]) => title && <a key={other} href={`#/${other}`} aria-current={other === current ? "page" : undefined}>{title}</a>)}
-        <span class="stretch" />
-        <span class="note" id="user">{session.user} · {session.role === "s3" ? "S3 user" : session.role}</span>
-      </div>
-      {view ? <div class="grid" data-section={current}>{view}</div> : children}
+      {snapshot ? <ClusterPages wanted={wanted} page={page} snapshot={snapshot} isStale={isStale} overview={children} /> : <S3UserPages wanted={wanted} page={page} />}
       {change && <Dialog change={change} close={close} />}
     </OpenChange.Provider>
   );

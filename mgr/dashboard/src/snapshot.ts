@@ -5,6 +5,7 @@ export interface Osd {
   id: number;
   up: boolean;
   in: boolean;
+  primary_affinity: number;
   class: string;
   total: number;
   used: number;
@@ -32,7 +33,18 @@ export interface Pool {
   available_raw: number;
 }
 
+export interface Check {
+  code: string;
+  severity: string;
+  message: string;
+  count: number;
+  detail: string[];
+  muted: boolean;
+}
+
 export interface Snapshot {
+  health: { status: string | null; checks: Check[] };
+  protection: { survives: string; goal_met: boolean } | null;
   flags: string[];
   capacity: { total: number; used: number };
   tree: TreeRow[];

@@ -3,7 +3,7 @@ import type { ComponentChildren, JSX } from "preact";
 import type { Query } from "./api";
 import { Stale, useNow } from "./stale";
 
-export type Column<Row> = [title: string, cell: (row: Row) => ComponentChildren, kind?: "number" | "fill" | "text"];
+export type Column<Row> = [title: ComponentChildren, cell: (row: Row) => ComponentChildren, kind?: "number" | "fill" | "text"];
 
 export function Table<Row>(props: { rows: Row[]; columns: Column<Row>[]; empty?: string }): JSX.Element {
   const { rows, columns, empty = "None." } = props;
@@ -12,11 +12,11 @@ export function Table<Row>(props: { rows: Row[]; columns: Column<Row>[]; empty?:
     <div class="scroll">
       <table>
         <thead>
-          <tr>{columns.map(([title, , kind]) => <th key={title} class={kind}>{title}</th>)}</tr>
+          <tr>{columns.map(([title, , kind], column) => <th key={column} class={kind}>{title}</th>)}</tr>
         </thead>
         <tbody>
           {rows.map((row, index) => (
-            <tr key={index}>{columns.map(([title, cell, kind]) => <td key={title} class={kind}>{cell(row)}</td>)}</tr>
+            <tr key={index}>{columns.map(([, cell, kind], column) => <td key={column} class={kind}>{cell(row)}</td>)}</tr>
           ))}
         </tbody>
       </table>

@@ -30,7 +30,7 @@ function Osd({ row }) {
   return (
     <tr data-osd={osd.id} data-up={String(osd.up)}>
       <td><span style={{ paddingLeft: `${row.depth * 1.1}rem` }}>{row.name} {osd.class && <em>{osd.class}</em>}</span></td>
-      <td><span class={`badge small ${mood}`}>{osd.up ? "up" : "down"}{osd.in ? "" : ", out"}</span>{osd.slow_ops > 0 && <span class="badge small degraded">{osd.slow_ops} slow</span>}</td>
+      <td><span class={`badge small ${mood}`}>{osd.up ? "up" : "down"}{osd.in ? "" : ", out"}</span>{osd.slow_ops > 0 && <span class="badge small degraded">{osd.slow_ops} slow</span>}{osd.primary_affinity === 0 && <span class="badge small degraded">primary affinity 0</span>}</td>
       <td class="fill"><Meter part={osd.used} whole={osd.total} label={percent(osd.used, osd.total)} /> {percent(osd.used, osd.total)}</td>
       <td class="number">{bytes(osd.total)}</td>
       <td class="number">{count(osd.pgs)}</td>

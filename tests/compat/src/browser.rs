@@ -6,7 +6,7 @@
 use std::{
     fs,
     io::{BufRead, BufReader},
-    path::Path,
+    path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     thread,
     time::Duration,
@@ -126,6 +126,15 @@ impl Browser {
     pub async fn type_into(&self, selector: &str, text: &str) -> Result<()> {
         let element = self.client.find(Locator::Css(selector)).await.with_context(|| format!("find `{selector}`"))?;
         element.send_keys(text).await.with_context(|| format!("type into `{selector}`"))
+    }
+
+    /// Drags files and directories onto the page, as from a file manager.
+    pub async fn drop_files(&self, paths: &[PathBuf]) -> Result<()> {
+        let data = json!({ "items": [], "files": paths, "dragOperationsMask": 1 });
+        for step in ["dragEnter", "dragOver", "drop"] {
+            self.devtools("Input.dispatchDragEvent", json!({ "type": step, "x": 300, "y": 300, "data": data })).await?;
+        }
+        Ok(())
     }
 
     /// The value of a cookie of the page, even if scripts cannot read it.

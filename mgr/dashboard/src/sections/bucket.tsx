@@ -1,10 +1,11 @@
 // One bucket. The URL fragment is #/s3/BUCKET/PREFIX/VIEW.
 import type { JSX } from "preact";
 import { path } from "../api";
+import { BucketKeys } from "./bucket-keys";
 import { BucketSettings } from "./bucket-settings";
 import { Objects, Versions } from "./objects";
 
-const VIEWS: [name: string, title: string][] = [["", "Objects"], ["versions", "Versions"], ["settings", "Settings"]];
+const VIEWS: [name: string, title: string][] = [["", "Objects"], ["versions", "Versions"], ["keys", "Keys"], ["settings", "Settings"]];
 
 export function Bucket({ bucket, prefix, view }: { bucket: string; prefix: string; view: string }): JSX.Element {
   const parts = prefix.split("/").slice(0, -1);
@@ -23,6 +24,7 @@ export function Bucket({ bucket, prefix, view }: { bucket: string; prefix: strin
         </span>
       </div>
       {view === "settings" && <BucketSettings bucket={bucket} />}
+      {view === "keys" && <BucketKeys bucket={bucket} prefix={prefix} />}
       {view === "versions" && <Versions bucket={bucket} prefix={prefix} />}
       {view === "" && <Objects bucket={bucket} prefix={prefix} />}
     </>

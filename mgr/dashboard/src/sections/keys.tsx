@@ -1,10 +1,11 @@
-// The access keys of the signed-in S3 user, or of the user that an administrator has chosen.
+// Access keys: those of the signed-in S3 user or of the user that an administrator has chosen, and the limited ones.
 import type { JSX } from "preact";
 import { type Values, path, post, remove, useQuery } from "../api";
 import { Action, Copyable, type Outcome } from "../change";
 import { Card } from "../parts.jsx";
 import type { PageProps } from "../snapshot";
 import { Loaded, Table, date } from "../table";
+import { BucketKeys } from "./bucket-keys";
 
 interface Key {
   access_key: string;
@@ -25,7 +26,20 @@ export async function createKey(route: string, values: Values): Promise<Outcome>
   return { message: `${message}; the dashboard does not show the secret again`, details };
 }
 
-export function Keys({ rest: [user] }: PageProps): JSX.Element {
+export function Keys({ session, rest: [user] }: PageProps): JSX.Element {
+  if (user) return <UserKeys user={user} />;
+  if (session.role !== "s3") return <><BucketKeys /><OwnUserKeys /></>;
+  // An IAM user is named ACCOUNT/USER, and cannot manage limited keys.
+  return <><UserKeys />{!session.user.includes("/") && <BucketKeys />}</>;
+}
+
+/** The keys of the S3 user that stands for an administrator. */
+function OwnUserKeys(): JSX.Element | null {
+  const own = useQuery<{ name: string; is_own: boolean }[]>("/s3/users", {}, 30_000).data?.find((user) => user.is_own);
+  return own ? <UserKeys user={own.name} /> : null;
+}
+
+function UserKeys({ user }: { user?: string }): JSX.Element {
   const whose: Values = user ? { user } : {};
   const create = (
     <Action

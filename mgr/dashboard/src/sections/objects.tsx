@@ -1,12 +1,15 @@
 // The object browser: one page of the objects or versions below one prefix of a bucket.
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { type Values, path, post, remove, url, useQuery } from "../api";
 import { Action, Copyable, type Outcome } from "../change";
 import { bytes } from "../format.js";
 import { Card } from "../parts.jsx";
 import { type Column, Loaded, Table, date } from "../table";
-import { Upload } from "./upload";
+import { deletion } from "./deletion";
+import { rememberEndpoint, useEndpoint } from "./endpoint";
+import { Preview } from "./preview";
+import { Uploads } from "./upload";
 
 interface Place {
   bucket: string;
@@ -23,25 +26,13 @@ interface Entry {
   is_delete_marker?: boolean;
 }
 
-const ENDPOINT_SETTING = "ika-s3-endpoint";
-
 const target = ({ key, version }: Entry): Values => (version === undefined ? { key } : { key, version });
 const withPrefixes = (prefixes: string[], entries: Entry[]): Entry[] => [...prefixes.map((key) => ({ key })), ...entries];
-
-/** The gateway's address as this browser is likely to reach it. Containers publish their ports on another host. */
-function useEndpoint(): string {
-  const { data } = useQuery<{ url: string | null; is_on_dashboard_host: boolean }>("/s3/endpoint", {}, 300_000);
-  const chosen = localStorage.getItem(ENDPOINT_SETTING);
-  if (chosen !== null || !data?.url) return chosen ?? "";
-  const gateway = new URL(data.url);
-  if (data.is_on_dashboard_host) gateway.hostname = window.location.hostname;
-  return gateway.origin;
-}
 
 function Share({ bucket, entry, suggested }: { bucket: string; entry: Entry; suggested: string }): JSX.Element {
   async function apply(values: Record<"lifetime" | "endpoint", string>): Promise<Outcome> {
     const { result } = await post<{ url: string; expires_ms: number; access_key: string }>(path`/s3/buckets/${bucket}/link`, { ...target(entry), ...values });
-    if (values.endpoint !== suggested) localStorage.setItem(ENDPOINT_SETTING, values.endpoint);
+    if (values.endpoint !== suggested) rememberEndpoint(values.endpoint);
     const message = `The link works until ${date(result.expires_ms)}, or until key ${result.access_key} is removed.`;
     return { message, details: <Copyable label="Link" text={result.url} /> };
   }
@@ -84,11 +75,42 @@ function usePages(): [position: Values, buttons: (next: Values | null) => JSX.El
   return [pages.at(-1) ?? {}, buttons];
 }
 
-export function Objects({ bucket, prefix }: Place): JSX.Element {
-  const [[position, buttons], endpoint] = [usePages(), useEndpoint()];
-  const query = useQuery<{ objects: Entry[]; prefixes: string[]; next_token: string | null }>(path`/s3/buckets/${bucket}/objects`, { prefix, ...position }, 30_000);
-  const actions = (entry: Entry): JSX.Element | false => typeof entry.size === "number" && (
+/** The button that previews an entry, and the open preview. */
+function usePreview(bucket: string): [button: (entry: Entry) => JSX.Element, dialog: JSX.Element | undefined] {
+  const [shown, show] = useState<Entry>();
+  const button = (entry: Entry): JSX.Element => <button type="button" class="action" data-action="Preview" onClick={() => { show(entry); }}>Preview</button>;
+  return [button, shown && <Preview name={shown.key} source={url(path`/s3/buckets/${bucket}/object`, target(shown))} close={() => { show(undefined); }} />];
+}
+
+/** The column of check boxes, and the checked entries. Only entries that the page shows count. */
+function useSelection(entries: Entry[]): [column: Column<Entry>, selected: Entry[]] {
+  const [keys, setKeys] = useState<string[]>([]);
+  const selected = entries.filter(({ key }) => keys.includes(key));
+  // An entry that has left the page must not return checked.
+  if (selected.length < keys.length) setKeys(selected.map(({ key }) => key));
+  const isAll = selected.length === entries.length;
+  const toggleAll = (): void => {
+    setKeys(isAll ? [] : entries.map(({ key }) => key));
+  };
+  const box = ({ key }: Entry): JSX.Element => {
+    const toggle = (): void => {
+      setKeys((old) => (old.includes(key) ? old.filter((other) => other !== key) : [...old, key]));
+    };
+    return <input type="checkbox" aria-label={`Select ${key}`} checked={keys.includes(key)} onChange={toggle} />;
+  };
+  const all = <input type="checkbox" aria-label="Select all on this page" checked={isAll} indeterminate={!isAll && selected.length > 0} onChange={toggleAll} />;
+  return [[all, box], selected];
+}
+
+function ObjectPage({ bucket, prefix, search, endpoint }: Place & { search: string; endpoint: string }): JSX.Element {
+  const [position, buttons] = usePages();
+  const [previewButton, preview] = usePreview(bucket);
+  const query = useQuery<{ objects: Entry[]; prefixes: string[]; next_token: string | null }>(path`/s3/buckets/${bucket}/objects`, { prefix: prefix + search, ...position }, 30_000);
+  const entries = withPrefixes(query.data?.prefixes ?? [], query.data?.objects ?? []);
+  const [boxes, selected] = useSelection(entries);
+  const actions = (entry: Entry): JSX.Element => (entry.size === undefined ? <Action label="Delete" {...deletion(bucket, [entry])} /> : (
     <>
+      {previewButton(entry)}
       <Share bucket={bucket} entry={entry} suggested={endpoint} />
       <Action
         label="Delete"
@@ -98,15 +120,37 @@ export function Objects({ bucket, prefix }: Place): JSX.Element {
         apply={() => remove(path`/s3/buckets/${bucket}/object`, target(entry))}
       />
     </>
-  );
+  ));
+  const empty = search ? `No name here begins with ${search}` : "No objects. Drop files or folders here to upload them.";
   return (
-    <Card id="s3-objects" title="Objects" note={<Upload bucket={bucket} prefix={prefix} />} wide>
-      <Loaded query={query}>{({ objects, prefixes, next_token: token }) => (
+    <>
+      <span class="note selection">{selected.length > 0 && <>{selected.length} selected <Action label="Delete selected" {...deletion(bucket, selected)} /></>}</span>
+      <Loaded query={query}>{({ next_token: token }) => (
         <>
-          <Table rows={withPrefixes(prefixes, objects)} empty="No objects." columns={[...commonColumns({ bucket, prefix }, ""), ["", actions, "number"]]} />
+          <Table rows={entries} empty={empty} columns={[boxes, ...commonColumns({ bucket, prefix }, ""), ["", actions, "number"]]} />
           {buttons(token === null ? null : { token })}
         </>
       )}</Loaded>
+      {preview}
+    </>
+  );
+}
+
+/** How long the search waits for the next key stroke. */
+const SEARCH_DELAY_MS = 200;
+
+export function Objects({ bucket, prefix }: Place): JSX.Element {
+  const endpoint = useEndpoint();
+  const [typed, setTyped] = useState("");
+  const [search, setSearch] = useState("");
+  useEffect(() => {
+    const timer = window.setTimeout(() => { setSearch(typed); }, SEARCH_DELAY_MS);
+    return () => { window.clearTimeout(timer); };
+  }, [typed]);
+  return (
+    <Card id="s3-objects" title="Objects" note={<Uploads bucket={bucket} prefix={prefix} />} wide>
+      <input type="search" name="search" aria-label="Search by prefix" placeholder="Search by prefix" spellcheck={false} onInput={(event) => { setTyped(event.currentTarget.value); }} />
+      <ObjectPage key={search} bucket={bucket} prefix={prefix} search={search} endpoint={endpoint} />
     </Card>
   );
 }
@@ -118,6 +162,7 @@ function deletionEffect({ is_delete_marker: isMarker, is_current: isCurrent, siz
 
 export function Versions({ bucket, prefix }: Place): JSX.Element {
   const [[position, buttons], endpoint] = [usePages(), useEndpoint()];
+  const [previewButton, preview] = usePreview(bucket);
   const query = useQuery<{ versions: Entry[]; prefixes: string[]; next: Values | null }>(path`/s3/buckets/${bucket}/versions`, { prefix, ...position }, 30_000);
   const state = ({ is_delete_marker: isMarker, is_current: isCurrent }: Entry): JSX.Element => (
     <>
@@ -135,7 +180,7 @@ export function Versions({ bucket, prefix }: Place): JSX.Element {
           apply={() => post(path`/s3/buckets/${bucket}/restore`, target(entry))}
         />
       )}
-      {!entry.is_delete_marker && <Share bucket={bucket} entry={entry} suggested={endpoint} />}
+      {!entry.is_delete_marker && <>{previewButton(entry)}<Share bucket={bucket} entry={entry} suggested={endpoint} /></>}
       <Action
         label="Delete"
         title={`Delete a version of ${entry.key}`}
@@ -158,6 +203,7 @@ export function Versions({ bucket, prefix }: Place): JSX.Element {
           {buttons(next)}
         </>
       )}</Loaded>
+      {preview}
     </Card>
   );
 }

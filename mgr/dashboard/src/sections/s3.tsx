@@ -12,6 +12,8 @@ import { createKey } from "./keys";
 interface User {
   name: string;
   created_ms: number;
+  /** Whether this S3 user stands for the signed-in dashboard user. */
+  is_own?: boolean;
 }
 
 /** An S3 user gets only the name and the date. */
@@ -76,11 +78,12 @@ function OwnBuckets(): JSX.Element {
 
 function Overview({ mayBrowse }: { mayBrowse: boolean }): JSX.Element {
   const users = useQuery<User[]>("/s3/users", {}, 30_000);
+  const owners = [...users.data ?? []].sort((one, other) => Number(other.is_own) - Number(one.is_own)).map((user) => user.name);
   const createBucket = users.data && (
     <Action
       label="Create bucket"
       title="Create a bucket"
-      fields={[{ name: "bucket", label: "Name" }, { name: "owner", label: "Owner", choices: users.data.map((user) => user.name) }]}
+      fields={[{ name: "bucket", label: "Name" }, { name: "owner", label: "Owner", choices: owners }]}
       effect={({ bucket, owner }) => `Bucket ${bucket} will be empty and private to ${owner}.`}
       apply={(values) => post("/s3/buckets", values)}
     />

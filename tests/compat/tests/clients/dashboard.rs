@@ -2,11 +2,14 @@
 
 mod accounts;
 mod changes;
+mod gray_failures;
 mod hosts;
 mod identity_provider;
+mod objects;
 mod page;
 mod rest;
 mod s3_users;
+mod server;
 mod staleness;
 
 use std::{
@@ -125,7 +128,8 @@ async fn sign_in(browser: &Browser, cluster: &TestCluster, url: &str) -> Result<
     browser.run("document.querySelector('#password').value = ''").await?;
     browser.type_into("#password", &format!("{}\u{e007}", cluster.dashboard_password()?)).await?;
     browser.wait_until("document.querySelector('#status')?.textContent === 'HEALTH_OK'").await?;
-    browser.wait_until("document.querySelector('#osds').textContent.startsWith('3 of 3 up')").await?;
+    browser.wait_until("document.querySelector('#osds')?.textContent.startsWith('3 of 3 up')").await?;
+    page::has_text(browser, "#survives", "any 1 disk").await?;
     let errors = browser.console_errors().await?;
     ensure!(errors.is_empty(), "{errors:?}");
     Ok(())
@@ -186,6 +190,9 @@ async fn see_a_dead_osd(browser: &Browser, cluster: &TestCluster) -> Result<()> 
     let took_health = browser.wait_until("document.querySelector('#health').textContent.includes('OSD_DOWN')").await?;
     ensure!(took + took_health < SEEN_WITHIN, "health told of a dead OSD after {:?}", took + took_health);
     browser.wait_until("document.querySelector('.squares i.degraded')").await?;
+    // The evidence and the next step of `ika why` are visible without a click.
+    let explained = "/osd\\.1 .* is down.*Next: ika /s.test(document.querySelector('[data-check=OSD_DOWN]').innerText)";
+    browser.wait_until(explained).await?;
     eprintln!("a killed OSD was shown after {took:?}, in health after {:?}", took + took_health);
     cluster.start_daemon("osd.1")?;
     browser.wait_until("document.querySelector('#osds').textContent.startsWith('3 of 3 up')").await?;

@@ -1,27 +1,16 @@
 //! Disks and maintenance of managed hosts, in headless Chromium.
 
-use std::{
-    fs::File,
-    net::TcpListener,
-    path::Path,
-    process::{Command, Stdio},
-};
+use std::{fs::File, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tests_compat::{Browser, Tools, run};
-use tests_daemons::{Processes, program, temporary_folder};
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tests_daemons::{Processes, program};
 
-use super::page::{call, change, close, go, has_text, preview, refused, sign_in, take_pictures};
-
-const PASSWORD: &str = "correct horse";
-
-fn ika(data: &Path, arguments: &[&str]) -> Result<Value> {
-    let output =
-        run(Command::new(program()?).args(arguments).args(["-f", "json"]).env("IKA_CONFIG", data.join("ika.toml")))?;
-    Ok(serde_json::from_slice(&output.stdout)?)
-}
+use super::{
+    page::{call, change, close, go, has_text, preview, refused, take_pictures},
+    server::Server,
+};
 
 /// An empty file that stands for a disk.
 fn disk(directory: &Path, name: &str) -> Result<String> {
@@ -39,34 +28,15 @@ async fn is_refused_at_once(browser: &Browser, button: &str, fields: &[(&str, &s
 #[tokio::test]
 #[ignore = "moves data twice: ./dev test --long"]
 async fn an_admin_changes_disks_and_maintains_hosts() -> Result<()> {
-    let directory = temporary_folder()?;
-    let root = directory.path().canonicalize()?;
-    let Some(browser) = Browser::start(&Tools::new()?, &root).await? else { return Ok(()) };
-    let (first, second) = (root.join("one"), root.join("two"));
-    let _daemons = [&first, &second].map(|folder| Processes { folder: folder.clone() });
-    let listeners = [TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.1:0")?];
-    let [s3, dashboard] = listeners.map(|listener| listener.local_addr().map(|address| address.port().to_string()));
-    let (s3, dashboard) = (s3?, dashboard?);
-    let mut server = tokio::process::Command::new(program()?);
-    server.arg("server").arg(&first).args([
-        "--host",
-        "one",
-        "--listen",
-        "127.0.0.1",
-        "--s3-port",
-        &s3,
-        "--dashboard-port",
-        &dashboard,
-    ]);
-    server.env("IKA_ROOT_USER", "root").env("IKA_ROOT_PASSWORD", PASSWORD).stderr(Stdio::null());
-    let mut server = server.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
-    let mut lines = BufReader::new(server.stdout.take().context("a pipe")?).lines();
-    while !lines.next_line().await?.context("the server has ended")?.contains("is ready") {}
+    let server = Server::start().await?;
+    let Some(browser) = server.browser(&Tools::new()?).await? else { return Ok(()) };
+    let root = server.scratch();
+    let first = server.data();
+    let second = root.join("two");
+    let _daemons = Processes { folder: second.clone() };
     // Otherwise a second OSD raises the replica count, and is then needed.
-    let mut keep_one_replica = Command::new(program()?);
-    keep_one_replica.args(["config-key", "rm", "host-planner/reduced_pool_size"]);
-    run(keep_one_replica.env("IKA_CONFIG", first.join("ika.toml")))?;
-    let token = ika(&first, &["auth", "join-token"])?;
+    server.run(&["config-key", "rm", "host-planner/reduced_pool_size"])?;
+    let token = server.json(&["auth", "join-token"])?;
     let monitor = client::Config::load(&first.join("ika.toml"))?.monitors[0].to_string();
     let mut join = Command::new(program()?);
     join.args([
@@ -82,17 +52,15 @@ async fn an_admin_changes_disks_and_maintains_hosts() -> Result<()> {
     ]);
     run(join.arg("--data").arg(&second))?;
 
-    browser.open(&format!("http://127.0.0.1:{dashboard}/")).await?;
-    sign_in(&browser, "root", PASSWORD).await?;
     go(&browser, "hosts").await?;
-    check_maintenance(&browser, &first).await?;
+    check_maintenance(&browser, &server).await?;
 
     is_refused_at_once(&browser, "[data-osd='0'] [data-action=Retire]", &[], "cannot hold 1 replicas").await?;
     let (add, used) = ("#host-two header [data-action='Add OSD']", second.join("used"));
     std::fs::write(&used, "data".repeat(1 << 18))?;
     File::options().write(true).open(&used)?.set_len(1 << 30)?;
     is_refused_at_once(&browser, add, &[("device", used.to_str().context("UTF-8")?)], "not empty").await?;
-    is_refused_at_once(&browser, add, &[("device", &disk(&root, "elsewhere")?)], "expected a block device").await?;
+    is_refused_at_once(&browser, add, &[("device", &disk(root, "elsewhere")?)], "expected a block device").await?;
 
     ensure!(call(&browser, "POST", "s3/buckets", json!({ "bucket": "kept", "owner": "root" })).await?.0 == 200);
     ensure!(call(&browser, "PUT", "s3/buckets/kept/object?key=a", json!("content")).await?.0 == 200);
@@ -115,10 +83,10 @@ async fn an_admin_changes_disks_and_maintains_hosts() -> Result<()> {
     Ok(())
 }
 
-async fn check_maintenance(browser: &Browser, data: &Path) -> Result<()> {
+async fn check_maintenance(browser: &Browser, server: &Server) -> Result<()> {
     preview(browser, "#host-one [data-action='Enter maintenance']", &[]).await?;
     refused(browser, "host one cannot stop").await?;
-    let states = || ika(data, &["host", "ls"]).map(|hosts| [0, 1].map(|host| hosts[host]["status"]["state"].clone()));
+    let states = || server.json(&["host", "ls"]).map(|hosts| [0, 1].map(|host| hosts[host]["status"]["state"].clone()));
     change(browser, "#host-two [data-action='Enter maintenance']", &[], "No data moves").await?;
     ensure!(states()? == ["active", "maintenance"]);
     change(browser, "#host-two [data-action='Exit maintenance']", &[], "daemons start").await?;

@@ -90,6 +90,8 @@ pub async fn preview(browser: &Browser, button: &str, fields: &[(&str, &str)]) -
             ))
             .await?;
         browser.type_into(&format!("dialog [name={name}]"), value).await?;
+        // The browser reads a folder in the background.
+        browser.wait_until(&format!("document.querySelector('dialog [name={name}]').files?.length !== 0")).await?;
     }
     if browser.value("document.querySelector('dialog [name]') !== null").await? == true {
         click(browser, "dialog [type=submit]").await?;
@@ -106,8 +108,9 @@ async fn text_of(browser: &Browser, selector: &str) -> Result<String> {
 /// Applies the change of the open dialog, and closes it. Returns the values that it offers for copying.
 pub async fn apply(browser: &Browser) -> Result<Vec<String>> {
     click(browser, "dialog [type=submit]:enabled").await?;
-    let text = text_of(browser, "[data-step=done] .effect, dialog .refusal").await?;
-    ensure!(browser.value("document.querySelector('dialog').dataset.step").await? == "done", "refused: {text}");
+    text_of(browser, "[data-step=done] .effect, [data-phase=ended] .effect, dialog .refusal").await?;
+    let problem = browser.value("document.querySelector('dialog :is(.refusal, .failures)')?.textContent").await?;
+    ensure!(problem.is_null(), "refused: {problem}");
     let values = browser.value("[...document.querySelectorAll('[data-copyable]')].map((input) => input.value)").await?;
     if values != json!([]) {
         take_pictures(browser, "dialog-result").await?;

@@ -19,15 +19,15 @@ use super::{
 const NONE: Value = Value::Null;
 
 /// The gateway, as an S3 client with one key sees it.
-struct Curl<'a> {
-    program: &'a Path,
-    endpoint: String,
-    access: String,
-    secret: String,
+pub struct Curl<'a> {
+    pub program: &'a Path,
+    pub endpoint: String,
+    pub access: String,
+    pub secret: String,
 }
 
 impl Curl<'_> {
-    fn send(&self, service: &str, path: &str, arguments: &[&str]) -> Result<String> {
+    pub fn send(&self, service: &str, path: &str, arguments: &[&str]) -> Result<String> {
         let mut curl = Command::new(self.program);
         curl.args(["-sS", "--fail-with-body", "--noproxy", "*", "--user", &format!("{}:{}", self.access, self.secret)]);
         curl.args(["--aws-sigv4", &format!("aws:amz:us-east-1:{service}")]);
@@ -51,7 +51,7 @@ fn user<'a>(cluster: &TestCluster, program: &'a Path, name: &str) -> Result<Curl
     })
 }
 
-async fn sign_in(browser: &Browser, access: &str, secret: &str, name: &str) -> Result<()> {
+pub async fn sign_in(browser: &Browser, access: &str, secret: &str, name: &str) -> Result<()> {
     submit_login(browser, access, secret).await?;
     has_text(browser, "#user", &format!("{name} · S3 user")).await
 }
@@ -185,7 +185,8 @@ async fn check_limits(browser: &Browser, bob: &Curl<'_>) -> Result<()> {
     let (_, description) = call(browser, "GET", "openapi.json", NONE).await?;
     let mut refused = 0;
     for (path, methods) in description["paths"].as_object().context("paths")? {
-        let is_own = ["/s3/buckets", "/s3/keys", "/s3/endpoint"].iter().any(|own| path.starts_with(own));
+        let is_own =
+            ["/s3/buckets", "/s3/bucket-keys", "/s3/keys", "/s3/endpoint"].iter().any(|own| path.starts_with(own));
         for method in methods.as_object().context("methods")?.keys().filter(|_| !is_own) {
             let route = path[1..].replace(['{', '}'], "");
             ensure!(status(browser, &method.to_uppercase(), &route, NONE).await? == 403, "{method} {path}");
