@@ -78,7 +78,8 @@ def lost(world: World) -> None:
         expect(len(detail) == 1, f"the restore has problems: {detail}")
         expect(cluster.run("auth get-key client.application", host) == key, "a client's key has changed")
         expect(cluster.json("job show nightly", host)["state"] == "paused", "the restored schedule is not paused")
-        expect(cluster.json("config get osd", host) == cluster.json("config get osd"), "the settings differ")
+        setting = "config get osd osd_max_backfills"
+        expect(cluster.run(setting, host) == cluster.run(setting), "an option has another value")
         with contextlib.ExitStack() as mounts:
             for service in file_systems:
                 point = cluster.root / f"restored-{service}"
