@@ -96,10 +96,10 @@ fn show(words: &[&str], value: &Value, console: Console) -> Result<()> {
 }
 
 fn list(options: &[Description], console: Console) -> Result<()> {
-    let head = [("OPTION", Left), ("SCOPE", Left), ("DEFAULT", Left), ("DESCRIPTION", Left)];
+    let head = [("OPTION", Left), ("SCOPE", Left), ("DESCRIPTION", Left)];
     let row = |option: &Description| {
         let help = &option.help;
-        vec![help.name.clone(), option.scope.to_owned(), help.default.clone(), help.desc.clone()]
+        vec![help.name.clone(), option.scope.to_owned(), help.desc.clone()]
     };
     console.show(|| table(&head, options.iter().map(row)), || json!(options))
 }

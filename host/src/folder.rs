@@ -388,6 +388,11 @@ impl Folder {
         self.save()
     }
 
+    /// Grows with each change of the file of a server with several directories.
+    pub(crate) fn revision(&self) -> Option<u64> {
+        self.file.local.revision
+    }
+
     /// The OSDs whose loss the operator has accepted. They are never started.
     pub(crate) fn lost_osds(&self) -> &BTreeSet<OsdId> {
         &self.file.local.lost

@@ -67,6 +67,10 @@ impl HostSettings for Settings {
         directory.join("agent.lock").exists().then(|| hosts::daemon_options(&directory)).transpose().map_err(with_kind)
     }
 
+    fn daemons(&self, directory: &Path) -> types::Result<Vec<String>> {
+        local::daemon_names(&directory.join(".")).map_err(with_kind)
+    }
+
     fn store(&self, directory: &Path, target: &str, options: &[String]) -> types::Result<Vec<String>> {
         hosts::set_daemon_options(&directory.join("."), target, options, check).map_err(with_kind)
     }

@@ -21,6 +21,12 @@ pub trait HostSettings {
     /// A file that cannot be read.
     fn load(&self, directory: &Path) -> Result<Option<BTreeMap<String, Vec<String>>>>;
 
+    /// The names of this host's daemons.
+    ///
+    /// # Errors
+    /// A file that cannot be read.
+    fn daemons(&self, directory: &Path) -> Result<Vec<String>>;
+
     /// Replaces the options of a role or a daemon. Returns the running daemons that the target covers.
     ///
     /// # Errors
@@ -184,6 +190,10 @@ pub(super) fn execute(
     let stored = host.load(directory)?.ok_or_else(|| {
         Error::invalid(format!("{} belongs to no managed host; run this command on the host", directory.display()))
     })?;
+    let is_daemon = role_of(target) != target;
+    if is_daemon && !stored.contains_key(target) && !host.daemons(directory)?.iter().any(|name| name == target) {
+        return Err(Error::not_found(format!("{target} is not a daemon of this host; run this command on its host")));
+    }
     // A daemon's own options replace those of its role.
     let before = stored.get(target).or_else(|| stored.get(role_of(target))).cloned().unwrap_or_default();
     let mut words = before.clone();
@@ -204,10 +214,17 @@ pub(super) fn execute(
             }
         }
         _ => {
-            return Err(Error::invalid("expected `config get WHO NAME` or `config set WHO NAME VALUE [NAME VALUE]...`"));
+            return Err(Error::invalid(
+                "expected `config get WHO NAME` or `config set WHO NAME VALUE [NAME VALUE]...`",
+            ));
         }
     }
-    if words.is_empty() && role_of(target) != target && stored.contains_key(role_of(target)) {
+    if words.is_empty() && is_daemon && stored.contains_key(role_of(target)) {
+        if verb == "set" || !stored.contains_key(target) {
+            return Err(Error::invalid(format!(
+                "without any option of its own, {target} uses those of its role; change the role's options instead"
+            )));
+        }
         console.remark(&format!("{target} has no options of its own, and uses those of its role"));
     }
     if words == before {
@@ -247,6 +264,10 @@ mod tests {
             Ok(Some(self.0.borrow().clone()))
         }
 
+        fn daemons(&self, _: &Path) -> Result<Vec<String>> {
+            Ok(vec!["osd.3".to_owned()])
+        }
+
         fn store(&self, _: &Path, target: &str, options: &[String]) -> Result<Vec<String>> {
             self.0.borrow_mut().insert(target.to_owned(), options.to_vec());
             Ok(Vec::new())
@@ -282,11 +303,14 @@ mod tests {
             ("set osd osd_memory 2G s3_domain a", "invalid target `osd`"),
             ("set osd osd_memory 2G log_level debug", "invalid option `log_level`"),
             ("set osd osd_discard perhaps", "expected true or false"),
+            ("get osd.7 osd_memory", "not a daemon of this host"),
             ("set osd osd_memory", "expected `config get"),
         ] {
             assert!(host.run(line).unwrap_err().message.contains(cause), "{line}");
         }
         assert!(host.0.borrow().is_empty());
+        host.run("set osd osd_discard true").unwrap();
+        assert!(host.run("set osd.3 osd_discard false").unwrap_err().message.contains("uses those of its role"));
     }
 
     #[test]

@@ -33,6 +33,7 @@ pub(super) fn log(revisions: Vec<Revision>) -> String {
 /// `config help`: one option.
 pub(super) fn help(option: &OptionHelp) -> String {
     let OptionHelp { name, desc, accepts, default, since, .. } = option;
+    let default = if default.is_empty() { "none" } else { default.as_str() };
     let takes = if option.can_update_at_runtime { "immediately" } else { "after a restart" };
     format!(
         "{name} - {desc}\n  accepts {accepts}; default {default}; a change takes effect {takes}; available since {since}\n"

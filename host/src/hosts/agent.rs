@@ -31,7 +31,7 @@ use super::{
     host_entity,
     inventory::{self, Verdicts, follow_smart_data},
     keepalived::Keepalived,
-    planner::{Silences, assign_roles, raise_redundancy, repeat_while_leading},
+    planner::{Silences, assign_roles, quorum_is_in_map, raise_redundancy, repeat_while_leading},
     prepare_daemon,
     records::{Record, monitor_at, send_request},
     supervisor::supervise,
@@ -316,6 +316,9 @@ pub(super) async fn apply_services(
 async fn apply_monitor(seen: &Folder, program: &Path, cluster: &Cluster, address: SocketAddr) -> Result<()> {
     let (wanted, present) = (monitor_at(cluster, address), seen.monitors().next().map(|(name, _)| name));
     if let Some(id) = present.filter(|id| cluster.map().monitors.values().all(|monitor| monitor.name != *id)) {
+        if !quorum_is_in_map(cluster).await? {
+            return Ok(());
+        }
         let (mut folder, name) = (Folder::open(seen.path())?, Daemon::new(Role::Mon, id).name);
         stop_selected(&folder, |other| other == name).await?;
         let kept = folder.set_aside_daemon(&name)?;

@@ -205,6 +205,9 @@ async fn obstacle_to_removal(cluster: &Cluster, name: &str) -> Result<Option<Str
     if host.monitor(cluster).is_some() || host.assignment.roles.contains(&HostRole::Mgr) {
         return Ok(Some(format!("no other host has replaced the monitor or the manager of host {name}")));
     }
+    if !super::planner::quorum_is_in_map(cluster).await? {
+        return Ok(Some("a removed monitor is still in the quorum".to_owned()));
+    }
     let osds = host.osds(cluster);
     if osds.is_empty() {
         return Ok(None);

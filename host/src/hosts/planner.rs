@@ -16,7 +16,7 @@ use telemetry::clock::boot_clock_now;
 use types::Time;
 
 use super::{
-    Assignment, Host, HostRole,
+    Assignment, Host, HostRole, HostState,
     agent::{Repeating, SYNC_INTERVAL},
     client_daemons::publish_key,
     cluster_key::monitor_config,
@@ -153,6 +153,14 @@ pub(super) async fn quorum_names(cluster: &Cluster) -> Result<Vec<String>> {
     Ok(query::<QuorumStatus>(cluster, "quorum_status", &[]).await?.quorum_names)
 }
 
+/// Whether the quorum works without the monitors that the map has dropped. Raft removes a voter only afterwards, and the
+/// step from two voters to one needs both, so a removed monitor must not be stopped earlier.
+pub(super) async fn quorum_is_in_map(cluster: &Cluster) -> Result<bool> {
+    let status = query::<QuorumStatus>(cluster, "quorum_status", &[]).await?;
+    let is_in_map = |rank: &u64| status.monmap.mons.iter().any(|monitor| monitor.rank == *rank);
+    Ok(!status.quorum.is_empty() && status.quorum.iter().all(is_in_map))
+}
+
 /// Gives each OSD without a class the class of its device.
 async fn set_device_classes(cluster: &Cluster, hosts: &[Host]) -> Result<()> {
     // The monitors may refuse one OSD for good, if it shares its device.
@@ -176,6 +184,14 @@ async fn set_device_classes(cluster: &Cluster, hosts: &[Host]) -> Result<()> {
 pub(super) async fn raise_redundancy(cluster: &Cluster) -> Result<()> {
     let Some(size) = cluster.key_value(REDUCED_SIZE_KEY).await? else { return Ok(()) };
     let size: u32 = size.parse()?;
+    // A drain may lower the size before it has marked the host's OSDs out.
+    let map = cluster.refresh_map().await?;
+    let is_leaving = |host: &Host| {
+        host.request.state == HostState::Draining && map.osds.values().any(|osd| osd.host == host.name && osd.is_in())
+    };
+    if map.osds.len() > size as usize && list_hosts(cluster).await?.iter().any(is_leaving) {
+        return Ok(());
+    }
     raise_by_one(cluster, size, &mut |line| tracing::info!("{line}")).await?;
     // The map also shows a step after which an earlier planner was interrupted.
     match configured_size(&*cluster.refresh_map().await?) {
@@ -183,6 +199,8 @@ pub(super) async fn raise_redundancy(cluster: &Cluster) -> Result<()> {
         Some(now) if now == size + 1 && now < FULL_SIZE => {
             Ok(cluster.set_key_value(REDUCED_SIZE_KEY, now.to_string()).await?)
         }
+        // A drain has changed the default and the key together.
+        _ if cluster.key_value(REDUCED_SIZE_KEY).await? != Some(size.to_string()) => Ok(()),
         _ => command(cluster, "config-key rm", &[("key", REDUCED_SIZE_KEY)]).await.map(drop),
     }
 }

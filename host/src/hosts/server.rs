@@ -28,7 +28,6 @@ use super::{
     addresses::check_not_a_clone,
     agent::{apply_services, is_monitor_created, lock_agent, managed, run_duties},
     cluster_key::follow_rotations,
-    host_entity,
     keepalived::Keepalived,
     setup::{FIRST_MONITOR, bootstrap, check_host_name, start_monitor},
 };
@@ -141,7 +140,7 @@ impl Server {
                 check_existing(&folder, &options)?;
             }
             MainState::Lost => {
-                let former = loss::find_copy(&directories)?.preview();
+                let former = loss::find_copy(&directories, &options)?.preview();
                 check_existing(&former, &options)?;
                 directories.check_against(&former, &options)?;
             }
@@ -151,7 +150,7 @@ impl Server {
         // Another server may have set the directories up in the meantime.
         let directories = Directories::inspect(&options)?;
         if directories.state == MainState::Lost {
-            loss::find_copy(&directories)?.restore(&directories.main)?;
+            loss::find_copy(&directories, &options)?.restore(&directories.main)?;
         }
         Ok(Self { options, directories, _lock: lock })
     }
@@ -166,6 +165,8 @@ impl Server {
         let mut launcher = Launcher::new(&self.options.program, progress);
         let mut folder = self.prepare(&mut launcher).await?;
         if !managed(&folder)?.state.runs_daemons() {
+            // The agent needs its key to learn that the maintenance has ended.
+            loss::restore_keys(&mut folder, &mut launcher).await?;
             launcher.say("this host is in maintenance; its daemons start after `ika host maintenance exit`");
             return Ok(());
         }
@@ -189,10 +190,7 @@ impl Server {
         if is_alone {
             launcher.report.check()?;
         }
-        // A cluster directory that was restored from a backup has no keyrings.
-        if !folder.path().join(format!("{}.keyring", host_entity(&folder))).exists() {
-            loss::restore_keys(&mut folder, &mut launcher).await?;
-        }
+        loss::restore_keys(&mut folder, &mut launcher).await?;
         let locations = locate_all(&folder, &mut Survey::new(&self.options.program), &[]).await?;
         start_existing(&mut launcher, &mut folder, &locations).await;
         report_missing(&mut launcher, &mut folder, &locations, None).await?;
@@ -382,6 +380,11 @@ fn check_existing(folder: &Folder, options: &ServerOptions) -> Result<()> {
         ensure!(options.convert, "{path} holds a cluster of `ika up`; add --convert to turn it into a server for good");
         return Ok(());
     };
+    ensure!(
+        !options.accept_loss || folder.config().key.is_some(),
+        "host {host} has no cluster key, which --accept-loss needs; start with --degraded and run `ika disk retire`, \
+         or without its first directory run `ika host rm {host} --drain` on another host, and join again"
+    );
     ensure!(!managed.systemd, "systemd runs the daemons of {path}; start them with `systemctl start ika.target`");
     ensure!(managed.state != HostState::Removed, "host {host} in {path} has been removed from its cluster");
     match options.host.as_deref().filter(|name| *name != host) {

@@ -109,7 +109,12 @@ impl Directories {
         match (clusters.as_slice(), others.iter().find(|(_, label)| label.is_some())) {
             ([main], _) => Ok(Self { main: main.clone(), state: MainState::Present, others, unusable }),
             ([first, second, ..], _) => {
-                bail!("both {} and {} hold a cluster: expected one", first.display(), second.display())
+                bail!(
+                    "both {} and {} hold a cluster: expected one{}",
+                    first.display(),
+                    second.display(),
+                    advise_on_two(first, second).unwrap_or_default()
+                )
             }
             ([], Some(_)) if options.accept_loss => {
                 let empty = others.iter().position(|(_, label)| label.is_none());
@@ -243,6 +248,17 @@ impl Directories {
         }
         Ok(())
     }
+}
+
+/// Names the outdated one of two cluster directories of one server, as after `--accept-loss`.
+fn advise_on_two(first: &Path, second: &Path) -> Option<String> {
+    let mut folders = [Folder::snapshot(first).ok()?, Folder::snapshot(second).ok()?];
+    folders.sort_by_key(Folder::revision);
+    let [older, newer] = folders;
+    (older.config().cluster == newer.config().cluster && older.revision() < newer.revision()).then(|| {
+        let [older, newer] = [older.path(), newer.path()].map(Path::display);
+        format!("; {older} is the former first directory and out of date, so omit it, and keep {newer}")
+    })
 }
 
 /// Resolves a directory that need not exist yet.

@@ -9,7 +9,7 @@
 //!    could drop acknowledged writes.
 //! 2. A monitor with peers is never rebuilt. It joins them again.
 
-use std::{collections::BTreeSet, ffi::OsString, path::Path, time::Duration};
+use std::{collections::BTreeSet, ffi::OsString, fs, path::Path, time::Duration};
 
 use anyhow::{Context, Result, bail, ensure};
 use client::Cluster;
@@ -28,7 +28,7 @@ use crate::{
         backups::BACKUP_FILE,
         client_daemons::fetch_key,
         cluster_key::{fetch_admin_keyring, monitor_config},
-        enroll,
+        enroll, host_entity,
         operations::wait_until,
         setup::{FIRST_MONITOR, enroll_host},
     },
@@ -41,7 +41,7 @@ use crate::{
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Finds the file of the lost cluster directory, and checks that it may be restored. Changes nothing.
-pub(super) fn find_copy(directories: &Directories) -> Result<SavedCopy> {
+pub(super) fn find_copy(directories: &Directories, options: &ServerOptions) -> Result<SavedCopy> {
     let copy = SavedCopy::newest(directories.labelled()?.into_iter().map(|(path, _)| path))?;
     directories.check_replacement(copy.cluster())?;
     let former = copy.preview();
@@ -53,10 +53,18 @@ pub(super) fn find_copy(directories: &Directories) -> Result<SavedCopy> {
         "the server's first directory {} is not lost; name it too, or empty it if it is damaged",
         former.path().display()
     );
-    ensure!(
-        former.config().key.is_some(),
-        "this host has no cluster key, so it cannot fetch its keys; run `ika host rm --drain`, and join again"
-    );
+    // A directory that was left out of the last starts has old keys and maps, and cannot tell.
+    let given: BTreeSet<Uuid> = directories.labelled()?.into_iter().map(|(_, osd)| osd).collect();
+    let expected = former.added_osds().iter().filter(|osd| osd.id.is_some_and(|id| !former.lost_osds().contains(&id)));
+    let mut missing =
+        expected.filter(|osd| !given.contains(&osd.uuid)).filter_map(|osd| former.directories().get(&osd.uuid));
+    if let Some(path) = missing.next().filter(|_| !options.degraded) {
+        bail!(
+            "besides the first directory, the one last seen at {} is missing, and may have newer data; \
+             mount it and name it, or add --degraded to give it up too",
+            path.display()
+        );
+    }
     Ok(copy)
 }
 
@@ -72,12 +80,7 @@ pub(super) fn note_lost_osds(
     let mut unnumbered = Vec::new();
     for osd in folder.added_osds().iter().filter(|osd| folder.directories().contains_key(&osd.uuid)) {
         match (osd.id, given.contains(&osd.uuid)) {
-            (Some(id), true) if lost.contains(&id) => {
-                lost.remove(&id);
-                launcher.say(&format!(
-                    "the lost osd.{id} is back; it gets no new data, and `ika disk retire {id}` removes it"
-                ));
-            }
+            (Some(id), true) => lost.retain(|other| *other != id),
             (Some(id), false) if options.accept_loss => lost.extend([id]),
             (None, false) if options.accept_loss => unnumbered.push(osd.uuid),
             _ => {}
@@ -85,6 +88,10 @@ pub(super) fn note_lost_osds(
     }
     let has_directory =
         |osd: OsdId| folder.added_osd(osd).is_some_and(|osd| folder.directories().contains_key(&osd.uuid));
+    lost.retain(|osd| has_directory(*osd) || !is_created(folder, *osd));
+    for osd in folder.lost_osds().difference(&lost) {
+        launcher.say(&format!("the lost osd.{osd} is back; it gets data again after `ika osd in {osd}`"));
+    }
     let in_main = folder.osds().into_iter().filter(|osd| !has_directory(*osd) && folder.volumes(*osd).is_none());
     let (intact, gone): (Vec<OsdId>, Vec<OsdId>) =
         in_main.partition(|osd| !options.accept_loss || !folder.is_founded() || is_created(folder, *osd));
@@ -105,7 +112,10 @@ pub(super) async fn rebuild_monitor(folder: &mut Folder, launcher: &mut Launcher
     let directories = folder.attached_directories().map(|(_, path)| path.as_path()).chain([folder.path()]);
     let backups = directories.map(|path| path.join(BACKUPS_DIRECTORY).join(BACKUP_FILE)).filter(|file| file.exists());
     let backups: Vec<OsString> = backups.map(OsString::from).collect();
-    ensure!(!backups.is_empty(), "no directory has a backup of the monitor; see `ika help mon rebuild`");
+    let written = backups.iter().filter_map(|file| fs::metadata(file).and_then(|file| file.modified()).ok()).max();
+    let written = written.context("no directory has a backup of the monitor; see `ika help mon rebuild`")?;
+    let minutes = written.elapsed().unwrap_or_default().as_secs() / 60;
+    launcher.say(&format!("rebuilding the monitor; its newest backup is {minutes} min old"));
     // `ika mon rebuild` names the monitors after their order in `ika.toml`.
     let address = folder.monitors().next().context("this host has no monitor")?.1;
     folder.set_monitor(Some((FIRST_MONITOR, address)))?;
@@ -120,8 +130,11 @@ pub(super) async fn rebuild_monitor(folder: &mut Folder, launcher: &mut Launcher
     launcher.create(&monitor, arguments).await.context("rebuild the monitor")
 }
 
-/// Fetches the keys of a cluster directory that was recreated. The host's own key comes last, and marks the end.
+/// Fetches the keys if the cluster directory was recreated. The host's own key comes last, and marks the end.
 pub(super) async fn restore_keys(folder: &mut Folder, launcher: &mut Launcher<'_>) -> Result<()> {
+    if folder.path().join(format!("{}.keyring", host_entity(folder))).exists() {
+        return Ok(());
+    }
     if folder.config().key.is_none() {
         bail!("{} lacks the key of its host; repeat `ika join` with a token", folder.path().display());
     }
@@ -135,7 +148,10 @@ pub(super) async fn restore_keys(folder: &mut Folder, launcher: &mut Launcher<'_
     let admin = connect(&folder.config(), READY_TIMEOUT).await.context("connect to the monitors")?;
     // The agent fetches the worker's key when it starts the worker.
     folder.set_managed(Managed { job_worker: false, ..managed(folder)? })?;
-    for daemon in daemons(folder) {
+    // A lost OSD needs its key if it returns.
+    let map = admin.map();
+    let lost = folder.lost_osds().iter().filter(|osd| is_in_map(folder, &map, **osd)).map(|osd| Daemon::osd(*osd));
+    for daemon in daemons(folder).into_iter().chain(lost) {
         match daemon.role {
             Role::Mon | Role::Job | Role::Agent => {}
             Role::Nbd | Role::Nfs => fetch_key(folder, &admin, &daemon).await?,
@@ -200,7 +216,8 @@ async fn retire_step(seen: &Folder, program: &Path, cluster: &Cluster, osd: OsdI
         // The map from before the loss would list the OSD as up until its beacons time out.
         command(cluster, "osd down", &[("ids", &id)]).await?;
     } else if state.is_in() || state.weight_before_out.is_some() {
-        drain.begin(&mut Launcher::new(program, &mut |_| {})).await?;
+        // The CRUSH weight stays, for a disk that returns.
+        command(cluster, "osd out", &[("ids", &id)]).await?;
         tracing::info!("recreating the replicas of the lost osd.{osd}; `ika status` shows the progress");
     } else if drain.is_safe().await? {
         command(cluster, "osd purge", &[("id", &id), ("yes_i_really_mean_it", "true")]).await?;

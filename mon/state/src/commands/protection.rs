@@ -4,6 +4,7 @@ mod erasure;
 
 use std::collections::BTreeMap;
 
+use map::{ConfigTarget, Pool};
 use protection::{
     Copies, Goal, Level, PoolSurvival, Stage, Summary, Survival, Tally, Topology, Verdict, assess, describe,
 };
@@ -12,9 +13,9 @@ use types::{Error, Release, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, dry_run,
+    Arguments, config, dry_run,
     health::{Check, Severity},
-    shared_devices,
+    pool, shared_devices,
     table::DRY_RUN,
     view::{View, answer_status, answer_value, reply},
 };
@@ -286,4 +287,30 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         lines.push("`ika protection` shows what is still missing".to_owned());
     }
     Ok(answer_status(lines.join("\n")))
+}
+
+/// Changes the pools, the default size and the planner's record together, so that the planner can raise them again.
+pub(super) fn shrink(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    const OPTION: &str = "osd_pool_default_size";
+    let size = arguments.small_integer_if("size").ok_or_else(|| Error::internal("`size` is declared as required"))?;
+    let record = Record::of(view.state)?;
+    if !record.stated || !matches!((record.goal, size), (Goal::None, _) | (Goal::Disk, 2)) {
+        return Err(Error::invalid(format!("the protection goal does not allow {size} replica(s); lower it first")));
+    }
+    let default = view.settings.pool_default_size();
+    let is_configured = view.map.configuration.iter().any(|(option, ..)| option == OPTION);
+    if is_configured && view.state.keys().get(REDUCED_SIZE_KEY).is_none_or(|stored| *stored != default.to_string()) {
+        return Err(Error::invalid(format!("the operator has set {OPTION}, so ika does not change the size of pools")));
+    }
+    if size >= default {
+        return Ok(answer_status(format!("the managed pools have {default} replica(s) already")));
+    }
+    let pools =
+        draft.map().pools.values().filter(|pool| pool.size == default && failure_domain::is_managed(view, pool));
+    let pools: Vec<Pool> = pools.map(|pool| Pool::clone(pool)).collect();
+    let count = pools.len();
+    pools.into_iter().try_for_each(|managed| pool::resize(view, draft, managed, size))?;
+    config::change(view, draft, None, vec![(OPTION.to_owned(), ConfigTarget::GLOBAL, Some(size.to_string()))])?;
+    draft.set_key(REDUCED_SIZE_KEY.to_owned(), Some(size.to_string().into()));
+    Ok(answer_status(format!("lowered {count} managed pool(s) to {size} replica(s)")))
 }

@@ -142,6 +142,27 @@ pub(crate) fn provide_rule(draft: &mut Draft, domain: Domain) -> Result<u32> {
     Ok(rule)
 }
 
+/// The rule of this name, which `create` adds if it is missing. Refuses an operator's rule that has other steps.
+pub(crate) fn provide_named_rule(
+    draft: &mut Draft,
+    name: &str,
+    create: impl Fn(&mut crush::CrushMap, &str) -> Result<u32>,
+) -> Result<u32> {
+    let mut changed = crush::CrushMap::clone(&draft.map().crush);
+    let Some(existing) = changed.rule_by_name(name) else {
+        let rule = create(&mut changed, name)?;
+        return draft.change(Change::Crush(Arc::new(changed))).map(|()| rule);
+    };
+    let expected = create(&mut changed, &format!("{name}.expected"))?;
+    let [found, wanted] = [existing, expected].map(|rule| changed.rule(rule).map(|rule| &rule.steps));
+    if found == wanted {
+        return Ok(existing);
+    }
+    Err(Error::exists(format!(
+        "CRUSH rule `{name}` has other steps than ika needs; rename it with `osd crush rule rename`"
+    )))
+}
+
 /// Whether hosts of these sizes can hold so many copies of the data, each host one copy at most.
 fn can_hold(capacities: &[u64], copies: u32, data: u64) -> bool {
     let held: u128 = capacities.iter().map(|capacity| u128::from(*capacity.min(&data))).sum();

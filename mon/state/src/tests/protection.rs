@@ -274,6 +274,30 @@ fn a_pool_that_the_data_has_left_is_removed_only_when_it_is_retired_and_empty() 
 }
 
 #[test]
+fn shrinking_follows_the_goal_and_leaves_the_operators_sizes() {
+    let mut fleet = three_hosts();
+    fleet.run("osd pool create own 4");
+    fleet.run("protection set disk");
+    fleet.run("osd pool set own size 2");
+    assert!(fleet.refusal("protection shrink 1").contains("does not allow"));
+    fleet.run("protection set none");
+    fleet.run("config set global osd_pool_default_size 3");
+    assert!(fleet.refusal("protection shrink 1").contains("the operator has set"));
+    fleet.run("config rm global osd_pool_default_size");
+    fleet.run("protection shrink 1");
+    assert_eq!([fleet.layout("p"), fleet.layout("own")], ["1 1 replicated_osd", "2 1 replicated_osd"]);
+    assert_eq!(fleet.json("config get mon osd_pool_default_size"), "1");
+    assert_eq!(fleet.rig.states[0].keys()["host-planner/reduced_pool_size"], "1");
+}
+
+#[test]
+fn an_operators_rule_of_the_same_name_is_not_used() {
+    let mut fleet = with_s3_data();
+    fleet.run("osd crush rule create-replicated erasure_host default osd");
+    assert!(fleet.refusal("protection set host --erasure").contains("has other steps"));
+}
+
+#[test]
 fn the_goal_room_spreads_the_replicas_over_two_or_three_rooms() {
     let mut fleet = three_hosts();
     fleet.add_host("d", &[1], 100 * GIB);

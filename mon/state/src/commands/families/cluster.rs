@@ -67,6 +67,14 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
          erasure-coded with --erasure, and replicated without it",
         protection::set,
     ),
+    change(
+        "protection shrink",
+        &[need("size", Integer { min: 1, max: 2 })],
+        write("osd"),
+        DryRun::Placement,
+        "Lower the replica count of managed pools until there are more OSDs; `host drain` runs this",
+        protection::shrink,
+    ),
     query(
         "protection topology",
         &[],

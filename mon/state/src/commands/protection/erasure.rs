@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use crush::{CrushMap, Mode};
+use crush::Mode;
 use map::{Change, ClusterMap, Pool};
 use protection::{Goal, S3_DATA_POOL, Stage};
 use types::{Error, PoolId, Result};
@@ -49,13 +49,9 @@ fn domains_for(view: &View<'_>, hardware: &Hardware, goal: Goal) -> Result<(&'st
 }
 
 fn provide_rule(draft: &mut Draft, domain: &str) -> Result<u32> {
-    let name = format!("erasure_{domain}");
-    if let Some(rule) = draft.map().crush.rule_by_name(&name) {
-        return Ok(rule);
-    }
-    let mut crush = CrushMap::clone(&draft.map().crush);
-    let rule = crush.create_simple_rule(&name, hierarchy::ROOT, domain, Mode::Indep, None).map_err(from_crush)?;
-    draft.change(Change::Crush(Arc::new(crush))).map(|()| rule)
+    failure_domain::provide_named_rule(draft, &format!("erasure_{domain}"), |crush, name| {
+        crush.create_simple_rule(name, hierarchy::ROOT, domain, Mode::Indep, None).map_err(from_crush)
+    })
 }
 
 fn store(draft: &mut Draft, before: &Pool, crush_rule: u32, stage: Stage) -> Result<()> {

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use crush::{CrushMap, Mode, RuleType, Step};
+use crush::{Mode, RuleType, Step};
 use map::{Change, ClusterMap, Pool};
 use types::{OsdId, Result};
 
-use super::{Domain, OPTION, Wish, can_hold, capacities, domains, hosts, is_managed, provide_rule};
+use super::{Domain, OPTION, Wish, can_hold, capacities, domains, hosts, is_managed, provide_named_rule, provide_rule};
 use crate::{
     commands::{df, pool, view::View},
     draft::Draft,
@@ -79,24 +79,18 @@ impl Layout {
     }
 
     fn provide_rule(self, draft: &mut Draft) -> Result<u32> {
-        let name = self.rule_name();
-        if let Some(rule) = draft.map().crush.rule_by_name(name) {
-            return Ok(rule);
-        }
-        let mut crush = CrushMap::clone(&draft.map().crush);
-        let rule = match self {
+        provide_named_rule(draft, self.rule_name(), |crush, name| match self {
             Self::Separate => {
-                crush.create_simple_rule(name, hierarchy::ROOT, "room", Mode::FirstN, None).map_err(from_crush)?
+                crush.create_simple_rule(name, hierarchy::ROOT, "room", Mode::FirstN, None).map_err(from_crush)
             }
             Self::Stretch => {
                 let choices = [
-                    Step::ChooseFirstN { count: 0, type_id: hierarchy::type_by_name(&crush, "room")? },
-                    Step::ChooseLeafFirstN { count: 2, type_id: hierarchy::type_by_name(&crush, "host")? },
+                    Step::ChooseFirstN { count: 0, type_id: hierarchy::type_by_name(crush, "room")? },
+                    Step::ChooseLeafFirstN { count: 2, type_id: hierarchy::type_by_name(crush, "host")? },
                 ];
-                hierarchy::add_rule(&mut crush, name, (hierarchy::ROOT, None), RuleType::REPLICATED, choices)?
+                hierarchy::add_rule(crush, name, (hierarchy::ROOT, None), RuleType::REPLICATED, choices)
             }
-        };
-        draft.change(Change::Crush(Arc::new(crush))).map(|()| rule)
+        })
     }
 
     /// Gives the managed pools this layout. Returns the names of those that had another.

@@ -59,6 +59,7 @@ fn a_server_loses_each_directory_in_turn() -> Result<()> {
         local::kill(one).await?;
         refuses(&mut accepting(&[two, three])?, "is not lost")?;
         fs::remove_dir_all(one)?;
+        refuses(&mut accepting(&[one, three])?, "may have newer data")?;
         let check = |data: &Path| {
             ensure!(s3.request(&[], "bucket/encrypted")? == b"secret");
             ensure!(ika(data, "config get osd ms_cluster_mode")? == "crc");
@@ -79,13 +80,15 @@ fn a_server_loses_each_directory_in_turn() -> Result<()> {
         wait_for_repair(one).await?;
 
         // The first directory goes while the server runs, and gets no replacement at first.
-        fs::rename(one, directory.path().join("gone"))?;
+        let gone = directory.path().join("gone");
+        fs::rename(one, &gone)?;
         running.stop()?;
         let running = Running::start(&mut accepting(&[two, three])?).await?;
         ensure!(running.said().contains("need 3 OSDs and have 2"), "{}", running.said());
         check(two)?;
         s3.put("degraded", MIB)?;
         running.stop()?;
+        refuses(&mut server(&[two, three, &gone])?, "gone is the former first directory")?;
         let running = Running::start(&mut server(&[two, three, four])?).await?;
         wait_for_repair(two).await?;
         check(two)?;
