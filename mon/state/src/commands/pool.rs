@@ -367,8 +367,14 @@ fn end_management(pool: &mut Pool) {
 /// The number is reached step by step (`services/resizing.rs`).
 fn set_pg_num(view: &View<'_>, draft: &mut Draft, mut pool: Pool, arguments: &Arguments) -> Result<CommandAnswer> {
     let wanted = number("pg_num", arguments.text("val"), 1, limits::POOL_PG_NUM_MAX)?;
+    let ends_growth = wanted < pool.pg_num_target() && Wishes::of_pool(&pool).mode == autoscale::Mode::Auto;
     aim_at_pg_num(view.settings, draft.map(), &mut pool, wanted)?;
     let mut sentence = format!("set pool {} pg_num to {wanted}", pool.id);
+    if ends_growth {
+        // Otherwise the autoscaler could undo the change, and the data would move twice.
+        pool.options.insert(autoscale::MODE.to_owned(), autoscale::Mode::Off.name().to_owned());
+        sentence += ", and pg_autoscale_mode to off";
+    }
     if !wanted.is_power_of_two() {
         sentence += "; this is not a power of two, so some PGs will be twice as large as others";
     }

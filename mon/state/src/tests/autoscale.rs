@@ -133,8 +133,10 @@ fn small_clusters_and_the_choices_of_operators_stay() {
     assert!(site.command("osd pool get .s3.data pg_autoscale_mode").contains("auto\""));
 
     let mut site = Site::new(40, Release::FIFTH);
-    site.command("osd pool set .s3.data pg_autoscale_mode off");
+    site.command("osd pool set .s3.data pg_num 16");
     site.command("osd pool set .s3.index pg_num 512");
+    assert!(site.command("osd pool get .s3.data pg_autoscale_mode").contains("off\""));
+    assert!(site.command("osd pool get .s3.index pg_autoscale_mode").contains("auto\""));
     site.run(120);
-    assert_eq!(site.targets(), [4, 512, 32, 8]);
+    assert_eq!(site.targets(), [4, 512, 16, 8]);
 }

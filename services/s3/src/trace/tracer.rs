@@ -149,14 +149,15 @@ impl Gateway {
         let batch = self.tracer.queue().take(&self.settings.name, self.storage.client_id());
         let outcome = match super::object(&self.storage).notify(encode(&batch), NOTIFY_TIMEOUT).await {
             Ok(outcome) => outcome,
-            Err(error) if error.kind == ErrorKind::Retry => {
-                tracing::debug!(%error, "a batch of the trace was not sent");
-                pause(NOTIFY_TIMEOUT).await;
-                return true;
+            // Without the object there is no follower.
+            Err(error) if error.kind == ErrorKind::NotFound => {
+                NotifyOutcome { answers: Vec::new(), missed: Vec::new() }
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot send the trace of requests");
-                NotifyOutcome { answers: Vec::new(), missed: Vec::new() }
+                // The next batch tells the followers how many requests they have missed.
+                tracing::warn!(%error, "cannot send a batch of the request trace");
+                pause(NOTIFY_TIMEOUT).await;
+                return true;
             }
         };
         let mut queue = self.tracer.queue();
