@@ -1,6 +1,6 @@
 """Runs the shell blocks of the manual's pages about installation, hosts and monitors, as the pages have them.
 
-Only the placeholders TOKEN, FILE and /dev/sdb are replaced. The hosts have no systemd, so the agent runs the daemons;
+Only TOKEN, FILE, /dev/sdb and an OSD's id are replaced. The hosts have no systemd, so the agent runs the daemons;
 `deploy/test-install` covers the units and the packages.
 """
 
@@ -20,9 +20,8 @@ PAGES = Path(__file__).resolve().parents[4] / "docs/operating"
 # The blocks that the scenarios below run, by page and heading.
 MANAGED = {
     "install": {"Three hosts in three commands": 2},
-    "hosts": dict.fromkeys(
-        ["Floating address", "Daemon options", "Racks", "Maintenance", "Remove a host", "Lose the monitors"], 1
-    ),
+    "hosts": dict.fromkeys(["Floating address", "Racks", "Maintenance", "Remove a host", "Lose the monitors"], 1)
+    | {"Daemon options": 2},
 }
 BY_HAND = {
     "monitors": dict.fromkeys(
@@ -102,6 +101,7 @@ def managed_hosts(site):
         f"openssl req -x509 -newkey rsa:2048 -nodes {subject} -keyout /etc/ika/tls.key -out /etc/ika/tls.crt -days 1"
     )
     node3.run(manual.block("Daemon options"))
+    node3.run(manual.block("Daemon options").replace("osd.3", "osd.2"))
     node3.run(f"curl -fsS --noproxy '*' --cacert /etc/ika/tls.crt https://{node3.address}:7480/-/health")
 
     join(node4, joins[0])

@@ -58,6 +58,11 @@ class Host:
         expect(process.stdout.readline(), f"`{command}` did not start on {self}")
         return process
 
+    def open_shell(self, environment):
+        """A Bash that reads its commands from a pipe, and writes to another."""
+        words = [*self._prefix, "exec bash --norc"]
+        return subprocess.Popen(words, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+
     def has_address(self, address):
         return f" {address}/" in self.run("ip -oneline address show")
 
@@ -114,10 +119,10 @@ class Site:
         self._hosts += 1
         return Host(f"node{self._hosts}", f"192.0.2.{self._hosts}", self.root / f"node{self._hosts}")
 
-    def add_disk(self):
+    def add_disk(self, size="2G"):
         """An empty loop device, which the kernel detaches when the scenario ends."""
         image = self.root / f"disk{len(self._disks)}"
-        system("truncate", "--size=2G", image)
+        system("truncate", f"--size={size}", image)
         device = subprocess.check_output(["losetup", "--find", "--show", "--partscan", image], text=True).strip()
         self._disks.append(open(device, "rb"))
         system("losetup", "--detach", device)

@@ -1,0 +1,1 @@
+"""Tests of the manual: runs the shell blocks of its pages, and compares the output that they show."""

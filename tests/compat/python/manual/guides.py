@@ -1,0 +1,72 @@
+"""The pages with shell blocks: those that run here, and the reason for each of the others."""
+
+from hosts.site import Site
+from situations.checks import expect
+
+from . import tutorial
+from .page import REPOSITORY, has_shell_blocks, read
+from .reader import Reader
+from .scenes import SCENES
+
+# Each page starts on new hosts. Its `setup` comments, or its scene, create what its prose assumes.
+USUAL = ["README.md", "docs/start.md", "docs/using/file-system.md"]
+LONG = [
+    "docs/operating/add-a-host.md",
+    "docs/operating/authentication.md",
+    "docs/operating/daemons.md",
+    "docs/operating/disks.md",
+    "docs/operating/full-cluster.md",
+    "docs/operating/guards.md",
+    "docs/operating/jobs.md",
+    "docs/operating/monitoring.md",
+    "docs/operating/network.md",
+    "docs/operating/planning.md",
+    "docs/operating/time.md",
+    "docs/operating/troubleshooting.md",
+    "docs/operating/two-rooms.md",
+    "docs/using/block.md",
+    "docs/using/nfs.md",
+    *SCENES,
+]
+
+NOT_RUN = {
+    "docs/concepts/placement.md": "builds and runs benchmarks",
+    "docs/concepts/reliability.md": "builds and runs tests",
+    "docs/operating/csi.md": "needs a kubelet",
+    "docs/operating/damage.md": "needs an object whose replicas are all lost",
+    "docs/operating/dashboard.md": "needs a password that the reader copies",
+    "docs/operating/disaster-recovery.md": "needs a second site and a new cluster; the tutorial restores a server",
+    "docs/operating/hosts.md": "hosts/manual.py runs its `sh` blocks",
+    "docs/operating/https.md": "needs DNS names and certificates; hosts/applications.py runs its proxies",
+    "docs/operating/kubernetes.md": "needs Kubernetes",
+    "docs/operating/migration.md": "needs MinIO and Ceph",
+    "docs/operating/minio.md": "needs Docker; hosts/compose.py runs it",
+    "docs/operating/protection.md": "the tutorial sets these goals",
+    "docs/operating/server.md": "the tutorial takes these steps",
+    "docs/operating/upgrading.md": "needs an earlier release",
+    "docs/reference/commands.md": "waits for an OSD to be drained",
+    "docs/reference/performance.md": "builds and runs benchmarks",
+    "docs/using/c-libraries.md": "builds the libraries",
+    "docs/using/libcephfs.md": "needs the libraries and the reader's C program",
+    "docs/using/librbd.md": "needs the libraries",
+    "docs/using/openstack.md": "needs OpenStack",
+    "docs/using/proxmox.md": "needs Proxmox VE",
+    "docs/using/python.md": "builds the wheel; python_package.rs runs the page's Python",
+    "docs/using/s3-clients.md": "needs a gateway at s3.example.com, and each client's configuration",
+}
+
+
+def follow(site: Site, page: str) -> None:
+    reader = Reader(site, page)
+    for section in read(page):
+        reader.follow(section)
+
+
+def check_coverage() -> None:
+    files = [REPOSITORY / "README.md", *(REPOSITORY / "docs").rglob("*.md")]
+    pages = {file.relative_to(REPOSITORY).as_posix() for file in files}
+    pages = {page for page in pages if not page.startswith("docs/decisions/") and has_shell_blocks(page)}
+    # This parses the pages that only the long tests run, too.
+    running = {page for page in [*USUAL, *LONG, tutorial.PAGE] if any(section.steps for section in read(page))}
+    unlisted = sorted(pages - running - set(NOT_RUN))
+    expect(not unlisted, f"no test runs the shell blocks of {unlisted}: expected them in a list of {__file__}")

@@ -1,0 +1,127 @@
+"""What the pages assume whose examples name other machines and services, or do not begin with an empty host."""
+
+import re
+from dataclasses import dataclass, field
+
+
+@dataclass
+class Scene:
+    # Commands that run first, as those of `setup` comments do.
+    setup: list[str]
+    # Text of the page, and what the test takes in its place.
+    placeholders: dict[str, str] = field(default_factory=dict)
+    # The first words of a block, and the comment that precedes it.
+    comments: dict[str, str] = field(default_factory=dict)
+
+    def apply(self, text: str) -> str:
+        """The page with the markup that this scene stands for."""
+        for words, comment in self.comments.items():
+            block = rf"(?m)^(?= *```\w+\n *(\$ )?{re.escape(words)})"
+            text = re.sub(block, f"<!-- {comment} -->\n", text, count=1)
+        for placeholder, value in self.placeholders.items():
+            text = text.replace(placeholder, value)
+        return "".join(f"<!-- setup: {command} -->\n" for command in self.setup) + text
+
+
+def server(buckets: str) -> list[str]:
+    start = f"ika server ~/ika --bucket {buckets}"
+    return [start, "export IKA_CONFIG=~/ika/ika.toml", 'eval "$(ika s3 env --user root)"']
+
+
+FOUR_HOSTS = ["ika up --detach --mons 1 --osds 4 --mds 0", 'eval "$(ika s3 env)"']
+PICTURES = "mkdir pictures; head -c 300K /dev/urandom >pictures/cat.jpg; head -c 500K /dev/urandom >pictures/squid.jpg"
+THREE_HOSTS = [
+    "ika init --listen 192.0.2.1 --device /dev/sdb",
+    "node2$ echo TOKEN | ika join --mon 192.0.2.1 --token - --device /dev/sdb",
+    "node3$ echo TOKEN | ika join --mon 192.0.2.1 --token - --device /dev/sdb",
+]
+# node2 is the other S3 service.
+OTHER_SERVICE = "node2$ IKA_ROOT_USER=other IKA_ROOT_PASSWORD=other-secret ika server ~/ika --bucket photos"
+OTHER_KEY = {"AWS_ACCESS_KEY_ID=… AWS_SECRET_ACCESS_KEY=…": "AWS_ACCESS_KEY_ID=other AWS_SECRET_ACCESS_KEY=other-secret"}
+# hosts/manual.py runs the `sh` blocks of these pages.
+ONLY_CONSOLE = {"```sh": "```text"}
+
+SCENES = {
+    "docs/operating/backups.md": Scene(
+        [
+            OTHER_SERVICE,
+            "ika up --detach --mons 1 && ika osd pool create vms && ika image create vms/disk --size 10G",
+            'eval "$(ika s3 env)"; aws s3 mb s3://photos && aws s3 mb s3://logs && head -c 9M /dev/urandom >cat.jpg',
+            "for name in cat octopus squid; do aws s3 cp cat.jpg s3://photos/$name.jpg; done",
+            "ika fs volume create home && ika fs subvolume create home ada",
+            "ika job worker",
+        ],
+        OTHER_KEY | {"https://s3.example.com": "http://192.0.2.2:7480"},
+        {
+            "ika backup verify": "setup: ika backup create offsite cluster image:vms/disk bucket:photos",
+            "ika backup schedule": "setup: aws s3 rb --force s3://photos-copy",
+            "chown": "not run: needs systemd",
+            "AWS_PROFILE=pruner": "not run: needs a second key of the other service",
+            "ika backup files": "setup: for name in big cat; do aws s3 cp cat.jpg s3://photos/2026/$name.jpg; done; "
+            "ika backup create offsite bucket:photos && aws s3 rm s3://photos/2026/cat.jpg",
+        },
+    ),
+    "docs/operating/erasure-coding.md": Scene(
+        [*FOUR_HOSTS, "head -c 40M /dev/urandom >large; aws s3 mb s3://first; aws s3 cp large s3://first/"],
+        {"fail node2": "fail host1", "moved 3 versions (28311552 bytes)": "moved …"},
+    ),
+    "docs/operating/growing.md": Scene(
+        ["ika up --detach --listen 192.0.2.1 --mons 1 --mds 0"],
+        {"--mon 192.0.2.1:3300": "--data joined --host other --mon $(grep -om1 '192.0.2.1:[0-9]*' ika-data/ika.toml)"},
+        {"ika join --device /dev/nvme0n1": "setup: ika down && rm -r ika-data && ika init --listen 192.0.2.1 --role mon,mgr"},
+    ),
+    "docs/operating/install.md": Scene(THREE_HOSTS, ONLY_CONSOLE),
+    "docs/operating/monitors.md": Scene(["ika up --detach --mds 0"], ONLY_CONSOLE),
+    "docs/operating/replace-a-disk.md": Scene(
+        [
+            *THREE_HOSTS,
+            "ika join --device /dev/sdc",
+            "node2$ ika join --device /dev/sdc",
+            "until ika health | grep -q HEALTH_OK; do sleep 1; done",
+            "node2$ ika down --only osd.4 && umount /var/lib/ika/osd.4 && sfdisk --delete /dev/sdc",
+        ],
+        {"$ ika disk": "node2$ ika disk"},
+        {"ika disk replace 4 --device /dev/sdd\n": "not compared: shows moments of the recovery"},
+    ),
+    "docs/using/s3.md": Scene(
+        ["ika up --detach --mons 1 --mds 0", PICTURES, "echo an-old-secret-key >secret.txt"],
+        {},
+        {
+            'eval "$(ika s3 env)"': "not compared: the uploads end in any order",
+            "ika s3 run": "not run: needs a certificate for s3.example.com",
+        },
+    ),
+    "docs/using/s3-access.md": Scene([*server("photos"), "ika s3 user create ada && ika s3 user create bob"]),
+    "docs/using/s3-encryption.md": Scene(
+        [*server("first"), "echo text >report.pdf"], {}, {"vault secrets": "not run: needs vault.example.com"}
+    ),
+    "docs/using/s3-iam.md": Scene(
+        server("photos"), {"key rm ACCESS_KEY": "key rm $(ika s3 key ls | awk '/gallery/ {print $1}')"}
+    ),
+    "docs/using/s3-integration.md": Scene(
+        [
+            *server("docs,photos,logs"),
+            "mkdir site; echo hello >site/index.html",
+            "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=company -keyout ca.key -out company-ca.pem",
+        ],
+        {},
+        {
+            "topic=": "setup: ika s3 destination allow webhook https://hooks.example.com/s3",
+            "ika s3 import": "not run: needs old.example.com",
+        },
+    ),
+    "docs/using/s3-lifecycle.md": Scene([*FOUR_HOSTS, "aws s3 mb s3://first"]),
+    "docs/using/s3-replication.md": Scene(
+        [
+            OTHER_SERVICE,
+            "ika up --detach --mons 1 --mds 0",
+            'eval "$(ika s3 env --user ada)"; aws s3 mb s3://photos',
+            "aws s3api put-bucket-versioning --bucket photos --versioning-configuration Status=Enabled",
+        ],
+        OTHER_KEY | {"https://s3.west.example": "http://192.0.2.2:7480"},
+    ),
+    "docs/using/s3-versioning.md": Scene(
+        [*server("first"), "aws s3 cp /etc/os-release s3://first/host"],
+        {"MARKER_ID": "$(aws s3api list-object-versions --bucket first --query DeleteMarkers[0].VersionId --output text)"},
+    ),
+}
