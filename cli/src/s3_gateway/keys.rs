@@ -33,6 +33,9 @@ pub(super) async fn create(
     given: GivenKey,
     console: Console,
 ) -> Result<()> {
+    if arguments.prefix.as_deref() == Some("") {
+        return Err(client::Error::invalid("invalid --prefix: it is empty; omit it for a key to the whole bucket"));
+    }
     let mut scope = KeyScope::default();
     scope.bucket = arguments.bucket.unwrap_or_default();
     scope.prefix = arguments.prefix.unwrap_or_default();

@@ -54,7 +54,8 @@ impl Variables {
                 let secret = Path::new(SECRETS_DIRECTORY).join(&path);
                 let path = if !Path::new(&path).exists() && secret.exists() { secret } else { path.into() };
                 let text = client::read_text_file(&path).with_context(|| format!("invalid {name}_FILE"))?;
-                Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned()))
+                // MinIO trims blanks too, so its applications have the secret without them.
+                Ok(Some(text.trim().to_owned()))
             }
             (value, None) => Ok(value),
         }
@@ -225,7 +226,9 @@ mod tests {
     #[test]
     fn minios_names_are_aliases_and_its_other_variables_get_a_warning() {
         let secret = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(secret.path(), "a long secret\n").unwrap();
+        std::fs::write(secret.path(), " a long secret \r\n").unwrap();
+        let file = [("KEY_FILE".to_owned(), secret.path().display().to_string())];
+        assert_eq!(Variables(file.into()).take_secret("KEY").unwrap().as_deref(), Some("a long secret"));
         let root = format!("MINIO_ROOT_USER=admin MINIO_ROOT_PASSWORD_FILE={}", secret.path().display());
         let found = settings(&format!("{root} MINIO_DEFAULT_BUCKETS=one,two MINIO_KMS_SECRET_KEY=hidden")).unwrap();
         assert!(found.replaces_minio() && found.buckets == ["one", "two"] && found.cors_origins.is_none());

@@ -94,6 +94,8 @@ fn check_root_manages_its_users(data: &Path) -> Result<()> {
 
 /// Returns the key, which may use `photos/app/`.
 fn check_bucket_key(data: &Path) -> Result<String> {
+    let empty = ika(data, "s3 key create --bucket photos --prefix=");
+    ensure!(empty.as_ref().is_err_and(|error| format!("{error:#}").contains("it is empty")), "{empty:?}");
     let key = key_in(&ika(data, "s3 key create --bucket photos --prefix app/ --label app")?);
     expect(200, &key, "PUT /photos", &[])?;
     expect(200, &key, "PUT /photos/app/a", &["-d", "text"])?;
