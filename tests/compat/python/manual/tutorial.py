@@ -27,8 +27,8 @@ COMMANDS_MAX = {
     "8. Shrink to one host": 3,
     "9. Lose everything": 1,
 }
-# A check runs the nightly backup, so that the reader need not wait for the night.
-NIGHT = "ika job run nightly"
+# These commands only spare the reader the wait for a nightly backup.
+NIGHT = ("ika job run nightly", "ika backup create safe all")
 # The reader must not need these terms.
 JARGON = re.compile(r"\b(osd|pg|pool|crush|mon|quorum)\b(?<!--mon)")
 BUCKET = "photos"
@@ -94,7 +94,7 @@ def typed(section: Section) -> list[str]:
     """The commands of ika with which a step changes something."""
     visible = (step.text for step in section.steps if isinstance(step, Command) and not step.is_hidden)
     calls = itertools.chain.from_iterable(re.findall(r"\bika [^|&;#]*", text) for text in visible)
-    return [call for call in map(str.strip, calls) if not QUERY.match(call) and call != NIGHT]
+    return [call for call in map(str.strip, calls) if not QUERY.match(call) and call not in NIGHT]
 
 
 def check_brevity() -> None:
