@@ -64,8 +64,8 @@ export function Protection({ snapshot, isStale }: { snapshot: Snapshot; isStale:
   const protection = isStale ? null : snapshot.protection;
   const backup = useQuery<{ summary: string; is_whole: boolean } | null>("/backup");
   const line = (mood: string, text: string): JSX.Element => <><i class={`dot ${mood}`} />{text}</>;
-  // One disk meets its goal, but must not look safe.
-  const metMood = protection?.survives.startsWith("nothing") ? "unknown" : "clean";
+  // A cluster that survives no failure can meet its goal, but must not look safe.
+  const metMood = protection?.survives.startsWith("any ") ? "clean" : "unknown";
   return (
     <Card id="protection" title="Protection" wide>
       <dl class="facts">
