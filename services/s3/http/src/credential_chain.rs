@@ -1,7 +1,8 @@
 //! Finds an S3 key as the AWS tools do, and renews a temporary one.
 //!
 //! The order is: the variables with a key, a web identity, the profile in the shared files, the container endpoint, and
-//! the instance metadata. Unlike the AWS tools, this asks the instance metadata only if the operator has enabled that.
+//! the instance metadata. Unlike the AWS tools, this reads a profile or the instance metadata only if the
+//! operator has selected it: a remote stores its key, which must not be a personal one by accident.
 
 mod profile;
 mod role;

@@ -15,11 +15,13 @@ pub(super) struct Profile {
 }
 
 impl Profile {
-    /// The profile `AWS_PROFILE`, which must exist, or else `default`.
+    /// The profile `AWS_PROFILE`, which must exist. Without that variable, the profile is empty.
     pub fn read(environment: &Environment) -> Result<Self> {
-        let selected = environment.get("AWS_PROFILE");
-        let name = selected.unwrap_or("default");
+        let name = environment.get("AWS_PROFILE").unwrap_or_default();
         let mut profile = Self { name: name.to_owned(), settings: BTreeMap::new() };
+        if name.is_empty() {
+            return Ok(profile);
+        }
         let mut exists = false;
         // The second file overrides the first.
         for (variable, file) in [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")] {
@@ -31,7 +33,7 @@ impl Profile {
             };
             exists |= profile.add(&read_small_file(&path)?.unwrap_or_default(), is_selected);
         }
-        if selected.is_some() && !exists {
+        if !exists {
             return Err(Error::invalid(format!("invalid AWS_PROFILE `{name}`: the shared files have no such profile")));
         }
         Ok(profile)

@@ -44,7 +44,8 @@ fn the_variables_come_before_the_profiles_and_another_identity_is_never_substitu
     let home = ("HOME", home.path().to_str().unwrap());
 
     assert_eq!(found(&[home, ("AWS_ACCESS_KEY_ID", "own"), ("AWS_SECRET_ACCESS_KEY", "s")]), "own ");
-    assert_eq!(found(&[home, ("AWS_ACCESS_KEY_ID", "")]), "first north");
+    assert_eq!(found(&[home, ("AWS_ACCESS_KEY_ID", ""), ("AWS_PROFILE", "default")]), "first north");
+    assert!(found(&[home]).contains("needs a key"));
     assert_eq!(found(&[home, ("AWS_PROFILE", "west")]), "second west");
     assert_eq!(found(&[home, ("AWS_PROFILE", "web"), ("AWS_REGION", "south")]), "role south");
     for (variable, cause) in [

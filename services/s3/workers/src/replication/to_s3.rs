@@ -203,7 +203,10 @@ impl Requests<'_> {
 
     /// Returns whether the failure says that the service has no tags, as Backblaze B2, R2 and Garage do.
     fn note_missing_tags(&self, failure: &Failure, request_has_only_tags: bool) -> bool {
-        let names_header = failure.error.kind == ErrorKind::Invalid && failure.error.message.contains("x-amz-tagging");
+        // A service with tags also names the header when it refuses the tags of one object.
+        let message = failure.error.message.to_ascii_lowercase();
+        let names_header = message.contains("x-amz-tagging")
+            && ["unsupported", "not supported", "notimplemented"].iter().any(|words| message.contains(words));
         let is_missing = names_header || (request_has_only_tags && failure.is_any_of(&["NotImplemented"]));
         if is_missing && !self.0.lacks_tags.swap(true, Relaxed) {
             let destination = &self.0.rule.destination;
