@@ -37,7 +37,7 @@ const POLICY: &str = "policy";
 const LATE_SETTINGS: [&str; 8] =
     ["object-lock", "tagging", "cors", "website", "acl", "lifecycle", "logging", "notification"];
 /// Only a restore of `all` brings it back. A copy of the bucket must not write to the original's destination.
-const REPLICATION: &str = "replication";
+pub(crate) const REPLICATION: &str = "replication";
 /// The late subresources with which a bucket deletes or sends something by itself.
 const ACTIVE_SETTINGS: [&str; 3] = ["lifecycle", "logging", "notification"];
 

@@ -175,8 +175,11 @@ impl Session {
     pub async fn extend_object_lock(&self, is_selected: impl Fn(&Backup) -> bool) -> Result<()> {
         let extend = async {
             let lock = match self.repository.object_lock().await {
-                // `ika remote add` warns of such a key.
-                Err(error) if error.kind == ErrorKind::Denied => None,
+                // Most buckets have no object lock, and their keys need no right to find that out.
+                Err(error) if error.kind == ErrorKind::Denied => {
+                    tracing::warn!(%error, "the key cannot read the bucket's object lock, so no lock is extended");
+                    None
+                }
                 lock => lock?,
             };
             let Some(lock) = lock else { return Ok(()) };

@@ -3,14 +3,18 @@
 //! A directory is one blob of JSON. A million entries take 300 MB in that form, more than that as [`Node`]s, and 60 MB
 //! compressed. The types here keep a large directory in compressed pages, and its JSON exists only as a stream.
 
-use std::{cell::RefCell, io::Read, mem::take};
+use std::{
+    cell::RefCell,
+    io::{BufReader, Read},
+    mem::take,
+};
 
 use serde::Deserialize;
 use types::{Error, Result};
 
 use crate::{
     Name, Node,
-    pack::{PLAIN_BYTES_MAX, compress, decompress},
+    pack::{PLAIN_BYTES_MAX, Plaintext, compress, decompress},
     repository::{from_json, to_json},
     tree::check_entry,
 };
@@ -117,7 +121,9 @@ impl TreeBuilder {
 }
 
 /// Reads the JSON of a directory that is not empty, in the form without blanks that ika and restic write.
-pub(crate) fn decode_entries(mut json: impl Read, visit: &mut dyn FnMut(Node) -> Result<()>) -> Result<()> {
+///
+/// It is not generic, so that it is compiled with this crate's optimization and not with its caller's.
+pub(crate) fn decode_entries(json: &mut BufReader<Plaintext>, visit: &mut dyn FnMut(Node) -> Result<()>) -> Result<()> {
     fn invalid(cause: impl std::fmt::Display) -> Error {
         Error::damaged(format!("invalid JSON of a large tree: {cause}"))
     }
@@ -127,7 +133,7 @@ pub(crate) fn decode_entries(mut json: impl Read, visit: &mut dyn FnMut(Node) ->
         return Err(invalid("expected `nodes` at its start"));
     }
     loop {
-        let node = Node::deserialize(&mut serde_json::Deserializer::from_reader(&mut json)).map_err(invalid)?;
+        let node = Node::deserialize(&mut serde_json::Deserializer::from_reader(&mut *json)).map_err(invalid)?;
         check_entry(None, &node)?;
         visit(node)?;
         let mut separator = [0];

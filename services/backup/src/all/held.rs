@@ -1,6 +1,7 @@
 //! What a restore holds back until the operator resumes the cluster: the omap of the object `held` in the jobs' pool.
 //!
 //! ```text
+//! allow/REMOTE/USER     empty
 //! job/NAME              empty
 //! mirror/JOB            empty
 //! bucket/NAME/SETTING   {"held_ms": TIME, "document": XML}
@@ -50,6 +51,11 @@ impl Held {
         self.add(format!("job/{name}"), Vec::new()).await
     }
 
+    /// Its key sorts before those of the buckets, whose replication rules need the permission.
+    pub(super) async fn add_permission(&self, remote: &str, user: &str) -> Result<()> {
+        self.add(format!("allow/{remote}/{user}"), Vec::new()).await
+    }
+
     /// The job stays paused, and the resumption says so.
     pub(super) async fn add_mirror(&self, job: &str) -> Result<()> {
         self.add(format!("mirror/{job}"), Vec::new()).await
@@ -71,8 +77,13 @@ impl Held {
                 Err(error) if error.kind == ErrorKind::NotFound => Ok(format!("skipped {key}: {error}")),
                 resumed => resumed.map(|_| format!("resumed the job {name}")),
             },
+            ["allow", remote, user] => {
+                bucket::administration(&self.cluster).await?.allow_replication(remote, user).await?;
+                Ok(format!("allowed `{user}` to replicate to {remote}"))
+            }
             ["mirror", job] => Ok(format!(
-                "the mirror {job} stays paused: remove the peer's copies, which may be newer, and run `ika job resume {job}`"
+                "the mirror {job} stays paused, because the peer's copies may be newer; save what you need from them \
+                 before you remove them and run `ika job resume {job}`"
             )),
             ["bucket", bucket, name] => {
                 let Setting { held_ms, document } =
@@ -83,7 +94,10 @@ impl Held {
                 let narrowed = bucket::without_existing_objects(&document);
                 Box::pin(bucket::add_setting(&self.cluster, bucket, name, narrowed.as_ref().unwrap_or(&document)))
                     .await?;
-                let limit = narrowed.map_or("", |_| ", with ExistingObjectReplication disabled");
+                let limit = match name {
+                    bucket::REPLICATION => "; it sends only later writes, until you run `ika s3 replication resync`",
+                    _ => "",
+                };
                 Ok(format!("applied the setting `{name}` of bucket:{bucket}{limit}"))
             }
             _ => Err(Error::invalid("a later release of ika has paused it")),

@@ -85,8 +85,7 @@ impl Rebuild<'_> {
             self.log.check(&format!("the encryption key `{name}`"), s3.enable_encryption_key(name, false).await)?;
         }
         for (remote, user) in self.setup.s3.iter().flat_map(|saved| &saved.replication_users) {
-            let outcome = Administration::open(self.cluster.clone()).await?.allow_replication(remote, user).await;
-            self.log.check(&format!("the permission of `{user}` to replicate to {remote}"), outcome)?;
+            held.add_permission(remote, user).await?;
         }
         for export in &self.setup.nfs_exports {
             self.log.check(&format!("the NFS export {}", export.pseudo_path), self.add_export(export).await)?;
@@ -221,12 +220,15 @@ impl Rebuild<'_> {
     async fn prepare_s3(&self, saved: &S3Setup) -> Result<()> {
         let s3 = Administration::open(self.cluster.clone()).await?;
         s3.prepare_unused_tables().await?;
-        // The erasure-coded pools of `ika protection set` depend on the hardware, so their data returns to replicas.
-        for class in saved.storage_classes.iter().filter(|(_, pool)| !pool.starts_with(".s3.data.")) {
+        for (class, pool) in &saved.storage_classes {
+            let existing = s3.storage_classes().await?;
+            let current = existing.iter().find(|(name, _)| name == class).map(|(_, pool)| pool);
+            // The erasure-coded pools of `ika protection set` depend on the hardware, so their data goes to the pool of
+            // STANDARD, which is the first class.
+            let pool = if pool.starts_with(".s3.data.") { current.unwrap_or(&existing[0].1) } else { pool };
             // A class that follows STANDARD gets no pool of its own.
-            if !s3.storage_classes().await?.contains(class) {
-                let outcome = s3.set_storage_class(&class.0, &class.1).await;
-                self.log.check(&format!("the storage class {}", class.0), outcome)?;
+            if current != Some(pool) {
+                self.log.check(&format!("the storage class {class}"), s3.set_storage_class(class, pool).await)?;
             }
         }
         for it in &saved.destinations {

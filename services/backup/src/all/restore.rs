@@ -220,7 +220,9 @@ impl Restore<'_> {
                 }
             }
         }
-        let options = RestoreOptions { force: was_interrupted, is_part_of_all: true, ..RestoreOptions::default() };
+        // A client may have created the bucket or written to the volume. The restore then adds to that.
+        let force = !matches!(backup.source, Source::Image(_));
+        let options = RestoreOptions { force, is_part_of_all: true, ..RestoreOptions::default() };
         match Box::pin(restore(self.cluster, self.repository, backup, &options, self.meter)).await {
             Ok(remarks) => remarks.iter().for_each(|it| self.log.problem(&format!("{}: {it}", backup.source))),
             Err(error) if concerns_one_item(&error) => {

@@ -43,7 +43,9 @@ pub(crate) async fn restore(
         Ok(_) if !restorer.options.force && path.is_none() => return Err(already_exists()),
         owner => restorer.check_may_overwrite().and(owner.map(Some))?,
     };
-    let owner = restorer.options.owner.as_ref().or(existing.as_ref()).unwrap_or(&properties.owner);
+    // In a restore of `all`, a user who has taken the name meanwhile must not get the objects.
+    let heir = existing.as_ref().filter(|_| !restorer.options.is_part_of_all);
+    let owner = restorer.options.owner.as_ref().or(heir).unwrap_or(&properties.owner);
     if existing.as_ref().is_some_and(|existing| existing != owner) {
         return Err(Error::invalid(format!("the existing bucket does not belong to `{owner}`")));
     }
@@ -98,7 +100,7 @@ impl Target<'_> {
             let request = RawRequest { headers: &headers, ..self.bucket.request("PUT", "") };
             self.bucket.client.raw_document(request, Bytes::new()).await?;
         }
-        // A restore of `all` finds only a bucket that it has created itself.
+        // A restore of `all` finds only a bucket that was created during that restore.
         let has_defaults = is_new || self.restorer.options.is_part_of_all;
         for name in EARLY_SETTINGS {
             let outcome = match settings.get(name) {

@@ -257,13 +257,15 @@ async fn a_restore_keeps_what_clients_write_meanwhile_and_holds_back_replication
     west.secret_key = Some("s".to_owned());
     Remotes(&old.cluster).add("west", west, false).await.unwrap();
     old.s3.allow_replication("west", "ada").await.unwrap();
-    for bucket in ["flat", "versioned"] {
+    command(&old.cluster, "osd pool create .s3.data.k2m1 1").await;
+    old.s3.set_storage_class("COLD", ".s3.data.k2m1").await.unwrap();
+    for bucket in ["flat", "versioned", "waiting"] {
         old.ada.0.create_bucket(bucket).await.unwrap();
     }
     old.ada.set_versioning("versioned", "Enabled").await;
     old.ada.set("versioned", "replication", RULES).await;
-    for path in ["flat/changed", "flat/kept", "versioned/changed"] {
-        old.ada.put(path, &[], "saved").await;
+    for path in ["flat/changed", "flat/kept", "versioned/changed", "waiting/kept"] {
+        old.ada.put(path, &[("x-amz-storage-class", "COLD")], "saved").await;
     }
     let mut mirror = Definition::new("mirror", json!({ "source": "pool:vms" }), 0);
     mirror.interval_ms = Some(60_000);
@@ -291,7 +293,11 @@ async fn a_restore_keeps_what_clients_write_meanwhile_and_holds_back_replication
         }
         ada.put(&format!("{bucket}/changed"), &[], "newer").await;
     }
+    // The restore has not reached this one.
+    let early = super::s3_site::User::provide(&new.s3, "ada").await;
+    early.0.create_bucket("waiting").await.unwrap();
     let problems = restore(&new, &old, &|_| {}).await.unwrap().problems;
+    assert_eq!(early.get("waiting/kept").await.unwrap(), "saved");
     assert!(problems.len() == 2 && problems.iter().all(|it| it.contains("changed `changed`")), "{problems:?}");
     let ada = super::s3_site::User::provide(&new.s3, "ada").await;
     for (path, content) in [("flat/changed", "newer"), ("flat/kept", "saved"), ("versioned/changed", "newer")] {
@@ -300,6 +306,7 @@ async fn a_restore_keeps_what_clients_write_meanwhile_and_holds_back_replication
     assert_eq!(ada.versions("versioned").await.matches("<Version>").count(), 2);
 
     assert!(new.s3.replication_status().await.unwrap().is_empty());
+    assert!(new.s3.replication_permissions().await.unwrap().is_empty());
     let lines = resume(&new.cluster).await.unwrap().join("\n");
     assert!(lines.contains("the mirror to-west stays paused"), "{lines}");
     assert_eq!(Jobs::new(&new.cluster).get("to-west").await.unwrap().state(0), State::Paused);

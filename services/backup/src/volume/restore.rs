@@ -214,28 +214,36 @@ impl Files<'_> {
         Ok(())
     }
 
-    /// The continuation of a restore of `all` replaces only what that restore has written itself.
-    async fn spare_foreign_entry(&self, parent: InodeId, node: &Node) -> Result<()> {
+    /// The continuation of a restore of `all` replaces only what that restore has left unfinished. Returns the file if
+    /// it is complete already.
+    async fn spare_existing(&self, parent: InodeId, node: &Node) -> Result<Option<InodeId>> {
         if !self.replaces || !self.restorer.options.is_part_of_all {
-            return Ok(());
+            return Ok(None);
         }
         let found = match self.mount.lookup(parent, &node.name.0, &self.root).await {
-            Err(Errno::ENOENT) => return Ok(()),
+            Err(Errno::ENOENT) => return Ok(None),
             found => found?,
         };
         let is_own = match found.kind {
             kind if !KINDS.contains(&(kind, node.kind())) => false,
-            FileKind::File => {
-                found.mode == UNFINISHED_MODE || (found.size, stored_time(found.mtime)) == (node.size, node.mtime)
+            FileKind::File if (found.size, stored_time(found.mtime)) == (node.size, node.mtime) => {
+                self.restorer.meter.advance(node.size);
+                return Ok(Some(found.id));
             }
+            FileKind::File => found.mode == UNFINISHED_MODE,
             FileKind::Symlink => self.mount.readlink(found.id).await?[..] == *node.link_target(),
             _ => true,
         };
-        if is_own { Ok(()) } else { self.move_aside(parent, node, found.id, "a client's entry").await }
+        if !is_own {
+            self.move_aside(parent, node, found.id, "a client's entry").await?;
+        }
+        Ok(None)
     }
 
     async fn link(&self, id: InodeId, parent: InodeId, node: &Node) -> Result<()> {
-        self.spare_foreign_entry(parent, node).await?;
+        if self.spare_existing(parent, node).await?.is_some() {
+            return Ok(());
+        }
         self.make_room(parent, node).await?;
         self.mount.link(id, parent, &node.name.0, &self.root).await?;
         self.restorer.meter.advance(node.size);
@@ -244,7 +252,9 @@ impl Files<'_> {
 
     /// Creates an entry. Except for a directory, it is complete afterwards.
     async fn create(&self, parent: InodeId, node: &Node) -> Result<InodeId> {
-        self.spare_foreign_entry(parent, node).await?;
+        if let Some(complete) = self.spare_existing(parent, node).await? {
+            return Ok(complete);
+        }
         if self.replaces && node.kind() == NodeKind::File {
             return self.replace_file(parent, node).await;
         }

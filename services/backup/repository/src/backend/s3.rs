@@ -197,6 +197,14 @@ impl S3 {
     }
 }
 
+/// Whether the service has refused a request because it does not know it. An expired key is not such a refusal.
+fn lacks_feature(error: &Error) -> bool {
+    let codes =
+        ["405", "501", "MethodNotAllowed", "InvalidArgument", "InvalidRequest", "ObjectLockConfigurationNotFound"];
+    error.code() == Some(ErrorCode::Unsupported)
+        || codes.iter().any(|code| error.message.contains(&format!(": {code}")))
+}
+
 impl fmt::Display for S3 {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "s3:{}{}", self.url.origin(), self.url.path.trim_end_matches('/'))
@@ -280,7 +288,7 @@ impl Backend for S3 {
     async fn object_lock(&self) -> Result<Option<ObjectLock>> {
         let document = match self.send(Call { query: &[("object-lock", "")], ..Call::default() }).await {
             // The bucket or the service has no object lock.
-            Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Invalid) => return Ok(None),
+            Err(error) if error.kind == ErrorKind::NotFound || lacks_feature(&error) => return Ok(None),
             reply => reply?.1,
         };
         let root = Element::parse(&document);
