@@ -46,7 +46,7 @@ mod upgrade;
 pub use addresses::set_address;
 pub use agent::{leave_maintenance_locally, run_agent};
 pub use agent_connection::AgentConnection;
-pub(crate) use backups::BACKUPS_DIRECTORY;
+pub(crate) use backups::{BACKUPS_DIRECTORY, provide_directory as provide_backups_directory};
 pub use confinement::exec_daemon;
 pub(crate) use confinement::{daemon_config_path, daemon_user, enroll, host_entity, prepare_daemon};
 pub use floating_address::{

@@ -14,7 +14,7 @@ use telemetry::clock::boot_clock_now;
 use types::ClusterId;
 
 use super::{CLUSTER_FILE, ClusterFile, Folder, read_file, write_file, write_private};
-use crate::hosts::{BACKUPS_DIRECTORY, holds_osd};
+use crate::hosts::{BACKUPS_DIRECTORY, holds_osd, provide_backups_directory};
 
 /// Empty files of the cluster directory that later starts of `ika server` depend on.
 pub(super) const MARKERS: [&str; 3] = ["minio-aliases", "restore-begun", "restore-finished"];
@@ -59,7 +59,7 @@ impl Folder {
                     if !holds_osd(&directory, osd) || (overwrite == Overwrite::OlderRevisions && is_newer()) {
                         return Ok(());
                     }
-                    write_copy(&directory.join(BACKUPS_DIRECTORY), &markers, &text)
+                    write_copy(&provide_backups_directory(&directory)?, &markers, &text)
                 }
             };
             // A failed send means that the caller has given up.

@@ -64,7 +64,7 @@ pub(super) async fn back_up_monitors(data: &Path) {
 }
 
 /// Creates the directory for backups in `directory`, and returns its path.
-pub(super) fn provide_directory(directory: &Path) -> Result<PathBuf> {
+pub(crate) fn provide_directory(directory: &Path) -> Result<PathBuf> {
     let backups = directory.join(BACKUPS_DIRECTORY);
     let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&backups);
     created.with_context(|| format!("create directory {}", backups.display()))?;
