@@ -44,8 +44,11 @@ fn directories_may_move_and_the_first_may_be_lost() -> Result<()> {
             Ok(())
         })
         .await?;
+        wait_for_replicas(&first, 2).await?;
         s3.put("after-the-backup", MIB)?;
-        running.stop()?;
+        // A clean stop can leave osd.0 active alone for a moment, and the PGs then wait for `ika osd lost`.
+        local::kill(&first).await?;
+        drop(running);
 
         fs::remove_dir_all(&first)?;
         let running = Running::start(server(&[&first, &moved])?.arg("--accept-loss")).await?;
