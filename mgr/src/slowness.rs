@@ -20,8 +20,8 @@ const LIKE_MIN: usize = 2;
 const TIMES: u64 = 8;
 /// A device that costs less than this is not slow, whatever others cost.
 const COST_MIN_MICROSECONDS: u64 = 5_000;
-/// So long a device must have been far slower.
-const SLOW_AFTER: Duration = Duration::from_secs(60);
+/// So long a device must have been far slower. With the delays of the reports, health names it within a minute.
+const SLOW_AFTER: Duration = Duration::from_secs(40);
 /// More is not added up, so that a device that has become good again is called so within half of it.
 const SLOW_MAX: Duration = Duration::from_secs(120);
 
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn who_is_far_slower_for_a_while_is_called_so_until_it_is_not_for_a_while() {
         let mut slowness = Slowness::default();
-        assert_eq!(pass(&mut slowness, 59, [900, 60_000, 1_200]), []);
+        assert_eq!(pass(&mut slowness, 39, [900, 60_000, 1_200]), []);
         assert_eq!(pass(&mut slowness, 11, [900, 60_000, 1_200]), [OsdId(1)]);
         assert_eq!(pass(&mut slowness, 100, [900, 0, 1_200]), [OsdId(1)], "it does nothing, and that proves nothing");
         assert_eq!(pass(&mut slowness, 10, [900, 1_000, 1_200]), [OsdId(1)]);

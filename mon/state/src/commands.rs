@@ -19,7 +19,7 @@ mod crush_weight_sets;
 mod daemon_keys;
 mod descriptions;
 pub(crate) mod df;
-mod dry_run;
+pub(crate) mod dry_run;
 mod enrollment;
 mod erasure_pools;
 mod erasure_profiles;

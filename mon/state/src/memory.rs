@@ -26,8 +26,8 @@ use crate::{
     lineage::Lineage,
     releases::Releases,
     services::{
-        cluster_network::ClusterNetwork, failure::Patience, failure_domain::PossibleSince, flapping::Flapping,
-        mds::Beacons, protection::Assessor, separation::KeptDown, slow::GoodSince,
+        cluster_network::ClusterNetwork, drain::Drains, failure::Patience, failure_domain::PossibleSince,
+        flapping::Flapping, mds::Beacons, protection::Assessor, separation::KeptDown, slow::GoodSince,
     },
     state::State,
 };
@@ -152,6 +152,7 @@ pub(crate) struct Memory {
     pub begun: Option<Time>,
     /// Since when slow OSDs were not called slow.
     pub good_since: GoodSince,
+    pub drains: Drains,
     /// Since when copies of a pool could be on different hosts.
     pub wider_since: PossibleSince,
     pub assessor: Assessor,

@@ -8,6 +8,7 @@ pub(crate) mod boot;
 pub(crate) mod clients;
 pub(crate) mod cluster_network;
 pub(crate) mod credentials;
+pub(crate) mod drain;
 pub(crate) mod failure;
 pub(crate) mod failure_domain;
 pub(crate) mod flapping;

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Placement groups that a monitor compares: a quarter of a second of its time. Larger clusters are compared without one.
-pub(super) const GROUPS_MAX: u64 = 1 << 15;
+pub(crate) const GROUPS_MAX: u64 = 1 << 15;
 
 fn volume_json(volume: Volume) -> Value {
     json!({ "copies": volume.copies, "bytes": volume.bytes })
@@ -38,14 +38,7 @@ pub(crate) fn answer(
             view.pg_count()
         )));
     }
-    let before = Mapping::of(&preview(before)?);
-    let after = preview(draft.map())?;
-    let mut followed = before.clone();
-    followed.follow(&after);
-    let bytes = bytes_per_group(view);
-    let found = movement(&before, &followed, |pg| bytes.get(&pg.pool).copied().unwrap_or(0));
-    // Copies that had a place and would have none: those groups are degraded until there is one again.
-    let homeless = copies(&before).saturating_sub(copies(&followed));
+    let (found, homeless) = compare(view, before, draft.map())?;
     let mut report = movement_json(view, &found, homeless);
     report["num_pgs_unavailable"] = json!(outages.iter().map(|outage| outage.pgs).sum::<usize>());
     if let Some(explanation) = explanation {
@@ -58,6 +51,16 @@ pub(crate) fn answer(
     }
     answer.status.extend(explanation.map(|explanation| format!("\n{explanation}")));
     Ok(answer)
+}
+
+/// What would move, and how many replicas or shards would lose their OSD without getting another.
+pub(crate) fn compare(view: &View<'_>, before: &ClusterMap, after: &ClusterMap) -> Result<(Movement, u64)> {
+    let before = Mapping::of(&preview(before)?);
+    let mut followed = before.clone();
+    followed.follow(&preview(after)?);
+    let bytes = bytes_per_group(view);
+    let found = movement(&before, &followed, |pg| bytes.get(&pg.pool).copied().unwrap_or(0));
+    Ok((found, copies(&before).saturating_sub(copies(&followed))))
 }
 
 fn copies(mapping: &Mapping) -> u64 {

@@ -384,6 +384,9 @@ fn osd_slow_device(view: &View<'_>) -> Option<Check> {
     let slow_osds = view.fresh_digest().into_iter().flat_map(|digest| &digest.slow_osds);
     let mut lines: BTreeMap<_, _> = slow_osds.map(|slow| (slow.osd, line(slow))).collect();
     lines.extend(super::symptoms::stalling_devices(view));
+    for (osd, step) in crate::services::drain::describe(view) {
+        lines.entry(osd).and_modify(|line| *line = format!("{line}; {step}")).or_insert(step);
+    }
     let detail: Vec<String> = lines.into_values().collect();
     let summary = format!("{} have a much slower device than their peers", plural(detail.len(), "osd(s)", "osd(s)"));
     (!detail.is_empty()).then(|| Check::new("OSD_SLOW_DEVICE", Severity::Warning, summary, detail))

@@ -128,7 +128,9 @@ fn of_osd(view: &View<'_>, osd: OsdId) -> Result<Vec<Finding>> {
             next: format!("check the OSD's log on host {} and start the OSD", state.host),
         });
     }
+    let drain_step = crate::services::drain::describe(view).remove(&osd);
     match (state.is_in(), state.weight_before_out) {
+        _ if let Some(step) = drain_step => findings.push(finding(step, "ika why slow")),
         (true, _) => {}
         (false, Some(_)) => findings.push(finding(
             "the OSD was marked out because it was down for too long; it is marked in again when it boots",

@@ -26,7 +26,7 @@ use crate::{
     services::{
         autoscale,
         boot::{self, BootOutcome},
-        clients, cluster_network, credentials, failure, failure_domain, health, history, managers, mds, out,
+        clients, cluster_network, credentials, drain, failure, failure_domain, health, history, managers, mds, out,
         placement_requests, protection, quotas, resizing, slow, time,
     },
     settings::Settings,
@@ -262,6 +262,12 @@ impl<'a> Round<'a> {
             let view = View { now, asker, state, map, memory, settings };
             let planned = slow::plan_slow(now, &mut good_since, &view, draft);
             memory.good_since = good_since;
+            planned
+        });
+        self.run_service("drain", |memory, draft| {
+            let mut drains = std::mem::take(&mut memory.drains);
+            let planned = drain::plan_drain(&mut drains, &View { now, asker, state, map, memory, settings }, draft);
+            memory.drains = drains;
             planned
         });
         self.run_service("failure domain", |memory, draft| {

@@ -27,13 +27,10 @@ pub(crate) fn plan_out(now: Time, settings: &Settings, memory: &mut Memory, draf
     for osd in due {
         let map = draft.map();
         let Some(state) = map.osds.get(&osd) else { continue };
-        if state.flags.contains(ClusterFlags::NOOUT) || is_large_subtree_down(map, osd) {
-            continue;
-        }
-        let total = map.osds.len();
-        let stay_in = map.osds.values().filter(|state| state.is_in()).count().saturating_sub(1);
-        let permille_min = usize::try_from(settings.osd_in_permille_min()).unwrap_or(usize::MAX);
-        if stay_in.saturating_mul(1000) < total.saturating_mul(permille_min) {
+        if state.flags.contains(ClusterFlags::NOOUT)
+            || is_large_subtree_down(map, osd)
+            || !leaves_enough_in(settings, map)
+        {
             continue;
         }
         let weight_before_out = Some(state.weight);
@@ -43,6 +40,13 @@ pub(crate) fn plan_out(now: Time, settings: &Settings, memory: &mut Memory, draf
         memory.down_since.remove(&osd);
     }
     Ok(())
+}
+
+/// Whether `mon_osd_min_in_ratio` allows one more OSD to be marked out automatically.
+pub(super) fn leaves_enough_in(settings: &Settings, map: &ClusterMap) -> bool {
+    let stay_in = map.osds.values().filter(|state| state.is_in()).count().saturating_sub(1);
+    let permille_min = usize::try_from(settings.osd_in_permille_min()).unwrap_or(usize::MAX);
+    stay_in.saturating_mul(1000) >= map.osds.len().saturating_mul(permille_min)
 }
 
 fn note_down(now: Time, memory: &mut Memory, map: &ClusterMap) {

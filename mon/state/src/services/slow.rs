@@ -3,8 +3,8 @@
 //! Who is slow the manager finds (`mgr/src/slowness.rs`), and `commands/symptoms.rs` finds stalls.
 //! Here such an OSD gets the primary affinity zero, so that
 //! the map itself lets another member lead, with all that a change of primary means; what it had before is kept under a
-//! reserved key, and is given back when the device has been good for a while. Copies stay where they are: to take the OSD
-//! out is for a person to decide, and health says how.
+//! reserved key, and is given back when the device has been good for a while. Moving its data is the next step,
+//! in `drain.rs`.
 //!
 //! Invariants
 //! 1. At most a quarter of the OSDs that are up is passed over: beyond that it is not the devices that are bad.
@@ -18,6 +18,7 @@ use std::{
 use map::{Change, Weight};
 use types::{Error, OsdId, Result, Time};
 
+use super::drain;
 use crate::{
     commands::{symptoms, view::View},
     draft::Draft,
@@ -28,7 +29,7 @@ use crate::{
 /// So long nobody must have called a device slow before it leads again. Longer than a new manager needs to see for itself.
 const GOOD_FOR: Duration = Duration::from_secs(300);
 /// One of so many OSDs may be passed over.
-const SHARE: usize = 4;
+pub(super) const SHARE: usize = 4;
 
 /// Since when each OSD that is passed over was not called slow.
 pub(crate) type GoodSince = BTreeMap<OsdId, Time>;
@@ -45,7 +46,8 @@ pub(crate) fn plan_slow(now: Time, good_since: &mut GoodSince, view: &View<'_>, 
             kept.remove(osd);
             continue;
         };
-        if slow_osds.contains(osd) {
+        // A drained device is idle, which proves nothing.
+        if slow_osds.contains(osd) || drain::former_weight(&state).is_some() {
             good_since.remove(osd);
         } else if now.since(*good_since.entry(*osd).or_insert(now)) >= GOOD_FOR {
             kept.remove(osd);
@@ -83,7 +85,7 @@ pub(crate) fn plan_slow(now: Time, good_since: &mut GoodSince, view: &View<'_>, 
 }
 
 /// Who is passed over, with the affinity from before.
-fn passed_over(view: &View<'_>) -> Result<BTreeMap<OsdId, u32>> {
+pub(super) fn passed_over(view: &View<'_>) -> Result<BTreeMap<OsdId, u32>> {
     let Some(stored) = view.state.keys().get(reserved::SLOW_KEY) else { return Ok(BTreeMap::new()) };
     serde_json::from_slice(stored)
         .map_err(|error| Error::damaged(format!("cannot read the list of slow OSDs: {error}")))

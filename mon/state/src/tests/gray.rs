@@ -6,10 +6,12 @@ use map::Weight;
 use types::{BootNonce, EntityKind, EntityName, ErrorKind, OsdId, StoreUsage};
 use wire::{
     ClusterDigest, ControlReply, ControlRequest, FailureEvidence, FaultReport, OsdFailure, OsdStatistics, PgStateFlags,
-    SlowLink,
+    SlowLink, SlowOsd,
 };
 
 use super::rig::{Rig, admin, boot};
+
+mod drain;
 
 const SECOND: Duration = Duration::from_secs(1);
 const OSDS: u32 = 4;
@@ -21,11 +23,26 @@ struct Cluster {
     pg_state: Option<PgStateFlags>,
     /// The cost of a request on every device; zero if they are idle.
     device_cost_microseconds: u64,
+    /// The cost on each device that the manager names as slow.
+    slow: Vec<(u32, u64)>,
+    usage: StoreUsage,
+    stored_bytes: u64,
 }
 
 impl Cluster {
     fn new() -> Self {
-        let mut cluster = Self { rig: Rig::new(), pg_state: Some(PgStateFlags::ACTIVE), device_cost_microseconds: 100 };
+        Self::of(Rig::new())
+    }
+
+    fn of(rig: Rig) -> Self {
+        let mut cluster = Self {
+            rig,
+            pg_state: Some(PgStateFlags::ACTIVE),
+            device_cost_microseconds: 100,
+            slow: Vec::new(),
+            usage: StoreUsage::default(),
+            stored_bytes: 0,
+        };
         (0..OSDS).for_each(|osd| assert!(cluster.boots(osd, 1)));
         cluster.ask("osd pool create p 8");
         cluster.ask("osd pool set p pg_autoscale_mode off");
@@ -53,14 +70,13 @@ impl Cluster {
             let up: Vec<_> = self.rig.map().up_osds().map(|(osd, state)| (osd, state.nonce)).collect();
             for (osd, nonce) in up {
                 let epoch = self.rig.map().epoch;
-                let beacon =
-                    ControlRequest::Beacon { osd, nonce, epoch, lowest_needed: epoch, usage: StoreUsage::default() };
+                let beacon = ControlRequest::Beacon { osd, nonce, epoch, lowest_needed: epoch, usage: self.usage };
                 self.rig.ask(EntityName::osd(osd), beacon);
             }
             let Some(state) = self.pg_state else { continue };
             let statistics = |osd| OsdStatistics {
                 osd: OsdId(osd),
-                usage: StoreUsage::default(),
+                usage: self.usage,
                 pgs: 6,
                 commit_latency_microseconds: 0,
                 device_cost_microseconds: self.device_cost_microseconds,
@@ -68,12 +84,23 @@ impl Cluster {
                 recovered_bytes: 0,
                 refused_connections: 0,
             };
-            let osds = (0..OSDS).map(statistics).collect();
+            let slow = |&(osd, cost_microseconds): &(u32, u64)| SlowOsd {
+                osd: OsdId(osd),
+                cost_microseconds,
+                usual_microseconds: 100,
+            };
+            let digest = ClusterDigest {
+                osds: (0..OSDS).map(statistics).collect(),
+                pools: self.rig.map().pools.keys().map(|pool| (*pool, 1, self.stored_bytes)).collect(),
+                pg_states: vec![(state, 8)],
+                slow_osds: self.slow.iter().map(slow).collect(),
+                ..ClusterDigest::default()
+            };
             let beacon = ControlRequest::ManagerBeacon {
                 name: "x".to_owned(),
                 address: ([127, 0, 0, 1], 7000).into(),
                 nonce: BootNonce(1),
-                digest: Some(Box::new(ClusterDigest { osds, pg_states: vec![(state, 8)], ..ClusterDigest::default() })),
+                digest: Some(Box::new(digest)),
             };
             self.rig.ask(EntityName::new(EntityKind::Mgr, "x"), beacon);
         }

@@ -317,9 +317,9 @@ const EXPLANATIONS: &[Explanation] = &[
     },
     Explanation {
         code: "OSD_SLOW_DEVICE",
-        cause: "A disk has taken eight times as long as the median of its class for a minute, or stalls repeatedly.",
+        cause: "A disk has taken eight times as long as the median of its class for 40 s, or stalls repeatedly.",
         effect: "a device is much slower than the other devices of its class",
-        remedy: "Move its data away with `ika osd out N`, and replace the disk.",
+        remedy: "Replace the disk. ika drains it if it can; `ika osd out N` keeps it out.",
         next: "ika osd perf",
         guide: "docs/operating/gray-failures.md#thresholds",
     },

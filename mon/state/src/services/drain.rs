@@ -1,0 +1,183 @@
+//! Marks an OSD out whose device stays slow, so that writes no longer wait for it (decision 0562).
+//!
+//! This is the step after `slow.rs` has lowered the primary affinity. The OSD keeps running, and stays in each acting set
+//! until its successor is backfilled. An empty device shows no symptoms, so the OSD is later marked in again as a trial.
+//!
+//! Owns: the timers and the count of drains, which are lost with leadership. The map says which OSD is drained.
+//!
+//! Invariants
+//! 1. At most one OSD is drained.
+//! 2. A drain starts only if all PGs are clean, every replica gets another OSD, and no OSD becomes nearly full.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use map::{Change, ClusterFlags, ClusterMap, OsdState, Weight};
+use types::{OsdId, Release, Result, Time};
+use wire::{ClusterDigest, PgStateFlags};
+
+use super::{out, slow};
+use crate::{
+    commands::{df, dry_run, symptoms, view::View},
+    draft::Draft,
+    entry::LogLevel,
+};
+
+/// How long a device must stay slow after its OSD has lost its primary affinity. Also the pause after an obstacle.
+const DRAIN_AFTER: Duration = Duration::from_secs(60);
+/// The time until the first trial. It grows fourfold with each further drain.
+const TRIAL_FIRST: Duration = Duration::from_secs(600);
+const TRIAL_MAX: Duration = Duration::from_secs(86_400);
+/// A device whose latest cost is less than this multiple of the usual one is recovering.
+const STILL_SLOW_TIMES: u64 = 4;
+
+/// The OSDs that have lost their primary affinity to a slow device.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Drains(BTreeMap<OsdId, Suspect>);
+
+#[derive(Debug, Clone, Copy)]
+struct Suspect {
+    is_drained: bool,
+    /// When `is_drained` last changed, the device last worked well, or a drain last met an obstacle.
+    since: Time,
+    drains: u32,
+    obstacle: Option<&'static str>,
+}
+
+impl Suspect {
+    fn trial_after(&self) -> Duration {
+        TRIAL_FIRST.saturating_mul(4_u32.saturating_pow(self.drains.saturating_sub(1))).min(TRIAL_MAX)
+    }
+}
+
+/// The weight that a running OSD gets back. An operator's `osd out` leaves none, so that OSD stays out.
+pub(super) fn former_weight(state: &OsdState) -> Option<Weight> {
+    state.weight_before_out.filter(|_| state.up && !state.is_in())
+}
+
+/// Drains a slow OSD, or ends its drain.
+pub(crate) fn plan_drain(drains: &mut Drains, view: &View<'_>, draft: &mut Draft) -> Result<()> {
+    let now = view.now;
+    let passed_over = slow::passed_over(view)?;
+    drains.0.retain(|osd, _| passed_over.contains_key(osd));
+    for osd in passed_over.keys().copied() {
+        let Some(state) = draft.map().osds.get(&osd) else { continue };
+        let former = former_weight(state);
+        let is_drained = former.is_some();
+        let suspect = drains.0.entry(osd).or_insert(Suspect { is_drained, since: now, drains: 0, obstacle: None });
+        if suspect.is_drained != is_drained {
+            let drains = suspect.drains.saturating_add(is_drained.into());
+            *suspect = Suspect { is_drained, since: now, drains, obstacle: None };
+        }
+        if let Some(weight) = former {
+            if now.since(suspect.since) >= suspect.trial_after() && !has_flag(draft.map(), osd, ClusterFlags::NOIN) {
+                draft.change(Change::OsdWeight { osd, weight, weight_before_out: None })?;
+                draft.log(LogLevel::Info, format!("osd.{osd} is in again, to test whether its device has recovered"));
+            }
+        } else if let Some(digest) = view.fresh_digest().filter(|digest| state.is_in() && is_slow(view, digest, osd)) {
+            if now.since(suspect.since) >= DRAIN_AFTER && is_working(digest, osd) {
+                suspect.since = now;
+                suspect.obstacle = drain(view, digest, draft, osd)?;
+            }
+        } else {
+            suspect.since = now;
+            suspect.obstacle = None;
+        }
+    }
+    Ok(())
+}
+
+fn has_flag(map: &ClusterMap, osd: OsdId, flag: ClusterFlags) -> bool {
+    map.flags.contains(flag) || map.osds.get(&osd).is_some_and(|state| state.flags.contains(flag))
+}
+
+/// The manager keeps naming a device for a while after it has recovered, so its latest cost decides.
+fn is_slow(view: &View<'_>, digest: &ClusterDigest, osd: OsdId) -> bool {
+    let mut named = digest.slow_osds.iter().filter(|slow| slow.osd == osd);
+    named.any(|slow| slow.cost_microseconds / STILL_SLOW_TIMES >= slow.usual_microseconds)
+        || symptoms::stalling_devices(view).contains_key(&osd)
+}
+
+/// An idle device delays no client, and its last cost may be old.
+fn is_working(digest: &ClusterDigest, osd: OsdId) -> bool {
+    digest.osds.iter().any(|row| row.osd == osd && row.device_cost_microseconds > 0)
+}
+
+/// Marks the OSD out, or returns the obstacle.
+fn drain(view: &View<'_>, digest: &ClusterDigest, draft: &mut Draft, osd: OsdId) -> Result<Option<&'static str>> {
+    if let Some(obstacle) = cluster_obstacle(view, digest, draft.map(), osd) {
+        return Ok(Some(obstacle));
+    }
+    let before = draft.map().clone();
+    let checkpoint = draft.checkpoint();
+    let weight_before_out = before.osds.get(&osd).map(|state| state.weight);
+    draft.change(Change::OsdWeight { osd, weight: Weight::ZERO, weight_before_out })?;
+    let obstacle = placement_obstacle(view, &before, draft)?;
+    if obstacle.is_some() {
+        draft.roll_back(checkpoint);
+    } else {
+        let undo = format!("`osd add-noout {osd}` and `osd in {osd}` revert this");
+        draft.log(LogLevel::Warning, format!("osd.{osd} is out: its device stays much slower than its peers; {undo}"));
+    }
+    Ok(obstacle)
+}
+
+fn cluster_obstacle(view: &View<'_>, digest: &ClusterDigest, map: &ClusterMap, osd: OsdId) -> Option<&'static str> {
+    let flags = [ClusterFlags::NOOUT, ClusterFlags::NOBACKFILL, ClusterFlags::NOREBALANCE, ClusterFlags::NORECOVER];
+    let clean = digest.pg_states.iter().filter(|(state, _)| {
+        state.contains(PgStateFlags::CLEAN)
+            && !state.contains(PgStateFlags::STALE)
+            && !state.contains(PgStateFlags::INCONSISTENT)
+    });
+    let clean: u64 = clean.map(|(_, count)| u64::from(*count)).sum();
+    if !map.daemons_support(Release::FIFTH) {
+        Some("require_osd_release is below 5")
+    } else if view.settings.osd_down_out_interval().is_zero() {
+        Some("mon_osd_down_out_interval is 0")
+    } else if flags.into_iter().any(|flag| has_flag(map, osd, flag)) {
+        Some("noout, nobackfill, norebalance or norecover is set")
+    } else if digest.slow_osds.len() * slow::SHARE > map.osds.len().max(slow::SHARE) {
+        Some("more than a quarter of the devices are slow")
+    } else if map.osds.values().any(|state| former_weight(state).is_some()) {
+        Some("another OSD is being drained")
+    } else if clean < view.pg_count() || map.osds.values().any(|state| state.is_in() && !state.up) {
+        Some("not all PGs are clean")
+    } else if !out::leaves_enough_in(view.settings, map) {
+        Some("fewer OSDs than mon_osd_min_in_ratio would stay in")
+    } else if view.pg_count() > dry_run::GROUPS_MAX {
+        Some("the cluster has too many PGs to check the new placement")
+    } else {
+        None
+    }
+}
+
+fn placement_obstacle(view: &View<'_>, before: &ClusterMap, draft: &Draft) -> Result<Option<&'static str>> {
+    let (movement, homeless) = dry_run::compare(view, before, draft.map())?;
+    if homeless > 0 {
+        return Ok(Some("some replicas or shards would have no OSD"));
+    }
+    let usages = df::usages(view);
+    let nearfull = u128::from(before.full_ratios.nearfull_permille);
+    let fits = |osd: &OsdId, bytes: u64| {
+        usages.get(osd).is_some_and(|usage| {
+            (u128::from(usage.used_bytes) + u128::from(bytes)) * 1000 < u128::from(usage.total_bytes) * nearfull
+        })
+    };
+    let all_fit =
+        movement.osds.iter().all(|(osd, moved)| moved.arriving.copies == 0 || fits(osd, moved.arriving.bytes));
+    Ok((!all_fit).then_some("another OSD would become nearly full"))
+}
+
+/// For each OSD that is drained or cannot be, what ika has done or why it has not.
+pub(crate) fn describe(view: &View<'_>) -> BTreeMap<OsdId, String> {
+    let describe = |(osd, suspect): (&OsdId, &Suspect)| {
+        let text = if suspect.is_drained {
+            let left = suspect.trial_after().saturating_sub(view.now.since(suspect.since));
+            let minutes = left.as_secs().div_ceil(60);
+            format!("ika has marked osd.{osd} out because its device is slow, and tries it again in {minutes} min")
+        } else {
+            format!("ika does not mark osd.{osd} out, because {}", suspect.obstacle?)
+        };
+        Some((*osd, text))
+    };
+    view.memory.drains.0.iter().filter_map(describe).collect()
+}
