@@ -11,6 +11,7 @@ use std::{
 
 use auth::{EntityKey, Generation};
 use bytes::Bytes;
+use platform::{random_bytes, random_number};
 use tokio::time::Instant;
 use types::EntityKind;
 
@@ -23,12 +24,17 @@ use crate::{
     ClientAccess, Identity, Refusal, RefusalReason,
     access::Candidate,
     greeting::{Block, Greeting, Role, Step, decode_step, encode_proof},
-    identity::random_bytes,
     proof::{Prover, SessionKey, Transcript},
 };
 
-/// Sessions kept: clients and daemons of a large cluster, at a few hundred bytes each.
-const SESSIONS_MAX: usize = 8192;
+/// Sessions kept, at about 800 bytes each: the daemons and clients of a cluster with 10,000 OSDs fit several times.
+const SESSIONS_MAX: usize = 65_536;
+/// Sessions kept however idle they are. Every command leaves one behind, so further ones stay only while they are used.
+const SESSIONS_MIN: usize = 8192;
+/// The time without a call after which a session is idle.
+const IDLE_TIME: Duration = Duration::from_secs(600);
+/// New sessions between two sweeps. A sweep visits all sessions under the lock.
+const SWEEP_SESSIONS: usize = 1024;
 /// Handshakes between their two calls.
 const HANDSHAKES_MAX: usize = 1024;
 /// How long the second call may take to come.
@@ -58,6 +64,28 @@ pub(super) struct ServerSession {
 struct Tables {
     handshakes: BTreeMap<u64, Handshake>,
     sessions: BTreeMap<u64, Arc<ServerSession>>,
+    /// The sessions that the last sweep has left.
+    kept: usize,
+}
+
+impl Tables {
+    /// Makes room for one more session.
+    fn sweep_if_due(&mut self, now: Instant) {
+        if self.sessions.len() < self.kept.max(SESSIONS_MIN) + SWEEP_SESSIONS {
+            return;
+        }
+        let used = |session: &ServerSession| *session.used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ages: Vec<(Duration, u64)> =
+            self.sessions.iter().map(|(number, session)| (now.duration_since(used(session)), *number)).collect();
+        let active = ages.iter().filter(|(age, _)| *age < IDLE_TIME).count();
+        self.kept = active.clamp(SESSIONS_MIN, SESSIONS_MAX - SWEEP_SESSIONS);
+        if self.kept < ages.len() {
+            ages.select_nth_unstable(self.kept);
+            for (_, number) in &ages[self.kept..] {
+                self.sessions.remove(number);
+            }
+        }
+    }
 }
 
 /// The tables and who this server is.
@@ -94,7 +122,7 @@ impl Sessions {
         let candidate = self.access.candidate(&self.identity, &greeting, attachment)?;
         let challenge = random_bytes().map_err(internal)?;
         let acceptor = Greeting::of_acceptor(&self.identity, &greeting, challenge).encode();
-        let number = u64::from_le_bytes(random_bytes().map_err(internal)?);
+        let number = random_number().map_err(internal)?;
         let begun = Instant::now();
         let mut tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);
         tables.handshakes.retain(|_, handshake| handshake.begun + HANDSHAKE_TIMEOUT > begun);
@@ -125,11 +153,7 @@ impl Sessions {
             let message = format!("{entity} did not prove {what} that {} has", own.entity);
             return Err(Refusal::new(RefusalReason::WrongKey, message));
         };
-        if tables.sessions.len() >= SESSIONS_MAX {
-            let used = |session: &ServerSession| *session.used.lock().unwrap_or_else(PoisonError::into_inner);
-            let oldest = tables.sessions.iter().min_by_key(|(_, session)| used(session)).map(|(number, _)| *number);
-            oldest.and_then(|number| tables.sessions.remove(&number));
-        }
+        tables.sweep_if_due(Instant::now());
         let answer = encode_proof(&transcript.prove(&secret, Prover::Acceptor));
         let kind = greeting.entity.kind;
         let session = ServerSession {
@@ -253,5 +277,25 @@ mod tests {
         assert!(sessions.open(seal(&first_key, Purpose::Call, first, 2, b""), Purpose::Call).is_ok());
         let gone = sessions.open(seal(&second_key, Purpose::Call, second, 1, b""), Purpose::Call);
         assert_eq!(gone.map(drop), Err(Doubt::NoSession("the session is not known here")));
+        assert!(sessions.tables.lock().expect("not poisoned").sessions.len() <= SESSIONS_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ten_thousand_daemons_keep_their_sessions_while_idle_ones_are_dropped() {
+        let sessions = Sessions::new(identity("mon.a"), ClientAccess::ClusterKey);
+        let daemons: Vec<_> = (0..10_000).map(|_| client_session(&sessions)).collect();
+        for counter in 1..=4 {
+            tokio::time::advance(IDLE_TIME).await;
+            for (number, key) in &daemons {
+                let call = seal(key, Purpose::Call, *number, counter, b"");
+                assert_eq!(sessions.open(call, Purpose::Call).map(drop), Ok(()), "round {counter}");
+            }
+            // Commands, which never call again.
+            for _ in 0..SWEEP_SESSIONS {
+                client_session(&sessions);
+            }
+            let count = sessions.tables.lock().expect("not poisoned").sessions.len();
+            assert!(count <= daemons.len() + 2 * SWEEP_SESSIONS, "{count} sessions in round {counter}");
+        }
     }
 }
