@@ -7,11 +7,14 @@
 
 mod allocation;
 mod allocator;
+mod bitmap;
+mod budget;
 mod cache;
 mod cached;
 mod changes;
 mod checkpoint;
 pub(crate) mod codec;
+mod defragment;
 mod engine;
 mod external_journal;
 mod few;

@@ -86,7 +86,13 @@ pub trait ObjectStore: Send + Sync {
     /// Answers from everything submitted before. May wait for the disk: shells ask [`Self::try_read`] first.
     fn read(&self, read: &StoreRead) -> Result<StoreReadResult>;
 
-    /// The same answer without waiting for it, or the way to it.
+    /// Answers several [`StoreRead::Stored`] one after the other, in the order that needs the shortest seeks. The
+    /// results are in the order of `reads`. May wait for the disk.
+    fn read_in_disk_order(&self, reads: &[StoreRead]) -> Vec<Result<StoreReadResult>> {
+        reads.iter().map(|read| self.read(read)).collect()
+    }
+
+    /// The answer of [`Self::read`] without waiting for it, or the way to it.
     fn try_read(&self, read: &StoreRead) -> TryRead;
 
     /// Says what is about to be tried, one after the other. The store may be quicker for it; no answer depends on it.

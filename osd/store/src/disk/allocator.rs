@@ -9,9 +9,9 @@
 //! 1. `free_units` is the number of zero bits below `unit_count`.
 //! 2. A unit with further references is used.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{collections::BTreeMap, iter::successors, ops::Range};
 
-use super::few::Few;
+use super::{bitmap::Bitmap, few::Few};
 
 /// Consecutive units on the device.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,13 +31,17 @@ pub(crate) const GRANULE_UNITS: u64 = 64;
 
 /// Words of the bitmap searched for long runs before short ones are taken: 1 GiB of device, some microseconds.
 const LONG_SEARCH_WORDS: usize = 4096;
+/// Free runs that [`Allocator::seek_run`] examines from one starting point.
+const SEEK_RUNS_MAX: usize = 1024;
+/// The memory of the reference counts of 64 units, with their entry in the tree.
+const SHARED_GROUP_BYTES: usize = 288;
 
 /// The bitmap, next-fit: it goes on where it last found space, so that what is written together lies together.
 #[derive(Debug, Clone)]
 pub(crate) struct Allocator {
     first_unit: u64,
     unit_count: u64,
-    used: Vec<u64>,
+    used: Bitmap,
     free_units: u64,
     cursor: u64,
 }
@@ -45,8 +49,13 @@ pub(crate) struct Allocator {
 impl Allocator {
     /// All of `unit_count` units from `first_unit` on are free.
     pub fn new(first_unit: u64, unit_count: u64) -> Self {
-        let words = usize::try_from(unit_count.div_ceil(64)).expect("a bitmap of the device fits memory");
-        Self { first_unit, unit_count, used: vec![0; words], free_units: unit_count, cursor: 0 }
+        let mut allocator = Self { first_unit, unit_count: 0, used: Bitmap::default(), free_units: 0, cursor: 0 };
+        allocator.extend(unit_count);
+        allocator
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.used.memory_bytes()
     }
 
     pub fn unit_count(&self) -> u64 {
@@ -63,13 +72,14 @@ impl Allocator {
 
     pub fn is_used(&self, unit: u64) -> bool {
         let (word, bit) = Self::position(unit - self.first_unit);
-        self.used[word] >> bit & 1 != 0
+        self.used.word(word) >> bit & 1 != 0
     }
 
     /// Units that are used here and free there, or the other way round. Both are of one data area.
     pub fn differences(&self, other: &Self) -> impl Iterator<Item = u64> {
-        let words = (0u64..).zip(self.used.iter().zip(&other.used));
-        let different = words.map(|(index, (own, others))| (index, own ^ others)).filter(|(_, bits)| *bits != 0);
+        let words = 0..self.word_count().min(other.word_count());
+        let different = words.map(|index| (index as u64, self.used.word(index) ^ other.used.word(index)));
+        let different = different.filter(|(_, bits)| *bits != 0);
         let units = different
             .flat_map(|(index, bits)| (0..64).filter(move |bit| bits >> bit & 1 != 0).map(move |bit| index * 64 + bit));
         units.map(|unit| unit + self.first_unit)
@@ -105,11 +115,22 @@ impl Allocator {
         Some(runs)
     }
 
+    /// Makes the next allocation of `count` units take a single run. Returns `false` if a short search finds none.
+    pub fn seek_run(&mut self, count: u64) -> bool {
+        let runs_from = |from| {
+            let runs = successors(self.find_free(from, count), |run| self.find_free(run.end(), count));
+            runs.take(SEEK_RUNS_MAX)
+        };
+        let found = [self.cursor, 0].into_iter().flat_map(runs_from).find(|run| run.count == count);
+        self.cursor = found.map_or(self.cursor, |run| run.first);
+        found.is_some()
+    }
+
     /// Appends free blocks.
     pub fn extend(&mut self, count: u64) {
         self.unit_count += count;
         self.free_units += count;
-        self.used.resize(Self::position(self.unit_count.next_multiple_of(64)).0, 0);
+        self.used.grow_to(Self::position(self.unit_count.next_multiple_of(64)).0);
     }
 
     /// Takes the granules of a range that are entirely free, after skipping `kept` of them. The data area must consist
@@ -117,7 +138,7 @@ impl Allocator {
     pub fn take_free_granules(&mut self, granules: Range<usize>, kept: &mut u64) -> Vec<Run> {
         let mut runs: Vec<Run> = Vec::new();
         for granule in granules {
-            if self.used[granule] != 0 {
+            if self.used.word(granule) != 0 {
                 continue;
             }
             if *kept > 0 {
@@ -142,29 +163,27 @@ impl Allocator {
 
     /// Words of the bitmap.
     pub fn word_count(&self) -> usize {
-        self.used.len()
+        self.used.word_count()
     }
 
     /// Some words of the bitmap as bytes; `None` when all their units are free.
     pub fn words(&self, from: usize, count: usize) -> Option<Vec<u8>> {
-        let words = &self.used[from..self.used.len().min(from + count)];
-        words.iter().any(|word| *word != 0).then(|| words.iter().flat_map(|word| word.to_le_bytes()).collect())
+        let words = (from..self.word_count().min(from + count)).map(|index| self.used.word(index));
+        words.clone().any(|word| word != 0).then(|| words.flat_map(u64::to_le_bytes).collect())
     }
 
     /// Takes words of the bitmap, of units that are all free here; `false` when they do not fit.
     pub fn set_words(&mut self, from: usize, bytes: &[u8]) -> bool {
-        let count = bytes.len() / 8;
-        let Some(words) = self.used.get_mut(from..from.saturating_add(count)) else { return false };
-        for (word, bytes) in words.iter_mut().zip(bytes.chunks_exact(8)) {
-            *word = u64::from_le_bytes(bytes.try_into().expect("chunks of eight"));
+        if from.saturating_add(bytes.len() / 8) > self.word_count() {
+            return false;
         }
-        let used: u64 = words.iter().map(|word| u64::from(word.count_ones())).sum();
-        let behind_last = self.used.last().map_or(0, |last| match self.unit_count % 64 {
-            0 => 0,
-            bits => last >> bits,
-        });
-        self.free_units = self.free_units.saturating_sub(used);
-        behind_last == 0
+        for (index, bytes) in (from..).zip(bytes.chunks_exact(8)) {
+            let word = u64::from_le_bytes(bytes.try_into().expect("chunks of eight"));
+            self.used.set_word(index, word);
+            self.free_units = self.free_units.saturating_sub(word.count_ones().into());
+        }
+        let (last, bits) = Self::position(self.unit_count);
+        bits == 0 || self.used.word(last) >> bits == 0
     }
 
     /// Marks a unit as used; `false` when it already was.
@@ -186,9 +205,9 @@ impl Allocator {
         let mut at = from;
         while at < self.unit_count {
             let (word, bit) = Self::position(at);
-            let free = !self.used[word] >> bit;
+            let free = !self.used.word(word) >> bit;
             if free == 0 {
-                at = (at / 64 + 1) * 64;
+                at = self.used.next_unfilled(word + 1) as u64 * 64;
                 continue;
             }
             at += u64::from(free.trailing_zeros());
@@ -198,7 +217,7 @@ impl Allocator {
             let mut end = at;
             while end < self.unit_count && end - at < count_max {
                 let (word, bit) = Self::position(end);
-                let used = self.used[word] >> bit;
+                let used = self.used.word(word) >> bit;
                 let step = u64::from(used.trailing_zeros()).min(64 - u64::from(bit));
                 if step == 0 {
                     break;
@@ -217,9 +236,10 @@ impl Allocator {
             let (word, bit) = Self::position(at);
             let length = (64 - u64::from(bit)).min(run.end() - at);
             let mask = if length == 64 { u64::MAX } else { ((1 << length) - 1) << bit };
-            let clean = if used { self.used[word] & mask == 0 } else { self.used[word] & mask == mask };
+            let old = self.used.word(word);
+            let clean = if used { old & mask == 0 } else { old & mask == mask };
             assert!(clean, "units {at}+{length} of the data area change to used={used} once, not twice");
-            self.used[word] ^= mask;
+            self.used.set_word(word, old ^ mask);
             at += length;
         }
         if used {
@@ -242,6 +262,10 @@ pub(crate) struct SharedUnits {
 }
 
 impl SharedUnits {
+    pub fn memory_bytes(&self) -> usize {
+        self.groups.len() * SHARED_GROUP_BYTES
+    }
+
     /// References beyond the first.
     pub fn further(&self, unit: u64) -> u32 {
         self.groups.get(&(unit / 64)).map_or(0, |group| group[(unit % 64) as usize])
@@ -364,6 +388,31 @@ mod tests {
         let mean = pieces.iter().sum::<usize>() / pieces.len();
         println!("an object of 4 MiB lies in {mean} pieces");
         assert!(mean <= 32, "{mean} pieces have less than 128 KiB each");
+    }
+
+    /// A bit for each block would take 582 MiB.
+    #[test]
+    fn a_disk_of_20_terabytes_with_large_objects_takes_less_than_64_mebibytes() {
+        // Not a multiple of a word, so that every free range has two mixed words.
+        const OBJECT_UNITS: u64 = 1025;
+        let unit_count = 20_000_000_000_000 / 4096;
+        let mut allocator = Allocator::new(0, unit_count);
+        assert!(allocator.allocate(unit_count).is_some());
+        let mut random = SeededRandom::new(Seed(7));
+        for object in (0..unit_count / OBJECT_UNITS).filter(|_| random.chance(1, 3)) {
+            allocator.free(Run { first: object * OBJECT_UNITS, count: OBJECT_UNITS });
+        }
+        assert!(allocator.memory_bytes() < 64 << 20, "{} bytes", allocator.memory_bytes());
+    }
+
+    #[test]
+    fn a_long_run_is_found_behind_short_ones_and_before_the_cursor() {
+        let mut allocator = Allocator::new(100, 1000);
+        assert!(allocator.allocate(1000).is_some());
+        allocator.free(Run { first: 110, count: 20 });
+        allocator.free(Run { first: 200, count: 40 });
+        assert!(!allocator.seek_run(41) && allocator.seek_run(40));
+        assert_eq!(allocator.allocate(40), Some([Run { first: 200, count: 40 }].into()));
     }
 
     #[test]

@@ -57,6 +57,15 @@ impl<K: Eq + Hash, V> Cache<K, V> {
             self.entries[index].is_used = true;
         }
         self.bytes += weight;
+        self.evict();
+    }
+
+    pub fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+        self.evict();
+    }
+
+    fn evict(&mut self) {
         while self.bytes > self.bytes_max {
             self.move_hand();
         }

@@ -123,6 +123,12 @@ impl MetadataCache {
         self.segments.remove(&(number, index));
     }
 
+    /// At most the size that the cache was created with.
+    pub fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+        self.keep_within_budget();
+    }
+
     fn keep_within_budget(&mut self) {
         while self.headers.bytes() + self.segments.bytes() > self.bytes_max {
             if self.headers.bytes() > self.segments.bytes() {

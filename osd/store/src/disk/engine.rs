@@ -19,6 +19,7 @@ use types::{Error, ObjectId, Result, StoreCounts, StoreUsage, Transaction};
 
 use super::{
     allocation::Allocation,
+    budget::CacheBudget,
     checkpoint::DATABASE_FREE_BYTES_MIN,
     group::Record,
     growth::Urgency,
@@ -195,7 +196,7 @@ impl Engine {
     }
 
     /// Makes a record of a change and publishes it, or says what is in the way and changes nothing.
-    fn prepare(&self, state: &mut State, change: &Change, loaded: &Loaded) -> Result<Record, Stop> {
+    pub fn prepare(&self, state: &mut State, change: &Change, loaded: &Loaded) -> Result<Record, Stop> {
         let writes = change.data_bytes();
         if writes > 0 && state.database_full && !state.stops_at_refusal {
             return Err(Error::full("the store's database has no space left for metadata of new data").into());
@@ -531,6 +532,7 @@ pub(crate) struct Beginning {
     pub superblock_writes: u64,
     pub reserve_units: u64,
     pub record_bytes_max: usize,
+    pub direct_units_min: usize,
     pub cache_bytes: usize,
     pub data_bytes: usize,
 }
@@ -543,6 +545,7 @@ impl Beginning {
             closing: false,
             discards: false,
             stops_at_refusal: false,
+            defragments: false,
             unprepared: VecDeque::new(),
             preparing: false,
             submitted_count: 0,
@@ -568,6 +571,7 @@ impl Beginning {
             changes_memory: BytesMut::new(),
             key_scratch: Vec::new(),
             overlay: super::overlay::Overlay::default(),
+            cache_budget: CacheBudget { metadata_bytes: self.cache_bytes, data_bytes: self.data_bytes },
             cached: super::cached::MetadataCache::new(self.cache_bytes),
             data: Cache::new(self.data_bytes),
             changes: Box::new([0; CHANGE_COUNTERS]),
@@ -581,6 +585,7 @@ impl Beginning {
             unreleased_units: 0,
             reserve_units: self.reserve_units,
             record_bytes_max: self.record_bytes_max,
+            direct_units_min: self.direct_units_min,
             database_full: false,
             head_position: self.position,
             tail_position: self.position,

@@ -161,7 +161,10 @@ impl Engine {
     }
 
     fn commit_group(&self, mut records: Vec<Record>, head: Head, scratch: &mut JournalScratch) {
-        send_straight(&mut records);
+        // With an external journal, a single direct run would make the whole group wait for the data device.
+        if !self.layout.has_external_journal {
+            send_straight(&mut records);
+        }
         let header = GroupHeader::of(
             &records,
             self.identity.store_uuid,
@@ -218,10 +221,8 @@ impl Engine {
         }
         let runs = records.iter().flat_map(|record| &record.runs);
         let mut pieces = runs.flat_map(|run| run.data.iter()).map(|piece| (piece.first, &piece.bytes)).peekable();
-        if let [(offset, group)] = writes[..]
-            && pieces.peek().is_none()
-        {
-            return self.device.write_durably(offset, group);
+        if pieces.peek().is_none() {
+            return writes.iter().try_for_each(|(offset, part)| self.device.write_durably(*offset, part));
         }
         while pieces.peek().is_some() {
             // What a session received lies as the device wants it; the rest is copied, a part of it at a time.
@@ -340,6 +341,7 @@ impl Engine {
         records.clear();
         let mut state = self.state();
         state.applied_through = applied_through;
+        state.fit_caches();
         self.wake_checkpoint(&mut state);
         true
     }

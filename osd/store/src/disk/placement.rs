@@ -20,6 +20,7 @@ use super::{
     sources::{Lending, Need, Sources, Stop},
     staging::{Effects, Staging, UNIT_LENGTH, length_of},
     state::State,
+    superblock::Layout,
     units::Unit,
 };
 use crate::{device::AlignedBuffer, key_value::KeyChange};
@@ -27,8 +28,22 @@ use crate::{device::AlignedBuffer, key_value::KeyChange};
 /// Fewest consecutive units that go straight to fresh places, whatever they had: 32 KiB. Objects that shorter ones moved would fall to
 /// pieces (decision 0020).
 pub(crate) const DIRECT_UNITS_MIN: usize = 8;
+/// The longest row that an external journal takes: 64 KiB. The data device is then a hard disk as a rule, which needs far
+/// longer for one seek than the journal's device for these bytes.
+const EXTERNAL_JOURNAL_UNITS_MAX: usize = 16;
 /// Free units besides the reserve at which packs are still given up early: 4 MiB.
 const MOVING_UNITS_MIN: u64 = 1024;
+
+pub(crate) fn direct_units_min(layout: &Layout) -> usize {
+    if layout.has_external_journal { EXTERNAL_JOURNAL_UNITS_MAX + 1 } else { DIRECT_UNITS_MIN }
+}
+
+impl State {
+    /// Whether there is room to move `units` that could also stay where they are.
+    pub fn has_room_to_move(&self, units: u64) -> bool {
+        self.allocator.free_units() > 2 * self.reserve_units + MOVING_UNITS_MIN + units
+    }
+}
 
 /// Takes units. Data stops before the reserve; upkeep (a part of a shared unit zeroed) may use it.
 fn allocate(sources: &mut Sources<'_>, effects: &mut Effects, count: usize) -> Result<Few<Run>, Stop> {
@@ -50,8 +65,7 @@ impl Staging {
         let object = &mut self.objects[object];
         let mut pending: Few<Piece> = Few::new();
         // What moves out of a pack needs space before the pack gives some back.
-        let may_move = !self.effects.may_use_reserve
-            && sources.state.allocator.free_units() > 2 * sources.state.reserve_units + MOVING_UNITS_MIN;
+        let may_move = !self.effects.may_use_reserve && sources.state.has_room_to_move(0);
         for (segment, staged) in &mut object.segments {
             if may_move && !staged.data.is_empty() {
                 staged.leave_thin_packs(sources, &self.effects)?;
@@ -62,8 +76,8 @@ impl Staging {
         let mut missing = Vec::new();
         for row in pending.chunk_by_mut(|one, next| one.end() == next.first) {
             let count = unit_count(row);
-            let direct =
-                count >= DIRECT_UNITS_MIN || (self.effects.units.len() + count) * UNIT_LENGTH > journal_bytes_max;
+            let direct = count >= sources.state.direct_units_min
+                || (self.effects.units.len() + count) * UNIT_LENGTH > journal_bytes_max;
             match self.effects.compression {
                 Some(how) if count >= DIRECT_UNITS_MIN => {
                     place_compressed(object, &mut each_unit(row), how, sources, &mut self.effects, &mut missing)?;

@@ -111,9 +111,9 @@ fn wanted_of(range: &Range<u64>) -> Range<usize> {
 
 /// The units of a range, and the packs that some of them are in, each with the number of its segment's first unit.
 #[derive(Default)]
-struct FoundUnits {
+pub(super) struct FoundUnits {
     range: Range<u64>,
-    units: Few<Unit>,
+    pub units: Few<Unit>,
     packs: Vec<(u64, Arc<Pack>)>,
 }
 
@@ -162,6 +162,22 @@ impl Engine {
             Answer::Found(result) => Ok(result),
             Answer::OnDevice(..) | Answer::Waits => Err(Error::internal("a blocking read returned no result")),
         }
+    }
+
+    /// Answers each read, in the order of their first blocks on the device. The results are in the order of `reads`.
+    pub fn read_in_disk_order(&self, reads: &[StoreRead]) -> Vec<Result<StoreReadResult>> {
+        let mut order: Vec<usize> = (0..reads.len()).collect();
+        order.sort_by_cached_key(|index| self.first_place(&reads[*index]));
+        let mut results: Vec<_> = order.into_iter().map(|index| (index, self.read(&reads[index]))).collect();
+        results.sort_unstable_by_key(|(index, _)| *index);
+        results.into_iter().map(|(_, result)| result).collect()
+    }
+
+    /// Where a read of stored bytes begins on the device. The read itself reports an error of this lookup.
+    fn first_place(&self, read: &StoreRead) -> Option<u64> {
+        let StoreRead::Stored { object, extent } = read else { return None };
+        let found = self.look_up(object, ReadTier::Disk, |sources| units_of(object, *extent, sources)).ok()??;
+        found.units.iter().find(|unit| !unit.is_hole()).map(|unit| unit.place)
     }
 
     /// Answers from memory, or tells the way to the answer.
@@ -362,7 +378,12 @@ impl Engine {
                 return Ok(units.map_or(Answer::Waits, |units| Answer::OnDevice(found, units)));
             }
             match self.fetch(object, &found, memory) {
-                Ok(bytes) => return Ok(Answer::Found(StoreReadResult::Data(bytes))),
+                Ok(bytes) => {
+                    if takes_time && memory == Memory::Passed {
+                        self.defragment(object, found.changes, found.range.start, &bytes);
+                    }
+                    return Ok(Answer::Found(StoreReadResult::Data(bytes)));
+                }
                 Err(error) if self.state().changes_of(object) == found.changes => {
                     let damaged = &mut self.state().damaged;
                     if damaged.len() < DAMAGED_OBJECTS_MAX && !damaged.contains(object) {
@@ -559,7 +580,7 @@ impl Engine {
 }
 
 /// The part of a range below an object's end, and the units that hold it.
-fn units_of(object: &ObjectId, extent: Extent, sources: &mut Sources<'_>) -> Result<FoundUnits, Stop> {
+pub(super) fn units_of(object: &ObjectId, extent: Extent, sources: &mut Sources<'_>) -> Result<FoundUnits, Stop> {
     let Some(header) = sources.outline(object)? else { return Ok(FoundUnits::default()) };
     let range = extent.offset..extent.end().min(header.size);
     if range.is_empty() {

@@ -28,6 +28,7 @@ use super::{
     group::{GROUP_HEADER_BYTES, GroupHeader, Record, decode_group, encode_group},
     keys::{APPLIED_THROUGH, HEADER, IDENTITY, all_segments, decode_segment_key},
     object::Segment,
+    placement::direct_units_min,
     staging::UNIT_LENGTH,
     superblock::{Identity, Layout, Superblock},
 };
@@ -217,10 +218,15 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
         superblock_writes,
         reserve_units: if layout.is_growing { 16 } else { (layout.data_units / RESERVE_SHARE).max(16) },
         record_bytes_max: usize::try_from(layout.record_bytes_max()).unwrap_or(usize::MAX),
+        direct_units_min: direct_units_min(&layout),
         cache_bytes: memory.cache_bytes,
         data_bytes: memory.data_bytes,
     };
     let mut state = beginning.state(allocation);
+    let excess_bytes = state.fit_caches();
+    if excess_bytes > 0 {
+        tracing::warn!(excess_bytes, "the allocation map does not fit the memory budget; raise osd_memory");
+    }
     state.head_position = end_position + group.buffer.len() as u64;
     state.groups.push_back(super::state::GroupMark { sequence_last: last_sequence, end_position: state.head_position });
     let engine = Engine {

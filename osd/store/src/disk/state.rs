@@ -20,6 +20,7 @@ use types::{Error, ObjectId, Transaction};
 
 use super::{
     allocator::{Allocator, Run, SharedUnits},
+    budget::CacheBudget,
     cache::Cache,
     cached::MetadataCache,
     changes::Changes,
@@ -121,6 +122,8 @@ pub(crate) struct State {
     pub discards: bool,
     /// Whether the first refused transaction stops the store, because those behind it build on it.
     pub stops_at_refusal: bool,
+    /// Whether a read of stored bytes rewrites what it finds fragmented.
+    pub defragments: bool,
 
     pub unprepared: VecDeque<Submission>,
     /// Whether a thread prepares a change right now; changes are prepared one at a time, in order.
@@ -165,6 +168,7 @@ pub(crate) struct State {
     /// Where the key of a header is put together to be looked up.
     pub key_scratch: Vec<u8>,
     pub overlay: Overlay,
+    pub cache_budget: CacheBudget,
     pub cached: MetadataCache,
     /// Units that were read, by place.
     pub data: Cache<u64, Bytes>,
@@ -185,6 +189,8 @@ pub(crate) struct State {
     pub unreleased_units: u64,
     pub reserve_units: u64,
     pub record_bytes_max: usize,
+    /// The fewest consecutive units that bypass the journal without compression.
+    pub direct_units_min: usize,
     /// Whether the database's file system is nearly full, as last measured.
     pub database_full: bool,
 

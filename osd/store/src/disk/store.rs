@@ -61,7 +61,8 @@ const MEMORY_BYTES_MIN: usize = 16 << 20;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StoreOptions {
     /// Bytes of memory for everything: three eighths for the database, a quarter each for headers and segments with their filter, and
-    /// for units that wait to be written back, an eighth for data that was read.
+    /// for units that wait to be written back, an eighth for data that was read. The allocation map takes its memory
+    /// from the caches.
     pub memory_bytes: usize,
     /// Bytes of the journal ring, when a store is made; without a number a sixteenth of the device, at most 256 MiB.
     pub journal_bytes: Option<u64>,
@@ -300,6 +301,11 @@ impl DiskStore {
         self.engine.state().discards = !self.engine.layout.is_growing;
     }
 
+    /// From now on a [`StoreRead::Stored`], such as that of a deep scrub, rewrites the fragmented ranges that it reads.
+    pub fn defragment_on_scrub(&self) {
+        self.engine.state().defragments = true;
+    }
+
     /// Makes a growing store count only its share of the file system's free space as capacity. `stores` includes it.
     pub fn share_file_system(&self, stores: NonZeroU32) {
         if let Some(growth) = &mut self.engine.state().growth {
@@ -387,6 +393,10 @@ impl ObjectStore for DiskStore {
 
     fn read(&self, read: &StoreRead) -> Result<StoreReadResult> {
         self.engine.read(read)
+    }
+
+    fn read_in_disk_order(&self, reads: &[StoreRead]) -> Vec<Result<StoreReadResult>> {
+        self.engine.read_in_disk_order(reads)
     }
 
     fn try_read(&self, read: &StoreRead) -> TryRead {

@@ -18,6 +18,7 @@ mod halves;
 mod held;
 mod model;
 mod real;
+mod scrub;
 mod sharing;
 pub(super) mod workload;
 

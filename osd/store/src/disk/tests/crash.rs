@@ -20,13 +20,13 @@ use types::{
 use super::{
     super::{checkpoint::Scope, engine::Engine, fsck::FsckDepth, state::Change, superblock::SUPERBLOCK_OFFSETS},
     formatted, growing, open, runs,
-    workload::{compare, random_step, settle, transaction},
+    workload::{compare, image_transaction, random_step, scrub_read, settle, transaction},
 };
 use crate::{
     device::MemoryDevice,
     key_value::MemoryKeyValue,
     memory::MemoryStore,
-    object_store::CommitCallback,
+    object_store::{CommitCallback, ObjectStore},
     tape::{CrashStyle, Tape, TapeEvent},
     turn::Then,
 };
@@ -64,6 +64,15 @@ struct Recorded {
     models: Vec<MemoryStore>,
     /// For each transaction from the first: how long the tape was when it was submitted.
     submitted_at: Vec<usize>,
+    /// Records that the store has added by defragmenting.
+    rewrites: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Workload {
+    Mixed,
+    /// Overwrites and snapshots of an image, and scrubs that defragment it.
+    Image,
 }
 
 /// The steps that hold a gate; each may run in the middle of the others, as if on a thread of its own.
@@ -79,6 +88,7 @@ const NESTED_MAX: usize = 3;
 
 struct Driver {
     seed: Seed,
+    workload: Workload,
     /// Whether checkpoints happen only when the ring is full, so that each group may be the one that overwrites what
     /// the tail has just left.
     lazy: bool,
@@ -108,7 +118,8 @@ impl Driver {
     fn next_transaction(&self) -> (Transaction, CommitCallback) {
         let mut recorded = self.recorded.lock().expect("not poisoned");
         let number = recorded.models.len() as u64;
-        let transaction = numbered(transaction(&mut self.random.lock().expect("not poisoned")), number);
+        let draw = if self.workload == Workload::Image { image_transaction } else { transaction };
+        let transaction = numbered(draw(&mut self.random.lock().expect("not poisoned")), number);
         let model = recorded.models.last().expect("at least the empty one").clone();
         model.apply(&transaction).expect("the model is large enough");
         recorded.models.push(model);
@@ -129,6 +140,11 @@ impl Driver {
         // Freed units are taken again at once where the store believes that they may be.
         if self.draw(2) == 0 {
             engine.state().allocator.rewind();
+        }
+        if self.workload == Workload::Image && running.is_empty() && self.draw(4) == 0 {
+            let found = engine.read(&scrub_read(0));
+            let recorded = self.recorded.lock().expect("not poisoned");
+            assert!(found == recorded.models.last().expect("at least the empty one").read(&scrub_read(0)));
         }
         let step = match self.draw(10) {
             0 | 1 => return self.submit(engine),
@@ -177,21 +193,28 @@ impl Driver {
 }
 
 fn record(seed: Seed) -> Recorded {
-    record_on(formatted(DEVICE_BYTES), seed)
+    record_on(formatted(DEVICE_BYTES), seed, Workload::Mixed)
 }
 
-fn record_on((device, keys): (MemoryDevice, MemoryKeyValue), seed: Seed) -> Recorded {
+fn record_on((device, keys): (MemoryDevice, MemoryKeyValue), seed: Seed, workload: Workload) -> Recorded {
     let tape = Tape::new(device.content(), keys.content());
     let device = Arc::new(MemoryDevice::recorded(device.content(), Arc::clone(&tape)));
     let keys = Arc::new(MemoryKeyValue::recorded(keys.content(), Arc::clone(&tape)));
     let engine = Arc::new(open(&device, &keys).expect("open"));
     // A device in memory spoils what is discarded.
     engine.state().discards = seed.0.is_multiple_of(2) && !engine.layout.is_growing;
+    engine.state().defragments = workload == Workload::Image;
     let driver = Arc::new(Driver {
         seed,
+        workload,
         lazy: seed.0.is_multiple_of(3),
         random: Mutex::new(SeededRandom::new(seed)),
-        recorded: Mutex::new(Recorded { tape, models: vec![MemoryStore::new()], submitted_at: Vec::new() }),
+        recorded: Mutex::new(Recorded {
+            tape,
+            models: vec![MemoryStore::new()],
+            submitted_at: Vec::new(),
+            rewrites: 0,
+        }),
         running: Mutex::new(Vec::new()),
         engine: OnceLock::new(),
     });
@@ -213,6 +236,7 @@ fn record_on((device, keys): (MemoryDevice, MemoryKeyValue), seed: Seed) -> Reco
         tape: Arc::clone(&recorded.tape),
         models: recorded.models.clone(),
         submitted_at: recorded.submitted_at.clone(),
+        rewrites: engine.counts().records - recorded.submitted_at.len() as u64,
     }
 }
 
@@ -298,7 +322,7 @@ fn a_crash_while_the_file_grows_or_shrinks_loses_nothing() {
     let mut punch_count = 0;
     for seed in 2000..2000 + runs(6, 60) {
         let mut random = SeededRandom::new(Seed(!seed));
-        let recorded = record_on(growing::formatted(DEVICE_BYTES), Seed(seed));
+        let recorded = record_on(growing::formatted(DEVICE_BYTES), Seed(seed), Workload::Mixed);
         let inode = (DEVICE_BYTES - 4096) as u64;
         let resizes =
             recorded.tape.positions(|event| matches!(event, TapeEvent::DeviceWrite { offset, .. } if *offset == inode));
@@ -315,6 +339,26 @@ fn a_crash_while_the_file_grows_or_shrinks_loses_nothing() {
         }
     }
     assert!(punch_count >= 3, "{punch_count} punches");
+}
+
+#[test]
+fn a_crash_while_scrubs_defragment_loses_nothing() {
+    let mut rewrites = 0;
+    for seed in 3000..3000 + runs(6, 60) {
+        let mut random = SeededRandom::new(Seed(!seed));
+        let recorded = record_on(formatted(2 * DEVICE_BYTES), Seed(seed), Workload::Image);
+        rewrites += recorded.rewrites;
+        // Around the direct runs, which the rewrites are among.
+        let runs_at = recorded
+            .tape
+            .positions(|event| matches!(event, TapeEvent::DeviceWrite { data, .. } if data.len() >= 64 << 10));
+        for _ in 0..runs(8, 30) {
+            let at = runs_at[random.below(runs_at.len() as u64) as usize];
+            let end = (at + random.below(8) as usize).min(recorded.tape.length());
+            crash_once(&recorded, end, STYLES[random.below(4) as usize], &mut random, &format!("seed {seed}"));
+        }
+    }
+    assert!(rewrites >= 10, "{rewrites} rewrites");
 }
 
 /// Between two flushes a device may lose any part of what was written: here each prefix of it is what is left, and once

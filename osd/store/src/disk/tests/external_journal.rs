@@ -16,7 +16,7 @@ use super::{
     RING_BYTES,
     crash::{counter, number_in, numbered},
     identity, runs, small_memory,
-    workload::{compare, random_step, settle, transaction},
+    workload::{compare, object, random_step, settle, transaction},
 };
 use crate::{
     BlockDevice, CrashStyle, DiskStore, FileDevice, FsckDepth, Identity, MemoryDevice, MemoryKeyValue, MemoryStore,
@@ -24,10 +24,16 @@ use crate::{
 };
 
 const DEVICE_BYTES: usize = 8 << 20;
+/// The smallest ring whose records take 64 KiB of data.
+const WIDE_RING_BYTES: u64 = 2 * RING_BYTES;
 
 /// The data device, the journal and the database.
 fn formatted(identity: Identity) -> (MemoryDevice, MemoryDevice, MemoryKeyValue) {
-    let layout = Layout::plan(DEVICE_BYTES as u64, Some(RING_BYTES)).unwrap();
+    formatted_with_ring(identity, RING_BYTES)
+}
+
+fn formatted_with_ring(identity: Identity, ring_bytes: u64) -> (MemoryDevice, MemoryDevice, MemoryKeyValue) {
+    let layout = Layout::plan(DEVICE_BYTES as u64, Some(ring_bytes)).unwrap();
     let (device, journal) = (MemoryDevice::new(DEVICE_BYTES), MemoryDevice::new(layout.data_start as usize));
     let keys = MemoryKeyValue::new();
     format(&device, &journal, &keys, identity, layout).unwrap();
@@ -49,7 +55,8 @@ fn a_crash_keeps_what_was_acknowledged_whichever_device_loses_its_cache() {
     use CrashStyle::{KeepAll, LoseUnflushed, Scramble};
     for seed in 0..runs(3, 40) {
         let mut random = SeededRandom::new(Seed(seed));
-        let (device, journal, keys) = formatted(identity());
+        let ring_bytes = if seed % 2 == 0 { WIDE_RING_BYTES } else { RING_BYTES };
+        let (device, journal, keys) = formatted_with_ring(identity(), ring_bytes);
         let tapes = [Tape::new(device.content(), keys.content()), Tape::new(journal.content(), Vec::new())];
         let device = Arc::new(MemoryDevice::recorded(device.content(), Arc::clone(&tapes[0])));
         let journal = Arc::new(MemoryDevice::recorded(journal.content(), Arc::clone(&tapes[1])));
@@ -61,7 +68,7 @@ fn a_crash_keeps_what_was_acknowledged_whichever_device_loses_its_cache() {
         }
         let engine = open(device, journal, MemoryKeyValue::recorded(keys.content(), Arc::clone(&tapes[0]))).unwrap();
         let mut models = vec![MemoryStore::new()];
-        while engine.state().head_position < RING_BYTES * 3 / 2 {
+        while engine.state().head_position < ring_bytes * 3 / 2 {
             let (number, tape) = (models.len() as u64, Arc::clone(&tapes[0]));
             let (transaction, model) = (numbered(transaction(&mut random), number), models.last().unwrap().clone());
             model.apply(&transaction).unwrap();
@@ -96,6 +103,34 @@ fn a_small_write_commits_without_the_data_device() {
     engine.step_prepare();
     engine.step_journal();
     assert_eq!((committed.try_recv(), device.counts()), (Ok(Ok(())), before));
+}
+
+/// New objects and overwrites, alone and in batches of neighbours, and around the end of the ring.
+#[test]
+fn only_a_write_above_64_kibibytes_waits_for_the_data_device() {
+    let (device, journal, keys) = formatted_with_ring(identity(), WIDE_RING_BYTES);
+    let device = Arc::new(device);
+    let engine = open(Arc::clone(&device), journal.into(), keys).unwrap();
+    let uses_device = |objects: std::ops::Range<u64>, units: usize| {
+        let before = device.counts();
+        let last = engine.state().durable_through + objects.end - objects.start;
+        for number in objects {
+            let write = StoreOp::Write { object: object(number), offset: 0, data: vec![7; units * 4096].into() };
+            engine.submit(Change::Objects(Transaction::of(vec![write])), Box::new(Result::unwrap));
+        }
+        settle(&engine);
+        assert_eq!(engine.state().durable_through, last);
+        let after = device.counts();
+        engine.settle().unwrap();
+        after != before
+    };
+    while engine.state().head_position < 3 * WIDE_RING_BYTES {
+        for (objects, units) in [(0..32, 1), (32..33, 3), (33..37, 8), (37..40, 16)] {
+            assert!(!uses_device(objects, units), "{units} blocks");
+        }
+    }
+    assert!(uses_device(40..41, 17));
+    assert_eq!(engine.fsck(FsckDepth::Data).unwrap().problems, []);
 }
 
 #[test]

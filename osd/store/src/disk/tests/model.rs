@@ -6,13 +6,13 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use types::{Result, Seed, SeededRandom};
+use types::{Result, Seed, SeededRandom, StoreRead, Transaction};
 
 use super::{
     super::{fsck::FsckDepth, state::Change},
     cold::ColdKeys,
     formatted, open, runs,
-    workload::{compare, random_step, read, settle, transaction},
+    workload::{compare, image_transaction, random_step, read, scrub_read, settle, transaction},
 };
 use crate::{
     memory::MemoryStore,
@@ -25,11 +25,18 @@ const STEPS: u64 = 500;
 #[test]
 fn answers_as_the_model_does() {
     for seed in 0..runs(100, 1000) {
-        run(Seed(seed));
+        run(Seed(seed), transaction, read);
     }
 }
 
-fn run(seed: Seed) {
+#[test]
+fn answers_as_the_model_does_while_scrubs_defragment() {
+    for seed in 0..runs(15, 300) {
+        run(Seed(seed), image_transaction, |random| scrub_read(random.below(2)));
+    }
+}
+
+fn run(seed: Seed, transaction: fn(&mut SeededRandom) -> Transaction, read: fn(&mut SeededRandom) -> StoreRead) {
     let mut random = SeededRandom::new(seed);
     let (device, keys) = formatted(24 << 20);
     let (device, keys) = (Arc::new(device), Arc::new(ColdKeys::new(keys)));
@@ -63,6 +70,7 @@ fn run(seed: Seed) {
                 engine.submit_config(vec![(key, value)], Box::new(|result| assert_eq!(result, Ok(()))));
             }
             13..=18 => {
+                engine.state().defragments = true;
                 let read = read(&mut random);
                 let expected = model.read(&read);
                 if let TryRead::Answer(found) = engine.try_read(&read) {

@@ -133,6 +133,28 @@ pub fn transaction(random: &mut SeededRandom) -> Transaction {
     transaction
 }
 
+/// A change of a block image or of its snapshot. Once the snapshot is removed, the image has fragmented unshared ranges.
+pub fn image_transaction(random: &mut SeededRandom) -> Transaction {
+    const IMAGE_UNITS: u64 = 100;
+    let (image, snapshot) = (object(0), object(1));
+    let offset = random.below(IMAGE_UNITS) * 4096;
+    Transaction::of(vec![match random.below(16) {
+        0 | 1 => StoreOp::Write { object: image, offset: 0, data: bytes(random, IMAGE_UNITS * 4096 + 100) },
+        2 | 3 => StoreOp::Clone { source: image, target: snapshot },
+        4..=6 => StoreOp::Remove { object: snapshot },
+        7 => StoreOp::Zero { object: image, extent: Extent { offset, length: 4096 } },
+        _ => {
+            let length = length(random);
+            StoreOp::Write { object: image, offset, data: bytes(random, length) }
+        }
+    }])
+}
+
+/// Reads an object as a deep scrub does.
+pub fn scrub_read(number: u64) -> StoreRead {
+    StoreRead::Stored { object: object(number), extent: Extent { offset: 0, length: 4 << 20 } }
+}
+
 /// Moves the engine on by a random piece.
 pub fn random_step(engine: &Engine, random: &mut SeededRandom) {
     match random.below(12) {

@@ -1,0 +1,161 @@
+//! What the reads of a deep scrub cost, and what they defragment.
+
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use types::{DeviceCounts, Extent, Result, StoreOp, StoreRead, StoreReadResult, Transaction};
+
+use super::{
+    super::{engine::Engine, fsck::FsckDepth, replay, state::Change},
+    formatted, small_memory,
+    workload::{object, scrub_read},
+};
+use crate::{BlockDevice, MemoryDevice};
+
+const IMAGE_BYTES: usize = 4 << 20;
+
+/// A device that records the offset of each read.
+struct HardDisk {
+    inner: MemoryDevice,
+    reads: Mutex<Vec<u64>>,
+}
+
+impl BlockDevice for HardDisk {
+    fn name(&self) -> String {
+        self.inner.name()
+    }
+
+    fn size_bytes(&self) -> u64 {
+        self.inner.size_bytes()
+    }
+
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<()> {
+        self.reads.lock().unwrap().push(offset);
+        self.inner.read(offset, buffer)
+    }
+
+    fn write(&self, offset: u64, buffer: &[u8]) -> Result<()> {
+        self.inner.write(offset, buffer)
+    }
+
+    fn flush(&self) -> Result<()> {
+        self.inner.flush()
+    }
+
+    fn discard(&self, offset: u64, length: u64) -> Result<()> {
+        self.inner.discard(offset, length)
+    }
+
+    fn counts(&self) -> DeviceCounts {
+        self.inner.counts()
+    }
+}
+
+struct Store {
+    engine: Engine,
+    disk: Arc<HardDisk>,
+}
+
+impl Store {
+    fn new(device_bytes: usize) -> Self {
+        let (inner, keys) = formatted(device_bytes);
+        let disk = Arc::new(HardDisk { inner, reads: Mutex::default() });
+        let engine = replay::open(Arc::clone(&disk) as _, Arc::new(keys), small_memory()).unwrap();
+        engine.stop_at_refusal();
+        engine.state().defragments = true;
+        Self { engine, disk }
+    }
+
+    /// Object 0 is an image of which 6 % were overwritten after its snapshot, object 1.
+    fn with_image(device_bytes: usize) -> Self {
+        let store = Self::new(device_bytes);
+        store.write(0, 0, (0..IMAGE_BYTES).map(|at| (at / 4093) as u8).collect());
+        store.commit(StoreOp::Clone { source: object(0), target: object(1) });
+        (0..60).for_each(|number| store.write(0, (9 + 17 * number) * 4096, vec![number as u8; 4096].into()));
+        store
+    }
+
+    fn commit(&self, op: StoreOp) {
+        self.engine.submit(Change::Objects(Transaction::of(vec![op])), Box::new(Result::unwrap));
+        self.engine.settle().unwrap();
+    }
+
+    fn write(&self, number: u64, offset: u64, data: Bytes) {
+        self.commit(StoreOp::Write { object: object(number), offset, data });
+    }
+
+    fn take_reads(&self) -> Vec<u64> {
+        std::mem::take(&mut self.disk.reads.lock().unwrap())
+    }
+
+    /// The image as a client reads it, and the device reads that this takes.
+    fn image(&self) -> (Bytes, usize) {
+        self.take_reads();
+        let extent = Extent { offset: 0, length: IMAGE_BYTES as u64 };
+        let Ok(StoreReadResult::Data(data)) = self.engine.read(&StoreRead::Data { object: object(0), extent }) else {
+            panic!("the image is readable")
+        };
+        (data, self.take_reads().len())
+    }
+
+    /// Scrubs the image, and returns the number of rewrites.
+    fn scrub(&self) -> u64 {
+        let before = (self.engine.counts().records, self.engine.usage().unwrap().used_bytes);
+        self.engine.read(&scrub_read(0)).unwrap();
+        self.engine.settle().unwrap();
+        assert_eq!(self.engine.usage().unwrap().used_bytes, before.1);
+        assert_eq!(self.engine.fsck(FsckDepth::Data).unwrap().problems, []);
+        self.engine.counts().records - before.0
+    }
+}
+
+#[test]
+fn the_objects_of_a_chunk_are_read_in_one_sweep_of_the_disk() {
+    let store = Store::new(8 << 20);
+    let content = |number: u64| Bytes::from(vec![number as u8; 5000]);
+    (0..25).map(|turn| turn * 7 % 25).for_each(|number| store.write(number, 0, content(number)));
+    store.take_reads();
+    let results = store.engine.read_in_disk_order(&(0..25).map(scrub_read).collect::<Vec<_>>());
+    assert!(results.into_iter().eq((0..25).map(|number| Ok(StoreReadResult::Data(content(number))))));
+    let reads = store.take_reads();
+    assert!(reads.len() == 25 && reads.is_sorted(), "{reads:?}");
+}
+
+#[test]
+fn a_scrub_makes_an_image_one_device_read_once_its_snapshot_is_gone() {
+    let store = Store::with_image(24 << 20);
+    let (data, reads) = store.image();
+    assert_eq!((reads, store.scrub()), (61, 0), "shared blocks stay where they are");
+    store.commit(StoreOp::Remove { object: object(1) });
+    assert_eq!([store.scrub(), store.scrub()], [1, 0]);
+    assert!(store.image() == (data, 1));
+}
+
+#[test]
+fn a_store_without_room_is_not_defragmented_and_keeps_running() {
+    let store = Store::with_image(12 << 20);
+    store.commit(StoreOp::Remove { object: object(1) });
+    assert_eq!(store.scrub(), 0);
+}
+
+#[test]
+fn a_write_between_the_read_and_the_rewrite_is_kept() {
+    let store = Store::with_image(24 << 20);
+    store.commit(StoreOp::Remove { object: object(1) });
+    let changes = store.engine.state().changes_of(&object(0));
+    let (old, _) = store.image();
+    store.write(0, 0, vec![0xee; 4096].into());
+    store.engine.defragment(&object(0), changes, 0, &old);
+    assert!(store.image().0.starts_with(&[0xee; 4096]));
+}
+
+#[test]
+fn damaged_data_is_not_rewritten_with_a_new_checksum() {
+    let store = Store::with_image(24 << 20);
+    store.commit(StoreOp::Remove { object: object(1) });
+    store.disk.inner.flip_bit(store.engine.layout.data_start as usize, 0);
+    for _ in 0..2 {
+        assert_eq!(store.engine.read(&scrub_read(0)).unwrap_err().kind, types::ErrorKind::Damaged);
+        store.engine.settle().unwrap();
+    }
+}
