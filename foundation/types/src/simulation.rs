@@ -85,9 +85,9 @@ bugs! {
     ActivationAnsweredBeforeCommit: "osd/pg/src/peering/replica.rs", "A member says that it has the log before its disk has it.";
     UpThruForgotten: "osd/pg/src/pg.rs", "A past interval counts as one without writes whatever `up_thru` says.";
     PastIntervalDropped: "osd/pg/src/pg.rs", "An interval that ends is not noted.";
-    MissingForgottenAtStart: "osd/pg/src/pg.rs", "A restarted member believes that it lacks nothing.";
-    PastForgottenAtStart: "osd/pg/src/pg.rs", "A restarted member knows of no past intervals.";
-    AnswersForgottenAtStart: "osd/pg/src/pg.rs", "A restarted member remembers no answers beyond its log.";
+    MissingForgottenAtStart: "osd/pg/src/metadata.rs", "A restarted member believes that it lacks nothing.";
+    PastForgottenAtStart: "osd/pg/src/metadata.rs", "A restarted member knows of no past intervals.";
+    AnswersForgottenAtStart: "osd/pg/src/metadata.rs", "A restarted member remembers no answers beyond its log.";
     LeaseForgottenAtStart: "osd/pg/src/pg.rs", "A restarted member does not reckon with what it had granted.";
     UnbootedTakesPart: "osd/pg/src/view.rs", "A restarted member takes part before the map shows this life of its process.";
     OldMessagesHeard: "osd/pg/src/pg/dispatch.rs", "Messages of an interval that has ended are heard.";
@@ -95,12 +95,12 @@ bugs! {
     MissingNotMerged: "osd/pg/src/missing.rs", "What a merged log has more is not noted as missing.";
     UndoneObjectKept: "osd/pg/src/missing.rs", "The content of an undone write is taken for the version before it.";
     DeletedObjectKept: "osd/pg/src/missing.rs", "A deletion learnt by log leaves the object in the store.";
-    SplitForgetsPast: "osd/pg/src/pg/resize.rs", "A group that splits off knows nothing of past intervals.";
-    SplitForgetsMissing: "osd/pg/src/pg/resize.rs", "A group that splits off believes that it lacks nothing.";
-    SplitForgetsAnswers: "osd/pg/src/pg/resize.rs", "A group that splits off remembers no answers beyond its log.";
+    SplitForgetsPast: "osd/pg/src/metadata/resize.rs", "A group that splits off knows nothing of past intervals.";
+    SplitForgetsMissing: "osd/pg/src/metadata/resize.rs", "A group that splits off believes that it lacks nothing.";
+    SplitForgetsAnswers: "osd/pg/src/metadata/resize.rs", "A group that splits off remembers no answers beyond its log.";
     MergeWithoutRest: "osd/pg/src/pg/resize.rs", "A group says that it may be merged although members lack something of it.";
     MergeGuesses: "osd/pg/src/pg/resize.rs", "A member takes its copies for whole ones whatever they are, and merges them.";
-    MergeForgetsAnswers: "osd/pg/src/pg/resize.rs", "A merged group remembers only the answers of one half that its log had lost.";
+    MergeForgetsAnswers: "osd/pg/src/metadata/resize.rs", "A merged group remembers only the answers of one half that its log had lost.";
     MergeForgetsLeases: "osd/pg/src/pg/resize.rs", "A member of a merged group forgets what it granted to the primary of one half.";
     MergingGroupWritten: "osd/pg/src/view.rs", "A group that is about to be merged takes writes.";
     CloneNotMade: "osd/pg/src/write/plan/preserve.rs", "A write preserves nothing for snapshots.";
@@ -108,15 +108,15 @@ bugs! {
     WatchersForgotten: "osd/pg/src/write/plan.rs", "A write forgets who watches its object.";
     TrimBeyondCommitted: "osd/pg/src/log.rs", "The log is trimmed past what everybody has.";
     CutEntriesStayStored: "osd/pg/src/log/bundles.rs", "The newest entries of a log stay on the disk when they are undone.";
-    MapsJumped: "osd/state/src/admission.rs", "An OSD takes a whole map of a peer and skips the epochs before it.";
-    NewerEpochNotAwaited: "osd/state/src/admission.rs", "A message of a newer map is heard before that map.";
-    GroupNotRegistered: "osd/state/src/groups.rs", "A new group is not entered into the registry that a restart reads.";
-    PlacesNotGivenBack: "osd/state/src/groups.rs", "A place for recovery is never free again.";
+    MapsJumped: "osd/state/src/osd/maps.rs", "An OSD takes a whole map of a peer and skips the epochs before it.";
+    NewerEpochNotAwaited: "osd/state/src/osd/admission.rs", "A message of a newer map is heard before that map.";
+    GroupNotRegistered: "osd/state/src/osd/pgs.rs", "A new group is not entered into the registry that a restart reads.";
+    PlacesNotGivenBack: "osd/state/src/osd/pgs.rs", "A place for recovery is never free again.";
     PgTempDropped: "osd/state/src/monitor_requests.rs", "The wish for a temporary acting set is not sent.";
     ProofAskedTooEarly: "osd/state/src/monitor_requests.rs", "The map proves that an OSD serves groups that are not on its disk yet.";
     CreationNotSaid: "osd/state/src/monitor_requests.rs", "The monitors do not hear that a group has been made.";
-    MapsSkipped: "osd/state/src/osd.rs", "Of several maps that come at once groups see the last one only.";
-    MapsNotStored: "osd/state/src/osd.rs", "Maps are not stored.";
+    MapsSkipped: "osd/state/src/osd/maps.rs", "Of several maps that come at once groups see the last one only.";
+    MapsNotStored: "osd/state/src/osd/maps.rs", "Maps are not stored.";
     RequestIdReused: "client/ops/src/table.rs", "Two operations leave under one request id.";
     RequestsGivenUpTooEarly: "client/ops/src/table.rs", "A client says that it needs no answer to requests that it still waits for.";
     LaneOvertaken: "client/ops/src/table.rs", "An operation leaves although an earlier one of its object waits.";
@@ -141,7 +141,7 @@ bugs! {
     StaleShardRead: "client/ops/src/direct.rs", "A direct read uses a shard that lacks the object's current version.";
     ChangedShardRead: "osd/pg/src/erasure/direct.rs", "A shard replies to a direct read although the object changed during the read.";
     HungOsdBoots: "osd/state/src/boot.rs", "An OSD whose device hangs boots again at once.";
-    HungReadIgnored: "osd/state/src/osd.rs", "An OSD whose reads hang replies to heartbeats as a healthy one does.";
+    HungReadIgnored: "osd/state/src/osd/liveness.rs", "An OSD whose reads hang replies to heartbeats as a healthy one does.";
     HeartbeatsNotPadded: "osd/state/src/boot.rs", "An OSD that is down tests its links with small heartbeats.";
 }
 

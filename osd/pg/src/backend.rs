@@ -174,10 +174,10 @@ impl Backend {
     pub fn add_undo(&mut self, records: &[Undo], meta: &mut Metadata) {
         let Self::Erasure(erasure) = self else { return };
         for undo in records {
-            if !meta.missing.contains(&undo.object) {
-                erasure.undo_mut().add(undo, &mut meta.changes);
+            if !meta.missing().contains(&undo.object) {
+                erasure.undo_mut().add(undo, meta.changes());
             } else if let Some(stash) = &undo.stash {
-                meta.changes.remove_object(stash.clone());
+                meta.changes().remove_object(stash.clone());
             }
         }
     }

@@ -221,11 +221,6 @@ impl PastIntervals {
         }
     }
 
-    /// They no longer matter.
-    pub fn clear(&mut self) {
-        self.list.clear();
-    }
-
     /// The epoch since which every interval before `present` is known.
     pub fn known_since(&self, present: Epoch) -> Epoch {
         self.list.first().map_or(present, |past| past.first.min(present))
@@ -248,9 +243,9 @@ impl PastIntervals {
     }
 }
 
-/// What a member of a past interval can testify.
+/// What a member of a past interval proves about that interval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Testimony {
+pub enum Evidence {
     /// Its copy existed in the interval: what was acknowledged then is in its log.
     Witness,
     /// A witness whose log ends before the interval. It proves that the interval acknowledged no write.
@@ -261,20 +256,20 @@ pub enum Testimony {
     Awaited,
 }
 
-/// What a member's account testifies about an interval.
+/// What a member's PG info proves about an interval.
 ///
-/// A copy that was ever activated holds everything up to then, and has existed since. One that never was testifies only
+/// A copy that was ever activated holds everything up to then, and has existed since. One that never was counts only
 /// since the epoch it was made in, which is in `epoch_created` until the first activation replaces it by the PG's own.
 /// docs/internals/invariants.md#device-identity: the copy of a wiped device counts as absent, not as empty.
-pub fn testimony(info: &PgInfo, interval: &PastInterval) -> Testimony {
+pub fn evidence(info: &PgInfo, interval: &PastInterval) -> Evidence {
     let made = info.history.epoch_created;
     let existed = made > Epoch::ZERO && made <= interval.last;
     if info.last_epoch_started == Epoch::ZERO && !existed {
-        Testimony::Absent
+        Evidence::Absent
     } else if info.last_update.epoch < interval.first {
-        Testimony::NoWrites
+        Evidence::NoWrites
     } else {
-        Testimony::Witness
+        Evidence::Witness
     }
 }
 
@@ -288,7 +283,7 @@ pub struct Prior {
 }
 
 impl Prior {
-    /// Asks for every interval that matters whether one of its members is there to testify.
+    /// Asks for every interval that matters whether one of its members is there to give evidence.
     ///
     /// Ceph: an OSD that no longer exists is not waited for, and one declared lost after the interval began counts as heard.
     ///
@@ -301,7 +296,7 @@ impl Prior {
         map: &ClusterMap,
         last_epoch_started: Epoch,
         activated: Epoch,
-        testimony: impl Fn(PeerId, &PastInterval) -> Testimony,
+        evidence: impl Fn(PeerId, &PastInterval) -> Evidence,
     ) -> Self {
         let mut prior = Self::default();
         prior.probe.extend(present.members.iter().copied());
@@ -315,9 +310,9 @@ impl Prior {
                 if state.up {
                     prior.probe.insert(peer);
                 }
-                let given = if state.up { testimony(peer, interval) } else { Testimony::Absent };
-                has_no_writes |= given == Testimony::NoWrites;
-                if given != Testimony::Absent || state.lost_at > interval.first {
+                let given = if state.up { evidence(peer, interval) } else { Evidence::Absent };
+                has_no_writes |= given == Evidence::NoWrites;
+                if given != Evidence::Absent || state.lost_at > interval.first {
                     heard += 1;
                 } else {
                     silent.insert(peer.osd);

@@ -1,21 +1,27 @@
 //! The durable state of a PG member, as of the last commit that it requested. `stored.rs` has the format.
 //!
-//! Invariant: every change is recorded in `changes` or `info_changed`, and becomes durable with the next commit.
+//! Invariant: a method that changes a field also records the change, which becomes durable with the next commit. The
+//! few that do not say why the change may be lost.
 
-use std::collections::BTreeSet;
+mod resize;
+
+use std::{collections::BTreeSet, sync::Arc};
 
 use map::ClusterMap;
 use types::{
-    Cursor, Epoch, ObjectId, OsdId, PgId, RequestId, Transaction,
+    ClientId, Cursor, Epoch, Error, LogVersion, ObjectId, OsdId, PgId, RequestId, Result, Transaction,
     simulation::{Bug, planted},
 };
-use wire::{InconsistentObject, PgBody, PgInfo, RequestOutcome, ScrubRecord};
+use wire::{
+    ClientOp, InconsistentObject, LogEntry, MissingObject, PastInterval, PgBody, PgInfo, PgLogSlice, RequestOutcome,
+    ScrubRecord,
+};
 
 use crate::{
-    AfterCommit, PeerId, PgConfig,
+    AfterCommit, PeerId, PgConfig, StoredPg,
     interval::PastIntervals,
     log::{PgLog, outcome_of},
-    missing::Missing,
+    missing::{self, Divergence, Missing},
     outbox::{Outbox, Pending},
     requests::RememberedRequests,
     snapshots::before_name,
@@ -25,20 +31,20 @@ use crate::{
 
 #[derive(Debug)]
 pub(crate) struct Metadata {
-    pub info: PgInfo,
-    pub past: PastIntervals,
-    pub log: PgLog,
-    pub missing: Missing,
-    pub remembered: RememberedRequests,
-    pub scrub_record: ScrubRecord,
+    info: PgInfo,
+    past: PastIntervals,
+    log: PgLog,
+    missing: Missing,
+    remembered: RememberedRequests,
+    scrub_record: ScrubRecord,
     /// What the last scrub of this member as primary could not repair.
-    pub inconsistent: Vec<InconsistentObject>,
+    inconsistent: Vec<InconsistentObject>,
     /// Whether the object counts and the snapshot index are estimates (`rescan.rs`).
-    pub is_rescan_due: bool,
+    is_rescan_due: bool,
     /// The epoch from which a restart replays maps.
-    pub epoch_stored: Epoch,
-    pub changes: Changes,
-    pub info_changed: bool,
+    epoch_stored: Epoch,
+    changes: Changes,
+    info_changed: bool,
     pg: PgId,
 }
 
@@ -60,6 +66,214 @@ impl Metadata {
         }
     }
 
+    /// Takes this type's part of what a restart found.
+    pub(crate) fn open(pg: PgId, stored: &mut StoredPg) -> Result<Self> {
+        let info = stored.info.take().ok_or_else(|| Error::damaged("the placement group has no PG info"))?;
+        let mut this = Self::new(pg, info);
+        if !planted(Bug::PastForgottenAtStart) {
+            this.past = PastIntervals::new(std::mem::take(&mut stored.past));
+        }
+        this.log = PgLog::open(this.info.log_tail, std::mem::take(&mut stored.log))?;
+        if !planted(Bug::MissingForgottenAtStart) {
+            this.missing = Missing::new(std::mem::take(&mut stored.missing));
+        }
+        if !planted(Bug::AnswersForgottenAtStart) {
+            this.remembered = RememberedRequests::new(std::mem::take(&mut stored.requests));
+        }
+        this.scrub_record = std::mem::take(&mut stored.scrub);
+        this.inconsistent = std::mem::take(&mut stored.inconsistent);
+        this.is_rescan_due = stored.rescan;
+        if this.log.head() != this.info.last_update {
+            return Err(Error::damaged(format!(
+                "the log ends at {} and the PG info says {}",
+                this.log.head(),
+                this.info.last_update
+            )));
+        }
+        Ok(this)
+    }
+
+    pub(crate) fn info(&self) -> &PgInfo {
+        &self.info
+    }
+
+    pub(crate) fn past(&self) -> &PastIntervals {
+        &self.past
+    }
+
+    pub(crate) fn log(&self) -> &PgLog {
+        &self.log
+    }
+
+    pub(crate) fn missing(&self) -> &Missing {
+        &self.missing
+    }
+
+    pub(crate) fn remembered(&self) -> &RememberedRequests {
+        &self.remembered
+    }
+
+    pub(crate) fn scrub_record(&self) -> &ScrubRecord {
+        &self.scrub_record
+    }
+
+    pub(crate) fn inconsistent(&self) -> &[InconsistentObject] {
+        &self.inconsistent
+    }
+
+    pub(crate) fn is_rescan_due(&self) -> bool {
+        self.is_rescan_due
+    }
+
+    pub(crate) fn epoch_stored(&self) -> Epoch {
+        self.epoch_stored
+    }
+
+    /// The pending changes, for the keys that other parts own: undo records and temporary objects.
+    pub(crate) fn changes(&mut self) -> &mut Changes {
+        &mut self.changes
+    }
+
+    /// Whether a commit would store anything.
+    pub(crate) fn has_changes(&self) -> bool {
+        self.info_changed || !self.changes.is_empty()
+    }
+
+    /// The PG info, which the next commit stores.
+    pub(crate) fn edit_info(&mut self) -> &mut PgInfo {
+        self.info_changed = true;
+        &mut self.info
+    }
+
+    /// Copies the log's bounds into the PG info. The change of the log has already been recorded.
+    pub(crate) fn refresh_log_bounds(&mut self) {
+        self.info.last_update = self.log.head();
+        self.info.log_tail = self.log.tail();
+    }
+
+    /// Derives the log's bounds and `last_complete` in the PG info, as every commit of it does.
+    pub(crate) fn refresh_info(&mut self) {
+        self.refresh_log_bounds();
+        self.info.last_complete = self.missing.complete_to(&self.log);
+    }
+
+    /// The floor is a lower bound, so it needs a commit only if the undo records below it have been discarded.
+    pub(crate) fn raise_commit_floor(&mut self, floor: LogVersion, has_discarded_undo: bool) {
+        self.info.commit_floor = self.info.commit_floor.max(Some(floor));
+        self.info_changed |= has_discarded_undo;
+    }
+
+    pub(crate) fn set_epoch(&mut self, epoch: Epoch) {
+        self.epoch_stored = epoch;
+        self.changes.put_epoch(epoch);
+    }
+
+    /// Records the past intervals, with those that peers reported, and forgets what clients reported.
+    pub(crate) fn begin_interval(&mut self, epoch: Epoch) {
+        self.remembered.end_interval();
+        self.changes.put_past(self.past.list());
+        self.set_epoch(epoch);
+    }
+
+    pub(crate) fn set_past(&mut self, past: PastIntervals) {
+        self.past = past;
+        self.changes.put_past(self.past.list());
+    }
+
+    pub(crate) fn clear_past(&mut self) {
+        self.set_past(PastIntervals::default());
+    }
+
+    pub(crate) fn push_past(&mut self, interval: PastInterval) {
+        self.past.push(interval, self.info.history.last_epoch_started);
+        self.changes.put_past(self.past.list());
+    }
+
+    /// Adds a peer's past intervals. They need no commit, because a restarted primary queries its peers again.
+    pub(crate) fn adopt_past(&mut self, other: &[PastInterval], present: Epoch) {
+        self.past.adopt(other, present);
+    }
+
+    /// Appends an entry. Its client waits for no request below `lowest_open`.
+    pub(crate) fn append(&mut self, entry: &Arc<LogEntry>, lowest_open: u64) {
+        self.log.append(Arc::clone(entry), &mut self.changes);
+        if let Some(request) = entry.request {
+            self.forget_requests_below(request.client, lowest_open);
+        }
+        self.edit_info().last_user_version = self.info.last_user_version.max(entry.user_version);
+    }
+
+    fn forget_requests_below(&mut self, client: ClientId, lowest_open: u64) {
+        self.remembered.note_lowest_open(client, lowest_open);
+        self.remembered.forget_below(client, lowest_open, &mut self.changes);
+    }
+
+    /// Returns the outcomes of the trimmed entries.
+    pub(crate) fn trim_log(&mut self, to: LogVersion) -> Vec<RequestOutcome> {
+        self.info_changed = true;
+        self.log.trim(to, &mut self.changes)
+    }
+
+    /// Takes the authoritative log in place of the local one, for a backfill from the start.
+    pub(crate) fn restart_with_log(&mut self, slice: &PgLogSlice) {
+        self.log.replace(slice, &mut self.changes);
+        self.restart_backfill();
+    }
+
+    /// No object is known to be right, so none is known to be missing either.
+    pub(crate) fn restart_backfill(&mut self) {
+        self.missing.clear(&mut self.changes);
+        self.edit_info().backfill = Cursor::Start;
+    }
+
+    /// Merges the authoritative log into the log and the missing set. Returns the objects that must be removed.
+    pub(crate) fn merge_log(&mut self, slice: &PgLogSlice, divergence: Divergence<'_>) -> Result<BTreeSet<ObjectId>> {
+        let cursor = &self.info.backfill;
+        let remove = missing::merge(&mut self.log, &mut self.missing, cursor, slice, divergence, &mut self.changes)?;
+        self.edit_info().last_update = self.log.head();
+        Ok(remove)
+    }
+
+    /// The missing set determines `last_complete`, so the PG info changes with it.
+    pub(crate) fn insert_missing(&mut self, object: ObjectId, missing: MissingObject) {
+        self.missing.insert(object, missing, &mut self.changes);
+        self.info_changed = true;
+    }
+
+    pub(crate) fn remove_missing(&mut self, object: &ObjectId) {
+        self.missing.remove(object, &mut self.changes);
+        self.info_changed = true;
+    }
+
+    /// Forgets the missing objects that backfill has not reached.
+    pub(crate) fn forget_missing_beyond_cursor(&mut self) {
+        self.missing.forget_from(&self.info.backfill, &mut self.changes);
+        self.info_changed = true;
+    }
+
+    /// Whether the client has stopped waiting for the operation. What it reports is kept in memory only.
+    pub(crate) fn is_given_up(&mut self, op: &ClientOp) -> bool {
+        self.remembered.is_given_up(op)
+    }
+
+    pub(crate) fn edit_scrub_record(&mut self, edit: impl FnOnce(&mut ScrubRecord)) {
+        edit(&mut self.scrub_record);
+        self.changes.put_scrub_record(&self.scrub_record);
+    }
+
+    /// Takes a peer's record. A scrub here does not resume at that peer's cursor, unless this member restarts.
+    pub(crate) fn adopt_scrub_record(&mut self, record: ScrubRecord) {
+        self.changes.put_scrub_record(&record);
+        self.scrub_record = ScrubRecord { cursor: None, cursor_depth: None, ..record };
+    }
+
+    /// Replaces all pending changes by the removal marker.
+    pub(crate) fn mark_gone(&mut self, epoch: Epoch) {
+        self.info_changed = false;
+        self.changes = Changes::default();
+        self.changes.put_gone(epoch);
+    }
+
     /// Commits a transaction together with the pending metadata changes.
     pub(crate) fn commit(
         &mut self,
@@ -75,9 +289,7 @@ impl Metadata {
     fn write_changes(&mut self, transaction: &mut Transaction) {
         if self.info_changed {
             self.info_changed = false;
-            self.info.last_update = self.log.head();
-            self.info.log_tail = self.log.tail();
-            self.info.last_complete = self.missing.complete_to(&self.log);
+            self.refresh_info();
             self.changes.put_info(&self.info);
         }
         self.changes.write_into(self.pg, transaction);
@@ -133,6 +345,14 @@ impl Metadata {
         self.changes.put_rescan(true);
     }
 
+    pub(crate) fn finish_rescan(&mut self, objects: u64, bytes: u64) {
+        let info = self.edit_info();
+        info.objects = objects;
+        info.bytes = bytes;
+        self.is_rescan_due = false;
+        self.changes.put_rescan(false);
+    }
+
     pub(crate) fn set_found(&mut self, found: Vec<InconsistentObject>) {
         let old = std::mem::replace(&mut self.inconsistent, found);
         self.changes.put_inconsistent_objects(old.len(), &self.inconsistent);
@@ -160,10 +380,10 @@ impl Metadata {
     }
 
     /// Invariant 6 of `pg.rs`.
-    pub(crate) fn assert_account(&self) {
+    pub(crate) fn assert_info(&self) {
         assert!(
             self.info_changed || self.info.last_update == self.log.head() && self.info.log_tail == self.log.tail(),
-            "account.log: the account says ({}, {}] and the log is ({}, {}]",
+            "info.log: the PG info says ({}, {}] and the log is ({}, {}]",
             self.info.log_tail,
             self.info.last_update,
             self.log.tail(),

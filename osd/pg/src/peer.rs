@@ -41,7 +41,7 @@ impl fmt::Display for PeerId {
 /// A member, or a stray, that has answered in this interval.
 #[derive(Debug, Clone)]
 pub struct Peer {
-    /// Its account.
+    /// Its PG info.
     pub info: PgInfo,
     /// When what it granted to earlier primaries has ended, on this OSD's clock.
     pub earlier_grants_end: Time,

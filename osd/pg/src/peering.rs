@@ -37,7 +37,7 @@ use crate::{
     view::View,
 };
 pub use authority::{Choice, choose as choose_among_replicas};
-pub(crate) use get_info::absent_account;
+pub(crate) use get_info::absent_info;
 pub use shards::choose as choose_among_shards;
 
 /// Where a member stands in the present interval.
@@ -194,7 +194,7 @@ impl Peering {
         }
         if stage >= Stage::Activating {
             assert!(self.interval_stored, "peering.stored: the interval's beginning is on disk");
-            assert!(meta.info.backfill == Cursor::End, "peering.whole: a primary's copy is whole");
+            assert!(meta.info().backfill == Cursor::End, "peering.whole: a primary's copy is whole");
             let state = view.map.osds.get(&view.me.osd);
             let proven = state.is_some_and(|state| state.up_thru >= view.interval.since);
             assert!(proven, "peering.proven: the map proves that the primary may serve");

@@ -10,7 +10,7 @@
 //! 3. Reads leave only under a lease of the whole acting set.
 //! 4. A request takes effect at most once.
 //! 5. Writes of one object take effect, and are answered, in order.
-//! 6. Log, missing set and account agree with each other.
+//! 6. Log, missing set and PG info agree with each other.
 //! 7. An object that is being copied is not written.
 //!
 //! After a crash: `Pg::open` rebuilds everything from [`StoredPg`]; nothing in flight survives, and clients ask again.
@@ -24,7 +24,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use map::PublishedMap;
 use types::{
-    Epoch, Error, LogVersion, PgRange, Result, ShardedPgId, Time, Transaction,
+    Epoch, LogVersion, PgRange, Result, ShardedPgId, Time, Transaction,
     simulation::{Bug, planted, visit},
 };
 use wire::PgInfo;
@@ -33,16 +33,13 @@ use crate::{
     Action, Checks, Event, Fullness, PeerId, PgConfig, SessionId, StoredPg, WorkClass,
     backend::Backend,
     erasure::{Erasure, ErasureHandler, UndoLog},
-    interval::{Interval, PastIntervals, UpThru},
+    interval::{Interval, UpThru},
     lease::{Leases, ReadLease},
-    log::PgLog,
     metadata::Metadata,
-    missing::Missing,
     outbox::{Outbox, Pending},
     peer::Peers,
     peering::{Peering, PeeringHandler, Stage},
     recovery::{Availability, Recovery, RecoveryHandler},
-    requests::RememberedRequests,
     rescan::{Rescan, RescanHandler},
     scrub::{Scrub, ScrubHandler},
     snapshots::trim::{Trim, TrimHandler},
@@ -98,10 +95,10 @@ impl Pg {
         let pg = id.pg;
         let mut info = PgInfo::empty(pg);
         // The epoch this copy was made in, until the first activation puts the PG's own there: it tells since when the
-        // copy can testify (see `interval::testimony`).
+        // copy is evidence for peering (see `interval::evidence`).
         info.history.epoch_created = map.epoch();
         let grants_end = now;
-        let mut this = Self::bare(config, id, map.clone(), info, now, grants_end);
+        let mut this = Self::bare(config, id, map.clone(), Metadata::new(pg, info), now, grants_end);
         this.out.begin_event(now, actions);
         match Interval::of(&map, pg) {
             Some(interval) => this.begin_interval(interval, Transaction::new()),
@@ -117,7 +114,7 @@ impl Pg {
     pub fn open(
         config: PgConfig,
         id: ShardedPgId,
-        stored: StoredPg,
+        mut stored: StoredPg,
         map: Arc<PublishedMap>,
         now: Time,
         actions: &mut Vec<Action>,
@@ -126,38 +123,21 @@ impl Pg {
         if stored.gone {
             return Ok(Self::open_gone(config, id, map, now, actions));
         }
-        let info = stored.info.ok_or_else(|| Error::damaged("the placement group has no PG info"))?;
+        let meta = Metadata::open(pg, &mut stored)?;
         // What was granted before the restart is forgotten; a whole grant may be outstanding
         // (docs/internals/invariants.md#read-lease).
         let outstanding = if planted(Bug::LeaseForgottenAtStart) { Duration::ZERO } else { config.prior_lease };
         let grants_end = now + outstanding;
-        let mut this = Self::bare(config, id, map.clone(), info, now, grants_end);
-        this.meta.past = PastIntervals::new(if planted(Bug::PastForgottenAtStart) { Vec::new() } else { stored.past });
-        this.meta.log = PgLog::open(this.meta.info.log_tail, stored.log)?;
-        if !planted(Bug::MissingForgottenAtStart) {
-            this.meta.missing = Missing::new(stored.missing);
-        }
-        if !planted(Bug::AnswersForgottenAtStart) {
-            this.meta.remembered = RememberedRequests::new(stored.requests);
-        }
+        let mut this = Self::bare(config, id, map.clone(), meta, now, grants_end);
         this.recovery = Recovery::new(stored.temporary);
-        (this.meta.scrub_record, this.meta.inconsistent) = (stored.scrub, stored.inconsistent);
-        this.meta.is_rescan_due = stored.rescan;
         if let Some(erasure) = this.backend.erasure_mut() {
             *erasure.undo_mut() = UndoLog::new(stored.undo);
-        }
-        if this.meta.log.head() != this.meta.info.last_update {
-            return Err(Error::damaged(format!(
-                "the log ends at {} and the PG info says {}",
-                this.meta.log.head(),
-                this.meta.info.last_update
-            )));
         }
         this.out.begin_event(now, actions);
         match Interval::of(&map, pg).filter(|_| !this.is_void()) {
             Some(mut interval) => {
                 // The interval may have begun before the map that is given, never after what was stored of it.
-                let since = this.meta.info.history.same_interval_since;
+                let since = this.meta.info().history.same_interval_since;
                 if since > Epoch::ZERO && since <= interval.since {
                     interval.since = since;
                 }
@@ -178,7 +158,7 @@ impl Pg {
         actions: &mut Vec<Action>,
     ) -> Self {
         let pg = id.pg;
-        let mut this = Self::bare(config, id, map.clone(), PgInfo::empty(pg), now, now);
+        let mut this = Self::bare(config, id, map.clone(), Metadata::new(pg, PgInfo::empty(pg)), now, now);
         if let Some(interval) = Interval::of(&map, pg) {
             this.view.interval = interval;
         }
@@ -192,7 +172,7 @@ impl Pg {
         config: PgConfig,
         id: ShardedPgId,
         map: Arc<PublishedMap>,
-        info: PgInfo,
+        meta: Metadata,
         now: Time,
         grants_end: Time,
     ) -> Self {
@@ -213,7 +193,7 @@ impl Pg {
         };
         let me = PeerId { osd: config.whoami, shard: id.shard };
         Self {
-            meta: Metadata::new(pg, info),
+            meta,
             peers: Peers::new(),
             backend: Backend::of(&map, pg.pool),
             out: Outbox::new(id.shard, first_epoch, now),
@@ -286,7 +266,7 @@ impl Pg {
         // Work that waits for a permit needs no timer.
         let trim = if permits.is_waiting(WorkClass::Trim) || !is_clean {
             Time::FAR_FUTURE
-        } else if self.meta.is_rescan_due {
+        } else if self.meta.is_rescan_due() {
             self.rescan.deadline()
         } else {
             self.trim.deadline(self.writes.committed_to())
@@ -301,7 +281,7 @@ impl Pg {
             .map
             .renewed_pgs
             .get(&self.view.pg)
-            .is_some_and(|renewed| self.meta.info.history.epoch_created < *renewed)
+            .is_some_and(|renewed| self.meta.info().history.epoch_created < *renewed)
     }
 
     fn handle_new_map(&mut self, map: Arc<PublishedMap>) {
@@ -330,8 +310,8 @@ impl Pg {
                 self.view.clients_since = last.epoch().next();
             }
         }
-        if self.view.map.epoch().0 - self.meta.epoch_stored.0 >= EPOCHS_UNSTORED_MAX {
-            self.note_epoch();
+        if self.view.map.epoch().0 - self.meta.epoch_stored().0 >= EPOCHS_UNSTORED_MAX {
+            self.meta.set_epoch(self.view.map.epoch());
         }
     }
 
@@ -342,24 +322,19 @@ impl Pg {
     /// far enough.
     fn note_interval_end(&mut self, last: &PublishedMap) {
         if self.view.map.epoch() > last.epoch().next() {
-            self.meta.past.clear();
+            self.meta.clear_past();
             return;
         }
         let proof = if planted(Bug::UpThruForgotten) { UpThru::Ignored } else { UpThru::Believed };
         let past = self.view.interval.clone().into_past(last, proof);
         if !planted(Bug::PastIntervalDropped) {
-            self.meta.past.push(past, self.meta.info.history.last_epoch_started);
+            self.meta.push_past(past);
         }
-    }
-
-    fn note_epoch(&mut self) {
-        self.meta.epoch_stored = self.view.map.epoch();
-        self.meta.changes.put_epoch(self.meta.epoch_stored);
     }
 
     /// Everything that belonged to the interval before ends here. `transaction` becomes durable together with that.
     fn begin_interval(&mut self, interval: Interval, mut transaction: Transaction) {
-        let history = &mut self.meta.info.history;
+        let history = &mut self.meta.edit_info().history;
         if interval.up != self.view.interval.up || history.same_up_since == Epoch::ZERO {
             history.same_up_since = interval.since;
         }
@@ -373,7 +348,7 @@ impl Pg {
         self.view.interval = interval;
         self.view.interval_began = self.out.now;
         self.out.forget_tickets();
-        self.meta.remembered.end_interval();
+        self.meta.begin_interval(self.view.map.epoch());
         self.peers.clear();
         self.peering = Peering::default();
         self.leases.end_interval();
@@ -396,13 +371,10 @@ impl Pg {
         }
         self.scrub_handler().end_scrub_interval();
         self.write_handler().place_open_ops(open_ops);
-        self.meta.changes.put_past(self.meta.past.list());
-        self.meta.info_changed = true;
-        self.note_epoch();
         // PG info is sent only once it is durable, so that no peer relies on state that a crash could undo.
         let then = match self.view.interval.primary {
             Some(primary) if primary != self.view.me && self.view.is_booted() => {
-                let body = self.peering_handler().own_account();
+                let body = self.peering_handler().own_info();
                 if planted(Bug::AccountBeforeCommit) {
                     self.out.send(&self.view, primary, body.clone());
                 }
@@ -426,8 +398,8 @@ impl Pg {
     }
 
     fn commit_changes(&mut self) {
-        if self.meta.info_changed || !self.meta.changes.is_empty() {
-            let version = self.meta.log.head();
+        if self.meta.has_changes() {
+            let version = self.meta.log().head();
             self.meta.commit(&mut self.out, Transaction::new(), Pending::Logged(version), Vec::new());
         }
     }
@@ -469,7 +441,7 @@ impl Pg {
         }
         let (is_clean, committed_to) = (self.availability().is_clean(), self.writes.committed_to());
         self.rescan_handler().progress_rescan(is_clean);
-        if is_clean && !self.meta.is_rescan_due || self.availability().trims_for_space() {
+        if is_clean && !self.meta.is_rescan_due() || self.availability().trims_for_space() {
             self.trim_handler().progress_trim(committed_to, is_clean);
         }
         self.progress_merge();
@@ -511,7 +483,7 @@ impl Pg {
             && !self.recovery.has_wanted()
             && self.recovery.settling().is_empty()
             && self.scrub.is_idle()
-            && !self.meta.is_rescan_due
+            && !self.meta.is_rescan_due()
             && !self.trim.has_more()
             && !self.view.is_merging()
             && self.background_work().is_none()

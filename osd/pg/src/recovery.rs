@@ -197,11 +197,11 @@ impl RecoveryHandler<'_> {
         if self.view.is_primary() {
             self.recovery.forced = old.forced;
         }
-        self.meta.missing.forget_from(&self.meta.info.backfill, &mut self.meta.changes);
+        self.meta.forget_missing_beyond_cursor();
         let receiving = old.receiving.into_iter().map(|(object, part)| (part.version, object));
         for (version, object) in old.forgotten_parts.into_iter().chain(receiving) {
             transaction.push(StoreOp::Remove { object: temporary_of(&object) });
-            self.meta.changes.remove_temporary(&object, version);
+            self.meta.changes().remove_temporary(&object, version);
         }
         if old.reservation.holds_place() {
             self.out.act(Action::ReleaseRecoveryPlace(RecoverySide::Leading));

@@ -86,7 +86,7 @@ pub(crate) struct RescanHandler<'a> {
 impl RescanHandler<'_> {
     /// Lists the next page, if a rescan is due and the PG is clean.
     pub(crate) fn progress_rescan(&mut self, is_clean: bool) {
-        if !self.meta.is_rescan_due {
+        if !self.meta.is_rescan_due() {
             return;
         }
         if !is_clean {
@@ -174,17 +174,13 @@ impl RescanHandler<'_> {
             self.end_rescan();
         }
         if !transaction.is_empty() {
-            self.meta.commit(self.out, transaction, Pending::Logged(self.meta.log.head()), Vec::new());
+            self.meta.commit(self.out, transaction, Pending::Logged(self.meta.log().head()), Vec::new());
         }
     }
 
     fn end_rescan(&mut self) {
         let Some(run) = self.rescan.run.take() else { return };
-        self.meta.info.objects = run.objects;
-        self.meta.info.bytes = run.bytes;
-        self.meta.info_changed = true;
-        self.meta.is_rescan_due = false;
-        self.meta.changes.put_rescan(false);
+        self.meta.finish_rescan(run.objects, run.bytes);
     }
 
     /// Starts over after a pause, in which a scrub may repair the damage.

@@ -279,8 +279,7 @@ impl ScrubHandler<'_> {
 
     /// The record changed: on disk here, and told to all members.
     fn publish_scrub_record(&mut self) {
-        self.meta.scrub_record.number += 1;
-        self.meta.changes.put_scrub_record(&self.meta.scrub_record);
+        self.meta.edit_scrub_record(|record| record.number += 1);
         let members: Vec<PeerId> = self.view.write_members();
         for osd in members {
             self.meta.tell_scrub_record(self.view, osd, self.out);
@@ -288,19 +287,17 @@ impl ScrubHandler<'_> {
     }
 
     /// Takes a peer's scrub record if it is newer.
-    pub(crate) fn hear_scrub_record(&mut self, record: ScrubRecord) {
-        if record.number > self.meta.scrub_record.number && self.scrub.run.is_none() {
+    pub(crate) fn handle_scrub_record(&mut self, record: ScrubRecord) {
+        if record.number > self.meta.scrub_record().number && self.scrub.run.is_none() {
             // What this member found itself is of an older scrub.
             self.meta.set_found(Vec::new());
-            self.meta.changes.put_scrub_record(&record);
-            // A cursor is its owner's: it knows what it has looked at.
-            self.meta.scrub_record = ScrubRecord { cursor: None, cursor_depth: None, ..record };
+            self.meta.adopt_scrub_record(record);
         }
     }
 
     /// Commits what changed of the record or the missing set with nothing else.
     fn commit_scrub_changes(&mut self, transaction: Transaction) {
-        self.meta.commit(self.out, transaction, Pending::Logged(self.meta.log.head()), Vec::new());
+        self.meta.commit(self.out, transaction, Pending::Logged(self.meta.log().head()), Vec::new());
     }
 }
 

@@ -56,8 +56,8 @@ pub(crate) fn scrubs_within(
     (ScrubRecord { errors, cursor: None, cursor_depth: None, ..record.clone() }, within)
 }
 
-/// The account for a part, one of so many.
-pub(crate) fn account_within(info: &PgInfo, pg: PgId, range: &PgRange, parts: u64) -> PgInfo {
+/// The PG info for a part, one of so many.
+pub(crate) fn info_within(info: &PgInfo, pg: PgId, range: &PgRange, parts: u64) -> PgInfo {
     PgInfo {
         pg,
         backfill: cursor_within(&info.backfill, range),

@@ -118,7 +118,7 @@ impl Changes {
         self.removed.push(key);
     }
 
-    /// The account.
+    /// The PG info.
     pub fn put_info(&mut self, info: &PgInfo) {
         self.put(INFO.to_vec(), encode_pg_info(info));
     }
@@ -318,7 +318,7 @@ impl StoredPg {
         Ok(stored)
     }
 
-    /// The copy's account of itself; `None` when nothing is stored, or when it is being removed.
+    /// The PG info; `None` when nothing is stored, or when it is being removed.
     pub fn info(&self) -> Option<&PgInfo> {
         self.info.as_ref().filter(|_| !self.gone)
     }

@@ -1,6 +1,6 @@
 //! Letting a copy go: when the PG is clean without it, or its pool is gone.
 //!
-//! The account goes first, and a mark takes its place, in a commit of its own: from then on there is no copy. Then the
+//! The PG info goes first, and a mark takes its place, in a commit of its own: from then on there is no copy. Then the
 //! objects, in bounded batches; the mark goes with the last of them. A member that finds the mark at its start goes on.
 
 use types::{Cursor, ObjectId, StoreOp, StoreRead, StoreReadResult, Transaction, limits};
@@ -8,7 +8,7 @@ use types::{Cursor, ObjectId, StoreOp, StoreRead, StoreReadResult, Transaction, 
 use crate::{
     metadata::Metadata,
     outbox::{Outbox, Pending},
-    stored::{Changes, remove_ops},
+    stored::remove_ops,
     view::View,
 };
 
@@ -21,9 +21,7 @@ pub struct Removal {
 impl Removal {
     /// Replaces the PG's metadata by the removal marker, in one commit with `transaction`.
     pub(crate) fn begin(view: &View, meta: &mut Metadata, out: &mut Outbox, mut transaction: Transaction) -> Self {
-        meta.info_changed = false;
-        meta.changes = Changes::default();
-        meta.changes.put_gone(view.map.epoch());
+        meta.mark_gone(view.map.epoch());
         transaction.push(StoreOp::Remove { object: ObjectId::pg_meta(view.pg) });
         meta.commit(out, transaction, Pending::RemovalBatch, Vec::new());
         Self { next: view.range().begin() }

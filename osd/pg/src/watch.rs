@@ -253,7 +253,7 @@ impl WatchHandler<'_> {
 
     /// A watcher registered or said that it is there: it is reached by this session, also with what it has not
     /// acknowledged.
-    pub(crate) fn hear_watcher(&mut self, open: &OpenOp, object: &ObjectId, state: &ObjectState) {
+    pub(crate) fn handle_watcher(&mut self, open: &OpenOp, object: &ObjectId, state: &ObjectState) {
         let watchers = state.existing.as_ref().map_or(&[][..], |existing| &existing.info.watchers);
         for step in &open.op.ops {
             let (SubOp::Watch { cookie, .. } | SubOp::WatchPing { cookie }) = step else { continue };
@@ -333,7 +333,7 @@ impl WatchHandler<'_> {
     }
 
     /// A watcher has heard a notification. Late and repeated words change nothing.
-    pub(crate) fn hear_acknowledgement(&mut self, open: OpenOp) {
+    pub(crate) fn handle_acknowledgement(&mut self, open: OpenOp) {
         for step in &open.op.ops {
             let SubOp::NotifyAcknowledge { notify, cookie, payload } = step else { continue };
             let client = open.op.request.client;

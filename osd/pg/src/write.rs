@@ -299,7 +299,7 @@ impl Writes {
         for write in &self.in_flight {
             let version = write.replicate.version;
             assert!(version > before, "writes.order: {version} follows {before}");
-            assert!(meta.log.knows(version), "writes.logged: {version} is in the log");
+            assert!(meta.log().knows(version), "writes.logged: {version} is in the log");
             let known = self.in_flight_requests.get(&write.open.op.request);
             let is_own = write.open.session == SessionId::OWN;
             assert!(is_own || known == Some(&version), "writes.once: a request in flight is known");
@@ -317,7 +317,10 @@ impl Writes {
             assert!(queue.in_flight == 0 || queue.reads == 0, "writes.exclusive: {object} is read while it is written");
         }
         for (version, request) in self.in_flight_requests.iter().map(|(request, version)| (version, request)) {
-            assert!(meta.remembered.get(*request).is_none(), "writes.once: {request} at {version} was answered before");
+            assert!(
+                meta.remembered().get(*request).is_none(),
+                "writes.once: {request} at {version} was answered before"
+            );
         }
     }
 }

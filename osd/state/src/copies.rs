@@ -13,14 +13,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use map::{Placement, PublishedMap};
-use osd_pg::{CopiedObject, CopySource, Event as PgEvent, SessionId, Ticket};
+use osd_pg::{CopiedObject, CopySource, Ticket};
 use types::{ClientId, Error, ErrorCode, ErrorKind, Extent, OsdId, PgId, RequestId, ShardedPgId, Time, limits};
 use wire::{
-    ClientOp, ClientReply, Message, OpFailure, OpFlags, OpSuccess, OpTarget, SnapshotContext, StepSet, SubOp,
-    SubOpResult,
+    ClientOp, ClientReply, OpFailure, OpFlags, OpSuccess, OpTarget, SnapshotContext, StepSet, SubOp, SubOpResult,
 };
-
-use crate::{Action, Osd};
 
 /// Copies that read bytes at once: 128 MiB at worst, and enough to keep a network of 10 Gbit/s busy.
 const PLACES_MAX: usize = 4;
@@ -142,10 +139,10 @@ fn misfit() -> Error {
 }
 
 /// A copy that is over.
-struct Finished {
-    pg: ShardedPgId,
-    ticket: Ticket,
-    copied: types::Result<Box<CopiedObject>>,
+pub(crate) struct Finished {
+    pub pg: ShardedPgId,
+    pub ticket: Ticket,
+    pub copied: types::Result<Box<CopiedObject>>,
 }
 
 /// All copies.
@@ -156,12 +153,30 @@ pub(crate) struct Copies {
     open: BTreeMap<u64, Copy>,
     question_next: u64,
     /// Answers of placement groups of this very OSD.
-    pub own_answers: Vec<ClientReply>,
+    own_answers: Vec<ClientReply>,
 }
 
 impl Copies {
     pub fn new(client: ClientId) -> Self {
         Self { client, open: BTreeMap::new(), question_next: 1, own_answers: Vec::new() }
+    }
+
+    /// Keeps the reply of a PG of this OSD for the next [`Self::poll`].
+    pub fn note_own_reply(&mut self, reply: ClientReply) {
+        self.own_answers.push(reply);
+    }
+
+    /// The reads that are due, each with its primary, and the copies that have finished.
+    pub fn poll(&mut self, now: Time, map: Option<&PublishedMap>) -> (Vec<(OsdId, ClientOp)>, Vec<Finished>) {
+        if self.open.is_empty() && self.own_answers.is_empty() {
+            return (Vec::new(), Vec::new());
+        }
+        let replies = std::mem::take(&mut self.own_answers);
+        let mut finished: Vec<Finished> = replies.into_iter().filter_map(|reply| self.hear(now, reply)).collect();
+        let Some(map) = map.filter(|_| self.deadline() <= now) else { return (Vec::new(), finished) };
+        let (reads, failed) = self.round(now, map);
+        finished.extend(failed);
+        (reads, finished)
     }
 
     fn next_question(&mut self) -> u64 {
@@ -259,7 +274,7 @@ impl Copies {
     }
 
     /// An answer. Says when a copy is over by it.
-    fn hear(&mut self, now: Time, reply: ClientReply) -> Option<Finished> {
+    pub fn hear(&mut self, now: Time, reply: ClientReply) -> Option<Finished> {
         let is_asked = |copy: &Copy| copy.question == reply.request.sequence && reply.request.client == self.client;
         let number = *self.open.iter().find(|(_, copy)| is_asked(copy))?.0;
         let next = self.next_question();
@@ -314,56 +329,6 @@ fn question(client: ClientId, copy: &Copy, map: &PublishedMap, pg: PgId, hash: u
         modified_ms: 0,
         ops: copy.steps(),
         may_fail: StepSet::default(),
-    }
-}
-
-impl Osd {
-    /// Asks for what is due and gives placement groups what has come. Says whether something happened.
-    pub(crate) fn settle_copies(&mut self, now: Time, actions: &mut Vec<Action>) -> bool {
-        if self.copies.open.is_empty() && self.copies.own_answers.is_empty() {
-            return false;
-        }
-        let answers = std::mem::take(&mut self.copies.own_answers);
-        let mut finished: Vec<Finished> =
-            answers.into_iter().filter_map(|reply| self.copies.hear(now, reply)).collect();
-        let mut questions = Vec::new();
-        if self.copies.deadline() <= now
-            && let Some(map) = self.gate.newest().cloned()
-        {
-            let round = self.copies.round(now, &map);
-            questions = round.0;
-            finished.extend(round.1);
-        }
-        let has_moved = !finished.is_empty() || !questions.is_empty();
-        for Finished { pg, ticket, copied } in finished {
-            self.deliver(now, pg, PgEvent::Copied { ticket, copied }, actions);
-        }
-        for (primary, question) in questions {
-            if primary == self.config.whoami {
-                self.admit_client_op(now, SessionId::COPIES, Box::new(question), actions);
-            } else {
-                self.send(primary, Message::CopyRequest(Box::new(question)), actions);
-            }
-        }
-        has_moved
-    }
-
-    /// Another OSD answers.
-    pub(crate) fn hear_copy_reply(&mut self, now: Time, reply: ClientReply, actions: &mut Vec<Action>) {
-        if let Some(Finished { pg, ticket, copied }) = self.copies.hear(now, reply) {
-            self.deliver(now, pg, PgEvent::Copied { ticket, copied }, actions);
-        }
-    }
-
-    /// The answer to whoever asked: a client, another OSD that copies, or this one.
-    pub(crate) fn answer(&mut self, session: SessionId, reply: Box<ClientReply>, actions: &mut Vec<Action>) {
-        if session == SessionId::COPIES {
-            return self.copies.own_answers.push(*reply);
-        }
-        match self.sessions.get(&session).and_then(|session| session.peer.entity.osd_id()) {
-            Some(osd) => self.send(osd, Message::CopyReply(reply), actions),
-            None => actions.push(Action::Reply { session, message: Message::ClientReply(reply) }),
-        }
     }
 }
 

@@ -13,7 +13,6 @@
 //!
 //! After a crash `Osd::open` rebuilds everything from stored maps and stored placement groups.
 
-mod admission;
 mod answered;
 mod boot;
 mod cluster_network;
@@ -22,12 +21,12 @@ mod copies;
 mod device_time;
 mod device_work;
 mod event;
-mod groups;
 mod heartbeat;
 mod lineage;
 mod map_gate;
 mod monitor_requests;
 mod osd;
+mod pg_table;
 mod reservations;
 mod rights;
 mod scrub_places;

@@ -1,7 +1,12 @@
-//! The OSD as a whole: one way in, one way out.
+//! The OSD as a whole: its parts, its events and its periodic work. Each part owns private state (decision 0300).
+
+mod admission;
+mod liveness;
+mod maps;
+mod pgs;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     net::SocketAddr,
     sync::Arc,
     time::Duration,
@@ -9,29 +14,23 @@ use std::{
 
 use map::{Mapping, PublishedMap};
 use osd_pg::{Action as PgAction, AfterCommit, Event as PgEvent, Pg, SessionId, Ticket};
-use types::{
-    BootNonce, ClientId, Epoch, Error, OsdId, PgId, Result, ShardedPgId, StoreOp, StoreUsage, Time, Transaction,
-    simulation::{Bug, SituationBug, planted},
-};
-use wire::{
-    ControlReply, ControlRequest, FailureEvidence, FaultReport, MapShare, Message, OsdFailure, OsdStatistics,
-    PgMessage, Ping, Pong, StatisticsReport,
-};
+use types::{BootNonce, ClientId, Epoch, OsdId, Result, ShardedPgId, StoreOp, StoreUsage, Time, Transaction};
+use wire::{ControlReply, ControlRequest, Message, OsdStatistics, PgMessage, StatisticsReport};
 
+use self::admission::Session;
 use crate::{
     Action, Event, OsdConfig, Owner, StoredOsd,
-    admission::Session,
     answered::AnsweredOperations,
-    boot::{Boot, Obstacle, is_needed},
+    boot::Boot,
     cluster_network::Routes,
     copies::Copies,
-    device_time::{DeviceTime, SHARE_FULL},
+    device_time::DeviceTime,
     device_work::{CommitFor, DeviceWork},
-    groups::{Group, primary_shard},
-    heartbeat::{Heartbeats, select_peers},
+    heartbeat::Heartbeats,
     lineage::Lineage,
     map_gate::MapGate,
     monitor_requests::{MonitorRequests, is_booted},
+    pg_table::PgTable,
     reservations::Reservations,
     scrub_places::ScrubPlaces,
     settings::SettingsFollowed,
@@ -45,51 +44,46 @@ const SLOW_AFTER: Duration = Duration::from_secs(30);
 /// One OSD daemon.
 #[derive(Debug)]
 pub struct Osd {
-    pub(crate) config: OsdConfig,
-    pub(crate) gate: MapGate,
-    pub(crate) lineage: Lineage,
-    pub(crate) groups: BTreeMap<ShardedPgId, Group>,
-    pub(crate) timers: BTreeSet<(Time, ShardedPgId)>,
-    pub(crate) sessions: BTreeMap<SessionId, Session>,
-    pub(crate) heartbeats: Heartbeats,
-    pub(crate) requests: MonitorRequests,
-    pub(crate) reservations: Reservations,
-    pub(crate) scrub_places: ScrubPlaces,
-    pub(crate) verifies: Verifies,
-    pub(crate) settings: SettingsFollowed,
-    pub(crate) copies: Copies,
-    pub(crate) answered: AnsweredOperations,
+    config: OsdConfig,
+    gate: MapGate,
+    lineage: Lineage,
+    pgs: PgTable,
+    sessions: BTreeMap<SessionId, Session>,
+    heartbeats: Heartbeats,
+    requests: MonitorRequests,
+    reservations: Reservations,
+    scrub_places: ScrubPlaces,
+    verifies: Verifies,
+    settings: SettingsFollowed,
+    copies: Copies,
+    answered: AnsweredOperations,
     slow_operations: u32,
     /// Groups that removed themselves during this event.
-    pub(crate) removed: Vec<ShardedPgId>,
-    /// Bytes recovered by PGs that have since left this OSD or were merged.
-    pub(crate) recovered_by_removed_pgs: u64,
+    removed: Vec<ShardedPgId>,
     /// Messages between two shards of one PG that are both on this OSD.
-    pub(crate) local_messages: VecDeque<PgMessage>,
+    local_messages: VecDeque<PgMessage>,
     /// Reused between events.
-    pub(crate) pg_actions: Vec<PgAction>,
+    pg_actions: Vec<PgAction>,
     /// The newest epoch that a peer was asked for.
-    pub(crate) map_wanted: Epoch,
+    map_wanted: Epoch,
     /// Messages against the protocol, dropped.
-    pub(crate) refused_messages: u64,
+    refused_messages: u64,
     /// Messages for which there was no room to wait for a map.
-    pub(crate) refused_waiting: u64,
+    refused_waiting: u64,
     /// Where every placement group lives by the newest map; brought along from map to map.
-    pub(crate) places: Option<Mapping>,
+    places: Option<Mapping>,
     peers: BTreeMap<OsdId, (SocketAddr, BootNonce)>,
     routes: Routes,
     boot: Boot,
     /// The manager that the newest map names.
     manager: Option<BootNonce>,
-    /// Groups that this OSD leads and that do not serve yet.
-    pub(crate) peering: BTreeSet<ShardedPgId>,
-    pub(crate) device_work: DeviceWork,
-    pub(crate) device_time: DeviceTime,
-    pub(crate) space: Space,
+    device_work: DeviceWork,
+    device_time: DeviceTime,
+    space: Space,
     commit_latency: Duration,
     device_cost: Duration,
     beacon_next: Time,
-    pub(crate) statistics_next: Time,
+    statistics_next: Time,
 }
 
 impl Osd {
@@ -100,8 +94,7 @@ impl Osd {
             boot: Boot::new(now, &config, gate.newest().map(|map| map.map())),
             gate,
             lineage: Lineage::default(),
-            groups: BTreeMap::new(),
-            timers: BTreeSet::new(),
+            pgs: PgTable::default(),
             sessions: BTreeMap::new(),
             heartbeats: Heartbeats::new(now, config.ping_interval, config.grace),
             requests: MonitorRequests::new(now, config.beacon_interval),
@@ -109,7 +102,6 @@ impl Osd {
             scrub_places: ScrubPlaces::new(config.scrubs_max),
             verifies: Verifies::default(),
             removed: Vec::new(),
-            recovered_by_removed_pgs: 0,
             local_messages: VecDeque::new(),
             pg_actions: Vec::new(),
             map_wanted: Epoch::ZERO,
@@ -119,7 +111,6 @@ impl Osd {
             peers: BTreeMap::new(),
             routes: Routes::default(),
             manager: None,
-            peering: BTreeSet::new(),
             device_work: DeviceWork::new(now),
             device_time: DeviceTime::new(now, config.recovery),
             settings: SettingsFollowed::default(),
@@ -160,7 +151,7 @@ impl Osd {
             let mut wanted = Vec::new();
             let group = Pg::open(self.config.pg.clone(), pg, stored_pg, map, now, &mut wanted)
                 .map_err(|error| error.context(format!("open placement group {pg}")))?;
-            self.groups.insert(pg, Group::new(group));
+            self.pgs.insert(group);
             self.carry_out(now, pg, &mut wanted, actions);
         }
         for map in maps {
@@ -193,10 +184,7 @@ impl Osd {
             Event::Message { session, message } => self.receive(now, session, message, actions),
             Event::PeerReset(osd) => {
                 self.copies.forget_answers_of(now, osd);
-                let pgs: Vec<ShardedPgId> = self.groups.keys().copied().collect();
-                for pg in pgs {
-                    self.deliver(now, pg, PgEvent::PeerReset(osd), actions);
-                }
+                self.broadcast(now, || PgEvent::PeerReset(osd), actions);
             }
             Event::PeerRefused { osd, nonce } => self.report_refused(osd, nonce, actions),
             Event::Committed { owner, ticket } => self.committed(now, owner, ticket, actions),
@@ -243,10 +231,9 @@ impl Osd {
 
     /// When the OSD wants `Event::Tick`.
     pub fn deadline(&self) -> Option<Time> {
-        let groups = self.timers.first().map_or(Time::FAR_FUTURE, |(at, _)| *at);
         let own = self.heartbeats.deadline().min(self.requests.deadline()).min(self.beacon_next);
         let own = own.min(self.copies.deadline()).min(self.device_time.deadline());
-        Some(groups.min(own).min(self.statistics_next))
+        Some(self.pgs.deadline().min(own).min(self.statistics_next))
     }
 
     /// The newest map.
@@ -266,12 +253,7 @@ impl Osd {
 
     /// The placement groups here.
     pub fn pgs(&self) -> impl Iterator<Item = &Pg> {
-        self.groups.values().map(|group| &group.pg)
-    }
-
-    /// Bytes recovered since the process started. The count never decreases, because rates are derived from it.
-    fn recovered_bytes(&self) -> u64 {
-        self.recovered_by_removed_pgs + self.pgs().map(Pg::recovered_bytes).sum::<u64>()
+        self.pgs.iter()
     }
 
     /// What the OSD would tell the manager now.
@@ -281,11 +263,11 @@ impl Osd {
             osd: OsdStatistics {
                 osd: self.config.whoami,
                 usage: self.space.usage(),
-                pgs: u32::try_from(self.groups.len()).unwrap_or(u32::MAX),
+                pgs: u32::try_from(self.pgs.count()).unwrap_or(u32::MAX),
                 commit_latency_microseconds: microseconds,
                 device_cost_microseconds: u64::try_from(self.device_cost.as_micros()).unwrap_or(u64::MAX),
                 slow_ops: self.slow_operations,
-                recovered_bytes: self.recovered_bytes(),
+                recovered_bytes: self.pgs.recovered_bytes(),
                 // The shell counts them.
                 refused_connections: 0,
             },
@@ -309,15 +291,10 @@ impl Osd {
     /// What must hold between events; asserted by whoever checks. Groups assert their own after each of their events,
     /// when they are told to ([`osd_pg::Checks`]).
     pub fn assert_invariants(&self) {
-        for (pg, group) in &self.groups {
-            assert_eq!(*pg, group.pg.sharded_id(), "a group is kept under its own id");
-            if let Some(at) = group.deadline {
-                assert!(self.timers.contains(&(at, *pg)), "a group that wants to be woken has a timer");
-            }
-        }
+        self.pgs.assert_invariants();
     }
 
-    pub(crate) fn send(&mut self, to: OsdId, message: Message, actions: &mut Vec<Action>) {
+    fn send(&mut self, to: OsdId, message: Message, actions: &mut Vec<Action>) {
         let message = match message {
             Message::Pg(message) if to == self.config.whoami => return self.local_messages.push_back(*message),
             message => message,
@@ -332,35 +309,8 @@ impl Osd {
         Some((self.routes.address_of(osd).unwrap_or(address), nonce))
     }
 
-    /// How long the device has been busy without finishing anything. The thread that answers pings is the worker
-    /// itself, so a stuck worker needs no figure: it does not answer.
-    ///
-    /// A read that hangs for longer than the grace counts too, so that other OSDs take over and serve it.
-    pub(crate) fn progress_age(&self, now: Time) -> Duration {
-        let commit_age = self.device_work.progress_age(now);
-        if self.boot.fails_over() { commit_age.max(self.device_work.read_age(now)) } else { commit_age }
-    }
-
-    /// Decides whether a hung read takes this OSD out of service. The other OSDs must have all of its data, and of two
-    /// OSDs with hung reads one goes first, so that the other can see whether it is needed then.
-    fn watch_reads(&mut self, now: Time) {
-        self.device_work.watch_reads(now);
-        let is_clean = |pg: &Pg| pg.is_being_removed() || pg.info().history.last_epoch_clean >= pg.interval();
-        let fails_over = self.device_work.read_age(now) >= self.config.grace
-            && self.pgs().all(is_clean)
-            && !self.heartbeats.has_hung_peer_before(self.config.whoami)
-            && !self.is_needed();
-        self.boot.set_fails_over(fails_over && !SituationBug::HungReadIgnored.is_planted());
-    }
-
-    /// Whether a PG is inactive without this OSD. It then serves what it can, although a read hangs.
-    fn is_needed(&self) -> bool {
-        let pgs = self.groups.keys().map(|id| id.pg);
-        self.gate.newest().is_some_and(|map| is_needed(map, self.config.whoami, pgs))
-    }
-
     /// Asks the store for a commit.
-    pub(crate) fn commit(
+    fn commit(
         &mut self,
         now: Time,
         pg: ShardedPgId,
@@ -380,128 +330,20 @@ impl Osd {
 
     /// A restarted OSD does not know what leases it granted: it assumes one full lease from its start, with the margin that two
     /// clocks need.
-    pub(crate) fn restart_lease(&self, now: Time) -> Duration {
+    fn restart_lease(&self, now: Time) -> Duration {
         self.config.pg.prior_lease.saturating_sub(self.boot.uptime(now))
     }
 
     fn lowest_needed(&self) -> Epoch {
         let newest = self.gate.epoch();
-        self.groups.values().map(|group| group.pg.lowest_needed_epoch()).min().unwrap_or(newest)
-    }
-
-    /// Maps that were not asked for, or of a peer. A whole one among them is for who has none: a peer may not have the
-    /// increments that are lacked here, and monitors may have been told that there was no map here yet. To jump over epochs is to
-    /// know nothing of the intervals in them, so the monitors are asked for the steps; they keep what is needed (decision 0064).
-    fn take_shared_maps(&mut self, now: Time, mut share: MapShare, actions: &mut Vec<Action>) -> Option<Error> {
-        if self.gate.epoch() > Epoch::ZERO && share.full.is_some() && !planted(Bug::MapsJumped) {
-            share.full = None;
-            // Perhaps a peer was asked for this very epoch, and could not help.
-            self.map_wanted = self.map_wanted.min(self.gate.epoch());
-        }
-        self.take_maps(now, &share, actions)
-    }
-
-    /// An increment of a peer that does not apply proves nothing about this OSD, because the peer may have diverged.
-    pub(crate) fn take_maps_of_peer(&mut self, now: Time, share: MapShare, actions: &mut Vec<Action>) {
-        if let Some(error) = self.take_shared_maps(now, share, actions) {
-            tracing::debug!(%error, "cannot apply a peer's map; requesting it from the monitors");
-            self.ask_for_next_maps(actions);
-        }
-        self.settle(now, actions);
-    }
-
-    fn ask_for_next_maps(&self, actions: &mut Vec<Action>) {
-        actions.push(Action::AskMonitors(Box::new(ControlRequest::GetMaps { have: self.gate.epoch() })));
-    }
-
-    /// The monitors' full map shows whether they were rebuilt, or have another history.
-    fn note_broken_chain(&mut self, failure: Option<Error>, actions: &mut Vec<Action>) {
-        if let Some(error) = failure {
-            actions.push(Action::AskMonitors(Box::new(self.lineage.note_broken(&error))));
-        }
-    }
-
-    /// Returns the error of a map that could not be applied. The maps before it have taken effect.
-    fn take_maps(&mut self, now: Time, share: &MapShare, actions: &mut Vec<Action>) -> Option<Error> {
-        let lowest_needed = self.lowest_needed();
-        let taken = self.gate.take(share, lowest_needed, &mut self.lineage);
-        if !taken.maps.is_empty() {
-            self.lineage = Lineage::default();
-        } else if taken.failure.is_none() && share.newest > self.gate.epoch() && self.map_wanted < share.newest {
-            self.map_wanted = share.newest;
-            self.ask_for_next_maps(actions);
-        }
-        if !taken.changes.is_empty() && !planted(Bug::MapsNotStored) {
-            actions.push(Action::StoreConfig(taken.changes));
-        }
-        let skipped = if planted(Bug::MapsSkipped) { taken.maps.len().saturating_sub(1) } else { 0 };
-        for map in &taken.maps[skipped..] {
-            self.set_peers(map, actions);
-            self.advance_groups(now, map, actions);
-        }
-        if let Some(newest) = taken.maps.last() {
-            self.note_map(now, newest, actions);
-            self.stop_if_replaced(newest, actions);
-            for (session, message) in self.gate.release() {
-                self.receive(now, session, message, actions);
-            }
-        }
-        taken.failure
-    }
-
-    /// Who is up, and where, by this map. Sessions to those that are gone, or that are another process now, end.
-    fn set_peers(&mut self, map: &PublishedMap, actions: &mut Vec<Action>) {
-        self.routes.follow(map, self.config.whoami, self.config.nonce);
-        let before = std::mem::replace(&mut self.peers, up_addresses(map, self.config.whoami));
-        let gone = before.iter().filter(|(osd, place)| self.peers.get(osd) != Some(place));
-        actions.extend(gone.map(|(osd, _)| Action::Disconnect(*osd)));
-    }
-
-    fn note_map(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
-        self.copies.note_map(now, map);
-        let whoami = self.config.whoami;
-        let groups = &self.groups;
-        let leads = |pg: PgId| primary_shard(groups, pg).is_some();
-        self.requests.note_map(map.map(), whoami, leads);
-        let watch = select_peers(whoami, self.partners(map), &self.peers, map.osds.len());
-        self.heartbeats.watch(now, &watch);
-        self.follow_settings(now, map, actions);
-        // An OSD that went down tests its links at once. Before release 4, peers reply only once it is up again.
-        if self.boot.note_map(now, &self.config, map) {
-            self.heartbeats.hasten(now);
-        }
-        // A new manager knows nothing.
-        let manager = map.managers.active.as_ref().map(|manager| manager.nonce);
-        if manager != std::mem::replace(&mut self.manager, manager) {
-            self.statistics_next = now;
-        }
-        self.note_fullness(now, actions);
-    }
-
-    /// Only by a map that has just come: an old one from the store says who was up then, and an OSD on a new device that
-    /// believed it would stop at every start, before it could hear that the old device is down.
-    fn stop_if_replaced(&self, map: &PublishedMap, actions: &mut Vec<Action>) {
-        let whoami = self.config.whoami;
-        if let Some(state) = map.osds.get(&whoami)
-            && state.up
-            && state.uuid != self.config.uuid
-        {
-            let reason = format!(
-                "osd.{whoami} is up on another device (uuid {}); this one has {}",
-                state.uuid, self.config.uuid
-            );
-            actions.push(Action::Stop { reason });
-        }
+        self.pgs.iter().map(Pg::lowest_needed_epoch).min().unwrap_or(newest)
     }
 
     fn close_session(&mut self, now: Time, session: SessionId, actions: &mut Vec<Action>) {
         self.sessions.remove(&session);
         self.gate.forget_session(session);
         self.verifies.forget_session(session);
-        let pgs: Vec<ShardedPgId> = self.groups.keys().copied().collect();
-        for pg in pgs {
-            self.deliver(now, pg, PgEvent::SessionClosed(session), actions);
-        }
+        self.broadcast(now, || PgEvent::SessionClosed(session), actions);
     }
 
     fn committed(&mut self, now: Time, owner: Owner, ticket: Ticket, actions: &mut Vec<Action>) {
@@ -509,8 +351,7 @@ impl Osd {
             self.device_time.note_client(now, took);
         }
         let Owner::Pg(pg) = owner else { return };
-        let Some(group) = self.groups.get_mut(&pg) else { return };
-        let then = group.after_commit.remove(&ticket).unwrap_or_default();
+        let Some(then) = self.pgs.take_deferred(pg, ticket) else { return };
         self.requests.note_made(pg);
         self.deliver(now, pg, PgEvent::Committed(ticket), actions);
         for after in then {
@@ -537,7 +378,7 @@ impl Osd {
             self.report_faults(now, actions);
             self.answered.forget_old(now);
             self.slow_operations = self.count_slow_operations(now);
-            let (left, moved) = (self.pgs().map(Pg::left_bytes).sum(), self.recovered_bytes());
+            let (left, moved) = (self.pgs().map(Pg::left_bytes).sum(), self.pgs.recovered_bytes());
             self.device_time.note_copying(now, left, moved);
             if self.is_booted()
                 && let Some(manager) = map.as_ref().and_then(|map| map.managers.active.as_ref())
@@ -572,115 +413,6 @@ impl Osd {
         }
     }
 
-    fn ping_round(&mut self, now: Time, actions: &mut Vec<Action>) {
-        let Some(round) = self.heartbeats.round(now) else { return };
-        let shares = self.background_members().into_iter().filter_map(|osd| self.heartbeats.background_share(osd));
-        let least = shares.min().unwrap_or(SHARE_FULL);
-        self.device_time.set_share_of_others(least);
-        let ping = Ping { epoch: self.gate.epoch(), sent_nanoseconds: now.as_nanoseconds() };
-        self.watch_reads(now);
-        let is_padded = round.is_padded || !self.is_booted();
-        for to in round.ping {
-            if !is_padded {
-                self.send(to, Message::Ping(ping), actions);
-            } else if let Some((address, nonce)) = self.route_to(to) {
-                actions.push(Action::PaddedPing { to, address, nonce, ping });
-            }
-        }
-        for (osd, silence) in round.silent {
-            self.report(osd, FailureEvidence::Silent(silence), actions);
-        }
-    }
-
-    fn boot_obstacle(&self, now: Time) -> Option<Obstacle> {
-        let read = self.device_work.oldest_read().filter(|_| self.boot.fails_over() && !self.is_needed());
-        let oldest_request = read.into_iter().chain(self.device_work.oldest_commit()).min();
-        self.boot.obstacle(now, self.gate.newest()?, &self.heartbeats, oldest_request)
-    }
-
-    /// Tells the monitors of stalls, slow links and a hung device, and of what has kept this OSD down for longer than the grace.
-    fn report_faults(&mut self, now: Time, actions: &mut Vec<Action>) {
-        let mut report = FaultReport::default();
-        report.slow_links = self.heartbeats.slow_links(now);
-        if let Some(stalls) = self.device_work.stalls(now) {
-            report.stalls = stalls.count;
-            report.stalled = stalls.total;
-            report.longest_stall = stalls.longest;
-            report.since_stall = stalls.since_last;
-        }
-        let progress_age = self.progress_age(now);
-        if progress_age > self.config.grace {
-            report.device_wait = progress_age;
-        }
-        if self.boot.down_time(now).is_some_and(|time| time > self.config.grace)
-            && let Some(obstacle) = self.boot_obstacle(now)
-        {
-            self.boot.log(&obstacle);
-            match obstacle {
-                Obstacle::Device(wait) => report.device_wait = wait,
-                Obstacle::Links(peers) => report.unreachable.extend(peers.into_iter().take(FaultReport::PEERS_MAX)),
-            }
-        }
-        let is_supported = self.gate.newest().is_some_and(|map| map.daemons_support(types::Release::FIFTH));
-        if is_supported && !self.lineage.is_in_doubt() && report != FaultReport::default() {
-            actions.push(Action::AskMonitors(Box::new(report.to_request())));
-        }
-    }
-
-    /// An OSD that is down gets its reply on its own session, and so learns when it may boot again.
-    pub(crate) fn send_pong(&mut self, session: SessionId, to: OsdId, pong: Pong, actions: &mut Vec<Action>) {
-        if self.peers.contains_key(&to) {
-            self.send(to, Message::Pong(pong), actions);
-        } else if self.gate.newest().is_some_and(|map| map.daemons_support(types::Release::FOURTH)) {
-            actions.push(Action::PaddedPong { session, pong });
-        }
-    }
-
-    pub(crate) fn hear_pong(
-        &mut self,
-        now: Time,
-        from: OsdId,
-        nonce: BootNonce,
-        pong: &Pong,
-        actions: &mut Vec<Action>,
-    ) {
-        self.heartbeats.note_network_stack(from, nonce, pong.network_stack);
-        self.heartbeats.note_background_share(from, pong.background_share);
-        let sent = Time::from_nanoseconds(pong.sent_nanoseconds);
-        self.boot.note_pong(from, sent);
-        if !pong.network_stack.is_same_as(self.config.network_stack) {
-            self.heartbeats.note_round_trip(now, from, sent);
-        }
-        // An OSD that answers but does nothing is missing all the same (docs/internals/invariants.md#heartbeats).
-        let is_hung = pong.progress_age > self.config.grace;
-        self.heartbeats.note_hung(from, is_hung);
-        if is_hung {
-            return;
-        }
-        if self.heartbeats.heard(now, from, sent) {
-            self.report(from, FailureEvidence::Recovered, actions);
-        }
-    }
-
-    fn report_refused(&mut self, osd: OsdId, nonce: BootNonce, actions: &mut Vec<Action>) {
-        // What an earlier life of the process left behind says nothing about the life that the map knows now.
-        if self.peer_address(osd).is_none_or(|(_, known)| known != nonce) {
-            return;
-        }
-        // Only whoever lives in the same network stack can tell a closed port from a network that answers in its place
-        // (docs/internals/invariants.md#read-lease); this life of the process said itself where it lives.
-        let lived_here = self.heartbeats.network_stack(osd, nonce).is_same_as(self.config.network_stack)
-            && !self.routes.has_used(osd, nonce);
-        self.heartbeats.note_reported(osd);
-        self.report(osd, if lived_here { FailureEvidence::Refused } else { FailureEvidence::Closed }, actions);
-    }
-
-    fn report(&mut self, target: OsdId, evidence: FailureEvidence, actions: &mut Vec<Action>) {
-        let Some((_, nonce)) = self.peer_address(target) else { return };
-        let failure = OsdFailure { reporter: self.config.whoami, target, nonce, evidence };
-        actions.push(Action::AskMonitors(Box::new(ControlRequest::Failure(failure))));
-    }
-
     fn note_usage(&mut self, now: Time, usage: StoreUsage, actions: &mut Vec<Action>) {
         self.space.end_measurement(usage);
         self.commit_latency = self.device_work.take_commit_latency();
@@ -689,10 +421,7 @@ impl Osd {
 
     fn note_fullness(&mut self, now: Time, actions: &mut Vec<Action>) {
         let Some(fullness) = self.space.update_fullness(self.gate.newest().map(|map| map.map())) else { return };
-        let pgs: Vec<ShardedPgId> = self.groups.keys().copied().collect();
-        for pg in pgs {
-            self.deliver(now, pg, PgEvent::Fullness(fullness), actions);
-        }
+        self.broadcast(now, || PgEvent::Fullness(fullness), actions);
     }
 }
 
@@ -700,11 +429,6 @@ impl Osd {
 fn data_bytes(change: &Transaction) -> u64 {
     let bytes = |op: &StoreOp| if let StoreOp::Write { data, .. } = op { data.len() as u64 } else { 0 };
     change.ops.iter().map(bytes).sum()
-}
-
-fn up_addresses(map: &PublishedMap, whoami: OsdId) -> BTreeMap<OsdId, (SocketAddr, BootNonce)> {
-    let up = map.osds.iter().filter(|(osd, state)| state.up && **osd != whoami);
-    up.filter_map(|(osd, state)| Some((*osd, (state.address?, state.nonce)))).collect()
 }
 
 #[cfg(test)]

@@ -7,7 +7,17 @@ use super::{
 };
 
 /// The package and the name of each guarded type.
-const GUARDED: [(&str, &str); 1] = [("ika-osd-pg", "Pg")];
+const GUARDED: [(&str, &str); 9] = [
+    ("ika-osd-pg", "Pg"),
+    ("ika-osd-pg", "Metadata"),
+    ("ika-osd-state", "Osd"),
+    ("ika-osd-state", "PgTable"),
+    ("ika-osd-state", "Space"),
+    ("ika-osd-state", "Boot"),
+    ("ika-fs", "Session"),
+    ("ika-fs", "LeaseTable"),
+    ("ika-fs", "WriteBack"),
+];
 
 /// The most files that may implement a guarded type.
 const FILES_MAX: usize = 5;
@@ -54,7 +64,7 @@ mod tests {
 
     fn violations(definition: &str, other: &str, others: usize) -> usize {
         let mut member = Member::planted("osd/pg", "package.name = \"ika-osd-pg\"");
-        let texts = std::iter::repeat_n(other, others).chain([definition]);
+        let texts = std::iter::repeat_n(other, others).chain([definition, "struct Metadata {}"]);
         member.sources = texts.map(|text| Source { path: "a.rs".to_owned(), text: text.to_owned() }).collect();
         let mut findings = Findings::default();
         check(&member, &mut findings);

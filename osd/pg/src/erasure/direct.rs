@@ -73,7 +73,7 @@ impl DirectServer<'_> {
 
     fn read(&mut self, request: Box<ShardRequest>) {
         let ShardRequest { open, object, extent } = &*request;
-        let is_missing = self.meta.missing.contains(object) && !SituationBug::StaleShardRead.is_planted();
+        let is_missing = self.meta.missing().contains(object) && !SituationBug::StaleShardRead.is_planted();
         if is_missing || self.view.is_removing {
             return self.reply(request.open, Err(absent()));
         }

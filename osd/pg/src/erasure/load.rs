@@ -317,7 +317,7 @@ impl ErasureHandler<'_> {
     fn shard_sources(&self, of: &Version) -> Vec<Source> {
         // A shard that is marked as damaged is missing without an older version. Its other blocks are intact.
         let is_stale = |missing: &MissingObject| missing.have.is_some_and(|have| have != of.version);
-        let missing = self.meta.missing.get(&of.object);
+        let missing = self.meta.missing().get(&of.object);
         let own =
             (!missing.is_some_and(is_stale)).then_some(Source { peer: self.view.me, is_likely: missing.is_none() });
         let others = self.peers.keys().copied().filter(|peer| !self.view.interval.is_acting(*peer));
@@ -350,7 +350,7 @@ impl ErasureHandler<'_> {
                     }
                     if peer == self.view.me {
                         let mut server = RangeServer { view: self.view, out: self.out };
-                        if self.meta.missing.contains(&read.object) {
+                        if self.meta.missing().contains(&read.object) {
                             server.handle_shard_read(peer, read)
                         } else {
                             server.read_shard(peer, read)
@@ -370,7 +370,7 @@ impl ErasureHandler<'_> {
         }
     }
 
-    pub(crate) fn hear_shard_reply(&mut self, from: PeerId, request: u64, reply: ShardReply) {
+    pub(crate) fn handle_shard_reply(&mut self, from: PeerId, request: u64, reply: ShardReply) {
         let number = request >> REQUEST_BITS;
         let Some(Load { gather: Some(gather), .. }) = self.erasure.loads.open.get_mut(&number) else { return };
         if reply == ShardReply::Damaged && self.view.interval.is_member(from) {

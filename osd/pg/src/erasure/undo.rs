@@ -76,10 +76,10 @@ impl UndoLog {
 impl Erasure {
     /// All shards have committed the entries up to this version, so none of them will be rolled back.
     pub(crate) fn raise_commit_floor(&mut self, meta: &mut Metadata, committed: LogVersion) {
-        let floor = committed.min(meta.log.head());
-        let released = if planted(Bug::UndoDroppedEarly) { meta.log.head() } else { floor };
-        meta.info.commit_floor = meta.info.commit_floor.max(Some(floor));
-        meta.info_changed |= self.undo.release(released, &mut meta.changes);
+        let floor = committed.min(meta.log().head());
+        let released = if planted(Bug::UndoDroppedEarly) { meta.log().head() } else { floor };
+        let has_discarded = self.undo.release(released, meta.changes());
+        meta.raise_commit_floor(floor, has_discarded);
     }
 
     /// Reverses the entries that the authoritative log lacks, where undo records allow it. Returns the transaction and
@@ -90,19 +90,19 @@ impl Erasure {
         authoritative: &PgLogSlice,
     ) -> (Transaction, BTreeSet<ObjectId>) {
         let (mut transaction, mut restored) = (Transaction::new(), BTreeSet::new());
-        let common = self.undo.newest().and_then(|_| newest_common(&meta.log, authoritative));
+        let common = self.undo.newest().and_then(|_| newest_common(meta.log(), authoritative));
         let Some(common) = common else { return (transaction, restored) };
         let records: BTreeMap<_, _> = self.undo.records.extract_if(.., |version, _| *version > common).collect();
         // An undo record applies only on top of its entry. A missing object, or one that backfill has not reached, is
         // not known to be at that version.
-        let divergent = meta.log.entries().rev().take_while(|entry| entry.version > common);
-        let irreversible: BTreeSet<&ObjectId> = divergent
+        let divergent = meta.log().entries().rev().take_while(|entry| entry.version > common);
+        let irreversible: BTreeSet<ObjectId> = divergent
             .filter(|entry| entry.kind.changes_object())
             .filter(|entry| {
-                let is_current = !meta.missing.contains(&entry.object) && meta.is_past_cursor(&entry.object);
+                let is_current = !meta.missing().contains(&entry.object) && meta.is_past_cursor(&entry.object);
                 !is_current || !records.contains_key(&entry.version)
             })
-            .map(|entry| &entry.object)
+            .map(|entry| entry.object.clone())
             .collect();
         for mut undo in records.into_values().rev() {
             if !irreversible.contains(&undo.object) {
@@ -110,7 +110,7 @@ impl Erasure {
                 restored.insert(undo.object.clone());
                 self.counters.rolled_back_entries += 1;
             }
-            discard(undo, &mut meta.changes);
+            discard(undo, meta.changes());
         }
         (transaction, restored)
     }
@@ -119,10 +119,10 @@ impl Erasure {
     pub(crate) fn assert_undo(&self, meta: &Metadata) {
         for (version, undo) in &self.undo.records {
             assert!(
-                Some(*version) > meta.info.commit_floor,
+                Some(*version) > meta.info().commit_floor,
                 "undo.released: {version} is at or below the commit floor"
             );
-            let logged = meta.log.entry(*version).map(|entry| &entry.object);
+            let logged = meta.log().entry(*version).map(|entry| &entry.object);
             assert_eq!(
                 logged,
                 Some(&undo.object),

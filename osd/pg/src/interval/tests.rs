@@ -59,7 +59,7 @@ fn map(epoch: u32, up: &[u32], up_thru: u32, lost: &[(u32, u32)]) -> ClusterMap 
 
 fn blocked(past: Vec<PastInterval>, map: &ClusterMap, started: u32) -> Vec<u32> {
     let (intervals, started) = (PastIntervals::new(past), Epoch(started));
-    let prior = Prior::build(&intervals, &present(20, &[3]), map, started, started, |_, _| Testimony::Awaited);
+    let prior = Prior::build(&intervals, &present(20, &[3]), map, started, started, |_, _| Evidence::Awaited);
     prior.blocked_by.iter().map(|osd| osd.0).collect()
 }
 
@@ -100,7 +100,7 @@ fn an_activated_copy_speaks_for_the_intervals_before_its_own_and_for_no_other() 
     let intervals = PastIntervals::new(vec![past(5, 9, &[0, 1], true), past(10, 19, &[2], true)]);
     let prior = |up: &[u32], activated| {
         let map = map(20, up, 0, &[]);
-        Prior::build(&intervals, &present(20, &[3]), &map, Epoch(5), Epoch(activated), |_, _| Testimony::Awaited)
+        Prior::build(&intervals, &present(20, &[3]), &map, Epoch(5), Epoch(activated), |_, _| Evidence::Awaited)
     };
     assert_eq!(prior(&[3], 9).blocked_by, [0, 1, 2].map(OsdId).into());
     assert_eq!(prior(&[3], 10).blocked_by, [OsdId(2)].into());
@@ -127,27 +127,27 @@ fn a_lost_osd_is_not_waited_for_and_a_removed_one_neither() {
 fn a_wiped_copy_testifies_for_nothing_before_it_was_made() {
     let interval = past(5, 9, &[0], true);
     let mut info = PgInfo::empty(PgId { pool: PoolId(1), seed: 0 });
-    assert_eq!(testimony(&info, &interval), Testimony::Absent);
+    assert_eq!(evidence(&info, &interval), Evidence::Absent);
     info.history.epoch_created = Epoch(12);
-    assert_eq!(testimony(&info, &interval), Testimony::Absent);
+    assert_eq!(evidence(&info, &interval), Evidence::Absent);
     info.history.epoch_created = Epoch(9);
-    assert_eq!(testimony(&info, &interval), Testimony::NoWrites);
+    assert_eq!(evidence(&info, &interval), Evidence::NoWrites);
     info.history.epoch_created = Epoch(12);
     info.last_epoch_started = Epoch(3);
     info.last_update = LogVersion::new(Epoch(4), 1);
-    assert_eq!(testimony(&info, &interval), Testimony::NoWrites);
+    assert_eq!(evidence(&info, &interval), Evidence::NoWrites);
     info.last_update = LogVersion::new(Epoch(5), 2);
-    assert_eq!(testimony(&info, &interval), Testimony::Witness);
+    assert_eq!(evidence(&info, &interval), Evidence::Witness);
 }
 
 #[test]
 fn an_erasure_coded_interval_needs_k_witnesses_unless_all_have_responded_and_one_has_no_writes() {
-    use Testimony::{Absent, NoWrites, Witness};
+    use Evidence::{Absent, NoWrites, Witness};
     let intervals = PastIntervals::new(vec![past(5, 9, &[0, 1, 2], true)]);
     let present = Interval { shards: Some(ShardQuorum { read: 2, write: 3 }), ..present(20, &[0, 1, 2]) };
-    let blocked = |up: &[u32], given: [Testimony; 3]| -> Vec<u32> {
-        let testimony = |peer: PeerId, _: &PastInterval| given[peer.shard.position().expect("a shard")];
-        let prior = Prior::build(&intervals, &present, &map(20, up, 0, &[]), Epoch(5), Epoch(5), testimony);
+    let blocked = |up: &[u32], given: [Evidence; 3]| -> Vec<u32> {
+        let evidence = |peer: PeerId, _: &PastInterval| given[peer.shard.position().expect("a shard")];
+        let prior = Prior::build(&intervals, &present, &map(20, up, 0, &[]), Epoch(5), Epoch(5), evidence);
         prior.blocked_by.iter().map(|osd| osd.0).collect()
     };
     assert_eq!(blocked(&[0, 1], [Witness; 3]), [0; 0]);

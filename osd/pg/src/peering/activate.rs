@@ -17,14 +17,12 @@ impl PeeringHandler<'_> {
     pub(super) fn activate(&mut self) {
         if self.view.is_creating() {
             // Nothing of the past matters to a PG that never served.
-            self.meta.past.clear();
-            self.meta.changes.put_past(self.meta.past.list());
+            self.meta.clear_past();
         }
-        self.meta.info.last_epoch_started = self.view.map.epoch();
-        self.meta.info.last_interval_started = self.view.interval.since;
-        self.meta.info.backfill = Cursor::End;
+        self.meta.edit_info().last_epoch_started = self.view.map.epoch();
+        self.meta.edit_info().last_interval_started = self.view.interval.since;
+        self.meta.edit_info().backfill = Cursor::End;
         self.adopt_history();
-        self.meta.info_changed = true;
         self.peering.stage = Stage::Activating;
         self.meta.commit(self.out, types::Transaction::new(), Pending::Activation, Vec::new());
         for osd in self.view.write_members() {
@@ -35,7 +33,7 @@ impl PeeringHandler<'_> {
     /// The most advanced history that any peer has.
     fn adopt_history(&mut self) {
         let made_in = self.view.made_in();
-        let history = &mut self.meta.info.history;
+        let history = &mut self.meta.edit_info().history;
         if made_in > Epoch::ZERO {
             history.epoch_created = made_in;
         }
@@ -53,7 +51,7 @@ impl PeeringHandler<'_> {
 
     /// Where a member's scan goes on, if it must be scanned at all.
     fn scan_start(&self, info: &PgInfo) -> Option<Cursor> {
-        match (is_reached(info, self.meta.log.tail(), self.meta.log.head()), info.is_whole()) {
+        match (is_reached(info, self.meta.log().tail(), self.meta.log().head()), info.is_whole()) {
             (true, true) => None,
             (true, false) => Some(info.backfill.clone()),
             (false, _) if planted(Bug::OldCursorKept) => Some(info.backfill.clone()),
@@ -68,12 +66,16 @@ impl PeeringHandler<'_> {
         // and which answers were never given.
         let since = if backfill == Some(Cursor::Start) { LogVersion::ZERO } else { peer.info.last_update };
         let log = if since == LogVersion::ZERO {
-            self.meta.log.slice_after(self.meta.log.tail(), self.meta.remembered.to_vec())
+            self.meta.log().slice_after(self.meta.log().tail(), self.meta.remembered().to_vec())
         } else {
-            self.meta.log.slice_after(since, self.meta.remembered.to_vec())
+            self.meta.log().slice_after(since, self.meta.remembered().to_vec())
         };
-        let order =
-            ActivatePg { info: self.meta.info.clone(), log, past_intervals: self.meta.past.list().to_vec(), backfill };
+        let order = ActivatePg {
+            info: self.meta.info().clone(),
+            log,
+            past_intervals: self.meta.past().list().to_vec(),
+            backfill,
+        };
         self.out.send(self.view, osd, PgBody::Activate(Box::new(order)));
         if let Some(peer) = self.peers.get_mut(&osd) {
             peer.asked_at = self.out.now;
@@ -87,8 +89,8 @@ impl PeeringHandler<'_> {
     }
 
     /// A member has the log on disk.
-    pub(crate) fn hear_activated(&mut self, from: PeerId, info: PgInfo, missing: MissingSet) {
-        if self.peering.stage != Stage::Activating || info.last_epoch_started != self.meta.info.last_epoch_started {
+    pub(crate) fn handle_activated(&mut self, from: PeerId, info: PgInfo, missing: MissingSet) {
+        if self.peering.stage != Stage::Activating || info.last_epoch_started != self.meta.info().last_epoch_started {
             return;
         }
         if let Some(peer) = self.peers.get_mut(&from).filter(|peer| !peer.activated) {
@@ -115,9 +117,9 @@ impl PeeringHandler<'_> {
             }
             return;
         }
-        self.meta.info.history.last_epoch_started = self.meta.info.last_epoch_started;
-        self.meta.info.history.last_interval_started = self.meta.info.last_interval_started;
-        self.meta.info_changed = true;
+        let info = self.meta.edit_info();
+        info.history.last_epoch_started = info.last_epoch_started;
+        info.history.last_interval_started = info.last_interval_started;
 
         let is_enough = self.view.interval.may_serve() || planted(Bug::MinSizeIgnored);
         self.peering.stage = if is_enough { Stage::Active } else { Stage::Peered };

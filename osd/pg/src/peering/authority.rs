@@ -115,9 +115,9 @@ pub fn is_reached(info: &PgInfo, tail: LogVersion, head: LogVersion) -> bool {
 }
 
 impl PeeringHandler<'_> {
-    /// The account of a member that has answered, or of this one.
+    /// The PG info of a member that has answered, or of this one.
     fn info_of(&self, osd: PeerId) -> Option<&PgInfo> {
-        if osd == self.view.me { Some(&self.meta.info) } else { self.peers.get(&osd).map(|peer| &peer.info) }
+        if osd == self.view.me { Some(self.meta.info()) } else { self.peers.get(&osd).map(|peer| &peer.info) }
     }
 
     /// Tells whether a peer is complete and can be brought up to date by the authority's log.
@@ -171,9 +171,8 @@ impl PeeringHandler<'_> {
 
     /// Decides whose log rules and whether the acting set can serve; asks for another one when it cannot.
     pub(super) fn choose_authority(&mut self) {
-        self.meta.info.last_update = self.meta.log.head();
-        self.meta.info.log_tail = self.meta.log.tail();
-        let infos: Vec<(PeerId, &PgInfo)> = std::iter::once((self.view.me, &self.meta.info))
+        self.meta.refresh_log_bounds();
+        let infos: Vec<(PeerId, &PgInfo)> = std::iter::once((self.view.me, self.meta.info()))
             .chain(self.peers.iter().map(|(osd, peer)| (*osd, &peer.info)))
             .collect();
         let authority = match self.backend.choose_log(&infos, self.view.me) {
@@ -197,7 +196,7 @@ impl PeeringHandler<'_> {
         let (head, tail) = self
             .info_of(authority)
             .map_or((LogVersion::ZERO, LogVersion::ZERO), |info| (info.last_update, info.log_tail));
-        if authority != self.view.me && (head, tail) != (self.meta.log.head(), self.meta.log.tail()) {
+        if authority != self.view.me && (head, tail) != (self.meta.log().head(), self.meta.log().tail()) {
             self.peering.log_from = Some((authority, self.out.now));
             self.ask_log(authority);
             self.peering.stage = Stage::GetLog;

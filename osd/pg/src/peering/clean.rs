@@ -44,7 +44,7 @@ impl PeeringHandler<'_> {
         let view = self.view;
         if self.peering.stage != Stage::Active
             || !view.map.daemons_support(Release::FOURTH)
-            || self.meta.missing.complete_to(&self.meta.log) == self.meta.log.head()
+            || self.meta.missing().complete_to(self.meta.log()) == self.meta.log().head()
         {
             return;
         }
@@ -76,18 +76,16 @@ impl PeeringHandler<'_> {
     fn mark_clean(&mut self) {
         self.peering.clean = true;
         self.out.follow_up(FollowUp::Clean);
-        self.meta.info.history.last_epoch_clean = self.view.map.epoch();
-        self.meta.info.history.last_interval_clean = self.view.interval.since;
-        self.meta.info_changed = true;
-        self.meta.past.clear();
-        self.meta.changes.put_past(self.meta.past.list());
+        self.meta.edit_info().history.last_epoch_clean = self.view.map.epoch();
+        self.meta.edit_info().history.last_interval_clean = self.view.interval.since;
+        self.meta.clear_past();
         for osd in self.view.write_members() {
             self.say_clean(osd);
         }
     }
 
     pub(crate) fn say_clean(&mut self, osd: PeerId) {
-        self.out.send(self.view, osd, PgBody::Clean { info: self.meta.info.clone() });
+        self.out.send(self.view, osd, PgBody::Clean { info: self.meta.info().clone() });
         self.meta.tell_scrub_record(self.view, osd, self.out);
     }
 

@@ -11,25 +11,23 @@ use wire::{PastInterval, PgBody, PgInfo};
 use super::{PeeringHandler, Stage, authority::newest_activation};
 use crate::{
     PeerId,
-    interval::{Prior, Testimony, testimony},
+    interval::{Evidence, Prior, evidence},
     outbox::FollowUp,
     peer::Peer,
 };
 
 /// What is said of a copy that does not exist, or no longer.
-pub(crate) fn absent_account(pg: types::PgId) -> PgBody {
+pub(crate) fn absent_info(pg: types::PgId) -> PgBody {
     PgBody::Info { info: PgInfo::empty(pg), past_intervals: Vec::new(), lease_remaining: Duration::ZERO }
 }
 
 impl PeeringHandler<'_> {
     /// What this member says of itself.
-    pub(crate) fn own_account(&mut self) -> PgBody {
-        self.meta.info.last_update = self.meta.log.head();
-        self.meta.info.log_tail = self.meta.log.tail();
-        self.meta.info.last_complete = self.meta.missing.complete_to(&self.meta.log);
+    pub(crate) fn own_info(&mut self) -> PgBody {
+        self.meta.refresh_info();
         PgBody::Info {
-            info: self.meta.info.clone(),
-            past_intervals: self.meta.past.list().to_vec(),
+            info: self.meta.info().clone(),
+            past_intervals: self.meta.past().list().to_vec(),
             lease_remaining: self.leases.granted_until().since(self.out.now),
         }
     }
@@ -46,15 +44,15 @@ impl PeeringHandler<'_> {
     }
 
     pub(crate) fn answer_info(&mut self, to: PeerId) {
-        // Before that is durable, the account waits for it: it leaves with the commit of the interval.
+        // Before that is durable, the PG info waits for it: it leaves with the commit of the interval.
         if self.peering.interval_stored {
-            let body = self.own_account();
+            let body = self.own_info();
             self.out.send(self.view, to, body);
         }
     }
 
-    /// The primary hears an account.
-    pub(crate) fn hear_info(
+    /// The primary receives a peer's PG info.
+    pub(crate) fn handle_info(
         &mut self,
         from: PeerId,
         info: PgInfo,
@@ -66,7 +64,7 @@ impl PeeringHandler<'_> {
             return;
         }
         if !planted(Bug::PastNotAdopted) {
-            self.meta.past.adopt(past_intervals, self.view.interval.since);
+            self.meta.adopt_past(past_intervals, self.view.interval.since);
         }
         let earlier_grants_end = self.out.now + lease_remaining;
         self.peers.insert(from, Peer::new(info, earlier_grants_end, self.out.now));
@@ -79,28 +77,28 @@ impl PeeringHandler<'_> {
     /// The newest activation that is known to have reached all members.
     pub(super) fn last_epoch_started(&self) -> Epoch {
         let of_peers = self.peers.values().map(|peer| peer.info.history.last_epoch_started);
-        of_peers.max().unwrap_or(Epoch::ZERO).max(self.meta.info.history.last_epoch_started)
+        of_peers.max().unwrap_or(Epoch::ZERO).max(self.meta.info().history.last_epoch_started)
     }
 
     /// The newest interval in which any peer was activated, even if the activation is not known to be complete.
     fn last_interval_activated(&self) -> Epoch {
         let of_peers = self.peers.values().map(|peer| peer.info.last_interval_started);
-        of_peers.max().unwrap_or(Epoch::ZERO).max(self.meta.info.last_interval_started)
+        of_peers.max().unwrap_or(Epoch::ZERO).max(self.meta.info().last_interval_started)
     }
 
-    fn testimony_of(&self, osd: PeerId, interval: &PastInterval) -> Testimony {
+    fn evidence_of(&self, osd: PeerId, interval: &PastInterval) -> Evidence {
         if osd == self.view.me {
-            return testimony(&self.meta.info, interval);
+            return evidence(self.meta.info(), interval);
         }
-        self.peers.get(&osd).map_or(Testimony::Awaited, |peer| testimony(&peer.info, interval))
+        self.peers.get(&osd).map_or(Evidence::Awaited, |peer| evidence(&peer.info, interval))
     }
 
     pub(super) fn progress_get_info(&mut self) {
         let started = self.last_epoch_started();
-        let activated = newest_activation(self.peers.values().map(|peer| &peer.info).chain([&self.meta.info]));
+        let activated = newest_activation(self.peers.values().map(|peer| &peer.info).chain([self.meta.info()]));
         let prior =
-            Prior::build(&self.meta.past, &self.view.interval, &self.view.map, started, activated, |osd, interval| {
-                self.testimony_of(osd, interval)
+            Prior::build(self.meta.past(), &self.view.interval, &self.view.map, started, activated, |osd, interval| {
+                self.evidence_of(osd, interval)
             });
         let unheard: BTreeSet<PeerId> =
             prior.probe.iter().copied().filter(|osd| *osd != self.view.me && !self.peers.contains_key(osd)).collect();
@@ -117,16 +115,16 @@ impl PeeringHandler<'_> {
         }
         if !self.view.is_creating() {
             // A primary may die between the last member's activation and its announcement. No peer then knows that the
-            // PG ever was active. Since no account bounds the past from below, every interval in the list is asked
+            // PG ever was active. Since no PG info bounds the past from below, every interval in the list is asked
             // about, and what must be shown is that nothing before the list could matter. By induction over
             // activations: the first one is that of a PG being created, whose order carries a list that begins with its
             // own interval, before which no client was served; or it reaches to the pool's creation. Each later order
             // carries the list of a primary that passed this check, and is on disk together with the activation it
             // names. So the list of the peer that was activated last reaches back far enough, it has been adopted here
-            // with the account, and it begins no later than that activation.
+            // with the PG info, and it begins no later than that activation.
             let known_from =
                 if started > Epoch::ZERO { started } else { self.view.made_in().max(self.last_interval_activated()) };
-            let past_is_known = self.meta.past.known_since(self.view.interval.since) <= known_from;
+            let past_is_known = self.meta.past().known_since(self.view.interval.since) <= known_from;
             if (!prior.blocked_by.is_empty() || !past_is_known) && !planted(Bug::DownMembersIgnored) {
                 self.peering.blocked_by = prior.blocked_by;
                 self.peering.stage = Stage::Down;

@@ -7,12 +7,7 @@ use types::{
 use wire::{MissingSet, PgBody, PgInfo, PgLogSlice};
 
 use super::{PeeringHandler, Stage};
-use crate::{
-    PeerId,
-    missing::{Divergence, merge},
-    outbox::Pending,
-    stored::remove_ops,
-};
+use crate::{PeerId, missing::Divergence, outbox::Pending, stored::remove_ops};
 
 impl PeeringHandler<'_> {
     pub(super) fn ask_log(&mut self, from: PeerId) {
@@ -25,14 +20,14 @@ impl PeeringHandler<'_> {
         if !self.peering.interval_stored {
             return;
         }
-        let PgBody::Info { info, .. } = self.own_account() else { unreachable!("an account is an `Info`") };
-        let log = self.meta.log.slice_after(since, self.meta.remembered.to_vec());
-        let body = PgBody::Log { info, log, missing: self.meta.missing.objects().clone() };
+        let PgBody::Info { info, .. } = self.own_info() else { unreachable!("the PG info is sent as `Info`") };
+        let log = self.meta.log().slice_after(since, self.meta.remembered().to_vec());
+        let body = PgBody::Log { info, log, missing: self.meta.missing().objects().clone() };
         self.out.send(self.view, from, body);
     }
 
     /// The authoritative log has come.
-    pub(crate) fn hear_log(&mut self, from: PeerId, info: PgInfo, slice: &PgLogSlice, missing: MissingSet) {
+    pub(crate) fn handle_log(&mut self, from: PeerId, info: PgInfo, slice: &PgLogSlice, missing: MissingSet) {
         let awaited = self.peering.stage == Stage::GetLog && self.peering.log_from.is_some_and(|(osd, _)| osd == from);
         if !awaited {
             return;
@@ -45,10 +40,11 @@ impl PeeringHandler<'_> {
             }
         };
         // One commit: a copy with the authority's log and other counts must not survive a crash.
-        self.meta.info.last_user_version = self.meta.info.last_user_version.max(info.last_user_version);
-        self.meta.info.objects = info.objects;
-        self.meta.info.bytes = info.bytes;
-        self.meta.commit(self.out, transaction, Pending::Logged(self.meta.log.head()), Vec::new());
+        let own = self.meta.edit_info();
+        own.last_user_version = own.last_user_version.max(info.last_user_version);
+        own.objects = info.objects;
+        own.bytes = info.bytes;
+        self.meta.commit(self.out, transaction, Pending::Logged(self.meta.log().head()), Vec::new());
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.info = info;
             peer.missing = missing;
@@ -62,12 +58,8 @@ impl PeeringHandler<'_> {
         let (mut transaction, restored) = self.backend.roll_back(self.meta, slice);
         let divergence =
             if planted(Bug::DivergentEntriesKept) { Divergence::Kept } else { Divergence::Undone(&restored) };
-        let cursor = self.meta.info.backfill.clone();
-        let remove =
-            merge(&mut self.meta.log, &mut self.meta.missing, &cursor, slice, divergence, &mut self.meta.changes)?;
+        let remove = self.meta.merge_log(slice, divergence)?;
         self.take_answers(slice);
-        self.meta.info_changed = true;
-        self.meta.info.last_update = self.meta.log.head();
         transaction.append(remove_ops(remove));
         Ok(transaction)
     }

@@ -33,7 +33,7 @@ impl PeeringHandler<'_> {
             return now;
         }
         let started = self.last_epoch_started();
-        self.meta.past.that_matter(started).map(|past| self.reads_of_interval_end(past)).max().unwrap_or(now)
+        self.meta.past().that_matter(started).map(|past| self.reads_of_interval_end(past)).max().unwrap_or(now)
     }
 
     /// docs/internals/invariants.md#read-lease: no wait for a primary that is this OSD, that has seen the interval end,

@@ -18,26 +18,25 @@ impl PeeringHandler<'_> {
         let epoch = order.info.last_epoch_started;
         if self.peering.activated_in.is_some_and(|done| done >= epoch) {
             if self.peering.activated_in == Some(epoch) && self.peering.activation_stored {
-                let body = self.activated_account();
+                let body = self.activated_info();
                 self.out.send(self.view, from, body);
             }
             return;
         }
+        let cursor_before = self.meta.info().backfill.clone();
         let merged = match &order.backfill {
             Some(Cursor::Start) => {
-                self.meta.log.replace(&order.log, &mut self.meta.changes);
-                self.meta.missing.clear(&mut self.meta.changes);
-                self.backend.clear_undo(&mut self.meta.changes);
+                self.meta.restart_with_log(&order.log);
+                self.backend.clear_undo(self.meta.changes());
                 self.take_answers(&order.log);
-                self.meta.info.backfill = Cursor::Start;
                 Ok(Default::default())
             }
             Some(cursor) => {
-                self.meta.info.backfill = cursor.clone();
+                self.meta.edit_info().backfill = cursor.clone();
                 self.merge_slice(&order.log)
             }
             None => {
-                self.meta.info.backfill = Cursor::End;
+                self.meta.edit_info().backfill = Cursor::End;
                 self.merge_slice(&order.log)
             }
         };
@@ -45,18 +44,17 @@ impl PeeringHandler<'_> {
             Ok(transaction) => transaction,
             Err(error) => {
                 tracing::error!(pg = %self.view.pg, %from, %error, "the authoritative log does not overlap the local log");
+                self.meta.edit_info().backfill = cursor_before;
                 return;
             }
         };
-        self.take_account(&order.info);
-        self.meta.past = crate::interval::PastIntervals::new(order.past_intervals);
-        self.meta.changes.put_past(self.meta.past.list());
+        self.take_info(&order.info);
+        self.meta.set_past(crate::interval::PastIntervals::new(order.past_intervals));
         self.peering.stage = Stage::Replica;
         self.peering.activated_in = Some(epoch);
         self.peering.activation_stored = false;
-        self.meta.info.last_update = self.meta.log.head();
-        self.meta.info.log_tail = self.meta.log.tail();
-        let body = self.activated_account();
+        self.meta.refresh_log_bounds();
+        let body = self.activated_info();
         if planted(Bug::ActivationAnsweredBeforeCommit) {
             self.out.send(self.view, from, body.clone());
         }
@@ -65,44 +63,43 @@ impl PeeringHandler<'_> {
             self.out.send(self.view, from, self.view.fullness.report());
         }
         let mut then = vec![self.view.after_commit(from, body)];
-        if self.meta.scrub_record.number > 0 {
-            then.push(self.view.after_commit(from, PgBody::ScrubNote(self.meta.scrub_record.clone())));
+        if self.meta.scrub_record().number > 0 {
+            then.push(self.view.after_commit(from, PgBody::ScrubNote(self.meta.scrub_record().clone())));
         }
         self.meta.commit(self.out, transaction, Pending::Activation, then);
     }
 
-    fn activated_account(&self) -> PgBody {
-        PgBody::Activated { info: self.meta.info.clone(), missing: self.meta.missing.objects().clone() }
+    fn activated_info(&self) -> PgBody {
+        PgBody::Activated { info: self.meta.info().clone(), missing: self.meta.missing().objects().clone() }
     }
 
     /// What the primary says of the PG, as far as it is not this copy's own.
-    fn take_account(&mut self, info: &PgInfo) {
-        self.meta.info.last_epoch_started = info.last_epoch_started;
-        self.meta.info.last_interval_started = info.last_interval_started;
-        self.meta.info.last_user_version = info.last_user_version;
-        self.meta.info.objects = info.objects;
-        self.meta.info.bytes = info.bytes;
+    fn take_info(&mut self, info: &PgInfo) {
+        let own = self.meta.edit_info();
+        own.last_epoch_started = info.last_epoch_started;
+        own.last_interval_started = info.last_interval_started;
+        own.last_user_version = info.last_user_version;
+        own.objects = info.objects;
+        own.bytes = info.bytes;
         self.take_history(info);
     }
 
     fn take_history(&mut self, info: &PgInfo) {
-        let own = self.meta.info.history.clone();
-        self.meta.info.history = info.history.clone();
-        self.meta.info.history.same_interval_since = own.same_interval_since;
-        self.meta.info.history.same_up_since = own.same_up_since;
-        self.meta.info.history.same_primary_since = own.same_primary_since;
-        self.meta.info_changed = true;
+        let history = &mut self.meta.edit_info().history;
+        let own = std::mem::replace(history, info.history.clone());
+        history.same_interval_since = own.same_interval_since;
+        history.same_up_since = own.same_up_since;
+        history.same_primary_since = own.same_primary_since;
     }
 
     /// Everything is where it belongs.
     pub(crate) fn handle_clean(&mut self, info: &PgInfo) {
-        if !self.peering.is_replica() || info.last_epoch_started != self.meta.info.last_epoch_started {
+        if !self.peering.is_replica() || info.last_epoch_started != self.meta.info().last_epoch_started {
             return;
         }
         // Counts come with writes: this message may overtake, or be overtaken by, some of them.
         self.take_history(info);
-        self.meta.past.clear();
-        self.meta.changes.put_past(self.meta.past.list());
+        self.meta.clear_past();
         self.peering.clean = true;
     }
 }

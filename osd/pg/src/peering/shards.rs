@@ -60,7 +60,7 @@ impl PeeringHandler<'_> {
     /// Tells a stray shard to roll back, if it has entries that this log lacks. Until it does, it cannot give the
     /// authoritative versions of the objects that those entries changed.
     pub(super) fn rewind_stray(&mut self, stray: PeerId) {
-        let is_divergent = |head: LogVersion| head > self.meta.log.tail() && !self.meta.log.knows(head);
+        let is_divergent = |head: LogVersion| head > self.meta.log().tail() && !self.meta.log().knows(head);
         if self.view.interval.shards.is_some()
             && self.peering.stage.is_serving()
             && !self.view.interval.is_member(stray)
@@ -69,14 +69,14 @@ impl PeeringHandler<'_> {
             self.out.send(
                 self.view,
                 stray,
-                PgBody::Rewind(self.meta.log.slice_after(self.meta.log.tail(), Vec::new())),
+                PgBody::Rewind(self.meta.log().slice_after(self.meta.log().tail(), Vec::new())),
             );
         }
     }
 
     /// A stray shard rolls back, takes no new entries, and reports again.
     pub(crate) fn handle_rewind(&mut self, from: PeerId, mut log: PgLogSlice) {
-        let common = newest_common(&self.meta.log, &log).filter(|common| *common < self.meta.log.head());
+        let common = newest_common(self.meta.log(), &log).filter(|common| *common < self.meta.log().head());
         let Some(common) =
             common.filter(|_| self.peering.interval_stored && !self.view.interval.is_member(self.view.me))
         else {
@@ -85,7 +85,7 @@ impl PeeringHandler<'_> {
         log.entries.retain(|entry| entry.version <= common);
         match self.merge_slice(&log) {
             Ok(transaction) => {
-                let info = self.own_account();
+                let info = self.own_info();
                 let then = vec![self.view.after_commit(from, info)];
                 self.meta.commit(self.out, transaction, Pending::Logged(common), then);
             }

@@ -15,7 +15,7 @@ use crate::{
     erasure::{DirectServer, Waiter},
     lease::Leases,
     outbox::{FollowUp, Pending},
-    peering::{Stage, absent_account},
+    peering::{Stage, absent_info},
     ranges::RangeServer,
     recovery::Arrival,
     scrub::Digests,
@@ -63,7 +63,7 @@ impl Pg {
                 FollowUp::PeerChanged(peer) => self.recovery_handler().forget_source(peer),
                 FollowUp::PeerActivated(peer) => self.request_lease(peer),
                 FollowUp::Activated => {
-                    self.writes.note_activation(self.meta.log.head());
+                    self.writes.note_activation(self.meta.log().head());
                     self.recovery_handler().begin_recovery();
                     self.request_leases();
                     self.write_handler().admit_waiting();
@@ -75,12 +75,12 @@ impl Pg {
                 FollowUp::OldContentRead(object, loaded) => {
                     self.write_handler().resume_write(&object, loaded.map(|loaded| *loaded))
                 }
-                FollowUp::OwnRange(number, reply) => self.hear_shard_reply(self.view.me, number, reply),
+                FollowUp::OwnRange(number, reply) => self.handle_shard_reply(self.view.me, number, reply),
                 FollowUp::Probe(number, object, extent) => {
                     let reads = vec![StoreRead::Data { object: object.clone(), extent }];
                     self.backend.load(&object, reads, None, Pending::ScrubProbe(number), &mut self.out);
                 }
-                FollowUp::ShardDamaged(object) => self.scrub.note_damage(&object, &self.meta.inconsistent),
+                FollowUp::ShardDamaged(object) => self.scrub.note_damage(&object, self.meta.inconsistent()),
                 FollowUp::Undecodable(object, version, waiter) => self.handle_undecodable(&object, version, waiter),
                 FollowUp::Unreadable(object, version) => self.recovery_handler().give_damaged_up(object, version),
             }
@@ -136,7 +136,7 @@ impl Pg {
         };
         let outcome = match result {
             Ok(result) => {
-                let (version, user_version) = (self.meta.log.head(), self.meta.info.last_user_version);
+                let (version, user_version) = (self.meta.log().head(), self.meta.info().last_user_version);
                 Ok(OpSuccess { version, user_version, results: vec![result] })
             }
             Err(error) => Err(OpFailure { error, step: None }),
@@ -169,7 +169,7 @@ impl Pg {
         let is_current = !is_old && message.epoch <= self.view.map.epoch();
         if self.removal.is_some() {
             if is_current && matches!(message.body, PgBody::QueryInfo) {
-                self.out.send(&self.view, from, absent_account(self.view.pg));
+                self.out.send(&self.view, from, absent_info(self.view.pg));
             }
             return;
         }
@@ -187,42 +187,44 @@ impl Pg {
     fn handle_from_member(&mut self, from: PeerId, body: PgBody) {
         match body {
             PgBody::Info { info, past_intervals, lease_remaining } => {
-                self.peering_handler().hear_info(from, info, &past_intervals, lease_remaining);
+                self.peering_handler().handle_info(from, info, &past_intervals, lease_remaining);
             }
-            PgBody::Log { info, log, missing } => self.peering_handler().hear_log(from, info, &log, missing),
-            PgBody::Activated { info, missing } => self.peering_handler().hear_activated(from, info, missing),
-            PgBody::Replicated { version } => self.write_handler().hear_replicated(from, version),
+            PgBody::Log { info, log, missing } => self.peering_handler().handle_log(from, info, &log, missing),
+            PgBody::Activated { info, missing } => self.peering_handler().handle_activated(from, info, missing),
+            PgBody::Replicated { version } => self.write_handler().handle_replicated(from, version),
             PgBody::Space { fullness, has_reserve } => {
-                self.write_handler().hear_space(from, Fullness::reported(fullness, has_reserve))
+                self.write_handler().handle_space(from, Fullness::reported(fullness, has_reserve))
             }
             PgBody::ReplicateGap { have } => self.write_handler().resend_writes(from, have),
             PgBody::LeaseGrant { sent_nanoseconds, duration } => {
-                self.hear_grant(from, Time::from_nanoseconds(sent_nanoseconds), duration);
+                self.handle_grant(from, Time::from_nanoseconds(sent_nanoseconds), duration);
             }
-            PgBody::Push(chunk) => self.recovery_handler().hear_push(from, Arrival::whole(*chunk)),
-            PgBody::PushChanges(changed) => self.recovery_handler().hear_push(from, Arrival::changes(*changed)),
+            PgBody::Push(chunk) => self.recovery_handler().handle_push(from, Arrival::whole(*chunk)),
+            PgBody::PushChanges(changed) => self.recovery_handler().handle_push(from, Arrival::changes(*changed)),
             PgBody::ChangesUnusable { object, version } => {
-                self.recovery_handler().hear_changes_unusable(from, &object, version)
+                self.recovery_handler().handle_changes_unusable(from, &object, version)
             }
             PgBody::Pushed { object, version, data_offset, omap_after, complete } => {
-                self.recovery_handler().hear_pushed(from, &object, version, data_offset, omap_after, complete);
+                self.recovery_handler().handle_pushed(from, &object, version, data_offset, omap_after, complete);
             }
-            PgBody::PullFailed { object, version } => self.recovery_handler().hear_pull_failed(from, &object, version),
-            PgBody::BackfillScanned(page) => self.recovery_handler().hear_scanned(from, page),
-            PgBody::BackfillProgressed { cursor } => self.recovery_handler().hear_progressed(from, &cursor),
-            PgBody::ReservationGrant => self.recovery_handler().hear_reservation_grant(from),
-            PgBody::ScrubReserved { granted } => self.scrub_handler().hear_scrub_reserved(from, granted),
-            PgBody::ShardReply { number, reply } => self.hear_shard_reply(from, number, reply),
+            PgBody::PullFailed { object, version } => {
+                self.recovery_handler().handle_pull_failed(from, &object, version)
+            }
+            PgBody::BackfillScanned(page) => self.recovery_handler().handle_scanned(from, page),
+            PgBody::BackfillProgressed { cursor } => self.recovery_handler().handle_progressed(from, &cursor),
+            PgBody::ReservationGrant => self.recovery_handler().handle_reservation_grant(from),
+            PgBody::ScrubReserved { granted } => self.scrub_handler().handle_scrub_reserved(from, granted),
+            PgBody::ShardReply { number, reply } => self.handle_shard_reply(from, number, reply),
             PgBody::ScrubDigests { number, end, objects, parity_digests } => {
-                self.scrub_handler().hear_scrub_digests(from, number, Digests::new(end, objects, parity_digests));
+                self.scrub_handler().handle_scrub_digests(from, number, Digests::new(end, objects, parity_digests));
             }
             PgBody::ScrubMarked { object, version, taken } => {
-                self.scrub_handler().hear_scrub_marked(from, &object, version, taken);
+                self.scrub_handler().handle_scrub_marked(from, &object, version, taken);
                 if taken {
-                    self.recovery_handler().hear_marked_unfound(from, &object, version);
+                    self.recovery_handler().handle_marked_unfound(from, &object, version);
                 }
             }
-            PgBody::ScrubNote(record) => self.scrub_handler().hear_scrub_record(record),
+            PgBody::ScrubNote(record) => self.scrub_handler().handle_scrub_record(record),
             // Only a primary sends these. A newer map will correct the sender's view.
             PgBody::QueryInfo
             | PgBody::QueryLog { .. }
@@ -261,8 +263,8 @@ impl Pg {
             PgBody::Pull { object, version, data_offset, omap_after, have } => {
                 self.recovery_handler().handle_pull(from, object, version, data_offset, omap_after, have);
             }
-            PgBody::Push(chunk) => self.recovery_handler().hear_push(from, Arrival::whole(*chunk)),
-            PgBody::PushChanges(changed) => self.recovery_handler().hear_push(from, Arrival::changes(*changed)),
+            PgBody::Push(chunk) => self.recovery_handler().handle_push(from, Arrival::whole(*chunk)),
+            PgBody::PushChanges(changed) => self.recovery_handler().handle_push(from, Arrival::changes(*changed)),
             PgBody::BackfillScan { begin, objects_max } => {
                 self.recovery_handler().handle_scan(from, begin, objects_max)
             }
@@ -284,7 +286,7 @@ impl Pg {
             PgBody::ScrubMark { object, version, deleted } => {
                 self.scrub_handler().handle_scrub_mark(from, object, version, deleted);
             }
-            PgBody::ScrubNote(record) => self.scrub_handler().hear_scrub_record(record),
+            PgBody::ScrubNote(record) => self.scrub_handler().handle_scrub_record(record),
             // Only members say these to a primary.
             PgBody::Info { .. }
             | PgBody::Log { .. }
@@ -319,7 +321,7 @@ impl Pg {
             Pending::IntervalStored => self.peering.note_interval_stored(),
             Pending::Activation => {
                 self.peering.note_activation_stored();
-                self.writes.note_own_activation(self.meta.log.head());
+                self.writes.note_own_activation(self.meta.log().head());
             }
             Pending::Logged(version) => self.write_handler().note_own_commit(version),
             Pending::PulledPart(object) => self.recovery_handler().continue_pull(&object),
@@ -541,10 +543,10 @@ impl Pg {
         Leases::request(&self.view, peer, self.writes.committed_to(), &mut self.out);
     }
 
-    fn hear_shard_reply(&mut self, from: PeerId, number: u64, reply: ShardReply) {
+    fn handle_shard_reply(&mut self, from: PeerId, number: u64, reply: ShardReply) {
         match self.backend {
-            Backend::Replicated => self.recovery_handler().hear_block(from, number, reply),
-            Backend::Erasure(_) => self.with_erasure(|erasure| erasure.hear_shard_reply(from, number, reply)),
+            Backend::Replicated => self.recovery_handler().handle_block(from, number, reply),
+            Backend::Erasure(_) => self.with_erasure(|erasure| erasure.handle_shard_reply(from, number, reply)),
         }
     }
 
@@ -556,7 +558,7 @@ impl Pg {
         DirectServer { view: &self.view, meta: &self.meta, backend: &self.backend, out: &mut self.out }
     }
 
-    fn hear_grant(&mut self, from: PeerId, sent: Time, duration: Duration) {
+    fn handle_grant(&mut self, from: PeerId, sent: Time, duration: Duration) {
         // This primary cannot have sent a request in the future.
         if sent > self.out.now {
             return;

@@ -82,9 +82,9 @@ impl Pg {
         self.view.interval.since
     }
 
-    /// The member's account.
+    /// The member's PG info.
     pub fn info(&self) -> &PgInfo {
-        &self.meta.info
+        self.meta.info()
     }
 
     /// The acting set, by this member's map.
@@ -114,8 +114,8 @@ impl Pg {
 
     /// The oldest map that this member may need after a restart, or that a peer may need for its history.
     pub fn lowest_needed_epoch(&self) -> Epoch {
-        let history = &self.meta.info.history;
-        self.meta.epoch_stored.min(history.last_epoch_clean.max(history.epoch_created))
+        let history = &self.meta.info().history;
+        self.meta.epoch_stored().min(history.last_epoch_clean.max(history.epoch_created))
     }
 
     /// Whether the copy is being removed.
@@ -156,7 +156,7 @@ impl Pg {
 
     /// Whether the object is in this member's missing set.
     pub fn is_missing(&self, object: &ObjectId) -> bool {
-        self.meta.missing.contains(object)
+        self.meta.missing().contains(object)
     }
 
     /// The state that peer messages can change, as text. The simulator checks that stale messages leave it alone.
@@ -167,7 +167,7 @@ impl Pg {
         };
         let told: Vec<String> = self.peers.iter().map(told).collect();
         // A replica's log changes only through messages.
-        let log = (!self.view.is_primary()).then(|| (self.meta.log.head(), self.meta.info.last_epoch_started));
+        let log = (!self.view.is_primary()).then(|| (self.meta.log().head(), self.meta.info().last_epoch_started));
         format!("{told:?} {log:?} {}", self.removal.is_some())
     }
 
@@ -233,9 +233,9 @@ impl Pg {
             );
             return;
         }
-        self.meta.log.assert_invariants();
-        self.meta.remembered.assert_invariants(self.view.config.requests_remembered_max);
-        self.meta.assert_account();
+        self.meta.log().assert_invariants();
+        self.meta.remembered().assert_invariants(self.view.config.requests_remembered_max);
+        self.meta.assert_info();
         if let Some(erasure) = self.backend.erasure() {
             erasure.assert_undo(&self.meta);
         }

@@ -15,9 +15,9 @@ impl Pg {
 
     /// State flags and counts, as the primary sees them.
     pub fn statistics(&self) -> PgStatistics {
-        let objects = self.meta.info.objects;
+        let objects = self.meta.info().objects;
         let lacking: usize =
-            self.peers.values().map(|peer| peer.missing.len()).sum::<usize>() + self.meta.missing.len();
+            self.peers.values().map(|peer| peer.missing.len()).sum::<usize>() + self.meta.missing().len();
         let acting = self.view.interval.acting_peers().count() as u64;
         let absent = u64::from(self.view.interval.size).saturating_sub(acting);
         let scans = self.recovery.backfill_count() as u64;
@@ -26,18 +26,18 @@ impl Pg {
             pg: self.view.pg,
             state: self.state_flags(),
             epoch: self.view.map.epoch(),
-            last_update: self.meta.log.head(),
+            last_update: self.meta.log().head(),
             up: self.reported(&self.view.interval.up),
             acting: self.reported(&self.view.interval.acting),
             objects,
-            bytes: self.meta.info.bytes,
+            bytes: self.meta.info().bytes,
             degraded_copies: lacking as u64 + objects * absent,
             misplaced_copies: if is_degraded_scan { 0 } else { objects * scans },
             unfound_objects: if self.peering.stage().is_serving() { self.availability().unfound() as u64 } else { 0 },
-            last_epoch_clean: self.meta.info.history.last_epoch_clean,
+            last_epoch_clean: self.meta.info().history.last_epoch_clean,
             io: self.recovery.counters(self.writes.counters()),
             left_bytes: self.availability().left_bytes(),
-            scrub: (self.meta.scrub_record.number > 0).then(|| self.meta.scrub_record.clone()),
+            scrub: (self.meta.scrub_record().number > 0).then(|| self.meta.scrub_record().clone()),
         }
     }
 
@@ -60,7 +60,7 @@ impl Pg {
         set(PgStateFlags::REMAPPED, !self.view.interval.up_peers().eq(self.view.interval.acting_peers()));
         set(PgStateFlags::UNDERSIZED, acting < size);
         if self.peering.stage().is_serving() {
-            let lacking = !self.meta.missing.is_empty() || self.peers.values().any(|peer| !peer.missing.is_empty());
+            let lacking = !self.meta.missing().is_empty() || self.peers.values().any(|peer| !peer.missing.is_empty());
             set(PgStateFlags::DEGRADED, lacking || acting < size);
             set(self.availability().recovery_flags(), true);
             let is_clean = self.availability().is_clean();
@@ -74,7 +74,7 @@ impl Pg {
                 set(PgStateFlags::REPAIR, order == Some(ScrubOrder::Repair));
             }
         }
-        set(PgStateFlags::INCONSISTENT, self.meta.scrub_record.errors > 0);
+        set(PgStateFlags::INCONSISTENT, self.meta.scrub_record().errors > 0);
         flags
     }
 
@@ -95,7 +95,7 @@ impl Pg {
     /// The answer to a query.
     pub fn query(&self) -> Result<Bytes> {
         let statistics = self.statistics();
-        let record = &self.meta.scrub_record;
+        let record = self.meta.scrub_record();
         let peers: Vec<Value> = self
             .peers
             .iter()
@@ -111,7 +111,7 @@ impl Pg {
             .collect();
         let past: Vec<Value> = self
             .meta
-            .past
+            .past()
             .list()
             .iter()
             .map(|past| {
@@ -126,7 +126,7 @@ impl Pg {
             "epoch": self.view.map.epoch().0,
             "up": set(&self.view.interval.up),
             "acting": set(&self.view.interval.acting),
-            "info": info(&self.meta.info),
+            "info": info(self.meta.info()),
             "peer_info": peers,
             "recovery_state": [{
                 "name": format!("{:?}", self.peering.stage()),
@@ -136,7 +136,7 @@ impl Pg {
                 "past_intervals": past,
                 "might_have_unfound": numbers(&self.meta.absent_witnesses(&self.view.map)),
             }],
-            "num_missing": self.meta.missing.len(),
+            "num_missing": self.meta.missing().len(),
             "num_unfound": statistics.unfound_objects,
             "scrub": {
                 "last_scrub": record.scrub_version.to_string(),
@@ -159,7 +159,7 @@ impl Pg {
         if let Some(counters) = self.shard_counters() {
             value["erasure"] = json!({
                 "shard": self.view.me.shard.position(),
-                "commit_floor": self.meta.info.commit_floor.unwrap_or_default().to_string(),
+                "commit_floor": self.meta.info().commit_floor.unwrap_or_default().to_string(),
                 "shard_reads": counters.shard_reads,
                 "shard_read_bytes": counters.shard_read_bytes,
                 "decoded_reads": counters.decoded_reads,
@@ -197,13 +197,16 @@ impl Pg {
         line("primary", format!("{:?}", self.view.interval.primary));
         line("stage", format!("{:?}", self.peering.stage()));
         line("blocked by", format!("{:?}", self.peering.blocked_by()));
-        line("log", format!("({}, {}], {} entries", self.meta.log.tail(), self.meta.log.head(), self.meta.log.len()));
+        line(
+            "log",
+            format!("({}, {}], {} entries", self.meta.log().tail(), self.meta.log().head(), self.meta.log().len()),
+        );
 
-        line("copy", cursor(&self.meta.info.backfill));
-        line("missing", self.meta.missing.len().to_string());
-        line("last epoch started", self.meta.info.last_epoch_started.to_string());
-        line("history", format!("{:?}", self.meta.info.history));
-        for past in self.meta.past.list() {
+        line("copy", cursor(&self.meta.info().backfill));
+        line("missing", self.meta.missing().len().to_string());
+        line("last epoch started", self.meta.info().last_epoch_started.to_string());
+        line("history", format!("{:?}", self.meta.info().history));
+        for past in self.meta.past().list() {
             let wrote = if past.maybe_wrote { "may have written" } else { "did not write" };
             line("past interval", format!("{} to {}, acting {:?}, {wrote}", past.first, past.last, past.acting));
         }
@@ -214,7 +217,7 @@ impl Pg {
             line("peer", format!("osd.{osd}: {at}, committed {}, activated {}", peer.committed, peer.activated));
         }
         line("recovery", self.recovery.describe());
-        line("scrub", format!("{:?}, {:?}", self.meta.scrub_record, self.scrub));
+        line("scrub", format!("{:?}, {:?}", self.meta.scrub_record(), self.scrub));
         line("operations", self.writes.describe());
         text
     }

@@ -14,7 +14,7 @@ use crate::{Fullness, PeerId, peering::Stage, snapshots::before_name};
 impl<'a> Availability<'a> {
     /// Whether the primary cannot produce the object now: it lacks the object, or too few shards have it.
     pub(crate) fn is_unavailable(&self, object: &ObjectId) -> bool {
-        self.meta.missing.contains(object) || self.recovery.unreadable.contains(object)
+        self.meta.missing().contains(object) || self.recovery.unreadable.contains(object)
     }
 
     /// Whether the object is where it should be, and is not on its way anywhere.
@@ -56,7 +56,9 @@ impl<'a> Availability<'a> {
     pub(crate) fn cannot_pull(&self) -> bool {
         self.view.fullness >= Fullness::Full
             || self.recovery.wanted.iter().any(|object| {
-                self.meta.missing.contains(object) && !self.recovery.is_fetching(object) && !self.is_recoverable(object)
+                self.meta.missing().contains(object)
+                    && !self.recovery.is_fetching(object)
+                    && !self.is_recoverable(object)
             })
     }
 
@@ -71,12 +73,12 @@ impl<'a> Availability<'a> {
         let may_pull = self.view.fullness < Fullness::Full;
         with_space
             .flat_map(|(_, missing)| missing.keys())
-            .filter(move |object| (may_pull || !self.meta.missing.contains(object)) && self.is_recoverable(object))
+            .filter(move |object| (may_pull || !self.meta.missing().contains(object)) && self.is_recoverable(object))
     }
 
     /// The version of an object that [`Self::is_unavailable`].
     pub(crate) fn unavailable_version(&self, object: &ObjectId) -> Option<LogVersion> {
-        self.meta.missing.get(object).map(|missing| missing.need).or(self.recovery.unreadable.version(object))
+        self.meta.missing().get(object).map(|missing| missing.need).or(self.recovery.unreadable.version(object))
     }
 
     /// Objects of which no copy can be found now.
@@ -84,8 +86,8 @@ impl<'a> Availability<'a> {
         let is_unfound = move |object: &&ObjectId| !self.recovery.is_fetching(object) && !self.is_recoverable(object);
         let unreadable = self.recovery.unreadable.objects();
         let unreadable = unreadable
-            .filter(move |object| !self.meta.missing.contains(object) && !self.recovery.is_on_its_way(object));
-        self.meta.missing.objects().keys().filter(is_unfound).chain(unreadable)
+            .filter(move |object| !self.meta.missing().contains(object) && !self.recovery.is_on_its_way(object));
+        self.meta.missing().objects().keys().filter(is_unfound).chain(unreadable)
     }
 
     /// How many those are.
@@ -94,7 +96,7 @@ impl<'a> Availability<'a> {
     }
 
     pub(crate) fn is_all_there(&self) -> bool {
-        self.meta.missing.is_empty()
+        self.meta.missing().is_empty()
             && self.recovery.backfills.is_empty()
             && self.view.members().all(|osd| {
                 self.peers.get(&osd).is_some_and(|peer| peer.missing.is_empty()) || planted(Bug::CleanTooEarly)
@@ -144,13 +146,13 @@ impl<'a> Availability<'a> {
     /// Invariant 7 of `pg.rs`, and those of `recovery.rs`.
     pub(crate) fn assert_recovery(&self) {
         for object in self.recovery.pulls.keys() {
-            assert!(self.meta.missing.contains(object), "recovery.pull: {object} is missing here");
+            assert!(self.meta.missing().contains(object), "recovery.pull: {object} is missing here");
         }
         for (object, target) in self.recovery.pushes.keys() {
             let lacks = self.lacks(*target, object);
             let scanned = self.recovery.backfills.get(target).is_some_and(|scan| scan.in_flight.contains(object));
             assert!(lacks || scanned, "recovery.push: osd.{target} lacks {object}");
-            assert!(!self.meta.missing.contains(object), "recovery.source: {object} is here");
+            assert!(!self.meta.missing().contains(object), "recovery.source: {object} is here");
         }
         for (target, backfill) in &self.recovery.backfills {
             for object in &backfill.in_flight {

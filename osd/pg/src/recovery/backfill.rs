@@ -217,7 +217,7 @@ impl RecoveryHandler<'_> {
     fn hold_missing(&mut self, target: PeerId) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         let (passed, told) = (&backfill.passed, &backfill.told);
-        let missing = self.meta.missing.objects().keys().chain(self.recovery.unreadable.objects());
+        let missing = self.meta.missing().objects().keys().chain(self.recovery.unreadable.objects());
         let missing = missing.filter(|object| passed.is_past(object) && !told.is_past(object));
         let is_marked =
             |object: &ObjectId| self.peers.get(&target).is_some_and(|peer| peer.missing.contains_key(object));
@@ -239,7 +239,7 @@ impl RecoveryHandler<'_> {
     }
 
     /// The target has recorded a held object as missing, so its cursor may pass the object.
-    pub(crate) fn hear_marked_unfound(&mut self, from: PeerId, object: &ObjectId, version: LogVersion) {
+    pub(crate) fn handle_marked_unfound(&mut self, from: PeerId, object: &ObjectId, version: LogVersion) {
         if self.availability().unavailable_version(object) == Some(version)
             && let Some(peer) = self.peers.get_mut(&from)
             && self.recovery.backfills.get_mut(&from).is_some_and(|backfill| backfill.held.remove(object))
@@ -253,7 +253,9 @@ impl RecoveryHandler<'_> {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         let found: Vec<ObjectId> = backfill
             .held
-            .extract_if(.., |object| !self.meta.missing.contains(object) && !self.recovery.unreadable.contains(object))
+            .extract_if(.., |object| {
+                !self.meta.missing().contains(object) && !self.recovery.unreadable.contains(object)
+            })
             .collect();
         backfill.in_flight.extend(found.iter().cloned());
         for object in found {
@@ -331,7 +333,7 @@ impl RecoveryHandler<'_> {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         backfill.passed = Cursor::after(object);
         backfill.since_told += 1;
-        if self.meta.missing.contains(object)
+        if self.meta.missing().contains(object)
             || self.recovery.unreadable.contains(object)
             || own == theirs
             || own.is_none() && planted(Bug::ScanKeepsRemoved)
@@ -339,7 +341,7 @@ impl RecoveryHandler<'_> {
             return;
         }
         backfill.in_flight.insert(object.clone());
-        let removes = own.is_none().then(|| self.meta.log.head());
+        let removes = own.is_none().then(|| self.meta.log().head());
         self.begin_push(object, target, PushSource::Backfill, removes);
     }
 
@@ -368,7 +370,7 @@ impl RecoveryHandler<'_> {
     }
 
     /// The target's page.
-    pub(crate) fn hear_scanned(&mut self, from: PeerId, page: BackfillPage) {
+    pub(crate) fn handle_scanned(&mut self, from: PeerId, page: BackfillPage) {
         let Some(backfill) = self.recovery.backfills.get_mut(&from) else { return };
         if backfill.asked.as_ref().is_some_and(|(begin, _)| *begin == page.begin) {
             backfill.asked = None;
@@ -397,12 +399,12 @@ impl RecoveryHandler<'_> {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         backfill.told_at = self.out.now;
         let cursor = backfill.told.clone();
-        let (objects, bytes) = (self.meta.info.objects, self.meta.info.bytes);
+        let (objects, bytes) = (self.meta.info().objects, self.meta.info().bytes);
         self.out.send(self.view, target, PgBody::BackfillProgress { cursor, objects, bytes });
     }
 
     /// The target has stored its cursor.
-    pub(crate) fn hear_progressed(&mut self, from: PeerId, cursor: &Cursor) {
+    pub(crate) fn handle_progressed(&mut self, from: PeerId, cursor: &Cursor) {
         let Some(backfill) = self.recovery.backfills.get_mut(&from) else { return };
         if *cursor > backfill.told || *cursor <= backfill.stored {
             return;
@@ -421,13 +423,12 @@ impl RecoveryHandler<'_> {
         if !self.peering.is_activated_replica() {
             return;
         }
-        if cursor > self.meta.info.backfill {
-            self.meta.info.backfill = cursor;
-            self.meta.info_changed = true;
+        if cursor > self.meta.info().backfill {
+            self.meta.edit_info().backfill = cursor;
         }
-        let body = PgBody::BackfillProgressed { cursor: self.meta.info.backfill.clone() };
+        let body = PgBody::BackfillProgressed { cursor: self.meta.info().backfill.clone() };
         let then = vec![self.view.after_commit(from, body)];
-        self.meta.commit(self.out, types::Transaction::new(), Pending::Logged(self.meta.log.head()), then);
+        self.meta.commit(self.out, types::Transaction::new(), Pending::Logged(self.meta.log().head()), then);
     }
 
     /// Sends again what the target has not answered for this long.

@@ -42,7 +42,7 @@ pub(crate) fn is_damaged(results: &[Result<StoreReadResult>]) -> bool {
 impl RecoveryHandler<'_> {
     /// The store cannot read the object's copy here. Says whether a good one is on its way, so that it is worth waiting.
     pub(super) fn fetch_instead(&mut self, object: &ObjectId, results: &[Result<StoreReadResult>]) -> bool {
-        if self.meta.missing.contains(object) {
+        if self.meta.missing().contains(object) {
             return true;
         }
         let queue = object.head_of_name();
@@ -55,14 +55,13 @@ impl RecoveryHandler<'_> {
         }
         let Some(version) = self.version_here(object, results) else { return false };
         let missing = MissingObject { need: version, have: None, deleted: false };
-        self.meta.missing.insert(object.clone(), missing, &mut self.meta.changes);
+        self.meta.insert_missing(object.clone(), missing);
         if self.availability().source_of(object).is_none() {
-            self.meta.missing.remove(object, &mut self.meta.changes);
+            self.meta.remove_missing(object);
             self.give_damaged_up(object.clone(), version);
             return false;
         }
         tracing::warn!(pg = %self.view.pg, %object, %version, "the local replica is damaged; recovering it from another replica");
-        self.meta.info_changed = true;
         self.recovery.damage.fetched.insert(object.clone(), version);
         self.forget_pushes(object);
         if self.writes.is_in_use(&queue) {
@@ -80,7 +79,7 @@ impl RecoveryHandler<'_> {
         });
         // A write that finds the object's state still in memory does not ask the store for it.
         let by_queue = || self.writes.cached(object).cloned();
-        let by_log = self.meta.log.newest_of(object).filter(|entry| entry.kind == LogEntryKind::Modify);
+        let by_log = self.meta.log().newest_of(object).filter(|entry| entry.kind == LogEntryKind::Modify);
         match (by_info.or_else(by_queue), by_log) {
             // A copy that is older than the log says is not merely damaged; scrub will tell.
             (Some(existing), Some(entry)) if existing.info.version != entry.version => None,
@@ -107,7 +106,7 @@ impl RecoveryHandler<'_> {
 
     /// A source could not supply the object. If it was the last, the replicas may still have all blocks between them.
     pub(crate) fn note_source_failed(&mut self, object: &ObjectId) {
-        let Some(missing) = self.meta.missing.get(object) else { return };
+        let Some(missing) = self.meta.missing().get(object) else { return };
         if self.view.interval.shards.is_none()
             && missing.have.is_none()
             && self.availability().source_of(object).is_none()
@@ -129,15 +128,14 @@ impl RecoveryHandler<'_> {
     /// Serves the damaged local object again, if no source is left.
     pub(super) fn keep_damaged(&mut self, object: &ObjectId) {
         let Some(version) = self.recovery.damage.fetched.get(object).copied() else { return };
-        let is_same = self.meta.missing.get(object).is_some_and(|missing| missing.need == version);
+        let is_same = self.meta.missing().get(object).is_some_and(|missing| missing.need == version);
         if !is_same || self.availability().source_of(object).is_some() {
             return;
         }
-        self.meta.missing.remove(object, &mut self.meta.changes);
+        self.meta.remove_missing(object);
         self.recovery.unreadable.remove(object);
         self.recovery.failed_sources.remove(object);
         self.recovery.note_scanned_find(object, version);
-        self.meta.info_changed = true;
         self.give_damaged_up(object.clone(), version);
         self.out.follow_up(FollowUp::Resume(object.clone()));
     }

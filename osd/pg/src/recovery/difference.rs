@@ -153,8 +153,8 @@ fn joined(pieces: Vec<Bytes>) -> Bytes {
 impl Metadata {
     /// What changed of the object since a version, by the log here.
     pub(super) fn difference(&self, object: &ObjectId, base: LogVersion) -> Option<Difference> {
-        let to = self.log.newest_of(object)?.version;
-        Difference::of(&self.log, object, base, to)
+        let to = self.log().newest_of(object)?.version;
+        Difference::of(self.log(), object, base, to)
     }
 }
 

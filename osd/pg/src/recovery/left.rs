@@ -18,7 +18,7 @@ impl Availability<'_> {
         if !self.view.is_primary() || !self.peering.stage().is_serving() {
             return 0;
         }
-        let mut left = self.missing_bytes(self.meta.missing.objects().iter(), self.meta.missing.len());
+        let mut left = self.missing_bytes(self.meta.missing().objects().iter(), self.meta.missing().len());
         for osd in self.view.write_members() {
             if let Some(peer) = self.peers.get(&osd) {
                 left = left.saturating_add(self.missing_bytes(peer.missing.iter(), peer.missing.len()));
@@ -29,18 +29,18 @@ impl Availability<'_> {
             let pushed = self.recovery.pushes.values().filter(|push| push.source == PushSource::Backfill).count();
             let on_their_way = self.mean_object_bytes().saturating_mul(pushed as u64);
             left =
-                left.saturating_add((self.meta.info.bytes / 1000).saturating_mul(ahead)).saturating_add(on_their_way);
+                left.saturating_add((self.meta.info().bytes / 1000).saturating_mul(ahead)).saturating_add(on_their_way);
         }
         left
     }
 
     fn mean_object_bytes(&self) -> u64 {
-        self.meta.info.bytes / self.meta.info.objects.max(1)
+        self.meta.info().bytes / self.meta.info().objects.max(1)
     }
 
     fn missing_bytes<'m>(&self, objects: impl Iterator<Item = (&'m ObjectId, &'m MissingObject)>, count: usize) -> u64 {
         let bytes_of = |(object, missing): (&ObjectId, &MissingObject)| {
-            let difference = missing.have.and_then(|base| Difference::of(&self.meta.log, object, base, missing.need));
+            let difference = missing.have.and_then(|base| Difference::of(self.meta.log(), object, base, missing.need));
             match difference {
                 Some(difference) => difference.extents.iter().map(|extent| extent.length).sum(),
                 None if missing.deleted => 0,

@@ -14,7 +14,7 @@ impl Availability<'_> {
     /// then any peer with a replica. No source sends another version, so a wrong guess costs only a
     /// message. A copy that is to be filled from the start may still hold the last good version of an object.
     pub(super) fn source_of(&self, object: &ObjectId) -> Option<PeerId> {
-        let need = self.meta.missing.get(object).filter(|_| !self.recovery.unreadable.contains(object))?.need;
+        let need = self.meta.missing().get(object).filter(|_| !self.recovery.unreadable.contains(object))?.need;
         let failed = self.recovery.failed_sources.get(object);
         let may_be_asked = |osd: &PeerId| {
             let has_copy = self.peers.get(osd).is_some_and(|peer| peer.info.history.epoch_created > Epoch::ZERO);
@@ -41,7 +41,8 @@ impl RecoveryHandler<'_> {
         if self.recovery.is_fetching(object) || self.view.fullness == Fullness::Exhausted {
             return;
         }
-        let (Some(from), Some(missing)) = (self.availability().source_of(object), self.meta.missing.get(object)) else {
+        let (Some(from), Some(missing)) = (self.availability().source_of(object), self.meta.missing().get(object))
+        else {
             return;
         };
         let (version, have) = (missing.need, missing.have.filter(|_| self.backend.recovers_changes()));
@@ -86,7 +87,7 @@ impl RecoveryHandler<'_> {
     ) {
         // An object that is marked as missing is served too. Its version and its checksums decide.
         let position = Position { data_offset, omap_after };
-        let difference = have.and_then(|base| Difference::of(&self.meta.log, &object, base, version));
+        let difference = have.and_then(|base| Difference::of(self.meta.log(), &object, base, version));
         let changes = difference.map(|difference| difference.part(&position, self.view.config.recovery_chunk_bytes));
         if changes.is_none() && have.is_some() && position != Position::default() {
             // The log was trimmed between two parts: what was begun cannot be gone on with.
@@ -125,7 +126,7 @@ impl RecoveryHandler<'_> {
         self.out.send(self.view, request.to, body);
     }
 
-    pub(crate) fn hear_pull_failed(&mut self, from: PeerId, object: &ObjectId, version: LogVersion) {
+    pub(crate) fn handle_pull_failed(&mut self, from: PeerId, object: &ObjectId, version: LogVersion) {
         let pull = self.recovery.pulls.get_mut(object);
         if let Some(pull) = pull.filter(|pull| pull.from == from && pull.version == version) {
             // Changes alone it could not give; it may well have the whole.

@@ -95,7 +95,7 @@ impl RecoveryHandler<'_> {
             }
             Ok(None) => {
                 // The object was removed since; the member shall not have it either.
-                let version = self.meta.log.newest_of(object).map_or(self.meta.log.head(), |entry| entry.version);
+                let version = self.meta.log().newest_of(object).map_or(self.meta.log().head(), |entry| entry.version);
                 if let Some(push) = self.recovery.pushes.get_mut(&key) {
                     push.removes = Some(version);
                 }
@@ -119,7 +119,7 @@ impl RecoveryHandler<'_> {
     }
 
     /// The member has not what the changes build upon.
-    pub(crate) fn hear_changes_unusable(&mut self, from: PeerId, object: &ObjectId, version: LogVersion) {
+    pub(crate) fn handle_changes_unusable(&mut self, from: PeerId, object: &ObjectId, version: LogVersion) {
         let push = self.recovery.pushes.get(&(object.clone(), from));
         if push.and_then(|push| push.difference.as_ref()).is_some_and(|difference| difference.to == version) {
             self.push_whole(object, from);
@@ -127,7 +127,7 @@ impl RecoveryHandler<'_> {
     }
 
     /// The member has a part.
-    pub(crate) fn hear_pushed(
+    pub(crate) fn handle_pushed(
         &mut self,
         from: PeerId,
         object: &ObjectId,
@@ -141,7 +141,7 @@ impl RecoveryHandler<'_> {
         if complete {
             let source = push.source;
             // A late answer to an earlier push of the same object says nothing about this one.
-            let newest = self.meta.log.newest_of(object).map(|entry| entry.version);
+            let newest = self.meta.log().newest_of(object).map(|entry| entry.version);
             if push.removes.or(newest).is_some_and(|newest| version < newest) {
                 return;
             }

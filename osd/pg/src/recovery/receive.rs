@@ -87,7 +87,7 @@ enum Welcome {
 }
 
 impl RecoveryHandler<'_> {
-    pub(crate) fn hear_push(&mut self, from: PeerId, arrival: Arrival) {
+    pub(crate) fn handle_push(&mut self, from: PeerId, arrival: Arrival) {
         if self.view.is_primary() {
             self.complete_pulled(from, arrival);
         } else if self.peering.is_activated_replica() {
@@ -112,7 +112,7 @@ impl RecoveryHandler<'_> {
             pull.from == from && pull.version == chunk.version && pull.position == position_of(chunk)
         };
         self.recovery.pulls.get(&chunk.object).is_some_and(is_asked)
-            && self.meta.missing.get(&chunk.object).is_some_and(|missing| missing.need == chunk.version)
+            && self.meta.missing().get(&chunk.object).is_some_and(|missing| missing.need == chunk.version)
             && chunk.info.is_some()
     }
 
@@ -143,7 +143,7 @@ impl RecoveryHandler<'_> {
         self.recovery.note_scanned_find(&object, chunk.version);
         self.recovery.recovered_objects += 1;
         self.recovery.settling.insert(object.clone());
-        self.meta.commit(self.out, transaction, Pending::Pulled(object.clone(), self.meta.log.head()), Vec::new());
+        self.meta.commit(self.out, transaction, Pending::Pulled(object.clone(), self.meta.log().head()), Vec::new());
         self.out.follow_up(FollowUp::Resume(object));
     }
 
@@ -155,7 +155,7 @@ impl RecoveryHandler<'_> {
             Welcome::Had => {
                 let body = pushed(chunk, Position::default(), Completeness::Whole);
                 let then = vec![self.view.after_commit(from, body)];
-                self.meta.commit(self.out, Transaction::new(), Pending::Logged(self.meta.log.head()), then);
+                self.meta.commit(self.out, Transaction::new(), Pending::Logged(self.meta.log().head()), then);
                 return;
             }
             Welcome::Needed => {}
@@ -163,7 +163,7 @@ impl RecoveryHandler<'_> {
         if let Some(base) = arrival.base()
             && self
                 .meta
-                .missing
+                .missing()
                 .get(&chunk.object)
                 .is_none_or(|here| here.have != Some(base) || here.need != chunk.version)
         {
@@ -190,20 +190,20 @@ impl RecoveryHandler<'_> {
             self.out.send(self.view, from, body.clone());
         }
         let then = vec![self.view.after_commit(from, body)];
-        self.meta.commit(self.out, transaction, Pending::Logged(self.meta.log.head()), then);
+        self.meta.commit(self.out, transaction, Pending::Logged(self.meta.log().head()), then);
     }
 
     /// Receivers decide by versions: a part may arrive twice, or after the object has been written again.
     fn welcome(&self, chunk: &PushChunk) -> Welcome {
         let object = &chunk.object;
         match chunk.source {
-            PushSource::Recovery => match self.meta.missing.get(object) {
+            PushSource::Recovery => match self.meta.missing().get(object) {
                 None => Welcome::Had,
                 Some(missing) if chunk.version < missing.need => Welcome::Stale,
                 Some(_) => Welcome::Needed,
             },
             PushSource::Backfill => {
-                let newest = self.meta.log.newest_of(object).map(|entry| entry.version);
+                let newest = self.meta.log().newest_of(object).map(|entry| entry.version);
                 if self.meta.is_past_cursor(object) {
                     Welcome::Had
                 } else if newest.is_some_and(|newest| newest > chunk.version) {
@@ -226,7 +226,7 @@ impl RecoveryHandler<'_> {
         let place = if gathers { temporary_of(object) } else { object.clone() };
         if is_first && let Some(old) = self.recovery.receiving.remove(object) {
             transaction.push(StoreOp::Remove { object: temporary_of(object) });
-            self.meta.changes.remove_temporary(object, old.version);
+            self.meta.changes().remove_temporary(object, old.version);
         }
         if is_first {
             match (builds_on, gathers) {
@@ -257,7 +257,7 @@ impl RecoveryHandler<'_> {
             transaction.push(StoreOp::OmapSet { object: place, entries: chunk.omap.clone() });
         }
         if gathers {
-            self.meta.changes.put_temporary(object, chunk.version);
+            self.meta.changes().put_temporary(object, chunk.version);
             let receiving = Receiving { version: chunk.version, position: arrival.position_after() };
             self.recovery.receiving.insert(object.clone(), receiving);
         }
@@ -268,13 +268,12 @@ impl RecoveryHandler<'_> {
         let object = &chunk.object;
         if let Some(receiving) = self.recovery.receiving.remove(object) {
             transaction.rename(temporary_of(object), object.clone());
-            self.meta.changes.remove_temporary(object, receiving.version);
+            self.meta.changes().remove_temporary(object, receiving.version);
         }
         if let Some(info) = &chunk.info {
             transaction.ops.extend(index::enter(self.view.pg, object, info));
         }
-        self.meta.missing.remove(object, &mut self.meta.changes);
-        self.meta.info_changed = true;
+        self.meta.remove_missing(object);
     }
 
     /// Handles a part that the primary pulled. Another shard sends no data, so the primary decodes its own first.

@@ -134,7 +134,7 @@ impl RecoveryHandler<'_> {
     fn urgency_of(&self, work: PushSource) -> Urgency {
         const FORCED: u32 = 1 << 16;
         let is_whole = |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| peer.missing.is_empty());
-        let whole = usize::from(self.meta.missing.is_empty()) + self.view.others_acting().filter(is_whole).count();
+        let whole = usize::from(self.meta.missing().is_empty()) + self.view.others_acting().filter(is_whole).count();
         let lacking = self.view.interval.size.saturating_sub(u32::try_from(whole).unwrap_or(u32::MAX));
         let forced = if self.recovery.forced.is_forced(work) { FORCED } else { 0 };
         Urgency(forced + lacking * 2 + u32::from(work == PushSource::Recovery))
@@ -216,7 +216,7 @@ impl RecoveryHandler<'_> {
         }
     }
 
-    pub(crate) fn hear_reservation_grant(&mut self, from: PeerId) {
+    pub(crate) fn handle_reservation_grant(&mut self, from: PeerId) {
         match self.recovery.reservation.remote.get_mut(&from) {
             Some(place) => *place = Place::Granted,
             // It was given back, and that got lost.

@@ -108,7 +108,7 @@ impl RecoveryHandler<'_> {
     }
 
     /// Handles a peer's reply for the current block.
-    pub(crate) fn hear_block(&mut self, from: PeerId, number: u64, reply: ShardReply) {
+    pub(crate) fn handle_block(&mut self, from: PeerId, number: u64, reply: ShardReply) {
         let Some(mut salvage) = self.recovery.salvages.open.remove(&number) else { return };
         if self.view.fullness == Fullness::Exhausted {
             // A block that cannot be stored is not lost. The object stays missing, and its repair restarts later.
@@ -123,7 +123,7 @@ impl RecoveryHandler<'_> {
                     StoreOp::Zero { object: object.clone(), extent },
                     StoreOp::Write { object, offset: extent.offset, data },
                 ];
-                self.meta.commit(self.out, Transaction::of(ops), Pending::Logged(self.meta.log.head()), Vec::new());
+                self.meta.commit(self.out, Transaction::of(ops), Pending::Logged(self.meta.log().head()), Vec::new());
                 salvage.repaired_blocks += 1;
                 salvage.next_range();
             }
@@ -183,10 +183,9 @@ impl RecoveryHandler<'_> {
             return self.note_salvage_failed(&object, version);
         }
         tracing::warn!(pg = %self.view.pg, %object, blocks = salvage.repaired_blocks, "repaired blocks from damaged replicas");
-        self.meta.missing.remove(&object, &mut self.meta.changes);
-        self.meta.info_changed = true;
+        self.meta.remove_missing(&object);
         self.note_fetched(&object);
-        self.recovery.forget_object(&object, &mut self.meta.changes);
+        self.recovery.forget_object(&object, self.meta.changes());
         self.recovery.note_scanned_find(&object, version);
         self.out.follow_up(FollowUp::ShardDamaged(object.clone()));
         self.out.follow_up(FollowUp::Resume(object));

@@ -66,7 +66,7 @@ impl RecoveryHandler<'_> {
         let limit = self.view.config.recovery_objects_in_flight * WANTED_IN_FLIGHT_FACTOR;
 
         let still = self.writes.is_in_use(&object.head_of_name());
-        if !still || !self.meta.missing.contains(&object) && self.availability().is_writable(&object) {
+        if !still || !self.meta.missing().contains(&object) && self.availability().is_writable(&object) {
             return self.out.follow_up(FollowUp::Resume(object));
         }
         if self.recovery.in_flight() < limit {
@@ -103,7 +103,7 @@ impl RecoveryHandler<'_> {
         if self.recovery.unreadable.contains(object) {
             return;
         }
-        if self.meta.missing.contains(object) {
+        if self.meta.missing().contains(object) {
             self.begin_pull(object);
             return;
         }

@@ -24,7 +24,7 @@ impl Availability<'_> {
     /// Each member with its missing set, the primary first.
     pub(super) fn missing_sets(&self) -> impl Iterator<Item = (PeerId, &MissingSet)> {
         let theirs = self.view.members().filter_map(|id| Some((id, &self.peers.get(&id)?.missing)));
-        std::iter::once((self.view.me, self.meta.missing.objects())).chain(theirs)
+        std::iter::once((self.view.me, self.meta.missing().objects())).chain(theirs)
     }
 
     fn missing_on_full(&self) -> impl Iterator<Item = &MissingSet> {

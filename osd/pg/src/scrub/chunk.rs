@@ -135,7 +135,7 @@ impl ScrubHandler<'_> {
     }
 
     /// A member's digests.
-    pub(crate) fn hear_scrub_digests(&mut self, from: PeerId, number: u64, digests: Digests) {
+    pub(crate) fn handle_scrub_digests(&mut self, from: PeerId, number: u64, digests: Digests) {
         if let Some(chunk) = self.scrub.chunk().filter(|chunk| chunk.number == number)
             && let Some(slot) = chunk.theirs.get_mut(&from)
             && slot.is_none()
@@ -183,7 +183,7 @@ impl ScrubHandler<'_> {
                 let (_, digests) = answers.iter().find(|(from, _)| *from == peer)?;
                 digests.parity.get(object).map(Vec::as_slice)
             };
-            self.backend.compare(object, self.meta.log.newest_of(object), &copies, parity)
+            self.backend.compare(object, self.meta.log().newest_of(object), &copies, parity)
         });
         Some((verdicts.collect(), bound))
     }

@@ -84,22 +84,21 @@ impl ScrubHandler<'_> {
         if !self.peering.is_activated_replica() {
             return;
         }
-        let newest = self.meta.log.newest_of(&object);
+        let newest = self.meta.log().newest_of(&object);
         let taken = match newest {
             Some(entry) => entry.version == version && (entry.kind == LogEntryKind::Delete) == deleted,
-            None => !deleted && version <= self.meta.log.head(),
+            None => !deleted && version <= self.meta.log().head(),
         };
 
         let mut transaction = Transaction::new();
         if taken && deleted {
             transaction = remove_ops([object.clone()]);
-        } else if taken && !self.meta.missing.contains(&object) {
+        } else if taken && !self.meta.missing().contains(&object) {
             let missing = MissingObject { need: version, have: None, deleted: false };
-            self.meta.missing.insert(object.clone(), missing, &mut self.meta.changes);
-            self.meta.info_changed = true;
+            self.meta.insert_missing(object.clone(), missing);
         }
         let body = PgBody::ScrubMarked { object, version, taken };
         let then = vec![self.view.after_commit(from, body)];
-        self.meta.commit(self.out, transaction, Pending::Logged(self.meta.log.head()), then);
+        self.meta.commit(self.out, transaction, Pending::Logged(self.meta.log().head()), then);
     }
 }

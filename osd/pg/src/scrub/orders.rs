@@ -20,9 +20,9 @@ impl Metadata {
         let skip = usize::try_from(skip).unwrap_or(usize::MAX);
         let most = usize::try_from(objects_max).unwrap_or(usize::MAX).min(limits::INCONSISTENT_PAGE_OBJECTS);
         SubOpResult::Inconsistents {
-            stamp_ms: self.scrub_record.scrub_stamp_ms.max(self.scrub_record.deep_stamp_ms),
-            total: self.scrub_record.errors,
-            objects: self.inconsistent.iter().skip(skip).take(most).cloned().collect(),
+            stamp_ms: self.scrub_record().scrub_stamp_ms.max(self.scrub_record().deep_stamp_ms),
+            total: self.scrub_record().errors,
+            objects: self.inconsistent().iter().skip(skip).take(most).cloned().collect(),
         }
     }
 }

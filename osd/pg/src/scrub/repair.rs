@@ -89,7 +89,7 @@ impl ScrubHandler<'_> {
     }
 
     /// A member's answer.
-    pub(crate) fn hear_scrub_marked(&mut self, from: PeerId, object: &ObjectId, version: LogVersion, taken: bool) {
+    pub(crate) fn handle_scrub_marked(&mut self, from: PeerId, object: &ObjectId, version: LogVersion, taken: bool) {
         let chunk = self.scrub.run.as_mut().and_then(|run| run.chunk.as_mut());
         let Some(Chunk { step: Step::Marking(marking), .. }) = chunk else { return };
         if marking.object == *object && marking.version == version && marking.awaited.remove(&from) && taken {
@@ -118,9 +118,8 @@ impl ScrubHandler<'_> {
                     peer.missing.insert(object.clone(), missing);
                 }
             }
-            if own && !self.meta.missing.contains(&object) {
-                self.meta.missing.insert(object, missing, &mut self.meta.changes);
-                self.meta.info_changed = true;
+            if own && !self.meta.missing().contains(&object) {
+                self.meta.insert_missing(object, missing);
             }
         }
         self.out.follow_up(FollowUp::ResumeAll);

@@ -66,7 +66,7 @@ impl ScrubHandler<'_> {
     }
 
     fn new_run(&self, depth: ScrubDepth, order: Option<ScrubOrder>, now: Time) -> Run {
-        let record = &self.meta.scrub_record;
+        let record = self.meta.scrub_record();
         // A scheduled run goes on where the one before was interrupted; an operator wants to hear of the whole.
         let goes_on = order.is_none() && record.cursor_depth == Some(depth);
         let position = record.cursor.clone().filter(|_| goes_on);
@@ -77,7 +77,7 @@ impl ScrubHandler<'_> {
             is_recheck: false,
             phase: Phase::Places,
             stamp_ms,
-            version: self.meta.log.head(),
+            version: self.meta.log().head(),
             places: BTreeMap::new(),
             position: position.unwrap_or(Cursor::Start),
             targets: VecDeque::new(),
@@ -152,7 +152,7 @@ impl ScrubHandler<'_> {
     }
 
     /// A member's answer.
-    pub(crate) fn hear_scrub_reserved(&mut self, from: PeerId, granted: bool) {
+    pub(crate) fn handle_scrub_reserved(&mut self, from: PeerId, granted: bool) {
         let Some(run) = self.scrub.run.as_mut().filter(|run| run.phase == Phase::Places) else { return };
         if granted {
             run.places.insert(from, Place::Held);
@@ -188,7 +188,7 @@ impl ScrubHandler<'_> {
         let Some(run) = &mut self.scrub.run else { return false };
         if run.position >= end {
             run.phase = Phase::Confirm;
-            run.known = self.meta.inconsistent.iter().map(|found| found.object.clone()).collect();
+            run.known = self.meta.inconsistent().iter().map(|found| found.object.clone()).collect();
             run.targets = run.suspects.union(&run.known).cloned().collect();
             return true;
         }
@@ -201,10 +201,10 @@ impl ScrubHandler<'_> {
     /// Skips the search. The findings about unchanged objects stay as they are.
     fn begin_recheck(&mut self) {
         let (changed, kept): (Vec<_>, Vec<_>) =
-            self.meta.inconsistent.iter().cloned().partition(|found| self.has_changed(found));
+            self.meta.inconsistent().iter().cloned().partition(|found| self.has_changed(found));
         let Some(run) = &mut self.scrub.run else { return };
-        run.suspects_beyond = self.meta.scrub_record.errors.saturating_sub(self.meta.inconsistent.len() as u64);
-        run.known = self.meta.inconsistent.iter().map(|found| found.object.clone()).collect();
+        run.suspects_beyond = self.meta.scrub_record().errors.saturating_sub(self.meta.inconsistent().len() as u64);
+        run.known = self.meta.inconsistent().iter().map(|found| found.object.clone()).collect();
         run.suspects.clone_from(&run.known);
         run.targets = changed.into_iter().map(|found| found.object).collect();
         (run.found, run.phase) = (kept, Phase::Confirm);
@@ -227,14 +227,14 @@ impl ScrubHandler<'_> {
         let mut found = std::mem::take(&mut run.found);
         // Reads may have met further damage since the search ended.
         let is_unseen = |object: &types::ObjectId| !run.known.contains(object) && !run.suspects.contains(object);
-        let unseen = self.meta.inconsistent.iter().filter(|met| is_unseen(&met.object));
+        let unseen = self.meta.inconsistent().iter().filter(|met| is_unseen(&met.object));
         let added: Vec<_> = unseen.filter(|met| found.iter().all(|own| own.object != met.object)).cloned().collect();
         found.extend(added);
         found.truncate(limits::INCONSISTENT_OBJECTS_MAX);
         let (stamp_ms, version, depth) = (run.stamp_ms, run.version, run.depth);
         let (beyond, repaired, is_recheck) = (run.suspects_beyond, run.repaired, run.is_recheck);
         let due = (self.due_after(ScrubDepth::Metadata, stamp_ms), self.due_after(ScrubDepth::Data, stamp_ms));
-        let record = &mut self.meta.scrub_record;
+        let mut record = self.meta.scrub_record().clone();
         if !is_recheck {
             (record.scrub_version, record.scrub_stamp_ms, record.scrub_due_ms) = (version, stamp_ms, due.0);
             if depth == ScrubDepth::Data {
@@ -252,6 +252,7 @@ impl ScrubHandler<'_> {
         if repaired > 0 {
             tracing::info!(pg = %self.view.pg, objects = repaired, "a scrub found and repaired objects");
         }
+        self.meta.edit_scrub_record(|own| *own = record);
         self.meta.set_found(found);
         self.publish_scrub_record();
         self.end_run();
@@ -272,9 +273,11 @@ impl ScrubHandler<'_> {
             Some(suspect) => Cursor::Before(suspect.clone()).min(run.position.clone()),
             None => run.position.clone(),
         };
-        let record = &mut self.meta.scrub_record;
-        (record.cursor, record.cursor_depth, record.cursor_stamp_ms) = (Some(cursor), Some(run.depth), run.stamp_ms);
-        self.meta.changes.put_scrub_record(&self.meta.scrub_record);
+        self.meta.edit_scrub_record(|record| {
+            record.cursor = Some(cursor);
+            record.cursor_depth = Some(run.depth);
+            record.cursor_stamp_ms = run.stamp_ms;
+        });
     }
 
     /// Something about an object is not as it should be; it will be looked at again.

@@ -35,7 +35,7 @@ impl ScrubHandler<'_> {
 
     /// A group that never was scrubbed gets its place within the intervals. Says whether there was anything to do.
     pub(super) fn plan_first_scrubs(&mut self, now: Time) -> bool {
-        if self.meta.scrub_record.deep_due_ms > 0 {
+        if self.meta.scrub_record().deep_due_ms > 0 {
             return false;
         }
         let wall = self.wall_ms(now);
@@ -43,16 +43,20 @@ impl ScrubHandler<'_> {
         let name = self.view.pg.pool.0.wrapping_shl(32) ^ u64::from(self.view.pg.seed);
         let place = name.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54;
         let within = |interval: Duration| milliseconds(interval).saturating_mul(place + 1) / 1024;
-        self.meta.scrub_record.scrub_due_ms = wall + within(self.interval_of(ScrubDepth::Metadata));
-        self.meta.scrub_record.deep_due_ms = wall + within(self.interval_of(ScrubDepth::Data));
+        let scrub_due_ms = wall + within(self.interval_of(ScrubDepth::Metadata));
+        let deep_due_ms = wall + within(self.interval_of(ScrubDepth::Data));
+        self.meta.edit_scrub_record(|record| {
+            record.scrub_due_ms = scrub_due_ms;
+            record.deep_due_ms = deep_due_ms;
+        });
         true
     }
 
     /// When the next scrub of this depth is due, in milliseconds since 1970.
     fn scrub_due_ms(&self, depth: ScrubDepth, now: Time) -> u64 {
         let due = match depth {
-            ScrubDepth::Metadata => self.meta.scrub_record.scrub_due_ms,
-            ScrubDepth::Data => self.meta.scrub_record.deep_due_ms,
+            ScrubDepth::Metadata => self.meta.scrub_record().scrub_due_ms,
+            ScrubDepth::Data => self.meta.scrub_record().deep_due_ms,
         };
         due.min(self.wall_ms(now).saturating_add(milliseconds(self.interval_of(depth))))
     }
@@ -61,7 +65,7 @@ impl ScrubHandler<'_> {
     pub(super) fn scrub_wanted(&self, now: Time) -> Option<(ScrubDepth, Option<ScrubOrder>)> {
         if let Some(order) = self.scrub.ordered {
             // Only reading the data again tells whether known errors are still there.
-            let blind = self.meta.scrub_record.errors > 0 && self.meta.inconsistent.is_empty();
+            let blind = self.meta.scrub_record().errors > 0 && self.meta.inconsistent().is_empty();
             let depth = match order {
                 ScrubOrder::Scrub if !blind => ScrubDepth::Metadata,
                 ScrubOrder::Scrub | ScrubOrder::DeepScrub | ScrubOrder::Repair => ScrubDepth::Data,
@@ -73,20 +77,20 @@ impl ScrubHandler<'_> {
         if is_due(ScrubDepth::Data, ClusterFlags::NODEEP_SCRUB) {
             return Some((ScrubDepth::Data, None));
         }
-        let blind = self.meta.scrub_record.errors > 0 && self.meta.inconsistent.is_empty();
+        let blind = self.meta.scrub_record().errors > 0 && self.meta.inconsistent().is_empty();
         (!blind && is_due(ScrubDepth::Metadata, ClusterFlags::NOSCRUB)).then_some((ScrubDepth::Metadata, None))
     }
 
     /// Whether the log has a write or removal of the object that no run has seen.
     pub(super) fn has_changed(&self, found: &InconsistentObject) -> bool {
         let seen = found.version.max(self.scrub.checked_through);
-        self.meta.log.newest_of(&found.object).is_some_and(|entry| entry.version > seen)
+        self.meta.log().newest_of(&found.object).is_some_and(|entry| entry.version > seen)
     }
 
     /// Whether a client may have replaced or removed an inconsistent object.
     pub(super) fn is_recheck_wanted(&self) -> bool {
         !self.view.map.flags.contains(ClusterFlags::NOSCRUB)
-            && self.meta.inconsistent.iter().any(|found| self.has_changed(found))
+            && self.meta.inconsistent().iter().any(|found| self.has_changed(found))
     }
 
     /// When the schedule is worth another look.

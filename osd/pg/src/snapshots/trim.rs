@@ -160,7 +160,7 @@ impl TrimHandler<'_> {
             }
         }
         if !strangers.is_empty() {
-            self.meta.commit(self.out, strangers, Pending::Logged(self.meta.log.head()), Vec::new());
+            self.meta.commit(self.out, strangers, Pending::Logged(self.meta.log().head()), Vec::new());
         }
         self.trim.after = next;
         self.trim.open += clones.len();

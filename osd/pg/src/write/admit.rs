@@ -28,7 +28,7 @@ impl WriteHandler<'_> {
             self.out.act(Action::ShareMap { session, have: op.epoch });
             return None;
         }
-        if self.meta.remembered.is_given_up(&op) {
+        if self.meta.is_given_up(&op) {
             return None;
         }
         let open = OpenOp::new(self.writes.arrival_next, self.out.now, session, op);
@@ -106,7 +106,7 @@ impl WriteHandler<'_> {
         let object = ObjectId::head(self.view.pg.pool, hash, name);
         // A notify acknowledgement does not wait in the object's queue.
         if open.op.ops.iter().all(|step| matches!(step, SubOp::NotifyAcknowledge { .. })) {
-            self.watch_handler().hear_acknowledgement(open);
+            self.watch_handler().handle_acknowledgement(open);
             return;
         }
         if self.is_repeat(&open, &object) {
@@ -242,7 +242,7 @@ impl WriteHandler<'_> {
         }
         let is_own = front.session == SessionId::OWN;
         // A repeat may have waited here until the memory of its first answer was gone, since its client said that it has it.
-        if !is_own && self.meta.remembered.has_answer(front.op.request) {
+        if !is_own && self.meta.remembered().has_answer(front.op.request) {
             return self.pop_waiting(object).is_some();
         }
         if let Some(known) = self.meta.known_outcome(front.op.request).filter(|_| !is_own) {
@@ -343,7 +343,7 @@ impl WriteHandler<'_> {
                 self.recovery.prioritize(missing);
                 return false;
             }
-        } else if self.meta.missing.contains(object) && !planted(Bug::MissingObjectRead) {
+        } else if self.meta.missing().contains(object) && !planted(Bug::MissingObjectRead) {
             self.recovery.prioritize([object.clone()]);
             return false;
         }

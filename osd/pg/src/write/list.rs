@@ -56,7 +56,7 @@ impl WriteHandler<'_> {
         let most = objects_of_page(*objects_max, list.open.op.snapshot);
         // What is asked for may belong to a group that has split off since; the asker will notice.
         let begin = begin.clone().clamp(range.begin(), range.end());
-        list.missing = self.meta.missing.from(&begin).take(most + 1).cloned().collect();
+        list.missing = self.meta.missing().from(&begin).take(most + 1).cloned().collect();
         let beyond = if list.missing.len() > most { list.missing.pop() } else { None };
         let end = beyond.map_or(range.end(), Cursor::Before);
         let candidates = listed.iter().flatten().filter(|object| may_hold(object, list.open.op.snapshot));
@@ -99,7 +99,7 @@ impl WriteHandler<'_> {
             }
         } else {
             let lacking: Vec<ObjectId> =
-                within.into_iter().filter(|object| self.meta.missing.contains(object)).collect();
+                within.into_iter().filter(|object| self.meta.missing().contains(object)).collect();
             if lacking.is_empty() {
                 return self.ask_for_page(arrival, None);
             }
@@ -115,7 +115,7 @@ impl WriteHandler<'_> {
             .map(Arc::unwrap_or_clone)
             .collect();
         let next = (next != Cursor::End && next < self.view.range().end()).then_some(next);
-        let head = self.meta.log.head();
+        let head = self.meta.log().head();
         if let Some(list) = self.writes.lists.get_mut(&arrival) {
             list.outcome = Some((head, vec![SubOpResult::List { names, next }]));
         }
@@ -137,7 +137,7 @@ impl WriteHandler<'_> {
         for arrival in ready {
             let Some(list) = self.writes.lists.remove(&arrival) else { continue };
             let Some((version, results)) = list.outcome else { continue };
-            let success = OpSuccess { version, user_version: self.meta.info.last_user_version, results };
+            let success = OpSuccess { version, user_version: self.meta.info().last_user_version, results };
             self.out.reply(self.view, list.open, Ok(success));
         }
     }

@@ -65,7 +65,7 @@ impl WriteHandler<'_> {
                 self.view.hide_fenced_watchers(&mut success.results);
             }
             self.watch_handler().note_watchers(&object, &state);
-            self.watch_handler().hear_watcher(&open, &object, &state);
+            self.watch_handler().handle_watcher(&open, &object, &state);
         }
         if let Some(read) = self.writes.reads.get_mut(&arrival) {
             read.outcome = Some(outcome);

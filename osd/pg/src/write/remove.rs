@@ -19,7 +19,7 @@ impl WriteHandler<'_> {
 
     /// What a deletion is planned on if the primary lacks the object. A rescan later corrects the PG's byte count.
     pub(super) fn stand_in_for_missing(&mut self, object: &ObjectId) -> Option<ObjectState> {
-        let version = self.meta.missing.get(object)?.need;
+        let version = self.meta.missing().get(object)?.need;
         self.meta.request_rescan();
         let info = ObjectInfo {
             version,

@@ -64,7 +64,7 @@ impl Writes {
         let members = view.members().take(awaited);
         let theirs = members.map(|osd| peers.get(&osd).map_or(LogVersion::ZERO, |peer| peer.committed));
         let theirs = theirs.filter(|_| !planted(Bug::AcknowledgeOnOwnCommit));
-        let own = if planted(Bug::AcknowledgeWithoutOwnCommit) { meta.log.head() } else { self.own_committed };
+        let own = if planted(Bug::AcknowledgeWithoutOwnCommit) { meta.log().head() } else { self.own_committed };
         theirs.fold(own, LogVersion::min)
     }
 }
@@ -76,8 +76,8 @@ impl WriteHandler<'_> {
             return self.execute_trim(open, object, &loaded);
         }
         let loaded = self.with_snapshots(&open, object, loaded);
-        let version = self.meta.log.head().next_in(self.view.map.epoch());
-        let numbers = Numbers { version, user_version: self.meta.info.last_user_version + 1 };
+        let version = self.meta.log().head().next_in(self.view.map.epoch());
+        let numbers = Numbers { version, user_version: self.meta.info().last_user_version + 1 };
         let before = loaded.state.existing.as_ref();
         let mut entry = LogEntry {
             prior_version: before.map_or(LogVersion::ZERO, |existing| existing.info.version),
@@ -97,17 +97,17 @@ impl WriteHandler<'_> {
                 entry.changed = effect.changed.filter(|_| self.backend.recovers_changes());
                 entry.outputs = effect.outputs;
                 entry.failed_steps = effect.failed_steps;
-                self.meta.info.last_user_version = self.meta.info.last_user_version.max(entry.user_version);
-                self.meta.info.objects =
-                    (self.meta.info.objects + u64::from(after.is_some())).saturating_sub(u64::from(before.is_some()));
+                let info = self.meta.edit_info();
+                info.last_user_version = info.last_user_version.max(entry.user_version);
+                info.objects = (info.objects + u64::from(after.is_some())).saturating_sub(u64::from(before.is_some()));
                 let size = |existing: Option<&Existing>| existing.map_or(0, |existing| existing.meta.size);
-                self.meta.info.bytes = (self.meta.info.bytes + size(after)).saturating_sub(size(before));
-                if self.meta.is_rescan_due {
+                info.bytes = (info.bytes + size(after)).saturating_sub(size(before));
+                if self.meta.is_rescan_due() {
                     let (before, after) = (before.map(|_| size(before)), after.map(|_| size(after)));
                     self.out.follow_up(FollowUp::Resized { object: object.clone(), before, after });
                 }
                 self.watch_handler().note_watchers(object, &effect.next);
-                self.watch_handler().hear_watcher(&open, object, &effect.next);
+                self.watch_handler().handle_watcher(&open, object, &effect.next);
                 let compression = after.and_then(|existing| self.view.compression_of(&existing.info));
                 let queue = self.writes.objects.entry(object.clone()).or_default();
                 queue.state = Some(effect.next);
@@ -183,8 +183,8 @@ impl WriteHandler<'_> {
         let is_copied = entries.iter().any(|entry| self.recovery.is_on_its_way(&entry.object));
         assert!(!is_copied, "recovery.still: {object} is written while it is being copied");
         self.backend.cancel_loads(&object);
-        let previous = self.meta.log.head();
-        let trim_to = self.meta.log.trim_target(
+        let previous = self.meta.log().head();
+        let trim_to = self.meta.log().trim_target(
             self.view.config.log_entries_max,
             self.view.config.log_entries_min,
             self.view.config.log_bytes_max,
@@ -198,8 +198,8 @@ impl WriteHandler<'_> {
             trim_to,
             committed_to: self.writes.committed_to,
             lowest_open: open.op.lowest_open,
-            objects: self.meta.info.objects,
-            bytes: self.meta.info.bytes,
+            objects: self.meta.info().objects,
+            bytes: self.meta.info().bytes,
             undo: Vec::new(),
         };
         self.writes.counters.write_ops += 1;
@@ -239,33 +239,26 @@ impl WriteHandler<'_> {
         self.meta.commit(self.out, transaction, Pending::Logged(version), Vec::new());
     }
 
-    /// Log, account and memory of requests after a write: the same on every member.
+    /// Log, PG info and memory of requests after a write: the same on every member.
     fn take_entries(&mut self, write: &Replicate) {
         self.backend.add_undo(&write.undo, self.meta);
         for entry in &write.entries {
             if entry.kind == LogEntryKind::Delete {
                 self.note_deleted(&entry.object);
             }
-            self.recovery.note_entry(entry, &mut self.meta.changes);
+            self.recovery.note_entry(entry, self.meta.changes());
             self.note_given_up(entry);
-            self.meta.log.append(Arc::clone(entry), &mut self.meta.changes);
-            if let Some(request) = entry.request {
-                self.meta.remembered.note_lowest_open(request.client, write.lowest_open);
-                self.meta.remembered.forget_below(request.client, write.lowest_open, &mut self.meta.changes);
-            }
-            self.meta.info.last_user_version = self.meta.info.last_user_version.max(entry.user_version);
+            self.meta.append(entry, write.lowest_open);
         }
 
         self.backend.raise_commit_floor(self.meta, write.committed_to);
-        let outcomes = self.meta.log.trim(write.trim_to, &mut self.meta.changes);
+        let outcomes = self.meta.trim_log(write.trim_to);
         if !planted(Bug::TrimmedAnswersForgotten) {
             self.meta.remember(&outcomes, &self.view.config);
         }
-        self.meta.info.objects = write.objects;
-        self.meta.info.bytes = write.bytes;
-        self.meta.info.last_update = self.meta.log.head();
-        self.meta.info.log_tail = self.meta.log.tail();
-        self.meta.info_changed = true;
+        self.meta.edit_info().objects = write.objects;
+        self.meta.edit_info().bytes = write.bytes;
+        self.meta.refresh_log_bounds();
     }
 
     /// A member gets a write. It takes them in order; a repeat is answered again once it is on disk.
@@ -273,15 +266,15 @@ impl WriteHandler<'_> {
         if !self.peering.is_activated_replica() {
             return;
         }
-        if write.version <= self.meta.log.head() {
+        if write.version <= self.meta.log().head() {
             if write.version <= self.writes.own_committed || planted(Bug::RepeatedWriteAnsweredAtOnce) {
                 let version = self.writes.own_committed.max(write.version);
                 self.out.send(self.view, from, PgBody::Replicated { version });
             }
             return;
         }
-        if write.previous != self.meta.log.head() && !planted(Bug::GapTaken) {
-            self.out.send(self.view, from, PgBody::ReplicateGap { have: self.meta.log.head() });
+        if write.previous != self.meta.log().head() && !planted(Bug::GapTaken) {
+            self.out.send(self.view, from, PgBody::ReplicateGap { have: self.meta.log().head() });
             return;
         }
         self.take_entries(&write);
@@ -304,9 +297,9 @@ impl WriteHandler<'_> {
         self.answer_committed();
     }
 
-    pub(crate) fn hear_replicated(&mut self, from: PeerId, version: LogVersion) {
+    pub(crate) fn handle_replicated(&mut self, from: PeerId, version: LogVersion) {
         if let Some(peer) = self.peers.get_mut(&from).filter(|peer| peer.activated) {
-            peer.committed = peer.committed.max(version.min(self.meta.log.head()));
+            peer.committed = peer.committed.max(version.min(self.meta.log().head()));
             peer.info.last_update = peer.info.last_update.max(peer.committed);
         }
         self.answer_committed();

@@ -92,7 +92,7 @@ impl WriteHandler<'_> {
             Demand::Removal => return None,
             Demand::Reserve => {
                 let is_reached =
-                    |max: QuotaCeiling| self.meta.info.bytes >= max.bytes || self.meta.info.objects >= max.objects;
+                    |max: QuotaCeiling| self.meta.info().bytes >= max.bytes || self.meta.info().objects >= max.objects;
                 (Fullness::Exhausted, self.writes.quota_ceiling.is_some_and(is_reached))
             }
             Demand::Ordinary => (Fullness::Full, true),
@@ -109,7 +109,7 @@ impl WriteHandler<'_> {
     pub(super) fn hold_for_space(&mut self, object: &ObjectId) -> Option<bool> {
         if self.view.is_over_quota() {
             let (bytes, objects) =
-                (self.meta.info.bytes + QUOTA_RESERVE_BYTES, self.meta.info.objects + QUOTA_RESERVE_OBJECTS);
+                (self.meta.info().bytes + QUOTA_RESERVE_BYTES, self.meta.info().objects + QUOTA_RESERVE_OBJECTS);
             self.writes.quota_ceiling.get_or_insert(QuotaCeiling { bytes, objects });
         }
         let op = &self.writes.objects.get(object)?.waiting.front()?.op;
@@ -174,7 +174,7 @@ impl WriteHandler<'_> {
     }
 
     /// Handles a replica's report of its fullness.
-    pub(crate) fn hear_space(&mut self, from: PeerId, fullness: Fullness) {
+    pub(crate) fn handle_space(&mut self, from: PeerId, fullness: Fullness) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let before = std::mem::replace(&mut peer.fullness, fullness);
         if before >= Fullness::Full && fullness < before {

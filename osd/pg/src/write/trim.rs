@@ -35,10 +35,10 @@ impl WriteHandler<'_> {
         };
         let Some(existing) = existing else {
             // The clone went in another way; only the entry here had stayed.
-            self.meta.commit(self.out, transaction, Pending::Logged(self.meta.log.head()), Vec::new());
+            self.meta.commit(self.out, transaction, Pending::Logged(self.meta.log().head()), Vec::new());
             return;
         };
-        let version = self.meta.log.head().next_in(self.view.map.epoch());
+        let version = self.meta.log().head().next_in(self.view.map.epoch());
         let mut context = existing.info.snapshot_context.clone();
         context.snapshots.retain(|kept| *kept != snapshot && !planted(Bug::CloneOfOthersTrimmed));
         let kind = if context.snapshots.is_empty() { LogEntryKind::Delete } else { LogEntryKind::Modify };

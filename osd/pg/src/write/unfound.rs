@@ -35,7 +35,7 @@ impl WriteHandler<'_> {
         }
         // An object that cannot be decoded is not missing here, so operations on it may have begun.
         let queue = self.writes.objects.get(&first.head_of_name());
-        if !self.meta.missing.contains(&first) && queue.is_some_and(|queue| queue.loading || queue.reads > 0) {
+        if !self.meta.missing().contains(&first) && queue.is_some_and(|queue| queue.loading || queue.reads > 0) {
             return Err(Error::retry(format!("an operation on the unfound object {first} is in progress; try again")));
         }
         Ok(Some((first, 1 + unfound.count())))
@@ -50,7 +50,7 @@ impl WriteHandler<'_> {
         let (object, count) = match self.unfound_to_give_up() {
             Ok(Some(found)) => found,
             Ok(None) => {
-                let (version, user_version) = (self.meta.log.head(), self.meta.info.last_user_version);
+                let (version, user_version) = (self.meta.log().head(), self.meta.info().last_user_version);
                 let results = vec![number_of(0)];
                 self.out.reply(self.view, open, Ok(OpSuccess { version, user_version, results }));
                 return;
@@ -65,13 +65,13 @@ impl WriteHandler<'_> {
                 Error::invalid("an erasure-coded pool cannot revert unfound objects; use `mark_unfound_lost delete`");
             return self.out.reply(self.view, open, Err(OpFailure { error, step: None }));
         }
-        if fate == UnfoundFate::Revert && !self.meta.missing.contains(&object) {
+        if fate == UnfoundFate::Revert && !self.meta.missing().contains(&object) {
             let error = Error::invalid(format!(
                 "cannot revert {object}: it is damaged, not missing; save its intact ranges and delete it"
             ));
             return self.out.reply(self.view, open, Err(OpFailure { error, step: None }));
         }
-        let own = self.meta.missing.get(&object).and_then(|missing| missing.have);
+        let own = self.meta.missing().get(&object).and_then(|missing| missing.have);
         let elsewhere = self.peers.iter().filter_map(|(osd, peer)| {
             peer.missing.get(&object).and_then(|missing| missing.have).map(|have| (have, *osd))
         });
@@ -96,10 +96,10 @@ impl WriteHandler<'_> {
     fn given_up_entry(&self, open: &OpenOp, object: &ObjectId, kind: LogEntryKind, prior: LogVersion) -> LogEntry {
         LogEntry {
             prior_version: prior,
-            user_version: self.meta.info.last_user_version + 1,
+            user_version: self.meta.info().last_user_version + 1,
             request: Some(open.op.request),
             modified_ms: open.op.modified_ms,
-            ..LogEntry::new(kind, object.clone(), self.meta.log.head().next_in(self.view.map.epoch()))
+            ..LogEntry::new(kind, object.clone(), self.meta.log().head().next_in(self.view.map.epoch()))
         }
     }
 
@@ -112,7 +112,7 @@ impl WriteHandler<'_> {
         tracing::warn!(pg = %self.view.pg, %object, version = %prior, "deleting an unfound object at the operator's request");
         // The object's size is unknown, so a rescan corrects the byte count.
         self.meta.request_rescan();
-        self.meta.info.objects = self.meta.info.objects.saturating_sub(u64::from(!object.is_clone()));
+        self.meta.edit_info().objects = self.meta.info().objects.saturating_sub(u64::from(!object.is_clone()));
 
         let change = remove_ops([object]);
         self.submit_given_up(open, entry, (change.clone(), change), vec![number_of(count)]);
@@ -135,7 +135,7 @@ impl WriteHandler<'_> {
     fn revert_unfound(&mut self, open: &OpenOp, state: ObjectState) -> Result<()> {
         let changed = || Error::retry("the set of unfound objects has changed; try again");
         let (object, count) = self.unfound_to_give_up()?.ok_or_else(changed)?;
-        let missing = *self.meta.missing.get(&object).ok_or_else(changed)?;
+        let missing = *self.meta.missing().get(&object).ok_or_else(changed)?;
         let existing =
             state.existing.filter(|existing| missing.have == Some(existing.info.version)).ok_or_else(changed)?;
         let entry = self.given_up_entry(open, &object, LogEntryKind::Modify, missing.need);
@@ -146,7 +146,7 @@ impl WriteHandler<'_> {
         let info = ObjectInfo { version: entry.version, user_version: entry.user_version, ..existing.info };
         let xattrs = XattrMap::from([(OBJECT_INFO_XATTR.to_vec(), encode_object_info(&info))]);
         let own = Transaction::of(vec![StoreOp::SetXattrs { object: object.clone(), xattrs }]);
-        self.meta.missing.remove(&object, &mut self.meta.changes);
+        self.meta.remove_missing(&object);
         self.meta.request_rescan();
         let need = entry.version;
         for osd in self.view.write_members() {
@@ -165,13 +165,13 @@ impl WriteHandler<'_> {
     /// What an entry says of an object that is missing here: it is given up, or it is needed at the new version. No other
     /// entry is ever of a missing object, since such is not written.
     pub(super) fn note_given_up(&mut self, entry: &LogEntry) {
-        let Some(missing) = self.meta.missing.get(&entry.object).copied() else { return };
+        let Some(missing) = self.meta.missing().get(&entry.object).copied() else { return };
         match entry.kind {
             LogEntryKind::Failed | LogEntryKind::Elsewhere => {}
-            LogEntryKind::Delete => self.meta.missing.remove(&entry.object, &mut self.meta.changes),
+            LogEntryKind::Delete => self.meta.remove_missing(&entry.object),
             LogEntryKind::Modify => {
                 let missing = MissingObject { need: entry.version, ..missing };
-                self.meta.missing.insert(entry.object.clone(), missing, &mut self.meta.changes);
+                self.meta.insert_missing(entry.object.clone(), missing);
             }
         }
     }

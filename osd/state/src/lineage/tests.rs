@@ -8,7 +8,10 @@ use types::{BootNonce, ClientId, EntityName, OsdId, PoolId, Release, Time};
 use wire::{CommandAnswer, ControlReply, MapShare, Message};
 
 use super::*;
-use crate::{Action, Event, Osd, Peer, copies, osd::tests::started};
+use crate::{
+    Action, Event, Osd, Peer, copies,
+    osd::tests::{lineage, started},
+};
 
 /// Monitors, as their maps and increments.
 #[derive(Clone)]
@@ -76,7 +79,7 @@ impl History {
     }
 
     fn publish(&self, osd: &mut Osd) -> Vec<Action> {
-        let share = self.share(osd.gate.epoch());
+        let share = self.share(osd.map().unwrap().epoch());
         self.serve(osd, Event::Maps(share))
     }
 
@@ -111,9 +114,9 @@ fn a_fork_without_new_pools_is_followed_only_after_a_rebuild() {
     let other = History::new().counted_on();
     let mut osd = own.osd();
     other.publish(&mut osd);
-    assert!(own.is_followed_by(&osd) && osd.lineage.has_refused());
+    assert!(own.is_followed_by(&osd) && lineage(&osd).has_refused());
     other.rebuilt().publish(&mut osd);
-    assert!(other.rebuilt().is_followed_by(&osd) && !osd.lineage.is_in_doubt());
+    assert!(other.rebuilt().is_followed_by(&osd) && !lineage(&osd).is_in_doubt());
 }
 
 #[test]
@@ -144,7 +147,7 @@ fn a_peer_of_another_history_causes_no_doubt() {
     own.serve(&mut osd, Event::SessionOpened { session, peer });
     let message = Message::MapShare(History::new().counted_on().share(own.map.epoch));
     own.serve(&mut osd, Event::Message { session, message });
-    assert!(own.is_followed_by(&osd) && !osd.lineage.is_in_doubt());
+    assert!(own.is_followed_by(&osd) && !lineage(&osd).is_in_doubt());
 }
 
 #[test]

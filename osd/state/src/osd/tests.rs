@@ -1,11 +1,15 @@
 //! What an OSD with an empty store makes of the maps that it gets.
 
-use map::{Change, ClusterFlags, ClusterMap, Increment, ManagerEntry, Managers, encode_map};
+use map::{
+    Change, ClusterFlags, ClusterMap, ConfigOption, ConfigTarget, Increment, ManagerEntry, Managers, encode_increment,
+    encode_map,
+};
 use osd_pg::PgConfig;
-use types::{OsdUuid, Uuid};
+use types::{ClusterId, Error, OsdUuid, Uuid};
+use wire::{MapShare, Pong};
 
 use super::*;
-use crate::copies;
+use crate::{copies, device_time::SHARE_FULL};
 
 /// `osd.0` in the life of this nonce, which has been given its first map.
 pub(crate) fn started(nonce: BootNonce, map: &ClusterMap, now: Time, actions: &mut Vec<Action>) -> Osd {
@@ -15,6 +19,10 @@ pub(crate) fn started(nonce: BootNonce, map: &ClusterMap, now: Time, actions: &m
     let mut osd = Osd::open(config, StoredOsd::default(), now, actions).unwrap();
     osd.handle(now, Event::Maps(whole(map)), actions);
     osd
+}
+
+pub(crate) fn lineage(osd: &Osd) -> &Lineage {
+    &osd.lineage
 }
 
 fn whole(map: &ClusterMap) -> MapShare {
@@ -174,7 +182,7 @@ fn receive_pong(osd: &mut Osd, second: u64, sent: Time) {
         background_share: SHARE_FULL,
         network_stack: wire::NetworkStack::default(),
     };
-    osd.hear_pong(at(second), PEER, BootNonce(9), &pong, &mut Vec::new());
+    osd.handle_pong(at(second), PEER, BootNonce(9), &pong, &mut Vec::new());
 }
 
 #[test]
@@ -198,4 +206,39 @@ fn a_new_process_proves_its_links_only_if_its_predecessor_was_marked_down_while_
         receive_pong(&mut osd, 1, at(1));
         assert!(boots(&mut osd, 2));
     }
+}
+
+/// The next map, in which an option was set or forgotten for everybody.
+fn configured(map: &ClusterMap, option: ConfigOption, value: Option<&str>) -> (ClusterMap, Event) {
+    let (option, value) = (option.spec().name.to_owned(), value.map(str::to_owned));
+    let change = Change::Configuration { option, target: ConfigTarget::GLOBAL, value };
+    let increment = Increment::new(map, map.modified_ms, vec![change]).unwrap();
+    let next = map.apply(&increment).unwrap();
+    let increments = vec![(next.epoch, encode_increment(&increment))];
+    (next.clone(), Event::Maps(MapShare { newest: next.epoch, full: None, increments }))
+}
+
+#[test]
+fn what_operators_choose_is_in_force_with_the_map_that_brings_it_and_gone_with_the_one_that_takes_it_back() {
+    let now = Time::from_milliseconds(1000);
+    let mut actions = Vec::new();
+    let map = ClusterMap::first(ClusterId(Uuid([2; 16])), BTreeMap::new(), 1).unwrap();
+    let mut osd = started(BootNonce(7), &map, now, &mut actions);
+    assert_eq!(osd.config.grace, Duration::from_secs(4));
+
+    let announced =
+        |actions: &mut Vec<Action>| actions.drain(..).filter(|action| matches!(action, Action::Settings(_))).count();
+    assert_eq!(announced(&mut actions), 0, "nothing was chosen yet");
+    let (map, event) = configured(&map, ConfigOption::OsdHeartbeatGrace, Some("20s"));
+    osd.handle(now, event, &mut actions);
+    assert_eq!((osd.config.grace, announced(&mut actions)), (Duration::from_secs(20), 1));
+    let (map, event) = configured(&map, ConfigOption::OsdMaxBackfills, Some("9"));
+    osd.handle(now, event, &mut actions);
+    assert_eq!((osd.config.reservations_max, announced(&mut actions)), (9, 1));
+    let (map, event) = configured(&map, ConfigOption::OsdHeartbeatGrace, None);
+    osd.handle(now, event, &mut actions);
+    let (_, event) = configured(&map, ConfigOption::OsdMaxBackfills, None);
+    osd.handle(now, event, &mut actions);
+    assert_eq!((osd.config.grace, osd.config.reservations_max), (Duration::from_secs(4), 4));
+    assert_eq!(announced(&mut actions), 2);
 }

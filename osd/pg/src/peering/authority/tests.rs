@@ -27,7 +27,7 @@ fn the_newest_update_of_the_newest_interval_rules() {
     assert_eq!(chosen(&[info((3, 5), 3, 3), info((3, 7), 3, 3)]), Choice::Authority(peer(1)));
     // A higher update of an older interval is not acknowledged: those of the newer one went another way.
     assert_eq!(chosen(&[info((3, 9), 3, 3), info((3, 8), 5, 5)]), Choice::Authority(peer(1)));
-    // It counts even when only its own account knows of the newer interval.
+    // It counts even when only its own PG info knows of the newer interval.
     assert_eq!(chosen(&[info((3, 9), 3, 3), info((3, 8), 5, 3)]), Choice::Authority(peer(1)));
 }
 

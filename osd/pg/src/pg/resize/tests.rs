@@ -1,10 +1,10 @@
 //! What two copies become.
 
-use types::{ClientId, ClusterId, MonId, ObjectName, OsdId, PoolId, RequestId, Uuid};
-use wire::{LogEntry, LogEntryKind, MissingObject, RequestOutcome, ScrubRecord};
+use types::{ClientId, ClusterId, Cursor, MonId, ObjectName, OsdId, PoolId, RequestId, Uuid};
+use wire::{LogEntry, LogEntryKind, MissingObject, PgInfo, RequestOutcome, ScrubRecord};
 
 use super::*;
-use crate::{PgConfig, StoredPg};
+use crate::{PgConfig, StoredPg, merge::scrubs_together, metadata::Metadata};
 
 const POOL: PoolId = PoolId(1);
 
@@ -39,16 +39,16 @@ fn copy(seed: u32, entries: Vec<LogEntry>) -> Pg {
     let map = map::ClusterMap::first(ClusterId(Uuid([1; 16])), monitors, 0).and_then(PublishedMap::new);
     let map = map.expect("a first map is sound");
     let now = Time::from_milliseconds(1_000);
-    let mut copy = Pg::bare(PgConfig::new(OsdId(0)), pg(seed).into(), map, PgInfo::empty(pg(seed)), now, now);
-    copy.meta.log = crate::log::PgLog::new(LogVersion::ZERO, entries);
-    copy.meta.info.backfill = Cursor::End;
-    copy
+    let mut meta = Metadata::new(pg(seed), PgInfo { backfill: Cursor::End, ..PgInfo::empty(pg(seed)) });
+    entries.into_iter().for_each(|entry| meta.append(&Arc::new(entry), 0));
+    meta.take_all();
+    Pg::bare(PgConfig::new(OsdId(0)), pg(seed).into(), map, meta, now, now)
 }
 
 /// What a restart would find.
 fn stored(copy: &mut Pg) -> StoredPg {
     let (mut transaction, mut entries) = (Transaction::new(), std::collections::BTreeMap::new());
-    copy.meta.changes.write_into(copy.view.pg, &mut transaction);
+    copy.meta.changes().write_into(copy.view.pg, &mut transaction);
     for op in transaction.ops {
         if let StoreOp::OmapSet { entries: set, .. } = op {
             entries.extend(set);
@@ -71,11 +71,11 @@ fn a_merged_copy_remembers_the_answers_of_both_and_lacks_what_either_lacked() {
     };
     other.meta.remember(&[trimmed], &other.view.config);
     let lacking = MissingObject { need: at(2, 9), have: None, deleted: false };
-    other.meta.missing.insert(object(1), lacking, &mut Changes::default());
-    one.take_in(&other);
-    assert_eq!((one.meta.log.len(), one.meta.log.tail(), one.meta.log.head()), (0, at(3, 7), at(3, 7)));
-    assert!((1..=3).all(|sequence| one.meta.remembered.get(request(sequence)).is_some()));
-    assert_eq!(one.meta.missing.get(&object(1)), Some(&lacking));
+    other.meta.insert_missing(object(1), lacking);
+    one.meta.absorb(&other.meta, &one.view.config);
+    assert_eq!((one.meta.log().len(), one.meta.log().tail(), one.meta.log().head()), (0, at(3, 7), at(3, 7)));
+    assert!((1..=3).all(|sequence| one.meta.remembered().get(request(sequence)).is_some()));
+    assert_eq!(one.meta.missing().get(&object(1)), Some(&lacking));
     let stored = stored(&mut one);
     assert_eq!(
         (stored.requests.len(), stored.missing.len(), stored.log.bundles.len() + stored.log.slots.len()),
@@ -88,8 +88,8 @@ fn a_copy_that_may_lack_something_counts_as_empty() {
     let mut one = copy(0, vec![entry(at(3, 7), 0, 1)]);
     let other = copy(1, vec![entry(at(2, 9), 1, 2)]);
     assert!(!one.fits(&other), "the map names no merge with these ends");
-    one.count_as_empty();
-    assert_eq!(one.meta.info.backfill, Cursor::Start);
+    one.meta.restart_backfill();
+    assert_eq!(one.meta.info().backfill, Cursor::Start);
 }
 
 #[test]

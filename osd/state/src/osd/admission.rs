@@ -10,18 +10,14 @@ use wire::{
     ClientOp, ClientReply, Message, OpFailure, OpTarget, PgBody, PgInfo, PgMessage, Pong, VerifyPage, VerifyRequest,
 };
 
-use crate::{
-    Action, Osd, Owner, Peer,
-    groups::{primary_shard, shards_of},
-    rights::ClientRights,
-};
+use crate::{Action, Osd, Owner, Peer, copies::Finished, rights::ClientRights};
 
 /// A session that somebody opened to this OSD.
 #[derive(Debug)]
 pub(crate) struct Session {
-    pub peer: Peer,
+    peer: Peer,
     /// The newest map that the other side is known to have, or has been sent.
-    pub told: Epoch,
+    told: Epoch,
     /// What a client may do; `None` for a daemon.
     rights: Option<ClientRights>,
 }
@@ -35,7 +31,7 @@ impl Session {
 
 impl Osd {
     /// A message from a session. Waits for its map, or goes where it belongs.
-    pub(crate) fn receive(&mut self, now: Time, session: SessionId, message: Message, actions: &mut Vec<Action>) {
+    pub(super) fn receive(&mut self, now: Time, session: SessionId, message: Message, actions: &mut Vec<Action>) {
         let Some(state) = self.sessions.get(&session) else { return };
         let (from, nonce) = (state.peer.entity.osd_id(), state.peer.nonce);
         let epoch = epoch_of(&message);
@@ -54,7 +50,7 @@ impl Osd {
         match (message, from) {
             (Message::ClientOp(op), _) => self.admit_client_op(now, session, op, actions),
             (Message::CopyRequest(op), Some(_)) if !op.is_write() => self.admit_client_op(now, session, op, actions),
-            (Message::CopyReply(reply), Some(_)) => self.hear_copy_reply(now, *reply, actions),
+            (Message::CopyReply(reply), Some(_)) => self.handle_copy_reply(now, *reply, actions),
             (Message::VerifyRequest(request), _) => self.verify(session, &request, actions),
             (Message::Pg(message), Some(from)) => self.admit_pg_message(now, from, message, actions),
             (Message::Ping(ping), Some(from)) => {
@@ -67,7 +63,7 @@ impl Osd {
                 };
                 self.send_pong(session, from, pong, actions);
             }
-            (Message::Pong(pong), Some(from)) => self.hear_pong(now, from, nonce, &pong, actions),
+            (Message::Pong(pong), Some(from)) => self.handle_pong(now, from, nonce, &pong, actions),
             (Message::MapShare(share), Some(_)) => self.take_maps_of_peer(now, share, actions),
             (Message::MapRequest { have }, Some(from)) => {
                 let share = self.gate.share_since(have);
@@ -113,7 +109,7 @@ impl Osd {
     }
 
     /// Gives the other side of a session what it lacks, unless it has been sent already.
-    pub(crate) fn share_map(&mut self, session: SessionId, have: Epoch, actions: &mut Vec<Action>) {
+    pub(super) fn share_map(&mut self, session: SessionId, have: Epoch, actions: &mut Vec<Action>) {
         let ours = self.gate.epoch();
         let Some(state) = self.sessions.get_mut(&session) else { return };
         let known = state.told.max(have);
@@ -129,7 +125,7 @@ impl Osd {
         }
     }
 
-    pub(crate) fn admit_client_op(
+    pub(super) fn admit_client_op(
         &mut self,
         now: Time,
         session: SessionId,
@@ -148,8 +144,8 @@ impl Osd {
             return self.deliver(now, pg, PgEvent::ClientOp { session, op }, actions);
         }
         // A shard that is not the primary redirects the client.
-        let any = || shards_of(&self.groups, op.pg).next().map(osd_pg::Pg::sharded_id);
-        if let Some(pg) = primary_shard(&self.groups, op.pg).or_else(any) {
+        let any = || self.pgs.shards_of(op.pg).next().map(osd_pg::Pg::sharded_id);
+        if let Some(pg) = self.pgs.primary_shard(op.pg).or_else(any) {
             self.deliver(now, pg, PgEvent::ClientOp { session, op }, actions);
         }
     }
@@ -176,8 +172,8 @@ impl Osd {
             Some(_) if !map.daemons_support(Release::FOURTH) => {
                 return Err(Error::invalid("direct reads of shards need require_osd_release 4"));
             }
-            Some(shard) => self.groups.contains_key(&shard),
-            None => shards_of(&self.groups, op.pg).next().is_some(),
+            Some(shard) => self.pgs.contains(shard),
+            None => self.pgs.shards_of(op.pg).next().is_some(),
         };
         if is_here { Ok(()) } else { Err(wrong_target(map, op.pg)) }
     }
@@ -199,7 +195,7 @@ impl Osd {
         rights.check(map, op).map_err(|refusal| refusal.of(&peer.entity))
     }
 
-    pub(crate) fn admit_pg_message(
+    pub(super) fn admit_pg_message(
         &mut self,
         now: Time,
         from: OsdId,
@@ -207,7 +203,7 @@ impl Osd {
         actions: &mut Vec<Action>,
     ) {
         let (pg, id) = (message.pg, ShardedPgId { pg: message.pg, shard: message.to_shard });
-        if self.groups.contains_key(&id) {
+        if self.pgs.contains(id) {
             self.deliver(now, id, PgEvent::Peer { from, message }, actions);
             return;
         }
@@ -238,7 +234,7 @@ impl Osd {
             let page = VerifyPage { refusal: Some(refusal.of(&peer.entity)), ..VerifyPage::absent(request.sequence) };
             return actions.push(Action::Reply { session, message: Message::VerifyPage(Box::new(page)) });
         }
-        let group = self.groups.get(&ShardedPgId { pg: request.pg, shard: request.shard });
+        let group = self.pgs.get(ShardedPgId { pg: request.pg, shard: request.shard });
         let pool = self.gate.newest().and_then(|map| map.pools.get(&request.pg.pool).cloned());
         let (Some(group), Some(pool)) = (group, pool.filter(|pool| request.pg.seed < pool.pg_num)) else {
             let page = VerifyPage::absent(request.sequence);
@@ -247,8 +243,43 @@ impl Osd {
         };
         let range = PgRange::of(request.pg, pool.pg_num);
 
-        if let Some((ticket, reads)) = self.verifies.begin(session, request, &group.pg, range) {
+        if let Some((ticket, reads)) = self.verifies.begin(session, request, group, range) {
             actions.push(Action::Read { owner: Owner::Osd, ticket, reads });
+        }
+    }
+
+    /// Sends the reads of copy-from operations that are due, and delivers finished copies. Returns whether there were any.
+    pub(super) fn settle_copies(&mut self, now: Time, actions: &mut Vec<Action>) -> bool {
+        let (reads, finished) = self.copies.poll(now, self.gate.newest().map(|map| &**map));
+        let has_moved = !finished.is_empty() || !reads.is_empty();
+        for Finished { pg, ticket, copied } in finished {
+            self.deliver(now, pg, PgEvent::Copied { ticket, copied }, actions);
+        }
+        for (primary, read) in reads {
+            if primary == self.config.whoami {
+                self.admit_client_op(now, SessionId::COPIES, Box::new(read), actions);
+            } else {
+                self.send(primary, Message::CopyRequest(Box::new(read)), actions);
+            }
+        }
+        has_moved
+    }
+
+    /// Another OSD answers.
+    fn handle_copy_reply(&mut self, now: Time, reply: ClientReply, actions: &mut Vec<Action>) {
+        if let Some(Finished { pg, ticket, copied }) = self.copies.hear(now, reply) {
+            self.deliver(now, pg, PgEvent::Copied { ticket, copied }, actions);
+        }
+    }
+
+    /// The answer to whoever asked: a client, another OSD that copies, or this one.
+    pub(super) fn answer(&mut self, session: SessionId, reply: Box<ClientReply>, actions: &mut Vec<Action>) {
+        if session == SessionId::COPIES {
+            return self.copies.note_own_reply(*reply);
+        }
+        match self.sessions.get(&session).and_then(|session| session.peer.entity.osd_id()) {
+            Some(osd) => self.send(osd, Message::CopyReply(reply), actions),
+            None => actions.push(Action::Reply { session, message: Message::ClientReply(reply) }),
         }
     }
 }

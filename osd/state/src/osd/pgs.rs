@@ -1,13 +1,10 @@
 //! The placement groups of this OSD: making them as maps name it, waking them, carrying out what they want.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use map::{Mapping, PublishedMap};
-use osd_pg::{Action as PgAction, AfterCommit, Background, Born, Event as PgEvent, Fullness, Pg, Ticket};
+use osd_pg::{Action as PgAction, AfterCommit, Background, Born, Event as PgEvent, Fullness, Pg};
 use types::{
     Epoch, OsdId, PgId, PgRange, ShardId, ShardedPgId, Time,
     simulation::{Bug, planted},
@@ -18,30 +15,6 @@ use crate::{Action, ConfigChange, Osd, Owner, device_work::CommitFor, monitor_re
 
 /// Pieces of background work that begin in one event; the rest waits for the next, behind whatever else has happened.
 const PERMISSIONS_PER_EVENT: usize = 64;
-
-/// A placement group and what the OSD keeps for it.
-#[derive(Debug)]
-pub(crate) struct Group {
-    pub pg: Pg,
-    pub deadline: Option<Time>,
-    pub after_commit: BTreeMap<Ticket, Vec<AfterCommit>>,
-}
-
-impl Group {
-    pub fn new(pg: Pg) -> Self {
-        Self { pg, deadline: None, after_commit: BTreeMap::new() }
-    }
-}
-
-/// This OSD's replica of a PG, or its shards.
-pub(crate) fn shards_of(groups: &BTreeMap<ShardedPgId, Group>, pg: PgId) -> impl Iterator<Item = &Pg> {
-    groups.range(ShardedPgId::from(pg)..=ShardedPgId { pg, shard: ShardId(i8::MAX) }).map(|(_, group)| &group.pg)
-}
-
-/// The replica or shard that is the PG's primary, if it is on this OSD.
-pub(crate) fn primary_shard(groups: &BTreeMap<ShardedPgId, Group>, pg: PgId) -> Option<ShardedPgId> {
-    shards_of(groups, pg).find(|shard| shard.is_primary()).map(Pg::sharded_id)
-}
 
 /// The replica, or the shards, of a PG that its up and acting sets assign to an OSD.
 fn assigned(map: &PublishedMap, places: &Mapping, pg: PgId, osd: OsdId) -> BTreeSet<ShardedPgId> {
@@ -57,16 +30,24 @@ fn assigned(map: &PublishedMap, places: &Mapping, pg: PgId, osd: OsdId) -> BTree
 impl Osd {
     /// Gives a placement group an event and carries out what it answers. Events for groups that are gone are dropped:
     /// whoever sent them sends again or hears of the map that removed the group.
-    pub(crate) fn deliver(&mut self, now: Time, pg: ShardedPgId, event: PgEvent, actions: &mut Vec<Action>) {
-        let Some(group) = self.groups.get_mut(&pg) else { return };
+    pub(super) fn deliver(&mut self, now: Time, pg: ShardedPgId, event: PgEvent, actions: &mut Vec<Action>) {
+        let Some(group) = self.pgs.get_mut(pg) else { return };
         let mut wanted = std::mem::take(&mut self.pg_actions);
-        group.pg.handle(now, event, &mut wanted);
+        group.handle(now, event, &mut wanted);
         self.carry_out(now, pg, &mut wanted, actions);
         self.pg_actions = wanted;
     }
 
+    /// Gives every PG an event.
+    pub(super) fn broadcast(&mut self, now: Time, event: impl Fn() -> PgEvent, actions: &mut Vec<Action>) {
+        let ids: Vec<ShardedPgId> = self.pgs.ids().collect();
+        for pg in ids {
+            self.deliver(now, pg, event(), actions);
+        }
+    }
+
     /// Carries out what a placement group wants, and notes when it wants to be woken.
-    pub(crate) fn carry_out(
+    pub(super) fn carry_out(
         &mut self,
         now: Time,
         pg: ShardedPgId,
@@ -90,10 +71,7 @@ impl Osd {
                 PgAction::ShareMap { session, have } => self.share_map(session, have, actions),
                 PgAction::Commit { ticket, transaction, then } => {
                     let whose = if then.iter().any(answers_write) { CommitFor::Client } else { CommitFor::Other };
-                    if !then.is_empty() {
-                        let group = self.groups.get_mut(&pg).expect("the group that acts exists");
-                        group.after_commit.insert(ticket, then);
-                    }
+                    self.pgs.defer(pg, ticket, then);
                     self.commit(now, pg, ticket, transaction, whose, actions);
                 }
                 PgAction::Read { ticket, reads } => {
@@ -123,47 +101,23 @@ impl Osd {
 
     /// Takes note of what a group does in the background, when it wants to be woken, and whether it is waited for.
     fn note_group(&mut self, now: Time, pg: ShardedPgId) {
-        let Some(group) = self.groups.get_mut(&pg) else { return };
-        self.device_time.note_group(now, pg, group.pg.background());
-        let deadline = group.pg.deadline().map(|deadline| deadline.max(now));
-        if deadline != group.deadline {
-            if let Some(old) = group.deadline {
-                self.timers.remove(&(old, pg));
-            }
-            if let Some(new) = deadline {
-                self.timers.insert((new, pg));
-            }
-            group.deadline = deadline;
-        }
-        if group.pg.info().history.last_epoch_started < group.pg.interval() && group.pg.is_primary() {
-            self.peering.insert(pg);
-        } else {
-            self.note_served(now, pg);
-        }
-    }
-
-    /// When the last group that was waited for serves, the manager hears of it at once.
-    fn note_served(&mut self, now: Time, pg: ShardedPgId) {
-        if self.peering.remove(&pg) && self.peering.is_empty() {
+        let Some((background, has_peering_ended)) = self.pgs.refresh(now, pg) else { return };
+        self.device_time.note_group(now, pg, background);
+        // When the last primary becomes active, the manager learns of it at once.
+        if has_peering_ended {
             self.statistics_next = now;
         }
     }
 
     /// Wakes every placement group whose time has come.
-    pub(crate) fn wake_groups(&mut self, now: Time, actions: &mut Vec<Action>) {
-        let due: Vec<ShardedPgId> = self.timers.iter().take_while(|(at, _)| *at <= now).map(|(_, pg)| *pg).collect();
-        for pg in due {
-            if let Some(group) = self.groups.get_mut(&pg)
-                && let Some(at) = group.deadline.take()
-            {
-                self.timers.remove(&(at, pg));
-            }
+    pub(super) fn wake_groups(&mut self, now: Time, actions: &mut Vec<Action>) {
+        for pg in self.pgs.due(now) {
             self.deliver(now, pg, PgEvent::Tick, actions);
         }
     }
 
     /// Gives places that are free and forgets groups that removed themselves, until nothing more follows.
-    pub(crate) fn settle_groups(&mut self, now: Time, actions: &mut Vec<Action>) {
+    pub(super) fn settle_groups(&mut self, now: Time, actions: &mut Vec<Action>) {
         self.settle_once(now, actions);
         while let Some(message) = self.local_messages.pop_front() {
             self.admit_pg_message(now, self.config.whoami, Box::new(message), actions);
@@ -173,7 +127,7 @@ impl Osd {
 
     fn settle_once(&mut self, now: Time, actions: &mut Vec<Action>) {
         while let Some((side, pg)) = self.reservations.grant() {
-            if self.groups.contains_key(&pg) {
+            if self.pgs.contains(pg) {
                 self.deliver(now, pg, PgEvent::RecoveryPlace(side), actions);
             } else {
                 self.reservations.release(side, pg);
@@ -205,61 +159,54 @@ impl Osd {
         self.reservations.forget(pg);
         self.scrub_places.release(pg);
         self.device_time.note_group(now, pg, Background::default());
-        if primary_shard(&self.groups, pg.pg).is_none() {
+        if self.pgs.primary_shard(pg.pg).is_none() {
             self.requests.forget_pg(pg.pg);
         }
         self.requests.note_made(pg);
         self.copies.forget_pg(pg);
     }
 
-    fn take_group(&mut self, now: Time, pg: ShardedPgId) -> Option<Group> {
-        let group = self.groups.remove(&pg)?;
-        self.recovered_by_removed_pgs += group.pg.recovered_bytes();
-        self.note_served(now, pg);
-        if let Some(at) = group.deadline {
-            self.timers.remove(&(at, pg));
+    fn take_group(&mut self, now: Time, pg: ShardedPgId) -> Option<Pg> {
+        let (group, has_peering_ended) = self.pgs.remove(pg)?;
+        if has_peering_ended {
+            self.statistics_next = now;
         }
         Some(group)
     }
 
     /// Divides and merges placement groups as a new map says, makes those that it gives to this OSD, and then tells those that were
     /// there before of it. First those that split, so that nobody makes a part empty whose objects are here.
-    pub(crate) fn advance_groups(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
+    pub(super) fn advance_groups(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
         self.split_groups(now, map, actions);
         self.merge_groups(now, map, actions);
         self.make_groups(now, map, actions);
         self.tell_groups(now, map, actions);
     }
 
-    /// The groups that have not heard of a map.
-    fn groups_behind(&self, map: &PublishedMap) -> Vec<ShardedPgId> {
-        self.groups.iter().filter(|(_, group)| group.pg.epoch() < map.epoch()).map(|(pg, _)| *pg).collect()
-    }
-
     /// Tells every group of a map that has not heard of it.
-    pub(crate) fn tell_groups(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
-        for pg in self.groups_behind(map) {
+    pub(super) fn tell_groups(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
+        for pg in self.pgs.behind(map.epoch()) {
             self.deliver(now, pg, PgEvent::NewMap(map.clone()), actions);
         }
     }
 
     /// Puts together the copies of groups that a map merges. A group whose partner is not here hears of it all the same: what
     /// it has is only a part of itself then.
-    pub(crate) fn merge_groups(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
-        for pg in self.groups_behind(map) {
-            let Some(group) = self.groups.get(&pg) else { continue };
-            let parts: Vec<_> = group.pg.merges_with(map).into_iter().map(|part| pg.with_pg(part)).collect();
+    pub(super) fn merge_groups(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
+        for pg in self.pgs.behind(map.epoch()) {
+            let Some(group) = self.pgs.get(pg) else { continue };
+            let parts: Vec<_> = group.merges_with(map).into_iter().map(|part| pg.with_pg(part)).collect();
             if parts.is_empty() {
                 continue;
             }
             let mut sources = Vec::new();
             for part in &parts {
-                sources.extend(self.take_group(now, *part).map(|group| group.pg));
+                sources.extend(self.take_group(now, *part));
                 self.forget_group(now, *part);
             }
-            let Some(group) = self.groups.get_mut(&pg) else { continue };
+            let Some(group) = self.pgs.get_mut(pg) else { continue };
             let mut wanted = std::mem::take(&mut self.pg_actions);
-            group.pg.merge(now, map.clone(), sources, &mut wanted);
+            group.merge(now, map.clone(), sources, &mut wanted);
             self.carry_out(now, pg, &mut wanted, actions);
             self.pg_actions = wanted;
             // Behind the commit that makes the parts one: a registered group without a copy does no harm, the other way round
@@ -269,31 +216,30 @@ impl Osd {
     }
 
     /// Tells the groups that a map divides of it, and takes up their parts.
-    pub(crate) fn split_groups(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
-        for pg in self.groups_behind(map) {
-            let Some(group) = self.groups.get_mut(&pg) else { continue };
-            let parts: Vec<_> = group.pg.splits_with(map).into_iter().map(|part| pg.with_pg(part)).collect();
+    pub(super) fn split_groups(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
+        for pg in self.pgs.behind(map.epoch()) {
+            let Some(group) = self.pgs.get_mut(pg) else { continue };
+            let parts: Vec<_> = group.splits_with(map).into_iter().map(|part| pg.with_pg(part)).collect();
             if parts.is_empty() {
                 continue;
             }
             // The registry of groups is stored before the first commit of any of them.
             actions.push(Action::StoreConfig(parts.iter().map(|part| (pg_key(*part), Some(Bytes::new()))).collect()));
             let mut wanted = std::mem::take(&mut self.pg_actions);
-            let born = group.pg.split(now, map.clone(), &mut wanted);
+            let born = group.split(now, map.clone(), &mut wanted);
             self.carry_out(now, pg, &mut wanted, actions);
             self.pg_actions = wanted;
             for Born { pg: part, actions: mut wanted } in born {
                 let id = part.sharded_id();
-                self.groups.insert(id, Group::new(part));
+                self.pgs.insert(part);
                 self.carry_out(now, id, &mut wanted, actions);
             }
         }
     }
 
-    pub(crate) fn make_groups(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
+    pub(super) fn make_groups(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
         let before = self.places.as_ref().map_or(Epoch::ZERO, |places| places.map().epoch());
-        let groups = &self.groups;
-
+        let groups = &self.pgs;
         let places = match &mut self.places {
             Some(places) => {
                 places.follow(map);
@@ -307,14 +253,14 @@ impl Osd {
             return;
         }
         let candidates = places.candidate_pgs(self.config.whoami);
-        let unknown = candidates.into_iter().filter(|pg| !groups.contains_key(&ShardedPgId::from(*pg)));
+        let unknown = candidates.into_iter().filter(|pg| !groups.contains(ShardedPgId::from(*pg)));
         let named = unknown.flat_map(|pg| assigned(map, places, pg, self.config.whoami));
         // Where an old copy of other groups is being removed that had some of its objects, a new group waits for the end.
-        let removed = groups.values().map(|group| &group.pg).filter(|pg| pg.is_being_removed());
+        let removed = groups.iter().filter(|pg| pg.is_being_removed());
         let removals: Vec<(ShardId, PgRange)> = removed.map(|pg| (pg.shard(), pg.range())).collect();
         let is_free = |id: &ShardedPgId| {
             let range = PgRange::of(id.pg, map.pools[&id.pg.pool].pg_num);
-            !groups.contains_key(id)
+            !groups.contains(*id)
                 && !removals.iter().any(|(shard, removal)| *shard == id.shard && removal.overlaps(&range))
         };
         let made: Vec<ShardedPgId> = named.filter(is_free).collect();
@@ -330,7 +276,7 @@ impl Osd {
             self.requests.note_making(pg);
             let mut wanted = std::mem::take(&mut self.pg_actions);
             let group = Pg::create(self.config.pg.clone(), pg, map.clone(), before, now, &mut wanted);
-            self.groups.insert(pg, Group::new(group));
+            self.pgs.insert(group);
             self.carry_out(now, pg, &mut wanted, actions);
             self.pg_actions = wanted;
             if self.space.fullness() != Fullness::Room {
@@ -340,18 +286,18 @@ impl Osd {
     }
 
     /// The others that take part in what groups here do in the background.
-    pub(crate) fn background_members(&self) -> BTreeSet<OsdId> {
-        let groups = self.device_time.groups().filter_map(|pg| self.groups.get(&pg));
-        groups.flat_map(|group| group.pg.other_osds()).collect()
+    pub(super) fn background_members(&self) -> BTreeSet<OsdId> {
+        let groups = self.device_time.groups().filter_map(|pg| self.pgs.get(pg));
+        groups.flat_map(Pg::other_osds).collect()
     }
 
     /// The OSDs that share a placement group with this one, by the newest map.
-    pub(crate) fn partners(&self, map: &PublishedMap) -> BTreeSet<OsdId> {
+    pub(super) fn partners(&self, map: &PublishedMap) -> BTreeSet<OsdId> {
         let mut partners = BTreeSet::new();
         // `make_groups` has brought the places to this map, unless this OSD has just been opened without one.
         let places = self.places.as_ref().filter(|places| places.map().epoch() == map.epoch());
-        for pg in self.groups.keys().map(|id| &id.pg).filter(|pg| map.pools.contains_key(&pg.pool)) {
-            let placement = places.map_or_else(|| map.place(*pg), |places| places.place(*pg));
+        for pg in self.pgs.ids().map(|id| id.pg).filter(|pg| map.pools.contains_key(&pg.pool)) {
+            let placement = places.map_or_else(|| map.place(pg), |places| places.place(pg));
             partners.extend(placement.up.into_iter().chain(placement.acting).flatten());
         }
         partners

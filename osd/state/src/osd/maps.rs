@@ -1,0 +1,151 @@
+//! What an OSD does with a new map: storing it, and passing it to the PGs, the peers and the settings.
+
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
+
+use map::{ConfigOption, EffectiveSettings, PublishedMap};
+use osd_pg::Event as PgEvent;
+use types::{
+    BootNonce, Epoch, Error, OsdId, PgId, Time,
+    simulation::{Bug, planted},
+};
+use wire::{ControlRequest, MapShare};
+
+use crate::{Action, Osd, RecoveryGoals, heartbeat::select_peers, lineage::Lineage};
+
+impl Osd {
+    /// Maps that were not asked for, or of a peer. A whole one among them is for who has none: a peer may not have the
+    /// increments that are lacked here, and monitors may have been told that there was no map here yet. To jump over epochs is to
+    /// know nothing of the intervals in them, so the monitors are asked for the steps; they keep what is needed (decision 0064).
+    pub(super) fn take_shared_maps(
+        &mut self,
+        now: Time,
+        mut share: MapShare,
+        actions: &mut Vec<Action>,
+    ) -> Option<Error> {
+        if self.gate.epoch() > Epoch::ZERO && share.full.is_some() && !planted(Bug::MapsJumped) {
+            share.full = None;
+            // Perhaps a peer was asked for this very epoch, and could not help.
+            self.map_wanted = self.map_wanted.min(self.gate.epoch());
+        }
+        self.take_maps(now, &share, actions)
+    }
+
+    /// An increment of a peer that does not apply proves nothing about this OSD, because the peer may have diverged.
+    pub(super) fn take_maps_of_peer(&mut self, now: Time, share: MapShare, actions: &mut Vec<Action>) {
+        if let Some(error) = self.take_shared_maps(now, share, actions) {
+            tracing::debug!(%error, "cannot apply a peer's map; requesting it from the monitors");
+            self.ask_for_next_maps(actions);
+        }
+        self.settle(now, actions);
+    }
+
+    pub(super) fn ask_for_next_maps(&self, actions: &mut Vec<Action>) {
+        actions.push(Action::AskMonitors(Box::new(ControlRequest::GetMaps { have: self.gate.epoch() })));
+    }
+
+    /// The monitors' full map shows whether they were rebuilt, or have another history.
+    pub(super) fn note_broken_chain(&mut self, failure: Option<Error>, actions: &mut Vec<Action>) {
+        if let Some(error) = failure {
+            actions.push(Action::AskMonitors(Box::new(self.lineage.note_broken(&error))));
+        }
+    }
+
+    /// Returns the error of a map that could not be applied. The maps before it have taken effect.
+    pub(super) fn take_maps(&mut self, now: Time, share: &MapShare, actions: &mut Vec<Action>) -> Option<Error> {
+        let lowest_needed = self.lowest_needed();
+        let taken = self.gate.take(share, lowest_needed, &mut self.lineage);
+        if !taken.maps.is_empty() {
+            self.lineage = Lineage::default();
+        } else if taken.failure.is_none() && share.newest > self.gate.epoch() && self.map_wanted < share.newest {
+            self.map_wanted = share.newest;
+            self.ask_for_next_maps(actions);
+        }
+        if !taken.changes.is_empty() && !planted(Bug::MapsNotStored) {
+            actions.push(Action::StoreConfig(taken.changes));
+        }
+        let skipped = if planted(Bug::MapsSkipped) { taken.maps.len().saturating_sub(1) } else { 0 };
+        for map in &taken.maps[skipped..] {
+            self.set_peers(map, actions);
+            self.advance_groups(now, map, actions);
+        }
+        if let Some(newest) = taken.maps.last() {
+            self.note_map(now, newest, actions);
+            self.stop_if_replaced(newest, actions);
+            for (session, message) in self.gate.release() {
+                self.receive(now, session, message, actions);
+            }
+        }
+        taken.failure
+    }
+
+    /// Who is up, and where, by this map. Sessions to those that are gone, or that are another process now, end.
+    pub(super) fn set_peers(&mut self, map: &PublishedMap, actions: &mut Vec<Action>) {
+        self.routes.follow(map, self.config.whoami, self.config.nonce);
+        let before = std::mem::replace(&mut self.peers, up_addresses(map, self.config.whoami));
+        let gone = before.iter().filter(|(osd, place)| self.peers.get(osd) != Some(place));
+        actions.extend(gone.map(|(osd, _)| Action::Disconnect(*osd)));
+    }
+
+    pub(super) fn note_map(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
+        self.copies.note_map(now, map);
+        let whoami = self.config.whoami;
+        let leads = |pg: PgId| self.pgs.primary_shard(pg).is_some();
+        self.requests.note_map(map.map(), whoami, leads);
+        let watch = select_peers(whoami, self.partners(map), &self.peers, map.osds.len());
+        self.heartbeats.watch(now, &watch);
+        self.follow_settings(now, map, actions);
+        // An OSD that went down tests its links at once. Before release 4, peers reply only once it is up again.
+        if self.boot.note_map(now, &self.config, map) {
+            self.heartbeats.hasten(now);
+        }
+        // A new manager knows nothing.
+        let manager = map.managers.active.as_ref().map(|manager| manager.nonce);
+        if manager != std::mem::replace(&mut self.manager, manager) {
+            self.statistics_next = now;
+        }
+        self.note_fullness(now, actions);
+    }
+
+    /// Only by a map that has just come: an old one from the store says who was up then, and an OSD on a new device that
+    /// believed it would stop at every start, before it could hear that the old device is down.
+    fn stop_if_replaced(&self, map: &PublishedMap, actions: &mut Vec<Action>) {
+        let whoami = self.config.whoami;
+        if let Some(state) = map.osds.get(&whoami)
+            && state.up
+            && state.uuid != self.config.uuid
+        {
+            let reason = format!(
+                "osd.{whoami} is up on another device (uuid {}); this one has {}",
+                state.uuid, self.config.uuid
+            );
+            actions.push(Action::Stop { reason });
+        }
+    }
+
+    /// What operators chose for this OSD, by the newest map.
+    pub fn settings_in_force(&self) -> &EffectiveSettings {
+        self.settings.effective()
+    }
+
+    /// Applies the settings of this map to the OSD's parts.
+    fn follow_settings(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
+        let Some(effective) = self.settings.follow(map, self.config.whoami) else { return };
+        self.config.grace = effective.duration(ConfigOption::OsdHeartbeatGrace);
+        self.config.reservations_max = effective.places(ConfigOption::OsdMaxBackfills);
+        self.config.scrubs_max = effective.places(ConfigOption::OsdMaxScrubs);
+        self.scrub_places.set_places(self.config.scrubs_max);
+        self.config.pg.follow(&effective);
+        self.heartbeats.set_grace(self.config.grace);
+        self.reservations.set_places(self.config.reservations_max);
+        self.config.recovery = RecoveryGoals::chosen(&effective);
+        self.device_time.set_goals(self.config.recovery);
+        let effective = Arc::new(effective);
+        self.broadcast(now, || PgEvent::Settings(effective.clone()), actions);
+        actions.push(Action::Settings(effective));
+    }
+}
+
+fn up_addresses(map: &PublishedMap, whoami: OsdId) -> BTreeMap<OsdId, (SocketAddr, BootNonce)> {
+    let up = map.osds.iter().filter(|(osd, state)| state.up && **osd != whoami);
+    up.filter_map(|(osd, state)| Some((*osd, (state.address?, state.nonce)))).collect()
+}

@@ -1,0 +1,146 @@
+//! The PGs of one OSD, by id.
+//!
+//! Owns: the PGs, their timers, the messages that wait for their commits, and which primaries are still peering. Does
+//! not know: which PGs the map assigns to the OSD, and what their actions mean.
+//!
+//! Invariants
+//! 1. A PG is kept under its own id.
+//! 2. The timers are exactly the deadlines of the entries.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use osd_pg::{AfterCommit, Background, Pg, Ticket};
+use types::{Epoch, PgId, ShardId, ShardedPgId, Time};
+
+/// The PGs of one OSD.
+#[derive(Debug, Default)]
+pub(crate) struct PgTable {
+    entries: BTreeMap<ShardedPgId, Entry>,
+    timers: BTreeSet<(Time, ShardedPgId)>,
+    /// The primaries that are not active yet.
+    peering: BTreeSet<ShardedPgId>,
+    /// Bytes recovered by PGs that have since left this OSD or were merged.
+    recovered_by_removed: u64,
+}
+
+#[derive(Debug)]
+struct Entry {
+    pg: Pg,
+    deadline: Option<Time>,
+    after_commit: BTreeMap<Ticket, Vec<AfterCommit>>,
+}
+
+impl PgTable {
+    pub fn get(&self, id: ShardedPgId) -> Option<&Pg> {
+        self.entries.get(&id).map(|entry| &entry.pg)
+    }
+
+    /// The caller must call [`Self::refresh`] after the PG has handled an event.
+    pub fn get_mut(&mut self, id: ShardedPgId) -> Option<&mut Pg> {
+        self.entries.get_mut(&id).map(|entry| &mut entry.pg)
+    }
+
+    pub fn contains(&self, id: ShardedPgId) -> bool {
+        self.entries.contains_key(&id)
+    }
+
+    pub fn count(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &Pg> {
+        self.entries.values().map(|entry| &entry.pg)
+    }
+
+    pub fn ids(&self) -> impl Iterator<Item = ShardedPgId> {
+        self.entries.keys().copied()
+    }
+
+    /// The PGs that have not received the map of this epoch.
+    pub fn behind(&self, epoch: Epoch) -> Vec<ShardedPgId> {
+        self.iter().filter(|pg| pg.epoch() < epoch).map(Pg::sharded_id).collect()
+    }
+
+    /// This OSD's replica of a PG, or its shards.
+    pub fn shards_of(&self, pg: PgId) -> impl Iterator<Item = &Pg> {
+        let last = ShardedPgId { pg, shard: ShardId(i8::MAX) };
+        self.entries.range(ShardedPgId::from(pg)..=last).map(|(_, entry)| &entry.pg)
+    }
+
+    /// The replica or shard that is the PG's primary, if it is on this OSD.
+    pub fn primary_shard(&self, pg: PgId) -> Option<ShardedPgId> {
+        self.shards_of(pg).find(|shard| shard.is_primary()).map(Pg::sharded_id)
+    }
+
+    /// Bytes recovered since the process started. The count never decreases, because rates are derived from it.
+    pub fn recovered_bytes(&self) -> u64 {
+        self.recovered_by_removed + self.iter().map(Pg::recovered_bytes).sum::<u64>()
+    }
+
+    pub fn insert(&mut self, pg: Pg) {
+        self.entries.insert(pg.sharded_id(), Entry { pg, deadline: None, after_commit: BTreeMap::new() });
+    }
+
+    /// Returns the PG, and whether it was the last primary here that was peering.
+    pub fn remove(&mut self, id: ShardedPgId) -> Option<(Pg, bool)> {
+        let Entry { pg, deadline, .. } = self.entries.remove(&id)?;
+        self.recovered_by_removed += pg.recovered_bytes();
+        if let Some(at) = deadline {
+            self.timers.remove(&(at, id));
+        }
+        Some((pg, self.end_peering(id)))
+    }
+
+    /// Keeps messages until the commit of this ticket is durable.
+    pub fn defer(&mut self, id: ShardedPgId, ticket: Ticket, messages: Vec<AfterCommit>) {
+        if !messages.is_empty() {
+            let entry = self.entries.get_mut(&id).expect("the PG that commits is in the table");
+            entry.after_commit.insert(ticket, messages);
+        }
+    }
+
+    /// The messages that waited for a commit; `None` if the PG is gone.
+    pub fn take_deferred(&mut self, id: ShardedPgId, ticket: Ticket) -> Option<Vec<AfterCommit>> {
+        Some(self.entries.get_mut(&id)?.after_commit.remove(&ticket).unwrap_or_default())
+    }
+
+    /// The earliest timer.
+    pub fn deadline(&self) -> Time {
+        self.timers.first().map_or(Time::FAR_FUTURE, |(at, _)| *at)
+    }
+
+    /// The PGs whose timers have expired, earliest first.
+    pub fn due(&self, now: Time) -> Vec<ShardedPgId> {
+        self.timers.iter().take_while(|(at, _)| *at <= now).map(|(_, id)| *id).collect()
+    }
+
+    /// Updates the PG's timer and peering state after an event. Returns its background work, and whether it was the last
+    /// primary here to finish peering.
+    pub fn refresh(&mut self, now: Time, id: ShardedPgId) -> Option<(Background, bool)> {
+        let entry = self.entries.get_mut(&id)?;
+        let deadline = entry.pg.deadline().map(|deadline| deadline.max(now));
+        if deadline != entry.deadline {
+            if let Some(old) = std::mem::replace(&mut entry.deadline, deadline) {
+                self.timers.remove(&(old, id));
+            }
+            self.timers.extend(deadline.map(|new| (new, id)));
+        }
+        let background = entry.pg.background();
+        if entry.pg.info().history.last_epoch_started < entry.pg.interval() && entry.pg.is_primary() {
+            self.peering.insert(id);
+            return Some((background, false));
+        }
+        Some((background, self.end_peering(id)))
+    }
+
+    fn end_peering(&mut self, id: ShardedPgId) -> bool {
+        self.peering.remove(&id) && self.peering.is_empty()
+    }
+
+    pub fn assert_invariants(&self) {
+        for (id, entry) in &self.entries {
+            assert_eq!(*id, entry.pg.sharded_id(), "a PG is kept under its own id");
+            assert!(entry.deadline.is_none_or(|at| self.timers.contains(&(at, *id))), "a deadline has a timer");
+        }
+    }
+}
