@@ -11,6 +11,7 @@ use std::{
 use client_ops::{Checks, Settings};
 use map::{ClusterMap, PublishedMap};
 use net::Identity;
+use platform::random_number;
 use telemetry::clock::boot_clock_now;
 use tokio::{
     sync::{mpsc, watch},
@@ -129,7 +130,7 @@ impl Cluster {
     /// Connects to any reachable monitor, and gets a client ID and the latest cluster map.
     pub async fn connect_with(config: &Config, options: Options) -> Result<Self> {
         let reads_directly = direct_reads::are_allowed()?;
-        let random = random_bits()?;
+        let random = random_number()?;
         let identity = Identity {
             cluster: config.cluster,
             entity: config.name.clone(),
@@ -137,7 +138,7 @@ impl Cluster {
             credential: config.credential()?,
         };
         // Not the nonce, which is sent in the clear.
-        let asker = Asker::new(random_bits()?);
+        let asker = Asker::new(random_number()?);
         let monitors = Arc::new(Monitors::new(identity.clone(), config.monitors.clone()));
         let deadline = options.timeout.map(|timeout| boot_clock_now() + timeout);
         let (client, proof) = match monitors.ask(ControlRequest::NewClient(asker.next()), deadline).await? {
@@ -326,11 +327,4 @@ async fn first_map(monitors: &Monitors, config: &Config, deadline: Option<Time>)
 
 fn misfit() -> Error {
     Error::internal("unexpected reply type from the monitor")
-}
-
-pub(crate) fn random_bits() -> Result<u64> {
-    let mut bytes = [0; 8];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| Error::internal(format!("cannot get random bytes from the operating system: {error}")))?;
-    Ok(u64::from_le_bytes(bytes))
 }

@@ -15,6 +15,7 @@ mod users;
 use std::fmt;
 
 use bytes::Bytes;
+use platform::random_bytes;
 use types::{Error, ErrorKind, Result};
 
 use crate::{Cluster, CommandArguments};
@@ -168,13 +169,6 @@ impl Cluster {
 
 fn stretch(password: &str, salt: &[u8], rounds: u32) -> [u8; HASH_BYTES] {
     pbkdf2::pbkdf2_hmac_array::<sha2::Sha256, HASH_BYTES>(password.as_bytes(), salt, rounds)
-}
-
-fn random_bytes<const COUNT: usize>() -> Result<[u8; COUNT]> {
-    let mut bytes = [0; COUNT];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| Error::internal(format!("cannot get random bytes from the operating system: {error}")))?;
-    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -9,15 +9,16 @@ use auth::EntityKey;
 use bytes::Bytes;
 use map::{ConfigOption, ConfigSubject};
 use net::{Identity, KeyFile, control::ControlClient};
+use platform::random_number;
 use replies::{
     auth::{Entity, KeyStatus, PendingKey},
     config::Setting,
 };
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use types::{BootNonce, EntityKind, EntityName, Error, ErrorKind, Release, Result};
 use wire::{CommandRequest, ControlReply, ControlRequest};
 
-use crate::{Cluster, CommandArguments, Config, cluster::random_bits, commands::Asker};
+use crate::{Cluster, CommandArguments, Config, commands::Asker};
 
 /// How often a daemon checks for a pending key.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -35,12 +36,12 @@ impl Config {
     #[doc(hidden)]
     pub async fn follow_pending_keys(&self) -> Result<Infallible> {
         let file = self.key_file()?;
-        let nonce = BootNonce(random_bits()?.max(1));
+        let nonce = BootNonce(random_number()?.max(1));
         let identity =
             Identity { cluster: self.cluster, entity: self.name.clone(), nonce, credential: file.credential() };
-        let (monitors, asker) = (ControlClient::new(identity, self.monitors.clone()), Asker::new(random_bits()?));
+        let (monitors, asker) = (ControlClient::new(identity, self.monitors.clone()), Asker::new(random_number()?));
         loop {
-            sleep_until(Instant::now() + POLL_INTERVAL).await;
+            platform::pause(POLL_INTERVAL).await;
             // Monitors of earlier releases do not know the command.
             if let Err(error) = take_pending_key(&monitors, &asker, &self.name, &file).await {
                 tracing::debug!(%error, "cannot check for a pending key");
@@ -134,7 +135,7 @@ impl Cluster {
                     status.without_key.join(", ")
                 )));
             }
-            sleep_until(Instant::now() + PAUSE).await;
+            platform::pause(PAUSE).await;
         }
     }
 
@@ -160,7 +161,7 @@ impl Cluster {
         self.command("auth stage-cluster-key", CommandArguments::new(), "").await?;
         let deadline = Instant::now() + DAEMON_TIMEOUT;
         loop {
-            sleep_until(Instant::now() + PAUSE).await;
+            platform::pause(PAUSE).await;
             match self.command("auth commit-cluster-key", CommandArguments::new(), "").await {
                 Err(error) if error.kind == ErrorKind::Exists && Instant::now() < deadline => {}
                 Err(error) if error.kind == ErrorKind::Exists => {

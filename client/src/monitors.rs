@@ -123,7 +123,7 @@ pub(crate) async fn follow_maps(
                 }
                 Err(error) => tracing::debug!(%error, "subscribe to maps"),
             }
-            tokio::time::sleep_until(instant_of(boot_clock_now() + PAUSE).into()).await;
+            platform::pause(PAUSE).await;
         }
     };
     // The configuration's monitors are only where it begins; from then on the map says where they are.

@@ -6,7 +6,6 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
-use telemetry::clock::{boot_clock_now, instant_of};
 use types::{Cursor, Error, ErrorKind, LogVersion, ObjectId, OsdId, PgId, Result, ShardId, limits};
 use wire::{ObjectDigest, VerifyRequest};
 
@@ -102,7 +101,7 @@ impl Cluster {
         let mut verdict = Err(Error::retry(format!("placement group {pg} has no acting OSDs")));
         for round in 0..ROUNDS_MAX {
             if round > 0 {
-                tokio::time::sleep_until(instant_of(boot_clock_now() + ROUND_PAUSE).into()).await;
+                platform::pause(ROUND_PAUSE).await;
             }
             verdict = self.verify_pg_once(pg).await;
             match &verdict {

@@ -7,13 +7,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use client::PublishedMap;
+use platform::random_bytes;
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, Epoch, OsdId, Uuid};
 
-use crate::{
-    devices::{Content, Label, check_empty, erase_advice},
-    folder::random_bytes,
-};
+use crate::devices::{Content, Label, check_empty, erase_advice};
 
 /// OSDs on one host.
 pub(crate) const OSDS_MAX: u32 = 64;

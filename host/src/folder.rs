@@ -12,9 +12,12 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use client::{ClusterKey, Config, ErrorKind};
-use platform::durable::{self, Replacement};
+use platform::{
+    durable::{self, Replacement},
+    random_bytes,
+};
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, OsdId, Uuid};
 
@@ -777,12 +780,6 @@ pub(crate) fn write_private(path: &Path, name: &str, content: impl AsRef<[u8]>) 
 /// Makes the creation, removal and renaming of a directory's entries durable.
 pub(crate) fn sync_directory(path: &Path) -> Result<()> {
     durable::sync_directory(path).with_context(|| format!("flush {}", path.display()))
-}
-
-pub(crate) fn random_bytes<const COUNT: usize>() -> Result<[u8; COUNT]> {
-    let mut bytes = [0; COUNT];
-    getrandom::fill(&mut bytes).context("get random bytes")?;
-    Ok(bytes)
 }
 
 #[cfg(test)]

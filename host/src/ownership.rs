@@ -5,10 +5,9 @@ use std::{fs, net::SocketAddr, os::unix::fs::MetadataExt, time::Duration};
 use anyhow::{Context, Result, bail, ensure};
 use client::Config;
 use nix::unistd::Uid;
+use platform::random_number;
 
-use crate::{
-    Folder, RunningProcess, folder::random_bytes, hosts::uses_systemd, monitor_commands::connect, port::check_free,
-};
+use crate::{Folder, RunningProcess, hosts::uses_systemd, monitor_commands::connect, port::check_free};
 
 /// How long a monitor at a directory's recorded address has to reply.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,7 +52,7 @@ pub(crate) fn check_owner(folder: &Folder) -> Result<()> {
         return Ok(());
     }
     // Some file systems, such as NFS with `root_squash`, give root's files to another user.
-    let probe = folder.path().join(format!("probe.{:x}", u64::from_le_bytes(random_bytes()?)));
+    let probe = folder.path().join(format!("probe.{:x}", random_number()?));
     let created = fs::File::create_new(&probe).and_then(|file| file.metadata());
     let creator = created.with_context(|| format!("create {}", probe.display()))?.uid();
     fs::remove_file(&probe).with_context(|| format!("remove {}", probe.display()))?;

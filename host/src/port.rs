@@ -43,11 +43,7 @@ fn next_port() -> Result<u16> {
     let mut last = LAST_TRIED.lock().unwrap_or_else(PoisonError::into_inner);
     let offset = match *last {
         Some(port) => port + 1 - PORTS.start,
-        None => {
-            let mut bytes = [0; 2];
-            getrandom::fill(&mut bytes).context("get random bytes")?;
-            u16::from_le_bytes(bytes)
-        }
+        None => u16::from_le_bytes(platform::random_bytes()?),
     };
     Ok(*last.insert(PORTS.start + offset % (PORTS.end - PORTS.start)))
 }

@@ -18,6 +18,7 @@ use net::{
     ClientAccess, Identity, ServiceTickets,
     data::{EncryptionRules, Listener},
 };
+use platform::random_number;
 use telemetry::admin::AdminDesk;
 use tokio::{
     sync::Notify,
@@ -131,7 +132,7 @@ pub async fn run(
     let identity = Identity {
         cluster: settings.config.cluster,
         entity: entity.clone(),
-        nonce: BootNonce(random()?.max(1)),
+        nonce: BootNonce(random_number()?.max(1)),
         // Only clients connect to an MDS, and they present tickets. No peer knows this key.
         credential: net::ClusterKey::generate()?.into(),
     };
@@ -171,10 +172,6 @@ pub async fn run(
             }
         }
     }
-}
-
-pub(crate) fn random() -> Result<u64> {
-    getrandom::u64().map_err(|error| Error::internal(format!("cannot get random bytes: {error}")))
 }
 
 pub(crate) fn is_fenced(error: &Error) -> bool {

@@ -17,10 +17,10 @@ use mds_state::{
     protocol::CheckReport,
     salvage::Salvage,
 };
+use platform::random_number;
 use types::{ClientId, Error, Result};
 
 use crate::{
-    daemon::random,
     journal::Journal,
     snapshot_records,
     storage::{Leaves, PAGE_KEYS, PARALLEL, Pools, create_index, find_damage, preserving, unless_missing, write_back},
@@ -39,7 +39,7 @@ pub(crate) async fn run(Pools { metadata, data }: &Pools, cause: &str, now: Time
     }
     salvage.visit(snapshot_records::read(metadata).await?);
     let mut barrier = metadata.cluster().map().epoch().0;
-    for client in salvage.plan(random()?) {
+    for client in salvage.plan(random_number()?) {
         barrier = barrier.max(metadata.cluster().blocklist(ClientId(client)).await?.0);
     }
 

@@ -18,14 +18,11 @@ use mds_state::{
     format::{Change, INDEX_NAME, RESIDENT_PREFIX, SALVAGE_NAME, SnapshotIds, object_extents, object_name},
     protocol::Context,
 };
-use tokio::time::{Instant, sleep_until};
+use platform::random_number;
+use tokio::time::Instant;
 use types::{ClientId, Error, ErrorCode, ErrorKind, Result};
 
-use crate::{
-    daemon::{is_fenced, random},
-    journal::Journal,
-    snapshot_records::SnapshotRecords,
-};
+use crate::{daemon::is_fenced, journal::Journal, snapshot_records::SnapshotRecords};
 
 /// Operations that one write-back, probe or trim has in flight.
 pub(crate) const PARALLEL: usize = 8;
@@ -57,7 +54,7 @@ async fn pause_after(what: &str, error: &Error) {
     if !is_fenced(error) {
         tracing::warn!(%error, "cannot {what}; trying again");
     }
-    sleep_until(Instant::now() + RETRY_PAUSE).await;
+    platform::pause(RETRY_PAUSE).await;
 }
 
 /// A volume's namespace in both of its pools.
@@ -300,7 +297,7 @@ impl Storage {
 pub(crate) async fn create_index(leaves: Leaves) -> Result<Index<Leaves>> {
     // A snapshot clones a whole leaf on its next change, so the leaves are small.
     let settings = Settings { leaf_keys: 8000, leaf_bytes: 1 << 20, ..Settings::default() };
-    Index::create_instance(leaves, INDEX_NAME, settings, random()?).await
+    Index::create_instance(leaves, INDEX_NAME, settings, random_number()?).await
 }
 
 /// Whether an error of the index means that one of its objects is lost.

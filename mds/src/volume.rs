@@ -15,6 +15,7 @@ use mds_state::{
     protocol::{CheckReport, Hello},
 };
 use net::data::SessionSender;
+use platform::random_number;
 use telemetry::clock::{boot_clock_now, wall_clock_now};
 use tokio::{
     sync::{Notify, mpsc, oneshot, watch},
@@ -25,7 +26,6 @@ use types::{Error, Result};
 use wire::Message;
 
 use crate::{
-    daemon::random,
     salvage,
     storage::{Pools, Storage, is_loss},
 };
@@ -220,7 +220,7 @@ impl Task {
             is_root_volume: volume.subvolume.is_none(),
             root_owner: (volume.uid, volume.gid),
             root_mode: volume.mode,
-            seed: random()?,
+            seed: random_number()?,
             ..Config::default()
         };
         configure(&mut config, &self.assignment.borrow());

@@ -14,7 +14,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use map::{Change, ClusterFlags, ClusterMap, ConfigOption, Remapper};
 use mgr_planning::{Evaluation, Limits, Plan};
 use serde::Serialize;
-use telemetry::clock::{boot_clock_now, instant_of, wall_clock_milliseconds};
+use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
 use tokio::sync::Notify;
 use types::{Epoch, Release};
 
@@ -112,7 +112,7 @@ impl Manager {
         let mut pause = IDLE_PAUSE;
         loop {
             tokio::select! {
-                () = tokio::time::sleep_until(instant_of(boot_clock_now() + pause).into()) => {}
+                () = platform::pause(pause) => {}
                 () = self.balancer.switched_on.notified() => pause = BUSY_PAUSE,
             }
             if self.board.role() == Role::Standby {

@@ -15,6 +15,7 @@ use net::{
     ClientAccess, Identity, Service, ServiceTickets,
     control::{ControlClient, ControlHandler, ControlPeer, ControlServer},
 };
+use platform::random_number;
 use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
 use tokio::{
     net::TcpListener,
@@ -284,9 +285,4 @@ async fn report_space(manager: &Manager, control: &ControlClient) -> Infallible 
             BEACON_INTERVAL + Duration::from_secs(figures.space.pgs.len() as u64 / REPORTED_PGS_PER_SECOND),
         );
     }
-}
-
-pub(crate) fn random_number() -> Result<u64, Error> {
-    getrandom::u64()
-        .map_err(|error| Error::internal(format!("cannot get random bytes from the operating system: {error}")))
 }

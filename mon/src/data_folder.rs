@@ -20,14 +20,16 @@ use std::{
 };
 
 use nix::fcntl::{Flock, FlockArg};
-use platform::durable::{Replacement, sync_directory};
+use platform::{
+    durable::{Replacement, sync_directory},
+    random_bytes,
+};
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, Error, MonGroup, MonId, MonUuid, Result, Uuid};
 
 use crate::{
     Beginning, CreateSettings, Member, MonSettings,
     consensus::{SYNC_MARK_FILE, create_store},
-    random::random_bytes,
 };
 
 const IDENTITY_FILE: &str = "monitor.json";

@@ -194,7 +194,7 @@ impl Desk {
                 Ok(()) => Outcome::Begun(term, vitals),
                 Err(error) => {
                     tracing::debug!(%error, term, "the lead is not confirmed yet");
-                    time::sleep_until(time::Instant::now() + BEGIN_PAUSE).await;
+                    platform::pause(BEGIN_PAUSE).await;
                     Outcome::NotBegun(term)
                 }
             };

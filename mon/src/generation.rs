@@ -17,7 +17,7 @@ use std::{
 
 use mon_state::EPOCHS_AHEAD;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use types::{EntityKind, EntityName, Epoch, Error, MonGroup, Result};
 use wire::ControlRequest;
 
@@ -71,7 +71,7 @@ pub(crate) async fn find_successor(
 /// Resolves, with the reason, once another generation has replaced this monitor.
 pub(crate) async fn superseded(calls: &Arc<dyn Calls>, shared: &SharedState, own_address: SocketAddr) -> String {
     loop {
-        sleep_until(Instant::now() + POLL_INTERVAL).await;
+        platform::pause(POLL_INTERVAL).await;
         if let Some(reason) = find_successor(calls, shared, own_address, &[]).await {
             return reason;
         }

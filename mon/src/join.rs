@@ -6,8 +6,9 @@
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use platform::random_number;
 use replies::mon::Joined;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use types::{Epoch, Error, ErrorKind, MonGroup, MonId, Result};
 use wire::{CommandId, CommandRequest, ControlReply, ControlRequest, MapShare};
 
@@ -15,7 +16,6 @@ use crate::{
     calls::Calls,
     consensus::Consensus,
     data_folder::{Owner, Seat},
-    random::random_bytes,
 };
 
 /// For one try to join: elections included.
@@ -55,7 +55,7 @@ pub(crate) fn joining(owner: &Owner) -> Result<CommandRequest> {
     let arguments =
         [("name", owner.name.clone()), ("addr", owner.address.to_string()), ("uuid", owner.uuid.to_string())];
     Ok(CommandRequest {
-        id: CommandId { asker: u64::from_le_bytes(random_bytes()?), sequence: 1 },
+        id: CommandId { asker: random_number()?, sequence: 1 },
         prefix: "mon join".to_owned(),
         arguments: arguments.into_iter().map(|(name, value)| (name.to_owned(), value)).collect::<BTreeMap<_, _>>(),
         input: Bytes::new(),
@@ -91,7 +91,7 @@ pub(crate) async fn join(client: &dyn Calls, owner: &Owner) -> Result<Seat> {
             tracing::warn!(%error, "mon.{} cannot join the quorum yet; retrying", owner.name);
             say_at = Instant::now() + SAY_EVERY;
         }
-        sleep_until(Instant::now() + PAUSE).await;
+        platform::pause(PAUSE).await;
     }
 }
 

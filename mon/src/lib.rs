@@ -26,7 +26,6 @@ mod generation;
 mod host;
 mod join;
 mod osd_maps;
-mod random;
 mod rebuild;
 mod relocation;
 mod run;

@@ -16,6 +16,7 @@ use std::{
 use map::{MapHistory, MonitorEntry, PublishedMap};
 use mon_state::{Rebuild, State};
 use net::{ClusterKey, Identity, control::ControlClient};
+use platform::random_number;
 use telemetry::clock::wall_clock_milliseconds;
 use types::{BootNonce, ClusterId, EntityKind, EntityName, Epoch, Error, MonGroup, MonUuid, Result};
 
@@ -24,7 +25,6 @@ use crate::{
     consensus::{self, Salvaged},
     data_folder::{DataFolder, Owner, Seat, is_created, random_uuid},
     osd_maps::fetch_histories,
-    random::random_bytes,
 };
 
 /// How long a monitor that is believed lost has to reply.
@@ -81,7 +81,7 @@ pub async fn rebuild(settings: RebuildSettings) -> Result<Rebuilt> {
     let identity = Identity {
         cluster: settings.cluster,
         entity: EntityName::new(EntityKind::Mon, settings.name.clone()),
-        nonce: BootNonce(u64::from_le_bytes(random_bytes()?).max(1)),
+        nonce: BootNonce(random_number()?.max(1)),
         credential: settings.key.clone().into(),
     };
     let lock = |path: &PathBuf| DataFolder::open_stopped(path, settings.cluster);

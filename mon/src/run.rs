@@ -19,6 +19,7 @@ use net::{
     ClientAccess, ClusterKey, Identity, KeyFile,
     control::{ControlClient, ControlServer},
 };
+use platform::{random_bytes, random_number};
 use telemetry::{admin::AdminDesk, clock::wall_clock_milliseconds};
 use tokio::sync::{mpsc, watch};
 use types::{BootNonce, ClusterId, EntityKind, EntityName, ErrorKind, MonGroup, MonId, MonUuid, Release};
@@ -33,7 +34,6 @@ use crate::{
     generation::{find_successor, superseded},
     host::{Host, ThisHost},
     join::{Departure, check_unfounded, departure, join},
-    random::random_bytes,
     relocation::follow_addresses,
     service::Service,
     space::{FreeBytes, free_bytes, has_run_out, runs_out, wait_for_room},
@@ -404,7 +404,7 @@ async fn follow_log_level(shared: Arc<SharedState>, name: String) {
 /// A number for this life of the process.
 fn boot_nonce() -> Result<BootNonce> {
     // Zero would mean "any process".
-    Ok(BootNonce(u64::from_le_bytes(random_bytes()?).max(1)))
+    Ok(BootNonce(random_number()?.max(1)))
 }
 
 /// What the monitor with this seat and folder founds the cluster with; nothing when it founds none.

@@ -31,7 +31,7 @@ use std::{
 };
 
 use tests_kit::{count, for_each_seed_in_parallel};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use types::{Seed, SeededRandom};
 
 use clients::Client;
@@ -68,7 +68,7 @@ async fn operator_of_settled(world: &Arc<World>) -> Result<Client, String> {
     let mut operator = operator(world);
     operator.carry_out("log begun").await?;
     world.settle().await?;
-    sleep_until(Instant::now() + Duration::from_secs(2)).await;
+    platform::pause(Duration::from_secs(2)).await;
     Ok(operator)
 }
 
@@ -84,7 +84,7 @@ fn who_was_removed_before_it_was_admitted_comes_when_it_is_added_again() {
         newcomer.make_folder(world, &[]);
         newcomer.start(world);
         while newcomer.seat().is_none() {
-            sleep_until(Instant::now() + Duration::from_millis(1)).await;
+            platform::pause(Duration::from_millis(1)).await;
         }
         newcomer.crash(world);
         for line in ["mon rm b", &add] {
@@ -103,7 +103,7 @@ fn who_was_removed_ends_and_comes_again_when_it_is_added() {
         let mut operator = operator_of_settled(world).await?;
         let gone = &world.places[1];
         operator.carry_out("mon rm b").await?;
-        sleep_until(Instant::now() + Duration::from_secs(30)).await;
+        platform::pause(Duration::from_secs(30)).await;
         if !gone.was_taken_out() {
             return Err("mon.b does not know that it was removed".to_owned());
         }
@@ -124,7 +124,7 @@ fn nobody_becomes_indispensable_who_has_just_lost_his_disk() {
         followers[0].make_folder(world, &[]);
         let line = format!("mon rm {}", followers[1].own.name);
         operator.carry_out(&line).await?;
-        sleep_until(Instant::now() + Duration::from_secs(5)).await;
+        platform::pause(Duration::from_secs(5)).await;
         followers[0].start(world);
         world.settle().await
     });
@@ -162,18 +162,18 @@ fn monitors_that_start_together_have_a_leader_at_once() {
             let monitors = &world.places[..first];
             monitors.iter().for_each(|place| place.crash(world));
             for place in monitors {
-                sleep_until(Instant::now() + Duration::from_millis(random.below(60))).await;
+                platform::pause(Duration::from_millis(random.below(60))).await;
                 place.start(world);
             }
             let started = Instant::now();
             while !monitors.iter().any(|place| place.leads()) {
-                sleep_until(Instant::now() + Duration::from_millis(1)).await;
+                platform::pause(Duration::from_millis(1)).await;
             }
             let term = monitors.iter().find_map(|place| place.leads_in());
             if started.elapsed() > Duration::from_millis(300) {
                 return Err(format!("they had no leader for {:?}", started.elapsed()));
             }
-            sleep_until(Instant::now() + Duration::from_secs(10)).await;
+            platform::pause(Duration::from_secs(10)).await;
             let now = monitors.iter().find_map(|place| place.leads_in());
             if now == term {
                 Ok(())
@@ -196,7 +196,7 @@ fn a_monitor_that_starts_leaves_the_leader_alone() {
             follower.crash(world);
             world.lines.cut(leader.index, follower.index);
             follower.start(world);
-            sleep_until(Instant::now() + Duration::from_secs(10)).await;
+            platform::pause(Duration::from_secs(10)).await;
             world.lines.mend(leader.index, follower.index);
             world.settle().await?;
             if leader.leads_in() == Some(term) { Ok(()) } else { Err(format!("mon.{} leads no more", leader.own.name)) }
@@ -222,7 +222,7 @@ fn large_entries_reach_followers_and_a_newcomer_over_a_slow_network() {
             if Instant::now() >= deadline {
                 return Err("the new monitor does not catch up".to_owned());
             }
-            sleep_until(Instant::now() + Duration::from_millis(100)).await;
+            platform::pause(Duration::from_millis(100)).await;
         }
         world.lines.mend_all();
         world.settle().await
@@ -237,7 +237,7 @@ async fn longest_command(operator: &mut Client, duration: Duration) -> Result<Du
         let began = Instant::now();
         operator.carry_out(&format!("config-key set probe {}", (end - began).as_millis())).await?;
         longest = longest.max(began.elapsed());
-        sleep_until(Instant::now() + Duration::from_millis(500)).await;
+        platform::pause(Duration::from_millis(500)).await;
     }
     Ok(longest)
 }

@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use nix::fcntl::{FallocateFlags, fallocate};
+use platform::random_bytes;
 use store::{DiskStore, Identity, StoreOptions};
 use types::{OsdUuid, StoreUuid, Uuid};
 
@@ -106,11 +107,4 @@ fn allocate(device: &Path, size: u64) -> Result<()> {
 /// A uuid from the kernel's random source.
 pub(crate) fn random_uuid() -> Result<Uuid> {
     Ok(Uuid::from_random(random_bytes()?))
-}
-
-/// Bytes from the kernel's random source.
-pub(crate) fn random_bytes<const COUNT: usize>() -> Result<[u8; COUNT]> {
-    let mut bytes = [0; COUNT];
-    getrandom::fill(&mut bytes).context("ask the kernel for random bytes")?;
-    Ok(bytes)
 }

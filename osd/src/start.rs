@@ -7,6 +7,7 @@ use auth::Service;
 use net::{ClientAccess, Credential, Identity, ServiceTickets, control::ControlClient, data::Listener};
 use osd_pg::{PgConfig, ScrubConfig};
 use osd_state::{Osd, OsdConfig};
+use platform::random_number;
 use store::{DiskStore, ObjectStore};
 use telemetry::clock::boot_clock_now;
 use tokio::sync::{mpsc, oneshot};
@@ -16,7 +17,6 @@ use wire::ControlRequest;
 use crate::{
     admin::{self, Window},
     cluster_network::ClusterPort,
-    create::random_bytes,
     file_system::{count_sharers, follow_sharers},
     monitors::Monitors,
     network_stack,
@@ -31,7 +31,7 @@ use crate::{
 
 /// A number that tells this life of an OSD's process from all others.
 pub fn draw_nonce() -> Result<BootNonce> {
-    Ok(BootNonce(u64::from_le_bytes(random_bytes()?)))
+    Ok(BootNonce(random_number()?))
 }
 
 /// Runs an OSD until `shutdown` ends, then says farewell and closes the store. Returns early, with the reason, when

@@ -1,27 +1,13 @@
 //! Tables, sizes and times for people.
 
 use backup_repository::Timestamp;
+pub(crate) use cli_text::figures::bytes;
+use cli_text::figures::{self, Side};
 
-/// Columns that are as wide as their cells.
+/// Text columns. Control characters, which names in a repository may hold, become spaces.
 pub(crate) fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
-    let rows: Vec<[String; N]> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: [usize; N] = std::array::from_fn(width);
-    let line = |row: &[String; N]| {
-        let cells: String = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}  ")).collect();
-        format!("{}\n", cells.trim_end().replace(char::is_control, " "))
-    };
-    rows.iter().map(line).collect()
-}
-
-pub(crate) fn bytes(count: u64) -> String {
-    match count.checked_ilog(1024).unwrap_or(0) {
-        0 => format!("{count} B"),
-        power => {
-            let unit = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][power as usize - 1];
-            format!("{:.1} {unit}", count as f64 / 1024_u64.pow(power) as f64)
-        }
-    }
+    let cells = |row: [String; N]| row.map(|cell| cell.replace(char::is_control, " ")).to_vec();
+    figures::table(&head.map(|title| (title, Side::Left)), rows.into_iter().map(cells))
 }
 
 /// In whole seconds.

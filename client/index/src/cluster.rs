@@ -27,8 +27,6 @@ impl Transport for Pool {
 impl Index<Pool> {
     /// Creates an empty index in the pool's namespace. Fails with `Exists` if the name is taken.
     pub async fn create(pool: Pool, name: &str, settings: Settings) -> Result<Self> {
-        let instance =
-            getrandom::u64().map_err(|error| Error::internal(format!("cannot generate an index id: {error}")))?;
-        Self::create_instance(pool, name, settings, instance).await
+        Self::create_instance(pool, name, settings, platform::random_number()?).await
     }
 }

@@ -9,6 +9,7 @@ use std::{
 use client::{ClusterKey, CommandArguments, Config, Error, Result};
 use futures::future::{FutureExt, pending, try_join_all};
 use osd::OsdSettings;
+use platform::{random_bytes, random_number};
 use store::MemoryStore;
 use tokio::{runtime, sync::Mutex, time::timeout};
 use types::{BootNonce, ClusterId, OsdId, OsdUuid, Uuid};
@@ -225,7 +226,7 @@ async fn start_daemon(config: &Config, id: u32, osd: &Osd) -> Result<(Daemon, So
         key: net::ClusterKey::new(config.cluster_key()?.0),
         monitors: config.monitors.clone(),
         id: OsdId(id),
-        nonce: BootNonce(u64::from_le_bytes(random_bytes()?)),
+        nonce: BootNonce(random_number()?),
         host: format!("host{id}"),
         listen: LOOPBACK,
         // As between hosts.
@@ -247,11 +248,4 @@ async fn wait_until_up(client: &client::Cluster, osds: &[(OsdId, SocketAddr)]) -
 
 fn random_uuid() -> Result<Uuid> {
     Ok(Uuid::from_random(random_bytes()?))
-}
-
-fn random_bytes<const COUNT: usize>() -> Result<[u8; COUNT]> {
-    let mut bytes = [0; COUNT];
-    let filled = getrandom::fill(&mut bytes);
-    filled.map_err(|error| Error::internal(format!("cannot get random bytes from the operating system: {error}")))?;
-    Ok(bytes)
 }

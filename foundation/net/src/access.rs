@@ -15,6 +15,7 @@ use std::{
 
 use auth::{EntityKey, Generation, Service, ServiceKeys, Ticket, TicketError};
 use bytes::Bytes;
+use platform::random_bytes;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep_until},
@@ -22,10 +23,7 @@ use tokio::{
 use types::{ClientId, EntityKind, EntityName};
 use wire::{ControlReply, ControlRequest};
 
-use crate::{
-    ChangingKeys, ClusterKey, Identity, Refusal, RefusalReason, control::ControlClient, greeting::Greeting,
-    identity::random_bytes,
-};
+use crate::{ChangingKeys, ClusterKey, Identity, Refusal, RefusalReason, control::ControlClient, greeting::Greeting};
 
 /// The shortest time between two requests for service keys.
 const KEYS_PAUSE: Duration = Duration::from_millis(200);

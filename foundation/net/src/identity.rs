@@ -3,6 +3,7 @@
 use std::{fmt, net::SocketAddr, str::FromStr};
 
 use auth::EntityKey;
+use platform::random_bytes;
 use types::{BootNonce, ClusterId, EntityName, Error, Result};
 
 use crate::{Credential, Rights, greeting::ENTITY_BYTES};
@@ -57,14 +58,6 @@ impl FromStr for ClusterKey {
             .map_err(|_| Error::invalid("invalid cluster key: expected 64 hexadecimal digits"))?;
         Ok(Self(bytes))
     }
-}
-
-/// Unpredictable bytes, for challenges and keys.
-pub(crate) fn random_bytes<const COUNT: usize>() -> Result<[u8; COUNT]> {
-    let mut bytes = [0; COUNT];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| Error::internal(format!("read the operating system's randomness: {error}")))?;
-    Ok(bytes)
 }
 
 /// Oneself, towards others.

@@ -4,10 +4,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Instant, sleep_until},
-};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The pause after a failed accept, which usually means that the process is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -19,7 +16,7 @@ pub async fn next_connection<T, F: Future<Output = io::Result<T>>>(mut accept: i
             Ok(connection) => return connection,
             Err(error) => tracing::warn!(%error, "cannot accept a connection"),
         }
-        sleep_until(Instant::now() + ACCEPT_PAUSE).await;
+        crate::pause(ACCEPT_PAUSE).await;
     }
 }
 
@@ -48,7 +45,7 @@ impl Acceptor {
 mod tests {
     use std::future::{pending, ready};
 
-    use tokio::time::timeout;
+    use tokio::time::{Instant, timeout};
 
     use super::*;
 

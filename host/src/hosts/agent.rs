@@ -12,11 +12,9 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use client::{Cluster, Config};
+use platform::Repeating;
 use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
-use tokio::{
-    sync::watch,
-    time::{Interval, MissedTickBehavior},
-};
+use tokio::sync::watch;
 use types::Time;
 
 use super::{
@@ -62,34 +60,6 @@ struct Findings {
     synchronized: watch::Sender<Time>,
     failover: watch::Sender<FailoverStatus>,
     verdicts: watch::Sender<Verdicts>,
-}
-
-/// Paces a task that repeats, and logs an error only when it differs from the previous one.
-pub(super) struct Repeating {
-    name: &'static str,
-    interval: Interval,
-    last_error: Option<String>,
-}
-
-impl Repeating {
-    pub fn new(name: &'static str, period: Duration) -> Self {
-        let mut interval = tokio::time::interval(period);
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self { name, interval, last_error: None }
-    }
-
-    pub async fn tick(&mut self) {
-        self.interval.tick().await;
-    }
-
-    pub fn finish<T>(&mut self, outcome: Result<T>) -> Option<T> {
-        let error = outcome.as_ref().err().map(|error| format!("{error:#}"));
-        if let Some(error) = error.as_ref().filter(|_| error != self.last_error) {
-            tracing::warn!("cannot {}: {error}; retrying", self.name);
-        }
-        self.last_error = error;
-        outcome.ok()
-    }
 }
 
 /// Runs the agent until `shutdown` completes. It then gives up the floating address and, without systemd, stops the daemons.
@@ -188,7 +158,7 @@ async fn follow_pending_keys(data: &Path) {
         repeating.tick().await;
         let follow = async {
             let folder = Folder::snapshot(data)?;
-            Ok(Config { name: host_entity(&folder), ..folder.config() }.follow_pending_keys().await?)
+            anyhow::Ok(Config { name: host_entity(&folder), ..folder.config() }.follow_pending_keys().await?)
         };
         // Starts again from time to time, because the monitors' addresses may change.
         if let Ok(outcome) = tokio::time::timeout(REPORT_INTERVAL, follow).await {
@@ -254,7 +224,7 @@ async fn synchronize(data: &Path, program: &Path, findings: &Findings) {
                 let interval = if status.failover.is_serving() { SERVING_REPORT_INTERVAL } else { REPORT_INTERVAL };
                 reported = Some((status, boot_clock_now() + interval));
             }
-            Ok(Some(cluster))
+            anyhow::Ok(Some(cluster))
         };
         let outcome = once.await;
         connection = repeating.finish(outcome).flatten();

@@ -18,9 +18,10 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use platform::Repeating;
 use telemetry::clock::boot_clock_now;
 
-use super::{agent::Repeating, cluster_key::monitor_config, server::holds_osd};
+use super::{cluster_key::monitor_config, server::holds_osd};
 use crate::{
     Folder,
     folder::{Overwrite, sync_directory, write_private},

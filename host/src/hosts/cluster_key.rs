@@ -4,10 +4,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use client::{ClusterKey, Config};
+use platform::Repeating;
 use replies::auth::{Entities, Entity};
 use types::{EntityKind, EntityName};
 
-use super::agent::{Repeating, SYNC_INTERVAL};
+use super::agent::SYNC_INTERVAL;
 use crate::{
     Folder,
     folder::{ADMIN_KEYRING, write_private},
@@ -48,7 +49,7 @@ pub(super) async fn follow_rotations(data: &Path) {
                 refresh(&folder).await?;
                 handled = keyring;
             }
-            Ok(())
+            anyhow::Ok(())
         };
         let outcome = once.await;
         repeating.finish(outcome);

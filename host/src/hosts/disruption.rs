@@ -7,11 +7,12 @@ use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context, Result};
 use client::Cluster;
+use platform::random_bytes;
 use telemetry::clock::boot_clock_now;
 use types::{Time, Uuid};
 
 use super::{Host, HostState, list_hosts, operations::wait_until, planner::quorum_names, records::list_keys};
-use crate::{folder::random_bytes, launch::Progress, monitor_commands::command};
+use crate::{launch::Progress, monitor_commands::command};
 
 const CLAIM_PREFIX: &str = "host-planner/claim/";
 /// How long a command may use its claim.

@@ -11,6 +11,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use client::{Cluster, Error};
+use platform::Repeating;
 use serde::{Deserialize, Serialize};
 use telemetry::{
     admin::{SOCKET_SUFFIX, ask},
@@ -21,7 +22,7 @@ use types::{Release, Time};
 
 use super::{
     HostRole, Managed,
-    agent::{Repeating, SYNC_INTERVAL, managed},
+    agent::{SYNC_INTERVAL, managed},
     keepalived::{Keepalived, LocalUse, is_local, local_use},
     list_hosts,
 };

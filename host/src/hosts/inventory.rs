@@ -8,12 +8,12 @@ use std::{
     time::Duration,
 };
 
+use platform::Repeating;
 use serde::{Deserialize, Serialize};
 use telemetry::clock::boot_clock_now;
 use tokio::sync::watch;
 use types::OsdId;
 
-use super::agent::Repeating;
 use crate::{Folder, Smart, devices::canonical, smart};
 
 /// Keeps a status below the 64 KiB limit of a `config-key` value.

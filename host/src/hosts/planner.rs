@@ -11,13 +11,14 @@ use std::{
 
 use anyhow::Result;
 use client::Cluster;
+use platform::Repeating;
 use replies::mon::QuorumStatus;
 use telemetry::clock::boot_clock_now;
 use types::Time;
 
 use super::{
     Assignment, Host, HostRole, HostState,
-    agent::{Repeating, SYNC_INTERVAL},
+    agent::SYNC_INTERVAL,
     client_daemons::publish_key,
     cluster_key::monitor_config,
     list_hosts,
@@ -81,7 +82,7 @@ pub(super) async fn repeat_while_leading(data: &Path, name: &'static str, duty: 
             if status.quorum_leader_name.as_deref() == Some(monitor) {
                 duty(&cluster).await?;
             }
-            Ok(Some(cluster))
+            anyhow::Ok(Some(cluster))
         };
         let outcome = once.await;
         connection = repeating.finish(outcome).flatten();

@@ -21,6 +21,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use client::{Cluster, ClusterKey, Config};
+use platform::random_bytes;
 use types::{ClusterId, Uuid};
 
 use super::{
@@ -35,7 +36,6 @@ use crate::{
     Folder, RunningProcess, Topology,
     added_osds::{GROWING, GROWING_BYTES_MIN},
     devices::Survey,
-    folder::random_bytes,
     history::{MonitorsBehind, wait_for_boots},
     join::connect_as_osd,
     launch::{Launcher, Progress, READY_TIMEOUT},

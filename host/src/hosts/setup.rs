@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use client::{Cluster, ClusterKey, Config, ErrorKind, PublishedMap};
+use platform::random_bytes;
 use telemetry::{
     admin::{SOCKET_SUFFIX, ask},
     clock::boot_clock_now,
@@ -28,7 +29,7 @@ use crate::{
     Folder, JoinOptions, JoinPlan, Launched, Medium, Report, Topology, WantedOsds,
     added_osds::check_new_device,
     devices::Survey,
-    folder::{ADMIN_KEYRING, random_bytes, write_private},
+    folder::{ADMIN_KEYRING, write_private},
     join::{check_host, connect_as_osd, connect_with_token, distinct, host_config, local_address_towards, plan_files},
     launch::{Launcher, Progress, READY_TIMEOUT},
     monitor_commands::{REPLY_TIMEOUT, command, connect, query},

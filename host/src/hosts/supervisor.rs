@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use anyhow::{Result, bail};
+use platform::Repeating;
 use telemetry::clock::boot_clock_now;
 use types::{Backoff, Time};
 
-use super::agent::{Repeating, is_leaving_maintenance, is_monitor_created, managed};
+use super::agent::{is_leaving_maintenance, is_monitor_created, managed};
 use crate::{
     Folder, RunningProcess,
     devices::Survey,

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use client::Cluster;
+use platform::random_bytes;
 use types::Uuid;
 
 use super::{partitions::Part, tools::Tool};
 use crate::{
     Folder,
-    folder::random_bytes,
     join::connect_as_osd,
     monitor_commands::{REPLY_TIMEOUT, command},
 };

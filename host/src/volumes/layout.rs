@@ -7,6 +7,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use nix::unistd::Uid;
+use platform::random_bytes;
 use serde::{Deserialize, Serialize};
 use types::{OsdId, Uuid};
 
@@ -19,7 +20,6 @@ use crate::{
     Folder, Medium,
     added_osds::count_missing,
     devices::{canonical, check_empty},
-    folder::random_bytes,
 };
 
 /// An OSD counts as full with less than 512 MiB free for its database, and a journal takes up to 256 MiB.

@@ -91,7 +91,7 @@ fn stand_by(
                     Ok((fs, session)) => break (standby.take_over(&fs, &arguments.directory).await, fs, session),
                     Err(error) => tracing::warn!("cannot take over the mount yet: {error:#}"),
                 }
-                tokio::time::sleep_until(tokio::time::Instant::now() + RETRY_PAUSE).await;
+                platform::pause(RETRY_PAUSE).await;
             }
         };
         let (mounted, fs, session) = tokio::select! {

@@ -10,7 +10,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use client::{Error, Object, OpBuilder};
 use filesystem::Admission;
-use tokio::time::{Instant, sleep_until};
 use tonic::Code;
 
 use crate::{
@@ -94,7 +93,7 @@ where
                     Err(fault) if fault.code == Code::NotFound => return Err(Error::not_found(fault.message)),
                     Err(error) => tracing::warn!(client, %error, "cannot admit a session yet"),
                 }
-                sleep_until(Instant::now() + RETRY_PAUSE).await;
+                platform::pause(RETRY_PAUSE).await;
             }
         }
     })

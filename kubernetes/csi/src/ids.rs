@@ -6,8 +6,6 @@
 
 use std::fmt;
 
-use tonic::Code;
-
 use crate::fault::{Fault, Result};
 
 const VOLUME_PREFIX: &str = "csi-vol-";
@@ -33,9 +31,7 @@ pub(crate) struct SnapshotId {
 }
 
 pub(crate) fn random_hex() -> Result<String> {
-    let mut bytes = [0; RANDOM_BYTES];
-    getrandom::fill(&mut bytes).map_err(|error| Fault::new(Code::Internal, format!("no random numbers: {error}")))?;
-    Ok(hex::encode(bytes))
+    Ok(hex::encode(platform::random_bytes::<RANDOM_BYTES>()?))
 }
 
 fn is_generated(name: &str, prefix: &str) -> bool {
@@ -120,6 +116,8 @@ impl fmt::Display for SnapshotId {
 
 #[cfg(test)]
 mod tests {
+    use tonic::Code;
+
     use super::*;
 
     #[test]

@@ -27,7 +27,7 @@ use platform::listener::next_connection;
 use prost::Message;
 use tokio::{
     task::spawn_blocking,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -112,7 +112,7 @@ impl Keeper {
     async fn handle(&mut self, accepted: tokio::net::UnixStream) {
         if let Err(error) = async { self.reply(accepted.into_std()?).await }.await {
             tracing::warn!(%error, "cannot exchange the descriptors of a mount");
-            sleep_until(Instant::now() + FAILURE_PAUSE).await;
+            platform::pause(FAILURE_PAUSE).await;
         }
     }
 

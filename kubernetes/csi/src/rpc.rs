@@ -96,7 +96,7 @@ impl Socket {
         let drained = async {
             shutdown.await;
             stop.cancel();
-            tokio::time::sleep_until(tokio::time::Instant::now() + DRAIN_TIMEOUT).await;
+            platform::pause(DRAIN_TIMEOUT).await;
         };
         tokio::select! {
             served = server => served.map_err(|error| Fault::new(Code::Internal, format!("cannot serve: {error}"))),

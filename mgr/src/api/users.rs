@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use client::{DashboardRole, DashboardUser, Error, PasswordHash, Result};
 use serde_json::{Value, json};
-use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::Mutex;
 
 use super::{
@@ -137,7 +136,7 @@ async fn change_own_password(call: Call) -> Result<Reply> {
     let _changing = CHANGING.lock().await;
     let (user, current) = (existing(&call, &call.account.name).await?, call.text("current_password").to_owned());
     if !hashing(move || user.password.matches(&current)).await? {
-        tokio::time::sleep_until(instant_of(boot_clock_now() + WRONG_PASSWORD_PAUSE).into()).await;
+        platform::pause(WRONG_PASSWORD_PAUSE).await;
         return Err(Error::denied("the current password is incorrect"));
     }
     call.cluster.set_dashboard_user_password(&call.account.name, &new_hash(&call).await?).await?;

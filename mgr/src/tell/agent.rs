@@ -5,16 +5,14 @@ use std::{convert::Infallible, time::Duration};
 use bytes::Bytes;
 use client::{Config, Error, Result};
 use net::{Identity, control::ControlClient};
+use platform::random_number;
 use replies::mon::MgrMap;
-use telemetry::{
-    admin::AdminDesk,
-    clock::{boot_clock_now, instant_of},
-};
+use telemetry::admin::AdminDesk;
 use types::{Backoff, BootNonce, EntityName, Seed};
 use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
 
 use super::{Completion, POLL, POLL_LENGTH, Task};
-use crate::{run::random_number, shared_state::MONITORS_DEADLINE};
+use crate::shared_state::MONITORS_DEADLINE;
 
 /// The pause after a failure.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(3));
@@ -43,7 +41,7 @@ pub async fn serve_tells(config: &Config, entity: EntityName, desk: AdminDesk) -
         backoff: BACKOFF.with_jitter(Seed(nonce)),
     };
     loop {
-        tokio::time::sleep_until(instant_of(boot_clock_now() + agent.backoff.next_pause()).into()).await;
+        platform::pause(agent.backoff.next_pause()).await;
         let Err(error) = agent.serve().await;
         tracing::debug!(%error, "cannot poll the active manager");
     }

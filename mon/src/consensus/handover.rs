@@ -16,11 +16,7 @@ use std::{
 };
 
 use openraft::Raft;
-use tokio::{
-    sync::watch,
-    task::JoinSet,
-    time::{Instant, sleep_until},
-};
+use tokio::{sync::watch, task::JoinSet, time::Instant};
 use types::MonId;
 
 use super::{Standing, network::Network, raft::Types};
@@ -87,7 +83,7 @@ impl Handover {
         let mut next_attempt = Instant::now();
         let mut was_abstaining = false;
         loop {
-            sleep_until(Instant::now() + CHECK_INTERVAL).await;
+            platform::pause(CHECK_INTERVAL).await;
             let slow_sync = self.sync_time_if_slowest().await;
             let standing = *self.standing.borrow();
             let now = Instant::now();

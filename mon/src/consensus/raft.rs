@@ -319,7 +319,7 @@ pub(crate) async fn open_store(path: &Path) -> Result<LogStore> {
     loop {
         match LogStore::open(path) {
             Err(error) if time::Instant::now() < deadline && error.kind == ErrorKind::Retry => {
-                time::sleep_until(time::Instant::now() + STANDING_INTERVAL).await;
+                platform::pause(STANDING_INTERVAL).await;
             }
             outcome => return outcome,
         }

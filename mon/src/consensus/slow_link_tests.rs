@@ -11,7 +11,7 @@ use openraft::{
     network::{RPCOption, RaftNetwork, RaftNetworkFactory},
     raft::{AppendEntriesRequest, AppendEntriesResponse},
 };
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 use types::{MonGroup, Result, Uuid};
 use wire::{ControlReply, ControlRequest};
 
@@ -36,7 +36,7 @@ impl Calls for SlowFollower {
         let ControlRequest::Consensus { body, .. } = request else { panic!("not a consensus call") };
         let travel = Duration::from_millis(1 + body.len() as u64 / 200);
         assert!(travel < deadline, "the call would time out");
-        sleep_until(Instant::now() + travel).await;
+        platform::pause(travel).await;
         let (_, append): (Addressee, AppendEntriesRequest<Types>) = decode(&body, "append")?;
         self.0.lock().unwrap().push((Instant::now(), append.entries.len()));
         Ok(ControlReply::Consensus(encode(&AppendEntriesResponse::<u64>::Success)?.into()))

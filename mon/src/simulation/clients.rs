@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use mon_state::State;
 use tests_kit::RegisterHistory;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use types::{ClientId, EntityKind, EntityName, Error, ErrorKind, SeededRandom};
 use wire::{CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest};
 
@@ -114,7 +114,7 @@ impl Client {
     /// Works until the run closes.
     pub async fn work(mut self) {
         while !self.world.is_closing.load(Ordering::Relaxed) {
-            sleep_until(Instant::now() + Duration::from_millis(self.random.below(1500))).await;
+            platform::pause(Duration::from_millis(self.random.below(1500))).await;
             match self.random.below(20) {
                 0..7 => self.set_key().await,
                 7..10 => self.write_register().await,
@@ -141,7 +141,7 @@ impl Client {
                 Ok(ControlReply::Failed(error)) | Err(error) => return Some(Err(error)),
                 Ok(reply) => return Some(Ok(reply)),
             }
-            sleep_until(Instant::now() + Duration::from_millis(100)).await;
+            platform::pause(Duration::from_millis(100)).await;
         }
         None
     }

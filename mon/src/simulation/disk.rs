@@ -9,7 +9,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep_until};
 use types::{Error, Result, SeededRandom};
 
 use crate::consensus::{Change, Durability, Family, KeyValues, Look};
@@ -119,7 +118,7 @@ impl Mounted {
     async fn wait(&self, draw: impl FnOnce(&mut Contents) -> u64) -> Result<()> {
         let duration = Duration::from_millis(self.with(draw)?);
         if !duration.is_zero() {
-            sleep_until(Instant::now() + duration).await;
+            platform::pause(duration).await;
         }
         Ok(())
     }

@@ -125,6 +125,6 @@ async fn resize(world: Arc<World>, wanted: usize, mut random: SeededRandom) {
         if !matches!(operator.command(&line).await, Some(Ok(_))) {
             return;
         }
-        sleep_until(Instant::now() + Duration::from_millis(random.below(4000))).await;
+        platform::pause(Duration::from_millis(random.below(4000))).await;
     }
 }

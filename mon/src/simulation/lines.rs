@@ -136,7 +136,7 @@ impl Lines {
         }
         let delay_ms_max = if random.chance(weather.late, 1000) { 4000 } else { weather.delay_ms_max };
         let delay = Duration::from_micros(random.below(delay_ms_max * 1000 + 1));
-        sleep_until(Instant::now() + delay).await;
+        platform::pause(delay).await;
         !self.with(|state| state.cut.contains(&(from, to)))
     }
 

@@ -187,7 +187,7 @@ impl World {
             if Instant::now() > until {
                 return Err(format!("the monitors do not come to rest: {why}"));
             }
-            sleep_until(Instant::now() + Duration::from_millis(500)).await;
+            platform::pause(Duration::from_millis(500)).await;
             self.tend().await;
         }
         self.check()

@@ -14,6 +14,7 @@ use client::{
         rbd::{ImageRef, check_name},
     },
 };
+use platform::random_number;
 pub use record::GroupSnapshot;
 use record::{Link, Record};
 pub(crate) use snapshots::snapshot_together;
@@ -23,7 +24,6 @@ use crate::{
     directory::Directory,
     features::require_fourth_release,
     location::{Location, list_omap, pool_by_id, reserved, unless_pool_is_gone},
-    tasks::random_number,
 };
 
 /// Images of a group, including former ones while it has snapshots. A snapshot pauses all members.

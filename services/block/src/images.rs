@@ -14,6 +14,7 @@ use client::{
         Change, ChildLink, DirectoryChange, Entry, Header, METADATA_PREFIX, NAME_PREFIX, ORDERS, Parent, check_name,
     },
 };
+use platform::random_number;
 use telemetry::clock::wall_clock_milliseconds;
 use tokio::runtime::Handle;
 use types::Release;
@@ -24,7 +25,7 @@ use crate::{
     features::{self, Disabled},
     is_state_key,
     location::{Location, call, list_omap, pool_by_id, reserved},
-    tasks::{Uncancellable, random_number},
+    tasks::Uncancellable,
     view::View,
 };
 

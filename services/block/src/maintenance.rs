@@ -7,6 +7,7 @@ use client::{
     classes::rbd::{Change, Pending, SharingChange},
 };
 use futures::{FutureExt, future::BoxFuture};
+use platform::random_number;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -14,7 +15,7 @@ use crate::{
     object_map::{ALL_OBJECTS, ObjectMap},
     ownership::Permit,
     session::{Session, State},
-    tasks::{Progress, Reporter, locked, random_number},
+    tasks::{Progress, Reporter, locked},
     writer::Writer,
 };
 

@@ -9,6 +9,7 @@ use client::{
     classes::rbd::{Change, SharingChange},
 };
 use futures::{FutureExt, future::BoxFuture};
+use platform::pause;
 use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
@@ -16,7 +17,7 @@ use crate::{
     object_map::{ALL_OBJECTS, ObjectMap},
     peers::{Message, Reply},
     session::Session,
-    tasks::{locked, pause},
+    tasks::locked,
 };
 
 /// How often a client that waits for the lock asks again.

@@ -8,6 +8,7 @@ use futures::{
     FutureExt,
     future::{BoxFuture, OptionFuture},
 };
+use platform::pause;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{Notify, watch},
@@ -21,7 +22,7 @@ use crate::{
     maintenance::{Job, Task},
     ownership::Permit,
     session::Session,
-    tasks::{Progress, Reporter, locked, pause},
+    tasks::{Progress, Reporter, locked},
 };
 
 /// How long the owner waits for a delegated task to end before it replies with the progress.

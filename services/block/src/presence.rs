@@ -8,12 +8,12 @@
 use std::time::Duration;
 
 use client::{ClientId, Error, ErrorCode, ErrorKind, Result, Watch, Watcher, classes::encode_json};
+use platform::pause;
 
 use crate::{
     location::{Location, NOTIFY_TIMEOUT},
     peers::{Message, POLL_INTERVAL, Reply},
     session::Session,
-    tasks::pause,
 };
 
 const TIMEOUT_FACTOR: u32 = 3;

@@ -9,13 +9,13 @@ use client::{
     classes::rbd::{SHARER_PREFIX, SharingChange},
 };
 use futures::future::try_join_all;
+use platform::pause;
 use types::Backoff;
 
 use crate::{
     location::{Location, call, list_omap, reserved},
     peers::{Message, POLL_INTERVAL},
     session::Session,
-    tasks::pause,
 };
 
 /// The first pause for a holder to finish its writes. All writers wait meanwhile.

@@ -4,12 +4,11 @@ use std::{
     pin::Pin,
     sync::{Mutex, MutexGuard, PoisonError},
     task::{Context, Poll},
-    time::Duration,
 };
 
 use client::{Error, Result};
 use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use tokio::{runtime::Handle, sync::watch, time::Instant};
+use tokio::{runtime::Handle, sync::watch};
 
 /// Objects that one request or long operation works on at a time.
 const CONCURRENCY: usize = 16;
@@ -110,14 +109,6 @@ impl<T: Send + 'static> Drop for Uncancellable<T> {
     }
 }
 
-pub(crate) async fn pause(duration: Duration) {
-    tokio::time::sleep_until(Instant::now() + duration).await;
-}
-
 pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-pub(crate) fn random_number() -> Result<u64> {
-    getrandom::u64().map_err(|error| Error::internal(format!("cannot get random bytes: {error}")))
 }

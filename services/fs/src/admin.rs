@@ -9,7 +9,6 @@ use mds_state::{
     control::{Control, MIRROR_SESSION, MIRROR_SNAPSHOT_PREFIX, PAUSE_MAX},
     protocol::{CheckReport, ClientMessage, Operation, Outcome, ServerMessage, SnapshotInfo, VolumeStatus},
 };
-use tokio::time::{Instant, sleep_until};
 use types::{Error, ErrorKind, Result};
 
 use crate::{
@@ -131,7 +130,7 @@ async fn salvage(attachment: &dyn Attachment, volume: u64, repair: bool) -> Resu
             Err(error) if error.kind == ErrorKind::Retry => tracing::debug!(%error, "cannot connect to the MDS"),
             Err(error) => return Err(error),
         }
-        sleep_until(Instant::now() + RETRY_PAUSE).await;
+        platform::pause(RETRY_PAUSE).await;
     }
     Ok(CheckReport::default())
 }

@@ -16,6 +16,7 @@ use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 use client::{Cluster, CommandArguments, Config};
 use net::{ClusterKey, Credential, Identity, control::ControlClient};
+use platform::pause;
 use telemetry::{ProcessStatistics, clock::boot_clock_now};
 use tests_daemons::TestCluster;
 use tokio::{sync::mpsc, task::JoinSet};
@@ -49,10 +50,6 @@ pub(crate) async fn run(Options { subject, seconds }: Options) -> Result<()> {
         Subject::Subscribers => subscribers().await,
         Subject::Idle => idle(Duration::from_secs(seconds)).await,
     }
-}
-
-async fn pause(time: Duration) {
-    tokio::time::sleep_until(telemetry::clock::instant_of(boot_clock_now() + time).into()).await;
 }
 
 fn seconds_since(begun: Time) -> f64 {

@@ -20,7 +20,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use clap::Args;
 use client::Pool;
-use telemetry::clock::{boot_clock_now, instant_of};
+use telemetry::clock::boot_clock_now;
 use tests_daemons::TestCluster;
 use tokio::task::JoinSet;
 use types::{OsdId, Time};
@@ -148,7 +148,7 @@ fn rate(bytes: u64, took: Duration) -> f64 {
 }
 
 async fn pass(duration: Duration) {
-    tokio::time::sleep_until(instant_of(boot_clock_now() + duration).into()).await;
+    platform::pause(duration).await;
 }
 
 /// Writes so many bytes to each of these places of each object; says how long it took.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 /// How long a test waits for a fact on a busy machine. Only a failing test waits this long.
 pub const PATIENCE: Duration = Duration::from_secs(180);
@@ -35,7 +35,7 @@ pub async fn eventually_within<T>(
         }
         // Most checks start a process, and must leave the CPU to the cluster.
         let pause = (begun.elapsed() / 16).max(2 * attempt.elapsed()).clamp(PAUSE_MIN, PAUSE_MAX);
-        sleep_until(Instant::now() + pause).await;
+        platform::pause(pause).await;
     }
 }
 

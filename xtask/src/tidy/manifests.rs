@@ -47,6 +47,7 @@ const BOUND_PACKAGES: &[(&str, &[&str])] = &[
     ("rusty_erasure", &["ika-osd-erasure"]),
     ("pyo3", &["ika-python"]),
     ("s3s", &["ika-s3", "ika-s3-http"]),
+    ("getrandom", &["ika-platform"]),
     ("io-uring", &["ika-store"]),
     ("clap*", &["ika", "ika-cli", "ika-cli-backup", "ika-xtask", "ika-bench", "ika-tests-machines"]),
     ("comfy-table", &["ika-cli-text"]),

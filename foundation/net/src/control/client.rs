@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use platform::random_bytes;
 use tokio::{
     sync::Mutex as AsyncMutex,
     time::{Instant, sleep_until, timeout_at},
@@ -31,7 +32,6 @@ use super::{
 use crate::{
     Identity, PeerAddress, Refusal, RefusalReason,
     greeting::{BLOCK_BYTES, Block, Greeting, Role, Step, decode_step, encode_proof},
-    identity::random_bytes,
     proof::{Prover, SessionKey, Transcript},
 };
 

@@ -11,6 +11,7 @@ use std::{
 
 use auth::{EntityKey, Generation};
 use bytes::Bytes;
+use platform::{random_bytes, random_number};
 use tokio::time::Instant;
 use types::EntityKind;
 
@@ -23,7 +24,6 @@ use crate::{
     ClientAccess, Identity, Refusal, RefusalReason,
     access::Candidate,
     greeting::{Block, Greeting, Role, Step, decode_step, encode_proof},
-    identity::random_bytes,
     proof::{Prover, SessionKey, Transcript},
 };
 
@@ -122,7 +122,7 @@ impl Sessions {
         let candidate = self.access.candidate(&self.identity, &greeting, attachment)?;
         let challenge = random_bytes().map_err(internal)?;
         let acceptor = Greeting::of_acceptor(&self.identity, &greeting, challenge).encode();
-        let number = u64::from_le_bytes(random_bytes().map_err(internal)?);
+        let number = random_number().map_err(internal)?;
         let begun = Instant::now();
         let mut tables = self.tables.lock().unwrap_or_else(PoisonError::into_inner);
         tables.handshakes.retain(|_, handshake| handshake.begun + HANDSHAKE_TIMEOUT > begun);

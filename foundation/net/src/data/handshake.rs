@@ -6,6 +6,7 @@
 use std::{fmt, net::SocketAddr};
 
 use auth::{EntityKey, Ticket};
+use platform::random_bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsAcceptor;
 use types::{EntityKind, Error, Result};
@@ -22,7 +23,6 @@ use crate::{
         BLOCK_BYTES, Block, FEATURE_ENCRYPTED_SESSIONS, FEATURE_LOCAL, FEATURE_RECEIPTS, FEATURE_TWO_WAY, Greeting,
         Role, Step, decode_step, encode_proof, encode_refusal,
     },
-    identity::random_bytes,
     proof::{Prover, SessionKey, Transcript},
     slots::Slot,
 };

@@ -520,7 +520,7 @@ impl Writer {
         let outgoing = self.outgoing.clone();
         let give_up = async {
             outgoing.closed().await;
-            sleep_until(Instant::now() + CLOSING_TIMEOUT).await;
+            platform::pause(CLOSING_TIMEOUT).await;
         };
         tokio::select! {
             biased;

@@ -11,13 +11,13 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
+use platform::Repeating;
 
 use super::{ServerOptions, is_only_monitor};
 use crate::{
     Folder,
     hosts::{
         HostRole,
-        agent::Repeating,
         setup::{DASHBOARD_PORT, MONITOR_PORT, S3_PORT},
     },
     port::{check_free, choose_free},

@@ -14,6 +14,7 @@ use std::{collections::BTreeSet, ffi::OsString, fs, path::Path, time::Duration};
 use anyhow::{Context, Result, bail, ensure};
 use client::Cluster;
 use nix::unistd::{AccessFlags, access};
+use platform::Repeating;
 use types::{OsdId, Uuid};
 
 use super::{ServerOptions, directories::Directories};
@@ -24,7 +25,7 @@ use crate::{
     folder::SavedCopy,
     hosts::{
         BACKUPS_DIRECTORY, Managed,
-        agent::{Repeating, managed},
+        agent::managed,
         backups::BACKUP_FILE,
         client_daemons::fetch_key,
         cluster_key::{fetch_admin_keyring, monitor_config},
@@ -193,7 +194,7 @@ pub(super) async fn retire_lost_osds(data: &Path, program: &Path) {
             for osd in folder.lost_osds() {
                 retire_step(&folder, program, &cluster, *osd).await?;
             }
-            Ok(Some(cluster))
+            anyhow::Ok(Some(cluster))
         };
         let outcome = once.await;
         connection = repeating.finish(outcome).flatten();

@@ -18,7 +18,7 @@ use prost::Message;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::UnixStream,
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, timeout},
 };
 use tonic::Code;
 
@@ -142,7 +142,7 @@ pub(super) async fn serve(config: ConfigSource, mut channel: UnixStream) -> Resu
                     worker.withdraw().await;
                 }
             },
-            () = sleep_until(Instant::now() + DEPOSIT_INTERVAL), if is_supervised => {
+            () = platform::pause(DEPOSIT_INTERVAL), if is_supervised => {
                 worker.deposit().await;
             }
         }
@@ -206,7 +206,7 @@ impl Worker {
                 tracing::error!(volume, "no node service has taken the mount; recreate the pods that use it");
                 break;
             }
-            sleep_until(Instant::now() + HANDOVER_POLL).await;
+            platform::pause(HANDOVER_POLL).await;
         }
         false
     }

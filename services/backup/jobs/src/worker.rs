@@ -5,12 +5,13 @@ use std::{cell::RefCell, collections::BTreeMap, convert::Infallible, sync::Arc, 
 use async_trait::async_trait;
 use client::{ClientId, Cluster, Error, ErrorKind, Result};
 use futures::{StreamExt, stream::FuturesUnordered};
+use platform::pause;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use telemetry::{CounterBy, Gauge, MetricRegistry};
 use tokio::{
     sync::{Notify, mpsc, watch},
-    time::{Instant, sleep_until, timeout},
+    time::{Instant, timeout},
 };
 
 use crate::{Event, Job, Jobs, Meter, State};
@@ -157,10 +158,6 @@ impl std::fmt::Debug for Worker {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Worker({})", self.settings.name)
     }
-}
-
-async fn pause(duration: Duration) {
-    sleep_until(Instant::now() + duration).await;
 }
 
 impl Worker {

@@ -11,7 +11,6 @@ use futures::future::LocalBoxFuture;
 use jobs::{Event, Job, Jobs, Kind, Run, State};
 use mirror_state::Replica;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep_until};
 use types::{ClusterId, Release};
 
 use crate::{
@@ -31,7 +30,7 @@ const SPLITS_MAX: usize = 400;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) async fn poll_pause() {
-    sleep_until(Instant::now() + POLL_INTERVAL).await;
+    platform::pause(POLL_INTERVAL).await;
 }
 
 /// Connects to another cluster that can hold mirrors.
@@ -291,7 +290,7 @@ pub(crate) async fn find_splits(cluster: &Cluster, peer: &Cluster, spec: &Mirror
 
 async fn until_unreachable(peer: &Cluster) -> Error {
     loop {
-        sleep_until(Instant::now() + MONITOR_TIMEOUT / 3).await;
+        platform::pause(MONITOR_TIMEOUT / 3).await;
         if let Err(error) = peer.refresh_map().await {
             return error;
         }

@@ -14,12 +14,9 @@ mod tree;
 use client::{Cluster, Error, ErrorKind, Result};
 use jobs::Meter;
 use mirror_state::{Action, Checkpoint, Machine, Operation, Role, Step, key};
+use platform::random_number;
 pub(crate) use record::Record;
 use session::Volume;
-
-fn random_number() -> Result<u64> {
-    getrandom::u64().map_err(|error| Error::internal(format!("draw a random id: {error}")))
-}
 
 /// Syncs a volume to a file system and subvolume of the peer. Returns false if the source has nothing to send.
 pub(crate) async fn sync(

@@ -10,18 +10,12 @@ use aes::{
     Aes128, Aes256,
     cipher::{Array, BlockCipherEncrypt, KeyInit, KeyIvInit, StreamCipher},
 };
+use platform::random_bytes;
 use poly1305::Poly1305;
-use ring::rand::{SecureRandom, SystemRandom};
 use types::{Error, Result};
 
 /// The bytes that encryption adds.
 pub(crate) const OVERHEAD: usize = 32;
-
-pub(crate) fn random<const N: usize>() -> Result<[u8; N]> {
-    let mut bytes = [0; N];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| Error::internal("the kernel supplies no random bytes"))?;
-    Ok(bytes)
-}
 
 #[derive(Clone)]
 pub(crate) struct Cipher {
@@ -40,7 +34,7 @@ impl Cipher {
     }
 
     pub fn seal(&self, plaintext: &[u8]) -> Result<Vec<u8>> {
-        let nonce = random()?;
+        let nonce = random_bytes()?;
         let mut sealed = Vec::with_capacity(plaintext.len() + OVERHEAD);
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(plaintext);

@@ -1,11 +1,12 @@
 //! Key files, which hold the master key under a passphrase, and the repository's `config`.
 
+use platform::random_bytes;
 use serde::{Deserialize, Serialize};
 use types::{Error, Result};
 
 use crate::{
     Id, Timestamp,
-    cipher::{Cipher, random},
+    cipher::Cipher,
     repository::{from_json, to_json},
     tree::Base64,
 };
@@ -54,7 +55,7 @@ impl KeyFile {
             n: SCRYPT_N,
             r: 8,
             p: 1,
-            salt: Base64(random::<64>()?.into()),
+            salt: Base64(random_bytes::<64>()?.into()),
             data: Base64::default(),
         };
         let mac = MacKey { k: Base64(master.mac_k.into()), r: Base64(master.mac_r.into()) };
@@ -107,10 +108,10 @@ impl Config {
 
     pub fn generate() -> Result<Self> {
         loop {
-            let polynomial = (u64::from_ne_bytes(random()?) % (1 << DEGREE)) | (1 << DEGREE) | 1;
+            let polynomial = (u64::from_ne_bytes(random_bytes()?) % (1 << DEGREE)) | (1 << DEGREE) | 1;
             if is_irreducible(polynomial) {
                 let chunker_polynomial = format!("{polynomial:x}");
-                return Ok(Self { version: Self::VERSION, id: Id(random()?), chunker_polynomial });
+                return Ok(Self { version: Self::VERSION, id: Id(random_bytes()?), chunker_polynomial });
             }
         }
     }

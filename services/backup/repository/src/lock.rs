@@ -15,7 +15,6 @@ use telemetry::clock::wall_clock_milliseconds;
 use tokio::{
     sync::{Mutex, RwLock},
     task::AbortHandle,
-    time::{Instant, sleep_until},
 };
 use types::{Error, ErrorKind, Result};
 
@@ -158,7 +157,7 @@ impl Repository {
 
 async fn refresh(repository: Arc<Repository>, kind: LockKind, file: Arc<Mutex<Option<Id>>>) {
     loop {
-        sleep_until(Instant::now() + REFRESH_INTERVAL).await;
+        platform::pause(REFRESH_INTERVAL).await;
         let mut file = file.lock().await;
         let Some(old) = *file else { return };
         let replace = async {

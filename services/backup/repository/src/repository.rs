@@ -11,6 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use platform::random_bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use telemetry::clock::wall_clock_milliseconds;
 use tokio::sync::OnceCell;
@@ -18,7 +19,7 @@ use types::{Error, ErrorKind, Result};
 
 use crate::{
     Backend, BlobKind, Id, Timestamp,
-    cipher::{Cipher, random},
+    cipher::Cipher,
     index::{Index, IndexFile},
     keys::{Config, KeyFile},
     pack::{compress, decompress},
@@ -111,7 +112,7 @@ impl Repository {
         if has_config || !list(&*backend, DATA).await?.is_empty() {
             return Err(Error::exists(format!("{backend} already has a repository, or packs without a `config` file")));
         }
-        let (cipher, config) = (Cipher::new(&random()?), Config::generate()?);
+        let (cipher, config) = (Cipher::new(&random_bytes()?), Config::generate()?);
         let (master, secret, now) = (cipher.clone(), passphrase.to_owned(), wall_clock_milliseconds());
         let key = to_json(&blocking(move || KeyFile::new(&master, &secret, Timestamp::from_milliseconds(now))).await?);
         backend.put(&path_of(KEYS, Id::of(&key)), key.into()).await?;

@@ -18,7 +18,6 @@ use socket2::{Domain, SockAddr, SockRef, Socket, TcpKeepalive, Type};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, UnixListener},
-    time::{Instant, sleep_until},
 };
 
 /// The port that IANA assigns to NBD.
@@ -42,7 +41,7 @@ impl Probe {
     /// Completes when nothing can be sent to the client any more.
     pub async fn broken(&self) -> io::Error {
         loop {
-            sleep_until(Instant::now() + PROBE_INTERVAL).await;
+            platform::pause(PROBE_INTERVAL).await;
             match self.0.send_with_flags(&[], libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT) {
                 Err(error) if !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => return error,
                 _ => {}

@@ -10,13 +10,14 @@ use client::{
     classes::rbd::{ImageRef, check_name},
 };
 use futures::future::{BoxFuture, join_all, try_join_all};
+use platform::random_number;
 
 use super::{Group, GroupSnapshot, record::Record};
 use crate::{
     Image, OpenOptions, Progress,
     location::{ignore_not_found, unless_pool_is_gone},
     maintenance::Task,
-    tasks::{Reporter, Uncancellable, random_number},
+    tasks::{Reporter, Uncancellable},
     throttle::Limits,
 };
 

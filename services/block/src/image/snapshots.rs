@@ -5,6 +5,7 @@ use client::{
     classes::rbd::{Change, ChildLink, ImageRef},
 };
 use futures::future::BoxFuture;
+use platform::random_number;
 
 use crate::{
     ChildInfo, Image, ImageSpec, Progress, SnapshotInfo, SnapshotKind, SnapshotRecord,
@@ -12,7 +13,6 @@ use crate::{
     groups::snapshot_together,
     location::Location,
     maintenance::{Job, Task},
-    tasks::random_number,
 };
 
 impl Image {

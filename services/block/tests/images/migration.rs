@@ -7,10 +7,7 @@ use block_transfer::migration::{self, State};
 use bytes::Bytes;
 use client::{ErrorCode, ErrorKind, Result};
 use futures::{FutureExt, future::LocalBoxFuture};
-use tokio::{
-    runtime,
-    time::{Instant, sleep_until},
-};
+use tokio::{runtime, time::Instant};
 use types::SeededRandom;
 
 use crate::rig::{OBJECT, QUIET, Rig, assert_code, content, filled, index, options};
@@ -68,7 +65,7 @@ async fn interrupted<'a>(
         // The dropped step closes its images in the background.
         if let Err(error) = step().await {
             assert!(Instant::now() < deadline, "{error}");
-            sleep_until(Instant::now() + Duration::from_millis(50)).await;
+            platform::pause(Duration::from_millis(50)).await;
         }
     }
 }

@@ -15,7 +15,7 @@ use filesystem::{
     kernel::{Route, WRITE_BYTES_MAX},
 };
 use futures::{FutureExt, future::BoxFuture};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -124,7 +124,7 @@ impl Session {
         let Requests { fs, handles, moves, .. } = &self.requests;
         let clean = async {
             loop {
-                sleep_until(Instant::now() + CLEAN_INTERVAL).await;
+                platform::pause(CLEAN_INTERVAL).await;
                 if let Err(errno) = handles.note_stored(fs) {
                     tracing::warn!(%errno, "cannot record that a file is flushed; a takeover would fail it");
                 }
@@ -132,7 +132,7 @@ impl Session {
         };
         let follow = async {
             loop {
-                sleep_until(Instant::now() + FOLLOW_INTERVAL).await;
+                platform::pause(FOLLOW_INTERVAL).await;
                 moves.follow(fs, &mount_point).await;
             }
         };
@@ -224,7 +224,7 @@ async fn killed(header: Header, interrupt: CancellationToken, on_kill: OnKill, g
     interrupt.cancelled().await;
     let signalled = Instant::now();
     loop {
-        sleep_until(Instant::now() + KILL_POLL).await;
+        platform::pause(KILL_POLL).await;
         let is_overdue = grace.is_some_and(|grace| signalled.elapsed() >= grace);
         if Caller::find(header.thread).map_or(is_overdue, |caller| caller.is_killed()) {
             return;

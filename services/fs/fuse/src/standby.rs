@@ -15,10 +15,7 @@ use std::{
 };
 
 use filesystem::{FileSystem, InodeId};
-use tokio::{
-    process::Command,
-    time::{Instant, sleep_until},
-};
+use tokio::process::Command;
 
 use crate::{
     Mount,
@@ -59,7 +56,7 @@ impl Connection {
         Ok(async move {
             while let Some(started) = standby {
                 let outcome = async { started?.wait().await }.await;
-                sleep_until(Instant::now() + RESTART_PAUSE).await;
+                platform::pause(RESTART_PAUSE).await;
                 tracing::warn!(?outcome, "the standby process has ended; starting another");
                 standby = Some(command.spawn());
             }
@@ -99,7 +96,7 @@ impl Standby {
     /// Resolves when the file system has been unmounted.
     pub async fn unmounted(&self) {
         while self.0.device.is_connected() {
-            sleep_until(Instant::now() + POLL_INTERVAL).await;
+            platform::pause(POLL_INTERVAL).await;
         }
     }
 
@@ -107,14 +104,14 @@ impl Standby {
     pub async fn await_death(&self, parent: u32) {
         // A killed process remains while one of its invalidations waits for a request.
         while parent_id() == parent && !Caller::find(parent).is_some_and(|parent| parent.is_zombie()) {
-            sleep_until(Instant::now() + POLL_INTERVAL).await;
+            platform::pause(POLL_INTERVAL).await;
         }
         self.await_caches().await;
     }
 
     /// Resolves when the sessions of a process that has just died may be ended.
     pub async fn await_caches(&self) {
-        sleep_until(Instant::now() + CACHE_EXPIRY).await;
+        platform::pause(CACHE_EXPIRY).await;
         tracing::warn!("the process of the mount has died; taking over");
         self.0.device.notify(NOTIFY_RESEND, Body::default());
     }

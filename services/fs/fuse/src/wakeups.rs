@@ -75,7 +75,7 @@ async fn await_thread(thread: u32, replied_at: Instant) {
         if run_time >= *first_run_time.get_or_insert(run_time) + RUN_TIME {
             return;
         }
-        sleep_until(Instant::now() + POLL_INTERVAL).await;
+        platform::pause(POLL_INTERVAL).await;
     }
 }
 

@@ -15,11 +15,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use client::{Cluster, Comparison, ErrorKind, Object, OpBuilder, Pool};
 use serde::{Deserialize, Serialize};
 use telemetry::clock::boot_clock_now;
-use tokio::{sync::Notify, time::Instant};
+use tokio::sync::Notify;
 use types::{Release, Time};
 
 pub(crate) const POOL: &str = ".nfs";
@@ -119,7 +119,7 @@ impl Lease {
             {
                 return Ok(tenure);
             }
-            tokio::time::sleep_until(Instant::now() + POLL_INTERVAL).await;
+            platform::pause(POLL_INTERVAL).await;
         }
     }
 
@@ -134,7 +134,7 @@ impl Lease {
 
     /// Returns `None` if the lease has changed since it was read.
     async fn take_over(&mut self, stored: Stored, last: Option<Tenure>) -> Result<Option<Tenure>> {
-        let id = getrandom::u32().map_err(|error| anyhow!("draw a random number: {error}"))? >> 1;
+        let id = u32::from_le_bytes(platform::random_bytes()?) >> 1;
         if last.is_some_and(|last| last.id == id) {
             return Ok(None);
         }
@@ -239,7 +239,7 @@ async fn write(guarded: OpBuilder<Object>, tenure: Tenure, renewals: u64) -> Res
 /// Polls, because tokio's timers stand still while the host is suspended.
 async fn wait_until(deadline: Time) {
     while boot_clock_now() < deadline {
-        tokio::time::sleep_until(Instant::now() + EXPIRY_CHECK_INTERVAL).await;
+        platform::pause(EXPIRY_CHECK_INTERVAL).await;
     }
 }
 

@@ -136,7 +136,7 @@ impl Server {
             identity.previous_suffix.clone_from(&identity.suffix);
             tokio::select! {
                 () = &mut shutdown => return Ok(()),
-                () = tokio::time::sleep_until(Instant::now() + RESTART_DELAY) => {}
+                () = platform::pause(RESTART_DELAY) => {}
             }
         }
     }
@@ -213,7 +213,7 @@ impl Server {
                 Some(status) => tracing::warn!(%status, "Ganesha exited; restarting it"),
                 None => tracing::warn!("this server could not renew its lease, and has killed Ganesha"),
             }
-            tokio::time::sleep_until(Instant::now() + RESTART_DELAY).await;
+            platform::pause(RESTART_DELAY).await;
         }
     }
 
@@ -272,7 +272,7 @@ impl Server {
     /// Publishes each new configuration. Never returns; while the monitors fail, the present exports stay.
     async fn follow(&self, cluster: &Cluster, records: Option<&RecordsUser>, wanted: watch::Sender<String>) {
         loop {
-            tokio::time::sleep_until(Instant::now() + POLL_INTERVAL).await;
+            platform::pause(POLL_INTERVAL).await;
             match self.configuration(cluster, records).await {
                 Ok(text) if text != *wanted.borrow() => drop(wanted.send_replace(text)),
                 Ok(_) => {}

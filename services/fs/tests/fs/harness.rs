@@ -6,11 +6,7 @@ use client::{Cluster, Config, Pool, mds::FsMap};
 use filesystem::{Attr, Credentials, FileSystem, Handle, InodeId, MountOptions, Result, VolumeAdmin};
 use mds::MdsSettings;
 use serde_json::Value;
-use tokio::{
-    runtime,
-    sync::oneshot,
-    time::{Instant, sleep_until},
-};
+use tokio::{runtime, sync::oneshot, time::Instant};
 
 pub const READ_ONLY: i32 = 0;
 pub const READ_WRITE: i32 = 2;
@@ -141,7 +137,7 @@ pub async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(120);
     while !condition().await {
         assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        sleep_until(Instant::now() + Duration::from_millis(50)).await;
+        platform::pause(Duration::from_millis(50)).await;
     }
 }
 

@@ -14,6 +14,7 @@ use client::{
     classes::s3_index::{decode, encode},
 };
 use futures::future::BoxFuture;
+pub use platform::random_bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -457,14 +458,6 @@ impl Users {
             .map(decode)
             .transpose()
     }
-}
-
-/// Secret bytes from the operating system.
-pub fn random_bytes<const N: usize>() -> Result<[u8; N]> {
-    let mut bytes = [0; N];
-    getrandom::fill(&mut bytes)
-        .map_err(|error| Error::internal(format!("read the operating system's randomness: {error}")))?;
-    Ok(bytes)
 }
 
 /// Characters of an alphabet of 32 or 64, each from bits of the kernel's randomness.

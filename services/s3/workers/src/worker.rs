@@ -9,10 +9,8 @@ use std::{
 
 use client::{Error, Result};
 use futures::{FutureExt, future::BoxFuture};
-use s3_store::{
-    objects::records::random,
-    timers::{pause, within},
-};
+use platform::Repeating;
+use s3_store::{objects::records::random, timers::within};
 use serde::Serialize;
 use telemetry::{CounterBy, MetricRegistry, clock::wall_clock_milliseconds};
 use tokio::{sync::watch, task::JoinSet};
@@ -128,6 +126,7 @@ impl Supervisor {
 
 async fn supervise(mut worker: Box<dyn Worker>, statuses: Statuses, mut stop: watch::Receiver<()>) {
     let name = worker.name();
+    let mut repeating = Repeating::new(format!("run the background worker `{name}`"), BACKOFF_MIN);
     loop {
         statuses.update(name, |status| status.state = "busy");
         let mut step = AssertUnwindSafe(worker.work()).catch_unwind();
@@ -137,15 +136,19 @@ async fn supervise(mut worker: Box<dyn Worker>, statuses: Statuses, mut stop: wa
         };
         let Some(outcome) = outcome else { break };
         let outcome = outcome.unwrap_or_else(|_| Err(Error::internal("the worker panicked")));
-        if let Ok(Progress::TaskFailed(error)) | Err(error) = &outcome {
-            tracing::warn!(%error, worker = name, "background work failed");
+        let verdict = match &outcome {
+            Ok(Progress::TaskFailed(error)) | Err(error) => Err(error),
+            Ok(_) => Ok(()),
+        };
+        if repeating.finish(verdict).is_none() {
             statuses.errors.with(name).increment();
         }
         let Some(wait) = statuses.update(name, |status| status.record(outcome)) else { return };
+        repeating.reschedule(wait);
         tokio::select! {
             biased;
             _ = stop.changed() => break,
-            () = pause(wait) => {}
+            () = repeating.tick() => {}
         }
     }
     worker.finish().await;
@@ -154,6 +157,8 @@ async fn supervise(mut worker: Box<dyn Worker>, statuses: Statuses, mut stop: wa
 
 #[cfg(test)]
 mod tests {
+    use platform::pause;
+
     use super::*;
 
     /// Fails three times, succeeds once, and then hangs.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use telemetry::clock::{boot_clock_now, instant_of, wall_clock_milliseconds};
+use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
 use tests_daemons::{HostedCluster, Load, test_in_own_network};
 use types::{Seed, SeededRandom};
 
@@ -164,5 +164,5 @@ async fn is_whole(cluster: &HostedCluster) -> Result<bool> {
 
 /// Time is what a fault consists of.
 async fn pass(duration: Duration) {
-    tokio::time::sleep_until(instant_of(boot_clock_now() + duration).into()).await;
+    platform::pause(duration).await;
 }

@@ -8,10 +8,10 @@ use std::collections::{HashMap, HashSet};
 use client::{Error, Result};
 use filesystem::{FileKind, InodeId};
 use futures::{StreamExt, TryStreamExt, stream};
+use platform::random_number;
 
 use super::{
     content::{FILES_AT_ONCE, Files, ROOT},
-    random_number,
     tree::Tree,
 };
 

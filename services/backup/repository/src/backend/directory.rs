@@ -18,11 +18,14 @@ use nix::{
     fcntl::AtFlags,
     unistd::{fchownat, geteuid},
 };
-use platform::durable::{Replacement, sync_directory};
+use platform::{
+    durable::{Replacement, sync_directory},
+    random_bytes,
+};
 use types::{Error, ErrorKind, Result};
 
 use super::{Backend, READ_BYTES_MAX};
-use crate::{cipher::random, repository::blocking};
+use crate::repository::blocking;
 
 const TEMPORARY: &str = "tmp";
 
@@ -61,7 +64,7 @@ impl Directory {
     }
 
     async fn write(&self, path: &str, bytes: Bytes, replaces: bool) -> Result<()> {
-        let name = hex::encode(random::<16>()?);
+        let name = hex::encode(random_bytes::<16>()?);
         self.run("write", path, move |root, path| {
             let (temporary, parent) = (root.join(TEMPORARY).join(name), path.parent().unwrap_or(root));
             provide(root, &root.join(TEMPORARY))?;

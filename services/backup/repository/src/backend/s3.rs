@@ -12,6 +12,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use md5::{Digest, Md5};
+use platform::random_number;
 use s3_http::{
     head::encode_path,
     outbound::Url,
@@ -19,11 +20,10 @@ use s3_http::{
     times::{format_iso_time, parse_iso_time},
     xml::{Element, NAMESPACE},
 };
-use tokio::time::{Instant, sleep_until};
 use types::{Backoff, Error, ErrorCode, ErrorKind, Result, Seed};
 
 use super::{Backend, READ_BYTES_MAX};
-use crate::{Id, ObjectLock, cipher::random, repository::blocking};
+use crate::{Id, ObjectLock, repository::blocking};
 
 /// Attempts of one request: over two minutes of pauses. A server that has never replied gets fewer.
 const ATTEMPTS_MAX: u32 = 14;
@@ -148,10 +148,10 @@ impl S3 {
                 break error.context(format!("gave up after {attempts} attempts"));
             }
             // Jitter takes off up to a quarter, which leaves at least `first_pause`.
-            let (first, seed) = (self.settings.first_pause * 4 / 3, Seed(u64::from_le_bytes(random()?)));
+            let (first, seed) = (self.settings.first_pause * 4 / 3, Seed(random_number()?));
             let pause = Backoff::new(first, first * (1 << DOUBLINGS_MAX)).with_jitter(seed).pause(attempts - 1);
             tracing::info!(%error, attempts, "repeating a request to the remote");
-            sleep_until(Instant::now() + pause).await;
+            platform::pause(pause).await;
         };
         Err(error.context(format!("{} {self}/{}", call.method, call.path.unwrap_or_default())))
     }

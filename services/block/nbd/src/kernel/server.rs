@@ -13,7 +13,6 @@ use block::Image;
 use client::{Error, Result};
 use nix::libc;
 use socket2::SockRef;
-use tokio::time::{Instant, sleep_until};
 
 use super::{
     mapping::{Description, Mapping, RUN_DIRECTORY, failed},
@@ -115,7 +114,7 @@ impl DeviceServer {
         let give_up = async {
             stop.await;
             drop(stopping);
-            sleep_until(Instant::now() + SHUTDOWN_TIMEOUT).await;
+            platform::pause(SHUTDOWN_TIMEOUT).await;
         };
         let outcome = tokio::select! {
             outcome = serve_and_close => outcome,
@@ -136,7 +135,7 @@ async fn lock(description: &Description) -> io::Result<Option<File>> {
             Ok(()) => {
                 return file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id())).map(|()| Some(file));
             }
-            Err(TryLockError::WouldBlock) => sleep_until(Instant::now() + TAKEOVER_PAUSE).await,
+            Err(TryLockError::WouldBlock) => platform::pause(TAKEOVER_PAUSE).await,
             Err(TryLockError::Error(error)) => return Err(error),
         }
     }
@@ -152,7 +151,7 @@ async fn take_over(driver: Driver, mapping: &Mapping, reattach_timeout: Duration
         // The other end is closed now, unless the kernel has kept it.
         let flags = libc::MSG_PEEK | libc::MSG_DONTWAIT;
         match SockRef::from(&socket).recv_with_flags(&mut [MaybeUninit::uninit()], flags) {
-            Ok(0) => sleep_until(Instant::now() + TAKEOVER_PAUSE).await,
+            Ok(0) => platform::pause(TAKEOVER_PAUSE).await,
             Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
             _ => return Ok(socket),
         }

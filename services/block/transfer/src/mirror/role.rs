@@ -3,6 +3,7 @@
 use block::{Image, SnapshotInfo};
 use client::{Error, Result};
 use mirror_state::{Action, Machine, Operation, key};
+use platform::random_number;
 
 use super::state;
 
@@ -41,12 +42,12 @@ pub async fn enable(image: &Image) -> Result<String> {
     if let Some(id) = image.metadata_get(key::ID).await? {
         return Ok(id);
     }
-    let id = format!("{:016x}", state::random_number()?);
+    let id = format!("{:016x}", random_number()?);
     image.metadata_set(key::ID, &id).await.map(|()| id)
 }
 
 async fn run(image: &Image, operation: Operation) -> Result<()> {
-    let mut machine = Machine::new(operation, state::random_number()?);
+    let mut machine = Machine::new(operation, random_number()?);
     loop {
         let actions = machine.handle(&state::replica(image).await?, None, state::now_ms(image).await?)?;
         if actions.is_empty() {

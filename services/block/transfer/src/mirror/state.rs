@@ -1,7 +1,7 @@
 //! The mirror state that is stored in an image, and the steps that change it.
 
 use block::{Image, Images, OpenOptions, SnapshotInfo, SnapshotKind};
-use client::{Error, ErrorKind, Result};
+use client::{ErrorKind, Result};
 use mirror_state::{Checkpoint, Replica, Step, key};
 
 /// Opens an image for [`promote`](super::promote) or [`demote`](super::demote), which change write-protected images.
@@ -54,10 +54,6 @@ pub(super) async fn perform(image: &Image, step: Step) -> Result<()> {
 
 pub(super) async fn now_ms(image: &Image) -> Result<u64> {
     Ok(image.header_object().pool().cluster().time().await?.now_ms())
-}
-
-pub(super) fn random_number() -> Result<u64> {
-    getrandom::u64().map_err(|error| Error::internal(format!("draw a random id: {error}")))
 }
 
 /// The step names a snapshot and its base, and their differences below the offset have been copied.

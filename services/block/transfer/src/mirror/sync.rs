@@ -4,6 +4,7 @@ use block::{CreateOptions, DiffOptions, Image, Images};
 use client::Result;
 use futures::{FutureExt, future::BoxFuture};
 use mirror_state::{Action, Machine, Operation, Step, key};
+use platform::random_number;
 
 use super::{copier::Copier, enable, state, user_snapshots};
 use crate::{
@@ -113,7 +114,7 @@ async fn sync_locked(
     operation: Operation,
     mut copier: Copier<'_>,
 ) -> Result<Synced> {
-    let (mut machine, mut snapshot) = (Machine::new(operation, state::random_number()?), String::new());
+    let (mut machine, mut snapshot) = (Machine::new(operation, random_number()?), String::new());
     loop {
         let (source, target) = futures::try_join!(state::replica(primary), state::replica(secondary))?;
         let actions = machine.handle(&source, Some(&target), state::now_ms(primary).await?)?;

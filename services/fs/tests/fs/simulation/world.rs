@@ -33,7 +33,7 @@ pub const SESSION_TIMEOUT_MS: u64 = 2000;
 const QUEUE: usize = 1 << 16;
 
 pub async fn pause(milliseconds: u64) {
-    sleep_until(Instant::now() + Duration::from_millis(milliseconds)).await;
+    platform::pause(Duration::from_millis(milliseconds)).await;
 }
 
 /// Something that a fault can hold up.

@@ -12,6 +12,7 @@ use futures::{
     StreamExt,
     stream::{self, BoxStream},
 };
+use platform::random_bytes;
 use ring::{
     aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey},
     hkdf, hmac,
@@ -34,15 +35,9 @@ impl fmt::Debug for Secret {
     }
 }
 
-fn random<const N: usize>() -> Result<[u8; N]> {
-    let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).map_err(|error| Error::internal(format!("cannot generate a key: {error}")))?;
-    Ok(bytes)
-}
-
 impl Secret {
     pub fn generate() -> Result<Self> {
-        random().map(Self)
+        random_bytes().map(Self)
     }
 
     fn cipher(&self, salt: &[u8], purpose: &[&[u8]]) -> LessSafeKey {
@@ -65,7 +60,7 @@ fn sealing_failed(_: ring::error::Unspecified) -> Error {
 /// A salt, the encrypted key and its tag. The salt gives each wrapping a key of its own, so there is no limit on how
 /// many keys one key wraps.
 pub(crate) fn wrap_key(wrapping: &Secret, key: &Secret, context: &[u8]) -> Result<Vec<u8>> {
-    let (salt, mut wrapped) = (random::<32>()?, key.0.to_vec());
+    let (salt, mut wrapped) = (random_bytes::<32>()?, key.0.to_vec());
     let cipher = wrapping.cipher(&salt, &[b"ika s3 key"]);
     cipher.seal_in_place_append_tag(nonce(0, true), Aad::from(context), &mut wrapped).map_err(sealing_failed)?;
     Ok([&salt[..], &wrapped].concat())
@@ -90,7 +85,7 @@ impl ObjectKey {
 
     /// Begins a blob, under a key that has never been used. `part` is 0 for a plain object.
     pub fn encryptor(&self, part: u16) -> Result<(Salt, Encryptor)> {
-        let salt = random()?;
+        let salt = random_bytes()?;
         Ok((salt, Encryptor { cipher: self.cipher(&salt, part), chunk: 0, pending: BytesMut::new() }))
     }
 

@@ -24,6 +24,7 @@ use client::{
     Error, Result,
     classes::s3_index::{Data, KEY_BYTES_MAX, Tag, decode, decode_with_rest, encode},
 };
+pub use platform::random_number as random;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use sha2::{Digest, Sha256};
 
@@ -225,10 +226,6 @@ pub fn decode_second<T: DeserializeOwned>(bytes: &[u8]) -> Option<Result<T>> {
 /// `attempt` is 0 for a bucket that was created with an ordered index, and else counts its conversions.
 pub fn index_name(bucket: Tag, attempt: u64) -> String {
     format!("b.{bucket}.{attempt}")
-}
-
-pub fn random() -> Result<u64> {
-    getrandom::u64().map_err(|error| Error::internal(format!("cannot generate a random number: {error}")))
 }
 
 /// Increases each byte by one. Longer text than any key has the same order among keys as its beginning.
