@@ -17,6 +17,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, builder::PossibleValuesParser};
+use platform::durable::Replacement;
 
 use crate::steps;
 use catalog::{Call, Night, STEPS, Step};
@@ -183,14 +184,7 @@ impl Runner<'_> {
 
     fn save(&self, record: &Record) -> Result<()> {
         let path = self.directory.join("record");
-        let part = path.with_extension("part");
-        let replace = || {
-            let mut file = File::create(&part)?;
-            file.write_all(record.encode().as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&part, &path)
-        };
-        replace().with_context(|| format!("write {}", path.display()))
+        Replacement::of(&path).write(record.encode()).with_context(|| format!("write {}", path.display()))
     }
 }
 
