@@ -9,10 +9,10 @@ import subprocess
 import tarfile
 from pathlib import Path
 
+from manual import markdown
 from situations.checks import expect, until
 
 from .failover import curl
-from .manual import PAGES
 from .site import say
 
 ROOT_USER, ROOT_PASSWORD = "admin", "a long secret"
@@ -33,10 +33,8 @@ def forget_variables(prefix):
         del os.environ[name]
 
 
-def block(page, language):
-    """The first block of a language on a page of the manual."""
-    found = re.search(rf"^( *)```{language}\n(.*?)^ *```$", (PAGES / f"{page}.md").read_text(), re.MULTILINE | re.DOTALL)
-    return re.sub(f"(?m)^{found[1]}", "", found[2])
+def blocks(language):
+    return [text for _, text in markdown.blocks("docs/operating/https.md", language)]
 
 
 class Server:
@@ -120,7 +118,7 @@ def behind_proxy(server, start):
     shell(f"mount --bind {directory} /etc/ika; mount --bind {server.root}/hosts /etc/hosts")
     shell("""openssl req -x509 -newkey rsa:2048 -nodes -days 2 -keyout /etc/ika/tls.key -out /etc/ika/tls.crt \
         -subj /CN=s3.example.com -addext subjectAltName=DNS:s3.example.com,DNS:ika.example.com""")
-    commands = re.findall(r"(?m)^\$ (ika host options .*)$", (PAGES / "https.md").read_text())
+    commands = re.findall(r"(?m)^\$ (ika host options .*)$", "".join(blocks("console")))
     expect(len(commands) == 2, f"the guide has the commands {commands}")
     for command in commands:
         shell(command.replace("/srv/ika", str(server.data)))
@@ -134,13 +132,13 @@ def behind_proxy(server, start):
 
 def start_nginx(root):
     temporary = "".join(f"{kind}_temp_path {root}/{kind};" for kind in "client_body proxy fastcgi uwsgi scgi".split())
-    settings = f"daemon off; pid {root}/nginx.pid; events {{}} http {{ access_log off; {temporary} {block('https', 'nginx')} }}"
+    settings = f"daemon off; pid {root}/nginx.pid; events {{}} http {{ access_log off; {temporary} {blocks('nginx')[0]} }}"
     (root / "nginx.conf").write_text(settings)
     subprocess.Popen(["nginx", "-e", "stderr", "-c", root / "nginx.conf"])
 
 
 def start_caddy(root):
-    (root / "Caddyfile").write_text(block("https", "text"))
+    (root / "Caddyfile").write_text(blocks("text")[0])
     variables = {"HOME": str(root), "XDG_CONFIG_HOME": str(root), "XDG_DATA_HOME": str(root)}
     subprocess.Popen(["caddy", "run", "--config", root / "Caddyfile"], env=os.environ | variables)
 

@@ -7,16 +7,14 @@ Only TOKEN, FILE, /dev/sdb and an OSD's id are replaced. The hosts have no syste
 import os
 import re
 import secrets
-import textwrap
 import uuid
-from pathlib import Path
 
+from manual import markdown
 from situations.checks import expect, until
 
 from .failover import FLOATING, Bucket, curl, only_holder
 from .site import say, wait_for_replicas
 
-PAGES = Path(__file__).resolve().parents[4] / "docs/operating"
 # The blocks that the scenarios below run, by page and heading.
 MANAGED = {
     "install": {"Three hosts in three commands": 2},
@@ -39,13 +37,10 @@ BY_HAND = {
 
 
 def blocks_of(page):
-    blocks, heading = {}, None
-    pattern = r"^#+ ([^\n]*)$|^ *```(\w*)\n(.*?)^ *```$"
-    for title, language, text in re.findall(pattern, (PAGES / f"{page}.md").read_text(), re.MULTILINE | re.DOTALL):
-        heading = title or heading
-        if language in ("sh", "bash", "shell"):
-            blocks.setdefault(heading, []).append(textwrap.dedent(text))
-    return blocks
+    by_heading = {}
+    for heading, text in markdown.blocks(f"docs/operating/{page}.md", "sh", "bash", "shell"):
+        by_heading.setdefault(heading, []).append(text)
+    return by_heading
 
 
 def every_block_has_a_test(_site):

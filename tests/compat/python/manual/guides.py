@@ -4,7 +4,8 @@ from hosts.site import Site
 from situations.checks import expect
 
 from . import tutorial
-from .page import REPOSITORY, has_shell_blocks, read
+from .markdown import REPOSITORY
+from .page import has_shell_blocks, read
 from .reader import Reader
 from .scenes import SCENES
 

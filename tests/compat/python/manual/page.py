@@ -3,18 +3,11 @@
 import re
 import textwrap
 from dataclasses import dataclass, field, replace
-from pathlib import Path
 
+from .markdown import PART, REPOSITORY, blocks
 from .scenes import SCENES
 
-REPOSITORY = Path(__file__).resolve().parents[4]
 SHELL_LANGUAGES = ("sh", "bash", "shell", "console")
-PART = re.compile(
-    r"^## (?P<heading>[^\n]*)$"
-    r"|^ *<!-- (?P<directive>[a-z ]+): (?P<argument>.*?) -->$"
-    r"|^ *```(?P<language>\w*)[^\n]*\n(?P<text>.*?)^ *```$",
-    re.MULTILINE | re.DOTALL,
-)
 PROMPT = re.compile(r"(node\d)?\$ (.*)", re.DOTALL)
 HERE_DOCUMENT = re.compile(r"<<'?(\w+)'?")
 EXIT_STATUS = re.compile(r"# exits with (\d+)")
@@ -86,7 +79,7 @@ def parse(text: str) -> list[Section]:
         steps = sections[-1].steps
         if mark and part["language"] not in SHELL_LANGUAGES:
             raise ValueError(f"line {line}: expected a shell block after `{mark}`")
-        if part["heading"]:
+        if part["level"] == "##":
             sections.append(Section(part["heading"]))
         elif part["directive"] in ("not run", "not compared"):
             mark = part["directive"]
@@ -115,5 +108,4 @@ def read(page: str) -> list[Section]:
 
 
 def has_shell_blocks(page: str) -> bool:
-    parts = PART.finditer((REPOSITORY / page).read_text(encoding="utf-8"))
-    return any(part["language"] in SHELL_LANGUAGES for part in parts)
+    return bool(blocks(page, *SHELL_LANGUAGES))

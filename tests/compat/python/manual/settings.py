@@ -7,7 +7,7 @@ import sys
 import textwrap
 from typing import Any
 
-from .page import REPOSITORY
+from .markdown import REPOSITORY
 
 PAGE = "docs/reference/settings.md"
 HEAD = """\
