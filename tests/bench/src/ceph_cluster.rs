@@ -3,6 +3,7 @@
 //! Owns: its processes, which end when it is dropped or this program is killed. Does not own: its folder.
 
 use std::{
+    ffi::OsStr,
     fs::{self, File},
     net::{Ipv4Addr, TcpListener, TcpStream},
     os::unix::process::CommandExt,
@@ -61,12 +62,25 @@ pub(crate) struct Daemon {
 }
 
 impl Daemon {
+    /// A command without standard streams.
+    pub fn command(program: impl AsRef<OsStr>) -> Command {
+        Self::quiet(Command::new(program))
+    }
+
+    pub fn quiet(mut command: Command) -> Command {
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+    }
+
+    pub fn id(&self) -> u32 {
+        self.process.id()
+    }
+
     pub fn spawn(name: &str, command: &mut Command) -> Result<Self> {
         Self::spawn_stopped_by(Signal::SIGKILL, name, command)
     }
 
     pub fn spawn_stopped_by(stop: Signal, name: &str, command: &mut Command) -> Result<Self> {
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         // SAFETY: one system call, which neither allocates nor takes a lock.
         unsafe { command.pre_exec(move || Ok(set_pdeathsig(stop)?)) };
         Ok(Self { name: name.to_owned(), process: command.spawn().with_context(|| format!("start {name}"))?, stop })
@@ -160,7 +174,7 @@ impl CephCluster {
     }
 
     /// Starts radosgw, with a user.
-    pub fn start_gateway(&self) -> Result<(Daemon, Service)> {
+    pub fn start_gateway(&mut self) -> Result<Service> {
         let (host, secret) = (format!("{}:{}", Ipv4Addr::LOCALHOST, free_port()?), new_uuid()?);
         // Without `tcp_nodelay` each small GET waits for a delayed acknowledgement.
         let gateway = self.launch(
@@ -170,26 +184,23 @@ impl CephCluster {
         )?;
         wait_until("radosgw listens", || Ok(TcpStream::connect(&host).map(drop)?))?;
         self.run(&format!("radosgw-admin user create --uid b --display-name b --access-key b --secret-key {secret}"))?;
-        let mut service = Service::new("radosgw", &format!("http://{host}"), "us-east-1", "b", &secret)?;
-        service.processes = self.processes("");
-        service.processes.push(gateway.process.id());
-        Ok((gateway, service))
+        self.daemons.push(gateway);
+        Service::new(&format!("http://{host}"), "b", &secret)
     }
 
     /// Creates a file system and starts its metadata server.
-    pub fn start_file_system(&self) -> Result<Daemon> {
+    pub fn start_file_system(&mut self) -> Result<()> {
         self.run("ceph osd pool create meta 8")?;
         self.run("ceph osd pool create data 32")?;
         self.run("ceph fs new bench meta data")?;
-        let mds = self.launch("ceph-mds", "mds.a", &[])?;
-        self.wait_healthy(40).map(|()| mds)
+        self.daemons.push(self.launch("ceph-mds", "mds.a", &[])?);
+        self.wait_healthy(40)
     }
 
     /// Mounts the file system with ceph-fuse, which exits after the unmount.
     pub fn mount(&self, directory: &Path) -> Result<()> {
         // The background process keeps its standard streams, so they must not be pipes.
-        let mut command = self.command("ceph-fuse");
-        let status = command.arg(directory).stdout(Stdio::null()).stderr(Stdio::null()).status()?;
+        let status = Daemon::quiet(self.command("ceph-fuse")).arg(directory).status()?;
         ensure!(status.success(), "ceph-fuse failed ({status}); see the logs in {}", self.folder.display());
         Ok(())
     }
@@ -215,8 +226,7 @@ impl CephCluster {
     }
 
     fn launch(&self, program: &str, name: &str, arguments: &[&str]) -> Result<Daemon> {
-        let mut command = self.command(&format!("{program} -f --name {name}"));
-        Daemon::spawn(name, command.args(arguments))
+        Daemon::spawn(name, Daemon::quiet(self.command(&format!("{program} -f --name {name}"))).args(arguments))
     }
 }
 

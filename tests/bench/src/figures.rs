@@ -1,135 +1,110 @@
 //! What one measurement found, and how far several of them lie apart.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-/// What is looked at.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Figure {
-    /// Operations per second.
-    Rate,
-    /// Millions of bytes per second.
-    Throughput,
-    /// Milliseconds of an operation, as the client sees it.
-    Mean,
-    /// What half of the operations stay below.
-    P50,
-    /// What 99 of 100 operations stay below.
-    P99,
-    /// What 999 of 1,000 stay below.
-    P999,
-    /// Microseconds of processor time that all OSDs together spend on an operation, or whatever stands in their place.
-    OsdTime,
-    /// The same of the client.
-    ClientTime,
-    /// The same of all other daemons.
-    OthersTime,
-    /// Bytes that all OSDs together write to devices for a client's byte.
-    Written,
-    /// Of an operation, between all who take part.
-    RoundTrips,
-    /// Of all OSDs together, for an operation.
-    SystemCalls,
-    /// MiB in memory of the OSD that has most.
-    Memory,
+/// A quantity that is measured.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Figure {
+    /// In JSON and in `contract.toml`.
+    pub name: &'static str,
+    /// The head of its column.
+    pub title: &'static str,
 }
 
 impl Figure {
-    pub const ALL: [Self; 13] = [
-        Self::Rate,
-        Self::Throughput,
-        Self::Mean,
-        Self::P50,
-        Self::P99,
-        Self::P999,
-        Self::OsdTime,
-        Self::ClientTime,
-        Self::OthersTime,
-        Self::Written,
-        Self::RoundTrips,
-        Self::SystemCalls,
-        Self::Memory,
-    ];
+    pub const RATE: Self = Self { name: "rate", title: "ops/s" };
+    pub const THROUGHPUT: Self = Self { name: "throughput", title: "MB/s" };
+    pub const MEAN: Self = Self { name: "mean", title: "mean ms" };
+    pub const P50: Self = Self { name: "p50", title: "p50 ms" };
+    pub const P99: Self = Self { name: "p99", title: "p99 ms" };
+    pub const P999: Self = Self { name: "p99.9", title: "p99.9 ms" };
+    /// CPU times and counts are per operation, and summed over the processes. This one is of all daemons.
+    pub const SERVER_TIME: Self = Self { name: "server_time", title: "server CPU µs" };
+    pub const OSD_TIME: Self = Self { name: "osd_time", title: "OSD CPU µs" };
+    pub const CLIENT_TIME: Self = Self { name: "client_time", title: "client CPU µs" };
+    pub const OTHERS_TIME: Self = Self { name: "others_time", title: "other CPU µs" };
+    pub const WRITTEN: Self = Self { name: "written", title: "device bytes/byte" };
+    pub const ROUND_TRIPS: Self = Self { name: "round_trips", title: "round trips" };
+    pub const SYSTEM_CALLS: Self = Self { name: "system_calls", title: "OSD system calls" };
+    /// Memory is that of the largest process.
+    pub const MEMORY: Self = Self { name: "memory", title: "OSD memory MiB" };
+    pub const PEAK_MEMORY: Self = Self { name: "peak_memory", title: "peak MiB" };
+    pub const TOTAL_TIME: Self = Self { name: "total_time", title: "CPU ms" };
+    pub const FUSE_REQUESTS: Self = Self { name: "fuse_requests", title: "FUSE requests" };
+    pub const THREAD_RUNNING: Self = Self { name: "thread_running", title: "thread running, %" };
+    pub const THREAD_WAITING: Self = Self { name: "thread_waiting", title: "thread waiting for a CPU, %" };
+    pub const THREAD_TIME: Self = Self { name: "thread_time", title: "thread CPU µs" };
+    pub const DEVICE_READS: Self = Self { name: "device_reads", title: "device reads per read" };
+    pub const DEVICE_KIB: Self = Self { name: "device_kib", title: "KiB per read" };
 
-    /// Over the rounds that have found it.
+    /// Over the rounds that have measured it.
     pub fn spread(self, rounds: &[Figures]) -> Option<Spread> {
         Spread::of(rounds.iter().map(|round| round.of(self)))
     }
-
-    /// The column's head.
-    pub fn title(self) -> &'static str {
-        match self {
-            Self::Rate => "ops/s",
-            Self::Throughput => "MB/s",
-            Self::Mean => "mean ms",
-            Self::P50 => "p50 ms",
-            Self::P99 => "p99 ms",
-            Self::P999 => "p99.9 ms",
-            Self::OsdTime => "OSD CPU µs",
-            Self::ClientTime => "client CPU µs",
-            Self::OthersTime => "other CPU µs",
-            Self::Written => "device bytes/byte",
-            Self::RoundTrips => "round trips",
-            Self::SystemCalls => "OSD system calls",
-            Self::Memory => "OSD memory MiB",
-        }
-    }
-
-    /// How the contract and JSON name it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Rate => "rate",
-            Self::Throughput => "throughput",
-            Self::Mean => "mean",
-            Self::P50 => "p50",
-            Self::P99 => "p99",
-            Self::P999 => "p99.9",
-            Self::OsdTime => "osd_time",
-            Self::ClientTime => "client_time",
-            Self::OthersTime => "others_time",
-            Self::Written => "written",
-            Self::RoundTrips => "round_trips",
-            Self::SystemCalls => "system_calls",
-            Self::Memory => "memory",
-        }
-    }
 }
 
-/// All figures of one measurement; not a number where nothing was found.
-#[derive(Debug, Clone, Copy)]
+/// The results of one measurement.
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Figures {
-    values: [f64; Figure::ALL.len()],
-}
-
-impl Default for Figures {
-    fn default() -> Self {
-        Self { values: [f64::NAN; Figure::ALL.len()] }
-    }
+    /// The divisor of the costs.
+    pub operations: f64,
+    values: Vec<(Figure, f64)>,
 }
 
 impl Figures {
-    pub fn with(mut self, figure: Figure, value: f64) -> Self {
-        self.values[figure as usize] = value;
-        self
+    pub fn counted(operations: f64, rate: f64) -> Self {
+        Self { operations, values: Vec::new() }.with(Figure::RATE, rate)
     }
 
-    pub fn of(&self, figure: Figure) -> f64 {
-        self.values[figure as usize]
+    /// Of operations that were timed singly.
+    pub fn timed(mut latencies: Vec<Duration>, elapsed: Duration) -> Self {
+        latencies.sort_unstable();
+        let count = latencies.len() as f64;
+        let at = |permille| latencies.get(latencies.len() * permille / 1000).map_or(f64::NAN, Duration::as_secs_f64);
+        Self::counted(count, count / elapsed.as_secs_f64())
+            .with(Figure::MEAN, latencies.iter().sum::<Duration>().as_secs_f64() * 1e3 / count)
+            .with(Figure::P50, at(500) * 1e3)
+            .with(Figure::P99, at(990) * 1e3)
+            .with(Figure::P999, at(999) * 1e3)
+    }
+
+    /// Sets a figure. A value that is not finite removes it.
+    pub fn with(mut self, figure: Figure, value: f64) -> Self {
+        self.values.retain(|(other, _)| *other != figure);
+        self.values.extend(value.is_finite().then_some((figure, value)));
+        self
     }
 
     /// With the latencies of one of ika's reports, whose unit has so many milliseconds.
     pub fn with_latencies(self, latencies: &Value, unit_ms: f64) -> Result<Self> {
-        let all = [(Figure::Mean, "/mean"), (Figure::P50, "/p50"), (Figure::P99, "/p99"), (Figure::P999, "/p99_9")];
+        let all = [(Figure::MEAN, "/mean"), (Figure::P50, "/p50"), (Figure::P99, "/p99"), (Figure::P999, "/p99_9")];
         all.into_iter()
             .try_fold(self, |so_far, (figure, path)| Ok(so_far.with(figure, number_at(latencies, path)? * unit_ms)))
     }
 
-    /// Each by its like; nothing where that is zero.
+    pub fn with_throughput(self, operation_bytes: u64) -> Self {
+        let rate = self.of(Figure::RATE);
+        self.with(Figure::THROUGHPUT, rate * number(operation_bytes) / 1e6)
+    }
+
+    /// Not a number if it was not measured.
+    pub fn of(&self, figure: Figure) -> f64 {
+        self.iter().find(|(other, _)| *other == figure).map_or(f64::NAN, |(_, value)| value)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (Figure, f64)> {
+        self.values.iter().copied()
+    }
+
+    pub fn first(&self) -> Option<(Figure, f64)> {
+        self.iter().next()
+    }
+
     pub fn divided_by(&self, others: &Self) -> Self {
-        let quotients: [f64; _] = std::array::from_fn(|at| self.values[at] / others.values[at]);
-        Self { values: quotients.map(|quotient| if quotient.is_finite() { quotient } else { f64::NAN }) }
+        self.iter().fold(Self::default(), |ratios, (figure, value)| ratios.with(figure, value / others.of(figure)))
     }
 }
 
@@ -159,21 +134,11 @@ impl Spread {
         let (least, most) = (*values.first()?, *values.last()?);
         Some(Self { median: values[values.len() / 2], least, most })
     }
-
-    /// As the cell of a table, in bold if no round reached the target.
-    pub fn against(self, target: Option<f64>) -> String {
-        if target.is_some_and(|target| self.most < target) { format!("**{self}**") } else { self.to_string() }
-    }
 }
 
 /// The median of the values that are numbers; not a number if there are none.
 pub(crate) fn median(values: impl Iterator<Item = f64>) -> f64 {
     Spread::of(values).map_or(f64::NAN, |spread| spread.median)
-}
-
-/// Only the median of some values, as the cell of a table.
-pub(crate) fn median_cell(values: impl Iterator<Item = f64>) -> String {
-    spread_cell(std::iter::once(median(values)))
 }
 
 /// The spread of some values as the cell of a table.
@@ -214,5 +179,11 @@ mod tests {
         assert_eq!(spread, Spread { median: 2.0, least: 1.0, most: 3.0 });
         assert_eq!(spread.to_string(), "2.00 (1.00–3.00)");
         assert_eq!(Spread::of([1234.6].into_iter()).unwrap().to_string(), "1235");
+    }
+
+    #[test]
+    fn timed_figures_are_of_all_operations() {
+        let figures = Figures::timed((1..=200).rev().map(Duration::from_millis).collect(), Duration::from_secs(4));
+        assert_eq!((figures.of(Figure::RATE), figures.of(Figure::P99)), (50.0, 199.0));
     }
 }

@@ -38,14 +38,14 @@ impl Fio {
         Self { variables, report: directory.join("fio.json") }
     }
 
-    pub fn ceph_conf(&self) -> Result<&String> {
-        self.variables.get("CEPH_CONF").context("`ika compat env` did not print CEPH_CONF")
-    }
-
     /// Takes fio's options with spaces between them, and returns its JSON report.
     pub fn run(&self, job: &str) -> Result<Value> {
         let mut command = Command::new(FIO.program);
         command.args(["--name=bench", "--output-format=json"]).args(job.split(' ')).arg("--output").arg(&self.report);
+        if job.contains("--ioengine=rados") {
+            let path = self.variables.get("CEPH_CONF").context("`ika compat env` did not print CEPH_CONF")?;
+            command.arg(format!("--conf={path}"));
+        }
         for name in ["LD_LIBRARY_PATH", "CEPH_ARGS", "CEPH_KEYRING"] {
             command.env_remove(name);
         }

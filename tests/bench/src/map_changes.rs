@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use clap::{Args, value_parser};
 use crush::CrushMap;
 use map::{Change, ClusterMap, Death, FULL_CHECK_EVERY, Increment, MapFollower, Pool, PublishedMap};
 use types::{OsdId, PgId, limits::POOL_PG_NUM_MAX};
 
 use crate::{
     figures::{Spread, spread_cells},
+    options::Options,
     processor_time,
     sample_cluster::{COPIES_PER_OSD, POOL, SIZE, cluster},
 };
@@ -18,17 +18,6 @@ const OSDS_PER_HOST: u32 = 20;
 const POOLS: u32 = 5;
 /// One PG in so many has an upmap entry.
 const UPMAP_EVERY: usize = 10;
-
-#[derive(Debug, Clone, Args)]
-pub(crate) struct Options {
-    /// Use maps with these numbers of OSDs
-    #[arg(long, value_name = "COUNTS", value_delimiter = ',', default_value = "100,1000,10000")]
-    #[arg(value_parser = value_parser!(u32).range(100..=20_000))]
-    osds: Vec<u32>,
-    /// Repeat all measurements this many times
-    #[arg(long, default_value_t = 3, value_parser = value_parser!(u32).range(1..))]
-    rounds: u32,
-}
 
 /// Makes the changes of a step, whose number is below [`FULL_CHECK_EVERY`].
 type Workload = fn(&ClusterMap, u32) -> Result<Vec<Change>>;
@@ -58,7 +47,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     for (name, workload) in WORKLOADS {
         for first in &maps {
             let increments = increments(first, workload)?;
-            let rounds = (0..options.rounds).map(|_| measure(first, &increments)).collect::<Result<Vec<_>>>()?;
+            let rounds = (0..options.rounds()).map(|_| measure(first, &increments)).collect::<Result<Vec<_>>>()?;
             println!("| {name} | {} | {} |", first.osds.len(), spread_cells(&rounds));
         }
     }

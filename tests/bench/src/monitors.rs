@@ -5,30 +5,31 @@ use std::{
     fs::{self, File},
     io::Write,
     path::Path,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
     time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
-use clap::{Args, ValueEnum};
+use clap::{Parser, ValueEnum};
 use client::{Cluster, CommandArguments, Config};
 use net::{ClusterKey, Credential, Identity, control::ControlClient};
 use platform::pause;
 use telemetry::{ProcessStatistics, clock::boot_clock_now};
 use tests_daemons::TestCluster;
-use tokio::{sync::mpsc, task::JoinSet};
+use tokio::sync::mpsc;
 use types::{BootNonce, Epoch, Time};
+
+use crate::{
+    figures::Figure,
+    load::{Limit, keep_busy},
+};
 
 const CLIENTS: u64 = 32;
 /// Subscribers, and how many share a connection.
 const SUBSCRIBERS: u64 = 10_000;
 const SUBSCRIBERS_PER_CONNECTION: u64 = 100;
 
-#[derive(Debug, Clone, Args)]
-pub(crate) struct Options {
+#[derive(Debug, Clone, Parser)]
+pub(crate) struct Arguments {
     /// What to measure
     #[arg(value_enum, default_value = "commands")]
     subject: Subject,
@@ -44,7 +45,7 @@ enum Subject {
     Idle,
 }
 
-pub(crate) async fn run(Options { subject, seconds }: Options) -> Result<()> {
+pub(crate) async fn run(Arguments { subject, seconds }: Arguments) -> Result<()> {
     match subject {
         Subject::Commands => commands(Duration::from_secs(seconds)).await,
         Subject::Subscribers => subscribers().await,
@@ -59,35 +60,20 @@ fn seconds_since(begun: Time) -> f64 {
 /// Each client sets its own keys, one after the other; every command is an agreement with synced logs.
 async fn commands(duration: Duration) -> Result<()> {
     let cluster = TestCluster::start(3, 3).await?;
-    let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-    let mut clients = JoinSet::new();
+    let mut clients = Vec::new();
     for client in 0..CLIENTS {
-        let (cluster, stop, done) = (cluster.connect().await?, Arc::clone(&stop), Arc::clone(&done));
-        clients.spawn(async move { command_after_command(cluster, client, &stop, &done).await });
+        clients.push((client, cluster.connect().await?));
     }
-    pause(Duration::from_secs(2)).await;
-    let (begun, before) = (boot_clock_now(), done.load(Ordering::Relaxed));
-    pause(duration).await;
-    let rate = (done.load(Ordering::Relaxed) - before) as f64 / seconds_since(begun);
-    stop.store(true, Ordering::Relaxed);
-    while let Some(ended) = clients.join_next().await {
-        ended??;
-    }
-    let syncs = syncs_per_second(cluster.scratch())?;
-    println!("{CLIENTS} clients: {rate:.0} commands/s; the disk takes {syncs:.0} synced writes of 4 KiB a second");
-    Ok(())
-}
-
-async fn command_after_command(cluster: Cluster, client: u64, stop: &AtomicBool, done: &AtomicU64) -> Result<()> {
-    for number in 0.. {
-        if stop.load(Ordering::Relaxed) {
-            break;
-        }
+    let set = async |(client, cluster): &mut &(u64, Cluster), number: u32| {
         let pairs = [("key", format!("client{client}/{}", number % 100)), ("val", number.to_string())];
         let arguments = CommandArguments::from(pairs.map(|(name, value)| (name.to_owned(), value)));
         cluster.command("config-key set", arguments, Vec::new()).await?;
-        done.fetch_add(1, Ordering::Relaxed);
-    }
+        Ok(())
+    };
+    keep_busy(&clients, Limit::time(Duration::from_secs(2)), &set).await?;
+    let rate = keep_busy(&clients, Limit::time(duration), &set).await?.of(Figure::RATE);
+    let syncs = syncs_per_second(cluster.scratch())?;
+    println!("{CLIENTS} clients: {rate:.0} commands/s; the disk takes {syncs:.0} synced writes of 4 KiB a second");
     Ok(())
 }
 

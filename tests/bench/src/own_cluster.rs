@@ -20,7 +20,7 @@ use telemetry::clock::boot_clock_now;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
-    device_writes::{SETTLING_MAX, settle},
+    device::{SETTLING_MAX, settle},
     program::output_of,
 };
 
@@ -65,15 +65,9 @@ pub(crate) struct OwnCluster {
 struct Daemons {
     program: PathBuf,
     data: PathBuf,
-    fate: Fate,
+    /// Otherwise `data` is removed at the end.
+    is_kept: bool,
     is_over: Mutex<bool>,
-}
-
-/// What becomes of the data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
-    Removed,
-    Kept,
 }
 
 impl OwnCluster {
@@ -85,7 +79,7 @@ impl OwnCluster {
     /// Starts a cluster with these devices and further options of `ika up`. The directory `kept` outlives the cluster.
     pub fn start_with(devices: Devices, kept: Option<&Path>, transport: Transport, options: &[&str]) -> Result<Self> {
         match kept {
-            Some(data) => Self::launch(data.to_owned(), Fate::Kept, devices, transport, options),
+            Some(data) => Self::launch(data.to_owned(), true, devices, transport, options),
             None => Self::start_in(&program_directory()?, devices, transport, options),
         }
     }
@@ -94,17 +88,23 @@ impl OwnCluster {
     pub fn start_in(parent: &Path, devices: Devices, transport: Transport, options: &[&str]) -> Result<Self> {
         let data = tempfile::Builder::new().prefix("bench-").tempdir_in(parent);
         let data = data.with_context(|| format!("create a directory in {}", parent.display()))?;
-        Self::launch(data.keep(), Fate::Removed, devices, transport, options)
+        Self::launch(data.keep(), false, devices, transport, options)
     }
 
-    fn launch(data: PathBuf, fate: Fate, devices: Devices, transport: Transport, options: &[&str]) -> Result<Self> {
-        let daemons = Daemons { program: measured_program()?, data, fate, is_over: Mutex::new(false) };
+    fn launch(data: PathBuf, is_kept: bool, devices: Devices, transport: Transport, options: &[&str]) -> Result<Self> {
+        let daemons = Daemons { program: measured_program()?, data, is_kept, is_over: Mutex::new(false) };
         let cluster = Self { daemons: Arc::new(daemons), transport };
         end_when_interrupted(Arc::clone(&cluster.daemons))?;
         let (osds, size) = (devices.count.to_string(), format!("{}G", devices.gib));
         let data = cluster.daemons.data.to_string_lossy();
         // When something does not start, what did is ended with the cluster.
         cluster.ika(&[&["up", "--detach", "--osds", &osds, "--osd-size", &size, "--data", &data], options].concat())?;
+        // A measurement that wants encryption asks for it. A session that is encrypted stays so until a restart.
+        for name in ["ms_service_mode", "ms_cluster_mode"] {
+            cluster.ika(&["config", "set", "global", name, "crc"])?;
+        }
+        cluster.stop()?;
+        cluster.resume()?;
         Ok(cluster)
     }
 
@@ -133,7 +133,7 @@ impl OwnCluster {
 
     /// Devices bypass the page cache, but the OSDs' databases do not.
     pub fn evict_from_page_cache(&self) -> Result<()> {
-        evict(self.folder()).context("evict the cluster's files from the page cache")
+        evict(self.folder())
     }
 
     /// Stops the daemons and keeps their data.
@@ -169,26 +169,12 @@ impl OwnCluster {
         self.daemons.data.join("ika.toml")
     }
 
-    /// The ids of all processes of daemons whose names begin like this: `osd.`, `s3.a`, or all.
-    pub fn processes(&self, beginning: &str) -> Result<Vec<u32>> {
-        let folder = self.daemons.data.join("run");
-        let mut ids = Vec::new();
-        for entry in fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))? {
-            let path = entry?.path();
-            if !path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(beginning)) {
-                continue;
-            }
-            let text = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-            let id = text.split_whitespace().next().and_then(|word| word.parse().ok());
-            ids.push(id.with_context(|| format!("{} does not contain a process ID", path.display()))?);
-        }
-        ensure!(!ids.is_empty(), "no daemon whose name starts with {beginning} is running in {}", folder.display());
-        Ok(ids)
+    pub fn processes(&self, prefix: &str) -> Result<Vec<u32>> {
+        processes_in(self.folder(), prefix)
     }
 
-    /// Stops it, and removes it unless it stays.
-    pub fn end(self) -> Result<()> {
-        self.daemons.end()
+    pub fn has_pool(&self, name: &str) -> Result<bool> {
+        Ok(self.ika(&["osd", "pool", "ls"])?.lines().any(|pool| pool == name))
     }
 
     /// Runs one command on it and gives back what it printed.
@@ -231,10 +217,10 @@ impl Daemons {
         // In a process group of its own, so that a second Ctrl-C does not leave half a cluster.
         command.args(arguments).process_group(0);
         output_of(&mut command)?;
-        match self.fate {
-            Fate::Removed => fs::remove_dir_all(&self.data).with_context(|| format!("remove {}", self.data.display())),
-            Fate::Kept => Ok(()),
+        if !self.is_kept {
+            fs::remove_dir_all(&self.data).with_context(|| format!("remove {}", self.data.display()))?;
         }
+        Ok(())
     }
 }
 
@@ -243,18 +229,37 @@ pub(crate) fn measured_program() -> Result<PathBuf> {
     env::var_os("IKA_PROGRAM").map_or_else(|| Ok(program_directory()?.join("ika")), |path| Ok(path.into()))
 }
 
-fn evict(directory: &Path) -> Result<()> {
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            evict(&entry.path())?;
-        } else if entry.file_type()?.is_file() {
-            let file = fs::File::open(entry.path())?;
+/// The running daemons of a cluster directory whose names begin with `prefix`, such as `osd.` or `s3.a`.
+pub(crate) fn processes_in(directory: &Path, prefix: &str) -> Result<Vec<u32>> {
+    let folder = directory.join("run");
+    let mut ids = Vec::new();
+    for entry in fs::read_dir(&folder).with_context(|| format!("read {}", folder.display()))? {
+        let path = entry?.path();
+        if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(prefix)) {
+            let text = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
+            let id = text.split_whitespace().next().and_then(|word| word.parse().ok());
+            ids.push(id.with_context(|| format!("{} does not contain a process ID", path.display()))?);
+        }
+    }
+    ensure!(!ids.is_empty(), "no daemon whose name starts with {prefix} is running in {}", folder.display());
+    Ok(ids)
+}
+
+/// Removes a tree's files from the page cache. A running server may delete files meanwhile.
+pub(crate) fn evict(path: &Path) -> Result<()> {
+    let evict_entry = || {
+        let kind = fs::symlink_metadata(path)?.file_type();
+        if kind.is_dir() {
+            fs::read_dir(path)?.try_for_each(|entry| evict(&entry?.path()))?;
+        } else if kind.is_file() {
+            let file = fs::File::open(path)?;
             file.sync_data()?;
             posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
         }
-    }
-    Ok(())
+        anyhow::Ok(())
+    };
+    evict_entry()
+        .or_else(|error| if path.exists() { Err(error.context(format!("evict {}", path.display()))) } else { Ok(()) })
 }
 
 /// The directory of this program, below which clusters are created.

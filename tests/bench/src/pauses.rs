@@ -5,7 +5,7 @@
 use std::{env, time::Duration};
 
 use anyhow::{Context, Result, bail};
-use clap::{Args, ValueEnum};
+use clap::{Parser, ValueEnum};
 use tests_daemons::{HostedCluster, OwnNetwork, PauseMeter, TestCluster, again_in_own_network};
 
 use crate::figures::Spread;
@@ -13,8 +13,8 @@ use crate::figures::Spread;
 /// A pause longer than this is a cluster that does not come back.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-#[derive(Debug, Clone, Args)]
-pub(crate) struct Options {
+#[derive(Debug, Clone, Parser)]
+pub(crate) struct Arguments {
     /// Repeat each failure this many times
     #[arg(default_value_t = 20)]
     trials: usize,
@@ -57,7 +57,7 @@ enum Stage {
     Hosts(HostedCluster),
 }
 
-pub(crate) async fn run(Options { trials, failure }: Options) -> Result<()> {
+pub(crate) async fn run(Arguments { trials, failure }: Arguments) -> Result<()> {
     let blows = failure.map_or_else(|| Blow::value_variants().to_vec(), |blow| vec![blow]);
     let needs_hosts = blows.iter().any(|blow| blow.needs_hosts());
     match if needs_hosts { again_in_own_network(env::args_os().skip(1))? } else { OwnNetwork::Inside } {

@@ -18,7 +18,7 @@ pub(crate) struct Bars {
 
 /// Measured values, one for each tick.
 pub(crate) struct Line {
-    pub(crate) name: &'static str,
+    pub(crate) name: String,
     pub(crate) spreads: Vec<Spread>,
 }
 
@@ -233,7 +233,7 @@ pub(crate) fn draw_lines(panels: &[LinePanel; 2], ticks: &[Tick], remarks: &[Str
             }
             let points = points.trim_end();
             canvas.add(format_args!(r#"<polyline points="{points}" fill="none" stroke="{colour}" stroke-width="2"/>"#));
-            legend(&mut canvas, legend_x, colour, line.name);
+            legend(&mut canvas, legend_x, colour, &line.name);
             // A letter is some 6 pixels wide.
             legend_x += 34.0 + 6.2 * as_number(line.name.len());
         }

@@ -15,7 +15,7 @@ pub(crate) struct Packaged {
 pub(crate) fn check_installed(Packaged { program, package }: Packaged) -> Result<()> {
     let path = env::var_os("PATH").unwrap_or_default();
     let is_there = env::split_paths(&path).any(|folder| folder.join(program).is_file());
-    ensure!(is_there, "this measurement needs {program}: apt-get install --no-install-recommends {package}");
+    ensure!(is_there, "this benchmark needs {program}: install the package {package}");
     Ok(())
 }
 

@@ -17,7 +17,13 @@ use crate::{
 /// OSDs and hosts.
 const CLUSTERS: [(u32, u32); 3] = [(10, 10), (100, 25), (1000, 50)];
 
-pub(crate) fn run(plot: Option<&str>) -> Result<()> {
+#[derive(clap::Parser)]
+pub(crate) struct Arguments {
+    /// Write an SVG plot to this file
+    plot: Option<String>,
+}
+
+pub(crate) fn run(Arguments { plot }: Arguments) -> Result<()> {
     println!("| OSDs | hosts | PGs | min | mean | max | standard deviation | expected at random |");
     println!("| ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
     let mut curves = Vec::new();
@@ -40,7 +46,7 @@ pub(crate) fn run(plot: Option<&str>) -> Result<()> {
         bars.push(Bars { name: format!("{osds} OSDs"), values: ratios });
     }
     if let Some(path) = plot {
-        fs::write(path, draw_quality(&curves, &bars)).with_context(|| format!("write {path}"))?;
+        fs::write(&path, draw_quality(&curves, &bars)).with_context(|| format!("write {path}"))?;
     }
     Ok(())
 }

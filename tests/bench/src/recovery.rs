@@ -18,12 +18,15 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
-use clap::Args;
+use clap::Parser;
 use client::Pool;
+use platform::pause;
 use telemetry::clock::boot_clock_now;
 use tests_daemons::TestCluster;
 use tokio::task::JoinSet;
 use types::{OsdId, Time};
+
+use crate::load::{Limit, keep_busy};
 
 const OBJECT_BYTES: u64 = 4 << 20;
 /// Bytes of one overwrite.
@@ -38,8 +41,8 @@ const REPORTED_WITHIN: Duration = Duration::from_secs(5);
 /// The default of `recovery.client_p99_ms`.
 const GOAL_DEFAULT: Duration = Duration::from_millis(100);
 
-#[derive(Debug, Clone, Args)]
-pub(crate) struct Options {
+#[derive(Debug, Clone, Parser)]
+pub(crate) struct Arguments {
     /// Store this many GiB on each OSD
     #[arg(default_value_t = 2)]
     gib: u64,
@@ -50,7 +53,7 @@ pub(crate) struct Options {
 
 const PARTS: [&str; 3] = ["absence", "idle", "busy"];
 
-pub(crate) async fn run(Options { gib, parts }: Options) -> Result<()> {
+pub(crate) async fn run(Arguments { gib, parts }: Arguments) -> Result<()> {
     let (settings, parts): (Vec<String>, Vec<String>) = parts.into_iter().partition(|word| word.contains('='));
     for part in &parts {
         ensure!(PARTS.contains(&part.as_str()), "invalid part `{part}`: expected one of {}", PARTS.join(", "));
@@ -109,7 +112,7 @@ async fn measure_absence(cluster: &TestCluster, pool: &Pool, gib: u64) -> Result
 
 async fn measure_busy(cluster: &TestCluster, pool: &Pool, gib: u64, goal: Duration) -> Result<()> {
     let load = Load::start(pool);
-    pass(LOAD_BEFORE).await;
+    pause(LOAD_BEFORE).await;
     let death = boot_clock_now();
     replace(cluster, 0).await?;
     let begin = boot_clock_now();
@@ -147,36 +150,23 @@ fn rate(bytes: u64, took: Duration) -> f64 {
     bytes as f64 / took.as_secs_f64() / 1e6
 }
 
-async fn pass(duration: Duration) {
-    platform::pause(duration).await;
-}
-
 /// Writes so many bytes to each of these places of each object; says how long it took.
 async fn write_objects(pool: &Pool, objects: u64, bytes: u64, places: &[u64]) -> Result<Duration> {
     let data = Bytes::from(vec![0x5a; usize::try_from(bytes)?]);
     let begun = boot_clock_now();
-    let mut writers = JoinSet::new();
-    for writer in 0..IN_FLIGHT {
-        let (pool, data, places) = (pool.clone(), data.clone(), places.to_vec());
-        writers.spawn(async move {
-            for number in (writer..objects).step_by(usize::try_from(IN_FLIGHT)?) {
-                let object = pool.object(format!("large-{number}"));
-                for place in &places {
-                    object.write(place * bytes, data.clone()).await.context("write")?;
-                }
-            }
-            anyhow::Ok(())
-        });
-    }
-    while let Some(writer) = writers.join_next().await {
-        writer.context("a writer panicked")??;
-    }
+    let write = async |_: &mut u64, number: u32| {
+        for place in places {
+            pool.object(format!("large-{number}")).write(place * bytes, data.clone()).await.context("write")?;
+        }
+        Ok(())
+    };
+    keep_busy(0..IN_FLIGHT, Limit::count(objects.try_into()?), write).await?;
     Ok(boot_clock_now().since(begun))
 }
 
 /// Bytes that all OSDs have moved, once the last report has come through.
 async fn recovered(cluster: &TestCluster) -> Result<u64> {
-    pass(REPORTED_WITHIN).await;
+    pause(REPORTED_WITHIN).await;
     let rows = cluster.ika_json(&["osd", "df"])?;
     let nodes = rows["nodes"].as_array().context("`osd df` lists nodes")?;
     Ok(nodes.iter().filter_map(|node| node["recovered_bytes"].as_u64()).sum())
@@ -196,7 +186,7 @@ async fn replace(cluster: &TestCluster, osd: u32) -> Result<()> {
     cluster.replace_device(osd)?;
     let client = cluster.connect().await?;
     client.wait_for(move |map| map.osds.get(&OsdId(osd)).is_some_and(|osd| !osd.up)).await?;
-    pass(REPORTED_WITHIN).await;
+    pause(REPORTED_WITHIN).await;
     Ok(())
 }
 
@@ -239,7 +229,7 @@ impl Load {
                         .context("write")?;
                     let ended = boot_clock_now();
                     writes.lock().unwrap_or_else(PoisonError::into_inner).push((ended, ended.since(begun)));
-                    pass(REST).await;
+                    pause(REST).await;
                 }
                 anyhow::Ok(())
             });

@@ -5,8 +5,11 @@ use std::{fs, path::Path};
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
-use super::report::Row;
-use crate::figures::{Figure, Spread};
+use crate::{
+    figures::{Figure, Spread},
+    report::Series,
+    workloads::LADDER,
+};
 
 /// What is promised.
 #[derive(Debug, Deserialize)]
@@ -46,7 +49,7 @@ impl Contract {
     }
 
     /// Prints each promise with what was measured; fails when one is missed or was not measured.
-    pub fn check(&self, ratios: &[Row]) -> Result<()> {
+    pub fn check(&self, ratios: &[Series]) -> Result<()> {
         println!();
         let missed = self.promise.iter().filter(|promise| !promise.is_kept(ratios)).count();
         ensure!(missed == 0, "{missed} of {} performance targets were missed", self.promise.len());
@@ -56,14 +59,14 @@ impl Contract {
 
 impl Promise {
     fn find(&self) -> Option<Figure> {
-        Figure::ALL.into_iter().find(|figure| figure.name() == self.figure)
+        LADDER.columns.iter().copied().find(|figure| figure.name == self.figure)
     }
 
-    fn measured(&self, ratios: &[Row]) -> Option<Spread> {
+    fn measured(&self, ratios: &[Series]) -> Option<Spread> {
         self.find()?.spread(&ratios.iter().find(|(load, _)| *load == self.load)?.1)
     }
 
-    fn is_kept(&self, ratios: &[Row]) -> bool {
+    fn is_kept(&self, ratios: &[Series]) -> bool {
         let ratio = self.measured(ratios);
         let (is_kept, bound) = match (self.at_least, self.at_most) {
             (Some(least), _) => (ratio.is_some_and(|ratio| ratio.median >= least), format!("at least {least}")),
@@ -81,13 +84,21 @@ impl Promise {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{figures::Figures, ladder::report};
+    use crate::{
+        figures::Figures,
+        options::parse,
+        suite::{Group, select},
+        workloads::OVER_FLOOR,
+    };
 
     #[test]
     fn every_promise_is_of_something_that_is_measured() {
-        let ratios = report::tests::whole().ratios();
+        let groups = select(&LADDER, &parse("--targets").unwrap());
         for promise in Contract::read().unwrap().promise {
-            assert!(promise.measured(&ratios).is_some(), "{promise:?}");
+            assert!(
+                groups.iter().flat_map(Group::names).chain([OVER_FLOOR]).any(|name| name == promise.load),
+                "{promise:?}"
+            );
         }
     }
 
@@ -97,7 +108,7 @@ mod tests {
         assert!(!contract.promise.is_empty());
         let text = "[[promise]]\nload = \"write\"\nfigure = \"rate\"\nat_least = 6\n";
         let contract = Contract::parse(text).unwrap();
-        let ratio = |median: f64| [("write".to_owned(), vec![Figures::default().with(Figure::Rate, median)])];
+        let ratio = |median: f64| [("write".to_owned(), vec![Figures::default().with(Figure::RATE, median)])];
         assert!(contract.check(&ratio(6.0)).is_ok() && contract.check(&ratio(5.99)).is_err());
         assert!(contract.check(&[]).is_err(), "what was not measured is not kept");
         assert!(Contract::parse(&text.replace("rate", "colour")).is_err());

@@ -4,14 +4,13 @@ use std::{
     fs,
     io::{Read, Write},
     process::{Command, Stdio},
+    sync::LazyLock,
 };
 
 use anyhow::{Context, Result};
 
-use super::Load;
 use crate::{
     figures::{Figure, Figures},
-    object_bench::Report,
     program::output_of,
 };
 
@@ -25,14 +24,15 @@ fn perf() -> Command {
     command
 }
 
-/// Fails without Debian's `linux-perf`, or the right to use it.
-pub(super) fn check_countable() -> Result<()> {
-    output_of(perf().arg("true")).map(drop)
-}
+/// False without Debian's `linux-perf`, or the right to use it.
+pub(crate) static IS_COUNTABLE: LazyLock<bool> = LazyLock::new(|| {
+    let probe = output_of(perf().arg("true"));
+    probe.inspect_err(|error| eprintln!("bench: system calls and round trips are not counted: {error:#}")).is_ok()
+});
 
 /// For each operation of the work. A round trip is two TCP segments with data, of any process; operations that travel together
 /// share it.
-pub(super) fn count(osds: &[u32], load: Load, work: impl FnOnce() -> Result<Report>) -> Result<Figures> {
+pub(crate) fn count(osds: &[u32], bytes: u64, work: impl FnOnce() -> Result<Figures>) -> Result<Figures> {
     let osds: Vec<String> = osds.iter().map(u32::to_string).collect();
     // perf counts while its command runs: `cat` shows by an echo that it does, and ends with its input.
     let mut command = perf();
@@ -46,8 +46,8 @@ pub(super) fn count(osds: &[u32], load: Load, work: impl FnOnce() -> Result<Repo
     let said = perf.wait_with_output().context("wait for perf")?.stderr;
     let said = String::from_utf8_lossy(&said);
     let calls = calls_in(&said).with_context(|| format!("perf reported no count: {said}"))?;
-    let round_trips = if load.blocks.bytes < SEGMENT_BYTES { segments / 2.0 / operations } else { f64::NAN };
-    Ok(Figures::default().with(Figure::SystemCalls, calls / operations).with(Figure::RoundTrips, round_trips))
+    let round_trips = if bytes < SEGMENT_BYTES { segments / 2.0 / operations } else { f64::NAN };
+    Ok(Figures::default().with(Figure::SYSTEM_CALLS, calls / operations).with(Figure::ROUND_TRIPS, round_trips))
 }
 
 fn calls_in(said: &str) -> Option<f64> {

@@ -1,0 +1,134 @@
+//! The commands. Most are names for suites of the workload table.
+
+use anyhow::{Context, Result};
+use tokio::runtime::Runtime;
+
+use crate::{
+    contract::Contract,
+    following, map_changes, monitors,
+    options::Options,
+    pauses, placement, quality, recovery, scaling,
+    suite::{self, Suite},
+    workloads::{self as table, CEPH},
+};
+
+pub(crate) struct Command {
+    pub name: &'static str,
+    /// The usage of the positional arguments, if it has any.
+    pub arguments: &'static str,
+    /// The defaults of `--seconds` and `--rounds`.
+    pub seconds: u32,
+    pub rounds: u32,
+    /// The long names of the options that it accepts, with spaces between them.
+    options: &'static str,
+    run: Run,
+    about: &'static str,
+}
+
+enum Run {
+    Suites(&'static [Suite]),
+    /// Runs suites, and reports them in a way of its own.
+    Around(fn(&Options) -> Result<()>),
+    /// Does not fit the table: it has no systems that take turns.
+    Alone(fn(&Options) -> Result<()>),
+}
+
+const fn command(name: &'static str, options: &'static str, run: Run, about: &'static str) -> Command {
+    Command { name, arguments: "", seconds: 5, rounds: 5, options, run, about }
+}
+
+impl Command {
+    const fn with(self, arguments: &'static str) -> Self {
+        Self { arguments, ..self }
+    }
+
+    const fn three_rounds(self, seconds: u32) -> Self {
+        Self { seconds, rounds: 3, ..self }
+    }
+
+    pub fn options(&self) -> Vec<&'static str> {
+        let common = if matches!(self.run, Run::Alone(_)) { "" } else { "only json plot" };
+        self.options.split_whitespace().chain(common.split_whitespace()).collect()
+    }
+}
+
+const TIMED: &str = "seconds rounds quick compare";
+
+#[rustfmt::skip]
+static COMMANDS: [Command; 19] = [
+    command("all", "seconds rounds quick compare unencrypted keys files image-mib",
+        Run::Suites(&[table::CLUSTER, table::SERVER, table::NETWORK, table::GROWTH]),
+        "Run services, network and tenfold (needs root and 40 GiB of disk)"),
+    command("services", "seconds rounds quick compare unencrypted", Run::Suites(&[table::CLUSTER, table::SERVER]),
+        "Measure erasure coding, images, files and S3 on seven OSDs, and then one server (needs root and 30 GiB)"),
+    command("server", TIMED, Run::Suites(&[table::SERVER]), "Measure S3 on `ika server`, beside MinIO on one drive"),
+    command("network", TIMED, Run::Suites(&[table::NETWORK]),
+        "Measure S3 on one server from another network namespace, with a round trip of 1 ms (needs root)"),
+    command("s3", TIMED, Run::Suites(&[table::GATEWAY]),
+        "Measure S3 on three OSDs, beside PEER_ENDPOINT_URL, PEER_ACCESS_KEY_ID, PEER_SECRET_ACCESS_KEY, PEER_NAME \
+         and PEER_PROCESSES"),
+    command("images", TIMED, Run::Suites(&[table::IMAGES]), "Measure a block image on three OSDs"),
+    command("tenfold", "rounds unencrypted keys files image-mib", Run::Suites(&[table::GROWTH]),
+        "Measure S3, files and an image at one and at ten times the size, from cold caches (needs root and 40 GiB)")
+        .three_rounds(5),
+    command("ladder", "seconds rounds quick compare targets layers local-sockets", Run::Around(ladder),
+        "Measure the same writes and reads at every layer of three OSDs (needs 21 GiB, and 18 more for Ceph)"),
+    command("client", "seconds rounds quick", Run::Suites(&table::CLIENT),
+        "Measure the client library's cost for small writes and reads, a listing and a notification"),
+    command("file-work", "rounds compare files file-bytes mount", Run::Suites(&[table::FILE_WORK]),
+        "Measure tar, git, ls, grep and rm on FUSE mounts and on the local file system (needs root)").three_rounds(5),
+    command("scaling", "seconds rounds quick objects data", Run::Around(scaling::run),
+        "Measure 4 KiB writes and reads against the queue depth, the number of OSDs or the number of objects")
+        .with("depth|osds|growth").three_rounds(5),
+    command("saturation", "seconds rounds depths directory", Run::Suites(&[table::SATURATION]),
+        "Measure where the main thread of one OSD saturates on a memory-backed device (needs 5 GiB in /dev/shm)")
+        .three_rounds(1),
+    command("device-reads", "objects data", Run::Suites(&[table::DEVICE_READS]),
+        "Count the device reads per random read on an OSD with ten million objects (needs 10 GiB of an idle disk)")
+        .three_rounds(5),
+    command("pauses", "", Run::Alone(|options| Runtime::new()?.block_on(pauses::run(options.parse_arguments()?))),
+        "Measure the longest gap between acknowledged writes when one of three OSDs fails")
+        .with("[TRIALS] [killed|frozen|stopped|alone|silent]"),
+    command("recovery", "", Run::Alone(|options| Runtime::new()?.block_on(recovery::run(options.parse_arguments()?))),
+        "Measure what recovery and backfill move, their speed, and the latency of clients meanwhile")
+        .with("[GIB] [absence|idle|busy|OPTION=VALUE]..."),
+    command("monitors", "", Run::Alone(|options| Runtime::new()?.block_on(monitors::run(options.parse_arguments()?))),
+        "Measure monitor commands per second, the spread of a new map to 10,000 subscribers, or an idle cluster")
+        .with("[commands|subscribers|idle] [SECONDS]"),
+    command("map-changes", "rounds osds", Run::Alone(map_changes::run),
+        "Measure the time to apply map increments, by the number of OSDs").three_rounds(5),
+    command("placement", "", Run::Alone(|_| placement::run().and_then(|()| following::run())),
+        "Compare CRUSH mapping speed with Ceph's crushtool, and measure the cost of adding or removing an OSD"),
+    command("quality", "", Run::Alone(|options| quality::run(options.parse_arguments()?)),
+        "Measure how evenly CRUSH distributes data, and how much data a change moves").with("[PLOT]"),
+];
+
+pub(crate) fn find(name: &str) -> Result<&'static Command> {
+    let names = || COMMANDS.iter().map(|command| command.name).collect::<Vec<_>>().join(", ");
+    COMMANDS.iter().find(|command| command.name == name).with_context(|| format!("expected one of {}", names()))
+}
+
+pub(crate) fn help() -> String {
+    let mut text = "Commands:\n".to_owned();
+    for command in &COMMANDS {
+        let options: String = command.options().iter().map(|option| format!(" --{option}")).collect();
+        text += &format!("  {} {}\n      {}\n     {options}\n", command.name, command.arguments, command.about);
+    }
+    text + "\n`./dev bench` builds and measures the output of `./dev package`. With --program FILE it measures that \
+            program, with --plain the programs that the tests use, and with --pgo a build with PGO."
+}
+
+pub(crate) fn run(options: &Options) -> Result<()> {
+    match options.command().run {
+        Run::Suites(suites) => suite::run(suites, options)?.map_or(Ok(()), |report| report.write(options)),
+        Run::Around(run) | Run::Alone(run) => run(options),
+    }
+}
+
+fn ladder(options: &Options) -> Result<()> {
+    let contract = options.targets.then(Contract::read).transpose()?;
+    let Some(report) = suite::run(&[table::LADDER], options)? else { return Ok(()) };
+    suite::print(options, &report.ratio_table(CEPH, table::LADDER.columns));
+    report.write(options)?;
+    contract.map_or(Ok(()), |contract| contract.check(&report.ratios(CEPH)))
+}

@@ -1,0 +1,201 @@
+//! Runs the workloads of a suite on its systems.
+
+use std::env;
+
+use anyhow::{Context, Result, bail, ensure};
+use tests_daemons::{OwnNetwork, again_in_own_network};
+
+use crate::{
+    figures::{Figure, Figures},
+    options::{Options, STANDARD_OUTPUT},
+    program::{Packaged, check_installed},
+    report::Report,
+    system::System,
+};
+
+/// Workloads, and the systems that they compare.
+pub(crate) struct Suite {
+    pub setup: fn(&Options) -> Result<Vec<System>>,
+    pub groups: fn(&Options) -> Vec<Group>,
+    /// Ratios are those of the first column.
+    pub columns: &'static [Figure],
+    /// Checked before any suite starts.
+    pub needs: fn(&Options) -> Vec<Packaged>,
+    /// The setup creates network interfaces, so the run gets a network namespace.
+    pub changes_network: bool,
+}
+
+/// Workloads that share their data. One system runs all of them before the next system begins.
+pub(crate) struct Group {
+    workloads: Vec<Workload>,
+    applies_to: fn(&System) -> bool,
+    repeat: Repeat,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repeat {
+    Rounds,
+    Once,
+    /// Once, whatever `--only` selects from the suite.
+    Always,
+}
+
+/// What a job may depend on, besides its system.
+pub(crate) struct Round<'a> {
+    pub number: u32,
+    pub options: &'a Options,
+}
+
+type Job = Box<dyn Fn(&System, &Round<'_>) -> Result<Figures>>;
+
+/// A row of the table.
+pub(crate) struct Workload {
+    name: String,
+    /// For ika's rate, as multiples of the named peers' rates.
+    targets: Vec<(&'static str, f64)>,
+    is_needed: bool,
+    job: Job,
+}
+
+pub(crate) fn row(name: impl Into<String>, job: impl Fn(&System, &Round<'_>) -> Result<Figures> + 'static) -> Workload {
+    Workload { name: name.into(), targets: Vec::new(), is_needed: false, job: Box::new(job) }
+}
+
+/// Unmeasured work before or after the rows of a group.
+pub(crate) fn step(work: impl Fn(&System) -> Result<()> + 'static) -> Workload {
+    row("", move |system, _| work(system).map(|()| Figures::default())).needed()
+}
+
+pub(crate) fn group(workloads: impl IntoIterator<Item = Workload>) -> Group {
+    Group { workloads: workloads.into_iter().collect(), applies_to: |_| true, repeat: Repeat::Rounds }
+}
+
+impl Workload {
+    pub fn target(mut self, peer: &'static str, ratio: f64) -> Self {
+        self.targets.push((peer, ratio));
+        self
+    }
+
+    /// It creates or removes the group's data, so it runs whenever another row of the group does.
+    pub fn needed(self) -> Self {
+        Self { is_needed: true, ..self }
+    }
+
+    fn matches(&self, only: &str) -> bool {
+        // The block workloads are also known by their access pattern, as in `4 KiB random writes`.
+        let plain = only.replace("writes", "write").replace("reads", "read");
+        let sized = |(pattern, size)| plain.replace(&format!("{size} {pattern}"), size).replace(pattern, size);
+        let patterns = [("random", "4 KiB"), ("sequential", "4 MiB")].map(sized);
+        !self.name.is_empty() && self.name.contains(only)
+            || self.name.starts_with("Block") && patterns.iter().any(|text| self.name.contains(text))
+    }
+}
+
+impl Group {
+    pub fn on(self, applies_to: fn(&System) -> bool) -> Self {
+        Self { applies_to, ..self }
+    }
+
+    pub fn once(self) -> Self {
+        Self { repeat: Repeat::Once, ..self }
+    }
+
+    pub fn always(self) -> Self {
+        Self { repeat: Repeat::Always, ..self }
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.workloads.iter().map(|workload| workload.name.as_str()).filter(|name| !name.is_empty())
+    }
+
+    fn run(&self, systems: &[System], options: &Options, report: &mut Report) -> Result<()> {
+        let mut systems: Vec<&System> = systems.iter().filter(|system| (self.applies_to)(system)).collect();
+        for number in 0..if self.repeat == Repeat::Rounds { options.rounds() } else { 1 } {
+            for system in &systems {
+                for Workload { name, targets, job, .. } in &self.workloads {
+                    let what = if name.is_empty() { "prepare the workloads" } else { name };
+                    let figures = job(system, &Round { number, options });
+                    let figures = figures.with_context(|| format!("{what} on {}", system.name))?;
+                    if let Some((figure, value)) = figures.first() {
+                        eprintln!("bench: round {}: {name}: {}: {value:.2} {}", number + 1, system.name, figure.title);
+                        report.add(name, targets, &system.name, figures);
+                    }
+                }
+            }
+            // Deferred work of one system can slow the next, so the order alternates.
+            systems.reverse();
+        }
+        Ok(())
+    }
+}
+
+/// The groups that `--only` selects, with the workloads that those need; none if it names no workload.
+pub(crate) fn select(suite: &Suite, options: &Options) -> Vec<Group> {
+    let is_named = |group: &Group| group.workloads.iter().any(|workload| workload.matches(&options.only));
+    let mut groups = (suite.groups)(options);
+    let is_selected = groups.iter().any(is_named);
+    groups.retain(|group| is_named(group) || is_selected && group.repeat == Repeat::Always);
+    for group in &mut groups {
+        group.workloads.retain(|workload| workload.is_needed || workload.matches(&options.only));
+    }
+    groups
+}
+
+/// Prints a table after each suite. Returns `None` if a copy of this process has done the whole run instead.
+pub(crate) fn run(suites: &[Suite], options: &Options) -> Result<Option<Report>> {
+    let mut selected: Vec<_> = suites.iter().map(|suite| (suite, select(suite, options))).collect();
+    selected.retain(|(_, groups)| !groups.is_empty());
+    let names = || -> Vec<String> {
+        let groups: Vec<Group> = suites.iter().flat_map(|suite| (suite.groups)(options)).collect();
+        groups.iter().flat_map(Group::names).map(str::to_owned).collect()
+    };
+    ensure!(!selected.is_empty(), "invalid --only `{}`: expected a part of one of {:#?}", options.only, names());
+    if selected.iter().any(|(suite, _)| suite.changes_network) {
+        match again_in_own_network(env::args_os().skip(1))? {
+            OwnNetwork::Inside => {}
+            OwnNetwork::Ran => return Ok(None),
+            OwnNetwork::Impossible => bail!("this benchmark needs network namespaces (root, iproute2, util-linux)"),
+        }
+    }
+    selected.iter().flat_map(|(suite, _)| (suite.needs)(options)).try_for_each(check_installed)?;
+    let mut whole = Report::default();
+    for (suite, groups) in selected {
+        let systems = (suite.setup)(options)?;
+        let mut report = Report::default();
+        groups.iter().try_for_each(|group| group.run(&systems, options, &mut report))?;
+        print(options, &report.table(suite.columns));
+        whole.rows.extend(report.rows);
+    }
+    Ok(Some(whole))
+}
+
+/// Prints text unless the standard output is for JSON.
+pub(crate) fn print(options: &Options, text: &str) {
+    if options.json.as_ref().is_none_or(|file| file.as_os_str() != STANDARD_OUTPUT) {
+        println!("{text}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{options::parse, workloads};
+
+    #[test]
+    fn a_selection_includes_the_workloads_that_write_its_data() {
+        let names = |suite, line, only: &str| {
+            let mut options = parse(line).unwrap();
+            options.only = only.to_owned();
+            select(suite, &options).iter().flat_map(Group::names).collect::<Vec<_>>().join("; ")
+        };
+        let large = "S3: 4 MiB PUT; S3: 4 MiB GET, cold; S3: 4 MiB GET, hot";
+        assert_eq!(names(&workloads::GATEWAY, "s3", "4 MiB GET"), large);
+        assert_eq!(names(&workloads::GATEWAY, "s3", "LIST"), "S3: 4 KiB PUT; S3: LIST of 1,500 keys");
+        assert_eq!(names(&workloads::GATEWAY, "s3", "HEAD"), "");
+        assert_eq!(names(&workloads::IMAGES, "images", "4 KiB random reads, depth 1"), "Block: 4 KiB read, depth 1");
+        assert_eq!(names(&workloads::IMAGES, "images", "sequential writes"), "Block: 4 MiB write, depth 4");
+        assert_eq!(names(&workloads::CLUSTER, "all", "untar"), "EC: rebuild one OSD, MiB/s; File: untar, entries");
+        let store = names(&workloads::LADDER, "--layers store", "read 4 MiB");
+        assert_eq!(store, "read 4 MiB, 16 in flight, store");
+    }
+}
