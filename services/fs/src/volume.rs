@@ -5,12 +5,13 @@
 //! while it waits for another client's, so a recall can always finish. `deferring` and `log` hold the changes that
 //! the MDS does not have yet, and `room` limits deferred data to pools with space. `snapshots` and `preloaded` hold
 //! the metadata of snapshots. `locking` changes the locks that `lock_table` records, and `write_errors` holds unreported
-//! losses.
+//! losses. `session_state`, `lease_table` and `write_back` own the parts of the shared state that they name.
 
 mod cache;
 mod coherence;
 mod deferring;
 mod io;
+mod lease_table;
 mod lock_table;
 mod locking;
 mod log;
@@ -18,8 +19,10 @@ mod mirror;
 mod preloaded;
 mod room;
 mod session;
+mod session_state;
 mod sizes;
 mod snapshots;
+mod write_back;
 mod write_errors;
 mod writes;
 
@@ -34,14 +37,14 @@ use mds_state::{
     Credentials, Errno, Ino, Inode,
     control::Control,
     format,
-    protocol::{ClientMessage, Name, Operation, Outcome, Release, Request, SLOTS, TRY_LATER},
+    protocol::{Name, Operation, Outcome, SLOTS, TRY_LATER},
 };
 use tokio::{
     runtime,
-    sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot},
+    sync::{Notify, Semaphore},
     time::{Instant, sleep_until},
 };
-use types::{Backoff, Error, Time};
+use types::{Backoff, Error};
 
 pub use self::preloaded::PreloadedSnapshot;
 pub(crate) use self::{
@@ -53,12 +56,12 @@ pub(crate) use self::{
     sizes::Resizing,
 };
 use self::{
-    cache::Node, deferring::Deferring, lock_table::LockTable, log::Log, mirror::Mirror, snapshots::Snapshots,
-    write_errors::WriteErrors,
+    deferring::Deferring, lease_table::LeaseTable, lock_table::LockTable, log::Log, mirror::Mirror,
+    session_state::Session, snapshots::Snapshots, write_back::WriteBack, write_errors::WriteErrors,
 };
 use crate::{
     InodeId, Result,
-    backend::{Attachment, Backend, Sender},
+    backend::{Attachment, Backend},
     mount::FrontEnd,
 };
 
@@ -82,38 +85,9 @@ pub(crate) struct Volume {
 
 #[derive(Default)]
 struct State {
-    /// Counts the sessions that were lost. Leases of an earlier generation are void.
-    generation: u64,
-    attachment: Option<Arc<dyn Attachment>>,
-    /// The connection, from its `Hello` on.
-    sender: Option<Sender>,
-    is_welcomed: bool,
-    session: Option<u64>,
-    /// A session that was in use has ended.
-    has_lost_session: bool,
-    /// The session began under release 4, and sends `Identify`.
-    is_identified: bool,
-    /// The MDS that sent the last `Welcome` has the protocol extensions.
-    has_extensions: bool,
-    /// The kernel cannot drop a page during the write that has filled it, which range grants need.
-    avoids_ranges: bool,
-    /// This connection has received `Extensions`.
-    is_extended: bool,
-    /// The session ends with `Retire`.
-    keeps_locks: bool,
-    timeout: Duration,
-    may_write: bool,
-    valid_until: Option<Time>,
-    /// Why the volume can no longer be used.
-    failure: Option<(Errno, Error)>,
-    barrier: u32,
-    sequence: u64,
-    pending: BTreeMap<u8, Pending>,
-    nodes: BTreeMap<Ino, Box<Node>>,
-    /// The nodes that have a write grant.
-    granted: BTreeSet<Ino>,
-    /// The releases that are being collected for one message.
-    releases: Option<Vec<Release>>,
+    session: Session,
+    leases: LeaseTable,
+    write_back: WriteBack,
     log: Log,
     deferring: Deferring,
     mirrors: BTreeMap<Ino, Mirror>,
@@ -121,22 +95,11 @@ struct State {
     expiring: BTreeSet<Ino>,
     /// The files that are open for reading, and may be longer than the kernel knows.
     outdated_sizes: BTreeSet<Ino>,
-    /// The files for which a task is requesting a write grant, and whether that is for a write-back during a recall.
-    acquiring: BTreeSet<(Ino, bool)>,
-    /// The number of nodes at which the cache is trimmed next.
-    trim_at: usize,
-    entries_added: usize,
-    uses: u64,
-    buffered_bytes: usize,
+    /// Counts the kernel's requests on pages.
+    page_requests: u64,
     snapshots: Snapshots,
     write_errors: WriteErrors,
     locks: LockTable,
-}
-
-struct Pending {
-    request: Box<Request>,
-    reply: oneshot::Sender<Result<Response>>,
-    _slot: OwnedSemaphorePermit,
 }
 
 /// A successful reply.
@@ -157,27 +120,6 @@ impl Response {
     pub fn take_inode(&mut self, ino: Ino) -> Option<Inode> {
         let at = self.inodes.iter().position(|(found, _)| *found == ino)?;
         Some(self.inodes.swap_remove(at).1)
-    }
-}
-
-impl State {
-    fn send(&self, message: &ClientMessage) {
-        if let Some(sender) = &self.sender {
-            sender(message);
-        }
-    }
-
-    fn has_release_4(&self) -> bool {
-        self.is_identified || self.attachment.as_ref().is_some_and(|attachment| attachment.has_release_4())
-    }
-
-    /// Fails with `EIO` if the session of this generation is lost.
-    fn check_generation(&self, generation: u64) -> Result<()> {
-        if self.generation == generation { Ok(()) } else { Err(Errno::EIO) }
-    }
-
-    fn check_usable(&self) -> Result<()> {
-        self.failure.as_ref().map_or(Ok(()), |(errno, _)| Err(*errno))
     }
 }
 
@@ -232,9 +174,9 @@ impl Volume {
 
     /// Runs `action` on the state at a moment when the session's lease is valid.
     async fn when_valid<T>(&self, mut action: impl FnMut(&mut State) -> Result<T>) -> Result<T> {
-        self.until(|state| match state.check_usable() {
+        self.until(|state| match state.session.check_usable() {
             Err(errno) => Some(Err(errno)),
-            Ok(()) => state.valid_until.is_some_and(|until| self.backend.now() < until).then(|| action(state)),
+            Ok(()) => state.session.is_valid_at(self.backend.now()).then(|| action(state)),
         })
         .await
     }
@@ -245,26 +187,26 @@ impl Volume {
     }
 
     pub fn failure(&self) -> Option<Error> {
-        self.lock().failure.as_ref().map(|(_, error)| error.clone())
+        self.lock().session.failure().cloned()
     }
 
     pub async fn check_writable(&self) -> Result<()> {
-        if self.when_valid(|state| Ok(state.may_write)).await? {
+        if self.when_valid(|state| Ok(state.session.may_write())).await? {
             return Ok(());
         }
         // A mirror's secondary may have been promoted since the `Welcome`.
         match self.ask(0, (&Control::CheckWritable).into()).await {
             Err(Errno::ESTALE) => Err(Errno::EROFS),
-            response => response.map(|_| self.lock().may_write = true),
+            response => response.map(|_| self.lock().session.allow_writes()),
         }
     }
 
     pub async fn is_identified(&self) -> Result<bool> {
-        self.when_valid(|state| Ok(state.is_identified)).await
+        self.when_valid(|state| Ok(state.session.is_identified())).await
     }
 
     pub async fn attachment(&self) -> Result<Arc<dyn Attachment>> {
-        self.when_valid(|state| state.attachment.clone().ok_or(Errno::EIO)).await
+        self.when_valid(|state| state.session.attachment().ok_or(Errno::EIO)).await
     }
 
     /// Sends a request and waits for its reply, across reconnects and failovers. A change whose session is lost
@@ -287,20 +229,10 @@ impl Volume {
             let mut permit = Some(Arc::clone(&self.slots).acquire_owned().await.map_err(|_| Errno::ENOTCONN)?);
             let (generation, reply) = self
                 .when_valid(|state| {
-                    generation.map_or(Ok(()), |generation| state.check_generation(generation))?;
-                    if operation.is_extension() && !state.has_extensions {
-                        return Err(Errno::EOPNOTSUPP);
-                    }
-                    let slot = (0..SLOTS).find(|slot| !state.pending.contains_key(slot)).ok_or(Errno::EIO)?;
-                    state.sequence += 1;
-                    let (caller, operation) = (caller.clone(), operation.clone());
-                    let request = Box::new(Request { slot, sequence: state.sequence, snapshot, caller, operation });
-                    if state.is_welcomed {
-                        state.send(&ClientMessage::Request(request.clone()));
-                    }
-                    let (reply, receiver) = oneshot::channel();
-                    state.pending.insert(slot, Pending { request, reply, _slot: permit.take().ok_or(Errno::EIO)? });
-                    Ok((state.generation, receiver))
+                    generation.map_or(Ok(()), |generation| state.session.check_generation(generation))?;
+                    let permit = permit.take().ok_or(Errno::EIO)?;
+                    let receiver = state.session.start_request(permit, snapshot, caller.clone(), operation.clone())?;
+                    Ok((state.session.generation(), receiver))
                 })
                 .await?;
             match reply.await {
@@ -308,12 +240,14 @@ impl Volume {
                 Ok(Err(TRY_LATER)) => {
                     sleep_until(Instant::now() + backoff.next_pause()).await;
                     // The change may rely on a lock of the session.
-                    if is_change && self.when_valid(|state| Ok(state.generation != generation)).await? {
+                    if is_change && self.when_valid(|state| Ok(state.session.generation() != generation)).await? {
                         return Err(Errno::EIO);
                     }
                 }
                 // An MDS that has been replaced may reply from stale state. The session's lease rules that out.
-                Ok(result) if self.when_valid(|state| Ok(state.generation == generation)).await? => return result,
+                Ok(result) if self.when_valid(|state| Ok(state.session.generation() == generation)).await? => {
+                    return result;
+                }
                 Err(_) if is_change => return Err(Errno::EIO),
                 Ok(_) | Err(_) => {}
             }
@@ -368,7 +302,7 @@ impl Volume {
 
     /// Returns `Outcome::Entries`.
     pub async fn list(&self, snapshot: u64, directory: Ino, position: u64) -> Result<Outcome> {
-        let cached = |state: &mut State| Ok(state.nodes.get(&directory).and_then(|node| node.listing(position)));
+        let cached = |state: &mut State| Ok(state.leases.get(directory).and_then(|node| node.listing(position)));
         if snapshot == 0
             && let Some(page) = self.when_valid(cached).await?
         {
@@ -382,7 +316,7 @@ impl Volume {
 
     pub async fn lookup(&self, snapshot: u64, directory: Ino, name: &[u8]) -> Result<(Ino, Inode)> {
         loop {
-            let cached = |state: &mut State| match state.nodes.get(&directory).and_then(|node| node.entry(name)) {
+            let cached = |state: &mut State| match state.leases.get(directory).and_then(|node| node.entry(name)) {
                 _ if snapshot != 0 => Ok(state.snapshots.lookup(snapshot, directory, name, self.backend.now())),
                 Some(0) => Err(Errno::ENOENT),
                 Some(ino) => Ok(state.cached(ino).map(|inode| (ino, inode))),

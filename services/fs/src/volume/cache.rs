@@ -13,17 +13,7 @@ use mds_state::{
 };
 
 use super::{Response, State, Volume, deferring::Logged, is_change, mirror::Mirror};
-use crate::{
-    Handle, Result,
-    buffer::{Buffer, length},
-};
-
-/// The memory of a cached inode, with its name and the record of the kernel's caches.
-const NODE_BYTES: u64 = 1536;
-/// Inodes that are added between two trims, at most.
-const NODES_SLACK: usize = 4096;
-/// Directory entries per inode of the budget, after which all cached entries are dropped.
-const ENTRIES_PER_NODE: usize = 3;
+use crate::{Handle, Result, buffer::Buffer};
 
 #[derive(Debug)]
 pub(super) struct Grant {
@@ -118,7 +108,7 @@ pub(super) struct Node {
     pub opens: BTreeMap<Handle, Open>,
     /// The kernel may have cached the file's data.
     pub was_opened: bool,
-    last_use: u64,
+    pub last_use: u64,
 }
 
 impl Node {
@@ -196,12 +186,16 @@ impl Node {
         }
     }
 
-    fn is_idle(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.users == 0
             && self.opens.is_empty()
             && self.grant.is_none()
             && self.lowering_to.is_none()
             && self.logged.entries == 0
+    }
+
+    pub fn forget_entries(&mut self) {
+        self.entries.clear();
     }
 
     fn forget_metadata(&mut self) {
@@ -223,8 +217,8 @@ pub(crate) struct Lease {
 impl Drop for Lease {
     fn drop(&mut self) {
         let mut state = self.volume.lock();
-        if state.generation == self.generation
-            && let Some(node) = state.nodes.get_mut(&self.ino)
+        if state.session.generation() == self.generation
+            && let Some(node) = state.leases.get_mut(self.ino)
         {
             node.users -= 1;
             self.volume.advance(&mut state, self.ino);
@@ -234,25 +228,19 @@ impl Drop for Lease {
 
 impl State {
     pub(super) fn cached(&mut self, ino: Ino) -> Option<Inode> {
-        let node = self.nodes.get_mut(&ino)?;
-        self.uses += 1;
-        node.last_use = self.uses;
+        let node = self.leases.touch(ino)?;
         node.assert_invariants();
         node.view()
     }
 
     /// Whether the inode has a shared lease that is not being returned.
     pub(super) fn keeps_shared(&self, ino: Ino) -> bool {
-        self.nodes.get(&ino).is_some_and(|node| node.level.min(node.lowering_to.unwrap_or(node.level)) == Level::Shared)
-    }
-
-    pub(super) fn writers(&self) -> Vec<Ino> {
-        self.granted.iter().copied().collect()
+        self.leases.get(ino).is_some_and(|node| node.level.min(node.lowering_to.unwrap_or(node.level)) == Level::Shared)
     }
 
     /// The inode as the holder of a range grant knows it. Its size is a lower bound.
     pub(super) fn range_view(&self, ino: Ino) -> Option<Inode> {
-        let node = self.nodes.get(&ino)?;
+        let node = self.leases.get(ino)?;
         let mut inode = node.grant.as_ref()?.part.as_ref()?.1.clone();
         if let Some(written) = node.written {
             written.apply(&mut inode);
@@ -261,8 +249,8 @@ impl State {
     }
 
     pub(super) fn set_grant(&mut self, ino: Ino, grant: Grant) -> &mut Node {
-        self.granted.insert(ino);
-        let node = self.nodes.entry(ino).or_default();
+        self.write_back.add_writer(ino);
+        let node = self.leases.get_or_add(ino);
         assert_eq!(node.buffer.bytes(), 0, "a write grant arrives only after the previous one was flushed");
         (node.grant, node.written) = (Some(Box::new(grant)), None);
         node
@@ -270,28 +258,28 @@ impl State {
 
     /// Whether the entries of a directory that a reply shows may be cached.
     fn accepts_entries(&self, directory: Ino) -> bool {
-        self.nodes.get(&directory).is_some_and(|node| node.level == Level::Shared && node.logged.changes == 0)
+        self.leases.get(directory).is_some_and(|node| node.level == Level::Shared && node.logged.changes == 0)
     }
 
     /// Caches a name of a leased directory.
     pub(super) fn note_entry(&mut self, name: Name, ino: Ino, is_changed: bool) {
-        let entries = &mut self.nodes.get_mut(&name.directory).expect("the directory is leased").entries;
+        let entries = &mut self.leases.get_mut(name.directory).expect("the directory is leased").entries;
         entries.insert(name.name, ino);
         if is_changed {
             entries.pages.clear();
         }
-        self.entries_added += 1;
-        if let Some(child) = self.nodes.get_mut(&ino) {
+        self.leases.note_entry();
+        if let Some(child) = self.leases.get_mut(ino) {
             child.logged.directory = name.directory;
         }
     }
 
     /// Sends the releases of `work` together, because a full send queue would end the connection.
     pub(super) fn with_one_release_message(&mut self, work: impl FnOnce(&mut Self)) {
-        assert!(self.releases.replace(Vec::new()).is_none(), "releases are collected at one level");
+        self.leases.start_collecting();
         work(self);
-        if let Some(releases) = self.releases.take().filter(|releases| !releases.is_empty()) {
-            self.send(&ClientMessage::Release(releases));
+        if let Some(releases) = self.leases.finish_collecting() {
+            self.session.send(&ClientMessage::Release(releases));
         }
     }
 
@@ -299,19 +287,18 @@ impl State {
         if release.level < Level::Shared {
             self.log.forget_lease(release.ino);
         }
-        match &mut self.releases {
-            Some(releases) => releases.push(release),
-            None => self.send(&ClientMessage::Release(vec![release])),
+        if let Some(release) = self.leases.collect(release) {
+            self.session.send(&ClientMessage::Release(vec![release]));
         }
     }
 
     /// Takes in an inode from a reply, and returns it with this client's own writes.
     fn update(&mut self, InodeUpdate { ino, inode, lease, is_writer }: InodeUpdate) -> Option<Inode> {
         if let Some(serial) = lease {
-            let node = self.nodes.entry(ino).or_default();
+            let node = self.leases.get_or_add(ino);
             (node.level, node.serial) = (Level::Shared, serial);
         }
-        let Some(node) = self.nodes.get_mut(&ino).filter(|node| node.level == Level::Shared) else {
+        let Some(node) = self.leases.get_mut(ino).filter(|node| node.level == Level::Shared) else {
             return (!is_writer).then_some(inode);
         };
         if node.logged.changes > 0 {
@@ -329,14 +316,14 @@ impl State {
 
 impl Volume {
     pub(super) fn hold(self: &Arc<Self>, state: &mut State, ino: Ino) -> Lease {
-        state.nodes.entry(ino).or_default().users += 1;
-        Lease { volume: Arc::clone(self), ino, generation: state.generation }
+        state.leases.get_or_add(ino).users += 1;
+        Lease { volume: Arc::clone(self), ino, generation: state.session.generation() }
     }
 
     /// Applies a reply to the cache. Replies and recalls are applied in the order of their arrival.
     pub(super) fn absorb(self: &Arc<Self>, state: &mut State, request: &Request, reply: Reply) -> Result<Response> {
         let Reply { barrier, result, inodes, entries, write, .. } = reply;
-        state.barrier = state.barrier.max(barrier);
+        state.session.raise_barrier(barrier);
         let outcome = result?;
         if request.snapshot != 0 {
             let inodes: Vec<_> = inodes.into_iter().map(|update| (update.ino, update.inode)).collect();
@@ -403,20 +390,20 @@ impl Volume {
                     state.note_entry(Name { directory, name: entry.name.clone() }, entry.ino, false);
                 }
                 let page = Page { entries: entries.clone(), next: *next };
-                state.nodes.entry(directory).or_default().entries.pages.insert(position, page);
-                state.entries_added += 1;
+                state.leases.get_or_add(directory).entries.pages.insert(position, page);
+                state.leases.note_entry();
             }
             (Operation::RemoveSnapshot(_), _) => state.snapshots.forget_seen(),
             (Operation::Delegate { .. }, Outcome::Value(encoded)) => {
                 state.accept_delegation(encoded, self.backend.now())?
             }
             (Operation::Resize { ino, .. }, _) => {
-                state.nodes.get_mut(ino).into_iter().for_each(|node| node.resizes = node.resizes.wrapping_add(1));
+                state.leases.get_mut(*ino).into_iter().for_each(|node| node.resizes = node.resizes.wrapping_add(1));
                 self.changed.notify_waiters();
             }
             // Other clients may still cache the file, so this grant must serve no other write.
             (&Operation::WriteBack { ino, .. }, _) => {
-                state.nodes.entry(ino).or_default().needs_other_grant = false;
+                state.leases.get_or_add(ino).needs_other_grant = false;
                 self.give_up(state, ino, Level::Pin);
             }
             _ => {}
@@ -433,7 +420,7 @@ impl Volume {
                 mirror.note_own_removal();
             }
         }
-        if state.nodes.get(&ino).is_some_and(|node| node.opens.is_empty()) && !state.kernel(ino, Mirror::is_pinned) {
+        if state.leases.get(ino).is_some_and(|node| node.opens.is_empty()) && !state.kernel(ino, Mirror::is_pinned) {
             self.give_up(state, ino, Level::Pin);
         }
     }
@@ -448,16 +435,16 @@ impl Volume {
         if let Some(mirror) = state.mirrors.get_mut(&ino).filter(|_| keep < Level::Shared) {
             mirror.note_recall(self.backend.now());
         }
-        if state.nodes.contains_key(&ino) {
+        if state.leases.contains(ino) {
             self.give_up(state, ino, keep);
         } else {
-            state.send(&ClientMessage::Release(vec![Release { ino, serial, level: Level::None, flush: None }]));
+            state.session.send(&ClientMessage::Release(vec![Release { ino, serial, level: Level::None, flush: None }]));
         }
     }
 
     /// Ends the write grant and lowers the lease to `keep`, as soon as the inode's I/O has finished.
     pub(super) fn give_up(self: &Arc<Self>, state: &mut State, ino: Ino, keep: Level) {
-        if let Some(node) = state.nodes.get_mut(&ino) {
+        if let Some(node) = state.leases.get_mut(ino) {
             node.lowering_to = Some(node.lowering_to.map_or(keep, |earlier| earlier.min(keep)));
             self.advance(state, ino);
         }
@@ -465,7 +452,7 @@ impl Volume {
 
     /// Returns what the open files and the kernel no longer need.
     pub(super) fn relax(self: &Arc<Self>, state: &mut State, ino: Ino) {
-        let Some(node) = state.nodes.get(&ino) else { return };
+        let Some(node) = state.leases.get(ino) else { return };
         if node.opens.is_empty() && node.inode.as_ref().is_none_or(|inode| inode.nlink == 0) {
             self.give_up(state, ino, Level::Pin);
         } else if node.grant.is_some() && !node.opens.values().any(|open| open.is_writable) {
@@ -477,7 +464,7 @@ impl Volume {
 
     /// Takes the next step of lowering a lease.
     pub(super) fn advance(self: &Arc<Self>, state: &mut State, ino: Ino) {
-        let Some(node) = state.nodes.get(&ino) else { return };
+        let Some(node) = state.leases.get(ino) else { return };
         let Some(keep) = node.lowering_to else { return };
         if node.buffer.bytes() > 0 || node.users > 0 || state.kernel(ino, Mirror::awaits_append) {
             return self.start_flush(state, ino);
@@ -497,7 +484,7 @@ impl Volume {
     fn release(&self, state: &mut State, ino: Ino, keep: Level, later: Option<Level>) {
         let is_pinned = state.kernel(ino, Mirror::is_pinned);
         let is_in_kernel = state.kernel(ino, |mirror| mirror.needs_lease(self.backend.now()));
-        let node = state.nodes.get_mut(&ino).expect("the caller has found the node");
+        let node = state.leases.get_mut(ino).expect("the caller has found the node");
         node.assert_invariants();
         assert!(node.users == 0 && node.buffer.bytes() == 0, "a lease is returned during its I/O");
         assert!(keep == Level::Shared || !is_in_kernel, "a lease is returned while the kernel uses it");
@@ -509,7 +496,7 @@ impl Volume {
         let level = if level == Level::Pin && node.opens.is_empty() && !is_pinned { Level::None } else { level };
         let ends_in_log = node.grant.take().is_some_and(|grant| grant.ends_in_log);
         node.lowering_to = later;
-        state.granted.remove(&ino);
+        state.write_back.remove_writer(ino);
         if let Some(flush) = flush.filter(|_| ends_in_log) {
             node.lowering_to = later.or((keep < Level::Shared).then_some(keep));
             node.logged.entries += 1;
@@ -522,7 +509,7 @@ impl Volume {
         node.level = level;
         let release = Release { ino, serial: node.serial, level, flush };
         if level == Level::None && node.is_idle() {
-            state.nodes.remove(&ino);
+            state.leases.remove(ino);
         }
         if level < Level::Shared {
             self.note_outdated_size(state, ino);
@@ -541,33 +528,23 @@ impl Volume {
 
     /// Keeps the cache within its limits.
     pub(super) fn trim(self: &Arc<Self>, state: &mut State) {
-        let most = length(self.front_end.cache_bytes() / NODE_BYTES);
-        let slack = NODES_SLACK.min(most / 4);
-        if state.entries_added > most * ENTRIES_PER_NODE {
-            state.entries_added = 0;
-            state.nodes.values_mut().for_each(|node| node.entries.clear());
+        let budget = self.front_end.cache_bytes();
+        if let Some(kept) = state.leases.start_trim(budget) {
+            self.shrink(state, kept);
+            state.leases.finish_trim(budget);
         }
-        state.trim_at = state.trim_at.min(state.nodes.len() + slack);
-        if state.nodes.len() < state.trim_at.max(most) {
-            return;
-        }
-        self.shrink(state, most - slack);
-        state.trim_at = state.nodes.len() + slack;
     }
 
     /// Returns the leases of all but the `kept` most recently used idle inodes.
     pub(super) fn shrink(self: &Arc<Self>, state: &mut State, kept: usize) {
-        let idle = state.nodes.iter().filter(|(_, node)| node.is_idle());
-        let mut idle: Vec<_> = idle.map(|(&ino, node)| (node.last_use, ino)).collect();
-        idle.sort_unstable();
-        idle.truncate(idle.len().saturating_sub(kept));
+        let idle = state.leases.least_used(kept);
         state.with_one_release_message(|state| {
-            for (_, ino) in idle {
+            for ino in idle {
                 state.mirrors.get_mut(&ino).into_iter().for_each(Mirror::unpin);
                 if state.kernel(ino, |mirror| mirror.needs_lease(self.backend.now())) {
                     self.give_up(state, ino, Level::Pin);
                 } else if !state.kernel(ino, Mirror::is_pinned)
-                    && let Some(mut node) = state.nodes.remove(&ino)
+                    && let Some(mut node) = state.leases.remove(ino)
                 {
                     self.lose_shared(ino, &mut node);
                     state.send_release(Release { ino, serial: node.serial, level: Level::None, flush: None });
@@ -579,19 +556,19 @@ impl Volume {
     /// Prepares a reconnect, after which lost replies may have made any cached metadata stale. Returns the leases that
     /// open files, running I/O and the kernel still need.
     pub(super) fn drop_cache(self: &Arc<Self>, state: &mut State) -> Vec<Claim> {
-        assert!(state.sender.is_none(), "the claims replace the releases");
-        for ino in state.nodes.keys().copied().collect::<Vec<_>>() {
-            if state.nodes[&ino].is_idle() || state.kernel(ino, |mirror| mirror.needs_lease(self.backend.now())) {
+        assert!(!state.session.is_connected(), "the claims replace the releases");
+        for ino in state.leases.iter().map(|(ino, _)| ino).collect::<Vec<_>>() {
+            if state.leases[ino].is_idle() || state.kernel(ino, |mirror| mirror.needs_lease(self.backend.now())) {
                 self.give_up(state, ino, Level::Pin);
             }
         }
-        for node in state.nodes.values_mut() {
+        for node in state.leases.nodes_mut() {
             node.forget_metadata();
             node.serial = 0;
         }
         let claim =
             |ino: Ino, node: &Node| Claim { ino, level: node.level, grant: node.grant.as_ref().map(|grant| grant.id) };
-        let mut claims = state.nodes.iter().map(|(&ino, node)| claim(ino, node)).collect();
+        let mut claims = state.leases.iter().map(|(ino, node)| claim(ino, node)).collect();
         state.log.reclaim(&mut claims);
         claims
     }
@@ -600,16 +577,14 @@ impl Volume {
     pub(super) fn lose_leases(self: &Arc<Self>, state: &mut State) {
         let locked = state.locks.lose_session();
         let had_locks = !locked.is_empty();
-        for ino in state.writers() {
-            if state.nodes[&ino].buffer.bytes() > 0 {
+        for ino in state.write_back.writers() {
+            if state.leases[ino].buffer.bytes() > 0 {
                 state.fail_writes(ino, Errno::EIO);
             }
         }
         state.lose_log();
-        state.granted.clear();
-        let dropped: usize = state.nodes.values().map(|node| node.buffer.bytes()).sum();
-        assert_eq!(std::mem::take(&mut state.buffered_bytes), dropped, "the buffers and their total disagree");
-        state.nodes.retain(|&ino, node| {
+        state.write_back.lose_session(state.leases.iter().map(|(_, node)| node.buffer.bytes()).sum());
+        state.leases.retain(|ino, node| {
             self.lose_shared(ino, node);
             let (had_data, was_locked) = (node.buffer.bytes() > 0, locked.contains(&ino));
             let mut opens = std::mem::take(&mut node.opens);
@@ -617,7 +592,7 @@ impl Volume {
                 assert!(!had_data || open.error.is_some(), "buffered data is dropped silently");
                 open.is_lost |= was_locked || node.logged.is_new || (open.is_writable && (had_data || had_locks));
             }
-            **node = Node { opens, was_opened: true, ..Node::default() };
+            *node = Node { opens, was_opened: true, ..Node::default() };
             !node.opens.is_empty()
         });
         state.mirrors.values_mut().for_each(Mirror::lose_session);

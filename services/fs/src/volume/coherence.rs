@@ -58,7 +58,7 @@ impl State {
 
     /// Whether the lease on the inode is certain to outlast a reply that the kernel caches now.
     fn covers_reply(&self, ino: Ino, now: Time) -> bool {
-        self.valid_until > Some(expiry(now)) && self.keeps_shared(ino) && !self.kernel(ino, Mirror::is_invalidating)
+        self.session.is_valid_at(expiry(now)) && self.keeps_shared(ino) && !self.kernel(ino, Mirror::is_invalidating)
     }
 
     fn may_cache(&self, ino: Ino, now: Time) -> bool {
@@ -66,7 +66,7 @@ impl State {
     }
 
     fn has_entry(&self, directory: Ino, name: &[u8], ino: Ino) -> bool {
-        self.nodes.get(&directory).and_then(|node| node.entry(name)) == Some(ino)
+        self.leases.get(directory).and_then(|node| node.entry(name)) == Some(ino)
     }
 }
 
@@ -123,7 +123,7 @@ impl Volume {
         loop {
             {
                 let mut state = self.lock();
-                if kind == FileKind::Directory || state.nodes.get(&ino).is_some_and(|node| node.level > Level::None) {
+                if kind == FileKind::Directory || state.leases.get(ino).is_some_and(|node| node.level > Level::None) {
                     state.timed_mirror(ino).remember(kind, self.backend.now());
                     return Ok(());
                 }
@@ -135,7 +135,7 @@ impl Volume {
     pub fn remember_listed(&self, directory: Ino, name: &[u8], ino: Ino) -> Option<Inode> {
         let (mut state, now) = (self.lock(), self.backend.now());
         let is_current = state.may_cache(ino, now) && state.has_entry(directory, name, ino);
-        let inode = state.cached(ino).filter(|_| is_current && state.nodes[&ino].grant.is_none())?;
+        let inode = state.cached(ino).filter(|_| is_current && state.leases[ino].grant.is_none())?;
         state.timed_mirror(ino).remember(inode.kind, now);
         Some(inode)
     }
@@ -204,8 +204,9 @@ impl Volume {
 
     pub(super) fn register<'a>(self: &'a Arc<Self>, ino: Ino, bytes: &Range<u64>, usage: PageUse) -> PageRequest<'a> {
         let (mut state, page) = (self.lock(), self.page_bytes());
-        state.uses += 1;
-        let (id, pages) = (state.uses, bytes.start - bytes.start % page..bytes.end.div_ceil(page).saturating_mul(page));
+        state.page_requests += 1;
+        let (id, pages) =
+            (state.page_requests, bytes.start - bytes.start % page..bytes.end.div_ceil(page).saturating_mul(page));
         state.mirrors.entry(ino).or_default().add_request(id, pages, usage);
         PageRequest { volume: self, ino, id }
     }
@@ -220,7 +221,7 @@ impl Volume {
     ) -> Result<Response> {
         let end_grant_early = |is_early| {
             let mut state = self.lock();
-            state.nodes.get_mut(&ino).into_iter().for_each(|node| node.needs_other_grant = is_early);
+            state.leases.get_mut(ino).into_iter().for_each(|node| node.needs_other_grant = is_early);
             state.mirrors.entry(ino).or_default().note_resize();
             self.advance(&mut state, ino);
         };
@@ -245,7 +246,7 @@ impl Volume {
         for ino in mem::take(&mut state.expiring) {
             let Some(mirror) = state.mirrors.get_mut(&ino) else { continue };
             let before = (mirror.is_pinned(), mirror.awaits_append());
-            let is_linked = state.nodes.get(&ino).is_some_and(|node| node.is_linked());
+            let is_linked = state.leases.get(ino).is_some_and(|node| node.is_linked());
             if !is_linked && mirror.expire_pin(now, can_prune) && can_prune {
                 pruned.push(self.root.sibling(ino));
             }
@@ -331,7 +332,7 @@ impl Volume {
         }
         tracing::warn!(ino, "the kernel keeps written pages locked; writers will take whole files from now on");
         let mut state = self.lock();
-        state.avoids_ranges = true;
+        state.write_back.avoid_ranges();
         state.mirrors.entry(ino).or_default().note_pages(false);
         self.give_up(&mut state, ino, Level::Pin);
     }

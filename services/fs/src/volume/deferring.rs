@@ -98,10 +98,10 @@ enum Obstacle {
 
 impl State {
     pub(super) fn send_log(&mut self) {
-        if self.is_welcomed
+        if self.session.is_welcomed()
             && let Some(request) = self.log.start_batch()
         {
-            self.send(&ClientMessage::Request(request));
+            self.session.send(&ClientMessage::Request(request));
         }
     }
 
@@ -114,7 +114,7 @@ impl State {
 
     pub(super) fn accept_delegation(&mut self, encoded: &[u8], now: Time) -> Result<()> {
         let mut delegation: Delegation = format::decode(encoded).map_err(|error| Errno::from(&error))?;
-        delegation.inos.retain(|ino| self.nodes.get(ino).is_some_and(|node| node.level == Level::Shared));
+        delegation.inos.retain(|ino| self.leases.get(*ino).is_some_and(|node| node.level == Level::Shared));
         self.log.accept(delegation, now);
         Ok(())
     }
@@ -135,7 +135,7 @@ impl State {
             while ino != 0 && marked.insert(ino) {
                 self.fail_writes(ino, errno);
                 self.deferring.error = Some(errno);
-                ino = self.nodes.get(&ino).map_or(0, |node| node.logged.directory);
+                ino = self.leases.get(ino).map_or(0, |node| node.logged.directory);
             }
         }
     }
@@ -144,7 +144,7 @@ impl State {
     pub(super) fn lose_log(&mut self) {
         self.log = Log::default();
         let mut lost: BTreeSet<Ino> = mem::take(&mut self.deferring.closed).into_keys().collect();
-        lost.extend(self.nodes.iter().filter(|(_, node)| node.logged.entries > 0).map(|(&ino, _)| ino));
+        lost.extend(self.leases.iter().filter(|(_, node)| node.logged.entries > 0).map(|(ino, _)| ino));
         if !lost.is_empty() {
             tracing::error!(inodes = lost.len(), "deferred changes are lost with the session");
         }
@@ -152,14 +152,14 @@ impl State {
     }
 
     fn exclusive_inode(&mut self, ino: Ino) -> std::result::Result<Inode, Obstacle> {
-        if self.nodes.get(&ino).is_some_and(|node| node.lowering_to.is_some_and(|keep| keep < Level::Shared)) {
+        if self.leases.get(ino).is_some_and(|node| node.lowering_to.is_some_and(|keep| keep < Level::Shared)) {
             return Err(Obstacle::Unsuitable);
         }
         self.cached(ino).filter(|_| self.log.is_exclusive(ino)).ok_or(Obstacle::Unprepared)
     }
 
     fn known_entry(&self, name: &Name) -> Option<Ino> {
-        self.nodes.get(&name.directory)?.entry(&name.name)
+        self.leases.get(name.directory)?.entry(&name.name)
     }
 }
 
@@ -194,7 +194,7 @@ impl Volume {
                 Err(Obstacle::Unprepared) => {
                     {
                         let (mut state, now) = (self.lock(), self.backend.now());
-                        let Some(node) = state.nodes.get_mut(&subject) else { return Ok(None) };
+                        let Some(node) = state.leases.get_mut(subject) else { return Ok(None) };
                         if is_prepared {
                             node.logged.refused_at = Some(now);
                         }
@@ -227,14 +227,18 @@ impl Volume {
             return Err(Obstacle::Busy);
         }
         // A request outlives a call that is dropped.
-        let is_changing = state.pending.values().any(|pending| changes_inodes(&pending.request.operation));
-        if is_changing || state.deferring.changing.0 > 0 || !state.has_extensions || !state.may_write {
+        let is_changing = state.session.operations().any(changes_inodes);
+        if is_changing
+            || state.deferring.changing.0 > 0
+            || !state.session.has_extensions()
+            || !state.session.may_write()
+        {
             return Err(Obstacle::Unsuitable);
         }
         let inode = state.exclusive_inode(subject)?;
         let (ino, directory, target) = match (kind, kind.name().and_then(|name| state.known_entry(name))) {
             // A loss could not be reported to the directory of an inode that was not reached by name.
-            (ChangeKind::SetAttr(_), _) if state.nodes[&subject].logged.directory == 0 => {
+            (ChangeKind::SetAttr(_), _) if state.leases[subject].logged.directory == 0 => {
                 return Err(Obstacle::Unsuitable);
             }
             (ChangeKind::SetAttr(_), _) => (subject, None, Some(inode)),
@@ -255,7 +259,7 @@ impl Volume {
         let inodes = change.predict(directory.as_ref(), target.as_ref()).ok_or(Obstacle::Unsuitable)?;
         // The report of a write would turn a modification time in the future into the change time.
         if inodes.iter().any(|(_, inode)| inode.mtime > time)
-            && state.nodes.get(&ino).is_some_and(|node| node.written.is_some())
+            && state.leases.get(ino).is_some_and(|node| node.written.is_some())
         {
             return Err(Obstacle::Unsuitable);
         }
@@ -268,7 +272,7 @@ impl Volume {
     /// Applies a change to the cache and appends it to the log.
     fn log_change(self: &Arc<Self>, state: &mut State, change: Change, inodes: &[(Ino, Inode)]) {
         for (ino, inode) in inodes {
-            let node = state.nodes.entry(*ino).or_default();
+            let node = state.leases.get_or_add(*ino);
             node.apply_deferred(inode.clone());
             (node.logged.entries, node.logged.changes) = (node.logged.entries + 1, node.logged.changes + 1);
         }
@@ -276,7 +280,7 @@ impl Volume {
         match &change.kind {
             ChangeKind::Create { name, write, .. } => {
                 state.log.note_created();
-                state.nodes.entry(ino).or_default().logged.is_new = true;
+                state.leases.get_or_add(ino).logged.is_new = true;
                 state.note_entry(name.clone(), ino, true);
                 if *write {
                     let write = WriteGrant {
@@ -307,7 +311,7 @@ impl Volume {
         let mut inos = vec![subject];
         let size = self.inode(0, subject).await?.size;
         if let Some(name) = kind.name() {
-            let is_listed = self.lock().nodes.get(&subject).is_some_and(|node| node.has_all_entries());
+            let is_listed = self.lock().leases.get(subject).is_some_and(|node| node.has_all_entries());
             let mut position = (!is_listed && size <= LISTED_MAX).then_some(0);
             while let Some(from) = position
                 && let Outcome::Entries { next, .. } = self.list(0, subject, from).await?
@@ -323,15 +327,14 @@ impl Volume {
         let is_creation = matches!(kind, ChangeKind::Create { .. });
         let needs_numbers = {
             let state = self.lock();
-            let hint = state.nodes.get(&subject).map_or(0, |node| node.logged.directory);
+            let hint = state.leases.get(subject).map_or(0, |node| node.logged.directory);
             let directory = if kind.name().is_some() { subject } else { hint };
-            if let Some(node) = state.nodes.get(&directory).filter(|_| !is_creation) {
-                let is_wanted = |ino: &Ino| state.nodes.contains_key(ino) && !state.log.is_exclusive(*ino);
+            if let Some(node) = state.leases.get(directory).filter(|_| !is_creation) {
+                let is_wanted = |ino: &Ino| state.leases.contains(*ino) && !state.log.is_exclusive(*ino);
                 inos.extend(node.children().zip(0..LISTED_MAX).map(|(ino, _)| ino).filter(is_wanted));
             }
             // The MDS remembers one range of numbers, so the request of a dropped call must not be followed by another.
-            let is_requested =
-                state.pending.values().any(|sent| matches!(sent.request.operation, Operation::Delegate { .. }));
+            let is_requested = state.session.operations().any(|sent| matches!(sent, Operation::Delegate { .. }));
             is_creation && state.log.next_number().is_none() && !is_requested
         };
         self.ask(0, Operation::Delegate { inos, needs_numbers }).await.map(drop)
@@ -355,14 +358,15 @@ impl Volume {
     pub(super) async fn await_log(&self) -> bool {
         let mut awaited = None;
         self.until(|state| {
-            let (generation, last) = *awaited.get_or_insert_with(|| (state.generation, state.require_log()));
-            (state.generation != generation || state.log.is_applied(last)).then_some(state.generation == generation)
+            let (generation, last) = *awaited.get_or_insert_with(|| (state.session.generation(), state.require_log()));
+            (state.session.generation() != generation || state.log.is_applied(last))
+                .then_some(state.session.generation() == generation)
         })
         .await
     }
 
     pub(super) fn finish_batch(self: &Arc<Self>, state: &mut State, reply: &Reply) {
-        state.barrier = state.barrier.max(reply.barrier);
+        state.session.raise_barrier(reply.barrier);
         if let Err(errno) = reply.result {
             tracing::error!(volume = self.id, %errno, "the MDS has refused a deferred change; starting a new session");
             return self.lose_session(state);
@@ -375,14 +379,14 @@ impl Volume {
                 LogEntry::ReturnLeases => continue,
             };
             for ino in inos {
-                let logged = &mut state.nodes.get_mut(&ino).expect("a logged inode keeps its lease").logged;
+                let logged = &mut state.leases.get_mut(ino).expect("a logged inode keeps its lease").logged;
                 (logged.entries, logged.changes, logged.is_new) = (logged.entries - 1, logged.changes - changes, false);
                 confirmed.insert(ino);
             }
         }
         state.with_one_release_message(|state| {
             for ino in confirmed {
-                if state.nodes[&ino].is_flush_wanted {
+                if state.leases[ino].is_flush_wanted {
                     self.start_flush(state, ino);
                 }
                 self.advance(state, ino);
@@ -395,7 +399,7 @@ impl Volume {
     /// Starts the flush for a `close` of a file whose creation was deferred. Returns false if `close` must wait.
     pub(super) fn defer_flush(self: &Arc<Self>, ino: Ino) -> bool {
         let state = &mut *self.lock();
-        let node = state.nodes.get(&ino).filter(|node| node.buffer.bytes() > 0);
+        let node = state.leases.get(ino).filter(|node| node.buffer.bytes() > 0);
         let is_deferred = node.and_then(|node| node.grant.as_ref()).is_some_and(|grant| grant.id == FIRST_GRANT)
             && state.deferring.closed.len() < CLOSED_MAX
             // After a loss, programs that never sync must see errors too.
@@ -412,7 +416,8 @@ impl Volume {
     /// `close` of its file has succeeded. The removal of the file ends the attempts.
     pub(super) fn keep_refused(&self, generation: u64, ino: Ino, error: &Error) -> bool {
         let state = &mut *self.lock();
-        let is_wanted = state.generation == generation && state.cached(ino).is_none_or(|inode| inode.nlink > 0);
+        let is_wanted =
+            state.session.generation() == generation && state.cached(ino).is_none_or(|inode| inode.nlink > 0);
         let Some(refusal) = state.deferring.closed.get_mut(&ino).filter(|_| is_wanted) else { return false };
         if refusal.replace((error.into(), self.backend.now())).is_none() {
             tracing::warn!(volume = self.id, ino, %error, "the data of a closed file waits for space in the pool");

@@ -15,10 +15,11 @@ use super::{
     Lease, State, Volume,
     cache::{Node, Open},
     mirror::{Mirror, PageUse},
+    session_state::Access,
 };
 use crate::{
     Handle, Result,
-    backend::{Attachment, DataOperation},
+    backend::DataOperation,
     buffer::{Extents, length},
     kernel::Route,
 };
@@ -31,13 +32,6 @@ pub(crate) enum Source {
     Live(Handle),
     /// The inode in a snapshot, and the snapshot's id in the data pool.
     Snapshot(Box<Inode>, u64),
-}
-
-/// What an operation on data objects needs from the session.
-pub(super) struct Access {
-    pub attachment: Arc<dyn Attachment>,
-    pub barrier: u32,
-    pub generation: u64,
 }
 
 /// The lease that an operation needs.
@@ -67,28 +61,23 @@ struct Acquiring<'a>(&'a Volume, (Ino, bool));
 
 impl Drop for Acquiring<'_> {
     fn drop(&mut self) {
-        self.0.lock().acquiring.remove(&self.1);
+        self.0.lock().write_back.finish_acquiring(self.1);
         self.0.changed.notify_waiters();
     }
 }
 
 impl State {
-    pub(super) fn access(&self) -> Result<Access> {
-        let attachment = self.attachment.clone().ok_or(Errno::EIO)?;
-        Ok(Access { attachment, barrier: self.barrier, generation: self.generation })
-    }
-
     /// The number of finished `Resize` requests for a file, or `None` during one. They do not wait for reads.
     pub(super) fn resizes(&self, file: Ino) -> Option<u32> {
-        let mut operations = self.pending.values().map(|pending| &pending.request.operation);
+        let mut operations = self.session.operations();
         let is_resizing =
             operations.any(|operation| matches!(operation, &Operation::Resize { ino, .. } if ino == file));
-        (!is_resizing).then(|| self.nodes.get(&file).map_or(0, |node| node.resizes))
+        (!is_resizing).then(|| self.leases.get(file).map_or(0, |node| node.resizes))
     }
 
     pub(super) fn open_node(&mut self, ino: Ino, handle: Handle) -> Result<&mut Node> {
-        self.check_usable()?;
-        let node = self.nodes.get_mut(&ino).ok_or(Errno::EBADF)?;
+        self.session.check_usable()?;
+        let node = self.leases.get_mut(ino).ok_or(Errno::EBADF)?;
         if node.opens.get(&handle).ok_or(Errno::EBADF)?.is_lost { Err(Errno::EIO) } else { Ok(node) }
     }
 }
@@ -108,8 +97,8 @@ impl Volume {
             let generation = granted.as_ref().map(|lease| lease.generation);
             let step = |state: &mut State| {
                 handle.map(|handle| state.open_node(ino, handle)).transpose()?;
-                let is_recalled = state.nodes.get(&ino).is_some_and(|node| node.lowering_to.is_some());
-                let precedes_recall = generation == Some(state.generation)
+                let is_recalled = state.leases.get(ino).is_some_and(|node| node.lowering_to.is_some());
+                let precedes_recall = generation == Some(state.session.generation())
                     || match need {
                         Need::Read | Need::WriteRange { .. } => false,
                         Need::Write(_) => state.kernel(ino, Mirror::awaits_append),
@@ -128,7 +117,7 @@ impl Volume {
             drop(granted.take());
             if !matches!(need, Need::Read) && acquiring.is_none() {
                 let key = (ino, matches!(need, Need::WriteBack(_)));
-                self.until(|state| state.acquiring.insert(key).then_some(())).await;
+                self.until(|state| state.write_back.start_acquiring(key).then_some(())).await;
                 // The task that had the right before may have got a grant that serves this write too.
                 acquiring = Some(Acquiring(self, key));
                 continue;
@@ -138,15 +127,15 @@ impl Volume {
                 Need::Write(write) => Operation::Acquire { ino, write: Some(write) },
                 Need::WriteRange { offset, length } => {
                     let state = self.lock();
-                    let lowest = state.nodes.get(&ino).and_then(|node| node.range_start).unwrap_or(offset);
-                    match state.has_extensions && !state.avoids_ranges {
+                    let lowest = state.leases.get(ino).and_then(|node| node.range_start).unwrap_or(offset);
+                    match state.session.has_extensions() && !state.write_back.avoids_ranges() {
                         true => Operation::AcquireRange { ino, write: offset..offset.saturating_add(length), lowest },
                         false => Operation::Acquire { ino, write: Some(WriteIntent { offset: Some(offset), length }) },
                     }
                 }
                 Need::WriteBack(write) => {
                     let mut state = self.lock();
-                    state.nodes.get_mut(&ino).ok_or(Errno::EBADF)?.needs_other_grant = true;
+                    state.leases.get_mut(ino).ok_or(Errno::EBADF)?.needs_other_grant = true;
                     self.advance(&mut state, ino);
                     Operation::WriteBack { ino, write }
                 }
@@ -169,7 +158,7 @@ impl Volume {
         check: impl Fn(&Inode) -> Result<()>,
     ) -> Result<()> {
         let register = |state: &mut State| {
-            let node = state.nodes.entry(ino).or_default();
+            let node = state.leases.get_or_add(ino);
             node.opens.insert(
                 handle,
                 Open { is_readable, is_writable, is_lost: false, error: None, fails_write: false, fails_close: false },
@@ -178,7 +167,7 @@ impl Volume {
         };
         if let Some(lease) = created {
             let mut state = self.lock();
-            if state.generation == lease.generation {
+            if state.session.generation() == lease.generation {
                 register(&mut state);
                 return Ok(());
             }
@@ -203,7 +192,7 @@ impl Volume {
 
     pub fn forget_handle(self: &Arc<Self>, ino: Ino, handle: Handle) {
         let mut state = self.lock();
-        if state.nodes.get_mut(&ino).and_then(|node| node.opens.remove(&handle)).is_some() {
+        if state.leases.get_mut(ino).and_then(|node| node.opens.remove(&handle)).is_some() {
             self.relax(&mut state, ino);
         }
         if state.locks.contains(ino) {
@@ -220,12 +209,13 @@ impl Volume {
             let bounds = |inode: &Inode| (range.start.min(inode.size)..range.end.min(inode.size), inode.data_end);
             let (access, (range, data_end), buffered, snapshot, lease) = match source {
                 Source::Snapshot(inode, snapshot) => {
-                    (self.when_valid(|state| state.access()).await?, bounds(inode), Vec::new(), *snapshot, None)
+                    (self.when_valid(|state| state.session.access()).await?, bounds(inode), Vec::new(), *snapshot, None)
                 }
                 &Source::Live(handle) => {
                     let request = (route == Route::Cached).then(|| self.register(ino, &range, PageUse::Filling));
-                    let size_events = self.lock().mirrors.get(&ino).map(Mirror::size_events);
-                    let unapplied_size = self.lock().mirrors.get(&ino).map_or(0, Mirror::unapplied_size);
+                    let sizes = self.lock().mirrors.get(&ino).map(|it| (it.size_events(), it.unapplied_size()));
+                    let size_events = sizes.map(|(events, _)| events);
+                    let unapplied_size = sizes.map_or(0, |(_, size)| size);
                     let is_held_back = |state: &State| request.is_some() && state.kernel(ino, Mirror::is_resizing);
                     resizes = Some(self.until(|state| state.resizes(ino).filter(|_| !is_held_back(state))).await);
                     let start = |state: &mut State, inode: Inode| {
@@ -247,7 +237,13 @@ impl Volume {
                             buffered.extend(mirror.waiting_writes_in(&bounds(&inode).0));
                             mirror.note_pages(range.end > inode.size);
                         }
-                        Ok(Some(Some((state.access()?, bounds(&inode), buffered, 0, Some(self.hold(state, ino))))))
+                        Ok(Some(Some((
+                            state.session.access()?,
+                            bounds(&inode),
+                            buffered,
+                            0,
+                            Some(self.hold(state, ino)),
+                        ))))
                     };
                     let started = self.with_lease(ino, Some(handle), Need::Read, start).await;
                     if started.is_err() && lowers_size {
@@ -267,7 +263,8 @@ impl Volume {
             let parts = read_objects(&access, ino, stored, snapshot).await;
             let parts = parts.map_err(|error| self.errno_of(access.generation, ino, &error));
             let is_intact = |state: &mut State| {
-                Ok(state.generation == access.generation && (resizes.is_none() || state.resizes(ino) == resizes))
+                Ok(state.session.generation() == access.generation
+                    && (resizes.is_none() || state.resizes(ino) == resizes))
             };
             if self.when_valid(is_intact).await? {
                 let data = assemble(&range, parts?.into_iter().chain(buffered).collect());
@@ -277,11 +274,11 @@ impl Volume {
     }
 
     pub fn is_unnamed(&self, ino: Ino) -> bool {
-        self.lock().nodes.get(&ino).is_some_and(|node| node.is_unnamed)
+        self.lock().leases.get(ino).is_some_and(|node| node.is_unnamed)
     }
 
     pub fn set_unnamed(&self, ino: Ino, is_unnamed: bool) {
-        if let Some(node) = self.lock().nodes.get_mut(&ino) {
+        if let Some(node) = self.lock().leases.get_mut(ino) {
             node.is_unnamed = is_unnamed;
         }
     }
@@ -290,7 +287,7 @@ impl Volume {
     pub(super) fn errno_of(self: &Arc<Self>, generation: u64, ino: Ino, error: &Error) -> Errno {
         tracing::warn!(volume = self.id, ino, %error, "cannot access file data");
         let mut state = self.lock();
-        if error.code() == Some(ErrorCode::Blocklisted) && state.generation == generation {
+        if error.code() == Some(ErrorCode::Blocklisted) && state.session.generation() == generation {
             self.lose_session(&mut state);
         }
         error.into()

@@ -65,12 +65,12 @@ impl Volume {
             state.open_node(ino, handle)?;
             state.locks.add_owner(ino, change.owner(), handle);
             let starts_use = !is_flock && lock.kind != LockKind::Unlock && [lock.start, lock.end] == [WAL_INDEX_USE; 2];
-            if starts_use && state.is_identified && state.kernel(ino, Mirror::is_wal_index) {
+            if starts_use && state.session.is_identified() && state.kernel(ino, Mirror::is_wal_index) {
                 let guard = whole_file(LockKind::Write, (WAL_INDEX_GUARD.0, true));
                 state.locks.add_owner(ino, guard.owner(), WAL_INDEX_GUARD.1);
                 changes.insert(0, guard);
             }
-            Ok(state.generation)
+            Ok(state.session.generation())
         };
         let generation = self.when_valid(begin).await?;
         self.change_locks(turn, generation, changes).await
@@ -114,7 +114,7 @@ impl Volume {
     /// Releases what a closed handle has left, and after the last handle of the file also the delegation.
     pub(super) async fn release_closed(self: Arc<Self>, ino: Ino, closed: Handle) {
         let turn = self.await_lock_turn(ino).await;
-        let is_last = self.lock().nodes.get(&ino).is_none_or(|node| node.opens.is_empty());
+        let is_last = self.lock().leases.get(ino).is_none_or(|node| node.opens.is_empty());
         let (generation, unlocks) = self.lock().unlocks(ino, |_, handle| is_last || handle == closed);
         let mut result = self.apply_lock_changes(&turn, generation, unlocks).await;
         if is_last {
@@ -125,7 +125,7 @@ impl Volume {
         }
         drop(turn);
         let mut state = self.lock();
-        if state.nodes.get(&ino).is_none_or(|node| node.opens.is_empty()) {
+        if state.leases.get(ino).is_none_or(|node| node.opens.is_empty()) {
             state.locks.remove_unused(ino);
         }
     }
@@ -143,7 +143,7 @@ impl Volume {
             }
             drop(turn);
             let mut state = volume.lock();
-            if state.nodes.get(&ino).is_none_or(|node| node.opens.is_empty()) {
+            if state.leases.get(ino).is_none_or(|node| node.opens.is_empty()) {
                 state.locks.remove_unused(ino);
             }
         });
@@ -179,10 +179,8 @@ impl Volume {
         let ino = turn.ino;
         loop {
             let plan = |state: &mut State| {
-                state.check_generation(generation)?;
-                let may_delegate = self.front_end.identity.retention_ms == 0
-                    && state.has_extensions
-                    && state.attachment.as_ref().is_some_and(|attachment| attachment.has_release_5());
+                state.session.check_generation(generation)?;
+                let may_delegate = self.front_end.identity.retention_ms == 0 && state.session.has_release_5();
                 Ok(state.locks.plan(ino, change, may_delegate, self.backend.now()))
             };
             match self.when_valid(plan).await? {
@@ -194,13 +192,13 @@ impl Volume {
                     // An MDS of release 4 does not know the request, and refuses it too.
                     let is_granted = self.call_in(Some(generation), 0, &Credentials::root(), request).await.is_ok();
                     let mut state = self.lock();
-                    state.check_generation(generation)?;
+                    state.session.check_generation(generation)?;
                     state.locks.note_delegation(ino, is_granted, self.backend.now());
                 }
                 Plan::Send => {
                     self.send_lock(generation, ino, change).await?;
                     let mut state = self.lock();
-                    state.check_generation(generation)?;
+                    state.session.check_generation(generation)?;
                     state.locks.apply(ino, change);
                     return Ok(());
                 }
@@ -218,7 +216,7 @@ impl Volume {
         let ino = turn.ino;
         let (generation, held) = {
             let mut state = self.lock();
-            (state.generation, state.locks.end_delegation(ino, is_contended.then(|| self.backend.now())))
+            (state.session.generation(), state.locks.end_delegation(ino, is_contended.then(|| self.backend.now())))
         };
         let Some(held) = held else { return Ok(()) };
         let send = |change| self.send_lock(generation, ino, change);
@@ -229,7 +227,7 @@ impl Volume {
         }
         let mut state = self.lock();
         if let Err(errno) = result
-            && state.generation == generation
+            && state.session.generation() == generation
         {
             tracing::error!(volume = self.id, ino, %errno, "the MDS has refused a delegated lock; starting a new session");
             self.lose_session(&mut state);
@@ -242,6 +240,6 @@ impl State {
     /// The current generation, and the changes that release all locks of some owners.
     fn unlocks(&self, ino: Ino, is_released: impl Fn(Owner, Handle) -> bool) -> (u64, Vec<LockChange>) {
         let released = self.locks.owners(ino).filter(|&(owner, handle)| is_released(owner, handle));
-        (self.generation, released.map(|(owner, _)| whole_file(LockKind::Unlock, owner)).collect())
+        (self.session.generation(), released.map(|(owner, _)| whole_file(LockKind::Unlock, owner)).collect())
     }
 }

@@ -32,7 +32,7 @@ impl Volume {
     /// Whether the pool is far from refusing writes. Starts to renew the statistics if they are old.
     pub(super) fn has_room(self: &Arc<Self>, state: &mut State) -> bool {
         // A quota takes effect without a warning.
-        let Some(attachment) = state.attachment.clone().filter(|attachment| !attachment.has_quota()) else {
+        let Some(attachment) = state.session.attachment().filter(|attachment| !attachment.has_quota()) else {
             return false;
         };
         let (room, now) = (&mut state.deferring.room, self.backend.now());

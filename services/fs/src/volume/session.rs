@@ -1,12 +1,12 @@
 //! The session with the volume's MDS: connecting, reclaiming, renewing, and starting over after an eviction.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use futures::StreamExt;
 use mds_state::{
     Errno,
     control::LOCKS_RECALL,
-    protocol::{Claim, ClientMessage, Hello, Identity, Level, SLOTS, ServerMessage},
+    protocol::{ClientMessage, Hello, Level, SLOTS, ServerMessage},
 };
 use tokio::time::{Instant, sleep_until, timeout};
 use types::{Backoff, Error, ErrorCode, ErrorKind, Time};
@@ -20,8 +20,6 @@ use crate::{
 /// The first and the longest pause between attempts to connect.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(320));
 const TICK: Duration = Duration::from_millis(100);
-/// Renewals per session timeout.
-const RENEWALS: u32 = 10;
 /// How long written data stays in the buffer at most, while the OSDs keep up.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the MDS may take to confirm the end of a session. It ends the session at its timeout anyway.
@@ -36,9 +34,9 @@ impl Volume {
         let (mut attempt, mut backoff) = (0, BACKOFF);
         loop {
             attempt += 1;
-            let generation = self.lock().generation;
-            let is_over = |state: &mut State| (state.generation != generation).then_some(());
-            if self.lock().failure.is_some() {
+            let generation = self.lock().session.generation();
+            let is_over = |state: &mut State| (state.session.generation() != generation).then_some(());
+            if self.lock().session.failure().is_some() {
                 return;
             }
             let connected = tokio::select! {
@@ -63,17 +61,12 @@ impl Volume {
     }
 
     async fn connect(&self, generation: u64) -> types::Result<(Arc<dyn Attachment>, Connection)> {
-        let known = self.lock().attachment.clone();
+        let known = self.lock().session.attachment();
         let attachment = match known {
             Some(attachment) => attachment,
             None => self.backend.attach(self.id).await?,
         };
-        {
-            let mut state = self.lock();
-            if state.generation == generation {
-                state.attachment = Some(Arc::clone(&attachment));
-            }
-        }
+        self.lock().session.attach(generation, &attachment);
         let connection = attachment.connect().await?;
         Ok((attachment, connection))
     }
@@ -83,25 +76,16 @@ impl Volume {
         let Connection { sender, mut receiver } = connection;
         {
             let mut state = self.lock();
-            if state.generation != generation {
+            if state.session.generation() != generation {
                 return false;
             }
-            let mut claims = self.drop_cache(&mut state);
-            claims.extend(state.has_release_4().then_some(Claim::EXTENSIONS));
-            state.is_extended = false;
-            sender(&ClientMessage::Hello(Hello { volume: self.id, client, session: state.session, attempt, claims }));
-            state.is_identified |= state.session.is_none() && state.has_release_4();
-            if state.is_identified {
-                // A client that was replaced must not replace its successor in turn.
-                let identity = self.front_end.identity.clone();
-                let predecessor = if state.has_lost_session { String::new() } else { identity.predecessor };
-                sender(&ClientMessage::Identify(Identity { predecessor, ..identity }));
-            }
-            state.sender = Some(Arc::clone(&sender));
+            let claims = self.drop_cache(&mut state);
+            let hello = Hello { volume: self.id, client, session: None, attempt, claims };
+            state.session.greet(Arc::clone(&sender), hello, &self.front_end.identity);
         }
         let messages = async {
             while let Some(message) = receiver.next().await {
-                let is_new = matches!(message, ServerMessage::Welcome { .. }) && self.lock().session.is_none();
+                let is_new = matches!(message, ServerMessage::Welcome { .. }) && !self.lock().session.has_begun();
                 if let Some(admission) = self.front_end.admission.as_ref().filter(|_| is_new)
                     && let Err(refusal) = admission.check(client).await
                 {
@@ -112,38 +96,37 @@ impl Volume {
         };
         tokio::select! {
             biased;
-            () = self.until(|state| (state.generation != generation).then_some(())) => {}
+            () = self.until(|state| (state.session.generation() != generation).then_some(())) => {}
             () = messages => {}
         }
         let (was_welcomed, is_over) = {
             let mut state = self.lock();
-            (mem::take(&mut state.is_welcomed), state.generation != generation)
+            (state.session.stop_requests(), state.session.generation() != generation)
         };
         if is_over {
             // This client no longer uses the session's leases, so other clients need not wait for its timeout.
-            let keeps_locks = self.lock().keeps_locks;
-            sender(&if keeps_locks { ClientMessage::Retire } else { ClientMessage::Goodbye });
+            let last = self.lock().session.last_message();
+            sender(&last);
             if timeout(GOODBYE_TIMEOUT, async { while receiver.next().await.is_some() {} }).await.is_err() {
                 tracing::debug!(volume = self.id, "the MDS did not confirm the end of the session");
             }
         }
-        self.lock().sender = None;
+        self.lock().session.disconnect();
         self.changed.notify_waiters();
         was_welcomed
     }
 
     fn receive(self: &Arc<Self>, generation: u64, message: ServerMessage) {
         let mut state = self.lock();
-        if state.generation != generation {
+        if state.session.generation() != generation {
             return;
         }
         match message {
             ServerMessage::Shrink(kept) => self.shrink(&mut state, usize::try_from(kept).unwrap_or(usize::MAX)),
-            ServerMessage::Extensions => state.is_extended = true,
+            ServerMessage::Extensions => state.session.note_extensions(),
             ServerMessage::Welcome { session, timeout_ms, may_write } => {
-                state.has_extensions = state.is_extended;
-                if !state.has_extensions {
-                    let is_child = state.attachment.as_ref().is_some_and(|attachment| attachment.give_up_child_ids());
+                if !state.session.settle_extensions() {
+                    let is_child = state.session.attachment().is_some_and(|attachment| attachment.give_up_child_ids());
                     let last = state.log.require_all();
                     if is_child || !state.log.is_applied(last) {
                         tracing::info!(
@@ -152,7 +135,6 @@ impl Volume {
                         );
                         return self.lose_session(&mut state);
                     }
-                    state.pending.retain(|_, pending| !pending.request.operation.is_extension());
                     if self.front_end.defers_metadata {
                         tracing::warn!(
                             volume = self.id,
@@ -160,28 +142,21 @@ impl Volume {
                         );
                     }
                 }
-                (state.session, state.may_write, state.is_welcomed) = (Some(session), may_write, true);
-                state.timeout = Duration::from_millis(timeout_ms);
-                state.send(&ClientMessage::Renew(self.backend.now().as_nanoseconds()));
-                state.pending.values().for_each(|pending| state.send(&ClientMessage::Request(pending.request.clone())));
+                state.session.welcome(session, Duration::from_millis(timeout_ms), may_write, self.backend.now());
                 if let Some(batch) = state.log.in_flight() {
-                    state.send(&ClientMessage::Request(Box::new(batch.clone())));
+                    state.session.send(&ClientMessage::Request(Box::new(batch.clone())));
                 }
                 state.send_log();
                 // A recall may have been lost with the previous connection.
                 state.locks.files().into_iter().for_each(|ino| self.recall_delegation(&state, ino, false));
             }
             ServerMessage::Renewed(sent) => {
-                // The margin covers the difference between the rates of the two clocks.
-                let until = Time::from_nanoseconds(sent) + (state.timeout - state.timeout / 8);
-                state.valid_until = state.valid_until.max(Some(until));
+                state.session.note_renewed(Time::from_nanoseconds(sent));
                 self.changed.notify_waiters();
             }
             ServerMessage::Reply(reply) if reply.slot == SLOTS => self.finish_batch(&mut state, &reply),
             ServerMessage::Reply(reply) => {
-                let is_awaited =
-                    state.pending.get(&reply.slot).is_some_and(|sent| sent.request.sequence == reply.sequence);
-                if let Some(pending) = is_awaited.then(|| state.pending.remove(&reply.slot)).flatten() {
+                if let Some(pending) = state.session.finish_request(&reply) {
                     let response = self.absorb(&mut state, &pending.request, *reply);
                     // If the caller is gone, the response's lease is dropped here, which takes the lock.
                     drop(state);
@@ -209,10 +184,7 @@ impl Volume {
 
     /// Gives up everything that belongs to the session. The next session gets a new client id.
     pub(super) fn lose_session(self: &Arc<Self>, state: &mut State) {
-        state.generation += 1;
-        state.has_lost_session |= state.session.is_some();
-        (state.attachment, state.session, state.valid_until) = (None, None, None);
-        state.pending.clear();
+        state.session.lose();
         self.lose_leases(state);
         self.changed.notify_waiters();
     }
@@ -220,16 +192,14 @@ impl Volume {
     /// Makes every current and later call fail.
     pub fn fail(self: &Arc<Self>, errno: Errno, cause: Error) {
         let mut state = self.lock();
-        if state.failure.is_none() {
-            state.failure = Some((errno, cause));
+        if state.session.fail(errno, cause) {
             self.lose_session(&mut state);
         }
     }
 
     /// Makes the end of the session keep its locks for a successor.
     pub fn keep_locks(&self) {
-        let mut state = self.lock();
-        state.keeps_locks = state.is_identified;
+        self.lock().session.keep_locks();
     }
 
     /// Writes all buffered data and ends the session. Fails if a write has failed that its handle has not reported.
@@ -237,12 +207,12 @@ impl Volume {
         let losses = self.lock().write_errors.count();
         let result = self
             .until(|state| {
-                for ino in state.writers() {
+                for ino in state.write_back.writers() {
                     self.give_up(state, ino, Level::Shared);
                 }
                 state.require_log();
-                (state.writers().is_empty() && !state.log.has_changes()).then(|| {
-                    let opens = state.nodes.values().flat_map(|node| node.opens.values());
+                (state.write_back.writers().is_empty() && !state.log.has_changes()).then(|| {
+                    let opens = state.leases.iter().flat_map(|(_, node)| node.opens.values());
                     let unreported = opens
                         .filter(|open| open.is_writable)
                         .find_map(|open| open.error)
@@ -251,12 +221,13 @@ impl Volume {
                 })
             })
             .await;
-        let is_connected = |state: &mut State| (state.sender.is_some() || state.session.is_none()).then_some(());
+        let is_connected =
+            |state: &mut State| (state.session.is_connected() || !state.session.has_begun()).then_some(());
         if timeout(GOODBYE_TIMEOUT, self.until(is_connected)).await.is_err() {
             tracing::warn!(volume = self.id, "no MDS is reachable; the session will end at its timeout");
         }
         self.fail(Errno::ENOTCONN, Error::closed("the file system is not mounted"));
-        self.until(|state| state.sender.is_none().then_some(())).await;
+        self.until(|state| (!state.session.is_connected()).then_some(())).await;
         result
     }
 
@@ -265,12 +236,11 @@ impl Volume {
         loop {
             sleep_until(Instant::now() + TICK).await;
             let (now, mut state) = (self.backend.now(), self.lock());
-            if state.failure.is_some() {
+            if state.session.failure().is_some() {
                 return;
             }
-            if state.is_welcomed && now.since(renewed) >= state.timeout / RENEWALS {
+            if state.session.renew(renewed, now) {
                 renewed = now;
-                state.send(&ClientMessage::Renew(now.as_nanoseconds()));
             }
             state.log.tick(now);
             state.require_log();

@@ -70,7 +70,7 @@ impl<T: Send> Drop for Reply<T> {
 
 impl State {
     fn has_readers(&self, ino: Ino) -> bool {
-        self.nodes.get(&ino).is_some_and(|node| node.opens.values().any(|open| open.is_readable))
+        self.leases.get(ino).is_some_and(|node| node.opens.values().any(|open| open.is_readable))
     }
 
     /// Records that a reply carries a size.
@@ -152,7 +152,7 @@ impl Volume {
             }
         }
         let mut state = self.lock();
-        if state.generation == lease.generation {
+        if state.session.generation() == lease.generation {
             state.outdated_sizes.remove(&ino);
         }
     }
@@ -179,7 +179,7 @@ impl Volume {
                     state.outdated_sizes.iter().copied().filter(|&ino| state.has_readers(ino)).collect();
                 state.outdated_sizes = files.iter().copied().collect();
                 // Parallel writers must keep their range grants.
-                files.into_iter().filter(|ino| !state.nodes[ino].has_range_grant()).collect::<Vec<_>>()
+                files.into_iter().filter(|ino| !state.leases[*ino].has_range_grant()).collect::<Vec<_>>()
             };
             running.retain(|_, task| !task.is_finished());
             for ino in files {

@@ -16,8 +16,9 @@ use types::ErrorKind;
 use super::{
     State, Volume,
     cache::{Grant, Open},
-    io::{Access, Need, PARALLEL_OBJECTS},
+    io::{Need, PARALLEL_OBJECTS},
     mirror::{Mirror, PageUse},
+    session_state::Access,
 };
 use crate::{
     Handle, Result,
@@ -28,8 +29,6 @@ use crate::{
 
 /// Buffered bytes of one file at which a flush starts.
 const FLUSH_BYTES: usize = 4 << 20;
-/// Buffered bytes of one volume at which writers wait.
-const BUFFER_BYTES_MAX: usize = 64 << 20;
 /// A write that skips this much gets a new grant, so that the MDS records the hole.
 const GAP_BYTES: u64 = 4 * OBJECT_BYTES;
 /// The pause before data of a closed file is sent again that a full pool has refused.
@@ -56,7 +55,7 @@ impl Grant {
 impl State {
     /// Records that written data of a file is lost, for each of its handles and for the next sync without a handle.
     pub(super) fn fail_writes(&mut self, ino: Ino, errno: Errno) {
-        let opens = self.nodes.get_mut(&ino).into_iter().flat_map(|node| node.opens.values_mut());
+        let opens = self.leases.get_mut(ino).into_iter().flat_map(|node| node.opens.values_mut());
         opens.for_each(|open| (open.error, open.fails_write, open.fails_close) = (Some(errno), true, true));
         self.write_errors.add(ino, errno);
     }
@@ -75,7 +74,7 @@ impl State {
     /// Reports a failed flush to a sync, and clears it.
     pub(super) fn take_error(&mut self, ino: Ino, handle: Option<Handle>) -> Result<()> {
         let Some(handle) = handle else {
-            return self.write_errors.take(ino).map_or_else(|| self.check_usable(), Err);
+            return self.write_errors.take(ino).map_or_else(|| self.session.check_usable(), Err);
         };
         let unseen = self.write_errors.take_unseen(ino);
         self.open(ino, handle)?.error.take().or(unseen).map_or(Ok(()), Err)
@@ -85,10 +84,10 @@ impl State {
 impl Volume {
     async fn await_buffer_space(self: &Arc<Self>) {
         self.until(|state| {
-            if state.buffered_bytes >= BUFFER_BYTES_MAX {
+            if state.write_back.is_full() {
                 self.flush_all(state);
             }
-            (state.buffered_bytes < BUFFER_BYTES_MAX).then_some(())
+            (!state.write_back.is_full()).then_some(())
         })
         .await;
     }
@@ -101,7 +100,7 @@ impl Volume {
         intent: WriteIntent,
         data: &[u8],
     ) -> Result<Option<Range<u64>>> {
-        let node = state.nodes.get_mut(&ino).ok_or(Errno::EBADF)?;
+        let node = state.leases.get_mut(ino).ok_or(Errno::EBADF)?;
         let start = intent.offset.unwrap_or(inode.size);
         let reserved = start.checked_add(intent.length).filter(|&end| end <= FILE_BYTES_MAX).ok_or(Errno::EFBIG)?;
         let Some(grant) = node.grant.as_ref().filter(|grant| grant.covers(inode, &(start..reserved))) else {
@@ -117,7 +116,7 @@ impl Volume {
             Some(Written { data_end: inode.data_end.max(end), mtime: self.backend.wall().after(inode.ctime) });
         node.buffer.write(start, data);
         node.assert_invariants();
-        state.buffered_bytes = state.buffered_bytes + node.buffer.bytes() - before;
+        state.write_back.note_buffer(before, node.buffer.bytes());
         if node.buffer.dirty_bytes() >= FLUSH_BYTES {
             self.start_flush(state, ino);
         }
@@ -170,7 +169,7 @@ impl Volume {
                 state.timed_mirror(ino).set_split_append(Some(self.backend.now()));
             }
             let fills_pages = route == Route::Cached && length >= page;
-            let lease = (fills_pages && state.nodes[&ino].has_range_grant()).then(|| self.hold(state, ino));
+            let lease = (fills_pages && state.leases[ino].has_range_grant()).then(|| self.hold(state, ino));
             let mirror = state.mirrors.entry(ino).or_default();
             request.iter().for_each(|request| mirror.note_buffered(request.id));
             if fills_pages && lease.is_none() {
@@ -200,15 +199,18 @@ impl Volume {
     async fn write_back(self: &Arc<Self>, ino: Ino, handle: Handle, offset: u64, data: &[u8]) -> Result<()> {
         let (can_go_ahead, generation) = {
             let state = self.lock();
-            (state.has_release_4(), (!state.kernel(ino, Mirror::is_stale)).then_some(state.generation))
+            (
+                state.session.has_release_4(),
+                (!state.kernel(ino, Mirror::is_stale)).then_some(state.session.generation()),
+            )
         };
         let intent = WriteIntent { offset: Some(offset), length: data.len() as u64 };
         let usage = if can_go_ahead { PageUse::WritingBack } else { PageUse::Changing };
         let _request = self.register(ino, &(offset..offset.saturating_add(intent.length)), usage);
         let attempt = |state: &mut State, inode: Inode| match inode.size.saturating_sub(offset).min(intent.length) {
-            _ if generation != Some(state.generation) => Err(Errno::EIO),
+            _ if generation != Some(state.session.generation()) => Err(Errno::EIO),
             // Under a range grant, the file may be longer than this client knows.
-            inside if inside < intent.length && state.nodes[&ino].has_range_grant() => Ok(None),
+            inside if inside < intent.length && state.leases[ino].has_range_grant() => Ok(None),
             0 => Ok(Some(offset..offset)),
             inside => self.try_buffer(state, (ino, &inode), intent, &data[..length(inside)]),
         };
@@ -226,7 +228,7 @@ impl Volume {
         let written = tokio::select! {
             biased;
             // Pages of a lost session could overwrite what other clients have written since.
-            () = self.until(|state| (generation != Some(state.generation)).then_some(())) => Err(Errno::EIO),
+            () = self.until(|state| (generation != Some(state.session.generation())).then_some(())) => Err(Errno::EIO),
             written = write => written,
         };
         written.map(drop).inspect_err(|&errno| self.lock().fail_writes(ino, errno))
@@ -239,7 +241,7 @@ impl Volume {
             let Some(context) = node.grant.as_ref().map(|grant| Arc::clone(&grant.context)) else { return Ok(None) };
             node.written = Some(Written { data_end: inode.data_end, mtime: self.backend.wall().after(inode.ctime) });
             let ranges = inode.holes.outside(range.start..range.end.min(inode.data_end));
-            Ok(Some((state.access()?, context, ranges, self.hold(state, ino))))
+            Ok(Some((state.session.access()?, context, ranges, self.hold(state, ino))))
         };
         let intent = WriteIntent { offset: Some(0), length: 0 };
         let (access, context, ranges, lease) = self.with_lease(ino, Some(handle), Need::Write(intent), start).await?;
@@ -264,18 +266,18 @@ impl Volume {
         let started = self.backend.now();
         let (generation, target) = {
             let mut state = self.lock();
-            let node = state.nodes.get(&ino);
+            let node = state.leases.get(ino);
             let target = node.map_or(0, |node| node.flushes_started + u64::from(node.buffer.dirty_bytes() > 0));
             if node.is_some_and(|node| node.logged.is_new && node.buffer.bytes() > 0) {
                 state.require_log();
             }
             self.start_flush(&mut state, ino);
-            (state.generation, target)
+            (state.session.generation(), target)
         };
         self.until(|state| {
             let is_done =
-                state.nodes.get(&ino).is_none_or(|node| node.flushes_finished >= target || node.buffer.bytes() == 0);
-            if state.generation != generation || is_done {
+                state.leases.get(ino).is_none_or(|node| node.flushes_finished >= target || node.buffer.bytes() == 0);
+            if state.session.generation() != generation || is_done {
                 return Some(Ok(()));
             }
             state.deferring.refusal_since(ino, started).map(Err)
@@ -314,13 +316,13 @@ impl Volume {
     }
 
     async fn sync_size(&self, ino: Ino) -> Result<()> {
-        let flush = self.lock().nodes.get(&ino).and_then(|node| node.flush_report());
+        let flush = self.lock().leases.get(ino).and_then(|node| node.flush_report());
         self.ask(0, Operation::Sync { ino, flush }).await.map(drop)
     }
 
     /// Makes everything durable for `syncfs`. Reports once that data was lost, and leaves that error to `fsync` too.
     pub async fn sync_for_kernel(self: &Arc<Self>) -> Result<()> {
-        let files = self.lock().writers();
+        let files = self.lock().write_back.writers();
         let flushed = join_all(files.iter().map(|&ino| self.await_flush(ino))).await;
         let synced: Vec<_> =
             stream::iter(files).map(|ino| self.sync_size(ino)).buffered(PARALLEL_OBJECTS).collect().await;
@@ -333,14 +335,14 @@ impl Volume {
     pub fn is_stored(&self, ino: Ino, handle: Handle) -> bool {
         let mut state = self.lock();
         state.open(ino, handle).is_ok_and(|open| open.error.is_none())
-            && state.nodes.get(&ino).is_some_and(|node| node.buffer.bytes() == 0 && !node.logged.is_new)
+            && state.leases.get(ino).is_some_and(|node| node.buffer.bytes() == 0 && !node.logged.is_new)
     }
 
     /// Records that a sync without a handle has reported the file's last failure.
     pub fn note_reported(&self, ino: Ino) {
         let mut state = self.lock();
         if !state.write_errors.contains(ino) {
-            let opens = state.nodes.get_mut(&ino).into_iter().flat_map(|node| node.opens.values_mut());
+            let opens = state.leases.get_mut(ino).into_iter().flat_map(|node| node.opens.values_mut());
             opens.for_each(|open| open.fails_close = false);
         }
     }
@@ -369,7 +371,7 @@ impl Volume {
         let deferred = self.sync_deferred(None).await;
         let files: BTreeSet<Ino> = {
             let state = self.lock();
-            state.writers().into_iter().chain(state.write_errors.files()).collect()
+            state.write_back.writers().into_iter().chain(state.write_errors.files()).collect()
         };
         let results: Vec<_> =
             stream::iter(files).map(|ino| self.sync(ino, None)).buffered(PARALLEL_OBJECTS).collect().await;
@@ -377,20 +379,20 @@ impl Volume {
     }
 
     pub(super) fn flush_all(self: &Arc<Self>, state: &mut State) {
-        if state.buffered_bytes > 0 {
-            state.writers().into_iter().for_each(|ino| self.start_flush(state, ino));
+        if state.write_back.has_data() {
+            state.write_back.writers().into_iter().for_each(|ino| self.start_flush(state, ino));
         }
     }
 
     /// Sends a file's buffered data to the OSDs. One flush per file runs at a time, so writes keep their order.
     pub(super) fn start_flush(self: &Arc<Self>, state: &mut State, ino: Ino) {
-        let Some(node) = state.nodes.get_mut(&ino).filter(|node| node.buffer.dirty_bytes() > 0) else { return };
+        let Some(node) = state.leases.get_mut(ino).filter(|node| node.buffer.dirty_bytes() > 0) else { return };
         node.is_flush_wanted = node.buffer.is_flushing() || node.logged.is_new;
         let (false, Some(grant)) = (node.is_flush_wanted, &node.grant) else { return };
         let (context, range, stored_end, operations) =
             (Arc::clone(&grant.context), grant.range(), grant.stored_end, node.buffer.start_flush());
         node.flushes_started += 1;
-        let (volume, generation, access) = (Arc::clone(self), state.generation, state.access());
+        let (volume, generation, access) = (Arc::clone(self), state.session.generation(), state.session.access());
         self.runtime.spawn(async move {
             let (stored_end, result) = match access {
                 Ok(access) => loop {
@@ -411,7 +413,7 @@ impl Volume {
 
     fn finish_flush(self: &Arc<Self>, generation: u64, ino: Ino, stored_end: u64, error: Option<Errno>) {
         let state = &mut *self.lock();
-        let Some(node) = state.nodes.get_mut(&ino).filter(|_| state.generation == generation) else { return };
+        let Some(node) = state.leases.get_mut(ino).filter(|_| state.session.generation() == generation) else { return };
         let (before, is_flush_wanted) = (node.buffer.bytes(), node.is_flush_wanted);
         node.buffer.finish_flush();
         node.flushes_finished += 1;
@@ -422,7 +424,7 @@ impl Volume {
             node.written = node.written.map(|written| Written { data_end: stored_end, ..written });
         }
         node.assert_invariants();
-        state.buffered_bytes -= before - node.buffer.bytes();
+        state.write_back.note_buffer(before, node.buffer.bytes());
         state.deferring.room.stored_at = error.is_none().then(|| self.backend.now());
         if node.buffer.bytes() == 0 {
             state.note_flushed(ino, error);
