@@ -332,11 +332,14 @@ impl Server {
     /// # Panics
     /// If one of them does not hold.
     pub fn assert_invariants(&self) {
-        assert!(self.store.checkpoint <= self.store.durable && self.store.durable <= self.store.newest);
+        self.store.assert_invariants();
+        self.jobs.assert_invariants();
         assert!(self.frozen_by.is_none_or(|job| self.jobs.contains(job)), "the volume is frozen by a finished job");
         assert!(self.trims.keys().all(|&ino| !self.grants.contains(ino)), "a file is written during its trim");
         self.grants.assert_invariants();
         assert!(self.locks.keys().all(|key| self.sessions.get(key.2).is_some()), "a lock has outlived its session");
+        let has_session = |client| self.sessions.get(client).is_some();
+        assert!(self.exclusive.clients().all(has_session), "an exclusive lease has outlived its session");
         let held: usize = self.sessions.iter().map(|(client, _)| self.leases.count_of(client)).sum();
         assert_eq!(held as u64, self.leases.count(), "the sessions and the lease table disagree");
     }

@@ -183,12 +183,13 @@ impl Store {
     /// Takes the next required batch to append, unless one is in flight.
     pub fn start_append(&mut self) -> Option<(u64, Vec<u8>)> {
         let batch = self.queue.pop_front_if(|batch| !self.is_appending && batch.sequence <= self.required)?;
+        assert_eq!(batch.sequence, self.durable + 1, "the journal would have a gap");
         self.is_appending = true;
         Some((batch.sequence, format::encode_batch(batch.sequence, &batch.changes)))
     }
 
     pub fn finish_append(&mut self) {
-        self.is_appending = false;
+        assert!(mem::take(&mut self.is_appending), "no journal batch is in flight");
         self.durable += 1;
     }
 
@@ -215,6 +216,7 @@ impl Store {
 
     /// Call this only when no read is in flight that started before the index had the changes.
     pub fn finish_checkpoint(&mut self, through: u64) {
+        assert!((self.checkpoint..=self.durable).contains(&through), "the index has overtaken the journal");
         (self.checkpoint, self.flushing_bytes) = (through, 0);
         for (key, value) in mem::take(&mut self.flushing) {
             if value.is_some() && !key.starts_with(RESIDENT_PREFIX) {
@@ -246,6 +248,14 @@ impl Store {
                 self.uncache(&key);
             }
         }
+    }
+
+    pub fn assert_invariants(&self) {
+        assert!(self.checkpoint <= self.durable && self.durable <= self.newest && self.required <= self.newest);
+        let unsent = self.newest - self.durable - u64::from(self.is_appending);
+        assert_eq!(self.queue.len() as u64, unsent, "a batch is neither durable, in flight nor queued");
+        assert_eq!(self.cache.len(), self.by_use.len(), "the cache and its order of use disagree");
+        assert!(self.deferring.is_none(), "changes are deferred between events");
     }
 
     fn uncache(&mut self, key: &CacheKey) {

@@ -179,6 +179,11 @@ impl Jobs {
     pub fn tick(&mut self) {
         self.ready.append(&mut self.timed);
     }
+
+    pub fn assert_invariants(&self) {
+        assert!(self.queues.iter().all(|&(_, job)| self.contains(job)), "a finished job blocks an inode");
+        assert!(self.pins.keys().all(|&job| self.contains(job)), "a finished job pins cached keys");
+    }
 }
 
 impl Server {
