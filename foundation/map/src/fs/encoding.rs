@@ -3,6 +3,8 @@
 //! The extension `fs` holds the file systems and the daemons. Volumes are spread over the extensions `fs.volumes.N`,
 //! because an increment carries the whole value of each extension that it changes. A value is one byte with the oldest
 //! format that a reader must know, followed by a protobuf message.
+//!
+//! Since release 5, the extension `fs.nowsync` lists the volumes whose mounts defer metadata. Older programs ignore it.
 
 use std::collections::BTreeMap;
 
@@ -15,6 +17,7 @@ use crate::{Change, ClusterMap, EXTENSION_VALUE_BYTES_MAX};
 
 const HEAD: &str = "fs";
 const SHARD_PREFIX: &str = "fs.volumes.";
+const DEFERRING: &str = "fs.nowsync";
 const SHARDS: u64 = 32;
 const FORMAT: u8 = 1;
 /// Room per volume for the name of an owner and a barrier, so that a failover never exceeds the size of an extension.
@@ -94,6 +97,12 @@ struct StoredVolume {
     barrier: u32,
 }
 
+#[derive(Clone, PartialEq, Message)]
+struct Deferring {
+    #[prost(uint64, repeated, tag = "1")]
+    volumes: Vec<u64>,
+}
+
 fn decode<M: Message + Default>(name: &str, value: &[u8]) -> Result<M> {
     match value.split_first() {
         Some((&FORMAT, body)) => {
@@ -107,7 +116,28 @@ fn encode(message: &impl Message) -> Bytes {
     [&[FORMAT][..], &message.encode_to_vec()].concat().into()
 }
 
+fn deferring_volumes(map: &ClusterMap) -> Result<Vec<u64>> {
+    map.extensions.get(DEFERRING).map_or(Ok(Vec::new()), |value| Ok(decode::<Deferring>(DEFERRING, value)?.volumes))
+}
+
+impl Volume {
+    /// The setting `nowsync`: whether a mount of the volume defers changes of metadata, unless its options decide that.
+    pub fn defers_metadata(&self, map: &ClusterMap) -> Result<bool> {
+        Ok(deferring_volumes(map)?.contains(&self.id.0))
+    }
+}
+
 impl FsMap {
+    /// The change of [`Volume::defers_metadata`]. It also drops the settings of volumes that no longer exist.
+    pub fn set_deferral(&self, map: &ClusterMap, volume: VolumeId, defers_metadata: bool) -> Result<Change> {
+        let mut volumes = deferring_volumes(map)?;
+        volumes.retain(|&id| id != volume.0 && self.volumes.contains_key(&VolumeId(id)));
+        volumes.extend(defers_metadata.then_some(volume.0));
+        volumes.sort_unstable();
+        let value = (!volumes.is_empty()).then(|| encode(&Deferring { volumes }));
+        Ok(Change::Extension { name: DEFERRING.to_owned(), value })
+    }
+
     /// Decodes the file system map. It is empty if the cluster never had a file system.
     pub fn of(map: &ClusterMap) -> Result<Self> {
         let Some(head) = map.extensions.get(HEAD) else { return Ok(Self::default()) };

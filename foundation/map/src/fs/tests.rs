@@ -56,6 +56,18 @@ fn the_stored_bytes_are_fixed() {
 }
 
 #[test]
+fn the_setting_nowsync_is_stored_beside_the_volumes() {
+    let set = |map: &ClusterMap, id, value| {
+        sample::changed(map, vec![example().set_deferral(map, VolumeId(id), value).unwrap()])
+    };
+    let map = set(&set(&stored(&example()), 9, true), 2, true);
+    assert_eq!(map.extensions["fs.nowsync"][..], [1, 0x0a, 1, 2]);
+    assert_eq!([1, 2].map(|id| volume(id, None).defers_metadata(&map).unwrap()), [false, true]);
+    assert_eq!(example().changes(&map).unwrap(), []);
+    assert!(!set(&map, 2, false).extensions.contains_key("fs.nowsync"));
+}
+
+#[test]
 fn the_largest_number_of_volumes_with_the_longest_names_fits() {
     let name = "n".repeat(NAME_BYTES_MAX);
     let long = |id| Volume { file_system: name.clone(), owner: Some("o".repeat(64)), ..volume(id, Some(&name)) };
