@@ -5,7 +5,7 @@ use std::{collections::VecDeque, fmt, future::poll_fn, sync::Arc, task::Poll};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use map::ConfigOption;
 use net::{Visitors, data::EncryptionRules};
-use osd_state::{Action, Event, Osd, heartbeat_padding_bytes};
+use osd_state::{Action, Event, Osd, PlacementJob, heartbeat_padding_bytes};
 use store::{ObjectStore, Then};
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::mpsc;
@@ -38,6 +38,8 @@ pub(crate) enum WorkerEvent {
     Session(SessionEvent),
     /// No sessions can be taken any more.
     ListenerFailed(Error),
+    /// A placement job has panicked, so no further map can take effect.
+    PlacementFailed(tokio::task::JoinError),
 }
 
 /// Why an OSD ended that could not write any more. Everything that it acknowledged is with the other members.
@@ -171,6 +173,7 @@ impl Worker {
                 self.hear_ready(now)
             }
             WorkerEvent::ListenerFailed(error) => bail!("listen for sessions: {error}"),
+            WorkerEvent::PlacementFailed(error) => bail!("compute the placement of PGs: {error}"),
         }
     }
 
@@ -235,6 +238,7 @@ impl Worker {
                     self.submit_postponed(Then::GoOn);
                     self.call(pg, ticket, reads, calls);
                 }
+                Action::Place(job) => self.place(job),
                 Action::AskMonitors(request) => self.monitors.ask(*request),
                 Action::Report { manager, mut report } => {
                     report.osd.refused_connections = self.door.visitors.counts().refused_in_all();
@@ -259,6 +263,18 @@ impl Worker {
         }
         self.actions = actions;
         if self.unchecked_bytes >= CAPACITY_CHECK_BYTES { self.check_capacity() } else { Ok(()) }
+    }
+
+    fn place(&self, job: Box<PlacementJob>) {
+        let events = self.events.clone();
+        tokio::spawn(async move {
+            let event = match tokio::task::spawn_blocking(move || job.run()).await {
+                Ok(placed) => WorkerEvent::Machine(Event::Placed(Box::new(placed))),
+                Err(error) => WorkerEvent::PlacementFailed(error),
+            };
+            // The queue is closed only when the OSD has stopped.
+            let _ = events.send(event).await;
+        });
     }
 
     /// The machine accounts for its own writes. A growing store also loses capacity to other users of its file system.

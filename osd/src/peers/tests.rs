@@ -66,6 +66,7 @@ impl Node {
             WorkerEvent::Machine(event) => heard.push_back(event),
             WorkerEvent::Session(event) => self.peers.hear(NOW, event, &mut heard),
             WorkerEvent::ListenerFailed(error) => panic!("{error}"),
+            WorkerEvent::PlacementFailed(error) => panic!("{error}"),
         }
         self.follow(heard, other);
     }

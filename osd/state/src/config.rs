@@ -41,6 +41,8 @@ pub struct OsdConfig {
     pub scrubs_max: usize,
     /// What operators want of copying beside clients.
     pub recovery: RecoveryGoals,
+    /// In a cluster with more PGs than this, new maps wait for a [`crate::PlacementJob`]. CRUSH takes about 4 µs per PG.
+    pub inline_pgs_max: u64,
     /// What every placement group is told.
     pub pg: PgConfig,
 }
@@ -72,6 +74,7 @@ impl OsdConfig {
             reservations_max: chosen.places(ConfigOption::OsdMaxBackfills),
             scrubs_max: chosen.places(ConfigOption::OsdMaxScrubs),
             recovery: RecoveryGoals::chosen(&chosen),
+            inline_pgs_max: 4096,
             // A restarted group takes no part until the map shows this life of the process.
             pg: PgConfig { nonce: Some(nonce), ..pg },
         }

@@ -109,7 +109,9 @@ impl DeviceWork {
             }
             _ => 0,
         };
-        self.reads.insert((pg, ticket), (now, reads.iter().map(bytes).sum()));
+        // A scrub reads many objects with one request, and each costs the device as much as a request of its own.
+        let further = reads.iter().filter(|read| matches!(read, StoreRead::Stored { .. })).skip(1).count() as u64;
+        self.reads.insert((pg, ticket), (now, reads.iter().map(bytes).sum::<u64>() + further * BYTES_PER_UNIT));
     }
 
     /// It was answered. What was answered at once came from memory, and says nothing of the device.

@@ -9,6 +9,8 @@ use osd_pg::{CallOutcomes, ClassCalls, SessionId, Ticket};
 use types::{BootNonce, EntityName, OsdId, Result, ShardedPgId, StoreRead, StoreReadResult, StoreUsage, Transaction};
 use wire::{ControlReply, ControlRequest, MapShare, Message, Ping, Pong, StatisticsReport};
 
+use crate::{Placed, PlacementJob};
+
 /// Who is at the other end of a session that was opened to this OSD.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
@@ -101,6 +103,8 @@ pub enum Event {
     MonitorsAnswered(Box<ControlReply>),
     /// How full the store is; the answer to [`Action::MeasureUsage`].
     Usage(StoreUsage),
+    /// The result of [`Action::Place`].
+    Placed(Box<Placed>),
     /// The machine's deadline has come.
     Tick,
 }
@@ -180,6 +184,8 @@ pub enum Action {
         /// The methods.
         calls: Box<ClassCalls>,
     },
+    /// Run this job on another thread. No new map takes effect before its [`Event::Placed`].
+    Place(Box<PlacementJob>),
     /// To the monitors, whichever answers first.
     AskMonitors(Box<ControlRequest>),
     /// To the active manager.

@@ -17,6 +17,7 @@ use wire::{MapShare, Message};
 use crate::{
     ConfigChange, StoredOsd,
     lineage::Lineage,
+    placement::continues,
     stored::{full_key, increment_key},
 };
 
@@ -105,10 +106,9 @@ impl MapGate {
     }
 
     fn advance(&mut self, share: &MapShare, lineage: &mut Lineage, taken: &mut Taken) -> Result<()> {
-        let continues = share.increments.iter().any(|(epoch, _)| *epoch == self.epoch().next());
         if let Some((epoch, bytes)) = &share.full
             && *epoch > self.epoch()
-            && !continues
+            && !continues(share, self.epoch())
         {
             let map = PublishedMap::new(decode_map(bytes)?)?;
             if map.epoch() != *epoch {

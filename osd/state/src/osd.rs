@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use map::{Mapping, PublishedMap};
+use map::PublishedMap;
 use osd_pg::{Action as PgAction, AfterCommit, Event as PgEvent, Pg, SessionId, Ticket};
 use types::{BootNonce, ClientId, Epoch, OsdId, Result, ShardedPgId, StoreOp, StoreUsage, Time, Transaction};
 use wire::{ControlReply, ControlRequest, Message, OsdStatistics, PgMessage, StatisticsReport};
@@ -31,6 +31,7 @@ use crate::{
     map_gate::MapGate,
     monitor_requests::{MonitorRequests, is_booted},
     pg_table::PgTable,
+    placement::{MapSource, Placements},
     reservations::Reservations,
     scrub_places::ScrubPlaces,
     settings::SettingsFollowed,
@@ -70,8 +71,7 @@ pub struct Osd {
     refused_messages: u64,
     /// Messages for which there was no room to wait for a map.
     refused_waiting: u64,
-    /// Where every placement group lives by the newest map; brought along from map to map.
-    places: Option<Mapping>,
+    placements: Placements,
     peers: BTreeMap<OsdId, (SocketAddr, BootNonce)>,
     routes: Routes,
     boot: Boot,
@@ -107,7 +107,7 @@ impl Osd {
             map_wanted: Epoch::ZERO,
             refused_messages: 0,
             refused_waiting: 0,
-            places: None,
+            placements: Placements::new(config.whoami, config.inline_pgs_max),
             peers: BTreeMap::new(),
             routes: Routes::default(),
             manager: None,
@@ -173,10 +173,8 @@ impl Osd {
     /// Hears one event and says what shall be done.
     pub fn handle(&mut self, now: Time, event: Event, actions: &mut Vec<Action>) {
         match event {
-            Event::Maps(share) => {
-                let failure = self.take_shared_maps(now, share, actions);
-                self.note_broken_chain(failure, actions);
-            }
+            Event::Maps(share) => self.receive_unrequested_maps(now, MapSource::Monitors, share, actions),
+            Event::Placed(placed) => self.handle_placed(now, *placed, actions),
             Event::SessionOpened { session, peer } => {
                 self.sessions.insert(session, Session::new(peer));
             }
@@ -205,10 +203,7 @@ impl Osd {
                 None => {}
             },
             Event::MonitorsAnswered(reply) => match *reply {
-                ControlReply::Maps(share) => {
-                    let failure = self.take_maps(now, &share, actions);
-                    self.note_broken_chain(failure, actions);
-                }
+                ControlReply::Maps(share) => self.receive_maps(now, MapSource::Monitors, share, actions),
                 // The only command that the machine sends presents a map whose successor it has refused.
                 ControlReply::Answer(_) if self.lineage.has_refused() => {
                     self.lineage.note_confirmed();

@@ -90,7 +90,12 @@ impl World {
             Fault::TwoRooms => self.separate_rooms(),
             Fault::ClockStep => self.step_clock(),
             Fault::Fence => self.fence(),
-            Fault::HungWrites | Fault::HungReads | Fault::SmallMtu => {
+            Fault::HungWrites
+            | Fault::HungReads
+            | Fault::SmallMtu
+            | Fault::LossyLinks
+            | Fault::AllDisksSlow
+            | Fault::BusyCpus => {
                 let osd = self.some_osd();
                 // No further fault is planned.
                 return self.make_gray_failure(fault, osd);

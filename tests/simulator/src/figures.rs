@@ -1,6 +1,6 @@
 //! The manager, as far as the monitors' decisions need one: it tells them what primaries say of their placement groups.
 //!
-//! A pool's `pgp_num` follows these figures. Only worlds in which an operator changes it have a manager.
+//! A pool's `pgp_num` follows these figures. Only worlds with an operator or with overload have a manager.
 
 use std::{collections::BTreeMap, time::Duration};
 

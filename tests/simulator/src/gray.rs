@@ -1,10 +1,12 @@
-//! Gray failures: a device that hangs or stalls, and links that lose large packets. The rules for them are checked here.
+//! Gray failures: devices that hang or stall, links that lose packets, and overload. Their rules are checked here.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
+use map::Weight;
+use tests_kit::{Chance, Link};
 use types::{Epoch, OsdId, PgId, Time};
 use wire::Message;
 
@@ -128,10 +130,39 @@ impl World {
         }
     }
 
+    /// TCP repeats a lost packet after a timeout, and the rest of its session waits behind it.
+    pub(crate) fn lose_packets(&mut self, osd: OsdId, duration: Duration) {
+        self.stage.note(format_args!("the links of osd.{osd} lose a tenth of their packets for {duration:?}"));
+        let slow = Chance::per_ten_thousand(1_000);
+        self.set_links(osd, Link { slow, slow_delay_max: Duration::from_secs(1), ..Link::healthy() });
+        self.stage.queue.schedule_after(duration, Happening::LinksRepaired(osd));
+    }
+
+    pub(crate) fn set_links(&mut self, osd: OsdId, link: Link) {
+        for other in self.osds.ids().into_iter().filter(|other| *other != osd) {
+            self.stage.network.set_link(Node::Osd(osd), Node::Osd(other), link);
+            self.stage.network.set_link(Node::Osd(other), Node::Osd(osd), link);
+        }
+    }
+
+    /// Each OSD waits for most of the next second, and now and then for up to 2.5 s.
+    fn deny_cpus(&mut self) {
+        for osd in self.osds.ids() {
+            let most = if self.stage.random.chance(1, 10) { 2_500_000 } else { 900_000 };
+            let wait = self.stage.delay(100_000, most);
+            self.osds.freeze(&mut self.stage, osd, wait);
+        }
+    }
+
     pub(crate) fn make_gray_failure(&mut self, fault: Fault, osd: OsdId) {
         match fault {
             Fault::HungWrites => self.osds.spoil(&mut self.stage, osd, DeviceFault::HungWrites, FAULT_LASTS),
             Fault::HungReads => self.osds.spoil(&mut self.stage, osd, DeviceFault::HungReads, FAULT_LASTS),
+            Fault::LossyLinks => self.lose_packets(osd, FAULT_LASTS),
+            Fault::AllDisksSlow => {
+                self.osds.ids().into_iter().for_each(|osd| self.osds.slow_down(&mut self.stage, osd, FAULT_LASTS));
+            }
+            Fault::BusyCpus => self.deny_cpus(),
             _ => self.shrink_mtu(osd, FAULT_LASTS),
         }
         let until = self.stage.now() + FAULT_LASTS;
@@ -139,11 +170,19 @@ impl World {
         self.stage.queue.schedule_after(CHECK_INTERVAL, Happening::CheckGrayFailure);
     }
 
-    /// An OSD whose device hangs is down in time, and no OSD flaps.
+    /// An OSD whose device hangs is down in time, no OSD flaps, and overload changes no OSD's state.
     pub(crate) fn check_gray_failure(&mut self) -> Result<(), String> {
         let now = self.stage.now();
         let Some(gray) = self.gray.as_mut().filter(|gray| now < gray.until) else { return Ok(()) };
         let map = self.monitors.newest_map().ok_or("the monitors have no map")?;
+        let is_touched = |state: &map::OsdState| {
+            state.down_at > Epoch::ZERO || !state.is_in() || state.primary_affinity != Weight::ONE
+        };
+        if gray.fault.must_be_endured()
+            && let Some((osd, state)) = map.osds.iter().find(|(_, state)| is_touched(state))
+        {
+            return Err(format!("a false alarm under {:?}: osd.{osd} is {state:?}", gray.fault));
+        }
         for (osd, state) in map.osds.iter().filter(|(_, state)| state.down_at > Epoch::ZERO) {
             let failures = gray.failures.entry(*osd).or_default();
             failures.insert(state.down_at);
@@ -161,6 +200,9 @@ impl World {
         let hung_for = gray.hung_since.map_or(Duration::ZERO, |since| now.since(since));
         if must_go && hung_for > DOWN_WITHIN && map.is_up(gray.osd) {
             return Err(format!("osd.{} is up although its device has hung for {hung_for:?}", gray.osd));
+        }
+        if gray.fault == Fault::BusyCpus {
+            self.deny_cpus();
         }
         self.stage.queue.schedule_after(CHECK_INTERVAL, Happening::CheckGrayFailure);
         Ok(())

@@ -39,6 +39,8 @@ pub(crate) struct Operator {
     queue: VecDeque<Command>,
     sequence: u64,
     asked: bool,
+    /// The output of the last command that succeeded.
+    pub output: Bytes,
     /// Pools beside the clients' that must exist in the end.
     pools: BTreeSet<String>,
     pools_made: u32,
@@ -251,6 +253,9 @@ impl Operator {
             if let Some(name) = command.line.strip_prefix("osd pool create ") {
                 self.pools.remove(name.split(' ').next().unwrap_or_default());
             }
+        }
+        if let ControlReply::Answer(answer) = reply {
+            self.output = answer.output.clone();
         }
         self.queue.pop_front();
         self.asked = false;

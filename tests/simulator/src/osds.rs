@@ -430,6 +430,9 @@ impl Osds {
         let mut config = OsdConfig::new(osd, uuid, nonce, name, address_of(osd), DEVICE_BYTES, pg);
         // A death is proven by whoever is on the same machine; zero would be unknown.
         config.network_stack = NetworkStack(u64::from(host) + 1);
+        if scenario.profile.has_placement_jobs {
+            config.inline_pgs_max = 0;
+        }
         let stored = read_stored(&node.store);
         let mut actions = Vec::new();
         let now = stage.clock_of(Node::Osd(osd)).local(stage.now());
@@ -763,6 +766,12 @@ impl OsdNode {
                 let delay = hang + stage.delay(50, 3_000);
                 let (osd, life, event) = (self.id, self.life, Box::new(event));
                 stage.queue.schedule_after(delay, Happening::Told { osd, life, event });
+            }
+            Action::Place(job) => {
+                let most = if stage.random.chance(1, 4) { 1_500_000 } else { 10_000 };
+                let delay = stage.delay(1_000, most);
+                let event = Box::new(Event::Placed(Box::new(job.run())));
+                stage.queue.schedule_after(delay, Happening::Told { osd: self.id, life: self.life, event });
             }
             Action::AskMonitors(request) => {
                 if let ControlRequest::UpThru { epoch, .. } = &*request {

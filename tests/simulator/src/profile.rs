@@ -43,17 +43,23 @@ pub enum Fault {
     ClockStep,
     /// The writer of an object is blocklisted and keeps sending, while a successor takes over.
     Fence,
-    /// An OSD's device completes no flush for a minute. A world has at most one of the three gray failures.
+    /// An OSD's device completes no flush for a minute. A world has at most one gray failure.
     HungWrites,
     /// An OSD's device completes no read for a minute.
     HungReads,
     /// The links between one OSD and the others lose large packets for a minute.
     SmallMtu,
+    /// The links between one OSD and the others lose a tenth of their packets for a minute, and TCP repeats them.
+    LossyLinks,
+    /// Every OSD's disk is slow for a minute.
+    AllDisksSlow,
+    /// Every OSD waits for a CPU again and again, for a minute.
+    BusyCpus,
 }
 
 impl Fault {
     /// All kinds.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 25] = [
         Self::KillOsd,
         Self::KillFilled,
         Self::KillMonitor,
@@ -76,7 +82,15 @@ impl Fault {
         Self::HungWrites,
         Self::HungReads,
         Self::SmallMtu,
+        Self::LossyLinks,
+        Self::AllDisksSlow,
+        Self::BusyCpus,
     ];
+
+    /// Whether the cluster only becomes slow, so that no OSD may go down or out, or lose its primary affinity.
+    pub fn must_be_endured(self) -> bool {
+        matches!(self, Self::LossyLinks | Self::AllDisksSlow | Self::BusyCpus)
+    }
 }
 
 /// What the network does to messages.
@@ -133,6 +147,8 @@ pub struct Profile {
     pub is_thin: bool,
     /// How often clients of an erasure-coded pool read data shards directly.
     pub direct_reads: DirectReads,
+    /// Whether OSDs compute the placement of each map in a job, as in a large cluster.
+    pub has_placement_jobs: bool,
 }
 
 /// See [`Profile::fault_lasts`].
@@ -151,6 +167,7 @@ const fn profile(name: &'static str, links: Links, faults: &'static [(Fault, u64
         faults_for_s: (10, 39),
         is_thin: false,
         direct_reads: DirectReads::Usual,
+        has_placement_jobs: false,
     }
 }
 
@@ -293,7 +310,25 @@ const DIRECT_READS: Profile = Profile {
 };
 
 /// The profiles of `situations.rs`, `fencing.rs`, `device.rs` and `gray.rs`.
-const SITUATIONS: [Profile; 5] = [
+const SITUATIONS: [Profile; 7] = [
+    Profile {
+        faults_for_s: (65, 70),
+        ..profile(
+            "overload",
+            Links::Healthy,
+            &[(Fault::AllDisksSlow, 2), (Fault::BusyCpus, 2), (Fault::LossyLinks, 1)],
+            4_000,
+        )
+    },
+    Profile {
+        has_placement_jobs: true,
+        ..profile(
+            "placement-jobs",
+            Links::Flaky,
+            &[(Fault::Operator, 4), (Fault::Resize, 2), (Fault::KillOsd, 2)],
+            2_000,
+        )
+    },
     Profile {
         is_thin: true,
         ..profile("gray", Links::Healthy, &[(Fault::HungWrites, 1), (Fault::HungReads, 1), (Fault::SmallMtu, 1)], 2_000)
@@ -322,6 +357,11 @@ impl Profile {
     /// Whether an operator changes things while they are under way.
     pub fn has_operator(&self) -> bool {
         self.faults.iter().any(|(fault, _)| matches!(fault, Fault::Operator | Fault::Resize))
+    }
+
+    /// Whether the cluster is only slow, under clients that keep it busy.
+    pub fn is_overload(&self) -> bool {
+        self.faults.iter().any(|(fault, _)| fault.must_be_endured())
     }
 
     /// Whether OSDs are away for so long that others must take their place.

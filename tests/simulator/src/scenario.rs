@@ -138,7 +138,7 @@ impl Scenario {
             erasure: None,
             direct_read_bytes_min: None,
             clients,
-            operations: few(30 + random.below(60)),
+            operations: few(if profile.is_overload() { 160 } else { 30 } + random.below(60)),
             in_flight: usize::try_from(pick(&mut random, &[2, 2, 3, 6])).expect("a small number"),
             link,
             osd_link: None,

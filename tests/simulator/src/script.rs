@@ -161,6 +161,12 @@ impl Script {
         self.wait_until(|script| script.world.operator.is_idle());
     }
 
+    /// Runs a monitor command, which must succeed, and returns its output.
+    pub fn output(&mut self, line: &str) -> String {
+        self.command(line);
+        String::from_utf8_lossy(&self.world.operator.output).into_owned()
+    }
+
     /// The newest map.
     pub fn map(&self) -> Arc<PublishedMap> {
         self.world.monitors.newest_map().expect("the cluster exists")
@@ -250,6 +256,11 @@ impl Script {
     /// Makes the links between an OSD and the others lose large packets for this long.
     pub fn shrink_mtu(&mut self, osd: OsdId, time: Duration) {
         self.world.shrink_mtu(osd, time);
+    }
+
+    /// Makes the links between an OSD and the others lose a tenth of their packets for this long.
+    pub fn lose_packets(&mut self, osd: OsdId, time: Duration) {
+        self.world.lose_packets(osd, time);
     }
 
     /// Starts an OSD.

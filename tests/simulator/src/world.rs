@@ -145,6 +145,7 @@ pub(crate) enum Happening {
     FilledDies,
     FencedWrites,
     MtuRepaired,
+    LinksRepaired(OsdId),
     CheckGrayFailure,
     PowerFails,
     Restart(Node),
@@ -411,6 +412,7 @@ impl World {
                 self.check_situations()?;
             }
             Happening::MtuRepaired => self.repair_mtu(),
+            Happening::LinksRepaired(osd) => self.set_links(osd, self.scenario.osd_link.unwrap_or(self.scenario.link)),
             Happening::CheckGrayFailure => self.check_gray_failure()?,
             Happening::FencedWrites => self.send_fenced_writes(),
             Happening::ClientBegins { client } => self.clients.begin(&mut self.stage, client)?,
@@ -467,7 +469,7 @@ impl World {
             let faults_for = if quiet { Duration::ZERO } else { self.scenario.faults_for };
             self.stage.queue.schedule_after(faults_for, Happening::FaultsEnd);
             self.plan_fault();
-            if self.scenario.profile.has_operator() {
+            if self.scenario.profile.has_operator() || self.scenario.profile.is_overload() {
                 self.stage.queue.schedule_after(LOOK_EVERY, Happening::ManagerReports);
             }
             return;

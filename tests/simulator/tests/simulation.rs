@@ -105,3 +105,15 @@ fn hung_devices_and_a_wrong_mtu_lose_nothing_and_make_no_osd_flap() {
     let profile = Profile::named("gray").expect("there is such a profile");
     for_each_seed_in_parallel(0..count(12, 300), |seed| must_hold(seed, profile));
 }
+
+#[test]
+fn slow_disks_busy_cpus_and_lossy_links_under_load_cause_no_false_alarm() {
+    let profile = Profile::named("overload").expect("there is such a profile");
+    for_each_seed_in_parallel(0..count(8, 300), |seed| must_hold(seed, profile));
+}
+
+#[test]
+fn maps_that_wait_for_placement_jobs_lose_nothing() {
+    let profile = Profile::named("placement-jobs").expect("there is such a profile");
+    for_each_seed_in_parallel(0..count(6, 300), |seed| must_hold(seed, profile));
+}

@@ -10,7 +10,7 @@ use wire::{
     ClientOp, ClientReply, Message, OpFailure, OpTarget, PgBody, PgInfo, PgMessage, Pong, VerifyPage, VerifyRequest,
 };
 
-use crate::{Action, Osd, Owner, Peer, copies::Finished, rights::ClientRights};
+use crate::{Action, Osd, Owner, Peer, copies::Finished, placement::MapSource, rights::ClientRights};
 
 /// A session that somebody opened to this OSD.
 #[derive(Debug)]
@@ -64,7 +64,10 @@ impl Osd {
                 self.send_pong(session, from, pong, actions);
             }
             (Message::Pong(pong), Some(from)) => self.handle_pong(now, from, nonce, &pong, actions),
-            (Message::MapShare(share), Some(_)) => self.take_maps_of_peer(now, share, actions),
+            (Message::MapShare(share), Some(_)) => {
+                self.receive_unrequested_maps(now, MapSource::Peer, share, actions);
+                self.settle(now, actions);
+            }
             (Message::MapRequest { have }, Some(from)) => {
                 let share = self.gate.share_since(have);
                 self.send(from, Message::MapShare(share), actions);

@@ -10,48 +10,74 @@ use types::{
 };
 use wire::{ControlRequest, MapShare};
 
-use crate::{Action, Osd, RecoveryGoals, heartbeat::select_peers, lineage::Lineage};
+use crate::{
+    Action, Osd, RecoveryGoals,
+    heartbeat::select_peers,
+    lineage::Lineage,
+    placement::{MapSource, Next, Placed},
+};
 
 impl Osd {
     /// Maps that were not asked for, or of a peer. A whole one among them is for who has none: a peer may not have the
     /// increments that are lacked here, and monitors may have been told that there was no map here yet. To jump over epochs is to
     /// know nothing of the intervals in them, so the monitors are asked for the steps; they keep what is needed (decision 0064).
-    pub(super) fn take_shared_maps(
+    pub(super) fn receive_unrequested_maps(
         &mut self,
         now: Time,
+        source: MapSource,
         mut share: MapShare,
         actions: &mut Vec<Action>,
-    ) -> Option<Error> {
+    ) {
         if self.gate.epoch() > Epoch::ZERO && share.full.is_some() && !planted(Bug::MapsJumped) {
             share.full = None;
             // Perhaps a peer was asked for this very epoch, and could not help.
             self.map_wanted = self.map_wanted.min(self.gate.epoch());
         }
-        self.take_maps(now, &share, actions)
+        self.receive_maps(now, source, share, actions);
     }
 
-    /// An increment of a peer that does not apply proves nothing about this OSD, because the peer may have diverged.
-    pub(super) fn take_maps_of_peer(&mut self, now: Time, share: MapShare, actions: &mut Vec<Action>) {
-        if let Some(error) = self.take_shared_maps(now, share, actions) {
-            tracing::debug!(%error, "cannot apply a peer's map; requesting it from the monitors");
-            self.ask_for_next_maps(actions);
+    pub(super) fn receive_maps(&mut self, now: Time, source: MapSource, share: MapShare, actions: &mut Vec<Action>) {
+        if self.placements.push(source, share) {
+            // The dropped share may have been the reply to a request.
+            self.map_wanted = self.map_wanted.min(self.gate.epoch());
         }
-        self.settle(now, actions);
+        self.take_waiting_maps(now, actions);
+    }
+
+    pub(super) fn handle_placed(&mut self, now: Time, placed: Placed, actions: &mut Vec<Action>) {
+        let (source, share) = self.placements.finish_job(placed);
+        self.take_share(now, source, &share, actions);
+        self.take_waiting_maps(now, actions);
+    }
+
+    fn take_waiting_maps(&mut self, now: Time, actions: &mut Vec<Action>) {
+        while let Some(next) = self.placements.next_step(self.gate.newest()) {
+            match next {
+                Next::Take(source, share) => self.take_share(now, source, &share, actions),
+                Next::Run(job) => actions.push(Action::Place(job)),
+            }
+        }
+    }
+
+    fn take_share(&mut self, now: Time, source: MapSource, share: &MapShare, actions: &mut Vec<Action>) {
+        let Some(error) = self.take_maps(now, share, actions) else { return };
+        match source {
+            // The monitors' full map shows whether they were rebuilt, or have another history.
+            MapSource::Monitors => actions.push(Action::AskMonitors(Box::new(self.lineage.note_broken(&error)))),
+            // The peer may have diverged, so its increment proves nothing about this OSD.
+            MapSource::Peer => {
+                tracing::debug!(%error, "cannot apply a peer's map; requesting it from the monitors");
+                self.ask_for_next_maps(actions);
+            }
+        }
     }
 
     pub(super) fn ask_for_next_maps(&self, actions: &mut Vec<Action>) {
         actions.push(Action::AskMonitors(Box::new(ControlRequest::GetMaps { have: self.gate.epoch() })));
     }
 
-    /// The monitors' full map shows whether they were rebuilt, or have another history.
-    pub(super) fn note_broken_chain(&mut self, failure: Option<Error>, actions: &mut Vec<Action>) {
-        if let Some(error) = failure {
-            actions.push(Action::AskMonitors(Box::new(self.lineage.note_broken(&error))));
-        }
-    }
-
     /// Returns the error of a map that could not be applied. The maps before it have taken effect.
-    pub(super) fn take_maps(&mut self, now: Time, share: &MapShare, actions: &mut Vec<Action>) -> Option<Error> {
+    fn take_maps(&mut self, now: Time, share: &MapShare, actions: &mut Vec<Action>) -> Option<Error> {
         let lowest_needed = self.lowest_needed();
         let taken = self.gate.take(share, lowest_needed, &mut self.lineage);
         if !taken.maps.is_empty() {

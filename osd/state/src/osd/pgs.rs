@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
-use map::{Mapping, PublishedMap};
+use map::PublishedMap;
 use osd_pg::{Action as PgAction, AfterCommit, Background, Born, Event as PgEvent, Fullness, Pg};
 use types::{
-    Epoch, OsdId, PgId, PgRange, ShardId, ShardedPgId, Time,
+    OsdId, PgRange, ShardId, ShardedPgId, Time,
     simulation::{Bug, planted},
 };
 use wire::{Message, PgBody};
@@ -15,17 +15,6 @@ use crate::{Action, ConfigChange, Osd, Owner, device_work::CommitFor, monitor_re
 
 /// Pieces of background work that begin in one event; the rest waits for the next, behind whatever else has happened.
 const PERMISSIONS_PER_EVENT: usize = 64;
-
-/// The replica, or the shards, of a PG that its up and acting sets assign to an OSD.
-fn assigned(map: &PublishedMap, places: &Mapping, pg: PgId, osd: OsdId) -> BTreeSet<ShardedPgId> {
-    let (placement, is_replicated) = (places.place(pg), map.pools[&pg.pool].kind.shifts());
-    let positions = placement.up.iter().enumerate().chain(placement.acting.iter().enumerate());
-    let shard = |position| if is_replicated { ShardId::WHOLE } else { ShardId::at(position) };
-    positions
-        .filter(|(_, named)| **named == Some(osd))
-        .map(|(position, _)| ShardedPgId { pg, shard: shard(position) })
-        .collect()
-}
 
 impl Osd {
     /// Gives a placement group an event and carries out what it answers. Events for groups that are gone are dropped:
@@ -238,23 +227,14 @@ impl Osd {
     }
 
     pub(super) fn make_groups(&mut self, now: Time, map: &Arc<PublishedMap>, actions: &mut Vec<Action>) {
-        let before = self.places.as_ref().map_or(Epoch::ZERO, |places| places.map().epoch());
+        let before = self.placements.queried();
         let groups = &self.pgs;
-        let places = match &mut self.places {
-            Some(places) => {
-                places.follow(map);
-                places
-            }
-            none => none.insert(Mapping::of(map)),
-        };
+        let assigned = self.placements.assigned(map);
         // What the map says of an earlier life is not for this one: its device may be another, and a copy that was made on it while
         // the interval went on would count as a witness of what was written before.
         if !is_booted(&self.config, Some(map.map())) {
             return;
         }
-        let candidates = places.candidate_pgs(self.config.whoami);
-        let unknown = candidates.into_iter().filter(|pg| !groups.contains(ShardedPgId::from(*pg)));
-        let named = unknown.flat_map(|pg| assigned(map, places, pg, self.config.whoami));
         // Where an old copy of other groups is being removed that had some of its objects, a new group waits for the end.
         let removed = groups.iter().filter(|pg| pg.is_being_removed());
         let removals: Vec<(ShardId, PgRange)> = removed.map(|pg| (pg.shard(), pg.range())).collect();
@@ -263,7 +243,7 @@ impl Osd {
             !groups.contains(*id)
                 && !removals.iter().any(|(shard, removal)| *shard == id.shard && removal.overlaps(&range))
         };
-        let made: Vec<ShardedPgId> = named.filter(is_free).collect();
+        let made: Vec<ShardedPgId> = assigned.iter().copied().filter(is_free).collect();
         if made.is_empty() {
             return;
         }
@@ -294,10 +274,8 @@ impl Osd {
     /// The OSDs that share a placement group with this one, by the newest map.
     pub(super) fn partners(&self, map: &PublishedMap) -> BTreeSet<OsdId> {
         let mut partners = BTreeSet::new();
-        // `make_groups` has brought the places to this map, unless this OSD has just been opened without one.
-        let places = self.places.as_ref().filter(|places| places.map().epoch() == map.epoch());
         for pg in self.pgs.ids().map(|id| id.pg).filter(|pg| map.pools.contains_key(&pg.pool)) {
-            let placement = places.map_or_else(|| map.place(pg), |places| places.place(pg));
+            let placement = self.placements.place(map, pg);
             partners.extend(placement.up.into_iter().chain(placement.acting).flatten());
         }
         partners

@@ -242,3 +242,95 @@ fn what_operators_choose_is_in_force_with_the_map_that_brings_it_and_gone_with_t
     assert_eq!((osd.config.grace, osd.config.reservations_max), (Duration::from_secs(4), 4));
     assert_eq!(announced(&mut actions), 2);
 }
+
+/// The map after these changes, and the share that leads to it.
+fn changed(map: &ClusterMap, changes: Vec<Change>) -> (ClusterMap, MapShare) {
+    let increment = Increment::new(map, 1, changes).unwrap();
+    let next = map.apply(&increment).unwrap();
+    let share =
+        MapShare { newest: next.epoch, full: None, increments: vec![(next.epoch, encode_increment(&increment))] };
+    (next, share)
+}
+
+/// A cluster of 20 OSDs per host and 25 hosts per rack. Its one pool has one replica.
+fn large_map(osds: u32, pg_num: u32) -> ClusterMap {
+    let first = copies::tests::map();
+    let mut crush = crush::CrushMap::clone(&first.crush);
+    let mut created = Vec::new();
+    let mut booted = Vec::new();
+    for osd in (1..osds).map(OsdId) {
+        let host = format!("h{}", osd.0 / 20);
+        let rack = format!("r{}", osd.0 / 500);
+        let location = [("host", host.as_str()), ("rack", rack.as_str()), ("root", "default")];
+        crush.add_osd(osd.0.try_into().unwrap(), 0x10000, &location).unwrap();
+        let uuid = OsdUuid(Uuid(u128::from(osd.0).to_be_bytes()));
+        let address = SocketAddr::from(([127, 0, 0, 2], u16::try_from(osd.0).unwrap()));
+        created.push(Change::OsdCreate { osd, uuid });
+        booted.push(Change::OsdUp { osd, uuid, address, nonce: BootNonce(1), host });
+        booted.push(Change::OsdWeight { osd, weight: map::Weight::ONE, weight_before_out: None });
+    }
+    created.push(Change::Crush(Arc::new(crush)));
+    let template = first.pools.values().next().unwrap();
+    let pool =
+        map::Pool { id: types::PoolId(2), name: "large".to_owned(), pg_num, pgp_num: pg_num, ..(**template).clone() };
+    let steps = [created, booted, vec![Change::PoolSet(Arc::new(pool))]];
+    steps.into_iter().fold(first.map().clone(), |map, changes| changed(&map, changes).0)
+}
+
+/// Adds an OSD that is out, in a new host.
+fn crush_change(map: &ClusterMap) -> (ClusterMap, MapShare) {
+    let osd = OsdId(u32::try_from(map.osds.len()).unwrap());
+    let mut crush = crush::CrushMap::clone(&map.crush);
+    crush.add_osd(osd.0.try_into().unwrap(), 0x40_0000, &[("host", "new"), ("root", "default")]).unwrap();
+    changed(map, vec![Change::OsdCreate { osd, uuid: OsdUuid(Uuid([9; 16])) }, Change::Crush(Arc::new(crush))])
+}
+
+/// Gives the OSD an event, and returns the job that it starts.
+fn job_after(osd: &mut Osd, event: Event) -> Option<Box<crate::PlacementJob>> {
+    let mut actions = Vec::new();
+    osd.handle(at(1), event, &mut actions);
+    actions.into_iter().find_map(|action| if let Action::Place(job) = action { Some(job) } else { None })
+}
+
+fn assert_has_its_pgs(osd: &Osd) {
+    let map = osd.map().unwrap();
+    assert!(!osd.placements.was_computed_inline(map));
+    let mut assigned = map.pgs().filter(|pg| map.place(*pg).acting_osds().any(|acting| acting == OsdId(0)));
+    assert!(assigned.all(|pg| osd.pgs.get(pg.into()).is_some_and(|pg| pg.epoch() == map.epoch())));
+}
+
+#[test]
+fn the_maps_of_a_large_cluster_wait_for_their_placement_and_keep_their_order() {
+    let first = large_map(100, 4096);
+    let mut osd = started(BootNonce(1), &first, at(0), &mut Vec::new());
+    let pgs_before = osd.pgs().count();
+    let (second, crush_share) = crush_change(&first);
+    let (third, flag_share) = changed(&second, vec![Change::Flags(ClusterFlags::NOOUT)]);
+    let job = job_after(&mut osd, Event::Maps(crush_share.clone())).unwrap();
+    assert!([crush_share, flag_share].into_iter().all(|share| job_after(&mut osd, Event::Maps(share)).is_none()));
+    assert_eq!(osd.gate.epoch(), first.epoch);
+
+    let job = job_after(&mut osd, Event::Placed(Box::new(job.run()))).unwrap();
+    assert_eq!(osd.gate.epoch(), second.epoch);
+    assert!(job_after(&mut osd, Event::Placed(Box::new(job.run()))).is_none());
+    assert_eq!(osd.gate.epoch(), third.epoch);
+    assert!(osd.pgs().count() > pgs_before, "the change assigns new PGs to the OSD");
+    assert_has_its_pgs(&osd);
+}
+
+#[test]
+fn maps_that_overflow_the_queue_behind_a_job_are_requested_again() {
+    let first = large_map(100, 4096);
+    let mut osd = started(BootNonce(1), &first, at(0), &mut Vec::new());
+    let (mut map, share) = crush_change(&first);
+    let job = job_after(&mut osd, Event::Maps(share)).unwrap();
+    for _ in 0..65 {
+        let (next, share) = changed(&map, vec![Change::ClientNext(ClientId(map.client_next.0 + 1))]);
+        assert!(job_after(&mut osd, Event::Maps(share)).is_none());
+        map = next;
+    }
+    let mut actions = Vec::new();
+    osd.handle(at(1), Event::Placed(Box::new(job.run())), &mut actions);
+    let request = ControlRequest::GetMaps { have: first.epoch.next() };
+    assert!(actions.iter().any(|action| matches!(action, Action::AskMonitors(sent) if **sent == request)));
+}

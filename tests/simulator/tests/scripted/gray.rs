@@ -146,6 +146,36 @@ fn a_stalling_device_stops_being_primary_within_a_minute() {
     assert!(script.map().is_up(victim) && script.acting()[0] != victim);
 }
 
+#[test]
+fn a_lossy_link_is_named_within_a_minute_and_changes_nothing_in_the_map() {
+    for mut script in [Script::replicated(3), Script::erasure(2, 2)] {
+        let victim = script.acting()[1];
+        let epoch = script.map().epoch();
+        script.lose_packets(victim, FAULT_LASTS);
+        let stalled = load(&mut script, &write(), Duration::from_secs(57));
+        let health = script.output("health detail");
+        assert!(health.contains("OSD_SLOW_PING_TIME_BACK") && health.contains(&format!("host{victim}")), "{health}");
+        assert!(script.output(&format!("why osd {victim}")).contains("a link may be losing packets"));
+        assert!(stalled <= WAIT_MAX, "{stalled:?}");
+        load(&mut script, &write(), Duration::from_secs(95));
+        assert!(!script.output("health detail").contains("OSD_SLOW_PING_TIME_BACK"));
+        assert_eq!(script.map().epoch(), epoch);
+    }
+}
+
+#[test]
+fn loss_on_all_links_names_no_host() {
+    let mut script = Script::replicated(3);
+    let before = script.map();
+    before.osds.keys().for_each(|osd| script.lose_packets(*osd, 2 * FAULT_LASTS));
+    for _ in 0..12 {
+        load(&mut script, &write(), Duration::from_secs(10));
+        let health = script.output("health detail");
+        assert!(!health.contains("OSD_SLOW"), "{health}");
+    }
+    assert_eq!(script.map().epoch(), before.epoch());
+}
+
 /// Half of the OSDs are idle, and so never stall.
 #[test]
 fn uniformly_slow_devices_change_nothing_in_the_map() {
