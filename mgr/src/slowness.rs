@@ -4,6 +4,9 @@
 //! in the middle of all is the usual one, so that a few bad ones cannot make themselves the measure. One bad report is
 //! nothing: the time in which a device was far slower is added up, twice the time in which it was not is taken off.
 //!
+//! A busy device shares one flush among many commits, so its cost falls while its latency rises. A lightly loaded device
+//! is therefore slow only if it also takes longer than a commit on the others.
+//!
 //! Invariants
 //! 1. Nobody is judged without [`LIKE_MIN`] others of its class at work.
 //! 2. At most the OSDs of the map are remembered.
@@ -18,6 +21,8 @@ use wire::{OsdStatistics, SlowOsd};
 const LIKE_MIN: usize = 2;
 /// How many times the usual cost is far slower: more than the spread of good devices of one class.
 const TIMES: u64 = 8;
+/// How many times the usual commit latency a slow device needs for a unit of work or for a commit.
+const LATENCY_TIMES: u64 = 2;
 /// A device that costs less than this is not slow, whatever others cost.
 const COST_MIN_MICROSECONDS: u64 = 5_000;
 /// So long a device must have been far slower. With the delays of the reports, health names it within a minute.
@@ -59,9 +64,18 @@ impl Slowness {
         for mut class in classes.into_values().filter(|class| class.len() > LIKE_MIN) {
             class.sort_by_key(|report| report.device_cost_microseconds);
             let usual = class[(class.len() - 1) / 2].device_cost_microseconds;
+            let mut latencies: Vec<u64> = class.iter().map(|report| report.commit_latency_microseconds).collect();
+            latencies.sort_unstable();
+            let usual_latency = latencies[(class.len() - 1) / 2];
             for report in class {
+                let latency = report.commit_latency_microseconds.max(report.device_cost_microseconds);
                 let watched = self.osds.entry(report.osd).or_default();
-                watched.compare(passed, report.device_cost_microseconds, usual);
+                watched.compare(
+                    passed,
+                    report.device_cost_microseconds,
+                    usual,
+                    latency / LATENCY_TIMES >= usual_latency,
+                );
             }
         }
         let slow = self.osds.iter().filter(|(_, watched)| watched.is_slow);
@@ -75,9 +89,9 @@ impl Slowness {
 }
 
 impl Watched {
-    fn compare(&mut self, passed: Duration, cost: u64, usual: u64) {
+    fn compare(&mut self, passed: Duration, cost: u64, usual: u64, is_late: bool) {
         (self.cost, self.usual) = (cost, usual);
-        if cost >= COST_MIN_MICROSECONDS && cost / TIMES >= usual {
+        if cost >= COST_MIN_MICROSECONDS && cost / TIMES >= usual && is_late {
             self.slow_for = (self.slow_for + passed).min(SLOW_MAX);
             self.is_slow |= self.slow_for >= SLOW_AFTER;
         } else {
@@ -114,6 +128,26 @@ mod tests {
         assert_eq!(pass(&mut slowness, 100, [900, 0, 1_200]), [OsdId(1)], "it does nothing, and that proves nothing");
         assert_eq!(pass(&mut slowness, 10, [900, 1_000, 1_200]), [OsdId(1)]);
         assert_eq!(pass(&mut slowness, 60, [900, 1_000, 1_200]), []);
+    }
+
+    #[test]
+    fn a_lightly_loaded_device_is_not_slow_beside_equal_ones_that_batch_their_commits() {
+        let map = sample::map_with_all_up();
+        // Every flush takes 10 ms, except in the second case.
+        for (flush, expected) in [(10_000, 0), (50_000, 1)] {
+            let report = |(osd, (device_cost_microseconds, commit_latency_microseconds))| OsdStatistics {
+                device_cost_microseconds,
+                commit_latency_microseconds,
+                ..sample::report(OsdId(osd), &map, 0).osd
+            };
+            let reports: Vec<OsdStatistics> =
+                (0..3).zip([(400, 15_000), (flush, flush), (500, 16_000)]).map(report).collect();
+            let reports: Vec<&OsdStatistics> = reports.iter().collect();
+            let mut slowness = Slowness::default();
+            let slow =
+                (1..120).map(|second| slowness.look(Time::from_milliseconds(second * 1000), map.map(), &reports).len());
+            assert_eq!(slow.max(), Some(expected));
+        }
     }
 
     #[test]
