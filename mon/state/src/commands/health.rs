@@ -365,21 +365,15 @@ fn slow_ops(view: &View<'_>) -> Option<Check> {
 /// Ceph knows no such check: a device that is not dead but far slower than its like slows down everybody who writes to it.
 fn osd_slow_device(view: &View<'_>) -> Option<Check> {
     let map = view.map.map();
-    let milliseconds = |microseconds: u64| format!("{}.{} ms", microseconds / 1000, microseconds / 100 % 10);
     let line = |slow: &SlowOsd| {
-        let (osd, cost, usual) = (slow.osd, slow.cost_microseconds, slow.usual_microseconds);
-        let times = cost / usual.max(1);
+        let osd = slow.osd;
         let is_in = map.osds.get(&osd).is_some_and(map::OsdState::is_in);
         let advice = if is_in {
             format!("`ika osd out {osd}` moves its data to other OSDs")
         } else {
             "it is already out".to_owned()
         };
-        format!(
-            "the device of osd.{osd} takes {} per operation, and comparable devices take {} ({times} times as long); {advice}",
-            milliseconds(cost),
-            milliseconds(usual)
-        )
+        format!("{}; {advice}", super::symptoms::describe_slow_device(map, slow))
     };
     let slow_osds = view.fresh_digest().into_iter().flat_map(|digest| &digest.slow_osds);
     let mut lines: BTreeMap<_, _> = slow_osds.map(|slow| (slow.osd, line(slow))).collect();

@@ -12,13 +12,13 @@ use std::{
 use map::{ClusterMap, Weight};
 use replies::cluster::Finding;
 use types::{EntityName, Error, OsdId, Result, Time};
-use wire::{ClusterDigest, FaultReport, SlowLink};
+use wire::{ClusterDigest, FaultReport, SlowLink, SlowOsd};
 
 use super::{
     health::{Check, Severity},
     view::View,
 };
-use crate::services::flapping;
+use crate::services::{flapping, slow};
 
 /// An OSD repeats its report every 2 s.
 const LIFETIME: Duration = Duration::from_secs(6);
@@ -84,6 +84,24 @@ fn host_of(map: &ClusterMap, osd: OsdId) -> &str {
     map.osds.get(&osd).map_or("", |state| state.host.as_str())
 }
 
+fn affinity_note(map: &ClusterMap, osd: OsdId) -> &'static str {
+    let is_avoided = map.osds.get(&osd).is_some_and(|state| state.primary_affinity == Weight::ZERO);
+    if is_avoided { "; its primary affinity is now 0" } else { "" }
+}
+
+/// The evidence against a device that the manager has found evenly slow.
+pub(super) fn describe_slow_device(map: &ClusterMap, slow: &SlowOsd) -> String {
+    let milliseconds = |microseconds: u64| format!("{}.{} ms", microseconds / 1000, microseconds / 100 % 10);
+    format!(
+        "the device of osd.{} takes {} per operation, and comparable devices take {} ({} times as long){}",
+        slow.osd,
+        milliseconds(slow.cost_microseconds),
+        milliseconds(slow.usual_microseconds),
+        slow.cost_microseconds / slow.usual_microseconds.max(1),
+        affinity_note(map, slow.osd),
+    )
+}
+
 /// The OSDs whose device stalls again and again while most busy devices of its class never do, each with the evidence.
 pub(crate) fn stalling_devices(view: &View<'_>) -> BTreeMap<OsdId, String> {
     let map = view.map.map();
@@ -110,7 +128,6 @@ pub(crate) fn stalling_devices(view: &View<'_>) -> BTreeMap<OsdId, String> {
         if quiet < QUIET_DEVICES_MIN || quiet < stalling {
             return None;
         }
-        let is_avoided = map.osds.get(&osd).is_some_and(|state| state.primary_affinity == Weight::ZERO);
         let evidence = format!(
             "the device of osd.{osd} on host {} stalled {} times in the last {} s, for {} s in all and for up to {} ms, \
              while {quiet} comparable devices never did{}; `ika osd out {osd}` moves its data to other OSDs",
@@ -119,7 +136,7 @@ pub(crate) fn stalling_devices(view: &View<'_>) -> BTreeMap<OsdId, String> {
             FaultReport::WINDOW.as_secs(),
             report.stalled.as_secs(),
             report.longest_stall.as_millis(),
-            if is_avoided { "; its primary affinity is now 0" } else { "" },
+            affinity_note(map, osd),
         );
         Some((osd, evidence))
     };
@@ -207,6 +224,17 @@ pub(super) fn findings(view: &View<'_>, osd: OsdId) -> Vec<Finding> {
     if let Some(evidence) = stalling_devices(view).remove(&osd) {
         let says = "the OSD's device stalls, which delays all writes to its PGs".to_owned();
         findings.push(Finding { says, evidence: vec![evidence], next: format!("ika osd out {osd}") });
+    }
+    if let Some(found) = view.fresh_digest().and_then(|digest| digest.slow_osds.iter().find(|found| found.osd == osd)) {
+        let times = found.cost_microseconds / found.usual_microseconds.max(1);
+        findings.push(Finding {
+            says: format!("the OSD's device is {times} times slower than the other devices of its class"),
+            evidence: vec![describe_slow_device(map, found)],
+            next: format!("ika osd out {osd}"),
+        });
+    }
+    if let Some(says) = slow::describe(view, osd, !findings.is_empty()) {
+        findings.push(Finding { says, evidence: Vec::new(), next: String::new() });
     }
     let links = slow_links(view).into_iter().filter(|(from, link)| *from == osd || link.peer == osd);
     let evidence: Vec<String> = links.map(|(from, link)| describe_link(map, from, &link)).collect();

@@ -147,14 +147,6 @@ fn of_osd(view: &View<'_>, osd: OsdId) -> Result<Vec<Finding>> {
     if !hierarchy::contains_osd(&map.crush, osd) {
         findings.push(finding("the OSD is not in the CRUSH hierarchy, so it receives no data", "ika osd tree"));
     }
-    let digest = view.fresh_digest();
-    if let Some(slow) = digest.and_then(|digest| digest.slow_osds.iter().find(|slow| slow.osd == osd)) {
-        let times = slow.cost_microseconds / slow.usual_microseconds.max(1);
-        findings.push(finding(
-            format!("the OSD's device is {times} times slower than the other devices of its class"),
-            format!("ika osd out {osd}"),
-        ));
-    }
     if let Some(usage) = df::usages(view).get(&osd).filter(|usage| usage.total_bytes > 0) {
         let permille = u128::from(usage.used_bytes) * 1000 / u128::from(usage.total_bytes);
         if permille >= u128::from(map.full_ratios.nearfull_permille) {

@@ -65,7 +65,7 @@ pub(crate) fn plan_slow(now: Time, good_since: &mut GoodSince, view: &View<'_>, 
         let Some(state) = osds.get(&osd).filter(|state| state.up && state.primary_affinity > Weight::ZERO) else {
             continue;
         };
-        if (kept.len() + 1) * SHARE > up.max(SHARE) {
+        if !has_room(kept.len(), up) {
             break;
         }
         kept.insert(osd, state.primary_affinity.0);
@@ -82,6 +82,32 @@ pub(crate) fn plan_slow(now: Time, good_since: &mut GoodSince, view: &View<'_>, 
         draft.set_key(reserved::SLOW_KEY.to_owned(), value);
     }
     Ok(())
+}
+
+fn has_room(passed_over: usize, up: usize) -> bool {
+    (passed_over + 1) * SHARE <= up.max(SHARE)
+}
+
+/// What the monitors have done about the primary affinity of an OSD, or why they have left a slow one alone.
+pub(crate) fn describe(view: &View<'_>, osd: OsdId, is_slow: bool) -> Option<String> {
+    let passed_over = match passed_over(view) {
+        Ok(passed_over) => passed_over,
+        Err(error) => return Some(error.message),
+    };
+    let map = view.map.map();
+    if map.osds.get(&osd)?.primary_affinity == Weight::ZERO {
+        return passed_over.contains_key(&osd).then(|| {
+            format!(
+                "ika has set the OSD's primary affinity to 0 because its device was slow, so other OSDs serve the \
+                 reads; ika restores it when the device has been healthy for {} min",
+                GOOD_FOR.as_secs() / 60
+            )
+        });
+    }
+    let is_refused = is_slow && !passed_over.contains_key(&osd) && !has_room(passed_over.len(), map.up_osds().count());
+    is_refused.then(|| {
+        "ika keeps the OSD's primary affinity, because it lowers that of at most a quarter of the OSDs".to_owned()
+    })
 }
 
 /// Who is passed over, with the affinity from before.

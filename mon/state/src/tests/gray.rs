@@ -233,6 +233,25 @@ fn stalls(count: u32) -> FaultReport {
 }
 
 #[test]
+fn why_gives_the_evidence_against_an_evenly_slow_device_and_what_ika_did() {
+    let mut cluster = Cluster::new();
+    cluster.slow = vec![(2, 50_000), (3, 50_000)];
+    cluster.pass(3);
+    for line in ["health detail", "why slow", "why osd 2"] {
+        let output = cluster.ask(line);
+        assert!(output.contains("the device of osd.2 takes 50.0 ms per operation"), "{output}");
+        assert!(output.contains("times as long); its primary affinity is now 0"), "{output}");
+    }
+    assert!(cluster.ask("why osd 3").contains("it lowers that of at most a quarter of the OSDs"));
+    cluster.slow.clear();
+    cluster.pass(10);
+    let step = "ika has set the OSD's primary affinity to 0 because its device was slow";
+    assert!(cluster.ask("why osd 2").contains(step));
+    cluster.pass(300);
+    assert!(!cluster.ask("why osd 2").contains("affinity"));
+}
+
+#[test]
 fn a_stalling_device_is_named_and_stops_being_primary() {
     let mut cluster = Cluster::new();
     cluster.report(3, &stalls(3));
