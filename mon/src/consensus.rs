@@ -5,6 +5,7 @@
 
 mod alone;
 mod database;
+mod elections;
 mod encoding;
 mod first_election;
 mod handover;

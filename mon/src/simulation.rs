@@ -25,6 +25,7 @@ mod witness;
 mod world;
 
 use std::{
+    cell::Cell,
     collections::BTreeMap,
     sync::{Arc, Mutex},
     time::Duration,
@@ -36,6 +37,11 @@ use types::{Seed, SeededRandom};
 
 use clients::Client;
 use world::World;
+
+thread_local! {
+    /// A planted bug: a monitor with a slow disk neither hands over nor abstains. Each run has one thread.
+    pub(crate) static SLOW_LEADER_STAYS: Cell<bool> = const { Cell::new(false) };
+}
 
 #[test]
 fn monitors_lose_nothing_and_stay_alike_whatever_dies() {
@@ -247,22 +253,114 @@ fn leadership(world: &World) -> Result<(usize, u64), String> {
     leaders.max_by_key(|(_, term)| *term).ok_or_else(|| "there is no leader".to_owned())
 }
 
+/// Slows the leader's disk down. Returns the fault, if commands are not fast again under one successor after 30 s.
+fn check_slow_leader(seed: u64) -> Option<String> {
+    world::play(Seed(seed), 3, async |world| {
+        let mut operator = operator_of_settled(world).await?;
+        let (slow, _) = leadership(world)?;
+        world.places[slow].disk.delay([700, 1_500, 3_000][usize::try_from(seed % 3).unwrap()]);
+        longest_command(&mut operator, Duration::from_secs(30)).await?;
+        let successor = leadership(world)?;
+        let longest = longest_command(&mut operator, Duration::from_secs(60)).await?;
+        if successor.0 == slow || leadership(world)? != successor || longest > Duration::from_millis(500) {
+            return Ok(Some(format!("monitor {slow} is slow, {successor:?} leads, and a command took {longest:?}")));
+        }
+        world.places[slow].disk.delay(100);
+        world.places[successor.0].crash(world);
+        operator.carry_out("log survived").await.map(|_| None)
+    })
+}
+
 #[test]
 fn a_leader_with_a_slow_disk_hands_over_once_and_still_votes() {
     for seed in 0..count(6, 300) {
+        assert_eq!(check_slow_leader(seed), None, "seed {seed}");
+    }
+}
+
+#[test]
+fn the_planted_bug_of_a_slow_leader_that_stays_is_found() {
+    SLOW_LEADER_STAYS.set(true);
+    let faults = [0, 1].map(check_slow_leader);
+    SLOW_LEADER_STAYS.set(false);
+    assert!(faults.iter().all(Option::is_some), "{faults:?}");
+}
+
+/// Runs commands for this long. Fails as soon as the leader has lost its office, even for a moment.
+async fn check_leader_stays(world: &World, operator: &mut Client, duration: Duration) -> Result<(), String> {
+    let (leader, term) = leadership(world)?;
+    let watch = async {
+        while world.places[leader].leads_in() == Some(term) {
+            platform::pause(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = watch => Err(format!("monitor {leader} no longer leads in term {term}")),
+        longest = longest_command(operator, duration) => longest.map(drop),
+    }
+}
+
+#[test]
+fn uniformly_slow_disks_cause_no_election() {
+    for seed in 0..count(6, 120) {
+        world::play(Seed(seed), [3, 5][usize::try_from(seed % 2).unwrap()], async |world| {
+            let mut operator = operator_of_settled(world).await?;
+            let sync_ms = [1_200, 2_000, 3_200][usize::try_from(seed % 3).unwrap()];
+            world.places.iter().for_each(|place| place.disk.delay(sync_ms));
+            check_leader_stays(world, &mut operator, Duration::from_secs(90)).await
+        });
+    }
+}
+
+/// A monitor that waits for a CPU handles its messages late.
+#[test]
+fn busy_hosts_cause_no_election() {
+    for seed in 0..count(4, 120) {
         world::play(Seed(seed), 3, async |world| {
             let mut operator = operator_of_settled(world).await?;
-            let (slow, _) = leadership(world)?;
-            world.places[slow].disk.delay([700, 1_500, 3_000][usize::try_from(seed % 3).unwrap()]);
-            longest_command(&mut operator, Duration::from_secs(30)).await?;
-            let successor = leadership(world)?;
-            let longest = longest_command(&mut operator, Duration::from_secs(60)).await?;
-            if successor.0 == slow || leadership(world)? != successor || longest > Duration::from_millis(500) {
-                return Err(format!("monitor {slow} is slow, {successor:?} leads, and a command took {longest:?}"));
+            world.lines.set_weather(lines::Weather { delay_ms_max: 150, lost: 0, late: 20 });
+            world.places.iter().for_each(|place| place.disk.slow_down(1_000));
+            check_leader_stays(world, &mut operator, Duration::from_secs(120)).await
+        });
+    }
+}
+
+#[test]
+fn a_follower_that_misses_heartbeats_does_not_depose_the_leader() {
+    for seed in 0..count(4, 100) {
+        world::play(Seed(seed), 3, async |world| {
+            let mut operator = operator_of_settled(world).await?;
+            let (leader, _) = leadership(world)?;
+            let follower = (leader + 1) % 3;
+            world.lines.cut(leader, follower);
+            check_leader_stays(world, &mut operator, Duration::from_secs(20)).await?;
+            world.lines.mend(leader, follower);
+            check_leader_stays(world, &mut operator, Duration::from_secs(10)).await
+        });
+    }
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_is_replaced() {
+    for seed in 0..count(4, 100) {
+        world::play(Seed(seed), 3, async |world| {
+            let mut operator = operator_of_settled(world).await?;
+            let (hung, _) = leadership(world)?;
+            world.places[hung].disk.delay(600_000);
+            let began = Instant::now();
+            let replaced = async {
+                while !world.places.iter().any(|place| place.index != hung && place.leads()) {
+                    platform::pause(Duration::from_millis(100)).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = replaced => {}
+                _ = operator.command("log hung") => return Err("the command ended before the election".to_owned()),
             }
-            world.places[slow].disk.delay(100);
-            world.places[successor.0].crash(world);
-            operator.carry_out("log survived").await.map(drop)
+            let took = began.elapsed();
+            if took <= Duration::from_secs(15) { Ok(()) } else { Err(format!("there was no successor for {took:?}")) }
         });
     }
 }

@@ -98,6 +98,10 @@ impl FirstElection {
         Prospect::Waiting(self.own)
     }
 
+    pub fn is_over(&self) -> bool {
+        self.progress().is_over
+    }
+
     /// A leader or a candidate was heard, or this monitor is one.
     pub fn end(&self) {
         self.progress().is_over = true;

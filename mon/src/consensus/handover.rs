@@ -19,7 +19,7 @@ use openraft::Raft;
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 use types::MonId;
 
-use super::{Standing, network::Network, raft::Types};
+use super::{Standing, elections::is_majority, network::Network, raft::Types};
 
 /// The method that returns [`SyncTimes::longest_ms`]. The number is the version of the format.
 pub(super) const SYNC_TIME: &str = "sync-time.1";
@@ -74,6 +74,7 @@ pub(super) struct Handover {
     pub network: Network,
     pub sync_times: Arc<SyncTimes>,
     pub standing: watch::Receiver<Standing>,
+    pub abstains: watch::Sender<bool>,
 }
 
 impl Handover {
@@ -81,7 +82,6 @@ impl Handover {
     pub async fn run(self) {
         let mut led_at = Instant::now();
         let mut next_attempt = Instant::now();
-        let mut was_abstaining = false;
         loop {
             platform::pause(CHECK_INTERVAL).await;
             let slow_sync = self.sync_time_if_slowest().await;
@@ -90,11 +90,7 @@ impl Handover {
             if standing.leader.is_some() {
                 led_at = now;
             }
-            // A follower that is busy with a sync misses heartbeats, and would depose a healthy leader.
-            let is_abstaining = slow_sync.is_some() && now < led_at + SILENCE_MAX;
-            if is_abstaining != std::mem::replace(&mut was_abstaining, is_abstaining) {
-                self.raft.runtime_config().elect(!is_abstaining);
-            }
+            self.abstains.send_replace(slow_sync.is_some() && now < led_at + SILENCE_MAX);
             if let Some(sync_time) = slow_sync.filter(|_| standing.leader == Some(self.id) && now >= next_attempt) {
                 tracing::warn!(?sync_time, "handing over the leadership: the disk is much slower than the others'");
                 self.network.contacts.fall_silent(standing.term, now + SILENCE_MAX);
@@ -106,6 +102,10 @@ impl Handover {
     /// This monitor's sync time, if it is slow and faster voters form a majority. A monitor before release 5 does not
     /// know the method, and does not count as faster.
     async fn sync_time_if_slowest(&self) -> Option<Duration> {
+        #[cfg(test)]
+        if crate::simulation::SLOW_LEADER_STAYS.get() {
+            return None;
+        }
         let own = self.sync_times.slow_median()?;
         let stored = Arc::clone(&self.raft.metrics().borrow().membership_config);
         let mut calls = JoinSet::new();
@@ -123,8 +123,7 @@ impl Handover {
                 faster.insert(id);
             }
         }
-        let is_majority = |voters: &BTreeSet<u64>| voters.intersection(&faster).count() * 2 > voters.len();
-        stored.membership().get_joint_config().iter().all(is_majority).then_some(own)
+        is_majority(&stored, &faster).then_some(own)
     }
 }
 

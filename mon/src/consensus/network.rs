@@ -83,6 +83,9 @@ pub(super) struct HostReport {
 #[derive(Debug, Default)]
 pub(super) struct Contacts {
     last: Mutex<BTreeMap<u64, Instant>>,
+    /// When each follower last replied to an append of this monitor.
+    acknowledged: Mutex<BTreeMap<u64, Instant>>,
+    /// When a leader last called, or a majority last accepted this monitor's keepalive.
     led: Mutex<Option<Instant>>,
     logs: Mutex<BTreeMap<u64, FollowerLog>>,
     addresses: Mutex<BTreeMap<u64, (SocketAddr, Instant)>>,
@@ -136,7 +139,7 @@ impl Contacts {
         *self.silence.lock().unwrap_or_else(PoisonError::into_inner) = Some((term, until));
     }
 
-    fn is_silent_in(&self, term: u64) -> bool {
+    pub fn is_silent_in(&self, term: u64) -> bool {
         let silence = *self.silence.lock().unwrap_or_else(PoisonError::into_inner);
         silence.is_some_and(|(silent, until)| silent == term && Instant::now() < until)
     }
@@ -150,6 +153,12 @@ impl Contacts {
         self.led.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() <= age)
     }
 
+    /// The followers that replied to an append within this time.
+    pub fn acknowledged_within(&self, age: Duration) -> BTreeSet<u64> {
+        let acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
+        acknowledged.iter().filter(|(_, at)| at.elapsed() <= age).map(|(member, _)| *member).collect()
+    }
+
     /// Members that answered within this time.
     pub fn within(&self, age: Duration) -> BTreeSet<MonId> {
         let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
@@ -158,6 +167,7 @@ impl Contacts {
 }
 
 /// Makes connections to members.
+#[derive(Clone)]
 pub(super) struct Network {
     pub group: MonGroup,
     pub client: Arc<dyn Calls>,
@@ -202,6 +212,7 @@ impl Connection {
             _ => None,
         };
         let response = self.call(APPEND, rpc, ttl).await?;
+        self.contacts.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).insert(member, Instant::now());
         match response {
             AppendEntriesResponse::Success => {
                 let position = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);

@@ -33,6 +33,7 @@ use types::{ClusterTime, Epoch, Error, ErrorKind, MonId, Result, TimeReading};
 
 use super::{
     Consensus, Standing, Voters,
+    elections::{Elections, KEEPALIVE},
     encoding::encode,
     first_election::{Claim, FirstElection, Prospect},
     handover::{Handover, SYNC_TIME, SyncTimes},
@@ -121,6 +122,7 @@ pub(crate) struct RaftConsensus {
     standing: watch::Sender<Standing>,
     watcher: JoinHandle<()>,
     handover: JoinHandle<()>,
+    elections: JoinHandle<()>,
     sync_times: Arc<SyncTimes>,
     first_election: Arc<FirstElection>,
     lost_entries: Notify,
@@ -151,6 +153,8 @@ impl RaftConsensus {
             snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.entries_per_snapshot),
             max_in_snapshot_log_to_keep: settings.entries_per_snapshot / ENTRIES_KEPT_DIVISOR,
             snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
+            // `Elections` enables them after a pre-vote.
+            enable_elect: false,
             ..Config::default()
         };
         let config =
@@ -164,7 +168,7 @@ impl RaftConsensus {
         let last = store.get_log_state().await.map_err(not_started)?.last_log_id;
         let first_election = Arc::new(FirstElection::new(Claim { last, member: id.0 }));
         let sync_times = store.sync_times();
-        let raft = Raft::new(id.0, Arc::new(config), network, store, machine).await.map_err(not_started)?;
+        let raft = Raft::new(id.0, Arc::new(config), network.clone(), store, machine).await.map_err(not_started)?;
         let founded = raft.is_initialized().await.map_err(not_started)?;
         if let Some(address) = settings.founds_at.filter(|_| !founded) {
             let alone = BTreeMap::from([(id.0, BasicNode { addr: address.to_string() })]);
@@ -174,12 +178,22 @@ impl RaftConsensus {
         }
         let standing = watch::Sender::new(Standing::default());
         let watcher = tokio::spawn(watch_standing(id, raft.metrics(), Arc::clone(&contacts), standing.clone()));
+        let abstains = watch::Sender::new(false);
+        let elections = Elections {
+            id,
+            raft: raft.clone(),
+            network: network.clone(),
+            first_election: Arc::clone(&first_election),
+            standing: standing.subscribe(),
+            abstains: abstains.subscribe(),
+        };
         let handover = Handover {
             id,
             raft: raft.clone(),
-            network: Network { group, client: Arc::clone(&settings.client), contacts: Arc::clone(&contacts) },
+            network,
             sync_times: Arc::clone(&sync_times),
             standing: standing.subscribe(),
+            abstains,
         };
         let own = Addressee { group, member: id.0 };
         let (client, host) = (settings.client, settings.host);
@@ -193,6 +207,7 @@ impl RaftConsensus {
             standing,
             watcher,
             handover: tokio::spawn(handover.run()),
+            elections: tokio::spawn(elections.run()),
             sync_times,
             first_election,
             lost_entries: Notify::new(),
@@ -220,14 +235,12 @@ impl RaftConsensus {
         // As long as a follower waits for a leader whom it knows.
         let patience = Duration::from_millis(timing.election_min_ms + timing.election_max_ms);
         let (raft, election) = (self.raft.clone(), Arc::clone(&self.first_election));
-        raft.runtime_config().elect(false);
         tokio::spawn(async move {
             // An error means that the consensus has ended, which its watcher tells.
             if election.shall_stand(&others, &voters, patience).await && raft.trigger().elect().await.is_ok() {
                 tracing::info!("no leader found; starting an election");
             }
             election.end();
-            raft.runtime_config().elect(true);
         });
     }
 
@@ -332,6 +345,7 @@ fn standing_of(id: MonId, metrics: &RaftMetrics<u64, BasicNode>, contacts: &Cont
     let cut_off = if metrics.current_leader == Some(id.0) {
         !metrics.state.is_leader()
             || metrics.millis_since_quorum_ack.is_some_and(|age_ms| age_ms > QUORUM_LOST_AFTER_MS)
+                && !contacts.is_led_within(LEADER_LOST_AFTER)
     } else {
         !contacts.is_led_within(LEADER_LOST_AFTER)
     };
@@ -557,8 +571,17 @@ impl Consensus for RaftConsensus {
             PROSPECT => {
                 let asker: Claim = self.own.open(&body, "leader query")?;
                 // Who asks leads no more, whatever was heard of him before.
-                let is_led = self.standing.borrow().leader.is_some_and(|leader| leader.0 != asker.member);
+                let standing = standing_of(self.id, &self.raft.metrics().borrow(), &self.contacts);
+                let is_led = standing.leader.is_some_and(|leader| leader.0 != asker.member);
                 encode(&if is_led { Prospect::Led } else { self.first_election.answer(asker) })?
+            }
+            KEEPALIVE => {
+                let vote: Vote<u64> = self.own.open(&body, "keepalive")?;
+                let follows = vote == self.raft.metrics().borrow().vote;
+                if follows {
+                    self.note_leader();
+                }
+                encode(&follows)?
             }
             HOST => {
                 let () = self.own.open(&body, "host query")?;
@@ -585,6 +608,7 @@ impl Consensus for RaftConsensus {
         }
         self.watcher.abort();
         self.handover.abort();
+        self.elections.abort();
         self.first_election.end();
     }
 }

@@ -1,0 +1,160 @@
+//! Keeps a working leader in office while disks or CPUs are slow (decision 0563).
+//!
+//! Owns: the pre-vote, which decides whether the library may start an election, and the leader's keepalives. Does not
+//! know: terms and votes. The library still decides those, so a mistake here costs time and nothing else.
+//!
+//! Invariants
+//! 1. A monitor starts an election only after a majority of the voters has replied that it has no leader either.
+//! 2. Keepalives stand in for heartbeats for at most [`KEEPALIVES_MAX`], so a leader whose disk hangs is replaced.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use openraft::{BasicNode, Raft, StoredMembership};
+use tokio::{sync::watch, task::JoinSet, time::Instant};
+use types::{ErrorKind, MonId};
+
+use super::{
+    Standing,
+    first_election::{Claim, FirstElection, Prospect},
+    network::{Connection, Network},
+    raft::Types,
+};
+
+/// The method that carries a leader's vote, and returns whether the receiver follows it. The number is the version of
+/// the format.
+pub(super) const KEEPALIVE: &str = "keepalive.1";
+
+const PRE_VOTE_INTERVAL: Duration = Duration::from_millis(100);
+/// A monitor replies to a pre-vote or a keepalive from memory.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
+/// Keepalives begin when no majority has replied to an append for four heartbeat intervals.
+const KEEPALIVES_AFTER: Duration = Duration::from_secs(1);
+/// Followers wait 3 s longer, so the leader's sync and a follower's may take 8 s together.
+const KEEPALIVES_MAX: Duration = Duration::from_secs(5);
+
+type Membership = StoredMembership<u64, BasicNode>;
+
+/// Whether these monitors are a majority of the voters, of both sets during a change of membership.
+pub(super) fn is_majority(membership: &Membership, monitors: &BTreeSet<u64>) -> bool {
+    let voter_sets = membership.membership().get_joint_config();
+    voter_sets.iter().all(|voters| voters.intersection(monitors).count() * 2 > voters.len())
+}
+
+/// The task that controls elections.
+pub(super) struct Elections {
+    pub id: MonId,
+    pub raft: Raft<Types>,
+    pub network: Network,
+    pub first_election: Arc<FirstElection>,
+    pub standing: watch::Receiver<Standing>,
+    /// Whether this monitor's disk is too slow for it to stand for election.
+    pub abstains: watch::Receiver<bool>,
+}
+
+impl Elections {
+    /// Runs until it is aborted.
+    pub async fn run(self) {
+        tokio::join!(self.gate_elections(), self.send_keepalives());
+    }
+
+    async fn gate_elections(&self) {
+        let mut standing = self.standing.clone();
+        while standing.wait_for(|known| known.leader.is_none()).await.is_ok() {
+            let abstains = *self.abstains.borrow();
+            let may_stand = self.first_election.is_over() && !abstains && self.wins_pre_vote().await;
+            self.raft.runtime_config().elect(may_stand);
+            platform::pause(PRE_VOTE_INTERVAL).await;
+            if standing.borrow().leader.is_some() {
+                self.raft.runtime_config().elect(false);
+            }
+        }
+    }
+
+    async fn wins_pre_vote(&self) -> bool {
+        // The smallest claim does not make a starting monitor wait for this one.
+        let claim = Claim { last: None, member: self.id.0 };
+        self.majority_agrees(|connection| async move {
+            match connection.prospect(claim, REPLY_TIMEOUT).await {
+                Ok(prospect) => prospect != Prospect::Led,
+                // A monitor that does not know the method must not prevent elections.
+                Err(error) => error.kind == ErrorKind::Invalid,
+            }
+        })
+        .await
+    }
+
+    /// The library sends no heartbeat while the leader syncs its log, and a follower replies to none while it does.
+    async fn send_keepalives(&self) {
+        let contacts = &self.network.contacts;
+        let mut confirmed_at = Instant::now();
+        loop {
+            platform::pause(KEEPALIVE_INTERVAL).await;
+            let (vote, leads, acknowledged_ms) = {
+                let metrics = self.raft.metrics();
+                let metrics = metrics.borrow();
+                (metrics.vote, metrics.state.is_leader(), metrics.millis_since_quorum_ack.unwrap_or(0))
+            };
+            let mut acknowledging = contacts.acknowledged_within(KEEPALIVES_AFTER);
+            acknowledging.insert(self.id.0);
+            if !leads || is_majority(&self.membership(), &acknowledging) {
+                confirmed_at = Instant::now();
+                // The library counts acknowledgements only after its current sync.
+                if leads && Duration::from_millis(acknowledged_ms) > KEEPALIVES_AFTER {
+                    contacts.note_leader();
+                }
+            } else if confirmed_at.elapsed() + KEEPALIVES_AFTER <= KEEPALIVES_MAX
+                && !contacts.is_silent_in(vote.leader_id.term)
+            {
+                let follows = |connection: Connection| async move {
+                    matches!(connection.call::<_, bool>(KEEPALIVE, &vote, REPLY_TIMEOUT).await, Ok(true))
+                };
+                if self.majority_agrees(follows).await {
+                    contacts.note_leader();
+                }
+            }
+        }
+    }
+
+    fn membership(&self) -> Arc<Membership> {
+        Arc::clone(&self.raft.metrics().borrow().membership_config)
+    }
+
+    /// Calls the other voters. Returns as soon as a majority agrees, counting this monitor; the other calls continue.
+    async fn majority_agrees<F>(&self, call: impl Fn(Connection) -> F) -> bool
+    where
+        F: Future<Output = bool> + Send + 'static,
+    {
+        let membership = self.membership();
+        let voters: BTreeSet<u64> = membership.voter_ids().collect();
+        if !voters.contains(&self.id.0) {
+            return false;
+        }
+        let mut calls = JoinSet::new();
+        for (id, node) in membership.membership().nodes().filter(|(id, _)| **id != self.id.0 && voters.contains(*id)) {
+            let id = *id;
+            let reply = call(self.network.connect(id, node));
+            calls.spawn(async move { reply.await.then_some(id) });
+        }
+        let mut agreeing = BTreeSet::from([self.id.0]);
+        while !is_majority(&membership, &agreeing) {
+            let Some(joined) = calls.join_next().await else { return false };
+            agreeing.extend(joined.ok().flatten());
+        }
+        calls.detach_all();
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::Vote;
+
+    use super::super::encoding::encode;
+
+    #[test]
+    fn the_bytes_of_a_keepalive_are_fixed() {
+        assert_eq!(encode(&Vote::<u64>::new_committed(7, 2)).unwrap(), [1, 7, 2, 1]);
+        assert_eq!(encode(&true).unwrap(), [1, 1]);
+    }
+}
