@@ -375,11 +375,9 @@ impl Table {
         if let Some(deadline) = operation.submission.deadline
             && deadline <= now
         {
-            let (was_sent, is_write) = (operation.was_sent(), operation.is_write);
-            let waited = now.since(operation.submitted);
+            let error = timed_out(now, operation);
             let handle = operation.submission.handle;
             self.give_up(now, sequence, actions);
-            let error = timed_out(waited, was_sent, is_write);
             return actions.push(Action::Complete { handle, outcome: Err(OpFailure { error, step: None }) });
         }
         let lane = operation.lane;
@@ -678,13 +676,17 @@ fn no_pool(submission: &Submission) -> Error {
     Error::coded(ErrorCode::NoPool, format!("pool {} does not exist", submission.pool))
 }
 
-fn timed_out(waited: std::time::Duration, was_sent: bool, is_write: bool) -> Error {
-    let seconds = waited.as_secs();
+fn timed_out(now: Time, operation: &Operation) -> Error {
+    let seconds = now.since(operation.submitted).as_secs();
+    let primary = operation.interval.as_ref().and_then(|interval| interval.primary);
+    let from = primary.map_or_else(String::new, |(osd, _)| format!(" from osd.{osd}"));
     Error::coded(
         ErrorCode::TimedOut,
-        match (was_sent, is_write) {
-            (true, true) => format!("no reply after {seconds} s; outcome unknown: the write may have taken effect"),
-            (true, false) => format!("no reply after {seconds} s; the read can be repeated"),
+        match (operation.was_sent(), operation.is_write) {
+            (true, true) => {
+                format!("no reply{from} after {seconds} s; outcome unknown: the write may have taken effect")
+            }
+            (true, false) => format!("no reply{from} after {seconds} s; the read can be repeated"),
             (false, true) => format!("no OSD served the object's placement group for {seconds} s; nothing was written"),
             (false, false) => format!("no OSD served the object's placement group for {seconds} s"),
         },

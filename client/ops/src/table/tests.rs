@@ -324,7 +324,7 @@ fn a_deadline_says_what_is_known_and_keeps_the_id_of_a_write_open() {
         })
         .collect();
     assert_eq!(completions(&actions).len(), 3);
-    assert!(messages[&1].contains("outcome unknown"), "{messages:?}");
+    assert!(messages[&1].contains("no reply from osd.0 after 5 s; outcome unknown"), "{messages:?}");
     assert!(messages[&2].contains("nothing was written"), "{messages:?}");
     assert!(messages[&3].contains("read can be repeated"), "{messages:?}");
     // The first write may be under way: its id stays open until it is answered; nothing is told to anybody.
