@@ -1,7 +1,8 @@
 # The storage type `ika` for Proxmox VE; docs/using/proxmox.md is its manual.
 #
 # Every operation runs the `ika` command. Virtual machines use one NBD server per storage and node. Containers and TPM
-# states use mapped devices. The methods and their arguments are those of PVE::Storage::Plugin.
+# states use mapped devices, and so do virtual machines with the option `mapped-devices`. The methods and their arguments
+# are those of PVE::Storage::Plugin.
 package PVE::Storage::Custom::IkaPlugin;
 
 use v5.36;
@@ -23,6 +24,8 @@ use constant {
     # Proxmox aborts an operation that holds a storage's lock for 60 s.
     COMMAND_SECONDS => 50,
     START_SECONDS => 10,
+    RESIZE_SECONDS => 10,
+    SECTOR_BYTES => 512,
     # How long QEMU holds a guest's requests while there is no server.
     RECONNECT_SECONDS => 86400,
 };
@@ -84,6 +87,17 @@ my sub mapping ($storeid, $scfg, $volname, $snapshot) {
     return first { join('/', $_->@{qw(device pool namespace name snap)}) eq $expected } @$rows;
 }
 
+# The device's process passes a new size on to the kernel only after the command has ended.
+my sub wait_for_size ($device, $bytes) {
+    my $path = $device =~ s{\A/dev/(.*)}{/sys/block/$1/size}r;
+    for (1 .. 10 * RESIZE_SECONDS) {
+        open my $file, '<', $path or die "cannot read $path: $!\n";
+        return if readline($file) == int($bytes / SECTOR_BYTES);
+        sleep 0.1;
+    }
+    die "the image has $bytes bytes now, but $device has not followed; see its log in /run/ika\n";
+}
+
 # Registration
 
 sub api (@) { return min(PVE::Storage::APIVER(), NEWEST_API) }
@@ -98,14 +112,17 @@ sub plugindata (@) {
     };
 }
 
-# Proxmox's own plugins define all the properties that are used here.
-sub properties (@) { return {} }
+# Proxmox's own plugins define the other properties that are used here.
+sub properties (@) {
+    my $description = 'Attach the disks of virtual machines as mapped devices, which can grow while in use.';
+    return { 'mapped-devices' => { type => 'boolean', description => $description } };
+}
 
 sub options (@) {
     return {
         pool => { fixed => 1 },
         namespace => { fixed => 1, optional => 1 },
-        map { $_ => { optional => 1 } } qw(data-pool nodes disable content bwlimit shared),
+        map { $_ => { optional => 1 } } qw(data-pool mapped-devices nodes disable content bwlimit shared),
     };
 }
 
@@ -212,8 +229,15 @@ sub volume_size_info ($class, $scfg, $storeid, $volname, $seconds = undef, @) {
 
 sub volume_resize ($class, $scfg, $storeid, $volname, $bytes, $running = 0, $snapshot = undef, @) {
     die "a snapshot cannot be resized\n" if $snapshot;
-    die "QEMU cannot resize an NBD disk while it runs; shut the virtual machine down first\n" if $running;
+    my $is_mapped = mapping($storeid, $scfg, $volname, undef);
+    die "QEMU cannot resize an NBD disk while it runs; shut the virtual machine down first. "
+        . "One that starts with the storage option `mapped-devices` can be resized\n"
+        if $running && !($is_mapped && $scfg->{'mapped-devices'});
+    # This also resumes a device whose process has died.
+    my $device = $is_mapped && $class->map_volume($storeid, $scfg, $volname);
     image($storeid, 'resize', spec($scfg, $volname), '--size', int($bytes) . 'B');
+    # Proxmox next lets QEMU or resize2fs use the new size.
+    wait_for_size($device, $bytes) if $device;
     return 1;
 }
 
@@ -256,10 +280,13 @@ sub volume_snapshot_delete ($class, $scfg, $storeid, $volname, $snapshot, @) {
 
 sub path ($class, $scfg, $volname, $storeid, $snapshot = undef, @) {
     my $uri = 'nbd+unix:///' . spec($scfg, $volname, $snapshot) . '?socket=' . socket_path($storeid);
-    return wantarray ? ($uri, ($class->parse_volname($volname))[2], 'images') : $uri;
+    my $path = $scfg->{'mapped-devices'} ? device_link($storeid, $volname, $snapshot) : $uri;
+    return wantarray ? ($path, ($class->parse_volname($volname))[2], 'images') : $path;
 }
 
 sub qemu_blockdev_options ($class, $scfg, $storeid, $volname, $machine_version = undef, $options = undef, @) {
+    return { driver => 'host_device', filename => device_link($storeid, $volname, $options->{'snapshot-name'}) }
+        if $scfg->{'mapped-devices'};
     return {
         driver => 'nbd',
         server => { type => 'unix', path => socket_path($storeid) },
@@ -268,8 +295,11 @@ sub qemu_blockdev_options ($class, $scfg, $storeid, $volname, $machine_version =
     };
 }
 
-# The server opens an image when QEMU connects.
-sub activate_volume (@) { return 1 }
+# The NBD server needs no preparation: it opens an image when QEMU connects.
+sub activate_volume ($class, $storeid, $scfg, $volname, $snapshot = undef, @) {
+    $class->map_volume($storeid, $scfg, $volname, $snapshot) if $scfg->{'mapped-devices'};
+    return 1;
+}
 
 sub deactivate_volume ($class, @arguments) { return $class->unmap_volume(@arguments) }
 

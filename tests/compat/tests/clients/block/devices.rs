@@ -1,9 +1,10 @@
 //! Mapped images under a real kernel.
 
 use anyhow::Result;
-use tests_compat::{Guest, Tools};
+use tests_compat::{Guest, Tool, Tools};
 
 use super::fixture::Site;
+use crate::libraries::source;
 
 const SCRIPT: &str = r#"
 ika() { "$IKA" "$@"; }
@@ -69,6 +70,25 @@ ika image unmap "$snapshot"
 [[ $(ika image showmapped --format json) == '[]' ]]
 "#;
 
+async fn run_in_guest(guest: &Guest, site: &Site, script: &str) -> Result<()> {
+    let map = site.cluster.connect().await?.map();
+    let addresses = map.monitor_addresses().chain(map.osds.values().filter_map(|osd| osd.address));
+    let ports: Vec<_> = addresses.map(|address| address.port()).collect();
+    let (program, config) = (site.cluster.program(), site.cluster.path().join("ika.toml"));
+    let script = format!("export IKA={program:?} IKA_CONFIG={config:?}\n{script}");
+    guest.run(site.cluster.scratch(), &ports, &script).map(drop)
+}
+
+#[tokio::test]
+#[ignore = "boots an emulated machine"]
+async fn every_kind_of_device_follows_a_resize_and_proxmox_grows_a_disk_in_use() -> Result<()> {
+    let tools = Tools::new()?;
+    let (Some(guest), Some(_)) = (Guest::find(&tools), tools.find(Tool::QemuImg)) else { return Ok(()) };
+    let site = Site::start().await?;
+    let plugin = source("../../deploy/proxmox/IkaPlugin.pm");
+    run_in_guest(&guest, &site, &format!("PLUGIN={plugin:?}\n{}", include_str!("resize.sh"))).await
+}
+
 #[tokio::test]
 #[ignore = "boots an emulated machine"]
 async fn ext4_on_a_mapped_image_survives_restarts_of_its_server() -> Result<()> {
@@ -76,11 +96,7 @@ async fn ext4_on_a_mapped_image_survives_restarts_of_its_server() -> Result<()> 
     let site = Site::start().await?;
     site.image("create disk --size 32M --object-size 256K")?;
     site.sparse_file("data", 256 << 10, &[(0, 256 << 10)])?;
-    let map = site.cluster.connect().await?.map();
-    let addresses = map.monitor_addresses().chain(map.osds.values().filter_map(|osd| osd.address));
-    let ports: Vec<_> = addresses.map(|address| address.port()).collect();
-    let (program, config) = (site.cluster.program(), site.cluster.path().join("ika.toml"));
-    guest.run(site.cluster.scratch(), &ports, &format!("export IKA={program:?} IKA_CONFIG={config:?}\n{SCRIPT}"))?;
+    run_in_guest(&guest, &site, SCRIPT).await?;
 
     let allocated = |snapshot: &str| {
         let extents = site.json(&format!("diff disk@{snapshot}"))?;
