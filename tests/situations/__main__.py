@@ -11,16 +11,21 @@ import tempfile
 import traceback
 from pathlib import Path
 
+from .cluster import Cluster
 from .hosts import system
-from .rows import LONG_ONLY, ROWS
+from .rows import LONG_ONLY, ROWS, SERVER_ROWS
 from .runner import FAILED, Results, print_table, run_rows
+from .server import SingleServer
 from .world import Options, World
 
 # When the harness ends, the kernel ends all processes in these namespaces and removes their mounts and networks. The
 # shell is their first process, and collects the orphans.
 NAMESPACES = "setpriv --pdeathsig KILL unshare --net --mount --pid --mount-proc --kill-child".split()
 # The load is paced, but the daemons have deadlines in real time. So they get the CPU before compilers and other tests.
-FIRST_PROCESS = ["nice", "-n", "-5", "bash", "-c", '"$@"; exit', "harness"]
+# Where Linux divides the CPU by session, only the session's own nice value counts against other sessions.
+FIRST_SCRIPT = '[ ! -w /proc/self/autogroup ] || echo -5 >/proc/self/autogroup; "$@"; exit'
+FIRST_PROCESS = ["nice", "-n", "-5", "bash", "-c", FIRST_SCRIPT, "harness"]
+SERVER = "server"
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -42,16 +47,25 @@ def parse_arguments() -> argparse.Namespace:
     return arguments
 
 
+def divide(arguments: argparse.Namespace) -> dict[str, list[str]]:
+    """The rows of each cluster, by its name."""
+    on_hosts = [name for name in arguments.rows if name not in SERVER_ROWS]
+    shares = {str(number): on_hosts[number :: arguments.clusters] for number in range(arguments.clusters)}
+    shares[SERVER] = [name for name in arguments.rows if name in SERVER_ROWS]
+    return {name: rows for name, rows in shares.items() if rows}
+
+
 def run_outside(arguments: argparse.Namespace) -> int:
     """Starts one harness for each cluster, and merges their results."""
     print(f"the seed is {arguments.seed}", flush=True)
-    count = min(arguments.clusters, len(arguments.rows))
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).resolve().parents[1])}
     again = [*NAMESPACES, *FIRST_PROCESS, sys.executable, "-B", "-m", __package__, *sys.argv[1:]]
     with tempfile.TemporaryDirectory(prefix="ika-") as parent:
-        roots = [Path(parent, str(number)) for number in range(count)]
-        harnesses = []
+        roots = [Path(parent, name) for name in divide(arguments)]
+        harnesses: list[subprocess.Popen[bytes]] = []
         for root in roots:
+            if len(harnesses) == arguments.clusters:
+                harnesses[0].wait()
             root.mkdir()
             words = [*again, f"--seed={arguments.seed}", f"--inside={root}"]
             # Linux may divide the CPU by session. In the caller's, a hundred processes would count as one compiler.
@@ -74,10 +88,11 @@ def run_inside(arguments: argparse.Namespace) -> int:
     program, root = arguments.program.resolve(), arguments.inside
     libraries = (arguments.libraries or program.with_name("lib")).resolve()
     nfs_packages = arguments.nfs_packages and arguments.nfs_packages.resolve()
-    world = World(Options(program, libraries, nfs_packages, arguments.long, arguments.seed), root)
+    cluster = SingleServer(program, root) if root.name == SERVER else Cluster(program, root)
+    world = World(Options(program, libraries, nfs_packages, arguments.long, arguments.seed), cluster)
     try:
         world.start()
-        results = run_rows(world, arguments.rows[int(root.name) :: arguments.clusters])
+        results = run_rows(world, divide(arguments)[root.name])
         (root / "results.json").write_text(json.dumps(results))
         return int(any(FAILED in cells.values() for cells in results.values()))
     except Exception:

@@ -57,3 +57,7 @@ def in_parallel(what: str, action: Callable[[T], R], items: Iterable[T], seconds
     late = [f"{thread.name}: no result after {seconds:.0f} s" for thread in threads if thread.is_alive()]
     expect(not errors and not late, f"cannot {what}: {'; '.join([*map(str, errors), *late])}")
     return [results[index] for index in range(len(threads))]
+
+
+def percentile(percent: int, values: list[float]) -> float:
+    return sorted(values)[len(values) * percent // 100]

@@ -93,7 +93,7 @@ def ika(*words: str, absent_is_ok: bool = False) -> None:
 class Connection:
     """The harness's end of a client process."""
 
-    def __init__(self, name: str, environment: dict[str, str], kind: type[Client], *arguments: object) -> None:
+    def __init__(self, name: str, environment: dict[str, str], kind: type, *arguments: object) -> None:
         self._name = name
         words = [sys.executable, "-B", "-c", f"from {__name__} import serve; serve()"]
         self._process = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment)

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from .checks import PATIENCE, Violation, expect, in_parallel, until
-from .hosts import Host, Network, is_running, kill, system
+from .hosts import Disk, Host, Network, is_running, kill, system
 
 # Two rooms of two hosts with one OSD each, and a tie-breaker.
 ROLES = {"site": "mon,mgr", "east1": "mon,s3", "east2": "mgr,mds", "west1": "mon,s3", "west2": "mds"}
@@ -23,12 +23,14 @@ PG_COUNT = 4
 
 
 class Cluster:
+    roles = ROLES
+
     def __init__(self, program: Path, root: Path) -> None:
         self.program, self.root = program, root
         self.network = Network(root / "hosts")
-        self.hosts = {name: self.network.add_host(name) for name in ROLES}
+        self.hosts = {name: self.network.add_host(name) for name in self.roles}
         self.site = self.hosts["site"]
-        self.osd_hosts = [self.hosts[name] for name in OSD_HOSTS]
+        self.osd_hosts = [host for name, host in self.hosts.items() if name in OSD_HOSTS]
         self.logs = root / "log"
         self.logs.mkdir()
         os.environ["IKA_CONFIG"] = str(self.directory(self.site) / "ika.toml")
@@ -39,6 +41,10 @@ class Cluster:
 
     def device(self, host: Host) -> Path:
         return self.root / f"{host}.img"
+
+    def storage(self, host: Host) -> list[Path]:
+        """All that a host with an OSD stores."""
+        return [self.directory(host), self.root / f"{host}.osd", self.device(host)]
 
     def words(self, line: str, host: Host | None = None) -> list[str]:
         prefix = [*host.prefix, f"IKA_CONFIG={self.directory(host)}/ika.toml"] if host else []
@@ -82,9 +88,7 @@ class Cluster:
             self.directory(host).parent.mkdir()
             system("mount", "-t", "tmpfs", "-o", SYSTEM_DISK, "system", self.directory(host).parent)
         self.run(f"init {self.place(self.site)} --role {ROLES['site']}", self.site)
-        # Other work on the machine must not throttle recovery.
-        self.run("config set global recovery.client_p99_ms 10000")
-        self.run("config set global osd_max_backfills 16")
+        self.set_up_recovery()
         token = self.run("auth join-token --monitor").strip()
         for osd, host in enumerate(self.osd_hosts):
             # Gateways create pools, so they start when all OSDs are there.
@@ -105,6 +109,11 @@ class Cluster:
         until("three monitors vote", lambda: self.attempt("mon ok-to-stop a").returncode == 0)
         until("the balancer is off", lambda: self.attempt("balancer off").returncode == 0)
         self.run("osd erasure-code-profile set two-and-two k=2 m=2 crush-failure-domain=host")
+
+    def set_up_recovery(self) -> None:
+        """Other work on the machine must not throttle recovery."""
+        self.run("config set global recovery.client_p99_ms 10000")
+        self.run("config set global osd_max_backfills 16")
 
     def place(self, host: Host) -> str:
         return f"--data {self.directory(host)} --host {host} --listen {host.address}"
@@ -139,7 +148,7 @@ class Cluster:
         return self.daemons(host)[self.daemon(host, role)]
 
     def with_role(self, role: str) -> list[Host]:
-        return [host for name, host in self.hosts.items() if role in ROLES[name]]
+        return [host for name, host in self.hosts.items() if role in self.roles[name]]
 
     def leader(self) -> Host:
         name = "mon." + self.json("quorum_status")["quorum_leader_name"]
@@ -147,6 +156,13 @@ class Cluster:
 
     def up_osds(self) -> set[int]:
         return {osd["osd"] for osd in self.json("osd dump")["osds"] if osd["up"]}
+
+    def osds(self) -> dict[int, dict[str, Any]]:
+        return {osd["osd"]: osd for osd in self.json("osd dump")["osds"]}
+
+    def boots(self) -> dict[int, tuple[int, int]]:
+        """Changes whenever an OSD goes up or down. The epoch also changes with snapshots and fences."""
+        return {number: (osd["up_from"], osd["down_at"]) for number, osd in self.osds().items()}
 
     def pgs(self) -> list[dict[str, Any]]:
         return self.json("pg ls")["pg_stats"]
@@ -175,6 +191,17 @@ class Cluster:
         in_parallel(f"stop the {role}", stop, hosts)
         yield
         in_parallel(f"start the {role}", self.join, hosts)
+
+    @contextlib.contextmanager
+    def faulty_disks(self, hosts: list[Host]) -> Iterator[list[Disk]]:
+        """Restarts the hosts' OSDs on disks that can be given a fault."""
+        with self.stopped("osd", hosts):
+            disks = [Disk(self.device(host)) for host in hosts]
+        self.wait_until_clean()
+        yield disks
+        with self.stopped("osd", hosts):
+            for disk in disks:
+                disk.remove()
 
     @contextlib.contextmanager
     def powered_off(self, hosts: list[Host]) -> Iterator[None]:

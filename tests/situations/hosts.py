@@ -4,13 +4,18 @@ The harness's own network namespace is the router between the hosts, and the pla
 """
 
 import contextlib
+import dataclasses
+import json
 import os
 import signal
+import struct
 import subprocess
+import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from .checks import until
+from . import disk_server
+from .checks import PATIENCE, until
 
 ROUTER = "192.0.2.254"
 
@@ -72,16 +77,45 @@ def frozen(pids: list[int]) -> Iterator[None]:
     send(signal.SIGCONT, pids)
 
 
+class Disk:
+    """Makes a device file faulty. The file must be closed when this begins and ends."""
+
+    def __init__(self, device: Path) -> None:
+        self._device, self._control = device, device.with_suffix(".fault")
+        self.set_fault(disk_server.Fault())
+        words = [sys.executable, "-B", disk_server.__file__, str(device), str(self._control)]
+        self._server = subprocess.Popen(words, stdout=subprocess.PIPE)
+        assert self._server.stdout
+        if not self._server.stdout.readline():
+            raise RuntimeError(f"cannot mount a faulty disk over {device}")
+
+    def set_fault(self, fault: disk_server.Fault) -> None:
+        draft = self._control.with_suffix(".draft")
+        draft.write_text(json.dumps(dataclasses.asdict(fault)))
+        draft.replace(self._control)
+
+    @contextlib.contextmanager
+    def suffering(self, fault: disk_server.Fault) -> Iterator[None]:
+        self.set_fault(fault)
+        yield
+        self.set_fault(disk_server.Fault())
+
+    def remove(self) -> None:
+        system("umount", "--lazy", self._device)
+        self._server.communicate(timeout=PATIENCE)
+
+
 class Host:
     def __init__(self, name: str, address: str, root: Path) -> None:
         self.name, self.address = name, address
-        self._network, names, self._clock = (root / f"{name}.{suffix}" for suffix in ("net", "uts", "clock"))
-        for path in self._network, names, self._clock:
+        self._network, names, self._faults = (root / f"{name}.{suffix}" for suffix in ("net", "uts", "faults"))
+        for path in self._network, names:
             path.touch()
-        self.shift_clock(0)
+        # `struct faults` of faults.c.
+        self._faults.write_bytes(bytes(16))
         # The words that run a program on this host.
         self.prefix = ["nsenter", f"--net={self._network}", f"--uts={names}", "env"]
-        self.prefix += [f"LD_PRELOAD={root / 'clock.so'}", f"CLOCK_SHIFT_FILE={self._clock}"]
+        self.prefix += [f"LD_PRELOAD={root / 'faults.so'}", f"HOST_FAULTS_FILE={self._faults}"]
         system("unshare", f"--net={self._network}", f"--uts={names}", "hostname", name)
         system("ip", "link", "add", name, "up", "type", "veth", "peer", "name", "eth0", "netns", self._network)
         system("ip", "route", "add", address, "dev", name)
@@ -93,8 +127,17 @@ class Host:
         return self.name
 
     def shift_clock(self, seconds: int) -> None:
-        with self._clock.open("r+b") as file:
-            file.write(seconds.to_bytes(8, "little", signed=True))
+        self._set_fault(0, struct.pack("q", seconds))
+
+    @contextlib.contextmanager
+    def slow_syncs(self, pid: int, seconds: float) -> Iterator[None]:
+        self._set_fault(8, struct.pack("ii", pid, int(seconds * 1e6)))
+        yield
+        self._set_fault(8, bytes(8))
+
+    def _set_fault(self, offset: int, value: bytes) -> None:
+        with self._faults.open("r+b") as file:
+            os.pwrite(file.fileno(), value, offset)
 
     def processes(self) -> list[int]:
         """The harness has its own PID namespace, so it has started every process that it can see."""
@@ -110,7 +153,7 @@ class Network:
     def __init__(self, root: Path) -> None:
         self._root, self._count = root, 0
         root.mkdir()
-        system("cc", "-shared", "-fPIC", "-O", Path(__file__).with_name("clock.c"), "-o", root / "clock.so")
+        system("cc", "-shared", "-fPIC", "-O", Path(__file__).with_name("faults.c"), "-o", root / "faults.so")
         system("ip", "link", "set", "lo", "up")
         system("ip", "address", "add", ROUTER, "dev", "lo")
         Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
@@ -129,3 +172,13 @@ class Network:
         yield
         for rule in rules:
             system("ip", "rule", "del", *rule)
+
+    @contextlib.contextmanager
+    def dropping(self, host: Host, packets: str, peers: list[Host]) -> Iterator[None]:
+        """Silently drops the packets between a host and these peers that match an nftables expression."""
+        addresses = "{ " + ", ".join(peer.address for peer in peers) + " }"
+        directions = [f"ip saddr {host.address} ip daddr {addresses}", f"ip saddr {addresses} ip daddr {host.address}"]
+        rules = "".join(f"{direction} {packets} drop; " for direction in directions)
+        system("nft", f"table ip faults {{ chain link {{ type filter hook forward priority 0; {rules}}}; }}")
+        yield
+        system("nft", "delete table ip faults")

@@ -5,6 +5,8 @@ import os
 import random
 import threading
 import time
+from dataclasses import dataclass
+from typing import Any
 
 from .checks import Violation
 from .client import BASE, Cause, Connection, Failure
@@ -14,6 +16,19 @@ from .services import Server, Service, Volume
 PAUSE_SECONDS = 0.5
 STEPS_PER_SNAPSHOT = 20
 SNAPSHOTS_KEPT = 2
+
+
+@dataclass(frozen=True)
+class Request:
+    """A call that has succeeded. Its time includes the calls that failed right before it."""
+
+    method: str
+    began: float
+    ended: float
+
+    @property
+    def seconds(self) -> float:
+        return self.ended - self.began
 
 
 class Workload:
@@ -31,6 +46,9 @@ class Workload:
         # When the newest acknowledged write began and ended, and the longest time between two acknowledgements.
         self.write_began = self.write_ended = time.monotonic()
         self.longest_wait = 0.0
+        self.requests: list[Request] = []
+        self._waiting_since: float | None = None
+        self.server = Server.MAIN
         self._random = random.Random(f"{seed} {volume.name}")
         self._steps = 0
         self._doomed_snapshots: list[str] = []
@@ -41,7 +59,7 @@ class Workload:
 
     @property
     def connection(self) -> Connection:
-        return self._connection or self.connect(Server.MAIN)
+        return self._connection or self.connect(self.server)
 
     def connect(self, server: Server, takes_over: bool = True) -> Connection:
         """Replaces the connection without closing it."""
@@ -81,17 +99,24 @@ class Workload:
         self.connection.kill()
         self._connection = None
 
+    def _request(self, method: str, *arguments: object) -> Any:
+        began = self._waiting_since = self._waiting_since or time.monotonic()
+        result = self.connection.call(method, *arguments)
+        self.requests.append(Request(method, began, time.monotonic()))
+        self._waiting_since = None
+        return result
+
     def write(self, slot: int) -> None:
         began = time.monotonic()
         with self.model.change(slot) as data:
-            self.connection.call("write", slot, data)
+            self._request("write", slot, data)
         self.writes += 1
         self.longest_wait = max(self.longest_wait, self.stalled_for(), time.monotonic() - began)
         self.write_began, self.write_ended = began, time.monotonic()
 
-    def verify(self) -> None:
-        """Reads everything as a new client of the other server, which has seen none of the writes."""
-        reader = self.service.connect(self.volume, Server.OTHER)
+    def verify(self, server: Server = Server.OTHER) -> None:
+        """Reads everything as a new client, usually of the other server, which has seen none of the writes."""
+        reader = self.service.connect(self.volume, server)
         with contextlib.closing(reader):
             for snapshot in None, *self.model.snapshots:
                 for slot in SLOTS:
@@ -114,7 +139,7 @@ class Workload:
             self._is_paused = True
 
     def resume(self) -> None:
-        self.write_ended = time.monotonic()
+        self.write_ended, self._waiting_since = time.monotonic(), None
         self._is_paused = False
 
     def keep_size(self, keeps: bool) -> None:
@@ -154,24 +179,24 @@ class Workload:
     def _step(self) -> None:
         self.write(self._random.choice(self._steady_slots or SLOTS))
         slot, snapshot = self._random.choice(SLOTS), self._random.choice([None, None, *self.model.snapshots])
-        self.model.check(slot, snapshot, self.connection.call("read", slot, snapshot))
+        self.model.check(slot, snapshot, self._request("read", slot, snapshot))
         if self._steady_slots:
             return
         self._steps += 1
         if self._random.random() < 0.1:
             slot = self._random.choice(LONE_SLOTS)
             with self.model.change(slot, is_deletion=True):
-                self.connection.call("delete", slot)
+                self._request("delete", slot)
         if self.takes_snapshots and self._steps % STEPS_PER_SNAPSHOT == 0:
             self._snapshot(f"step{self._steps}")
         while self._doomed_snapshots:
-            self.connection.call("remove_snapshot", self._doomed_snapshots[-1])
+            self._request("remove_snapshot", self._doomed_snapshots[-1])
             self._doomed_snapshots.pop()
 
     def _snapshot(self, name: str) -> None:
         # A snapshot whose creation fails may exist nevertheless.
         self._doomed_snapshots.append(name)
-        self.connection.call("create_snapshot", name)
+        self._request("create_snapshot", name)
         self._doomed_snapshots.pop()
         self.model.add_snapshot(name)
         for old in self.model.snapshots[1:-SNAPSHOTS_KEPT]:

@@ -34,10 +34,10 @@ class Options:
 
 
 class World:
-    def __init__(self, options: Options, root: Path) -> None:
+    def __init__(self, options: Options, cluster: Cluster) -> None:
         self.options, self.is_long = options, options.is_long
         self.random = random.Random(options.seed)
-        self.cluster = Cluster(options.program, root)
+        self.cluster = cluster
         self.health = Health(self.cluster)
         self.services: list[Service] = []
         self.workloads: list[Workload] = []
@@ -45,7 +45,7 @@ class World:
         self._spares = 0
 
     def say(self, message: str) -> None:
-        """Prints the time of the daemons' logs, the number of the cluster, and the seconds since the start."""
+        """Prints the time of the daemons' logs, the name of the cluster, and the seconds since the start."""
         clock, seconds = time.strftime("%T", time.gmtime()), time.monotonic() - self._began
         print(f"{clock} [{self.cluster.root.name}] {seconds:6.1f} s  {message}", flush=True)
 
@@ -119,6 +119,12 @@ class World:
 
         until("the clients continue", has_progressed, seconds, interval=0.1)
         self.check_workloads()
+
+    def expect_settled_map(self, seconds: float) -> None:
+        before = self.cluster.boots()
+        self.wait(seconds)
+        after = self.cluster.boots()
+        expect(after == before, f"OSDs still go up or down: their epochs {before} have become {after}")
 
     def expect_no_writes(self, workloads: list[Workload], seconds: float) -> None:
         """No write that begins from now on is acknowledged within the time."""

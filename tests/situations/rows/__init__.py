@@ -3,8 +3,27 @@
 from collections.abc import Callable
 
 from ..world import World
-from . import checker, clients, clock, combined, daemons, damage, disaster, guards, network, space
+from . import checker, clients, clock, combined, daemons, damage, disaster, gray, guards, identity, network, space
 
+# These run on a server with several directories, and all others on a cluster of hosts.
+SERVER_ROWS: dict[str, Callable[[World], None]] = {
+    "clone-directory": identity.clone_directory,
+    "assured-directory": identity.assured_directory,
+    "older-monitor": identity.older_monitor,
+    "older-directory": identity.older_directory,
+}
+LONG_ONLY: dict[str, Callable[[World], None]] = {
+    "hung-disk": gray.hung_disk,
+    "link": gray.link,
+    "slow-leader": gray.slow_leader,
+    "slow-disk": gray.slow_disk,
+    "overload": gray.overload,
+    "clone-host": identity.clone_host,
+    "assured-host": identity.assured_host,
+    "older-host": identity.older_host,
+    "combined": combined.combined,
+    **SERVER_ROWS,
+}
 # Several clusters take these in turn.
 ROWS: dict[str, Callable[[World], None]] = {
     "checker": checker.checker,
@@ -19,8 +38,7 @@ ROWS: dict[str, Callable[[World], None]] = {
     "guards": guards.guards,
     "system-disk": space.system_disk,
     "lost": disaster.lost,
-    "combined": combined.combined,
+    **LONG_ONLY,
     # Last, because its short form leaves a further OSD in the cluster.
     "move": space.move,
 }
-LONG_ONLY = {"combined"}

@@ -34,11 +34,7 @@ def check_one_side_serves(world: World, sides: list[set[int]]) -> None:
     in_parallel("write to a PG with min_size", put, probes.values(), end - time.monotonic())
     world.health.wait_for("PG_AVAILABILITY")
 
-    # Fencing changes the map too, so compare what the partition could change.
-    states = lambda: [(osd["up_from"], osd["down_at"]) for osd in cluster.json("osd dump")["osds"]]
-    before = states()
-    world.wait(60 if world.is_long else 6)
-    expect(states() == before, "OSDs still go up or down")
+    world.expect_settled_map(60 if world.is_long else 6)
 
 
 def partition(world: World) -> None:

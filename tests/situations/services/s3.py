@@ -4,6 +4,7 @@ import base64
 import hashlib
 import hmac
 import http.client
+import itertools
 import json
 import time
 from dataclasses import dataclass
@@ -155,7 +156,7 @@ class S3(Service):
         return "s3-erasure" if is_erasure else ".s3.data"
 
     def prepare(self) -> None:
-        self._hosts = dict(zip(Server, self.cluster.with_role("s3")))
+        self._hosts = dict(zip(Server, itertools.cycle(self.cluster.with_role("s3"))))
         self._keys = until("a gateway has started", lambda: self.cluster.json("s3 env"))
         self.cluster.create_pool(self.pool(True), "rgw", is_erasure=True)
         self.cluster.run(f"s3 storage-class set ERASURE {self.pool(True)}")

@@ -32,7 +32,7 @@ impl StallingDisk {
         let device = cluster.path().join(osd).join("block");
         let trigger = cluster.scratch().join("stall");
         let mut command = Command::new("python3");
-        command.arg(source("python/stalling_disk.py")).args([&device, &trigger]);
+        command.arg(source("../situations/disk_server.py")).args([&device, &trigger]);
         let server = command.stdout(Stdio::piped()).kill_on_drop(true).spawn()?;
         let mut disk = Self { server, device, trigger };
         let mut lines = BufReader::new(disk.server.stdout.take().context("a pipe")?).lines();
@@ -42,7 +42,7 @@ impl StallingDisk {
     }
 
     fn stall(&self) -> Result<()> {
-        Ok(fs::write(&self.trigger, "")?)
+        Ok(fs::write(&self.trigger, r#"{"stall": 2.5, "period": 5}"#)?)
     }
 }
 
