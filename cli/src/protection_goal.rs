@@ -4,10 +4,9 @@
 
 use std::sync::Arc;
 
-use client::{Cluster, CommandArguments, Error, PublishedMap, Result};
+use client::{Cluster, Error, PublishedMap, Result};
 use map::Pool;
 use protection::{S3_DATA_POOL, Stage};
-use replies::osd::OsdStat;
 use s3::Administration;
 
 use crate::{console::Console, s3_storage::move_class};
@@ -18,17 +17,9 @@ fn managed_pools(map: &PublishedMap) -> impl Iterator<Item = (&Arc<Pool>, Stage)
     map.pools.values().filter_map(|pool| Some((pool, Stage::of(pool)?)))
 }
 
-/// A map with all acknowledged changes. A follower may still lack the last one, but the leader runs `osd stat`.
-async fn leaders_map(cluster: &Cluster) -> Result<Arc<PublishedMap>> {
-    let stat: OsdStat = cluster.command_as("osd stat", CommandArguments::new()).await?;
-    cluster.refresh_map().await?;
-    cluster.wait_for(|map| map.epoch.0 >= stat.epoch).await
-}
-
 /// The pool of the class STANDARD, if the operator has chosen it.
-async fn operators_pool(cluster: &Cluster, s3: &Administration) -> Result<Option<String>> {
-    let map = leaders_map(cluster).await?;
-    let is_managed = |name: &str| name == S3_DATA_POOL || managed_pools(&map).any(|(pool, _)| pool.name == name);
+async fn operators_pool(map: &PublishedMap, s3: &Administration) -> Result<Option<String>> {
+    let is_managed = |name: &str| name == S3_DATA_POOL || managed_pools(map).any(|(pool, _)| pool.name == name);
     let standard = s3.storage_classes().await?.into_iter().find(|(class, _)| class == STANDARD);
     Ok(standard.map(|(_, pool)| pool).filter(|pool| !is_managed(pool)))
 }
@@ -39,7 +30,7 @@ pub(crate) async fn check(cluster: &Cluster, words: &[&str]) -> Result<()> {
         return Ok(());
     }
     let Some(s3) = Administration::open_existing(cluster.clone()).await? else { return Ok(()) };
-    let Some(pool) = operators_pool(cluster, &s3).await? else { return Ok(()) };
+    let Some(pool) = operators_pool(&*cluster.refresh_map().await?, &s3).await? else { return Ok(()) };
     Err(Error::invalid(format!(
         "the operator has put the S3 data in pool {pool}, which ika does not change; see `ika s3 storage-class move`"
     )))
@@ -47,13 +38,13 @@ pub(crate) async fn check(cluster: &Cluster, words: &[&str]) -> Result<()> {
 
 /// Completes the move that the monitors have recorded, if there is one.
 pub(crate) async fn move_data(cluster: &Cluster, console: Console) -> Result<()> {
-    let map = leaders_map(cluster).await?;
+    let map = cluster.refresh_map().await?;
     if !managed_pools(&map).any(|(_, stage)| stage.is_moving()) {
         return Ok(());
     }
     let s3 = Administration::open(cluster.clone()).await?;
     let target = managed_pools(&map).find(|(_, stage)| stage.is_target());
-    match operators_pool(cluster, &s3).await? {
+    match operators_pool(&map, &s3).await? {
         Some(pool) => console.remark(&format!("the S3 data stays in pool {pool}, which the operator has chosen")),
         None => {
             console.remark("moving the S3 data while the gateways serve; after an interruption, repeat the command");
@@ -62,7 +53,7 @@ pub(crate) async fn move_data(cluster: &Cluster, console: Console) -> Result<()>
     }
     let classes = s3.storage_classes().await?;
     // Another command may have chosen another target meanwhile.
-    let latest = leaders_map(cluster).await?;
+    let latest = cluster.refresh_map().await?;
     let stages =
         |map: &PublishedMap| managed_pools(map).map(|(pool, stage)| (pool.id, stage.is_target())).collect::<Vec<_>>();
     if stages(&latest).iter().any(|stage| !stages(&map).contains(stage)) {

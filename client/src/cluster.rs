@@ -228,7 +228,8 @@ impl Cluster {
         map.map(|map| Arc::clone(&map)).map_err(|_| closed())
     }
 
-    /// Fetches a cluster map that is at least as recent as the monitors' map at the time of the call.
+    /// Fetches a cluster map with every change that the monitors had acknowledged at the time of the call. While they have
+    /// no leader that replies, it fetches the map of the monitor that it reaches.
     pub async fn refresh_map(&self) -> Result<Arc<PublishedMap>> {
         let have = self.map().epoch();
         let share = match self.ask_monitors(ControlRequest::GetMaps { have }).await? {

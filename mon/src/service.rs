@@ -44,6 +44,8 @@ const PATIENCE: Duration = Duration::from_secs(8);
 const NO_LEADER_PATIENCE: Duration = Duration::from_secs(1);
 /// How long one call to another monitor may take. A synced write on a busy disk, and some more.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a request for maps waits for the leader's epoch. Shorter than the probes that look for a running monitor.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Pause before the same leader is asked again.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Minimum interval of the census that lets health report a finished upgrade.
@@ -160,6 +162,35 @@ impl Service {
             )));
         }
         Ok(())
+    }
+
+    /// The maps after `have`. OSDs and monitors learn from their peers which epoch they need, so they do not wait.
+    async fn share_maps(&self, peer: &ControlPeer, have: Epoch) -> Result<MapShare> {
+        self.check_reader(peer, have)?;
+        if !matches!(peer.entity.kind, EntityKind::Osd | EntityKind::Mon) {
+            self.catch_up(peer).await?;
+        }
+        Ok(self.shared.read().share_for(have, peer.release))
+    }
+
+    /// Waits for the leader's current map, because a follower applies a change after the leader has acknowledged it.
+    ///
+    /// Without a leader that replies, this monitor's map must do: clients need a map to reach the OSDs.
+    async fn catch_up(&self, peer: &ControlPeer) -> Result<()> {
+        if self.consensus.standing().borrow().leader.is_none() {
+            return Ok(());
+        }
+        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+        let asker = Asker { entity: peer.entity.clone(), release: Some(peer.release) };
+        let request = ControlRequest::GetMaps { have: self.shared.read().epoch() };
+        let Ok(ControlReply::Maps(share)) = timeout_at(deadline, self.ask(asker, &request)).await else {
+            return Ok(());
+        };
+        let mut applied = self.shared.epoch();
+        match timeout_at(deadline, applied.wait_for(|epoch| *epoch >= share.newest)).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(Error::closed(format!("this monitor is out of date: it lacks epoch {}", share.newest))),
+        }
     }
 
     /// Serves a call from another monitor.
@@ -327,10 +358,9 @@ impl EntityKeys for SharedState {
 impl ControlHandler for Service {
     async fn handle(&self, peer: ControlPeer, request: ControlRequest) -> ControlReply {
         match request {
-            ControlRequest::GetMaps { have } => match self.check_reader(&peer, have) {
-                Ok(()) => ControlReply::Maps(self.shared.read().share_for(have, peer.release)),
-                Err(error) => ControlReply::Failed(error),
-            },
+            ControlRequest::GetMaps { have } => {
+                self.share_maps(&peer, have).await.map_or_else(ControlReply::Failed, ControlReply::Maps)
+            }
             ControlRequest::Consensus { method, body } => self
                 .answer_monitor(&peer, &method, body)
                 .await

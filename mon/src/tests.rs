@@ -314,6 +314,25 @@ fn everything_is_there_after_all_were_killed_at_once_and_a_late_one_takes_a_snap
 }
 
 #[test]
+fn a_follower_serves_no_map_older_than_an_acknowledged_change() {
+    let monitors = Monitors::start(3, 5000);
+    let mut operator = operator(&monitors);
+    runtime().block_on(async {
+        let first = operator.converged(&monitors.addresses[..3]).await;
+        for round in 1..=30 {
+            operator.command(if round % 2 == 1 { "osd set noout" } else { "osd unset noout" }).await;
+            let address = monitors.addresses[usize::try_from(round % 3).unwrap()];
+            let request = ControlRequest::GetMaps { have: first };
+            match operator.client.call_at(address, request, COMMAND_DEADLINE).await.unwrap() {
+                ControlReply::Maps(share) => assert!(share.newest.0 >= first.0 + round, "round {round}"),
+                ControlReply::Failed(error) => assert_eq!(error.kind, ErrorKind::Closed, "{error}"),
+                other => panic!("{other:?}"),
+            }
+        }
+    });
+}
+
+#[test]
 fn subscribers_see_every_epoch_in_order_across_a_change_of_leader() {
     let mut monitors = Monitors::start(3, 5000);
     let runtime = runtime();
