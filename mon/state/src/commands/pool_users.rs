@@ -173,7 +173,8 @@ fn user(view: &View<'_>, map: &ClusterMap, pool: &Pool) -> Result<Option<String>
 
 /// Whether an image may have been announced only to an earlier leader.
 fn may_have_unknown_images(view: &View<'_>, pool: &Pool) -> bool {
-    pool.applications.contains_key("rbd")
+    // Images can also be created in a pool that was never initialized for them.
+    (pool.applications.is_empty() || pool.applications.contains_key("rbd"))
         && view.memory.announcements.first_new_pool.is_some_and(|first| pool.id < first)
         && view.memory.begun.is_some_and(|begun| view.now.since(begun) < LEARNING)
 }
