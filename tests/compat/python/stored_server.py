@@ -193,28 +193,29 @@ def growth() -> bool:
     return body("small", "larger") == 2 * LARGE
 
 
-report(
-    {
-        "inline objects": inline_objects,
-        "listing": listing,
-        "encrypted inline object": lambda: body("small", "encrypted") == b"secret",
-        "large object": lambda: body("of-team0", "large", client_of("team0")) == LARGE,
-        "partitioned catalog": catalog,
-        "suspended user and option": lambda: (
-            error_code(client_of("team5").list_buckets) == "UserSuspended" and b"8192" in ika("s3 option ls")
-        ),
-        "versions": lambda: has_versions("versions"),
-        "IAM user and policy": iam_policy,
-        "replication": replication,
-        "dashboard users": lambda: signs_in("viewer", "viewer-password") and signs_in(*ROOT),
-        "group snapshot": group_snapshot,
-        "file volume": lambda: has_files("volumes/work", f1=PATCH) and ika("fs check home") is not None,
-        "snapshot schedule": snapshot_schedule,
-        "paused job": lambda: all(word in ika("job show nightly") for word in (b"paused", b"bucket:versions")),
-        "remote": remote,
-        "backups": backups,
-        "continued backups": continued_backups,
-        "the backing files grow": growth,
-        "replicas agree": lambda: eventually(lambda: ika("osd verify") is not None),
-    }
-)
+CHECKS: dict[str, Callable[[], object]] = {
+    "inline objects": inline_objects,
+    "listing": listing,
+    "encrypted inline object": lambda: body("small", "encrypted") == b"secret",
+    "large object": lambda: body("of-team0", "large", client_of("team0")) == LARGE,
+    "partitioned catalog": catalog,
+    "suspended user and option": lambda: (
+        error_code(client_of("team5").list_buckets) == "UserSuspended" and b"8192" in ika("s3 option ls")
+    ),
+    "versions": lambda: has_versions("versions"),
+    "IAM user and policy": iam_policy,
+    "replication": replication,
+    "dashboard users": lambda: signs_in("viewer", "viewer-password") and signs_in(*ROOT),
+    "group snapshot": group_snapshot,
+    "file volume": lambda: has_files("volumes/work", f1=PATCH) and ika("fs check home") is not None,
+    "snapshot schedule": snapshot_schedule,
+    "paused job": lambda: all(word in ika("job show nightly") for word in (b"paused", b"bucket:versions")),
+    "remote": remote,
+    "backups": backups,
+    "continued backups": continued_backups,
+    "the backing files grow": growth,
+    "replicas agree": lambda: eventually(lambda: ika("osd verify") is not None),
+}
+
+if __name__ == "__main__":
+    report(CHECKS)

@@ -1,4 +1,4 @@
-//! The directories of an `ika server` of release 4 open whole. `python/stored_server.py` checks their content.
+//! The stored directories of an `ika server` open whole. A script in `python/` checks the content of each sample.
 
 use std::{
     fs::{self, File},
@@ -16,29 +16,57 @@ use crate::{
     stored_cluster::expect_passes,
 };
 
-/// The server has fixed ports, so it gets a network namespace of its own.
+struct Sample {
+    archive: &'static str,
+    directories: &'static [&'static str],
+    script: &'static str,
+    checks: usize,
+}
+
 #[test]
 fn a_server_of_release_4_opens_whole() -> Result<()> {
+    let sample = Sample {
+        archive: "stored/server-60413d40.tar.xz",
+        directories: &["disk1", "disk2"],
+        script: "python/stored_server.py",
+        checks: 19,
+    };
+    opens_whole("stored_server::a_server_of_release_4_opens_whole", &sample)
+}
+
+#[test]
+fn a_server_of_release_5_opens_whole() -> Result<()> {
+    let sample = Sample {
+        archive: "stored/server-release-5.tar.xz",
+        directories: &["disk1", "disk2", "disk3"],
+        script: "python/stored_protected_server.py",
+        checks: 11,
+    };
+    opens_whole("stored_server::a_server_of_release_5_opens_whole", &sample)
+}
+
+/// The server has fixed ports, so it gets a network namespace of its own.
+fn opens_whole(test: &str, stored: &Sample) -> Result<()> {
     let Some(python) = Tools::new()?.find(Tool::Boto3).filter(|_| can_mount()) else { return Ok(()) };
-    test_in_own_network("stored_server::a_server_of_release_4_opens_whole", 2, async {
+    test_in_own_network(test, 2, async {
         let scratch = temporary_folder()?;
-        run(Command::new("tar").arg("-xf").arg(source("stored/server-60413d40.tar.xz")).current_dir(scratch.path()))?;
+        run(Command::new("tar").arg("-xf").arg(source(stored.archive)).current_dir(scratch.path()))?;
         let sample = scratch.path().join("sample");
         let _processes = Processes { folder: sample.join("disk1") };
         let log = scratch.path().join("server.log");
-        let mut server = start_server(&sample, &log).await?;
+        let mut server = start_server(&sample, stored.directories, &log).await?;
 
         let mut checks = Command::new(&python);
-        checks.arg("-B").arg(source("python/stored_server.py")).env("HOME", scratch.path());
-        expect_passes(checks.env("IKA", program()?).env("IKA_CONFIG", sample.join("disk1/ika.toml")), 19)?;
+        checks.arg("-B").arg(source(stored.script)).env("HOME", scratch.path());
+        expect_passes(checks.env("IKA", program()?).env("IKA_CONFIG", sample.join("disk1/ika.toml")), stored.checks)?;
         server.stop()
     })
 }
 
-async fn start_server(sample: &Path, log: &Path) -> Result<Process> {
+async fn start_server(sample: &Path, directories: &[&str], log: &Path) -> Result<Process> {
     let output = File::create(log)?;
     let mut command = Command::new(program()?);
-    command.args(["server", "disk1", "disk2"]).current_dir(sample).stdout(output.try_clone()?).stderr(output);
+    command.arg("server").args(directories).current_dir(sample).stdout(output.try_clone()?).stderr(output);
     let mut server = Process(command.spawn()?);
     wait_until("the server is ready", || {
         let has_exited = server.0.try_wait()?.is_some();
