@@ -1,6 +1,7 @@
 //! `ika server`: signals, the order of the start, and output.
 
 mod init_process;
+mod peering;
 mod provisioning;
 mod restore;
 mod root_user;
@@ -95,9 +96,17 @@ async fn start_and_supervise(server: &Server, settings: &Settings, restore: Opti
         if let Some(restore) = restore {
             Box::pin(restore.finish(server, settings)).await?;
         }
-        if let Some(pending) = pending {
-            pending.finish().await?;
-        }
+        let provisioned = async {
+            match pending {
+                Some(pending) => pending.finish().await,
+                None => Ok(()),
+            }
+        };
+        let peered = async {
+            peering::wait(server, settings.options.accept_loss).await;
+            Ok(())
+        };
+        tokio::try_join!(provisioned, peered)?;
         announce(server).await?;
         std::future::pending().await
     };

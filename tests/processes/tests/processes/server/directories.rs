@@ -44,11 +44,8 @@ fn directories_may_move_and_the_first_may_be_lost() -> Result<()> {
             Ok(())
         })
         .await?;
-        wait_for_replicas(&first, 2).await?;
         s3.put("after-the-backup", MIB)?;
-        // A clean stop can leave osd.0 active alone for a moment, and the PGs then wait for `ika osd lost`.
-        local::kill(&first).await?;
-        drop(running);
+        running.stop()?;
 
         fs::remove_dir_all(&first)?;
         let running = Running::start(server(&[&first, &moved])?.arg("--accept-loss")).await?;
@@ -154,5 +151,20 @@ fn a_released_directory_of_ika_up_converts() -> Result<()> {
             running.stop()?;
         }
         Ok(())
+    })
+}
+
+#[test]
+fn a_new_directory_of_ika_up_converts_and_keeps_no_unused_key() -> Result<()> {
+    in_own_network("directories::a_new_directory_of_ika_up_converts_and_keeps_no_unused_key", async {
+        let cluster = TestCluster::start_with_s3(1, 1, 1 << 30).await?;
+        let data = cluster.path();
+        cluster.connect().await?.pool("test").await?.object("kept").write_full("from ika up").await?;
+        let running = Running::start(server(&[data])?.args(["--convert", "--host", "one"])).await?;
+        ensure!(cluster.connect().await?.pool("test").await?.object("kept").read_all().await? == "from ika up");
+        for (entity, exists) in [("mgr.x", false), ("client.s3.a", false), ("mgr.one", true), ("osd.0", true)] {
+            ensure!(cluster.ika(&["auth", "get", entity])?.status.success() == exists, "{entity}");
+        }
+        running.stop()
     })
 }

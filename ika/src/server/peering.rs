@@ -1,0 +1,64 @@
+//! Delays the announcement of a server until its placement groups (PGs) are active.
+//!
+//! The OSD that boots first can become active alone. Until the others have peered with it, their replicas are not known to
+//! be complete, so a server that stopped at that moment would not survive the loss of that OSD.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use client::{Cluster, PgId};
+use local::hosts::Server;
+use serde::Deserialize;
+use tokio::time::{Instant, MissedTickBehavior, timeout_at};
+
+use super::PROBE_INTERVAL;
+use crate::local_cluster::say;
+
+/// After this time, the server names the PG that waits, and serves the others.
+const WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// A part of the reply to `pg query`.
+#[derive(Deserialize)]
+struct Query {
+    state: String,
+}
+
+/// Returns when all PGs are active, or after a warning.
+pub(super) async fn wait(server: &Server, accepts_loss: bool) {
+    let mut obstacle = "the monitors do not reply".to_owned();
+    let mut interval = tokio::time::interval(PROBE_INTERVAL);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let all_active = async {
+        let cluster = server.connect().await?;
+        let pgs: Vec<PgId> = cluster.map().pgs().collect();
+        for pg in pgs {
+            obstacle = format!("pg {pg} has no OSD that replies");
+            while let Some(state) = inactive_state(&cluster, pg).await? {
+                obstacle = format!("pg {pg} is {state}");
+                interval.tick().await;
+            }
+        }
+        anyhow::Ok(())
+    };
+    match timeout_at(Instant::now() + WAIT_MAX, all_active).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => say(&format!("warning: cannot tell whether all data is available: {error:#}")),
+        Err(_) => {
+            say(&format!("warning: some data is not available yet: {obstacle}; see `ika why`"));
+            if accepts_loss {
+                say("a PG stays down if a lost OSD may have its newest writes; \
+                     `ika osd lost ID --yes-i-really-mean-it` gives those up");
+            }
+        }
+    }
+}
+
+/// The state of a PG that exists and is not active.
+async fn inactive_state(cluster: &Cluster, pg: PgId) -> Result<Option<String>> {
+    let reply = match cluster.query_pg(pg).await {
+        Err(error) if error.kind == client::ErrorKind::NotFound => return Ok(None),
+        reply => reply?,
+    };
+    let Query { state } = serde_json::from_slice(&reply).context("parse the reply to the PG query")?;
+    Ok(Some(state).filter(|state| !state.split('+').any(|word| word == "active")))
+}
