@@ -58,7 +58,7 @@ pub(super) async fn migrate(
         let timing = (arguments.every, arguments.limit);
         let job =
             Box::pin(MigrationJob::create((cluster, s3), name, (&source, &options), timing, arguments.replace)).await?;
-        let text = || format!("The job {name} is due now. It needs a running `ika job worker`.");
+        let text = || format!("The job {name} is due now. Without a managed host, it needs `ika job worker`.");
         return console.show(text, || job.describe(name, job.definition().start_ms));
     }
     options.throttle = Some(migration_throttle(&Meter::new(arguments.limit)));
