@@ -7,11 +7,15 @@
 //! ```text
 //! DIR/ika.toml        cluster id, key, monitors, and this host's OSDs; always replaced atomically
 //! DIR/mon.a …         one data directory per daemon
+//! DIR/etc/NAME/       one daemon's configuration, keyring and arguments
 //! DIR/run/NAME        process id and start time of each running daemon
 //! DIR/log/NAME.log    the daemon's log
 //! DIR/removed/        data directories of purged OSDs that may still hold data
 //! DIR/lock            held while a command starts, stops or changes daemons
 //! ```
+//!
+//! The modules are layers, and each imports only those before it: `system`, `directory`, `daemons`, `cluster`,
+//! `startup`, `agent`, `commands`. `./dev tidy` checks that.
 //!
 //! Invariants
 //! 1. Data is destroyed only after the monitors have purged its OSD without `--force`.
@@ -19,46 +23,38 @@
 //! 3. Repeating an interrupted command completes it.
 //! 4. A daemon that cannot start does not prevent other daemons from starting.
 
-mod added_osds;
-mod ceph_conf;
-mod devices;
-mod disks;
-mod erasure;
-mod folder;
-mod history;
+mod agent;
+mod cluster;
+mod commands;
+mod daemons;
+mod directory;
 pub mod hosts;
-mod join;
-mod launch;
-mod monitor_commands;
-mod osds;
-mod ownership;
-mod plan;
-mod port;
-mod preparation;
-mod process;
-mod ready;
-mod redundancy;
 mod released;
-mod shape;
-mod smart;
-mod start;
-mod started;
-mod stop;
-mod volumes;
+mod startup;
+mod system;
 
-pub use added_osds::{AddedOsd, Medium, WantedOsds};
-pub use ceph_conf::write_ceph_conf;
-pub use disks::{DiskOptions, DiskOutcome, DiskPlan, DiskRow, DiskState, Replacement, list_disks};
-pub use erasure::ErasureCode;
-pub use folder::{Folder, Topology};
-pub use join::{JoinOptions, JoinPlan};
-pub use launch::{Failure, Progress, Report, start_daemon};
-pub use preparation::Preparation;
-pub use process::RunningProcess;
+pub use agent::inventory::read_smart_data;
+pub use commands::{
+    disks::{DiskOptions, DiskOutcome, DiskPlan, DiskRow, DiskState, Replacement, list_disks},
+    started::{Started, up},
+    up::{ErasureCode, MoreOptions, PortChoice, UpOptions, launch, launch_erasure_coded, launch_with},
+};
+pub use daemons::{
+    keys::with_daemon_key,
+    launch::{Failure, Launched, Progress, Report, start_daemon},
+    preparation::Preparation,
+    stop::{StopOrder, daemon_names, down, down_where, kill, running_daemons, stop_daemon},
+    volumes::{StorageOptions, adopt_disk},
+};
+pub use directory::{
+    added_osds::{AddedOsd, Medium, WantedOsds},
+    ceph_conf::write_ceph_conf,
+    folder::{Folder, Topology},
+};
 pub use released::{Daemon, Role};
-pub use shape::total_free_bytes;
-pub use smart::{Smart, SmartState, read_smart_data};
-pub use start::{Launched, MoreOptions, PortChoice, UpOptions, launch, launch_erasure_coded, launch_with};
-pub use started::{Started, up};
-pub use stop::{StopOrder, daemon_names, down, down_where, kill, running_daemons, stop_daemon};
-pub use volumes::{StorageOptions, adopt_disk};
+pub use startup::join::{JoinOptions, JoinPlan};
+pub use system::{
+    process::RunningProcess,
+    smart::{Smart, SmartState},
+    space::total_free_bytes,
+};

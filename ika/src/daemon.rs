@@ -97,9 +97,13 @@ fn load_config(path: &Path) -> Result<Config> {
     Ok(config)
 }
 
-/// Applies `--keyring`, which must hold the daemon's key.
-pub fn with_keyring(config: Config, role: &str, id: &str, keyring: Option<&Path>) -> Result<Config> {
-    let Some(path) = keyring else { return Ok(config) };
+/// Applies `--keyring`, which must hold the daemon's key. Without it, a cluster directory may provide the key.
+pub async fn with_keyring(config: Config, role: &str, id: &str, keyring: Option<&Path>) -> Result<Config> {
+    let Some(path) = keyring else {
+        // The daemon itself reports an invalid name.
+        let Ok(name) = format!("{role}.{id}").parse() else { return Ok(config) };
+        return local::with_daemon_key(config, &name).await;
+    };
     anyhow::ensure!(role != "mon", "invalid --keyring: a monitor keeps its keyring in its data directory");
     let file = net::KeyFile::open(path, format!("{role}.{id}").parse()?, None)?;
     anyhow::ensure!(file.key().is_some(), "invalid --keyring {}: expected a key for {role}.{id}", path.display());
@@ -108,7 +112,8 @@ pub fn with_keyring(config: Config, role: &str, id: &str, keyring: Option<&Path>
 
 fn begin(role: &str, daemon: &Daemon) -> Result<(Config, Admin)> {
     start_log(role, &daemon.id, daemon.log.as_deref(), daemon.log_format)?;
-    let config = with_keyring(load_config(&daemon.config)?, role, &daemon.id, daemon.keyring.as_deref())?;
+    let config = with_keyring(load_config(&daemon.config)?, role, &daemon.id, daemon.keyring.as_deref());
+    let config = current_thread()?.block_on(config)?;
     let config = match role {
         "mon" => Config { keyring: Some(std::path::absolute(daemon.data.join(::mon::KEYRING_FILE))?), ..config },
         _ => config,

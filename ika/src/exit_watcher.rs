@@ -99,8 +99,8 @@ pub fn run(arguments: &WatchExit) -> Result<()> {
 
 async fn tell(arguments: &WatchExit) -> Result<()> {
     let daemon = &arguments.daemon;
-    let config =
-        crate::daemon::with_keyring(Config::load(&daemon.config)?, "osd", &daemon.id, daemon.keyring.as_deref())?;
+    let config = Config::load(&daemon.config)?;
+    let config = crate::daemon::with_keyring(config, "osd", &daemon.id, daemon.keyring.as_deref()).await?;
     let (osd, nonce) = (osd_id(daemon)?, BootNonce(arguments.nonce));
     let credential = Config { name: EntityName::osd(osd), ..config.clone() }.credential()?;
     let identity = Identity { cluster: config.cluster, entity: EntityName::osd(osd), nonce, credential };

@@ -178,7 +178,8 @@ fn common_rows(text: &mut String, started: &Launched) {
     }
     row(text, "directory", started.folder.path().display());
     let config = started.folder.config_path();
-    row(text, "credentials", format_args!("{} (cluster id and key; keep it private)", config.display()));
+    let content = if started.folder.config().key.is_some() { "cluster id and key" } else { "beside this host's key" };
+    row(text, "credentials", format_args!("{} ({content}; keep it private)", config.display()));
 }
 
 fn host_summary(started: &Launched) -> String {

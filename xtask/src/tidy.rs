@@ -11,6 +11,7 @@ mod encapsulation;
 mod layers;
 mod links;
 mod manifests;
+mod module_order;
 mod source_text;
 mod sources;
 mod workspace;
@@ -91,6 +92,7 @@ fn look(root: &Path) -> Result<Findings> {
         }
         sources::check_machine(member, &mut findings);
         encapsulation::check(member, &mut findings);
+        module_order::check(member, &mut findings);
     }
     documents::check(&workspace, &mut findings);
     links::check(&workspace, &mut findings);

@@ -32,7 +32,8 @@ pub fn execute(arguments: &Mds) -> Result<()> {
     ensure!(is_valid, "invalid --session-timeout: expected 2s to 1h");
     start_log("mds", &id, options.log.as_deref(), options.log_format)?;
     let config = load_config(&Config::find(options.config.as_deref())?)?;
-    let config = super::with_keyring(config, "mds", &id, options.keyring.as_deref())?;
+    let config =
+        super::current_thread()?.block_on(super::with_keyring(config, "mds", &id, options.keyring.as_deref()))?;
     let admin = Admin::begin(&config, &name.to_string());
     let mut settings = MdsSettings::new(config, id, (options.listen, options.port).into());
     settings.ports = options.ports.candidates()?;

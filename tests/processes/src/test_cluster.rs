@@ -1,13 +1,14 @@
 //! A cluster of real processes for one test.
 
 use std::{
+    net::Ipv4Addr,
     path::{Path, PathBuf},
     process::{Command, Output},
 };
 
 use anyhow::{Context, Result, bail, ensure};
 use client::Cluster;
-use local::{PortChoice, RunningProcess, StopOrder, UpOptions};
+use local::{Folder, MoreOptions, PortChoice, RunningProcess, StopOrder, Topology, UpOptions};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -16,6 +17,15 @@ use crate::{eventually, evidence, temporary_folder};
 
 /// Names another binary for the tests to run, by its whole path: a release, for one.
 const PROGRAM_VARIABLE: &str = "IKA_PROGRAM";
+/// These OSDs have no Unix socket, on which a session would skip the cipher. Every cluster thus has TLS sessions over
+/// TCP, as between hosts, and most also have local ones.
+const TCP_OSDS: [&str; 3] = ["osd.0", "osd.2", "osd.4"];
+
+fn more_options() -> MoreOptions {
+    let mut more = MoreOptions::default();
+    more.daemon_options = TCP_OSDS.map(|osd| (osd.to_owned(), vec!["--no-local-socket".to_owned()])).into();
+    more
+}
 
 /// The binary that the tests run: the one that `IKA_PROGRAM` names, or else the one built beside them.
 pub fn program() -> Result<PathBuf> {
@@ -38,7 +48,8 @@ pub fn built_program() -> Result<PathBuf> {
     Ok(program)
 }
 
-/// The cluster. Its processes end with it, whatever became of the test.
+/// A cluster of `ika up`, with daemon keys and encrypted data sessions as in production. Nothing restarts a daemon. Its
+/// processes end with it, whatever became of the test.
 #[derive(Debug)]
 pub struct TestCluster {
     /// In front of the folder, which must outlive them.
@@ -81,7 +92,22 @@ impl TestCluster {
         let cluster = Self::prepare(|options| {
             (options.mons, options.osds, options.osd_size_bytes) = (Some(1), Some(osds), Some(1 << 30));
         })?;
-        local::launch_erasure_coded(&cluster.options, code.parse()?, |_| {}).await?.report.check()?;
+        let mut more = more_options();
+        more.erasure = Some(code.parse()?);
+        local::launch_with(&cluster.options, &more, |_| {}).await?.report.check()?;
+        Ok(cluster)
+    }
+
+    /// A healthy cluster with a gateway and OSDs of 1 GiB, as releases 1 to 4 set it up: its daemons share the cluster
+    /// key, and its data sessions are not encrypted.
+    pub async fn start_with_shared_key(mons: u32, osds: u32) -> Result<Self> {
+        let cluster = Self::prepare(|options| options.s3 = Some(PortChoice::Any))?;
+        let listen = Ipv4Addr::LOCALHOST.into();
+        let topology =
+            Topology { mons, osds, hosts: osds, osd_size_bytes: 1 << 30, listen, s3: None, dashboard: None, nbd: None };
+        let file = Folder::open_or_make(cluster.path(), &topology)?.0.config_path();
+        std::fs::write(&file, std::fs::read_to_string(&file)?.replace("daemon_keys = true\n", ""))?;
+        cluster.up().await?;
         Ok(cluster)
     }
 
@@ -135,7 +161,7 @@ impl TestCluster {
         if self.path().join("ika.toml").exists() {
             (options.mons, options.osds) = (None, None);
         }
-        local::launch(&options, |_| {}).await?.report.check()
+        local::launch_with(&options, &more_options(), |_| {}).await?.report.check()
     }
 
     /// The cluster's folder.

@@ -56,6 +56,8 @@ pub(super) fn mon_stat(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> 
         "epoch": map.epoch,
         "num_mons": map.monitors.len(),
         "leader": leader,
+        // Host agents read their records again only when this has changed.
+        "sequence": view.state.sequence(),
         "quorum": view.memory.quorum.members.iter().map(|id| json!({ "rank": id, "name": name_of(view, *id) })).collect::<Vec<_>>(),
     }));
     answer.status = format!(

@@ -160,14 +160,17 @@ async fn devices_are_replaced_in_place_and_beside_the_old_one() -> Result<()> {
     let (host, sdb, sdc, token) = host_with_two_disks(&cluster)?;
     insert_disk(&cluster, "sdc", "c2")?;
     expect(&host.join(&["--token", &token, "--device", text(&sdc)])?, 1, "ika disk replace 4")?;
-    expect(&host.ika("disk replace", &["3"])?, 2, "still holds osd.3")?;
-    expect(&host.ika("disk replace", &["4", "--device", text(&sdb)])?, 1, "holds osd.3 of this cluster")?;
+    expect(&host.ika("disk replace", &["4"])?, 3, "pass it with --keyring")?;
+    let keyring = cluster.path().join("client.admin.keyring");
+    let replace = |arguments: &[&str]| host.ika("disk replace", &[arguments, &["--keyring", text(&keyring)]].concat());
+    expect(&replace(&["3"])?, 2, "still holds osd.3")?;
+    expect(&replace(&["4", "--device", text(&sdb)])?, 1, "holds osd.3 of this cluster")?;
     expect(&on_host(&cluster, "disk retire 3")?, 2, "run this command on host other")?;
 
-    expect(&host.ika("disk replace", &["4"])?, 0, "Replaced osd.4 with osd.5")?;
+    expect(&replace(&["4"])?, 0, "Replaced osd.4 with osd.5")?;
     expect(&cluster.ika(&["store", "label", text(&sdc)])?, 0, "osd.5 of cluster")?;
     let sdd = insert_disk(&cluster, "sdd", "d")?;
-    expect(&host.ika("disk replace", &["3", "--device", text(&sdd)])?, 0, "sdb can be removed or reused")?;
+    expect(&replace(&["3", "--device", text(&sdd)])?, 0, "sdb can be removed or reused")?;
     expect(&cluster.ika(&["store", "label", text(&sdb)])?, 3, "no ika label")?;
     ensure!(osds_up(&cluster)? == [0, 1, 2, 4, 5]);
 

@@ -69,8 +69,6 @@ async fn a_host_joins_with_one_command_and_takes_its_share() -> Result<()> {
     local::stop_daemon(host.data(), "osd.4", local::StopOrder::AtOnce).await?;
     let said = host.must_join(&["--osds", "2"])?;
     ensure!(said.contains("already up   osd.3\n"), "{said}");
-    let more = host.join(&["--osds", "3"])?;
-    ensure!(String::from_utf8_lossy(&more.stderr).contains("a join token is required"), "{more:?}");
     ensure!(cluster.ika_json(&["osd", "ls"])? == json!([0, 1, 2, 3, 4]), "nothing was made twice");
 
     // The first host takes the next free number for its next OSD, not the fourth of its own.
@@ -80,7 +78,12 @@ async fn a_host_joins_with_one_command_and_takes_its_share() -> Result<()> {
     ensure!(cluster.path().join("osd.5").exists() && !cluster.path().join("osd.3").exists());
     ensure!(pool.object("after").read_all().await? == "written after");
 
-    let key = toml_line(&host.data().join("ika.toml"), "key")?;
+    // The host's own key adds OSDs. The host never gets the cluster key.
+    let said = host.must_join(&["--osds", "3"])?;
+    ensure!(said.contains("with osd.3, osd.4, osd.6"), "{said}");
+    ensure!(client::Config::load(&host.data().join("ika.toml"))?.key.is_none());
+
+    let key = toml_line(&cluster.path().join("ika.toml"), "key")?;
     for folder in [cluster.path(), host.data()] {
         for log in fs::read_dir(folder.join("log"))? {
             let text = fs::read_to_string(log?.path())?;
@@ -88,7 +91,7 @@ async fn a_host_joins_with_one_command_and_takes_its_share() -> Result<()> {
         }
     }
     let down = host.ika("down", &[])?;
-    ensure!(String::from_utf8_lossy(&down.stdout).contains("stopped 2 daemons"), "{down:?}");
+    ensure!(String::from_utf8_lossy(&down.stdout).contains("stopped 3 daemons"), "{down:?}");
     Ok(())
 }
 

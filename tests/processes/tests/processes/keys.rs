@@ -1,13 +1,17 @@
-//! Daemon keys: migration under load, the rights of an OSD's key, rotation and revocation.
+//! Daemon keys: those of a new cluster, migration under load, the rights of an OSD's key, rotation and revocation.
 
-use std::{fs, process::Output, time::Duration};
+use std::{
+    fs,
+    process::{Output, Stdio},
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
 use client::{Cluster, Config, ErrorKind};
 use tests_daemons::{Load, TestCluster, eventually_within};
 use types::Seed;
 
-use crate::operator::wait_for;
+use crate::{new_host::text, operator::wait_for};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -26,9 +30,51 @@ async fn becomes_refused(config: &Config) -> bool {
     eventually_within("the key is refused", Duration::from_secs(10), refused).await.is_ok()
 }
 
+fn encrypted_sessions(cluster: &TestCluster, osd: &str) -> Result<u64> {
+    cluster.ika_json(&["daemon", osd, "perf", "dump"])?["connections"]["encrypted"].as_u64().context("a counter")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ika_up_gives_each_daemon_a_key_and_encrypts_sessions() -> Result<()> {
+    let cluster = TestCluster::start_with_s3(1, 2, 1 << 30).await?;
+    let shared = Config::load(&cluster.path().join("ika.toml"))?;
+    ensure!(is_refused(&Config { name: "osd.0".parse()?, ..shared }).await, "an OSD may use the cluster key");
+    for (daemon, entity) in [("osd.0", "client.admin"), ("mgr.x", "client.admin"), ("s3.a", "client.s3.a")] {
+        let own = Config::load(&cluster.path().join("etc").join(daemon).join("ika.toml"))?;
+        ensure!(own.key.is_none() && own.name.to_string() == entity, "{daemon} has {own:?}");
+    }
+    ensure!(encrypted_sessions(&cluster, "osd.0")? > 0 && encrypted_sessions(&cluster, "osd.1")? == 0);
+
+    // A daemon that is started by hand gets a key too.
+    let mut standby = tokio::process::Command::new(cluster.program());
+    standby.args(["mgr", "run", "--id", "y", "--data", text(&cluster.scratch().join("mgr.y")), "--config"]);
+    let _standby = standby.arg(cluster.path().join("ika.toml")).stdout(Stdio::null()).kill_on_drop(true).spawn()?;
+    let client = cluster.connect().await?;
+    tokio::time::timeout(PATIENCE, client.wait_for(|map| map.managers.standbys.contains_key("y"))).await??;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ika_up_replaces_the_keys_that_a_rebuilt_monitor_lacks() -> Result<()> {
+    let cluster = TestCluster::start_sized(1, 1, 1 << 30).await?;
+    cluster.connect().await?.pool("test").await?.object("kept").write_full("before the loss").await?;
+    cluster.kill_all().await?;
+    let [monitor, osd] = ["mon.a", "osd.0"].map(|name| cluster.path().join(name));
+    fs::remove_dir_all(&monitor)?;
+    succeed(cluster.ika(&["mon", "rebuild", "--id", "a", "--data", text(&monitor), "--from-osds", text(&osd)])?)?;
+    cluster.up().await?;
+    ensure!(cluster.ika_json(&["auth", "status"])?["daemon_keys_required"] == true);
+    ensure!(cluster.connect().await?.pool("test").await?.object("kept").read_all().await? == "before the loss");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn daemons_get_their_own_keys_under_load() -> Result<()> {
-    let cluster = TestCluster::start_with_s3(3, 3, 1 << 30).await?;
+    let cluster = TestCluster::start_with_shared_key(3, 3).await?;
+    // A start changes neither the keys nor the encryption of an existing cluster.
+    cluster.up().await?;
+    ensure!(cluster.ika_json(&["auth", "status"])?["daemon_keys_required"] == false);
+    ensure!(encrypted_sessions(&cluster, "osd.0")? == 0 && !cluster.path().join("etc").exists());
     let shared = Config::load(&cluster.path().join("ika.toml"))?;
     let client = cluster.connect().await?;
     let mut load = Load::start(&client, "test", 2, Seed(51)).await?;

@@ -29,7 +29,9 @@ async fn one_osd_serves_and_grows_to_three_replicas_on_one_host() -> Result<()> 
     let data = text(cluster.path());
     expect(&cluster.ika(&["up", "--detach", "--data", data, "--osds", "3", "--hosts", "1"])?, 0, "3 replicas")?;
     check_pools(&cluster, 3)?;
-    ensure!(cluster.ika_json(&["config", "dump"])? == json!([]));
+    let settings = cluster.ika_json(&["config", "dump"])?;
+    let names: Vec<_> = settings.as_array().into_iter().flatten().map(|setting| &setting["name"]).collect();
+    ensure!(json!(names) == json!(["ms_cluster_mode", "ms_service_mode"]), "{settings}");
     cluster.kill("osd.0").await?;
     ensure!(object.read_all().await? == "written with one replica");
     Ok(())

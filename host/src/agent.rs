@@ -1,0 +1,14 @@
+//! Layer 6: the host agent, which keeps the daemons of a managed host running and follows the monitors.
+
+pub(crate) mod backups;
+pub(crate) mod certificates;
+pub(crate) mod changes;
+pub(crate) mod client_daemons;
+pub(crate) mod cluster_key;
+pub(crate) mod connection;
+pub(crate) mod disk_uses;
+pub(crate) mod duties;
+pub(crate) mod failover;
+pub(crate) mod inventory;
+pub(crate) mod planner;
+pub(crate) mod supervisor;

@@ -1,0 +1,114 @@
+//! Backs up the monitors' state on every host that runs a monitor, and in every further directory of a server.
+//!
+//! ```text
+//! DIR/backups/monitors       the newest backup, as from `ika mon backup`
+//! DIR/backups/monitors.N     one backup of each of the last seven days; 1 is the newest
+//! DIR/backups/ika.toml       the cluster directory's file, which a rebuild needs
+//! ```
+//!
+//! In a further directory, the monitor itself keeps `monitors` current (decision 0521), and each change of `ika.toml`
+//! is copied at once. The agent rotates the backups, and repeats a copy that has failed.
+
+use std::{fs, io::ErrorKind, path::Path, time::Duration};
+
+use anyhow::{Context, Result};
+use platform::Repeating;
+use telemetry::clock::boot_clock_now;
+
+use crate::{
+    daemons::keys::monitor_config,
+    directory::{
+        folder::{Folder, Overwrite},
+        labels::{BACKUP_FILE, holds_osd, provide_backups_directory},
+    },
+    system::{
+        files::write_private,
+        monitor_commands::{REPLY_TIMEOUT, connect},
+    },
+};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const BACKUP_INTERVAL: Duration = Duration::from_secs(600);
+const DAY: Duration = Duration::from_secs(86_400);
+const DAILY_BACKUPS: u32 = 7;
+
+/// Takes a backup periodically, and soon after `ika.toml` has changed. It never returns.
+pub(crate) async fn back_up_monitors(data: &Path) {
+    let (mut repeating, mut last) = (Repeating::new("back up the monitors", CHECK_INTERVAL), None);
+    loop {
+        repeating.tick().await;
+        let once = async {
+            let folder = Folder::snapshot(data)?;
+            let text = fs::read(folder.config_path()).context("read ika.toml")?;
+            let is_current = last.as_ref().is_some_and(|(due, saved)| boot_clock_now() < *due && *saved == text);
+            let Some((monitor, _)) = folder.monitors().next().filter(|_| !is_current) else { return Ok(()) };
+            let cluster = connect(&monitor_config(&folder, monitor), REPLY_TIMEOUT).await?;
+            let backup = cluster.command("mon backup", Default::default(), Vec::new()).await?.output;
+            last = Some((boot_clock_now() + BACKUP_INTERVAL, text.clone()));
+            // One failed disk must neither block the agent nor keep the backup from the others.
+            let write = move || {
+                let own = store(folder.path(), &backup, &text);
+                // A directory that is not mounted must not get the files, which have all keys.
+                let mounted = folder.attached_directories().filter(|(osd, directory)| holds_osd(directory, **osd));
+                let rotated: Vec<_> =
+                    mounted.map(|(_, directory)| keep_daily(&provide_backups_directory(directory)?)).collect();
+                rotated.into_iter().fold(own.and(repair_copies(&folder)), Result::and)
+            };
+            tokio::task::spawn_blocking(write).await?
+        };
+        let outcome = once.await;
+        repeating.finish(outcome);
+    }
+}
+
+fn store(directory: &Path, backup: &[u8], cluster_file: &[u8]) -> Result<()> {
+    let backups = provide_backups_directory(directory)?;
+    write_private(&backups, BACKUP_FILE, backup)?;
+    write_private(&backups, "ika.toml", cluster_file)?;
+    keep_daily(&backups)
+}
+
+fn repair_copies(seen: &Folder) -> Result<()> {
+    if seen.has_outdated_copies()? { Folder::open(seen.path())?.update_copies(Overwrite::All) } else { Ok(()) }
+}
+
+fn keep_daily(backups: &Path) -> Result<()> {
+    rotate(backups).with_context(|| format!("rotate the backups in {}", backups.display()))
+}
+
+/// Keeps the newest backup as a daily one. Retention counts files, so a wrong clock drops at most one per jump.
+fn rotate(backups: &Path) -> std::io::Result<()> {
+    let (newest, daily) = (backups.join(BACKUP_FILE), |day: u32| backups.join(format!("{BACKUP_FILE}.{day}")));
+    let now = fs::metadata(&newest)?.modified()?;
+    if let Ok(then) = fs::metadata(daily(1)).and_then(|file| file.modified())
+        && now.duration_since(then).unwrap_or_else(|earlier| earlier.duration()) < DAY
+    {
+        return Ok(());
+    }
+    for day in (1..DAILY_BACKUPS).rev() {
+        match fs::rename(daily(day), daily(day + 1)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    fs::copy(newest, daily(1)).and_then(|_| fs::File::open(daily(1))?.sync_all())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_backup_of_each_of_seven_days_is_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join("backups").join(name);
+        for day in 0..9 {
+            store(directory.path(), &[day, 0], b"").unwrap();
+            store(directory.path(), &[day, 1], b"").unwrap();
+            let daily = fs::File::open(path("monitors.1")).unwrap();
+            daily.set_modified(daily.metadata().unwrap().modified().unwrap() - 2 * DAY).unwrap();
+        }
+        let content = ["monitors", "monitors.1", "monitors.7", "monitors.8"].map(|name| fs::read(path(name)).ok());
+        assert_eq!(content, [Some(vec![8, 1]), Some(vec![8, 0]), Some(vec![2, 0]), None]);
+    }
+}

@@ -1,0 +1,67 @@
+//! The daemons of a managed host whose keys `auth enroll` does not hand out: the job worker, NBD and NFS.
+//!
+//! A job worker needs an administrator's rights, so it runs beside a monitor, whose identity creates its key. The planner
+//! creates the key of an NBD or NFS server, and leaves it in `host/HOST/ROLE-key` for the host's agent.
+
+use anyhow::{Context, Result};
+use client::{Cluster, ErrorKind};
+use types::JOBS_POOL;
+
+use crate::{
+    daemons::{
+        confinement::store_key,
+        keys::{monitor_config, provide_key, provide_server_key},
+        stop::stop_selected,
+    },
+    directory::{
+        folder::{Folder, managed},
+        mode::Managed,
+        plan::{Daemon, Role},
+    },
+    system::monitor_commands::{REPLY_TIMEOUT, command, connect},
+};
+
+fn key_name(server: &Daemon) -> String {
+    format!("host/{}/{}-key", server.id, server.role.name())
+}
+
+/// Runs a worker while this host has a monitor and the cluster has jobs.
+pub(crate) async fn apply_job_worker(seen: &Folder, cluster: &Cluster) -> Result<()> {
+    let has_jobs = cluster.map().pools.values().any(|pool| pool.name == JOBS_POOL);
+    let monitor = seen.monitors().next().filter(|_| has_jobs);
+    if monitor.is_some() == managed(seen)?.job_worker {
+        return Ok(());
+    }
+    let worker = Daemon::new(Role::Job, seen.host_name());
+    if let Some((monitor, _)) = monitor {
+        let cluster = connect(&monitor_config(seen, monitor), REPLY_TIMEOUT).await?;
+        let everything = ["mon", "mgr", "osd", "mds"].map(|service| [service, "allow *"]).concat();
+        store_key(seen, &worker, &provide_key(&cluster, &format!("client.{}", worker.name), &everything).await?)?;
+    }
+    let mut folder = Folder::open(seen.path())?;
+    stop_selected(&folder, |name| name == worker.name).await?;
+    folder.set_managed(Managed { job_worker: monitor.is_some(), ..managed(&folder)? })
+}
+
+/// The planner's part for a host that gets the role `nbd` or `nfs`.
+pub(crate) async fn publish_key(cluster: &Cluster, server: &Daemon) -> Result<()> {
+    Ok(cluster.set_key_value(&key_name(server), provide_server_key(cluster, server).await?).await?)
+}
+
+/// The agent's part.
+pub(crate) async fn fetch_key(folder: &Folder, cluster: &Cluster, server: &Daemon) -> Result<()> {
+    let key = cluster.key_value(&key_name(server)).await?;
+    store_key(folder, server, &key.with_context(|| format!("the planner has not created a key for {}", server.name))?)
+}
+
+/// Revokes the keys that `auth rm-host` does not know.
+pub(crate) async fn revoke_keys(cluster: &Cluster, host: &str) -> Result<()> {
+    for daemon in [Role::Job, Role::Nbd, Role::Nfs].map(|role| Daemon::new(role, host)) {
+        match cluster.command_line(&["auth", "rm", &format!("client.{}", daemon.name)], Vec::new()).await {
+            Err(error) if error.kind == ErrorKind::NotFound => {}
+            reply => drop(reply?),
+        }
+        command(cluster, "config-key rm", &[("key", &key_name(&daemon))]).await?;
+    }
+    Ok(())
+}

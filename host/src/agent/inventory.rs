@@ -1,0 +1,163 @@
+//! Lists a host's disks from sysfs. Only a task of its own reads SMART data, so a disk that hangs does not block the agent.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    os::unix::fs::{FileTypeExt, MetadataExt},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::Result;
+use platform::Repeating;
+use telemetry::clock::boot_clock_now;
+use tokio::sync::watch;
+use types::OsdId;
+
+use crate::{
+    cluster::records::Device,
+    directory::folder::Folder,
+    system::{
+        devices::canonical,
+        smart::{self, Smart, SmartState},
+    },
+};
+
+/// Keeps a status below the 64 KiB limit of a `config-key` value.
+const DEVICES_MAX: usize = 256;
+/// How soon the SMART data of a new disk is read, and how often that of the others.
+const NEW_DISKS_INTERVAL: Duration = Duration::from_secs(5);
+const SMART_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The last verdict on each disk.
+pub(crate) type Verdicts = BTreeMap<PathBuf, Smart>;
+
+/// Keeps the verdicts on the OSDs' disks current. A disk in standby keeps its last one. It never returns.
+pub(crate) async fn follow_smart_data(data: &Path, verdicts: &watch::Sender<Verdicts>) {
+    let (mut repeating, mut due) = (Repeating::new("read SMART data", NEW_DISKS_INTERVAL), BTreeMap::new());
+    loop {
+        repeating.tick().await;
+        let Some(folder) = repeating.finish(Folder::snapshot(data)) else { continue };
+        let disks: BTreeSet<PathBuf> = folder.osds().into_iter().flat_map(|osd| disks_of(&folder, osd)).collect();
+        // The replacement of a disk may have the same path, but is a new device.
+        let identify = |disk: PathBuf| (fs::metadata(&disk).map(|node| node.ino()).unwrap_or_default(), disk);
+        let disks: Vec<(u64, PathBuf)> = disks.into_iter().map(identify).collect();
+        due.retain(|known, _| disks.contains(known));
+        verdicts.send_modify(|verdicts| verdicts.retain(|disk, _| due.keys().any(|(_, known)| known == disk)));
+        for (node, disk) in disks {
+            let due = due.entry((node, disk.clone())).or_insert_with(boot_clock_now);
+            if boot_clock_now() >= *due {
+                *due = boot_clock_now() + SMART_INTERVAL;
+                let verdict = repeating.finish(smart::read(&disk).await).flatten();
+                verdicts.send_modify(|verdicts| verdicts.extend(verdict.map(|verdict| (disk, verdict))));
+            }
+        }
+    }
+}
+
+pub(crate) fn devices(folder: &Folder, verdicts: &Verdicts) -> Vec<Device> {
+    let mounts = ["/proc/mounts", "/proc/swaps"].map(|path| fs::read_to_string(path).unwrap_or_default()).join("\n");
+    let sysfs = Path::new("/sys/class/block");
+    let mut devices = Vec::new();
+    for osd in folder.osds() {
+        let path = folder.medium(osd).device().map_or_else(|| folder.block_path(osd), canonical);
+        let name = path.strip_prefix("/dev").ok().map(|name| name.to_string_lossy().replace('/', "!"));
+        let device = name.and_then(|name| describe(&sysfs.join(name), &mounts)).unwrap_or_else(|| {
+            let size_bytes = fs::metadata(&path).map_or(0, |file| file.len());
+            Device { path, size_bytes, class: None, model: None, osd: None, in_use: None, smart: None }
+        });
+        devices.push(Device { osd: Some(osd), in_use: Some(format!("osd.{osd}")), ..device });
+    }
+    let unused: Vec<Device> =
+        disks(sysfs, &mounts).into_iter().filter(|disk| devices.iter().all(|used| used.path != disk.path)).collect();
+    let assessed = |device: Device| Device { smart: verdicts.get(&device.path).cloned(), ..device };
+    devices.into_iter().chain(unused).take(DEVICES_MAX).map(assessed).collect()
+}
+
+/// Whole disks with a medium. Virtual devices, such as loop and NBD devices, have no `device` link.
+fn disks(sysfs: &Path, mounts: &str) -> Vec<Device> {
+    let entries = fs::read_dir(sysfs).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut disks: Vec<Device> =
+        entries.filter(|entry| entry.join("device").exists()).filter_map(|entry| describe(&entry, mounts)).collect();
+    disks.sort_by(|left, right| left.path.cmp(&right.path));
+    disks
+}
+
+fn describe(entry: &Path, mounts: &str) -> Option<Device> {
+    let read = |name: &str| fs::read_to_string(entry.join(name)).ok().map(|text| text.trim().to_owned());
+    let children = |name: &str| fs::read_dir(entry.join(name)).into_iter().flatten().flatten();
+    let name = entry.file_name()?.to_string_lossy().replace('!', "/");
+    let path = Path::new("/dev").join(&name);
+    // sysfs counts 512-byte sectors, whatever the disk's sector size.
+    let size_bytes = read("size")?.parse::<u64>().ok().filter(|sectors| *sectors > 0)?.saturating_mul(512);
+    // A partition has the queue of its disk.
+    let class = read("queue/rotational").or_else(|| read("../queue/rotational")).map(|rotational| match &*rotational {
+        "1" => "hdd",
+        _ if name.starts_with("nvme") => "nvme",
+        _ => "ssd",
+    });
+    let uses = [
+        (mounts.lines().any(|line| line.split_whitespace().next() == path.to_str()), "mounted"),
+        (children("holders").next().is_some(), "part of another device"),
+        (children(".").any(|child| child.path().join("partition").exists()), "partitions"),
+        (read("ro").is_some_and(|flag| flag == "1"), "read-only"),
+    ];
+    let in_use = uses.into_iter().find_map(|(applies, reason)| applies.then(|| reason.to_owned()));
+    let (class, model) = (class.map(str::to_owned), read("device/model"));
+    Some(Device { path, size_bytes, class, model, osd: None, in_use, smart: None })
+}
+
+/// The block devices of an OSD: that of its data, and its DB device.
+fn disks_of(folder: &Folder, osd: OsdId) -> Vec<PathBuf> {
+    let (medium, db_device) = (folder.medium(osd), folder.volumes(osd).and_then(|(_, all)| all.db_device.as_deref()));
+    let is_disk = |path: &PathBuf| fs::metadata(path).is_ok_and(|file| file.file_type().is_block_device());
+    medium.device().into_iter().chain(db_device).map(canonical).filter(is_disk).collect()
+}
+
+/// Reads the disks of a cluster directory now. Returns the worst verdict for each OSD that has one.
+pub async fn read_smart_data(path: &Path) -> Result<BTreeMap<OsdId, Smart>> {
+    let (folder, mut worst) = (Folder::snapshot(path)?, BTreeMap::new());
+    for osd in folder.osds() {
+        let mut verdicts = Vec::new();
+        for disk in disks_of(&folder, osd) {
+            let unreadable = |error| Some(Smart { state: SmartState::Warning, cause: Some(format!("{error:#}")) });
+            verdicts.extend(smart::read(&disk).await.unwrap_or_else(unreadable));
+        }
+        worst.extend(verdicts.into_iter().max_by_key(|smart| smart.state).map(|smart| (osd, smart)));
+    }
+    Ok(worst)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disks_have_a_class_and_a_use() {
+        let sysfs = tempfile::tempdir().unwrap();
+        let write = |path: String, text: &str| {
+            let path = sysfs.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        };
+        for (name, rotational, sectors) in
+            [("sda", "1\n", "8"), ("sdb", "0", "8"), ("nvme0n1", "0", "8"), ("sr0", "1", "0")]
+        {
+            write(format!("{name}/size"), sectors);
+            write(format!("{name}/queue/rotational"), rotational);
+            write(format!("{name}/device/model"), "M  \n");
+        }
+        write("sda/sda1/partition".into(), "1");
+        write("loop0/size".into(), "8");
+        let line = |disk: Device| {
+            format!("{} {} {:?} {:?}", disk.path.display(), disk.size_bytes, disk.class.unwrap(), disk.in_use)
+        };
+        let lines: Vec<String> = disks(sysfs.path(), "/dev/sdb /srv ext4 rw 0 0\n").into_iter().map(line).collect();
+        let expected = [
+            r#"/dev/nvme0n1 4096 "nvme" None"#,
+            r#"/dev/sda 4096 "hdd" Some("partitions")"#,
+            r#"/dev/sdb 4096 "ssd" Some("mounted")"#,
+        ];
+        assert_eq!(lines, expected);
+    }
+}

@@ -1,0 +1,247 @@
+//! The duties of the agent next to the leading monitor: roles, monitors, device classes, replica counts and health.
+//!
+//! Every step is idempotent, so two planners may overlap during an election. The planner acts as its monitor.
+
+use std::{
+    collections::BTreeMap,
+    path::Path,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use anyhow::Result;
+use client::Cluster;
+use platform::Repeating;
+use replies::mon::QuorumStatus;
+use telemetry::clock::boot_clock_now;
+use tokio::sync::watch;
+use types::Time;
+
+use super::{
+    changes::{FALLBACK_INTERVAL, MonitorState},
+    client_daemons::publish_key,
+    duties::SYNC_INTERVAL,
+};
+use crate::{
+    cluster::{
+        maintenance::finish_maintenance,
+        placement::{Site, plan_roles},
+        quorum::quorum_names,
+        records::{Assignment, Host, Record, list_hosts},
+        redundancy::{FULL_SIZE, REDUCED_SIZE_KEY, configured_size, raise_by_one},
+        summary::publish_summary,
+    },
+    daemons::keys::monitor_config,
+    directory::{
+        folder::Folder,
+        mode::{HostRole, HostState},
+        plan::service,
+    },
+    system::monitor_commands::{REPLY_TIMEOUT, command, connect, query},
+};
+
+/// How long an agent may be silent before its host's roles move. It reports every minute.
+const LOST_AFTER: Duration = Duration::from_secs(600);
+/// A longer pause between two rounds means that the quorum or the leadership was lost.
+const ROUND_GAP_MAX: Duration = Duration::from_secs(30);
+
+/// For how long each host has not reported, on this planner's own clock.
+#[derive(Debug, Default)]
+pub(crate) struct Silences(Mutex<BTreeMap<String, Silence>>);
+
+#[derive(Debug, Clone, Copy)]
+struct Silence {
+    reported_ms: u64,
+    since: Time,
+    observed: Time,
+}
+
+impl Silences {
+    /// Time in which no host could report does not count.
+    fn observe(&self, host: &Host, now: Time) -> Duration {
+        let mut silences = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        silences.retain(|_, silence| now.since(silence.observed) <= ROUND_GAP_MAX);
+        let reported_ms = host.status.reported_ms;
+        let known = silences.get(&host.name).filter(|silence| silence.reported_ms == reported_ms);
+        let since = known.map_or(now, |silence| silence.since);
+        silences.insert(host.name.clone(), Silence { reported_ms, since, observed: now });
+        now.since(since)
+    }
+}
+
+/// Runs the planner's duties, which share one connection.
+pub(super) struct Planner<'p> {
+    data: &'p Path,
+    changes: watch::Receiver<MonitorState>,
+    connection: Mutex<Option<Cluster>>,
+}
+
+impl<'p> Planner<'p> {
+    pub fn new(data: &'p Path, changes: watch::Receiver<MonitorState>) -> Self {
+        Self { data, changes, connection: Mutex::default() }
+    }
+
+    /// Repeats a duty after each change on the monitors, whenever this host's monitor leads. It never returns.
+    pub async fn repeat_while_leading(&self, name: &'static str, duty: impl AsyncFn(&Cluster) -> Result<()>) {
+        let mut repeating = Repeating::new(name, SYNC_INTERVAL);
+        let mut changes = self.changes.clone();
+        loop {
+            repeating.tick().await;
+            changes.mark_unchanged();
+            let outcome = self.run_if_leading(&duty).await;
+            if repeating.finish(outcome).is_none() {
+                *self.connection() = None;
+                continue;
+            }
+            tokio::select! {
+                Ok(()) = changes.changed() => {}
+                () = platform::pause(FALLBACK_INTERVAL) => {}
+            }
+        }
+    }
+
+    async fn run_if_leading(&self, duty: &impl AsyncFn(&Cluster) -> Result<()>) -> Result<()> {
+        let folder = Folder::snapshot(self.data)?;
+        let Some((monitor, _)) = folder.monitors().next() else {
+            *self.connection() = None;
+            return Ok(());
+        };
+        let known = self.connection().clone();
+        let cluster = match known {
+            Some(cluster) => cluster,
+            None => connect(&monitor_config(&folder, monitor), REPLY_TIMEOUT).await?,
+        };
+        *self.connection() = Some(cluster.clone());
+        let status: QuorumStatus = query(&cluster, "quorum_status", &[]).await?;
+        if status.quorum_leader_name.as_deref() == Some(monitor) { duty(&cluster).await } else { Ok(()) }
+    }
+
+    fn connection(&self) -> MutexGuard<'_, Option<Cluster>> {
+        self.connection.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(crate) async fn assign_roles(cluster: &Cluster, silences: &Silences) -> Result<()> {
+    let mut hosts = list_hosts(cluster).await?;
+    cluster.refresh_map().await?;
+    let stored: Vec<Assignment> = hosts.iter().map(|host| host.assignment.clone()).collect();
+    for host in &mut hosts {
+        if host.monitor(cluster).is_some() {
+            host.assignment.roles.insert(HostRole::Mon);
+        }
+    }
+    let silences: Vec<Duration> = hosts.iter().map(|host| silences.observe(host, boot_clock_now())).collect();
+    let sites: Vec<Site> =
+        hosts.iter().zip(&silences).map(|(host, silence)| site_of(cluster, host, *silence)).collect();
+    let planned = plan_roles(&hosts, &sites);
+    for ((host, roles), stored) in hosts.iter_mut().zip(planned).zip(stored) {
+        let added = roles.difference(&stored.roles).filter(|role| role.is_explicit());
+        for server in added.filter_map(|role| service(*role, &host.name)).collect::<Vec<_>>() {
+            publish_key(cluster, &server).await?;
+        }
+        host.assignment = Assignment { roles };
+        // `ika join` waits for the record, also on a host that gets no role.
+        if host.assignment != stored
+            || (stored.roles.is_empty() && Assignment::load(cluster, &host.name).await?.is_none())
+        {
+            tracing::info!(roles = ?host.assignment.roles, "assigning roles to host {}", host.name);
+            host.assignment.store(cluster, &host.name).await?;
+        }
+    }
+    finish_maintenance(cluster, &hosts).await?;
+    set_device_classes(cluster, &hosts).await?;
+    // Neither failure may hold up the other step.
+    change_monitors(cluster, &hosts).await.and(publish_summary(cluster, &hosts, &silences).await)
+}
+
+fn site_of(cluster: &Cluster, host: &Host, silence: Duration) -> Site {
+    let map = cluster.map();
+    let location = map.crush.item_by_name(&host.name).map(|item| map.crush.location_of(item)).unwrap_or_default();
+    let rack = location.into_iter().find(|(kind, _)| kind == "rack").map(|(_, name)| name);
+    let is_up = host.osds(cluster).into_iter().any(|osd| map.is_up(osd));
+    Site { rack, is_up, is_lost: silence >= LOST_AFTER && !is_up }
+}
+
+/// Adds the assigned monitors. A monitor is removed only when all assigned monitors are in the quorum.
+async fn change_monitors(cluster: &Cluster, hosts: &[Host]) -> Result<()> {
+    let (assigned, others): (Vec<&Host>, Vec<&Host>) =
+        hosts.iter().partition(|host| host.assignment.roles.contains(&HostRole::Mon));
+    for host in assigned.iter().filter(|host| host.monitor(cluster).is_none()) {
+        let (map, mut name) = (cluster.refresh_map().await?, host.name.replace('.', "-"));
+        while map.monitors.values().any(|monitor| monitor.name == name) {
+            name.push('_');
+        }
+        command(cluster, "mon add", &[("name", &name), ("addr", &host.status.address.to_string())]).await?;
+    }
+    let Some(surplus) = others.iter().find_map(|host| host.monitor(cluster)) else { return Ok(()) };
+    let quorum = quorum_names(cluster).await?;
+    if assigned.iter().all(|host| host.monitor(cluster).is_some_and(|name| quorum.contains(&name))) {
+        tracing::info!("removing mon.{surplus}");
+        command(cluster, "mon rm", &[("name", &surplus)]).await?;
+    }
+    Ok(())
+}
+
+/// Gives each OSD without a class the class of its device.
+async fn set_device_classes(cluster: &Cluster, hosts: &[Host]) -> Result<()> {
+    // The monitors may refuse one OSD for good, if it shares its device.
+    let mut outcome = Ok(());
+    for host in hosts {
+        let (map, own) = (cluster.map(), host.osds(cluster));
+        for device in &host.status.devices {
+            if let Some(osd) = device.osd.filter(|osd| own.contains(osd) && map.is_up(*osd))
+                && let Some(class) = device.class.as_deref().filter(|class| ["hdd", "ssd", "nvme"].contains(class))
+                && map.crush.class_of(osd.0.cast_signed()).is_none()
+            {
+                let arguments = [("class", class), ("ids", &osd.to_string())];
+                outcome = outcome.and(command(cluster, "osd crush set-device-class", &arguments).await.map(drop));
+            }
+        }
+    }
+    outcome
+}
+
+/// Adds a replica to the pools of a cluster that started with fewer than three OSDs, once there are enough OSDs.
+pub(crate) async fn raise_redundancy(cluster: &Cluster) -> Result<()> {
+    let Some(size) = cluster.key_value(REDUCED_SIZE_KEY).await? else { return Ok(()) };
+    let size: u32 = size.parse()?;
+    // A drain may lower the size before it has marked the host's OSDs out.
+    let map = cluster.refresh_map().await?;
+    let is_leaving = |host: &Host| {
+        host.request.state == HostState::Draining && map.osds.values().any(|osd| osd.host == host.name && osd.is_in())
+    };
+    if map.osds.len() > size as usize && list_hosts(cluster).await?.iter().any(is_leaving) {
+        return Ok(());
+    }
+    raise_by_one(cluster, size, &mut |line| tracing::info!("{line}")).await?;
+    // The map also shows a step after which an earlier planner was interrupted.
+    match configured_size(&*cluster.refresh_map().await?) {
+        Some(now) if now == size => Ok(()),
+        Some(now) if now == size + 1 && now < FULL_SIZE => {
+            Ok(cluster.set_key_value(REDUCED_SIZE_KEY, now.to_string()).await?)
+        }
+        // A drain has changed the default and the key together.
+        _ if cluster.key_value(REDUCED_SIZE_KEY).await? != Some(size.to_string()) => Ok(()),
+        _ => command(cluster, "config-key rm", &[("key", REDUCED_SIZE_KEY)]).await.map(drop),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::records::tests::host;
+
+    #[test]
+    fn a_host_is_lost_after_ten_observed_minutes_without_a_report() {
+        let (silences, mut host) = (Silences::default(), host("a"));
+        let first_lost = |host: &Host, seconds: std::ops::Range<u64>| {
+            seconds
+                .step_by(10)
+                .find(|second| silences.observe(host, Time::ZERO + Duration::from_secs(*second)) >= LOST_AFTER)
+        };
+        assert_eq!(first_lost(&host, 0..500), None);
+        assert_eq!(first_lost(&host, 1000..2000), Some(1600), "the gap restarts the count");
+        host.status.reported_ms += 1;
+        assert_eq!(first_lost(&host, 1610..3000), Some(2210));
+    }
+}

@@ -1,0 +1,283 @@
+//! The records of managed hosts: JSON values in the monitors' key-value store.
+//!
+//! | Key | Writer | Value |
+//! | --- | --- | --- |
+//! | `host/HOST/status` | the host's agent | [`HostStatus`] |
+//! | `host/HOST/request` | the operator's commands | [`Request`] |
+//! | `host/HOST/assignment` | the planner | [`Assignment`] |
+//! | `host/HOST/nbd-key`, `nfs-key` | the planner | the key of the host's NBD or NFS server |
+//! | `hosts/floating-address` | the operator's commands | [`FloatingAddress`](crate::directory::mode::FloatingAddress) |
+//! | `host-planner/summary` | the planner | [`Summary`](super::summary::Summary) |
+//! | `host-planner/cluster` | `ika init` | the format version |
+//!
+//! Readers ignore unknown fields, so a later version may add fields with defaults.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+};
+
+use anyhow::{Context, Result, bail};
+use client::{Cluster, Error};
+use protection::DiskUse;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use types::OsdId;
+
+use crate::{
+    directory::mode::{HostRole, HostState},
+    system::{monitor_commands::command, smart::Smart},
+};
+
+/// Exists in clusters that `ika init` created.
+pub(crate) const CLUSTER_KEY: &str = "host-planner/cluster";
+pub(crate) const FORMAT_VERSION: &str = "1";
+
+/// A daemon in a [`HostStatus`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DaemonStatus {
+    /// The process id; `None` if the daemon is not running.
+    pub pid: Option<i32>,
+    /// Whether another program has been installed since the process started.
+    pub outdated: bool,
+}
+
+/// What a host's agent reports.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HostStatus {
+    /// The host's IP address, with the port that a monitor on it uses.
+    pub address: SocketAddr,
+    /// The roles from `--role`; `None` leaves the choice to the planner.
+    pub roles: Option<BTreeSet<HostRole>>,
+    /// Whether the host has the cluster key, which a monitor needs.
+    pub has_cluster_key: bool,
+    /// The state that the agent has applied.
+    pub state: HostState,
+    /// The version of the agent's program.
+    pub version: String,
+    /// The time of the report on the host's clock, in milliseconds since 1970. Only for display.
+    pub reported_ms: u64,
+    /// The number of the last request that the agent has read.
+    pub request: u64,
+    /// The daemons by name, without the agent.
+    pub daemons: BTreeMap<String, DaemonStatus>,
+    /// The host's disks, and the other devices of its OSDs.
+    pub devices: Vec<Device>,
+    /// The name of the host's monitor. It identifies the monitor while the map still has an earlier address.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub monitor: Option<String>,
+    /// The host's part in the floating address and in NFS.
+    #[serde(default, skip_serializing_if = "FailoverStatus::is_idle")]
+    pub failover: FailoverStatus,
+    /// The disks that the daemons depend on. The monitors count the daemons of one disk as failing together.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub disks: Vec<DiskUse>,
+    /// What is wrong with the TLS certificates of the daemons.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub certificate_problems: Vec<String>,
+}
+
+/// What the operator's commands request from a host.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Request {
+    /// Increases with each request.
+    pub number: u64,
+    /// The requested state.
+    pub state: HostState,
+    /// Daemons to restart if they are outdated, each with the process id that the request applies to.
+    pub restart: BTreeMap<String, i32>,
+    /// The CRUSH weights that the OSDs had before the drain, as text.
+    pub weights: BTreeMap<String, String>,
+    /// Whether the planner must still unset the host's `noout` flag after a maintenance.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unset_noout: bool,
+}
+
+/// The roles that the planner has given a host.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Assignment {
+    /// The roles. A monitor runs only once the monitor map has the host's address.
+    pub roles: BTreeSet<HostRole>,
+}
+
+/// The records of one host.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Host {
+    /// The name, which is also the host's CRUSH bucket.
+    pub name: String,
+    /// The agent's last report.
+    pub status: HostStatus,
+    /// The operator's last request.
+    pub request: Request,
+    /// The planner's choice.
+    pub assignment: Assignment,
+}
+
+impl Host {
+    /// The host's OSDs in the cluster map.
+    pub(crate) fn osds(&self, cluster: &Cluster) -> Vec<OsdId> {
+        cluster.map().osds.iter().filter(|(_, state)| state.host == self.name).map(|(osd, _)| *osd).collect()
+    }
+
+    /// The name of the host's monitor in the cluster map.
+    pub(crate) fn monitor(&self, cluster: &Cluster) -> Option<String> {
+        let is_in_map = |name: &String| cluster.map().monitors.values().any(|monitor| monitor.name == *name);
+        self.status.monitor.clone().filter(is_in_map).or_else(|| monitor_at(cluster, self.status.address))
+    }
+}
+
+pub(crate) fn monitor_at(cluster: &Cluster, address: SocketAddr) -> Option<String> {
+    cluster.map().monitors.values().find(|monitor| monitor.address == address).map(|monitor| monitor.name.clone())
+}
+
+/// A value below `host/HOST/`.
+pub(crate) trait Record: Serialize + DeserializeOwned {
+    const NAME: &'static str;
+
+    fn key(host: &str) -> String {
+        format!("host/{host}/{}", Self::NAME)
+    }
+
+    async fn load(cluster: &Cluster, host: &str) -> Result<Option<Self>> {
+        let key = Self::key(host);
+        let text = cluster.key_value(&key).await.with_context(|| format!("get {key}"))?;
+        text.map(|text| serde_json::from_str(&text)).transpose().with_context(|| format!("invalid config-key {key}"))
+    }
+
+    async fn store(&self, cluster: &Cluster, host: &str) -> Result<()> {
+        let key = Self::key(host);
+        cluster.set_key_value(&key, serde_json::to_string(self)?).await.with_context(|| format!("set {key}"))
+    }
+}
+
+impl Record for HostStatus {
+    const NAME: &'static str = "status";
+}
+
+impl Record for Request {
+    const NAME: &'static str = "request";
+}
+
+impl Record for Assignment {
+    const NAME: &'static str = "assignment";
+}
+
+/// Reads the records of a host that has reported at least once.
+pub(crate) async fn load_host(cluster: &Cluster, name: &str) -> Result<Host> {
+    let Some(status) = HostStatus::load(cluster, name).await? else {
+        bail!(Error::not_found(format!("host {name} does not exist; `ika host ls` lists the hosts")));
+    };
+    let request = Request::load(cluster, name).await?.unwrap_or_default();
+    let assignment = Assignment::load(cluster, name).await?.unwrap_or_default();
+    Ok(Host { name: name.to_owned(), status, request, assignment })
+}
+
+pub(crate) async fn list_keys(cluster: &Cluster) -> Result<Vec<String>> {
+    Ok(serde_json::from_value(command(cluster, "config-key ls", &[]).await?)?)
+}
+
+/// The managed hosts, by name. A host with an invalid record is logged and omitted, so that it cannot block the others.
+pub async fn list_hosts(cluster: &Cluster) -> Result<Vec<Host>> {
+    let keys = list_keys(cluster).await?;
+    let mut hosts = Vec::new();
+    for name in keys.iter().filter_map(|key| key.strip_prefix("host/")?.strip_suffix("/status")) {
+        match load_host(cluster, name).await {
+            Ok(host) => hosts.push(host),
+            Err(error) if error.is::<serde_json::Error>() => tracing::warn!("ignoring host {name}: {error:#}"),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(hosts)
+}
+
+/// Changes a host's request, and returns the number of the new request.
+pub(crate) async fn send_request(cluster: &Cluster, host: &str, change: impl FnOnce(&mut Request)) -> Result<u64> {
+    let mut request = Request::load(cluster, host).await?.unwrap_or_default();
+    change(&mut request);
+    request.number += 1;
+    request.store(cluster, host).await.map(|()| request.number)
+}
+
+/// A disk, or another device or file that an OSD uses.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Device {
+    /// The path on its host.
+    pub path: PathBuf,
+    /// The capacity.
+    pub size_bytes: u64,
+    /// The CRUSH device class: `hdd`, `ssd` or `nvme`; `None` for a file.
+    pub class: Option<String>,
+    /// The model that the disk reports.
+    pub model: Option<String>,
+    /// The OSD on the device.
+    pub osd: Option<OsdId>,
+    /// What uses the device. A device without a user may still hold data.
+    pub in_use: Option<String>,
+    /// What the SMART data says, for a disk of an OSD that has such data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub smart: Option<Smart>,
+}
+
+/// What a host reports about the floating address and its NFS server.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct FailoverStatus {
+    /// The floating address, if this host has it.
+    pub holds: Option<IpAddr>,
+    /// Why this host cannot take the address.
+    pub problem: Option<String>,
+    /// Whether this host's NFS server is the active one.
+    pub serves_nfs: bool,
+}
+
+impl FailoverStatus {
+    pub(crate) fn is_idle(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether clients depend on this host alone.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.holds.is_some() || self.serves_nfs
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    const STATUS: &str = r#"{"address":"192.0.2.1:3300","roles":["mon","s3"],"has_cluster_key":true,"state":"active","version":"0.1.0","reported_ms":5,"request":2,"daemons":{"osd.0":{"pid":7,"outdated":false}},"devices":[{"path":"/dev/sdb","size_bytes":8,"class":"hdd","model":"M","osd":0,"in_use":"osd.0"}]}"#;
+
+    /// An active host without daemons that leaves its roles to the planner.
+    pub fn host(name: &str) -> Host {
+        let status = HostStatus { roles: None, daemons: BTreeMap::new(), ..serde_json::from_str(STATUS).unwrap() };
+        Host { name: name.to_owned(), status, request: Request::default(), assignment: Assignment::default() }
+    }
+
+    #[test]
+    fn version_1_keeps_its_text() {
+        fn rewritten<T: Record>(text: &str) -> String {
+            serde_json::to_string(&serde_json::from_str::<T>(text).unwrap()).unwrap()
+        }
+        let request = r#"{"number":2,"state":"draining","restart":{"osd.0":7},"weights":{"osd.0":"1.5"}}"#;
+        assert_eq!(rewritten::<HostStatus>(STATUS), STATUS);
+        let with_monitor = STATUS.replace("}]}", r#"}],"monitor":"a"}"#);
+        assert_eq!(rewritten::<HostStatus>(&with_monitor), with_monitor);
+        let failover = r#"}}],"failover":{"holds":"192.0.2.100","problem":null,"serves_nfs":true}}"#;
+        let with_failover = STATUS.replace("}]}", &format!(r#","smart":{{"state":"warning","cause":"c"{failover}"#));
+        assert_eq!(rewritten::<HostStatus>(&with_failover), with_failover);
+        let disks = r#"}],"disks":[{"path":"/dev/sdb","daemons":["osd.0"],"has_backup":true}]}"#;
+        let with_disks = STATUS.replace("}]}", disks);
+        assert_eq!(rewritten::<HostStatus>(&with_disks), with_disks);
+        assert_eq!(rewritten::<Request>(request), request);
+        assert_eq!(rewritten::<Assignment>(r#"{"roles":["mgr"],"later":1}"#), r#"{"roles":["mgr"]}"#);
+    }
+}

@@ -1,0 +1,379 @@
+//! `ika disk`: lists, replaces and retires the disks of a host.
+//!
+//! A replacement adds a new OSD and then retires the old one. Retiring drains the OSD, waits until the monitors report
+//! that it is safe to destroy, stops it, and purges it without `--force`. Only then is its store erased. Every step
+//! derives from the cluster map and `ika.toml`, so repeating an interrupted command continues it.
+
+mod list;
+
+use std::{fs, io::ErrorKind, path::PathBuf};
+
+use anyhow::{Context, Result, bail};
+use client::{Cluster, Config, Error};
+use lifecycle::retirement::Step;
+use serde::Serialize;
+use types::{EntityName, OsdId, OsdUuid};
+
+use crate::{
+    cluster::drain::{self, Drain},
+    daemons::{
+        launch::{Launcher, READY_TIMEOUT},
+        osds::{Location, allocate_id, create_and_start, forget_purged, is_created, is_in_map, locate, process_of},
+        ready::wait_for_osds,
+        stop::{StopOrder, stop_daemon},
+        volumes::{Layout, StorageOptions, deactivate, erase, inherit_options, plan_layouts, remove_key},
+    },
+    directory::{
+        added_osds::{AddedOsd, GROWING, Medium, check_new_device},
+        folder::{Folder, Locked},
+        plan::{Daemon, simulated_host},
+    },
+    system::{
+        devices::{Survey, canonical, erase_label},
+        monitor_commands::{REPLY_TIMEOUT, command, connect},
+        space::{check_osd_size, check_room},
+    },
+};
+pub use list::{DiskRow, DiskState, list_disks};
+
+/// The options of `ika disk replace` and `ika disk retire`.
+#[derive(Debug, Clone)]
+pub struct DiskOptions {
+    /// The cluster directory of this host.
+    pub data: PathBuf,
+    /// The executable that the OSDs run.
+    pub program: PathBuf,
+    /// The user that sends the monitor commands; `client.admin` by default.
+    pub name: Option<EntityName>,
+    /// The absolute path of that user's keyring.
+    pub keyring: Option<PathBuf>,
+    /// The OSD to remove.
+    pub osd: OsdId,
+    /// The storage of a new OSD that takes its place.
+    pub replacement: Option<Replacement>,
+}
+
+/// The storage of a replacement OSD.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Replacement {
+    /// An empty device at the old path, or a new backing file of the old size.
+    AsBefore,
+    /// This device or file size.
+    On(Medium),
+}
+
+/// What a completed replacement or retirement did.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct DiskOutcome {
+    /// The OSD that took the place of the old one.
+    pub new_osd: Option<OsdId>,
+    /// The old OSD's device, if its label was erased.
+    pub erased_device: Option<PathBuf>,
+    /// The old OSD's data directory, if it was kept because something else had purged the OSD.
+    pub kept_directory: Option<PathBuf>,
+}
+
+/// What `ika disk replace` or `ika disk retire` is going to do.
+#[derive(Debug)]
+pub struct DiskPlan {
+    options: DiskOptions,
+    folder: Folder,
+    cluster: Cluster,
+    /// Whether the cluster directory has the OSD. An OSD of a lost host can be retired from any other host.
+    is_local: bool,
+    /// The OSD's UUID in the cluster map; `None` if the OSD has already been purged.
+    uuid: Option<OsdUuid>,
+    /// The record of the replacement, which may not be in `ika.toml` yet.
+    new: Option<(AddedOsd, Layout)>,
+}
+
+impl DiskPlan {
+    /// Checks the OSD, the new device and the remaining capacity. Changes nothing.
+    pub async fn make(options: DiskOptions) -> Result<Self> {
+        Self::make_with(options, &StorageOptions::default()).await
+    }
+
+    /// Makes a plan with options for the new disk. The replacement of an encrypted OSD is always encrypted.
+    pub async fn make_with(options: DiskOptions, storage: &StorageOptions) -> Result<Self> {
+        let (folder, osd) = (Folder::open(&options.data)?, options.osd);
+        let stored = folder.config();
+        let name = options.name.clone().unwrap_or_else(|| stored.name.clone());
+        let config = Config { name, keyring: options.keyring.clone().or_else(|| stored.keyring.clone()), ..stored };
+        let cluster = connect(&config, 3 * REPLY_TIMEOUT).await.context("connect to the monitors")?;
+        let map = cluster.refresh_map().await.context("get the cluster map")?;
+        let is_local = folder.osds().contains(&osd);
+        let state = map.osds.get(&osd).filter(|_| !is_local || is_in_map(&folder, &map, osd));
+        match state {
+            None if !is_local => bail!(Error::not_found(format!("osd.{osd} does not exist"))),
+            Some(state) if !is_local && (state.up || options.replacement.is_some()) => bail!(Error::invalid(format!(
+                "osd.{osd} is not in {}; run this command on host {}, with --data naming its cluster directory",
+                folder.path().display(),
+                state.host
+            ))),
+            _ => {}
+        }
+        let uuid = state.map(|state| state.uuid);
+        let new = match &options.replacement {
+            Some(replacement) => {
+                let new = plan_replacement(&folder, &cluster, &options, replacement).await?;
+                let layout = plan_layout(&folder, osd, &new, storage).await?;
+                Some((new, layout))
+            }
+            None if uuid.is_some() => {
+                drain::check_placement(&map, osd)?;
+                drain::check_capacity(&cluster, &[osd], &format!("osd.{osd}"), 1000).await?;
+                None
+            }
+            None => None,
+        };
+        Ok(Self { options, folder, cluster, is_local, uuid, new })
+    }
+
+    /// The steps, one per line.
+    pub fn describe(&self) -> Vec<String> {
+        let osd = self.options.osd;
+        let mut lines = Vec::new();
+        match &self.new {
+            Some((AddedOsd { id: Some(new), .. }, _)) if is_created(&self.folder, *new) => {
+                lines.push(format!("start the replacement osd.{new} if it is not running"));
+            }
+            Some((new, layout)) => lines.push(format!("create and start an OSD on {}", layout.describe(&new.medium))),
+            None => {}
+        }
+        if self.uuid.is_none() {
+            lines.push(format!("forget osd.{osd}, which has already been purged or moved, and keep its data"));
+            return lines;
+        }
+        let pgs = drain::pgs_on(&self.cluster.map(), osd);
+        lines.push(format!("set the CRUSH weight of osd.{osd} to 0 and mark it out; it serves {pgs} PGs"));
+        lines.push(format!("wait until other OSDs hold every replica and osd.{osd} is safe to destroy"));
+        if self.is_local {
+            lines.push(format!("stop osd.{osd} and purge it from the cluster"));
+            if self.folder.volumes(osd).is_some() {
+                lines.push(format!("delete the partitions of osd.{osd}, and its dm-crypt key if it has one"));
+            } else if self.folder.medium(osd).device().is_some() {
+                lines.push(format!("erase the label of osd.{osd} from its device, if the device is readable"));
+            }
+            lines.push(format!("delete {}", self.folder.osd_path(osd).display()));
+        } else {
+            lines.push(format!("purge osd.{osd} from the cluster; it belongs to another host"));
+        }
+        lines
+    }
+
+    /// Runs the plan. The cluster directory is unlocked while data moves. The future may be dropped at any time.
+    pub async fn carry_out(self, mut progress: impl FnMut(&str) + Send) -> Result<DiskOutcome> {
+        let Self { options, mut folder, cluster, is_local, uuid, new } = self;
+        let mut launcher = Launcher::new(&options.program, &mut progress);
+        let osd = options.osd;
+        let mut outcome = DiskOutcome::default();
+        if uuid.is_none() {
+            stop_if_running(&mut launcher, &folder, osd).await?;
+            outcome.kept_directory = forget_purged(&mut launcher, &mut folder, osd).await?;
+        }
+        if let Some((new, layout)) = new {
+            let record = AddedOsd { replaces: uuid.map(|_| osd), ..new };
+            outcome.new_osd = Some(start_replacement(&mut launcher, &mut folder, &cluster, record, layout).await?);
+        }
+        drop(folder);
+        let Some(uuid) = uuid else { return Ok(outcome) };
+        let drain = Drain { cluster: &cluster, osd, uuid };
+        if let Some(new) = outcome.new_osd {
+            drain.hand_over_to(new).await?;
+        }
+        drain.begin(&mut launcher).await?;
+        let host = cluster.map().osds.get(&osd).map(|state| state.host.clone());
+        let (mut folder, is_proven_safe) = purge_when_safe(&mut launcher, &options, &drain, is_local).await?;
+        // An OSD that never started has no host in the map.
+        let host = if is_local { folder.joined_as() } else { host.as_deref() };
+        if let Some(host) = host.filter(|_| is_proven_safe && folder.managed().is_some())
+            && let Err(error) = remove_key(&cluster, host, uuid.0).await
+        {
+            launcher.say(&format!("if osd.{osd} was encrypted, the monitors still have its key: {error:#}"));
+        }
+        if !is_local || !folder.osds().contains(&osd) {
+            return Ok(outcome);
+        }
+        if is_proven_safe {
+            outcome.erased_device = destroy_store(&mut launcher, &mut folder, osd).await?;
+        } else if !is_in_map(&folder, &cluster.map(), osd) {
+            stop_if_running(&mut launcher, &folder, osd).await?;
+            outcome.kept_directory = forget_purged(&mut launcher, &mut folder, osd).await?;
+        }
+        Ok(outcome)
+    }
+}
+
+async fn plan_replacement(
+    folder: &Folder,
+    cluster: &Cluster,
+    options: &DiskOptions,
+    replacement: &Replacement,
+) -> Result<AddedOsd> {
+    let osd = options.osd;
+    let earlier = folder.added_osds().iter().find(|record| record.replaces == Some(osd));
+    let medium = match (replacement, earlier) {
+        (Replacement::On(medium), _) => medium.clone(),
+        (Replacement::AsBefore, Some(earlier)) => earlier.medium.clone(),
+        (Replacement::AsBefore, None) => folder.medium(osd),
+    };
+    if let Some(earlier @ AddedOsd { id: Some(new), .. }) = earlier
+        && is_created(folder, *new)
+    {
+        if earlier.medium.device().map(canonical) != medium.device().map(canonical) {
+            bail!(Error::exists(format!(
+                "osd.{new} is already replacing osd.{osd}; to continue, repeat the command without --device or --osd-size"
+            )));
+        }
+        return Ok(earlier.clone());
+    }
+    match &medium {
+        Medium::SizeBytes(GROWING) if *replacement == Replacement::AsBefore => {
+            if folder.added_osd(osd).is_some_and(|old| folder.directories().contains_key(&old.uuid)) {
+                bail!(Error::invalid(format!(
+                    "osd.{osd} has a directory of its own; give `ika server` a new one, then run `ika disk retire {osd}`"
+                )));
+            }
+            check_room(folder.path(), medium.file_bytes())?;
+        }
+        Medium::SizeBytes(bytes) => check_osd_size(*bytes).and_then(|()| check_room(folder.path(), *bytes))?,
+        Medium::Device(device) => match Survey::new(&options.program).content(device).await {
+            // An interrupted attempt formatted the device.
+            content if earlier.is_some_and(|earlier| content.holds(earlier.uuid)) => {}
+            content if folder.added_osd(osd).is_some_and(|old| content.holds(old.uuid)) => {
+                bail!(Error::invalid(format!(
+                    "{} still holds osd.{osd}; insert an empty disk, or name one with --device",
+                    device.display()
+                )));
+            }
+            content => check_new_device(device, &content, folder.config().cluster, Some(&cluster.map()))?,
+        },
+    }
+    match earlier {
+        Some(earlier) => Ok(AddedOsd { medium, ..earlier.clone() }),
+        None => Ok(AddedOsd { host: simulated_host(folder, osd), ..AddedOsd::new(medium)? }),
+    }
+}
+
+async fn plan_layout(folder: &Folder, old: OsdId, new: &AddedOsd, storage: &StorageOptions) -> Result<Layout> {
+    // An interrupted attempt may have written to the disks, so its layout stands.
+    if let Some(id) = new.id.filter(|id| is_created(folder, *id) || folder.volumes(*id).is_some()) {
+        let volumes = folder.volumes(id).map(|(_, volumes)| volumes.clone());
+        let is_other_disk = folder.medium(id).device().map(canonical) != new.medium.device().map(canonical);
+        if is_other_disk || (storage.encrypt && !volumes.as_ref().is_some_and(|volumes| volumes.encrypted)) {
+            bail!(Error::exists(format!(
+                "osd.{id} is already replacing osd.{old} with other options; `ika disk retire {id}` removes it"
+            )));
+        }
+        return Ok(volumes.map_or(Layout::Directory, Layout::Partitioned));
+    }
+    if storage.shares_devices() {
+        bail!(Error::invalid("a replacement is one OSD; add a shared disk with `ika join`, then retire the old OSDs"));
+    }
+    let storage = inherit_options(folder, old, &new.medium, storage).await?;
+    Ok(plan_layouts(std::slice::from_ref(&new.medium), &storage, folder.managed().is_some()).await?.remove(0).1)
+}
+
+async fn start_replacement(
+    launcher: &mut Launcher<'_>,
+    folder: &mut Folder,
+    cluster: &Cluster,
+    record: AddedOsd,
+    layout: Layout,
+) -> Result<OsdId> {
+    let (uuid, id) = (record.uuid, record.id);
+    if id.is_none() && !matches!(layout, Layout::Directory) {
+        launcher.say(&format!("using {}", layout.describe(&record.medium)));
+    }
+    folder.put_osd(record, layout.volumes())?;
+    let new = match id {
+        Some(id) => id,
+        None => allocate_id(launcher, folder, cluster, uuid).await?,
+    };
+    create_and_start(launcher, folder, cluster, &[new]).await;
+    wait_for_osds(launcher, folder, cluster).await?;
+    launcher.report.check()?;
+    Ok(new)
+}
+
+/// Returns whether the OSD was running.
+async fn stop_if_running(launcher: &mut Launcher<'_>, folder: &Folder, osd: OsdId) -> Result<bool> {
+    if process_of(folder, osd)?.is_none() {
+        return Ok(false);
+    }
+    launcher.say(&format!("stopping osd.{osd}"));
+    stop_daemon(folder.path(), &Daemon::osd(osd).name, StopOrder::Politely).await.map(|()| true)
+}
+
+/// Returns the locked cluster directory, and whether this call purged the OSD, rather than another command.
+async fn purge_when_safe(
+    launcher: &mut Launcher<'_>,
+    options: &DiskOptions,
+    drain: &Drain<'_>,
+    is_local: bool,
+) -> Result<(Folder, bool)> {
+    let osd = options.osd;
+    loop {
+        let exists = drain.wait_until_safe(launcher).await?;
+        // The lock keeps `ika up` from starting the OSD between the purge and the removal of its store.
+        let folder = match Folder::open(&options.data) {
+            Err(error) if error.is::<Locked>() => continue,
+            opened => opened?,
+        };
+        if !exists {
+            return Ok((folder, false));
+        }
+        let step = drain.state(is_local && process_of(&folder, osd)?.is_some()).next_step();
+        match step {
+            Step::MarkOut => bail!(Error::exists(format!("osd.{osd} has been marked in again, so it is not retired"))),
+            Step::Stop => {
+                stop_if_running(launcher, &folder, osd).await?;
+            }
+            Step::AwaitDown | Step::Purge => {}
+        }
+        if step != Step::Purge {
+            drop(folder);
+            let down = tokio::time::timeout(READY_TIMEOUT, drain.cluster.wait_for(|map| !map.is_up(osd))).await;
+            down.with_context(|| format!("osd.{osd} is still up; stop its process and repeat the command"))??;
+            continue;
+        }
+        let arguments = [("id", &*osd.to_string()), ("yes_i_really_mean_it", "true")];
+        match command(drain.cluster, "osd purge", &arguments).await {
+            Ok(_) => return Ok((folder, true)),
+            Err(error) if drain.is_safe().await? => return Err(error),
+            // The cluster changed after the last check.
+            Err(_) => {}
+        }
+    }
+}
+
+/// Erases the store of an OSD that was purged safely. Returns the device, if there is one and it was erased.
+async fn destroy_store(launcher: &mut Launcher<'_>, folder: &mut Folder, osd: OsdId) -> Result<Option<PathBuf>> {
+    launcher.say(&format!("purged osd.{osd}"));
+    let mut erased = None;
+    if let Some((uuid, _)) = folder.volumes(osd) {
+        deactivate(folder, osd).await?;
+        erased = erase(launcher, folder, uuid).await;
+    } else if folder.medium(osd).device().is_some() {
+        // `locate` returns only a device that carries this OSD's label. The path may belong to the replacement by now.
+        let block = folder.block_path(osd);
+        let device = match locate(folder, &mut Survey::new(launcher.program), &[], osd).await {
+            Location::InPlace => Ok(fs::read_link(&block).map_or(block, |target| folder.osd_path(osd).join(target))),
+            Location::Moved(device) => Ok(device),
+            Location::Missing(_) => Err(anyhow::anyhow!("no readable device carries its label")),
+        };
+        match device.and_then(|device| erase_label(&device).map(|()| device)) {
+            Ok(device) => erased = Some(device),
+            Err(error) => launcher.say(&format!("the disk of osd.{osd} was not erased: {error:#}")),
+        }
+    }
+    // Renamed first, so that a crash cannot leave part of a store under an id that the monitors will reuse.
+    let aside = folder.set_aside(osd)?;
+    folder.remove_osd(osd)?;
+    match aside.as_ref().map(|path| (path, fs::remove_dir_all(path))) {
+        Some((path, Err(error))) if error.kind() != ErrorKind::NotFound => {
+            Err(error).with_context(|| format!("delete {}", path.display()))
+        }
+        _ => Ok(erased),
+    }
+}

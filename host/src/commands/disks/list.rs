@@ -1,0 +1,60 @@
+//! Lists the disks of a host. It needs no monitor.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use serde::Serialize;
+use types::OsdId;
+
+use crate::{
+    daemons::osds::{Location, is_created, locate_all},
+    directory::folder::Folder,
+    system::devices::Survey,
+};
+
+/// One OSD of a host.
+#[derive(Debug, Clone, Serialize)]
+pub struct DiskRow {
+    /// The OSD.
+    pub osd: OsdId,
+    /// The device or backing file. For a missing device, this is its last known path.
+    pub device: PathBuf,
+    /// Whether the OSD runs, or could run.
+    pub state: DiskState,
+    /// Why the OSD cannot start.
+    pub cause: Option<String>,
+    /// The OSD that an unfinished `ika disk replace` is replacing with this one.
+    pub replaces: Option<OsdId>,
+}
+
+/// The state of an OSD's process and device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DiskState {
+    /// The process is running.
+    Running,
+    /// The process is not running, and its device was found.
+    Stopped,
+    /// The device or the data directory is missing.
+    Missing,
+}
+
+/// The OSDs of a cluster directory, by id.
+pub async fn list_disks(path: &Path, program: &Path) -> Result<Vec<DiskRow>> {
+    let folder = Folder::open_for_any_owner(path)?;
+    let mut locations = locate_all(&folder, &mut Survey::new(program), &[]).await?;
+    let row = |osd: OsdId| {
+        let recorded = folder.medium(osd).device().map_or_else(|| folder.block_path(osd), Path::to_owned);
+        let (device, state, cause) = match locations.remove(&osd) {
+            Some(Location::InPlace) => (recorded, DiskState::Stopped, None),
+            Some(Location::Moved(device)) => (device, DiskState::Stopped, None),
+            Some(Location::Missing(cause)) => (recorded, DiskState::Missing, Some(cause)),
+            None if is_created(&folder, osd) => (recorded, DiskState::Running, None),
+            None => (recorded, DiskState::Missing, Some(format!("{} has no store", folder.osd_path(osd).display()))),
+        };
+        DiskRow { osd, device, state, cause, replaces: folder.added_osd(osd).and_then(|record| record.replaces) }
+    };
+    let mut rows: Vec<DiskRow> = folder.osds().into_iter().map(row).collect();
+    rows.sort_by_key(|row| row.osd);
+    Ok(rows)
+}

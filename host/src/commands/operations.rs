@@ -1,0 +1,214 @@
+//! `ika host maintenance`, `drain`, `undrain` and `rm`. Each may be interrupted and repeated, and none has a force option.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use anyhow::{Result, bail};
+use client::{Cluster, Error, ErrorKind};
+use replies::osd::{DestroyReport, OsdDf};
+use types::OsdId;
+
+use crate::{
+    agent::client_daemons::revoke_keys,
+    cluster::{
+        disruption::request_stop,
+        drain::{Drain, check_capacity, check_placement_without},
+        maintenance::{Obstacle, obstacle_to_stopping, set_noout, wait_until},
+        quorum::quorum_is_in_map,
+        records::{Assignment, Host, HostStatus, Record, Request, load_host, send_request},
+        shrinking::Shrink,
+    },
+    daemons::{
+        launch::{Launcher, Progress},
+        volumes::remove_key,
+    },
+    directory::mode::{HostRole, HostState},
+    system::monitor_commands::{command, query},
+};
+
+fn check_state(host: &Host, allowed: &[HostState]) -> Result<()> {
+    if !allowed.contains(&host.request.state) {
+        bail!(Error::exists(format!(
+            "host {} is in the state {}: expected {}",
+            host.name, host.request.state, allowed[0]
+        )));
+    }
+    Ok(())
+}
+
+async fn set_state(cluster: &Cluster, name: &str, state: HostState) -> Result<u64> {
+    send_request(cluster, name, |request| (request.state, request.unset_noout) = (state, false)).await
+}
+
+/// Waits until the agent has applied request `number`, and all its daemons run or all are stopped.
+async fn wait_for_daemons(cluster: &Cluster, name: &str, number: u64, say: Progress<'_>) -> Result<()> {
+    let obstacle = async || {
+        let Host { status, request, .. } = load_host(cluster, name).await?;
+        if status.request < number || status.state != request.state {
+            return Ok(Some(format!("the agent of host {name} has not applied the request")));
+        }
+        let (runs, verb) = if request.state.runs_daemons() { (true, "started") } else { (false, "stopped") };
+        let pending = status.daemons.iter().find(|(_, daemon)| daemon.pid.is_some() != runs);
+        Ok(pending.map(|(daemon, _)| format!("{daemon} has not {verb}")))
+    };
+    wait_until(say, obstacle).await
+}
+
+/// Stops a host's daemons, unless that would make data or the quorum unavailable. Its OSDs are not marked out.
+pub async fn enter_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<()> {
+    let host = load_host(cluster, name).await?;
+    check_state(&host, &[HostState::Active, HostState::Maintenance])?;
+    let obstacle = async || {
+        if host.request.state == HostState::Maintenance {
+            return Ok(None);
+        }
+        match obstacle_to_stopping(cluster, host.monitor(cluster).as_deref(), &host.osds(cluster)).await? {
+            Some(Obstacle::Unsafe(cause)) => bail!(Error::exists(format!("host {name} cannot stop: {cause}"))),
+            Some(Obstacle::Unknown(cause)) => Ok(Some(cause)),
+            None => Ok(None),
+        }
+    };
+    let send = async || {
+        set_noout(cluster, &host, "osd set-group").await?;
+        set_state(cluster, name, HostState::Maintenance).await
+    };
+    let number = request_stop(cluster, name, obstacle, send, say).await?;
+    wait_for_daemons(cluster, name, number, say).await
+}
+
+/// Starts a host's daemons again.
+pub async fn exit_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<()> {
+    let host = load_host(cluster, name).await?;
+    check_state(&host, &[HostState::Maintenance, HostState::Active])?;
+    let number = set_state(cluster, name, HostState::Active).await?;
+    // First, so that an OSD whose disk did not return is marked out in the usual way.
+    set_noout(cluster, &host, "osd unset-group").await?;
+    wait_for_daemons(cluster, name, number, say).await
+}
+
+/// Moves a host's data and roles to other hosts. The host may be down.
+pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<()> {
+    let (host, map) = (load_host(cluster, name).await?, cluster.refresh_map().await?);
+    check_state(&host, &[HostState::Active, HostState::Draining])?;
+    let (osds, subject) = (host.osds(cluster), format!("host {name}"));
+    let mut shrink = None;
+    if !osds.is_empty() {
+        shrink = Shrink::plan(cluster, &map, &osds).await?;
+        let planned = shrink.as_ref().map_or_else(|| Ok(Arc::clone(&map)), |shrink| shrink.preview(&map))?;
+        let advice = "add a host first, or lower the goal with `ika protection set`";
+        check_placement_without(&planned, &osds, &subject, advice)?;
+        check_capacity(cluster, &osds, &subject, shrink.as_ref().map_or(1000, Shrink::remaining_permille)).await?;
+    }
+    let usage: OsdDf = query(cluster, "osd df", &[]).await?;
+    let weight = |osd: &OsdId| {
+        let weight = usage.nodes.iter().find(|row| row.id == osd.0)?.crush_weight.get();
+        (weight > 0.0).then(|| (format!("osd.{osd}"), format!("{weight:.5}")))
+    };
+    send_request(cluster, name, |request| {
+        request.state = HostState::Draining;
+        request.weights.extend(osds.iter().filter_map(weight));
+    })
+    .await?;
+    say(&format!("draining host {name}; `ika host undrain {name}` cancels"));
+    if let Some(shrink) = &shrink {
+        shrink.prepare(cluster, say).await?;
+    }
+    for osd in &osds {
+        let drain = Drain {
+            cluster,
+            osd: *osd,
+            uuid: map.osds.get(osd).map_or_else(|| cluster.map().osds[osd].uuid, |state| state.uuid),
+        };
+        drain.begin(&mut Launcher::new(Path::new(""), &mut |_| {})).await?;
+    }
+    if let Some(shrink) = &shrink {
+        shrink.finish(cluster, say).await?;
+    }
+    wait_until(say, async || obstacle_to_removal(cluster, name).await).await
+}
+
+/// [`drain_host`], and then [`remove_host`].
+pub async fn drain_and_remove_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<bool> {
+    if load_host(cluster, name).await?.request.state != HostState::Removed {
+        drain_host(cluster, name, say).await?;
+    }
+    remove_host(cluster, name, say).await
+}
+
+async fn obstacle_to_removal(cluster: &Cluster, name: &str) -> Result<Option<String>> {
+    let host = load_host(cluster, name).await?;
+    check_state(&host, &[HostState::Draining, HostState::Removed])?;
+    cluster.refresh_map().await?;
+    if host.monitor(cluster).is_some() || host.assignment.roles.contains(&HostRole::Mgr) {
+        return Ok(Some(format!("no other host has replaced the monitor or the manager of host {name}")));
+    }
+    if !quorum_is_in_map(cluster).await? {
+        return Ok(Some("a removed monitor is still in the quorum".to_owned()));
+    }
+    let osds = host.osds(cluster);
+    if osds.is_empty() {
+        return Ok(None);
+    }
+    let words = ["osd", "safe-to-destroy"].map(str::to_owned).into_iter().chain(osds.iter().map(OsdId::to_string));
+    let reply = cluster.command_line(&words.collect::<Vec<_>>(), Vec::new()).await?;
+    let report: DestroyReport = serde_json::from_slice(&reply.output)?;
+    Ok((!report.is_safe).then_some(reply.status))
+}
+
+/// Cancels a drain: the OSDs get their weights back, and the host may receive roles again.
+pub async fn undrain_host(cluster: &Cluster, name: &str) -> Result<()> {
+    let host = load_host(cluster, name).await?;
+    check_state(&host, &[HostState::Draining])?;
+    for osd in host.osds(cluster) {
+        let item = format!("osd.{osd}");
+        let Some(weight) = host.request.weights.get(&item) else { continue };
+        command(cluster, "osd in", &[("ids", &osd.to_string())]).await?;
+        command(cluster, "osd crush reweight", &[("name", &item), ("weight", weight)]).await?;
+    }
+    send_request(cluster, name, |request| *request = Request { number: request.number, ..Request::default() })
+        .await
+        .map(drop)
+}
+
+/// Removes a drained host: purges its OSDs and revokes its keys. Its disks are left as they are.
+/// Returns whether the host had the cluster key.
+pub async fn remove_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<bool> {
+    let host = load_host(cluster, name).await?;
+    if !matches!(host.request.state, HostState::Draining | HostState::Removed) {
+        bail!(Error::exists(format!("host {name} is not drained; run `ika host drain {name}` first, or add --drain")));
+    }
+    wait_until(say, async || obstacle_to_removal(cluster, name).await).await?;
+    let number = send_request(cluster, name, |request| request.state = HostState::Removed).await?;
+    let is_stopped = async || {
+        let map = cluster.refresh_map().await?;
+        Ok(host.osds(cluster).into_iter().find(|osd| map.is_up(*osd)).map(|osd| format!("osd.{osd} is still up")))
+    };
+    wait_until(say, is_stopped).await?;
+    // A host that is down never confirms.
+    let confirmation = async || {
+        Ok((load_host(cluster, name).await?.status.request < number)
+            .then(|| format!("the agent of host {name} has not confirmed")))
+    };
+    match tokio::time::timeout(Duration::from_secs(5), wait_until(&mut |_| {}, confirmation)).await {
+        Ok(confirmed) => confirmed?,
+        Err(_) => say(&format!("the agent of host {name} does not reply; removing the host without it")),
+    }
+    for osd in host.osds(cluster) {
+        wait_until(say, async || obstacle_to_removal(cluster, name).await).await?;
+        let uuid = cluster.map().osds.get(&osd).map(|state| state.uuid.0);
+        command(cluster, "osd purge", &[("id", &osd.to_string()), ("yes_i_really_mean_it", "true")]).await?;
+        if let Some(uuid) = uuid {
+            remove_key(cluster, name, uuid).await?;
+        }
+        say(&format!("purged osd.{osd}"));
+    }
+    revoke_keys(cluster, name).await?;
+    cluster.command_line(&["auth", "rm-host", name], Vec::new()).await?;
+    match cluster.command_line(&["osd", "crush", "rm", name], Vec::new()).await {
+        Err(error) if error.kind == ErrorKind::NotFound => {}
+        reply => drop(reply?),
+    }
+    for key in [HostStatus::key(name), Assignment::key(name), Request::key(name)] {
+        command(cluster, "config-key rm", &[("key", &key)]).await?;
+    }
+    Ok(host.status.has_cluster_key)
+}

@@ -1,0 +1,429 @@
+//! `ika server`: a managed host that sets itself up and runs its agent in the foreground (decision 0411).
+//!
+//! Invariants
+//! 1. A server changes nothing in a cluster directory before it holds the agent's lock.
+//! 2. A server never creates an OSD in place of one whose directory is missing, unless it starts degraded or the
+//!    operator accepts the loss.
+//! 3. A server uses only the directories that it is given, and never starts beside the server that it is a copy of.
+
+mod conversion;
+mod directories;
+mod listeners;
+mod loss;
+mod mounts;
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    net::{IpAddr, SocketAddr},
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use client::{Cluster, ClusterKey, Config};
+use platform::random_bytes;
+use types::{ClusterId, Uuid};
+
+use super::{addresses::check_not_a_clone, setup::check_host_name};
+use crate::{
+    agent::{
+        cluster_key::follow_rotations,
+        duties::{apply_services, lock_agent, run_duties},
+    },
+    daemons::{
+        history::{MonitorsBehind, wait_for_boots},
+        keepalived::Keepalived,
+        keys::connect_as_host,
+        launch::{Launcher, Progress, READY_TIMEOUT},
+        osds::{is_created, locate_all, report_missing, start_existing, start_new},
+        ready::wait_for_osds,
+        stop::{STOPPED_DIRECTORY, clear_stopped, stop_children, stop_selected},
+    },
+    directory::{
+        added_osds::{GROWING, GROWING_BYTES_MIN},
+        folder::{Folder, Listeners, Topology, managed},
+        mode::{HostRole, HostState, Managed, Mode},
+        ownership::{check_address_unserved, check_owner},
+        plan::{Daemon, Role, daemons, is_monitor_created, service},
+    },
+    startup::{
+        bootstrap::{FIRST_MONITOR, bootstrap},
+        monitors::start_monitors,
+    },
+    system::{devices::Survey, monitor_commands::connect, process::RunningProcess, space::check_room},
+};
+use directories::{Directories, MainState};
+
+/// The options of `ika server`. `None` keeps the stored value, or selects the default for a new server.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ServerOptions {
+    /// One directory per OSD. The first directory of a new server also becomes its cluster directory.
+    pub directories: Vec<PathBuf>,
+    /// The executable that the daemons run.
+    pub program: PathBuf,
+    /// The name of a new host; by default the hostname.
+    pub host: Option<String>,
+    /// The only address to listen on. With an unspecified address, S3 and the dashboard listen on all IPv4 addresses,
+    /// with `::` also on IPv6, and the other daemons follow the host's main address. A new server's default is `::`.
+    pub listen: Option<IpAddr>,
+    /// The monitor's port.
+    pub monitor_port: Option<u16>,
+    /// The gateway's port.
+    pub s3_port: Option<u16>,
+    /// The dashboard's port.
+    pub dashboard_port: Option<u16>,
+    /// Starts even if directories are missing or OSDs fail.
+    pub degraded: bool,
+    /// Gives up the missing directories, also the first, and recreates their data from the others.
+    pub accept_loss: bool,
+    /// Converts a cluster directory of `ika up`.
+    pub convert: bool,
+    /// Fails instead of creating a new server.
+    pub no_create: bool,
+    /// Gives a new server MinIO's default ports, 9000 and 9001.
+    pub minio_ports: bool,
+}
+
+impl ServerOptions {
+    /// The default options for these directories and this executable.
+    pub fn new(directories: Vec<PathBuf>, program: PathBuf) -> Self {
+        let (host, listen, monitor_port, s3_port, dashboard_port, degraded, convert) = Default::default();
+        Self {
+            directories,
+            program,
+            host,
+            listen,
+            monitor_port,
+            s3_port,
+            dashboard_port,
+            degraded,
+            convert,
+            accept_loss: false,
+            no_create: false,
+            minio_ports: false,
+        }
+    }
+}
+
+/// Where a server listens.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ServerAddresses {
+    /// The host's name in the cluster.
+    pub host: String,
+    /// The address at which other hosts reach this host.
+    pub listen: IpAddr,
+    /// The monitors of the cluster.
+    pub monitors: Vec<SocketAddr>,
+    /// The gateway, if the host runs one. The IP address may be unspecified.
+    pub s3: Option<SocketAddr>,
+    /// The dashboard, if the host runs a manager. The IP address may be unspecified.
+    pub dashboard: Option<SocketAddr>,
+}
+
+/// A locked cluster directory. Dropping it stops nothing.
+#[derive(Debug)]
+pub struct Server {
+    options: ServerOptions,
+    directories: Directories,
+    _lock: File,
+}
+
+impl Server {
+    /// Checks and locks the directories.
+    pub async fn open(options: ServerOptions) -> Result<Self> {
+        let directories = Directories::inspect(&options)?;
+        let main = &directories.main;
+        match directories.state {
+            MainState::New => check_new(&directories, &options)?,
+            MainState::Present => {
+                let folder = Folder::snapshot(main)?;
+                check_owner(&folder)?;
+                check_existing(&folder, &options)?;
+            }
+            MainState::Lost => {
+                let former = loss::find_copy(&directories, &options)?.preview();
+                check_existing(&former, &options)?;
+                directories.check_against(&former, &options)?;
+            }
+        }
+        fs::create_dir_all(main).with_context(|| format!("create directory {}", main.display()))?;
+        let lock = lock_agent(main).await?;
+        // Another server may have set the directories up in the meantime.
+        let directories = Directories::inspect(&options)?;
+        if directories.state == MainState::Lost {
+            loss::find_copy(&directories, &options)?.restore(&directories.main)?;
+        }
+        Ok(Self { options, directories, _lock: lock })
+    }
+
+    /// The cluster directory.
+    pub fn directory(&self) -> &Path {
+        &self.directories.main
+    }
+
+    /// Creates what is missing, and starts the monitor and the OSDs.
+    pub async fn start_storage(&self, progress: Progress<'_>) -> Result<()> {
+        let mut launcher = Launcher::new(&self.options.program, progress);
+        let mut folder = self.prepare(&mut launcher).await?;
+        if !managed(&folder)?.state.runs_daemons() {
+            // The agent needs its key to learn that the maintenance has ended.
+            loss::restore_keys(&mut folder, &mut launcher).await?;
+            launcher.say("this host is in maintenance; its daemons start after `ika host maintenance exit`");
+            return Ok(());
+        }
+        // A host of a larger cluster keeps running, so that it can form a quorum with hosts that start later.
+        let is_alone = is_only_monitor(&folder);
+        if folder.is_founded() {
+            let has_monitor = folder.monitors().all(|(id, _)| is_monitor_created(&folder, &Daemon::new(Role::Mon, id)));
+            if is_alone && !has_monitor {
+                ensure!(
+                    self.options.accept_loss,
+                    "the monitor's directory is missing; --accept-loss recreates it from `backups/monitors`"
+                );
+                loss::rebuild_monitor(&mut folder, &mut launcher).await?;
+            }
+            start_monitors(&folder, &mut launcher).await?;
+        } else {
+            folder.set_managed(Managed { services: BTreeSet::new(), ..managed(&folder)? })?;
+            let osds = folder.osd_count();
+            bootstrap(&mut folder, &mut launcher, osds).await?;
+        }
+        if is_alone {
+            launcher.report.check()?;
+        }
+        loss::restore_keys(&mut folder, &mut launcher).await?;
+        let locations = locate_all(&folder, &mut Survey::new(&self.options.program), &[]).await?;
+        start_existing(&mut launcher, &mut folder, &locations).await;
+        report_missing(&mut launcher, &mut folder, &locations, None).await?;
+        match complete_osds(&mut launcher, &mut folder).await {
+            Err(error) if error.is::<MonitorsBehind>() => return Err(error),
+            Err(error) => launcher.fail("cluster", error),
+            Ok(()) => {}
+        }
+        match launcher.report.check() {
+            Err(error) if is_alone && !self.options.degraded => {
+                bail!("{error}; --degraded starts the server all the same")
+            }
+            Err(error) => launcher.say(&format!("warning: {error}")),
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    /// Brings `ika.toml` in line with the options, the directories and the host's addresses. No daemon runs afterwards.
+    async fn prepare(&self, launcher: &mut Launcher<'_>) -> Result<Folder> {
+        let options = &self.options;
+        let mut folder = Folder::open_if_made(self.directory())?.map_or_else(|| self.create(launcher), Ok)?;
+        for name in ["run", "log"] {
+            fs::create_dir_all(folder.path().join(name)).with_context(|| format!("create the directory `{name}`"))?;
+        }
+        let directories = Directories::inspect(options)?;
+        directories.absorb_own_osd(&mut folder)?;
+        directories.check_against(&folder, options)?;
+        // The daemons of a server that was killed are still running.
+        if stop_daemons(&folder).await? > 0 {
+            launcher.say("stopped the daemons of the previous run");
+        }
+        if folder.managed().is_none() {
+            conversion::convert(&mut folder, launcher, &new_host_name(options)?).await?;
+        }
+        RunningProcess::record(i32::try_from(std::process::id())?, &folder.run_path(&Daemon::agent().name))?;
+        daemons(&folder).iter().try_for_each(|daemon| clear_stopped(&folder, &daemon.name))?;
+
+        let (listeners, before) = (Listeners::choose(Some(&folder), options)?, folder.topology().listen);
+        let roles = managed(&folder)?.roles;
+        listeners.check_free(|role| roles.as_ref().is_none_or(|roles| roles.contains(&role)))?;
+        check_original_stopped(&folder, listeners.monitor).await?;
+        if listeners.monitor.ip() != before {
+            launcher.say(&format!("moving the daemons from {before} to {}", listeners.monitor.ip()));
+        }
+        folder.set_listeners(&listeners)?;
+        loss::note_lost_osds(&mut folder, &directories, options, launcher)?;
+        directories.record(&mut folder, launcher)?;
+        Ok(folder)
+    }
+
+    fn create(&self, launcher: &mut Launcher<'_>) -> Result<Folder> {
+        launcher.say(&format!(
+            "NOTE: creating a new, empty server in {}. If you expected data there, stop it and check the mounts; \
+             --no-create forbids this",
+            self.directory().display()
+        ));
+        let Listeners { monitor, s3, dashboard } = Listeners::choose(None, &self.options)?;
+        let topology =
+            Topology { s3: Some(s3), dashboard: Some(dashboard), ..Topology::of_host(monitor.ip(), GROWING) };
+        let cluster = ClusterId(Uuid::from_random(random_bytes()?));
+        let config = Config::new(cluster, ClusterKey(random_bytes()?), vec![monitor]);
+        let mode = Mode::new_managed(&new_host_name(&self.options)?, new_managed(monitor.port(), Vec::new()));
+        Folder::make_host(self.directory(), config, mode, topology, Some((FIRST_MONITOR, monitor)))
+    }
+
+    /// Whether the server has never started its gateway.
+    pub fn is_first_start(&self) -> Result<bool> {
+        let folder = Folder::snapshot(self.directory())?;
+        let Managed { roles, services, state, .. } = managed(&folder)?;
+        let has_gateway = roles.is_some_and(|roles| roles.contains(&HostRole::S3));
+        Ok(has_gateway && services.is_empty() && state == HostState::Active && is_only_monitor(&folder))
+    }
+
+    /// Keeps the agent from starting the daemon of a role, until [`Self::release`] or the server's next start.
+    pub fn hold(&self, role: HostRole) -> Result<()> {
+        let folder = Folder::snapshot(self.directory())?;
+        let Some(daemon) = service(role, folder.host_name()) else { return Ok(()) };
+        let directory = folder.path().join(STOPPED_DIRECTORY);
+        let marked = fs::create_dir_all(&directory).and_then(|()| fs::write(directory.join(&daemon.name), ""));
+        marked.with_context(|| format!("write to {}", directory.display()))
+    }
+
+    /// Ends [`Self::hold`].
+    pub fn release(&self, role: HostRole) -> Result<()> {
+        let folder = Folder::snapshot(self.directory())?;
+        let daemon = service(role, folder.host_name());
+        daemon.map_or(Ok(()), |daemon| clear_stopped(&folder, &daemon.name))
+    }
+
+    /// Connects as `client.admin`.
+    pub async fn connect(&self) -> Result<Cluster> {
+        connect(&Folder::snapshot(self.directory())?.config(), READY_TIMEOUT).await.context("connect to the monitors")
+    }
+
+    /// Adds a role to those that the server has chosen, for [`Self::enable_services`].
+    pub fn add_role(&self, role: HostRole) -> Result<()> {
+        let mut folder = Folder::open(self.directory())?;
+        let mut managed = managed(&folder)?;
+        managed.roles = managed.roles.map(|roles| roles.into_iter().chain([role]).collect());
+        folder.set_managed(managed)
+    }
+
+    /// Gives a new server its roles without waiting for the planner. The agent then starts their daemons.
+    pub async fn enable_services(&self, admin: &Cluster) -> Result<()> {
+        let folder = Folder::snapshot(self.directory())?;
+        let Managed { roles, services, .. } = managed(&folder)?;
+        let wanted = roles.into_iter().flatten().filter(|role| *role != HostRole::Mon && !role.is_explicit()).collect();
+        apply_services(&folder, admin, &services, wanted).await
+    }
+
+    /// Where the server listens.
+    pub fn addresses(&self) -> Result<ServerAddresses> {
+        let folder = Folder::snapshot(self.directory())?;
+        let (topology, services) = (folder.topology(), managed(&folder)?.services);
+        Ok(ServerAddresses {
+            host: folder.host_name().to_owned(),
+            listen: topology.listen,
+            monitors: folder.config().monitors,
+            s3: topology.s3.filter(|_| services.contains(&HostRole::S3)),
+            dashboard: topology.dashboard.filter(|_| services.contains(&HostRole::Mgr)),
+        })
+    }
+
+    /// Runs the agent. Returns when the host has lost its address and has another, for which the server must start again.
+    pub async fn supervise(&self) {
+        tokio::select! {
+            () = run_duties(self.directory(), &self.options.program) => {}
+            () = loss::retire_lost_osds(self.directory(), &self.options.program) => {}
+            () = follow_rotations(self.directory()) => {}
+            () = listeners::wait_for_other_address(self.directory()) => {}
+        }
+    }
+
+    /// Gives up the floating address, and stops the daemons.
+    pub async fn stop(&self) -> Result<()> {
+        if !self.directory().join("ika.toml").exists() {
+            return stop_children().await;
+        }
+        let released = Keepalived::new(self.directory()).stop().await;
+        let stopped = async { stop_daemons(&Folder::snapshot(self.directory())?).await }.await;
+        // The disk of the cluster directory may have failed.
+        let rest = if stopped.is_ok() { Ok(()) } else { stop_children().await };
+        stopped.and(rest).and(released)
+    }
+}
+
+/// A server has no metadata server, which would only take memory until there is a file system.
+fn new_managed(monitor_port: u16, further_roles: Vec<HostRole>) -> Managed {
+    let roles = [HostRole::Mon, HostRole::Mgr, HostRole::S3].into_iter().chain(further_roles).collect();
+    Managed::new(false, monitor_port, Some(roles))
+}
+
+fn new_host_name(options: &ServerOptions) -> Result<String> {
+    let hostname = || nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+    match &options.host {
+        Some(host) => check_host_name(host).map(|()| host.clone()),
+        None => Ok(Some(hostname()).filter(|name| check_host_name(name).is_ok()).unwrap_or_else(|| "server".into())),
+    }
+}
+
+fn check_new(directories: &Directories, options: &ServerOptions) -> Result<()> {
+    let main = directories.main.display();
+    ensure!(!options.no_create, "{main} holds no server, and --no-create is given; is it mounted?");
+    ensure!(
+        !options.accept_loss,
+        "no directory holds a server, so --accept-loss has nothing to continue from; check the mounts, or use --restore"
+    );
+    directories.all().try_for_each(mounts::check_mounted)?;
+    new_host_name(options)?;
+    Listeners::choose(None, options)?.check_free(|_| true)?;
+    directories.all().try_for_each(|path| check_room(path, GROWING_BYTES_MIN))
+}
+
+fn check_existing(folder: &Folder, options: &ServerOptions) -> Result<()> {
+    let path = folder.path().display();
+    let (host, managed) = match folder.mode() {
+        Mode::Simulated(_) if options.convert => return Ok(()),
+        Mode::Simulated(_) => {
+            bail!("{path} holds a cluster of `ika up`; add --convert to turn it into a server for good")
+        }
+        Mode::Joined { .. } => bail!("{path} has joined a cluster of `ika up`; start it with `ika join`"),
+        Mode::Managed { host, settings, .. } => (host.as_str(), settings),
+    };
+    ensure!(
+        !options.accept_loss || folder.config().key.is_some(),
+        "host {host} has no cluster key, which --accept-loss needs; start with --degraded and run `ika disk retire`, \
+         or without its first directory run `ika host rm {host} --drain` on another host, and join again"
+    );
+    ensure!(!managed.systemd, "systemd runs the daemons of {path}; start them with `systemctl start ika.target`");
+    ensure!(managed.state != HostState::Removed, "host {host} in {path} has been removed from its cluster");
+    match options.host.as_deref().filter(|name| *name != host) {
+        Some(name) => bail!("invalid --host {name}: {path} belongs to host {host}, which cannot be renamed"),
+        None => Ok(()),
+    }
+}
+
+fn is_only_monitor(folder: &Folder) -> bool {
+    folder.monitors().next().is_some() && folder.config().monitors.len() == 1
+}
+
+/// Refuses a new address for a copy of a server or host that is still running.
+async fn check_original_stopped(folder: &Folder, wanted: SocketAddr) -> Result<()> {
+    let Some((_, former)) = folder.monitors().next().filter(|_| is_only_monitor(folder)) else {
+        return check_not_a_clone(folder, wanted.ip()).await;
+    };
+    if former == wanted { Ok(()) } else { check_address_unserved(folder, former).await }
+}
+
+/// Returns how many were running.
+async fn stop_daemons(folder: &Folder) -> Result<usize> {
+    stop_selected(folder, |name| name != Daemon::agent().name).await
+}
+
+/// Creates the new OSDs, and waits until all are up. A host without new OSDs in a larger cluster needs no quorum here.
+async fn complete_osds(launcher: &mut Launcher<'_>, folder: &mut Folder) -> Result<()> {
+    let has_new = folder.added_osds().iter().any(|osd| osd.id.is_none())
+        || folder.osds().into_iter().any(|osd| !is_created(folder, osd));
+    if !has_new && !is_only_monitor(folder) {
+        return Ok(());
+    }
+    let cluster = connect_as_host(folder, READY_TIMEOUT).await.context("connect to the monitors")?;
+    if is_only_monitor(folder) {
+        wait_for_boots(launcher, folder, &cluster).await?;
+    }
+    if has_new {
+        start_new(launcher, folder, &cluster).await?;
+    } else {
+        wait_for_osds(launcher, folder, &cluster).await?;
+    }
+    loss::warn_of_too_few_osds(folder, &cluster, launcher);
+    Ok(())
+}

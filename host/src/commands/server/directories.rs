@@ -1,0 +1,262 @@
+//! Checks and records the directories on the command line of a server. One is the cluster directory.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result, bail, ensure};
+use nix::unistd::{AccessFlags, Uid, access};
+use types::{ClusterId, OsdId, Uuid};
+
+use super::{ServerOptions, mounts::check_mounted};
+use crate::{
+    daemons::launch::Launcher,
+    directory::{
+        added_osds::{AddedOsd, GROWING, GROWING_BYTES_MIN, Medium, OSDS_MAX},
+        folder::{Folder, find_foreign_entry},
+        labels::{DirectoryLabel, LABEL_FILE, data_directory, link_directory, provide_backups_directory},
+    },
+    system::{
+        files::{sync_directory, write_private},
+        space::check_room,
+    },
+};
+
+/// What the cluster directory holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MainState {
+    /// Nothing yet, like all other directories.
+    New,
+    /// A cluster.
+    Present,
+    /// Nothing, or only an OSD. The directory takes the place of a lost cluster directory.
+    Lost,
+}
+
+/// The directories on the command line, as absolute paths without links.
+#[derive(Debug)]
+pub(super) struct Directories {
+    /// The cluster directory.
+    pub main: PathBuf,
+    pub state: MainState,
+    /// The other directories. One without a label is empty.
+    others: Vec<(PathBuf, Option<DirectoryLabel>)>,
+    /// Why further directories cannot be used, such as a file system that has turned read-only after an error.
+    unusable: Vec<String>,
+}
+
+impl Directories {
+    /// Refuses directories that cannot belong to one server. Changes nothing.
+    pub fn inspect(options: &ServerOptions) -> Result<Self> {
+        let given = &options.directories;
+        let count = given.len();
+        ensure!((1..=OSDS_MAX as usize).contains(&count), "invalid number of directories {count}: expected 1 to 64");
+        let paths: Vec<PathBuf> = given.iter().map(|path| resolve(path)).collect::<Result<_>>()?;
+        for (index, path) in paths.iter().enumerate() {
+            if let Some(other) = paths[..index].iter().find(|other| path.starts_with(other) || other.starts_with(path))
+            {
+                bail!("{} and {} overlap: expected separate directories", other.display(), path.display());
+            }
+        }
+        let mut usable = Vec::new();
+        let mut unusable = Vec::new();
+        for path in paths {
+            match check_writable(&path) {
+                Ok(()) => usable.push(path),
+                Err(error) if path.join("ika.toml").exists() => return Err(error),
+                Err(error) => unusable.push(error.to_string()),
+            }
+        }
+        let (clusters, others): (Vec<_>, Vec<_>) = usable.into_iter().partition(|path| path.join("ika.toml").exists());
+        let mut others: Vec<_> =
+            others.into_iter().map(|path| Ok((path.clone(), label_of(&path)?))).collect::<Result<_>>()?;
+        match (clusters.as_slice(), others.iter().find(|(_, label)| label.is_some())) {
+            ([main], _) => Ok(Self { main: main.clone(), state: MainState::Present, others, unusable }),
+            ([first, second, ..], _) => {
+                bail!(
+                    "both {} and {} hold a cluster: expected one{}",
+                    first.display(),
+                    second.display(),
+                    advise_on_two(first, second).unwrap_or_default()
+                )
+            }
+            ([], Some(_)) if options.accept_loss => {
+                let empty = others.iter().position(|(_, label)| label.is_none());
+                Ok(Self { main: others.remove(empty.unwrap_or(0)).0, state: MainState::Lost, others, unusable })
+            }
+            ([], _) if !unusable.is_empty() => bail!("{}", unusable[0]),
+            ([], Some((path, _))) => bail!(
+                "{} belongs to a server whose first directory, with ika.toml, is missing; mount it and name it too. If \
+                 it is lost, start with --accept-loss",
+                path.display()
+            ),
+            ([], None) => Ok(Self { main: others.remove(0).0, state: MainState::New, others, unusable }),
+        }
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Path> {
+        [self.main.as_path()].into_iter().chain(self.others.iter().map(|(path, _)| path.as_path()))
+    }
+
+    /// The directories that have an OSD of their own, with the OSD's UUID.
+    pub fn labelled(&self) -> Result<Vec<(&Path, Uuid)>> {
+        let others = self.others.iter().map(|(path, label)| (path.as_path(), *label));
+        let all = [(self.main.as_path(), DirectoryLabel::read(&self.main)?)].into_iter().chain(others);
+        Ok(all.filter_map(|(path, label)| Some((path, label?.osd_uuid))).collect())
+    }
+
+    /// Refuses to replace a lost cluster directory while one of the server's OSDs runs, or with a directory of another
+    /// cluster.
+    pub fn check_replacement(&self, cluster: ClusterId) -> Result<()> {
+        check_mounted(&self.main)?;
+        for (path, osd) in self.labelled()? {
+            let shown = path.display();
+            let is_own = DirectoryLabel::read(path)?.is_some_and(|label| label.cluster == cluster);
+            ensure!(is_own, "{shown} belongs to another cluster than the other directories");
+            // A running OSD holds this lock.
+            let block = fs::File::open(data_directory(path, osd).join("block"));
+            let is_locked = block.is_ok_and(|block| matches!(block.try_lock(), Err(fs::TryLockError::WouldBlock)));
+            ensure!(!is_locked, "the OSD in {shown} is running; stop the previous server and all its daemons first");
+        }
+        Ok(())
+    }
+
+    /// Turns the OSD of a further directory that has become the cluster directory into one of the cluster directory.
+    /// The label goes last, so the next start completes an interrupted call.
+    pub fn absorb_own_osd(&self, folder: &mut Folder) -> Result<()> {
+        let Some(DirectoryLabel { osd_uuid, .. }) = DirectoryLabel::read(&self.main)? else { return Ok(()) };
+        let data = data_directory(&self.main, osd_uuid);
+        let id = folder.added_osds().iter().find(|osd| osd.uuid == osd_uuid).and_then(|osd| osd.id);
+        if let Some(target) = id.filter(|_| data.exists()).map(|id| folder.osd_path(id)) {
+            fs::rename(&data, &target).with_context(|| format!("move {} to {}", data.display(), target.display()))?;
+            sync_directory(&self.main)?;
+        }
+        folder.forget_directory(osd_uuid)?;
+        fs::remove_file(self.main.join(LABEL_FILE)).with_context(|| format!("remove {LABEL_FILE}"))
+    }
+
+    /// Refuses directories of other clusters and of removed OSDs, and a start that lacks a directory.
+    pub fn check_against(&self, folder: &Folder, options: &ServerOptions) -> Result<()> {
+        let tolerates_missing = options.degraded || options.accept_loss;
+        if let Some(cause) = self.unusable.first().filter(|_| !tolerates_missing) {
+            bail!("{cause}; --degraded starts the server without that directory");
+        }
+        // The mount point of a dead disk may stand in for it in a degraded start.
+        let mut new = self.others.iter().filter(|(_, label)| label.is_none() && !options.degraded);
+        new.try_for_each(|(path, _)| check_mounted(path))?;
+        let mut missing = folder.directories().clone();
+        let mut seen = BTreeMap::new();
+        for (path, label) in &self.others {
+            let (shown, Some(label)) = (path.display(), label) else { continue };
+            ensure!(label.cluster == folder.config().cluster, "{shown} belongs to another cluster, {}", label.cluster);
+            if let Some(other) = seen.insert(label.osd_uuid, path) {
+                bail!("{shown} and {} hold the same OSD: one is a copy", other.display());
+            }
+            if missing.remove(&label.osd_uuid).is_none() && data_directory(path, label.osd_uuid).exists() {
+                bail!(
+                    "{shown} holds an OSD that this server does not have; omit the directory, or empty it. If {} is an \
+                     older copy, empty that instead, and start with --accept-loss",
+                    self.main.display()
+                );
+            }
+        }
+        let id_of = |uuid: &Uuid| folder.added_osds().iter().find(|osd| osd.uuid == *uuid).and_then(|osd| osd.id);
+        missing.retain(|uuid, _| id_of(uuid).is_none_or(|id| !folder.lost_osds().contains(&id)));
+        let Some((uuid, path)) = missing.first_key_value().filter(|_| !tolerates_missing) else { return Ok(()) };
+        let id = id_of(uuid);
+        bail!(
+            "the directory of {}, last seen at {}, is missing or empty; mount it and name it on the command line. If \
+             it is lost, start with --accept-loss; --degraded starts without it for now",
+            id.map_or_else(|| "a new OSD".to_owned(), |id| format!("osd.{id}")),
+            path.display()
+        )
+    }
+
+    /// Records an OSD for each new directory, and the present paths of the others. No other directory is used afterwards.
+    pub fn record(&self, folder: &mut Folder, launcher: &mut Launcher<'_>) -> Result<()> {
+        let new_osd = || AddedOsd::new(Medium::SizeBytes(GROWING));
+        if !folder.is_founded() && folder.osd_count() == 0 {
+            folder.add_osds(vec![new_osd()?])?;
+        }
+        self.unusable.iter().for_each(|cause| launcher.say(&format!("warning: {cause}; starting without it")));
+        let mut given = BTreeSet::new();
+        for (path, label) in &self.others {
+            let uuid = match label {
+                Some(label) => label.osd_uuid,
+                None => {
+                    check_room(path, GROWING_BYTES_MIN)?;
+                    let label = DirectoryLabel { cluster: folder.config().cluster, osd_uuid: new_osd()?.uuid };
+                    fs::create_dir_all(path).with_context(|| format!("create directory {}", path.display()))?;
+                    write_private(path, LABEL_FILE, toml::to_string(&label)?)?;
+                    label.osd_uuid
+                }
+            };
+            folder.put_directory(AddedOsd { uuid, ..new_osd()? }, path)?;
+            provide_backups_directory(path)?;
+            given.insert(uuid);
+        }
+        let numbered = folder.added_osds().iter().filter(|osd| given.contains(&osd.uuid));
+        let osds: Vec<OsdId> = numbered.filter_map(|osd| osd.id).collect();
+        folder.attach_directories(given)?;
+        osds.into_iter().try_for_each(|osd| link_directory(folder, osd))?;
+        let mut file_systems = BTreeMap::new();
+        for path in self.all() {
+            let device = fs::metadata(path).with_context(|| format!("inspect {}", path.display()))?.dev();
+            if let Some(other) = file_systems.insert(device, path) {
+                launcher.say(&format!(
+                    "warning: {} and {} are on one file system; they share its capacity and are not redundant",
+                    other.display(),
+                    path.display()
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Names the outdated one of two cluster directories of one server, as after `--accept-loss`.
+fn advise_on_two(first: &Path, second: &Path) -> Option<String> {
+    let mut folders = [Folder::snapshot(first).ok()?, Folder::snapshot(second).ok()?];
+    folders.sort_by_key(Folder::revision);
+    let [older, newer] = folders;
+    (older.config().cluster == newer.config().cluster && older.revision() < newer.revision()).then(|| {
+        let [older, newer] = [older.path(), newer.path()].map(Path::display);
+        format!("; {older} is the former first directory and out of date, so omit it, and keep {newer}")
+    })
+}
+
+/// Resolves a directory that need not exist yet.
+fn resolve(path: &Path) -> Result<PathBuf> {
+    let absolute = std::path::absolute(path).with_context(|| format!("invalid directory `{}`", path.display()))?;
+    let existing = absolute.ancestors().find(|ancestor| ancestor.exists()).context("a file system has a root")?;
+    ensure!(existing.is_dir(), "invalid directory {}: {} is a file", path.display(), existing.display());
+    let resolved = existing.canonicalize().with_context(|| format!("resolve {}", existing.display()))?;
+    Ok(resolved.components().chain(absolute.strip_prefix(existing)?.components()).collect())
+}
+
+/// Checks that this user can write to a directory, or create it.
+fn check_writable(path: &Path) -> Result<()> {
+    let existing = path.ancestors().find(|ancestor| ancestor.exists()).context("a file system has a root")?;
+    if let Err(error) = access(existing, AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK) {
+        bail!("{} is not writable by user {}: {}", existing.display(), Uid::effective(), error.desc());
+    }
+    Ok(())
+}
+
+/// The label of a directory without `ika.toml`. Refuses one with other content.
+fn label_of(path: &Path) -> Result<Option<DirectoryLabel>> {
+    let label = DirectoryLabel::read(path)?;
+    if label.is_some() || !path.exists() {
+        return Ok(label);
+    }
+    if path.join(".minio.sys").exists() {
+        bail!("{} holds MinIO's data; start ika in an empty directory, and run `ika s3 migrate minio`", path.display());
+    }
+    match find_foreign_entry(path)? {
+        Some(name) => bail!("{} holds `{name}`: expected an empty directory, or one of an ika server", path.display()),
+        None => Ok(None),
+    }
+}

@@ -1,0 +1,242 @@
+//! `ika upgrade`: restarts the daemons that run an earlier program than the one installed on their host.
+//!
+//! The order is monitors, managers, OSDs, metadata servers and gateways, one host at a time. Progress is derived from
+//! the running processes, so repeating the command continues, and installing the earlier program again goes back.
+
+use std::{collections::BTreeMap, path::Path};
+
+use anyhow::{Context, Result, bail};
+use client::{Cluster, Error};
+use serde::Serialize;
+use types::{Epoch, OsdId};
+
+use crate::{
+    cluster::{
+        disruption::request_stop,
+        maintenance::{Obstacle, obstacle_to_stopping, wait_until},
+        quorum::quorum_names,
+        records::{Host, list_hosts, load_host, send_request},
+    },
+    daemons::{
+        launch::{Launcher, Progress, READY_TIMEOUT},
+        stop::stop_selected,
+    },
+    directory::{
+        folder::Folder,
+        mode::HostState,
+        plan::{Role, daemons, host_of},
+    },
+    system::{monitor_commands::command, process::RunningProcess},
+};
+
+/// Exists while upgrades are paused.
+const PAUSED_KEY: &str = "host-planner/upgrade_paused";
+
+/// Daemons of one kind on one host, which restart together.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Step {
+    host: String,
+    /// Process ids by daemon name.
+    daemons: BTreeMap<String, i32>,
+}
+
+impl Step {
+    fn ids<'s>(&'s self, prefix: &'s str) -> impl Iterator<Item = &'s str> {
+        self.daemons.keys().filter_map(move |name| name.strip_prefix(prefix))
+    }
+
+    fn osds(&self) -> Vec<OsdId> {
+        self.ids("osd.").filter_map(|id| id.parse().ok()).map(OsdId).collect()
+    }
+
+    fn describe(&self) -> String {
+        format!("{} on host {}", self.daemons.keys().cloned().collect::<Vec<_>>().join(", "), self.host)
+    }
+}
+
+/// Groups outdated daemons, given as host, name and process id, into steps.
+fn plan_steps(outdated: impl IntoIterator<Item = (String, String, i32)>) -> Vec<Step> {
+    let batches = lifecycle::upgrade::plan_batches(outdated);
+    batches.into_iter().map(|batch| Step { host: batch.domain, daemons: batch.daemons }).collect()
+}
+
+fn steps_of(hosts: &[Host]) -> Vec<Step> {
+    plan_steps(hosts.iter().filter(|host| host.request.state.runs_daemons()).flat_map(|host| {
+        let outdated = host.status.daemons.iter().filter(|(_, daemon)| daemon.outdated);
+        outdated.filter_map(|(name, daemon)| Some((host.name.clone(), name.clone(), daemon.pid?)))
+    }))
+}
+
+/// What `ika upgrade` has left to do.
+#[derive(Debug, Clone, Serialize)]
+#[non_exhaustive]
+pub struct UpgradeStatus {
+    /// Whether upgrades are paused.
+    pub paused: bool,
+    /// The remaining restarts, in order.
+    pub steps: Vec<String>,
+}
+
+/// The remaining steps on the managed hosts.
+pub async fn upgrade_status(cluster: &Cluster) -> Result<UpgradeStatus> {
+    let steps = steps_of(&list_hosts(cluster).await?).iter().map(Step::describe).collect();
+    Ok(UpgradeStatus { paused: cluster.key_value(PAUSED_KEY).await?.is_some(), steps })
+}
+
+/// Makes running and later upgrades wait before their next step, or lets them continue.
+pub async fn set_upgrade_paused(cluster: &Cluster, paused: bool) -> Result<()> {
+    if paused {
+        return Ok(cluster.set_key_value(PAUSED_KEY, "true".to_owned()).await?);
+    }
+    command(cluster, "config-key rm", &[("key", PAUSED_KEY)]).await.map(drop)
+}
+
+/// Why the step must wait. With `accept_downtime`, a step that makes data or the quorum unavailable goes ahead.
+async fn obstacle_to_step(cluster: &Cluster, step: &Step, accept_downtime: bool) -> Result<Option<String>> {
+    if cluster.key_value(PAUSED_KEY).await?.is_some() {
+        return Ok(Some("the upgrade is paused; `ika upgrade resume` continues it".to_owned()));
+    }
+    if accept_downtime {
+        return Ok(None);
+    }
+    let (monitor, monitors) = (step.ids("mon.").next(), cluster.map().monitors.len());
+    if monitor.is_some() && !lifecycle::stop::has_spare_monitor(monitors) {
+        bail!(Error::exists(format!(
+            "restarting one of {monitors} monitors interrupts the quorum; add hosts, or pass --accept-downtime"
+        )));
+    }
+    let obstacle = obstacle_to_stopping(cluster, monitor, &step.osds()).await?;
+    Ok(obstacle.map(|(Obstacle::Unknown(cause) | Obstacle::Unsafe(cause))| cause))
+}
+
+/// Why the restarted daemons of a step do not serve yet. `before` is an epoch from before the restart.
+async fn obstacle_to_serving(cluster: &Cluster, step: &Step, before: Epoch) -> Result<Option<String>> {
+    let (map, quorum) = (cluster.refresh_map().await?, quorum_names(cluster).await?);
+    let is_back = |osd: &OsdId| map.osds.get(osd).is_some_and(|state| state.up && state.up_from > before);
+    let monitor = step.ids("mon.").find(|id| !quorum.iter().any(|name| name == id));
+    let osd = step.osds().into_iter().find(|osd| !is_back(osd));
+    let manager = step.ids("mgr.").find(|_| map.managers.active.is_none());
+    Ok(monitor
+        .map(|id| format!("mon.{id} is not in the quorum"))
+        .or_else(|| osd.map(|osd| format!("osd.{osd} is not up")))
+        .or_else(|| manager.map(|_| "no manager is active".to_owned())))
+}
+
+/// Upgrades the managed hosts. Returns the number of daemons that were restarted.
+pub async fn upgrade(cluster: &Cluster, accept_downtime: bool, say: Progress<'_>) -> Result<usize> {
+    let hosts = list_hosts(cluster).await?;
+    if hosts.is_empty() {
+        bail!(Error::not_found("the cluster has no managed hosts; pass --data DIR on each host"));
+    }
+    // A current report from each host shows what is installed there.
+    for host in hosts.iter().filter(|host| host.request.state == HostState::Active) {
+        let number = send_request(cluster, &host.name, |request| request.restart.clear()).await?;
+        let obstacle = async || {
+            let status = load_host(cluster, &host.name).await?.status;
+            if status.request < number {
+                return Ok(Some(format!("the agent of host {} has not reported", host.name)));
+            }
+            // An earlier attempt may have left a daemon that cannot start. `osd ok-to-stop` covers the OSDs.
+            let stopped =
+                status.daemons.into_iter().find(|(name, daemon)| daemon.pid.is_none() && !name.starts_with("osd."));
+            Ok(stopped.map(|(name, _)| format!("{name} is not running")))
+        };
+        wait_until(say, obstacle).await?;
+    }
+    let mut restarted = 0;
+    while let Some(step) = steps_of(&list_hosts(cluster).await?).into_iter().next() {
+        let obstacle = async || obstacle_to_step(cluster, &step, accept_downtime).await;
+        let send = async || {
+            let before = cluster.refresh_map().await?.epoch;
+            send_request(cluster, &step.host, |request| request.restart.clone_from(&step.daemons)).await.map(|_| before)
+        };
+        let before = request_stop(cluster, &step.host, obstacle, send, say).await?;
+        say(&format!("restarting {}", step.describe()));
+        // A daemon that fails soon after its start must stop the upgrade, so the new process has to last.
+        let (mut last, mut unchanged) = (BTreeMap::new(), 0);
+        let obstacle = async || {
+            let mut now = load_host(cluster, &step.host).await?.status.daemons;
+            now.retain(|name, _| step.daemons.contains_key(name));
+            unchanged = if now == last { unchanged + 1 } else { 0 };
+            last = now;
+            if unchanged < STABLE_POLLS || last.values().any(|daemon| daemon.pid.is_none() || daemon.outdated) {
+                return Ok(Some(format!("the new processes of {} are starting", step.describe())));
+            }
+            obstacle_to_serving(cluster, &step, before).await
+        };
+        wait_until(say, obstacle).await?;
+        restarted += step.daemons.len();
+    }
+    Ok(restarted)
+}
+
+/// Polls, half a second apart, for which a new process must last: longer than an agent takes to report its exit.
+const STABLE_POLLS: u32 = 3;
+
+/// Upgrades the daemons of a directory of `ika up` or `ika join` to `program`. Returns how many were restarted.
+pub async fn upgrade_directory(
+    cluster: &Cluster,
+    data: &Path,
+    program: &Path,
+    accept_downtime: bool,
+    say: Progress<'_>,
+) -> Result<usize> {
+    let seen = Folder::snapshot(data)?;
+    if seen.managed().is_some() || seen.config().cluster != cluster.map().cluster {
+        bail!(Error::invalid(format!(
+            "invalid --data {}: expected a directory of this cluster without a host agent",
+            data.display()
+        )));
+    }
+    let mut outdated = Vec::new();
+    for daemon in daemons(&seen) {
+        let Some(process) = RunningProcess::find(&seen.run_path(&daemon.name))? else { continue };
+        let osd = daemon.id.parse().ok().filter(|_| daemon.role == Role::Osd).map(OsdId);
+        let host = osd.map_or_else(|| seen.host_name().to_owned(), |osd| host_of(&seen, osd));
+        outdated.extend(process.is_outdated(program).then_some((host, daemon.name, process.pid)));
+    }
+    let restarted = outdated.len();
+    // One OSD at a time, because the pools of such a cluster may have all their replicas on this host.
+    let single = |step: Step| {
+        step.daemons.into_iter().map(move |daemon| Step { host: step.host.clone(), daemons: [daemon].into() })
+    };
+    for step in plan_steps(outdated).into_iter().flat_map(single) {
+        wait_until(say, async || obstacle_to_step(cluster, &step, accept_downtime).await).await?;
+        let before = cluster.refresh_map().await?.epoch;
+        let (folder, mut launcher) = (Folder::open(data)?, Launcher::new(program, say));
+        stop_selected(&folder, |name| step.daemons.contains_key(name)).await?;
+        launcher.start(&folder, READY_TIMEOUT, |daemon| step.daemons.contains_key(&daemon.name)).await;
+        launcher.report.check().context("the upgrade has stopped")?;
+        drop(folder);
+        wait_until(say, async || obstacle_to_serving(cluster, &step, before).await).await?;
+    }
+    Ok(restarted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn monitors_restart_first_and_osds_by_host() {
+        let daemons = [
+            ("b", "s3.b"),
+            ("b", "osd.1"),
+            ("a", "osd.0"),
+            ("a", "osd.2"),
+            ("b", "mgr.b"),
+            ("b", "mon.b"),
+            ("b", "mon.c"),
+        ];
+        let steps = plan_steps(daemons.map(|(host, name)| (host.to_owned(), name.to_owned(), 1)));
+        let expected = [
+            "mon.b on host b",
+            "mon.c on host b",
+            "mgr.b on host b",
+            "osd.0, osd.2 on host a",
+            "osd.1 on host b",
+            "s3.b on host b",
+        ];
+        assert_eq!(steps.iter().map(Step::describe).collect::<Vec<_>>(), expected);
+    }
+}

@@ -1,0 +1,166 @@
+//! Stops daemons, in an order that lets each shut down cleanly.
+
+use std::{collections::BTreeMap, fs, path::Path};
+
+use anyhow::{Context, Result, bail};
+use nix::sys::signal::Signal;
+
+use super::volumes::deactivate;
+use crate::{
+    directory::{
+        folder::Folder,
+        mode::HostState,
+        plan::{Daemon, Role, daemons},
+    },
+    system::process::{RunningProcess, wait_until_ended},
+};
+
+/// How a daemon is ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StopOrder {
+    /// SIGTERM, so that it says farewell and closes its store.
+    Politely,
+    /// SIGKILL, as a crash would.
+    AtOnce,
+}
+
+/// Stops every daemon of a cluster directory. Returns how many were running.
+pub async fn down(path: &Path) -> Result<usize> {
+    down_where(path, |_| true).await
+}
+
+/// Stops the daemons whose name is selected. Returns how many were running.
+///
+/// Services stop first, while they can still finish requests. Monitors stop last, to receive the shutdown notices.
+pub async fn down_where(path: &Path, selected: impl Fn(&str) -> bool) -> Result<usize> {
+    let folder = Folder::open_for_any_owner(path)?;
+    for daemon in daemons(&folder).iter().filter(|daemon| selected(&daemon.name)) {
+        mark_stopped(path, &daemon.name)?;
+    }
+    let osds: Vec<_> = folder.osds().into_iter().filter(|osd| selected(&Daemon::osd(*osd).name)).collect();
+    let stopped = stop_selected(&folder, selected).await?;
+    // Other hosts keep their volumes mounted and unlocked, for `ika store` and `ika mon rebuild`.
+    if folder.managed().is_some_and(|managed| managed.state == HostState::Removed) {
+        for osd in osds {
+            deactivate(&folder, osd).await?;
+        }
+    }
+    Ok(stopped)
+}
+
+/// Holds one empty file per daemon that the host agent must not restart. Only a managed host has this directory.
+pub(crate) const STOPPED_DIRECTORY: &str = "stopped";
+
+fn mark_stopped(path: &Path, name: &str) -> Result<()> {
+    let directory = path.join(STOPPED_DIRECTORY);
+    if !directory.exists() {
+        return Ok(());
+    }
+    fs::write(directory.join(name), "").with_context(|| format!("write to {}", directory.display()))
+}
+
+pub(crate) fn is_marked_stopped(folder: &Folder, name: &str) -> bool {
+    folder.path().join(STOPPED_DIRECTORY).join(name).exists()
+}
+
+pub(crate) fn clear_stopped(folder: &Folder, name: &str) -> Result<()> {
+    let path = folder.path().join(STOPPED_DIRECTORY).join(name);
+    match fs::remove_file(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed.with_context(|| format!("remove {}", path.display())),
+    }
+}
+
+/// The names of the daemons that a cluster directory has, running or not.
+pub fn daemon_names(path: &Path) -> Result<Vec<String>> {
+    Ok(daemons(&Folder::snapshot(path)?).into_iter().map(|daemon| daemon.name).collect())
+}
+
+pub(crate) async fn stop_selected(folder: &Folder, selected: impl Fn(&str) -> bool) -> Result<usize> {
+    let stage_of = |role: Role| if role.is_service() { 0 } else { 1 + u8::from(role == Role::Mon) };
+    let (mut stopped, mut stubborn) = (0, Vec::new());
+    for stage in 0..3 {
+        let mut group = daemons(folder);
+        group.retain(|daemon| stage_of(daemon.role) == stage && selected(&daemon.name));
+        stopped += stop_group(folder, &group, &mut stubborn).await?;
+    }
+    // Reported last, so that a daemon that hangs does not keep the others running.
+    if !stubborn.is_empty() {
+        bail!("{}", stubborn.join("\n"));
+    }
+    Ok(stopped)
+}
+
+/// Stops the daemons that this process has started, when their records are gone with the cluster directory.
+pub(crate) async fn stop_children() -> Result<()> {
+    let children = RunningProcess::children()?;
+    children.iter().try_for_each(|child| child.signal(Signal::SIGTERM))?;
+    for child in children {
+        wait_until_ended("a daemon", child).await?;
+    }
+    Ok(())
+}
+
+/// The running daemons of a cluster directory, by name. It takes no lock, and a missing directory has no daemons.
+pub fn running_daemons(path: &Path) -> BTreeMap<String, RunningProcess> {
+    let running = |entry: fs::DirEntry| {
+        let process = RunningProcess::find(&entry.path()).ok()??;
+        Some((entry.file_name().to_string_lossy().into_owned(), process))
+    };
+    fs::read_dir(path.join("run")).into_iter().flatten().flatten().filter_map(running).collect()
+}
+
+async fn stop_group(folder: &Folder, group: &[Daemon], stubborn: &mut Vec<String>) -> Result<usize> {
+    let mut running = Vec::new();
+    for daemon in group {
+        if let Some(process) = RunningProcess::find(&folder.run_path(&daemon.name))? {
+            running.push((daemon, process));
+        }
+    }
+    // No OSD continues before all have their SIGTERM. An OSD that saw its peer leave could otherwise become active
+    // alone, and the peer's copy would no longer be known to be complete.
+    let mut signalled = Ok(());
+    for signal in [Signal::SIGSTOP, Signal::SIGTERM, Signal::SIGCONT] {
+        for (_, process) in running.iter().filter(|(daemon, _)| signal == Signal::SIGTERM || daemon.role == Role::Osd) {
+            signalled = signalled.and(process.signal(signal));
+        }
+    }
+    signalled?;
+    for (daemon, process) in &running {
+        match wait_until_ended(&daemon.name, *process).await {
+            Ok(()) => RunningProcess::forget(&folder.run_path(&daemon.name))?,
+            Err(error) => stubborn.push(error.to_string()),
+        }
+    }
+    Ok(running.len())
+}
+
+/// Ends one daemon of a folder by name and waits until it has ended.
+pub async fn stop_daemon(path: &Path, name: &str, order: StopOrder) -> Result<()> {
+    let run_path = path.join("run").join(name);
+    let Some(process) = RunningProcess::find(&run_path)? else { bail!("{name} is not running") };
+    mark_stopped(path, name)?;
+    process.signal(match order {
+        StopOrder::Politely => Signal::SIGTERM,
+        StopOrder::AtOnce => Signal::SIGKILL,
+    })?;
+    wait_until_ended(name, process).await?;
+    RunningProcess::forget(&run_path)
+}
+
+/// Ends every daemon of a folder at once, as a power cut would.
+pub async fn kill(path: &Path) -> Result<()> {
+    let folder = Folder::open_for_any_owner(path)?;
+    let mut running = Vec::new();
+    for daemon in daemons(&folder) {
+        if let Some(process) = RunningProcess::find(&folder.run_path(&daemon.name))? {
+            process.signal(Signal::SIGKILL)?;
+            running.push((daemon.name, process));
+        }
+    }
+    for (name, process) in running {
+        wait_until_ended(&name, process).await?;
+        RunningProcess::forget(&folder.run_path(&name))?;
+    }
+    Ok(())
+}

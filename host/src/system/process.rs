@@ -1,0 +1,353 @@
+//! Daemon processes: started so that they outlive their starter, found again, and stopped by id and start time.
+
+use std::{
+    ffi::OsString,
+    fs::{self, File, OpenOptions},
+    io::{BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write},
+    os::{
+        fd::AsFd,
+        unix::{fs::MetadataExt, process::CommandExt},
+    },
+    path::{Path, PathBuf},
+    process::{Child, ChildStdout, Command, Stdio},
+    time::Duration,
+};
+
+use anyhow::{Context, Result, bail};
+use nix::{
+    errno::Errno,
+    libc::{CLOSE_RANGE_CLOEXEC, c_uint, close_range},
+    poll::{PollFd, PollFlags, PollTimeout, poll},
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use telemetry::clock::boot_clock_now;
+use types::Time;
+
+/// How often a condition without an event is checked, such as a health check or the exit of another process's child.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a daemon may take to end after it was asked to; flushing a store takes seconds at worst.
+const STOP_DEADLINE: Duration = Duration::from_secs(30);
+/// How often an ending process is looked at: it is not our child when it was started by an earlier `ika up`.
+const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(20);
+
+/// A process that was written down when it started. The id may be another's by now; the start time tells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RunningProcess {
+    /// Its id.
+    pub pid: i32,
+    /// When it started, in the kernel's ticks since boot.
+    start_ticks: u64,
+}
+
+impl RunningProcess {
+    /// The process written down in this file, if it still runs. A record that was copied from another directory names
+    /// no process.
+    pub fn find(run_path: &Path) -> Result<Option<Self>> {
+        Ok(Self::read(run_path)?.filter(|(_, original)| original.is_none()).map(|(process, _)| process))
+    }
+
+    /// The directory from which this record was copied, if its process still runs.
+    pub(crate) fn find_original(run_path: &Path) -> Result<Option<PathBuf>> {
+        Ok(Self::read(run_path)?.and_then(|(_, original)| original))
+    }
+
+    /// A record is `PID START_TICKS DEVICE:INODE PATH`. The last two identify its directory; older programs omit
+    /// them. One of them suffices, since a directory can be renamed and some file systems have no stable inodes.
+    fn read(run_path: &Path) -> Result<Option<(Self, Option<PathBuf>)>> {
+        let text = match fs::read(run_path) {
+            Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(error).with_context(|| format!("read {}", run_path.display())),
+        };
+        let mut words = text.trim_end_matches('\n').splitn(4, ' ');
+        let (Some(pid), Some(ticks)) = (words.next(), words.next()) else { return Ok(None) };
+        let (Ok(pid), Ok(start_ticks)) = (pid.parse(), ticks.parse()) else { return Ok(None) };
+        let found = Self { pid, start_ticks };
+        if !found.is_running() {
+            return Ok(None);
+        }
+        let Some((inode, path)) = words.next().zip(words.next()) else { return Ok(Some((found, None))) };
+        let (own_inode, own_path) =
+            identify_parent(run_path).with_context(|| format!("inspect {}", run_path.display()))?;
+        Ok(Some((found, (inode != own_inode && path != own_path).then(|| path.into()))))
+    }
+
+    /// Records a process that another program started. Returns false if the process has ended.
+    pub(crate) fn record(pid: i32, run_path: &Path) -> Result<bool> {
+        let Some(start_ticks) = start_ticks_of(pid) else { return Ok(false) };
+        // Reuses the block of the previous record, so that a daemon can be restarted on a full file system.
+        let write = || {
+            rename_if_exists(&spare_path(run_path), run_path)?;
+            let mut file = OpenOptions::new().create(true).truncate(false).write(true).open(run_path)?;
+            let (inode, path) = identify_parent(run_path)?;
+            let line = format!("{pid} {start_ticks} {inode} {path}\n");
+            file.write_all(line.as_bytes()).and_then(|()| file.set_len(line.len() as u64))
+        };
+        write().map(|()| true).with_context(|| format!("write {}", run_path.display()))
+    }
+
+    /// The processes that this process has started and that still run.
+    pub(crate) fn children() -> Result<Vec<Self>> {
+        let own = format!("PPid:\t{}", std::process::id());
+        let child = |entry: fs::DirEntry| {
+            let pid = entry.file_name().to_str()?.parse().ok()?;
+            let process = Self { pid, start_ticks: start_ticks_of(pid)? };
+            let status = fs::read_to_string(entry.path().join("status")).ok()?;
+            status.lines().any(|line| line == own).then_some(process)
+        };
+        Ok(fs::read_dir("/proc").context("list the processes")?.flatten().filter_map(child).collect())
+    }
+
+    /// Removes the record of a process that has ended.
+    pub(crate) fn forget(run_path: &Path) -> Result<()> {
+        rename_if_exists(run_path, &spare_path(run_path)).with_context(|| format!("remove {}", run_path.display()))
+    }
+
+    /// Whether the process runs another file than `program`, as it does after the package was upgraded.
+    pub(crate) fn is_outdated(&self, program: &Path) -> bool {
+        let identity = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+        let running = identity(Path::new(&format!("/proc/{}/exe", self.pid)));
+        running.zip(identity(program)).is_some_and(|(running, installed)| running != installed)
+    }
+
+    /// Whether this very process still runs.
+    pub fn is_running(&self) -> bool {
+        start_ticks_of(self.pid) == Some(self.start_ticks)
+    }
+
+    /// Whether it was killed or has crashed. The kernel takes a while to end a process, which holds its locks and ports until then.
+    pub(crate) fn is_ending(&self) -> bool {
+        let Ok(status) = fs::read_to_string(format!("/proc/{}/status", self.pid)) else { return true };
+        let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+        // Signals that wait for the whole process, a bit for each (proc_pid_status(5)).
+        let pending = field("ShdPnd:").and_then(|bits| u64::from_str_radix(bits, 16).ok());
+        let is_killed = pending.is_some_and(|bits| bits & (1 << (Signal::SIGKILL as u32 - 1)) != 0);
+        is_killed || field("State:").is_some_and(|state| state.starts_with(['Z', 'X']))
+    }
+
+    /// Sends a signal, unless the process has ended.
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        if !self.is_running() {
+            return Ok(());
+        }
+        match kill(Pid::from_raw(self.pid), signal) {
+            Ok(()) | Err(Errno::ESRCH) => Ok(()),
+            Err(error) => bail!("cannot send {signal} to process {}: {error}", self.pid),
+        }
+    }
+}
+
+/// The device and inode, and the canonical path, of the directory that holds a record.
+fn identify_parent(run_path: &Path) -> std::io::Result<(String, String)> {
+    let directory = run_path.with_file_name(".").canonicalize()?;
+    let metadata = fs::metadata(&directory)?;
+    Ok((format!("{}:{}", metadata.dev(), metadata.ino()), directory.display().to_string()))
+}
+
+/// Where the record `DIR/run/NAME` is kept while its daemon is stopped: `DIR/.run.NAME`.
+fn spare_path(run_path: &Path) -> PathBuf {
+    let name = run_path.file_name().unwrap_or_default().to_string_lossy();
+    run_path.parent().unwrap_or(run_path).with_file_name(format!(".run.{name}"))
+}
+
+fn rename_if_exists(from: &Path, to: &Path) -> std::io::Result<()> {
+    fs::rename(from, to).or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+/// The start time of a process that runs; a zombie has ended when none of its threads is left.
+fn start_ticks_of(pid: i32) -> Option<u64> {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    // The second field is the program's name in parentheses and may hold anything; fields are counted behind it.
+    let mut fields = stat.rsplit_once(')')?.1.split_whitespace();
+    let state = fields.next()?;
+    if matches!(state, "Z" | "X") && !has_other_threads(pid) {
+        return None;
+    }
+    fields.nth(18)?.parse().ok()
+}
+
+/// The first thread of a killed process may be a zombie while others still hold its files, locks and ports.
+fn has_other_threads(pid: i32) -> bool {
+    fs::read_dir(format!("/proc/{pid}/task")).is_ok_and(|threads| threads.count() > 1)
+}
+
+/// A daemon that was spawned and has not reported readiness yet.
+#[derive(Debug)]
+pub(crate) struct Starting {
+    child: Child,
+    stdout: ChildStdout,
+    log_path: PathBuf,
+    /// The length of the log before this start.
+    log_start: u64,
+}
+
+impl Starting {
+    /// Spawns a daemon and records its process. It gets its own process group, so that Ctrl-C does not reach it.
+    pub fn spawn(program: &Path, arguments: Vec<OsString>, run_path: &Path, log_path: &Path) -> Result<Self> {
+        keep_files_from_children();
+        let log = OpenOptions::new().create(true).append(true).open(log_path);
+        let log = log.with_context(|| format!("open {}", log_path.display()))?;
+        let log_start = log.metadata().map_or(0, |file| file.len());
+        let mut child = Command::new(program)
+            .args(arguments)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(log)
+            .process_group(0)
+            .spawn()
+            .with_context(|| format!("run {}", program.display()))?;
+        let pid = i32::try_from(child.id()).context("a process id fits 31 bits")?;
+        if let Err(error) = RunningProcess::record(pid, run_path) {
+            // `ika down` could never stop a process without a record.
+            child.kill().and_then(|()| child.wait()).context("stop a daemon whose process could not be recorded")?;
+            return Err(error);
+        }
+        let stdout = child.stdout.take().context("the daemon's standard output is piped")?;
+        Ok(Self { child, stdout, log_path: log_path.to_owned(), log_start })
+    }
+
+    /// Waits for the readiness line on the daemon's standard output. A daemon that misses the deadline keeps running.
+    pub async fn ready(&mut self, deadline: Time) -> Result<()> {
+        let mut poll = tokio::time::interval(Duration::from_millis(5));
+        while boot_clock_now() < deadline && wait_until_readable(&self.stdout, Time::ZERO) == Ok(false) {
+            poll.tick().await;
+        }
+        self.ready_blocking(deadline)
+    }
+
+    /// Does not wait for readiness. A thread collects the exit status, so that no zombie remains.
+    pub fn detach(mut self, name: String) -> Result<()> {
+        let wait = move || match self.child.wait() {
+            Ok(status) if status.success() => {}
+            Ok(status) => tracing::warn!("{name} exited ({status}): {}", exit_cause(&self.log_path, self.log_start)),
+            Err(error) => tracing::warn!(%error, "cannot wait for {name}"),
+        };
+        std::thread::Builder::new().spawn(wait).map(drop).context("start a thread")
+    }
+
+    /// [`Self::ready`] for callers without a runtime.
+    pub fn ready_blocking(&mut self, deadline: Time) -> Result<()> {
+        if !wait_until_readable(&self.stdout, deadline).context("wait for the daemon")? {
+            bail!("is running, but is not ready yet; see {}", self.log_path.display());
+        }
+        let mut line = String::new();
+        BufReader::new(&mut self.stdout).read_line(&mut line).context("read the daemon's readiness line")?;
+        if line.trim().is_empty() {
+            let status = self.child.wait().context("wait for the daemon to exit")?;
+            bail!("failed to start ({status}): {}", exit_cause(&self.log_path, self.log_start));
+        }
+        Ok(())
+    }
+}
+
+/// Whoever started this program may have given it a lock, or a pipe at whose end somebody waits. Daemons that outlive it must
+/// not hold them.
+fn keep_files_from_children() {
+    const FIRST: c_uint = 3;
+    let flag = CLOSE_RANGE_CLOEXEC.cast_signed();
+    // SAFETY: the call changes nothing but which files children get; those of this program were opened so that they get none.
+    let marked = unsafe { close_range(FIRST, c_uint::MAX, flag) };
+    if let Err(error) = Errno::result(marked) {
+        tracing::debug!(%error, "daemons keep the files that were given to this program");
+    }
+}
+
+/// Whether there is something to read, or an end, before the deadline.
+fn wait_until_readable(pipe: &ChildStdout, deadline: Time) -> nix::Result<bool> {
+    loop {
+        let remaining = deadline.since(boot_clock_now());
+        let timeout = PollTimeout::try_from(remaining).unwrap_or(PollTimeout::MAX);
+        match poll(&mut [PollFd::new(pipe.as_fd(), PollFlags::POLLIN)], timeout) {
+            Err(Errno::EINTR) => {}
+            ready => return ready.map(|count| count > 0),
+        }
+    }
+}
+
+/// Why a daemon exited, from the part of its log after `start`: its fatal error, or else its last line.
+pub(crate) fn exit_cause(log_path: &Path, start: u64) -> String {
+    const TAIL_BYTES: u64 = 64 << 10;
+    let read_tail = || -> std::io::Result<Vec<u8>> {
+        let mut log = File::open(log_path)?;
+        let length = log.metadata()?.len();
+        // A log that is shorter than before has been rotated.
+        let start = if start > length { 0 } else { start };
+        log.seek(SeekFrom::Start(start.max(length.saturating_sub(TAIL_BYTES))))?;
+        let mut tail = Vec::new();
+        log.take(TAIL_BYTES).read_to_end(&mut tail).map(|_| tail)
+    };
+    let tail = read_tail().unwrap_or_default();
+    let tail = String::from_utf8_lossy(&tail);
+    let mut lines = tail.lines().rev().filter(|line| !line.trim().is_empty());
+    let fatal = lines.clone().find_map(|line| line.strip_prefix("ika: "));
+    format!("{} (see {})", fatal.or_else(|| lines.next()).unwrap_or("nothing was logged"), log_path.display())
+}
+
+pub(crate) async fn wait_until_ended(name: &str, process: RunningProcess) -> Result<()> {
+    let deadline = boot_clock_now() + STOP_DEADLINE;
+    let mut look = tokio::time::interval(LOOK_AGAIN_AFTER);
+    while process.is_running() {
+        if boot_clock_now() >= deadline {
+            bail!("{name} (process {}) has not exited; check its log, or end it with `kill -9 {0}`", process.pid);
+        }
+        look.tick().await;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use nix::fcntl::{FcntlArg, FdFlag, fcntl};
+
+    use super::*;
+
+    #[test]
+    fn children_get_no_files_that_were_given_to_their_starter() {
+        let (given, _other) = std::io::pipe().expect("a pipe");
+        let has_flag = |flags| FdFlag::from_bits_retain(flags).contains(FdFlag::FD_CLOEXEC);
+        fcntl(&given, FcntlArg::F_SETFD(FdFlag::empty())).expect("as a shell gives it");
+        assert!(!has_flag(fcntl(&given, FcntlArg::F_GETFD).expect("its flags")));
+        keep_files_from_children();
+        assert!(has_flag(fcntl(&given, FcntlArg::F_GETFD).expect("its flags")));
+    }
+
+    #[test]
+    fn the_cause_of_an_exit_is_the_fatal_error_of_this_start() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = directory.path().join("log");
+        let earlier = "ika: an earlier failure\n";
+        fs::write(&log, format!("{earlier}INFO starting\nika: open block: I/O error\nWARN the watcher\n")).unwrap();
+        assert!(exit_cause(&log, 0).starts_with("open block: I/O error (see "));
+        fs::write(&log, format!("{earlier}ERROR panic\n\n")).unwrap();
+        assert!(exit_cause(&log, earlier.len() as u64).starts_with("ERROR panic (see "));
+    }
+
+    #[test]
+    fn a_record_moves_with_its_directory_but_a_copy_names_no_process() {
+        let place = tempfile::tempdir().unwrap();
+        let [original, copy, moved] = ["an original", "copy", "moved"].map(|name| place.path().join(name));
+        [&original, &copy].into_iter().try_for_each(fs::create_dir).unwrap();
+        assert!(RunningProcess::record(std::process::id().cast_signed(), &original.join("osd.0")).unwrap());
+        fs::copy(original.join("osd.0"), copy.join("osd.0")).unwrap();
+        assert_eq!(RunningProcess::find(&copy.join("osd.0")).unwrap(), None);
+        assert_eq!(RunningProcess::find_original(&copy.join("osd.0")).unwrap(), original.canonicalize().ok());
+        fs::rename(&original, &moved).unwrap();
+        assert!(RunningProcess::find(&moved.join("osd.0")).unwrap().is_some());
+    }
+
+    #[test]
+    fn only_the_very_process_is_found_again() {
+        let place = tempfile::tempdir().expect("a temporary folder");
+        let run = place.path().join("osd.0");
+        assert_eq!(RunningProcess::find(&run).expect("no file is no process"), None);
+        let me = i32::try_from(std::process::id()).expect("fits");
+        let ticks = start_ticks_of(me).expect("this process runs");
+        fs::write(&run, format!("{me} {ticks}\n")).expect("write");
+        assert!(RunningProcess::find(&run).expect("read").is_some());
+        fs::write(&run, format!("{me} {}\n", ticks + 1)).expect("write");
+        assert_eq!(RunningProcess::find(&run).expect("read"), None);
+        fs::write(&run, "half a li").expect("write");
+        assert_eq!(RunningProcess::find(&run).expect("read"), None);
+    }
+}
