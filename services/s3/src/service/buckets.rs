@@ -8,10 +8,9 @@ use s3_http::{
     times::timestamp,
 };
 use s3_store::{
-    StoreError,
     buckets::{BucketInfo, Layout, Made, NewBucket, Removed, VERSIONING, Versioning},
     lock,
-    objects::{Item, Query, VersionsAfter},
+    objects::{Query, VersionsAfter},
 };
 use s3s::{
     S3ErrorCode, S3Result,
@@ -230,20 +229,7 @@ impl Service {
         let removed = match &bucket.layout {
             Layout::Indexed(record) => storage.buckets.remove(&bucket.name, record, &storage.indexes, request).await,
             Layout::Sharded => {
-                let (mut query, mut after, mut more) = (Query { items_max: 1000, ..Query::default() }, None, true);
-                while more {
-                    let page = store.uploads(&query, after).await.map_err(of_store)?;
-                    for item in page.items {
-                        let Item::Entry { key, value: upload, .. } = item else { continue };
-                        match store.abort(&key, upload.id, request).await {
-                            Ok(()) | Err(StoreError::NoSuchUpload) => {
-                                (query.after, after) = (key.into(), Some(upload.id))
-                            }
-                            Err(error) => return Err(of_store(error)),
-                        }
-                    }
-                    more = page.more;
-                }
+                store.abort_all_uploads(request).await.map_err(of_store)?;
                 storage.buckets.remove_sharded(&bucket, storage.unique_id().await.map_err(of_store)?).await
             }
         };

@@ -5,3 +5,4 @@ pub mod conversion;
 pub mod garbage;
 pub(crate) mod objects;
 pub mod shards;
+pub mod storage;

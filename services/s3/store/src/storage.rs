@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use client::{
-    Cluster, ClusterClock, Error, ErrorKind, Result,
+    Cluster, ClusterClock, Error, Result,
     classes::s3_index::{Tag, encode},
 };
 use futures::future::BoxFuture;
@@ -28,7 +28,6 @@ use crate::{
     indexes::Indexes,
     inline::Inlining,
     key_locks::KeyLocks,
-    legacy::shards::Seen,
     objects::Actor,
     options::{Options, Shared},
     outbox::Outboxes,
@@ -195,22 +194,10 @@ impl Storage {
     /// A bucket's object versions, and the bytes of its versions and uploaded parts.
     pub fn usage<'a>(&'a self, bucket: &'a BucketInfo) -> BoxFuture<'a, Result<(u64, u64)>> {
         Box::pin(async move {
-            if let Some(name) = bucket.index_name() {
-                return self.indexes.open(&name).await?.usage().await;
+            match bucket.index_name() {
+                Some(name) => self.indexes.open(&name).await?.usage().await,
+                None => self.sharded_usage(bucket).await,
             }
-            let (shards, mut usage) = (self.buckets.shards(bucket), (0, 0));
-            for shard in shards.shards() {
-                match shards.shard_record(shard).await {
-                    Err(error) if error.kind == ErrorKind::Invalid && self.await_conversion(bucket).await? => {
-                        let Some(now) = self.buckets.look(&bucket.name).await? else { return Ok((0, 0)) };
-                        return Box::pin(self.usage(&now)).await;
-                    }
-                    record => {
-                        usage = record?.map_or(usage, |record| (usage.0 + record.objects, usage.1 + record.bytes))
-                    }
-                }
-            }
-            Ok(usage)
         })
     }
 
@@ -249,13 +236,10 @@ impl Storage {
                 if bucket.layout != Layout::Sharded {
                     return Ok(bucket.decoded(CORS)?.unwrap_or_default());
                 }
-                match self.buckets.shards(&bucket).cors_rules().await {
-                    Ok(Seen::Open(rules)) => return Ok(rules),
-                    Err(error) if error.kind != ErrorKind::Invalid || !self.await_conversion(&bucket).await? => {
-                        return Err(error);
-                    }
-                    _ => found = self.buckets.look(name).await?,
+                if let Some(rules) = self.sharded_cors_rules(&bucket).await? {
+                    return Ok(rules);
                 }
+                found = self.buckets.look(name).await?;
             }
             Ok(Vec::new())
         })

@@ -9,18 +9,17 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use client::{
-    CommandArguments, Error, ErrorKind, Result,
-    classes::s3_index::{Content, Data, Tag, decode, encode, entry_key, part_key},
+    CommandArguments, Result,
+    classes::s3_index::{Tag, encode},
 };
 use s3_store::{
     Storage,
-    blobs::{Owner, Place},
     garbage::{GRACE_MS, Garbage},
     indexes::unless_missing,
-    legacy::conversion::Progress,
+    legacy::storage::Reference,
     objects::{
         Indexed,
-        records::{IndexOwner, decode_second, index_name},
+        records::{IndexOwner, decode_second},
     },
     write_intents::WriterRecord,
 };
@@ -135,30 +134,10 @@ impl OrphanScan {
         if let Some(IndexOwner { index, key, part }) = decode_second(owner).transpose()? {
             return Ok((self.is_in_index(&index, &key, part, tag).await?, part));
         }
-        let Owner { shard, place } = decode(owner)?;
-        let damaged = || Error::damaged(format!("the owner of blob {tag} is not a shard: `{shard}`"));
-        let bucket: Tag = shard.split_once('.').and_then(|(id, _)| id.parse().ok()).ok_or_else(damaged)?;
-        let (record, part) = match &place {
-            Place::Entry(key) => (entry_key(key), None),
-            Place::Part(upload, number) => (part_key(*upload, *number), Some((*upload, *number))),
-        };
-        let found = match self.storage.pools.index.object(&shard).omap_values([record]).await {
-            Err(error) if error.kind == ErrorKind::NotFound => None,
-            found => found?.into_values().next().map(|value| decode::<Content>(&value)).transpose()?,
-        };
-        // The shard is authoritative only if the bucket had not been converted when the shard was read.
-        let converted =
-            self.storage.buckets.attempt(bucket).await?.filter(|attempt| attempt.progress == Progress::Done);
-        let is_referenced = match (converted, place) {
-            (None, _) => found.is_some_and(|entry| matches!(entry.data, Data::Blob(blob) if blob.tag == tag)),
-            (Some(attempt), Place::Entry(key)) => {
-                let key = String::from_utf8(key).map_err(|_| damaged())?;
-                self.is_in_index(&index_name(bucket, attempt.number), &key, None, tag).await?
-            }
-            // The owner record of a part lacks the key that the index needs. Keeping the part is the safe choice.
-            (Some(_), Place::Part(..)) => true,
-        };
-        Ok((is_referenced, part))
+        match self.storage.sharded_reference(owner, tag).await? {
+            Reference::Decided { is_referenced, part } => Ok((is_referenced, part)),
+            Reference::Converted { index, key } => Ok((self.is_in_index(&index, &key, None, tag).await?, None)),
+        }
     }
 
     /// Only the index of a removed bucket is missing.
