@@ -1,12 +1,12 @@
-//! `./dev bench`: chooses a build and a default benchmark, and runs `ika-bench` on that build's `ika`.
+//! `./dev bench`: chooses a build, installs the peers, and runs `ika-bench` on that build's `ika`.
 
 use std::{
-    fs,
+    env, fs,
     path::{Path, PathBuf},
     process::Command,
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::{
     release,
@@ -14,20 +14,21 @@ use crate::{
     test_run,
 };
 
-/// With any other option, `--compare` without a command means `ladder`.
-const OPTIONS_OF_ALL: [&str; 9] =
-    ["--compare", "--seconds", "--rounds", "--quick", "--plot", "--unencrypted", "--keys", "--files", "--image-mib"];
-/// These benchmarks measure only other processes, so a plain build of `ika-bench` can run them.
-const EXTERNAL: [&str; 6] = ["all", "services", "tenfold", "file-work", "device-reads", "images"];
+/// These commands measure code in their own process, so `ika-bench` must be built like the program.
+const IN_PROCESS: [&str; 7] = ["ladder", "client", "scaling", "saturation", "monitors", "map-changes", "placement"];
+/// These commands run fio on the C libraries. So does the default command.
+const WITH_LIBRARIES: [&str; 3] = ["all", "services", "images"];
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Build {
-    /// The programs that the tests use.
-    Plain,
+#[derive(Debug, PartialEq, Eq)]
+enum Build<'a> {
     /// The contents of the tarball of `./dev package`.
     Package,
+    /// The programs that the tests use.
+    Plain,
     /// What `./dev release` builds.
     Pgo,
+    /// This program, with a plain `ika-bench`.
+    Given(&'a str),
 }
 
 pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<()> {
@@ -35,32 +36,50 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<()> {
     if arguments.contains(&"--help") {
         return steps::cargo(root, &["run", "--locked", "--quiet", "--bin", "ika-bench", "--", "--help"]);
     }
+    let name = arguments.first().copied().filter(|first| !first.starts_with('-'));
+    let mut paths: Vec<PathBuf> = env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect();
+    if name.is_none() || arguments.iter().any(|word| matches!(*word, "--compare" | "--targets" | "--contract")) {
+        paths.push(install_peers(root)?);
+    }
     let target = steps::target_folder()?;
+    let build_bench = |profile, directory| {
+        steps::cargo(root, &["build", "--locked", "--profile", profile, SHARED_FEATURES, "--package=ika-bench"])
+            .map(|()| target.join(directory))
+    };
     let (bench, program, libraries) = match build {
+        Build::Package => {
+            let unpacked = unpack_package(root, &target.join("unpacked"))?;
+            let is_in_process = name.is_some_and(|name| IN_PROCESS.contains(&name));
+            let bench = if is_in_process { build_bench("release", "release") } else { build_bench("dev", "debug") };
+            (bench?, unpacked.join("bin/ika"), Some(unpacked.join("lib/ika/lib")))
+        }
         Build::Plain => {
             steps::cargo(root, &["build", "--locked", "--workspace", "--bins"])?;
             (target.join("debug"), target.join("debug/ika"), None)
-        }
-        Build::Package => {
-            let unpacked = unpack_package(root, &target.join("unpacked"))?;
-            let (profile, directory) =
-                if EXTERNAL.contains(&arguments[0]) { ("dev", "debug") } else { ("release", "release") };
-            steps::cargo(root, &["build", "--locked", "--profile", profile, SHARED_FEATURES, "--package=ika-bench"])?;
-            (target.join(directory), unpacked.join("bin/ika"), Some(unpacked.join("lib/ika/lib")))
         }
         Build::Pgo => {
             let programs = release::build(root, release::Profile::Kept)?;
             (programs.clone(), programs.join("ika"), None)
         }
+        Build::Given(program) => {
+            let program = fs::canonicalize(program).with_context(|| format!("invalid --program `{program}`"))?;
+            (build_bench("dev", "debug")?, program, env::var_os("IKA_LIB_DIR").map(PathBuf::from))
+        }
     };
     let mut command = Command::new(bench.join("ika-bench"));
-    command.env("IKA_PROGRAM", program);
-    if matches!(arguments[0], "images" | "services" | "all") {
+    command.env("IKA_PROGRAM", program).env("PATH", env::join_paths(paths)?);
+    if name.is_none_or(|name| WITH_LIBRARIES.contains(&name)) {
         command.env("IKA_LIB_DIR", libraries.map_or_else(|| test_run::build_libraries(root), Ok)?);
     }
     let status = command.args(&arguments).status().context("start ika-bench")?;
     ensure!(status.success(), "`ika-bench {}` failed", arguments.join(" "));
     Ok(())
+}
+
+/// Returns the directory of MinIO's program. If a peer cannot be installed, `ika-bench` names it where it is needed.
+fn install_peers(root: &Path) -> Result<PathBuf> {
+    let output = Command::new(root.join("xtask/install-test-tools")).arg("--bench").stderr(std::io::stderr()).output();
+    Ok(String::from_utf8(output.context("start xtask/install-test-tools")?.stdout)?.trim_end().into())
 }
 
 /// Runs `./dev package`, which prints the tarball's path last, and replaces `directory` with the tarball's contents.
@@ -78,25 +97,22 @@ fn unpack_package(root: &Path, directory: &Path) -> Result<PathBuf> {
     Ok(directory.to_owned())
 }
 
-/// The build, and the arguments of `ika-bench`, which begin with a command.
-fn plan(mut arguments: Vec<&str>) -> Result<(Build, Vec<&str>)> {
-    let flags = ["--plain", "--package"].map(|flag| arguments.extract_if(.., |given| *given == flag).count() > 0);
-    if arguments.first().is_none_or(|first| first.starts_with("--")) {
-        let fits_all =
-            |given: &&str| !given.starts_with("--") || OPTIONS_OF_ALL.iter().any(|name| given.starts_with(name));
-        let is_all = arguments.contains(&"--compare") && arguments.iter().all(fits_all);
-        arguments.insert(0, if is_all { "all" } else { "ladder" });
+/// The build, and the remaining arguments, which are those of `ika-bench`.
+fn plan(arguments: Vec<&str>) -> Result<(Build<'_>, Vec<&str>)> {
+    let (mut builds, mut rest) = (Vec::new(), Vec::new());
+    let mut words = arguments.into_iter();
+    while let Some(word) = words.next() {
+        match (word, word.strip_prefix("--program=")) {
+            ("--package", _) => builds.push(Build::Package),
+            ("--plain", _) => builds.push(Build::Plain),
+            ("--pgo", _) => builds.push(Build::Pgo),
+            ("--program", _) => builds.push(Build::Given(words.next().context("--program needs a file")?)),
+            (_, Some(program)) => builds.push(Build::Given(program)),
+            _ => rest.push(word),
+        }
     }
-    let build = match flags {
-        [true, true] => bail!("--plain and --package select different builds: expected one of them"),
-        [true, false] => Build::Plain,
-        [false, true] => Build::Package,
-        _ if matches!(arguments[0], "all" | "services" | "tenfold" | "file-work" | "device-reads") => Build::Package,
-        _ if matches!(arguments[0], "map-changes" | "saturation") => Build::Package,
-        _ if matches!(arguments[0], "pauses" | "recovery" | "monitors") => Build::Plain,
-        _ => Build::Pgo,
-    };
-    Ok((build, arguments))
+    ensure!(builds.len() <= 1, "expected at most one of --package, --plain, --pgo and --program");
+    Ok((builds.pop().unwrap_or(Build::Package), rest))
 }
 
 #[cfg(test)]
@@ -104,20 +120,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_arguments_select_a_build_and_a_benchmark() {
+    fn the_shipped_build_is_measured_unless_another_is_named() {
         for (given, build, passed) in [
-            ("", Build::Pgo, "ladder"),
-            ("--contract", Build::Pgo, "ladder --contract"),
-            ("--compare --layers s3", Build::Pgo, "ladder --compare --layers s3"),
-            ("--compare --rounds=3 --seconds 2", Build::Package, "all --compare --rounds=3 --seconds 2"),
-            ("--plain --compare", Build::Plain, "all --compare"),
-            ("services --compare", Build::Package, "services --compare"),
-            ("--package images", Build::Package, "images"),
-            ("pauses 5", Build::Plain, "pauses 5"),
-            ("tenfold", Build::Package, "tenfold"),
+            ("", Build::Package, ""),
+            ("pauses 5", Build::Package, "pauses 5"),
+            ("--plain --compare", Build::Plain, "--compare"),
+            ("ladder --pgo", Build::Pgo, "ladder"),
+            ("server --program /bin/ika --quick", Build::Given("/bin/ika"), "server --quick"),
+            ("--program=ika s3", Build::Given("ika"), "s3"),
         ] {
-            assert_eq!(plan(given.split_whitespace().collect()).unwrap(), (build, passed.split(' ').collect()));
+            assert_eq!(plan(given.split_whitespace().collect()).unwrap(), (build, passed.split_whitespace().collect()));
         }
-        assert!(plan(vec!["--plain", "--package"]).is_err());
+        assert!(plan(vec!["--plain", "--package"]).is_err() && plan(vec!["--program"]).is_err());
     }
 }
