@@ -107,7 +107,8 @@ impl State {
 pub fn rebuild(from: Rebuild) -> Result<(State, MonId)> {
     let backup_history = from.backup.as_ref().and_then(State::history);
     let osd_count = from.histories.len();
-    let histories: Vec<MapHistory> = from.histories.into_iter().chain(backup_history).collect();
+    let mut histories: Vec<MapHistory> = from.histories.into_iter().chain(backup_history).collect();
+    let damage: Vec<Error> = histories.iter_mut().flat_map(remove_undecodable_increments).collect();
     if let Some(other) = histories.iter().find(|history| history.newest.cluster != from.cluster) {
         return Err(Error::invalid(format!(
             "one of the maps belongs to cluster {}, but the monitors belong to cluster {}",
@@ -135,10 +136,24 @@ pub fn rebuild(from: Rebuild) -> Result<(State, MonId)> {
 
     let id = MonId(first);
     let roster = Roster::new(from.group, map.map(), BTreeMap::from([(id, from.folder)]));
-    let text = format!("the monitors were rebuilt from the map of epoch {known} and continue at epoch {}", map.epoch());
+    let mut text =
+        format!("the monitors were rebuilt from the map of epoch {known} and continue at epoch {}", map.epoch());
+    if let Some(first) = damage.first() {
+        text += &format!("; undecodable map increments that were left out: {}, such as {first}", damage.len());
+    }
     let line = LogLine { time_ms: from.wall_ms, level: LogLevel::Warning, text };
     let before = from.backup.unwrap_or_default();
     Ok((before.continued(map, steps, roster.encode(), line), id))
+}
+
+/// Returns the causes. The new monitors must not serve such an increment, and another history may have it intact.
+fn remove_undecodable_increments(history: &mut MapHistory) -> Vec<Error> {
+    let mut causes = Vec::new();
+    history.increments.retain(|epoch, bytes| {
+        let note = |error: Error| causes.push(error.context(format!("epoch {epoch}")));
+        map::decode_increment(bytes).map_err(note).is_ok()
+    });
+    causes
 }
 
 /// The history to continue: it has the pools of all OSDs, most OSDs can follow it, and it is the newest such.
@@ -167,7 +182,8 @@ fn continues(later: &MapHistory, earlier: &MapHistory) -> bool {
     if later.newest.epoch() <= epoch {
         return later.newest.epoch() == epoch && later.newest.checksum() == map.checksum();
     }
-    let increment = |epoch: Epoch| map::decode_increment(later.increments.get(&epoch)?).ok();
+    let decode = |bytes: &Bytes| map::decode_increment(bytes).expect("`rebuild` has removed the undecodable ones");
+    let increment = |epoch: Epoch| later.increments.get(&epoch).map(decode);
     match (increment(epoch), increment(epoch.next())) {
         (Some(same), _) => same.result_checksum == map.checksum(),
         (None, Some(next)) => map.map().apply(&next).is_ok(),
@@ -230,6 +246,18 @@ mod tests {
         assert_eq!(id, MonId(104));
         assert!(after.client_next.0 > before.client_next.0 + (1 << 31));
         assert_eq!(State::restore(&rebuilt.snapshot()).unwrap().snapshot(), rebuilt.snapshot());
+    }
+
+    #[test]
+    fn an_undecodable_increment_is_reported_and_taken_from_another_osd() {
+        let state = used();
+        let intact = history(&state, 1);
+        let mut damaged = intact.clone();
+        damaged.increments.insert(Epoch(3), Bytes::from_static(b"damaged"));
+        let histories = vec![damaged, intact.clone()];
+        let (rebuilt, _) = rebuild(wanted(state.map().unwrap().cluster, histories, None)).unwrap();
+        assert_eq!(rebuilt.history().unwrap().increments[&Epoch(3)], intact.increments[&Epoch(3)]);
+        assert!(rebuilt.log().any(|line| line.text.contains("left out: 1, such as epoch 3")));
     }
 
     #[test]
