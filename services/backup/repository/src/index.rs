@@ -1,6 +1,9 @@
 //! The index in memory: which pack has which blob.
 
-use std::collections::HashMap;
+use std::{
+    collections::HashMap,
+    hash::{BuildHasher, RandomState},
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +27,8 @@ impl IndexFile {
 }
 
 struct Position {
+    id: Id,
+    kind: BlobKind,
     /// An index into `Index::packs`.
     pack: u32,
     offset: u32,
@@ -31,11 +36,16 @@ struct Position {
     uncompressed_length: u32,
 }
 
-/// Takes 50 to 110 bytes for each blob. Of several copies of a blob, it knows the first.
+/// Takes about 65 bytes for each blob. Of several copies of a blob, it knows the first.
+///
+/// One hash table would take up to 180 bytes for each blob while it grows.
 #[derive(Default)]
 pub(crate) struct Index {
     packs: Vec<Id>,
-    blobs: HashMap<(BlobKind, Id), Position>,
+    /// Each shard is sorted.
+    shards: HashMap<u16, Vec<Position>>,
+    /// Keyed, so that no choice of files fills one shard.
+    hasher: RandomState,
 }
 
 impl Index {
@@ -43,17 +53,33 @@ impl Index {
         let number = u32::try_from(self.packs.len()).expect("memory holds fewer than 2^32 packs");
         self.packs.push(pack.id);
         for &Blob { id, kind, offset, length, uncompressed_length } in &pack.blobs {
-            self.blobs.entry((kind, id)).or_insert(Position { pack: number, offset, length, uncompressed_length });
+            let shard = self.shards.entry(shard_of(&self.hasher, id)).or_default();
+            if let Err(at) = search(shard, kind, id) {
+                if shard.len() == shard.capacity() {
+                    shard.reserve_exact(shard.len() / 8 + 1);
+                }
+                shard.insert(at, Position { id, kind, pack: number, offset, length, uncompressed_length });
+            }
         }
     }
 
     /// The blob and the id of its pack.
     pub fn find(&self, kind: BlobKind, id: Id) -> Option<(Id, Blob)> {
-        let &Position { pack, offset, length, uncompressed_length } = self.blobs.get(&(kind, id))?;
+        let shard = self.shards.get(&shard_of(&self.hasher, id))?;
+        let Position { pack, offset, length, uncompressed_length, .. } = shard[search(shard, kind, id).ok()?];
         Some((self.packs[pack as usize], Blob { id, kind, offset, length, uncompressed_length }))
     }
 
     pub fn packs(&self) -> &[Id] {
         &self.packs
     }
+}
+
+fn shard_of(hasher: &RandomState, id: Id) -> u16 {
+    let [one, other, ..] = hasher.hash_one(id).to_le_bytes();
+    u16::from_le_bytes([one, other])
+}
+
+fn search(shard: &[Position], kind: BlobKind, id: Id) -> Result<usize, usize> {
+    shard.binary_search_by_key(&(id, kind == BlobKind::Tree), |found| (found.id, found.kind == BlobKind::Tree))
 }
