@@ -88,6 +88,36 @@ spec:
                       value: { type: string }
                       effect: { type: string, enum: [NoSchedule, PreferNoSchedule, NoExecute] }
                       tolerationSeconds: { type: integer, format: int64 }
+                remoteAccess:
+                  description: The role and the proxy with which the job worker, gateways and managers reach remotes.
+                  type: object
+                  properties:
+                    serviceAccountName:
+                      description: A ServiceAccount that has a role at the S3 service.
+                      type: string
+                      maxLength: 253
+                      pattern: '^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$'
+                    env:
+                      description: The variables of a proxy or a role, as in a container.
+                      type: array
+                      maxItems: 32
+                      items:
+                        type: object
+                        required: [name]
+                        oneOf: [{ required: [value] }, { required: [valueFrom] }]
+                        properties:
+                          name: { type: string, maxLength: 64, pattern: '^(AWS_[A-Z0-9_]+|(HTTPS?|ALL|NO)_PROXY)$' }
+                          value: { type: string, maxLength: 4096 }
+                          valueFrom:
+                            type: object
+                            required: [secretKeyRef]
+                            properties:
+                              secretKeyRef:
+                                type: object
+                                required: [name, key]
+                                properties:
+                                  name: { type: string, maxLength: 253 }
+                                  key: { type: string, maxLength: 253 }
                 retire:
                   description: The UUIDs of OSDs to drain and purge, and monitors to replace, such as mon.b.
                   type: array

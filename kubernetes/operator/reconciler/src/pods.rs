@@ -15,7 +15,7 @@ use crate::{
     job_worker, keys,
     object::digest,
     secret_name,
-    spec::DaemonSpec,
+    spec::{DaemonSpec, RemoteAccess},
 };
 
 pub(crate) const ROLE_LABEL: &str = "ika.io/role";
@@ -34,6 +34,8 @@ pub(crate) const CONFIG_VOLUME: usize = 1;
 const MEMORY_REQUEST_MIB: u64 = 256;
 /// How long a daemon without local state waits for a node that is unreachable. Kubernetes would wait five minutes.
 const UNREACHABLE_SECONDS: u32 = 30;
+/// Workers run jobs, gateways replicate buckets, and administrators run commands in the pods of managers.
+const ROLES_WITH_REMOTES: [&str; 3] = [job_worker::ROLE, "s3", "mgr"];
 const UNPRIVILEGED_USER: u32 = 65532;
 const HOST_KEY: &str = "kubernetes.io/hostname";
 pub(crate) const ZONE_KEY: &str = "topology.kubernetes.io/zone";
@@ -284,6 +286,13 @@ pub(crate) fn plan_stateless(
         return false;
     }
     variables.iter().for_each(|(name, value)| set_variable(&mut pod["containers"][0], name, value));
+    if ROLES_WITH_REMOTES.contains(&role) {
+        let RemoteAccess { service_account_name, env } = &context.spec.remote_access;
+        env.iter().for_each(|variable| push(&mut pod["containers"][0]["env"], variable.clone()));
+        if let Some(account) = service_account_name {
+            pod["serviceAccountName"] = account.as_str().into();
+        }
+    }
     add_liveness_probe(&mut pod, &format!("{role}.$POD_NAME"));
     let mut unreachable =
         json!({ "key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute" });

@@ -18,6 +18,8 @@ pub(crate) struct ClusterSpec {
     pub priority_class_name: Option<String>,
     #[serde(default)]
     pub tolerations: Vec<Value>,
+    #[serde(default)]
+    pub remote_access: RemoteAccess,
     pub monitors: MonitorsSpec,
     pub managers: DaemonSpec,
     pub osds: OsdsSpec,
@@ -37,6 +39,15 @@ pub(crate) struct DaemonSpec {
     pub node_selector: BTreeMap<String, String>,
     #[serde(default)]
     pub resources: Value,
+}
+
+/// The role and the proxy with which pods reach remotes.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RemoteAccess {
+    pub service_account_name: Option<String>,
+    #[serde(default)]
+    pub env: Vec<Value>,
 }
 
 #[derive(Debug, Deserialize)]

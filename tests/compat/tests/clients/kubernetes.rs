@@ -58,6 +58,12 @@ fn a_cluster_lives_on_a_real_control_plane() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root: ./dev test --long"]
+fn a_backup_schedule_runs_with_the_role_and_the_proxy_of_the_spec() -> Result<()> {
+    scenario("backups.py")?.as_mut().map_or(Ok(()), play)
+}
+
+#[test]
 #[ignore = "builds release 3 and needs root: ./dev test --long"]
 fn resources_and_volumes_of_release_3_survive_the_upgrade_of_the_chart() -> Result<()> {
     let Some(mut scenario) = scenario("upgrade.py")? else { return Ok(()) };

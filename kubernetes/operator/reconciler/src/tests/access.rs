@@ -95,4 +95,16 @@ fn a_worker_with_its_own_key_starts_with_the_first_job() {
     assert_eq!(pod["containers"][0]["command"], json!(["ika", "job", "worker"]));
     assert_eq!(pod["containers"][0]["args"], json!(["--id", "$(POD_NAME)"]));
     assert_eq!(pod["volumes"][1]["secret"]["items"][0]["key"], "client.job.c-job.keyring");
+    assert_eq!(pod["serviceAccountName"], json!(null));
+
+    let proxy = json!({ "name": "HTTPS_PROXY", "value": "http://proxy.test" });
+    world.spec()["remoteAccess"] = json!({ "serviceAccountName": "backups", "env": [proxy] });
+    world.settle();
+    for (kind, name, has_access) in
+        [(Kind::Deployment, "c-job", true), (Kind::Deployment, "c-mgr", true), (Kind::StatefulSet, "c-mon-a", false)]
+    {
+        let pod = &world.get(kind, name).unwrap().0["spec"]["template"]["spec"];
+        let has_proxy = pod["containers"][0]["env"].as_array().unwrap().contains(&proxy);
+        assert_eq!([has_proxy, pod["serviceAccountName"] == "backups"], [has_access; 2], "{name}");
+    }
 }
