@@ -42,7 +42,6 @@ use mds_state::{
 use tokio::{
     runtime,
     sync::{Notify, Semaphore},
-    time::{Instant, sleep_until},
 };
 use types::{Backoff, Error};
 
@@ -238,7 +237,7 @@ impl Volume {
             match reply.await {
                 Ok(Ok(response)) if is_change => return Ok(response),
                 Ok(Err(TRY_LATER)) => {
-                    sleep_until(Instant::now() + backoff.next_pause()).await;
+                    platform::pause(backoff.next_pause()).await;
                     // The change may rely on a lock of the session.
                     if is_change && self.when_valid(|state| Ok(state.session.generation() != generation)).await? {
                         return Err(Errno::EIO);

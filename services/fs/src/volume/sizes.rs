@@ -8,10 +8,7 @@ use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use mds_state::Ino;
-use tokio::{
-    task::JoinHandle,
-    time::{Instant, sleep_until, timeout},
-};
+use tokio::{task::JoinHandle, time::timeout};
 
 use super::{Lease, State, Volume, coherence::PATIENCE, io::Need, mirror::Mirror};
 use crate::Result;
@@ -172,7 +169,7 @@ impl Volume {
         // A file whose writer is frozen must not delay the others.
         let mut running = BTreeMap::<Ino, JoinHandle<()>>::new();
         while self.failure().is_none() {
-            sleep_until(Instant::now() + POLL_INTERVAL).await;
+            platform::pause(POLL_INTERVAL).await;
             let files = {
                 let mut state = self.lock();
                 let files: Vec<Ino> =

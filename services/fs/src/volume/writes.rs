@@ -10,7 +10,6 @@ use mds_state::{
     format::object_extents,
     protocol::{Context, Level, Operation, WriteIntent, Written},
 };
-use tokio::time::{Instant, sleep_until};
 use types::ErrorKind;
 
 use super::{
@@ -399,7 +398,7 @@ impl Volume {
                     let stored = store(&access, ino, &operations, &context, &range, stored_end).await;
                     match &stored.1 {
                         Err(error) if error.kind == ErrorKind::Full && volume.keep_refused(generation, ino, error) => {
-                            sleep_until(Instant::now() + REFUSED_PAUSE).await;
+                            platform::pause(REFUSED_PAUSE).await;
                         }
                         _ => break stored,
                     }
