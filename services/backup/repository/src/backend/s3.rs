@@ -39,6 +39,10 @@ const DOCUMENT_BYTES_MAX: usize = 8 << 20;
 const FILES_MAX: usize = 10_000_000;
 
 const RETENTION: &[(&str, &str)] = &[("retention", "")];
+const OBJECT_LOCK: &[(&str, &str)] = &[("object-lock", "")];
+/// The error codes with which services refuse a request that they do not know.
+const UNKNOWN_REQUEST: [&str; 4] =
+    ["MethodNotAllowed", "InvalidArgument", "InvalidRequest", "ObjectLockConfigurationNotFound"];
 const COMPLIANCE: &str = "COMPLIANCE";
 
 /// How to reach a bucket.
@@ -184,9 +188,13 @@ impl S3 {
         let is_file = call.method == Method::GET && call.path.is_some() && call.query.is_empty();
         let bytes_max = if is_file { READ_BYTES_MAX } else { DOCUMENT_BYTES_MAX };
         let (status, length) = (reply.status, reply.length().unwrap_or(1 << 20).min(bytes_max as u64));
+        // An expired key is not such a refusal.
+        let lacks_object_lock = |failure: &Failure| {
+            call.query == OBJECT_LOCK && (matches!(status.as_u16(), 405 | 501) || failure.is_any_of(&UNKNOWN_REQUEST))
+        };
         match reply.document_or_failure(bytes_max, limit(length)).await {
             Ok(body) => Ok((status, body)),
-            Err(failure) if failure.is_any_of(&["NotImplemented"]) => {
+            Err(failure) if failure.is_any_of(&["NotImplemented"]) || lacks_object_lock(&failure) => {
                 Err(Error::coded(ErrorCode::Unsupported, failure.error))
             }
             Err(Failure { error, .. }) if error.kind == ErrorKind::Full => Err(error.context("the remote is full")),
@@ -195,14 +203,6 @@ impl S3 {
             Err(failure) => Err(failure.error),
         }
     }
-}
-
-/// Whether the service has refused a request because it does not know it. An expired key is not such a refusal.
-fn lacks_feature(error: &Error) -> bool {
-    let codes =
-        ["405", "501", "MethodNotAllowed", "InvalidArgument", "InvalidRequest", "ObjectLockConfigurationNotFound"];
-    error.code() == Some(ErrorCode::Unsupported)
-        || codes.iter().any(|code| error.message.contains(&format!(": {code}")))
 }
 
 impl fmt::Display for S3 {
@@ -286,9 +286,11 @@ impl Backend for S3 {
     }
 
     async fn object_lock(&self) -> Result<Option<ObjectLock>> {
-        let document = match self.send(Call { query: &[("object-lock", "")], ..Call::default() }).await {
+        let document = match self.send(Call { query: OBJECT_LOCK, ..Call::default() }).await {
             // The bucket or the service has no object lock.
-            Err(error) if error.kind == ErrorKind::NotFound || lacks_feature(&error) => return Ok(None),
+            Err(error) if error.kind == ErrorKind::NotFound || error.code() == Some(ErrorCode::Unsupported) => {
+                return Ok(None);
+            }
             reply => reply?.1,
         };
         let root = Element::parse(&document);

@@ -75,6 +75,16 @@ async fn a_silent_or_stalled_remote_times_out() {
 }
 
 #[tokio::test]
+async fn only_the_status_or_the_code_of_a_refusal_shows_that_object_lock_is_unknown() {
+    let unknown = "<Error><Code>InvalidRequest</Code></Error>";
+    let expired = "<Error><Code>ExpiredToken</Code><Message>not: InvalidRequest</Message></Error>";
+    for (reply, is_unknown) in [((405, ""), true), ((501, ""), true), ((400, unknown), true), ((400, expired), false)] {
+        let (remote, _) = scripted(vec![reply], PATIENT).await;
+        assert_eq!(remote.object_lock().await.ok().map(|lock| lock.is_none()), is_unknown.then_some(true), "{reply:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_final_refusal_is_not_repeated() {
     let quota = "<Error><Code>XMinioAdminBucketQuotaExceeded</Code></Error>";
     for (reply, kind) in [((507, ""), ErrorKind::Full), ((400, quota), ErrorKind::Full), ((403, ""), ErrorKind::Denied)]
