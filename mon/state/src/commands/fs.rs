@@ -248,6 +248,7 @@ pub(super) fn set(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Res
     match setting {
         "max_mds" => entry.max_mds = count(1)?,
         "standby_count_wanted" => entry.standby_count_wanted = count(0)?,
+        "nowsync" => subvolumes::set_deferral(&fs_map, draft, entry.root, text)?,
         _ => {
             let quota_bytes = subvolumes::parse_quota(text)?;
             fs_map.volumes.entry(entry.root).and_modify(|root| root.quota_bytes = quota_bytes);

@@ -47,10 +47,14 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     query("fs get", &[FILE_SYSTEM], read("fs"), "Show the settings of a file system", status::get),
     change(
         "fs set",
-        &[FILE_SYSTEM, need("var", Choice(&["max_mds", "standby_count_wanted", "max_bytes"])), need("val", TEXT)],
+        &[
+            FILE_SYSTEM,
+            need("var", Choice(&["max_mds", "standby_count_wanted", "max_bytes", "nowsync"])),
+            need("val", TEXT),
+        ],
         write("fs"),
         DryRun::No,
-        "Set the number of active or standby MDS of a file system, or the quota of its root volume",
+        "Set the number of active or standby MDS of a file system, or the quota or nowsync of its root volume",
         fs::set,
     ),
     change(
@@ -82,6 +86,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             may("gid", ID),
             may("mode", TEXT),
             may("namespace_isolated", Confirm),
+            may("nowsync", Confirm),
         ],
         write("fs"),
         DryRun::No,
@@ -104,6 +109,14 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::No,
         "Set the quota of a subvolume to a size or to inf",
         subvolumes::resize,
+    ),
+    change(
+        "fs subvolume set",
+        &[VOLUME, SUBVOLUME, need("var", Choice(&["nowsync"])), need("val", TEXT), GROUP],
+        write("fs"),
+        DryRun::No,
+        "Set nowsync of a subvolume to true or false: whether its new mounts defer changes of metadata",
+        subvolumes::set,
     ),
     query(
         "fs subvolume getpath",

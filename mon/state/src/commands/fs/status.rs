@@ -143,6 +143,7 @@ pub(crate) fn status(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
 pub(crate) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let overview = Overview::of(view)?;
     let entry = overview.fs_map.file_system(arguments.text("fs_name"))?;
+    let root = overview.fs_map.resolve(&entry.name, "/")?.0;
     let info = overview.ranks(&entry.name).into_iter().enumerate().map(|(rank, (daemon, volumes))| {
         let state = format!("up:{}", overview.rank_state(&volumes));
         let info =
@@ -157,6 +158,7 @@ pub(crate) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
             "created": map::views::timestamp(entry.created_ms),
             "max_mds": entry.max_mds,
             "standby_count_wanted": entry.standby_count_wanted,
+            "nowsync": root.defers_metadata(view.map.map())?,
             "metadata_pool": entry.metadata_pool,
             "data_pools": entry.data_pools,
             "info": info.collect::<serde_json::Map<_, _>>(),

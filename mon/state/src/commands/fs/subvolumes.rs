@@ -1,8 +1,8 @@
 //! Subvolumes: volumes with their own quota, snapshots, RADOS namespace and owner.
 
-use map::fs::{FsMap, Volume};
+use map::fs::{FsMap, Volume, VolumeId};
 use serde_json::{Value, json};
-use types::{Error, ErrorCode, ErrorKind, Result, parse_size};
+use types::{Error, ErrorCode, ErrorKind, Release, Result, parse_size};
 use wire::{CommandAnswer, VolumeReport, VolumeState};
 
 use super::{access, add_volume, check_name, status::Overview};
@@ -18,6 +18,19 @@ use crate::{
 /// A size, or `inf` for no limit, which is stored as zero.
 pub(super) fn parse_quota(text: &str) -> Result<u64> {
     if matches!(text, "inf" | "infinite") { Ok(0) } else { parse_size(text) }
+}
+
+/// Changes the setting `nowsync` of a volume to `true` or `false`.
+pub(super) fn set_deferral(fs_map: &FsMap, draft: &mut Draft, volume: VolumeId, text: &str) -> Result<()> {
+    let defers: bool =
+        text.parse().map_err(|_| Error::invalid(format!("invalid nowsync `{text}`: expected true or false")))?;
+    if defers && !draft.map().daemons_support(Release::FIFTH) {
+        return Err(Error::invalid(
+            "the setting nowsync needs release 5 on all daemons; upgrade them and run `ika osd require-osd-release 5`",
+        ));
+    }
+    let change = fs_map.set_deferral(draft.map(), volume, defers)?;
+    draft.change(change)
 }
 
 fn named<'m>(fs_map: &'m FsMap, arguments: &Arguments) -> Result<&'m Volume> {
@@ -65,8 +78,19 @@ pub(crate) fn create(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
             )));
         }
     }
+    let id = volume.id;
+    if arguments.is_confirmed("nowsync") {
+        set_deferral(&fs_map, draft, id, "true")?;
+    }
     mds::store(fs_map, draft)?;
     Ok(answer_status(format!("subvolume '{name}' created")))
+}
+
+pub(crate) fn set(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let fs_map = FsMap::of(draft.map())?;
+    let text = arguments.text("val");
+    set_deferral(&fs_map, draft, named(&fs_map, arguments)?.id, text)?;
+    Ok(answer_status(format!("set subvolume '{}' nowsync to {text}", arguments.text("sub_name"))))
 }
 
 pub(crate) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -157,5 +181,6 @@ pub(crate) fn info(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnsw
         "pool_namespace": volume.namespace(),
         "mon_addrs": map.monitor_addresses().collect::<Vec<_>>(),
         "mds": volume.owner,
+        "nowsync": volume.defers_metadata(map)?,
     })))
 }
