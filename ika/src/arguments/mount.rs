@@ -24,7 +24,7 @@ pub struct Mount {
     /// The directory to mount on
     #[arg(value_name = "DIR")]
     pub directory: PathBuf,
-    /// Options of mount(8) such as ro, suid or allow_other; intr, nowsync, cache_size=, config=, name=, keyring=, log= and timeout=
+    /// Options of mount(8) such as ro, suid or allow_other; intr, nowsync, wsync, cache_size=, config=, name=, keyring=, log= and timeout=
     #[arg(long, short, value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
     /// The cluster configuration file [default: $IKA_CONFIG, or ika.toml in ika-data, /etc/ika or /var/lib/ika]
@@ -78,7 +78,8 @@ impl Mount {
                 Some(("timeout", time)) => self.timeout = types::parse_duration(time)?,
                 Some(("cache_size", size)) => self.cache_bytes = Some(types::parse_size(size)?),
                 // Ceph: the kernel client has these names.
-                None if matches!(&*option, "wsync" | "nowsync") => self.defers_metadata = option == "nowsync",
+                None if option == "nowsync" => self.defers_metadata = true,
+                None if option == "wsync" && mount.apply(&option) => self.defers_metadata = false,
                 _ if mount.apply(&option) => {}
                 _ => bail!("unknown mount option `{option}`; `ika mount --help` lists the options"),
             }

@@ -43,8 +43,8 @@ pub fn execute(mut arguments: Mount) -> Result<()> {
     config.keyring = arguments.keyring.clone().or(config.keyring);
     if !arguments.foreground && !arguments.detached {
         // `mount -a` does not recognize such a mount, because its source is a loop device.
-        let is_repeated =
-            arguments.defers_metadata && fuse::Mount::is_deferring_on(&arguments.source, &arguments.directory);
+        let may_defer = arguments.defers_metadata || options.may_inherit_deferral();
+        let is_repeated = may_defer && fuse::Mount::is_deferring_on(&arguments.source, &arguments.directory);
         return if is_repeated { Ok(()) } else { detach() };
     }
     if arguments.detached {
@@ -129,10 +129,15 @@ async fn serve(
 ) -> Result<()> {
     let served = async {
         let mounted = mounted?;
-        // A successor would let `fsync` succeed for changes that died with this process.
-        let standby = (!arguments.defers_metadata).then(|| mounted.start_standby(standby.into()));
+        // A successor would let `fsync` succeed for changes that died with this process. On a loop device, a
+        // successor that is killed could wait for its own reply to DESTROY.
+        let has_standby = !fs.defers_metadata() && !mounted.is_on_loop_device();
+        let standby = has_standby.then(|| mounted.start_standby(standby.into()));
         let standby = standby.transpose().context("start the standby process")?;
-        announce_ready(&format!("{} is mounted on {}", arguments.source, arguments.directory.display()));
+        announce_ready(&match mounted.warning().filter(|_| arguments.detached) {
+            Some(warning) => format!("{WARNING}{warning}"),
+            None => format!("{} is mounted on {}", arguments.source, arguments.directory.display()),
+        });
         tokio::select! {
             served = mounted.serve(shutdown) => served.context("serve the mount"),
             Some(()) = async { standby?.await; Some(()) } => Ok(()),
@@ -147,6 +152,8 @@ async fn serve(
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// Begins the line by which the background process reports a failure. Its standard error may already be its log.
 const FAILED: &str = "failed: ";
+/// Begins the line by which the background process reports a mount that serves, with a warning.
+const WARNING: &str = "warning: ";
 
 /// Also returns the name of the sessions, by which a standby ends them.
 async fn connect(config: &Config, arguments: &Mount, is_read_only: bool) -> Result<(FileSystem, String)> {
@@ -173,6 +180,9 @@ fn detach() -> Result<()> {
     let mut child = command.spawn().context("start the background process")?;
     let mut line = String::new();
     BufReader::new(child.stdout.take().context("standard output is a pipe")?).read_line(&mut line)?;
+    if line.starts_with(WARNING) {
+        eprint!("ika: {line}");
+    }
     if !line.is_empty() && !line.starts_with(FAILED) {
         return Ok(());
     }

@@ -73,10 +73,10 @@ pub(crate) fn of(kind: Kind, cluster: Cluster) -> Box<dyn Backend> {
 }
 
 /// The parameters of a StorageClass. The first one is required and names the volume's location.
-pub(crate) fn parameter_names(kind: Kind) -> [&'static str; 3] {
+pub(crate) fn parameter_names(kind: Kind) -> &'static [&'static str] {
     match kind {
-        Kind::Block => ["pool", "dataPool", "objectSize"],
-        Kind::File => ["fsName", "pool", "mode"],
+        Kind::Block => &["pool", "dataPool", "objectSize"],
+        Kind::File => &["fsName", "pool", "mode", "nowsync"],
     }
 }
 

@@ -20,6 +20,7 @@ pub(crate) struct MountEntry {
     /// The flags of this mount, beginning with `ro` or `rw`.
     pub options: String,
     pub file_system: String,
+    /// For a file volume on a loop device, this names the volume.
     pub source: PathBuf,
 }
 
@@ -37,6 +38,15 @@ impl MountEntry {
             file_system: text(separator + 1)?,
             source: path(separator + 2)?,
         })
+    }
+
+    fn with_volume_source(mut self) -> Self {
+        if self.file_system == "fuseblk.ika"
+            && let Some(source) = fuse::Mount::source_on_loop_device(&self.device)
+        {
+            self.source = source.into();
+        }
+        self
     }
 
     pub fn is_read_only(&self) -> bool {
@@ -64,7 +74,7 @@ fn unescape(mut field: &[u8]) -> PathBuf {
 
 pub(crate) fn read() -> Result<Vec<MountEntry>> {
     let table = fs::read("/proc/self/mountinfo").map_err(Fault::io("read /proc/self/mountinfo"))?;
-    Ok(table.split(|byte| *byte == b'\n').filter_map(MountEntry::parse).collect())
+    Ok(table.split(|byte| *byte == b'\n').filter_map(MountEntry::parse).map(MountEntry::with_volume_source).collect())
 }
 
 /// The topmost mount on a path that [`resolve`] returned.

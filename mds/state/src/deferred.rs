@@ -2,7 +2,7 @@
 
 #![allow(missing_docs, reason = "the fields of a variant are described with the variant")]
 
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 use serde::{Deserialize, Serialize};
 
@@ -48,9 +48,9 @@ pub enum LogEntry {
 /// A change that has already returned to its caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// The inode that is created, unlinked or changed.
+    /// The inode that is created, unlinked, renamed or changed.
     pub ino: Ino,
-    /// Later than the change times of that inode and its directory.
+    /// Later than the change times of all inodes that change.
     pub time: Timestamp,
     pub caller: Credentials,
     pub kind: ChangeKind,
@@ -71,21 +71,44 @@ pub enum ChangeKind {
     },
     /// Never changes the size.
     SetAttr(SetAttr),
+    /// Never moves a directory. `replaced` is the inode that `to` has named, or zero. Since release 5.
+    Rename {
+        from: Name,
+        to: Name,
+        flags: u32,
+        replaced: Ino,
+    },
+    /// Removes the xattr if there is no value. Since release 5.
+    SetXattr {
+        name: Vec<u8>,
+        value: Option<Vec<u8>>,
+        flags: i32,
+    },
 }
 
 impl ChangeKind {
-    /// The name that is added or removed.
-    pub fn name(&self) -> Option<&Name> {
+    /// The names that are added or removed.
+    pub fn names(&self) -> Vec<&Name> {
         match self {
-            Self::Create { name, .. } | Self::Remove { name, .. } => Some(name),
-            Self::SetAttr(_) => None,
+            Self::Create { name, .. } | Self::Remove { name, .. } => vec![name],
+            Self::Rename { from, to, .. } => vec![from, to],
+            Self::SetAttr(_) | Self::SetXattr { .. } => Vec::new(),
         }
+    }
+
+    /// Whether only an MDS that has confirmed [`Claim::MORE_CHANGES`](crate::protocol::Claim::MORE_CHANGES) knows it.
+    pub fn needs_release_5(&self) -> bool {
+        matches!(self, Self::Rename { .. } | Self::SetXattr { .. })
     }
 }
 
 impl Change {
     /// The inodes that change.
-    pub fn inos(&self) -> impl Iterator<Item = Ino> + use<> {
-        self.kind.name().map(|name| name.directory).into_iter().chain([self.ino])
+    pub fn inos(&self) -> BTreeSet<Ino> {
+        let mut inos: BTreeSet<Ino> = self.kind.names().iter().map(|name| name.directory).chain([self.ino]).collect();
+        if let ChangeKind::Rename { replaced: replaced @ 1.., .. } = self.kind {
+            inos.insert(replaced);
+        }
+        inos
     }
 }

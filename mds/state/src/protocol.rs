@@ -105,6 +105,9 @@ pub struct Claim {
 impl Claim {
     /// Requests [`ServerMessage::Extensions`]. An MDS without the extensions ignores every claim of `Level::None`.
     pub const EXTENSIONS: Self = Self { ino: 0, level: Level::None, grant: Some(0) };
+    /// Requests a second [`ServerMessage::Extensions`], which says that the MDS applies deferred renames and xattrs.
+    /// Since release 5.
+    pub const MORE_CHANGES: Self = Self { ino: 0, level: Level::None, grant: None };
 
     /// Keeps an exclusive lease, unless the MDS has already applied the log entry with this number.
     pub fn exclusive(ino: Ino, entry: u64) -> Self {

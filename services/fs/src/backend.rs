@@ -29,6 +29,10 @@ pub trait Backend: Send + Sync + 'static {
     fn root_volume(&self) -> u64;
     /// The subvolumes in the order of their ids. `refresh` first fetches the newest map.
     fn subvolumes(&self, refresh: bool) -> BoxFuture<'_, Result<Vec<Subvolume>>>;
+    /// The setting `nowsync` of a volume.
+    fn defers_metadata(&self, _volume: u64) -> Result<bool> {
+        Ok(false)
+    }
     /// Connects to the cluster with a new client id. Fails with `NotFound` if the volume no longer exists.
     fn attach(&self, volume: u64) -> BoxFuture<'_, Result<Arc<dyn Attachment>>>;
 }

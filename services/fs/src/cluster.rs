@@ -85,6 +85,12 @@ impl Backend for ClusterBackend {
         .boxed()
     }
 
+    fn defers_metadata(&self, volume: u64) -> Result<bool> {
+        let map = self.cluster.map();
+        let entry = FsMap::of(map.map())?.volumes.remove(&VolumeId(volume));
+        entry.map_or(Ok(false), |entry| entry.defers_metadata(map.map()))
+    }
+
     fn attach(&self, volume: u64) -> BoxFuture<'_, Result<Arc<dyn Attachment>>> {
         async move {
             let cluster = self.new_client().await?;

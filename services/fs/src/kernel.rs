@@ -136,11 +136,6 @@ impl FileSystem {
         self.file(handle).is_ok_and(|file| file.volume.is_stored(file.id.number(), handle))
     }
 
-    /// Whether the mount has [`MountOptions::defers_metadata`](crate::MountOptions::defers_metadata).
-    pub fn defers_metadata(&self) -> bool {
-        self.mount.front_end.defers_metadata
-    }
-
     /// Makes everything durable that was written through this mount. Unlike [`Self::sync`], it leaves the errors of
     /// files and directories to their own syncs.
     pub async fn sync_for_kernel(&self) -> Result<()> {
@@ -207,6 +202,11 @@ impl FileSystem {
     /// Returns how long the kernel may cache these attributes, and records that it does.
     pub fn cache_attributes(&self, attr: &Attr) -> Duration {
         self.leasing(attr.id).map_or(validity_without_lease(attr.id), |volume| volume.cache_attributes(attr))
+    }
+
+    /// Returns how long the kernel may cache the attributes in the reply to a change, and records that it does.
+    pub fn cache_changed_attributes(&self, attr: &Attr) -> Duration {
+        self.leasing(attr.id).map_or(Duration::ZERO, |volume| volume.cache_changed_attributes(attr))
     }
 
     /// Returns how long the kernel may cache a name or its absence, and records that it does.

@@ -4,7 +4,11 @@ use std::{
     collections::BTreeMap,
     fmt,
     ops::RangeInclusive,
-    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc},
+    sync::{
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        atomic::{AtomicBool, Ordering},
+        mpsc,
+    },
     thread,
     time::Duration,
 };
@@ -54,8 +58,9 @@ pub struct MountOptions {
     pub predecessor: String,
     /// How long the locks of a named session wait for a successor: 100 to 300 seconds. Zero releases them.
     pub lock_retention: Duration,
-    /// Creations, removals, attribute changes and the `close` of a new file may return before they are durable. Other
-    /// clients still see them at once. See [`FileSystem::sync_directory`]. Needs release 4.
+    /// Creations, removals, attribute changes and the `close` of a new file may return before they are durable, and with
+    /// release 5 also renames and xattrs. Other clients still see them at once. See [`FileSystem::sync_directory`].
+    /// Needs release 4.
     pub defers_metadata: bool,
     /// The memory for the cached metadata of each volume: 1 to 768 MiB, and 128 MiB by default.
     pub cache_bytes: Option<u64>,
@@ -66,7 +71,10 @@ pub struct MountOptions {
 pub(crate) struct FrontEnd {
     pub admission: Option<crate::Admission>,
     pub identity: Identity,
-    pub defers_metadata: bool,
+    defers_metadata: bool,
+    /// The mounted volume, if it has the setting `nowsync`.
+    deferring_volume: Option<u64>,
+    inherits_deferral: AtomicBool,
     cache_bytes: Option<u64>,
     pub kernel: OnceLock<Arc<dyn KernelCache>>,
     invalidations: OnceLock<mpsc::SyncSender<InodeId>>,
@@ -76,6 +84,16 @@ impl FrontEnd {
     /// For a session that opens no files.
     pub fn named(name: &str) -> Self {
         Self { identity: Identity { name: name.to_owned(), ..Identity::default() }, ..Self::default() }
+    }
+
+    /// Whether changes of the volume are deferred now.
+    pub fn defers(&self, volume: u64) -> bool {
+        self.defers_metadata || (self.may_defer(volume) && self.inherits_deferral.load(Ordering::SeqCst))
+    }
+
+    /// Whether changes of the volume can be deferred at any time in the life of the mount.
+    pub fn may_defer(&self, volume: u64) -> bool {
+        self.defers_metadata || self.deferring_volume == Some(volume)
     }
 
     pub fn cache_bytes(&self) -> u64 {
@@ -184,7 +202,9 @@ impl FileSystem {
             )));
         }
         let retention_ms = u64::try_from(options.lock_retention.as_millis()).unwrap_or(u64::MAX);
+        let volume = subvolume.unwrap_or_else(|| backend.root_volume());
         let front_end = FrontEnd {
+            deferring_volume: backend.defers_metadata(volume)?.then_some(volume),
             identity: Identity { name, predecessor, retention_ms },
             defers_metadata,
             cache_bytes,
@@ -221,6 +241,26 @@ impl FileSystem {
         self.unmount().await
     }
 
+    /// Whether the mount has [`MountOptions::defers_metadata`], or has inherited the setting of its volume.
+    #[doc(hidden)]
+    pub fn defers_metadata(&self) -> bool {
+        let front_end = &self.mount.front_end;
+        front_end.defers_metadata || front_end.deferring_volume.is_some_and(|volume| front_end.defers(volume))
+    }
+
+    /// Whether the mounted volume had the setting `nowsync` when it was mounted.
+    #[doc(hidden)]
+    pub fn volume_defers_metadata(&self) -> bool {
+        self.mount.front_end.deferring_volume.is_some()
+    }
+
+    /// Starts or stops to follow the mounted volume's setting `nowsync`. A front end may follow it only if `syncfs` and
+    /// `umount` reach the front end. Stopping makes nothing durable.
+    #[doc(hidden)]
+    pub fn inherit_deferral(&self, inherits: bool) {
+        self.mount.front_end.inherits_deferral.store(inherits, Ordering::SeqCst);
+    }
+
     /// The root directory of the mount.
     pub fn root(&self) -> InodeId {
         self.root
@@ -249,7 +289,7 @@ impl FileSystem {
     /// Makes the [deferred](MountOptions::defers_metadata) changes and the closed files of the directory's volume
     /// durable. Reports once that any of them was lost, and once more for each directory above a lost change.
     pub async fn sync_directory(&self, id: InodeId) -> Result<()> {
-        if !self.mount.front_end.defers_metadata {
+        if !self.mount.front_end.defers_metadata && !self.volume_defers_metadata() {
             return Ok(());
         }
         let mut result = self.volume(id)?.sync_deferred(Some(id.number())).await;

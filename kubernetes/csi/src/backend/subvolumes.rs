@@ -63,7 +63,7 @@ impl Backend for SubvolumeBackend {
         let given = |name, parameter: &str| Some((name, blueprint.parameters.get(parameter)?.clone()));
         // A copy gets its quota at the end, because its source may exceed its own quota.
         let size = blueprint.source.is_none().then(|| ("size", blueprint.bytes.to_string()));
-        let arguments = [size, given("pool_layout", "pool"), given("mode", "mode")];
+        let arguments = [size, given("pool_layout", "pool"), given("mode", "mode"), given("nowsync", "nowsync")];
         if if_found(self.quota(volume).await)?.is_none() {
             self.command("create", volume, arguments.into_iter().flatten().collect()).await?;
         }

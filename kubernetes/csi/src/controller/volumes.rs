@@ -95,7 +95,7 @@ impl Controller {
         let (accesses, labels) = (accesses.collect::<Result<Vec<_>>>()?, labels(&request.parameters));
         own_parameters(&request.mutable_parameters, &[])?;
         let (known, capacities) = (parameter_names(kind), Capacities::parse(request.capacity_range.as_ref())?);
-        let parameters = own_parameters(&request.parameters, &known)?;
+        let parameters = own_parameters(&request.parameters, known)?;
         let volume = VolumeId::generate(parameters.get(known[0]).ok_or_else(|| missing(known[0]))?)?;
         let source = request.volume_content_source.as_ref().map(Source::of_request).transpose()?;
         let mut record = Record { name, parameters, source: source.as_ref().map(Source::id), ..Record::default() };

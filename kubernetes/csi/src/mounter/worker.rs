@@ -121,6 +121,8 @@ pub(super) async fn serve(config: ConfigSource, mut channel: UnixStream) -> Resu
         }
     };
     worker.descriptors = mount.descriptors().map_err(Fault::io("duplicate the mount's descriptors"))?.map(Arc::new);
+    // A successor would let `fsync` succeed for deferred changes that died with this process.
+    let withheld = worker.descriptors.take_if(|_| file_system.defers_metadata());
     worker.deposit().await;
     reply(&mut channel, Ok(())).await?;
     let mut served = std::pin::pin!(mount.serve(std::future::pending()));
@@ -147,11 +149,17 @@ pub(super) async fn serve(config: ConfigSource, mut channel: UnixStream) -> Resu
             }
         }
     }
+    let mut settled = Ok(());
+    if withheld.is_some() {
+        file_system.inherit_deferral(false);
+        settled = file_system.sync().await;
+        worker.descriptors = withheld.filter(|_| settled.is_ok());
+    }
     // The first sync does not wait for the keeper, because this process may be killed meanwhile.
     let (synced, is_kept) = tokio::join!(file_system.sync(), worker.hand_over());
     // Ending the session would fail the requests that the next worker can serve.
     let written = if is_kept { file_system.sync().await } else { file_system.unmount().await };
-    reply(&mut channel, synced.and(written).map_err(write_back_failed)).await
+    reply(&mut channel, settled.and(synced).and(written).map_err(write_back_failed)).await
 }
 
 struct Worker {

@@ -2,7 +2,10 @@
 
 use std::process::Stdio;
 
-use csi::{Kind, messages::AccessMode};
+use csi::{
+    Kind,
+    messages::{AccessMode, VolumeResponse},
+};
 use nix::sys::signal::{Signal, kill};
 use prost::Message;
 use tokio::{io::AsyncReadExt, process::Command};
@@ -163,6 +166,29 @@ assert select.select([worker], [], [], 120)[0]'"
     let _mounter = harness.mounter("a").await;
     shell(&harness, "grep more one/g; echo last >>two/f").await;
     assert_eq!(reader.wait_with_output().await.unwrap().stdout, b"kept\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_storage_class_defers_metadata_and_a_stopping_mounter_loses_none() {
+    let Some(harness) = harness_for_takeovers().await else { return };
+    let mounter = harness.mounter("a").await;
+    let _node = harness.node("a").await;
+    let create = async |name: &str, value: &str| {
+        let mut request = harness.request(name, MIB, "");
+        request.parameters.insert("nowsync".into(), value.into());
+        harness.call::<VolumeResponse>("CreateVolume", request).await
+    };
+    assert_eq!(code(create("invalid", "often").await), Code::InvalidArgument);
+    let volume = create("v", "true").await.unwrap().volume.unwrap().volume_id;
+    let claim = Claim::attached(&harness, &volume, "a", "", AccessMode::SINGLE_NODE_WRITER).await;
+    claim.mount("pod").await;
+    let write = "test ! -e /dev/loop-control || findmnt -no FSTYPE pod | grep -x fuseblk.ika
+        mkdir pod/d; echo kept >pod/d/new; mv pod/d/new pod/d/f";
+    shell(&harness, write).await;
+    mounter.stop().await;
+    let _mounter = harness.mounter("a").await;
+    shell(&harness, "grep kept pod/d/f").await;
+    claim.release("pod").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -113,6 +113,44 @@ fn set_acl(inode: &mut Inode, is_default: bool, acl: Option<Acl>, caller: &Crede
     Ok(())
 }
 
+/// The checks of an xattr change that do not depend on the inode.
+pub(super) fn check_xattr((name, value): (&[u8], Option<&[u8]>), flags: i32) -> Result<(), Errno> {
+    match value {
+        _ if name.is_empty() || name.len() > NAME_BYTES_MAX => Err(Errno::ERANGE),
+        _ if name.contains(&0) || flags & !(XATTR_CREATE | XATTR_REPLACE) != 0 => Err(Errno::EINVAL),
+        Some(value) if value.len() > XATTR_BYTES_MAX => Err(Errno::E2BIG),
+        _ => Ok(()),
+    }
+}
+
+/// Sets an xattr or an ACL, or removes it if there is no value.
+pub(super) fn plan_xattr(
+    (ino, stored): (Ino, &Inode),
+    (name, value): (&[u8], Option<&[u8]>),
+    flags: i32,
+    caller: &Credentials,
+) -> Result<Edit, Errno> {
+    let mut edit = Edit::default();
+    let inode = edit.inode(ino, stored);
+    if name == ACCESS_ACL || name == DEFAULT_ACL {
+        set_acl(inode, name == DEFAULT_ACL, Acl::parse(value.unwrap_or_default())?, caller)?;
+        return Ok(edit);
+    }
+    check_xattr_change(stored, name, caller)?;
+    match (stored.xattrs.iter().position(|known| known == name), value) {
+        (Some(_), Some(_)) if flags & XATTR_CREATE != 0 => return Err(Errno::EEXIST),
+        (None, Some(_)) if flags & XATTR_REPLACE == 0 => inode.xattrs.push(name.to_vec()),
+        (None, _) => return Err(Errno::ENODATA),
+        (Some(at), None) => drop(inode.xattrs.remove(at)),
+        (Some(_), Some(_)) => {}
+    }
+    if inode.xattrs.iter().map(|name| name.len() + 1).sum::<usize>() > XATTR_NAMES_BYTES_MAX {
+        return Err(Errno::ENOSPC);
+    }
+    edit.set_xattr(ino, name, value);
+    Ok(edit)
+}
+
 impl Server {
     pub(super) fn set_attr(
         &mut self,
@@ -217,38 +255,11 @@ impl Server {
         flags: i32,
         caller: &Credentials,
     ) -> Step<()> {
-        let refusal = match value {
-            _ if name.is_empty() || name.len() > NAME_BYTES_MAX => Some(Errno::ERANGE),
-            _ if name.contains(&0) || flags & !(XATTR_CREATE | XATTR_REPLACE) != 0 => Some(Errno::EINVAL),
-            Some(value) if value.len() > XATTR_BYTES_MAX => Some(Errno::E2BIG),
-            Some(_) if self.config.is_full => Some(Errno::ENOSPC),
-            _ => None,
-        };
-        refusal.map_or(Ok(()), Err)?;
-        let stored = self.inode(job, ino)?;
-        let mut edit = Edit::default();
-        let inode = edit.inode(ino, &stored);
-        if name == ACCESS_ACL || name == DEFAULT_ACL {
-            set_acl(inode, name == DEFAULT_ACL, Acl::parse(value.unwrap_or_default())?, caller)?;
-            return self.commit(job, edit);
-        }
-        check_xattr_change(&stored, name, caller)?;
-        match (stored.xattrs.iter().position(|known| known == name), value) {
-            (Some(_), Some(_)) if flags & XATTR_CREATE != 0 => return Err(Errno::EEXIST.into()),
-            (None, Some(_)) if flags & XATTR_REPLACE == 0 => inode.xattrs.push(name.to_vec()),
-            (None, _) => return Err(Errno::ENODATA.into()),
-            (Some(at), None) => drop(inode.xattrs.remove(at)),
-            (Some(_), Some(_)) => {}
-        }
-        if inode.xattrs.iter().map(|name| name.len() + 1).sum::<usize>() > XATTR_NAMES_BYTES_MAX {
+        check_xattr((name, value), flags)?;
+        if value.is_some() && self.config.is_full {
             return Err(Errno::ENOSPC.into());
         }
-        self.commit(job, edit)?;
-        let key = Key::Xattr(ino, name.to_vec());
-        match value {
-            Some(value) => self.put(&key, &value),
-            None => self.delete(&key),
-        }
-        Ok(())
+        let stored = self.inode(job, ino)?;
+        self.commit(job, plan_xattr((ino, &stored), (name, value), flags, caller)?)
     }
 }

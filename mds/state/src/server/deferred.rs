@@ -2,11 +2,11 @@
 //!
 //! Client and MDS compute each change with the same function, so the reply to a batch carries no metadata.
 
-use std::mem;
+use std::{collections::BTreeMap, mem};
 
 use super::{
     FIRST_INO, Server,
-    attributes::{apply_set_attr, check_set_attr},
+    attributes::{apply_set_attr, check_set_attr, check_xattr, plan_xattr},
     edit::Edit,
     jobs::{Job, Step, Stop},
     names::{check_removal, check_type, is_reserved, new_inode},
@@ -15,7 +15,7 @@ use crate::{
     EXECUTE, Errno, FileKind, INO_BITS, Ino, Inode, WRITE,
     deferred::{ALL_EXCLUSIVE, BATCH_ENTRIES_MAX, Change, ChangeKind, Delegation, FIRST_GRANT, FIRST_WINDOW, LogEntry},
     format::{Completed, Entry, Key, Writer},
-    protocol::{Claim, Level, Release, SLOTS},
+    protocol::{Claim, Level, Name, RENAME_NO_REPLACE, Release, SLOTS},
 };
 
 /// Inode numbers in one delegation.
@@ -24,38 +24,74 @@ const DELEGATED_NUMBERS: u64 = 4096;
 const DELEGATED_BYTES_MAX: u64 = 256 << 20;
 
 impl Change {
-    fn plan(&self, directory: Option<&Inode>, target: Option<&Inode>) -> Result<Edit, Errno> {
-        let (&Self { ino, time, ref caller, ref kind }, mut edit) = (self, Edit::default());
-        match (kind, directory.filter(|directory| directory.is_directory() && directory.nlink > 0), target) {
-            _ if !time.is_valid() || kind.name().is_some_and(|name| is_reserved(name, true)) => {
-                return Err(Errno::EINVAL);
-            }
-            (ChangeKind::Create { name, inode, write }, Some(directory), None)
-                if !write || inode.kind == FileKind::File =>
-            {
+    /// `stored` has the existing ones of [`Self::inos`].
+    fn plan(&self, stored: &BTreeMap<Ino, Inode>) -> Result<Edit, Errno> {
+        let &Self { ino, time, ref caller, ref kind } = self;
+        if !time.is_valid() || kind.names().iter().any(|name| is_reserved(name, true)) {
+            return Err(Errno::EINVAL);
+        }
+        let existing = |ino: Ino| stored.get(&ino).ok_or(Errno::EINVAL);
+        let directory_of = |name: &Name| {
+            stored.get(&name.directory).filter(|inode| inode.is_directory() && inode.nlink > 0).ok_or(Errno::EINVAL)
+        };
+        let mut edit = Edit::default();
+        match kind {
+            ChangeKind::Create { name, inode, write } if !write || inode.kind == FileKind::File => {
+                let directory = directory_of(name)?;
                 directory.check_access(caller, WRITE | EXECUTE)?;
                 edit.create(ino, new_inode((name.directory, directory), inode, caller, time)?);
                 edit.add_entry(name, directory, ino, inode.kind);
             }
-            (ChangeKind::Remove { name, is_directory }, Some(directory), Some(target)) => {
+            ChangeKind::Remove { name, is_directory } => {
+                let directory = directory_of(name)?;
+                let target = existing(ino)?;
                 check_removal(directory, target, caller)?;
                 check_type(target, *is_directory)?;
                 edit.unlink(ino, target);
                 edit.remove_entry(name, directory, target.kind);
             }
-            (ChangeKind::SetAttr(changes), _, Some(target)) if changes.size.is_none() => {
+            ChangeKind::SetAttr(changes) if changes.size.is_none() => {
+                let target = existing(ino)?;
                 check_set_attr(target, changes, false, caller)?;
                 apply_set_attr(edit.inode(ino, target), changes, caller, time);
             }
-            _ => return Err(Errno::EINVAL),
+            &ChangeKind::Rename { ref from, ref to, flags, replaced }
+                if replaced != ino && matches!((flags, replaced), (0, _) | (RENAME_NO_REPLACE, 0)) =>
+            {
+                let source = directory_of(from)?;
+                let destination = directory_of(to)?;
+                let target = existing(ino)?;
+                check_removal(source, target, caller)?;
+                check_type(target, false)?;
+                destination.check_access(caller, WRITE | EXECUTE)?;
+                edit.remove_entry(from, source, target.kind);
+                if replaced != 0 {
+                    let old = existing(replaced)?;
+                    check_removal(destination, old, caller)?;
+                    check_type(old, false)?;
+                    edit.unlink(replaced, old);
+                    edit.remove_entry(to, destination, old.kind);
+                }
+                // The file gets a new change time too.
+                edit.inode(ino, target);
+                edit.add_entry(to, destination, ino, target.kind);
+            }
+            ChangeKind::SetXattr { name, value, flags } => {
+                let xattr = (name.as_slice(), value.as_deref());
+                check_xattr(xattr, *flags)?;
+                edit = plan_xattr((ino, existing(ino)?), xattr, *flags, caller)?;
+            }
+            ChangeKind::Create { .. } | ChangeKind::SetAttr(_) | ChangeKind::Rename { .. } => {
+                return Err(Errno::EINVAL);
+            }
         }
         edit.stamp(time);
         Ok(edit)
     }
 
-    /// The inodes as the MDS will store them, or `None` if it would refuse the change. The caller checks the entry.
-    pub fn predict(&self, directory: Option<&Inode>, target: Option<&Inode>) -> Option<Vec<(Ino, Inode)>> {
-        Some(self.plan(directory, target).ok()?.into_inodes().collect())
+    /// The inodes as the MDS will store them, or `None` if it would refuse the change. The caller checks the entries.
+    pub fn predict(&self, stored: &BTreeMap<Ino, Inode>) -> Option<Vec<(Ino, Inode)>> {
+        Some(self.plan(stored).ok()?.into_inodes().collect())
     }
 }
 
@@ -137,11 +173,11 @@ impl Server {
     /// Starts the reads of all directory entries at once. Each change reads its entry again, and meets any error then.
     fn prefetch_entries(&mut self, job: &Job, entries: &[LogEntry]) {
         for entry in entries {
-            if let LogEntry::Change(change) = entry
-                && let Some(name) = change.kind.name()
-                && !job.client.is_some_and(|client| self.exclusive.is_unused(client, name.directory))
-            {
-                drop(self.get::<Entry>(job, &self.entry_key(name)));
+            let LogEntry::Change(change) = entry else { continue };
+            for name in change.kind.names() {
+                if !job.client.is_some_and(|client| self.exclusive.is_unused(client, name.directory)) {
+                    drop(self.get::<Entry>(job, &self.entry_key(name)));
+                }
             }
         }
     }
@@ -169,28 +205,43 @@ impl Server {
         Ok(())
     }
 
+    /// Returns the directory and the target of a name that must belong to this inode.
+    fn named(&mut self, job: &Job, name: &Name, ino: Ino) -> Step<[(Ino, Inode); 2]> {
+        self.entry(job, name)?.filter(|entry| entry.ino == ino).ok_or(Errno::ENOENT)?;
+        Ok([(name.directory, self.directory(job, name.directory)?), (ino, self.target(job, ino)?)])
+    }
+
     fn apply_change(&mut self, job: &mut Job, client: u64, change: &Change) -> Step<()> {
-        let (ino, inos) = (change.ino, change.inos().collect::<Vec<_>>());
+        let ino = change.ino;
+        let inos = Vec::from_iter(change.inos());
         if inos.iter().any(|&ino| self.exclusive.holder(ino) != Some(client)) {
             return Err(Errno::EPERM.into());
         }
-        let (directory, target) = match &change.kind {
+        let mut stored = BTreeMap::new();
+        match &change.kind {
             ChangeKind::Create { name, .. } => {
                 // After a reconnect, only the index can show that the number is unused.
                 let is_unused = self.exclusive.is_unused(client, ino)
                     || ((FIRST_INO..self.volume.next_ino).contains(&ino)
                         && self.get::<Inode>(job, &Key::Inode(ino))?.is_none());
                 is_unused.then_some(()).ok_or(Errno::EINVAL)?;
-                (Some(self.vacancy(job, name, &change.caller)?), None)
+                stored.insert(name.directory, self.vacancy(job, name, &change.caller)?);
             }
-            ChangeKind::Remove { name, .. } => {
-                self.entry(job, name)?.filter(|entry| entry.ino == ino).ok_or(Errno::ENOENT)?;
-                (Some(self.directory(job, name.directory)?), Some(self.target(job, ino)?))
+            ChangeKind::Remove { name, .. } => stored.extend(self.named(job, name, ino)?),
+            &ChangeKind::Rename { ref from, ref to, replaced, .. } => {
+                stored.extend(self.named(job, from, ino)?);
+                if replaced == 0 {
+                    stored.insert(to.directory, self.vacancy(job, to, &change.caller)?);
+                } else {
+                    stored.extend(self.named(job, to, replaced)?);
+                }
             }
-            ChangeKind::SetAttr(_) => (None, Some(self.inode(job, ino)?)),
-        };
+            ChangeKind::SetAttr(_) | ChangeKind::SetXattr { .. } => {
+                stored.insert(ino, self.inode(job, ino)?);
+            }
+        }
         self.exclude(job, &inos, job.client)?;
-        self.put_edit(&change.plan(directory.as_ref(), target.as_ref())?);
+        self.put_edit(&change.plan(&stored)?);
         if let ChangeKind::Create { write, .. } = change.kind {
             self.leases.adopt(client, ino);
             self.exclusive.note_created(client, ino);

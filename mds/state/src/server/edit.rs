@@ -1,4 +1,4 @@
-//! One atomic change of inodes and directory entries.
+//! One atomic change of inodes, directory entries and xattrs.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +18,7 @@ pub(super) struct Edit {
     /// The stored state, if there is one, and the new state.
     inodes: BTreeMap<Ino, (Option<Inode>, Inode)>,
     entries: Vec<(Name, Option<(Ino, FileKind)>)>,
+    xattr: Option<(Key, Option<Vec<u8>>)>,
 }
 
 impl Edit {
@@ -43,6 +44,11 @@ impl Edit {
         directory.size = directory.size.saturating_sub(1);
         directory.nlink = directory.nlink.saturating_sub((kind == FileKind::Directory).into()).max(2);
         self.entries.push((name.clone(), None));
+    }
+
+    /// Sets or removes the value of an xattr. The inode's list of names is the caller's concern.
+    pub fn set_xattr(&mut self, ino: Ino, name: &[u8], value: Option<&[u8]>) {
+        self.xattr = Some((Key::Xattr(ino, name.to_vec()), value.map(<[u8]>::to_vec)));
     }
 
     /// Sets the change times, and the modification times of the directories.
@@ -133,6 +139,11 @@ impl Server {
                 Some((ino, kind)) => self.put(&key, &Entry { name: name.name.clone(), ino, kind }),
                 None => self.delete(&key),
             }
+        }
+        match &edit.xattr {
+            Some((key, Some(value))) => self.put(key, value),
+            Some((key, None)) => self.delete(key),
+            None => {}
         }
     }
 

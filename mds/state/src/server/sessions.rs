@@ -57,8 +57,10 @@ impl Server {
         self.session(client).renew(now);
         let &format::Session { number, timeout_ms, .. } = self.session(client).stored();
         self.session(client).has_extensions = hello.claims.contains(&Claim::EXTENSIONS);
-        if self.session(client).has_extensions {
-            self.send(client, ServerMessage::Extensions);
+        for request in [Claim::EXTENSIONS, Claim::MORE_CHANGES] {
+            if hello.claims.contains(&request) {
+                self.send(client, ServerMessage::Extensions);
+            }
         }
         self.send(client, ServerMessage::Welcome { session: number, timeout_ms, may_write: self.may_write(client) });
         // A first `Hello` has nothing to claim.

@@ -272,6 +272,9 @@ fn the_protocol_extensions_keep_their_bytes() {
         value("delegate", &Operation::Delegate { inos: vec![2], needs_numbers: true }),
         value("delegation", &Delegation { applied: 2, inos: vec![3], numbers: 4..5, bytes: 6, context }),
         value("apply", &Operation::Apply(log)),
+        value("more-changes", &Claim::MORE_CHANGES),
+        value("rename", &ChangeKind::Rename { from: name(7, "n"), to: name(8, "o"), flags: 1, replaced: 9 }),
+        value("set-xattr", &ChangeKind::SetXattr { name: vec![7], value: Some(vec![8]), flags: 1 }),
     ];
     assert_golden("extensions.txt", &lines);
 }

@@ -18,7 +18,7 @@ use crate::{
 const OPEN_DIRECT_IO: u32 = 1;
 const OPEN_KEEP_CACHE: u32 = 1 << 1;
 
-fn set_id_bits(mode: u32) -> u32 {
+pub(crate) fn set_id_bits(mode: u32) -> u32 {
     libc::S_ISUID | if mode & libc::S_IXGRP == 0 { 0 } else { libc::S_ISGID }
 }
 
@@ -75,7 +75,7 @@ impl Requests {
         &self,
         file: FileKey,
         call: FileCall,
-        thread: u32,
+        Header { thread, uid, .. }: Header,
         interrupt: &CancellationToken,
     ) -> Result<Bytes> {
         let (fs, handles, id) = (&self.fs, &self.handles, file.0);
@@ -92,7 +92,8 @@ impl Requests {
                 Ok(data)
             }
             FileCall::Write { offset, data, route, flags, clears_set_id } => {
-                // When a write bypasses the page cache, the kernel neither removes privileges nor syncs.
+                // When a write bypasses the page cache, the kernel neither removes privileges nor syncs. With
+                // `HANDLE_KILLPRIV_V2`, it leaves the set-id bits of every write to the mount.
                 if clears_set_id && self.clear_mode_bits(id, set_id_bits).await? {
                     self.notices.drop_attributes(id).await;
                 }
@@ -107,7 +108,14 @@ impl Requests {
                 }
                 Ok(replies::size(data.len()))
             }
-            FileCall::Allocate { offset, length, mode } => fs.fallocate(handle, mode, offset, length).await.map(empty),
+            FileCall::Allocate { offset, length, mode } => {
+                // This request has no flag that tells whether the caller may keep the set-id bits.
+                let clears_set_id = self.features & feature::HANDLE_KILLPRIV_V2 != 0 && uid != 0;
+                if clears_set_id && self.clear_mode_bits(id, set_id_bits).await? {
+                    self.notices.drop_attributes(id).await;
+                }
+                fs.fallocate(handle, mode, offset, length).await.map(empty)
+            }
             FileCall::Seek { offset, whence } => {
                 Ok(Body::default().u64s(&[self.seek(id, offset, whence).await?]).into())
             }

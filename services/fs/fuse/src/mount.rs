@@ -39,53 +39,78 @@ pub struct Mount {
     /// Resolves when the kernel has ended the session.
     ended: oneshot::Receiver<io::Result<()>>,
     /// The mount namespace of a `fuseblk` mount.
-    _namespace: Option<File>,
+    namespace: Option<File>,
+    warning: Option<String>,
 }
 
-/// Uses the type `fuseblk` if that is possible and the mount defers changes.
-fn attach(fs: &FileSystem, source: &str, directory: &Path, options: &Options) -> io::Result<(Device, Option<File>)> {
-    if fs.defers_metadata() {
-        match Device::mount_on_block_device(source, directory, options) {
-            Ok((device, namespace)) => return Ok((device, Some(namespace))),
-            Err(error) => {
-                tracing::warn!(%error, "cannot use a loop device, so `umount` will not wait for deferred changes")
-            }
-        }
+/// Whether a `syncfs` reaches the mount. Uses another process, because a thread of this one that waits for its own mount
+/// could not be killed.
+fn check_syncfs(directory: &Path, has_synced: &AtomicBool) -> Result<(), String> {
+    if runtime::Handle::current().runtime_flavor() != runtime::RuntimeFlavor::MultiThread {
+        return Err("a runtime with one thread cannot test whether `syncfs` reaches the mount".to_owned());
     }
-    Ok((Device::mount(source, directory, options)?, None))
-}
-
-/// Warns unless a `syncfs` reaches the mount. Uses another process, because a thread of this one that waits for its own
-/// mount could not be killed.
-fn check_syncfs(directory: &Path, has_synced: &AtomicBool) {
     let mut command = process::Command::new("sync");
-    let status = command.arg("-f").arg(directory).stdin(Stdio::null()).stdout(Stdio::null()).status();
-    if !has_synced.load(Ordering::Relaxed) {
-        let directory = directory.display();
-        tracing::warn!(
-            ?status,
-            "`sync` and `syncfs` do not make deferred changes durable here; use `sync {directory}`"
-        );
+    match command.arg("-f").arg(directory).stdin(Stdio::null()).stdout(Stdio::null()).status() {
+        _ if has_synced.load(Ordering::Relaxed) => Ok(()),
+        Ok(_) => Err("the kernel does not pass `sync` and `syncfs` on to the mount".to_owned()),
+        Err(error) => Err(format!("`sync -f` cannot test whether `syncfs` reaches the mount: {error}")),
     }
 }
 
 impl Mount {
     /// Mounts the file system on `directory`, where the mount table lists it as `source`. Needs a tokio runtime. A file
     /// system that defers metadata is listed with a loop device instead.
+    ///
+    /// The mount follows its volume's setting `nowsync` only if `syncfs` and `umount` can make its changes durable.
     pub fn new(fs: &FileSystem, source: &str, directory: &Path, options: &Options) -> io::Result<Self> {
         let directory = directory.canonicalize()?;
         let records = Arc::new(Records::create()?);
-        let (device, namespace) = attach(fs, source, &directory, options)?;
+        let is_explicit = fs.defers_metadata();
+        let wants_deferral = is_explicit || (fs.volume_defers_metadata() && options.may_inherit_deferral());
+        let on_block_device = wants_deferral.then(|| Device::mount_on_block_device(source, &directory, options));
+        let (device, namespace) = match on_block_device {
+            Some(Ok((device, namespace))) => (device, Some(Ok(namespace))),
+            Some(Err(error)) => (Device::mount(source, &directory, options)?, Some(Err(error))),
+            None => (Device::mount(source, &directory, options)?, None),
+        };
         let device = Arc::new(device);
         let features = negotiate(&device)? | if options.is_interruptible { feature::INTERRUPTIBLE } else { 0 };
         let connection = Connection { features, device, records, takeovers: 0, root: fs.root() };
         let requests = Requests::new(fs, &connection)?;
         let has_synced = Arc::clone(&requests.has_synced);
-        let mount = Self { _namespace: namespace, ..Self::start(directory, connection, requests)? };
-        if fs.defers_metadata() && runtime::Handle::current().runtime_flavor() == runtime::RuntimeFlavor::MultiThread {
-            check_syncfs(&mount.directory, &has_synced);
+        let mut mount = Self::start(directory, connection, requests)?;
+        let checked = match namespace {
+            Some(Ok(namespace)) => {
+                mount.namespace = Some(namespace);
+                check_syncfs(&mount.directory, &has_synced)
+            }
+            Some(Err(error)) => Err(format!("`syncfs` and `umount` reach only a mount on a loop device: {error}")),
+            None => return Ok(mount),
+        };
+        fs.inherit_deferral(checked.is_ok());
+        mount.warning = checked.err().map(|cause| match is_explicit {
+            true => format!("{cause}; run `sync {}` to make deferred changes durable", mount.directory.display()),
+            false => format!("the mount does not use its volume's setting `nowsync`, because {cause}"),
+        });
+        if let Some(warning) = &mount.warning {
+            tracing::warn!("{warning}");
         }
         Ok(mount)
+    }
+
+    /// Why deferred metadata is not used, or is less safe than usual.
+    pub fn warning(&self) -> Option<&str> {
+        self.warning.as_deref()
+    }
+
+    /// Whether the mount has the type `fuseblk`.
+    pub fn is_on_loop_device(&self) -> bool {
+        self.namespace.is_some()
+    }
+
+    /// The source of a mount that the mount table lists with a loop device. `device` is its `MAJOR:MINOR`.
+    pub fn source_on_loop_device(device: &str) -> Option<String> {
+        LoopDevice::source_of(device)
     }
 
     /// Whether a file system that defers metadata is mounted from `source` on the canonical path `directory`. The mount
@@ -106,7 +131,7 @@ impl Mount {
             maintenance.abort();
             drop(end.send(outcome));
         })?;
-        Ok(Self { directory, connection, ended, _namespace: None })
+        Ok(Self { directory, connection, ended, namespace: None, warning: None })
     }
 
     /// Runs a command that continues the mount through [`Standby`](crate::Standby) if this process is killed. The
@@ -126,7 +151,7 @@ impl Mount {
     /// Serves requests until the file system is unmounted, or unmounts it when `shutdown` resolves. The caller must
     /// then call [`FileSystem::unmount`].
     pub async fn serve(self, shutdown: impl Future<Output = ()>) -> io::Result<()> {
-        let Self { directory, mut ended, _namespace, .. } = self;
+        let Self { directory, mut ended, namespace: _namespace, .. } = self;
         tokio::select! {
             biased;
             outcome = &mut ended => return outcome.map_err(|_| io::Error::other("the FUSE thread has panicked"))?,

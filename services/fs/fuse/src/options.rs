@@ -37,6 +37,8 @@ pub struct Options {
     pub allow_other: bool,
     /// Any signal ends the wait of a caller whose signals the mount cannot inspect.
     pub(crate) is_interruptible: bool,
+    /// The option `wsync`.
+    ignores_deferral: bool,
     flags: BTreeMap<&'static str, bool>,
 }
 
@@ -49,6 +51,7 @@ impl Options {
             None if option == "allow_other" => self.allow_other = true,
             None if option == "noallow_other" => self.allow_other = false,
             None if matches!(option, "intr" | "nointr") => self.is_interruptible = option == "intr",
+            None if option == "wsync" => self.ignores_deferral = true,
             None => return IGNORED.contains(&option) || option.starts_with("x-"),
         }
         true
@@ -62,6 +65,11 @@ impl Options {
     /// Whether `sync` is in effect.
     pub fn is_synchronous(&self) -> bool {
         self.flags.get("sync") == Some(&true)
+    }
+
+    /// Whether the mount tries to follow its volume's setting `nowsync`.
+    pub fn may_inherit_deferral(&self) -> bool {
+        !self.ignores_deferral && !self.is_synchronous() && !self.is_read_only()
     }
 
     pub(crate) fn kernel_flags(&self) -> MsFlags {

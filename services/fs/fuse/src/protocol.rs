@@ -19,6 +19,7 @@ pub mod feature {
     pub const POSIX_ACL: u64 = 1 << 20;
     pub const MAX_PAGES: u64 = 1 << 22;
     pub const CACHE_SYMLINKS: u64 = 1 << 23;
+    pub const HANDLE_KILLPRIV_V2: u64 = 1 << 28;
     pub const SETXATTR_EXT: u64 = 1 << 29;
     pub const INIT_EXT: u64 = 1 << 30;
     pub const EXPIRE_ONLY: u64 = 1 << 35;
@@ -40,6 +41,7 @@ mod valid {
     pub const HANDLE: u32 = 1 << 6;
     pub const ATIME_NOW: u32 = 1 << 7;
     pub const MTIME_NOW: u32 = 1 << 8;
+    pub const KILL_SUIDGID: u32 = 1 << 11;
 }
 
 const WRITE_CACHE: u32 = 1;
@@ -78,7 +80,11 @@ pub enum Message {
 pub enum Call {
     Lookup(Bytes),
     GetAttr,
-    SetAttr(SetAttr, Option<u64>),
+    SetAttr {
+        changes: SetAttr,
+        handle: Option<u64>,
+        clears_set_id: bool,
+    },
     ReadLink,
     Symlink {
         name: Bytes,
@@ -173,7 +179,7 @@ impl Call {
     pub fn is_change(&self) -> bool {
         match self {
             Self::File(_, call) => matches!(call, FileCall::Write { .. } | FileCall::Allocate { .. }),
-            Self::SetAttr(..)
+            Self::SetAttr { .. }
             | Self::Symlink { .. }
             | Self::MakeNode { .. }
             | Self::MakeDirectory { .. }
@@ -247,7 +253,8 @@ impl Fields {
             mtime: has(valid::MTIME).then(|| time(1, valid::MTIME_NOW)),
         };
         // Only ftruncate passes a handle with a size. Other calls may pass that of a directory.
-        Ok(Call::SetAttr(changes, (has(valid::HANDLE) && has(valid::SIZE)).then_some(handle)))
+        let handle = (has(valid::HANDLE) && has(valid::SIZE)).then_some(handle);
+        Ok(Call::SetAttr { changes, handle, clears_set_id: has(valid::KILL_SUIDGID) })
     }
 
     fn transfer(&mut self, is_write: bool) -> Result<FileCall> {

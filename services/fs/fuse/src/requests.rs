@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     directories::Directories,
+    files::set_id_bits,
     handles::Handles,
     moves::Moves,
     nodes::Nodes,
@@ -88,12 +89,17 @@ impl Requests {
                 self.note_wakeup(&attr, header.thread);
                 Ok(replies::attributes(&self.describe(node, attr, fs.cache_attributes(&attr))?))
             }
-            Call::SetAttr(changes, handle) => {
+            Call::SetAttr { mut changes, handle, clears_set_id } => {
+                if clears_set_id && changes.mode.is_none() {
+                    let mode = fs.mode(id).await?;
+                    changes.mode = Some(mode & !set_id_bits(mode)).filter(|&cleared| cleared != mode);
+                }
                 let handle = handle.map(|file| self.handles.get((id, file))).transpose()?;
                 let truncation = changes.size.map(|_| fs.start_truncation(id));
                 let attr = Box::pin(fs.setattr(id, &changes, handle, caller)).await?;
                 self.note_wakeup(&attr, header.thread);
-                let reply = replies::attributes(&self.describe(node, attr, Duration::ZERO)?);
+                let validity = if truncation.is_some() { Duration::ZERO } else { fs.cache_changed_attributes(&attr) };
+                let reply = replies::attributes(&self.describe(node, attr, validity)?);
                 let Some(truncation) = truncation else { return Ok(reply) };
                 Ok(truncation.finish(reply, attr.size))
             }
@@ -124,7 +130,7 @@ impl Requests {
                 };
                 self.opened(self.created((node, id), name.as_deref(), attr)?, attr.id, handle, flags)
             }
-            Call::File(file, call) => self.serve_file((id, file), call, header.thread, interrupt).await,
+            Call::File(file, call) => self.serve_file((id, file), call, header, interrupt).await,
             Call::StatFs => fs.statfs_with_unused(id).await.map(|(space, unused)| replies::space(&space, unused)),
             Call::SyncFs => {
                 self.has_synced.store(true, Ordering::Relaxed);
@@ -168,12 +174,18 @@ impl Requests {
         Ok(Described { node, number: self.nodes.number(attr.id)?, attr, validity })
     }
 
-    /// The reply to a change is never cached: the kernel does not check whether an invalidation has overtaken it.
     fn created(&self, (node, id): (u64, InodeId), name: Option<&[u8]>, attr: Attr) -> Result<Body> {
         let child = self.nodes.child(node, attr.id, attr.kind)?;
         self.fs.remember(attr.id, attr.kind);
         name.into_iter().for_each(|name| self.note_name(id, name, Some(attr)));
-        Ok(Body::default().entry(Some(&self.describe(child, attr, Duration::ZERO)?), Duration::ZERO))
+        let inode = self.describe(child, attr, self.fs.cache_changed_attributes(&attr))?;
+        let validity = name.map_or(Duration::ZERO, |name| self.cache_name(id, name, Some(attr)));
+        Ok(Body::default().entry(Some(&inode), validity))
+    }
+
+    fn cache_name(&self, parent: InodeId, name: &[u8], attr: Option<Attr>) -> Duration {
+        let can_expire = self.features & feature::EXPIRE_ONLY != 0;
+        if can_expire { self.fs.cache_name(parent, name, attr.map(|attr| attr.id)) } else { Duration::ZERO }
     }
 
     fn note_name(&self, parent: InodeId, name: &[u8], attr: Option<Attr>) {
@@ -189,9 +201,7 @@ impl Requests {
         };
         let inode = attr.map(describe).transpose()?;
         self.note_name(id, name, attr);
-        let can_expire = self.features & feature::EXPIRE_ONLY != 0;
-        let validity = if can_expire { self.fs.cache_name(id, name, attr.map(|attr| attr.id)) } else { Duration::ZERO };
-        Ok(body.entry(inode.as_ref(), validity))
+        Ok(body.entry(inode.as_ref(), self.cache_name(id, name, attr)))
     }
 
     async fn list(

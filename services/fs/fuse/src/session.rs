@@ -49,6 +49,7 @@ const WANTED: u64 = feature::PARALLEL_DIROPS
     | feature::ASYNC_DIO
     | feature::MAX_PAGES
     | feature::CACHE_SYMLINKS
+    | feature::HANDLE_KILLPRIV_V2
     | feature::SETXATTR_EXT
     | feature::INIT_EXT
     | feature::EXPIRE_ONLY

@@ -132,6 +132,6 @@ impl FileSystem {
         }
         let operation =
             Operation::SetXattr { ino: id.number(), name: name.to_vec(), value: value.map(<[u8]>::to_vec), flags };
-        self.writable(id)?.call(0, caller, operation).await.map(drop)
+        self.writable(id)?.change(caller, operation).await.map(drop)
     }
 }

@@ -14,7 +14,7 @@ use types::Time;
 
 use super::{
     Lease, Response, State, Volume,
-    mirror::{Cached, Mirror, PageUse, REPLY_DELAY, VALIDITY, expiry},
+    mirror::{CHANGE_VALIDITY, Cached, Mirror, PageUse, REPLY_DELAY, VALIDITY, expiry},
 };
 use crate::{Attr, Result, kernel::KernelCache};
 
@@ -160,6 +160,20 @@ impl Volume {
         VALIDITY
     }
 
+    /// A recall waits for such attributes, so the files of a directory that another client uses get none.
+    pub fn cache_changed_attributes(&self, attr: &Attr) -> Duration {
+        let mut state = self.lock();
+        let now = self.backend.now();
+        let ino = attr.id.number();
+        let directory = state.leases.get(ino).map_or(0, |node| node.logged.directory);
+        let is_unshared = state.may_cache(ino, now) && state.may_cache(directory, now);
+        if !is_unshared || state.cached(ino).is_none_or(|inode| Attr::of(attr.id, &inode) != *attr) {
+            return Duration::ZERO;
+        }
+        state.mirrors.entry(ino).or_default().note_changed_attributes(now);
+        CHANGE_VALIDITY
+    }
+
     pub fn cache_name(&self, directory: Ino, name: &[u8], ino: Ino) -> Duration {
         let (mut state, now) = (self.lock(), self.backend.now());
         if !state.may_cache(directory, now) || !state.has_entry(directory, name, ino) {
@@ -272,12 +286,15 @@ impl Volume {
 
     async fn run_invalidation(self: Arc<Self>, ino: Ino, cached: Cached) {
         let id = self.root.sibling(ino);
+        if let Some(until) = cached.change_until.filter(|&until| until > self.backend.now()) {
+            sleep_until(self.instant(until)).await;
+        }
         // The kernel may be about to create the inode from a reply, or its FORGET may be on its way.
         while cached.attributes_until > Some(self.backend.now())
             && !self.kernel().drop_attributes(id).await
             && self.lock().kernel(ino, Mirror::is_referenced)
         {
-            sleep_until(Instant::now() + RETRY_PAUSE).await;
+            platform::pause(RETRY_PAUSE).await;
         }
         if let Some(sent) = cached.named_at.filter(|&sent| expiry(sent) > self.backend.now()) {
             // The kernel stores a revalidated name without the directory's lock.

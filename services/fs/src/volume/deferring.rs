@@ -14,7 +14,7 @@ use mds_state::{
     Credentials, Errno, Ino, Inode,
     deferred::{Change, ChangeKind, Delegation, FIRST_GRANT, FIRST_WINDOW, LogEntry},
     format,
-    protocol::{ClientMessage, Level, Name, Operation, Outcome, Reply, WriteGrant},
+    protocol::{ClientMessage, Level, Name, Operation, Outcome, RENAME_NO_REPLACE, Reply, WriteGrant},
 };
 use types::{Error, Time};
 
@@ -27,6 +27,8 @@ const LISTED_MAX: u64 = 4096;
 const CLOSED_MAX: usize = 512;
 /// Supplementary groups of a caller whose changes are deferred.
 const GROUPS_MAX: usize = 1024;
+/// Bytes in the value of an xattr whose change is deferred. They bound the memory of the log.
+const XATTR_BYTES_MAX: usize = 4096;
 /// How long changes wait for unfinished requests before they become requests too.
 const PATIENCE: Duration = Duration::from_millis(100);
 /// How long after a refusal no exclusive lease on the inode is requested.
@@ -158,15 +160,44 @@ impl State {
         self.cached(ino).filter(|_| self.log.is_exclusive(ino)).ok_or(Obstacle::Unprepared)
     }
 
-    fn known_entry(&self, name: &Name) -> Option<Ino> {
-        self.leases.get(name.directory)?.entry(&name.name)
+    /// The inode of a name, or zero if the name does not exist.
+    fn known_entry(&self, name: &Name) -> std::result::Result<Ino, Obstacle> {
+        self.leases.get(name.directory).and_then(|node| node.entry(&name.name)).ok_or(Obstacle::Unprepared)
+    }
+
+    fn existing_entry(&self, name: &Name) -> std::result::Result<Ino, Obstacle> {
+        Some(self.known_entry(name)?).filter(|&ino| ino != 0).ok_or(Obstacle::Unsuitable)
+    }
+
+    /// Returns the inode that a change is about, and fills in what a rename replaces.
+    fn resolve(&self, subject: Ino, kind: &mut ChangeKind) -> std::result::Result<Ino, Obstacle> {
+        let suitable_if = |is_suitable: bool, ino| if is_suitable { Ok(ino) } else { Err(Obstacle::Unsuitable) };
+        match kind {
+            // A loss could not be reported to the directory of an inode that was not reached by name.
+            ChangeKind::SetAttr(_) | ChangeKind::SetXattr { .. } => {
+                suitable_if(self.leases[subject].logged.directory != 0, subject)
+            }
+            ChangeKind::Create { name, write, .. } if self.known_entry(name)? == 0 => {
+                self.log.next_number().filter(|_| !*write || self.log.has_bytes()).ok_or(Obstacle::Unprepared)
+            }
+            ChangeKind::Create { .. } => Err(Obstacle::Unsuitable),
+            ChangeKind::Remove { name, .. } => self.existing_entry(name),
+            ChangeKind::Rename { from, to, replaced, .. } => {
+                let ino = self.existing_entry(from)?;
+                *replaced = self.known_entry(to)?;
+                let is_stored = self.leases.get(ino).is_none_or(|node| node.buffer.bytes() == 0);
+                let has_failed =
+                    self.write_errors.unseen(ino).is_some() || self.deferring.refusal_since(ino, Time::ZERO).is_some();
+                suitable_if(!has_failed && (is_stored || *replaced == 0), ino)
+            }
+        }
     }
 }
 
 impl Volume {
     /// Defers a change if the mount and the leases allow that, and otherwise sends it.
     pub async fn change(self: &Arc<Self>, caller: &Credentials, operation: Operation) -> Result<Response> {
-        if self.front_end.defers_metadata
+        if self.front_end.may_defer(self.id)
             && let Some(response) = Box::pin(self.defer(caller, &operation)).await?
         {
             return Ok(response);
@@ -175,19 +206,66 @@ impl Volume {
     }
 
     async fn defer(self: &Arc<Self>, caller: &Credentials, operation: &Operation) -> Result<Option<Response>> {
+        if !self.front_end.defers(self.id) && self.lock().deferring.closed.is_empty() {
+            return Ok(None);
+        }
         // The subject is the directory of a name, or the inode whose attributes change.
         let (subject, kind) = match operation.clone() {
             _ if caller.groups.len() > GROUPS_MAX => return Ok(None),
             Operation::Create { name, inode, write, .. } => (name.directory, ChangeKind::Create { name, inode, write }),
             Operation::Remove { name, is_directory } => (name.directory, ChangeKind::Remove { name, is_directory }),
             Operation::SetAttr { ino, changes, .. } if changes.size.is_none() => (ino, ChangeKind::SetAttr(changes)),
-            Operation::Rename { from, .. } => return self.await_data_of(&from).await.map(|()| None),
+            Operation::SetXattr { ino, name, value, flags }
+                if value.as_ref().map_or(0, Vec::len) <= XATTR_BYTES_MAX =>
+            {
+                (ino, ChangeKind::SetXattr { name, value, flags })
+            }
+            Operation::Rename { from, to, flags } => return self.defer_rename(caller, from, to, flags).await,
             Operation::Link { ino, .. } => return self.await_data(ino).await.map(|()| None),
             _ => return Ok(None),
         };
+        self.defer_change(caller, subject, &kind).await
+    }
+
+    /// As in ext4, a file replaces another one only after its data is stored. A rename that is not deferred is durable on
+    /// return, and therefore waits for the data in any case.
+    async fn defer_rename(
+        self: &Arc<Self>,
+        caller: &Credentials,
+        from: Name,
+        to: Name,
+        flags: u32,
+    ) -> Result<Option<Response>> {
+        let ino = match self.lookup(0, from.directory, &from.name).await {
+            Ok((_, inode)) if inode.is_directory() => return self.await_closed_files().await.map(|()| None),
+            Ok((ino, _)) => ino,
+            // The MDS reports these in the right order.
+            Err(Errno::ENOENT | Errno::ENOTDIR) => return Ok(None),
+            Err(errno) => return Err(errno),
+        };
+        if flags & !RENAME_NO_REPLACE == 0 {
+            let is_vacant = matches!(self.lock().known_entry(&to), Ok(0));
+            if !is_vacant {
+                self.await_data(ino).await?;
+            }
+            let subject = from.directory;
+            let kind = ChangeKind::Rename { from, to, flags, replaced: 0 };
+            if let Some(response) = self.defer_change(caller, subject, &kind).await? {
+                return Ok(Some(response));
+            }
+        }
+        self.await_data(ino).await.map(|()| None)
+    }
+
+    async fn defer_change(
+        self: &Arc<Self>,
+        caller: &Credentials,
+        subject: Ino,
+        kind: &ChangeKind,
+    ) -> Result<Option<Response>> {
         let mut is_prepared = false;
         loop {
-            match self.when_valid(|state| Ok(self.try_defer(state, subject, &kind, caller))).await? {
+            match self.when_valid(|state| Ok(self.try_defer(state, subject, kind, caller))).await? {
                 Ok(response) => return Ok(Some(response)),
                 Err(Obstacle::Busy) => self.until(|state| (!self.is_busy(state)).then_some(())).await,
                 Err(Obstacle::Unsuitable) => return Ok(None),
@@ -203,7 +281,7 @@ impl Volume {
                         }
                     }
                     is_prepared = true;
-                    if let Err(errno) = self.request_delegation(subject, &kind).await {
+                    if let Err(errno) = self.request_delegation(subject, kind).await {
                         tracing::debug!(subject, %errno, "no delegation; the change is sent as a request");
                     }
                 }
@@ -228,39 +306,29 @@ impl Volume {
         }
         // A request outlives a call that is dropped.
         let is_changing = state.session.operations().any(changes_inodes);
-        if is_changing
-            || state.deferring.changing.0 > 0
-            || !state.session.has_extensions()
-            || !state.session.may_write()
-        {
+        let is_supported =
+            if kind.needs_release_5() { state.session.has_more_changes() } else { state.session.has_extensions() };
+        let is_allowed = is_supported && state.session.may_write() && self.front_end.defers(self.id);
+        if is_changing || state.deferring.changing.0 > 0 || !is_allowed {
             return Err(Obstacle::Unsuitable);
         }
-        let inode = state.exclusive_inode(subject)?;
-        let (ino, directory, target) = match (kind, kind.name().and_then(|name| state.known_entry(name))) {
-            // A loss could not be reported to the directory of an inode that was not reached by name.
-            (ChangeKind::SetAttr(_), _) if state.leases[subject].logged.directory == 0 => {
-                return Err(Obstacle::Unsuitable);
-            }
-            (ChangeKind::SetAttr(_), _) => (subject, None, Some(inode)),
-            (_, None) => return Err(Obstacle::Unprepared),
-            (ChangeKind::Create { write, .. }, Some(0)) => {
-                let number = state.log.next_number().filter(|_| !write || state.log.has_bytes());
-                (number.ok_or(Obstacle::Unprepared)?, Some(inode), None)
-            }
-            (ChangeKind::Remove { .. }, Some(ino @ 1..)) => (ino, Some(inode), Some(state.exclusive_inode(ino)?)),
-            _ => return Err(Obstacle::Unsuitable),
-        };
-        let time = directory.iter().chain(&target).fold(self.backend.wall(), |time, inode| time.after(inode.ctime));
+        let mut stored = BTreeMap::from([(subject, state.exclusive_inode(subject)?)]);
+        let mut kind = kind.clone();
+        let ino = state.resolve(subject, &mut kind)?;
+        let created = matches!(kind, ChangeKind::Create { .. }).then_some(ino);
+        let mut change = Change { ino, time: self.backend.wall(), caller: caller.clone(), kind };
+        for other in change.inos().into_iter().filter(|&other| other != subject && Some(other) != created) {
+            stored.insert(other, state.exclusive_inode(other)?);
+        }
+        change.time = stored.values().fold(change.time, |time, inode| time.after(inode.ctime));
         // Only the MDS corrects the stamp of a wrong clock.
-        if time.is_far_ahead_of(self.backend.wall()) {
+        if change.time.is_far_ahead_of(self.backend.wall()) {
             return Err(Obstacle::Unsuitable);
         }
-        let change = Change { ino, time, caller: caller.clone(), kind: kind.clone() };
-        let inodes = change.predict(directory.as_ref(), target.as_ref()).ok_or(Obstacle::Unsuitable)?;
+        let inodes = change.predict(&stored).ok_or(Obstacle::Unsuitable)?;
         // The report of a write would turn a modification time in the future into the change time.
-        if inodes.iter().any(|(_, inode)| inode.mtime > time)
-            && state.leases.get(ino).is_some_and(|node| node.written.is_some())
-        {
+        let is_written = |ino: Ino| state.leases.get(ino).is_some_and(|node| node.written.is_some());
+        if inodes.iter().any(|(ino, inode)| inode.mtime > change.time && is_written(*ino)) {
             return Err(Obstacle::Unsuitable);
         }
         // The lease keeps the inode cached until its creator has opened it.
@@ -295,40 +363,55 @@ impl Volume {
                 }
             }
             ChangeKind::Remove { name, .. } => state.note_entry(name.clone(), 0, true),
-            ChangeKind::SetAttr(_) => {}
+            ChangeKind::Rename { from, to, .. } => {
+                state.note_entry(from.clone(), 0, true);
+                state.note_entry(to.clone(), ino, true);
+            }
+            ChangeKind::SetAttr(_) | ChangeKind::SetXattr { .. } => {}
         }
         state.log.note_use(self.backend.now());
         state.log.push(LogEntry::Change(Box::new(change)));
         state.send_log();
-        if state.cached(ino).is_some_and(|inode| inode.nlink == 0) {
-            self.note_unlinked(state, ino, true);
+        for (ino, _) in inodes.iter().filter(|(_, inode)| inode.nlink == 0) {
+            self.note_unlinked(state, *ino, true);
         }
         self.trim(state);
+    }
+
+    /// Caches a name, and all other names of its directory unless that is large. Returns the inode of the name.
+    async fn load_entry(&self, name: &Name) -> Result<Option<Ino>> {
+        let size = self.inode(0, name.directory).await?.size;
+        let is_listed = self.lock().leases.get(name.directory).is_some_and(|node| node.has_all_entries());
+        let mut position = (!is_listed && size <= LISTED_MAX).then_some(0);
+        while let Some(from) = position
+            && let Outcome::Entries { next, .. } = self.list(0, name.directory, from).await?
+        {
+            position = next;
+        }
+        match self.lookup(0, name.directory, &name.name).await {
+            Err(Errno::ENOENT) => Ok(None),
+            found => Ok(Some(found?.0)),
+        }
     }
 
     /// Requests exclusive leases on the inodes of a change, their directory, and the other files in it.
     async fn request_delegation(&self, subject: Ino, kind: &ChangeKind) -> Result<()> {
         let mut inos = vec![subject];
-        let size = self.inode(0, subject).await?.size;
-        if let Some(name) = kind.name() {
-            let is_listed = self.lock().leases.get(subject).is_some_and(|node| node.has_all_entries());
-            let mut position = (!is_listed && size <= LISTED_MAX).then_some(0);
-            while let Some(from) = position
-                && let Outcome::Entries { next, .. } = self.list(0, subject, from).await?
-            {
-                position = next;
-            }
-            match self.lookup(0, subject, &name.name).await {
-                Err(Errno::ENOENT) => {}
-                found => inos.push(found?.0),
-            }
+        let names = kind.names();
+        if names.is_empty() {
+            self.inode(0, subject).await?;
+        }
+        for name in &names {
+            inos.extend((name.directory != subject).then_some(name.directory));
+            let target = self.load_entry(name).await?;
+            inos.extend(target);
         }
         let _only_request = self.delegating.lock().await;
         let is_creation = matches!(kind, ChangeKind::Create { .. });
         let needs_numbers = {
             let state = self.lock();
             let hint = state.leases.get(subject).map_or(0, |node| node.logged.directory);
-            let directory = if kind.name().is_some() { subject } else { hint };
+            let directory = if names.is_empty() { hint } else { subject };
             if let Some(node) = state.leases.get(directory).filter(|_| !is_creation) {
                 let is_wanted = |ino: &Ino| state.leases.contains(*ino) && !state.log.is_exclusive(*ino);
                 inos.extend(node.children().zip(0..LISTED_MAX).map(|(ino, _)| ino).filter(is_wanted));
@@ -342,7 +425,7 @@ impl Volume {
 
     /// Orders a request after the deferred changes.
     pub(super) async fn follow_log(&self, operation: &Operation) -> Result<Option<Changing<'_>>> {
-        if !self.front_end.defers_metadata {
+        if !self.front_end.may_defer(self.id) {
             return Ok(None);
         }
         let changing = changes_inodes(operation).then(|| {
@@ -374,8 +457,8 @@ impl Volume {
         let mut confirmed = BTreeSet::new();
         for entry in state.log.finish_batch(reply.sequence) {
             let (inos, changes) = match entry {
-                LogEntry::Change(change) => (change.inos().collect(), 1),
-                LogEntry::EndGrant(ino, _) => (vec![ino], 0),
+                LogEntry::Change(change) => (change.inos(), 1),
+                LogEntry::EndGrant(ino, _) => (BTreeSet::from([ino]), 0),
                 LogEntry::ReturnLeases => continue,
             };
             for ino in inos {
@@ -402,6 +485,7 @@ impl Volume {
         let node = state.leases.get(ino).filter(|node| node.buffer.bytes() > 0);
         let is_deferred = node.and_then(|node| node.grant.as_ref()).is_some_and(|grant| grant.id == FIRST_GRANT)
             && state.deferring.closed.len() < CLOSED_MAX
+            && self.front_end.defers(self.id)
             // After a loss, programs that never sync must see errors too.
             && state.deferring.error.is_none()
             && self.has_room(state);
@@ -427,11 +511,9 @@ impl Volume {
         true
     }
 
-    /// Keeps a file from getting a durable name without the data that was written before its `close`.
+    /// Keeps a file from getting a durable name without the data that was written to it.
     async fn await_data(self: &Arc<Self>, ino: Ino) -> Result<()> {
-        if self.lock().deferring.closed.contains_key(&ino) {
-            self.await_flush(ino).await?;
-        }
+        self.await_flush(ino).await?;
         self.lock().write_errors.unseen(ino).map_or(Ok(()), Err)
     }
 
@@ -448,16 +530,6 @@ impl Volume {
             result = result.and(self.await_data(ino).await);
         }
         result
-    }
-
-    async fn await_data_of(self: &Arc<Self>, name: &Name) -> Result<()> {
-        match self.lookup(0, name.directory, &name.name).await {
-            Ok((_, inode)) if inode.is_directory() => self.await_closed_files().await,
-            Ok((ino, _)) => self.await_data(ino).await,
-            // The rename reports these in the right order.
-            Err(Errno::ENOENT | Errno::ENOTDIR) => Ok(()),
-            Err(errno) => Err(errno),
-        }
     }
 
     /// Makes all deferred changes and the data of all closed files durable. Reports a loss of any of them once.

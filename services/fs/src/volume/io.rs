@@ -174,6 +174,14 @@ impl Volume {
         }
         // The kernel has requested the size before the open, so only an unbroken lease shows that it is current.
         let was_leased = self.lock().keeps_shared(ino);
+        // An open does not delay the end of a write grant, so it need not wait for that end either.
+        let open_cached = |state: &mut State| {
+            let inode = state.cached(ino).filter(|_| state.keeps_shared(ino));
+            inode.map(|inode| check(&inode).map(|()| register(state))).transpose()
+        };
+        if was_leased && self.when_valid(open_cached).await?.is_some() {
+            return Ok(());
+        }
         self.with_lease(ino, None, Need::Read, |state, inode| {
             check(&inode)?;
             register(state);

@@ -55,6 +55,10 @@ impl Log {
         self.entries.iter().any(|entry| *entry != LogEntry::ReturnLeases)
     }
 
+    pub fn needs_release_5(&self) -> bool {
+        self.entries.iter().any(|entry| matches!(entry, LogEntry::Change(change) if change.kind.needs_release_5()))
+    }
+
     pub fn is_applied(&self, number: u64) -> bool {
         self.applied >= number
     }
@@ -173,7 +177,9 @@ impl Log {
         let mut exclusive = Vec::new();
         for (entry, number) in self.entries.iter().zip(self.applied + 1..) {
             match entry {
-                LogEntry::Change(change) => exclusive.extend(change.inos().map(|ino| Claim::exclusive(ino, number))),
+                LogEntry::Change(change) => {
+                    exclusive.extend(change.inos().into_iter().map(|ino| Claim::exclusive(ino, number)))
+                }
                 LogEntry::EndGrant(ino, flush) => {
                     let at =
                         claims.binary_search_by_key(ino, |claim| claim.ino).expect("a logged inode keeps its lease");

@@ -16,6 +16,9 @@ use crate::buffer::{Extents, overlap};
 
 /// How long the kernel may cache a name or attributes.
 pub(crate) const VALIDITY: Duration = Duration::from_secs(1);
+/// How long it may cache the attributes in the reply to a change. It stores those even if an invalidation has overtaken
+/// the reply, so they must expire by themselves.
+pub(super) const CHANGE_VALIDITY: Duration = Duration::from_millis(10);
 /// How long a woken thread may take to store a reply in the kernel's cache.
 pub(super) const REPLY_DELAY: Duration = Duration::from_millis(100);
 /// How long after a recall the kernel caches no names and attributes of the inode.
@@ -40,6 +43,7 @@ pub(super) enum PageUse {
 /// What one invalidation must drop.
 pub(super) struct Cached {
     pub attributes_until: Option<Time>,
+    pub change_until: Option<Time>,
     pub names: Vec<Vec<u8>>,
     /// When the kernel received the newest of the names.
     pub named_at: Option<Time>,
@@ -66,6 +70,8 @@ pub(super) struct Mirror {
     /// The truncations of this mount whose result the kernel has not applied yet.
     resizes: u32,
     attributes_until: Option<Time>,
+    /// When the attributes from the reply to a change have expired.
+    change_until: Option<Time>,
     /// The names in this directory, each with its inode and the time at which the kernel received it.
     names: BTreeMap<Vec<u8>, (Ino, Time)>,
     has_pages: bool,
@@ -218,6 +224,11 @@ impl Mirror {
         self.attributes_until = Some(expiry(now));
     }
 
+    pub fn note_changed_attributes(&mut self, now: Time) {
+        self.change_until = Some(now + CHANGE_VALIDITY + REPLY_DELAY);
+        self.attributes_until = self.attributes_until.max(self.change_until);
+    }
+
     pub fn note_name(&mut self, name: &[u8], ino: Ino, now: Time) {
         self.names.insert(name.to_vec(), (ino, now));
     }
@@ -269,6 +280,7 @@ impl Mirror {
         self.is_invalidating = true;
         Some(Cached {
             attributes_until: self.attributes_until.take(),
+            change_until: self.change_until.take(),
             names: self.names.keys().cloned().collect(),
             named_at: self.names.values().map(|&(_, sent)| sent).max(),
             has_pages: mem::take(&mut self.has_pages),

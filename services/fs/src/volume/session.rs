@@ -8,7 +8,7 @@ use mds_state::{
     control::LOCKS_RECALL,
     protocol::{ClientMessage, Hello, Level, SLOTS, ServerMessage},
 };
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::timeout;
 use types::{Backoff, Error, ErrorCode, ErrorKind, Time};
 
 use super::{State, Volume, is_change};
@@ -56,7 +56,7 @@ impl Volume {
                 }
                 Err(error) => tracing::debug!(volume = self.id, %error, "cannot connect to the MDS"),
             }
-            sleep_until(Instant::now() + backoff.next_pause()).await;
+            platform::pause(backoff.next_pause()).await;
         }
     }
 
@@ -135,12 +135,16 @@ impl Volume {
                         );
                         return self.lose_session(&mut state);
                     }
-                    if self.front_end.defers_metadata {
+                    if self.front_end.defers(self.id) {
                         tracing::warn!(
                             volume = self.id,
                             "the MDS is too old for deferred metadata; changes are sent at once"
                         );
                     }
+                }
+                if state.log.needs_release_5() && !state.session.has_more_changes() {
+                    tracing::error!(volume = self.id, "the MDS is too old for the deferred renames and xattrs");
+                    return self.lose_session(&mut state);
                 }
                 state.session.welcome(session, Duration::from_millis(timeout_ms), may_write, self.backend.now());
                 if let Some(batch) = state.log.in_flight() {
@@ -234,7 +238,7 @@ impl Volume {
     pub(super) async fn tick(self: Arc<Self>) {
         let (mut renewed, mut flushed) = (self.backend.now(), self.backend.now());
         loop {
-            sleep_until(Instant::now() + TICK).await;
+            platform::pause(TICK).await;
             let (now, mut state) = (self.backend.now(), self.lock());
             if state.session.failure().is_some() {
                 return;

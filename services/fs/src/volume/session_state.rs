@@ -48,8 +48,10 @@ pub(super) struct Session {
     is_identified: bool,
     /// The MDS that sent the last `Welcome` has the protocol extensions.
     has_extensions: bool,
-    /// This connection has received `Extensions`.
-    is_extended: bool,
+    /// That MDS also applies deferred renames and xattrs.
+    has_more_changes: bool,
+    /// How often this connection has received `Extensions`.
+    announcements: u8,
     /// The session ends with `Retire`.
     keeps_locks: bool,
     timeout: Duration,
@@ -106,6 +108,10 @@ impl Session {
         self.has_extensions
     }
 
+    pub fn has_more_changes(&self) -> bool {
+        self.has_more_changes
+    }
+
     pub fn has_release_4(&self) -> bool {
         self.is_identified || self.attachment.as_ref().is_some_and(|attachment| attachment.has_release_4())
     }
@@ -152,9 +158,11 @@ impl Session {
     /// Starts a connection with its `Hello`, to which this adds the session's number.
     pub fn greet(&mut self, sender: Sender, mut hello: Hello, identity: &Identity) {
         self.sender = Some(sender);
-        self.is_extended = false;
+        self.announcements = 0;
         hello.session = self.number;
         hello.claims.extend(self.has_release_4().then_some(Claim::EXTENSIONS));
+        let has_release_5 = self.attachment.as_ref().is_some_and(|attachment| attachment.has_release_5());
+        hello.claims.extend((self.has_release_4() && has_release_5).then_some(Claim::MORE_CHANGES));
         self.send(&ClientMessage::Hello(hello));
         self.is_identified |= !self.has_begun() && self.has_release_4();
         if self.is_identified {
@@ -165,13 +173,14 @@ impl Session {
     }
 
     pub fn note_extensions(&mut self) {
-        self.is_extended = true;
+        self.announcements = self.announcements.saturating_add(1);
     }
 
     /// Adopts what this connection's MDS has announced, and drops the requests that it would not understand. Returns
     /// whether it has the extensions.
     pub fn settle_extensions(&mut self) -> bool {
-        self.has_extensions = self.is_extended;
+        self.has_extensions = self.announcements >= 1;
+        self.has_more_changes = self.announcements >= 2;
         if !self.has_extensions {
             self.pending.retain(|_, pending| !pending.request.operation.is_extension());
         }

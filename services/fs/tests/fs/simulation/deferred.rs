@@ -1,4 +1,4 @@
-//! Mounts that defer their changes. Each actor works in a directory of its own, for a while on one host.
+//! Mounts that defer their changes. Each actor works in two directories of its own, for a while on one host.
 //!
 //! Other hosts must see each change at once. If a sync fails, each name must be in a state that it had since the
 //! last successful sync.
@@ -12,25 +12,36 @@ use types::SeededRandom;
 use super::{
     actor::{Verdict, below, expect, is_loss},
     check_volume, faults, mount,
-    world::{HOSTS, SESSION_TIMEOUT_MS, World, pause},
+    scripted::{cut_off, script},
+    world::{HOSTS, Path, SESSION_TIMEOUT_MS, World, pause},
 };
-use crate::harness::{EXCLUSIVE, READ_WRITE, ROOT, get, list, mkdir, stat};
+use crate::harness::{EXCLUSIVE, READ_WRITE, ROOT, get, list, mkdir, put, rename, stat};
 
-/// The attributes and the data under each name.
-type Tree = BTreeMap<String, (Attr, Vec<u8>)>;
+const XATTR: &[u8] = b"user.a";
+/// The names of an actor. The first half is in its directory `0`, and the second half in `1`.
+const NAMES: u64 = 6;
+
+/// The attributes, the data and the xattr under each name.
+type Tree = BTreeMap<String, (Attr, Vec<u8>, Option<Vec<u8>>)>;
 
 /// What survives of a file whose data is lost.
 fn outline(tree: &Tree) -> Vec<(&String, u32)> {
-    tree.iter().map(|(name, (attr, _))| (name, attr.mode)).collect()
+    tree.iter().map(|(name, (attr, ..))| (name, attr.mode)).collect()
 }
 
 async fn read_tree(fs: &FileSystem, path: &str) -> Result<Tree> {
     let mut tree = Tree::new();
-    for name in list(fs, path).await? {
-        let path = format!("{path}/{name}");
-        let attr = stat(fs, &path).await?;
-        let data = if attr.kind == FileKind::File { get(fs, &path).await? } else { Vec::new() };
-        tree.insert(name, (comparable(attr), data));
+    for half in 0..2 {
+        for name in list(fs, &format!("{path}/{half}")).await? {
+            let path = format!("{path}/{half}/{name}");
+            let attr = stat(fs, &path).await?;
+            let data = if attr.kind == FileKind::File { get(fs, &path).await? } else { Vec::new() };
+            let xattr = match fs.get_xattr(attr.id, XATTR, ROOT).await {
+                Err(Errno::ENODATA) => None,
+                value => Some(value?),
+            };
+            tree.insert(name, (comparable(attr), data, xattr));
+        }
     }
     Ok(tree)
 }
@@ -51,26 +62,39 @@ async fn unpack(fs: &FileSystem, directory: InodeId, name: &str, value: u8) -> R
 }
 
 /// Makes a random change. `tree` gets the intended outline even if the change fails.
-async fn change(fs: &FileSystem, directory: Attr, tree: &mut Tree, random: &mut SeededRandom) -> Result<()> {
-    let ([name, other], value) = ([(); 2].map(|()| random.below(6).to_string()), random.draw().to_le_bytes()[0]);
-    let (old, choice, id) = (tree.remove(&name), random.below(8), directory.id);
-    let (mut intended, data) =
-        old.clone().unwrap_or((directory, if choice == 0 { Vec::new() } else { vec![value; 3] }));
+async fn change(fs: &FileSystem, halves: [Attr; 2], tree: &mut Tree, random: &mut SeededRandom) -> Result<()> {
+    let [(id, name), (other_id, other)] = [(); 2].map(|()| {
+        let number = random.below(NAMES);
+        (halves[usize::from(number >= NAMES / 2)].id, number.to_string())
+    });
+    let value = random.draw().to_le_bytes()[0];
+    let choice = random.below(12);
+    let old = tree.remove(&name);
+    let new = (halves[0], if choice == 0 { Vec::new() } else { vec![value; 3] }, None);
+    let (mut intended, data, xattr) = old.clone().unwrap_or(new);
     intended.mode = value.into();
     let result = match (old, choice) {
         (None, 0) => fs.mkdir(id, name.as_bytes(), value.into(), 0, ROOT).await,
         (None, _) => unpack(fs, id, &name, value).await,
-        (Some(old), 0) if !tree.contains_key(&other) => {
+        (Some(old), 0..4) if tree.get(&other).is_none_or(|(attr, ..)| attr.kind == old.0.kind) => {
             tree.insert(other.clone(), old);
-            return fs.rename(id, name.as_bytes(), id, other.as_bytes(), 0, ROOT).await;
+            return fs.rename(id, name.as_bytes(), other_id, other.as_bytes(), 0, ROOT).await;
         }
-        (Some((attr, _)), 0..4) => {
+        (Some((attr, ..)), 4..7) => {
+            let is_removal = choice == 4 && xattr.is_some();
+            tree.insert(name, (attr, data, (!is_removal).then(|| vec![value])));
+            return match is_removal {
+                true => fs.remove_xattr(attr.id, XATTR, ROOT).await,
+                false => fs.set_xattr(attr.id, XATTR, &[value], 0, ROOT).await,
+            };
+        }
+        (Some((attr, ..)), 0..9) => {
             fs.setattr(attr.id, &SetAttr { mode: Some(value.into()), ..SetAttr::default() }, None, ROOT).await
         }
-        (Some((attr, _)), _) if attr.kind == FileKind::File => return fs.unlink(id, name.as_bytes(), ROOT).await,
+        (Some((attr, ..)), _) if attr.kind == FileKind::File => return fs.unlink(id, name.as_bytes(), ROOT).await,
         (Some(_), _) => return fs.rmdir(id, name.as_bytes(), ROOT).await,
     };
-    tree.insert(name, (comparable(result.unwrap_or(intended)), data));
+    tree.insert(name, (comparable(result.unwrap_or(intended)), data, xattr));
     result.map(drop)
 }
 
@@ -86,7 +110,7 @@ async fn settled_tree(fs: &FileSystem, path: &str, is_harsh: bool) -> Verdict<Tr
 
 async fn act(
     mounts: &[FileSystem],
-    (path, directory): (&str, Attr),
+    (path, directory, halves): (&str, Attr, [Attr; 2]),
     mut random: SeededRandom,
     is_harsh: bool,
 ) -> Verdict<Tree> {
@@ -95,7 +119,7 @@ async fn act(
         let [fs, other] = [(); 2].map(|()| &mounts[below(&mut random, HOSTS)]);
         let (mut states, mut result, mut seen) = (vec![tree.clone()], Ok(()), Ok(()));
         while result.is_ok() && states.len() < 14 {
-            result = change(fs, directory, &mut tree, &mut random).await;
+            result = change(fs, halves, &mut tree, &mut random).await;
             states.push(tree.clone());
             pause(random.below(60)).await;
             let found = match random.below(60) {
@@ -118,8 +142,8 @@ async fn act(
         pause(4 * SESSION_TIMEOUT_MS).await;
         tree = settled_tree(other, path, is_harsh).await?;
         // A new session may have made later changes, so each name has its own history.
-        let mode = |tree: &Tree, name: u8| tree.get(&name.to_string()).map(|(attr, _)| attr.mode);
-        if !(0..6).all(|name| states.iter().any(|state| mode(state, name) == mode(&tree, name))) {
+        let mode = |tree: &Tree, name: u64| tree.get(&name.to_string()).map(|(attr, ..)| attr.mode);
+        if !(0..NAMES).all(|name| states.iter().any(|state| mode(state, name) == mode(&tree, name))) {
             return Err(format!(
                 "{path} is {:?} after a loss: expected one of {:?}",
                 outline(&tree),
@@ -135,8 +159,12 @@ pub async fn scenario(world: &Arc<World>, mut random: SeededRandom, is_harsh: bo
     let mounts = futures::future::join_all((0..HOSTS).map(|host| mount(world, host, true))).await;
     let mut directories = Vec::new();
     for path in ["/a", "/b"] {
-        mkdir(&mounts[0], path).await.unwrap();
-        directories.push((path, stat(&mounts[1], path).await.unwrap()));
+        let mut made = Vec::new();
+        for path in [path.to_owned(), format!("{path}/0"), format!("{path}/1")] {
+            mkdir(&mounts[0], &path).await.unwrap();
+            made.push(stat(&mounts[1], &path).await.unwrap());
+        }
+        directories.push((path, made[0], [made[1], made[2]]));
     }
     let faults = tokio::spawn(faults::inject(Arc::clone(world), random.fork(), is_harsh));
     let trees =
@@ -146,7 +174,7 @@ pub async fn scenario(world: &Arc<World>, mut random: SeededRandom, is_harsh: bo
     pause(40_000).await;
     world.start_mds();
     let fs = mount(world, 0, false).await;
-    for ((path, _), tree) in directories.into_iter().zip(trees) {
+    for ((path, ..), tree) in directories.into_iter().zip(trees) {
         expect(path, &read_tree(&fs, path).await, &Ok(tree))?;
     }
     check_volume(world).await
@@ -172,4 +200,46 @@ pub async fn count_requests(world: &Arc<World>, _: SeededRandom) -> Verdict<()> 
     let statistics = work.await.unwrap();
     // The simulated index lists seven entries per request.
     if statistics.requests < 60 && statistics.files == 2 { Ok(()) } else { Err(format!("{statistics:?}")) }
+}
+
+/// `rsync -a` writes each file under another name first and opens it again, and `cp -a` sets an ACL.
+#[test]
+fn deferred_renames_and_xattrs_cost_less_than_a_fifth_of_a_request_per_file() {
+    script(true, async |world, one, other| {
+        let directory = mkdir(&one, "/d").await?;
+        let before = world.lock().statistics.requests;
+        for value in 0..200u8 {
+            let temporary = format!(".{value}");
+            let file = unpack(&one, directory, &temporary, value).await?;
+            one.close(one.open(file.id, 0, ROOT).await?).await?;
+            one.set_xattr(file.id, XATTR, &[value], 0, ROOT).await?;
+            one.remove_xattr(file.id, mds_state::ACCESS_ACL, ROOT).await?;
+            one.rename(directory, temporary.as_bytes(), directory, value.to_string().as_bytes(), 0, ROOT).await?;
+        }
+        one.sync_directory(directory).await?;
+        let requests = world.lock().statistics.requests - before;
+        assert!(requests < 40, "{requests} requests");
+        assert_eq!(list(&other, "/d").await?.len(), 200);
+        assert_eq!(get(&other, "/d/199").await?, [199; 3]);
+        assert_eq!(other.get_xattr(stat(&other, "/d/199").await?.id, XATTR, ROOT).await?, [199]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_deferred_rename_replaces_a_file_only_after_the_new_data_is_stored() {
+    script(true, async |world, one, other| {
+        mkdir(&one, "/d").await?;
+        put(&one, "/d/config", "old").await.and(one.sync().await)?;
+        cut_off(world, Path::HostToOsds(0));
+        put(&one, "/d/new", "new").await?;
+        let (renamed, seen) = tokio::join!(rename(&one, "/d/new", "/d/config", 0), async {
+            pause(500).await;
+            cut_off(world, Path::HostToMds(0));
+            get(&other, "/d/config").await
+        });
+        assert_eq!(renamed, Err(Errno::EIO));
+        assert_eq!(seen?, b"old");
+        Ok(())
+    });
 }

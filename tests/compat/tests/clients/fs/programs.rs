@@ -59,6 +59,67 @@ async fn mv_into_a_full_pool_keeps_its_source_although_metadata_is_deferred() ->
     site.shell("echo thesis >source; if mv source mnt/; then exit 1; fi; test $(cat source) = thesis").map(drop)
 }
 
+/// With `HANDLE_KILLPRIV_V2`, the kernel leaves the set-id bits to the mount.
+#[tokio::test]
+async fn a_change_by_an_ordinary_user_removes_privileges() -> Result<()> {
+    if !can_mount() {
+        return Ok(());
+    }
+    let cluster = start_unreplicated().await?;
+    let (site, _mds) = Site::new(&cluster)?;
+    let _mount = site.mount("home", "mnt")?;
+    site.shell(
+        r#"
+        test "$(id -u)" = 0 || exit 0
+        cd mnt
+        check() {
+            echo text >f; echo more >>f; chmod "$1" f
+            setpriv --reuid "$2" --regid "$2" --clear-groups sh -ec "$3"
+            test "$(stat -c %a f)" = "$4"
+        }
+        for change in 'echo x 1<>f' 'echo x >>f' ': >f' 'truncate -s 1 f' 'fallocate -l 9000 f'; do
+            check 6777 65534 "$change" 777
+            check 6777 0 "$change" 6777
+        done
+        check 6777 0 'chown 7 f' 777
+        check 6766 0 'chgrp 7 f' 2766
+        "#,
+    )
+    .map(drop)
+}
+
+#[tokio::test]
+async fn a_mount_inherits_nowsync_from_its_volume_only_if_syncfs_reaches_it() -> Result<()> {
+    if !can_mount() {
+        return Ok(());
+    }
+    let cluster = start_unreplicated().await?;
+    let (site, _mds) = Site::new(&cluster)?;
+    site.refused("fs set home nowsync often", "expected true or false")?;
+    site.ika("fs subvolume create home fast --nowsync")?;
+    site.ika("fs subvolume create home slow --nowsync")?;
+    site.ika("fs subvolume set home slow nowsync false")?;
+    let _mounts = [
+        site.mount("home:/volumes/slow", "slow")?,
+        site.mount("home:/volumes/fast -o wsync", "refusing")?,
+        site.mount("home:/volumes/fast", "fast")?,
+    ];
+    site.shell(
+        r#"
+        $IKA fs subvolume info home fast -f json | grep '"nowsync": *true'
+        $IKA fs get home -f json | grep '"nowsync": *false'
+        test "$(findmnt -no FSTYPE slow) $(findmnt -no FSTYPE refusing)" = 'fuse.ika fuse.ika'
+        test ! -e /dev/loop-control || test "$(findmnt -no FSTYPE fast)" = fuseblk.ika
+        # With this `sync`, no request arrives, as on an older kernel.
+        mkdir bin old; ln -s /bin/true bin/sync
+        PATH=$PWD/bin:$PATH $IKA mount home:/volumes/fast old 2>warning
+        umount old
+        grep 'warning: the mount does not use its volume.s setting `nowsync`' warning
+        "#,
+    )
+    .map(drop)
+}
+
 /// Random reads, writes, mapped accesses, truncations and holes through both mounts, compared with a model.
 async fn check_model(commands: &[&str], source: &str) -> Result<()> {
     if !can_mount() {
