@@ -9,8 +9,9 @@ use jobs::Retention;
 use mirror::Resource;
 use types::EntityName;
 
-const SOURCES_HELP: &str = "image:POOL/[NAMESPACE/]IMAGE, volume:FS[/SUBVOLUME], bucket:NAME, cluster for the \
-                            monitors' store and the S3 users, or all for everything that exists at each run";
+const SOURCES_HELP: &str = "image:POOL/[NAMESPACE/]IMAGE, volume:FS[/SUBVOLUME], bucket:NAME, objects:POOL for \
+                            the objects written with librados, cluster for the monitors' store and the S3 users, or \
+                            all for everything that exists at each run";
 
 const RESOURCE_HELP: &str = "pool:POOL, image:POOL/[NAMESPACE/]IMAGE or volume:FS[/SUBVOLUME]";
 

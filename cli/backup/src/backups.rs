@@ -125,7 +125,8 @@ async fn check_sources(call: &Invocation<'_>, sources: &[Source]) -> Result<()> 
 async fn create(call: &Invocation<'_>, place: &Place, sources: &[Source], rate: &Rate) -> Result<()> {
     check_sources(call, sources).await?;
     let (cluster, meter) = (call.cluster().await?, Meter::new(rate.limit));
-    let repository = place.open(call).await?;
+    let remote = place.find(call).await?;
+    let repository = remote.open().await?;
     let session = Session::begin(&repository).await?;
     let mut made = Vec::new();
     let mut failure = None::<Error>;
@@ -150,6 +151,8 @@ async fn create(call: &Invocation<'_>, place: &Place, sources: &[Source], rate: 
     };
     with_progress(&meter, back_up_all).await;
     let locked = session.extend_object_lock(|backup| made.iter().any(|new| new.id == backup.id)).await;
+    let checked = remote.check_object_lock(&repository).await;
+    let locked = locked.and(checked).map(|warning| warning.iter().for_each(|text| remark(call, text)));
     let outcome = session.end(failure.map_or(locked, Err)).await;
     if !made.is_empty() {
         coverage::follow_backups(call, place, &repository).await;
@@ -169,7 +172,7 @@ async fn schedule(
     check_sources(call, &spec.sources).await?;
     if spec.needs_fifth_release() && !call.cluster().await?.refresh_map().await?.daemons_support(Release::FIFTH) {
         return Err(Error::invalid(
-            "a job with `all` or --verify-within needs `require_osd_release` 5; finish the upgrade first",
+            "a job with `all`, `objects:` or --verify-within needs `require_osd_release` 5; finish the upgrade first",
         ));
     }
     create_job(call, job, BackupJob.name(), json!(spec), timing, rate.limit).await?;

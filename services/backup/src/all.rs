@@ -29,7 +29,7 @@ pub use save::Saved;
 use serde::{Deserialize, Serialize};
 use setup::Setup;
 pub use survey::Survey;
-pub(crate) use survey::impatient;
+pub(crate) use survey::{impatient, is_internal};
 
 use crate::{Source, findings::Findings, saver::to_json};
 

@@ -30,7 +30,8 @@ pub struct BackupSpec {
 impl BackupSpec {
     /// Whether a worker of release 4 would refuse these arguments.
     pub fn needs_fifth_release(&self) -> bool {
-        self.sources.contains(&Source::All) || self.verify_within_ms.is_some()
+        self.sources.iter().any(|source| matches!(source, Source::All | Source::Objects(_)))
+            || self.verify_within_ms.is_some()
     }
 }
 
@@ -161,13 +162,17 @@ impl Kind for BackupJob {
         let is_new =
             |backup: &Backup| is_of_job(backup, run) && backup.manifest.time.milliseconds() >= checkpoint.began_ms;
         failure = failure.or(session.extend_object_lock(is_new).await.err());
+        let lock_warning = remote.check_object_lock(&repository).await.unwrap_or_else(|error| {
+            failure.get_or_insert(error);
+            None
+        });
         let verified = Box::pin(verify_share(run, &spec, &repository, &mut checkpoint)).await;
         failure = failure.or(verified.err().map(|error| error.context("verify")));
         session.end(Ok(())).await?;
         let count = if checkpoint.run.is_some() { Source::All.to_string() } else { checkpoint.done.len().to_string() };
         let (read, sent) = (run.meter().transferred(), repository.bytes_sent());
         let mut summary = format!("sources backed up: {count}; read {read} bytes, sent {sent} bytes");
-        for warning in omitted_subvolumes(cluster, &spec.sources).await? {
+        for warning in omitted_subvolumes(cluster, &spec.sources).await?.into_iter().chain(lock_warning) {
             summary += &format!("; {warning}");
         }
         let expire = async {

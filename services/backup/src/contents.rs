@@ -14,7 +14,7 @@ use futures::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::{Backup, Source, bucket, findings::Findings, lines::decode_lines, volume};
+use crate::{Backup, Source, bucket, findings::Findings, lines::decode_lines, objects, volume};
 
 pub(crate) const LISTING: &str = "contents.json";
 /// The version of the JSON documents in a backup's root that release 4 can restore.
@@ -207,6 +207,7 @@ pub async fn check_rewritten(repository: &Arc<Repository>, backup: &Backup) -> R
     match backup.source {
         Source::Volume(..) => drop(Box::pin(volume::find_cut_files(&contents)).await?),
         Source::Bucket(_) => Box::pin(bucket::find_losses(&contents)).await?,
+        Source::Objects(_) => Box::pin(objects::find_losses(&contents)).await?,
         _ => {}
     }
     let losses = contents.losses.into_inner();

@@ -1,4 +1,4 @@
-//! Backups of images, file volumes, buckets and the cluster's own state, and the schedules of backups and snapshots.
+//! Backups of images, volumes, buckets, objects and the cluster's state, and the schedules of backups and snapshots.
 //! The job of an S3 migration is here too, because it keeps its key in a remote.
 //!
 //! Each backup is one manifest of a repository, with the tag `ika:SOURCE` and the cluster's id as its host name:
@@ -7,6 +7,7 @@
 //! image     image.raw, image.json
 //! volume    files/…, sizes.jsonl, volume.json
 //! bucket    objects/…, versions/…, records.jsonl, bucket.json
+//! objects   objects/…, pool.json
 //! cluster   monitors.backup, s3.json, and exports for the operator
 //! all       all.json, which names the other backups of the run
 //! each      contents.json
@@ -36,6 +37,7 @@ mod image;
 mod lines;
 mod listing;
 mod migration_job;
+mod objects;
 mod remote;
 mod restore;
 mod sandbox;

@@ -11,6 +11,10 @@ use types::Release;
 
 const KEY_PREFIX: &str = "remote/";
 const VERSION: u32 = 1;
+const LOCK_DENIED: &str =
+    "the bucket has object lock, which backups cannot extend without s3:GetBucketObjectLockConfiguration";
+const LOCK_UNKNOWN: &str =
+    "the key lacks s3:GetBucketObjectLockConfiguration, so backups do not extend any object lock";
 
 /// Where a repository or a second site is, and what opens it. `Debug` shows only the location.
 #[derive(Clone, Serialize, Deserialize)]
@@ -34,6 +38,9 @@ pub struct Remote {
     /// For an ika cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cluster: Option<ClusterAccess>,
+    /// Whether the bucket had a default retention when the remote was added.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_locked: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -66,6 +73,7 @@ impl Remote {
             region,
             authorities,
             cluster,
+            is_locked: false,
         }
     }
 
@@ -163,6 +171,23 @@ impl Remote {
         }
         Ok(repository)
     }
+
+    /// Fails if the bucket had object lock when the remote was added, and backups can no longer extend it. Returns a
+    /// warning if the key has never been able to tell whether the bucket has object lock.
+    pub async fn check_object_lock(&self, repository: &Repository) -> Result<Option<String>> {
+        match repository.object_lock().await {
+            Ok(None) if self.is_locked => Err(Error::invalid(format!(
+                "{} has lost its default retention, so the backup is not locked; set it again, or accept that with \
+                 `ika remote add --replace`",
+                self.location
+            ))),
+            Ok(_) => Ok(None),
+            Err(error) if error.kind == ErrorKind::Denied && self.is_locked => Err(error.context(LOCK_DENIED)),
+            // Most buckets have no object lock, and their keys need no right to find that out.
+            Err(error) if error.kind == ErrorKind::Denied => Ok(Some(LOCK_UNKNOWN.to_owned())),
+            Err(error) => Err(error.context("read the bucket's object lock")),
+        }
+    }
 }
 
 /// The remotes of a cluster. Reading one needs the monitor capability `x`.
@@ -181,7 +206,8 @@ impl Remotes<'_> {
             return Err(Error::invalid("a remote with a role needs `require_osd_release` 5; finish the upgrade first"));
         }
         let key = format!("{KEY_PREFIX}{name}");
-        if self.0.key_value(&key).await?.is_some() && !replaces {
+        let old = self.0.key_value(&key).await?;
+        if old.is_some() && !replaces {
             return Err(Error::exists(format!("remote `{name}` already exists; add --replace to change it")));
         }
         if remote.cluster.as_ref().is_some_and(|peer| peer.config.cluster == self.0.map().cluster) {
@@ -197,6 +223,15 @@ impl Remotes<'_> {
                 opened => opened?,
             };
             remote.repository = Some(repository.id());
+            // The new record also replaces one that is damaged.
+            let old = old.and_then(|record| serde_json::from_str::<Remote>(&record).ok());
+            let was_locked = old.is_some_and(|old| old.is_locked && old.location == remote.location);
+            remote.is_locked = match repository.object_lock().await {
+                Err(error) if was_locked && error.kind == ErrorKind::Denied => return Err(error.context(LOCK_DENIED)),
+                Err(error) if was_locked => return Err(error.context("read the bucket's object lock")),
+                // Each backup reports a lock that cannot be read.
+                lock => lock.is_ok_and(|lock| lock.is_some()),
+            };
         }
         let record = serde_json::to_string(&remote).map_err(|error| Error::internal(error.to_string()))?;
         if remote.passphrase.is_empty() && remote.cluster.is_none() {

@@ -6,7 +6,7 @@ use backup_repository::{Id, Node, Repository};
 use client::{Cluster, Error, Result};
 use jobs::Meter;
 
-use crate::{Backup, Source, bucket, cluster_state, contents::Contents, image, volume};
+use crate::{Backup, Source, bucket, cluster_state, contents::Contents, image, objects, volume};
 
 /// A run of zeroes of this length becomes a hole.
 pub(crate) const HOLE_BYTES: usize = 4096;
@@ -92,6 +92,7 @@ pub async fn restore(
                 let original = if let Source::Bucket(original) = &backup.source { original } else { name };
                 Box::pin(bucket::restore(&restorer, cluster, name, original)).await
             }
+            Source::Objects(pool) => Box::pin(objects::restore(&restorer, cluster, pool)).await,
             Source::Cluster => Box::pin(cluster_state::restore(&restorer, cluster, &backup.manifest.hostname)).await,
             Source::All => Err(Error::invalid("`all` is not restored as a single backup")),
             Source::Group(_) => target.check_has_backups().map(|()| Vec::new()),

@@ -23,7 +23,7 @@ use crate::{
     cluster_state,
     contents::{DOCUMENT_VERSION, LISTING, Listing},
     findings::Findings,
-    image, volume,
+    image, objects, volume,
 };
 
 /// The chunks of files and objects, unless they are very large.
@@ -164,6 +164,7 @@ impl Session {
             Source::Image(spec) => Box::pin(image::save(&saver, spec)).await,
             Source::Volume(file_system, name) => Box::pin(volume::save(&saver, file_system, name.as_deref())).await,
             Source::Bucket(name) => Box::pin(bucket::save(&saver, name)).await,
+            Source::Objects(pool) => Box::pin(objects::save(&saver, pool)).await,
             Source::Cluster => Box::pin(cluster_state::save(&saver)).await,
             Source::All => Err(Error::invalid("`all` includes every other source, and must be the only one")),
             Source::Group(_) => return Err(source.check_has_backups().expect_err("a group has no backups")),
@@ -175,11 +176,8 @@ impl Session {
     pub async fn extend_object_lock(&self, is_selected: impl Fn(&Backup) -> bool) -> Result<()> {
         let extend = async {
             let lock = match self.repository.object_lock().await {
-                // Most buckets have no object lock, and their keys need no right to find that out.
-                Err(error) if error.kind == ErrorKind::Denied => {
-                    tracing::warn!(%error, "the key cannot read the bucket's object lock, so no lock is extended");
-                    None
-                }
+                // `Remote::check_object_lock` reports this.
+                Err(error) if error.kind == ErrorKind::Denied => None,
                 lock => lock?,
             };
             let Some(lock) = lock else { return Ok(()) };

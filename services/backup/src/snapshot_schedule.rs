@@ -38,7 +38,7 @@ impl SnapshotSpec {
         sources.sort();
         sources.dedup();
         if let Some(other) =
-            sources.iter().find(|source| matches!(source, Source::Bucket(_) | Source::Cluster | Source::All))
+            sources.iter().find(|source| !matches!(source, Source::Image(_) | Source::Group(_) | Source::Volume(..)))
         {
             return Err(Error::invalid(format!("invalid source `{other}`: expected an image, a group or a volume")));
         }
@@ -79,7 +79,7 @@ impl Member {
                 let volume = Volume::find(cluster, file_system, name.as_deref()).await?;
                 Ok(Self::Volume(volume.admin(cluster).await?, volume.id()))
             }
-            Source::Bucket(_) | Source::Cluster | Source::All => {
+            Source::Bucket(_) | Source::Objects(_) | Source::Cluster | Source::All => {
                 Err(Error::invalid(format!("{source} has no snapshots")))
             }
         }

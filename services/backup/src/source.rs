@@ -6,10 +6,10 @@ use block::{ImageSpec, Images};
 use client::{Cluster, Error, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::{bucket, volume::Volume};
+use crate::{bucket, objects::Selection, volume::Volume};
 
 /// `image:POOL/[NAMESPACE/]IMAGE`, `group:POOL/[NAMESPACE/]GROUP`, `volume:FS[/SUBVOLUME]`, `bucket:NAME`,
-/// `cluster` or `all`.
+/// `objects:POOL`, `cluster` or `all`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 #[non_exhaustive]
@@ -22,9 +22,11 @@ pub enum Source {
     Volume(String, Option<String>),
     /// An S3 bucket.
     Bucket(String),
+    /// The objects that applications have written into a pool with librados.
+    Objects(String),
     /// The monitors' store, and the users of S3.
     Cluster,
-    /// Every bucket, image and volume that exists at the time, with `cluster` and the settings.
+    /// Every other source that exists at the time, with `cluster` and the settings.
     All,
 }
 
@@ -36,6 +38,7 @@ impl Source {
             Self::Group(_) => "group",
             Self::Volume(..) => "volume",
             Self::Bucket(_) => "bucket",
+            Self::Objects(_) => "objects",
             Self::Cluster => "cluster",
             Self::All => "all",
         }
@@ -49,6 +52,7 @@ impl Source {
                 Self::Group(spec) => images_of(cluster, spec).await?.group(&spec.image)?.images().await.map(drop),
                 Self::Volume(file_system, name) => Volume::find(cluster, file_system, name.as_deref()).await.map(drop),
                 Self::Bucket(name) => bucket::administration(cluster).await?.bucket_owner(name).await.map(drop),
+                Self::Objects(pool) => Selection::of(cluster, pool).await.map(drop),
                 Self::Cluster | Self::All => Ok(()),
             }
         };
@@ -75,7 +79,7 @@ impl FromStr for Source {
         let invalid = || {
             Error::invalid(format!(
                 "invalid source `{text}`: expected image:POOL/IMAGE, volume:FS[/SUBVOLUME], bucket:NAME, \
-                 group:POOL/GROUP, cluster or all"
+                 objects:POOL, group:POOL/GROUP, cluster or all"
             ))
         };
         let spec =
@@ -84,6 +88,7 @@ impl FromStr for Source {
             return [Self::Cluster, Self::All].into_iter().find(|source| source.kind() == text).ok_or_else(invalid);
         };
         match (kind, &name.split('/').collect::<Vec<_>>()[..]) {
+            ("objects", _) if !name.is_empty() => Ok(Self::Objects(name.to_owned())),
             (_, parts) if parts.contains(&"") => Err(invalid()),
             ("image", _) => spec(name).map(Self::Image),
             ("group", _) => spec(name).map(Self::Group),
@@ -100,7 +105,7 @@ impl fmt::Display for Source {
         f.write_str(self.kind())?;
         match self {
             Self::Image(spec) | Self::Group(spec) => write!(f, ":{spec}"),
-            Self::Volume(name, None) | Self::Bucket(name) => write!(f, ":{name}"),
+            Self::Volume(name, None) | Self::Bucket(name) | Self::Objects(name) => write!(f, ":{name}"),
             Self::Volume(file_system, Some(name)) => write!(f, ":{file_system}/{name}"),
             Self::Cluster | Self::All => Ok(()),
         }

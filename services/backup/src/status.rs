@@ -156,7 +156,7 @@ fn rounded(milliseconds: u64) -> String {
 pub struct Status {
     /// One line, such as `5 of 6 sources, 7 hours old, verified 2 days ago; missing: bucket:logs`.
     pub summary: String,
-    /// The buckets, images and volumes of the cluster, and `cluster`.
+    /// The sources that a backup of `all` would save.
     pub sources: usize,
     /// The sources that are known to have a complete backup.
     pub backed_up: usize,

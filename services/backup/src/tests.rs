@@ -4,6 +4,7 @@ mod accounts;
 mod all;
 mod buckets;
 mod migration;
+mod objects;
 mod parts;
 mod rewritten;
 mod s3_site;

@@ -6,7 +6,7 @@ use client::{Cluster, Error, Result, classes::s3_index::encode};
 use futures::future::BoxFuture;
 use s3_store::{
     buckets::SettingsChange,
-    objects::records::random,
+    objects::{Version, records::random},
     replication::{Configuration, SETTING},
 };
 use s3_workers::replication::{remotes, status::of_all_rules};
@@ -60,11 +60,46 @@ impl Administration {
 
     /// Sends every version that the bucket's rules select, including replicas and versions that were sent before.
     pub async fn resync_bucket(&self, name: &str) -> Result<()> {
+        self.begin_scan(name, Some(self.gateway.storage.clock.now().confirmed_ms())).await
+    }
+
+    /// Sends the versions that clients have written since `since_ms`, as if the bucket's rules had existed then.
+    /// Returns their number. It reads the whole index of the bucket.
+    pub fn replicate_since<'a>(&'a self, name: &'a str, since_ms: u64) -> BoxFuture<'a, Result<u64>> {
+        Box::pin(async move {
+            let storage = &self.gateway.storage;
+            let bucket = self.existing_bucket(name).await?;
+            let bucket = storage.bucket_again(&bucket).await?;
+            let Some(rules) = bucket.replication()?.filter(|rules| !rules.rules.is_empty()) else { return Ok(0) };
+            let store = storage.store(&bucket).await?;
+            let mut count = 0;
+            let mut next = Some(Vec::new());
+            while let Some(from) = next {
+                let page;
+                (page, next) = store.scan(&from, true).await?;
+                for (key, old) in page.into_iter().filter(|(_, version)| version.modified_ms >= since_ms) {
+                    let now_ms = storage.clock.now().confirmed_ms();
+                    let queue = |version: &mut Version| {
+                        if !version.replication.is_shared() {
+                            version.track_creation(&key, rules, now_ms);
+                        }
+                    };
+                    let tracked = store.track(&key, old, &queue, &Internal).await?;
+                    count += u64::from(tracked.is_some_and(|it| it.awaits_replication(&key, Some(rules))));
+                }
+            }
+            // The scan adds the pending versions to the backlog.
+            self.begin_scan(name, None).await.map(|()| count)
+        })
+    }
+
+    /// Makes the gateways search the bucket for versions to send. With a time, they also send earlier ones again.
+    async fn begin_scan(&self, name: &str, resync_ms: Option<u64>) -> Result<()> {
         let (storage, bucket) = (&self.gateway.storage, self.existing_bucket(name).await?);
         let rules = bucket.replication()?.filter(|rules| !rules.rules.is_empty());
         let rules =
             rules.ok_or_else(|| Error::not_found(format!("bucket `{name}` has no enabled replication rule")))?;
-        let resync_ms = storage.clock.now().confirmed_ms();
+        let resync_ms = resync_ms.unwrap_or(rules.resync_ms);
         let new = encode(&Configuration { generation: random()?, resync_ms, ..rules.clone() });
         let change = SettingsChange { values: vec![(SETTING, Some(new))], unchanged: &[SETTING], task: None };
         if !storage.buckets.change_settings(&bucket, change, &Internal).await? {

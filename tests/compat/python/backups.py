@@ -709,9 +709,16 @@ def repair():
         (mount / "volumes/ada/large").write_bytes(RANDOM.randbytes(18 * MIB))
         s3.put_object(Bucket="cut", Key="large", Body=RANDOM.randbytes(18 * MIB))
         import_image("disk", 18)
+        restic = [os.environ["NEW_RESTIC"], "--no-cache", "--repo", "repository"]
+        # restic sends SIGHUP to the holder of a lock, to see whether it is alive.
+        import_image("slow", 2)
+        slow = start(IKA, *"backup create site image:demo/slow --limit 512K".split())
+        until("the backup has its lock", lambda: any(pathlib.Path("repository").glob("locks/*")))
+        run(*restic, "unlock")
+        assert slow.wait() == 0
+        ika("image rm demo/slow")
         for pack in [largest_new_pack(source) for source in ["volume:home/ada", "bucket:cut", "image:demo/disk"]]:
             pack.unlink()
-        restic = [os.environ["NEW_RESTIC"], "--no-cache", "--repo", "repository"]
         run(*restic, "repair", "index")
         run(*restic, "repair", "snapshots", "--forget")
         assert "no errors" in run(*restic, "check")
@@ -751,7 +758,12 @@ def interrupted() -> None:
     with cluster("a"), mounted() as mount:
         for name in ["changed", "kept"]:
             (mount / name).write_text("saved")
-        (mount / "last").mkdir()
+        # The restore takes the directories in descending order.
+        for name in ["last", "narrowed"]:
+            (mount / name).mkdir(mode=0o750)
+        (mount / "narrowed/link").symlink_to("target")
+        (mount / "last/inner/private").mkdir(parents=True, mode=0o700)
+        (mount / "last/inner/private/secret").write_text("saved")
         (mount / "last/large").write_bytes(RANDOM.randbytes(6 * MIB))
         large = digest(mount / "last/large")
         ika("remote add safe repository --passphrase-file passphrase")
@@ -761,7 +773,13 @@ def interrupted() -> None:
         until("the last file is begun", (mount / "last/large").exists)
         kill(first)
         (mount / "changed").write_text("newer")
-        refused(restore, 8, "a client's entry `changed` was in the way")
+        (mount / "narrowed").chmod(0o700)
+        (mount / "last/inner/private").mkdir(mode=0o755)
+        message = run(IKA, *restore.split(), code=8)
+        for text in ["entry `changed` was in the way", "`/narrowed` keeps a client's", "`/last/inner/private` has got"]:
+            assert text in message, message
+        modes = [stat.S_IMODE((mount / name).stat().st_mode) for name in ["narrowed", "last", "last/inner/private"]]
+        assert modes == [0o700, 0o750, 0o700], modes
         [aside] = mount.rglob("before-restore-*")
         assert [path.read_text() for path in [aside, mount / "changed", mount / "kept"]] == ["newer", "saved", "saved"]
         assert digest(mount / "last/large") == large

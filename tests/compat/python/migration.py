@@ -37,11 +37,11 @@ def ika(*words, **options):
     return run(os.environ["IKA"], *words, **options)
 
 
-def client(endpoint, key=None):
+def client(endpoint, key=None, service="s3"):
     config = Config(s3={"addressing_style": "path"}, proxies={}, request_checksum_calculation="when_required",
                     signature_version="s3v4" if key else UNSIGNED)
     access, secret = key or (None, None)
-    return boto3.client("s3", endpoint_url=endpoint, region_name="us-east-1", config=config, aws_access_key_id=access,
+    return boto3.client(service, endpoint_url=endpoint, region_name="us-east-1", config=config, aws_access_key_id=access,
                         aws_secret_access_key=secret)
 
 
@@ -311,6 +311,7 @@ def check_minio(_):
             theirs, ours = (decisions(client(url, (name, f"{name}-secret")), history, version) for url in (endpoint, ENDPOINT))
             assert theirs == ours, f"{name}:\n{theirs}\n{ours}"
         assert status(client(ENDPOINT, ("expiring", "expiring-secret")).list_buckets) == 403
+        assert "alice" in [user["UserName"] for user in client(ENDPOINT, root, "iam").list_users()["Users"]]
         mc("admin", "user", "rm", "m", "alice")
         assert "root user" in migrator("minio", endpoint, ("root-plain", "root-plain-secret"))("--background", "move", ok=False)
         with following(migrate, old, new, plain, root[1]):

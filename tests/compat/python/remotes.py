@@ -1,4 +1,4 @@
-"""ika as a client of other S3 services. Usage: remotes.py locked|garage, in an empty directory.
+"""ika as a client of other S3 services. Usage: remotes.py locked|resumed|garage, in an empty directory.
 
 The environment names the programs IKA, and MINIO with MC, or GARAGE. All servers are started here and listen on loopback.
 """
@@ -21,12 +21,21 @@ WITHOUT_DELETION = ["ListBucket", "GetObject", "PutObject", "GetBucketObjectLock
                     "PutObjectRetention"]
 
 
-def add_minio_user(endpoint: str, name: str, actions: list[str]) -> None:
+def mc(line: str) -> None:
+    run(os.environ["MC"], "--config-dir", "mc", *line.split())
+
+
+def set_minio_policy(name: str, actions: list[str]) -> None:
     statement = {"Effect": "Allow", "Action": [f"s3:{action}" for action in actions], "Resource": "arn:aws:s3:::*"}
     pathlib.Path("policy.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
-    for line in [f"alias set own {endpoint} minio-user minio-secret", f"admin user add own {name} {name}-secret",
-                 f"admin policy create own {name} policy.json", f"admin policy attach own {name} --user {name}"]:
-        run(os.environ["MC"], "--config-dir", "mc", *line.split())
+    mc(f"admin policy create own {name} policy.json")
+
+
+def add_minio_user(endpoint: str, name: str, actions: list[str]) -> None:
+    mc(f"alias set own {endpoint} minio-user minio-secret")
+    mc(f"admin user add own {name} {name}-secret")
+    set_minio_policy(name, actions)
+    mc(f"admin policy attach own {name} --user {name}")
 
 
 def locked_days(minio: BaseClient, prefix: str) -> list[int]:
@@ -76,6 +85,20 @@ def locked() -> None:
     site.ika("backup create safe bucket:photos")
     assert locked_days(minio, "data/")[0] == 5
 
+    # A lock that can no longer be extended fails the backup. A key that could never read it gets a warning.
+    add_minio_user(endpoint, "blind", WITHOUT_DELETION[:3])
+    blind = {"AWS_ACCESS_KEY_ID": "blind", "AWS_SECRET_ACCESS_KEY": "blind-secret"}
+    assert "has object lock" in site.ika(f"remote add safe {location} {OPEN} --replace", code=5, **blind)
+    site.ika(f"remote add blind {location} {OPEN}", **blind)
+    site.ika("backup create blind cluster --background once")
+    assert "do not extend" in str(until("the job has run", lambda: site.ask("job show once")["last_result"]))
+    minio.put_object_lock_configuration(Bucket="backups", ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
+    assert "has lost its default retention" in site.ika("backup create safe bucket:photos", code=2)
+    lock_for(2)
+    set_minio_policy("writer", WITHOUT_DELETION[:3])
+    assert "s3:GetBucketObjectLockConfiguration" in site.ika("backup create safe cluster", code=5)
+    set_minio_policy("writer", WITHOUT_DELETION)
+
     # The cluster's key cannot prune, and its attempts leave no lock that would stop the next backup.
     assert "check that the key can delete" in site.ika("backup prune safe", code=5)
     site.ika("backup schedule nightly safe bucket:photos --keep 9n --replace")
@@ -89,6 +112,31 @@ def locked() -> None:
     assert site.s3.get_object(Bucket="copy", Key="cat")["Body"].read() == content
     pack = max(minio.list_object_versions(Bucket="backups", Prefix="data/")["Versions"], key=lambda file: file["Size"])
     assert error_of(minio.delete_object, Bucket="backups", Key=pack["Key"], VersionId=pack["VersionId"])
+
+
+def resumed() -> None:
+    """MinIO stores a second copy of each version that it is sent again."""
+    endpoint = f"http://127.0.0.1:{start_minio()}"
+    minio = client(endpoint, "minio-user", "minio-secret")
+    old = Site("a")
+    create("photos", old.s3, minio)
+    old.ika(f"remote add other s3:{endpoint} --for-replication")
+    old.ika("s3 replication allow other --user ada")
+    configure(old.s3, "photos", rule("photos"))
+    complete(old.s3, put(old.s3, "photos", "saved"))
+    old.ika(f"remote add safe repository {OPEN}")
+    old.ika("backup create safe all")
+    old.ika("down --data a")
+
+    new = Site("b")
+    new.ika(f"backup restore ./repository {OPEN} all")
+    early = put(new.s3, "photos", "written", b"early")
+    new.ika("backup resume")
+    complete(new.s3, early, put(new.s3, "photos", "written", b"late"))
+    new.settle("photos")
+    assert minio.get_object(Bucket="photos", Key="written")["Body"].read() == b"late"
+    sent = [(version["Key"], version["Size"]) for version in minio.list_object_versions(Bucket="photos")["Versions"]]
+    assert sent.count(("saved", 4)) == 1 and ("written", len(b"early")) in sent, sent
 
 
 def start_garage(access_key: str, secret_key: str) -> str:
@@ -196,4 +244,4 @@ def garage() -> None:
 if __name__ == "__main__":
     pathlib.Path("passphrase").write_text("correct horse\n")
     with CLEANUP:
-        {"locked": locked, "garage": garage}[sys.argv[1]]()
+        {"locked": locked, "resumed": resumed, "garage": garage}[sys.argv[1]]()

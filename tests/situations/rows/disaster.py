@@ -10,6 +10,7 @@ from ..hosts import Host, kill, system
 from ..model import LONE_SLOTS, SLOT_BYTES, SLOTS, locate
 from ..services.files import FileService
 from ..services.images import ImageService, position
+from ..services.objects import Objects
 from ..services.s3 import S3, S3Client
 from ..workload import Workload
 from ..world import World
@@ -32,6 +33,18 @@ def open_restored(world: World, host: Host, workload: Workload) -> Callable[[int
     if isinstance(service, ImageService):
         cluster.run(f"image export {service.pool(False)}/{name} {path}", host)
         return lambda slot: read_slot(path, position(slot))
+    if isinstance(service, Objects):
+        objects = f"object -p {service.pool(workload.volume.is_erasure)}"
+        existing = cluster.run(f"{objects} ls", host).split()
+
+        def read_object(slot: int) -> bytes:
+            extent, offset = locate(slot)
+            if slot in LONE_SLOTS and f"{name}.{extent}" not in existing:
+                return bytes(SLOT_BYTES)
+            cluster.run(f"{objects} get {name}.{extent} {path}", host)
+            return read_slot(path, offset)
+
+        return read_object
     assert isinstance(service, FileService)
 
     def read_file(slot: int) -> bytes:
@@ -47,8 +60,7 @@ def lost(world: World) -> None:
     cluster = world.cluster
     repository, passphrase = cluster.root / "repository", cluster.root / "passphrase"
     passphrase.write_text("correct horse\n")
-    # A backup has no objects that were written with librados.
-    workloads = [each for each in world.workloads if isinstance(each.service, S3 | ImageService | FileService)]
+    workloads = list(world.workloads)
     file_systems = [service for service in world.services if isinstance(service, FileService)]
     cluster.run(f"remote add safe {repository} --passphrase-file {passphrase}")
     key = cluster.run("auth get-or-create-key client.application mon 'allow r'")

@@ -70,8 +70,9 @@ impl Held {
         self.object.omap_set(BTreeMap::from([(key.into_bytes(), value.into())])).await
     }
 
-    /// Returns what has changed. `created` has the time at which each bucket was created.
-    async fn release(&self, key: &str, value: &[u8], created: &BTreeMap<String, u64>) -> Result<String> {
+    /// Returns what has changed. `created` has the time at which each bucket was created, and the restore has begun at
+    /// `begun_ms`.
+    async fn release(&self, key: &str, value: &[u8], created: &BTreeMap<String, u64>, begun_ms: u64) -> Result<String> {
         match key.split('/').collect::<Vec<_>>()[..] {
             ["job", name] => match Jobs::new(&self.cluster).control(name, Event::Resume).await {
                 Err(error) if error.kind == ErrorKind::NotFound => Ok(format!("skipped {key}: {error}")),
@@ -91,14 +92,18 @@ impl Held {
                 if created.get(bucket).is_none_or(|created_ms| *created_ms > held_ms) {
                     return Ok(format!("skipped {key}: the restored bucket has been removed"));
                 }
-                let narrowed = bucket::without_existing_objects(&document);
-                Box::pin(bucket::add_setting(&self.cluster, bucket, name, narrowed.as_ref().unwrap_or(&document)))
-                    .await?;
-                let limit = match name {
-                    bucket::REPLICATION => "; it sends only later writes, until you run `ika s3 replication resync`",
-                    _ => "",
-                };
-                Ok(format!("applied the setting `{name}` of bucket:{bucket}{limit}"))
+                let document = bucket::without_existing_objects(&document).unwrap_or(document);
+                let added = Box::pin(bucket::add_setting(&self.cluster, bucket, name, &document)).await;
+                let mut line = format!("applied the setting `{name}` of bucket:{bucket}");
+                // An interrupted call may have applied the rules already.
+                if name == bucket::REPLICATION && added.as_ref().err().is_none_or(|it| it.kind == ErrorKind::Exists) {
+                    let count = bucket::administration(&self.cluster).await?.replicate_since(bucket, begun_ms).await?;
+                    line += &format!(
+                        "; versions written since the restore and now sent: {count}; `ika s3 replication resync` also \
+                         sends the restored ones"
+                    );
+                }
+                added.map(|()| line)
             }
             _ => Err(Error::invalid("a later release of ika has paused it")),
         }
@@ -115,6 +120,8 @@ pub async fn resume(cluster: &Cluster) -> Result<Vec<String>> {
     }
     let held = Held::open(cluster).await?;
     let created = Box::pin(bucket::creation_times(cluster)).await?;
+    // Restored versions keep their earlier times.
+    let begun_ms = record.origins.values().copied().max().unwrap_or(u64::MAX);
     let mut lines = Vec::new();
     let mut refused = Findings::default();
     let mut after = Vec::new();
@@ -131,7 +138,7 @@ pub async fn resume(cluster: &Cluster) -> Result<Vec<String>> {
         for (key, value) in entries {
             let name = String::from_utf8_lossy(&key).into_owned();
             after.clone_from(&key);
-            lines.push(match held.release(&name, &value, &created).await {
+            lines.push(match held.release(&name, &value, &created, begun_ms).await {
                 // The operator has made a newer setting.
                 Err(error) if error.kind == ErrorKind::Exists => format!("skipped {name}: {error}"),
                 Err(error) if concerns_one_item(&error) => {

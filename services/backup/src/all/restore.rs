@@ -181,6 +181,10 @@ impl Restore<'_> {
     async fn begin(&self) -> Result<RestoreRecord> {
         let Self { cluster, plan, log, .. } = *self;
         for source in Survey::take(cluster).await?.complete()? {
+            // The restore adds to the objects of a pool, and names each conflict.
+            if matches!(source, Source::Objects(_)) {
+                continue;
+            }
             if let Source::Volume(file_system, None) = &source
                 && Volume::find(cluster, file_system, None).await?.is_empty(cluster).await?
             {
@@ -220,7 +224,7 @@ impl Restore<'_> {
                 }
             }
         }
-        // A client may have created the bucket or written to the volume. The restore then adds to that.
+        // A client may have created the bucket, or written to the volume or the pool. The restore then adds to that.
         let force = !matches!(backup.source, Source::Image(_));
         let options = RestoreOptions { force, is_part_of_all: true, ..RestoreOptions::default() };
         match Box::pin(restore(self.cluster, self.repository, backup, &options, self.meter)).await {

@@ -68,7 +68,7 @@ impl Run<'_> {
         if record.as_ref().is_some_and(|record| record.stage != Stage::Resumed) {
             return Err(Error::exists("finish the restore of this cluster, and run `ika backup resume`"));
         }
-        let before = Survey::take(self.cluster).await?;
+        let before = Survey::take_fully(self.cluster).await?;
         for source in &before.sources {
             match self.of_this_run(source).map(|backup| (backup.id, backup.is_incomplete())) {
                 None => self.save(source).await,
@@ -79,7 +79,7 @@ impl Run<'_> {
                 Some((_, false)) => {}
             }
         }
-        let after = Survey::take(self.cluster).await?;
+        let after = Survey::take_fully(self.cluster).await?;
         // A source that was renamed meanwhile has no backup under its old name.
         for source in after.sources.iter().filter(|source| before.sources.binary_search(source).is_err()) {
             if self.of_this_run(source).is_none() {

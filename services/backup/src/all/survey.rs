@@ -6,20 +6,25 @@ use block::{ImageSpec, Images, OpenOptions};
 use client::{Cluster, Error, Result, mds::FsMap};
 use s3::Administration;
 
-use crate::Source;
+use crate::{
+    Source,
+    objects::{self, Selection},
+};
 
 /// How `block_transfer` names and marks an image that it is still filling.
 pub(super) const STAGED_SUFFIX: &str = ".incomplete";
 const STAGED_MARK: &str = "ika_incomplete";
 /// A listing in an inactive PG would otherwise wait for ever.
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The objects of each pool that a quick survey lists. Workers repeat that survey every few minutes.
+const SAMPLE_OBJECTS: usize = 10_000;
 
 /// A handle for listings, whose operations fail during an outage.
 pub(crate) fn impatient(cluster: &Cluster) -> Cluster {
     cluster.with_timeouts(Some(LIST_TIMEOUT), Some(LIST_TIMEOUT))
 }
 
-/// The buckets, images and volumes of a cluster.
+/// The sources of a cluster.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Survey {
@@ -30,14 +35,29 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// A pool or a service that cannot be listed does not hide the others.
+    /// A pool or a service that cannot be listed does not hide the others. The survey may miss a few objects of
+    /// applications in a pool with many objects of services.
     pub async fn take(cluster: &Cluster) -> Result<Self> {
+        Self::take_within(cluster, SAMPLE_OBJECTS).await
+    }
+
+    /// Misses no source. It lists each pool up to its first object of an application.
+    pub(super) async fn take_fully(cluster: &Cluster) -> Result<Self> {
+        Self::take_within(cluster, usize::MAX).await
+    }
+
+    async fn take_within(cluster: &Cluster, listed_max: usize) -> Result<Self> {
         let cluster = &impatient(cluster);
         let map = cluster.refresh_map().await?;
         let mut survey = Self::default();
         survey.add("bucket:", Box::pin(buckets(cluster)).await);
         for pool in map.pools.values().filter(|pool| may_hold_images(&pool.name, pool.data_shards())) {
             survey.add(&format!("image:{}/", pool.name), Box::pin(images(cluster, &pool.name)).await);
+        }
+        for pool in map.pools.values().filter(|pool| !objects::is_reserved(&pool.name)) {
+            let source = Source::Objects(pool.name.clone());
+            let has_any = Box::pin(async { Selection::of(cluster, &pool.name).await?.has_any(listed_max).await }).await;
+            survey.add(&source.to_string(), has_any.map(|has_any| Vec::from_iter(has_any.then_some(source.clone()))));
         }
         let volumes = FsMap::of(map.map())?.volumes.into_values().filter(|volume| !volume.is_removed);
         survey.add("volume:", Ok(volumes.map(|volume| Source::Volume(volume.file_system, volume.subvolume)).collect()));
@@ -78,7 +98,7 @@ impl Survey {
 }
 
 /// Whether a service creates the pool by itself.
-pub(super) fn is_internal(pool: &str) -> bool {
+pub(crate) fn is_internal(pool: &str) -> bool {
     pool.starts_with(".s3.") || pool == types::JOBS_POOL
 }
 

@@ -18,7 +18,7 @@ use crate::{
 const LIFECYCLE: &str = "<LifecycleConfiguration><Rule><ID>old</ID><Filter/><Status>Enabled</Status>\
                          <Expiration><Days>9</Days></Expiration></Rule></LifecycleConfiguration>";
 
-async fn command(cluster: &Cluster, line: &str) -> Value {
+pub(super) async fn command(cluster: &Cluster, line: &str) -> Value {
     let reply = cluster.command_line(&line.split(' ').collect::<Vec<_>>(), "").await.expect(line);
     cluster.refresh_map().await.unwrap();
     serde_json::from_slice(&reply.output).unwrap_or_default()
@@ -28,7 +28,7 @@ async fn health(cluster: &Cluster, code: &str) -> Value {
     command(cluster, "health detail").await["checks"][code]["detail"][0]["message"].clone()
 }
 
-async fn create_image(images: &Images, name: &str) {
+pub(super) async fn create_image(images: &Images, name: &str) {
     images.create(name, 4096, &CreateOptions::default()).await.unwrap();
     let image = images.open(name, &OpenOptions::default()).await.unwrap();
     image.write(0, name.to_owned().into()).await.unwrap();
@@ -46,17 +46,17 @@ async fn schedule(cluster: &Cluster, source: &str) {
     Jobs::new(cluster).create("nightly", definition, true).await.unwrap();
 }
 
-async fn back_up_all(site: &S3Site, into: &S3Site, run: u64) -> Saved {
+pub(super) async fn back_up_all(site: &S3Site, into: &S3Site, run: u64) -> Saved {
     let session = Session::begin(&into.repository).await.unwrap();
     let saved = Box::pin(session.back_up_all(&site.cluster, run, None, &Meter::new(None))).await;
     session.end(Ok(saved)).await.unwrap()
 }
 
-fn sources(saved: &Saved) -> Vec<String> {
+pub(super) fn sources(saved: &Saved) -> Vec<String> {
     saved.made.iter().map(|backup| backup.source.to_string()).collect()
 }
 
-async fn restore(new: &S3Site, old: &S3Site, say: &dyn Fn(&str)) -> Result<Restored> {
+pub(super) async fn restore(new: &S3Site, old: &S3Site, say: &dyn Fn(&str)) -> Result<Restored> {
     let remote = Remote::new("/elsewhere", "secret");
     Box::pin(restore_all(&new.cluster, &remote, &old.repository, "all", &Meter::new(None), say)).await
 }
@@ -264,7 +264,7 @@ async fn a_restore_keeps_what_clients_write_meanwhile_and_holds_back_replication
     }
     old.ada.set_versioning("versioned", "Enabled").await;
     old.ada.set("versioned", "replication", RULES).await;
-    for path in ["flat/changed", "flat/kept", "versioned/changed", "waiting/kept"] {
+    for path in ["flat/changed", "flat/kept", "versioned/changed", "versioned/kept", "waiting/kept"] {
         old.ada.put(path, &[("x-amz-storage-class", "COLD")], "saved").await;
     }
     let mut mirror = Definition::new("mirror", json!({ "source": "pool:vms" }), 0);
@@ -303,11 +303,16 @@ async fn a_restore_keeps_what_clients_write_meanwhile_and_holds_back_replication
     for (path, content) in [("flat/changed", "newer"), ("flat/kept", "saved"), ("versioned/changed", "newer")] {
         assert_eq!(ada.get(path).await.unwrap(), content);
     }
-    assert_eq!(ada.versions("versioned").await.matches("<Version>").count(), 2);
+    assert_eq!(ada.versions("versioned").await.matches("<Version>").count(), 3);
 
     assert!(new.s3.replication_status().await.unwrap().is_empty());
     assert!(new.s3.replication_permissions().await.unwrap().is_empty());
+    ada.put("versioned/early", &[], "before the resumption").await;
     let lines = resume(&new.cluster).await.unwrap().join("\n");
+    for (key, expected) in [("changed", Some("PENDING")), ("early", Some("PENDING")), ("kept", None)] {
+        let (headers, _) = ada.get_with(&format!("versioned/{key}"), &[], &[]).await.unwrap();
+        assert_eq!(headers.get("x-amz-replication-status").map(String::as_str), expected, "{key}");
+    }
     assert!(lines.contains("the mirror to-west stays paused"), "{lines}");
     assert_eq!(Jobs::new(&new.cluster).get("to-west").await.unwrap().state(0), State::Paused);
     let rules = ada.setting("versioned", "replication").await;

@@ -22,6 +22,8 @@ struct Source {
     /// Like Garage: it lists no versions, and replies to `GetBucketWebsite` without a body.
     is_simple: bool,
     has_versioning: AtomicBool,
+    /// The bucket is at another endpoint.
+    redirects: bool,
 }
 
 fn without_body(status: &str) -> String {
@@ -44,6 +46,7 @@ impl Source {
             "" => "<ListAllMyBucketsResult><Owner><ID>owner</ID></Owner><Buckets><Bucket><Name>data</Name></Bucket>\
                    </Buckets></ListAllMyBucketsResult>"
                 .to_owned(),
+            "/data" if self.redirects => return without_body("301 Moved Permanently"),
             "/data" if self.is_simple && has("versions") => return without_body("501 Not Implemented"),
             "/data" if self.is_simple && has("website") => return without_body("204 No Content"),
             "/data" if has("versioning") && self.has_versioning.load(SeqCst) => {
@@ -125,4 +128,14 @@ async fn a_migrated_object_does_not_get_the_acl_of_its_successor() {
     assert!(server.is_replaced.load(SeqCst), "{outcome:?}");
     assert_eq!(site.ada.get("data/a").await.unwrap(), "private");
     assert!(!site.ada.setting("data/a", "acl").await.contains("AllUsers"));
+}
+
+#[tokio::test]
+async fn a_redirected_migration_does_not_block_the_right_endpoint() {
+    let site = S3Site::start().await;
+    for (redirects, expected) in [(true, (0, 1)), (false, (1, 0))] {
+        let (source, options) = start(&Arc::new(Source { redirects, ..Source::default() })).await;
+        let report = site.s3.migrate(&source, &options, &|_, _| {}).await.unwrap();
+        assert_eq!((report.copied, report.failed), expected);
+    }
 }

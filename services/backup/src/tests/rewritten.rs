@@ -28,7 +28,7 @@ async fn rewrite_tree(repository: &Repository, writer: &Writer<'_>, tree: Id, pa
 }
 
 /// Stores a changed copy of a backup without its summary, as restic does.
-async fn rewrite(repository: &Arc<Repository>, backup: &Backup, edit: Edit<'_>) -> Backup {
+pub(super) async fn rewrite(repository: &Arc<Repository>, backup: &Backup, edit: Edit<'_>) -> Backup {
     let lock = repository.lock(LockKind::Shared).await.unwrap();
     let writer = Writer::new(&lock);
     let tree = rewrite_tree(repository, &writer, backup.manifest.tree, "", edit).await;
@@ -39,7 +39,7 @@ async fn rewrite(repository: &Arc<Repository>, backup: &Backup, edit: Edit<'_>) 
 }
 
 /// Removes the first chunk of the files with these paths, as `restic repair snapshots` does if it is lost.
-fn cut<'a>(paths: &'a [&str], chunk_bytes: u64) -> impl Fn(&str, &mut Node) -> bool + 'a {
+pub(super) fn cut<'a>(paths: &'a [&str], chunk_bytes: u64) -> impl Fn(&str, &mut Node) -> bool + 'a {
     move |path, node| {
         if paths.contains(&path) {
             node.content.as_mut().unwrap().remove(0);

@@ -1,7 +1,7 @@
 //! Restores the files of a backup into a volume.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     collections::{HashMap, HashSet},
 };
 
@@ -21,7 +21,7 @@ use crate::{
 
 /// Begins the new name of an entry that is in the way and must stay.
 const ASIDE_PREFIX: &str = "before-restore-";
-/// The permissions of a file until it is complete. They tell it from a client's file after an interruption.
+/// The permissions of a file or directory until it is complete. They tell it from a client's after an interruption.
 const UNFINISHED_MODE: u32 = 0;
 
 /// Creates a missing subvolume. An existing volume must be empty, unless the restore is forced.
@@ -66,6 +66,7 @@ pub(crate) async fn restore(
             replaces: !is_empty,
             cut,
             moved: RefCell::default(),
+            created: Cell::new(0),
         };
         let steps = match part.split_last() {
             Some((last, parents)) => Box::pin(files.begin_part(parents, last)).await?,
@@ -102,14 +103,17 @@ struct Files<'a> {
     replaces: bool,
     /// The backup's inode numbers of the files that are left out, because they may not be whole.
     cut: HashSet<u64>,
-    /// A note for each entry that was renamed.
+    /// A note for each entry that was renamed, and for each conflict about a directory's permissions.
     moved: RefCell<Vec<String>>,
+    /// The number of entries that this call has created.
+    created: Cell<u64>,
 }
 
 enum Step {
     Fill(InodeId, Node, String),
-    /// After the directory's entries, which would change its times and inherit its default ACL.
-    Finish(InodeId, Node, String),
+    /// After the directory's entries, which would change its times and inherit its default ACL. The number is
+    /// that of [`Files::created`] before those entries.
+    Finish(InodeId, Node, String, u64),
 }
 
 impl Files<'_> {
@@ -128,7 +132,7 @@ impl Files<'_> {
                 Ok(_) => return Err(Error::exists(format!("`{path}` exists, and is not a directory"))),
                 Err(Errno::ENOENT) => {
                     let id = self.create(directory, node).await?;
-                    steps.push(Step::Finish(id, node.clone(), path.clone()));
+                    steps.push(Step::Finish(id, node.clone(), path.clone(), 0));
                     id
                 }
                 Err(errno) => return Err(errno.into()),
@@ -154,13 +158,14 @@ impl Files<'_> {
             let at = |path: &str, name: &dyn std::fmt::Display, error: Error| error.context(format!("`{path}/{name}`"));
             let (directory, node, path) = match step {
                 Step::Fill(directory, node, path) => (directory, node, path),
-                Step::Finish(id, node, path) => {
-                    self.set_attributes(id, &node).await.map_err(|error| at(&path, &"", error))?;
+                Step::Finish(id, node, path, before) => {
+                    let has_grown = self.created.get() > before;
+                    self.finish_directory(id, &node, &path, has_grown).await.map_err(|error| at(&path, &"", error))?;
                     continue;
                 }
             };
             let entries = self.restorer.repository.tree(subtree(&node)?).await?.into_nodes();
-            steps.push(Step::Finish(directory, node, path.clone()));
+            steps.push(Step::Finish(directory, node, path.clone(), self.created.get()));
             let mut small = Vec::new();
             for entry in entries.into_iter().filter(|entry| !self.cut.contains(&entry.inode)) {
                 let in_entry = |error| at(&path, &entry.name, error);
@@ -183,6 +188,26 @@ impl Files<'_> {
             stream::iter(small).map(create).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
         }
         Ok(())
+    }
+
+    /// The continuation of a restore of `all` leaves a finished directory as it is, because a client may have changed it.
+    /// If the restore has added anything below, the directory gets its saved permissions, which may protect that.
+    async fn finish_directory(&self, id: InodeId, node: &Node, path: &str, has_grown: bool) -> Result<()> {
+        // The root is finished last.
+        if self.replaces && self.restorer.options.is_part_of_all && id != self.mount.root() {
+            let found = self.mount.getattr(id).await?;
+            if found.mode & 0o777 != UNFINISHED_MODE {
+                if (found.uid, found.gid, found.mode & 0o7777) != (node.uid, node.gid, node.permissions()) {
+                    let saved = format!("{}:{} {:o}", node.uid, node.gid, node.permissions());
+                    let outcome = if has_grown { "has got" } else { "keeps a client's owner and mode instead of" };
+                    self.moved.borrow_mut().push(format!("the directory `{path}` {outcome} the saved {saved}"));
+                }
+                if !has_grown {
+                    return Ok(());
+                }
+            }
+        }
+        self.set_attributes(id, node).await
     }
 
     /// Removes an entry that is in the way of `node`. Returns the directory that can be used instead, if there is one.
@@ -214,7 +239,7 @@ impl Files<'_> {
         Ok(())
     }
 
-    /// The continuation of a restore of `all` replaces only what that restore has left unfinished. Returns the file if
+    /// The continuation of a restore of `all` replaces only what that restore has left unfinished. Returns the entry if
     /// it is complete already.
     async fn spare_existing(&self, parent: InodeId, node: &Node) -> Result<Option<InodeId>> {
         if !self.replaces || !self.restorer.options.is_part_of_all {
@@ -236,8 +261,10 @@ impl Files<'_> {
         };
         if !is_own {
             self.move_aside(parent, node, found.id, "a client's entry").await?;
+            return Ok(None);
         }
-        Ok(None)
+        let is_complete = found.kind != FileKind::File && stored_time(found.mtime) == node.mtime;
+        Ok(is_complete.then_some(found.id))
     }
 
     async fn link(&self, id: InodeId, parent: InodeId, node: &Node) -> Result<()> {
@@ -245,6 +272,7 @@ impl Files<'_> {
             return Ok(());
         }
         self.make_room(parent, node).await?;
+        self.created.set(self.created.get() + 1);
         self.mount.link(id, parent, &node.name.0, &self.root).await?;
         self.restorer.meter.advance(node.size);
         Ok(())
@@ -256,14 +284,16 @@ impl Files<'_> {
             return Ok(complete);
         }
         if self.replaces && node.kind() == NodeKind::File {
+            self.created.set(self.created.get() + 1);
             return self.replace_file(parent, node).await;
         }
         if let Some(existing) = self.make_room(parent, node).await? {
             return Ok(existing);
         }
+        self.created.set(self.created.get() + 1);
         let (name, root) = (&node.name.0, &self.root);
         let id = match node.kind() {
-            NodeKind::Dir => return Ok(self.mount.mkdir(parent, name, 0o700, 0, root).await?.id),
+            NodeKind::Dir => return Ok(self.mount.mkdir(parent, name, UNFINISHED_MODE, 0, root).await?.id),
             NodeKind::Symlink => self.mount.symlink(parent, name, node.link_target(), root).await?.id,
             NodeKind::File => self.create_file(parent, node).await?,
             special => {

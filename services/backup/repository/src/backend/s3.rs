@@ -294,6 +294,9 @@ impl Backend for S3 {
             reply => reply?.1,
         };
         let root = Element::parse(&document);
+        if root.is_none() && !document.is_empty() {
+            return Err(Error::invalid(format!("{self} replied with an invalid object lock configuration")));
+        }
         let rules = root.iter().flat_map(|root| root.all("Rule"));
         let Some(default) = rules.flat_map(|rule| rule.all("DefaultRetention")).next() else { return Ok(None) };
         let number = |name| default.text(name).and_then(|text| text.parse::<u32>().ok()).map_or(0, u64::from);
