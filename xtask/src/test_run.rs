@@ -33,6 +33,8 @@ const WITH_PROCESSES: [&str; 3] = ["processes", "clusters", "clients"];
 /// The only test of `ika sim`, and the only test of the wheel.
 const SIMULATOR_TEST: &str = "simulator::a_user_runs_simulated_clusters";
 const WHEEL_TEST: &str = "python_package::objects_and_images";
+/// This long test installs the whole build, with the simulator.
+const SYSTEMD_TEST: &str = "backups::a_schedule_runs_under_the_packaged_systemd_units";
 
 /// Prefixes of the arguments that select test binaries, and thereby exclude documentation tests.
 const TARGET_SELECTORS: [&str; 9] =
@@ -80,7 +82,10 @@ pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option
     let begun = steps::now();
     // Read first: the checkout may change during the hours of a long run.
     let revision = if tier == Tier::Long { Some(revision(root)?) } else { None };
-    let selection = Selection::of(arguments);
+    let mut selection = Selection::of(arguments);
+    if tier == Tier::Long && selection.needs.contains(&Part::Libraries) && may_match(arguments, SYSTEMD_TEST) {
+        selection.needs.push(Part::Simulator);
+    }
     prepare(root, tier, &selection)?;
     if arguments.is_empty() {
         // A separate step, so that compiling and running are timed separately.

@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-use anyhow::Result;
-use tests_compat::{Tool, Tools, run};
+use anyhow::{Context, Result};
+use tests_compat::{Guest, Tool, Tools, run};
 use tests_daemons::{Processes, program, temporary_folder};
 
 use crate::{
@@ -34,7 +34,7 @@ fn with_service(name: &str, package: &str, programs: &[(&str, &str)]) -> Result<
     let tools = Tools::new()?;
     let (Some(python), Some(service)) = (tools.find(Tool::Boto3), tools.conda(&[package])) else { return Ok(()) };
     let scratch = temporary_folder()?;
-    let _cluster = Processes { folder: scratch.path().join("a") };
+    let _clusters = ["a", "b"].map(|name| Processes { folder: scratch.path().join(name) });
     let mut command = Command::new(python);
     command.arg("-B").arg(source("python").join("remotes.py")).arg(name).current_dir(scratch.path());
     command.envs(programs.iter().map(|(variable, file)| (variable, service.join(file))));
@@ -44,6 +44,24 @@ fn with_service(name: &str, package: &str, programs: &[(&str, &str)]) -> Result<
 #[test]
 fn a_key_that_cannot_delete_extends_object_lock_and_another_key_prunes() -> Result<()> {
     with_service("locked", "minio-server", &[("MINIO", "bin/minio"), ("MC", "bin/mc")])
+}
+
+#[test]
+#[ignore = "starts two clusters and MinIO"]
+fn a_resumed_cluster_replicates_what_clients_have_written_since_the_restore() -> Result<()> {
+    with_service("resumed", "minio-server", &[("MINIO", "bin/minio")])
+}
+
+#[test]
+#[ignore = "boots an emulated machine"]
+fn a_schedule_runs_under_the_packaged_systemd_units() -> Result<()> {
+    let Some(guest) = Guest::find(&Tools::new()?) else { return Ok(()) };
+    let scratch = temporary_folder()?;
+    let program = program()?;
+    let build = program.parent().context("the program has no directory")?;
+    run(Command::new(source("../../deploy/stage")).arg(build).arg(scratch.path().join("usr")))?;
+    run(Command::new("cp").arg("-r").arg(source("../../deploy")).arg(scratch.path()))?;
+    guest.run(scratch.path(), &[], include_str!("backups_under_systemd.sh")).map(drop)
 }
 
 #[test]
