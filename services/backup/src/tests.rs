@@ -3,6 +3,7 @@
 mod accounts;
 mod all;
 mod buckets;
+mod memory;
 mod migration;
 mod objects;
 mod parts;
