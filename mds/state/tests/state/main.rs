@@ -3,6 +3,7 @@
 
 mod control;
 mod costs;
+mod deferred;
 mod formats;
 mod locks;
 mod repair;

@@ -59,6 +59,37 @@ async fn mv_into_a_full_pool_keeps_its_source_although_metadata_is_deferred() ->
     site.shell("echo thesis >source; if mv source mnt/; then exit 1; fi; test $(cat source) = thesis").map(drop)
 }
 
+#[tokio::test]
+async fn copies_into_a_volume_with_nowsync_need_few_requests() -> Result<()> {
+    if !can_mount() {
+        return Ok(());
+    }
+    let cluster = start_unreplicated().await?;
+    let (site, _mds) = Site::new(&cluster)?;
+    site.ika("fs set home nowsync true")?;
+    let mount = site.mount("home -o log=mount.log", "mnt")?;
+    if site.shell("cat mount.log")?.contains("does not use its volume's setting") {
+        tests_kit::skip("this test needs a loop device, and a kernel that passes `syncfs` on");
+        return Ok(());
+    }
+    site.shell("mkdir tree; for n in $(seq 399); do echo $n >tree/$n; done; cp -a tree mnt; sync -f mnt")?;
+    wait_until("the MDS reports the files", || Ok(site.volume("/")?["inodes"] == 401)).await?;
+    let requests = site.volume("/")?["requests"].as_u64();
+    ensure!(requests.is_some_and(|requests| requests < 80), "`cp -a` of 400 entries took {requests:?} requests");
+    // The thread `fuse` reads each request with one call. No write needs a request for the file's capabilities.
+    site.shell(&format!(
+        r#"
+        thread=$(dirname "$(grep -lx fuse /proc/{}/task/*/comm)")
+        requests() {{ sed -n 's/syscr: //p' "$thread/io"; }}
+        before=$(requests)
+        dd if=/dev/zero of=mnt/blocks bs=4k count=400
+        test $(($(requests) - before)) -lt 600
+        "#,
+        mount.process.0.id()
+    ))?;
+    mount.unmount()
+}
+
 /// With `HANDLE_KILLPRIV_V2`, the kernel leaves the set-id bits to the mount.
 #[tokio::test]
 async fn a_change_by_an_ordinary_user_removes_privileges() -> Result<()> {
