@@ -15,7 +15,7 @@ use crate::{
 /// The memory of one lease.
 pub(crate) const LEASE_BYTES: u64 = 128;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 struct Lease {
     level: Level,
     serial: u64,
@@ -23,6 +23,8 @@ struct Lease {
     is_reclaimed: bool,
     /// The client has released a write lock under this shared lease, so it may have dirty pages from that time.
     has_unlocked: bool,
+    /// The client has requested a write-back under this shared lease, so it has collected all of its dirty pages.
+    is_writing_back: bool,
 }
 
 #[derive(Debug, Default)]
@@ -78,18 +80,29 @@ impl Leases {
         self.table.get(&(ino, client)).is_some_and(|lease| lease.level == Level::Shared && lease.has_unlocked)
     }
 
+    pub fn note_write_back(&mut self, client: u64, ino: Ino) {
+        if let Some(lease) = self.table.get_mut(&(ino, client)) {
+            lease.is_writing_back = true;
+        }
+    }
+
+    pub fn is_writing_back(&self, client: u64, ino: Ino) -> bool {
+        self.table.get(&(ino, client)).is_some_and(|lease| lease.level == Level::Shared && lease.is_writing_back)
+    }
+
     /// Grants a lease and returns its serial.
     pub fn grant(&mut self, client: u64, ino: Ino, level: Level) -> u64 {
         self.serial += 1;
         let is_reclaimed = self.is_reclaimed_sharer(client, ino);
         let has_unlocked = self.has_unlocked(client, ino);
-        self.insert(client, ino, Lease { level, serial: self.serial, is_reclaimed, has_unlocked });
+        let is_writing_back = self.is_writing_back(client, ino);
+        self.insert(client, ino, Lease { level, serial: self.serial, is_reclaimed, has_unlocked, is_writing_back });
         self.serial
     }
 
     /// Records the shared lease that a client has assumed for a deferred creation.
     pub fn adopt(&mut self, client: u64, ino: Ino) {
-        self.insert(client, ino, Lease { level: Level::Shared, serial: 0, is_reclaimed: false, has_unlocked: false });
+        self.insert(client, ino, Lease { level: Level::Shared, ..Lease::default() });
     }
 
     fn insert(&mut self, client: u64, ino: Ino, lease: Lease) {
@@ -142,11 +155,7 @@ impl Leases {
             self.table.remove(&(ino, client));
         }
         for claim in claims.iter().filter(|claim| claim.level > Level::None) {
-            self.insert(
-                client,
-                claim.ino,
-                Lease { level: claim.level, serial: 0, is_reclaimed: true, has_unlocked: false },
-            );
+            self.insert(client, claim.ino, Lease { level: claim.level, is_reclaimed: true, ..Lease::default() });
         }
         previous
     }

@@ -41,16 +41,28 @@ pub trait KernelCache: Send + Sync + 'static {
     fn prune(&self, _: Vec<InodeId>) {}
 }
 
-/// A truncation that the kernel has requested.
+/// A truncation or an allocation that the kernel has requested.
 pub struct Truncation(Option<Resizing>);
 
 impl Truncation {
-    /// Returns the reply that gives the kernel the new size. Drop the reply after it has been sent.
+    /// Returns the reply after which the kernel has a size of at most `size`. Drop the reply after it has been sent.
     pub fn finish(self, reply: Bytes, size: u64) -> Bytes {
         match self.0 {
             Some(resizing) => resizing.finish(reply, size),
             None => reply,
         }
+    }
+}
+
+/// Stands for a size that a reply gives the kernel. Drop it after that reply has been sent.
+#[derive(Debug, Clone, Default)]
+pub struct SentSize {
+    _size: Option<Arc<u64>>,
+}
+
+impl SentSize {
+    pub(crate) fn new(size: Arc<u64>) -> Self {
+        Self { _size: Some(size) }
     }
 }
 
@@ -112,13 +124,18 @@ impl FileSystem {
         }
     }
 
-    /// Records that a reply carries the attributes of a referenced inode.
-    pub fn note_attributes(&self, attr: &Attr) {
-        if attr.kind == FileKind::File
-            && let Some(volume) = self.leasing(attr.id)
-        {
-            volume.note_sent_size(attr.id.number(), attr.size);
-        }
+    /// Returns the attributes that a reply about a referenced inode has to carry, with a size that agrees with the
+    /// kernel's pages.
+    pub fn sent_attributes(&self, attr: Attr) -> (Attr, SentSize) {
+        let volume = self.leasing(attr.id).filter(|_| attr.kind == FileKind::File);
+        let Some(volume) = volume else { return (attr, SentSize::default()) };
+        let (size, sent) = volume.choose_sent_size(attr.id.number(), attr.size);
+        (Attr { size, ..attr }, sent)
+    }
+
+    /// Records that a reply makes the kernel raise the size of a file to at least `size`.
+    pub fn note_growth(&self, id: InodeId, size: u64) -> SentSize {
+        self.leasing(id).map(|volume| volume.note_growth(id.number(), size)).unwrap_or_default()
     }
 
     /// Must precede a change of the size.
@@ -241,10 +258,10 @@ impl FileSystem {
         (offset, appends): (u64, bool),
         data: &Bytes,
         route: Route,
-    ) -> Result<()> {
+    ) -> Result<SentSize> {
         let file = self.writable_file(handle)?;
         if data.is_empty() {
-            return Ok(());
+            return Ok(SentSize::default());
         }
         file.volume.write_for_kernel(file.id.number(), handle, (offset, appends), data, route).await
     }

@@ -6,6 +6,7 @@
 //! the MDS does not have yet, and `room` limits deferred data to pools with space. `snapshots` and `preloaded` hold
 //! the metadata of snapshots. `locking` changes the locks that `lock_table` records, and `write_errors` holds unreported
 //! losses. `session_state`, `lease_table` and `write_back` own the parts of the shared state that they name.
+//! `mapped` writes dirty mapped pages back, and `stores` holds them during a recall.
 
 mod cache;
 mod coherence;
@@ -15,6 +16,7 @@ mod lease_table;
 mod lock_table;
 mod locking;
 mod log;
+mod mapped;
 mod mirror;
 mod preloaded;
 mod room;
@@ -22,6 +24,7 @@ mod session;
 mod session_state;
 mod sizes;
 mod snapshots;
+mod stores;
 mod write_back;
 mod write_errors;
 mod writes;

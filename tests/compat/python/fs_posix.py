@@ -425,6 +425,40 @@ class TwoMounts(Case):
             mapped.flush()
             self.assertEqual(os.pread(reader, 4, 4094), b"data")
 
+    def test_both_mounts_store_into_the_same_mapped_pages(self) -> None:
+        offsets = range(0, 3 * mmap.PAGESIZE, mmap.PAGESIZE)
+        (self.a / "file").write_bytes(bytes(offsets.stop))
+        files = [self.open(side / "file") for side in (self.a, self.b)]
+        with mmap.mmap(files[0], 0) as one, mmap.mmap(files[1], 0) as two:
+            for value in range(1, 13):
+                for offset in offsets:
+                    one[offset], two[offset + 1] = value, value
+                if value % 3 == 0:
+                    os.ftruncate(files[0], offsets.stop + value)
+                if value % 2 == 0:
+                    together((one.flush,), (two.flush,))
+                one.flush()
+                two.flush()
+                for view in one, two:
+                    self.assertEqual([view[offset : offset + 2] for offset in offsets], [bytes([value, value])] * 3)
+
+    def test_files_that_bypass_the_page_cache_can_be_mapped(self) -> None:
+        appender = self.open(self.a / "log", os.O_RDWR | os.O_CREAT | os.O_APPEND)
+        os.write(appender, b"first")
+        for side in self.a, self.b:
+            with mmap.mmap(self.open(side / "log", os.O_RDONLY), 0, prot=mmap.PROT_READ) as view:
+                self.assertEqual(view[:], b"first")
+        if tuple(map(int, os.uname().release.split(".")[:2])) < (6, 6):
+            self.fails(errno.ENODEV, mmap.mmap, appender, 0)
+            return
+        with mmap.mmap(appender, 0) as view:
+            view[0:1] = b"F"
+            os.write(appender, b", second")
+            view[1:2] = b"I"
+            self.assertEqual(os.pread(appender, 99, 0), b"FIrst, second")
+            view.flush()
+        self.assertEqual((self.b / "log").read_bytes(), b"FIrst, second")
+
     def test_a_dirty_mapped_page_does_not_overwrite_a_later_write(self):
         (self.a / "file").write_bytes(bytes(8192))
         with mmap.mmap(self.open(self.a / "file"), 0) as one, mmap.mmap(fd := self.open(self.b / "file"), 0) as two:

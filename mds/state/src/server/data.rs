@@ -124,20 +124,24 @@ impl Server {
         Ok(Outcome::Value(format::encode(&range)))
     }
 
-    /// Grants a write ahead of the jobs that wait for the requester's lease. The other sharers are recalled but not
-    /// awaited, because they may have dirty pages too.
+    /// Grants a write ahead of the jobs that wait for the requester's lease. Each other sharer first has to return
+    /// its lease or to request a write-back too: it finds its mapped stores by comparing its pages with the stored data.
     pub(super) fn write_back(&mut self, job: &mut Job, client: u64, ino: Ino, write: WriteIntent) -> Step<()> {
         if self.leases.level(client, ino) < Level::Shared {
             return self.acquire(job, client, ino, Some(write));
         }
         let inode = self.acquirable(job, client, ino, Some(write))?;
+        self.leases.note_write_back(client, ino);
+        let sharers = self.leases.sharers(ino, None);
+        sharers.iter().for_each(|&sharer| self.recall(sharer, ino, Level::Pin));
+        if !sharers.iter().all(|&sharer| self.leases.is_writing_back(sharer, ino)) {
+            return Err(self.jobs.wait_for(job, ino));
+        }
         // A repair may wait for this lease while the volume is frozen. A snapshot never waits for a shared lease.
         if !self.frozen_by.is_some_and(|freezer| self.jobs.is_repairing(freezer)) {
             self.await_thaw(job)?;
         }
-        self.grant_whole(job, client, (ino, inode), write)?;
-        self.leases.sharers(ino, None).into_iter().for_each(|sharer| self.recall(sharer, ino, Level::Pin));
-        Ok(())
+        self.grant_whole(job, client, (ino, inode), write)
     }
 
     fn grant_whole(&mut self, job: &mut Job, client: u64, (ino, stored): (Ino, Inode), write: WriteIntent) -> Step<()> {

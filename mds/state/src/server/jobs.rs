@@ -75,7 +75,7 @@ pub(super) struct Job {
     pub range: Option<Range<u64>>,
     /// The job is a `Resize`: its requester returns no shared lease on the file until the reply.
     pub keeps_lease: bool,
-    /// When a request for a pause fails.
+    /// When a request for a pause fails, or a `Resize` goes ahead of write-backs.
     pub deadline: Option<Time>,
     /// The client from which the job has recalled the delegation of a file's locks.
     pub recalled: Option<u64>,
@@ -259,10 +259,7 @@ impl Server {
         let Work::Request { client, request } = work else { return false };
         let is_blocked = |id: &&JobId| self.jobs.all.get(*id).is_some_and(|(other, _)| !other.wanted.is_empty());
         !job.wanted.is_empty()
-            && !matches!(
-                request.operation,
-                Operation::Check { .. } | Operation::WriteBack { .. } | Operation::Resize { .. } | Operation::Apply(_)
-            )
+            && !matches!(request.operation, Operation::Check { .. } | Operation::Resize { .. } | Operation::Apply(_))
             && self.sessions.is_identified(*client)
             && self
                 .sessions

@@ -3,7 +3,7 @@
 //! No lease is granted to a client while a recall of the same inode is outstanding, except for a write-back, which the
 //! client returns unasked. The client's last release therefore always carries the newest serial.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use super::{
     Server,
@@ -20,6 +20,8 @@ use crate::{
 const OPTIONAL_LEASES_MAX: usize = LEASES_MAX / 2;
 /// Leases that no client is asked to go below.
 const SHARE_MIN: u64 = 8192;
+/// The time in which the requester of a `Resize` returns a recalled lease if it has no dirty pages.
+const RESIZE_PATIENCE: Duration = Duration::from_millis(100);
 
 impl Server {
     pub(super) fn recall(&mut self, client: u64, ino: Ino, keep: Level) {
@@ -54,7 +56,8 @@ impl Server {
         let mut is_blocked = false;
         for &ino in inos {
             for client in self.leases.sharers(ino, except) {
-                if !self.is_planted(PlantedBug::SharedLeaseNotRecalled) {
+                if !self.is_planted(PlantedBug::SharedLeaseNotRecalled) && !self.overtakes_write_back(job, client, ino)
+                {
                     self.recall(client, ino, Level::Pin);
                     is_blocked = true;
                 }
@@ -68,6 +71,17 @@ impl Server {
             self.jobs.wait_for(job, ino);
         }
         Err(Stop::Wait)
+    }
+
+    /// Whether a `Resize` goes ahead of a sharer's write-back. That write-back waits for the requester's dirty pages,
+    /// which its kernel holds back until the reply.
+    fn overtakes_write_back(&mut self, job: &mut Job, sharer: u64, ino: Ino) -> bool {
+        let Some(requester) = job.client.filter(|_| job.keeps_lease) else { return false };
+        self.jobs.wake_at_tick(job);
+        let is_cycle = self.leases.is_writing_back(sharer, ino)
+            && self.leases.level(requester, ino) == Level::Shared
+            && !self.leases.is_writing_back(requester, ino);
+        is_cycle && self.now.time >= *job.deadline.get_or_insert(self.now.time + RESIZE_PATIENCE)
     }
 
     /// Waits until the requester may be given a lease that it needs.

@@ -5,7 +5,7 @@ use mds_state::{
     control::{Control, LOCKS_RECALL},
     format,
     memory::{MemoryVolume, Objects},
-    protocol::{ClientMessage, Level, Operation, Outcome, Release, Request, ServerMessage, WriteIntent},
+    protocol::{ClientMessage, Level, Operation, Outcome, Release, Request, ServerMessage, SetAttr, WriteIntent},
 };
 
 use crate::requests::{create, done, identify, last_result, open};
@@ -20,6 +20,10 @@ fn start() -> (MemoryVolume, Ino) {
 
 fn set_lock(ino: Ino, kind: LockKind, byte: u64) -> Operation {
     Operation::SetLock { ino, lock: Lock { kind, start: byte, end: byte, owner: 1, pid: 0 }, is_flock: false }
+}
+
+fn write_back(ino: Ino) -> Operation {
+    Operation::WriteBack { ino, write: WriteIntent { offset: Some(0), length: 1 } }
 }
 
 fn delegate(ino: Ino) -> Operation {
@@ -111,9 +115,23 @@ fn only_a_write_lock_makes_the_next_holder_wait_for_dirty_pages() {
 
     volume.sent.clear();
     assert_eq!(volume.call(2, 0, set_lock(ino, LockKind::Read, 0)), None);
-    done(&mut volume, 1, Operation::WriteBack { ino, write: WriteIntent { offset: Some(0), length: 1 } });
-    volume.send(1, ClientMessage::Goodbye);
-    assert_eq!(last_result(&volume, 2), None, "the requester still has the pages that the write-back has replaced");
+    assert_eq!(volume.call(1, 0, write_back(ino)), None, "the requester may have dirty pages too");
     obey_recall(&mut volume, 2);
+    assert_eq!(last_result(&volume, 1), Some(Ok(Outcome::Done(ino))));
+    assert_eq!(last_result(&volume, 2), None, "the previous holder has not finished its write-back");
+    volume.send(1, ClientMessage::Goodbye);
     assert_eq!(last_result(&volume, 2), Some(Ok(Outcome::Done(ino))));
+}
+
+#[test]
+fn a_resize_goes_ahead_of_a_write_back_that_waits_for_its_requester() {
+    let (mut volume, ino) = start();
+    done(&mut volume, 2, Operation::Acquire { ino, write: None });
+    volume.sent.clear();
+    assert_eq!(volume.call(1, 0, write_back(ino)), None);
+    let changes = SetAttr { size: Some(9), ..SetAttr::default() };
+    assert_eq!(volume.call(2, 0, Operation::Resize { ino, changes, is_open: true }), None);
+    volume.wait(1);
+    assert_eq!((last_result(&volume, 1), last_result(&volume, 2)), (None, Some(Ok(Outcome::Done(ino)))));
+    done(&mut volume, 2, write_back(ino));
 }

@@ -166,7 +166,9 @@ fn a_sync_repeats_the_recall_of_a_write_back_that_a_reconnect_has_lost() {
     for client in [1, 2] {
         done(volume, client, Operation::Acquire { ino, write: None });
     }
-    done(volume, 2, Operation::WriteBack { ino, write: WriteIntent { offset: Some(0), length: 1 } });
+    let write_back = Operation::WriteBack { ino, write: WriteIntent { offset: Some(0), length: 1 } };
+    assert_eq!(volume.call(1, 0, write_back.clone()), None);
+    done(volume, 2, write_back);
     let claims = vec![Claim { ino, level: Level::Shared, grant: None }];
     volume.send(1, ClientMessage::Hello(Hello { volume: 1, client: 1, session: Some(session), attempt: 2, claims }));
     volume.sent.clear();

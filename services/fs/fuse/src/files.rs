@@ -101,12 +101,15 @@ impl Requests {
                     self.remove_capabilities(id).await?;
                 }
                 // The flags are the current ones: `fcntl` may have set O_APPEND after the open, as `fdopen` does.
-                fs.write_for_kernel(handle, (offset, flags & libc::O_APPEND != 0), &data, route).await?;
+                let sent = fs.write_for_kernel(handle, (offset, flags & libc::O_APPEND != 0), &data, route).await?;
                 handles.note_write(file)?;
                 if route == Route::Direct && flags & libc::O_DSYNC != 0 {
                     handles.flush(file, fs.fsync(handle)).await?;
                 }
-                Ok(replies::size(data.len()))
+                if route != Route::WriteBack {
+                    self.notices.wakeups.note(id, thread);
+                }
+                Ok(replies::written(data.len(), sent))
             }
             FileCall::Allocate { offset, length, mode } => {
                 // This request has no flag that tells whether the caller may keep the set-id bits.
@@ -114,7 +117,12 @@ impl Requests {
                 if clears_set_id && self.clear_mode_bits(id, set_id_bits).await? {
                     self.notices.drop_attributes(id).await;
                 }
-                fs.fallocate(handle, mode, offset, length).await.map(empty)
+                let growth = (mode & libc::FALLOC_FL_KEEP_SIZE == 0).then(|| fs.start_truncation(id));
+                fs.fallocate(handle, mode, offset, length).await?;
+                let Some(growth) = growth else { return Ok(Bytes::new()) };
+                self.notices.wakeups.note(id, thread);
+                let reply = Body::default().with_size(fs.note_growth(id, offset.saturating_add(length)));
+                Ok(growth.finish(reply.into(), FILE_BYTES_MAX))
             }
             FileCall::Seek { offset, whence } => {
                 Ok(Body::default().u64s(&[self.seek(id, offset, whence).await?]).into())

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use filesystem::{Attr, DirEntry, Errno, Lock, LockKind, NAME_BYTES_MAX, Result, StatFs, kernel::WRITE_BYTES_MAX};
+use filesystem::{
+    Attr, DirEntry, Errno, Lock, LockKind, NAME_BYTES_MAX, Result, StatFs,
+    kernel::{SentSize, WRITE_BYTES_MAX},
+};
 
 pub(crate) const MAJOR: u32 = 7;
 const MINOR: u32 = 39;
@@ -27,14 +30,25 @@ pub(crate) struct Described {
     pub number: u64,
     pub attr: Attr,
     pub validity: Duration,
+    pub sent: SentSize,
 }
 
 #[derive(Default)]
-pub(crate) struct Body(Vec<u8>);
+pub(crate) struct Body {
+    bytes: Vec<u8>,
+    /// The sizes that the kernel takes from this body. They last as long as its bytes.
+    sizes: Vec<SentSize>,
+}
+
+impl AsRef<[u8]> for Body {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
 
 impl From<Body> for Bytes {
     fn from(body: Body) -> Self {
-        body.0.into()
+        if body.sizes.is_empty() { body.bytes.into() } else { Self::from_owner(body) }
     }
 }
 
@@ -57,15 +71,21 @@ impl Body {
     }
 
     pub fn bytes(mut self, bytes: &[u8]) -> Self {
-        self.0.extend_from_slice(bytes);
+        self.bytes.extend_from_slice(bytes);
         self
     }
 
-    fn attr(self, Described { number, attr, .. }: &Described) -> Self {
+    pub fn with_size(mut self, size: SentSize) -> Self {
+        self.sizes.push(size);
+        self
+    }
+
+    fn attr(self, Described { number, attr, sent, .. }: &Described) -> Self {
         let times = [attr.atime, attr.mtime, attr.ctime];
         // The kernel has no larger device numbers.
         let device = attr.rdev.try_into().unwrap_or(0);
-        self.u64s(&[*number, attr.size, attr.blocks])
+        self.with_size(sent.clone())
+            .u64s(&[*number, attr.size, attr.blocks])
             .u64s(&times.map(|time| time.seconds.cast_unsigned()))
             .u32s(&times.map(|time| time.nanoseconds))
             .u32s(&[attr.kind.mode_bits() | attr.mode, attr.nlink, attr.uid, attr.gid, device, BLOCK_BYTES, 0])
@@ -89,7 +109,7 @@ impl Body {
 
     /// Whether a listing has room for an entry with its attributes.
     pub fn has_room(&self, entry: &DirEntry, capacity: u32) -> bool {
-        count(self.0.len() + LISTED_BYTES + entry.name.len().next_multiple_of(8)) <= capacity
+        count(self.bytes.len() + LISTED_BYTES + entry.name.len().next_multiple_of(8)) <= capacity
     }
 
     /// `fuse_dirent`.
@@ -110,8 +130,13 @@ pub(crate) fn attributes(inode: &Described) -> Bytes {
     Body::default().u64s(&[inode.validity.as_secs()]).u32s(&[inode.validity.subsec_nanos(), 0]).attr(inode).into()
 }
 
-/// `fuse_write_out` and `fuse_getxattr_out`.
-pub(crate) fn size(length: usize) -> Bytes {
+/// `fuse_write_out`.
+pub(crate) fn written(length: usize, sent: SentSize) -> Bytes {
+    Body::default().u32s(&[count(length), 0]).with_size(sent).into()
+}
+
+/// `fuse_getxattr_out`.
+fn size(length: usize) -> Bytes {
     Body::default().u32s(&[count(length), 0]).into()
 }
 

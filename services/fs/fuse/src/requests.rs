@@ -74,7 +74,10 @@ impl Requests {
     pub async fn serve(&self, header: Header, call: Call, interrupt: &CancellationToken) -> Result<Bytes> {
         let (fs, node, caller) = (&self.fs, header.node, &Credentials::checked(header.uid, header.gid));
         let id = self.nodes.inode(node)?;
-        let created = |name: &[u8], attr: Attr| self.created((node, id), Some(name), attr).map(Bytes::from);
+        let created = |name: &[u8], attr: Attr| {
+            self.note_wakeup(&attr, header.thread);
+            self.created((node, id), Some(name), attr).map(Bytes::from)
+        };
         match call {
             Call::Lookup(name) => {
                 let found = match fs.lookup_for_kernel(id, &name, caller).await {
@@ -99,9 +102,10 @@ impl Requests {
                 let attr = Box::pin(fs.setattr(id, &changes, handle, caller)).await?;
                 self.note_wakeup(&attr, header.thread);
                 let validity = if truncation.is_some() { Duration::ZERO } else { fs.cache_changed_attributes(&attr) };
-                let reply = replies::attributes(&self.describe(node, attr, validity)?);
+                let inode = self.describe(node, attr, validity)?;
+                let reply = replies::attributes(&inode);
                 let Some(truncation) = truncation else { return Ok(reply) };
-                Ok(truncation.finish(reply, attr.size))
+                Ok(truncation.finish(reply, inode.attr.size))
             }
             Call::ReadLink => fs.readlink(id).await.map(Bytes::from),
             Call::Symlink { name, target } => created(&name, fs.symlink(id, &name, &target, caller).await?),
@@ -128,6 +132,7 @@ impl Requests {
                     Some(name) => Box::pin(self.create(&header, (id, name), (mode, umask), flags)).await?,
                     None => fs.create_unnamed(id, mode, umask, flags, caller).await?,
                 };
+                self.note_wakeup(&attr, header.thread);
                 self.opened(self.created((node, id), name.as_deref(), attr)?, attr.id, handle, flags)
             }
             Call::File(file, call) => self.serve_file((id, file), call, header, interrupt).await,
@@ -170,8 +175,8 @@ impl Requests {
     }
 
     fn describe(&self, node: u64, attr: Attr, validity: Duration) -> Result<Described> {
-        self.fs.note_attributes(&attr);
-        Ok(Described { node, number: self.nodes.number(attr.id)?, attr, validity })
+        let (attr, sent) = self.fs.sent_attributes(attr);
+        Ok(Described { node, number: self.nodes.number(attr.id)?, attr, validity, sent })
     }
 
     fn created(&self, (node, id): (u64, InodeId), name: Option<&[u8]>, attr: Attr) -> Result<Body> {

@@ -44,6 +44,34 @@ impl Drop for PageRequest<'_> {
     }
 }
 
+/// A truncation that lets the lease go although the kernel holds back dirty pages. Dropping it takes the volume's lock.
+struct Unleased<'a> {
+    request: PageRequest<'a>,
+    invalidations: Option<u32>,
+}
+
+impl<'a> Unleased<'a> {
+    fn start(volume: &'a Arc<Volume>, ino: Ino) -> Self {
+        let invalidations = volume.lock().mirrors.get(&ino).map(Mirror::invalidations);
+        Self { request: volume.register(ino, &(0..FILE_BYTES_MAX), PageUse::Changing), invalidations }
+    }
+}
+
+/// Pages that an invalidation has skipped could overwrite what other clients have written since, so their write-back
+/// fails. An MDS without `Resize` makes every truncation skip them, and they are written as they are.
+impl Drop for Unleased<'_> {
+    fn drop(&mut self) {
+        let (volume, ino) = (self.request.volume, self.request.ino);
+        let state = &mut *volume.lock();
+        let Some(mirror) = state.mirrors.get_mut(&ino) else { return };
+        mirror.remove_request(self.request.id);
+        if state.session.has_extensions() && self.invalidations != Some(mirror.invalidations()) {
+            mirror.note_stale_pages();
+            volume.invalidate(state, ino);
+        }
+    }
+}
+
 impl State {
     /// Whether the kernel has the inode, and the condition holds.
     pub(super) fn kernel(&self, ino: Ino, condition: impl FnOnce(&Mirror) -> bool) -> bool {
@@ -95,9 +123,8 @@ impl Volume {
         let mut state = self.lock();
         let mirror = state.timed_mirror(ino);
         mirror.remember(FileKind::File, self.backend.now());
-        mirror.note_pages(true);
+        mirror.note_stale_pages();
         mirror.raise_size(FILE_BYTES_MAX);
-        mirror.lose_session();
         self.invalidate(&mut state, ino);
     }
 
@@ -233,23 +260,30 @@ impl Volume {
         is_open: bool,
         caller: &Credentials,
     ) -> Result<Response> {
-        let end_grant_early = |is_early| {
+        if self.front_end.kernel.get().is_none() {
+            return self.call(0, caller, Operation::SetAttr { ino, changes, is_open }).await;
+        }
+        let end_grant_early = |is_early: bool| {
             let mut state = self.lock();
-            state.leases.get_mut(ino).into_iter().for_each(|node| node.needs_other_grant = is_early);
+            let is_needed = is_early || state.kernel(ino, Mirror::has_stores);
+            state.leases.get_mut(ino).into_iter().for_each(|node| node.needs_other_grant = is_needed);
             state.mirrors.entry(ino).or_default().note_resize();
             self.advance(&mut state, ino);
         };
-        let mut _request = None;
-        if self.front_end.kernel.get().is_some() {
-            end_grant_early(true);
-            let resized = self.call(0, caller, Operation::Resize { ino, changes, is_open }).await;
-            end_grant_early(false);
-            if !matches!(resized, Err(Errno::EOPNOTSUPP)) {
-                return resized;
+        end_grant_early(true);
+        let resized = self.call(0, caller, Operation::Resize { ino, changes, is_open }).await;
+        end_grant_early(false);
+        let resized = match resized {
+            Err(Errno::EOPNOTSUPP) => {
+                let _unleased = Unleased::start(self, ino);
+                self.call(0, caller, Operation::SetAttr { ino, changes, is_open }).await
             }
-            _request = Some(self.register(ino, &(0..FILE_BYTES_MAX), PageUse::Changing));
+            resized => resized,
+        };
+        if let (Ok(_), Some(size)) = (&resized, changes.size) {
+            self.lock().mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.stores_mut().truncate(size));
         }
-        self.call(0, caller, Operation::SetAttr { ino, changes, is_open }).await
+        resized
     }
 
     /// Returns the leases that were kept for something that has timed out. A file that another client may have removed
@@ -278,13 +312,13 @@ impl Volume {
     pub(super) fn invalidate(self: &Arc<Self>, state: &mut State, ino: Ino) -> bool {
         let Some(mirror) = state.mirrors.get_mut(&ino) else { return false };
         if let Some(cached) = mirror.start_invalidation(self.backend.now()) {
-            self.runtime.spawn(Arc::clone(self).run_invalidation(ino, cached));
+            self.runtime.spawn(Arc::clone(self).run_invalidation(ino, state.session.generation(), cached));
             self.changed.notify_waiters();
         }
         mirror.is_invalidating()
     }
 
-    async fn run_invalidation(self: Arc<Self>, ino: Ino, cached: Cached) {
+    async fn run_invalidation(self: Arc<Self>, ino: Ino, generation: u64, cached: Cached) {
         let id = self.root.sibling(ino);
         if let Some(until) = cached.change_until.filter(|&until| until > self.backend.now()) {
             sleep_until(self.instant(until)).await;
@@ -308,10 +342,13 @@ impl Volume {
             // A reader compares the size with its page only after it has found the page.
             self.kernel().await_replies(id).await;
         }
-        self.until(|state| {
+        // Older kernels drop a page without waiting for its write-back.
+        let finish = |state: &mut State| {
             let mirror = state.mirrors.get_mut(&ino).expect("a mirror outlives its invalidation");
-            // Older kernels drop a page without waiting for its write-back.
             mirror.finished_write_backs()?;
+            if mirror.has_stores() {
+                return Some(false);
+            }
             mirror.finish_invalidation();
             if mirror.is_stale() {
                 self.invalidate(state, ino);
@@ -319,9 +356,11 @@ impl Volume {
                 state.mirrors.remove(&ino);
             }
             self.advance(state, ino);
-            Some(())
-        })
-        .await;
+            Some(true)
+        };
+        while !self.until(finish).await {
+            self.apply_stores(ino, generation).await;
+        }
         self.changed.notify_waiters();
     }
 

@@ -3,7 +3,7 @@
 use std::{ops::Range, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
-use futures::{StreamExt, TryStreamExt, future::OptionFuture, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use mds_state::{
     Errno, Ino, Inode, OBJECT_BYTES,
     format::object_extents,
@@ -16,6 +16,7 @@ use super::{
     cache::{Node, Open},
     mirror::{Mirror, PageUse},
     session_state::Access,
+    sizes::Lowering,
 };
 use crate::{
     Handle, Result,
@@ -53,6 +54,46 @@ impl Need {
     pub fn of_write(intent @ WriteIntent { offset, length }: WriteIntent) -> Self {
         offset.map_or(Self::Write(intent), |offset| Self::WriteRange { offset, length })
     }
+
+    /// Whether the operation has to wait although it has its lease. It must not overtake the mapped stores that an
+    /// invalidation collects, and a write must not overtake a short read.
+    fn is_held_back(self, mirror: &Mirror) -> bool {
+        match self {
+            Self::Read => mirror.is_invalidating(),
+            Self::Write(_) | Self::WriteRange { .. } => mirror.is_invalidating() || mirror.is_lowering(),
+            Self::WriteBack(_) => false,
+        }
+    }
+}
+
+/// Where the bytes of a range within a file are.
+pub(super) struct Content {
+    access: Access,
+    range: Range<u64>,
+    data_end: u64,
+    /// Later parts override earlier ones, and all override the stored data.
+    buffered: Extents,
+    /// The snapshot's id in the data pool, or zero.
+    snapshot: u64,
+}
+
+impl Content {
+    /// The stored part of `range` that lies within the file.
+    fn stored(access: Access, inode: &Inode, range: &Range<u64>, snapshot: u64) -> Self {
+        let range = range.start.min(inode.size)..range.end.min(inode.size);
+        Self { access, range, data_end: inode.data_end, buffered: Vec::new(), snapshot }
+    }
+
+    pub fn generation(&self) -> u64 {
+        self.access.generation
+    }
+}
+
+/// A read of a live file that has its lease.
+struct Started {
+    content: Content,
+    lease: Lease,
+    reaches_end: bool,
 }
 
 /// The right to request a write grant on a file. A second request of the same client would recall the first one's
@@ -67,6 +108,13 @@ impl Drop for Acquiring<'_> {
 }
 
 impl State {
+    /// The part of `range` that lies within a live file, with this client's own writes.
+    pub(super) fn content(&self, ino: Ino, inode: &Inode, range: &Range<u64>) -> Result<Content> {
+        let stored = Content::stored(self.session.access()?, inode, range, 0);
+        let buffered = self.leases.get(ino).ok_or(Errno::EBADF)?.buffer.read(&stored.range);
+        Ok(Content { buffered, ..stored })
+    }
+
     /// The number of finished `Resize` requests for a file, or `None` during one. They do not wait for reads.
     pub(super) fn resizes(&self, file: Ino) -> Option<u32> {
         let mut operations = self.session.operations();
@@ -95,6 +143,8 @@ impl Volume {
         let (mut granted, mut acquiring): (Option<Lease>, _) = (None, None);
         loop {
             let generation = granted.as_ref().map(|lease| lease.generation);
+            let must_wait = |state: &State| state.kernel(ino, |mirror| need.is_held_back(mirror));
+            let mut is_held_back = false;
             let step = |state: &mut State| {
                 handle.map(|handle| state.open_node(ino, handle)).transpose()?;
                 let is_recalled = state.leases.get(ino).is_some_and(|node| node.lowering_to.is_some());
@@ -107,6 +157,10 @@ impl Volume {
                 let accepts_range = matches!(need, Need::WriteRange { .. } | Need::WriteBack(_));
                 let inode = state.cached(ino).or_else(|| state.range_view(ino).filter(|_| accepts_range));
                 match inode.filter(|_| !is_recalled || precedes_recall) {
+                    Some(_) if must_wait(state) => {
+                        is_held_back = true;
+                        Ok(None)
+                    }
                     Some(inode) => attempt(state, inode),
                     None => Ok(None),
                 }
@@ -115,6 +169,10 @@ impl Volume {
                 return Ok(value);
             }
             drop(granted.take());
+            if is_held_back {
+                self.until(|state| (!must_wait(state)).then_some(())).await;
+                continue;
+            }
             if !matches!(need, Need::Read) && acquiring.is_none() {
                 let key = (ino, matches!(need, Need::WriteBack(_)));
                 self.until(|state| state.write_back.start_acquiring(key).then_some(())).await;
@@ -210,75 +268,76 @@ impl Volume {
     }
 
     pub async fn read(self: &Arc<Self>, ino: Ino, source: &Source, range: Range<u64>, route: Route) -> Result<Bytes> {
-        let offset = range.start;
+        let (inode, snapshot) = match source {
+            &Source::Live(handle) => return self.read_live(ino, handle, range, route).await,
+            Source::Snapshot(inode, snapshot) => (inode, *snapshot),
+        };
         loop {
-            let (mut resizes, mut reaches_end) = (None, false);
-            let mut lowers_size = false;
-            let bounds = |inode: &Inode| (range.start.min(inode.size)..range.end.min(inode.size), inode.data_end);
-            let (access, (range, data_end), buffered, snapshot, lease) = match source {
-                Source::Snapshot(inode, snapshot) => {
-                    (self.when_valid(|state| state.session.access()).await?, bounds(inode), Vec::new(), *snapshot, None)
-                }
-                &Source::Live(handle) => {
-                    let request = (route == Route::Cached).then(|| self.register(ino, &range, PageUse::Filling));
-                    let sizes = self.lock().mirrors.get(&ino).map(|it| (it.size_events(), it.unapplied_size()));
-                    let size_events = sizes.map(|(events, _)| events);
-                    let unapplied_size = sizes.map_or(0, |(_, size)| size);
-                    let is_held_back = |state: &State| request.is_some() && state.kernel(ino, Mirror::is_resizing);
-                    resizes = Some(self.until(|state| state.resizes(ino).filter(|_| !is_held_back(state))).await);
-                    let start = |state: &mut State, inode: Inode| {
-                        if is_held_back(state) {
-                            return Ok(Some(None));
-                        }
-                        reaches_end = range.end >= inode.size;
-                        let mut buffered = state.open_node(ino, handle)?.buffer.read(&bounds(&inode).0);
-                        if let Some(request) = &request {
-                            let mirror = state.mirrors.entry(ino).or_default();
-                            lowers_size = range.end > inode.size && mirror.may_exceed(inode.size);
-                            // The kernel would ignore the short reply, and show zeros up to its own size. It repeats
-                            // a readahead that fails.
-                            let is_overtaken = size_events != Some(mirror.size_events()) || unapplied_size > inode.size;
-                            if lowers_size && is_overtaken {
-                                return Err(Errno::EINTR);
-                            }
-                            mirror.remove_request(request.id);
-                            buffered.extend(mirror.waiting_writes_in(&bounds(&inode).0));
-                            mirror.note_pages(range.end > inode.size);
-                        }
-                        Ok(Some(Some((
-                            state.session.access()?,
-                            bounds(&inode),
-                            buffered,
-                            0,
-                            Some(self.hold(state, ino)),
-                        ))))
-                    };
-                    let started = self.with_lease(ino, Some(handle), Need::Read, start).await;
-                    if started.is_err() && lowers_size {
-                        // Otherwise the same reply could overtake the repeated read too.
-                        let applied = self.await_sent_sizes(&mut self.lock(), ino);
-                        OptionFuture::from(applied).await;
-                    }
-                    let Some(started) = started? else { continue };
-                    started
-                }
-            };
-            if let Some(lease) = &lease {
-                self.send_size(ino, lease, route == Route::Cached && reaches_end).await;
-            }
-            let is_buffered = buffered.last().is_some_and(|(_, data)| data.len() as u64 == range.end - range.start);
-            let stored = range.start..if is_buffered { range.start } else { range.end.min(data_end) };
-            let parts = read_objects(&access, ino, stored, snapshot).await;
-            let parts = parts.map_err(|error| self.errno_of(access.generation, ino, &error));
-            let is_intact = |state: &mut State| {
-                Ok(state.session.generation() == access.generation
-                    && (resizes.is_none() || state.resizes(ino) == resizes))
-            };
-            if self.when_valid(is_intact).await? {
-                let data = assemble(&range, parts?.into_iter().chain(buffered).collect());
-                return Ok(if lowers_size { self.lower_size(ino, offset, data, lease) } else { data });
+            let access = self.when_valid(|state| state.session.access()).await?;
+            let generation = access.generation;
+            let data = self.fetch(ino, Content::stored(access, inode, &range, snapshot)).await;
+            if self.when_valid(|state| Ok(state.session.generation() == generation)).await? {
+                return data;
             }
         }
+    }
+
+    async fn read_live(self: &Arc<Self>, ino: Ino, handle: Handle, range: Range<u64>, route: Route) -> Result<Bytes> {
+        let fills_pages = route == Route::Cached;
+        let on_arrival = self.lock().mirrors.get(&ino).map(|mirror| (mirror.size_events(), mirror.unapplied_size()));
+        let is_held_back = |state: &State| fills_pages && state.kernel(ino, Mirror::is_resizing);
+        loop {
+            let request = fills_pages.then(|| self.register(ino, &range, PageUse::Filling));
+            let resizes = self.until(|state| state.resizes(ino).filter(|_| !is_held_back(state))).await;
+            let mut lowering = None;
+            let start = |state: &mut State, inode: Inode| {
+                if is_held_back(state) {
+                    return Ok(Some(None));
+                }
+                let mut content = state.content(ino, &inode, &range)?;
+                if let Some(request) = &request {
+                    let mirror = state.mirrors.entry(ino).or_default();
+                    if range.end > inode.size && mirror.may_exceed(inode.size) {
+                        lowering = Some(Lowering::start(self, ino, mirror, inode.size));
+                        // The kernel would ignore the short reply, and show zeros up to its own size. It repeats a
+                        // readahead that fails.
+                        if on_arrival.is_none_or(|(events, size)| events != mirror.size_events() || size > inode.size) {
+                            return Err(Errno::EINTR);
+                        }
+                    }
+                    mirror.remove_request(request.id);
+                    content.buffered.extend(mirror.waiting_writes_in(&content.range));
+                    mirror.note_pages(range.end > inode.size);
+                }
+                Ok(Some(Some(Started { content, lease: self.hold(state, ino), reaches_end: range.end >= inode.size })))
+            };
+            let started = self.with_lease(ino, Some(handle), Need::Read, start).await;
+            if let Some(lowering) = lowering.take_if(|_| started.is_err()) {
+                lowering.prepare_repetition().await;
+            }
+            let Some(Started { content, lease, reaches_end }) = started? else { continue };
+            drop(request);
+            self.send_size(ino, &lease, fills_pages && reaches_end).await;
+            let data = self.fetch(ino, content).await;
+            let is_intact = |state: &mut State| {
+                let is_ignored = lowering.is_some() && is_held_back(state);
+                Ok(state.session.generation() == lease.generation && state.resizes(ino) == Some(resizes) && !is_ignored)
+            };
+            if self.when_valid(is_intact).await? {
+                let Some(lowering) = lowering else { return data };
+                return Ok(lowering.finish(range.start, data?, lease));
+            }
+        }
+    }
+
+    /// Reads the stored bytes, and overlays them with the buffered ones.
+    pub(super) async fn fetch(self: &Arc<Self>, ino: Ino, content: Content) -> Result<Bytes> {
+        let Content { access, range, data_end, buffered, snapshot } = content;
+        let is_buffered = buffered.last().is_some_and(|(_, data)| data.len() as u64 == range.end - range.start);
+        let stored = range.start..if is_buffered { range.start } else { range.end.min(data_end) };
+        let parts = read_objects(&access, ino, stored, snapshot).await;
+        let parts = parts.map_err(|error| self.errno_of(access.generation, ino, &error))?;
+        Ok(assemble(&range, parts.into_iter().chain(buffered).collect()))
     }
 
     pub fn is_unnamed(&self, ino: Ino) -> bool {

@@ -12,7 +12,11 @@ use bytes::Bytes;
 use mds_state::{FileKind, Ino};
 use types::Time;
 
-use crate::buffer::{Extents, overlap};
+use super::stores::Stores;
+use crate::{
+    buffer::{Extents, overlap},
+    kernel::SentSize,
+};
 
 /// How long the kernel may cache a name or attributes.
 pub(crate) const VALIDITY: Duration = Duration::from_secs(1);
@@ -65,10 +69,14 @@ pub(super) struct Mirror {
     size_events: u64,
     /// The largest size that was sent since the last wait for the kernel's threads began.
     sent_size: u64,
+    /// The sizes in replies that the front end has not sent yet.
+    unsent_sizes: Vec<Weak<u64>>,
     /// The largest size that was sent before that wait, for as long as it lasts.
     awaited_size: Weak<u64>,
     /// The truncations of this mount whose result the kernel has not applied yet.
     resizes: u32,
+    /// The short reads that lower the kernel's size, or that the kernel is about to repeat.
+    lowerings: u32,
     attributes_until: Option<Time>,
     /// When the attributes from the reply to a change have expired.
     change_until: Option<Time>,
@@ -77,9 +85,13 @@ pub(super) struct Mirror {
     has_pages: bool,
     /// A page may be cached that has zeros after the end of the file.
     has_tail: bool,
-    /// The pages were cached in a session that is lost.
+    /// The pages have outlived their lease.
     is_stale: bool,
     is_invalidating: bool,
+    /// Counts the finished invalidations.
+    invalidations: u32,
+    /// What the running invalidation has collected.
+    stores: Stores,
     recalled_at: Option<Time>,
     split_append_at: Option<Time>,
     requests: BTreeMap<u64, (Range<u64>, PageUse)>,
@@ -88,6 +100,8 @@ pub(super) struct Mirror {
     write_backs: u64,
     /// The invalidations of the tail page that have started, and those that have finished.
     tail_drops: (u64, u64),
+    /// The end of the data in a tail page whose invalidation has not finished.
+    dropped_tail_end: Option<u64>,
 }
 
 /// When the kernel stops using a reply.
@@ -104,7 +118,8 @@ impl Mirror {
     pub fn forget(&mut self, count: u64) {
         self.references = self.references.saturating_sub(count);
         if self.references == 0 {
-            *self = Self { is_invalidating: self.is_invalidating, ..Self::default() };
+            let stores = mem::take(&mut self.stores);
+            *self = Self { is_invalidating: self.is_invalidating, stores, ..Self::default() };
         }
     }
 
@@ -154,10 +169,29 @@ impl Mirror {
         self.size_events += 1;
     }
 
-    /// Records a size that a thread of the kernel applies some time later.
-    pub fn note_sent_size(&mut self, size: u64) {
+    /// Records a size that a thread of the kernel applies some time after the result has been dropped.
+    pub fn note_sent_size(&mut self, size: u64) -> SentSize {
         self.raise_size(size);
         self.sent_size = self.sent_size.max(size);
+        let unsent = Arc::new(size);
+        self.unsent_sizes.retain(|size| size.strong_count() > 0);
+        self.unsent_sizes.push(Arc::downgrade(&unsent));
+        SentSize::new(unsent)
+    }
+
+    /// Records a write that the kernel takes to end at `end`. Its reply confirms a larger size that the kernel has.
+    pub fn note_write(&mut self, end: u64) -> SentSize {
+        self.note_sent_size(self.size_max.max(end))
+    }
+
+    /// The largest size in a reply that the front end has not sent yet.
+    pub fn unsent_size(&self) -> u64 {
+        self.unsent_sizes.iter().filter_map(Weak::upgrade).map(|size| *size).max().unwrap_or(0)
+    }
+
+    /// Limits a size so that it exposes no zeros in a tail page that is still being dropped.
+    pub fn limit_size(&self, size: u64) -> u64 {
+        self.dropped_tail_end.map_or(size, |end| end.min(size))
     }
 
     /// The largest size that a thread of the kernel may still apply.
@@ -168,7 +202,7 @@ impl Mirror {
     /// Starts a wait for the threads that have received a size. The sizes count as applied once the result is dropped.
     pub fn start_awaiting_sizes(&mut self) -> Arc<u64> {
         let size = Arc::new(self.unapplied_size());
-        self.sent_size = 0;
+        self.sent_size = self.unsent_size();
         self.awaited_size = Arc::downgrade(&size);
         size
     }
@@ -198,6 +232,18 @@ impl Mirror {
 
     pub fn is_resizing(&self) -> bool {
         self.resizes > 0
+    }
+
+    pub fn start_lowering(&mut self) {
+        self.lowerings += 1;
+    }
+
+    pub fn finish_lowering(&mut self) {
+        self.lowerings = self.lowerings.saturating_sub(1);
+    }
+
+    pub fn is_lowering(&self) -> bool {
+        self.lowerings > 0
     }
 
     /// Whether another client has changed the inode within the last second.
@@ -263,6 +309,28 @@ impl Mirror {
         self.is_invalidating
     }
 
+    pub fn invalidations(&self) -> u32 {
+        self.invalidations
+    }
+
+    pub fn stores(&self) -> &Stores {
+        &self.stores
+    }
+
+    pub fn stores_mut(&mut self) -> &mut Stores {
+        &mut self.stores
+    }
+
+    pub fn has_stores(&self) -> bool {
+        !self.stores.is_empty()
+    }
+
+    /// Records that the kernel may have pages that no lease covers. Their write-back fails.
+    pub fn note_stale_pages(&mut self) {
+        self.note_pages(true);
+        self.is_stale = true;
+    }
+
     pub fn is_stale(&self) -> bool {
         self.is_stale
     }
@@ -289,6 +357,8 @@ impl Mirror {
 
     pub fn finish_invalidation(&mut self) {
         assert!(mem::take(&mut self.is_invalidating), "one invalidation of an inode runs at a time");
+        assert!(self.stores.is_empty(), "an invalidation ends after its stores are buffered");
+        self.invalidations = self.invalidations.wrapping_add(1);
         self.names.clear();
         self.size_events += 1;
         self.is_stale &= self.has_pages;
@@ -340,13 +410,17 @@ impl Mirror {
     }
 
     /// Records that the file grows. Returns whether the page at its old end must be dropped.
-    pub fn start_tail_drop(&mut self) -> bool {
-        self.tail_drops.0 += u64::from(self.has_tail);
+    pub fn start_tail_drop(&mut self, old_size: u64) -> bool {
+        if self.has_tail {
+            self.tail_drops.0 += 1;
+            self.dropped_tail_end = Some(self.limit_size(old_size));
+        }
         mem::take(&mut self.has_tail)
     }
 
     pub fn finish_tail_drop(&mut self) {
         self.tail_drops.1 = self.tail_drops.0.min(self.tail_drops.1 + 1);
+        self.dropped_tail_end.take_if(|_| self.tail_drops.1 == self.tail_drops.0);
     }
 
     pub fn tail_drops_started(&self) -> u64 {
@@ -355,6 +429,6 @@ impl Mirror {
 
     /// Whether the pages agree with attributes that were read when `tail_drops` had started.
     pub fn has_settled(&self, tail_drops: u64) -> bool {
-        !self.is_stale && self.tail_drops.1 >= tail_drops.min(self.tail_drops.0)
+        !self.is_stale && !self.has_stores() && self.tail_drops.1 >= tail_drops.min(self.tail_drops.0)
     }
 }

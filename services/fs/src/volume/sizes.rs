@@ -7,16 +7,19 @@
 use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::future::OptionFuture;
 use mds_state::Ino;
 use tokio::{task::JoinHandle, time::timeout};
 
-use super::{Lease, State, Volume, coherence::PATIENCE, io::Need, mirror::Mirror};
-use crate::Result;
+use super::{Lease, State, Volume, cache::Node, coherence::PATIENCE, io::Need, mirror::Mirror};
+use crate::{Result, kernel::SentSize};
 
 /// How often the mount requests the size of an open file that another client may have extended.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a notice may delay a recall. A request that waits for the lease may have locked the last page.
 const NOTICE_MAX: Duration = Duration::from_secs(1);
+/// How often a failed read checks whether the replies with a larger size have been sent.
+const UNSENT_POLL: Duration = Duration::from_millis(1);
 
 /// Holds back the reads that fill pages of a file. The kernel ignores a short reply until it has applied its own
 /// truncation. Dropping this takes the volume's lock.
@@ -36,6 +39,49 @@ impl Resizing {
 impl Drop for Resizing {
     fn drop(&mut self) {
         self.volume.lock().mirrors.get_mut(&self.ino).into_iter().for_each(Mirror::finish_resize);
+        self.volume.changed.notify_waiters();
+    }
+}
+
+/// Holds back the writes to a file while a short read lowers the kernel's size. The kernel ignores that read after the
+/// reply to a write. Dropping this takes the volume's lock.
+pub(super) struct Lowering {
+    volume: Arc<Volume>,
+    ino: Ino,
+    size: u64,
+}
+
+impl Lowering {
+    pub fn start(volume: &Arc<Volume>, ino: Ino, mirror: &mut Mirror, size: u64) -> Self {
+        mirror.start_lowering();
+        Self { volume: Arc::clone(volume), ino, size }
+    }
+
+    /// Returns the short reply to a read from `offset`. The lease keeps an invalidation from overtaking it.
+    pub fn finish(self, offset: u64, reply: Bytes, lease: Lease) -> Bytes {
+        let size = self.size.max(offset);
+        self.volume.lock().mirrors.get_mut(&self.ino).into_iter().for_each(|mirror| mirror.lower_size(size));
+        Arc::clone(&self.volume).keep_until_applied(self.ino, reply, (self, lease))
+    }
+
+    /// Follows a read that was overtaken. Keeps earlier replies and later writes from overtaking its repetition too.
+    pub async fn prepare_repetition(self) {
+        let volume = Arc::clone(&self.volume);
+        while volume.lock().kernel(self.ino, |mirror| mirror.unsent_size() > self.size) {
+            platform::pause(UNSENT_POLL).await;
+        }
+        let applied = volume.await_sent_sizes(&mut volume.lock(), self.ino);
+        OptionFuture::from(applied).await;
+        volume.runtime.spawn(async move {
+            platform::pause(PATIENCE).await;
+            drop(self);
+        });
+    }
+}
+
+impl Drop for Lowering {
+    fn drop(&mut self) {
+        self.volume.lock().mirrors.get_mut(&self.ino).into_iter().for_each(Mirror::finish_lowering);
         self.volume.changed.notify_waiters();
     }
 }
@@ -90,27 +136,24 @@ impl Volume {
         Bytes::from_owner(Reply { body, volume: Arc::clone(self), ino, kept: Some(kept) })
     }
 
-    /// Returns the short reply to a read from `offset`, which lowers the kernel's size. The lease keeps an invalidation
-    /// from overtaking it.
-    pub(super) fn lower_size(self: &Arc<Self>, ino: Ino, offset: u64, reply: Bytes, lease: Option<Lease>) -> Bytes {
-        let mut state = self.lock();
-        if let Some(inode) = state.cached(ino)
-            && let Some(mirror) = state.mirrors.get_mut(&ino)
-        {
-            mirror.lower_size(inode.size.max(offset));
-        }
-        drop(state);
-        self.keep_until_applied(ino, reply, lease)
-    }
-
     pub fn start_resize(self: &Arc<Self>, ino: Ino) -> Resizing {
         self.lock().mirrors.get_mut(&ino).into_iter().for_each(Mirror::start_resize);
         Resizing { volume: Arc::clone(self), ino }
     }
 
-    /// Records that a reply or a notice carries a size.
-    pub fn note_sent_size(&self, ino: Ino, size: u64) {
-        self.lock().mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.note_sent_size(size));
+    /// Returns the size that a reply has to carry instead of `size`, and records it. The file may have changed since
+    /// `size` was read, and the kernel may have received pages of the new version.
+    pub fn choose_sent_size(&self, ino: Ino, size: u64) -> (u64, SentSize) {
+        let mut state = self.lock();
+        let size = state.leases.get(ino).and_then(Node::view).map_or(size, |inode| inode.size);
+        let Some(mirror) = state.mirrors.get_mut(&ino) else { return (size, SentSize::default()) };
+        let size = mirror.limit_size(size);
+        (size, mirror.note_sent_size(size))
+    }
+
+    /// Records that the kernel raises its size to `size` when it receives a reply.
+    pub fn note_growth(&self, ino: Ino, size: u64) -> SentSize {
+        self.lock().mirrors.get_mut(&ino).map(|mirror| mirror.note_write(size)).unwrap_or_default()
     }
 
     /// Records that another client may change the size of a file, or may have changed it.
@@ -126,8 +169,10 @@ impl Volume {
     /// Waits until the kernel has applied the sizes that were sent so far. `None` if it has already.
     pub(super) fn await_sent_sizes(&self, state: &mut State, ino: Ino) -> Option<impl Future<Output = ()> + use<>> {
         let mirror = state.mirrors.get_mut(&ino).filter(|mirror| mirror.unapplied_size() > 0)?;
-        let applied = self.front_end.kernel.get()?.await_replies(self.root.sibling(ino));
+        let kernel = self.front_end.kernel.get()?;
+        // A reply that counts as sent has its thread in the kernel's list by now.
         let awaited = mirror.start_awaiting_sizes();
+        let applied = kernel.await_replies(self.root.sibling(ino));
         Some(async move {
             applied.await;
             drop(awaited);
@@ -136,13 +181,13 @@ impl Volume {
 
     /// Sends the size if the kernel's may be too small. A caller that has locked the last page sets `locks_end`.
     pub(super) async fn send_size(&self, ino: Ino, lease: &Lease, locks_end: bool) {
-        let size = {
+        let (size, _sent) = {
             let mut state = self.lock();
-            state.outdated_sizes.contains(&ino).then(|| state.settled_size(ino)).flatten()
+            let size = state.outdated_sizes.contains(&ino).then(|| state.settled_size(ino)).flatten();
+            let Some(size) = size else { return };
+            (size, state.mirrors.get_mut(&ino).filter(|_| size > 0).map(|mirror| mirror.note_sent_size(size)))
         };
-        let Some(size) = size else { return };
         if let Some(size) = NonZeroU64::new(size) {
-            self.note_sent_size(ino, size.get());
             let patience = if locks_end { PATIENCE } else { NOTICE_MAX };
             if timeout(patience, self.kernel().raise_size(self.root.sibling(ino), size)).await.is_err() {
                 tracing::debug!(ino, "the notice of a size waits for the last page");

@@ -22,8 +22,8 @@ use super::{
 use crate::{
     Handle, Result,
     backend::DataOperation,
-    buffer::{Buffer, Extents, length},
-    kernel::{Route, WRITE_BYTES_MAX},
+    buffer::{Buffer, Extents},
+    kernel::{Route, SentSize, WRITE_BYTES_MAX},
 };
 
 /// Buffered bytes of one file at which a flush starts.
@@ -43,7 +43,7 @@ impl Grant {
         self.part.as_ref().map_or(0..FILE_BYTES_MAX, |(range, _)| range.clone())
     }
 
-    fn covers(&self, inode: &Inode, range: &Range<u64>) -> bool {
+    pub(super) fn covers(&self, inode: &Inode, range: &Range<u64>) -> bool {
         let is_overwrite = range.end <= self.data_end && !inode.holes.overlap(range);
         let starts = self.window.start..self.window.start.max(inode.data_end) + GAP_BYTES;
         is_within(range, &self.range())
@@ -81,7 +81,7 @@ impl State {
 }
 
 impl Volume {
-    async fn await_buffer_space(self: &Arc<Self>) {
+    pub(super) async fn await_buffer_space(self: &Arc<Self>) {
         self.until(|state| {
             if state.write_back.is_full() {
                 self.flush_all(state);
@@ -92,7 +92,7 @@ impl Volume {
     }
 
     /// Buffers `data` if the write grant covers the intent, which may be longer than the data.
-    fn try_buffer(
+    pub(super) fn try_buffer(
         self: &Arc<Self>,
         state: &mut State,
         (ino, inode): (Ino, &Inode),
@@ -140,10 +140,10 @@ impl Volume {
         (offset, appends): (u64, bool),
         data: &Bytes,
         route: Route,
-    ) -> Result<()> {
+    ) -> Result<SentSize> {
         let (length, page, most) = (data.len() as u64, self.page_bytes(), u64::from(WRITE_BYTES_MAX));
         let request = match route {
-            Route::WriteBack => return self.write_back(ino, handle, offset, data).await,
+            Route::WriteBack => return self.write_back(ino, handle, offset, data).await.map(|()| SentSize::default()),
             Route::Cached => Some(self.register(ino, &(offset..offset.saturating_add(length)), PageUse::Changing)),
             Route::Direct => None,
         };
@@ -174,17 +174,21 @@ impl Volume {
             if fills_pages && lease.is_none() {
                 mirror.note_pages(false);
             }
-            mirror.raise_size(written.end.max(offset.saturating_add(length)));
-            let drops_tail = written.end > inode.size && mirror.start_tail_drop();
+            let sent = mirror.note_write(written.end.max(offset.saturating_add(length)));
+            let drops_tail = written.end > inode.size && mirror.start_tail_drop(inode.size);
+            if fills_pages && written.start != offset {
+                // The kernel has copied an append into the pages at an outdated end.
+                self.give_up(state, ino, Level::Pin);
+            }
             let tail = drops_tail.then(|| self.runtime.spawn(Arc::clone(self).drop_tail(ino, inode.size)));
             let filled = lease.map(|lease| self.runtime.spawn(Arc::clone(self).drop_filled(ino, written, lease)));
-            Ok(Some([tail, filled]))
+            Ok(Some((sent, [tail, filled])))
         };
-        for dropping in self.with_lease(ino, Some(handle), Need::of_write(intent), attempt).await?.into_iter().flatten()
-        {
+        let (sent, drops) = self.with_lease(ino, Some(handle), Need::of_write(intent), attempt).await?;
+        for dropping in drops.into_iter().flatten() {
             dropping.await.map_err(|_| Errno::EIO)?;
         }
-        Ok(())
+        Ok(sent)
     }
 
     fn end_split_append(self: &Arc<Self>, state: &mut State, ino: Ino) {
@@ -192,45 +196,6 @@ impl Volume {
             mirror.set_split_append(None);
             self.advance(state, ino);
         }
-    }
-
-    /// Buffers dirty mapped pages. If their lease is being recalled, they go ahead of the request that recalls it.
-    async fn write_back(self: &Arc<Self>, ino: Ino, handle: Handle, offset: u64, data: &[u8]) -> Result<()> {
-        let (can_go_ahead, generation) = {
-            let state = self.lock();
-            (
-                state.session.has_release_4(),
-                (!state.kernel(ino, Mirror::is_stale)).then_some(state.session.generation()),
-            )
-        };
-        let intent = WriteIntent { offset: Some(offset), length: data.len() as u64 };
-        let usage = if can_go_ahead { PageUse::WritingBack } else { PageUse::Changing };
-        let _request = self.register(ino, &(offset..offset.saturating_add(intent.length)), usage);
-        let attempt = |state: &mut State, inode: Inode| match inode.size.saturating_sub(offset).min(intent.length) {
-            _ if generation != Some(state.session.generation()) => Err(Errno::EIO),
-            // Under a range grant, the file may be longer than this client knows.
-            inside if inside < intent.length && state.leases[ino].has_range_grant() => Ok(None),
-            0 => Ok(Some(offset..offset)),
-            inside => self.try_buffer(state, (ino, &inode), intent, &data[..length(inside)]),
-        };
-        let write = async {
-            self.await_buffer_space().await;
-            let is_awaited =
-                |state: &mut State| (can_go_ahead && state.kernel(ino, Mirror::is_invalidating)).then_some(());
-            tokio::select! {
-                biased;
-                () = self.until(is_awaited) => {}
-                written = self.with_lease(ino, Some(handle), Need::Write(intent), attempt) => return written,
-            }
-            self.with_lease(ino, Some(handle), Need::WriteBack(intent), attempt).await
-        };
-        let written = tokio::select! {
-            biased;
-            // Pages of a lost session could overwrite what other clients have written since.
-            () = self.until(|state| (generation != Some(state.session.generation())).then_some(())) => Err(Errno::EIO),
-            written = write => written,
-        };
-        written.map(drop).inspect_err(|&errno| self.lock().fail_writes(ino, errno))
     }
 
     /// Zeroes a range without changing the size. Dropping the future does not stop it.
@@ -295,6 +260,7 @@ impl Volume {
 
     /// Flushes for a `close`. An error stays, because child processes and duplicates close the same handle.
     pub async fn flush(self: &Arc<Self>, ino: Ino, handle: Handle) -> Result<()> {
+        self.await_stores(ino).await;
         if !self.defer_flush(ino) {
             self.await_flush(ino).await?;
         }
@@ -307,6 +273,7 @@ impl Volume {
     /// Flushes the data, and then makes the size and the modification time durable. Reports a failed write once per
     /// handle, and once without a handle.
     pub async fn sync(self: &Arc<Self>, ino: Ino, handle: Option<Handle>) -> Result<()> {
+        self.await_stores(ino).await;
         self.await_flush(ino).await?;
         self.await_log().await;
         self.report(ino, |state| state.take_error(ino, handle)).await?;
@@ -321,6 +288,9 @@ impl Volume {
 
     /// Makes everything durable for `syncfs`. Reports once that data was lost, and leaves that error to `fsync` too.
     pub async fn sync_for_kernel(self: &Arc<Self>) -> Result<()> {
+        let mapped: Vec<Ino> =
+            self.lock().mirrors.iter().filter(|(_, mirror)| mirror.has_stores()).map(|(&ino, _)| ino).collect();
+        join_all(mapped.into_iter().map(|ino| self.await_stores(ino))).await;
         let files = self.lock().write_back.writers();
         let flushed = join_all(files.iter().map(|&ino| self.await_flush(ino))).await;
         let synced: Vec<_> =
@@ -334,6 +304,7 @@ impl Volume {
     pub fn is_stored(&self, ino: Ino, handle: Handle) -> bool {
         let mut state = self.lock();
         state.open(ino, handle).is_ok_and(|open| open.error.is_none())
+            && !state.kernel(ino, Mirror::has_stores)
             && state.leases.get(ino).is_some_and(|node| node.buffer.bytes() == 0 && !node.logged.is_new)
     }
 

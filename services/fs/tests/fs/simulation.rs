@@ -10,6 +10,7 @@ mod deferred;
 mod faults;
 mod kernel;
 mod locks;
+mod mapped;
 mod model;
 mod objects;
 mod pins;

@@ -117,6 +117,7 @@ impl Kernel {
         self.fs
             .write_for_kernel(self.handle, (number as u64 * STRIDE, false), &vec![value].into(), Route::WriteBack)
             .await
+            .map(drop)
     }
 
     /// A page fault, which does not check the attributes.
@@ -215,7 +216,7 @@ async fn act(kernels: &[Kernel], number: usize, mut random: SeededRandom) -> Ver
                     // Only one actor truncates: of two truncations at once, one has to give up its lease.
                     let truncation = async { if number == 0 { one.truncate(neighbour as u64).await } else { Ok(()) } };
                     futures::try_join!(truncation, other.write(number, value))?;
-                    // Without this `msync`, the next store could make the page dirty on two hosts, and either may win.
+                    // Without this `msync`, the next store could change this byte on two hosts, and either may win.
                     one.drop_page(number).await?;
                 }
                 2 => one

@@ -5,7 +5,7 @@ use std::{future::Pending, sync::Arc};
 use filesystem::{Errno, FileKind, FileSystem, Handle, Lock, LockKind, Result};
 use futures::{FutureExt, future::try_join_all};
 use tests_kit::{count, for_each_seed_in_parallel};
-use types::SeededRandom;
+use types::{Seed, SeededRandom};
 
 use super::{
     actor::Verdict,
@@ -14,6 +14,8 @@ use super::{
     world::{HOSTS, Path, World, pause},
 };
 use crate::harness::{create, stat};
+
+const TWO_HOLDERS: &str = "two owners hold the lock";
 
 fn byte(kind: LockKind, byte: u64, owner: u64) -> Lock {
     Lock { kind, start: byte, end: byte, owner, pid: 0 }
@@ -27,8 +29,9 @@ async fn lock(fs: &FileSystem, file: Handle, is_flock: bool, owner: u64, wait: b
     }
 }
 
-/// The kernel does not wait for the close of a file, and gives the next open file the same owner number.
-async fn reuse_owners(world: &Arc<World>, mut random: SeededRandom) -> Verdict<()> {
+/// The kernel does not wait for the close of a file, and gives the next open file the same owner number. The
+/// planted bug is `unlocks_by_number`: after its flush, a close releases whatever lock has that number.
+async fn reuse_owners(world: &Arc<World>, mut random: SeededRandom, unlocks_by_number: bool) -> Verdict<()> {
     world.start_mds();
     let is_flock = random.chance(1, 2);
     let mounts = futures::future::join_all((0..HOSTS).map(|host| mount(world, host, false))).await;
@@ -38,11 +41,21 @@ async fn reuse_owners(world: &Arc<World>, mut random: SeededRandom) -> Verdict<(
         let mut closed = None;
         for _ in 0..8 {
             let file = create(fs, "/f", 0).await?;
-            let close = async { if let Some(closed) = closed { fs.close(closed).await } else { Ok(()) } };
+            let close = async {
+                let Some(closed) = closed else { return Ok(()) };
+                fs.close(closed).await?;
+                match (unlocks_by_number, is_flock) {
+                    (false, _) => Ok(()),
+                    (true, true) => fs.flock(file, LockKind::Unlock, owner, false).await,
+                    (true, false) => fs.set_lock(file, byte(LockKind::Unlock, 0, owner), false).await,
+                }
+            };
             futures::try_join!(close, lock(fs, file, is_flock, owner, true))?;
             *holders.lock().unwrap() += 1;
             pause(random.below(40)).await;
-            assert_eq!(std::mem::take(&mut *holders.lock().unwrap()), 1, "two owners hold the lock");
+            if std::mem::take(&mut *holders.lock().unwrap()) != 1 {
+                world.lock().failure = Some(TWO_HOLDERS.to_owned());
+            }
             closed = Some(file);
         }
         fs.close(closed.unwrap()).await
@@ -58,8 +71,14 @@ async fn reuse_owners(world: &Arc<World>, mut random: SeededRandom) -> Verdict<(
 #[test]
 fn a_reused_owner_number_neither_loses_nor_leaves_a_lock() {
     for_each_seed_in_parallel(0..count(24, 2000), |seed| {
-        run(seed, None, reuse_owners).unwrap();
+        run(seed, None, async |world, random| reuse_owners(world, random, false).await).unwrap();
     });
+}
+
+#[test]
+fn finds_a_close_that_releases_by_owner_number() {
+    let simulate = |seed| run(Seed(seed), None, async |world, random| reuse_owners(world, random, true).await);
+    assert!((0..24).any(|seed| simulate(seed).is_err_and(|violation| violation == TWO_HOLDERS)));
 }
 
 #[test]

@@ -1,0 +1,156 @@
+//! Writes dirty mapped pages back (decision 0533).
+//!
+//! Under a write grant no other client has pages, so a page is buffered whole. During a recall, other clients may have
+//! stored into the same page. The mount then collects its dirty pages together with their stored content, and
+//! afterwards writes only the bytes that differ. The MDS grants that write once all clients have collected theirs.
+
+use std::{ops::Range, sync::Arc};
+
+use mds_state::{
+    Errno, Ino, Inode,
+    protocol::{Level, WriteIntent},
+};
+
+use super::{
+    State, Volume,
+    io::Need,
+    mirror::{Mirror, PageUse},
+};
+use crate::{Handle, Result, buffer::length};
+
+fn intent_of(range: &Range<u64>) -> WriteIntent {
+    WriteIntent { offset: Some(range.start), length: range.end - range.start }
+}
+
+impl State {
+    fn is_granted(&self, ino: Ino, inode: &Inode, range: &Range<u64>) -> bool {
+        self.leases.get(ino).and_then(|node| node.grant.as_ref()).is_some_and(|grant| grant.covers(inode, range))
+    }
+
+    fn has_collected(&self, ino: Ino, range: &Range<u64>) -> bool {
+        self.kernel(ino, |mirror| mirror.stores().has_page_in(range.clone()))
+    }
+}
+
+impl Volume {
+    /// Buffers dirty mapped pages. If their lease is being recalled, they go ahead of the request that recalls it.
+    pub(super) async fn write_back(self: &Arc<Self>, ino: Ino, handle: Handle, offset: u64, data: &[u8]) -> Result<()> {
+        let (can_go_ahead, generation) = {
+            let state = self.lock();
+            (state.session.has_release_4(), (!state.kernel(ino, Mirror::is_stale)).then(|| state.session.generation()))
+        };
+        let range = offset..offset.saturating_add(data.len() as u64);
+        let intent = intent_of(&range);
+        let usage = if can_go_ahead { PageUse::WritingBack } else { PageUse::Changing };
+        let _request = self.register(ino, &range, usage);
+        let attempt = |state: &mut State, inode: Inode| match inode.size.saturating_sub(offset).min(intent.length) {
+            _ if generation != Some(state.session.generation()) => Err(Errno::EIO),
+            // Under a range grant, the file may be longer than this client knows.
+            inside if inside < intent.length && state.leases[ino].has_range_grant() => Ok(None),
+            0 => Ok(Some(offset..offset)),
+            inside => self.try_buffer(state, (ino, &inode), intent, &data[..length(inside)]),
+        };
+        let write = async {
+            self.await_buffer_space().await;
+            let is_awaited =
+                |state: &mut State| (can_go_ahead && state.kernel(ino, Mirror::is_invalidating)).then_some(());
+            tokio::select! {
+                biased;
+                () = self.until(is_awaited) => {}
+                written = self.with_lease(ino, Some(handle), Need::Write(intent), attempt) => return written.map(drop),
+            }
+            let buffer = |state: &mut State| {
+                state.open_node(ino, handle)?;
+                match state.cached(ino) {
+                    Some(inode) if !state.has_collected(ino, &range) => Ok(attempt(state, inode)?.is_some()),
+                    _ => Ok(false),
+                }
+            };
+            if self.when_valid(buffer).await? {
+                return Ok(());
+            }
+            let is_leased = self.lock().leases.get(ino).is_some_and(|node| node.level == Level::Shared);
+            if is_leased {
+                return self.collect_stores(ino, offset, data).await;
+            }
+            self.with_lease(ino, Some(handle), Need::WriteBack(intent), attempt).await.map(drop)
+        };
+        let written = tokio::select! {
+            biased;
+            // Pages of a lost session could overwrite what other clients have written since.
+            () = self.await_loss(generation) => Err(Errno::EIO),
+            written = write => written,
+        };
+        written.inspect_err(|&errno| self.lock().fail_writes(ino, errno))
+    }
+
+    /// Resolves when the session no longer has this generation.
+    async fn await_loss(&self, generation: Option<u64>) {
+        self.until(|state| (generation != Some(state.session.generation())).then_some(())).await;
+    }
+
+    /// Keeps dirty pages with the content from which they were filled. The shared lease guarantees that content.
+    async fn collect_stores(self: &Arc<Self>, ino: Ino, offset: u64, data: &[u8]) -> Result<()> {
+        let page_bytes = self.page_bytes();
+        let pages = offset..offset + (data.len() as u64).next_multiple_of(page_bytes);
+        let inode = self.inode(0, ino).await?;
+        let content = self.when_valid(|state| state.content(ino, &inode, &pages)).await?;
+        let generation = content.generation();
+        let before = self.fetch(ino, content).await?;
+        self.when_valid(|state| {
+            state.session.check_generation(generation)?;
+            state.mirrors.entry(ino).or_default().stores_mut().add(offset, page_bytes, &before, data);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Buffers the collected stores. The kernel must have no dirty pages left. A failure counts as a failed write.
+    pub(super) async fn apply_stores(self: &Arc<Self>, ino: Ino, generation: u64) {
+        loop {
+            let run = self.lock().mirrors.get(&ino).and_then(|mirror| mirror.stores().next_run());
+            let Some(run) = run else { break };
+            let applied = tokio::select! {
+                biased;
+                () = self.await_loss(Some(generation)) => Err(Errno::EIO),
+                applied = self.apply_run(ino, generation, run) => applied,
+            };
+            if let Err(errno) = applied {
+                tracing::warn!(volume = self.id, ino, %errno, "cannot write mapped stores");
+                let mut state = self.lock();
+                state.mirrors.entry(ino).or_default().stores_mut().truncate(0);
+                state.fail_writes(ino, errno);
+            }
+            self.changed.notify_waiters();
+        }
+    }
+
+    async fn apply_run(self: &Arc<Self>, ino: Ino, generation: u64, run: Range<u64>) -> Result<()> {
+        self.await_buffer_space().await;
+        let start = |state: &mut State, inode: Inode| {
+            state.session.check_generation(generation)?;
+            if run.start < inode.size && !state.is_granted(ino, &inode, &run) {
+                return Ok(None);
+            }
+            Ok(Some((state.content(ino, &inode, &run)?, inode, self.hold(state, ino))))
+        };
+        let (content, inode, _lease) = self.with_lease(ino, None, Need::WriteBack(intent_of(&run)), start).await?;
+        let mut current = self.fetch(ino, content).await?.to_vec();
+        self.when_valid(|state| {
+            state.session.check_generation(generation)?;
+            state.mirrors.entry(ino).or_default().stores_mut().merge(run.clone(), &mut current);
+            if !current.is_empty() {
+                let inode = state.cached(ino).unwrap_or_else(|| inode.clone());
+                let intent = intent_of(&(run.start..run.start + current.len() as u64));
+                self.try_buffer(state, (ino, &inode), intent, &current)?.ok_or(Errno::EIO)?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Waits until the stores that the kernel has written back are in the buffer or have failed.
+    pub(super) async fn await_stores(&self, ino: Ino) {
+        self.until(|state| (!state.kernel(ino, Mirror::has_stores)).then_some(())).await;
+    }
+}

@@ -1,0 +1,230 @@
+//! A model of the kernel's mapped pages on each host, and programs that store into the same pages.
+//!
+//! Each actor owns one byte of each page and locks only that byte. It moves from host to host, and never syncs.
+
+use std::{num::NonZeroU64, ops::Range, sync::Arc};
+
+use filesystem::{
+    Errno, FileKind, FileSystem, Handle, InodeId, Lock, LockKind, Result, SetAttr,
+    kernel::{KernelCache, Route},
+};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, try_join_all},
+};
+use tests_kit::{count, for_each_seed_in_parallel};
+use tokio::sync::{Mutex, RwLock};
+use types::{Seed, SeededRandom};
+
+use super::{
+    ACTORS,
+    actor::{Verdict, below},
+    faults, mount, run,
+    scripted::script,
+    world::{HOSTS, World, pause},
+};
+use crate::harness::{ROOT, create, stat};
+
+const PAGE_BYTES: u32 = 4;
+/// Two pages form a run, and the third lies in a hole.
+const OFFSETS: [u64; 3] = [0, PAGE_BYTES as u64, 2 * filesystem::OBJECT_BYTES];
+const FILE_BYTES: u64 = OFFSETS[2] + PAGE_BYTES as u64;
+
+struct Page {
+    bytes: Vec<u8>,
+    is_dirty: bool,
+}
+
+#[derive(Clone)]
+struct Kernel {
+    fs: FileSystem,
+    id: InodeId,
+    handle: Handle,
+    pages: Arc<[Mutex<Option<Page>>; OFFSETS.len()]>,
+    /// Writes, syncs and truncations exclude each other.
+    inode_lock: Arc<Mutex<()>>,
+    /// A truncation holds back the dirty pages.
+    write_back_lock: Arc<RwLock<()>>,
+}
+
+impl KernelCache for Kernel {
+    fn page_bytes(&self) -> u64 {
+        PAGE_BYTES.into()
+    }
+
+    fn drop_attributes(&self, _: InodeId) -> BoxFuture<'static, bool> {
+        async { true }.boxed()
+    }
+
+    fn drop_pages(&self, _: InodeId, range: Range<u64>) -> BoxFuture<'static, ()> {
+        let kernel = self.clone();
+        let drop_all = async move {
+            for number in (0..OFFSETS.len()).filter(|&number| range.contains(&OFFSETS[number])) {
+                pause(3).await;
+                let mut page = kernel.pages[number].lock().await;
+                kernel.write_back(number, &mut page).await;
+                *page = None;
+            }
+        };
+        tokio::spawn(drop_all).map(drop).boxed()
+    }
+
+    /// The file always covers the pages.
+    fn raise_size(&self, _: InodeId, _: NonZeroU64) -> BoxFuture<'static, ()> {
+        async {}.boxed()
+    }
+
+    fn expire_names(&self, _: InodeId, _: Vec<Vec<u8>>) -> BoxFuture<'static, ()> {
+        async {}.boxed()
+    }
+}
+
+impl Kernel {
+    async fn attach(fs: FileSystem) -> Result<Self> {
+        let handle = create(&fs, "/f", 0).await?;
+        fs.fallocate(handle, 0, 0, FILE_BYTES).await?;
+        let id = stat(&fs, "/f").await?.id;
+        fs.remember(id, FileKind::File);
+        let (pages, inode_lock, write_back_lock) = Default::default();
+        let kernel = Self { fs, id, handle, pages, inode_lock, write_back_lock };
+        kernel.fs.attach_kernel(Arc::new(kernel.clone()))?;
+        Ok(kernel)
+    }
+
+    /// The next `fsync` reports a failure.
+    async fn write_back(&self, number: usize, page: &mut Option<Page>) {
+        let Some(page) = page.as_mut().filter(|page| page.is_dirty) else { return };
+        page.is_dirty = false;
+        let _lock = self.write_back_lock.read().await;
+        let data = page.bytes.clone().into();
+        drop(self.fs.write_for_kernel(self.handle, (OFFSETS[number], false), &data, Route::WriteBack).await);
+    }
+
+    /// Returns a byte of a mapped page, and then stores into it.
+    async fn access(&self, number: usize, byte: usize, stored: Option<u8>) -> Result<u8> {
+        let mut slot = self.pages[number].lock().await;
+        if slot.is_none() {
+            let bytes = self.fs.read_for_kernel(self.handle, OFFSETS[number], PAGE_BYTES, Route::Cached).await?;
+            *slot = Some(Page { bytes: bytes.to_vec(), is_dirty: false });
+        }
+        let page = slot.as_mut().unwrap();
+        let before = page.bytes[byte];
+        page.bytes[byte] = stored.unwrap_or(before);
+        page.is_dirty |= stored.is_some();
+        Ok(before)
+    }
+
+    /// A page without content stays locked during a partial write.
+    async fn write(&self, number: usize, byte: usize, value: u8) -> Result<()> {
+        let _lock = self.inode_lock.lock().await;
+        let mut page = self.pages[number].lock().await;
+        page.iter_mut().for_each(|page| page.bytes[byte] = value);
+        let _locked = page.is_none().then_some(page);
+        let offset = OFFSETS[number] + byte as u64;
+        self.fs.write_for_kernel(self.handle, (offset, false), &vec![value].into(), Route::Cached).await.map(drop)
+    }
+
+    async fn msync(&self) -> Result<()> {
+        let _lock = self.inode_lock.lock().await;
+        for number in 0..OFFSETS.len() {
+            self.write_back(number, &mut *self.pages[number].lock().await).await;
+        }
+        self.fs.fsync(self.handle).await
+    }
+
+    /// Changes the size beyond the last page.
+    async fn truncate(&self, extra: u64) -> Result<()> {
+        let _locks = (self.inode_lock.lock().await, self.write_back_lock.write().await);
+        let changes = SetAttr { size: Some(FILE_BYTES + extra), ..SetAttr::default() };
+        self.fs.setattr(self.id, &changes, None, ROOT).await.map(drop)
+    }
+}
+
+/// A kernel, and the open file through which its programs lock.
+type Host = (Kernel, FileSystem, Handle);
+
+/// Returns the actor's last value in each page.
+async fn act(hosts: &[Host], actor: usize, mut random: SeededRandom) -> Verdict<[u8; OFFSETS.len()]> {
+    let failed = |errno: Errno| format!("actor {actor} got {errno:?}");
+    let lock = |kind| Lock { kind, start: actor as u64, end: actor as u64, owner: actor as u64, pid: 0 };
+    let mut values = [0; OFFSETS.len()];
+    for value in 1..=12 {
+        let (kernel, locking, file) = &hosts[below(&mut random, HOSTS)];
+        locking.set_lock(*file, lock(LockKind::Write), true).await.map_err(failed)?;
+        for (number, expected) in values.iter_mut().enumerate() {
+            let stored = random.chance(2, 3).then_some(value);
+            let found = kernel.access(number, actor, stored).await.map_err(failed)?;
+            if found != *expected {
+                return Err(format!("actor {actor} has lost a store: page {number} has {found}, not {expected}"));
+            }
+            *expected = stored.unwrap_or(found);
+        }
+        pause(random.below(100)).await;
+        match random.below(8) {
+            0 => kernel.msync().await.map_err(failed)?,
+            1 => {
+                let number = below(&mut random, OFFSETS.len());
+                values[number] = u8::MAX - value;
+                kernel.write(number, actor, values[number]).await.map_err(failed)?;
+            }
+            2..=4 if actor == 0 => kernel.truncate(random.below(4)).await.map_err(failed)?,
+            _ => {}
+        }
+        locking.set_lock(*file, lock(LockKind::Unlock), false).await.map_err(failed)?;
+    }
+    Ok(values)
+}
+
+/// The planted bug is `locks_apart`: locks use another session than the pages, so an unlock writes nothing back.
+async fn scenario(world: &Arc<World>, mut random: SeededRandom, locks_apart: bool) -> Verdict<()> {
+    world.start_mds();
+    let mut hosts = Vec::new();
+    for host in 0..HOSTS {
+        let kernel = Kernel::attach(mount(world, host, false).await).await.unwrap();
+        let locking = if locks_apart { mount(world, host, false).await } else { kernel.fs.clone() };
+        let file = create(&locking, "/f", 0).await.unwrap();
+        hosts.push((kernel, locking, file));
+    }
+    if random.chance(1, 2) {
+        tokio::spawn(faults::inject(Arc::clone(world), random.fork(), false));
+    }
+    let expected = try_join_all((0..ACTORS).map(|actor| act(&hosts, actor, random.fork()))).await?;
+    try_join_all(hosts.iter().map(|(kernel, ..)| kernel.msync())).await.map_err(|errno| errno.to_string())?;
+    let (kernel, ..) = &hosts[0];
+    for (number, offset) in OFFSETS.into_iter().enumerate() {
+        let stored = kernel.fs.read(kernel.handle, offset, ACTORS).await.map_err(|errno| errno.to_string())?;
+        if !stored.iter().eq(expected.iter().map(|values| &values[number])) {
+            return Err(format!("page {number} has lost a store: it has {:?} of {expected:?}", &stored[..]));
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn hosts_that_store_into_the_same_pages_lose_no_store() {
+    for_each_seed_in_parallel(0..count(30, 3000), |seed| {
+        run(seed, None, async |world, random| scenario(world, random, false).await).unwrap();
+    });
+}
+
+#[test]
+fn finds_an_unlock_that_writes_nothing_back() {
+    let simulate = |seed| run(Seed(seed), None, async |world, random| scenario(world, random, true).await);
+    assert!((0..10).any(|seed| simulate(seed).is_err_and(|violation| violation.contains("lost a store"))));
+}
+
+#[test]
+fn the_second_of_two_truncations_reports_that_its_dirty_pages_are_lost() {
+    script(false, async |_, one, other| {
+        let kernels = [Kernel::attach(one).await?, Kernel::attach(other).await?];
+        for (byte, kernel) in kernels.iter().enumerate() {
+            kernel.access(0, byte, Some(1)).await?;
+        }
+        futures::try_join!(kernels[0].truncate(1), kernels[1].truncate(2))?;
+        let synced = [kernels[0].msync().await, kernels[1].msync().await];
+        let stored = kernels[0].fs.read(kernels[0].handle, 0, 2).await?;
+        let outcomes = [([Ok(()), Err(Errno::EIO)], [1, 0]), ([Err(Errno::EIO), Ok(())], [0, 1])];
+        assert!(outcomes.contains(&(synced, [stored[0], stored[1]])), "{synced:?} {stored:?}");
+        Ok(())
+    });
+}
