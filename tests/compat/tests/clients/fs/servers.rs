@@ -4,16 +4,20 @@
 
 use std::{
     env, fs,
+    net::TcpStream,
     os::unix::net::UnixStream,
     process::{Command, Stdio},
 };
 
 use anyhow::{Context, Result, ensure};
-use nix::sys::signal::Signal;
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 use tests_compat::{Guest, Tools, Unpacked, run};
 
-use super::fixture::{Process, Site, can_mount, start_cluster, wait_until};
-use crate::libraries::{Libraries, directory};
+use super::fixture::{Process, Site, can_mount, python, start_cluster, wait_until};
+use crate::libraries::{Libraries, directory, source};
 
 const INSIDE_VARIABLE: &str = "IKA_TEST_IN_NAMESPACE";
 /// Ganesha needs a second address on loopback. The packages in `$0` appear as if they were installed, and so does the
@@ -115,7 +119,7 @@ async fn libnfs_reads_and_writes_exports() -> Result<()> {
 
     let ganesha = || Ok::<_, anyhow::Error>(fs::read_to_string(format!("/proc/{0}/task/{0}/children", server.0.id()))?);
     let first = ganesha()?;
-    nix::sys::signal::kill(nix::unistd::Pid::from_raw(first.trim().parse()?), Signal::SIGTERM)?;
+    kill(Pid::from_raw(first.trim().parse()?), Signal::SIGTERM)?;
     wait_until("Ganesha is restarted", || Ok(ganesha()? != first && reads("all")?)).await?;
 
     // A second server with the same host name ends no session of the first.
@@ -192,6 +196,81 @@ async fn the_kernel_mounts_an_export_and_survives_a_restart() -> Result<()> {
     site.finish()
 }
 
+/// Only the active server listens, so one port stands for the floating address.
+#[tokio::test]
+#[ignore = "boots an emulated machine"]
+async fn the_kernel_keeps_its_data_and_its_lock_through_a_failover() -> Result<()> {
+    let Some(guest) = Guest::find(&Tools::new()?) else { return Ok(()) };
+    if !enter_namespace(Unpacked::nfs)? {
+        return Ok(());
+    }
+    let cluster = start_cluster().await?;
+    let (site, _mds) = Site::new(&cluster)?;
+    site.ika("nfs export create cephfs main /all home --squash no_root_squash")?;
+    let start = |name: &str| {
+        let line = format!("nfs run main --failover --no-v3 --data {name} --lib-dir");
+        Process::serving(site.command(&line).arg(directory()?))
+    };
+    let first = start("first")?;
+    wait_until("Ganesha listens", || Ok(TcpStream::connect("127.0.0.1:2049").is_ok())).await?;
+    let mut second = start("second")?;
+    let mount = site.mount("home", "mnt")?;
+
+    let shared = cluster.scratch().join("guest");
+    fs::create_dir(&shared)?;
+    fs::copy(source("python/nfs_failover.py"), shared.join("client.py"))?;
+    let script = r#"
+        mkdir /run/v4
+        mount.nfs 127.0.0.1:/all /run/v4 -o vers=4.1,port=2049,timeo=50
+        python3 client.py hold /run/v4/file
+        umount /run/v4
+    "#;
+    let directory = shared.clone();
+    let running = tokio::task::spawn_blocking(move || guest.run(&directory, &[2049], script));
+    let check =
+        |part: &str| run(python("nfs_failover.py").arg(part).arg(mount.path().join("file")).current_dir(&shared));
+    // One sync may have finished under the previous server. The guest's time limit ends the wait.
+    let await_two_syncs = async || {
+        for _ in 0..2 {
+            let synced = || fs::read(shared.join("synced")).ok();
+            let before = synced();
+            while synced() == before && !running.is_finished() {
+                drop(wait_until("the guest has synced", || Ok(synced() != before || running.is_finished())).await);
+            }
+        }
+        !running.is_finished()
+    };
+    let fail_over = async {
+        ensure!(await_two_syncs().await, "the guest has ended before the failover");
+        check("probe")?;
+
+        let ganesha = fs::read_to_string(format!("/proc/{0}/task/{0}/children", first.0.id()))?;
+        first.signal(Signal::SIGSTOP)?;
+        kill(Pid::from_raw(ganesha.trim().parse()?), Signal::SIGKILL)?;
+        drop(first);
+        check("probe").context("without an active server")?;
+        ensure!(await_two_syncs().await, "the guest has ended after the crash");
+        check("probe").context("after the crash")?;
+
+        let third = start("third")?;
+        second.stop()?;
+        ensure!(await_two_syncs().await, "the guest has ended after the handover");
+        check("probe").context("after the handover")?;
+        Ok(third)
+    };
+    let outcome: Result<Process> = fail_over.await;
+    fs::write(shared.join("stop"), "")?;
+    let mut third = match outcome {
+        Err(error) if running.is_finished() => return running.await?.and(Err(error)),
+        third => third?,
+    };
+    running.await??;
+    check("verify")?;
+    third.stop()?;
+    mount.unmount()?;
+    site.ika("fs check home").map(drop)
+}
+
 #[tokio::test]
 #[ignore = "needs Samba, which only --long installs"]
 async fn samba_serves_a_volume_through_vfs_ceph() -> Result<()> {
@@ -213,7 +292,7 @@ async fn samba_serves_a_volume_through_vfs_ceph() -> Result<()> {
     let mut smbd = libraries.command("smbd");
     smbd.args(["--foreground", "--debug-stdout", "-s", "/run/samba/smb.conf"]).stdin(Stdio::piped());
     let _smbd = Process(smbd.spawn()?);
-    wait_until("Samba listens", || Ok(std::net::TcpStream::connect("127.0.0.1:445").is_ok())).await?;
+    wait_until("Samba listens", || Ok(TcpStream::connect("127.0.0.1:445").is_ok())).await?;
     let mount = site.mount("home", "mnt")?;
     site.shell(
         r#"
