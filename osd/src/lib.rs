@@ -22,6 +22,7 @@ mod postponed;
 mod reads;
 mod sessions;
 mod settings;
+mod shard_memory;
 mod space;
 mod start;
 mod stopped;

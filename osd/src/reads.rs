@@ -92,7 +92,8 @@ impl Worker {
     }
 
     /// Answers at once where memory has all parts. Else the missing ones are waited for without holding up the worker: where
-    /// only the device's bytes are missing without any thread that waits, else on one for each object.
+    /// only the device's bytes are missing without any thread that waits, else on one for each object. The
+    /// objects of a scrub share one thread, which reads them in disk order.
     fn read(&mut self, Asked { owner, ticket, reads }: Asked) {
         let mut found = Vec::with_capacity(reads.len());
         let mut missing: Vec<(usize, StoreRead, TryRead)> = Vec::new();
@@ -115,6 +116,15 @@ impl Worker {
         }
         let completions = self.completions.clone();
         let gathering = Arc::new(Gathering { owner, ticket, found: Mutex::new(found), completions });
+        if missing.len() > 1 && missing.iter().all(|(_, read, _)| matches!(read, StoreRead::Stored { .. })) {
+            let (indexes, reads): (Vec<_>, Vec<_>) = missing.into_iter().map(|(index, read, _)| (index, read)).unzip();
+            let store = Arc::clone(&self.store);
+            tokio::task::spawn_blocking(move || {
+                let results = indexes.into_iter().zip(store.read_in_disk_order(&reads));
+                results.for_each(|(index, result)| gathering.add(index, result));
+            });
+            return;
+        }
         let mut waiting = Vec::new();
         for (index, read, way) in missing {
             if let TryRead::OnDevice(begin) = way {

@@ -82,6 +82,7 @@ pub async fn run_on_ports(
     }
     // Each transaction of a placement group builds on the one before: one that were left out would leave a hole.
     store.stop_at_refusal();
+    store.defragment_on_scrub();
     if device.free_space == FreeSpace::Discarded {
         store.discard_free_space();
     }
@@ -131,7 +132,7 @@ async fn serve(
     let (address, visitors) = (listener.local_address(), listener.visitors());
     let door = Door { visitors: visitors.clone(), encryption: listener.encryption() };
     let total_bytes = store.usage()?.total_bytes;
-    let pg = PgConfig { concatenate: net::data::concatenate, ..PgConfig::new(settings.id) };
+    let pg = PgConfig { shard_memory: crate::shard_memory::POOLED, ..PgConfig::new(settings.id) };
     let mut config = OsdConfig::new(
         settings.id,
         uuid,

@@ -8,7 +8,7 @@ use types::{Error, Extent, Result, limits};
 
 use crate::{
     codec::Codec,
-    shards::{BLOCK_BYTES, concatenate, index, span},
+    shards::{BLOCK_BYTES, index, span},
 };
 
 /// The code and the stripe geometry of an erasure-coded pool.
@@ -105,10 +105,10 @@ impl Layout {
         })
     }
 
-    /// The bytes of `data`, which lies at a logical offset, that belong to one range of a data shard.
-    pub(crate) fn gather(self, offset: u64, data: &Bytes, shard: usize, extent: Extent) -> Bytes {
+    /// The chunks of `data`, which lies at a logical offset, that belong to one range of a data shard.
+    pub(crate) fn gather(self, offset: u64, data: &Bytes, shard: usize, extent: Extent) -> Vec<Bytes> {
         let slice = |part: Extent| data.slice(index(part.offset - offset)..index(part.end() - offset));
-        concatenate(&self.logical_extents(shard, extent).map(slice).collect::<Vec<_>>())
+        self.logical_extents(shard, extent).map(slice).collect()
     }
 
     pub(crate) fn codec(self) -> &'static Codec {

@@ -10,12 +10,14 @@
 
 mod codec;
 mod layout;
+mod memory;
 mod read;
 mod scrub;
 mod shards;
 mod write;
 
 pub use layout::Layout;
+pub use memory::{Fill, ShardMemory};
 pub use scrub::{ParityDigest, Verdict};
 pub use shards::{ShardData, ShardExtent, ShardSet, concatenate, data_runs, xor};
 pub use write::{DataOp, ParityUpdate, ShardOp, WritePlan};

@@ -1,10 +1,12 @@
 //! The two codecs against each other, and the plans against a plain byte vector.
 
+use std::cell::RefCell;
+
 use bytes::Bytes;
 use types::{ErrorKind, Extent, Seed, SeededRandom, limits};
 
 use crate::{
-    DataOp, Layout, ParityUpdate, ShardData, ShardExtent, ShardOp, ShardSet, Verdict,
+    DataOp, Layout, ParityUpdate, ShardData, ShardExtent, ShardMemory, ShardOp, ShardSet, Verdict,
     codec::Codec,
     data_runs,
     shards::{clip, index, span},
@@ -149,7 +151,8 @@ impl Object {
     fn write(&mut self, ops: &[DataOp], parity: ParityUpdate) -> (Vec<Extent>, Vec<Vec<ShardOp>>) {
         let plan = self.layout.plan_write(self.size(), ops, parity);
         let (reads, parity_reads, new_size) = (plan.reads().to_vec(), plan.parity_reads(), plan.new_size());
-        let shard_ops = plan.finish(&reads.iter().map(|read| slice(&self.bytes, *read)).collect::<Vec<_>>()).unwrap();
+        let old: Vec<Bytes> = reads.iter().map(|read| slice(&self.bytes, *read)).collect();
+        let shard_ops = plan.finish(&old, ShardMemory::HEAP).unwrap();
         let mut deltas = Vec::new();
         for (shard, op) in shard_ops.iter().enumerate().flat_map(|(shard, ops)| ops.iter().map(move |op| (shard, op))) {
             apply(&mut self.shards[shard], op);
@@ -324,7 +327,7 @@ fn too_few_shards_and_short_replies_are_errors() {
         ErrorKind::Damaged
     );
     let write = layout.plan_write(size, &[write_op(0, 10)], ParityUpdate::Delta);
-    assert_eq!(write.finish(&[Bytes::new()]).unwrap_err().kind, ErrorKind::Invalid);
+    assert_eq!(write.finish(&[Bytes::new()], ShardMemory::HEAP).unwrap_err().kind, ErrorKind::Invalid);
     for (k, m, unit) in [(1, 1, 4096), (17, 1, 4096), (2, 0, 4096), (2, 5, 4096), (2, 1, 0), (2, 1, 5000)] {
         assert!(Layout::new(k, m, unit).is_err());
     }
@@ -347,5 +350,34 @@ fn scrub_finds_a_changed_byte_in_any_shard_and_locates_it_with_two_parity_shards
         let mut digests = object.digests();
         digests[1] = None;
         assert_eq!(layout.mismatched_parity(&digests), None);
+    }
+}
+
+/// S3 stores the objects of up to 5,461 bytes in its index, with three replicas.
+#[test]
+fn with_the_smallest_stripe_unit_no_larger_object_takes_more_space_than_three_replicas() {
+    let layout = Layout::new(4, 2, 4096).unwrap();
+    let raw_bytes = |size| (0..6).map(|shard| layout.shard_size(size, shard).next_multiple_of(4096)).sum::<u64>();
+    assert!((5462..1 << 17).all(|size| raw_bytes(size) <= 3 * size));
+    assert_eq!(raw_bytes(16 << 10), 24 << 10);
+}
+
+#[test]
+fn each_shard_of_a_large_write_is_one_buffer_of_the_given_memory() {
+    thread_local!(static MADE: RefCell<Vec<Bytes>> = const { RefCell::new(Vec::new()) });
+    fn note(buffer: Bytes) -> Bytes {
+        MADE.with_borrow_mut(|made| made.push(buffer.clone()));
+        buffer
+    }
+    let memory = ShardMemory {
+        concatenate: |chunks| note(crate::concatenate(chunks)),
+        build: |count, length, fill| (ShardMemory::HEAP.build)(count, length, fill).into_iter().map(note).collect(),
+    };
+    let plan = Layout::new(4, 2, 16 << 10).unwrap().plan_write(0, &[write_op(0, 4 << 20)], ParityUpdate::Delta);
+    let shards = plan.finish(&[], memory).unwrap();
+    let made = MADE.take();
+    assert_eq!(made.len(), 6);
+    for (ops, buffer) in shards.iter().zip(made) {
+        assert!(matches!(&ops[..], [ShardOp::Write { data, .. }] if data.as_ptr_range() == buffer.as_ptr_range()));
     }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use types::{Error, Extent, Result};
 
 use crate::{
-    Layout, ShardData, ShardExtent, ShardSet,
+    Layout, ShardData, ShardExtent, ShardMemory, ShardSet,
     shards::{clip, index, is_zero, merge, span, xor},
 };
 
@@ -213,7 +213,7 @@ impl WritePlan {
     ///
     /// # Errors
     /// `Invalid` if `old` does not match the planned reads.
-    pub fn finish(self, old: &[Bytes]) -> Result<Vec<Vec<ShardOp>>> {
+    pub fn finish(self, old: &[Bytes], memory: ShardMemory) -> Result<Vec<Vec<ShardOp>>> {
         if !self.reads.iter().map(|read| read.length).eq(old.iter().map(|bytes| bytes.len() as u64)) {
             return Err(Error::invalid(format!("the old bytes of a write do not match its reads {:?}", self.reads)));
         }
@@ -221,21 +221,22 @@ impl WritePlan {
         let mut known = ShardData::default();
         for (read, bytes) in self.reads.iter().zip(old) {
             for part in layout.data_extents(*read) {
-                let gathered = layout.gather(read.offset, bytes, part.shard, part.extent);
+                let gathered = (memory.concatenate)(&layout.gather(read.offset, bytes, part.shard, part.extent));
                 known.insert(part.shard, part.extent.offset, gathered);
             }
         }
-        let new: Vec<Vec<Segment>> = (0..layout.data_shards()).map(|shard| self.new_segments(shard)).collect();
-        let parity = self.parity_ops(&known, &new);
+        let new: Vec<Vec<Segment>> = (0..layout.data_shards()).map(|shard| self.new_segments(shard, memory)).collect();
+        let parity = self.parity_ops(&known, &new, memory);
         let data = new.into_iter().map(|segments| segments.into_iter().map(Segment::into_op).collect());
         let shards = data.chain(parity).enumerate();
         Ok(shards.map(|(shard, ops)| self.with_truncations(shard, ops)).collect())
     }
 
-    fn new_segments(&self, shard: usize) -> Vec<Segment> {
+    fn new_segments(&self, shard: usize, memory: ShardMemory) -> Vec<Segment> {
         let gather = |Change { extent, source }: &Change| {
-            let data = source.data.as_ref().map(|data| self.layout.gather(source.extent.offset, data, shard, *extent));
-            Segment { extent: *extent, data }
+            let chunks =
+                source.data.as_ref().map(|data| self.layout.gather(source.extent.offset, data, shard, *extent));
+            Segment { extent: *extent, data: chunks.as_deref().map(memory.concatenate) }
         };
         self.changes[shard].iter().map(gather).collect()
     }
@@ -283,7 +284,7 @@ impl WritePlan {
     }
 
     /// One op per parity shard for each run of adjacent bands with the same method.
-    fn parity_ops(&self, old: &ShardData, new: &[Vec<Segment>]) -> Vec<Vec<ShardOp>> {
+    fn parity_ops(&self, old: &ShardData, new: &[Vec<Segment>], memory: ShardMemory) -> Vec<Vec<ShardOp>> {
         let mut ops = vec![Vec::new(); self.layout.parity_shards()];
         for run in self.bands.chunk_by(|a, b| a.method == b.method && a.columns.end() == b.columns.offset) {
             let (method, offset) = (run[0].method, run[0].columns.offset);
@@ -292,18 +293,20 @@ impl WritePlan {
                 ops.iter_mut().for_each(|ops| ops.push(ShardOp::Zero(extent)));
                 continue;
             }
-            let mut buffers: Vec<Vec<u8>> = ops.iter().map(|_| vec![0; index(extent.length)]).collect();
-            for band in run {
-                let range = index(band.columns.offset - offset)..index(band.columns.end() - offset);
-                let mut parity: Vec<&mut [u8]> = buffers.iter_mut().map(|buffer| &mut buffer[range.clone()]).collect();
-                let inputs = band.inputs(old, new);
-                self.layout.codec().encode(&inputs.iter().map(Option::as_deref).collect::<Vec<_>>(), &mut parity);
-            }
-            for (ops, buffer) in ops.iter_mut().zip(buffers) {
+            let buffers = (memory.build)(ops.len(), index(extent.length), &mut |buffers| {
+                for band in run {
+                    let range = index(band.columns.offset - offset)..index(band.columns.end() - offset);
+                    let mut parity: Vec<&mut [u8]> =
+                        buffers.iter_mut().map(|buffer| &mut buffer[range.clone()]).collect();
+                    let inputs = band.inputs(old, new);
+                    self.layout.codec().encode(&inputs.iter().map(Option::as_deref).collect::<Vec<_>>(), &mut parity);
+                }
+            });
+            for (ops, data) in ops.iter_mut().zip(buffers) {
                 ops.push(match method {
-                    Method::Delta => ShardOp::Xor { offset, data: buffer.into() },
-                    _ if is_zero(&buffer) => ShardOp::Zero(extent),
-                    _ => ShardOp::Write { offset, data: buffer.into() },
+                    Method::Delta => ShardOp::Xor { offset, data },
+                    _ if is_zero(&data) => ShardOp::Zero(extent),
+                    _ => ShardOp::Write { offset, data },
                 });
             }
         }

@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use map::ClusterMap;
 use osd_erasure::Layout;
-use types::{LogVersion, ObjectId, PgId, PoolId, ShardId, StoreRead, Transaction};
+use types::{LogVersion, ObjectId, PoolId, ShardId, StoreRead, Transaction};
 use wire::{ClientOp, LogEntry, PgInfo, PgLogSlice, Undo};
 
 use crate::{
@@ -25,6 +25,7 @@ use crate::{
     peering::{Choice, choose_among_replicas, choose_among_shards},
     scrub::{Copy, Verdict, compare_replicas, compare_shards},
     stored::Changes,
+    view::View,
     write::{Existing, Loaded},
 };
 
@@ -153,14 +154,15 @@ impl Backend {
     /// `before` is the object of the last entry, as it was.
     pub fn shard_writes(
         &mut self,
-        pg: PgId,
+        view: &View,
         (entries, transaction): (&[Arc<LogEntry>], &Transaction),
         before: Option<&Existing>,
         loaded: &Loaded,
     ) -> Vec<ShardWrite> {
         let Self::Erasure(erasure) = self else { return Vec::new() };
         let layout = erasure.layout();
-        erasure.encode(&Change { layout, pg, entries, transaction, before, loaded })
+        let memory = view.config.shard_memory;
+        erasure.encode(&Change { layout, memory, pg: view.pg, entries, transaction, before, loaded })
     }
 
     /// The object is about to change.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use map::{ConfigOption, EffectiveSettings};
+use osd_erasure::ShardMemory;
 use types::{BootNonce, OsdId, limits};
 use wire::ScrubDepth;
 
@@ -62,8 +62,8 @@ pub struct PgConfig {
     pub scan_page_objects: usize,
     /// The fewest bytes for which the primary refers a client to the shards. Not zero.
     pub direct_read_bytes_min: u64,
-    /// Joins the chunks of a read from shards. A shell supplies a function that reuses memory and known checksums.
-    pub concatenate: fn(&[Bytes]) -> Bytes,
+    /// The buffers for the shards of a write, and for a read that joins shards.
+    pub shard_memory: ShardMemory,
     /// When and how members read their copies again.
     pub scrub: ScrubConfig,
 }
@@ -80,7 +80,7 @@ pub struct ScrubConfig {
     /// Objects in a chunk of a scrub of metadata. Ceph: `osd_scrub_chunk_max`. A client that writes one of them waits for
     /// at most the reading of so many.
     pub metadata_chunk_objects: usize,
-    /// The same for a scrub of data, of which each may take the reading of a whole object.
+    /// Objects in a chunk of a scrub of data. A chunk of small objects grows up to `metadata_chunk_objects`.
     pub data_chunk_objects: usize,
     /// How often clients' writes may take a chunk's place before it takes theirs. Ceph: `osd_scrub_max_preemptions`.
     pub preemptions_max: u32,
@@ -170,7 +170,7 @@ impl PgConfig {
             recovery_chunk_bytes: PART_BYTES,
             scan_page_objects: limits::SCAN_PAGE_OBJECTS,
             direct_read_bytes_min: wire::DIRECT_READ_BYTES_MIN,
-            concatenate: osd_erasure::concatenate,
+            shard_memory: ShardMemory::HEAP,
             scrub: ScrubConfig::default(),
         }
     }

@@ -47,6 +47,7 @@ pub use copy::{CopiedObject, CopySource};
 pub use erasure::ShardCounters;
 pub use event::{Action, AfterCommit, Event, RecoverySide, ScrubPlace, SessionId, Ticket};
 pub use fence::check_blocklist;
+pub use osd_erasure::ShardMemory;
 use peer::PeerId;
 pub use pg::Pg;
 pub use recovery::TEMPORARY_GENERATION;

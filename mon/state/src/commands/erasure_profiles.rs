@@ -69,10 +69,12 @@ impl Profile {
         Self(settings.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
     }
 
-    /// The defaults with another code and failure domain.
+    /// The profile for S3 data. Objects are written whole, so the smallest stripe unit only saves parity of small ones.
     pub fn of_code(map: &ClusterMap, [k, m]: [u32; 2], domain: &str) -> Result<Self> {
         let mut profile = Self::defaults(map);
-        for setting in [format!("k={k}"), format!("m={m}"), format!("{FAILURE_DOMAIN}={domain}")] {
+        for setting in
+            [format!("k={k}"), format!("m={m}"), format!("{FAILURE_DOMAIN}={domain}"), "stripe_unit=4K".into()]
+        {
             profile.set(&setting)?;
         }
         Ok(profile)

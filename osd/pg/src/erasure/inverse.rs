@@ -1,12 +1,13 @@
 //! The transaction that reverses one log entry on one shard. Pure.
 //!
-//! Old attributes and omap values go into the inverse transaction. Old data stays in the store: the write first shares
-//! the blocks that it replaces with a *stash* object. A write that replaces the whole object, or whose inverse would be
-//! too large, stashes the whole object.
+//! Old attributes and omap values go into the inverse transaction, and so do the old bytes of a small overwrite if the
+//! primary has read them. Other old data stays in the store: the write first shares the blocks that it replaces with a
+//! *stash* object. A write that replaces the whole object, or whose inverse would be too large, stashes the whole object.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use osd_erasure::{ShardData, data_runs};
 use types::{
     Extent, ObjectId, PgId, StoreOp, Transaction,
     simulation::{Bug, planted},
@@ -22,6 +23,8 @@ use crate::{
 
 /// The largest undo record. It is one omap value, and it travels in the write's frame.
 pub(super) const UNDO_BYTES_MAX: usize = 256 << 10;
+/// The most old data in an undo record. The store moves a much longer overwrite to new blocks anyway.
+const COPIED_BYTES_MAX: usize = 16 << 10;
 
 /// An object as it was on one shard.
 #[derive(Clone, Copy)]
@@ -29,6 +32,9 @@ pub(super) struct Before<'a> {
     pub existing: &'a Existing,
     /// The bytes past this offset are a hole.
     pub shard_size: u64,
+    pub position: usize,
+    /// The ranges of all shards that the primary has read for the write.
+    pub data: &'a ShardData,
     /// Of the omap keys that the write sets or removes, those that existed.
     pub omap: &'a BTreeMap<Vec<u8>, Bytes>,
     /// Whether `omap` also has all keys of the ranges that the write removes.
@@ -79,6 +85,28 @@ fn blocks(begin: u64, end: u64) -> Extent {
     Extent { offset, length: if begin < end { end.next_multiple_of(BLOCK_BYTES) - offset } else { 0 } }
 }
 
+/// The writes that restore the old bytes of a small overwrite, if all of them are known. Without a stash the blocks are
+/// not shared, so the store overwrites them in place and the object does not fragment.
+fn copy_overwritten(object: &ObjectId, before: Before<'_>, ops: &[&StoreOp]) -> Option<Vec<StoreOp>> {
+    let mut restore = Vec::new();
+    let mut room = COPIED_BYTES_MAX;
+    for op in ops {
+        match op {
+            StoreOp::Write { offset, data, .. } => {
+                room = room.checked_sub(data.len())?;
+                let extent = Extent { offset: *offset, length: data.len() as u64 };
+                let old = before.data.get(before.position, extent).filter(|_| extent.end() <= before.shard_size)?;
+                // A block of zeros may be a hole, which only a stash restores.
+                let (_, data) = data_runs(*offset, &old).pop().filter(|(_, run)| run.len() == old.len())?;
+                restore.push(StoreOp::Write { object: object.clone(), offset: *offset, data });
+            }
+            StoreOp::Zero { .. } | StoreOp::Truncate { .. } => return None,
+            _ => {}
+        }
+    }
+    Some(restore)
+}
+
 /// The changes that stash the replaced blocks, and the changes that restore the data and the size.
 fn reverse_data(
     object: &ObjectId,
@@ -86,6 +114,9 @@ fn reverse_data(
     before: Before<'_>,
     ops: &[&StoreOp],
 ) -> (Vec<StoreOp>, Vec<StoreOp>) {
+    if let Some(restore) = copy_overwritten(object, before, ops).filter(|_| !planted(Bug::RollbackSkipsData)) {
+        return (Vec::new(), restore);
+    }
     let changed = ops.iter().filter_map(|op| match op {
         StoreOp::Write { offset, data, .. } => Some(blocks(*offset, offset + data.len() as u64)),
         StoreOp::Zero { extent, .. } => Some(blocks(extent.offset, extent.end())),

@@ -391,7 +391,8 @@ impl ErasureHandler<'_> {
                     calls.add_fetched(extent, outcome.and(bytes).and_then(|gather| gather.bytes(extent)));
                     return self.erasure.begin_reads(&object, reads, self.out);
                 }
-                let results = reads.results(outcome.map(|()| gather.as_ref()), self.view.config.concatenate);
+                let results =
+                    reads.results(outcome.map(|()| gather.as_ref()), self.view.config.shard_memory.concatenate);
                 self.out.follow_up(FollowUp::ShardsRead(reads.pending, results, reads.outcomes));
             }
             Purpose::Write(mut loaded, _) => {

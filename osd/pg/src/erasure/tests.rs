@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use osd_erasure::{Layout, ShardData};
-use store::{MemoryStore, ObjectStore};
+use osd_erasure::{Layout, ShardData, ShardMemory};
+use store::{DiskStore, Identity, MemoryDevice, MemoryKeyValue, MemoryStore, ObjectStore, StoreOptions};
 use types::{
     ClientId, Cursor, Epoch, Extent, LogVersion, ObjectId, ObjectName, OsdId, PgId, PoolId, RequestId, Seed,
     SeededRandom, ShardId, SnapshotId, StoreOp, StoreRead, StoreReadResult, Time, Transaction,
@@ -112,6 +112,7 @@ impl Shards {
         let before = loaded.state.existing.as_ref();
         let change = Change {
             layout: self.layout,
+            memory: ShardMemory::HEAP,
             pg: PG,
             entries: &entries,
             transaction: &transaction,
@@ -237,6 +238,54 @@ fn a_small_read_asks_one_shard_and_a_small_overwrite_writes_one_and_the_parity()
     assert_eq!(shards.run(&mut block(), &[]), Some(vec![2]));
     assert_eq!(shards.run(&mut block(), &[2]), Some(vec![2, 0, 1, 3, 4]));
     assert_eq!(shards.run(&mut block(), &[2, 0, 5]), None, "more than m shards are gone");
+}
+
+fn disk_store() -> DiskStore {
+    let uuid = types::Uuid([1; 16]);
+    let identity = Identity {
+        cluster: types::ClusterId(uuid),
+        osd: OsdId(0),
+        osd_uuid: types::OsdUuid(uuid),
+        store_uuid: types::StoreUuid(uuid),
+    };
+    let device = MemoryDevice::new(8 << 20);
+    let keys = MemoryKeyValue::new();
+    let options = StoreOptions::default();
+    DiskStore::format_parts(&device, &keys, identity, &options).unwrap();
+    DiskStore::open_parts(Arc::new(device), Arc::new(keys), &options).unwrap().0
+}
+
+#[test]
+fn an_object_of_4_mebibytes_takes_four_device_reads_after_small_overwrites() {
+    let mut shards = Shards::new(4, 2);
+    let disks = [(); 4].map(|()| disk_store());
+    let overwrites =
+        (0..60).map(|number| SubOp::Write { offset: (9 + 17 * number) * 4096, data: vec![2; 4096].into() });
+    for op in [SubOp::WriteFull(vec![1; 4 << 20].into())].into_iter().chain(overwrites) {
+        for (disk, write) in disks.iter().zip(shards.write(op)) {
+            disk.submit(write.transaction, Box::new(Result::unwrap));
+        }
+    }
+    for (disk, model) in disks.iter().zip(&shards.stores) {
+        disk.settle().unwrap();
+        let before = disk.counts().device.reads;
+        let shard = StoreRead::Data { object: object(), extent: ALL };
+        assert!(disk.read(&shard) == model.read(&shard));
+        assert_eq!(disk.counts().device.reads - before, 1);
+    }
+}
+
+#[test]
+fn an_undo_record_with_old_bytes_survives_encoding_and_a_hole_is_stashed_instead() {
+    let mut shards = Shards::new(4, 2);
+    shards.write(SubOp::WriteFull(vec![1; 64 << 10].into()));
+    let block = Extent { offset: 4096, length: 4096 };
+    let overwrite = || SubOp::Write { offset: block.offset, data: vec![2; 4096].into() };
+    let undo = shards.write(overwrite()).remove(1).undo.remove(0);
+    assert_eq!((&undo.stash, undo.restore.data_bytes()), (&None, 4096));
+    assert!(wire::decode_undo(&wire::encode_undo(&undo)) == Ok(undo));
+    shards.write(SubOp::Zero(block));
+    assert!(shards.write(overwrite())[1].undo[0].stash.is_some());
 }
 
 #[test]

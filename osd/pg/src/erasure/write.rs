@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use osd_erasure::{DataOp, Layout, ParityUpdate, ShardData, ShardExtent, ShardOp, WritePlan};
+use osd_erasure::{DataOp, Layout, ParityUpdate, ShardData, ShardExtent, ShardMemory, ShardOp, WritePlan};
 use types::{
     Error, ErrorCode, Extent, ObjectId, PgId, Result, StoreOp, StoreRead, StoreReadResult, Transaction, limits,
     simulation::{Bug, planted},
@@ -177,6 +177,7 @@ fn rollback_source(clone: &ObjectId, loaded: &Loaded) -> Version {
 /// A planned write.
 pub(crate) struct Change<'a> {
     pub layout: Layout,
+    pub memory: ShardMemory,
     pub pg: PgId,
     /// The entry of a new clone, if the write makes one, and the entry of the written object.
     pub entries: &'a [Arc<LogEntry>],
@@ -211,6 +212,8 @@ impl Change<'_> {
                 let before = self.before.map(|existing| Before {
                     existing,
                     shard_size: self.layout.shard_size(existing.meta.size, position),
+                    position,
+                    data: &old.data,
                     omap: &old.omap,
                     has_ranges: old.has_ranges,
                 });
@@ -236,7 +239,7 @@ impl Change<'_> {
         let read = plan.reads().iter().map(|extent| layout.assemble(old_size, *extent, &old.data));
         let read = read.collect::<Result<Vec<Bytes>>>()?;
         let mut shards = Vec::with_capacity(layout.shards());
-        for (shard, changes) in plan.finish(&read)?.into_iter().enumerate() {
+        for (shard, changes) in plan.finish(&read, self.memory)?.into_iter().enumerate() {
             let (mut ops, mut is_resized) = (Vec::new(), new_size != old_size);
             for change in changes {
                 let object = object.clone();

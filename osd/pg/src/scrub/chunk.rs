@@ -8,6 +8,7 @@ use wire::{PgBody, ScrubDepth};
 use super::{
     Chunk, Digests, Phase, Scrub, ScrubHandler, Step,
     compare::{Copy, Verdict},
+    digest::are_small,
     name_range, past_name,
 };
 use crate::{
@@ -154,7 +155,12 @@ impl ScrubHandler<'_> {
         }
         run.position = bound;
         run.preemptions = 0;
-        run.chunk_objects = (run.chunk_objects * 2).min(self.view.config.scrub.chunk_objects(run.depth));
+        // Small objects cost a seek each, and the seeks are the shorter the more of them are read together.
+        let config = &self.view.config.scrub;
+        let usual = config.chunk_objects(run.depth);
+        let is_small = chunk.own.is_some_and(|own| are_small(own.objects.values(), usual));
+        let objects_max = if is_small { usual.max(config.metadata_chunk_objects) } else { usual };
+        run.chunk_objects = (run.chunk_objects * 2).min(objects_max);
         for verdict in verdicts {
             self.suspect(verdict.found.object);
         }

@@ -11,7 +11,7 @@ use wire::{ObjectDigest, ScrubDepth, decode_object_info};
 use crate::{Digester, write::OBJECT_INFO_XATTR};
 
 /// Bytes of an object read at once: what a digest costs in memory.
-const PART_BYTES: u64 = 4 << 20;
+pub(super) const PART_BYTES: u64 = 4 << 20;
 
 /// How far a digest is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,12 +73,16 @@ impl Digesting {
         if !self.has_meta {
             return vec![StoreRead::Meta { object }];
         }
-        if self.data_offset < self.data_end {
-            let length = PART_BYTES.min(self.data_end - self.data_offset);
+        if let Some(length) = self.next_data_bytes() {
             return vec![StoreRead::Stored { object, extent: Extent { offset: self.data_offset, length } }];
         }
         let (after, keys_max) = (self.omap_after.clone(), limits::PAGE_KEYS_MAX);
         vec![StoreRead::Omap { object, after, prefix: Vec::new(), keys_max }]
+    }
+
+    /// The length of the next read, if that is of data.
+    pub(super) fn next_data_bytes(&self) -> Option<u64> {
+        (self.data_offset < self.data_end).then(|| PART_BYTES.min(self.data_end - self.data_offset))
     }
 
     /// One answer; `bytes` counts what was read. What cannot be read is noted in the digest, which then is finished.
@@ -157,6 +161,16 @@ impl Digesting {
         let parity = parity.map(|parity| parity.finish(digest.size).into_iter().flat_map(u32::to_le_bytes).collect());
         (digest, parity)
     }
+}
+
+/// Whether a deep scrub of twice as many such objects reads no more than `parts` parts. A digest does not tell the size of
+/// an omap, so an object with one counts as large.
+pub(super) fn are_small<'d>(digests: impl IntoIterator<Item = &'d ObjectDigest>, parts: usize) -> bool {
+    let mut empty = Hasher::new();
+    hash_entry(&mut empty, b"", b"");
+    let no_omap = empty.finalize();
+    let bytes = |digest: &ObjectDigest| if digest.omap_crc == no_omap { digest.size } else { u64::MAX };
+    digests.into_iter().map(bytes).fold(0, u64::saturating_add) <= parts as u64 * PART_BYTES / 2
 }
 
 fn hash_entry(hasher: &mut Hasher, key: &[u8], value: &[u8]) {

@@ -1,12 +1,17 @@
 //! The digests of one chunk, made here: for the primary itself, or for the primary that asked.
+//!
+//! The data of small objects is requested together, so that the store can read it in disk order.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use types::{Cursor, GENERATION_NONE, ObjectId, Result, StoreRead, StoreReadResult, limits};
 use wire::{ObjectDigest, PgBody, ScrubDepth};
 
-use super::{Digesting, Digests, Progress, ScrubHandler};
+use super::{Digesting, Digests, Progress, ScrubHandler, digest::PART_BYTES};
 use crate::{Digester, PeerId, outbox::Pending};
+
+/// Objects that are digested side by side. A hard disk reads so many in a quarter of a second.
+const OPEN_OBJECTS_MAX: usize = 32;
 
 /// A page in the making.
 #[derive(Debug)]
@@ -18,13 +23,31 @@ pub(super) struct DigestJob {
     end: Cursor,
     is_listed: bool,
     objects: VecDeque<ObjectId>,
-    current: Option<Digesting>,
-    digests: Vec<ObjectDigest>,
+    /// The unfinished digests take turns, so all metadata is known before any data is read.
+    open: VecDeque<Digesting>,
+    /// The digests whose reads are in progress, in the order of the reads.
+    reading: VecDeque<Digesting>,
+    /// Each with its parity digest.
+    finished: BTreeMap<ObjectId, (ObjectDigest, Option<Vec<u8>>)>,
     digester: Digester,
-    parity_digests: Vec<Vec<u8>>,
 }
 
 impl DigestJob {
+    fn new(number: u64, to: Option<PeerId>, depth: ScrubDepth, end: Cursor, digester: Digester) -> Self {
+        Self {
+            number,
+            to,
+            depth,
+            end,
+            is_listed: false,
+            objects: VecDeque::new(),
+            open: VecDeque::new(),
+            reading: VecDeque::new(),
+            finished: BTreeMap::new(),
+            digester,
+        }
+    }
+
     fn take(&mut self, result: Result<StoreReadResult>) -> Result<()> {
         if !self.is_listed {
             let StoreReadResult::List { objects, next } = result? else {
@@ -35,25 +58,37 @@ impl DigestJob {
             self.end = self.end.clone().min(next);
             return Ok(());
         }
-        let Some(current) = &mut self.current else { return Ok(()) };
-        match current.take(result, &mut 0) {
-            Progress::More => {}
+        let Some(mut digesting) = self.reading.pop_front() else { return Ok(()) };
+        match digesting.take(result, &mut 0) {
+            Progress::More => self.open.push_back(digesting),
             Progress::Finished => {
-                let (digest, parity) = self.current.take().map(Digesting::finish).unzip();
-                self.digests.extend(digest);
-                self.parity_digests.extend(parity.flatten());
+                let (digest, parity) = digesting.finish();
+                self.finished.insert(digest.object.clone(), (digest, parity));
             }
-            Progress::Gone => self.current = None,
+            Progress::Gone => {}
         }
         Ok(())
     }
 
     /// What is read next; `None` when the page is done.
     fn questions(&mut self) -> Option<Vec<StoreRead>> {
-        if self.current.is_none() {
-            self.current = Some(Digesting::new(self.digester, self.objects.pop_front()?, self.depth));
+        if self.open.is_empty() {
+            let next = self.objects.drain(..self.objects.len().min(OPEN_OBJECTS_MAX));
+            self.open.extend(next.map(|object| Digesting::new(self.digester, object, self.depth)));
         }
-        self.current.as_ref().map(Digesting::questions)
+        let first = self.open.pop_front()?;
+        let mut room = first.next_data_bytes().map_or(0, |bytes| PART_BYTES - bytes);
+        self.reading.push_back(first);
+        for other in std::mem::take(&mut self.open) {
+            match other.next_data_bytes().filter(|bytes| *bytes <= room) {
+                Some(bytes) => {
+                    room -= bytes;
+                    self.reading.push_back(other);
+                }
+                None => self.open.push_back(other),
+            }
+        }
+        Some(self.reading.iter().flat_map(Digesting::questions).collect())
     }
 }
 
@@ -74,19 +109,8 @@ impl ScrubHandler<'_> {
     ) {
         let range = self.view.range();
         let (begin, end) = (begin.clone().max(range.begin()), end.clone().min(range.end()));
-        let job = DigestJob {
-            number,
-            to,
-            depth,
-            end: end.clone(),
-            is_listed: false,
-            objects: VecDeque::new(),
-            current: None,
-            digests: Vec::new(),
-            digester: self.backend.digester(self.view.me.shard),
-            parity_digests: Vec::new(),
-        };
-        self.scrub.job = Some(job);
+        self.scrub.job =
+            Some(DigestJob::new(number, to, depth, end.clone(), self.backend.digester(self.view.me.shard)));
         let read = StoreRead::List { begin, end, objects_max: limits::SCAN_PAGE_OBJECTS };
         self.out.read(vec![read], Pending::ScrubDigest(number));
     }
@@ -107,17 +131,73 @@ impl ScrubHandler<'_> {
             return;
         }
         let Some(job) = self.scrub.job.take() else { return };
+        let (objects, parity): (Vec<_>, Vec<_>) = job.finished.into_values().unzip();
+        let parity_digests = parity.into_iter().flatten().collect();
         match job.to {
             Some(to) => {
-                let body = PgBody::ScrubDigests {
-                    number,
-                    end: job.end,
-                    objects: job.digests,
-                    parity_digests: job.parity_digests,
-                };
+                let body = PgBody::ScrubDigests { number, end: job.end, objects, parity_digests };
                 self.out.send(self.view, to, body);
             }
-            None => self.take_own_digests(number, Digests::new(job.end, job.digests, job.parity_digests)),
+            None => self.take_own_digests(number, Digests::new(job.end, objects, parity_digests)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use store::{MemoryStore, ObjectStore};
+    use types::{ObjectName, PoolId, StoreOp, Transaction};
+    use wire::{ObjectInfo, encode_object_info};
+
+    use super::{super::digest::are_small, *};
+    use crate::OBJECT_INFO_XATTR;
+
+    /// The digests of objects of these sizes, and the number of objects in each request for data.
+    fn digest(sizes: &[usize]) -> (Vec<ObjectDigest>, Vec<usize>) {
+        let store = MemoryStore::new();
+        let content = |number: u8, size| vec![number + 1; size];
+        for (number, size) in (0..).zip(sizes) {
+            let object = ObjectId::head(PoolId(1), 0, ObjectName::new([number]));
+            let info = encode_object_info(&ObjectInfo {
+                version: types::LogVersion::ZERO,
+                user_version: 0,
+                modified_ms: 0,
+                size: *size as u64,
+                snapshot_context: wire::SnapshotContext::default(),
+                allocation_hint: None,
+                watchers: Vec::new(),
+                overlap: None,
+                cloned_at: None,
+            });
+            let write = StoreOp::Write { object: object.clone(), offset: 0, data: content(number, *size).into() };
+            let set = StoreOp::SetXattrs { object, xattrs: [(OBJECT_INFO_XATTR.to_vec(), info)].into() };
+            store.apply(&Transaction::of(vec![write, set])).unwrap();
+        }
+        let mut job = DigestJob::new(1, None, ScrubDepth::Data, Cursor::End, Digester(None));
+        job.take(store.read(&StoreRead::List { begin: Cursor::Start, end: Cursor::End, objects_max: 100 })).unwrap();
+        let mut requests = Vec::new();
+        while let Some(reads) = job.questions() {
+            requests.extend(matches!(reads[0], StoreRead::Stored { .. }).then_some(reads.len()));
+            reads.iter().for_each(|read| job.take(store.read(read)).unwrap());
+        }
+        let digests: Vec<_> = job.finished.into_values().map(|(digest, _)| digest).collect();
+        let expected = (0..).zip(sizes).map(|(number, size)| (crc32fast::hash(&content(number, *size)), &None));
+        assert!(digests.iter().map(|digest| (digest.data_crc, &digest.damage)).eq(expected));
+        (digests, requests)
+    }
+
+    #[test]
+    fn small_objects_are_requested_together_and_large_ones_part_by_part() {
+        assert_eq!(digest(&[5000; 40]).1, [32, 8]);
+        assert_eq!(digest(&[0, 1, 0, 2]).1, [2]);
+        assert_eq!(digest(&[4 << 20, 5 << 20, 4 << 20]).1, [1; 4]);
+    }
+
+    #[test]
+    fn a_chunk_grows_only_while_it_has_little_data_and_no_omap() {
+        let (mut digests, _) = digest(&[1 << 20, 1 << 20, 1]);
+        assert!(are_small(&digests[..2], 1) && !are_small(&digests, 1));
+        digests[2].omap_crc ^= 1;
+        assert!(!are_small(&digests[2..], 1));
     }
 }

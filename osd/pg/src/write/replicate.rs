@@ -114,7 +114,7 @@ impl WriteHandler<'_> {
                 let clone = effect.clone.map(|clone| entry_of_clone(clone, &entry));
                 let entries: Vec<_> = clone.into_iter().chain([entry]).map(Arc::new).collect();
                 let transaction = Transaction { compression, ..effect.transaction };
-                let shards = self.backend.shard_writes(self.view.pg, (&entries, &transaction), before, &loaded);
+                let shards = self.backend.shard_writes(self.view, (&entries, &transaction), before, &loaded);
                 Planned { entries, transaction, shards, outcome: Ok(plan.results) }
             }
             Err(failure) => {
@@ -149,8 +149,7 @@ impl WriteHandler<'_> {
     /// The write of a trim.
     pub(super) fn submit_trim(&mut self, open: OpenOp, entry: LogEntry, transaction: Transaction, before: &Existing) {
         let (entries, theirs) = (vec![Arc::new(entry)], transaction.clone());
-        let shards =
-            self.backend.shard_writes(self.view.pg, (&entries, &transaction), Some(before), &Loaded::default());
+        let shards = self.backend.shard_writes(self.view, (&entries, &transaction), Some(before), &Loaded::default());
         self.submit(open, Planned { entries, transaction, shards, outcome: Ok(vec![SubOpResult::Done]) }, theirs);
     }
 

@@ -34,7 +34,11 @@ struct Site {
 
 impl Site {
     async fn start(leaf_keys: u64) -> Self {
-        let cluster = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
+        Self::start_on(1, leaf_keys).await
+    }
+
+    async fn start_on(osds: u32, leaf_keys: u64) -> Self {
+        let cluster = testing::Cluster::start(testing::Settings { osds, ..Default::default() }).await.unwrap();
         let s3 = Administration::open(cluster.connect().await.unwrap()).await.unwrap();
         assert!(s3.gateway.storage.partition().await.unwrap());
         let mut options = s3.options().await.unwrap();
@@ -105,6 +109,41 @@ async fn a_small_object_is_written_and_read_with_one_operation() {
         assert_eq!(least, expected, "{methods:?} of {size} bytes");
         assert_eq!(object_names(&storage.pools.data).await.is_empty(), size == 4096);
     }
+}
+
+#[tokio::test]
+async fn an_erasure_coded_class_keeps_objects_inline_where_that_takes_less_space() {
+    let site = Site::start_on(6, 32_000).await;
+    let storage = &site.client.gateway().storage;
+    let command = async |line: &str| {
+        storage.cluster.command_line(&line.split(' ').collect::<Vec<_>>(), "").await.unwrap();
+        storage.cluster.refresh_map().await.unwrap();
+    };
+    command("osd erasure-code-profile set small k=4 m=2 stripe_unit=4K").await;
+    command("osd pool create coded 1 erasure small").await;
+    site.s3.gateway.storage.cluster.refresh_map().await.unwrap();
+    site.s3.set_storage_class("COLD", "coded").await.unwrap();
+    let pool = storage.cluster.pool("coded").await.unwrap();
+    let objects = [1, 4097, 5461, 5462, 16 << 10].map(|size| (size.to_string(), Bytes::from(vec![7; size])));
+    for (key, data) in &objects {
+        let call = Site::call(Method::PUT, key, &[], &vec![("x-amz-storage-class".into(), "COLD".into())]);
+        site.client.upload(call, data.len() as u64, stream::iter([Ok(data.clone())]).boxed()).await.unwrap();
+    }
+    assert_eq!(object_names(&pool).await.len(), 2, "the two largest");
+
+    let id = Some(pool.id().0);
+    let moved = s3_workers::gather_in_pool(storage, &crate::notifications::Internal, id, &|_| {}).await.unwrap();
+    assert_eq!((moved.versions, moved.failed), (0, 0));
+    for (key, data) in &objects {
+        let (headers, body) = site.send(Method::GET, key, &[], &Vec::new()).await;
+        assert!(body == data && headers["x-amz-storage-class"] == "COLD", "{key}");
+    }
+
+    let limits = || [0, 100, 4096, 8192].map(|option| storage.inline_limit(option, Some("COLD"), id));
+    assert_eq!(limits(), [0, 100, 5461, 8192]);
+    assert_eq!(storage.inline_limit(4096, Some("COLD"), None), 0, "a replicated pool");
+    command("osd pool set .s3.index size 2").await;
+    assert_eq!(limits(), [0; 4], "the index survives fewer failures than the pool");
 }
 
 #[derive(Debug, Clone)]

@@ -3,6 +3,9 @@
 //! Such data lies on the OSDs' metadata devices, and an OSD whose metadata device is full accepts no writes at all. So
 //! new objects are inline only while the index pool is below a limit. The decision is made in the background, and a
 //! request never waits for it.
+//!
+//! An erasure-coded pool stores whole blocks of data and of parity, so the smallest objects take less space in the
+//! replicated index. They are inline in every storage class.
 
 use std::{
     sync::atomic::{
@@ -29,6 +32,8 @@ use crate::{
 
 /// The highest value of [`InlineOptions::object_bytes`].
 pub const OBJECT_BYTES_MAX: u64 = 16 << 10;
+/// The unit in which OSDs allocate space.
+const BLOCK_BYTES: u64 = 4 << 10;
 const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
 /// Without a quorum, a review does not end.
 const REVIEW_TIME_MAX: Duration = Duration::from_secs(30);
@@ -40,7 +45,8 @@ const FREE_SPACE_DIVISOR: u64 = 200;
 /// The record `inline` in the meta pool's object `config`, since release 4.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InlineOptions {
-    /// The size of the largest inline object, before encryption. Zero for none.
+    /// The size of the largest inline object, before encryption. Zero for none. An erasure-coded pool may raise a value
+    /// of at least one block: see [`Storage::inline_limit`].
     pub object_bytes: u64,
     /// The size of the index pool, without its replicas, from which new objects are not inline. `None` for automatic.
     pub pool_bytes: Option<u64>,
@@ -99,13 +105,41 @@ fn automatic_limit(free_bytes: u64, pg_replicas: u64, osds: u64) -> u64 {
     POOL_BYTES_BASE + free_bytes / FREE_SPACE_DIVISOR / osds.max(1) * pg_replicas.min(osds)
 }
 
+/// The size up to which `replicas` take no more space than an erasure-coded object of two blocks.
+fn break_even_bytes(parity_shards: u32, stripe_unit: u32, replicas: u32) -> u64 {
+    let blocks_per_parity_shard = (u64::from(stripe_unit) / BLOCK_BYTES).min(2);
+    let blocks = 2 + u64::from(parity_shards) * blocks_per_parity_shard;
+    (blocks * BLOCK_BYTES / u64::from(replicas)).min(OBJECT_BYTES_MAX)
+}
+
 impl Storage {
     /// The size up to which the data of this new object may be inline.
     pub(crate) fn inline_bytes_max(&self, object: &Version) -> u64 {
-        let (map, pool) = (self.cluster.map(), object.placement.pool.map_or(self.pools.data.id(), PoolId));
-        // Inline data would evade the choice of a storage class, and the quota of its pool.
-        let is_free = map.pools.get(&pool).is_some_and(|pool| pool.quota_bytes == 0 && pool.quota_objects == 0);
-        if is_free && object.attributes.storage_class.is_none() { self.inlining.object_bytes.load(Relaxed) } else { 0 }
+        let map = self.cluster.map();
+        let pool = map.pools.get(&object.placement.pool.map_or(self.pools.data.id(), PoolId));
+        // Inline data would evade the pool's quota.
+        if pool.is_none_or(|pool| pool.quota_bytes > 0 || pool.quota_objects > 0) {
+            return 0;
+        }
+        let class = object.attributes.storage_class.as_deref();
+        self.inline_limit(self.inlining.object_bytes.load(Relaxed), class, object.placement.pool)
+    }
+
+    /// What the option `object_bytes` means for a storage class and its pool. `None` stands for STANDARD, and for the
+    /// default data pool.
+    pub fn inline_limit(&self, object_bytes: u64, class: Option<&str>, pool: Option<u64>) -> u64 {
+        let map = self.cluster.map();
+        let replicas = map.pools.get(&self.pools.index.id()).map_or(0, |index| index.size);
+        let code = map.pools.get(&pool.map_or(self.pools.data.id(), PoolId)).and_then(|pool| pool.erasure());
+        // The index must survive as many failures as the pool does.
+        match code.filter(|code| replicas > code.parity_shards && map.daemons_support(Release::FIFTH)) {
+            Some(code) if object_bytes >= BLOCK_BYTES => {
+                object_bytes.max(break_even_bytes(code.parity_shards, code.stripe_unit, replicas))
+            }
+            // Inline data would evade the choice of the class, and save nothing.
+            None if class.is_some() => 0,
+            _ => object_bytes,
+        }
     }
 
     /// Whether all OSDs and gateways know inline data. Partitions keep the gateways of release 3 out for good.
@@ -171,5 +205,13 @@ mod tests {
         assert_eq!(automatic_limit(0, 48, 0), POOL_BYTES_BASE);
         assert_eq!(automatic_limit(1200 << 30, 48, 6), POOL_BYTES_BASE + (6 << 30));
         assert_eq!(automatic_limit(96_000 << 30, 48, 480), POOL_BYTES_BASE + (48 << 30));
+    }
+
+    #[test]
+    fn the_break_even_follows_the_parity_of_two_blocks() {
+        assert_eq!(break_even_bytes(2, 4 << 10, 3), 5461);
+        assert_eq!(break_even_bytes(2, 1 << 20, 3), 8192);
+        assert_eq!(break_even_bytes(1, 4 << 10, 3), 4096);
+        assert_eq!(break_even_bytes(3, 4 << 10, 4), 5120);
     }
 }

@@ -101,7 +101,11 @@ impl Pass<'_> {
         let is_elsewhere = |part: &Part| part.data != Data::Nothing && part.placement.pool != self.pool;
         let is_due = self.belongs(store, version).await?
             && match version.is_inline() {
-                true => version.size > store.storage.inlining.options.recent().await?.object_bytes,
+                true => {
+                    let object_bytes = store.storage.inlining.options.recent().await?.object_bytes;
+                    let class = version.attributes.storage_class.as_deref();
+                    version.size > store.storage.inline_limit(object_bytes, class, self.pool)
+                }
                 false => store.parts_of(key, version).await?.is_some_and(|parts| parts.iter().any(is_elsewhere)),
             };
         if !is_due {
