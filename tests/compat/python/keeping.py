@@ -205,7 +205,7 @@ def check_an_erasure_coded_class(bucket):
     s3.create_bucket(Bucket=bucket)
     create_erasure_coded_pool("coded")
     data = random.Random(2).randbytes(9 * MIB + 1)
-    sizes = {"tiny": 1, "odd": 70_001, "striped": len(data)}
+    sizes = {"inline": 5461, "small": 5462, "odd": 70_001, "striped": len(data)}
     for key, size in sizes.items():
         put(bucket, key, data[:size], StorageClass="CODED")
     multipart(bucket, "parts", [data[:5 * MIB], data[5 * MIB:]], StorageClass="CODED", ServerSideEncryption="AES256")
