@@ -304,6 +304,10 @@ impl State {
         if node.logged.changes > 0 {
             return self.cached(ino);
         }
+        // A loss must reach the parent of a directory that was not looked up by name, such as a working directory.
+        if inode.is_directory() && inode.parent != ino {
+            node.logged.directory = inode.parent;
+        }
         if !is_writer {
             node.written = None;
         }

@@ -243,3 +243,23 @@ fn a_deferred_rename_replaces_a_file_only_after_the_new_data_is_stored() {
         Ok(())
     });
 }
+
+#[test]
+fn a_lost_change_fails_the_sync_of_a_parent_that_the_mount_has_not_looked_up() {
+    script(true, async |world, one, other| {
+        let parent = mkdir(&other, "/d").await?;
+        let directory = mkdir(&other, "/d/e").await?;
+        for name in [b"first", b"other"] {
+            one.mkdir(directory, name, 0o755, 0, ROOT).await?;
+            // The mount asks again for a lease that the other client has held.
+            pause(1100).await;
+        }
+        cut_off(world, Path::HostToMds(0));
+        one.mkdir(directory, b"lost", 0o755, 0, ROOT).await?;
+        assert_eq!(list(&other, "/d/e").await?.len(), 2);
+        // The first sync of any directory reports the loss too.
+        assert_eq!(one.sync_directory(directory).await, Err(Errno::EIO));
+        assert_eq!(one.sync_directory(parent).await, Err(Errno::EIO));
+        Ok(())
+    });
+}
