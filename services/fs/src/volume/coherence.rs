@@ -364,11 +364,11 @@ impl Volume {
         self.changed.notify_waiters();
     }
 
-    /// Drops the page at the old end of a file that has grown. The kernel would otherwise show the zeros in that page
+    /// Drops the pages at the old end of a file that has grown. The kernel would otherwise show the zeros in them
     /// as soon as it learns the new size.
-    pub(super) async fn drop_tail(self: Arc<Self>, ino: Ino, old_size: u64) {
+    pub(super) async fn drop_tail(self: Arc<Self>, ino: Ino, tail: Range<u64>) {
         let page = self.page_bytes();
-        self.drop_pages(ino, old_size - old_size % page..old_size.next_multiple_of(page)).await;
+        self.drop_pages(ino, tail.start - tail.start % page..tail.end.next_multiple_of(page)).await;
         self.kernel().await_replies(self.root.sibling(ino)).await;
         if let Some(mirror) = self.lock().mirrors.get_mut(&ino) {
             mirror.finish_tail_drop();

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use mds_state::{FileKind, Ino};
+use mds_state::{FILE_BYTES_MAX, FileKind, Ino};
 use types::Time;
 
 use super::stores::Stores;
@@ -85,6 +85,8 @@ pub(super) struct Mirror {
     has_pages: bool,
     /// A page may be cached that has zeros after the end of the file.
     has_tail: bool,
+    /// Whole pages of zeros may follow that page, because a short read lowers the size without dropping any.
+    has_long_tail: bool,
     /// The pages have outlived their lease.
     is_stale: bool,
     is_invalidating: bool,
@@ -172,16 +174,21 @@ impl Mirror {
     /// Records a size that a thread of the kernel applies some time after the result has been dropped.
     pub fn note_sent_size(&mut self, size: u64) -> SentSize {
         self.raise_size(size);
+        self.note_unapplied(size)
+    }
+
+    /// Records a write that the kernel takes to end at `end`. Its reply confirms any larger size that the kernel has.
+    pub fn note_write(&mut self, end: u64) -> SentSize {
+        self.raise_size(end);
+        self.note_unapplied(u64::MAX)
+    }
+
+    fn note_unapplied(&mut self, size: u64) -> SentSize {
         self.sent_size = self.sent_size.max(size);
         let unsent = Arc::new(size);
         self.unsent_sizes.retain(|size| size.strong_count() > 0);
         self.unsent_sizes.push(Arc::downgrade(&unsent));
         SentSize::new(unsent)
-    }
-
-    /// Records a write that the kernel takes to end at `end`. Its reply confirms a larger size that the kernel has.
-    pub fn note_write(&mut self, end: u64) -> SentSize {
-        self.note_sent_size(self.size_max.max(end))
     }
 
     /// The largest size in a reply that the front end has not sent yet.
@@ -236,6 +243,7 @@ impl Mirror {
 
     pub fn start_lowering(&mut self) {
         self.lowerings += 1;
+        self.has_long_tail = true;
     }
 
     pub fn finish_lowering(&mut self) {
@@ -409,13 +417,14 @@ impl Mirror {
         self.split_append_at = at;
     }
 
-    /// Records that the file grows. Returns whether the page at its old end must be dropped.
-    pub fn start_tail_drop(&mut self, old_size: u64) -> bool {
-        if self.has_tail {
-            self.tail_drops.0 += 1;
-            self.dropped_tail_end = Some(self.limit_size(old_size));
+    /// Records that the file grows. Returns the bytes whose pages must be dropped, because they may show zeros.
+    pub fn start_tail_drop(&mut self, old_size: u64) -> Option<Range<u64>> {
+        if !mem::take(&mut self.has_tail) {
+            return None;
         }
-        mem::take(&mut self.has_tail)
+        self.tail_drops.0 += 1;
+        self.dropped_tail_end = Some(self.limit_size(old_size));
+        Some(old_size..if mem::take(&mut self.has_long_tail) { FILE_BYTES_MAX } else { old_size })
     }
 
     pub fn finish_tail_drop(&mut self) {

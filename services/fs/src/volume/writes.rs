@@ -175,12 +175,12 @@ impl Volume {
                 mirror.note_pages(false);
             }
             let sent = mirror.note_write(written.end.max(offset.saturating_add(length)));
-            let drops_tail = written.end > inode.size && mirror.start_tail_drop(inode.size);
+            let tail = if written.end > inode.size { mirror.start_tail_drop(inode.size) } else { None };
             if fills_pages && written.start != offset {
                 // The kernel has copied an append into the pages at an outdated end.
                 self.give_up(state, ino, Level::Pin);
             }
-            let tail = drops_tail.then(|| self.runtime.spawn(Arc::clone(self).drop_tail(ino, inode.size)));
+            let tail = tail.map(|tail| self.runtime.spawn(Arc::clone(self).drop_tail(ino, tail)));
             let filled = lease.map(|lease| self.runtime.spawn(Arc::clone(self).drop_filled(ino, written, lease)));
             Ok(Some((sent, [tail, filled])))
         };
