@@ -78,7 +78,17 @@ pub(crate) const IMAGES: Suite = Suite {
 
 pub(crate) const SERVER: Suite = Suite {
     needs: |options| options.compare.then_some(MINIO_PROGRAM).into_iter().collect(),
-    ..suite(|options| setups::server(options, None), |_| s3("One server", |_, _, row| row.target(MINIO, 1.0)))
+    ..suite(
+        |options| setups::server(options, None),
+        |_| {
+            s3("One server", |size, verb, row| match (size, verb) {
+                ("4 MiB", "PUT") => row.target(MINIO, 1.4),
+                ("4 MiB", "GET") => row.target(MINIO, 1.5),
+                ("4 MiB", "cold GET") => row.target(MINIO, 1.1),
+                _ => row.target(MINIO, 1.0),
+            })
+        },
+    )
 };
 
 /// wirefilter copies every frame through three processes, so large objects would measure only the link.
@@ -153,13 +163,13 @@ fn cluster(_: &Options) -> Vec<Group> {
     let targeted = s3("S3", |size, verb, row| match (size, verb) {
         ("4 KiB", "PUT") => row.target(CEPH, 10.0).target(MINIO, 3.0),
         ("4 KiB", "GET") => row.target(CEPH, 6.0).target(MINIO, 3.0),
-        ("4 MiB", _) => row.target(CEPH, 2.0).target(MINIO, 1.2),
+        ("4 MiB", "PUT" | "GET") => row.target(CEPH, 2.0).target(MINIO, 1.2),
         _ => row,
     });
     groups.into_iter().map(|group| group.on(System::is_cluster)).chain(targeted).collect()
 }
 
-/// `aim` gives the PUT and the hot GET of a size their targets.
+/// `aim` gives the `PUT`, the hot `GET` and the `cold GET` of a size their targets.
 fn s3(prefix: &str, aim: fn(&str, &str, Workload) -> Workload) -> Vec<Group> {
     let requests = |size, bytes, keys| Requests { prefix, size, objects: objects_of(bytes, 16), keys };
     // ika stores objects of up to 4 KiB in the bucket's index. Those of 16 KiB take the path of larger ones.
@@ -179,7 +189,7 @@ fn s3(prefix: &str, aim: fn(&str, &str, Workload) -> Workload) -> Vec<Group> {
     vec![
         group([put(&small), hot(&small), list]),
         group([put(&medium), hot(&medium), mix]),
-        group([put(&large), large.get_cold(), hot(&large), collect]),
+        group([put(&large), aim(large.size, "cold GET", large.get_cold()), hot(&large), collect]),
     ]
 }
 
