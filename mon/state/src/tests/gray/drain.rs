@@ -27,7 +27,11 @@ fn assert_changes_after(cluster: &mut Cluster, seconds: u32) {
     let was_in = is_in(cluster);
     cluster.pass(seconds - 5);
     assert_eq!(is_in(cluster), was_in, "too early");
-    cluster.pass(10);
+    for _ in 0..10 {
+        if is_in(cluster) == was_in {
+            cluster.pass(1);
+        }
+    }
     assert_ne!(is_in(cluster), was_in, "too late: {}", cluster.ask("health detail"));
 }
 
@@ -96,7 +100,7 @@ fn assert_stays_in(rig: Rig, obstacle: &str, prepare: impl FnOnce(&mut Cluster))
 fn health_names_what_prevents_a_drain() {
     for (line, obstacle) in [
         ("osd set noout", "noout"),
-        ("osd add-noout 3", "noout"),
+        ("osd set-group noout 3", "noout"),
         ("osd set norebalance", "noout, nobackfill, norebalance"),
         ("config set mon mon_osd_down_out_interval 0", "mon_osd_down_out_interval"),
         ("config set mon mon_osd_min_in_ratio 0.9", "fewer OSDs"),
