@@ -115,7 +115,7 @@ fn drain(view: &View<'_>, digest: &ClusterDigest, draft: &mut Draft, osd: OsdId)
     if obstacle.is_some() {
         draft.roll_back(checkpoint);
     } else {
-        let undo = format!("`osd set-group noout {osd}` and `osd in {osd}` revert this");
+        let undo = format!("`osd set-group noout osd.{osd}` and `osd in {osd}` revert this");
         draft.log(LogLevel::Warning, format!("osd.{osd} is out: its device stays much slower than its peers; {undo}"));
     }
     Ok(obstacle)

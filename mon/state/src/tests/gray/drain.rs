@@ -100,7 +100,7 @@ fn assert_stays_in(rig: Rig, obstacle: &str, prepare: impl FnOnce(&mut Cluster))
 fn health_names_what_prevents_a_drain() {
     for (line, obstacle) in [
         ("osd set noout", "noout"),
-        ("osd set-group noout 3", "noout"),
+        ("osd set-group noout osd.3", "noout"),
         ("osd set norebalance", "noout, nobackfill, norebalance"),
         ("config set mon mon_osd_down_out_interval 0", "mon_osd_down_out_interval"),
         ("config set mon mon_osd_min_in_ratio 0.9", "fewer OSDs"),
