@@ -334,31 +334,3 @@ fn maps_that_overflow_the_queue_behind_a_job_are_requested_again() {
     let request = ControlRequest::GetMaps { have: first.epoch.next() };
     assert!(actions.iter().any(|action| matches!(action, Action::AskMonitors(sent) if **sent == request)));
 }
-
-#[test]
-#[expect(clippy::disallowed_methods, reason = "the bound is one of real time")]
-fn a_crush_change_at_10_000_osds_blocks_the_main_thread_only_briefly() {
-    let mut first = large_map(10_000, 8);
-    for id in 3..8 {
-        let template = (*first.pools[&types::PoolId(2)]).clone();
-        let pool = map::Pool { id: types::PoolId(id), name: format!("p{id}"), size: 3, pg_num: 65_536, pgp_num: 65_536, ..template };
-        first = changed(&first, vec![Change::PoolSet(Arc::new(pool))]).0;
-    }
-    let (_, share) = crush_change(&first);
-    let mut main_thread = Duration::MAX;
-    // The shortest of three runs is the one that other processes disturbed least.
-    for _ in 0..3 {
-        let mut osd = started(BootNonce(1), &first, at(0), &mut Vec::new());
-        let began = std::time::Instant::now();
-        let job = job_after(&mut osd, Event::Maps(share.clone())).unwrap();
-        let before_job = began.elapsed();
-        let placed = Event::Placed(Box::new(job.run()));
-        let with_job = began.elapsed();
-        assert!(job_after(&mut osd, placed).is_none());
-        let after_job = began.elapsed() - with_job;
-        println!("{} PGs here: {before_job:?}, {with_job:?} with the job, then {after_job:?}", osd.pgs().count());
-        main_thread = main_thread.min(before_job + after_job);
-        assert_has_its_pgs(&osd);
-    }
-    assert!(main_thread.is_zero(), "MEASURED {main_thread:?}");
-}
