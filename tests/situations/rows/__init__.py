@@ -13,14 +13,14 @@ SERVER_ROWS: dict[str, Callable[[World], None]] = {
     "older-directory": identity.older_directory,
 }
 LONG_ONLY: dict[str, Callable[[World], None]] = {
-    "hung-disk": gray.hung_disk,
-    "link": gray.link,
-    "slow-leader": gray.slow_leader,
-    "slow-disk": gray.slow_disk,
-    "overload": gray.overload,
     "clone-host": identity.clone_host,
     "assured-host": identity.assured_host,
     "older-host": identity.older_host,
+    "slow-leader": gray.slow_leader,
+    "link": gray.link,
+    "slow-disk": gray.slow_disk,
+    "hung-disk": gray.hung_disk,
+    "overload": gray.overload,
     "combined": combined.combined,
     **SERVER_ROWS,
 }
