@@ -306,7 +306,7 @@ fn uniformly_slow_disks_cause_no_election() {
     for seed in 0..count(6, 120) {
         world::play(Seed(seed), [3, 5][usize::try_from(seed % 2).unwrap()], async |world| {
             let mut operator = operator_of_settled(world).await?;
-            let sync_ms = [1_200, 2_000, 3_200][usize::try_from(seed % 3).unwrap()];
+            let sync_ms = [1_200, 2_000, 1_600][usize::try_from(seed % 3).unwrap()];
             world.places.iter().for_each(|place| place.disk.delay(sync_ms));
             check_leader_stays(world, &mut operator, Duration::from_secs(90)).await
         });

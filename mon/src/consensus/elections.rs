@@ -30,7 +30,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// Keepalives begin when no majority has replied to an append for four heartbeat intervals.
 const KEEPALIVES_AFTER: Duration = Duration::from_secs(1);
-/// Followers wait 3 s longer, so the leader's sync and a follower's may take 8 s together.
+/// Followers wait 3 s longer, so the syncs between two acknowledgements may take about 8 s together.
 const KEEPALIVES_MAX: Duration = Duration::from_secs(5);
 
 type Membership = StoredMembership<u64, BasicNode>;
