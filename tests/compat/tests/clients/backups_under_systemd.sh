@@ -1,6 +1,8 @@
 # Runs in the guest, beside the staged `usr` and a copy of `deploy`. systemd is process 1 of a PID namespace.
 grep --quiet --fixed-strings " $PWD 9p " /proc/mounts
-cp -r usr/. /usr/
+cp usr/bin/ika /usr/bin/
+mkdir -p /usr/lib/ika
+[[ ! -d usr/lib/ika/private ]] || cp -r usr/lib/ika/private /usr/lib/ika/
 cp deploy/systemd/*.{service,target} /usr/lib/systemd/system/
 cat >/etc/systemd/system/check.service <<END
 [Unit]
@@ -14,8 +16,10 @@ StandardOutput=append:$PWD/log
 END
 # The guest sees the host's files, and must start none of its services.
 rm -rf /etc/systemd/system/*.wants /srv/backups /var/log/journal
-ln -s /dev/null /etc/systemd/system/systemd-tmpfiles-setup.service
-ln -s /dev/null /etc/systemd/system/ldconfig.service
+# These take minutes in an emulator.
+for unit in ldconfig systemd-{binfmt,journal-catalog-update,tmpfiles-setup,udev-trigger,udevd}; do
+    ln -s /dev/null "/etc/systemd/system/$unit.service"
+done
 # `ika init` wants more free space than the guest has memory, and uses little of it.
 mount -t tmpfs -o size=8G,mode=755 data /var/lib
 mount -t cgroup2 cgroup /sys/fs/cgroup
