@@ -10,9 +10,10 @@ import re
 import subprocess
 from pathlib import Path
 
+from manual import markdown
 from situations.checks import expect, until
 
-from .applications import ROOT_PASSWORD, ROOT_USER, block, forget_variables, shell
+from .applications import ROOT_PASSWORD, ROOT_USER, forget_variables, shell
 from .failover import curl
 from .site import say
 
@@ -21,6 +22,11 @@ SET_UP = f"""
     mc alias set local http://minio:9000 {ROOT_USER} '{ROOT_PASSWORD}' && mc ready local &&
     mc mb --ignore-existing local/public local/private && mc anonymous set download local/public
 """
+
+
+def block(language):
+    """The guide's first block in a language."""
+    return markdown.blocks("docs/operating/minio.md", language)[0][1]
 
 
 def start_engine(site):
@@ -47,7 +53,7 @@ def start_engine(site):
 
 def manual_file(image):
     convert = "/usr/bin/python3 -c 'import json, os, yaml; print(json.dumps(yaml.safe_load(os.environ[\"TEXT\"])))'"
-    document = json.loads(shell(convert, TEXT=block("minio", "yaml")))
+    document = json.loads(shell(convert, TEXT=block("yaml")))
     expect(document["services"]["minio"]["image"] == image, f"the manual does not name the image {image}")
     document["services"]["set-up"] = {
         "image": "minio/mc",
@@ -137,7 +143,7 @@ def the_data_moves(site):
     up(document)
     say("step 2")
     # Debian's Compose is a program of its own.
-    script = block("minio", "sh").replace("docker compose", "docker-compose")
+    script = block("sh").replace("docker compose", "docker-compose")
     print(shell(script))
     store("during")
     say("step 3")
