@@ -66,9 +66,12 @@ def expect_equal_replicas(world: World) -> None:
 
 
 def older_host(world: World) -> None:
-    """Nothing newer is deleted or overwritten, and ika repairs the state. The host has an OSD and a monitor."""
+    """Nothing newer is deleted or overwritten, and the OSD recovers. The monitor catches up, or names its remedy."""
     cluster = world.cluster
-    host = cluster.hosts["west1"]
+    leader = cluster.leader()
+    host = next(host for host in cluster.with_role("mon") if host in cluster.osd_hosts and host != leader)
+    monitor = cluster.directory(host) / cluster.daemon(host, "mon")
+    log = cluster.directory(host) / "log" / f"{monitor.name}.log"
     with copies(world, host, cluster.storage(host)) as copied, newer_data(world):
         world.say(f"{host} returns from its copy")
         before = cluster.boots()[cluster.osd_hosts.index(host)]
@@ -76,6 +79,13 @@ def older_host(world: World) -> None:
             cluster.save_logs()
             put_back(copied)
         until("its OSD has booted", lambda: cluster.boots()[cluster.osd_hosts.index(host)][0] > before[0])
+        # Only a leader that has received the lost acknowledgements stops the monitor.
+        names_remedy = lambda: f"Move {monitor} aside" in log.read_text()
+        until("the monitor has stopped or caught up", lambda: names_remedy() or not world.health.checks())
+        if names_remedy():
+            world.say("the monitor has stopped, and is replaced")
+            shutil.rmtree(monitor)
+            cluster.join(host)
         world.health.wait_until_ok()
         expect_equal_replicas(world)
 
@@ -102,7 +112,7 @@ def clone_host(world: World) -> None:
             moved = subprocess.run(move, capture_output=True, text=True, timeout=PATIENCE)
             expect(moved.returncode and f"clone of host {original}" in moved.stderr, f"the clone may move: {moved}")
             expect(state() == before, f"the clone has disturbed the cluster: {before} has become {state()}")
-            expect(not (checks := world.health.checks()), f"the clone has raised {checks}")
+            world.expect_progress()
 
 
 def wait_for_assurance(world: World, level: str, verdict: str) -> None:
@@ -193,8 +203,9 @@ def check_older_first_directory(world: World, path: Path) -> None:
         # A monitor that counted up with each start would in the end overtake the OSDs.
         for _ in range(3):
             message = server.refusal(server.command(), server.site)
-            expect("older copy" in message and "--accept-loss" in message, f"no cause and remedy in: {message}")
+            expect("older copy" in message and "`ika mon rebuild" in message, f"no cause and remedy in: {message}")
         world.say("the server stops, and names the remedy")
+        # The manual's remedy for a server, which rebuilds the monitor by itself.
         server.power_off()
         server.empty(first)
         server.power_on("--accept-loss")
