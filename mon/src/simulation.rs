@@ -286,8 +286,8 @@ fn the_planted_bug_of_a_slow_leader_that_stays_is_found() {
     assert!(faults.iter().all(Option::is_some), "{faults:?}");
 }
 
-/// Runs commands for this long. Fails as soon as the leader has lost its office, even for a moment.
-async fn check_leader_stays(world: &World, operator: &mut Client, duration: Duration) -> Result<(), String> {
+/// Waits for `work`. Fails as soon as the leader has lost its office, even for a moment.
+async fn check_leader_stays<T>(world: &World, work: impl Future<Output = Result<T, String>>) -> Result<(), String> {
     let (leader, term) = leadership(world)?;
     let watch = async {
         while world.places[leader].leads_in() == Some(term) {
@@ -297,7 +297,23 @@ async fn check_leader_stays(world: &World, operator: &mut Client, duration: Dura
     tokio::select! {
         biased;
         () = watch => Err(format!("monitor {leader} no longer leads in term {term}")),
-        longest = longest_command(operator, duration) => longest.map(drop),
+        outcome = work => outcome.map(drop),
+    }
+}
+
+/// The library cancels an append after 250 ms, so it receives few of these replies.
+#[test]
+fn a_leader_stays_while_replies_are_late() {
+    for seed in 0..count(3, 60) {
+        world::play(Seed(seed), 3, async |world| {
+            operator_of_settled(world).await?;
+            world.lines.set_weather(lines::Weather { delay_ms_max: 900, lost: 0, late: 0 });
+            let idle = async {
+                platform::pause(Duration::from_secs(90)).await;
+                Ok(())
+            };
+            check_leader_stays(world, idle).await
+        });
     }
 }
 
@@ -308,7 +324,7 @@ fn uniformly_slow_disks_cause_no_election() {
             let mut operator = operator_of_settled(world).await?;
             let sync_ms = [1_200, 2_000, 1_600][usize::try_from(seed % 3).unwrap()];
             world.places.iter().for_each(|place| place.disk.delay(sync_ms));
-            check_leader_stays(world, &mut operator, Duration::from_secs(90)).await
+            check_leader_stays(world, longest_command(&mut operator, Duration::from_secs(90))).await
         });
     }
 }
@@ -321,7 +337,7 @@ fn busy_hosts_cause_no_election() {
             let mut operator = operator_of_settled(world).await?;
             world.lines.set_weather(lines::Weather { delay_ms_max: 150, lost: 0, late: 20 });
             world.places.iter().for_each(|place| place.disk.slow_down(1_000));
-            check_leader_stays(world, &mut operator, Duration::from_secs(120)).await
+            check_leader_stays(world, longest_command(&mut operator, Duration::from_secs(120))).await
         });
     }
 }
@@ -334,9 +350,9 @@ fn a_follower_that_misses_heartbeats_does_not_depose_the_leader() {
             let (leader, _) = leadership(world)?;
             let follower = (leader + 1) % 3;
             world.lines.cut(leader, follower);
-            check_leader_stays(world, &mut operator, Duration::from_secs(20)).await?;
+            check_leader_stays(world, longest_command(&mut operator, Duration::from_secs(20))).await?;
             world.lines.mend(leader, follower);
-            check_leader_stays(world, &mut operator, Duration::from_secs(10)).await
+            check_leader_stays(world, longest_command(&mut operator, Duration::from_secs(10))).await
         });
     }
 }

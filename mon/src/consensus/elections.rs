@@ -6,6 +6,7 @@
 //! Invariants
 //! 1. A monitor starts an election only after a majority of the voters has replied that it has no leader either.
 //! 2. Keepalives stand in for heartbeats for at most [`KEEPALIVES_MAX`], so a leader whose disk hangs is replaced.
+//! 3. A leader that lacks acknowledgements stops serving only after it has called the voters and no majority follows it.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -90,30 +91,36 @@ impl Elections {
         let mut confirmed_at = Instant::now();
         loop {
             platform::pause(KEEPALIVE_INTERVAL).await;
-            let (vote, leads, acknowledged_ms) = {
-                let metrics = self.raft.metrics();
-                let metrics = metrics.borrow();
-                (metrics.vote, metrics.state.is_leader(), metrics.millis_since_quorum_ack.unwrap_or(0))
-            };
+            let vote = self.raft.metrics().borrow().vote;
+            let leads = self.raft.metrics().borrow().state.is_leader();
             let mut acknowledging = contacts.acknowledged_within(KEEPALIVES_AFTER);
             acknowledging.insert(self.id.0);
-            if !leads || is_majority(&self.membership(), &acknowledging) {
+            let is_followed = if !leads || is_majority(&self.membership(), &acknowledging) {
                 confirmed_at = Instant::now();
-                // The library counts acknowledgements only after its current sync.
-                if leads && Duration::from_millis(acknowledged_ms) > KEEPALIVES_AFTER {
-                    contacts.note_leader();
-                }
-            } else if confirmed_at.elapsed() + KEEPALIVES_AFTER <= KEEPALIVES_MAX
-                && !contacts.is_silent_in(vote.leader_id.term)
-            {
+                true
+            } else if contacts.is_silent_in(vote.leader_id.term) {
+                false
+            } else if confirmed_at.elapsed() + KEEPALIVES_AFTER <= KEEPALIVES_MAX {
                 let follows = |connection: Connection| async move {
                     matches!(connection.call::<_, bool>(KEEPALIVE, &vote, REPLY_TIMEOUT).await, Ok(true))
                 };
-                if self.majority_agrees(follows).await {
-                    contacts.note_leader();
-                }
-            }
+                self.majority_agrees(follows).await
+            } else {
+                self.is_majority_led().await
+            };
+            contacts.set_majority_lost(!is_followed);
         }
+    }
+
+    /// Whether appends still reach a majority, whose replies may come too late for the library. Unlike a keepalive,
+    /// this query does not keep the followers from electing another leader.
+    async fn is_majority_led(&self) -> bool {
+        // A follower denies that the querying monitor leads, so the query names no monitor.
+        let claim = Claim { last: None, member: u64::MAX };
+        let is_led = |connection: Connection| async move {
+            matches!(connection.prospect(claim, REPLY_TIMEOUT).await, Ok(Prospect::Led))
+        };
+        self.majority_agrees(is_led).await
     }
 
     fn membership(&self) -> Arc<Membership> {

@@ -11,7 +11,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -85,7 +88,8 @@ pub(super) struct Contacts {
     last: Mutex<BTreeMap<u64, Instant>>,
     /// When each follower last replied to an append of this monitor.
     acknowledged: Mutex<BTreeMap<u64, Instant>>,
-    /// When a leader last called, or a majority last accepted this monitor's keepalive.
+    /// Whether this monitor leads, and its last calls have found no majority that follows it.
+    is_majority_lost: AtomicBool,
     led: Mutex<Option<Instant>>,
     logs: Mutex<BTreeMap<u64, FollowerLog>>,
     addresses: Mutex<BTreeMap<u64, (SocketAddr, Instant)>>,
@@ -151,6 +155,14 @@ impl Contacts {
     /// Whether a leader spoke to this monitor within this time.
     pub fn is_led_within(&self, age: Duration) -> bool {
         self.led.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() <= age)
+    }
+
+    pub fn set_majority_lost(&self, is_lost: bool) {
+        self.is_majority_lost.store(is_lost, Ordering::Relaxed);
+    }
+
+    pub fn is_majority_lost(&self) -> bool {
+        self.is_majority_lost.load(Ordering::Relaxed)
     }
 
     /// The followers that replied to an append within this time.

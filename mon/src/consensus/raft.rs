@@ -345,7 +345,7 @@ fn standing_of(id: MonId, metrics: &RaftMetrics<u64, BasicNode>, contacts: &Cont
     let cut_off = if metrics.current_leader == Some(id.0) {
         !metrics.state.is_leader()
             || metrics.millis_since_quorum_ack.is_some_and(|age_ms| age_ms > QUORUM_LOST_AFTER_MS)
-                && !contacts.is_led_within(LEADER_LOST_AFTER)
+                && contacts.is_majority_lost()
     } else {
         !contacts.is_led_within(LEADER_LOST_AFTER)
     };
