@@ -25,6 +25,8 @@ struct Lease {
     has_unlocked: bool,
     /// The client has requested a write-back under this shared lease, so it has collected all of its dirty pages.
     is_writing_back: bool,
+    /// A `Resize` has shortened the file ahead of that write-back, which learns of it only from the size.
+    is_cut: bool,
 }
 
 #[derive(Debug, Default)]
@@ -90,13 +92,25 @@ impl Leases {
         self.table.get(&(ino, client)).is_some_and(|lease| lease.level == Level::Shared && lease.is_writing_back)
     }
 
+    /// Records that the file has been shortened although clients other than `except` still share it.
+    pub fn note_cut(&mut self, ino: Ino, except: Option<u64>) {
+        let others = self.table.range_mut((ino, 0)..=(ino, u64::MAX)).filter(|(key, _)| Some(key.1) != except);
+        others.for_each(|(_, lease)| lease.is_cut = true);
+    }
+
+    pub fn is_cut(&self, client: u64, ino: Ino) -> bool {
+        self.table.get(&(ino, client)).is_some_and(|lease| lease.level == Level::Shared && lease.is_cut)
+    }
+
     /// Grants a lease and returns its serial.
     pub fn grant(&mut self, client: u64, ino: Ino, level: Level) -> u64 {
         self.serial += 1;
         let is_reclaimed = self.is_reclaimed_sharer(client, ino);
         let has_unlocked = self.has_unlocked(client, ino);
         let is_writing_back = self.is_writing_back(client, ino);
-        self.insert(client, ino, Lease { level, serial: self.serial, is_reclaimed, has_unlocked, is_writing_back });
+        let is_cut = self.is_cut(client, ino);
+        let lease = Lease { level, serial: self.serial, is_reclaimed, has_unlocked, is_writing_back, is_cut };
+        self.insert(client, ino, lease);
         self.serial
     }
 

@@ -251,19 +251,21 @@ impl FileSystem {
         file.volume.read(file.id.number(), &file.source, offset..end, route).await
     }
 
-    /// Writes for the kernel, at `offset` or at the end of the file. Does not sync, and leaves the set-id bits.
+    /// Writes for the kernel, at `offset` or at the end of the file. Does not sync, and leaves the set-id bits to
+    /// `prepare`. That runs once an invalidation knows of the locked pages, and not for a write-back.
     pub async fn write_for_kernel(
         &self,
         handle: Handle,
         (offset, appends): (u64, bool),
         data: &Bytes,
         route: Route,
+        prepare: impl Future<Output = Result<()>>,
     ) -> Result<SentSize> {
         let file = self.writable_file(handle)?;
         if data.is_empty() {
             return Ok(SentSize::default());
         }
-        file.volume.write_for_kernel(file.id.number(), handle, (offset, appends), data, route).await
+        file.volume.write_for_kernel(file.id.number(), handle, (offset, appends), data, route, prepare).await
     }
 }
 

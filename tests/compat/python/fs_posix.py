@@ -508,6 +508,14 @@ class TwoMounts(Case):
             appended.write(b"x")
         self.assertEqual(os.listxattr(file), [])
 
+    def test_a_change_removes_a_capability_that_the_other_mount_has_set(self) -> None:
+        fd = self.open(self.a / "file")
+        for change in lambda: os.pwrite(fd, b"y", 0), lambda: os.ftruncate(fd, 9), lambda: fallocate(fd, 0, 0, 99):
+            os.pwrite(fd, b"x", 0)
+            os.setxattr(self.b / "file", "security.capability", struct.pack("<5I", 0x02000001, 1 << 13, 0, 0, 0))
+            change()
+            self.assertEqual(os.listxattr(self.b / "file"), [])
+
     def test_an_unchanged_file_stays_in_the_page_cache(self):
         (self.a / "file").write_bytes(b"data")
         (self.b / "file").read_bytes()

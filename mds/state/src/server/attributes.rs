@@ -183,6 +183,9 @@ impl Server {
         apply_set_attr(inode, changes, caller, now);
         let cut = stored.holes.outside(inode.data_end..stored.data_end);
         self.commit(job, edit)?;
+        if job.keeps_lease && changes.size.is_some_and(|size| size < stored.size) {
+            self.leases.note_cut(ino, job.client);
+        }
         if !cut.is_empty() {
             self.put(&Key::Trim(ino), &cut);
             self.trims.insert(ino, cut);

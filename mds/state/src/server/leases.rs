@@ -10,7 +10,7 @@ use super::{
     jobs::{Job, Step, Stop},
 };
 use crate::{
-    Ino, Inode, PlantedBug,
+    Errno, Ino, Inode, PlantedBug,
     grants::Ending,
     leases::LEASE_BYTES,
     protocol::{Claim, InodeUpdate, LEASES_MAX, Level, Release, ServerMessage},
@@ -56,7 +56,8 @@ impl Server {
         let mut is_blocked = false;
         for &ino in inos {
             for client in self.leases.sharers(ino, except) {
-                if !self.is_planted(PlantedBug::SharedLeaseNotRecalled) && !self.overtakes_write_back(job, client, ino)
+                if !self.is_planted(PlantedBug::SharedLeaseNotRecalled)
+                    && !self.overtakes_write_back(job, client, ino)?
                 {
                     self.recall(client, ino, Level::Pin);
                     is_blocked = true;
@@ -74,14 +75,16 @@ impl Server {
     }
 
     /// Whether a `Resize` goes ahead of a sharer's write-back. That write-back waits for the requester's dirty pages,
-    /// which its kernel holds back until the reply.
-    fn overtakes_write_back(&mut self, job: &mut Job, sharer: u64, ino: Ino) -> bool {
-        let Some(requester) = job.client.filter(|_| job.keeps_lease) else { return false };
+    /// which its kernel holds back until the reply. A second change of the size would hide a shortening from the sharer,
+    /// so it fails, and the requester returns its lease instead.
+    fn overtakes_write_back(&mut self, job: &mut Job, sharer: u64, ino: Ino) -> Step<bool> {
+        let Some(requester) = job.client.filter(|_| job.keeps_lease) else { return Ok(false) };
         self.jobs.wake_at_tick(job);
         let is_cycle = self.leases.is_writing_back(sharer, ino)
             && self.leases.level(requester, ino) == Level::Shared
             && !self.leases.is_writing_back(requester, ino);
-        is_cycle && self.now.time >= *job.deadline.get_or_insert(self.now.time + RESIZE_PATIENCE)
+        let is_due = is_cycle && self.now.time >= *job.deadline.get_or_insert(self.now.time + RESIZE_PATIENCE);
+        if is_due && self.leases.is_cut(sharer, ino) { Err(Errno::EOPNOTSUPP.into()) } else { Ok(is_due) }
     }
 
     /// Waits until the requester may be given a lease that it needs.

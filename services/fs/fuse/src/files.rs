@@ -94,14 +94,18 @@ impl Requests {
             FileCall::Write { offset, data, route, flags, clears_set_id } => {
                 // When a write bypasses the page cache, the kernel neither removes privileges nor syncs. With
                 // `HANDLE_KILLPRIV_V2`, it leaves the set-id bits of every write to the mount.
-                if clears_set_id && self.clear_mode_bits(id, set_id_bits).await? {
-                    self.notices.drop_attributes(id).await;
-                }
-                if route == Route::Direct {
-                    self.remove_capabilities(id).await?;
-                }
+                let prepare = async {
+                    if clears_set_id && self.clear_mode_bits(id, set_id_bits).await? {
+                        self.notices.drop_attributes(id).await;
+                    }
+                    if route == Route::Direct || self.removes_privileges() {
+                        self.remove_capabilities(id).await?;
+                    }
+                    Ok(())
+                };
                 // The flags are the current ones: `fcntl` may have set O_APPEND after the open, as `fdopen` does.
-                let sent = fs.write_for_kernel(handle, (offset, flags & libc::O_APPEND != 0), &data, route).await?;
+                let sent =
+                    fs.write_for_kernel(handle, (offset, flags & libc::O_APPEND != 0), &data, route, prepare).await?;
                 handles.note_write(file)?;
                 if route == Route::Direct && flags & libc::O_DSYNC != 0 {
                     handles.flush(file, fs.fsync(handle)).await?;
@@ -113,9 +117,12 @@ impl Requests {
             }
             FileCall::Allocate { offset, length, mode } => {
                 // This request has no flag that tells whether the caller may keep the set-id bits.
-                let clears_set_id = self.features & feature::HANDLE_KILLPRIV_V2 != 0 && uid != 0;
+                let clears_set_id = self.removes_privileges() && uid != 0;
                 if clears_set_id && self.clear_mode_bits(id, set_id_bits).await? {
                     self.notices.drop_attributes(id).await;
+                }
+                if self.removes_privileges() {
+                    self.remove_capabilities(id).await?;
                 }
                 let growth = (mode & libc::FALLOC_FL_KEEP_SIZE == 0).then(|| fs.start_truncation(id));
                 fs.fallocate(handle, mode, offset, length).await?;
@@ -144,7 +151,13 @@ impl Requests {
         }
     }
 
-    async fn remove_capabilities(&self, id: InodeId) -> Result<()> {
+    /// Whether the kernel leaves the privileges of a changed file to the mount. It does not notice a capability that
+    /// another host has set since its last check.
+    pub fn removes_privileges(&self) -> bool {
+        self.features & feature::HANDLE_KILLPRIV_V2 != 0
+    }
+
+    pub async fn remove_capabilities(&self, id: InodeId) -> Result<()> {
         const NAME: &[u8] = b"security.capability";
         let root = Credentials::root();
         let removed = match self.fs.get_xattr(id, NAME, &root).await {

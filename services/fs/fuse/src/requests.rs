@@ -98,6 +98,9 @@ impl Requests {
                     changes.mode = Some(mode & !set_id_bits(mode)).filter(|&cleared| cleared != mode);
                 }
                 let handle = handle.map(|file| self.handles.get((id, file))).transpose()?;
+                if changes.size.is_some() && self.removes_privileges() {
+                    self.remove_capabilities(id).await?;
+                }
                 let truncation = changes.size.map(|_| fs.start_truncation(id));
                 let attr = Box::pin(fs.setattr(id, &changes, handle, caller)).await?;
                 self.note_wakeup(&attr, header.thread);

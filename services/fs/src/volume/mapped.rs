@@ -27,6 +27,11 @@ impl State {
         self.leases.get(ino).and_then(|node| node.grant.as_ref()).is_some_and(|grant| grant.covers(inode, range))
     }
 
+    /// The files that have collected stores.
+    pub(super) fn files_with_stores(&self) -> impl Iterator<Item = Ino> {
+        self.mirrors.iter().filter(|(_, mirror)| mirror.has_stores()).map(|(&ino, _)| ino)
+    }
+
     fn has_collected(&self, ino: Ino, range: &Range<u64>) -> bool {
         self.kernel(ino, |mirror| mirror.stores().has_page_in(range.clone()))
     }
@@ -152,5 +157,13 @@ impl Volume {
     /// Waits until the stores that the kernel has written back are in the buffer or have failed.
     pub(super) async fn await_stores(&self, ino: Ino) {
         self.until(|state| (!state.kernel(ino, Mirror::has_stores)).then_some(())).await;
+    }
+
+    /// Waits for the stores of all files that have some now.
+    pub(super) async fn await_all_stores(&self) {
+        let files: Vec<Ino> = self.lock().files_with_stores().collect();
+        for ino in files {
+            self.await_stores(ino).await;
+        }
     }
 }

@@ -215,7 +215,8 @@ impl Volume {
                     self.give_up(state, ino, Level::Shared);
                 }
                 state.require_log();
-                (state.write_back.writers().is_empty() && !state.log.has_changes()).then(|| {
+                let has_data = !state.write_back.writers().is_empty() || state.files_with_stores().next().is_some();
+                (!has_data && !state.log.has_changes()).then(|| {
                     let opens = state.leases.iter().flat_map(|(_, node)| node.opens.values());
                     let unreported = opens
                         .filter(|open| open.is_writable)

@@ -140,6 +140,7 @@ impl Volume {
         (offset, appends): (u64, bool),
         data: &Bytes,
         route: Route,
+        prepare: impl Future<Output = Result<()>>,
     ) -> Result<SentSize> {
         let (length, page, most) = (data.len() as u64, self.page_bytes(), u64::from(WRITE_BYTES_MAX));
         let request = match route {
@@ -150,6 +151,7 @@ impl Volume {
         if let Some(request) = request.as_ref().filter(|_| !appends) {
             self.lock().mirrors.entry(ino).or_default().add_waiting_write(request.id, offset, data.clone());
         }
+        prepare.await?;
         // A request holds a limited number of pages, so a long append from an unaligned buffer arrives in two parts.
         let is_first_part = appends && (most - page + 1..most).contains(&length);
         let is_second_part = appends && length < page && self.lock().kernel(ino, Mirror::awaits_append);
@@ -288,9 +290,7 @@ impl Volume {
 
     /// Makes everything durable for `syncfs`. Reports once that data was lost, and leaves that error to `fsync` too.
     pub async fn sync_for_kernel(self: &Arc<Self>) -> Result<()> {
-        let mapped: Vec<Ino> =
-            self.lock().mirrors.iter().filter(|(_, mirror)| mirror.has_stores()).map(|(&ino, _)| ino).collect();
-        join_all(mapped.into_iter().map(|ino| self.await_stores(ino))).await;
+        self.await_all_stores().await;
         let files = self.lock().write_back.writers();
         let flushed = join_all(files.iter().map(|&ino| self.await_flush(ino))).await;
         let synced: Vec<_> =
@@ -338,6 +338,7 @@ impl Volume {
     }
 
     pub async fn sync_all(self: &Arc<Self>) -> Result<()> {
+        self.await_all_stores().await;
         let deferred = self.sync_deferred(None).await;
         let files: BTreeSet<Ino> = {
             let state = self.lock();

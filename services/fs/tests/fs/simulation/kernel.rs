@@ -15,7 +15,7 @@ use filesystem::{
 };
 use futures::{
     FutureExt,
-    future::{BoxFuture, try_join_all},
+    future::{BoxFuture, ok, try_join_all},
 };
 use tokio::{sync, time::Instant};
 use types::SeededRandom;
@@ -115,7 +115,13 @@ impl Kernel {
         let Some((value, true)) = page.take() else { return Ok(()) };
         let _lock = self.write_back_lock.read().await;
         self.fs
-            .write_for_kernel(self.handle, (number as u64 * STRIDE, false), &vec![value].into(), Route::WriteBack)
+            .write_for_kernel(
+                self.handle,
+                (number as u64 * STRIDE, false),
+                &vec![value].into(),
+                Route::WriteBack,
+                ok(()),
+            )
             .await
             .map(drop)
     }
@@ -141,7 +147,7 @@ impl Kernel {
         *page = page.map(|(_, is_dirty)| (value, is_dirty));
         let locked = page.is_none().then_some(page);
         self.fs
-            .write_for_kernel(self.handle, (number as u64 * STRIDE, false), &vec![value].into(), Route::Cached)
+            .write_for_kernel(self.handle, (number as u64 * STRIDE, false), &vec![value].into(), Route::Cached, ok(()))
             .await?;
         drop(locked);
         Ok(())

@@ -10,7 +10,7 @@ use filesystem::{
 };
 use futures::{
     FutureExt,
-    future::{BoxFuture, try_join_all},
+    future::{BoxFuture, ok, try_join_all},
 };
 use tests_kit::{count, for_each_seed_in_parallel};
 use tokio::sync::{Mutex, RwLock};
@@ -97,7 +97,7 @@ impl Kernel {
         page.is_dirty = false;
         let _lock = self.write_back_lock.read().await;
         let data = page.bytes.clone().into();
-        drop(self.fs.write_for_kernel(self.handle, (OFFSETS[number], false), &data, Route::WriteBack).await);
+        drop(self.fs.write_for_kernel(self.handle, (OFFSETS[number], false), &data, Route::WriteBack, ok(())).await);
     }
 
     /// Returns a byte of a mapped page, and then stores into it.
@@ -121,7 +121,10 @@ impl Kernel {
         page.iter_mut().for_each(|page| page.bytes[byte] = value);
         let _locked = page.is_none().then_some(page);
         let offset = OFFSETS[number] + byte as u64;
-        self.fs.write_for_kernel(self.handle, (offset, false), &vec![value].into(), Route::Cached).await.map(drop)
+        self.fs
+            .write_for_kernel(self.handle, (offset, false), &vec![value].into(), Route::Cached, ok(()))
+            .await
+            .map(drop)
     }
 
     async fn msync(&self) -> Result<()> {
@@ -132,11 +135,20 @@ impl Kernel {
         self.fs.fsync(self.handle).await
     }
 
-    /// Changes the size beyond the last page.
-    async fn truncate(&self, extra: u64) -> Result<()> {
+    /// Sets each size in turn while the dirty pages are held back.
+    async fn resize(&self, sizes: &[u64]) -> Result<()> {
         let _locks = (self.inode_lock.lock().await, self.write_back_lock.write().await);
-        let changes = SetAttr { size: Some(FILE_BYTES + extra), ..SetAttr::default() };
-        self.fs.setattr(self.id, &changes, None, ROOT).await.map(drop)
+        for &size in sizes {
+            self.fs.setattr(self.id, &SetAttr { size: Some(size), ..SetAttr::default() }, None, ROOT).await?;
+        }
+        Ok(())
+    }
+
+    /// Changes the size beyond the last page. The kernel then drops its pages.
+    async fn truncate(&self, extra: u64) -> Result<()> {
+        self.resize(&[FILE_BYTES + extra]).await?;
+        self.drop_pages(self.id, 0..FILE_BYTES).await;
+        Ok(())
     }
 }
 
@@ -220,11 +232,50 @@ fn the_second_of_two_truncations_reports_that_its_dirty_pages_are_lost() {
         for (byte, kernel) in kernels.iter().enumerate() {
             kernel.access(0, byte, Some(1)).await?;
         }
-        futures::try_join!(kernels[0].truncate(1), kernels[1].truncate(2))?;
+        futures::try_join!(kernels[0].resize(&[FILE_BYTES + 1]), kernels[1].resize(&[FILE_BYTES + 2]))?;
         let synced = [kernels[0].msync().await, kernels[1].msync().await];
         let stored = kernels[0].fs.read(kernels[0].handle, 0, 2).await?;
         let outcomes = [([Ok(()), Err(Errno::EIO)], [1, 0]), ([Err(Errno::EIO), Ok(())], [0, 1])];
         assert!(outcomes.contains(&(synced, [stored[0], stored[1]])), "{synced:?} {stored:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_store_beyond_a_truncation_stays_lost_when_the_file_grows_again() {
+    script(false, async |_, one, other| {
+        let (truncating, storing) = (Kernel::attach(one).await?, Kernel::attach(other).await?);
+        truncating.access(0, 0, Some(1)).await?;
+        storing.access(0, 1, Some(2)).await?;
+        storing.access(2, 0, Some(3)).await?;
+        truncating.resize(&[OFFSETS[1], FILE_BYTES]).await?;
+        storing.msync().await?;
+        assert_eq!((storing.access(0, 1, None).await?, storing.access(2, 0, None).await?), (2, 0));
+        Ok(())
+    });
+}
+
+#[test]
+fn an_unmount_waits_for_collected_stores() {
+    script(false, async |world, one, other| {
+        let (leaving, slow) = (Kernel::attach(one).await?, Kernel::attach(other).await?);
+        let third = mount(world, 2, false).await;
+        leaving.access(0, 0, Some(1)).await?;
+        slow.access(0, 1, Some(2)).await?;
+        let held_back = slow.write_back_lock.write().await;
+        let changes = SetAttr { mode: Some(0o600), ..SetAttr::default() };
+        let recall = third.setattr(slow.id, &changes, None, ROOT);
+        let unmount = async {
+            pause(500).await;
+            leaving.fs.unmount().await
+        };
+        let resume = async {
+            pause(1000).await;
+            drop(held_back);
+            Ok(())
+        };
+        futures::try_join!(recall, unmount, resume)?;
+        assert_eq!(slow.fs.read(slow.handle, 0, 2).await?, [1, 2][..]);
         Ok(())
     });
 }

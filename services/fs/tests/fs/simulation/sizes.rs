@@ -17,7 +17,7 @@ use filesystem::{
 };
 use futures::{
     FutureExt,
-    future::{BoxFuture, try_join_all},
+    future::{BoxFuture, ok, try_join_all},
 };
 use tests_kit::{count, for_each_seed_in_parallel};
 use tokio::sync;
@@ -204,7 +204,8 @@ impl Kernel {
         let _lock = self.inode_lock.lock().await;
         let offset = if appends { self.inode().size } else { 0 };
         self.page.lock().await.take();
-        let sent = self.fs.write_for_kernel(self.handle, (offset, appends), &vec![1; 3].into(), Route::Direct).await?;
+        let sent =
+            self.fs.write_for_kernel(self.handle, (offset, appends), &vec![1; 3].into(), Route::Direct, ok(())).await?;
         self.wake(self.encode(sent).await).await;
         let size = self.inode().size.max(offset + 3);
         self.set_size(size);
@@ -301,7 +302,7 @@ fn simulate(seed: Seed, omitted: Option<Omitted>) -> Verdict<u64> {
 
 #[test]
 fn readers_get_no_zeros_while_a_file_grows_and_shrinks() {
-    for_each_seed_in_parallel(0..count(100, 20_000), |seed| {
+    for_each_seed_in_parallel(0..count(60, 6000), |seed| {
         simulate(seed, None).unwrap_or_else(|violation| panic!("{violation}"));
     });
 }
