@@ -71,16 +71,18 @@ pub(crate) async fn creation_times(cluster: &Cluster) -> Result<BTreeMap<String,
     Ok(buckets.into_iter().map(|usage| (usage.bucket.name, usage.bucket.created_ms)).collect())
 }
 
-/// Sets a subresource of a bucket. Fails with `Exists` if the bucket has it.
+/// Sets a subresource of a bucket. Fails with `Exists` if the bucket has it with another document.
 pub(crate) async fn add_setting(cluster: &Cluster, name: &str, setting: &str, document: &str) -> Result<()> {
     let administration = administration(cluster).await?;
     let client = administration.as_privileged_user(&administration.bucket_owner(name).await?).await?;
     let bucket = Bucket { client: &client, name };
     let add = async {
-        if bucket.read_settings().await?.contains_key(setting) {
-            return Err(Error::exists("the bucket has got this setting since the restore"));
+        match bucket.read_settings().await?.get(setting) {
+            None => Ok(bucket.setting("PUT", "", setting, document).await.map(drop)?),
+            // An interrupted call has set it.
+            Some(own) if Element::parse(own.as_bytes()) == Element::parse(document.as_bytes()) => Ok(()),
+            Some(_) => Err(Error::exists("the bucket has got this setting since the restore")),
         }
-        Ok(bucket.setting("PUT", "", setting, document).await.map(drop)?)
     };
     add.await.and(client.close().await)
 }

@@ -5,13 +5,14 @@
 //! pool.json                           the number of objects
 //! ```
 //!
-//! `XX` is the first byte of the object's position in a listing. The file's inode number is the object's version, and its
-//! xattr `user.ika.sizes` has the bytes of the data and of the whole file. restic's tools keep that xattr when they cut
-//! the file.
+//! `XX` is the first byte of the object's position in a listing. The file's inode number is the object's version, and
+//! its xattr `user.ika.sizes` has the bytes of the data and of the whole file. restic's tools keep that xattr when they
+//! cut the file.
 //!
 //! Invariants
 //! 1. The data, xattrs and omap in a file come from one version of the object.
-//! 2. An object that a restore has not finished has the xattr `ika.restoring`.
+//! 2. An object that a restore has not finished has the xattr `ika.restoring` and the modification time 1 ms.
+//!    A client's write keeps the xattr, but changes the time.
 
 mod restore;
 mod save;
@@ -19,7 +20,7 @@ mod selection;
 
 use backup_repository::{Node, Xattr};
 use base64::{Engine, engine::general_purpose::STANDARD};
-use client::{Error, ObjectName, Result};
+use client::{Error, ObjectName, Result, XattrMap};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 pub(crate) use restore::{find_losses, restore};
 pub(crate) use save::save;
@@ -31,6 +32,8 @@ const PROPERTIES: &str = "pool.json";
 const SIZES_XATTR: &[u8] = b"user.ika.sizes";
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b',').add(b'/');
 const OBJECTS_AT_ONCE: usize = 8;
+const UNFINISHED_XATTR: &str = "ika.restoring";
+const UNFINISHED_MS: u64 = 1;
 
 #[derive(Serialize, Deserialize)]
 struct Properties {
@@ -74,6 +77,10 @@ fn object_name(file: &Node) -> Result<ObjectName> {
     let invalid = |_| Error::damaged(format!("the backup's file `{}` names no object", file.name));
     let [namespace, key, name] = <[Vec<u8>; 3]>::try_from(parts).map_err(invalid)?;
     Ok(ObjectName { namespace, key, name })
+}
+
+fn is_unfinished(xattrs: &XattrMap, modified_ms: u64) -> bool {
+    modified_ms == UNFINISHED_MS && xattrs.contains_key(UNFINISHED_XATTR.as_bytes())
 }
 
 fn record_sizes(file: &mut Node, data_bytes: u64) {

@@ -93,17 +93,16 @@ impl Held {
                     return Ok(format!("skipped {key}: the restored bucket has been removed"));
                 }
                 let document = bucket::without_existing_objects(&document).unwrap_or(document);
-                let added = Box::pin(bucket::add_setting(&self.cluster, bucket, name, &document)).await;
+                Box::pin(bucket::add_setting(&self.cluster, bucket, name, &document)).await?;
                 let mut line = format!("applied the setting `{name}` of bucket:{bucket}");
-                // An interrupted call may have applied the rules already.
-                if name == bucket::REPLICATION && added.as_ref().err().is_none_or(|it| it.kind == ErrorKind::Exists) {
+                if name == bucket::REPLICATION {
                     let count = bucket::administration(&self.cluster).await?.replicate_since(bucket, begun_ms).await?;
                     line += &format!(
                         "; versions written since the restore and now sent: {count}; `ika s3 replication resync` also \
                          sends the restored ones"
                     );
                 }
-                added.map(|()| line)
+                Ok(line)
             }
             _ => Err(Error::invalid("a later release of ika has paused it")),
         }

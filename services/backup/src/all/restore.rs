@@ -181,8 +181,8 @@ impl Restore<'_> {
     async fn begin(&self) -> Result<RestoreRecord> {
         let Self { cluster, plan, log, .. } = *self;
         for source in Survey::take(cluster).await?.complete()? {
-            // The restore adds to the objects of a pool, and names each conflict.
-            if matches!(source, Source::Objects(_)) {
+            // The restore adds no object of an application to that pool.
+            if matches!(source, Source::Objects(_)) && !plan.inventory.sources.contains(&source) {
                 continue;
             }
             if let Source::Volume(file_system, None) = &source
@@ -192,7 +192,7 @@ impl Restore<'_> {
             }
             return Err(Error::exists(format!(
                 "the cluster already has {source}; `all` is restored only into a cluster without buckets, images, \
-                 subvolumes and files, so restore single sources instead"
+                 subvolumes, files and objects, so restore single sources instead"
             )));
         }
         let Df { stats, .. } = cluster.command_as("df", CommandArguments::new()).await?;

@@ -8,7 +8,10 @@ use bytes::Bytes;
 use client::{Cluster, Error, ErrorKind, Object, OpBuilder, Result, SubOpResult};
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::{Attribute, DIRECTORY, OBJECTS_AT_ONCE, PROPERTIES, Properties, Selection, data_bytes, object_name};
+use super::{
+    Attribute, DIRECTORY, OBJECTS_AT_ONCE, PROPERTIES, Properties, Selection, UNFINISHED_MS, UNFINISHED_XATTR,
+    data_bytes, is_unfinished, object_name,
+};
 use crate::{
     contents::Contents,
     findings::{Findings, concerns_one_item},
@@ -17,7 +20,6 @@ use crate::{
     saver::length,
 };
 
-const UNFINISHED_XATTR: &str = "ika.restoring";
 /// A run of zeroes of this length becomes a hole. Shorter ones would need too many sub-operations.
 const HOLE_BYTES: usize = 256 << 10;
 /// The sub-operations and the bytes that one operation collects, besides its guards.
@@ -109,7 +111,7 @@ impl Target<'_> {
             return Err(Error::internal("unexpected reply type from the OSD"));
         };
         let options = self.restorer.options;
-        if !xattrs.contains_key(UNFINISHED_XATTR.as_bytes()) {
+        if !is_unfinished(xattrs, *modified_ms) {
             if options.is_part_of_all || !options.force {
                 if (*found_size, *modified_ms) != (size, file.mtime.milliseconds()) {
                     let remark = format!("a client has written `{}`, and that object stays", object.name());
@@ -154,7 +156,7 @@ struct Writing<'a> {
 impl Writing<'_> {
     async fn add(&mut self, bytes: usize, step: impl FnOnce(OpBuilder) -> OpBuilder) -> Result<()> {
         if self.steps == STEPS_MAX || (self.steps > 0 && self.bytes + bytes > OPERATION_BYTES_MAX) {
-            let part = take(&mut self.operation).set_xattr(UNFINISHED_XATTR, "1");
+            let part = take(&mut self.operation).set_xattr(UNFINISHED_XATTR, "1").modified_at(UNFINISHED_MS);
             let version = self.object.operate(part).await?.user_version;
             self.operation = OpBuilder::new().assert_version(version);
             self.version = Some(version);

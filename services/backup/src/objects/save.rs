@@ -9,7 +9,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{
     Attribute, Base64, DIRECTORY, OBJECTS_AT_ONCE, PROPERTIES, Properties, Selection, data_bytes, file_name,
-    record_sizes,
+    is_unfinished, record_sizes,
 };
 use crate::{
     Backup,
@@ -133,6 +133,9 @@ impl Scan<'_> {
         else {
             return Err(unexpected_reply());
         };
+        if is_unfinished(&xattrs, modified_ms) {
+            return Err(Error::damaged("a restore has not finished it"));
+        }
         let version = first.user_version;
         let has_changed = Cell::new(false);
         let same_version = || OpBuilder::new().assert_version(version);

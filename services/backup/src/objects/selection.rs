@@ -4,6 +4,7 @@ use std::{future::ready, sync::Arc};
 
 use client::{Cluster, Error, ObjectName, Pool, PublishedMap, Result};
 use futures::{Stream, StreamExt, TryStreamExt, stream};
+use s3::Administration;
 use types::{Cursor, limits};
 
 use crate::all::is_internal;
@@ -21,6 +22,8 @@ pub(crate) fn is_reserved(pool: &str) -> bool {
 pub(crate) struct Selection {
     pub pool: Pool,
     map: Arc<PublishedMap>,
+    /// Release 3 did not tag the pool of a storage class.
+    is_untagged_class: bool,
 }
 
 impl Selection {
@@ -30,15 +33,16 @@ impl Selection {
         }
         let pool = cluster.pool(name).await?;
         let map = cluster.map();
-        if !map.pools.contains_key(&pool.id()) {
+        let Some(entry) = map.pools.get(&pool.id()) else {
             return Err(Error::not_found(format!("the pool `{name}` has been removed")));
-        }
-        Ok(Self { pool, map })
+        };
+        let is_untagged_class = entry.applications.is_empty() && Box::pin(has_storage_class(cluster, name)).await?;
+        Ok(Self { pool, map, is_untagged_class })
     }
 
     pub fn includes(&self, name: &ObjectName) -> bool {
         let applications = &self.map.pools[&self.pool.id()].applications;
-        !belongs_to_service(name, |application| applications.contains_key(application))
+        !belongs_to_service(name, |tag| applications.contains_key(tag) || (tag == "rgw" && self.is_untagged_class))
     }
 
     /// Whether there is one among the first `listed_max` objects of the pool.
@@ -61,6 +65,11 @@ impl Selection {
             .map_ok(move |names: Vec<ObjectName>| stream::iter(names.into_iter().filter_map(with_position)))
             .try_flatten()
     }
+}
+
+async fn has_storage_class(cluster: &Cluster, pool: &str) -> Result<bool> {
+    let Some(s3) = Administration::open_existing(cluster.clone()).await? else { return Ok(false) };
+    Ok(s3.storage_classes().await?.iter().any(|(_, name)| name == pool))
 }
 
 fn belongs_to_service(object: &ObjectName, is_tagged: impl Fn(&str) -> bool) -> bool {

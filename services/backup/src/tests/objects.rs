@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use client::{ErrorKind, Object, ObjectName, Pool};
 use futures::TryStreamExt;
+use tokio::sync::Notify;
 
 use super::{
     all::{back_up_all, command, create_image, restore, sources},
@@ -70,7 +71,8 @@ async fn all_brings_back_the_objects_of_applications_and_no_raw_object_of_a_serv
     command(&old.cluster, "osd pool application enable own ledger").await;
     let shared = new_pool(&old, "shared").await;
     create_image(&block::Images::new(&old.cluster, "shared", "").await.unwrap(), "disk").await;
-    old.s3.set_storage_class("COLD", "shared").await.unwrap();
+    new_pool(&old, "cold").await;
+    old.s3.set_storage_class("COLD", "cold").await.unwrap();
     old.ada.0.create_bucket("photos").await.unwrap();
     old.ada.put("photos/a", &[("x-amz-storage-class", "COLD")], vec![1; 5 << 20]).await;
     let found = Survey::take(&old.cluster).await.unwrap().complete().unwrap();
@@ -78,6 +80,10 @@ async fn all_brings_back_the_objects_of_applications_and_no_raw_object_of_a_serv
         found.into_iter().map(String::from).collect::<Vec<_>>(),
         ["image:shared/disk", "bucket:photos", "objects:own"]
     );
+    // As release 3 has left it.
+    let untag = [("pool", "cold"), ("app", "rgw"), ("yes_i_really_mean_it", "true")];
+    let untag = untag.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    old.cluster.command("osd pool application disable", untag.into(), "").await.unwrap();
     shared.object("note").write_full("beside the image").await.unwrap();
     assert_eq!(back_up_all(&old, &old, 1).await.failure, None);
 
@@ -89,11 +95,30 @@ async fn all_brings_back_the_objects_of_applications_and_no_raw_object_of_a_serv
     assert_eq!(saved.made[2].summary.bytes_read, "22keynew".len() as u64, "only the changed objects are read");
     assert_eq!(saved.made[3].summary.size, "beside the image".len() as u64);
 
-    // As if a client had written one object, and an interrupted restore had begun another.
     let new = S3Site::start().await;
     let copy = new_pool(&new, "own").await;
+    copy.object("small/3").write_full("live").await.unwrap();
+    assert!(restore(&new, &old, &|_| {}).await.unwrap_err().message.contains("already has objects:own"));
+    copy.object("small/3").remove().await.unwrap();
+    let reached = Notify::new();
+    let say = |line: &str| {
+        if line.starts_with("restoring objects:own") {
+            reached.notify_one();
+        }
+    };
+    tokio::select! {
+        biased;
+        () = reached.notified() => {}
+        outcome = restore(&new, &old, &say) => panic!("not interrupted: {outcome:?}"),
+    }
+    // As if that call had begun two objects, and a client had then written one of them.
+    for name in ["large", "small/3"] {
+        let part = copy.object(name).update().write_full("part").set_xattr("ika.restoring", "1");
+        part.modified_at(1).run().await.unwrap();
+    }
     copy.object("small/3").write_full("newer").await.unwrap();
-    copy.object("large").update().write_full("part").set_xattr("ika.restoring", "1").run().await.unwrap();
+    let meanwhile = new.back_up("objects:own").await.check_complete().unwrap_err();
+    assert!(meanwhile.message.ends_with("`large`: a restore has not finished it"), "{meanwhile}");
     let problems = restore(&new, &old, &|_| {}).await.unwrap().problems;
     assert!(problems.len() == 1 && problems[0].contains("small/3`, and that object stays"), "{problems:?}");
     let mut expected = describe_all(&pool).await;

@@ -190,7 +190,7 @@ impl Files<'_> {
         Ok(())
     }
 
-    /// The continuation of a restore of `all` leaves a finished directory as it is, because a client may have changed it.
+    /// The continuation of a restore of `all` keeps a finished directory, because a client may have changed it.
     /// If the restore has added anything below, the directory gets its saved permissions, which may protect that.
     async fn finish_directory(&self, id: InodeId, node: &Node, path: &str, has_grown: bool) -> Result<()> {
         // The root is finished last.
@@ -372,7 +372,10 @@ impl Files<'_> {
                 mount.remove_xattr(id, &name, root).await?;
             }
         }
-        for xattr in &node.extended_attributes {
+        // The access ACL sets the mode, which makes the entry look finished.
+        let (acl, others): (Vec<_>, Vec<_>) =
+            node.extended_attributes.iter().partition(|xattr| xattr.name() == b"system.posix_acl_access");
+        for xattr in others.into_iter().chain(acl) {
             mount.set_xattr(id, xattr.name(), xattr.value(), 0, root).await?;
         }
         let time =
