@@ -40,8 +40,13 @@ impl MountEntry {
         })
     }
 
+    /// Whether this is a file volume whose `umount` waits for its worker.
+    pub fn is_on_loop_device(&self) -> bool {
+        self.file_system == "fuseblk.ika"
+    }
+
     fn with_volume_source(mut self) -> Self {
-        if self.file_system == "fuseblk.ika"
+        if self.is_on_loop_device()
             && let Some(source) = fuse::Mount::source_on_loop_device(&self.device)
         {
             self.source = source.into();

@@ -232,7 +232,13 @@ impl Node {
         if let Some(target) = staged.publication()? {
             return Err(Fault::precondition(format!("volume `{id}` is still published at {}", target.display())));
         }
-        if staged.mount_on(&path)?.is_some() {
+        if let Some(mount) = staged.mount_on(&path)? {
+            if mount.is_on_loop_device() {
+                // Without a worker, `umount` would wait for as long as the keeper holds the device.
+                let label = keeper::Label { mount: mount.device, ..keeper::Label::default() };
+                let dropped = keeper::exchange(self.keeper.clone(), label, None).await;
+                dropped.map_err(Fault::io("drop the descriptors of the mount"))?;
+            }
             programs::unmount(&path, false).await?;
         }
         self.mounter.call(protocol::STOP, id).await

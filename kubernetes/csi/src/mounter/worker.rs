@@ -233,7 +233,12 @@ impl Worker {
 
     /// Takes the mount of an earlier worker from the keeper, unless an earlier attempt has done so.
     async fn inherit(&mut self) -> Result<Option<fuse::Standby>> {
-        self.label.mount = staging_mount(&self.staging)?.map(|mount| mount.device).unwrap_or_default();
+        let mount = staging_mount(&self.staging)?.map(|mount| mount.device).unwrap_or_default();
+        // The `umount` of a `fuseblk` mount waits until a worker replies or no process holds the device.
+        if mount != self.label.mount && self.descriptors.as_deref().is_some_and(keeper::is_mounted) {
+            self.withdraw().await;
+        }
+        self.label.mount = mount;
         self.descriptors.take_if(|held| self.label.mount.is_empty() || !keeper::is_mounted(held));
         if self.descriptors.is_none()
             && let Some((label, descriptors)) = self.exchange(self.label.clone(), None).await?

@@ -92,10 +92,14 @@ async fn a_restored_file_volume_equals_its_snapshot() {
     harness.assert_empty().await;
 }
 
+fn is_older_than_linux(version: [u32; 2]) -> bool {
+    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    release.split('.').map_while(|part| part.parse::<u32>().ok()).lt(version)
+}
+
 /// `None`, and the test counts as skipped, unless the kernel lets a process continue the mount of another.
 async fn harness_for_takeovers() -> Option<Harness> {
-    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
-    if release.split('.').map_while(|part| part.parse::<u32>().ok()).lt([6, 9]) {
+    if is_older_than_linux([6, 9]) {
         tests_kit::skip("this test needs Linux 6.9");
         return None;
     }
@@ -169,8 +173,11 @@ assert select.select([worker], [], [], 120)[0]'"
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_storage_class_defers_metadata_and_a_stopping_mounter_loses_none() {
-    let Some(harness) = harness_for_takeovers().await else { return };
+async fn a_mount_that_defers_metadata_ends_with_a_crash_and_survives_an_orderly_restart() {
+    if is_older_than_linux([7, 3]) || !std::path::Path::new("/dev/loop-control").exists() {
+        return tests_kit::skip("this test needs loop devices, and Linux 7.3, which passes `syncfs` on");
+    }
+    let Some(harness) = Harness::with_nodes(Kind::File).await else { return };
     let mounter = harness.mounter("a").await;
     let _node = harness.node("a").await;
     let create = async |name: &str, value: &str| {
@@ -182,12 +189,26 @@ async fn a_storage_class_defers_metadata_and_a_stopping_mounter_loses_none() {
     let volume = create("v", "true").await.unwrap().volume.unwrap().volume_id;
     let claim = Claim::attached(&harness, &volume, "a", "", AccessMode::SINGLE_NODE_WRITER).await;
     claim.mount("pod").await;
-    let write = "test ! -e /dev/loop-control || findmnt -no FSTYPE pod | grep -x fuseblk.ika
-        mkdir pod/d; echo kept >pod/d/new; mv pod/d/new pod/d/f";
-    shell(&harness, write).await;
+    // A successor would not know which changes were lost. The mounter replaces the staging mount.
+    let crash = format!(
+        "mkdir pod/d; sync -f pod; kill -9 {}
+        timeout 60 sh -c 'while mkdir pod/e && rmdir pod/e; do :; done; until ls {}/d; do sleep 0.1; done'
+        if ls pod/d; then false; fi",
+        mounter.workers()[0],
+        claim.staging().path
+    );
+    shell(&harness, &crash).await;
+    claim.mount("pod").await;
+    shell(&harness, "echo kept >pod/d/new; mv pod/d/new pod/d/f").await;
     mounter.stop().await;
-    let _mounter = harness.mounter("a").await;
+    let second = harness.mounter("a").await;
     shell(&harness, "grep kept pod/d/f").await;
+
+    // The unstage must not wait for a worker that cannot reach the cluster.
+    shell(&harness, "mv client.csi.toml absent.toml").await;
+    second.stop().await;
+    let _third = harness.mounter("a").await;
+    assert!(claim.stage().await.unwrap_err().message.contains("cannot connect to the cluster"));
     claim.release("pod").await;
 }
 
