@@ -278,6 +278,10 @@ impl Server {
                 self.orphans.is_due = true;
                 self.jobs.tick();
                 self.check_sessions();
+                // A logged change cannot be refused, and would use up the space that is reserved for removals.
+                if self.config.is_full {
+                    self.recall_all_exclusive();
+                }
             }
             Event::Drain => self.drain(),
         }

@@ -1,8 +1,8 @@
-//! The MDS checks a deferred rename itself, and announces that it knows such entries.
+//! What the MDS announces and checks for deferred changes.
 
 use mds_state::{
     Credentials, Errno, FileKind, ROOT, Timestamp,
-    deferred::{Change, ChangeKind, LogEntry},
+    deferred::{ALL_EXCLUSIVE, Change, ChangeKind, LogEntry},
     memory::Objects,
     protocol::{
         Claim, ClientMessage, Hello, Operation, RENAME_EXCHANGE, RENAME_NO_REPLACE, Request, SLOTS, ServerMessage,
@@ -48,4 +48,21 @@ fn a_deferred_rename_must_agree_with_the_stored_entries() {
     assert_eq!(rename(directory, ["d", "other"], 0, 0), Err(Errno::EISDIR));
     assert_eq!(rename(new, ["new", "old"], 0, old), Ok(()));
     assert_eq!(["new", "old"].map(|text| done(volume, 1, Operation::Lookup(name(ROOT, text)))), [0, new]);
+}
+
+#[test]
+fn a_full_pool_recalls_the_exclusive_leases() {
+    let volume = &mut open(Objects::default());
+    volume.connect(1);
+    let ino = done(volume, 1, create(ROOT, "f", FileKind::File, false));
+    volume.call(1, 0, Operation::Delegate { inos: vec![ino], needs_numbers: false }).unwrap().unwrap();
+    for is_full in [false, true] {
+        volume.server.config.is_full = is_full;
+        volume.wait(1);
+        let mut messages = volume.sent.iter().map(|(_, message)| message);
+        assert_eq!(
+            messages.any(|message| matches!(message, ServerMessage::Recall { ino: ALL_EXCLUSIVE, .. })),
+            is_full
+        );
+    }
 }

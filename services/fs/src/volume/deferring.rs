@@ -513,6 +513,7 @@ impl Volume {
 
     /// Keeps a file from getting a durable name without the data that was written to it.
     async fn await_data(self: &Arc<Self>, ino: Ino) -> Result<()> {
+        self.await_stores(ino).await;
         self.await_flush(ino).await?;
         self.lock().write_errors.unseen(ino).map_or(Ok(()), Err)
     }
