@@ -6,7 +6,9 @@
 //!
 //! Invariants
 //! 1. The object has not changed between the read and the rewrite.
-//! 2. Holes, compressed data and shared blocks stay as they are, so a rewrite never adds to the used space.
+//! 2. Holes, compressed data and shared blocks stay as they are, so a rewrite never adds to the used space. A write
+//!    would also move a thin pack out of its segment; that needs a load, which cancels the rewrite.
+//! 3. After a read has met damage, nothing is rewritten until the store is opened again.
 
 use std::ops::Range;
 

@@ -385,7 +385,10 @@ impl Engine {
                     return Ok(Answer::Found(StoreReadResult::Data(bytes)));
                 }
                 Err(error) if self.state().changes_of(object) == found.changes => {
-                    let damaged = &mut self.state().damaged;
+                    let mut state = self.state();
+                    // A device that has lost data gets no writes that it does not need.
+                    state.defragments = false;
+                    let damaged = &mut state.damaged;
                     if damaged.len() < DAMAGED_OBJECTS_MAX && !damaged.contains(object) {
                         damaged.push(object.clone());
                     }

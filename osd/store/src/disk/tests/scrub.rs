@@ -159,3 +159,16 @@ fn damaged_data_is_not_rewritten_with_a_new_checksum() {
         store.engine.settle().unwrap();
     }
 }
+
+#[test]
+fn a_device_that_has_lost_data_is_not_defragmented() {
+    let store = Store::with_image(24 << 20);
+    store.commit(StoreOp::Remove { object: object(1) });
+    store.write(2, 0, vec![1; 4096].into());
+    store.take_reads();
+    store.engine.read(&scrub_read(2)).unwrap();
+    store.disk.inner.flip_bit(store.take_reads()[0] as usize, 0);
+    assert!(store.engine.read(&scrub_read(2)).is_err());
+    store.commit(StoreOp::Remove { object: object(2) });
+    assert_eq!(store.scrub(), 0);
+}
