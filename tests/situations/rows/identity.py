@@ -62,7 +62,7 @@ def newer_data(world: World) -> Iterator[None]:
 def expect_equal_replicas(world: World) -> None:
     world.cluster.wait_until_clean()
     with world.paused():
-        until("all replicas and shards agree", lambda: expect(not (pgs := differing_pgs(world)), f"{pgs}") or True)
+        until("all replicas and shards agree", lambda: not differing_pgs(world))
 
 
 def older_host(world: World) -> None:
