@@ -4,9 +4,10 @@
 
 use std::sync::Arc;
 
-use client::{Cluster, Error, PublishedMap, Result};
+use client::{Cluster, CommandArguments, Error, PublishedMap, Result};
 use map::Pool;
 use protection::{S3_DATA_POOL, Stage};
+use replies::osd::OsdStat;
 use s3::Administration;
 
 use crate::{console::Console, s3_storage::move_class};
@@ -15,6 +16,13 @@ const STANDARD: &str = "STANDARD";
 
 fn managed_pools(map: &PublishedMap) -> impl Iterator<Item = (&Arc<Pool>, Stage)> {
     map.pools.values().filter_map(|pool| Some((pool, Stage::of(pool)?)))
+}
+
+/// A map with all acknowledged changes. Unlike `refresh_map`, this waits for a leader, which runs `osd stat`.
+async fn leaders_map(cluster: &Cluster) -> Result<Arc<PublishedMap>> {
+    let stat: OsdStat = cluster.command_as("osd stat", CommandArguments::new()).await?;
+    cluster.refresh_map().await?;
+    cluster.wait_for(|map| map.epoch.0 >= stat.epoch).await
 }
 
 /// The pool of the class STANDARD, if the operator has chosen it.
@@ -30,7 +38,7 @@ pub(crate) async fn check(cluster: &Cluster, words: &[&str]) -> Result<()> {
         return Ok(());
     }
     let Some(s3) = Administration::open_existing(cluster.clone()).await? else { return Ok(()) };
-    let Some(pool) = operators_pool(&*cluster.refresh_map().await?, &s3).await? else { return Ok(()) };
+    let Some(pool) = operators_pool(&*leaders_map(cluster).await?, &s3).await? else { return Ok(()) };
     Err(Error::invalid(format!(
         "the operator has put the S3 data in pool {pool}, which ika does not change; see `ika s3 storage-class move`"
     )))
@@ -38,7 +46,7 @@ pub(crate) async fn check(cluster: &Cluster, words: &[&str]) -> Result<()> {
 
 /// Completes the move that the monitors have recorded, if there is one.
 pub(crate) async fn move_data(cluster: &Cluster, console: Console) -> Result<()> {
-    let map = cluster.refresh_map().await?;
+    let map = leaders_map(cluster).await?;
     if !managed_pools(&map).any(|(_, stage)| stage.is_moving()) {
         return Ok(());
     }
@@ -53,7 +61,7 @@ pub(crate) async fn move_data(cluster: &Cluster, console: Console) -> Result<()>
     }
     let classes = s3.storage_classes().await?;
     // Another command may have chosen another target meanwhile.
-    let latest = cluster.refresh_map().await?;
+    let latest = leaders_map(cluster).await?;
     let stages =
         |map: &PublishedMap| managed_pools(map).map(|(pool, stage)| (pool.id, stage.is_target())).collect::<Vec<_>>();
     if stages(&latest).iter().any(|stage| !stages(&map).contains(stage)) {

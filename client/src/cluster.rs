@@ -228,8 +228,8 @@ impl Cluster {
         map.map(|map| Arc::clone(&map)).map_err(|_| closed())
     }
 
-    /// Fetches a cluster map with every change that the monitors had acknowledged at the time of the call. While they have
-    /// no leader that replies, it fetches the map of the monitor that it reaches.
+    /// Fetches a cluster map with every change that the monitors had acknowledged at the time of the call. If the
+    /// monitor that it reaches has no contact with a leader, or is older than release 5, it gets that monitor's map.
     pub async fn refresh_map(&self) -> Result<Arc<PublishedMap>> {
         let have = self.map().epoch();
         let share = match self.ask_monitors(ControlRequest::GetMaps { have }).await? {

@@ -44,7 +44,7 @@ const PATIENCE: Duration = Duration::from_secs(8);
 const NO_LEADER_PATIENCE: Duration = Duration::from_secs(1);
 /// How long one call to another monitor may take. A synced write on a busy disk, and some more.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long a request for maps waits for the leader's epoch. Shorter than the probes that look for a running monitor.
+/// How long a request for maps waits for the leader's epoch.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Pause before the same leader is asked again.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -164,10 +164,11 @@ impl Service {
         Ok(())
     }
 
-    /// The maps after `have`. OSDs and monitors learn from their peers which epoch they need, so they do not wait.
+    /// The maps after `have`. OSDs and monitors learn from their peers which epoch they need, so they do not wait. Nor
+    /// does a first request, which may only test whether a monitor runs.
     async fn share_maps(&self, peer: &ControlPeer, have: Epoch) -> Result<MapShare> {
         self.check_reader(peer, have)?;
-        if !matches!(peer.entity.kind, EntityKind::Osd | EntityKind::Mon) {
+        if have > Epoch::ZERO && !matches!(peer.entity.kind, EntityKind::Osd | EntityKind::Mon) {
             self.catch_up(peer).await?;
         }
         Ok(self.shared.read().share_for(have, peer.release))

@@ -82,7 +82,7 @@ impl Leader {
                     None => Verdict::Queue,
                 })
             }
-            ControlRequest::GetMaps { have } => Ok(Verdict::Now(ControlReply::Maps(state.share(*have)))),
+            ControlRequest::GetMaps { have } => Ok(Verdict::IfLeading(ControlReply::Maps(state.share(*have)))),
             ControlRequest::Beacon { osd, nonce, epoch, lowest_needed, usage } => {
                 // A follower may publish an entry that this leader has given up on.
                 memory.lineage.note_epoch(now, *osd, *epoch, state.epoch().next());
