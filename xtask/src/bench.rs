@@ -31,12 +31,20 @@ enum Build<'a> {
     Given(&'a str),
 }
 
+/// The command of `ika-bench` that the arguments select, or `None` for the default one.
+fn command_name<'a>(arguments: &[&'a str]) -> Option<&'a str> {
+    let first = arguments.first().copied().filter(|first| !first.starts_with('-'));
+    let after_options = || arguments.iter().copied().find(|word| IN_PROCESS.contains(word));
+    let implies_ladder = |word: &&str| matches!(*word, "--targets" | "--contract" | "--layers" | "--local-sockets");
+    first.or_else(after_options).or_else(|| arguments.iter().any(implies_ladder).then_some("ladder"))
+}
+
 pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let (build, arguments) = plan(arguments.iter().map(String::as_str).collect())?;
     if arguments.contains(&"--help") {
         return steps::cargo(root, &["run", "--locked", "--quiet", "--bin", "ika-bench", "--", "--help"]);
     }
-    let name = arguments.first().copied().filter(|first| !first.starts_with('-'));
+    let name = command_name(&arguments);
     let mut paths: Vec<PathBuf> = env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect();
     if name.is_none() || arguments.iter().any(|word| matches!(*word, "--compare" | "--targets" | "--contract")) {
         paths.push(install_peers(root)?);

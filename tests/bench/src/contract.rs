@@ -50,7 +50,7 @@ impl Contract {
 
     /// Prints each promise with what was measured; fails when one is missed or was not measured.
     pub fn check(&self, ratios: &[Series]) -> Result<()> {
-        println!();
+        eprintln!();
         let missed = self.promise.iter().filter(|promise| !promise.is_kept(ratios)).count();
         ensure!(missed == 0, "{missed} of {} performance targets were missed", self.promise.len());
         Ok(())
@@ -76,7 +76,7 @@ impl Promise {
             }
         };
         let measured = ratio.map_or_else(|| "not measured".to_owned(), |ratio| ratio.to_string());
-        println!("{} {}: {}: {measured}, {bound}", if is_kept { "met   " } else { "MISSED" }, self.load, self.figure);
+        eprintln!("{} {}: {}: {measured}, {bound}", if is_kept { "met   " } else { "MISSED" }, self.load, self.figure);
         is_kept
     }
 }
