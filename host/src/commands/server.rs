@@ -268,6 +268,12 @@ impl Server {
         Ok(has_gateway && services.is_empty() && state == HostState::Active && is_only_monitor(&folder))
     }
 
+    /// Whether this host runs the cluster's only monitor, so that its start depends on no other host.
+    pub fn runs_only_monitor(&self) -> Result<bool> {
+        let folder = Folder::snapshot(self.directory())?;
+        Ok(is_only_monitor(&folder) && managed(&folder)?.state.runs_daemons())
+    }
+
     /// Keeps the agent from starting the daemon of a role, until [`Self::release`] or the server's next start.
     pub fn hold(&self, role: HostRole) -> Result<()> {
         let folder = Folder::snapshot(self.directory())?;

@@ -202,7 +202,7 @@ async fn complete(
     options: &UpOptions,
     code: Option<ErasureCode>,
 ) -> Result<Vec<String>> {
-    complete_keys(folder, cluster).await?;
+    complete_keys(folder, launcher, cluster).await?;
     admit_monitors(folder, launcher, cluster, |daemon| daemon.role == Role::Mgr).await;
     if cluster.map().monitors.len() == 1 {
         wait_for_boots(launcher, folder, cluster).await?;

@@ -1,6 +1,6 @@
 //! The keys of a host and of its daemons, and the connections that use them.
 //!
-//! Invariant: a key that is missing in the cluster directory can be fetched again, so a crash loses nothing.
+//! Invariant: the monitors have a key before the host stores it, so an interrupted enrollment can be repeated.
 
 use std::{
     fs,
@@ -28,8 +28,12 @@ use crate::{
 };
 
 /// Whether the monitors refuse the cluster key from an OSD. Earlier releases lack `auth status` and accept the key.
-pub(crate) async fn requires_daemon_keys(cluster: &Cluster) -> bool {
-    query::<KeyStatus>(cluster, "auth status", &[]).await.is_ok_and(|status| status.daemon_keys_required)
+pub(crate) async fn requires_daemon_keys(cluster: &Cluster) -> Result<bool> {
+    let is_refusal = |error: &client::Error| matches!(error.kind, ErrorKind::Invalid | ErrorKind::Denied);
+    match query::<KeyStatus>(cluster, "auth status", &[]).await {
+        Err(error) if error.downcast_ref().is_some_and(is_refusal) => Ok(false),
+        status => Ok(status?.daemon_keys_required),
+    }
 }
 
 /// The entity with which a host creates OSDs and enrolls its daemons.

@@ -367,7 +367,7 @@ async fn needs_key(folder: &Folder, cluster: &Cluster, osd: OsdId) -> Result<boo
         Keys::Shared => {
             folder.config().key.is_none()
                 || folder.osds().iter().any(has_keyring)
-                || requires_daemon_keys(cluster).await
+                || requires_daemon_keys(cluster).await?
         }
     })
 }

@@ -86,7 +86,7 @@ async fn secure_cluster(folder: &Folder, admin: &Cluster) -> Result<()> {
 
 /// Gives keys to the daemons that lack one: those that are new, and those whose key the monitors have lost in a rebuild
 /// or removed in a purge. On a managed host, the agent does this for new daemons.
-pub(crate) async fn complete_keys(folder: &Folder, admin: &Cluster) -> Result<()> {
+pub(crate) async fn complete_keys(folder: &Folder, launcher: &mut Launcher<'_>, admin: &Cluster) -> Result<()> {
     if folder.keys() == Keys::Shared {
         return Ok(());
     }
@@ -97,8 +97,9 @@ pub(crate) async fn complete_keys(folder: &Folder, admin: &Cluster) -> Result<()
     let map = admin.map();
     for daemon in daemons(folder).into_iter().filter(|daemon| daemon.role != Role::Mon) {
         let is_purged = daemon.osd_id().is_some_and(|osd| is_created(folder, osd) && !map.osds.contains_key(&osd));
-        if is_purged || status.without_key.contains(&daemon.name) || !has_key(folder, &daemon)? {
-            issue_key(folder, admin, &daemon).await?;
+        let lacks_key = is_purged || status.without_key.contains(&daemon.name) || !has_key(folder, &daemon)?;
+        if lacks_key && let Err(error) = issue_key(folder, admin, &daemon).await {
+            launcher.fail(&daemon.name, error);
         }
     }
     Ok(())

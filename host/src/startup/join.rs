@@ -212,7 +212,7 @@ impl JoinPlan {
             Host::New { listen, cluster } => {
                 launcher.say("the monitors accepted the token");
                 let config = host_config(&cluster).await?;
-                let keys = if requires_daemon_keys(&cluster).await { Keys::PerDaemon } else { Keys::Shared };
+                let keys = if requires_daemon_keys(&cluster).await? { Keys::PerDaemon } else { Keys::Shared };
                 let mode = Mode::Joined { host: options.host.clone(), keys };
                 let topology = Topology::of_host(listen, options.osd_size_bytes());
                 let folder = create_member(&options.data, config, mode, topology, &cluster).await?;

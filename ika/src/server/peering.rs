@@ -29,6 +29,10 @@ pub(super) async fn wait(server: &Server, accepts_loss: bool) {
     let mut interval = tokio::time::interval(PROBE_INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let all_active = async {
+        // A host of a larger cluster may lack the administrator's key, and may start before the others.
+        if !server.runs_only_monitor()? {
+            return Ok(());
+        }
         let cluster = server.connect().await?;
         let pgs: Vec<PgId> = cluster.map().pgs().collect();
         for pg in pgs {

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use tests_compat::{Tool, Tools, run};
-use tests_daemons::TestCluster;
+use tests_daemons::{TestCluster, wait_until};
 
 /// A cluster, and the environment from `ika compat env`.
 pub struct Libraries {
@@ -27,6 +27,19 @@ impl Libraries {
         command.args(arguments).arg(libraries).arg("--config").arg(cluster.path().join("ika.toml"));
         let variables = serde_json::from_str(&output(command.env_remove("LD_LIBRARY_PATH"))?)?;
         Ok(Self { cluster, variables })
+    }
+
+    /// Turns the encryption of clients' sessions off. Memcheck takes the authentication tag of a TLS record for
+    /// uninitialized, and a suppression would also hide the uninitialized bytes that the library itself sends.
+    pub async fn start_for_valgrind() -> Result<Self> {
+        let libraries = Self::start().await?;
+        let client = libraries.cluster.connect().await?;
+        client.command_line(&["config", "set", "global", "ms_service_mode", "crc"], "").await?;
+        for osd in ["osd.0", "osd.1", "osd.2"] {
+            let settings = || libraries.cluster.ika_json(&["daemon", osd, "config", "show"]);
+            wait_until("the OSD has the setting", || Ok(settings()?["ms_service_mode"] == "crc")).await?;
+        }
+        Ok(libraries)
     }
 
     /// Every symbol must resolve when the program is loaded, including those that the test does not call.
@@ -54,7 +67,7 @@ impl Libraries {
         let (Some(valgrind), Some(pkg_config)) = (tools.find(Tool::Valgrind), tools.find(Tool::PkgConfig)) else {
             return Ok(());
         };
-        let libraries = Self::start().await?;
+        let libraries = Self::start_for_valgrind().await?;
         let program = libraries.compile(&source(test), library, &pkg_config)?;
         let checks = ["--quiet", "--error-exitcode=9", "--leak-check=full", "--fair-sched=yes"];
         let leaks = ["--show-leak-kinds=definite,indirect", "--errors-for-leak-kinds=definite,indirect"];

@@ -27,7 +27,7 @@ async fn the_inode_interface_is_clean_under_valgrind() -> Result<()> {
     let (Some(valgrind), Some(pkg_config)) = (tools.find(Tool::Valgrind), tools.find(Tool::PkgConfig)) else {
         return Ok(());
     };
-    let libraries = Libraries::start().await?;
+    let libraries = Libraries::start_for_valgrind().await?;
     let (site, _mds) = Site::new(&libraries.cluster)?;
     let program = libraries.compile(&source("c/libcephfs.c"), "cephfs", &pkg_config)?;
     let checks = "--quiet --error-exitcode=9 --leak-check=full --fair-sched=yes --show-leak-kinds=definite,indirect \
