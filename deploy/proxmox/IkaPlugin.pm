@@ -87,6 +87,8 @@ my sub mapping ($storeid, $scfg, $volname, $snapshot) {
     return first { join('/', $_->@{qw(device pool namespace name snap)}) eq $expected } @$rows;
 }
 
+my sub is_open ($device) { return any { (readlink($_) // '') eq $device } glob '/proc/[0-9]*/fd/*' }
+
 # The device's process passes a new size on to the kernel only after the command has ended.
 my sub wait_for_size ($device, $bytes) {
     my $path = $device =~ s{\A/dev/(.*)}{/sys/block/$1/size}r;
@@ -229,12 +231,13 @@ sub volume_size_info ($class, $scfg, $storeid, $volname, $seconds = undef, @) {
 
 sub volume_resize ($class, $scfg, $storeid, $volname, $bytes, $running = 0, $snapshot = undef, @) {
     die "a snapshot cannot be resized\n" if $snapshot;
-    my $is_mapped = mapping($storeid, $scfg, $volname, undef);
+    my $mapping = mapping($storeid, $scfg, $volname, undef);
+    # Proxmox activates the volume first, which maps it even if the virtual machine has started with NBD.
     die "QEMU cannot resize an NBD disk while it runs; shut the virtual machine down first. "
         . "One that starts with the storage option `mapped-devices` can be resized\n"
-        if $running && !($is_mapped && $scfg->{'mapped-devices'});
+        if $running && !($mapping && is_open($mapping->{device}));
     # This also resumes a device whose process has died.
-    my $device = $is_mapped && $class->map_volume($storeid, $scfg, $volname);
+    my $device = $mapping && $class->map_volume($storeid, $scfg, $volname);
     image($storeid, 'resize', spec($scfg, $volname), '--size', int($bytes) . 'B');
     # Proxmox next lets QEMU or resize2fs use the new size.
     wait_for_size($device, $bytes) if $device;

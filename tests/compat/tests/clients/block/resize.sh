@@ -55,11 +55,11 @@ plugin() {
 }
 ika image create test/vm-100-disk-0 --size 8M
 grow='$ika->volume_resize($scfg, "tank", $volume, 16 << 20, 1)'
-# A virtual machine that has started without the option has no device.
-if plugin 1 "$grow" 2>/run/error; then false; fi
-grep 'cannot resize an NBD disk' /run/error
 disk=$(plugin 1 '$ika->activate_volume("tank", $scfg, $volume); print scalar $ika->path($scfg, $volume, "tank")')
 options=$(plugin 1 'print JSON::PP::encode_json({ file => $ika->qemu_blockdev_options($scfg, "tank", $volume) })')
+# A virtual machine that has started without the option does not have the device open.
+if plugin 1 "$grow" 2>/run/error; then false; fi
+grep 'cannot resize an NBD disk' /run/error
 
 # `truncate` is what QMP's block_resize does.
 coproc qemu { qemu-io -f raw -t none "json:$options" 2>&1; }
