@@ -1,12 +1,15 @@
 //! Fetches the newest maps from running OSDs, for a rebuild from a monitor that may be out of date.
 //!
 //! An OSD sends its maps before it answers a request that names an older epoch. This module uses a verify request for a
-//! PG that cannot exist, which OSDs of every release accept from a holder of the cluster key.
+//! PG that cannot exist, which OSDs of every release accept from a holder of the cluster key or of a ticket.
 
 use std::{collections::BTreeMap, time::Duration};
 
+use auth::EntityKey;
 use map::{ClusterMap, MapHistory, PublishedMap};
-use net::{Identity, PeerAddress, data};
+use mon_state::State;
+use net::{Credential, Identity, PeerAddress, data};
+use platform::random_bytes;
 use tokio::{task::JoinSet, time::timeout};
 use types::{Cursor, EntityName, Epoch, Error, PgId, PoolId, Result, limits::MAP_INCREMENTS_PER_MESSAGE_MAX};
 use wire::{MapShare, Message, VerifyRequest};
@@ -14,6 +17,16 @@ use wire::{MapShare, Message, VerifyRequest};
 /// Maximum number of OSDs to ask. Every running OSD follows the newest map, so a sample is enough.
 const OSDS_MAX: usize = 64;
 const OSD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// OSDs that have their own keys do not know the cluster key, so the survivor issues itself a ticket.
+pub(crate) fn identity_for_osds(monitor: &Identity, survivor: &State) -> Result<Identity> {
+    if !survivor.requires_daemon_keys() {
+        return Ok(monitor.clone());
+    }
+    let secret = EntityKey::new(random_bytes()?);
+    let ticket = survivor.osd_ticket(&monitor.entity, secret.clone(), &random_bytes()?)?;
+    Ok(Identity { credential: Credential::Ticket { ticket, secret }, ..monitor.clone() })
+}
 
 /// The maps of those OSDs that still run at the address that `map` lists for them.
 pub(crate) async fn fetch_histories(identity: &Identity, map: &ClusterMap) -> Vec<MapHistory> {

@@ -24,7 +24,7 @@ use crate::{
     Member,
     consensus::{self, Salvaged},
     data_folder::{DataFolder, Owner, Seat, is_created, random_uuid},
-    osd_maps::fetch_histories,
+    osd_maps::{fetch_histories, identity_for_osds},
 };
 
 /// How long a monitor that is believed lost has to reply.
@@ -99,8 +99,12 @@ pub async fn rebuild(settings: RebuildSettings) -> Result<Rebuilt> {
     check_stopped(&identity, members.iter().chain(&settings.monitors).map(|member| member.address).collect()).await?;
 
     let mut histories = settings.histories;
-    if let Some(map) = &survivor_map {
-        histories.extend(fetch_histories(&identity, map).await);
+    if let Some((survivor, map)) = survivor.as_ref().zip(survivor_map.as_ref()) {
+        // A damaged survivor may lack the ticket keys. Stopped OSDs can still confirm its map.
+        match identity_for_osds(&identity, &survivor.state) {
+            Ok(identity) => histories.extend(fetch_histories(&identity, map).await),
+            Err(error) => tracing::warn!(%error, "cannot ask the running OSDs for their maps"),
+        }
         if histories.is_empty() && !map.osds.is_empty() && !settings.accept_unconfirmed_map {
             return Err(unconfirmed(map.epoch()));
         }

@@ -237,6 +237,14 @@ pub(crate) fn ticket(
     })
 }
 
+impl State {
+    /// A ticket with which the holder of a stopped monitor's state reaches the OSDs. `secret` and `nonce` must be random.
+    pub fn osd_ticket(&self, monitor: &EntityName, secret: EntityKey, nonce: &[u8; NONCE_BYTES]) -> Result<Bytes> {
+        let ticket = Ticket { entity: monitor.clone(), capabilities: "allow *".to_owned(), secret, client: None };
+        Ok(ticket.seal(Service::Osd, &self.service_keys(Service::Osd)?, nonce).into())
+    }
+}
+
 /// The keys that open tickets, for a daemon of the service.
 pub(crate) fn ticket_keys(state: &State, settings: &Settings, asker: &EntityName) -> Result<ControlReply> {
     let service = Service::of(asker.kind).ok_or_else(|| Error::denied(format!("{asker} is not a daemon")))?;
