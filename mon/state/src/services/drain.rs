@@ -7,12 +7,13 @@
 //!
 //! Invariants
 //! 1. At most one OSD is drained.
-//! 2. A drain starts only if all PGs are clean, every replica gets another OSD, and no OSD becomes nearly full.
+//! 2. A drain starts only if no PG is degraded, every replica gets another OSD, and no OSD becomes nearly full.
+//! 3. A drain ends when another OSD fails or is nearly full: a slow replica is better than none.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use map::{Change, ClusterFlags, ClusterMap, OsdState, Weight};
-use types::{OsdId, Release, Result, Time};
+use types::{OsdId, Release, Result, StoreUsage, Time};
 use wire::{ClusterDigest, PgStateFlags};
 
 use super::{out, slow};
@@ -24,7 +25,7 @@ use crate::{
 
 /// How long a device must stay slow after its OSD has lost its primary affinity. Also the pause after an obstacle.
 const DRAIN_AFTER: Duration = Duration::from_secs(60);
-/// The time until the first trial. It grows fourfold with each further drain.
+/// The time from the end of the backfill until the first trial. It grows fourfold with each further drain.
 const TRIAL_FIRST: Duration = Duration::from_secs(600);
 const TRIAL_MAX: Duration = Duration::from_secs(86_400);
 /// A device whose latest cost is less than this multiple of the usual one is recovering.
@@ -37,7 +38,7 @@ pub(crate) struct Drains(BTreeMap<OsdId, Suspect>);
 #[derive(Debug, Clone, Copy)]
 struct Suspect {
     is_drained: bool,
-    /// When `is_drained` last changed, the device last worked well, or a drain last met an obstacle.
+    /// The start of the wait for the next drain or trial.
     since: Time,
     drains: u32,
     obstacle: Option<&'static str>,
@@ -69,14 +70,19 @@ pub(crate) fn plan_drain(drains: &mut Drains, view: &View<'_>, draft: &mut Draft
             *suspect = Suspect { is_drained, since: now, drains, obstacle: None };
         }
         if let Some(weight) = former {
-            if now.since(suspect.since) >= suspect.trial_after() && !has_flag(draft.map(), osd, ClusterFlags::NOIN) {
+            if view.fresh_digest().is_some_and(|digest| has_pgs(digest, osd) && is_slow(view, digest, osd)) {
+                suspect.since = now;
+            }
+            let is_due = now.since(suspect.since) >= suspect.trial_after();
+            let reason = need(view).or(is_due.then_some("to test whether its device has recovered"));
+            if let Some(reason) = reason.filter(|_| !has_flag(draft.map(), osd, ClusterFlags::NOIN)) {
                 draft.change(Change::OsdWeight { osd, weight, weight_before_out: None })?;
-                draft.log(LogLevel::Info, format!("osd.{osd} is in again, to test whether its device has recovered"));
+                draft.log(LogLevel::Info, format!("osd.{osd} is in again, {reason}"));
             }
         } else if let Some(digest) = view.fresh_digest().filter(|digest| state.is_in() && is_slow(view, digest, osd)) {
             if now.since(suspect.since) >= DRAIN_AFTER && is_working(digest, osd) {
                 suspect.since = now;
-                suspect.obstacle = drain(view, digest, draft, osd)?;
+                suspect.obstacle = drain(view, digest, draft, osd, suspect.drains)?;
             }
         } else {
             suspect.since = now;
@@ -102,16 +108,48 @@ fn is_working(digest: &ClusterDigest, osd: OsdId) -> bool {
     digest.osds.iter().any(|row| row.osd == osd && row.device_cost_microseconds > 0)
 }
 
+fn has_pgs(digest: &ClusterDigest, osd: OsdId) -> bool {
+    digest.osds.iter().any(|row| row.osd == osd && row.pgs > 0)
+}
+
+fn is_nearfull(map: &ClusterMap, usage: &StoreUsage, arriving_bytes: u64) -> bool {
+    let bytes = u128::from(usage.used_bytes) + u128::from(arriving_bytes);
+    bytes * 1000 > u128::from(usage.total_bytes) * u128::from(map.full_ratios.nearfull_permille)
+}
+
+/// Why the cluster cannot do without a drained OSD. It returns before a failed OSD is due to be marked out.
+fn need(view: &View<'_>) -> Option<&'static str> {
+    let patience = view.settings.osd_down_out_interval() / 2;
+    if view.memory.down_since.values().any(|since| view.now.since(*since) >= patience) {
+        Some("because another OSD has failed")
+    } else if df::usages(view).values().any(|usage| is_nearfull(view.map.map(), usage, 0)) {
+        Some("because an OSD is nearly full")
+    } else {
+        None
+    }
+}
+
 /// Marks the OSD out, or returns the obstacle.
-fn drain(view: &View<'_>, digest: &ClusterDigest, draft: &mut Draft, osd: OsdId) -> Result<Option<&'static str>> {
-    if let Some(obstacle) = cluster_obstacle(view, digest, draft.map(), osd) {
+fn drain(
+    view: &View<'_>,
+    digest: &ClusterDigest,
+    draft: &mut Draft,
+    osd: OsdId,
+    earlier_drains: u32,
+) -> Result<Option<&'static str>> {
+    // A failed trial only cancels the backfill onto the OSD. The data is still where it would go.
+    let is_trial = earlier_drains > 0;
+    if !are_pgs_ready(view, digest, is_trial) || draft.map().osds.values().any(|state| state.is_in() && !state.up) {
+        return Ok(Some("not all PGs are clean"));
+    }
+    if let Some(obstacle) = cluster_obstacle(view, digest, draft.map(), osd)? {
         return Ok(Some(obstacle));
     }
     let before = draft.map().clone();
     let checkpoint = draft.checkpoint();
     let weight_before_out = before.osds.get(&osd).map(|state| state.weight);
     draft.change(Change::OsdWeight { osd, weight: Weight::ZERO, weight_before_out })?;
-    let obstacle = placement_obstacle(view, &before, draft)?;
+    let obstacle = placement_obstacle(view, &before, draft, is_trial)?;
     if obstacle.is_some() {
         draft.roll_back(checkpoint);
     } else {
@@ -121,15 +159,23 @@ fn drain(view: &View<'_>, digest: &ClusterDigest, draft: &mut Draft, osd: OsdId)
     Ok(obstacle)
 }
 
-fn cluster_obstacle(view: &View<'_>, digest: &ClusterDigest, map: &ClusterMap, osd: OsdId) -> Option<&'static str> {
+fn are_pgs_ready(view: &View<'_>, digest: &ClusterDigest, is_trial: bool) -> bool {
+    let wanted = if is_trial { PgStateFlags::ACTIVE } else { PgStateFlags::CLEAN };
+    let faults = [PgStateFlags::STALE, PgStateFlags::INCONSISTENT, PgStateFlags::DEGRADED, PgStateFlags::UNDERSIZED];
+    let is_ready = |state: PgStateFlags| state.contains(wanted) && !faults.iter().any(|fault| state.contains(*fault));
+    let ready = digest.pg_states.iter().filter(|(state, _)| is_ready(*state));
+    ready.map(|(_, count)| u64::from(*count)).sum::<u64>() >= view.pg_count()
+}
+
+fn cluster_obstacle(
+    view: &View<'_>,
+    digest: &ClusterDigest,
+    map: &ClusterMap,
+    osd: OsdId,
+) -> Result<Option<&'static str>> {
     let flags = [ClusterFlags::NOOUT, ClusterFlags::NOBACKFILL, ClusterFlags::NOREBALANCE, ClusterFlags::NORECOVER];
-    let clean = digest.pg_states.iter().filter(|(state, _)| {
-        state.contains(PgStateFlags::CLEAN)
-            && !state.contains(PgStateFlags::STALE)
-            && !state.contains(PgStateFlags::INCONSISTENT)
-    });
-    let clean: u64 = clean.map(|(_, count)| u64::from(*count)).sum();
-    if !map.daemons_support(Release::FIFTH) {
+    let passed_over = slow::passed_over(view)?;
+    Ok(if !map.daemons_support(Release::FIFTH) {
         Some("require_osd_release is below 5")
     } else if view.settings.osd_down_out_interval().is_zero() {
         Some("mon_osd_down_out_interval is 0")
@@ -137,34 +183,36 @@ fn cluster_obstacle(view: &View<'_>, digest: &ClusterDigest, map: &ClusterMap, o
         Some("noout, nobackfill, norebalance or norecover is set")
     } else if digest.slow_osds.len() * slow::SHARE > map.osds.len().max(slow::SHARE) {
         Some("more than a quarter of the devices are slow")
-    } else if map.osds.values().any(|state| former_weight(state).is_some()) {
+    } else if passed_over.keys().any(|other| map.osds.get(other).and_then(former_weight).is_some()) {
         Some("another OSD is being drained")
-    } else if clean < view.pg_count() || map.osds.values().any(|state| state.is_in() && !state.up) {
-        Some("not all PGs are clean")
+    } else if need(view).is_some() {
+        Some("an OSD has failed or is nearly full")
     } else if !out::leaves_enough_in(view.settings, map) {
         Some("fewer OSDs than mon_osd_min_in_ratio would stay in")
     } else if view.pg_count() > dry_run::GROUPS_MAX {
         Some("the cluster has too many PGs to check the new placement")
     } else {
         None
-    }
+    })
 }
 
-fn placement_obstacle(view: &View<'_>, before: &ClusterMap, draft: &Draft) -> Result<Option<&'static str>> {
+fn placement_obstacle(
+    view: &View<'_>,
+    before: &ClusterMap,
+    draft: &Draft,
+    is_trial: bool,
+) -> Result<Option<&'static str>> {
     let (movement, homeless) = dry_run::compare(view, before, draft.map())?;
     if homeless > 0 {
         return Ok(Some("some replicas or shards would have no OSD"));
     }
     let usages = df::usages(view);
-    let nearfull = u128::from(before.full_ratios.nearfull_permille);
     let fits = |osd: &OsdId, bytes: u64| {
-        usages.get(osd).is_some_and(|usage| {
-            (u128::from(usage.used_bytes) + u128::from(bytes)) * 1000 < u128::from(usage.total_bytes) * nearfull
-        })
+        usages.get(osd).is_some_and(|usage| usage.total_bytes > 0 && !is_nearfull(before, usage, bytes))
     };
     let all_fit =
         movement.osds.iter().all(|(osd, moved)| moved.arriving.copies == 0 || fits(osd, moved.arriving.bytes));
-    Ok((!all_fit).then_some("another OSD would become nearly full"))
+    Ok((!all_fit && !is_trial).then_some("another OSD would become nearly full"))
 }
 
 /// For each OSD that is drained or cannot be, what ika has done or why it has not.
@@ -173,7 +221,9 @@ pub(crate) fn describe(view: &View<'_>) -> BTreeMap<OsdId, String> {
         let text = if suspect.is_drained {
             let left = suspect.trial_after().saturating_sub(view.now.since(suspect.since));
             let minutes = left.as_secs().div_ceil(60);
-            format!("ika has marked osd.{osd} out because its device is slow, and tries it again in {minutes} min")
+            format!(
+                "ika has marked osd.{osd} out because its device is slow, and tries it again in {minutes} min or later"
+            )
         } else {
             format!("ika does not mark osd.{osd} out, because {}", suspect.obstacle?)
         };

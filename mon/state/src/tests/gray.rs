@@ -27,6 +27,8 @@ struct Cluster {
     slow: Vec<(u32, u64)>,
     usage: StoreUsage,
     stored_bytes: u64,
+    /// The PGs that an OSD still has while it is out.
+    pgs_left: u32,
 }
 
 impl Cluster {
@@ -42,6 +44,7 @@ impl Cluster {
             slow: Vec::new(),
             usage: StoreUsage::default(),
             stored_bytes: 0,
+            pgs_left: 0,
         };
         (0..OSDS).for_each(|osd| assert!(cluster.boots(osd, 1)));
         cluster.ask("osd pool create p 8");
@@ -77,7 +80,7 @@ impl Cluster {
             let statistics = |osd| OsdStatistics {
                 osd: OsdId(osd),
                 usage: self.usage,
-                pgs: 6,
+                pgs: if self.rig.map().osds[&OsdId(osd)].is_in() { 6 } else { self.pgs_left },
                 commit_latency_microseconds: 0,
                 device_cost_microseconds: self.device_cost_microseconds,
                 slow_ops: 0,

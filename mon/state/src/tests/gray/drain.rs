@@ -44,7 +44,12 @@ fn a_slow_osd_is_drained_and_tried_again_after_growing_pauses() {
         let step = "ika has marked osd.3 out because its device is slow, and tries it again in 10 min";
         assert!(cluster.ask(line).contains(step), "{line}");
     }
+    cluster.pgs_left = 2;
+    cluster.pass(700);
+    assert!(!is_in(&cluster), "the trial waits for the backfill");
+    cluster.pgs_left = 0;
     assert_changes_after(&mut cluster, 600);
+    cluster.pg_state = Some(PgStateFlags::ACTIVE.with(PgStateFlags::BACKFILLING));
     assert_changes_after(&mut cluster, 60);
     cluster.slow.clear();
     assert_changes_after(&mut cluster, 2400);
@@ -52,6 +57,22 @@ fn a_slow_osd_is_drained_and_tried_again_after_growing_pauses() {
     let state = &cluster.rig.map().osds[&OsdId(SLOW)];
     assert_eq!((state.weight, state.primary_affinity), (Weight(Weight::ONE.0 / 2), Weight::ONE));
     assert!(!cluster.ask("health detail").contains("OSD_SLOW_DEVICE"));
+}
+
+#[test]
+fn a_drain_ends_when_the_cluster_needs_the_osd() {
+    let mut cluster = with_a_slow_device(Rig::new());
+    assert_changes_after(&mut cluster, 60);
+    cluster.ask("osd down 0");
+    assert_changes_after(&mut cluster, 300);
+
+    let mut cluster = with_a_slow_device(Rig::new());
+    assert_changes_after(&mut cluster, 60);
+    cluster.usage.used_bytes = (1 << 40) / 100 * 86;
+    cluster.pass(3);
+    assert!(is_in(&cluster));
+    cluster.pass(70);
+    assert!(is_in(&cluster));
 }
 
 #[test]
