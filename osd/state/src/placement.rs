@@ -18,7 +18,7 @@ use map::{Mapping, Placement, PublishedMap, decode_increment, decode_map};
 use types::{Epoch, OsdId, PgId, Result, ShardId, ShardedPgId};
 use wire::MapShare;
 
-/// The shares that wait behind a job. Beyond this the oldest is dropped, and the OSD requests its maps again.
+/// The shares that wait behind a job. Beyond this the oldest is dropped, first of those from peers.
 const WAITING_SHARES_MAX: usize = 64;
 
 /// The sender of a share, which decides what a map that does not apply means.
@@ -151,10 +151,15 @@ impl Placements {
         }
     }
 
-    /// Queues a share for [`Self::next_step`]. Returns whether an older one was dropped for it.
+    /// Queues a share for [`Self::next_step`]. Returns whether a share was dropped.
     pub fn push(&mut self, source: MapSource, share: MapShare) -> bool {
         self.waiting.push_back((source, share));
-        self.waiting.len() > WAITING_SHARES_MAX && self.waiting.pop_front().is_some()
+        if self.waiting.len() <= WAITING_SHARES_MAX {
+            return false;
+        }
+        // Many peers send the same maps, but the subscription sends each only once.
+        let of_peer = self.waiting.iter().position(|(source, _)| *source == MapSource::Peer);
+        self.waiting.remove(of_peer.unwrap_or(0)).is_some()
     }
 
     /// Takes the oldest share, unless a job runs. An OSD without a map serves nothing, so it computes its first inline.

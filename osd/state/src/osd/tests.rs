@@ -334,3 +334,19 @@ fn maps_that_overflow_the_queue_behind_a_job_are_requested_again() {
     let request = ControlRequest::GetMaps { have: first.epoch.next() };
     assert!(actions.iter().any(|action| matches!(action, Action::AskMonitors(sent) if **sent == request)));
 }
+
+#[test]
+fn the_shares_of_peers_do_not_displace_a_waiting_map_of_the_monitors() {
+    let first = large_map(100, 4096);
+    let mut osd = started(BootNonce(1), &first, at(0), &mut Vec::new());
+    let (second, crush_share) = crush_change(&first);
+    let (third, flag_share) = changed(&second, vec![Change::Flags(ClusterFlags::NOOUT)]);
+    let job = job_after(&mut osd, Event::Maps(crush_share.clone())).unwrap();
+    assert!(job_after(&mut osd, Event::Maps(flag_share)).is_none());
+    for _ in 0..100 {
+        osd.receive_unrequested_maps(at(1), MapSource::Peer, crush_share.clone(), &mut Vec::new());
+    }
+    let job = job_after(&mut osd, Event::Placed(Box::new(job.run()))).unwrap();
+    assert!(job_after(&mut osd, Event::Placed(Box::new(job.run()))).is_none());
+    assert_eq!(osd.gate.epoch(), third.epoch);
+}
