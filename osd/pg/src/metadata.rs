@@ -93,53 +93,65 @@ impl Metadata {
         Ok(this)
     }
 
+    #[inline]
     pub(crate) fn info(&self) -> &PgInfo {
         &self.info
     }
 
+    #[inline]
     pub(crate) fn past(&self) -> &PastIntervals {
         &self.past
     }
 
+    #[inline]
     pub(crate) fn log(&self) -> &PgLog {
         &self.log
     }
 
+    #[inline]
     pub(crate) fn missing(&self) -> &Missing {
         &self.missing
     }
 
+    #[inline]
     pub(crate) fn remembered(&self) -> &RememberedRequests {
         &self.remembered
     }
 
+    #[inline]
     pub(crate) fn scrub_record(&self) -> &ScrubRecord {
         &self.scrub_record
     }
 
+    #[inline]
     pub(crate) fn inconsistent(&self) -> &[InconsistentObject] {
         &self.inconsistent
     }
 
+    #[inline]
     pub(crate) fn is_rescan_due(&self) -> bool {
         self.is_rescan_due
     }
 
+    #[inline]
     pub(crate) fn epoch_stored(&self) -> Epoch {
         self.epoch_stored
     }
 
     /// The pending changes, for the keys that other parts own: undo records and temporary objects.
+    #[inline]
     pub(crate) fn changes(&mut self) -> &mut Changes {
         &mut self.changes
     }
 
     /// Whether a commit would store anything.
+    #[inline]
     pub(crate) fn has_changes(&self) -> bool {
         self.info_changed || !self.changes.is_empty()
     }
 
     /// The PG info, which the next commit stores.
+    #[inline]
     pub(crate) fn edit_info(&mut self) -> &mut PgInfo {
         self.info_changed = true;
         &mut self.info
