@@ -366,7 +366,15 @@ fn a_leader_whose_disk_hangs_is_replaced() {
             world.places[hung].disk.delay(600_000);
             let began = Instant::now();
             let replaced = async {
-                while !world.places.iter().any(|place| place.index != hung && place.leads()) {
+                if seed % 2 == 1 {
+                    // Followers that restart must not wait for the hung leader either.
+                    platform::pause(Duration::from_secs(2)).await;
+                    for place in world.places[..3].iter().filter(|place| place.index != hung) {
+                        place.crash(world);
+                        place.start(world);
+                    }
+                }
+                while world.places[hung].leads() || !world.places.iter().any(|place| place.leads()) {
                     platform::pause(Duration::from_millis(100)).await;
                 }
             };

@@ -10,7 +10,8 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use openraft::{BasicNode, Raft, StoredMembership};
+use openraft::{BasicNode, Raft, StoredMembership, Vote};
+use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 use types::{ErrorKind, MonId};
 
@@ -18,12 +19,15 @@ use super::{
     Standing,
     first_election::{Claim, FirstElection, Prospect},
     network::{Connection, Network},
-    raft::Types,
+    raft::{QUORUM_LOST_AFTER, Types},
 };
 
-/// The method that carries a leader's vote, and returns whether the receiver follows it. The number is the version of
+/// The method that carries a [`Keepalive`], and returns whether the receiver follows it. The number is the version of
 /// the format.
 pub(super) const KEEPALIVE: &str = "keepalive.1";
+
+/// A monitor's error for a method that it does not know quotes that method.
+const PROSPECT_UNKNOWN: &str = "`prospect`";
 
 const PRE_VOTE_INTERVAL: Duration = Duration::from_millis(100);
 /// A monitor replies to a pre-vote or a keepalive from memory.
@@ -33,6 +37,14 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEPALIVES_AFTER: Duration = Duration::from_secs(1);
 /// Followers wait 3 s longer, so the syncs between two acknowledgements may take about 8 s together.
 const KEEPALIVES_MAX: Duration = Duration::from_secs(5);
+
+/// A leader's call to a voter while acknowledgements are missing.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Keepalive {
+    pub vote: Vote<u64>,
+    /// Whether it stands in for a heartbeat. Otherwise it only asks whether the leader's appends still arrive.
+    pub renews: bool,
+}
 
 type Membership = StoredMembership<u64, BasicNode>;
 
@@ -79,7 +91,7 @@ impl Elections {
             match connection.prospect(claim, REPLY_TIMEOUT).await {
                 Ok(prospect) => prospect != Prospect::Led,
                 // A monitor that does not know the method must not prevent elections.
-                Err(error) => error.kind == ErrorKind::Invalid,
+                Err(error) => error.kind == ErrorKind::Invalid && error.message.contains(PROSPECT_UNKNOWN),
             }
         })
         .await
@@ -100,27 +112,17 @@ impl Elections {
                 true
             } else if contacts.is_silent_in(vote.leader_id.term) {
                 false
-            } else if confirmed_at.elapsed() + KEEPALIVES_AFTER <= KEEPALIVES_MAX {
+            } else {
+                let renews = confirmed_at.elapsed() + KEEPALIVES_AFTER <= KEEPALIVES_MAX;
+                let keepalive = Keepalive { vote, renews };
                 let follows = |connection: Connection| async move {
-                    matches!(connection.call::<_, bool>(KEEPALIVE, &vote, REPLY_TIMEOUT).await, Ok(true))
+                    matches!(connection.call::<_, bool>(KEEPALIVE, &keepalive, REPLY_TIMEOUT).await, Ok(true))
                 };
                 self.majority_agrees(follows).await
-            } else {
-                self.is_majority_led().await
             };
-            contacts.set_majority_lost(!is_followed);
+            let is_lost = !is_followed && confirmed_at.elapsed() + KEEPALIVES_AFTER >= QUORUM_LOST_AFTER;
+            contacts.set_majority_lost(is_lost.then_some(vote.leader_id.term));
         }
-    }
-
-    /// Whether appends still reach a majority, whose replies may come too late for the library. Unlike a keepalive,
-    /// this query does not keep the followers from electing another leader.
-    async fn is_majority_led(&self) -> bool {
-        // A follower denies that the querying monitor leads, so the query names no monitor.
-        let claim = Claim { last: None, member: u64::MAX };
-        let is_led = |connection: Connection| async move {
-            matches!(connection.prospect(claim, REPLY_TIMEOUT).await, Ok(Prospect::Led))
-        };
-        self.majority_agrees(is_led).await
     }
 
     fn membership(&self) -> Arc<Membership> {
@@ -155,13 +157,12 @@ impl Elections {
 
 #[cfg(test)]
 mod tests {
-    use openraft::Vote;
-
-    use super::super::encoding::encode;
+    use super::{super::encoding::encode, *};
 
     #[test]
     fn the_bytes_of_a_keepalive_are_fixed() {
-        assert_eq!(encode(&Vote::<u64>::new_committed(7, 2)).unwrap(), [1, 7, 2, 1]);
+        let keepalive = Keepalive { vote: Vote::new_committed(7, 2), renews: false };
+        assert_eq!(encode(&keepalive).unwrap(), [1, 7, 2, 1, 0]);
         assert_eq!(encode(&true).unwrap(), [1, 1]);
     }
 }

@@ -11,10 +11,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -88,8 +85,8 @@ pub(super) struct Contacts {
     last: Mutex<BTreeMap<u64, Instant>>,
     /// When each follower last replied to an append of this monitor.
     acknowledged: Mutex<BTreeMap<u64, Instant>>,
-    /// Whether this monitor leads, and its last calls have found no majority that follows it.
-    is_majority_lost: AtomicBool,
+    /// The term in which this monitor leads, if no majority follows it any more.
+    majority_lost_in: Mutex<Option<u64>>,
     led: Mutex<Option<Instant>>,
     logs: Mutex<BTreeMap<u64, FollowerLog>>,
     addresses: Mutex<BTreeMap<u64, (SocketAddr, Instant)>>,
@@ -157,12 +154,12 @@ impl Contacts {
         self.led.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() <= age)
     }
 
-    pub fn set_majority_lost(&self, is_lost: bool) {
-        self.is_majority_lost.store(is_lost, Ordering::Relaxed);
+    pub fn set_majority_lost(&self, term: Option<u64>) {
+        *self.majority_lost_in.lock().unwrap_or_else(PoisonError::into_inner) = term;
     }
 
-    pub fn is_majority_lost(&self) -> bool {
-        self.is_majority_lost.load(Ordering::Relaxed)
+    pub fn is_majority_lost_in(&self, term: u64) -> bool {
+        *self.majority_lost_in.lock().unwrap_or_else(PoisonError::into_inner) == Some(term)
     }
 
     /// The followers that replied to an append within this time.

@@ -33,7 +33,7 @@ use types::{ClusterTime, Epoch, Error, ErrorKind, MonId, Result, TimeReading};
 
 use super::{
     Consensus, Standing, Voters,
-    elections::{Elections, KEEPALIVE},
+    elections::{Elections, KEEPALIVE, Keepalive},
     encoding::encode,
     first_election::{Claim, FirstElection, Prospect},
     handover::{Handover, SYNC_TIME, SyncTimes},
@@ -58,9 +58,9 @@ const ENTRIES_PER_CALL_MAX: u64 = 32;
 /// How often the standing is looked at even when nothing was told.
 const STANDING_INTERVAL: Duration = Duration::from_millis(500);
 /// A leader that no quorum acknowledged for so long may be cut off. Two least patiences of an election.
-const QUORUM_LOST_AFTER_MS: u64 = 3000;
+pub(super) const QUORUM_LOST_AFTER: Duration = Duration::from_secs(3);
 /// A leader that did not speak to this monitor for so long is none of its own any more.
-const LEADER_LOST_AFTER: Duration = Duration::from_millis(QUORUM_LOST_AFTER_MS);
+const LEADER_LOST_AFTER: Duration = QUORUM_LOST_AFTER;
 /// A member that did not answer for so long counts as down: eight heartbeats.
 const CONTACT_LOST_AFTER: Duration = Duration::from_millis(2000);
 /// A candidate calls the other voters once per election, so it needs longer to call one of them silent.
@@ -343,9 +343,8 @@ pub(crate) async fn open_store(path: &Path) -> Result<LogStore> {
 /// leads no more, and, however long that one has been silent, to somebody who may not vote and never stands for election.
 fn standing_of(id: MonId, metrics: &RaftMetrics<u64, BasicNode>, contacts: &Contacts) -> Standing {
     let cut_off = if metrics.current_leader == Some(id.0) {
-        !metrics.state.is_leader()
-            || metrics.millis_since_quorum_ack.is_some_and(|age_ms| age_ms > QUORUM_LOST_AFTER_MS)
-                && contacts.is_majority_lost()
+        // The library's own age of the last acknowledgement stands still while a sync hangs.
+        !metrics.state.is_leader() || contacts.is_majority_lost_in(metrics.current_term)
     } else {
         !contacts.is_led_within(LEADER_LOST_AFTER)
     };
@@ -576,12 +575,12 @@ impl Consensus for RaftConsensus {
                 encode(&if is_led { Prospect::Led } else { self.first_election.answer(asker) })?
             }
             KEEPALIVE => {
-                let vote: Vote<u64> = self.own.open(&body, "keepalive")?;
+                let Keepalive { vote, renews } = self.own.open(&body, "keepalive")?;
                 let follows = vote == self.raft.metrics().borrow().vote;
-                if follows {
+                if follows && renews {
                     self.note_leader();
                 }
-                encode(&follows)?
+                encode(&(follows && self.contacts.is_led_within(LEADER_LOST_AFTER)))?
             }
             HOST => {
                 let () = self.own.open(&body, "host query")?;
