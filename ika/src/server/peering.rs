@@ -50,7 +50,7 @@ pub(super) async fn wait(server: &Server, accepts_loss: bool) {
         Err(_) => {
             say(&format!("warning: some data is not available yet: {obstacle}; see `ika why`"));
             if accepts_loss {
-                say("a PG stays down if a lost OSD may have its newest writes; \
+                say("if `ika why` names a lost OSD that may have the newest writes, \
                      `ika osd lost ID --yes-i-really-mean-it` gives those up");
             }
         }

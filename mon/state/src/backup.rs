@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! 0   8  "IKAMONBK"
-//! 8   …  a snapshot of the state (versions in front, CRC-32 behind), without increments and remembered answers
+//! 8   …  a snapshot of the state (versions in front, CRC-32 behind), with recent increments and no remembered answers
 //! ```
 //!
 //! Owns: what is kept, and how a new line of monitors goes on where an old one ended. Does not know: files, disks.
@@ -28,6 +28,9 @@ use crate::{
 };
 
 const MAGIC: &[u8; 8] = b"IKAMONBK";
+/// Bytes of increments in a backup. A backup can be newer than the maps of all surviving OSDs. Without the increments
+/// between, their PGs could not tell which OSDs may have accepted writes, and would stay down.
+const INCREMENTS_BYTES_MAX: usize = 256 << 10;
 /// Epochs left free for maps that the lost monitors may have published after the last one that an OSD or a backup has.
 /// With all OSDs down a cluster makes some epochs a minute at most; this is a working day of them.
 pub const EPOCHS_AHEAD: u32 = 1000;
@@ -58,7 +61,7 @@ pub struct Rebuild {
 impl State {
     /// A backup of all that cannot be made again from elsewhere.
     pub fn backup(&self) -> Bytes {
-        [&MAGIC[..], &self.without_history().snapshot()].concat().into()
+        [&MAGIC[..], &self.with_recent_history(INCREMENTS_BYTES_MAX).snapshot()].concat().into()
     }
 
     /// The keys that nothing recreates, which include all secrets. The others are reports that change by themselves.
@@ -246,6 +249,20 @@ mod tests {
         assert_eq!(id, MonId(104));
         assert!(after.client_next.0 > before.client_next.0 + (1 << 31));
         assert_eq!(State::restore(&rebuilt.snapshot()).unwrap().snapshot(), rebuilt.snapshot());
+    }
+
+    #[test]
+    fn a_backup_that_is_newer_than_all_osds_leads_them_on_without_a_gap() {
+        let state = used();
+        let backup = State::from_backup(&state.backup()).unwrap();
+        let (rebuilt, _) = rebuild(wanted(state.map().unwrap().cluster, Vec::new(), Some(backup))).unwrap();
+        assert!(state.epoch() > Epoch(1));
+        assert_eq!(rebuilt.history_base(), Epoch(1));
+
+        let newest_bytes = state.history().unwrap().increments[&state.epoch()].len();
+        let trimmed = state.with_recent_history(newest_bytes);
+        trimmed.assert_invariants();
+        assert_eq!(trimmed.history_base(), state.epoch().previous());
     }
 
     #[test]

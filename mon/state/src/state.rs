@@ -329,9 +329,13 @@ impl State {
         Some(MapHistory { newest: Arc::clone(self.map()?), increments: self.increments.iter().cloned().collect() })
     }
 
-    /// The same without the steps that led to the map, and without remembered answers: whoever waits for one asks no more.
-    pub(crate) fn without_history(&self) -> Self {
-        Self { increments: VecDeque::new(), increments_bytes: 0, answers: Answers::default(), ..self.clone() }
+    /// This state with only the newest increments that fit into `bytes_max`, and without remembered answers.
+    pub(crate) fn with_recent_history(&self, bytes_max: usize) -> Self {
+        let mut state = Self { answers: Answers::default(), ..self.clone() };
+        while let Some((_, oldest)) = state.increments.pop_front_if(|_| state.increments_bytes > bytes_max) {
+            state.increments_bytes -= oldest.len();
+        }
+        state
     }
 
     /// This state, gone on to another map by these steps, with one more key and line.

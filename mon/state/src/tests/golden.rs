@@ -61,7 +61,8 @@ fn entries_snapshots_and_backups_keep_the_bytes_of_the_first_release() {
         assert_eq!(state.apply(&entry).unwrap().outcome, Outcome::Done);
         written.push((name, encode_entry(&entry)));
     }
-    written.extend([("snapshot", state.snapshot()), ("backup", state.backup())]);
+    // The first release kept no increments in a backup. It reads them like those of a snapshot.
+    written.extend([("snapshot", state.snapshot()), ("backup", state.with_recent_history(0).backup())]);
     let differs = written.iter().filter(|(name, bytes)| golden(name) != *bytes);
     let differences: Vec<String> = differs.map(|(name, bytes)| format!("{name} {}", hex::encode(bytes))).collect();
     assert!(differences.is_empty(), "the encoding changed:\n{}", differences.join("\n"));
