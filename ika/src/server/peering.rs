@@ -26,6 +26,7 @@ struct Query {
 /// Returns when all PGs are active, or after a warning.
 pub(super) async fn wait(server: &Server, accepts_loss: bool) {
     let mut obstacle = "the monitors do not reply".to_owned();
+    let mut is_down = false;
     let mut interval = tokio::time::interval(PROBE_INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let all_active = async {
@@ -37,8 +38,10 @@ pub(super) async fn wait(server: &Server, accepts_loss: bool) {
         let pgs: Vec<PgId> = cluster.map().pgs().collect();
         for pg in pgs {
             obstacle = format!("pg {pg} has no OSD that replies");
+            is_down = false;
             while let Some(state) = inactive_state(&cluster, pg).await? {
                 obstacle = format!("pg {pg} is {state}");
+                is_down = has_flag(&state, "down");
                 interval.tick().await;
             }
         }
@@ -49,7 +52,7 @@ pub(super) async fn wait(server: &Server, accepts_loss: bool) {
         Ok(Err(error)) => say(&format!("warning: cannot tell whether all data is available: {error:#}")),
         Err(_) => {
             say(&format!("warning: some data is not available yet: {obstacle}; see `ika why`"));
-            if accepts_loss {
+            if accepts_loss && is_down {
                 say("if `ika why` names a lost OSD that may have the newest writes, \
                      `ika osd lost ID --yes-i-really-mean-it` gives those up");
             }
@@ -64,5 +67,9 @@ async fn inactive_state(cluster: &Cluster, pg: PgId) -> Result<Option<String>> {
         reply => reply?,
     };
     let Query { state } = serde_json::from_slice(&reply).context("parse the reply to the PG query")?;
-    Ok(Some(state).filter(|state| !state.split('+').any(|word| word == "active")))
+    Ok(Some(state).filter(|state| !has_flag(state, "active")))
+}
+
+fn has_flag(state: &str, flag: &str) -> bool {
+    state.split('+').any(|word| word == flag)
 }
