@@ -88,11 +88,21 @@ async fn newest_backups(cluster: &Cluster, schedules: &[Schedule]) -> Result<BTr
 pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
     let cluster = call.cluster().await?;
     let schedules = Schedule::list(cluster).await?;
-    let newest = newest_backups(cluster, &schedules).await?;
-    let mut sources = Survey::take(cluster).await?.complete()?;
-    sources.push(Source::Cluster);
     let now_ms = cluster.time().await?.now_ms();
     let ago = |time_ms: Option<u64>| time_ms.map(|time_ms| format!("{} ago", age(now_ms.saturating_sub(time_ms))));
+    let job_row = |it: &Schedule| {
+        let [success, verified] = [it.job.last_success_ms(), it.verified_ms()].map(|time_ms| or_dash(ago(time_ms)));
+        [it.name.clone(), it.spec.remote.clone(), it.job.state(now_ms).name().to_owned(), success, verified]
+    };
+    let jobs = table(["SCHEDULE", "REMOTE", "STATE", "LAST SUCCESS", "ALL VERIFIED"], schedules.iter().map(job_row));
+    let newest = newest_backups(cluster, &schedules).await.inspect_err(|_| {
+        // The schedules need no remote, and show since when it has failed.
+        if !call.console.format.is_json() {
+            call.console.remark(jobs.trim_end());
+        }
+    })?;
+    let mut sources = Survey::take(cluster).await?.complete()?;
+    sources.push(Source::Cluster);
     let jobs_of = |source: &Source| -> Vec<&str> {
         schedules.iter().filter(|schedule| schedule.covers(source)).map(|schedule| schedule.name.as_str()).collect()
     };
@@ -101,10 +111,6 @@ pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
         if schedules.is_empty() {
             return "No backup is scheduled; `ika backup schedule nightly REMOTE all` covers everything.".to_owned();
         }
-        let job_row = |it: &Schedule| {
-            let [success, verified] = [it.job.last_success_ms(), it.verified_ms()].map(|time_ms| or_dash(ago(time_ms)));
-            [it.name.clone(), it.spec.remote.clone(), it.job.state(now_ms).name().to_owned(), success, verified]
-        };
         let source_row = |source: &Source| {
             let found = newest.get(source);
             let time = ago(found.map(|(_, backup)| backup.manifest.time.milliseconds()));
@@ -112,8 +118,6 @@ pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
             let jobs = Some(jobs_of(source).join(",")).filter(|jobs| !jobs.is_empty());
             [source.to_string(), or_dash(time) + mark, or_dash(found.map(|(remote, _)| remote.clone())), or_dash(jobs)]
         };
-        let jobs =
-            table(["SCHEDULE", "REMOTE", "STATE", "LAST SUCCESS", "ALL VERIFIED"], schedules.iter().map(job_row));
         let rows = table(["SOURCE", "NEWEST BACKUP", "REMOTE", "SCHEDULE"], sources.iter().map(source_row));
         let lacking = if missing.is_empty() { String::new() } else { format!("; missing: {}", missing.join(" ")) };
         format!(

@@ -413,6 +413,9 @@ def server():
     job_until("nightly", "has run", lambda job: job["successes"])
     status = ask("backup status")
     assert len(status["sources"]) == 5 and not status["missing"] and status["schedules"][0]["verified_ms"], status
+    os.rename("repository", "away")
+    refused("backup status", 3, "LAST SUCCESS")
+    os.rename("away", "repository")
     until("status shows the run", lambda: ask("status")["backup"]["verified_ms"])
     assert "backup: 5 of 5 sources, " in ika("status") and ask("status")["backup"]["is_whole"]
     ika("fs subvolume snapshot create home ada mine")

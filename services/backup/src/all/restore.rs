@@ -224,6 +224,9 @@ impl Restore<'_> {
                 }
             }
         }
+        if was_interrupted && matches!(backup.source, Source::Volume(..)) {
+            self.log.note("the volume may wait until the session of the interrupted restore has timed out");
+        }
         // A client may have created the bucket, or written to the volume or the pool. The restore then adds to that.
         let force = !matches!(backup.source, Source::Image(_));
         let options = RestoreOptions { force, is_part_of_all: true, ..RestoreOptions::default() };
