@@ -140,6 +140,8 @@ def measure(arguments: argparse.Namespace, root: Path) -> bool:
     print("|   Window |  Read p99 | Write p99 | Health checks; times in ms")
     window("warm-up")
     usual = window("usual")
+    if 2 * max(usual) >= arguments.delay / 1000:
+        sys.exit("The machine is too busy: the slow disk's delay must exceed twice the usual p99. Raise --delay.")
     with disks[-1].suffering(Fault(delay=arguments.delay / 1000)):
         windows = [window(f"{(number + 1) * WINDOW_SECONDS} s") for number in range(arguments.windows)]
     return all(last <= 2 * before for last, before in zip(windows[-1], usual))
