@@ -113,6 +113,10 @@ pub(super) async fn serve(config: ConfigSource, mut channel: UnixStream) -> Resu
     let mut worker = Worker { config, staging, keeper: keeper.map(PathBuf::from), label, descriptors: None };
     let (file_system, mount) = loop {
         if !matches!(worker.keep_during(channel.read_u8()).await, Ok(MOUNT)) {
+            // This worker may have deposited the descriptors again after an unstage, whose `umount` waits for them.
+            if worker.descriptors.is_some() && !worker.is_staged()? {
+                worker.withdraw().await;
+            }
             return Ok(());
         }
         match worker.mount().await {
