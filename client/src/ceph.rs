@@ -14,7 +14,7 @@ use std::{collections::BTreeMap, env, fs::File, io::Read, net::SocketAddr, path:
 
 pub use features::{feature_flags, feature_names, parse_features};
 pub use options::check_ignorable_image_option;
-use types::{ClusterId, EntityName, Uuid};
+use types::{ClusterId, EntityName, Uuid, error_text};
 
 use crate::{Cluster, Config, EntityKey, Error, ErrorKind, Options, Result};
 
@@ -260,18 +260,12 @@ fn read_text(path: &str) -> Result<String> {
 /// The cluster ID of a configuration without `fsid`.
 const UNKNOWN_CLUSTER: ClusterId = ClusterId(Uuid([0; 16]));
 
-/// The monitor's cluster ID. Released monitors send it only in the message of their refusal.
-fn cluster_named_in(refusal: &Error) -> Option<ClusterId> {
-    let words = refusal.message.split(|letter: char| !letter.is_ascii_hexdigit() && letter != '-');
-    words.filter_map(|word| word.parse().ok()).map(ClusterId).find(|id| *id != UNKNOWN_CLUSTER)
-}
-
 /// Programs may pass only the monitors and a key. A monitor then refuses the unknown cluster ID and names its own. That
 /// ID needs no trust, because the monitor must prove in the second attempt that it knows the client's key.
 pub async fn connect(mut config: Config, options: Options) -> Result<Cluster> {
     match Cluster::connect_with(&config, options.clone()).await {
         Err(refusal) if config.cluster == UNKNOWN_CLUSTER && refusal.kind == ErrorKind::Denied => {
-            config.cluster = cluster_named_in(&refusal).ok_or(refusal)?;
+            config.cluster = error_text::other_cluster(&refusal, UNKNOWN_CLUSTER).ok_or(refusal)?;
             Cluster::connect_with(&config, options).await
         }
         outcome => outcome,

@@ -9,7 +9,10 @@ use std::{
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use types::{Error, Result};
+use types::{
+    Error, Result,
+    error_text::{Feature, lacks},
+};
 use wire::{CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest};
 
 use crate::Cluster;
@@ -81,7 +84,7 @@ impl Cluster {
         let (words, input): (Vec<&str>, Bytes) = (words.iter().map(AsRef::as_ref).collect(), input.into());
         let (prefix, arguments) = words::encode(&words);
         match self.command(prefix, arguments, input.clone()).await {
-            Err(error) if words::is_argv_refused(&error) => {
+            Err(error) if lacks(&error, Feature::ExactWords) => {
                 let commands = self.command_as("get_command_descriptions", CommandArguments::new()).await;
                 let commands: Vec<_> =
                     commands.map_err(|error| error.context("pass a quoted argument to older monitors"))?;

@@ -5,7 +5,7 @@
 //! word into a named argument.
 
 use replies::commands::{ARGV, Argument, BindError, Description, Syntax, find};
-use types::{Error, ErrorKind};
+use types::Error;
 
 use super::CommandArguments;
 
@@ -21,11 +21,6 @@ pub(super) fn encode(words: &[&str]) -> (String, CommandArguments) {
     let (head, rest) =
         words.split_at(words.iter().take_while(|word| is_plain(word) && !word.starts_with("--")).count());
     (head.join(" "), CommandArguments::from([(ARGV.to_owned(), serde_json::json!(rest).to_string())]))
-}
-
-/// Whether a monitor of the first release refused `argv`. It did not execute the command.
-pub(super) fn is_argv_refused(error: &Error) -> bool {
-    error.kind == ErrorKind::Invalid && error.message.contains("` has no argument `argv`: ")
 }
 
 /// The request for `words` with all arguments given by name.
@@ -50,6 +45,7 @@ pub(super) fn by_name(commands: &[Description], words: &[&str]) -> Result<(Strin
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use types::ErrorKind;
 
     use super::*;
 
@@ -69,8 +65,6 @@ mod tests {
 
     #[test]
     fn monitors_of_the_first_release_get_named_arguments() {
-        let refusal = Error::invalid("`osd map` has no argument `argv`: osd map <pool> <object> [<nspace>]");
-        assert!(is_argv_refused(&refusal));
         let text = |name: &str, required: bool| json!({ "name": name, "type": "text", "required": required });
         let caps = json!({ "name": "caps", "type": "text", "required": true, "repeated": true });
         let force = json!({ "name": "dry_run", "type": "confirm", "required": false });

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use crate::{Error, ErrorKind};
+use crate::{Error, ErrorKind, error_text};
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $code:ident = $name:literal, $kind:ident;)*) => {
@@ -69,6 +69,8 @@ codes! {
     ReadOnly = "read_only", Invalid;
     /// The deadline passed; the outcome of a write is unknown.
     TimedOut = "timed_out", Retry;
+    /// The passphrase opens no key of the backup repository.
+    WrongPassphrase = "wrong_passphrase", Denied;
 }
 
 impl fmt::Display for ErrorCode {
@@ -80,13 +82,12 @@ impl fmt::Display for ErrorCode {
 impl Error {
     /// An error with a precise code, and the kind that the code belongs to.
     pub fn coded(code: ErrorCode, message: impl fmt::Display) -> Self {
-        Self { kind: code.kind(), message: format!("{message} [{code}]") }
+        Self { kind: code.kind(), message: error_text::with_tag(message, code) }
     }
 
     /// The precise code. `None` if the kind is the whole cause, or if the error comes from an older daemon.
     pub fn code(&self) -> Option<ErrorCode> {
-        let (_, name) = self.message.strip_suffix(']')?.rsplit_once(" [")?;
-        ErrorCode::ALL.iter().copied().find(|code| code.kind() == self.kind && code.name() == name)
+        error_text::tag(self)
     }
 }
 

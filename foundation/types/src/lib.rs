@@ -15,6 +15,8 @@ mod cluster_time;
 mod counts;
 mod error;
 mod error_code;
+#[doc(hidden)]
+pub mod error_text;
 mod flags;
 mod id;
 pub mod limits;

@@ -11,7 +11,11 @@ use client::{
     },
 };
 use serde::Serialize;
-use types::{ClientId, PoolId, limits};
+use types::{
+    ClientId, PoolId,
+    error_text::{Feature, lacks},
+    limits,
+};
 
 use crate::{features::Disabled, object_map, peers::Message, throttle::QOS_PREFIX};
 
@@ -227,13 +231,8 @@ pub(crate) async fn call(object: &Object, operation: OpBuilder, method: &str, in
     }
 }
 
-/// OSDs without the `rbd` class predate error codes, so only the message identifies them.
-fn is_from_osd_without_class(error: &Error) -> bool {
-    error.kind == ErrorKind::Invalid && error.message.contains("no object class `rbd`")
-}
-
 fn explain(OpFailure { error, .. }: OpFailure) -> Error {
-    if is_from_osd_without_class(&error) {
+    if lacks(&error, Feature::RbdClass) {
         return Error::coded(ErrorCode::Unsupported, "an OSD does not support block images; upgrade all OSDs first");
     }
     error

@@ -15,7 +15,7 @@ use platform::random_bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use telemetry::clock::wall_clock_milliseconds;
 use tokio::sync::OnceCell;
-use types::{Error, ErrorKind, Result};
+use types::{Error, ErrorCode, ErrorKind, Result};
 
 use crate::{
     Backend, BlobKind, Id, Timestamp,
@@ -120,7 +120,7 @@ impl Repository {
         Self::open(backend, passphrase).await
     }
 
-    /// Fails with `NotFound` if the location has no repository, and with `Denied` for a wrong passphrase.
+    /// Fails with `NotFound` if the location has no repository, and with `WrongPassphrase` if no key opens.
     pub async fn open(backend: Arc<dyn Backend>, passphrase: &str) -> Result<Arc<Self>> {
         let config = backend.get(CONFIG, None).await.map_err(|error| match error.kind {
             ErrorKind::NotFound => error.context(format!("{backend} has no backup repository")),
@@ -129,7 +129,9 @@ impl Repository {
         let keys = list(&*backend, KEYS).await?;
         let mut failure = match keys.len() {
             0 => Error::damaged(format!("{backend} has no key file")),
-            1..=KEYS_MAX => Error::denied(format!("wrong passphrase for the repository {backend}")),
+            1..=KEYS_MAX => {
+                Error::coded(ErrorCode::WrongPassphrase, format!("wrong passphrase for the repository {backend}"))
+            }
             count => return Err(Error::invalid(format!("{backend} has {count} key files; the limit is {KEYS_MAX}"))),
         };
         for id in keys.into_keys() {

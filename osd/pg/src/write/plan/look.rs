@@ -1,7 +1,7 @@
 //! Steps that only look: reads, and guards that fail the operation when they do not hold.
 
 use bytes::Bytes;
-use types::{Error, ErrorCode, Extent, OmapPage, Result, StoreReadResult, limits};
+use types::{Error, ErrorCode, Extent, OmapPage, Result, StoreReadResult, error_text, limits};
 use wire::{Comparison, SubOp, SubOpResult};
 
 use super::{Planner, checksum::checksums};
@@ -94,7 +94,7 @@ impl Planner<'_> {
                 let stored = self.loaded_data(index)?;
                 held(stored == *data, ErrorCode::ExtentMismatch, || {
                     let same = stored.iter().zip(data).take_while(|(stored, given)| stored == given).count();
-                    format!("the compared bytes differ at offset {}", offset + same as u64)
+                    error_text::describe_mismatch(offset + same as u64)
                 })
             }
             SubOp::CompareXattr { name, comparison, value } => {

@@ -17,7 +17,8 @@ fn flip_a_bit(memory: &Memory, path: &str) {
 async fn a_wrong_passphrase_opens_and_replaces_nothing() {
     let (memory, _) = create().await;
     let error = Repository::open(memory.clone(), "wrong").await.unwrap_err();
-    assert_eq!((error.kind, &*error.message), (ErrorKind::Denied, "wrong passphrase for the repository memory"));
+    assert_eq!((error.kind, error.code()), (ErrorKind::Denied, Some(types::ErrorCode::WrongPassphrase)));
+    assert_eq!(error.message, "wrong passphrase for the repository memory [wrong_passphrase]");
     assert_eq!(Repository::create(memory.clone(), "wrong").await.unwrap_err().kind, ErrorKind::Exists);
     Repository::open(memory, PASSPHRASE).await.unwrap();
 }
