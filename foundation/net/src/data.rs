@@ -15,9 +15,11 @@ mod listener;
 mod local;
 mod payload;
 mod receiver;
+mod record;
 mod sender;
 mod session;
 mod stream;
+mod tunnel;
 
 pub(crate) use frame::{HEADER_BYTES, Header};
 

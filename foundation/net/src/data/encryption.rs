@@ -3,21 +3,23 @@
 //! Nobody has a certificate. The acceptor shows a key that it made for itself, which says nothing about who it is; that the
 //! tunnel ends at whoever proved itself is shown by a second pair of proofs, over a value that only the two ends of one
 //! tunnel know (RFC 9266). Somebody in the middle would have two tunnels, and a proof for neither.
+//!
+//! rustls carries the TLS handshake and these proofs. Its keys then go to `tunnel.rs`, which needs fewer copies.
 
 use std::{
-    io,
+    fmt, io,
     net::{IpAddr, Ipv4Addr},
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
 use ring::{rand::SystemRandom, signature::Ed25519KeyPair};
 use rustls::{
-    CipherSuite, ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme,
+    CipherSuite, ClientConfig, DigitallySignedStruct, KeyLog, ServerConfig, SignatureScheme,
     client::{
         Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -27,13 +29,15 @@ use rustls::{
     server::AlwaysResolvesServerRawPublicKeys,
     sign::CertifiedKey,
 };
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, Join, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, Join, ReadBuf};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use types::{EntityKind, Error, Result};
 
 use super::{
     handshake::HandshakeError,
+    record::{TrafficKey, invalid, record_bytes},
     stream::{Connection, ReadStream, Stream, WriteStream},
+    tunnel,
 };
 use crate::{
     Refusal, RefusalReason,
@@ -45,15 +49,60 @@ const BINDING_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
 /// Labels of the proofs within the tunnel.
 const CONNECTOR: &[u8] = b"ika 1 tunnel of the connector";
 const ACCEPTOR: &[u8] = b"ika 1 tunnel of the acceptor";
-/// Encrypted bytes per system call. By itself, rustls reads 4 KiB and writes 64 KiB at a time.
-const BUFFER_BYTES: usize = 128 << 10;
 
-/// The socket below TLS.
-type Transport = Join<BufReader<Box<dyn ReadStream>>, Box<dyn WriteStream>>;
+/// The socket below rustls.
+type Transport = Join<RecordByRecord, Box<dyn WriteStream>>;
 
 fn transport(connection: Box<dyn Connection>) -> io::Result<Transport> {
-    let (incoming, outgoing) = connection.split()?;
-    Ok(tokio::io::join(BufReader::with_capacity(BUFFER_BYTES, incoming), outgoing))
+    let (stream, outgoing) = connection.split()?;
+    Ok(tokio::io::join(RecordByRecord { stream, record: Vec::new() }, outgoing))
+}
+
+/// Ends each read at a record boundary at the latest, so that rustls takes no byte that follows the peer's proof.
+struct RecordByRecord {
+    stream: Box<dyn ReadStream>,
+    /// What has been read of the current record.
+    record: Vec<u8>,
+}
+
+impl AsyncRead for RecordByRecord {
+    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Self { stream, record } = self.get_mut();
+        let length = buffer.remaining().min(record_bytes(record) - record.len());
+        let mut part = ReadBuf::new(buffer.initialize_unfilled_to(length));
+        ready!(Pin::new(stream).poll_read(context, &mut part))?;
+        record.extend_from_slice(part.filled());
+        if record.len() == record_bytes(record) {
+            record.clear();
+        }
+        let length = part.filled().len();
+        buffer.advance(length);
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// The first application traffic secrets of one connection. Key updates need them, and rustls exports only the keys.
+#[derive(Default)]
+struct TrafficSecrets {
+    connector: OnceLock<Vec<u8>>,
+    acceptor: OnceLock<Vec<u8>>,
+}
+
+impl fmt::Debug for TrafficSecrets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("TrafficSecrets")
+    }
+}
+
+impl KeyLog for TrafficSecrets {
+    fn log(&self, label: &str, _: &[u8], secret: &[u8]) {
+        let slot = match label {
+            "CLIENT_TRAFFIC_SECRET_0" => &self.connector,
+            "SERVER_TRAFFIC_SECRET_0" => &self.acceptor,
+            _ => return,
+        };
+        slot.get_or_init(|| secret.to_vec());
+    }
 }
 
 /// Whose sessions an acceptor wants encrypted. Clones share it; a change counts from the next handshake on.
@@ -90,7 +139,7 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
-fn internal(what: &str, error: impl std::fmt::Display) -> Error {
+fn internal(what: &str, error: impl fmt::Display) -> Error {
     Error::internal(format!("{what}: {error}"))
 }
 
@@ -108,7 +157,7 @@ pub(super) fn acceptor() -> Result<TlsAcceptor> {
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
-fn connector() -> Result<TlsConnector> {
+fn connector() -> Result<ClientConfig> {
     let provider = provider();
     let verifier = AnyKey(provider.clone());
     let config = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&rustls::version::TLS13]);
@@ -116,7 +165,7 @@ fn connector() -> Result<TlsConnector> {
     let mut config = config.with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth();
     config.resumption = Resumption::disabled();
     config.enable_sni = false;
-    Ok(TlsConnector::from(Arc::new(config)))
+    Ok(config)
 }
 
 /// Takes every key that signs what it must sign: whose it is, the proofs within the tunnel say.
@@ -190,12 +239,17 @@ async fn check(stream: &mut TlsStream<Transport>, key: &SessionKey, label: &[u8]
 
 /// The connector's side of a tunnel over a connection whose peer proved itself.
 pub(super) async fn connect(stream: Box<dyn Connection>, key: &SessionKey) -> Result<Stream, HandshakeError> {
+    let secrets = Arc::new(TrafficSecrets::default());
+    let mut config = connector()?;
+    config.key_log = secrets.clone();
+    config.enable_secret_extraction = true;
+    let connector = TlsConnector::from(Arc::new(config));
     // A name is asked for and not sent.
     let name = ServerName::from(IpAddr::from(Ipv4Addr::UNSPECIFIED));
-    let mut stream = TlsStream::from(connector()?.connect(name, transport(stream)?).await?);
+    let mut stream = TlsStream::from(connector.connect(name, transport(stream)?).await?);
     prove(&mut stream, key, CONNECTOR).await?;
     check(&mut stream, key, ACCEPTOR).await?;
-    Ok(Tunnel::over(stream))
+    Ok(take_over(stream, &secrets)?)
 }
 
 /// The acceptor's side.
@@ -204,70 +258,38 @@ pub(super) async fn accept(
     key: &SessionKey,
     acceptor: &TlsAcceptor,
 ) -> Result<Stream, HandshakeError> {
-    let mut stream = TlsStream::from(acceptor.accept(transport(stream)?).await?);
+    let secrets = Arc::new(TrafficSecrets::default());
+    let mut config = ServerConfig::clone(acceptor.config());
+    config.key_log = secrets.clone();
+    config.enable_secret_extraction = true;
+    let mut stream = TlsStream::from(TlsAcceptor::from(Arc::new(config)).accept(transport(stream)?).await?);
     check(&mut stream, key, CONNECTOR).await?;
     prove(&mut stream, key, ACCEPTOR).await?;
-    Ok(Tunnel::over(stream))
+    Ok(take_over(stream, &secrets)?)
 }
 
-/// One of the two ways to use a tunnel. What is read never makes anything be written, so each direction wakes only its
-/// own task.
-#[derive(Debug)]
-struct Tunnel(Arc<Mutex<TlsStream<Transport>>>);
-
-impl Tunnel {
-    fn over(mut stream: TlsStream<Transport>) -> Stream {
-        match &mut stream {
-            TlsStream::Client(stream) => stream.get_mut().1.set_buffer_limit(Some(BUFFER_BYTES)),
-            TlsStream::Server(stream) => stream.get_mut().1.set_buffer_limit(Some(BUFFER_BYTES)),
+/// Ends rustls's part. Both proofs must have passed.
+fn take_over(stream: TlsStream<Transport>, secrets: &TrafficSecrets) -> io::Result<Stream> {
+    let (transport, mut connection, own, peers) = match stream {
+        TlsStream::Client(stream) => {
+            let (transport, connection) = stream.into_inner();
+            (transport, rustls::Connection::from(connection), &secrets.connector, &secrets.acceptor)
         }
-        let shared = Arc::new(Mutex::new(stream));
-        Stream { incoming: Box::new(Self(shared.clone())), outgoing: Box::new(Self(shared)), is_encrypted: true }
+        TlsStream::Server(stream) => {
+            let (transport, connection) = stream.into_inner();
+            (transport, connection.into(), &secrets.acceptor, &secrets.connector)
+        }
+    };
+    let (incoming, outgoing) = transport.into_inner();
+    let unread = connection.process_new_packets().map_err(io::Error::other)?.plaintext_bytes_to_read();
+    if unread > 0 || !incoming.record.is_empty() {
+        return Err(invalid("the peer's proof does not end its TLS record"));
     }
-
-    fn stream(&self) -> MutexGuard<'_, TlsStream<Transport>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl AsyncRead for Tunnel {
-    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.stream()).poll_read(context, buffer)
-    }
-}
-
-impl AsyncWrite for Tunnel {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.stream()).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.stream()).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.stream()).poll_flush(context)
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.stream()).poll_shutdown(context)
-    }
-}
-
-impl ReadStream for Tunnel {}
-
-impl WriteStream for Tunnel {
-    fn end(&self) -> io::Result<()> {
-        self.stream().get_ref().0.writer().end()
-    }
+    let current = connection.dangerous_extract_secrets().map_err(io::Error::other)?;
+    let (own, peers) = own.get().zip(peers.get()).ok_or_else(|| io::Error::other("TLS has no traffic secrets"))?;
+    let opening = TrafficKey::take_over(peers, current.rx)?;
+    let sealing = TrafficKey::take_over(own, current.tx)?;
+    Ok(tunnel::over((incoming.stream, opening), (outgoing, sealing)))
 }
 
 #[cfg(test)]
@@ -275,7 +297,7 @@ mod tests {
     use auth::EntityKey;
     use tokio::{
         io::copy_bidirectional,
-        net::{TcpListener, TcpStream},
+        net::{TcpListener, TcpStream, UnixStream},
     };
 
     use super::*;
@@ -308,7 +330,8 @@ mod tests {
             let mut with_connector = acceptor().expect("set up").accept(stream).await.expect("a tunnel");
             let stream = TcpStream::connect(acceptor_address).await.expect("connected");
             let name = ServerName::from(acceptor_address.ip());
-            let mut with_acceptor = connector().expect("set up").connect(name, stream).await.expect("a tunnel");
+            let connector = TlsConnector::from(Arc::new(connector().expect("set up")));
+            let mut with_acceptor = connector.connect(name, stream).await.expect("a tunnel");
             // Ends as soon as one of them leaves.
             drop(copy_bidirectional(&mut with_connector, &mut with_acceptor).await);
         };
@@ -317,5 +340,68 @@ mod tests {
         let refused = accepted.expect_err("refused");
         let HandshakeError::Refused { refusal, by_peer: false } = refused else { panic!("{refused:?}") };
         assert_eq!(refusal.reason, RefusalReason::WrongKey);
+    }
+
+    /// Sends data both ways between `own` and a peer whose records are those of rustls, as in earlier releases.
+    async fn exchange(mut own: Stream, mut peer: TlsStream<Transport>) {
+        let data: Vec<u8> = (0..251).cycle().take(300_001).collect();
+        for _ in 0..3 {
+            let mut received = vec![0; data.len()];
+            let sending = async { peer.write_all(&data).await.and(peer.flush().await) };
+            tokio::try_join!(sending, own.incoming.read_exact(&mut received)).expect("from rustls");
+            assert!(received == data);
+            received.fill(0);
+            let sending = async { own.outgoing.write_all(&data).await.and(own.outgoing.flush().await) };
+            tokio::try_join!(sending, peer.read_exact(&mut received)).expect("to rustls");
+            assert!(received == data);
+            // Also requests an update of the other direction.
+            match &mut peer {
+                TlsStream::Client(stream) => stream.get_mut().1.refresh_traffic_keys(),
+                TlsStream::Server(stream) => stream.get_mut().1.refresh_traffic_keys(),
+            }
+            .expect("a key update");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_acceptor_works_with_rustls_in_every_cipher_suite_and_across_key_updates() {
+        for suite in provider().cipher_suites.iter().filter(|suite| suite.tls13().is_some()) {
+            let (near, far) = UnixStream::pair().expect("sockets");
+            let only = Arc::new(CryptoProvider { cipher_suites: vec![*suite], ..(*provider()).clone() });
+            let config = ClientConfig::builder_with_provider(only).with_protocol_versions(&[&rustls::version::TLS13]);
+            let config =
+                config.expect("set up").dangerous().with_custom_certificate_verifier(Arc::new(AnyKey(provider())));
+            let connector = TlsConnector::from(Arc::new(config.with_no_client_auth()));
+            let connecting = async {
+                let name = ServerName::from(IpAddr::from(Ipv4Addr::UNSPECIFIED));
+                let mut peer = TlsStream::from(connector.connect(name, transport(Box::new(far))?).await?);
+                prove(&mut peer, &key(), CONNECTOR).await?;
+                check(&mut peer, &key(), ACCEPTOR).await.map(|()| peer)
+            };
+            let accepting = async { accept(Box::new(near), &key(), &acceptor()?).await };
+            let (own, peer) = tokio::try_join!(accepting, connecting).expect("a tunnel");
+            exchange(own, peer).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connector_prefers_aes_128_and_keeps_what_follows_the_proof() {
+        let (near, far) = UnixStream::pair().expect("sockets");
+        let accepting = async {
+            let mut peer = TlsStream::from(acceptor()?.accept(transport(Box::new(far))?).await?);
+            check(&mut peer, &key(), CONNECTOR).await?;
+            prove(&mut peer, &key(), ACCEPTOR).await?;
+            peer.write_all(b"early").await?;
+            peer.flush().await?;
+            Ok(peer)
+        };
+        let connecting = async { connect(Box::new(near), &key()).await };
+        let (mut own, peer) = tokio::try_join!(connecting, accepting).expect("a tunnel");
+        let suite = peer.get_ref().1.negotiated_cipher_suite().expect("negotiated");
+        assert_eq!(suite.suite(), CipherSuite::TLS13_AES_128_GCM_SHA256);
+        let mut early = [0; 5];
+        own.incoming.read_exact(&mut early).await.expect("authentic");
+        assert_eq!(&early, b"early");
+        exchange(own, peer).await;
     }
 }

@@ -263,19 +263,18 @@ impl SessionSender {
         Self { outgoing }
     }
 
-    fn encode(message: &Message, padding_bytes: usize) -> Result<Queued, SendError> {
+    fn to_queue(message: &Message, encoded: EncodedMessage) -> Result<Queued, SendError> {
         let class = Class::of(message);
         let answers = match message {
             Message::ClientReply(reply) => Some(reply.request),
             _ => None,
         };
-        let message = encode_padded_message(message, padding_bytes);
-        let (body, payload) = (message.body.len(), message.payload_bytes());
+        let (body, payload) = (encoded.body.len(), encoded.payload_bytes());
         if body > limits::FRAME_BODY_BYTES_MAX || payload > limits::FRAME_PAYLOAD_BYTES_MAX {
             let text = format!("a message of {body} and {payload} bytes does not fit a frame");
             return Err(SendError::TooLarge(text));
         }
-        Ok(Queued { message, class, bytes: HEADER_BYTES + body + payload, answers })
+        Ok(Queued { message: encoded, class, bytes: HEADER_BYTES + body + payload, answers })
     }
 
     fn is_urgent(message: &Message) -> bool {
@@ -289,12 +288,17 @@ impl SessionSender {
 
     /// Like [`Self::try_send`], with padding that the receiver skips. A padded heartbeat tests the path's MTU.
     pub fn try_send_padded(&self, message: &Message, padding_bytes: usize) -> Result<(), SendError> {
-        self.outgoing.enqueue(&mut Some(Self::encode(message, padding_bytes)?), Self::is_urgent(message))
+        self.try_send_encoded(message, encode_padded_message(message, padding_bytes))
+    }
+
+    /// Queues `encoded`, which must be the encoding of `message`. A message for several peers is thus encoded once.
+    pub fn try_send_encoded(&self, message: &Message, encoded: EncodedMessage) -> Result<(), SendError> {
+        self.outgoing.enqueue(&mut Some(Self::to_queue(message, encoded)?), Self::is_urgent(message))
     }
 
     /// Queues the message as soon as there is room for it.
     pub async fn send(&self, message: &Message) -> Result<(), SendError> {
-        let mut queued = Some(Self::encode(message, 0)?);
+        let mut queued = Some(Self::to_queue(message, encode_padded_message(message, 0))?);
         loop {
             let room = self.outgoing.room.notified();
             tokio::pin!(room);
