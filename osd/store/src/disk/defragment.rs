@@ -1,8 +1,8 @@
 //! Rewrites fragmented ranges that a deep scrub has just read and verified.
 //!
-//! An overwrite of shared data moves single blocks away, and they stay there after the sharing has ended. A rewrite is an
-//! ordinary write of the same bytes, so a crash leaves either the old blocks or the new ones. It is optional: whatever
-//! is in its way cancels it, and the next scrub tries again.
+//! An overwrite of shared data moves single blocks away. While the sharing lasts, these blocks are gathered into one run;
+//! afterwards the whole range is. A rewrite is an ordinary transaction that writes the same bytes, so a crash leaves either
+//! the old blocks or the new ones. It is optional: whatever is in its way cancels it, and the next scrub tries again.
 //!
 //! Invariants
 //! 1. The object has not changed between the read and the rewrite.
@@ -18,6 +18,7 @@ use types::{Extent, ObjectId, StoreOp, Transaction};
 use super::{
     allocator::SharedUnits,
     engine::Engine,
+    fragments::count_reads,
     read::units_of,
     sources::{Lending, Loaded, Sources},
     staging::UNIT_LENGTH,
@@ -26,8 +27,10 @@ use super::{
 };
 use crate::object_store::UNIT_BYTES;
 
-/// The shortest range that is rewritten: 128 KiB. It bypasses the journal in every store.
+/// The shortest range that is rewritten by itself: 128 KiB. It bypasses the journal in every store.
 const RANGE_UNITS_MIN: usize = 32;
+/// All shorter ranges are gathered into one run if they add this many device reads.
+const SCATTERED_READS_MIN: usize = 4;
 /// A range is fragmented if it has at least this many runs, and their mean length is below [`RUN_UNITS_GOOD`].
 const RUNS_MIN: usize = 3;
 /// 512 KiB, so that 4 MiB take at most eight device reads.
@@ -35,19 +38,30 @@ const RUN_UNITS_GOOD: usize = 128;
 /// Direct runs on their way to the device from which nothing is rewritten. Each rewrite holds the buffer of its read.
 const PENDING_RUNS_MAX: usize = 16;
 
-/// The index ranges of `units` that are worth a rewrite.
-fn fragmented_ranges(units: &[Unit], shared: &SharedUnits) -> Vec<Range<usize>> {
-    let may_move = |unit: &Unit| !unit.is_hole() && !unit.packed && shared.further(unit.place) == 0;
-    let mut ranges = Vec::new();
+/// The index ranges of `units` that each rewrite puts into one run.
+fn plan_rewrites(units: &[Unit], shared: &SharedUnits) -> Vec<Vec<Range<usize>>> {
+    let is_plain = |unit: &Unit| !unit.is_hole() && !unit.packed;
+    let mut places: Vec<_> = units.iter().map(|unit| is_plain(unit).then_some(unit.place)).collect();
+    let mut rewrites = Vec::new();
+    let mut short = Vec::new();
     let mut first = 0;
-    for range in units.split(|unit| !may_move(unit)) {
-        let runs = range.chunk_by(|one, next| one.place + 1 == next.place).count();
-        if range.len() >= RANGE_UNITS_MIN && runs >= RUNS_MIN && runs * RUN_UNITS_GOOD > range.len() {
-            ranges.push(first..first + range.len());
+    for movable in units.split(|unit| !is_plain(unit) || shared.further(unit.place) > 0) {
+        let range = first..first + movable.len();
+        first = range.end + 1;
+        let runs = movable.chunk_by(|one, next| one.place + 1 == next.place).count();
+        if (1..RANGE_UNITS_MIN).contains(&range.len()) {
+            short.push(range);
+        } else if runs >= RUNS_MIN && runs * RUN_UNITS_GOOD > range.len() {
+            rewrites.push(vec![range]);
         }
-        first += range.len() + 1;
     }
-    ranges
+    // A snapshot's own blocks still lie between the shared ones, so moving them would save nothing.
+    let reads = count_reads(places.iter().copied());
+    short.iter().for_each(|range| places[range.clone()].fill(None));
+    if reads >= count_reads(places.into_iter()) + SCATTERED_READS_MIN {
+        rewrites.push(short);
+    }
+    rewrites
 }
 
 impl State {
@@ -78,17 +92,23 @@ impl Engine {
             Sources { state: &mut state, keys: Some(&*self.keys), loaded: &loaded, lending: Lending::Refused };
         let extent = Extent { offset, length: unit_count as u64 * UNIT_BYTES };
         let Ok(found) = units_of(object, extent, &mut sources) else { return };
-        for range in fragmented_ranges(&found.units, &state.shared) {
-            let count = range.len() as u64;
+        for ranges in plan_rewrites(&found.units, &state.shared) {
+            let count = ranges.iter().map(|range| range.len() as u64).sum();
             if !state.has_room_to_move(count) || !state.allocator.seek_run(count) {
                 continue;
             }
-            let write = StoreOp::Write {
-                object: object.clone(),
-                offset: offset + range.start as u64 * UNIT_BYTES,
-                data: data.slice(range.start * UNIT_LENGTH..range.end * UNIT_LENGTH),
-            };
-            match self.prepare(&mut state, &Change::Objects(Transaction::of(vec![write])), &loaded) {
+            let mut rewrite = Transaction::new();
+            for range in ranges {
+                let offset = offset + range.start as u64 * UNIT_BYTES;
+                let data = data.slice(range.start * UNIT_LENGTH..range.end * UNIT_LENGTH);
+                if range.len() < RANGE_UNITS_MIN {
+                    // A short write would stay in place.
+                    let extent = Extent { offset, length: data.len() as u64 };
+                    rewrite.push(StoreOp::Zero { object: object.clone(), extent });
+                }
+                rewrite.push(StoreOp::Write { object: object.clone(), offset, data });
+            }
+            match self.prepare(&mut state, &Change::Objects(rewrite), &loaded) {
                 Ok(record) => state.journal_queue.push_back(record),
                 Err(stop) => tracing::debug!(%object, ?stop, "a fragmented range is not rewritten"),
             }

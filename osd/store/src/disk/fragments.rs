@@ -1,13 +1,13 @@
 //! Reads the blocks of a fragmented range with few device reads, which run concurrently.
 //!
 //! An overwrite of shared data moves single blocks away, and leaves the others in order around them. One read covers
-//! those others, and the blocks in its gaps are discarded.
+//! those others, and the blocks in its gaps are discarded. Moved blocks that are close on the device share a read too.
 
 use std::{cell::RefCell, sync::mpsc};
 
 use types::{Error, Result};
 
-use super::staging::UNIT_LENGTH;
+use super::staging::{UNIT_LENGTH, length_of};
 use crate::{
     device::{AlignedBuffer, BlockDevice, ReadQueue},
     object_store::UNIT_BYTES,
@@ -16,7 +16,7 @@ use crate::{
 /// Fewer runs are read one after the other, without a copy.
 const RUNS_MIN: usize = 5;
 /// The largest gap that one read spans, in blocks.
-const GAP_MAX: usize = 16;
+const GAP_MAX: u64 = 16;
 
 thread_local! {
     /// The reading thread's own queue. The device's thread repeats reads too, so it must never be waited for.
@@ -33,13 +33,12 @@ struct Run {
 }
 
 impl Run {
-    /// Equal for runs that are as far apart on the device as in the range.
-    fn displacement(self) -> u64 {
-        self.place.wrapping_sub(self.index as u64)
-    }
-
     fn end(self) -> usize {
         self.index + self.count
+    }
+
+    fn end_place(self) -> u64 {
+        self.place + self.count as u64
     }
 }
 
@@ -48,24 +47,23 @@ fn runs(places: impl Iterator<Item = Option<u64>>) -> Vec<Run> {
     let mut runs = Vec::<Run>::new();
     for (index, place) in places.enumerate().filter_map(|(index, place)| Some((index, place?))) {
         match runs.last_mut() {
-            Some(last) if last.end() == index && last.place + last.count as u64 == place => last.count += 1,
+            Some(last) if last.end() == index && last.end_place() == place => last.count += 1,
             _ => runs.push(Run { index, place, count: 1 }),
         }
     }
     runs
 }
 
-/// Groups the runs into device reads. No read is longer than twice the blocks that it needs.
+/// Groups the runs into device reads, in device order. No read is longer than twice the blocks that it needs.
 fn plan(mut runs: Vec<Run>) -> Vec<Vec<Run>> {
-    runs.sort_unstable_by_key(|run| (run.displacement(), run.index));
+    runs.sort_unstable_by_key(|run| run.place);
     let mut reads = Vec::<Vec<Run>>::new();
     let mut needed = 0;
     for run in runs {
         let joins = |read: &&mut Vec<Run>| {
-            let last = read[read.len() - 1];
-            last.displacement() == run.displacement()
-                && run.index - last.end() <= GAP_MAX
-                && run.end() - read[0].index <= 2 * (needed + run.count)
+            // Runs overlap if a range was cloned within its object.
+            let gap = run.place.checked_sub(read[read.len() - 1].end_place());
+            gap.is_some_and(|gap| gap <= GAP_MAX) && run.end_place() - read[0].place <= 2 * (needed + run.count) as u64
         };
         if let Some(read) = reads.last_mut().filter(joins) {
             read.push(run);
@@ -75,8 +73,12 @@ fn plan(mut runs: Vec<Run>) -> Vec<Vec<Run>> {
             needed = run.count;
         }
     }
-    reads.sort_unstable_by_key(|read| read[0].place);
     reads
+}
+
+/// The device reads that a fragmented range with these places takes.
+pub(super) fn count_reads(places: impl Iterator<Item = Option<u64>>) -> usize {
+    plan(runs(places)).len()
 }
 
 /// Fills the blocks of `buffer` that have a place, without checking them. Returns `false` if the caller must read them
@@ -105,7 +107,7 @@ fn read_together(
     }
     let (sender, results) = mpsc::sync_channel(reads.len());
     for (number, read) in reads.iter().enumerate() {
-        let length = (read[read.len() - 1].end() - read[0].index) * UNIT_LENGTH;
+        let length = length_of(read[read.len() - 1].end_place() - read[0].place) * UNIT_LENGTH;
         let sender = sender.clone();
         let done = Box::new(move |filled| sender.send((number, filled)).expect("the receiver outlives the reads"));
         queue.iter_mut().filter(|queue| !queue.has_room()).for_each(ReadQueue::finish);
@@ -117,7 +119,8 @@ fn read_together(
         let (number, filled) = results.recv().map_err(|_| Error::closed("the device has dropped a read"))?;
         let filled = filled?;
         for run in &reads[number] {
-            let source = &filled[(run.index - reads[number][0].index) * UNIT_LENGTH..][..run.count * UNIT_LENGTH];
+            let source =
+                &filled[length_of(run.place - reads[number][0].place) * UNIT_LENGTH..][..run.count * UNIT_LENGTH];
             buffer[run.index * UNIT_LENGTH..run.end() * UNIT_LENGTH].copy_from_slice(source);
         }
     }
@@ -166,10 +169,12 @@ mod tests {
 
     #[test]
     fn the_blocks_around_overwritten_ones_take_one_read() {
-        let places = (0..1024).map(|index| Some(if index % 17 == 9 { 5000 + index / 17 } else { 100 + index }));
-        let runs = runs(places);
-        assert_eq!(runs.len(), 121);
-        assert_eq!(plan(runs).len(), 1 + 60);
+        for (distance, reads) in [(100, 1 + 60), (1, 1 + 1)] {
+            let place = |index: u64| Some(if index % 17 == 9 { 50_000 - index / 17 * distance } else { 100 + index });
+            let runs = runs((0..1024).map(place));
+            assert_eq!(runs.len(), 121);
+            assert_eq!(plan(runs).len(), reads);
+        }
     }
 
     #[test]
@@ -178,10 +183,11 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, &content).unwrap();
         let (device, _) = crate::device::open_device(file.path()).unwrap();
-        let mut buffer = vec![0; content.len()];
-        let reversed = (0..u32::try_from(BLOCKS).unwrap()).rev().map(|place| Some(place.into()));
-        assert!(read_fragmented(&*device, reversed, &mut buffer));
-        assert!(buffer.chunks(UNIT_LENGTH).eq(content.chunks(UNIT_LENGTH).rev()));
+        let mut buffer = vec![0; content.len() / 4];
+        let apart = (0..u32::try_from(BLOCKS).unwrap()).rev().step_by(4).map(|place| Some(place.into()));
+        assert_eq!(count_reads(apart.clone()), 128);
+        assert!(read_fragmented(&*device, apart, &mut buffer));
+        assert!(buffer.chunks(UNIT_LENGTH).eq(content.chunks(UNIT_LENGTH).rev().step_by(4)));
         let beyond_the_end = [3, 1, 9, 7, BLOCKS].map(Some);
         assert!(!read_fragmented(&*device, beyond_the_end.into_iter(), &mut buffer));
 

@@ -3,14 +3,18 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use types::{DeviceCounts, Extent, Result, StoreOp, StoreRead, StoreReadResult, Transaction};
+use types::{DeviceCounts, Extent, Result, Seed, SeededRandom, StoreOp, StoreRead, StoreReadResult, Transaction};
 
 use super::{
-    super::{engine::Engine, fsck::FsckDepth, replay, state::Change},
+    super::{checkpoint::Scope, engine::Engine, fsck::FsckDepth, replay, state::Change},
     formatted, small_memory,
     workload::{object, scrub_read},
 };
-use crate::{BlockDevice, MemoryDevice};
+use crate::{
+    BlockDevice, MemoryDevice,
+    key_value::MemoryKeyValue,
+    tape::{CrashStyle, Tape},
+};
 
 const IMAGE_BYTES: usize = 4 << 20;
 
@@ -58,7 +62,10 @@ struct Store {
 
 impl Store {
     fn new(device_bytes: usize) -> Self {
-        let (inner, keys) = formatted(device_bytes);
+        Self::over(formatted(device_bytes))
+    }
+
+    fn over((inner, keys): (MemoryDevice, MemoryKeyValue)) -> Self {
         let disk = Arc::new(HardDisk { inner, reads: Mutex::default() });
         let engine = replay::open(Arc::clone(&disk) as _, Arc::new(keys), small_memory()).unwrap();
         engine.stop_at_refusal();
@@ -69,10 +76,21 @@ impl Store {
     /// Object 0 is an image of which 6 % were overwritten after its snapshot, object 1.
     fn with_image(device_bytes: usize) -> Self {
         let store = Self::new(device_bytes);
-        store.write(0, 0, (0..IMAGE_BYTES).map(|at| (at / 4093) as u8).collect());
-        store.commit(StoreOp::Clone { source: object(0), target: object(1) });
-        (0..60).for_each(|number| store.write(0, (9 + 17 * number) * 4096, vec![number as u8; 4096].into()));
+        store.write_image(60, 0);
         store
+    }
+
+    /// Between two overwrites, object 2 grows by `distance` bytes.
+    fn write_image(&self, overwrites: u64, distance: usize) {
+        let image_bytes = IMAGE_BYTES * overwrites as usize / 60;
+        self.write(0, 0, (0..image_bytes).map(|at| (at / 4093) as u8).collect());
+        self.commit(StoreOp::Clone { source: object(0), target: object(1) });
+        for number in 0..overwrites {
+            self.write(0, (9 + 17 * number) * 4096, vec![number as u8; 4096].into());
+            if distance > 0 {
+                self.write(2, number * distance as u64, vec![2; distance].into());
+            }
+        }
     }
 
     fn commit(&self, op: StoreOp) {
@@ -125,10 +143,51 @@ fn the_objects_of_a_chunk_are_read_in_one_sweep_of_the_disk() {
 fn a_scrub_makes_an_image_one_device_read_once_its_snapshot_is_gone() {
     let store = Store::with_image(24 << 20);
     let (data, reads) = store.image();
-    assert_eq!((reads, store.scrub()), (61, 0), "shared blocks stay where they are");
+    assert_eq!((reads, store.scrub()), (2, 0), "shared blocks stay where they are");
     store.commit(StoreOp::Remove { object: object(1) });
     assert_eq!([store.scrub(), store.scrub()], [1, 0]);
     assert!(store.image() == (data, 1));
+}
+
+#[test]
+fn a_scrub_makes_an_image_two_device_reads_while_a_snapshot_shares_its_blocks() {
+    let store = Store::new(24 << 20);
+    store.write_image(60, 32 << 10);
+    let (data, reads) = store.image();
+    assert_eq!(reads, 61);
+    assert_eq!([store.scrub(), store.scrub()], [1, 0]);
+    store.engine.step_checkpoint(Scope::WriteBack);
+    assert!(store.image() == (data, 2));
+    let records = store.engine.counts().records;
+    store.engine.read(&scrub_read(1)).unwrap();
+    assert_eq!(store.take_reads().len(), 1);
+    store.engine.settle().unwrap();
+    assert_eq!(store.engine.counts().records, records, "the snapshot is still in one piece");
+}
+
+#[test]
+fn a_crash_while_blocks_are_gathered_loses_nothing() {
+    let (device, keys) = formatted(12 << 20);
+    let tape = Tape::new(device.content(), keys.content());
+    let device = MemoryDevice::recorded(device.content(), Arc::clone(&tape));
+    let store = Store::over((device, MemoryKeyValue::recorded(keys.content(), Arc::clone(&tape))));
+    store.write_image(6, 32 << 10);
+    let contents = |store: &Store| {
+        let extent = Extent { offset: 0, length: IMAGE_BYTES as u64 };
+        [0, 1, 2].map(|number| store.engine.read(&StoreRead::Data { object: object(number), extent }).unwrap())
+    };
+    let expected = contents(&store);
+    let start = tape.length();
+    assert_eq!(store.scrub(), 1);
+    store.engine.step_checkpoint(Scope::Trim);
+    let mut random = SeededRandom::new(Seed(1));
+    for end in start..=tape.length() {
+        for style in [CrashStyle::Scramble, CrashStyle::LoseUnflushed, CrashStyle::KeepAll] {
+            let crashed = Store::over(tape.crash_image(end, style, &mut random));
+            assert!(contents(&crashed) == expected, "{end} {style:?}");
+            assert_eq!(crashed.engine.fsck(FsckDepth::Data).unwrap().problems, [], "{end} {style:?}");
+        }
+    }
 }
 
 #[test]
