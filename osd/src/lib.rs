@@ -13,6 +13,7 @@ mod cluster_network;
 mod completions;
 mod create;
 mod damage;
+mod encoding;
 mod file_system;
 mod monitors;
 mod network_stack;

@@ -21,7 +21,7 @@ use net::{
 use osd_pg::SessionId;
 use osd_state::Event;
 use types::{BootNonce, EntityName, OsdId, Time};
-use wire::Message;
+use wire::{EncodedMessage, Message};
 
 use crate::{
     sessions::{Opener, SessionEvent, Sessions},
@@ -45,8 +45,8 @@ pub(crate) type Attempt = u64;
 /// What the machine must hear.
 type Heard = VecDeque<Event>;
 
-/// A message and the bytes of its padding.
-type Padded = (Message, usize);
+/// A message and its encoding.
+type Encoded = (Message, EncodedMessage);
 
 /// One life of another OSD's process.
 pub(crate) type Life = (OsdId, BootNonce);
@@ -76,7 +76,7 @@ enum State {
         attempt: Attempt,
         /// Attempts that were made unasked since the last session.
         unasked: u32,
-        waiting: VecDeque<Padded>,
+        waiting: VecDeque<Encoded>,
     },
     Open(Link),
     FailedAt(Time),
@@ -146,18 +146,7 @@ impl Peers {
     }
 
     /// Sends, opening a session first where there is none.
-    pub fn send(&mut self, now: Time, life: Life, address: SocketAddr, message: Message, heard: &mut Heard) {
-        self.send_padded(now, life, address, (message, 0), heard);
-    }
-
-    pub fn send_padded(
-        &mut self,
-        now: Time,
-        (to, nonce): Life,
-        address: SocketAddr,
-        message: Padded,
-        heard: &mut Heard,
-    ) {
+    pub fn send(&mut self, now: Time, (to, nonce): Life, address: SocketAddr, message: Encoded, heard: &mut Heard) {
         if self.peers.get(&to).is_none_or(|peer| (peer.address, peer.nonce) != (address, nonce)) {
             // A peer that changes networks starts no new interval, so the machine must repeat what was under way.
             match self.peers.remove(&to).filter(|peer| peer.nonce == nonce).map(|peer| peer.state) {
@@ -181,10 +170,10 @@ impl Peers {
     }
 
     /// Sends on the session that is open.
-    fn send_all(&mut self, now: Time, to: OsdId, messages: impl IntoIterator<Item = Padded>, heard: &mut Heard) {
+    fn send_all(&mut self, now: Time, to: OsdId, messages: impl IntoIterator<Item = Encoded>, heard: &mut Heard) {
         let Some(peer) = self.peers.get_mut(&to) else { return };
         let State::Open(link) = &peer.state else { return };
-        match messages.into_iter().try_for_each(|(message, padding)| link.sender.try_send_padded(&message, padding)) {
+        match messages.into_iter().try_for_each(|(message, bytes)| link.sender.try_send_encoded(&message, bytes)) {
             // Of a closed one its task is about to tell.
             Ok(()) | Err(SendError::Closed) => {}
             Err(error) => {
@@ -196,7 +185,7 @@ impl Peers {
         }
     }
 
-    fn open(&mut self, (to, nonce): Life, address: SocketAddr, unasked: u32, waiting: VecDeque<Padded>) {
+    fn open(&mut self, (to, nonce): Life, address: SocketAddr, unasked: u32, waiting: VecDeque<Encoded>) {
         self.attempts += 1;
         let attempt = self.attempts;
         self.peers.insert(to, Peer { address, nonce, state: State::Opening { attempt, unasked, waiting } });

@@ -10,10 +10,11 @@ use store::{ObjectStore, Then};
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::mpsc;
 use types::{Error, Time};
-use wire::Message;
+use wire::{Message, encode_padded_message};
 
 use crate::{
     completions::{Completion, Completions, Look},
+    encoding::Encoder,
     monitors::Monitors,
     peers::Peers,
     postponed::Postponed,
@@ -209,15 +210,19 @@ impl Worker {
 
     fn carry_out(&mut self, now: Time) -> Result<()> {
         let mut actions = std::mem::take(&mut self.actions);
-        for action in actions.drain(..) {
+        let mut following = actions.drain(..);
+        let mut encoder = Encoder::default();
+        while let Some(action) = following.next() {
             match action {
                 Action::Reply { session, message } => self.peers.reply(session, &message, &mut self.ready),
                 Action::Send { to, address, nonce, message } => {
-                    self.peers.send(now, (to, nonce), address, message, &mut self.ready);
+                    let encoded = encoder.encode(&message, following.as_slice());
+                    self.peers.send(now, (to, nonce), address, (message, encoded), &mut self.ready);
                 }
                 Action::PaddedPing { to, address, nonce, ping } => {
-                    let padded = (Message::Ping(ping), heartbeat_padding_bytes());
-                    self.peers.send_padded(now, (to, nonce), address, padded, &mut self.ready);
+                    let message = Message::Ping(ping);
+                    let encoded = encode_padded_message(&message, heartbeat_padding_bytes());
+                    self.peers.send(now, (to, nonce), address, (message, encoded), &mut self.ready);
                 }
                 Action::PaddedPong { session, pong } => {
                     self.peers.reply_padded(session, &Message::Pong(pong), heartbeat_padding_bytes(), &mut self.ready);
@@ -261,6 +266,7 @@ impl Worker {
                 Action::Stop { reason } => bail!("{reason}"),
             }
         }
+        drop(following);
         self.actions = actions;
         if self.unchecked_bytes >= CAPACITY_CHECK_BYTES { self.check_capacity() } else { Ok(()) }
     }

@@ -52,7 +52,8 @@ impl Node {
         let (message, mut heard) = (Message::MapRequest { have: Epoch(self.said) }, Heard::new());
         // Padding changes nothing for the receiver.
         let padding_bytes = if self.said.is_multiple_of(2) { osd_state::heartbeat_padding_bytes() } else { 0 };
-        self.peers.send_padded(NOW, (to.osd, NONCE), to.address, (message, padding_bytes), &mut heard);
+        let encoded = wire::encode_padded_message(&message, padding_bytes);
+        self.peers.send(NOW, (to.osd, NONCE), to.address, (message, encoded), &mut heard);
         self.follow(heard, to);
     }
 
