@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use client_ops::Target;
+use map::PublishedMap;
 use types::{Error, OsdId, PgId, Result, limits};
 use wire::{InconsistentObject, SubOp, SubOpResult};
 
@@ -29,12 +30,19 @@ pub struct InconsistentObjects {
     pub objects: Vec<InconsistentObject>,
 }
 
+fn has_pg(map: &PublishedMap, pg: PgId) -> bool {
+    map.pools.get(&pg.pool).is_some_and(|pool| pg.seed < pool.pg_num)
+}
+
 impl Cluster {
     async fn ask_pg(&self, pg: PgId, step: SubOp) -> Result<SubOpResult> {
-        let map = self.refresh_map().await?;
-        if map.map().pools.get(&pg.pool).is_none_or(|pool| pg.seed >= pool.pg_num) {
+        if !has_pg(&*self.refresh_map().await?, pg) {
             return Err(Error::not_found(format!("placement group {pg} does not exist")));
         }
+        self.ask_known_pg(pg, step).await
+    }
+
+    async fn ask_known_pg(&self, pg: PgId, step: SubOp) -> Result<SubOpResult> {
         let submitter = self.submitter();
         let outcome = submitter.submit(submitter.describe(pg.pool, Target::Pg(pg), vec![step], Terms::default())).await;
         let mut success = outcome.map_err(|failure| Error::from(failure).context(format_args!("pg {pg}")))?;
@@ -87,9 +95,13 @@ impl Cluster {
         }
     }
 
-    /// Returns the detailed state of the PG as JSON.
+    /// Returns the detailed state of the PG as JSON. It needs the monitors only if this client's map lacks the PG.
     pub async fn query_pg(&self, pg: PgId) -> Result<Bytes> {
-        match self.ask_pg(pg, SubOp::QueryPg).await? {
+        let reply = match has_pg(&self.map(), pg) {
+            true => self.ask_known_pg(pg, SubOp::QueryPg).await?,
+            false => self.ask_pg(pg, SubOp::QueryPg).await?,
+        };
+        match reply {
             SubOpResult::Data(json) => Ok(json),
             _ => Err(unexpected(pg)),
         }
