@@ -5,7 +5,10 @@ use std::{process::ExitCode, time::Duration};
 use clap::{Args, Subcommand};
 use client::{Cluster, CommandArguments, CommandReply, Error, ErrorCode, ErrorKind, Result, mds::FsMap};
 use filesystem::{SnapshotInfo, VolumeAdmin};
-use replies::fs::FsStatus;
+use replies::{
+    commands::{Syntax, find},
+    fs::FsStatus,
+};
 use serde_json::{Value, json};
 use tokio::time::interval;
 
@@ -15,6 +18,7 @@ use crate::{
         Side::{Left, Right},
         table, time,
     },
+    monitor::describe_commands,
 };
 
 /// How long a snapshot command waits for the monitors to learn of its change, and how often it checks.
@@ -261,9 +265,10 @@ pub(crate) async fn remove_subvolume(cluster: &Cluster, words: &[&str], console:
         Err(error) if error.code() == Some(ErrorCode::NotEmpty) => error,
         outcome => return outcome,
     };
-    let mut names = words[3..].iter().filter(|word| !word.starts_with('-') && **word != "_nogroup");
-    let is_named = |(_, name): &(&&str, &&str)| refusal.message.contains(&format!("subvolume '{name}'"));
-    let Some((file_system, subvolume)) = names.next().zip(names.next()).filter(is_named) else { return Err(refusal) };
+    let table = describe_commands(cluster).await?;
+    let named = find(&table, |row| &row.prefix, words).and_then(|command| command.bind(words, Syntax::Exact).ok());
+    let names = named.as_ref().and_then(|named| named.get("vol_name").zip(named.get("sub_name")));
+    let Some((file_system, subvolume)) = names else { return Err(refusal) };
     let clear = async |admin: &VolumeAdmin| {
         let snapshots = admin.snapshots().await?;
         if !snapshots.iter().all(|snapshot| block::is_backup_snapshot(&snapshot.name)) {
@@ -275,7 +280,7 @@ pub(crate) async fn remove_subvolume(cluster: &Cluster, words: &[&str], console:
         await_report(cluster, admin, file_system, subvolume, console).await;
         Ok(())
     };
-    in_volume(cluster, file_system, Some(subvolume), clear).await?;
+    in_volume(cluster, file_system, Some(subvolume.as_str()), clear).await?;
     cluster.command_line(words, "").await
 }
 

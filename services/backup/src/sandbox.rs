@@ -7,9 +7,9 @@ const HIDDEN: [&str; 6] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp", "/
 
 /// Adds the remedy to the error with which this worker has failed to open or lock the repository at `location`.
 pub(crate) fn with_remedy(mut error: Error, location: &str) -> Error {
-    // The other causes of `Denied` are the operating system's.
-    let is_of_directory = error.kind == ErrorKind::NotFound || error.message.contains("(os error");
-    if location.starts_with('/') && is_of_directory && matches!(error.kind, ErrorKind::NotFound | ErrorKind::Denied) {
+    // The directory's errors have no code, unlike a wrong passphrase.
+    let is_of_directory = matches!(error.kind, ErrorKind::NotFound | ErrorKind::Denied) && error.code().is_none();
+    if location.starts_with('/') && is_of_directory {
         let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let is_in_pod = std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
         if let Some(remedy) = remedy(location, error.kind, &cgroups, is_in_pod) {

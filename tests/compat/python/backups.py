@@ -422,7 +422,7 @@ def server():
     refused("fs subvolume rm home ada", 4, "has snapshots")
     assert len(ask("fs subvolume snapshot ls home ada")) == 2
     ika("fs subvolume snapshot rm home ada mine")
-    ika("fs subvolume rm home ada")
+    ika("fs subvolume rm --sub_name ada home")
     stop_server(first)
     refused(f"server a {restore}", 1, "never overwrites")
     shutil.rmtree("a")

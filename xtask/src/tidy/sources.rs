@@ -39,6 +39,22 @@ const IMPURE_WORDS: &[(&str, &str)] = &[
 /// The pure crate that may use floating point. Its results are estimates of one manager, which no other daemon repeats.
 const ESTIMATING_CRATE: &str = "ika-mgr-planning";
 
+/// Ways to look into the text of an error.
+const MESSAGE_READS: [&str; 8] =
+    ["contains(", "starts_with(", "ends_with(", "strip_", "split", "rsplit", "find(", "to_ascii_lowercase("];
+
+/// The files that may look into the text of an error.
+const MESSAGE_READERS: [&str; 5] = [
+    "foundation/types/src/error_text.rs",
+    // Avoids naming an object twice.
+    "client/src/object.rs",
+    // The deprecated `has_code`.
+    "services/s3/http/src/s3_client.rs",
+    // These two read the errors of other S3 services, which have no code for the cause.
+    "services/s3/src/migration/versions.rs",
+    "services/s3/workers/src/replication/to_s3.rs",
+];
+
 /// Lines after which a file probably has two ideas.
 const LINES_WARNED: usize = 900;
 
@@ -71,6 +87,20 @@ pub(super) fn check(member: &Member, source: &Source, findings: &mut Findings) {
     }
     if matches!(member.layer(), "foundation" | "pure") && !is_test_file(member, source) {
         check_purity(member, source, &without_tests(&code), findings);
+    }
+    let is_test = source.path.starts_with("tests/") || is_test_file(member, source);
+    if !is_test && !MESSAGE_READERS.contains(&source.path.as_str()) {
+        check_message_reads(source, &without_tests(&code), findings);
+    }
+}
+
+fn check_message_reads(source: &Source, code: &str, findings: &mut Findings) {
+    for (number, line) in code.lines().enumerate() {
+        let mut uses = line.split(".message.").skip(1);
+        if uses.any(|rest| MESSAGE_READS.iter().any(|read| rest.starts_with(read))) {
+            let advice = "decide by the error's kind or code; the texts of older daemons belong in `types::error_text`";
+            findings.refuse_line(&source.path, number + 1, "error text", advice);
+        }
     }
 }
 
@@ -209,6 +239,14 @@ mod tests {
             ),
             [""; 0]
         );
+    }
+
+    #[test]
+    fn only_tests_look_into_the_text_of_an_error() {
+        let read = "fn f(error: Error) -> bool { error.message.contains(\"busy\") }";
+        assert!(violations("shell", "src/pg.rs", &format!("//! D\n{read}"))[0].contains(":2: [error text]"));
+        assert_eq!(violations("shell", "src/pg/tests.rs", &format!("//! D\n{read}")), [""; 0]);
+        assert_eq!(violations("shell", "src/pg.rs", "//! D\nfn f() { show(error.message.clone()); }"), [""; 0]);
     }
 
     #[test]

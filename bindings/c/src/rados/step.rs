@@ -4,7 +4,7 @@ use std::{ffi::c_int, sync::Arc};
 
 use client::{AllocationHint, ChecksumKind, Comparison, Error, ErrorCode, SubOp, SubOpResult};
 use libc::{time_t, timespec};
-use types::{Extent, limits};
+use types::{Extent, error_text::mismatch_offset, limits};
 
 use super::entries::Entries;
 use crate::{
@@ -128,11 +128,6 @@ impl From<SubOp> for Step {
     }
 }
 
-/// The object offset of an `ExtentMismatch`. Released OSDs send it only as the last number in the message.
-fn mismatch_position(error: &Error) -> Option<u64> {
-    error.message.rsplit(' ').find_map(|word| word.parse().ok())
-}
-
 impl Step {
     pub fn into_sink(self, sink: Sink) -> Self {
         Self { sink, ..self }
@@ -163,7 +158,7 @@ impl Step {
         let (SubOp::CompareExtent { offset, .. }, Some(ErrorCode::ExtentMismatch)) = (&self.op, error.code()) else {
             return error.into();
         };
-        let index = mismatch_position(error).and_then(|position| c_int::try_from(position.checked_sub(*offset)?).ok());
+        let index = mismatch_offset(error).and_then(|position| c_int::try_from(position.checked_sub(*offset)?).ok());
         index.and_then(|index| index.checked_add(MAX_ERRNO)).map_or(Errno::IO, Errno)
     }
 
