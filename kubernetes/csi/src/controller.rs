@@ -18,7 +18,7 @@ use crate::{
     driver::connect,
     fault::{Fault, Result, require},
     locks::Locks,
-    messages::CapabilitiesResponse,
+    messages::{CapabilitiesResponse, ControllerRpc},
     rpc::{Handler, decode, encode},
 };
 
@@ -27,9 +27,17 @@ const OPERATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// The length of a Kubernetes name. CSI guarantees 128.
 const NAME_BYTES_MAX: usize = 253;
 
-/// CREATE_DELETE_VOLUME, PUBLISH_UNPUBLISH_VOLUME, LIST_VOLUMES, CREATE_DELETE_SNAPSHOT, LIST_SNAPSHOTS, CLONE_VOLUME,
-/// PUBLISH_READONLY, EXPAND_VOLUME and SINGLE_NODE_MULTI_WRITER.
-const CAPABILITIES: &[i32] = &[1, 2, 3, 5, 6, 7, 8, 9, 13];
+const CAPABILITIES: [ControllerRpc; 9] = [
+    ControllerRpc::CreateDeleteVolume,
+    ControllerRpc::PublishUnpublishVolume,
+    ControllerRpc::ListVolumes,
+    ControllerRpc::CreateDeleteSnapshot,
+    ControllerRpc::ListSnapshots,
+    ControllerRpc::CloneVolume,
+    ControllerRpc::PublishReadonly,
+    ControllerRpc::ExpandVolume,
+    ControllerRpc::SingleNodeMultiWriter,
+];
 
 /// Creates, deletes, expands, snapshots and attaches volumes.
 pub struct Controller {

@@ -8,13 +8,11 @@ use tonic::Code;
 
 use crate::{
     fault::{Fault, Result},
-    messages::{CapabilitiesResponse, Capability, CapabilityType, GetPluginInfoResponse, ProbeResponse},
+    messages::{CapabilitiesResponse, GetPluginInfoResponse, ProbeResponse},
     rpc::{PROBE, encode, unknown_method},
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-const CONTROLLER_SERVICE: i32 = 1;
-const ONLINE_EXPANSION: i32 = 1;
 
 /// Returns the current configuration. Every operation calls it, so a changed Secret takes effect without a restart.
 pub type ConfigSource = Arc<dyn Fn() -> client::Result<Config> + Send + Sync>;
@@ -84,12 +82,7 @@ impl Driver {
                 let vendor_version = env!("CARGO_PKG_VERSION").to_owned();
                 encode(Ok(GetPluginInfoResponse { name: self.name.clone(), vendor_version }))
             }
-            "/csi.v1.Identity/GetPluginCapabilities" => {
-                let mut reply = CapabilitiesResponse::of(&[CONTROLLER_SERVICE]);
-                let volume_expansion = Some(CapabilityType { value: ONLINE_EXPANSION });
-                reply.capabilities.push(Capability { service_or_rpc: None, volume_expansion });
-                encode(Ok(reply))
-            }
+            "/csi.v1.Identity/GetPluginCapabilities" => encode(Ok(CapabilitiesResponse::of_plugin())),
             PROBE => encode(Ok(ProbeResponse { ready: Some(true) })),
             _ => Err(unknown_method(method)),
         }

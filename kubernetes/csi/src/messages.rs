@@ -1,7 +1,10 @@
 //! The messages of CSI 1.12 that the driver uses, with the specification's names and field numbers.
 //!
 //! A `oneof` is declared as optional fields and an enumeration as `i32`, which have the same encoding. The `secrets`
-//! fields are left out, so that they never reach a log.
+//! fields are left out, so that they never reach a log. Every number of the specification is in this file.
+//!
+//! The messages are not generated: the crates with generated code (k8s-csi, bpfman-csi) have CSI 1.8 at most, and need
+//! older versions of prost and tonic.
 
 #![expect(missing_docs, reason = "the CSI specification documents the fields")]
 
@@ -216,10 +219,47 @@ impl VolumeUsage {
     pub const INODES: i32 = 2;
 }
 
+/// `ControllerServiceCapability.RPC.Type`
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+#[non_exhaustive]
+pub enum ControllerRpc {
+    CreateDeleteVolume = 1,
+    PublishUnpublishVolume = 2,
+    ListVolumes = 3,
+    CreateDeleteSnapshot = 5,
+    ListSnapshots = 6,
+    CloneVolume = 7,
+    PublishReadonly = 8,
+    ExpandVolume = 9,
+    SingleNodeMultiWriter = 13,
+}
+
+/// `NodeServiceCapability.RPC.Type`
+#[derive(Debug, Clone, Copy, PartialEq, Eq, prost::Enumeration)]
+#[non_exhaustive]
+pub enum NodeRpc {
+    StageUnstageVolume = 1,
+    GetVolumeStats = 2,
+    ExpandVolume = 3,
+    VolumeCondition = 4,
+    SingleNodeMultiWriter = 5,
+    VolumeMountGroup = 6,
+}
+
 impl CapabilitiesResponse {
-    /// Lists services or calls by their numbers in the specification.
-    pub(crate) fn of(values: &[i32]) -> Self {
-        let capability = |&value| Capability { service_or_rpc: Some(CapabilityType { value }), volume_expansion: None };
-        Self { capabilities: values.iter().map(capability).collect() }
+    /// The capabilities of a controller or a node.
+    pub(crate) fn of(calls: impl IntoIterator<Item: Into<i32>>) -> Self {
+        let capability = |value| Capability { service_or_rpc: Some(CapabilityType { value }), volume_expansion: None };
+        Self { capabilities: calls.into_iter().map(|call| capability(call.into())).collect() }
+    }
+
+    /// The capabilities of the plugin: it has a controller, and expands volumes that are in use.
+    pub(crate) fn of_plugin() -> Self {
+        const CONTROLLER_SERVICE: i32 = 1;
+        const ONLINE_EXPANSION: i32 = 1;
+        let mut reply = Self::of([CONTROLLER_SERVICE]);
+        let volume_expansion = Some(CapabilityType { value: ONLINE_EXPANSION });
+        reply.capabilities.push(Capability { service_or_rpc: None, volume_expansion });
+        reply
     }
 }

@@ -25,7 +25,7 @@ use crate::{
     locks::Locks,
     messages::{
         CapabilitiesResponse, NodeExpandVolumeRequest, NodeExpandVolumeResponse, NodeGetInfoResponse,
-        NodeGetVolumeStatsResponse, NodePublishVolumeRequest, NodeStageVolumeRequest, VolumeCondition,
+        NodeGetVolumeStatsResponse, NodePublishVolumeRequest, NodeRpc, NodeStageVolumeRequest, VolumeCondition,
         VolumePathRequest, VolumeUsage,
     },
     mount_group,
@@ -37,12 +37,9 @@ use crate::{
 
 /// The limit of the CSI specification.
 pub(crate) const NODE_ID_BYTES_MAX: usize = 256;
-/// STAGE_UNSTAGE_VOLUME, GET_VOLUME_STATS, VOLUME_CONDITION and SINGLE_NODE_MULTI_WRITER.
-const CAPABILITIES: &[i32] = &[1, 2, 4, 5];
-/// EXPAND_VOLUME.
-const BLOCK_CAPABILITIES: &[i32] = &[3];
-/// VOLUME_MOUNT_GROUP.
-const GROUP_CAPABILITIES: &[i32] = &[6];
+/// What both drivers can do.
+const CAPABILITIES: [NodeRpc; 4] =
+    [NodeRpc::StageUnstageVolume, NodeRpc::GetVolumeStats, NodeRpc::VolumeCondition, NodeRpc::SingleNodeMultiWriter];
 /// How long a device may take to follow the size of its image, and how often it is checked.
 const RESIZE_TIMEOUT: Duration = Duration::from_secs(30);
 const RESIZE_POLL: Duration = Duration::from_millis(100);
@@ -410,14 +407,9 @@ impl Handler for Node {
         let is_block = self.driver.kind == Kind::Block;
         match method.strip_prefix("/csi.v1.Node/").unwrap_or_default() {
             "NodeGetCapabilities" => {
-                let more = if is_block {
-                    BLOCK_CAPABILITIES
-                } else if self.applies_groups {
-                    GROUP_CAPABILITIES
-                } else {
-                    &[]
-                };
-                encode(Ok(CapabilitiesResponse::of(&[CAPABILITIES, more].concat())))
+                let groups = self.applies_groups.then_some(NodeRpc::VolumeMountGroup);
+                let more = if is_block { Some(NodeRpc::ExpandVolume) } else { groups };
+                encode(Ok(CapabilitiesResponse::of(CAPABILITIES.into_iter().chain(more))))
             }
             "NodeGetInfo" => encode(Ok(NodeGetInfoResponse { node_id: self.id.clone() })),
             "NodeStageVolume" => encode(self.stage(decode(request)?).await),
