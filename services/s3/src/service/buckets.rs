@@ -8,7 +8,7 @@ use s3_http::{
     times::timestamp,
 };
 use s3_store::{
-    buckets::{BucketInfo, Layout, Made, NewBucket, Removed, VERSIONING, Versioning},
+    buckets::{BucketInfo, Made, NewBucket, Removed, VERSIONING, Versioning},
     lock,
     objects::{Query, VersionsAfter},
 };
@@ -102,7 +102,7 @@ impl Service {
                         "You own this bucket, and it has another ACL.",
                     ));
                 }
-                if (bucket.layout != Layout::Sharded
+                if (bucket.can_have_settings()
                     && requested.iter().any(|(name, value)| bucket.setting(name).is_none_or(|stored| stored != value)))
                     || region.is_some_and(|region| region != FIRST_REGION)
                     || self.region(&bucket).await? != FIRST_REGION
@@ -226,14 +226,7 @@ impl Service {
         {
             return Err(not_empty());
         }
-        let removed = match &bucket.layout {
-            Layout::Indexed(record) => storage.buckets.remove(&bucket.name, record, &storage.indexes, request).await,
-            Layout::Sharded => {
-                store.abort_all_uploads(request).await.map_err(of_store)?;
-                storage.buckets.remove_sharded(&bucket, storage.unique_id().await.map_err(of_store)?).await
-            }
-        };
-        match removed.map_err(of_cluster)? {
+        match store.remove_bucket(request).await.map_err(of_store)? {
             // The streams of its replication rules remove their own records.
             Removed::Done => {
                 storage.backlogs.wake_bucket(&bucket).await.map(|()| DeleteBucketOutput::default()).map_err(of_cluster)

@@ -2,14 +2,11 @@
 
 use client::classes::s3_index::encode;
 use s3_http::{
-    errors::{invalid_argument, no_such_bucket, refuse},
+    errors::{invalid_argument, refuse},
     xml,
 };
 use s3_policy::{element, root_element, text_element};
-use s3_store::{
-    buckets::{Layout, SettingsChange},
-    encryption::{BLOCKS_CUSTOMER_KEYS, BlocksCustomerKeys, BucketDefault, SETTING},
-};
+use s3_store::encryption::{BLOCKS_CUSTOMER_KEYS, BlocksCustomerKeys, BucketDefault, SETTING};
 use s3s::{S3ErrorCode, S3Result, dto};
 
 use super::Service;
@@ -71,10 +68,8 @@ impl Service {
             storage.require_release_4().await.map_err(of_cluster)?;
         }
         let values = vec![(SETTING, default), (BLOCKS_CUSTOMER_KEYS, blocks.as_ref().map(encode))];
-        let bucket = storage.converted(&*self.bucket(request).await?).await.map_err(of_store)?;
-        let change = SettingsChange { values, ..SettingsChange::default() };
-        let is_changed = storage.buckets.change_settings(&bucket, change, request).await.map_err(of_cluster)?;
-        if is_changed { Ok(dto::PutBucketEncryptionOutput {}) } else { Err(no_such_bucket()) }
+        storage.set_settings(&*self.bucket(request).await?, values, request).await.map_err(of_store)?;
+        Ok(dto::PutBucketEncryptionOutput {})
     }
 
     pub(super) async fn remove_encryption(
@@ -82,13 +77,9 @@ impl Service {
         request: &Request,
         _: dto::DeleteBucketEncryptionInput,
     ) -> S3Result<dto::DeleteBucketEncryptionOutput> {
-        let storage = &self.gateway.storage;
-        let bucket = storage.bucket_now(&*self.bucket(request).await?).await.map_err(of_store)?;
-        let change =
-            SettingsChange { values: vec![(SETTING, None), (BLOCKS_CUSTOMER_KEYS, None)], ..Default::default() };
-        let is_removed = bucket.layout == Layout::Sharded
-            || storage.buckets.change_settings(&bucket, change, request).await.map_err(of_cluster)?;
-        if is_removed { Ok(dto::DeleteBucketEncryptionOutput {}) } else { Err(no_such_bucket()) }
+        let values = vec![(SETTING, None), (BLOCKS_CUSTOMER_KEYS, None)];
+        self.gateway.storage.set_settings(&*self.bucket(request).await?, values, request).await.map_err(of_store)?;
+        Ok(dto::DeleteBucketEncryptionOutput {})
     }
 }
 

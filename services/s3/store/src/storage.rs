@@ -21,7 +21,7 @@ use crate::{
     StoreError, StoreResult,
     accounts::Accounts,
     blobs::Blobs,
-    buckets::{BucketInfo, Buckets, Layout, SettingsChange},
+    buckets::{BucketInfo, Buckets, SettingsChange},
     cors::{CORS, Rule},
     directory::Directory,
     encryption::{Keys, vault::Transit},
@@ -217,11 +217,21 @@ impl Storage {
         value: Option<Bytes>,
         actor: &'a dyn Actor,
     ) -> BoxFuture<'a, StoreResult<()>> {
+        self.set_settings(bucket, vec![(name, value)], actor)
+    }
+
+    /// Stores or removes several settings in one atomic change.
+    pub fn set_settings<'a>(
+        self: &'a Arc<Self>,
+        bucket: &'a BucketInfo,
+        values: Vec<(&'a str, Option<Bytes>)>,
+        actor: &'a dyn Actor,
+    ) -> BoxFuture<'a, StoreResult<()>> {
         Box::pin(async move {
-            if value.is_none() && self.bucket_now(bucket).await?.layout == Layout::Sharded {
+            if values.iter().all(|(_, value)| value.is_none()) && !self.bucket_now(bucket).await?.can_have_settings() {
                 return Ok(());
             }
-            let change = SettingsChange { values: vec![(name, value)], ..SettingsChange::default() };
+            let change = SettingsChange { values, ..SettingsChange::default() };
             let changed = self.buckets.change_settings(&*self.converted(bucket).await?, change, actor).await;
             if changed? { Ok(()) } else { Err(StoreError::NoSuchBucket) }
         })
@@ -233,7 +243,7 @@ impl Storage {
             let mut found = self.buckets.find(name).await?;
             for _ in 0..BEGINNINGS_MAX {
                 let Some(bucket) = found else { break };
-                if bucket.layout != Layout::Sharded {
+                if bucket.can_have_settings() {
                     return Ok(bucket.decoded(CORS)?.unwrap_or_default());
                 }
                 if let Some(rules) = self.sharded_cors_rules(&bucket).await? {
@@ -255,7 +265,7 @@ impl Storage {
         Box::pin(async move {
             for _ in 0..BEGINNINGS_MAX {
                 let bucket = self.bucket_now(bucket).await?;
-                if bucket.layout != Layout::Sharded {
+                if bucket.can_have_settings() {
                     return self.set_setting(&bucket, CORS, (!rules.is_empty()).then(|| encode(&rules)), actor).await;
                 }
                 actor.check_waiting()?;

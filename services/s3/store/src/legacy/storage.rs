@@ -4,11 +4,12 @@ use client::{
     Error, ErrorKind, Result,
     classes::s3_index::{Content, Data, Tag, decode, entry_key, part_key},
 };
+use futures::future::BoxFuture;
 
 use crate::{
     Storage, StoreError, StoreResult,
     blobs::{Owner, Place},
-    buckets::BucketInfo,
+    buckets::{BucketInfo, Layout, Removed},
     cors::Rule,
     legacy::{conversion::Progress, shards::Seen},
     objects::{Actor, Item, Query, Store, records::index_name},
@@ -21,6 +22,13 @@ pub enum Reference {
     Decided { is_referenced: bool, part: Option<(Tag, u16)> },
     /// The bucket was converted, so this key of its ordered index decides.
     Converted { index: String, key: String },
+}
+
+impl BucketInfo {
+    /// False for a bucket with shards, which must be converted first. Its shards hold its CORS rules.
+    pub fn can_have_settings(&self) -> bool {
+        self.layout != Layout::Sharded
+    }
 }
 
 impl Storage {
@@ -75,8 +83,19 @@ impl Storage {
 }
 
 impl Store {
-    /// The first step of the removal of a bucket with shards.
-    pub async fn abort_all_uploads(&self, actor: &dyn Actor) -> StoreResult<()> {
+    /// Removes the bucket if it is empty.
+    pub fn remove_bucket<'a>(&'a self, actor: &'a dyn Actor) -> BoxFuture<'a, StoreResult<Removed>> {
+        Box::pin(async move {
+            let Self { storage, bucket, .. } = self;
+            if let Layout::Indexed(record) = &bucket.layout {
+                return Ok(storage.buckets.remove(&bucket.name, record, &storage.indexes, actor).await?);
+            }
+            self.abort_all_uploads(actor).await?;
+            Ok(storage.buckets.remove_sharded(bucket, storage.unique_id().await?).await?)
+        })
+    }
+
+    async fn abort_all_uploads(&self, actor: &dyn Actor) -> StoreResult<()> {
         let mut query = Query { items_max: 1000, ..Query::default() };
         let mut after = None;
         loop {
