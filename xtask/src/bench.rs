@@ -14,11 +14,6 @@ use crate::{
     test_run,
 };
 
-/// These commands measure code in their own process, so `ika-bench` must be built like the program.
-const IN_PROCESS: [&str; 7] = ["ladder", "client", "scaling", "saturation", "monitors", "map-changes", "placement"];
-/// These commands run fio on the C libraries. So does the default command.
-const WITH_LIBRARIES: [&str; 3] = ["all", "services", "images"];
-
 #[derive(Debug, PartialEq, Eq)]
 enum Build<'a> {
     /// The contents of the tarball of `./dev package`.
@@ -31,39 +26,37 @@ enum Build<'a> {
     Given(&'a str),
 }
 
-/// The command of `ika-bench` that the arguments select, or `None` for the default one.
-fn command_name<'a>(arguments: &[&'a str]) -> Option<&'a str> {
-    let first = arguments.first().copied().filter(|first| !first.starts_with('-'));
-    let after_options = || arguments.iter().copied().find(|word| IN_PROCESS.contains(word));
-    let implies_ladder = |word: &&str| matches!(*word, "--targets" | "--contract" | "--layers" | "--local-sockets");
-    first.or_else(after_options).or_else(|| arguments.iter().any(implies_ladder).then_some("ladder"))
-}
-
 pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<()> {
     let (build, arguments) = plan(arguments.iter().map(String::as_str).collect())?;
-    if arguments.contains(&"--help") {
+    if arguments.iter().any(|word| matches!(*word, "--help" | "-h")) {
         return steps::cargo(root, &["run", "--locked", "--quiet", "--bin", "ika-bench", "--", "--help"]);
-    }
-    let name = command_name(&arguments);
-    let mut paths: Vec<PathBuf> = env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect();
-    if name.is_none() || arguments.iter().any(|word| matches!(*word, "--compare" | "--targets" | "--contract")) {
-        paths.push(install_peers(root)?);
     }
     let target = steps::target_folder()?;
     let build_bench = |profile, directory| {
         steps::cargo(root, &["build", "--locked", "--profile", profile, SHARED_FEATURES, "--package=ika-bench"])
             .map(|()| target.join(directory))
     };
+    // This also refuses a wrong command line before the long builds.
+    let plain = build_bench("dev", "debug")?;
+    let asked =
+        Command::new(plain.join("ika-bench")).arg("--needs").args(&arguments).stderr(std::io::stderr()).output();
+    let asked = asked.context("start ika-bench")?;
+    ensure!(asked.status.success(), "`ika-bench {}` failed", arguments.join(" "));
+    let listed = String::from_utf8(asked.stdout)?;
+    let needs: Vec<&str> = listed.split_whitespace().collect();
+    let mut paths: Vec<PathBuf> = env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect();
+    if needs.contains(&"peers") {
+        paths.push(install_peers(root)?);
+    }
     let (bench, program, libraries) = match build {
         Build::Package => {
             let unpacked = unpack_package(root, &target.join("unpacked"))?;
-            let is_in_process = name.is_some_and(|name| IN_PROCESS.contains(&name));
-            let bench = if is_in_process { build_bench("release", "release") } else { build_bench("dev", "debug") };
-            (bench?, unpacked.join("bin/ika"), Some(unpacked.join("lib/ika/lib")))
+            let bench = if needs.contains(&"optimized") { build_bench("release", "release")? } else { plain };
+            (bench, unpacked.join("bin/ika"), Some(unpacked.join("lib/ika/lib")))
         }
         Build::Plain => {
             steps::cargo(root, &["build", "--locked", "--workspace", "--bins"])?;
-            (target.join("debug"), target.join("debug/ika"), None)
+            (plain, target.join("debug/ika"), None)
         }
         Build::Pgo => {
             let programs = release::build(root, release::Profile::Kept)?;
@@ -71,12 +64,12 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<()> {
         }
         Build::Given(program) => {
             let program = fs::canonicalize(program).with_context(|| format!("invalid --program `{program}`"))?;
-            (build_bench("dev", "debug")?, program, env::var_os("IKA_LIB_DIR").map(PathBuf::from))
+            (plain, program, env::var_os("IKA_LIB_DIR").map(PathBuf::from))
         }
     };
     let mut command = Command::new(bench.join("ika-bench"));
     command.env("IKA_PROGRAM", program).env("PATH", env::join_paths(paths)?);
-    if name.is_none_or(|name| WITH_LIBRARIES.contains(&name)) {
+    if needs.contains(&"libraries") {
         command.env("IKA_LIB_DIR", libraries.map_or_else(|| test_run::build_libraries(root), Ok)?);
     }
     let status = command.args(&arguments).status().context("start ika-bench")?;

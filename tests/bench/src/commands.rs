@@ -21,6 +21,7 @@ pub(crate) struct Command {
     pub rounds: u32,
     /// The long names of the options that it accepts, with spaces between them.
     options: &'static str,
+    needs: Option<&'static str>,
     run: Run,
     about: &'static str,
 }
@@ -34,7 +35,7 @@ enum Run {
 }
 
 const fn command(name: &'static str, options: &'static str, run: Run, about: &'static str) -> Command {
-    Command { name, arguments: "", seconds: 5, rounds: 5, options, run, about }
+    Command { name, arguments: "", seconds: 5, rounds: 5, options, needs: None, run, about }
 }
 
 impl Command {
@@ -44,6 +45,16 @@ impl Command {
 
     const fn three_rounds(self, seconds: u32) -> Self {
         Self { seconds, rounds: 3, ..self }
+    }
+
+    /// The command measures code in its own process, so `ika-bench` must be built like the program.
+    const fn in_process(self) -> Self {
+        Self { needs: Some("optimized"), ..self }
+    }
+
+    /// The command runs fio on the C libraries.
+    const fn with_libraries(self) -> Self {
+        Self { needs: Some("libraries"), ..self }
     }
 
     pub fn options(&self) -> Vec<&'static str> {
@@ -58,31 +69,33 @@ const TIMED: &str = "seconds rounds quick compare";
 static COMMANDS: [Command; 19] = [
     command("all", "seconds rounds quick compare unencrypted keys files image-mib",
         Run::Suites(&[table::CLUSTER, table::SERVER, table::NETWORK, table::GROWTH]),
-        "Run services, network and tenfold (needs root and 40 GiB of disk)"),
+        "Run services, network and tenfold (needs root and 40 GiB of disk)").with_libraries(),
     command("services", "seconds rounds quick compare unencrypted", Run::Suites(&[table::CLUSTER, table::SERVER]),
-        "Measure erasure coding, images, files and S3 on seven OSDs, and then one server (needs root and 30 GiB)"),
+        "Measure erasure coding, images, files and S3 on seven OSDs, and then one server (needs root and 30 GiB)")
+        .with_libraries(),
     command("server", TIMED, Run::Suites(&[table::SERVER]), "Measure S3 on `ika server`, beside MinIO on one drive"),
     command("network", TIMED, Run::Suites(&[table::NETWORK]),
         "Measure S3 on one server from another network namespace, with a round trip of 1 ms (needs root)"),
     command("s3", TIMED, Run::Suites(&[table::GATEWAY]),
         "Measure S3 on three OSDs, beside PEER_ENDPOINT_URL, PEER_ACCESS_KEY_ID, PEER_SECRET_ACCESS_KEY, PEER_NAME \
          and PEER_PROCESSES"),
-    command("images", TIMED, Run::Suites(&[table::IMAGES]), "Measure a block image on three OSDs"),
+    command("images", TIMED, Run::Suites(&[table::IMAGES]), "Measure a block image on three OSDs").with_libraries(),
     command("tenfold", "rounds unencrypted keys files image-mib", Run::Suites(&[table::GROWTH]),
         "Measure S3, files and an image at one and at ten times the size, from cold caches (needs root and 40 GiB)")
         .three_rounds(5),
     command("ladder", "seconds rounds quick compare targets layers local-sockets", Run::Around(ladder),
-        "Measure the same writes and reads at every layer of three OSDs (needs 21 GiB, and 18 more for Ceph)"),
+        "Measure the same writes and reads at every layer of three OSDs (needs 21 GiB, and 18 more for Ceph)")
+        .in_process(),
     command("client", "seconds rounds quick", Run::Suites(&table::CLIENT),
-        "Measure the client library's cost for small writes and reads, a listing and a notification"),
+        "Measure the client library's cost for small writes and reads, a listing and a notification").in_process(),
     command("file-work", "rounds compare files file-bytes mount", Run::Suites(&[table::FILE_WORK]),
         "Measure tar, git, ls, grep and rm on FUSE mounts and on the local file system (needs root)").three_rounds(5),
     command("scaling", "seconds rounds quick objects data", Run::Around(scaling::run),
         "Measure 4 KiB writes and reads against the queue depth, the number of OSDs or the number of objects")
-        .with("depth|osds|growth").three_rounds(5),
+        .with("depth|osds|growth").three_rounds(5).in_process(),
     command("saturation", "seconds rounds depths directory", Run::Suites(&[table::SATURATION]),
         "Measure where the main thread of one OSD saturates on a memory-backed device (needs 5 GiB in /dev/shm)")
-        .three_rounds(1),
+        .three_rounds(1).in_process(),
     command("device-reads", "objects data", Run::Suites(&[table::DEVICE_READS]),
         "Count the device reads per random read on an OSD with ten million objects (needs 10 GiB of an idle disk)")
         .three_rounds(5),
@@ -94,11 +107,12 @@ static COMMANDS: [Command; 19] = [
         .with("[GIB] [absence|idle|busy|OPTION=VALUE]..."),
     command("monitors", "", Run::Alone(|options| Runtime::new()?.block_on(monitors::run(options.parse_arguments()?))),
         "Measure monitor commands per second, the spread of a new map to 10,000 subscribers, or an idle cluster")
-        .with("[commands|subscribers|idle] [SECONDS]"),
+        .with("[commands|subscribers|idle] [SECONDS]").in_process(),
     command("map-changes", "rounds osds", Run::Alone(map_changes::run),
-        "Measure the time to apply map increments, by the number of OSDs").three_rounds(5),
+        "Measure the time to apply map increments, by the number of OSDs").three_rounds(5).in_process(),
     command("placement", "", Run::Alone(|_| placement::run().and_then(|()| following::run())),
-        "Compare CRUSH mapping speed with Ceph's crushtool, and measure the cost of adding or removing an OSD"),
+        "Compare CRUSH mapping speed with Ceph's crushtool, and measure the cost of adding or removing an OSD")
+        .in_process(),
     command("quality", "", Run::Alone(|options| quality::run(options.parse_arguments()?)),
         "Measure how evenly CRUSH distributes data, and how much data a change moves").with("[PLOT]"),
 ];
@@ -118,7 +132,16 @@ pub(crate) fn help() -> String {
             program, with --plain the programs that the tests use, and with --pgo a build with PGO."
 }
 
+/// The words by which `./dev bench` learns what to build and install.
+pub(crate) fn needs(options: &Options) -> Vec<&'static str> {
+    options.command().needs.into_iter().chain(options.compare.then_some("peers")).collect()
+}
+
 pub(crate) fn run(options: &Options) -> Result<()> {
+    if options.needs {
+        println!("{}", needs(options).join(" "));
+        return Ok(());
+    }
     match options.command().run {
         Run::Suites(suites) => suite::run(suites, options)?.map_or(Ok(()), |report| report.write(options)),
         Run::Around(run) | Run::Alone(run) => run(options),

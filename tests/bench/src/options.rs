@@ -85,6 +85,9 @@ pub(crate) struct Options {
     #[arg(long, value_name = "COUNTS", value_delimiter = ',', default_value = "100,1000,10000")]
     #[arg(value_parser = value_parser!(u32).range(100..=20_000))]
     pub osds: Vec<u32>,
+    /// Print what `./dev bench` must provide for this command line, and measure nothing
+    #[arg(long, hide = true)]
+    pub needs: bool,
 }
 
 /// The value of `--json` without a file.
@@ -108,7 +111,10 @@ impl Options {
             parser.get_arguments().filter(|arg| is_given(arg.get_id().as_str())).filter_map(|arg| arg.get_long())
         {
             let accepted = options.command().options();
-            ensure!(accepted.contains(&long), "invalid option --{long} for `{name}`: expected one of {accepted:?}");
+            ensure!(
+                accepted.contains(&long) || long == "needs",
+                "invalid option --{long} for `{name}`: expected one of {accepted:?}"
+            );
         }
         if *name == "scaling" && options.arguments.is_empty() {
             // In `scaling --json depth`, the last word is not a file.
@@ -169,6 +175,19 @@ mod tests {
         }
         let options = parse("scaling --json depth").unwrap();
         assert_eq!((options.arguments, options.json), (vec!["depth".to_owned()], Some(STANDARD_OUTPUT.into())));
+    }
+
+    #[test]
+    fn a_command_line_says_what_it_needs() {
+        for (line, expected) in [
+            ("--needs", "libraries peers"),
+            ("--needs --quick images", "libraries"),
+            ("--needs --rungs store", "optimized"),
+            ("--needs --targets", "optimized peers"),
+            ("--needs pauses 5", ""),
+        ] {
+            assert_eq!(commands::needs(&parse(line).unwrap()).join(" "), expected, "{line}");
+        }
     }
 
     #[test]
