@@ -30,7 +30,7 @@ pub(crate) const SETTLING_MAX: Duration = Duration::from_secs(15);
 /// Bytes that an idle OSD may write in a second: heartbeats of its database and journal.
 const SETTLED_BYTES: u64 = 256 << 10;
 /// How long compactions and the scan for the Bloom filter may go on reading.
-const QUIET_SECONDS_MAX: u32 = 300;
+const QUIET_SECONDS_MAX: u64 = 300;
 const COPIES: u32 = 3;
 const BLOCK_BYTES: usize = 4096;
 /// Some tenths of a second.
@@ -49,33 +49,29 @@ pub(crate) fn written_bytes(processes: &[u32]) -> Result<u64> {
     processes.iter().map(|id| io_counter(Path::new(&format!("/proc/{id}")), "write_bytes")).sum()
 }
 
-/// Waits until they have written what they had put off, at most so long.
-#[expect(clippy::disallowed_methods, reason = "the kernel's counters tell nobody when they rest")]
-pub(crate) fn settle(processes: &[u32], most: Duration) -> Result<()> {
-    let mut last = written_bytes(processes)?;
-    for _ in 0..most.as_secs() {
+/// Reads a counter every second until `is_quiet` holds for two readings in a row. Returns `None` after `seconds_max`.
+#[expect(clippy::disallowed_methods, reason = "the kernel's counters can only be polled")]
+fn poll<T: Copy>(seconds_max: u64, read: impl Fn() -> Result<T>, is_quiet: fn(T, T) -> bool) -> Result<Option<T>> {
+    let mut last = read()?;
+    for _ in 0..seconds_max {
         thread::sleep(Duration::from_secs(1));
-        let now = written_bytes(processes)?;
-        if now - last < SETTLED_BYTES {
-            break;
+        let now = read()?;
+        if is_quiet(last, now) {
+            return Ok(Some(now));
         }
         last = now;
     }
-    Ok(())
+    Ok(None)
 }
 
-#[expect(clippy::disallowed_methods, reason = "the kernel's counters can only be polled")]
+/// Waits until the processes have finished their deferred writes, or until `most` has passed.
+pub(crate) fn settle(processes: &[u32], most: Duration) -> Result<()> {
+    poll(most.as_secs(), || written_bytes(processes), |last, now| now - last < SETTLED_BYTES).map(drop)
+}
+
 pub(crate) fn wait_until_quiet(directory: &Path) -> Result<[u64; 2]> {
-    let mut last = disk_reads(directory)?;
-    for _ in 0..QUIET_SECONDS_MAX {
-        thread::sleep(Duration::from_secs(1));
-        let now = disk_reads(directory)?;
-        if now == last {
-            return Ok(now);
-        }
-        last = now;
-    }
-    anyhow::bail!("the disk of {} is still being read after {QUIET_SECONDS_MAX} s", directory.display())
+    poll(QUIET_SECONDS_MAX, || disk_reads(directory), |last, now| now == last)?
+        .with_context(|| format!("the disk of {} is still being read after {QUIET_SECONDS_MAX} s", directory.display()))
 }
 
 /// The completed read requests, and their sectors of 512 bytes, of the disk that holds `directory`.
