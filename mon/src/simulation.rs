@@ -335,10 +335,8 @@ fn busy_hosts_cause_no_election() {
     for seed in 0..count(4, 120) {
         world::play(Seed(seed), 3, async |world| {
             let mut operator = operator_of_settled(world).await?;
-            // Both together can still cause an election (decision 0563).
-            let (late, sync_ms_max) = if seed % 2 == 0 { (0, 1_000) } else { (20, 4) };
-            world.lines.set_weather(lines::Weather { delay_ms_max: 100, lost: 0, late });
-            world.places.iter().for_each(|place| place.disk.slow_down(sync_ms_max));
+            world.lines.set_weather(lines::Weather { delay_ms_max: 150, lost: 0, late: 20 });
+            world.places.iter().for_each(|place| place.disk.slow_down(1_000));
             check_leader_stays(world, longest_command(&mut operator, Duration::from_secs(120))).await
         });
     }

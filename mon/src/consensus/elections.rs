@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use openraft::{BasicNode, Raft, StoredMembership, Vote};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, task::JoinSet, time::Instant};
-use types::{ErrorKind, MonId};
+use types::MonId;
 
 use super::{
     Standing,
@@ -25,9 +25,6 @@ use super::{
 /// The method that carries a [`Keepalive`], and returns whether the receiver follows it. The number is the version of
 /// the format.
 pub(super) const KEEPALIVE: &str = "keepalive.1";
-
-/// A monitor's error for a method that it does not know quotes that method.
-const PROSPECT_UNKNOWN: &str = "`prospect`";
 
 const PRE_VOTE_INTERVAL: Duration = Duration::from_millis(100);
 /// A monitor replies to a pre-vote or a keepalive from memory.
@@ -52,6 +49,20 @@ type Membership = StoredMembership<u64, BasicNode>;
 pub(super) fn is_majority(membership: &Membership, monitors: &BTreeSet<u64>) -> bool {
     let voter_sets = membership.membership().get_joint_config();
     voter_sets.iter().all(|voters| voters.intersection(monitors).count() * 2 > voters.len())
+}
+
+/// Whether a voter follows this leader. Sends a keepalive in each interval until the first reply or [`REPLY_TIMEOUT`],
+/// so that one late message neither starves the voter nor counts as its refusal.
+async fn follows(connection: Connection, vote: Vote<u64>, renews_until: Instant) -> bool {
+    let connection = &connection;
+    let delays = (0..).map(|number| KEEPALIVE_INTERVAL * number).take_while(|delay| *delay < REPLY_TIMEOUT);
+    let call = |delay: Duration| async move {
+        platform::pause(delay).await;
+        let keepalive = Keepalive { vote, renews: Instant::now() <= renews_until };
+        connection.call::<_, bool>(KEEPALIVE, &keepalive, REPLY_TIMEOUT - delay).await
+    };
+    let calls: Vec<_> = delays.map(call).map(Box::pin).collect();
+    matches!(futures::future::select_all(calls).await.0, Ok(true))
 }
 
 /// The task that controls elections.
@@ -88,11 +99,8 @@ impl Elections {
         // The smallest claim does not make a starting monitor wait for this one.
         let claim = Claim { last: None, member: self.id.0 };
         self.majority_agrees(|connection| async move {
-            match connection.prospect(claim, REPLY_TIMEOUT).await {
-                Ok(prospect) => prospect != Prospect::Led,
-                // A monitor that does not know the method must not prevent elections.
-                Err(error) => error.kind == ErrorKind::Invalid && error.message.contains(PROSPECT_UNKNOWN),
-            }
+            // Monitors of every release know this method.
+            connection.prospect(claim, REPLY_TIMEOUT).await.is_ok_and(|prospect| prospect != Prospect::Led)
         })
         .await
     }
@@ -105,24 +113,27 @@ impl Elections {
             platform::pause(KEEPALIVE_INTERVAL).await;
             let vote = self.raft.metrics().borrow().vote;
             let leads = self.raft.metrics().borrow().state.is_leader();
-            let mut acknowledging = contacts.acknowledged_within(KEEPALIVES_AFTER);
-            acknowledging.insert(self.id.0);
-            let is_followed = if !leads || is_majority(&self.membership(), &acknowledging) {
+            let is_followed = if !leads || self.is_acknowledged() {
                 confirmed_at = Instant::now();
                 true
             } else if contacts.is_silent_in(vote.leader_id.term) {
                 false
             } else {
-                let renews = confirmed_at.elapsed() + KEEPALIVES_AFTER <= KEEPALIVES_MAX;
-                let keepalive = Keepalive { vote, renews };
-                let follows = |connection: Connection| async move {
-                    matches!(connection.call::<_, bool>(KEEPALIVE, &keepalive, REPLY_TIMEOUT).await, Ok(true))
-                };
-                self.majority_agrees(follows).await
+                let renews_until = confirmed_at + (KEEPALIVES_MAX - KEEPALIVES_AFTER);
+                // The appends may have been acknowledged while the keepalives were late.
+                self.majority_agrees(|connection| follows(connection, vote, renews_until)).await
+                    || self.is_acknowledged()
             };
             let is_lost = !is_followed && confirmed_at.elapsed() + KEEPALIVES_AFTER >= QUORUM_LOST_AFTER;
             contacts.set_majority_lost(is_lost.then_some(vote.leader_id.term));
         }
+    }
+
+    /// Whether a majority has recently replied to an append.
+    fn is_acknowledged(&self) -> bool {
+        let mut acknowledging = self.network.contacts.acknowledged_within(KEEPALIVES_AFTER);
+        acknowledging.insert(self.id.0);
+        is_majority(&self.membership(), &acknowledging)
     }
 
     fn membership(&self) -> Arc<Membership> {
