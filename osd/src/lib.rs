@@ -11,6 +11,7 @@ mod class_calls;
 mod clock;
 mod cluster_network;
 mod completions;
+mod cpu_wait;
 mod create;
 mod damage;
 mod encoding;

@@ -14,6 +14,7 @@ use wire::{Message, encode_padded_message};
 
 use crate::{
     completions::{Completion, Completions, Look},
+    cpu_wait::CpuWait,
     encoding::Encoder,
     monitors::Monitors,
     peers::Peers,
@@ -82,6 +83,7 @@ pub(crate) struct Worker {
     /// The capacity that the machine knows, and the bytes that were committed since it was last checked.
     capacity_bytes: u64,
     unchecked_bytes: usize,
+    cpu_wait: CpuWait,
 }
 
 /// Unlike tokio's `yield_now` without a system call that looks at all sockets.
@@ -154,6 +156,9 @@ impl Worker {
         events.drain(..).try_for_each(|event| self.hear(now, event))?;
         completions.into_iter().try_for_each(|completion| self.hear_completion(now, completion))?;
         if self.machine.deadline().is_some_and(|deadline| deadline <= now) {
+            if let Some(wait) = self.cpu_wait.take(now) {
+                self.give(now, Event::CpuWait(wait))?;
+            }
             self.give(now, Event::Tick)?;
         }
         while !self.asked.is_empty() {
@@ -325,6 +330,7 @@ impl Worker {
             postponed: Postponed::default(),
             capacity_bytes: 0,
             unchecked_bytes: 0,
+            cpu_wait: CpuWait::of_this_thread(),
         }
     }
 }

@@ -180,6 +180,12 @@ impl DeviceWork {
         mean
     }
 
+    /// For how long the device has had requests since its cost was last taken.
+    pub fn busy_time(&mut self, now: Time) -> Duration {
+        self.pass(now);
+        self.busy
+    }
+
     /// What a unit of work has cost since the last question; nothing when none was done.
     pub fn take_cost(&mut self, now: Time) -> Duration {
         self.pass(now);

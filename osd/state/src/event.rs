@@ -1,6 +1,6 @@
 //! What an OSD hears and what it answers.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use auth::OsdCapabilities;
 use bytes::Bytes;
@@ -103,6 +103,8 @@ pub enum Event {
     MonitorsAnswered(Box<ControlReply>),
     /// How full the store is; the answer to [`Action::MeasureUsage`].
     Usage(StoreUsage),
+    /// The worker has waited this long for a CPU since the previous such event.
+    CpuWait(Duration),
     /// The result of [`Action::Place`].
     Placed(Box<Placed>),
     /// The machine's deadline has come.

@@ -86,6 +86,8 @@ pub(crate) struct Round {
     pub ping: Vec<OsdId>,
     /// Whether the pings test the MTU.
     pub is_padded: bool,
+    /// How long after its deadline the round began.
+    pub late: Duration,
     /// Who has been silent for longer than the grace, and for how long.
     pub silent: Vec<(OsdId, Duration)>,
 }
@@ -233,7 +235,7 @@ impl Heartbeats {
         let late = now.since(self.next);
         self.next = now.next_beat(self.interval);
         self.rounds += 1;
-        let mut round = Round { is_padded: self.rounds.is_multiple_of(PADDED_EVERY), ..Round::default() };
+        let mut round = Round { is_padded: self.rounds.is_multiple_of(PADDED_EVERY), late, ..Round::default() };
         for (osd, watched) in &mut self.watched {
             watched.heard = (watched.heard + late).min(now);
             round.ping.push(*osd);

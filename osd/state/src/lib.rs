@@ -33,6 +33,7 @@ mod rights;
 mod scrub_places;
 mod settings;
 mod space;
+mod starvation;
 mod stored;
 mod symptoms;
 mod verify;

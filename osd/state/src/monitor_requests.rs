@@ -30,6 +30,16 @@ pub(crate) struct MonitorRequests {
     merge_ready: BTreeMap<PgId, (Epoch, LogVersion)>,
 }
 
+/// Whether the map has the requested set. A request for shards may name their primary after the last position.
+fn has_pg_temp(map: &ClusterMap, pg: PgId, wanted: &[OsdId]) -> bool {
+    let members = map.pg_temp_of(pg).unwrap_or_default();
+    match wanted.strip_prefix(members.as_slice()) {
+        Some([]) => true,
+        Some([primary]) => members.contains(primary) && map.primary_temp.get(&pg) == Some(primary),
+        _ => false,
+    }
+}
+
 impl MonitorRequests {
     /// No wishes; the first round is due at once.
     pub fn new(now: Time, interval: Duration) -> Self {
@@ -109,7 +119,7 @@ impl MonitorRequests {
             self.up_thru = Epoch::ZERO;
         }
 
-        self.pg_temp.retain(|pg, wanted| map.pg_temp_of(*pg).unwrap_or_default() != *wanted && leads(*pg));
+        self.pg_temp.retain(|pg, wanted| !has_pg_temp(map, *pg, wanted) && leads(*pg));
         self.created.retain(|pg| map.creating_pgs.contains(pg));
         self.merge_ready.retain(|pg, _| {
             let pair = map.pools.get(&pg.pool).and_then(|pool| pool.merging_groups());

@@ -6,7 +6,7 @@ mod maps;
 mod pgs;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     net::SocketAddr,
     sync::Arc,
     time::Duration,
@@ -36,6 +36,7 @@ use crate::{
     scrub_places::ScrubPlaces,
     settings::SettingsFollowed,
     space::Space,
+    starvation::Starvation,
     verify::{Step, Verifies},
 };
 
@@ -73,12 +74,15 @@ pub struct Osd {
     refused_waiting: u64,
     placements: Placements,
     peers: BTreeMap<OsdId, (SocketAddr, BootNonce)>,
+    /// The OSDs that are up, out and without primary affinity: their devices are slow, and their PGs are moving away.
+    draining: BTreeSet<OsdId>,
     routes: Routes,
     boot: Boot,
     /// The manager that the newest map names.
     manager: Option<BootNonce>,
     device_work: DeviceWork,
     device_time: DeviceTime,
+    starvation: Starvation,
     space: Space,
     commit_latency: Duration,
     device_cost: Duration,
@@ -109,10 +113,12 @@ impl Osd {
             refused_waiting: 0,
             placements: Placements::new(config.whoami, config.inline_pgs_max),
             peers: BTreeMap::new(),
+            draining: BTreeSet::new(),
             routes: Routes::default(),
             manager: None,
             device_work: DeviceWork::new(now),
             device_time: DeviceTime::new(now, config.recovery),
+            starvation: Starvation::default(),
             settings: SettingsFollowed::default(),
             copies: Copies::new(ClientId::of_osd(config.whoami, config.nonce)),
             answered: AnsweredOperations::default(),
@@ -212,6 +218,7 @@ impl Osd {
                 _ => {}
             },
             Event::Usage(usage) => self.note_usage(now, usage, actions),
+            Event::CpuWait(wait) => self.starvation.note_cpu_wait(wait),
             Event::Tick => self.tick(now, actions),
         }
         self.settle(now, actions);
@@ -369,7 +376,8 @@ impl Osd {
         }
         if now >= self.statistics_next {
             self.statistics_next = now.next_beat(self.config.statistics_interval);
-            self.device_cost = self.device_work.take_cost(now);
+            let busy = self.device_work.busy_time(now);
+            self.device_cost = self.starvation.vet_cost(self.device_work.take_cost(now), busy);
             self.report_faults(now, actions);
             self.answered.forget_old(now);
             self.slow_operations = self.count_slow_operations(now);

@@ -35,6 +35,7 @@ record!(SpaceReport { 1 pgs, 2 damaged_objects } check check_space_report);
 record!(SlowLink { 1 peer, 2 pings, 3 slow_pings, 4 longest });
 record!(FaultReport {
     1 stalls, 2 stalled, 3 longest_stall, 4 since_stall, 5 slow_links, 6 device_wait, 7 unreachable,
+    8 delayed_rounds, 9 cpu_wait,
 } check check_fault_report);
 
 choice!(ControlRequest {

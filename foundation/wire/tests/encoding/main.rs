@@ -357,7 +357,11 @@ fn a_fault_report_has_fixed_bytes_and_a_limited_number_of_peers() {
     report.slow_links = vec![link];
     report.device_wait = nanoseconds(9);
     report.unreachable = vec![types::OsdId(0), types::OsdId(10)];
-    compare_golden("faults.txt", &[("report".to_owned(), hexadecimal(&wire::encode_fault_report(&report)))]);
+    let undelayed = ("report".to_owned(), hexadecimal(&wire::encode_fault_report(&report)));
+    report.delayed_rounds = 11;
+    report.cpu_wait = nanoseconds(12);
+    let delayed = ("delayed".to_owned(), hexadecimal(&wire::encode_fault_report(&report)));
+    compare_golden("faults.txt", &[undelayed, delayed]);
     report.unreachable.resize(wire::FaultReport::PEERS_MAX, types::OsdId(11));
     assert_eq!(wire::decode_fault_report(&wire::encode_fault_report(&report)).as_ref(), Ok(&report));
     report.unreachable.push(types::OsdId(12));

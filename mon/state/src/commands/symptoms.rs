@@ -32,6 +32,12 @@ const QUIET_DEVICES_MIN: usize = 2;
 /// A link is named from this many slow heartbeats within the window on. OSDs report links with far fewer, so a cluster
 /// whose links are all near this number has no quiet ones to compare with.
 const SLOW_PINGS_MIN: u32 = 8;
+/// A host is named if its links with most other hosts have this many slow heartbeats together.
+const HOST_SLOW_PINGS_MIN: u32 = 12;
+/// The slow heartbeats from which a link counts against its hosts.
+const POOLED_PINGS_MIN: u32 = 2;
+/// The store's threads wait for a CPU too, so a stall can be this multiple of the wait that an OSD reports.
+const STALL_PER_CPU_WAIT: u32 = 2;
 /// In a large cluster, a host exchanges heartbeats with at least about this many others. Only those links can be quiet.
 const WATCHED_HOSTS: usize = 10;
 
@@ -108,7 +114,8 @@ pub(crate) fn stalling_devices(view: &View<'_>) -> BTreeMap<OsdId, String> {
     let class_of = |osd: OsdId| i32::try_from(osd.0).ok().and_then(|item| map.crush.class_of(item));
     let mut suspects = reports(view);
     suspects.retain(|(_, report)| {
-        report.stalls >= STALLS_MIN && report.stalled >= STALLED_MIN && report.since_stall < RECOVERED_AFTER
+        let stalled = report.stalled.saturating_sub(report.cpu_wait.saturating_mul(STALL_PER_CPU_WAIT));
+        report.stalls >= STALLS_MIN && stalled >= STALLED_MIN && report.since_stall < RECOVERED_AFTER
     });
     if suspects.is_empty() {
         return BTreeMap::new();
@@ -143,7 +150,29 @@ pub(crate) fn stalling_devices(view: &View<'_>) -> BTreeMap<OsdId, String> {
     suspects.into_iter().filter_map(describe).collect()
 }
 
-/// The links that are often slow, while most links that avoid one of their two hosts are not.
+/// The slow heartbeats of a link that the scheduling delays at its two ends do not explain.
+fn unexplained_pings(view: &View<'_>, osd: OsdId, link: &SlowLink) -> u32 {
+    let delayed_rounds = |osd: OsdId| report_of(view, osd).map_or(0, |report| report.delayed_rounds);
+    link.slow_pings.saturating_sub(delayed_rounds(osd)).saturating_sub(delayed_rounds(link.peer))
+}
+
+/// The hosts whose links with most of the `watched` other hosts are slow. A loss that is too rare to name any one link
+/// shows in their sum.
+fn lossy_hosts<'a>(view: &'a View<'_>, links: &[(OsdId, SlowLink)], watched: usize) -> BTreeSet<&'a str> {
+    let map = view.map.map();
+    let mut slow_pings: BTreeMap<&str, u32> = BTreeMap::new();
+    for (osd, link) in links {
+        for end in [*osd, link.peer] {
+            let sum = slow_pings.entry(host_of(map, end)).or_default();
+            *sum = sum.saturating_add(unexplained_pings(view, *osd, link));
+        }
+    }
+    let mut hosts = neighbours(map, links);
+    hosts.retain(|host, far| far.len() * 2 > watched && slow_pings[host] >= HOST_SLOW_PINGS_MIN);
+    hosts.into_keys().collect()
+}
+
+/// The links that are often slow, alone or with the others of their host, while most links that avoid that host are not.
 fn slow_links(view: &View<'_>) -> Vec<(OsdId, SlowLink)> {
     let map = view.map.map();
     let mut links = Vec::new();
@@ -160,7 +189,13 @@ fn slow_links(view: &View<'_>) -> Vec<(OsdId, SlowLink)> {
     let others = hosts.len().saturating_sub(1);
     let pairs_without_one = others * others.saturating_sub(1).min(WATCHED_HOSTS) / 2;
     let stands_out = |osd: OsdId| (pairs - neighbours[host_of(map, osd)].len()) * 2 < pairs_without_one;
-    links.retain(|(osd, link)| link.slow_pings >= SLOW_PINGS_MIN && (stands_out(*osd) || stands_out(link.peer)));
+    links.retain(|(osd, link)| unexplained_pings(view, *osd, link) >= POOLED_PINGS_MIN);
+    let lossy_hosts = lossy_hosts(view, &links, others.min(WATCHED_HOSTS));
+    links.retain(|(osd, link)| {
+        let is_slow_alone = unexplained_pings(view, *osd, link) >= SLOW_PINGS_MIN;
+        let is_suspect = |end: OsdId| stands_out(end) && (is_slow_alone || lossy_hosts.contains(host_of(map, end)));
+        is_suspect(*osd) || is_suspect(link.peer)
+    });
     links
 }
 

@@ -294,8 +294,14 @@ fn stalls_name_nothing_and_move_nothing_unless_other_devices_work_without_any() 
 
 /// Each OSD reports this many slow heartbeats to each peer.
 fn report_links(cluster: &mut Cluster, slow_pings: impl Fn(u32, u32) -> u32) {
+    report_delayed_links(cluster, 0, slow_pings);
+}
+
+/// Like [`report_links`], and osd.3 was itself delayed in this many rounds.
+fn report_delayed_links(cluster: &mut Cluster, delayed_rounds: u32, slow_pings: impl Fn(u32, u32) -> u32) {
     for osd in 0..OSDS {
         let mut report = FaultReport::default();
+        report.delayed_rounds = if osd == 3 { delayed_rounds } else { 0 };
         for peer in (0..OSDS).filter(|peer| *peer != osd && slow_pings(osd, *peer) > 0) {
             let mut link = SlowLink::new(OsdId(peer));
             link.pings = 60;
@@ -311,7 +317,7 @@ fn report_links(cluster: &mut Cluster, slow_pings: impl Fn(u32, u32) -> u32) {
 fn a_lossy_link_is_named_with_both_ends_unless_all_links_are_slow() {
     let mut cluster = Cluster::new();
     let is_raised = |cluster: &mut Cluster| cluster.ask("health detail").contains("OSD_SLOW_PING_TIME_BACK");
-    report_links(&mut cluster, |osd, peer| if osd == 3 || peer == 3 { 7 } else { 0 });
+    report_links(&mut cluster, |osd, peer| if osd + peer == 1 { 7 } else { 0 });
     assert!(!is_raised(&mut cluster));
     report_links(&mut cluster, |osd, peer| if osd == 3 || peer == 3 { 20 } else { 3 });
     assert!(!is_raised(&mut cluster), "the other links are slow too");
@@ -326,6 +332,41 @@ fn a_lossy_link_is_named_with_both_ends_unless_all_links_are_slow() {
     }
     cluster.pass(6);
     assert!(!is_raised(&mut cluster));
+}
+
+#[test]
+fn the_links_of_a_host_are_judged_together() {
+    let mut cluster = Cluster::new();
+    report_links(&mut cluster, |osd, peer| if osd == 3 { [3, 4, 4][peer as usize] } else { 0 });
+    assert!(!cluster.ask("health detail").contains("OSD_SLOW_PING_TIME_BACK"));
+    report_links(&mut cluster, |osd, _| if osd == 3 { 4 } else { 0 });
+    assert!(cluster.ask("health detail").contains("often slow to and from h3\""));
+    report_links(&mut cluster, |osd, peer| {
+        if osd + peer == 5 {
+            8
+        } else if osd == 3 {
+            3
+        } else {
+            0
+        }
+    });
+    assert!(cluster.ask("health detail").contains("often slow to and from h3\""), "one link is the worst by chance");
+}
+
+#[test]
+fn an_osd_that_waits_for_a_cpu_is_not_blamed_on_its_links_or_its_device() {
+    let mut cluster = Cluster::new();
+    let slow_pings = |osd, peer| if osd == 3 || peer == 3 { 20 } else { 0 };
+    report_delayed_links(&mut cluster, 19, slow_pings);
+    assert!(!cluster.ask("health detail").contains("OSD_SLOW_PING_TIME_BACK"));
+    report_delayed_links(&mut cluster, 10, slow_pings);
+    assert!(cluster.ask("health detail").contains("often slow to and from h3\""));
+    for (cpu_seconds, is_named) in [(3, false), (2, true)] {
+        let mut report = stalls(4);
+        report.cpu_wait = cpu_seconds * SECOND;
+        cluster.report(3, &report);
+        assert_eq!(cluster.ask("health detail").contains("OSD_SLOW_DEVICE"), is_named);
+    }
 }
 
 #[test]

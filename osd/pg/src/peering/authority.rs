@@ -2,7 +2,7 @@
 
 use crush::Step;
 use types::{
-    Epoch, LogVersion, OsdId,
+    Epoch, LogVersion, OsdId, Release,
     simulation::{Bug, planted},
 };
 use wire::PgInfo;
@@ -71,7 +71,7 @@ pub struct Replicas<F> {
 
 /// The acting set that the tail of the authoritative log allows.
 ///
-/// Ceph (`calc_replicated_acting`): the up primary when the log reaches it, otherwise the authority; then those of the up
+/// Ceph (`calc_replicated_acting`): the up primary when the log reaches it, otherwise `fallback`; then those of the up
 /// set that the log reaches; then, up to the pool's size, others that it reaches. The rest of the up set is filled by
 /// scanning while these serve.
 ///
@@ -83,10 +83,10 @@ pub fn acting_for(
     acting: &[PeerId],
     others: &[PeerId],
     Replicas { size, min_size, fail_together }: Replicas<impl Fn(PeerId, PeerId) -> bool>,
-    authority: PeerId,
+    fallback: PeerId,
     reaches: impl Fn(PeerId) -> bool,
 ) -> Vec<PeerId> {
-    let primary = up_primary.filter(|osd| reaches(*osd)).unwrap_or(authority);
+    let primary = up_primary.filter(|osd| reaches(*osd)).unwrap_or(fallback);
     let mut wanted = vec![primary];
     for osd in up.iter().copied().filter(|osd| reaches(*osd)) {
         if !wanted.contains(&osd) {
@@ -140,6 +140,29 @@ impl PeeringHandler<'_> {
             && host(one).is_some_and(|shared| host(other) == Some(shared))
     }
 
+    /// Whether the peer's primary affinity is 0, as that of an OSD with a slow device. Before release 5 a temporary
+    /// set ignores the affinity, and primaries that choose differently would alternate.
+    pub(super) fn is_avoided(&self, osd: OsdId) -> bool {
+        let map = &self.view.map;
+        map.osds.get(&osd).is_some_and(|state| state.primary_affinity == map::Weight::ZERO)
+            && map.daemons_support(Release::FIFTH)
+    }
+
+    /// The primary while the up primary is backfilled: the authority, unless it is avoided and another member has all
+    /// of its own objects.
+    ///
+    /// Unlike Ceph: a draining OSD would otherwise serve the reads and the backfill.
+    fn temporary_primary(&self, authority: PeerId) -> PeerId {
+        if !self.is_avoided(authority.osd) {
+            return authority;
+        }
+        let reaches = self.reached_by(authority);
+        let is_complete = |peer| self.info_of(peer).is_some_and(|info| info.last_complete >= info.last_update);
+        let interval = &self.view.interval;
+        let mut members = std::iter::once(self.view.me).chain(interval.up_peers()).chain(interval.acting_peers());
+        members.find(|peer| !self.is_avoided(peer.osd) && reaches(*peer) && is_complete(*peer)).unwrap_or(authority)
+    }
+
     /// The acting set of a replicated PG when that log rules.
     fn wanted_replicas(&self, authority: PeerId) -> Wish {
         let reaches = self.reached_by(authority);
@@ -158,7 +181,7 @@ impl PeeringHandler<'_> {
         // The monitors refuse a set that is larger than the pool's size, so a complete up set takes over.
         let fits = up.iter().filter(|id| **id != self.view.me && reaches(**id)).count() < replicas.size;
         let preferred = if stays && fits { Some(self.view.me) } else { self.view.interval.up_primary };
-        let wanted = acting_for(preferred, &up, &acting, &others, replicas, authority, reaches);
+        let wanted = acting_for(preferred, &up, &acting, &others, replicas, self.temporary_primary(authority), reaches);
         if is_same_set(&wanted, &acting, self.view.interval.primary) {
             return Wish::Keep;
         }

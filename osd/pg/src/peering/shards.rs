@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use osd_erasure::Layout;
 use types::{
-    LogVersion, OsdId,
+    LogVersion, OsdId, ShardId,
     simulation::{Bug, planted},
 };
 use wire::{PgBody, PgInfo, PgLogSlice};
@@ -53,8 +53,20 @@ impl PeeringHandler<'_> {
         } else if is_same(&self.view.interval.up) {
             Wish::Change(Vec::new())
         } else {
-            Wish::Change(wanted.into_iter().map(|osd| osd.unwrap_or(map::HOLE)).collect())
+            let primary = self.other_primary(&wanted);
+            Wish::Change(wanted.into_iter().map(|osd| osd.unwrap_or(map::HOLE)).chain(primary).collect())
         }
+    }
+
+    /// The first holder of a temporary set is its primary. If that OSD is avoided, returns another one that can be.
+    fn other_primary(&self, holders: &[Option<OsdId>]) -> Option<OsdId> {
+        holders.iter().flatten().next().filter(|first| self.is_avoided(**first))?;
+        // An OSD with several shards is primary with its first.
+        let can_serve = |osd: OsdId| {
+            let position = holders.iter().position(|holder| *holder == Some(osd));
+            position.is_some_and(|position| self.backend.holds_omap(ShardId::at(position)))
+        };
+        holders.iter().flatten().copied().find(|osd| !self.is_avoided(*osd) && can_serve(*osd))
     }
 
     /// Tells a stray shard to roll back, if it has entries that this log lacks. Until it does, it cannot give the
@@ -96,7 +108,7 @@ impl PeeringHandler<'_> {
 
 #[cfg(test)]
 mod tests {
-    use types::{Cursor, Epoch, PgId, PoolId, ShardId};
+    use types::{Cursor, Epoch, PgId, PoolId};
 
     use super::*;
 

@@ -42,6 +42,7 @@ impl Osd {
 
     pub(super) fn ping_round(&mut self, now: Time, actions: &mut Vec<Action>) {
         let Some(round) = self.heartbeats.round(now) else { return };
+        self.starvation.end_round(now, round.late);
         let shares = self.background_members().into_iter().filter_map(|osd| self.heartbeats.background_share(osd));
         let least = shares.min().unwrap_or(SHARE_FULL);
         self.device_time.set_share_of_others(least);
@@ -70,6 +71,7 @@ impl Osd {
     pub(super) fn report_faults(&mut self, now: Time, actions: &mut Vec<Action>) {
         let mut report = FaultReport::default();
         report.slow_links = self.heartbeats.slow_links(now);
+        self.starvation.describe(&mut report);
         if let Some(stalls) = self.device_work.stalls(now) {
             report.stalls = stalls.count;
             report.stalled = stalls.total;

@@ -107,6 +107,8 @@ impl Osd {
     /// Who is up, and where, by this map. Sessions to those that are gone, or that are another process now, end.
     pub(super) fn set_peers(&mut self, map: &PublishedMap, actions: &mut Vec<Action>) {
         self.routes.follow(map, self.config.whoami, self.config.nonce);
+        let draining = map.up_osds().filter(|(_, state)| !state.is_in() && state.primary_affinity == map::Weight::ZERO);
+        self.draining = draining.map(|(osd, _)| osd).collect();
         let before = std::mem::replace(&mut self.peers, up_addresses(map, self.config.whoami));
         let gone = before.iter().filter(|(osd, place)| self.peers.get(osd) != Some(place));
         actions.extend(gone.map(|(osd, _)| Action::Disconnect(*osd)));

@@ -47,7 +47,9 @@ impl Osd {
             match action {
                 PgAction::Send { to, message } => self.send(to, Message::Pg(message), actions),
                 PgAction::Reply { session, reply, open } => {
-                    if reply.outcome.is_ok() {
+                    let is_leaving =
+                        !self.draining.is_empty() && self.pgs.get(pg).is_some_and(|pg| self.is_leaving_slow_osd(pg));
+                    if reply.outcome.is_ok() && !is_leaving {
                         self.device_time.note_client(now, now.since(open.since));
                     }
                     self.answered.note(now, &open);
@@ -268,7 +270,18 @@ impl Osd {
     /// The others that take part in what groups here do in the background.
     pub(super) fn background_members(&self) -> BTreeSet<OsdId> {
         let groups = self.device_time.groups().filter_map(|pg| self.pgs.get(pg));
-        groups.flat_map(Pg::other_osds).collect()
+        let mut members = BTreeSet::new();
+        for pg in groups {
+            let is_leaving = self.is_leaving_slow_osd(pg);
+            members.extend(pg.other_osds().filter(|osd| !is_leaving || !self.draining.contains(osd)));
+        }
+        members
+    }
+
+    /// Whether a replicated PG has a replica on a draining OSD. Its latency then comes from that device, which its
+    /// backfill does not read, so throttling the backfill would only prolong it. A shard is copied from that device.
+    fn is_leaving_slow_osd(&self, pg: &Pg) -> bool {
+        pg.shard() == ShardId::WHOLE && pg.other_osds().any(|osd| self.draining.contains(&osd))
     }
 
     /// The OSDs that share a placement group with this one, by the newest map.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use map::Weight;
 use tests_machines::{DeviceFault, Script};
 use types::OsdId;
-use wire::SubOp;
+use wire::{PgStateFlags, SubOp};
 
 const FAULT_LASTS: Duration = Duration::from_secs(120);
 /// The rule of docs/concepts/reliability.md.
@@ -144,6 +144,50 @@ fn a_stalling_device_stops_being_primary_within_a_minute() {
     load(&mut script, &write(), Duration::from_secs(55));
     assert_eq!(script.map().osds[&victim].primary_affinity, Weight::ZERO);
     assert!(script.map().is_up(victim) && script.acting()[0] != victim);
+}
+
+#[test]
+fn a_draining_osd_is_not_the_primary_of_a_temporary_set() {
+    for mut script in [Script::replicated(2), Script::erasure(2, 2)] {
+        script.write("o", "data");
+        script.command("osd set nobackfill");
+        // By default the first shard is the primary, or the replica on the OSD with the lowest id.
+        let mut members = script.acting();
+        let is_replicated = members.len() == 2;
+        if is_replicated {
+            members.sort_unstable();
+        }
+        let slow = members[0];
+        script.command(&format!("osd primary-affinity {slow} 0"));
+        script.wait_until_healed();
+        script.command(&format!("osd out {slow}"));
+        if is_replicated {
+            // No OSD of the up set has the data then.
+            script.command(&format!("osd out {}", members[1]));
+        }
+        script.wait_for(PgStateFlags(PgStateFlags::ACTIVE.0 | PgStateFlags::REMAPPED.0));
+        script.write("o", "more");
+        let epoch = script.map().epoch();
+        script.pass(Duration::from_secs(20));
+        assert!(script.acting().contains(&slow) && script.map().epoch() == epoch);
+        assert_ne!(script.map().place(script.primary().expect("the PG is active").id()).acting_primary, Some(slow));
+        script.command("osd unset nobackfill");
+        script.wait_until_healed();
+        assert!(!script.acting().contains(&slow) && script.map().primary_temp.is_empty());
+        assert_eq!(script.read("o"), Ok("more".into()));
+    }
+}
+
+#[test]
+fn an_osd_that_pauses_again_and_again_is_not_blamed_on_its_links() {
+    let mut script = Script::replicated(3);
+    let victim = script.acting()[1];
+    for _ in 0..40 {
+        script.pause(victim, Duration::from_millis(1_400));
+        script.pass(Duration::from_secs(3));
+        let health = script.output("health detail");
+        assert!(!health.contains("OSD_SLOW"), "{health}");
+    }
 }
 
 #[test]

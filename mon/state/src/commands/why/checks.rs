@@ -325,8 +325,7 @@ const EXPLANATIONS: &[Explanation] = &[
     },
     Explanation {
         code: "OSD_SLOW_PING_TIME_BACK",
-        cause: "Eight heartbeats on one link have taken 200 ms or more within a minute, unlike those of most other \
-                links.",
+        cause: "Heartbeats on one link, or on the links of one host, often take 200 ms or more, unlike most others.",
         effect: "a link loses packets or a host is overloaded, which delays writes",
         remedy: "Check the cables, the switch ports and the load of the named hosts.",
         next: "ika why slow",
