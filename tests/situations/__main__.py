@@ -13,10 +13,10 @@ from pathlib import Path
 
 from .cluster import Cluster
 from .hosts import system
-from .rows import LONG_ONLY, ROWS, SERVER_ROWS
+from .rows import GRAY_ROWS, LONG_ONLY, ROWS, SERVER_ROWS
 from .runner import FAILED, Results, print_table, run_rows
 from .server import SingleServer
-from .world import Options, World
+from .world import POOL_KINDS, Options, World
 
 # When the harness ends, the kernel ends all processes in these namespaces and removes their mounts and networks. The
 # shell is their first process, and collects the orphans.
@@ -35,6 +35,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--libraries", type=Path, help="Use the C libraries here, and not in `lib` beside the program")
     parser.add_argument("--nfs-packages", type=Path, help="Also test NFS, with the packages that are unpacked here")
     parser.add_argument("--long", action="store_true", help="Run each row in full, and combine situations at random")
+    parser.add_argument("--pool", choices=POOL_KINDS, help="Run the rows about gray failures on this kind of pool only")
     parser.add_argument("--clusters", type=int, choices=range(1, 5), default=1, help="Divide the rows among clusters")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="Repeat the choices of a run")
     parser.add_argument("--keep", action="store_true", help="Keep the logs also if the run passes")
@@ -44,6 +45,8 @@ def parse_arguments() -> argparse.Namespace:
         parser.error(f"invalid row `{name}`: expected one of {', '.join(ROWS)}")
     wanted = arguments.rows or [name for name in ROWS if arguments.long or name not in LONG_ONLY]
     arguments.rows = [name for name in ROWS if name in wanted]
+    if arguments.pool and (others := [name for name in arguments.rows if name not in GRAY_ROWS]):
+        parser.error(f"invalid row `{others[0]}` for --pool: expected one of {', '.join(GRAY_ROWS)}")
     return arguments
 
 
@@ -89,7 +92,8 @@ def run_inside(arguments: argparse.Namespace) -> int:
     libraries = (arguments.libraries or program.with_name("lib")).resolve()
     nfs_packages = arguments.nfs_packages and arguments.nfs_packages.resolve()
     cluster = SingleServer(program, root) if root.name == SERVER else Cluster(program, root)
-    world = World(Options(program, libraries, nfs_packages, arguments.long, arguments.seed), cluster)
+    pools = (arguments.pool,) if arguments.pool else POOL_KINDS
+    world = World(Options(program, libraries, nfs_packages, arguments.long, arguments.seed, pools), cluster)
     try:
         world.start()
         results = run_rows(world, divide(arguments)[root.name])

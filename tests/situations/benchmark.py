@@ -1,6 +1,6 @@
 """Measures clients' p99 before and after one disk of six becomes slow, on ika or on Ceph. Needs root and /dev/fuse.
 
-Both systems run on one host with their defaults, and get the same paced load from Debian's python3-rados.
+Both systems run on one host with their defaults, and get the same paced load from python3-rados.
 """
 
 import argparse
@@ -31,6 +31,7 @@ OBJECT_BYTES = 4096
 REQUESTS_PER_SECOND = 40
 WINDOW_SECONDS = 30
 SETUP_SECONDS = 900
+PACKAGES = Path(__file__).resolve().parents[1]
 
 
 class Load:
@@ -79,7 +80,7 @@ def start_ika(program: Path, libraries: Path, root: Path, devices: list[Path]) -
 
 def start_ceph(system_root: Path, root: Path, devices: list[Path]) -> tuple[list[str], dict[str, str]]:
     if system_root != Path("/"):
-        for path in "/proc", "/dev", "/sys", root:
+        for path in "/proc", "/dev", "/sys", root, PACKAGES:
             target = system_root / Path(path).relative_to("/")
             target.mkdir(parents=True, exist_ok=True)
             system("mount", "--rbind", path, target)
@@ -120,7 +121,10 @@ def measure(arguments: argparse.Namespace, root: Path) -> bool:
     disks = [Disk(device) for device in devices]
     if arguments.ceph:
         command, environment = start_ceph(arguments.ceph.resolve(), root, devices)
+        # An older librados does not know the type of the keys.
+        python = ["chroot", str(arguments.ceph.resolve()), "/usr/bin/python3"]
     else:
+        python = [sys.executable]
         program = arguments.program.resolve()
         command, environment = start_ika(
             program, (arguments.libraries or program.with_name("lib")).resolve(), root, devices
@@ -129,7 +133,7 @@ def measure(arguments: argparse.Namespace, root: Path) -> bool:
     until("all OSDs are up", lambda: sum(osd["up"] for osd in ask("osd dump")["osds"]) == OSDS, SETUP_SECONDS, 3)
     output(command, f"osd pool create {POOL} {PG_COUNT}")
     output(command, f"osd pool application enable {POOL} test")
-    load = Connection("load", {**os.environ, **environment}, Load)
+    load = Connection("load", {**os.environ, **environment}, Load, python=python)
 
     def window(label: str) -> tuple[float, float]:
         reads, writes = load.call("window")
@@ -172,7 +176,7 @@ def main() -> int:
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if not arguments.inside:
-        environment = {**os.environ, "PYTHONPATH": str(Path(__file__).resolve().parents[1])}
+        environment = {**os.environ, "PYTHONPATH": str(PACKAGES)}
         with tempfile.TemporaryDirectory(prefix="ika-") as root:
             again = [sys.executable, "-B", "-m", "situations.benchmark", *sys.argv[1:], f"--inside={root}"]
             return subprocess.call([*NAMESPACES, *FIRST_PROCESS, *again], env=environment, start_new_session=True)

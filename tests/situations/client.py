@@ -7,6 +7,7 @@ import pickle
 import subprocess
 import sys
 from abc import ABC, abstractmethod
+from collections.abc import Sequence
 from typing import Any
 
 from .checks import Violation
@@ -93,9 +94,16 @@ def ika(*words: str, absent_is_ok: bool = False) -> None:
 class Connection:
     """The harness's end of a client process."""
 
-    def __init__(self, name: str, environment: dict[str, str], kind: type, *arguments: object) -> None:
+    def __init__(
+        self,
+        name: str,
+        environment: dict[str, str],
+        kind: type,
+        *arguments: object,
+        python: Sequence[str] = (sys.executable,),
+    ) -> None:
         self._name = name
-        words = [sys.executable, "-B", "-c", f"from {__name__} import serve; serve()"]
+        words = [*python, "-B", "-c", f"from {__name__} import serve; serve()"]
         self._process = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment)
         self.pid = self._process.pid
         try:

@@ -22,6 +22,7 @@ from .workload import Workload
 
 # Headers, indexes and journals of a volume that lie in its data pool, for each replica.
 METADATA_BYTES = 128 << 10
+POOL_KINDS = "replicated", "erasure"
 
 
 @dataclass(frozen=True)
@@ -31,6 +32,7 @@ class Options:
     nfs_packages: Path | None
     is_long: bool
     seed: int
+    pools: tuple[str, ...]
 
 
 class World:
@@ -69,7 +71,7 @@ class World:
         in_parallel("start the services", start_service, self.services)
         self.say("the services run")
         for service in self.services:
-            for kind in "replicated", "erasure":
+            for kind in options.pools:
                 self.workloads.append(Workload(service, Volume(f"{service}-{kind}", kind == "erasure"), options.seed))
         in_parallel("create the volumes", Workload.create, self.workloads)
         in_parallel("create snapshots and clones", Workload.add_history, self.workloads)

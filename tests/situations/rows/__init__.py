@@ -12,15 +12,20 @@ SERVER_ROWS: dict[str, Callable[[World], None]] = {
     "older-monitor": identity.older_monitor,
     "older-directory": identity.older_directory,
 }
+# These also run on one kind of pool alone.
+GRAY_ROWS: dict[str, Callable[[World], None]] = {
+    "slow-leader": gray.slow_leader,
+    "link": gray.link,
+    "slow-disk": gray.slow_disk,
+    "stalling-disk": gray.stalling_disk,
+    "hung-disk": gray.hung_disk,
+    "overload": gray.overload,
+}
 LONG_ONLY: dict[str, Callable[[World], None]] = {
     "clone-host": identity.clone_host,
     "assured-host": identity.assured_host,
     "older-host": identity.older_host,
-    "slow-leader": gray.slow_leader,
-    "link": gray.link,
-    "slow-disk": gray.slow_disk,
-    "hung-disk": gray.hung_disk,
-    "overload": gray.overload,
+    **GRAY_ROWS,
     "combined": combined.combined,
     **SERVER_ROWS,
 }

@@ -94,8 +94,6 @@ def further_osd(world: World) -> Iterator[tuple[int, Disk]]:
 
 def check_slowness(world: World, disk: Disk, osd: int, fault: Fault) -> None:
     cluster = world.cluster
-    cluster.run(f"osd in {osd}")
-    cluster.wait_until_clean()
     world.health.wait_until_ok()
     usual = next_p99(world)
     world.say(f"the p99 is {usual:.3f} s; the disk of osd.{osd} {'stalls' if fault.stall else 'is slow'}")
@@ -107,14 +105,21 @@ def check_slowness(world: World, disk: Disk, osd: int, fault: Fault) -> None:
         expect(disturbed > 2 * usual, f"the machine is too busy for this row: the fault's p99 is {disturbed:.3f} s")
 
         def is_routed_around() -> bool:
-            return not any(osd in pg["acting"] for pg in cluster.pgs())
+            # A PG that peers after the mark-out lacks the OSD too, until its temporary acting set brings it back.
+            left = [pg for pg in cluster.pgs() if osd in pg["acting"] or not pg["state"].startswith("active+clean")]
+            expect(not left, ", ".join(f"{pg['pgid']} is {pg['state']} on {pg['acting']}" for pg in left[:8]))
+            return True
 
         def has_returned() -> bool:
             latest = next_p99(world)
             world.say(f"the p99 was {disturbed:.3f} s, and is {latest:.3f} s")
             return latest <= 2 * usual
 
-        until(f"no PG uses osd.{osd}", is_routed_around, began + ROUTED_WITHIN - time.monotonic(), interval=3)
+        deadline = began + ROUTED_WITHIN
+        until(f"osd.{osd} is out", lambda: not cluster.osds()[osd]["in"], deadline - time.monotonic(), interval=3)
+        world.say(f"osd.{osd} is out")
+        until(f"no PG uses osd.{osd}", is_routed_around, deadline - time.monotonic(), interval=3)
+        world.say(f"no PG uses osd.{osd}")
         until("the p99 is within twice its usual value", has_returned, 2 * LATENCY_WINDOW)
         world.health.wait_for("OSD_SLOW_DEVICE", f"ika has marked osd.{osd} out", seconds=0)
         others = {number: state for number, state in cluster.osds().items() if number != osd}
@@ -124,8 +129,13 @@ def check_slowness(world: World, disk: Disk, osd: int, fault: Fault) -> None:
 def slow_disk(world: World) -> None:
     """Health names it within 60 s. Clients' p99 returns to within twice its usual value without an operator."""
     with further_osd(world) as (osd, disk):
-        for fault in Fault(stall=3, period=10), Fault(delay=0.3):
-            check_slowness(world, disk, osd, fault)
+        check_slowness(world, disk, osd, Fault(delay=0.3))
+
+
+def stalling_disk(world: World) -> None:
+    """The rule of `slow_disk`, for a disk that stalls in pulses."""
+    with further_osd(world) as (osd, disk):
+        check_slowness(world, disk, osd, Fault(stall=3, period=10))
 
 
 def check_client_names_osd(world: World, host: Host, osd: int) -> None:
@@ -191,9 +201,9 @@ def slow_leader(world: World) -> None:
 
 @contextlib.contextmanager
 def full_load(world: World) -> Iterator[None]:
-    """Writers that never pause, on a replicated and on an erasure-coded pool."""
+    """Writers that never pause, on each kind of pool."""
     cluster = world.cluster
-    pools = {"load-replicated": False, "load-erasure": True}
+    pools = {f"load-{kind}": kind == "erasure" for kind in world.options.pools}
     for pool, is_erasure in pools.items():
         cluster.create_pool(pool, "test", is_erasure)
     cluster.wait_until_clean()

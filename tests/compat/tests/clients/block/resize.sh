@@ -63,19 +63,24 @@ grep 'cannot resize an NBD disk' /run/error
 
 # `truncate` is what QMP's block_resize does.
 coproc qemu { qemu-io -f raw -t none "json:$options" 2>&1; }
+qemu_process=$!
+# qemu-io misses a command that arrives together with the one before, so each waits for the prompt.
+prompt() { read -r -t 120 -d '>' reply <&"${qemu[0]}"; }
 ask() {
     echo "$1" >&"${qemu[1]}"
-    read -r -t 120 reply <&"${qemu[0]}"
+    prompt
     [[ $reply == *"$2"* ]]
 }
+prompt
 ask length '8 MiB'
 ask 'truncate 16M' 'Cannot grow device files'
 plugin 1 "$grow"
 [[ $(bytes "$disk") == $((16 << 20)) ]]
-printf '%s\n' 'truncate 16M' 'write -q -P 7 15M 4k' >&"${qemu[1]}"
+ask 'truncate 16M' ''
+ask 'write -P 7 15M 4k' 'wrote 4096/4096'
 ask length '16 MiB'
 echo quit >&"${qemu[1]}"
-wait "$qemu_PID"
+wait "$qemu_process"
 plugin 1 '$ika->deactivate_volume("tank", $scfg, $volume)'
 [[ $(ika image showmapped --format json) == '[]' ]]
 qemu-io -f raw -r -c 'read -q -P 7 15M 4k' "$(plugin 0 'print scalar $ika->path($scfg, $volume, "tank")')"
