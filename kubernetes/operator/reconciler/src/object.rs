@@ -1,4 +1,7 @@
 //! Kubernetes objects as JSON, and the kinds that the operator uses.
+//!
+//! The reconciler does not use the types of k8s-openapi. The digest of a pod is that of its JSON text, including the
+//! fields that it copies from the user's spec, and any other text would restart every monitor and OSD.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
