@@ -24,7 +24,7 @@ pub struct Mount {
     /// The directory to mount on
     #[arg(value_name = "DIR")]
     pub directory: PathBuf,
-    /// Options of mount(8) such as ro, suid or allow_other; intr, nowsync, wsync, cache_size=, config=, name=, keyring=, log= and timeout=
+    /// Options of mount(8) such as ro, suid or allow_other; intr, nocache, nowsync, wsync, cache_size=, config=, name=, keyring=, log= and timeout=
     #[arg(long, short, value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
     /// The cluster configuration file [default: $IKA_CONFIG, or ika.toml in ika-data, /etc/ika or /var/lib/ika]

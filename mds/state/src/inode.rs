@@ -22,6 +22,8 @@ pub const OBJECT_BYTES: u64 = 4 << 20;
 pub const SNAPSHOT_DIRECTORY_NAME: &[u8] = b".snap";
 /// The directory of subvolumes. The name is reserved in the root directory of a file system.
 pub const SUBVOLUMES_NAME: &[u8] = b"volumes";
+/// The xattr with the capabilities of a program. A change of the file's data removes it.
+pub const CAPABILITIES_XATTR: &[u8] = b"security.capability";
 
 /// `R_OK`.
 pub const READ: u32 = 4;
@@ -262,6 +264,11 @@ impl Inode {
             _ if self.mode & 0o010 != 0 => self.mode & (SET_UID | SET_GID),
             _ => self.mode & SET_UID,
         }
+    }
+
+    /// Whether the inode has the xattr [`CAPABILITIES_XATTR`].
+    pub fn has_capabilities(&self) -> bool {
+        self.xattrs.iter().any(|name| name == CAPABILITIES_XATTR)
     }
 
     pub(crate) fn check_owner(&self, caller: &Credentials) -> Result<(), Errno> {

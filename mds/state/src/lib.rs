@@ -41,8 +41,8 @@ pub use errno::Errno;
 pub use event::{Access, Action, Config, ConnectionId, Event, Io, IoId, IoResult, Now, Peer, PlantedBug, Stored};
 pub use holes::Holes;
 pub use inode::{
-    Credentials, EXECUTE, FILE_BYTES_MAX, FileKind, INO_BITS, Ino, Inode, NAME_BYTES_MAX, OBJECT_BYTES, READ, ROOT,
-    SET_GID, SET_UID, SNAPSHOT_DIRECTORY_NAME, SUBVOLUMES_NAME, Timestamp, WRITE, check_name,
+    CAPABILITIES_XATTR, Credentials, EXECUTE, FILE_BYTES_MAX, FileKind, INO_BITS, Ino, Inode, NAME_BYTES_MAX,
+    OBJECT_BYTES, READ, ROOT, SET_GID, SET_UID, SNAPSHOT_DIRECTORY_NAME, SUBVOLUMES_NAME, Timestamp, WRITE, check_name,
 };
 pub use locks::{Lock, LockKind};
 pub use server::{Server, Statistics};

@@ -272,7 +272,7 @@ pub enum Operation {
     /// Acts as `GetAttr`, but recalls no write grant. If there is one, `Outcome::Value` has the encoded inode.
     Peek(Ino),
     /// Acts as `SetAttr` with a size, but leaves the requester its shared lease. Fails with `EOPNOTSUPP` if that could
-    /// deadlock.
+    /// deadlock. Since release 5, it also removes the file's capabilities.
     Resize { ino: Ino, changes: SetAttr, is_open: bool },
     /// Makes those of the requester's shared leases exclusive that no other client needs. `Outcome::Value` has the
     /// encoded `Delegation`.

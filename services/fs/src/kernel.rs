@@ -244,6 +244,11 @@ impl FileSystem {
         self.peek(id).await.map(|inode| inode.mode)
     }
 
+    /// Removes the capabilities of a file before a change of its data. A truncation does so by itself.
+    pub async fn remove_capabilities(&self, id: InodeId) -> Result<()> {
+        self.writable(id)?.remove_capabilities(id.number()).await
+    }
+
     /// Reads for the kernel, which has checked the handle's access mode. Drop the result after the reply has been sent.
     /// A read that fills pages fails with `EINTR` if the file has shrunk and the kernel would ignore that.
     pub async fn read_for_kernel(&self, handle: Handle, offset: u64, length: u32, route: Route) -> Result<Bytes> {

@@ -219,6 +219,16 @@ class OneMount(Case):
                 os.write(self.open(file, flags), b"y")
             self.assertEqual(stat.S_IMODE(file.stat().st_mode), 0o777)
 
+    def test_chown_without_ids_clears_the_set_id_bits_only_for_the_owner(self) -> None:
+        for path, owners_mode in (self.a / "file", 0o755), (self.a, 0o6755):
+            path.touch()
+            os.chown(path, 1000, 1000)
+            path.chmod(0o6755)
+            for uid, mode in (2000, 0o6755), (1000, owners_mode):
+                with user(uid), contextlib.suppress(PermissionError):
+                    os.chown(path, -1, -1)
+                self.assertEqual(stat.S_IMODE(path.stat().st_mode), mode)
+
     def test_set_gid_directory(self):
         os.chown(self.a, 0, 2000)
         self.a.chmod(0o2777)
@@ -516,6 +526,18 @@ class TwoMounts(Case):
             change()
             self.assertEqual(os.listxattr(self.b / "file"), [])
 
+    def test_a_truncation_removes_a_capability_while_both_mounts_have_dirty_pages(self) -> None:
+        (self.a / "file").write_bytes(bytes(mmap.PAGESIZE))
+        files = [self.open(side / "file") for side in (self.a, self.b)]
+        with mmap.mmap(files[0], 0) as one, mmap.mmap(files[1], 0) as two:
+            # After a write, the first kernel does not look for a capability again.
+            os.pwrite(files[0], b"c", 2)
+            os.setxattr(files[1], "security.capability", struct.pack("<5I", 0x02000001, 1 << 13, 0, 0, 0))
+            one[0:1], two[1:2] = b"a", b"b"
+            os.ftruncate(files[0], 2 * mmap.PAGESIZE)
+            together((one.flush,), (two.flush,))
+            self.assertEqual((one[:3], two[:3], os.listxattr(files[1])), (b"abc", b"abc", []))
+
     def test_an_unchanged_file_stays_in_the_page_cache(self):
         (self.a / "file").write_bytes(b"data")
         (self.b / "file").read_bytes()
@@ -676,6 +698,37 @@ class TwoMounts(Case):
         self.assertEqual(waiter.returncode, -signal.SIGALRM)
         fcntl.flock(holder, fcntl.LOCK_UN)
         fcntl.flock(holder, fcntl.LOCK_EX)
+
+
+class NoCache(Case):
+    """Needs the mount option `nocache`."""
+
+    def test_only_private_mappings_are_possible(self) -> None:
+        (self.a / "file").write_bytes(b"data")
+        for flags in os.O_RDONLY, os.O_RDWR:
+            fd = self.open(self.a / "file", flags)
+            self.fails(errno.ENODEV, mmap.mmap, fd, 0, mmap.MAP_SHARED, mmap.PROT_READ)
+            with mmap.mmap(fd, 0, mmap.MAP_PRIVATE, mmap.PROT_READ) as view:
+                self.assertEqual(view[:], b"data")
+
+    def test_no_read_fails_while_the_other_mount_keeps_truncating(self) -> None:
+        def resize() -> None:
+            try:
+                for length in range(1, 31):
+                    (self.a / "file").write_bytes(b"x" * 700 * length)
+            finally:
+                done.set()
+
+        def read(fd: int) -> None:
+            # Python would repeat a read that fails with EINTR.
+            buffer = ctypes.create_string_buffer(MIB)
+            while not done.is_set():
+                length = LIBC.pread(fd, buffer, ctypes.c_size_t(MIB), ctypes.c_int64(0))
+                self.assertGreaterEqual(length, 0, os.strerror(ctypes.get_errno()))
+                self.assertEqual(buffer[:length], b"x" * length)
+
+        done = threading.Event()
+        together((resize,), *[(read, self.open(side / "file")) for side in (self.a, self.b)])
 
 
 if __name__ == "__main__":

@@ -74,6 +74,11 @@ impl Guest {
         Some(Self { qemu: Unpacked::qemu(tools)?, system: Unpacked::find(tools, "guest")? })
     }
 
+    /// A guest with Linux 6.1, the kernel of Debian 12, and without `mount.nfs`.
+    pub fn find_with_old_kernel(tools: &Tools) -> Option<Self> {
+        Some(Self { qemu: Unpacked::qemu(tools)?, system: Unpacked::find(tools, "guest-6.1")? })
+    }
+
     /// Boots the guest and runs `script` as root with `bash -eux -o pipefail`. Returns its standard output.
     ///
     /// The script starts in `directory`, the only part of the host that it can change. It reaches each of the host's

@@ -6,8 +6,8 @@ use super::{
     jobs::{Job, Step, Work},
 };
 use crate::{
-    ACCESS_ACL, Acl, Credentials, DEFAULT_ACL, Errno, FILE_BYTES_MAX, FileKind, Ino, Inode, NAME_BYTES_MAX, SET_GID,
-    Timestamp, WRITE,
+    ACCESS_ACL, Acl, CAPABILITIES_XATTR, Credentials, DEFAULT_ACL, Errno, FILE_BYTES_MAX, FileKind, Ino, Inode,
+    NAME_BYTES_MAX, SET_GID, Timestamp, WRITE,
     format::Key,
     inode::STICKY,
     protocol::{SetAttr, SetTime, XATTR_BYTES_MAX, XATTR_CREATE, XATTR_REPLACE},
@@ -182,6 +182,10 @@ impl Server {
         }
         apply_set_attr(inode, changes, caller, now);
         let cut = stored.holes.outside(inode.data_end..stored.data_end);
+        if job.keeps_lease && stored.has_capabilities() {
+            inode.xattrs.retain(|name| name != CAPABILITIES_XATTR);
+            edit.set_xattr(ino, CAPABILITIES_XATTR, None);
+        }
         self.commit(job, edit)?;
         if job.keeps_lease && changes.size.is_some_and(|size| size < stored.size) {
             self.leases.note_cut(ino, job.client);

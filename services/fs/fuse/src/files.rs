@@ -25,10 +25,11 @@ pub(crate) fn set_id_bits(mode: u32) -> u32 {
 impl Requests {
     /// Appends bypass the page cache, which would split them at page boundaries. So do the readers of a log that this
     /// mount appends to: each append would invalidate their page. So do the readers of a file that another host is
-    /// changing.
+    /// changing, and all files of a mount with `nocache`.
     pub fn opened(&self, body: Body, id: InodeId, handle: Handle, flags: i32) -> Result<Bytes> {
         let is_reader = flags & libc::O_ACCMODE == libc::O_RDONLY;
         let is_direct = match is_reader {
+            _ if !self.may_cache() => true,
             true => {
                 self.features & feature::DIRECT_IO_ALLOW_MMAP != 0
                     && (self.handles.any_has(id, libc::O_APPEND) || self.fs.is_changing_elsewhere(id))
@@ -99,7 +100,7 @@ impl Requests {
                         self.notices.drop_attributes(id).await;
                     }
                     if route == Route::Direct || self.removes_privileges() {
-                        self.remove_capabilities(id).await?;
+                        fs.remove_capabilities(id).await?;
                     }
                     Ok(())
                 };
@@ -122,7 +123,7 @@ impl Requests {
                     self.notices.drop_attributes(id).await;
                 }
                 if self.removes_privileges() {
-                    self.remove_capabilities(id).await?;
+                    fs.remove_capabilities(id).await?;
                 }
                 let growth = (mode & libc::FALLOC_FL_KEEP_SIZE == 0).then(|| fs.start_truncation(id));
                 fs.fallocate(handle, mode, offset, length).await?;
@@ -153,18 +154,8 @@ impl Requests {
 
     /// Whether the kernel leaves the privileges of a changed file to the mount. It does not notice a capability that
     /// another host has set since its last check.
-    pub fn removes_privileges(&self) -> bool {
+    fn removes_privileges(&self) -> bool {
         self.features & feature::HANDLE_KILLPRIV_V2 != 0
-    }
-
-    pub async fn remove_capabilities(&self, id: InodeId) -> Result<()> {
-        const NAME: &[u8] = b"security.capability";
-        let root = Credentials::root();
-        let removed = match self.fs.get_xattr(id, NAME, &root).await {
-            Ok(_) => self.fs.remove_xattr(id, NAME, &root).await,
-            Err(errno) => Err(errno),
-        };
-        if removed == Err(Errno::ENODATA) { Ok(()) } else { removed }
     }
 
     async fn seek(&self, id: InodeId, offset: u64, whence: i32) -> Result<u64> {

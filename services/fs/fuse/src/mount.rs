@@ -22,6 +22,7 @@ use crate::{
     device::Device,
     loop_device::LoopDevice,
     protocol::feature,
+    readahead,
     records::Records,
     requests::Requests,
     session::{Session, negotiate},
@@ -74,7 +75,10 @@ impl Mount {
             None => (Device::mount(source, &directory, options)?, None),
         };
         let device = Arc::new(device);
-        let features = negotiate(&device)? | if options.is_interruptible { feature::INTERRUPTIBLE } else { 0 };
+        let features = negotiate(&device, options)?;
+        if let Err(error) = readahead::enlarge(&directory) {
+            tracing::info!(%error, "the mount keeps the kernel's default readahead");
+        }
         let connection = Connection { features, device, records, takeovers: 0, root: fs.root() };
         let requests = Requests::new(fs, &connection)?;
         let has_synced = Arc::clone(&requests.has_synced);

@@ -37,6 +37,8 @@ pub struct Options {
     pub allow_other: bool,
     /// Any signal ends the wait of a caller whose signals the mount cannot inspect.
     pub(crate) is_interruptible: bool,
+    /// The option `nocache`.
+    pub(crate) bypasses_caches: bool,
     /// The option `wsync`.
     ignores_deferral: bool,
     flags: BTreeMap<&'static str, bool>,
@@ -51,6 +53,7 @@ impl Options {
             None if option == "allow_other" => self.allow_other = true,
             None if option == "noallow_other" => self.allow_other = false,
             None if matches!(option, "intr" | "nointr") => self.is_interruptible = option == "intr",
+            None if matches!(option, "cache" | "nocache") => self.bypasses_caches = option == "nocache",
             None if option == "wsync" => self.ignores_deferral = true,
             None => return IGNORED.contains(&option) || option.starts_with("x-"),
         }

@@ -26,6 +26,8 @@ pub mod feature {
     pub const DIRECT_IO_ALLOW_MMAP: u64 = 1 << 36;
     pub const RESEND: u64 = 1 << 39;
     pub const SYNCFS: u64 = 1 << 44;
+    /// The mount option `nocache`. It is recorded with the flags, and never sent to the kernel.
+    pub const NO_CACHE: u64 = 1 << 62;
     /// The mount option `intr`. It is recorded with the flags, and never sent to the kernel.
     pub const INTERRUPTIBLE: u64 = 1 << 63;
 }

@@ -93,14 +93,13 @@ impl Requests {
                 Ok(replies::attributes(&self.describe(node, attr, fs.cache_attributes(&attr))?))
             }
             Call::SetAttr { mut changes, handle, clears_set_id } => {
+                let is_empty = changes == SetAttr::default();
+                let clears_set_id = clears_set_id || (is_empty && self.is_unprivileged_owner(id, header.uid).await?);
                 if clears_set_id && changes.mode.is_none() {
                     let mode = fs.mode(id).await?;
                     changes.mode = Some(mode & !set_id_bits(mode)).filter(|&cleared| cleared != mode);
                 }
                 let handle = handle.map(|file| self.handles.get((id, file))).transpose()?;
-                if changes.size.is_some() && self.removes_privileges() {
-                    self.remove_capabilities(id).await?;
-                }
                 let truncation = changes.size.map(|_| fs.start_truncation(id));
                 let attr = Box::pin(fs.setattr(id, &changes, handle, caller)).await?;
                 self.note_wakeup(&attr, header.thread);
@@ -170,6 +169,18 @@ impl Requests {
         }
     }
 
+    /// Whether the kernel may cache names, attributes and data.
+    pub fn may_cache(&self) -> bool {
+        self.features & feature::NO_CACHE == 0
+    }
+
+    /// Whether a SETATTR without changes clears the set-id bits, as POSIX requires of `chown(-1, -1)`. With
+    /// `HANDLE_KILLPRIV_V2`, the kernel sends one without any check of permissions, and also before a write by root.
+    async fn is_unprivileged_owner(&self, id: InodeId, uid: u32) -> Result<bool> {
+        let attr = self.fs.getattr(id).await?;
+        Ok(uid != 0 && uid == attr.uid && attr.kind == FileKind::File)
+    }
+
     /// Records the thread that will apply the size in these attributes.
     fn note_wakeup(&self, attr: &Attr, thread: u32) {
         if attr.kind == FileKind::File {
@@ -179,6 +190,7 @@ impl Requests {
 
     fn describe(&self, node: u64, attr: Attr, validity: Duration) -> Result<Described> {
         let (attr, sent) = self.fs.sent_attributes(attr);
+        let validity = if self.may_cache() { validity } else { Duration::ZERO };
         Ok(Described { node, number: self.nodes.number(attr.id)?, attr, validity, sent })
     }
 
@@ -192,8 +204,8 @@ impl Requests {
     }
 
     fn cache_name(&self, parent: InodeId, name: &[u8], attr: Option<Attr>) -> Duration {
-        let can_expire = self.features & feature::EXPIRE_ONLY != 0;
-        if can_expire { self.fs.cache_name(parent, name, attr.map(|attr| attr.id)) } else { Duration::ZERO }
+        let is_cached = self.may_cache() && self.features & feature::EXPIRE_ONLY != 0;
+        if is_cached { self.fs.cache_name(parent, name, attr.map(|attr| attr.id)) } else { Duration::ZERO }
     }
 
     fn note_name(&self, parent: InodeId, name: &[u8], attr: Option<Attr>) {

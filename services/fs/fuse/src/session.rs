@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    Options,
     callers::Caller,
     device::Device,
     protocol::{Call, FileCall, Header, Message, feature, parse},
@@ -57,16 +58,20 @@ const WANTED: u64 = feature::PARALLEL_DIROPS
     | feature::RESEND
     | feature::SYNCFS;
 
-/// Replies to INIT, and returns the features that both sides have.
-pub(crate) fn negotiate(device: &Device) -> io::Result<u64> {
+/// Replies to INIT, and returns the features that both sides have, with those that stand for options.
+pub(crate) fn negotiate(device: &Device, options: &Options) -> io::Result<u64> {
+    // A shared mapping would use the page cache.
+    let unwanted = if options.bypasses_caches { feature::DIRECT_IO_ALLOW_MMAP } else { 0 };
+    let no_cache = if options.bypasses_caches { feature::NO_CACHE } else { 0 };
+    let interruptible = if options.is_interruptible { feature::INTERRUPTIBLE } else { 0 };
     let request = device.receive(&mut vec![0; REQUEST_BYTES_MAX])?.ok_or(io::ErrorKind::ConnectionAborted)?;
     match parse(request, 0)? {
         (header, Ok(Message::Init { major: replies::MAJOR, readahead_bytes, features }))
             if features & REQUIRED == REQUIRED =>
         {
-            let features = features & (REQUIRED | WANTED);
+            let features = features & (REQUIRED | WANTED) & !unwanted;
             device.reply(header.unique, Ok(replies::init(readahead_bytes, features)));
-            Ok(features)
+            Ok(features | no_cache | interruptible)
         }
         (_, offer) => {
             Err(io::Error::other(format!("the kernel's FUSE offers {offer:?}; Linux 4.9 or later is required")))

@@ -6,7 +6,7 @@
 use std::{mem, ops::Range, sync::Arc, time::Duration};
 
 use mds_state::{
-    Credentials, Errno, FILE_BYTES_MAX, FileKind, Ino, Inode,
+    CAPABILITIES_XATTR, Credentials, Errno, FILE_BYTES_MAX, FileKind, Ino, Inode,
     protocol::{Level, Operation, SetAttr},
 };
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
@@ -252,7 +252,19 @@ impl Volume {
         PageRequest { volume: self, ino, id }
     }
 
-    /// Changes the size. The kernel holds back the file's dirty pages meanwhile, so a recall has to wait for the reply.
+    pub async fn remove_capabilities(self: &Arc<Self>, ino: Ino) -> Result<()> {
+        if !self.peek(ino).await?.has_capabilities() {
+            return Ok(());
+        }
+        let removal = Operation::SetXattr { ino, name: CAPABILITIES_XATTR.to_vec(), value: None, flags: 0 };
+        match self.change(&Credentials::root(), removal).await {
+            Ok(_) | Err(Errno::ENODATA) => Ok(()),
+            Err(errno) => Err(errno),
+        }
+    }
+
+    /// Changes the size, and removes the capabilities for a kernel. That holds back the file's dirty pages meanwhile, so
+    /// a recall has to wait for the reply, and any other change could deadlock unless it is [`Unleased`].
     pub async fn resize(
         self: &Arc<Self>,
         ino: Ino,
@@ -273,17 +285,23 @@ impl Volume {
         end_grant_early(true);
         let resized = self.call(0, caller, Operation::Resize { ino, changes, is_open }).await;
         end_grant_early(false);
-        let resized = match resized {
+        let response = match resized {
             Err(Errno::EOPNOTSUPP) => {
                 let _unleased = Unleased::start(self, ino);
-                self.call(0, caller, Operation::SetAttr { ino, changes, is_open }).await
+                self.remove_capabilities(ino).await?;
+                self.call(0, caller, Operation::SetAttr { ino, changes, is_open }).await?
             }
-            resized => resized,
+            resized => resized?,
         };
-        if let (Ok(_), Some(size)) = (&resized, changes.size) {
+        if let Some(size) = changes.size {
             self.lock().mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.stores_mut().truncate(size));
         }
-        resized
+        // The `Resize` of release 4 keeps the capabilities.
+        if self.peek(ino).await?.has_capabilities() {
+            let _unleased = Unleased::start(self, ino);
+            self.remove_capabilities(ino).await?;
+        }
+        Ok(response)
     }
 
     /// Returns the leases that were kept for something that has timed out. A file that another client may have removed

@@ -242,6 +242,23 @@ fn the_second_of_two_truncations_reports_that_its_dirty_pages_are_lost() {
 }
 
 #[test]
+fn a_truncation_removes_capabilities_and_keeps_the_dirty_pages_of_both_hosts() {
+    const NAME: &[u8] = b"security.capability";
+    script(false, async |_, one, other| {
+        let truncating = Kernel::attach(one).await?;
+        let storing = Kernel::attach(other).await?;
+        storing.fs.set_xattr(storing.id, NAME, b"capabilities", 0, ROOT).await?;
+        truncating.access(0, 0, Some(1)).await?;
+        storing.access(0, 1, Some(2)).await?;
+        truncating.resize(&[FILE_BYTES + 1]).await?;
+        futures::try_join!(truncating.msync(), storing.msync())?;
+        assert_eq!(storing.fs.read(storing.handle, 0, 2).await?, [1, 2][..]);
+        assert_eq!(storing.fs.get_xattr(storing.id, NAME, ROOT).await, Err(Errno::ENODATA));
+        Ok(())
+    });
+}
+
+#[test]
 fn a_store_beyond_a_truncation_stays_lost_when_the_file_grows_again() {
     script(false, async |_, one, other| {
         let (truncating, storing) = (Kernel::attach(one).await?, Kernel::attach(other).await?);

@@ -1,11 +1,12 @@
 //! POSIX semantics, and real programs, on one and on two mounts.
 
-use std::os::unix::fs::symlink;
+use std::{net::SocketAddr, os::unix::fs::symlink};
 
 use anyhow::{Result, ensure};
-use tests_compat::run;
+use tests_compat::{Guest, Tools, run};
 
 use super::fixture::{Process, Site, can_mount, python, start_cluster, start_unreplicated, wait_until};
+use crate::libraries::source;
 
 /// Runs classes of `fs_posix.py` on two mounts.
 async fn check_posix(classes: &[&str], option: &str) -> Result<()> {
@@ -36,6 +37,39 @@ async fn two_mounts_behave_like_two_processes() -> Result<()> {
 async fn mounts_that_defer_metadata_follow_posix() -> Result<()> {
     let second = if crate::is_long() { "TwoMounts" } else { "TwoMounts.test_warm_caches_show_each_change_at_once" };
     check_posix(&["OneMount", second], "nowsync").await
+}
+
+#[tokio::test]
+async fn mounts_with_nocache_never_use_the_page_cache_for_a_read() -> Result<()> {
+    let classes = ["NoCache", "OneMount.test_permissions", "TwoMounts.test_open_files_see_each_write"];
+    check_posix(&classes, "nocache").await
+}
+
+#[tokio::test]
+#[ignore = "boots an emulated machine"]
+async fn shared_mappings_work_or_are_refused_on_the_kernel_of_debian_12() -> Result<()> {
+    let Some(guest) = Guest::find_with_old_kernel(&Tools::new()?) else { return Ok(()) };
+    let cluster = start_unreplicated().await?;
+    let (site, _mds) = Site::new(&cluster)?;
+    wait_until("the MDS is active", || Ok(site.volume("/")?["state"] == "active")).await?;
+    let mds: SocketAddr = serde_json::from_value(site.json("fs status home")?["mdsmap"][0]["addr"].take())?;
+    let map = cluster.connect().await?.map();
+    let addresses = map.monitor_addresses().chain(map.osds.values().filter_map(|osd| osd.address));
+    let ports: Vec<_> = addresses.chain([mds]).map(|address| address.port()).collect();
+    let script = format!(
+        r#"
+        [[ $(uname -r) == 6.1.* ]]
+        modprobe fuse
+        export IKA_CONFIG={config:?} FIRST=/run/first SECOND=/run/second
+        for point in $FIRST $SECOND; do mkdir $point; {program:?} mount home $point -o log=$point.log; done
+        python3 -B {tests:?} -k bypass_the_page_cache -k mapped -k dirty_pages
+        umount $FIRST $SECOND
+        "#,
+        config = cluster.path().join("ika.toml"),
+        program = cluster.program(),
+        tests = source("python/fs_posix.py"),
+    );
+    guest.run(cluster.scratch(), &ports, &script).map(drop)
 }
 
 #[tokio::test]
@@ -195,6 +229,8 @@ async fn git_tar_a_compiler_and_sqlite_work() -> Result<()> {
     let mount = site.mount("home", "mnt")?;
     site.shell(
         r#"
+        readahead=/sys/class/bdi/$(mountpoint -d mnt)/read_ahead_kb
+        test ! -w "$readahead" || test "$(cat "$readahead")" = 2048
         export GIT_CONFIG_GLOBAL=/dev/null GIT_CONFIG_SYSTEM=/dev/null
         git init -q origin
         echo 'int main(void) { return 7; }' >origin/main.c
