@@ -46,6 +46,7 @@ mod verify;
 
 use cli_text::figures;
 
+pub use affected::causes::{PgQuery, query as query_pg};
 pub use arguments::{Format, command, parse_rate, parse_size};
 pub use cli_text::{new_lines as new_log_entries, plain as format_reply, verdict_errno};
 pub use config::HostSettings;

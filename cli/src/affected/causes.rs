@@ -107,7 +107,7 @@ impl Causes {
             };
             let is_listed =
                 query.unfound.len() as u64 >= query.num_unfound && damaged.objects.len() as u64 >= damaged.total;
-            if !is_listed || !query.state.split('+').any(|flag| flag == "active") {
+            if !is_listed || !query.has_state("active") {
                 self.pgs.insert(pgid, query.state);
             }
             self.add(
@@ -169,16 +169,25 @@ impl Causes {
 }
 
 /// A part of the reply to `pg query`.
-#[derive(Deserialize)]
-pub(crate) struct Query {
-    state: String,
+#[derive(Debug, Deserialize)]
+pub struct PgQuery {
+    /// Such as `active+clean`.
+    pub state: String,
     num_unfound: u64,
     /// The first 1,000. OSDs before release 4 list none.
     #[serde(default)]
-    pub unfound: Vec<Name>,
+    pub(crate) unfound: Vec<Name>,
 }
 
-pub(crate) async fn query(cluster: &Cluster, pg: PgId) -> Result<Query> {
+impl PgQuery {
+    /// Whether `flag`, such as `active`, is part of the state.
+    pub fn has_state(&self, flag: &str) -> bool {
+        self.state.split('+').any(|part| part == flag)
+    }
+}
+
+/// Asks the primary of a PG for its state.
+pub async fn query(cluster: &Cluster, pg: PgId) -> Result<PgQuery> {
     serde_json::from_slice(&cluster.query_pg(pg).await?)
         .map_err(|error| Error::internal(format!("invalid reply to the PG query: {error}")))
 }

@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
+use cli::PgQuery;
 use client::{Cluster, PgId};
 use local::hosts::Server;
-use serde::Deserialize;
-use tokio::time::{Instant, MissedTickBehavior, timeout_at};
+use tokio::time::timeout;
 
 use super::PROBE_INTERVAL;
 use crate::local_cluster::say;
@@ -17,18 +17,10 @@ use crate::local_cluster::say;
 /// After this time, the server names the PG that waits, and serves the others.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// A part of the reply to `pg query`.
-#[derive(Deserialize)]
-struct Query {
-    state: String,
-}
-
 /// Returns when all PGs are active, or after a warning.
 pub(super) async fn wait(server: &Server, accepts_loss: bool) {
     let mut obstacle = "the monitors do not reply".to_owned();
     let mut is_down = false;
-    let mut interval = tokio::time::interval(PROBE_INTERVAL);
-    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let all_active = async {
         // A host of a larger cluster may lack the administrator's key, and may start before the others.
         if !server.runs_only_monitor()? {
@@ -39,15 +31,15 @@ pub(super) async fn wait(server: &Server, accepts_loss: bool) {
         for pg in pgs {
             obstacle = format!("pg {pg} has no OSD that replies");
             is_down = false;
-            while let Some(state) = inactive_state(&cluster, pg).await? {
-                obstacle = format!("pg {pg} is {state}");
-                is_down = has_flag(&state, "down");
-                interval.tick().await;
+            while let Some(query) = query_if_inactive(&cluster, pg).await? {
+                obstacle = format!("pg {pg} is {}", query.state);
+                is_down = query.has_state("down");
+                platform::pause(PROBE_INTERVAL).await;
             }
         }
         anyhow::Ok(())
     };
-    match timeout_at(Instant::now() + WAIT_MAX, all_active).await {
+    match timeout(WAIT_MAX, all_active).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => say(&format!("warning: cannot tell whether all data is available: {error:#}")),
         Err(_) => {
@@ -61,15 +53,9 @@ pub(super) async fn wait(server: &Server, accepts_loss: bool) {
 }
 
 /// The state of a PG that exists and is not active.
-async fn inactive_state(cluster: &Cluster, pg: PgId) -> Result<Option<String>> {
-    let reply = match cluster.query_pg(pg).await {
-        Err(error) if error.kind == client::ErrorKind::NotFound => return Ok(None),
-        reply => reply?,
-    };
-    let Query { state } = serde_json::from_slice(&reply).context("parse the reply to the PG query")?;
-    Ok(Some(state).filter(|state| !has_flag(state, "active")))
-}
-
-fn has_flag(state: &str, flag: &str) -> bool {
-    state.split('+').any(|word| word == flag)
+async fn query_if_inactive(cluster: &Cluster, pg: PgId) -> Result<Option<PgQuery>> {
+    match cli::query_pg(cluster, pg).await {
+        Err(error) if error.kind == client::ErrorKind::NotFound => Ok(None),
+        reply => Ok(Some(reply?).filter(|query| !query.has_state("active"))),
+    }
 }
