@@ -16,7 +16,7 @@ use std::{
 
 use auth::EntityKey;
 use bytes::Bytes;
-use mon_state::{Census, manager_request, needs_census};
+use mon_state::{Census, awaited_sequence, manager_request, needs_census};
 use net::{
     EntityKeys, KeyFile,
     control::{ControlHandler, ControlPeer},
@@ -46,6 +46,8 @@ const NO_LEADER_PATIENCE: Duration = Duration::from_secs(1);
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a request for maps waits for the leader's epoch.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1500);
+/// How long `mon watch` waits for a change. A client gives each monitor five seconds to reply.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause before the same leader is asked again.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Minimum interval of the census that lets health report a finished upgrade.
@@ -191,6 +193,20 @@ impl Service {
         match timeout_at(deadline, applied.wait_for(|epoch| *epoch >= share.newest)).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(Error::closed(format!("this monitor is out of date: it lacks epoch {}", share.newest))),
+        }
+    }
+
+    /// Delays a `mon watch` until the state or the leader changes, for [`WATCH_TIMEOUT`] at most.
+    async fn hold_watch(&self, request: &ControlRequest) {
+        let ControlRequest::Command(command) = request else { return };
+        let Some(after) = awaited_sequence(command) else { return };
+        let mut sequence = self.shared.sequence();
+        let mut standing = self.consensus.standing();
+        let Some(leader) = standing.borrow().leader else { return };
+        tokio::select! {
+            _ = sequence.wait_for(|sequence| *sequence > after) => {}
+            _ = standing.wait_for(|known| known.leader != Some(leader)) => {}
+            () = platform::pause(WATCH_TIMEOUT) => {}
         }
     }
 
@@ -370,6 +386,7 @@ impl ControlHandler for Service {
                 self.answer_forwarded(&peer, &Asker { entity: asker, release: release.map(Release) }, &request).await
             }
             request => {
+                self.hold_watch(&request).await;
                 let reply = self.ask(Asker { entity: peer.entity, release: Some(peer.release) }, &request).await;
                 // Also after a read, which may reveal a key that another command has just stored.
                 if matches!(request, ControlRequest::Command(_)) {

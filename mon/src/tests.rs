@@ -31,6 +31,7 @@ mod backups;
 mod old_clients;
 mod recovery;
 mod relocation;
+mod watch;
 
 /// For one command, elections and restarts included, on a busy machine.
 const COMMAND_DEADLINE: Duration = Duration::from_secs(60);

@@ -1,18 +1,23 @@
 //! `ika job worker`: a worker for all kinds of job, and its metrics.
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use backup::{BackupJob, MigrationJob, SnapshotJob};
-use client::{Cluster, Config, Error, Result};
+use client::{Cluster, CommandArguments, Config, Error, Result};
 use jobs::{Worker, WorkerSettings};
 use serde_json::json;
 use telemetry::admin::{AdminDesk, Question};
-use tokio::{net::TcpListener, time::timeout};
+use tokio::{
+    net::TcpListener,
+    time::{MissedTickBehavior, timeout},
+};
 
 use crate::{WorkerOptions, coverage, mirrors::MIRROR_JOB};
 
 /// The time for the removal of repository locks at the end.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The monitors list a worker for 25 seconds after its report.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs the worker `id` until `shutdown` completes. Calls `ready` once it has connected.
 pub async fn run_worker(
@@ -54,9 +59,25 @@ pub async fn run_worker(
     let outcome = tokio::select! {
         outcome = Box::pin(worker.run(shutdown)) => outcome,
         never = Box::pin(coverage::keep_publishing(&cluster)) => match never {},
+        never = Box::pin(keep_reporting(&cluster, id)) => match never {},
     };
     if timeout(PATIENCE, backup_repository::finish_unlocking()).await.is_err() {
         tracing::warn!("a repository stays locked until the lock is stale");
     }
     outcome
+}
+
+/// Makes `ika versions` count this worker.
+async fn keep_reporting(cluster: &Cluster, id: &str) -> Infallible {
+    let arguments: CommandArguments =
+        [("kind", "job"), ("id", id)].map(|(name, value)| (name.into(), value.into())).into();
+    let mut interval = tokio::time::interval(REPORT_INTERVAL);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        interval.tick().await;
+        // Monitors before release 5 do not know the command.
+        if let Err(error) = cluster.command("mon watch", arguments.clone(), "").await {
+            tracing::debug!(%error, "cannot report this worker's release");
+        }
+    }
 }

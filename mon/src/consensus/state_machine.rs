@@ -40,12 +40,14 @@ pub(super) type Meta = SnapshotMeta<u64, BasicNode>;
 pub(crate) struct SharedState {
     state: RwLock<State>,
     epoch: watch::Sender<Epoch>,
+    sequence: watch::Sender<u64>,
 }
 
 impl SharedState {
     pub(super) fn new(state: State) -> Self {
         let epoch = watch::Sender::new(state.epoch());
-        Self { state: RwLock::new(state), epoch }
+        let sequence = watch::Sender::new(state.sequence());
+        Self { state: RwLock::new(state), epoch, sequence }
     }
 
     /// The state. Held for as short as possible: agreed entries wait for it.
@@ -63,6 +65,11 @@ impl SharedState {
         self.epoch.subscribe()
     }
 
+    /// The sequence number of the applied state, now and later.
+    pub fn sequence(&self) -> watch::Receiver<u64> {
+        self.sequence.subscribe()
+    }
+
     /// The addresses of the monitors in the applied map.
     pub fn monitor_addresses(&self) -> BTreeMap<MonId, SocketAddr> {
         let state = self.read();
@@ -71,6 +78,8 @@ impl SharedState {
 
     /// Tells who follows the epoch. Called after entries were applied.
     pub(super) fn publish(&self) {
+        let sequence = self.read().sequence();
+        self.sequence.send_replace(sequence);
         let epoch = self.read().epoch();
         self.epoch.send_if_modified(|published| {
             let changed = *published != epoch;

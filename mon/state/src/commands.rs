@@ -36,7 +36,7 @@ mod hosts;
 mod jobs;
 mod join_token;
 mod mgr;
-mod mon;
+pub(crate) mod mon;
 mod mon_members;
 mod osd_flags;
 mod osd_look;
@@ -72,6 +72,7 @@ pub use descriptions::{ArgumentDescription, ArgumentForm, CommandDescription, co
 pub(crate) use execute::{Executed, execute, is_routine};
 pub(crate) use families::all;
 pub use mgr::manager_request;
+pub use mon::awaited_sequence;
 pub use mon_members::MONITORS_MAX;
 pub use releases::needs_census;
 pub(crate) use table::Handler;

@@ -37,8 +37,8 @@ mod topology;
 pub use answers::{ANSWER_BYTES_MAX, ANSWERS_PER_ASKER_MAX, ASKERS_MAX};
 pub use backup::{EPOCHS_AHEAD, Rebuild, rebuild};
 pub use commands::{
-    ArgumentDescription, ArgumentForm, CommandDescription, MONITORS_MAX, check_arguments, command_descriptions,
-    manager_request, needs_census,
+    ArgumentDescription, ArgumentForm, CommandDescription, MONITORS_MAX, awaited_sequence, check_arguments,
+    command_descriptions, manager_request, needs_census,
 };
 pub use credentials::Secrets;
 pub use entry::{Entry, LogLevel, LogLine, MapStep, decode_entry, encode_entry};

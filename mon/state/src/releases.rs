@@ -20,11 +20,11 @@ use crate::state::State;
 const REFUSED_MAX: usize = 256;
 /// How long a refusal is reported. A refused daemon retries every few seconds while it runs.
 const REFUSED_FOR: Duration = Duration::from_secs(30);
-/// Metadata servers and gateways whose releases are remembered.
-const SERVICES_MAX: usize = 1024;
+/// Daemons outside the map whose releases are remembered: four for each of 1,024 hosts.
+const SERVICES_MAX: usize = 4096;
 /// How long a report counts: several times the interval at which each kind of daemon reports.
 const MDS_LISTED_FOR: Duration = Duration::from_secs(3);
-const GATEWAY_LISTED_FOR: Duration = Duration::from_secs(25);
+const OTHERS_LISTED_FOR: Duration = Duration::from_secs(25);
 
 /// What one monitor reports in a census. Monitors exchange it as JSON, so later releases can add fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +57,8 @@ pub(crate) struct Releases {
 pub(crate) enum ServiceKind {
     Mds,
     Gateway,
+    JobWorker,
+    Agent,
 }
 
 /// A daemon that the map lists as running.
@@ -86,7 +88,7 @@ impl Releases {
 
     /// Notes the periodic report of a daemon, or its last one.
     pub fn note_service(&mut self, now: Time, daemon: (ServiceKind, String), release: Option<Release>, is_last: bool) {
-        let lifetime = if daemon.0 == ServiceKind::Mds { MDS_LISTED_FOR } else { GATEWAY_LISTED_FOR };
+        let lifetime = if daemon.0 == ServiceKind::Mds { MDS_LISTED_FOR } else { OTHERS_LISTED_FOR };
         self.services.retain(|known, (end, _)| now < *end && *known != daemon);
         if !is_last && self.services.len() < SERVICES_MAX {
             self.services.insert(daemon, (now + lifetime, release));

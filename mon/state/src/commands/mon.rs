@@ -4,12 +4,21 @@ use map::ManagerEntry;
 use replies::mon::{Address, Addresses, Manager, MgrMap, MonMap, Monitor, QuorumStatus};
 use serde_json::json;
 use types::{MonId, Result};
-use wire::CommandAnswer;
+use wire::{CommandAnswer, CommandRequest};
 
 use super::{
     Arguments,
     view::{View, answer_json, answer_status},
 };
+
+/// `mon stat` for daemons that the map does not list. The leader notes the sender's release for `versions`.
+pub(crate) const WATCH: &str = "mon watch";
+
+/// The sequence number of a `mon watch` whose reply may wait until the state is newer.
+pub fn awaited_sequence(request: &CommandRequest) -> Option<u64> {
+    let (_, arguments) = request.prefix.starts_with(WATCH).then(|| super::parse(request))?.ok()?;
+    arguments.integer_if("after")
+}
 
 /// The name of a monitor, or its number when the map does not have it.
 pub(super) fn name_of(view: &View<'_>, id: MonId) -> String {

@@ -57,6 +57,12 @@ struct Versions {
     /// The S3 gateways, under Ceph's name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     rgw: BTreeMap<String, u64>,
+    /// The job workers.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    job: BTreeMap<String, u64>,
+    /// The host agents.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    agent: BTreeMap<String, u64>,
     overall: BTreeMap<String, u64>,
 }
 
@@ -72,13 +78,16 @@ pub(super) fn versions(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> 
         |kind| count_versions(daemons.iter().filter(|daemon| daemon.name.kind == kind).map(|daemon| daemon.release));
     let services = |kind| view.memory.releases.services(view.now, kind);
     let all = daemons.iter().map(|daemon| daemon.release);
+    let kinds = [ServiceKind::Mds, ServiceKind::Gateway, ServiceKind::JobWorker, ServiceKind::Agent];
     let versions = Versions {
         mon: of(EntityKind::Mon),
         mgr: of(EntityKind::Mgr),
         osd: of(EntityKind::Osd),
         mds: count_versions(services(ServiceKind::Mds)),
         rgw: count_versions(services(ServiceKind::Gateway)),
-        overall: count_versions(all.chain(services(ServiceKind::Mds)).chain(services(ServiceKind::Gateway))),
+        job: count_versions(services(ServiceKind::JobWorker)),
+        agent: count_versions(services(ServiceKind::Agent)),
+        overall: count_versions(all.chain(kinds.into_iter().flat_map(services))),
     };
     reply("", &versions)
 }

@@ -9,7 +9,7 @@ use wire::{CommandRequest, ControlReply, ControlRequest};
 use super::{Action, Leader, QUEUE_MAX, Token, Work};
 use crate::{
     answers::Known,
-    commands::{self, Handler, history, pool_users::ANNOUNCE, system_disk, view::View},
+    commands::{self, Handler, history, mon::WATCH, pool_users::ANNOUNCE, system_disk, view::View},
     credentials::{cluster_key, ticket, ticket_keys},
     memory::{Heard, Said},
     releases::{ServiceKind, check_release},
@@ -193,7 +193,7 @@ impl Leader {
             needs: commands::required_permissions(state, &work.asker, spec, &arguments)?,
         };
         let is_for_every_client =
-            [TimeReading::COMMAND, ANNOUNCE, system_disk::REPORT, history::PRESENT].contains(&spec.prefix);
+            [TimeReading::COMMAND, ANNOUNCE, WATCH, system_disk::REPORT, history::PRESENT].contains(&spec.prefix);
         if !(is_for_every_client && state.check_map_access(&work.asker).is_ok())
             && let Err(error) = state.check_access(&work.asker, &access)
             && !crate::daemon_keys::is_own_rotation(state, &work.asker, spec.prefix, arguments.given("entity"))
@@ -207,6 +207,11 @@ impl Leader {
             history::PRESENT => {
                 let newest = self.newest_possible_epoch(state);
                 history::note(now, &mut self.memory.lineage, (state, newest), &work.asker, &arguments)?;
+            }
+            WATCH => {
+                let kind = if arguments.text("kind") == "job" { ServiceKind::JobWorker } else { ServiceKind::Agent };
+                let daemon = (kind, format!("{} {}", work.asker, arguments.text("id")));
+                self.memory.releases.note_service(now, daemon, work.release, false);
             }
             ANNOUNCE => {
                 self.memory.announcements.note(now, state, &work.asker, &arguments)?;

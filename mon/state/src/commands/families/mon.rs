@@ -13,6 +13,17 @@ use crate::commands::{
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
     query("mon stat", &[], read("mon"), "Show a summary of the monitors", mon::mon_stat),
+    query(
+        mon::WATCH,
+        &[
+            need("kind", Choice(&["agent", "job"])),
+            need("id", Text { bytes_max: 255 }),
+            may("after", Integer { min: 0, max: u64::MAX }),
+        ],
+        read("mon"),
+        "Report a running daemon, and wait briefly for a change (sent by host agents and job workers)",
+        mon::mon_stat,
+    ),
     query("mon dump", &[], read("mon"), "Show the monitor map", mon::mon_dump),
     query(
         "mon backup",
