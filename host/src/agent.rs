@@ -1,4 +1,4 @@
-//! Layer 6: the host agent, which keeps the daemons of a managed host running and follows the monitors.
+//! Layer 6: the host agent, which supervises the daemons of a host and follows the monitors.
 
 pub(crate) mod backups;
 pub(crate) mod certificates;
@@ -11,4 +11,5 @@ pub(crate) mod duties;
 pub(crate) mod failover;
 pub(crate) mod inventory;
 pub(crate) mod planner;
+pub(crate) mod roles;
 pub(crate) mod supervisor;

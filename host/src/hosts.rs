@@ -2,6 +2,7 @@
 //!
 //! Each host runs an agent. The agent keeps the host's daemons running, reports them to the monitors' key-value store,
 //! and applies the roles and requests that it finds there. The agent next to the leading monitor also assigns the roles.
+//! On the hosts of `ika up`, the same agent runs with restarts off, and without roles, reports or a planner.
 //!
 //! ```text
 //! DIR/client.host.HOST.keyring   the agent's key
@@ -18,8 +19,10 @@
 
 pub use crate::{
     agent::{
+        changes::Duty,
         connection::AgentConnection,
-        duties::{leave_maintenance_locally, run_agent},
+        duties::{Agent, run_agent},
+        roles::leave_maintenance_locally,
     },
     cluster::{
         floating_address::{floating_address, remove_floating_address, set_floating_address},
@@ -33,7 +36,7 @@ pub use crate::{
         },
         options::{daemon_options, restart_daemons, set_daemon_options},
         server::{Server, ServerAddresses, ServerOptions},
-        setup::{HostOptions, SetUp, Supervisor, init, is_managed_join, join},
+        setup::{HostOptions, SetUp, Supervisor, init, is_managed, is_managed_join, join},
         upgrade::{UpgradeStatus, set_upgrade_paused, upgrade, upgrade_directory, upgrade_status},
     },
     daemons::{confinement::exec_daemon, systemd::SYSTEM_DIRECTORY},

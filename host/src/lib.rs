@@ -9,6 +9,7 @@
 //! DIR/mon.a …         one data directory per daemon
 //! DIR/etc/NAME/       one daemon's configuration, keyring and arguments
 //! DIR/run/NAME        process id and start time of each running daemon
+//! DIR/agent/          the same record for an agent with restarts off
 //! DIR/log/NAME.log    the daemon's log
 //! DIR/removed/        data directories of purged OSDs that may still hold data
 //! DIR/lock            held while a command starts, stops or changes daemons

@@ -2,4 +2,5 @@
 
 pub(crate) mod bootstrap;
 pub(crate) mod join;
-pub(crate) mod monitors;
+mod monitors;
+pub(crate) mod sequence;

@@ -1,6 +1,7 @@
 //! Layer 1: this machine's processes, ports, files and disks, and commands to the monitors. It knows no cluster directory.
 
 pub(crate) mod devices;
+pub(crate) mod events;
 pub(crate) mod files;
 pub(crate) mod monitor_commands;
 pub(crate) mod partitions;

@@ -102,19 +102,19 @@ pub fn host(arguments: &fleet::Host) -> ExitCode {
 
 fn run_agent(data: &Path) -> Result<()> {
     daemon::start_log("host", "agent", None, LogFormat::Text)?;
-    let (data, program) = (absolute(data)?, own_program()?);
+    let agent = hosts::Agent::new(&absolute(data)?, &own_program()?);
     let has_lock = tokio::sync::Notify::new();
     let ready = || {
-        announce_ready(&format!("the host agent manages {}", data.display()));
+        announce_ready(&format!("the host agent manages {}", agent.directory().display()));
         has_lock.notify_one();
     };
     let disk_requests = async {
         has_lock.notified().await;
-        mgr_services::serve_disk_requests(&data, &program).await
+        mgr_services::serve_disk_requests_with(&agent).await
     };
     current_thread()?.block_on(async {
         tokio::select! {
-            ended = hosts::run_agent(&data, &program, ready, shutdown_signal()?) => ended,
+            ended = agent.run(ready, shutdown_signal()?) => ended,
             never = disk_requests => match never {},
         }
     })

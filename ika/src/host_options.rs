@@ -64,7 +64,8 @@ impl HostSettings for Settings {
     fn load(&self, directory: &Path) -> types::Result<Option<BTreeMap<String, Vec<String>>>> {
         // The directory of `--config ika.toml` is the empty path.
         let directory = directory.join(".");
-        directory.join("agent.lock").exists().then(|| hosts::daemon_options(&directory)).transpose().map_err(with_kind)
+        let is_managed = directory.join("agent.lock").exists() && hosts::is_managed(&directory).map_err(with_kind)?;
+        is_managed.then(|| hosts::daemon_options(&directory)).transpose().map_err(with_kind)
     }
 
     fn daemons(&self, directory: &Path) -> types::Result<Vec<String>> {

@@ -110,10 +110,9 @@ async fn start_and_supervise(server: &Server, settings: &Settings, restore: Opti
         announce(server).await?;
         std::future::pending().await
     };
-    let program = own_program()?;
     tokio::select! {
         () = server.supervise() => Ok(()),
-        never = mgr_services::serve_disk_requests(server.directory(), &program) => match never {},
+        never = mgr_services::serve_disk_requests_with(server.agent()) => match never {},
         failed = finish => failed,
     }
 }

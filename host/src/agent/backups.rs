@@ -12,9 +12,9 @@
 use std::{fs, io::ErrorKind, path::Path, time::Duration};
 
 use anyhow::{Context, Result};
-use platform::Repeating;
 use telemetry::clock::boot_clock_now;
 
+use super::duties::Agent;
 use crate::{
     daemons::keys::monitor_config,
     directory::{
@@ -33,12 +33,13 @@ const DAY: Duration = Duration::from_secs(86_400);
 const DAILY_BACKUPS: u32 = 7;
 
 /// Takes a backup periodically, and soon after `ika.toml` has changed. It never returns.
-pub(crate) async fn back_up_monitors(data: &Path) {
-    let (mut repeating, mut last) = (Repeating::new("back up the monitors", CHECK_INTERVAL), None);
+pub(super) async fn back_up_monitors(agent: &Agent) {
+    let mut duty = agent.duty("back up the monitors", CHECK_INTERVAL);
+    let mut last = None;
     loop {
-        repeating.tick().await;
+        duty.tick().await;
         let once = async {
-            let folder = Folder::snapshot(data)?;
+            let folder = Folder::snapshot(agent.directory())?;
             let text = fs::read(folder.config_path()).context("read ika.toml")?;
             let is_current = last.as_ref().is_some_and(|(due, saved)| boot_clock_now() < *due && *saved == text);
             let Some((monitor, _)) = folder.monitors().next().filter(|_| !is_current) else { return Ok(()) };
@@ -57,7 +58,7 @@ pub(crate) async fn back_up_monitors(data: &Path) {
             tokio::task::spawn_blocking(write).await?
         };
         let outcome = once.await;
-        repeating.finish(outcome);
+        duty.finish(outcome);
     }
 }
 

@@ -1,13 +1,10 @@
 //! Keeps a host that has the cluster key usable after `ika auth rotate-cluster-key`.
 
-use std::path::Path;
-
 use anyhow::Result;
 use client::{ClusterKey, Config};
-use platform::Repeating;
 use replies::auth::{Entities, Entity};
 
-use super::duties::SYNC_INTERVAL;
+use super::duties::{Agent, SYNC_INTERVAL};
 use crate::{
     daemons::{
         keys::{monitor_config, monitor_keyring},
@@ -31,13 +28,13 @@ pub(crate) async fn refresh(seen: &Folder) -> Result<()> {
 
 /// Keeps the cluster key in `ika.toml` of a server with several directories current, because a rebuilt monitor returns
 /// to the key of that file's copy. It never returns.
-pub(crate) async fn follow_rotations(data: &Path) {
-    let mut repeating = Repeating::new("store the rotated cluster key", SYNC_INTERVAL);
+pub(crate) async fn follow_rotations(agent: &Agent) {
+    let mut duty = agent.duty("store the rotated cluster key", SYNC_INTERVAL);
     let mut handled = None;
     loop {
-        repeating.tick().await;
+        duty.tick().await;
         let once = async {
-            let folder = Folder::snapshot(data)?;
+            let folder = Folder::snapshot(agent.directory())?;
             let monitor = folder.monitors().next().filter(|_| !folder.directories().is_empty());
             // The file exists from the first rotation on.
             let keyring = monitor.and_then(|(id, _)| std::fs::read(monitor_keyring(&folder, id)).ok());
@@ -48,7 +45,7 @@ pub(crate) async fn follow_rotations(data: &Path) {
             anyhow::Ok(())
         };
         let outcome = once.await;
-        repeating.finish(outcome);
+        duty.finish(outcome);
     }
 }
 

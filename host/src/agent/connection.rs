@@ -1,14 +1,26 @@
-//! The agent's connection, for tasks of other crates that run in its process.
+//! The agent's connection to the monitors, which all duties and the tasks of other crates in its process share.
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use anyhow::Result;
-use client::Cluster;
+use client::{Cluster, Config, ErrorKind};
+use replies::auth::PendingKey;
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::time::timeout;
 
+use super::{
+    changes::FALLBACK_INTERVAL,
+    duties::{Agent, SYNC_INTERVAL},
+};
 use crate::{
-    daemons::keys::connect_as_host,
-    directory::{folder::Folder, plan::uses_systemd},
-    system::monitor_commands::REPLY_TIMEOUT,
+    daemons::keys::{connect_as_host, has_host_key, host_entity},
+    directory::{
+        folder::Folder,
+        mode::{HostState, Keys, Mode},
+        plan::uses_systemd,
+    },
+    system::monitor_commands::{REPLY_TIMEOUT, query},
 };
 
 /// A connection with the key of a host's agent.
@@ -27,7 +39,132 @@ impl AgentConnection {
     /// Connects for the host whose cluster directory is `data`.
     pub async fn open(data: &Path) -> Result<Self> {
         let folder = Folder::snapshot(data)?;
-        let (cluster, host) = (connect_as_host(&folder, REPLY_TIMEOUT).await?, folder.host_name());
-        Ok(Self { cluster, host: host.to_owned(), uses_systemd: uses_systemd(&folder) })
+        Ok(Self::of(&folder, connect_as_host(&folder, REPLY_TIMEOUT).await?))
+    }
+
+    /// The connection of a running agent. There is none while the monitors do not reply, and none with restarts off.
+    pub fn shared_with(agent: &Agent) -> Result<Option<Self>> {
+        let Some(cluster) = agent.cluster() else { return Ok(None) };
+        let folder = Folder::snapshot(agent.directory())?;
+        Ok(folder.managed().map(|_| Self::of(&folder, cluster)))
+    }
+
+    fn of(folder: &Folder, cluster: Cluster) -> Self {
+        Self { cluster, host: folder.host_name().to_owned(), uses_systemd: uses_systemd(folder) }
+    }
+}
+
+/// The part of `mon stat` that changes with every write to the monitors, and with their quorum.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+struct MonitorState {
+    /// Monitors before release 5 do not send it.
+    sequence: Option<u64>,
+    leader: Option<String>,
+    quorum: Value,
+}
+
+impl MonitorState {
+    /// The monitors delay their reply for a few seconds, unless their state is newer than this one.
+    async fn fetch_next(&self, AgentConnection { cluster, host, .. }: &AgentConnection) -> Result<Self> {
+        let sequence = self.sequence.map(|sequence| sequence.to_string());
+        let mut arguments = vec![("kind", "agent"), ("id", host.as_str())];
+        arguments.extend(sequence.as_deref().map(|sequence| ("after", sequence)));
+        match query(cluster, "mon watch", &arguments).await {
+            // Monitors before release 5 do not know the command.
+            Err(error) if has_kind(&error, ErrorKind::Invalid) => query(cluster, "mon stat", &[]).await,
+            state => state,
+        }
+    }
+
+    /// Whether the monitors are known to be as they were `before`.
+    fn is_unchanged(&self, before: &Self) -> bool {
+        self.sequence.is_some() && self == before
+    }
+}
+
+fn has_kind(error: &anyhow::Error, kind: ErrorKind) -> bool {
+    error.downcast_ref::<client::Error>().is_some_and(|error| error.kind == kind)
+}
+
+/// Keeps the agent connected, and wakes the duties after each change on the monitors. It never returns.
+pub(super) async fn follow_monitors(agent: &Agent) {
+    let mut duty = agent.duty("follow the monitors", SYNC_INTERVAL);
+    let mut last: Option<(AgentConnection, MonitorState)> = None;
+    loop {
+        agent.set_cluster(last.as_ref().map(|(connection, _)| connection.cluster.clone()));
+        duty.tick().await;
+        let once = async {
+            let (connection, before) = match last.take() {
+                Some(last) => last,
+                None if has_identity(&Folder::snapshot(agent.directory())?) => {
+                    (AgentConnection::open(agent.directory()).await?, MonitorState::default())
+                }
+                None => return Ok(None),
+            };
+            let state = before.fetch_next(&connection).await?;
+            if !state.is_unchanged(&before) {
+                agent.set_cluster(Some(connection.cluster.clone()));
+                agent.wake_duties();
+            }
+            anyhow::Ok(Some((connection, state)))
+        };
+        let outcome = once.await;
+        let is_denied = outcome.as_ref().is_err_and(|error| has_kind(error, ErrorKind::Denied));
+        last = duty.finish(outcome).flatten();
+        if last.is_some() {
+            duty.repeat_within(Duration::ZERO);
+        } else if is_denied {
+            // A new keyring is an event.
+            duty.repeat_within(REPLY_TIMEOUT);
+        }
+    }
+}
+
+/// A host that joined with the shared key could connect only under the name of one of its OSDs.
+fn has_identity(folder: &Folder) -> bool {
+    match folder.mode() {
+        Mode::Simulated(_) => true,
+        Mode::Joined { keys, .. } => *keys == Keys::PerDaemon,
+        Mode::Managed { settings, .. } => settings.state != HostState::Removed,
+    }
+}
+
+/// Stores and commits the pending keys of the host. It never returns.
+pub(super) async fn follow_pending_keys(agent: &Agent) {
+    let mut duty = agent.duty("check for a pending key", SYNC_INTERVAL);
+    loop {
+        duty.tick().await;
+        let once = async {
+            let folder = Folder::snapshot(agent.directory())?;
+            let Some(cluster) = agent.cluster().filter(|_| has_host_key(&folder)) else { return Ok(()) };
+            match query::<PendingKey>(&cluster, "auth own-pending-key", &[]).await {
+                // Monitors of earlier releases do not know the command.
+                Err(error) if has_kind(&error, ErrorKind::Invalid) => return Ok(()),
+                Ok(pending) if pending.key.is_none() => return Ok(()),
+                pending => drop(pending?),
+            }
+            let config = Config { name: host_entity(&folder), ..folder.config() };
+            match timeout(FALLBACK_INTERVAL, config.follow_pending_keys()).await {
+                Ok(Err(error)) => Err(anyhow::Error::new(error)),
+                Err(_) => Ok(()),
+            }
+        };
+        duty.finish(once.await);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_or_another_quorum_is_a_change_and_so_is_every_reply_of_an_earlier_release() {
+        let state = |reply: &str| serde_json::from_str::<MonitorState>(reply).unwrap();
+        let reply = r#"{"epoch":4,"leader":"a","quorum":[{"name":"a","rank":0}],"sequence":7}"#;
+        assert!(state(reply).is_unchanged(&state(reply)));
+        assert!(!state(&reply.replace(":7", ":8")).is_unchanged(&state(reply)));
+        assert!(!state(&reply.replace("}]", r#"},{"name":"b","rank":1}]"#)).is_unchanged(&state(reply)));
+        let earlier_release = state(&reply.replace(r#","sequence":7"#, ""));
+        assert!(!earlier_release.is_unchanged(&earlier_release));
     }
 }

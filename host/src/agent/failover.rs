@@ -3,22 +3,14 @@
 //! Each agent runs keepalived with a VRRP priority that says what its host can serve. The address follows the active NFS
 //! server, which the cluster chooses; VRRP never decides who may write.
 
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{path::PathBuf, time::Duration};
 
 use anyhow::Result;
 use client::Cluster;
-use platform::Repeating;
-use telemetry::{
-    admin::{SOCKET_SUFFIX, ask},
-    clock::boot_clock_now,
-};
+use telemetry::admin::{SOCKET_SUFFIX, ask};
 use tokio::sync::watch;
-use types::Time;
 
-use super::duties::SYNC_INTERVAL;
+use super::duties::{Agent, SYNC_INTERVAL};
 use crate::{
     cluster::{floating_address::floating_address, records::FailoverStatus},
     daemons::{
@@ -71,21 +63,19 @@ impl Fitness {
     }
 }
 
-/// Runs keepalived while the host has a role that clients reach. `synchronized` is the time of the monitors' last reply.
-/// It never returns.
-pub(crate) async fn hold_floating_address(
-    data: &Path,
-    synchronized: watch::Receiver<Time>,
-    status: &watch::Sender<FailoverStatus>,
-) {
-    let (mut repeating, mut keepalived) =
-        (Repeating::new("hold the floating address", SYNC_INTERVAL), Keepalived::new(data));
+/// Runs keepalived while the host has a role that clients reach. It never returns.
+pub(super) async fn hold_floating_address(agent: &Agent, status: &watch::Sender<FailoverStatus>) {
+    let mut duty = agent.duty("hold the floating address", SYNC_INTERVAL);
+    let mut keepalived = Keepalived::new(agent.directory());
     loop {
-        repeating.tick().await;
+        duty.tick().await;
         let mut found = FailoverStatus::default();
+        let mut must_poll = false;
         let once = async {
-            let folder = Folder::snapshot(data)?;
+            let folder = Folder::snapshot(agent.directory())?;
             let (managed, host) = (managed(&folder)?, folder.host_name());
+            // Neither keepalived nor an NFS server announces a change.
+            must_poll = managed.floating_address.is_some() || managed.services.contains(&HostRole::Nfs);
             let runs = |role| {
                 let process = service(role, host).map(|daemon| RunningProcess::find(&folder.run_path(&daemon.name)));
                 anyhow::Ok(process.transpose()?.flatten().is_some())
@@ -101,7 +91,7 @@ pub(crate) async fn hold_floating_address(
             found.holds = is_local(floating.address)?.then_some(floating.address);
             let fitness = Fitness {
                 serves_nfs: found.serves_nfs,
-                reaches_monitors: boot_clock_now().since(*synchronized.borrow()) < ISOLATED_AFTER,
+                reaches_monitors: agent.time_without_monitors() < ISOLATED_AFTER,
                 runs_gateway: runs(HostRole::S3)?,
                 runs_dashboard: runs(HostRole::Mgr)?,
                 runs_nfs: runs(HostRole::Nfs)?,
@@ -110,8 +100,13 @@ pub(crate) async fn hold_floating_address(
         };
         let outcome = once.await;
         found.problem = outcome.as_ref().err().map(|error| format!("{error:#}"));
-        repeating.finish(outcome);
-        status.send_replace(found);
+        duty.finish(outcome);
+        if must_poll {
+            duty.repeat_within(Duration::ZERO);
+        }
+        if status.send_replace(found.clone()) != found {
+            agent.wake_duties();
+        }
     }
 }
 

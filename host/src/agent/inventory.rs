@@ -9,11 +9,11 @@ use std::{
 };
 
 use anyhow::Result;
-use platform::Repeating;
 use telemetry::clock::boot_clock_now;
 use tokio::sync::watch;
 use types::OsdId;
 
+use super::duties::Agent;
 use crate::{
     cluster::records::Device,
     directory::folder::Folder,
@@ -33,11 +33,13 @@ const SMART_INTERVAL: Duration = Duration::from_secs(600);
 pub(crate) type Verdicts = BTreeMap<PathBuf, Smart>;
 
 /// Keeps the verdicts on the OSDs' disks current. A disk in standby keeps its last one. It never returns.
-pub(crate) async fn follow_smart_data(data: &Path, verdicts: &watch::Sender<Verdicts>) {
-    let (mut repeating, mut due) = (Repeating::new("read SMART data", NEW_DISKS_INTERVAL), BTreeMap::new());
+pub(super) async fn follow_smart_data(agent: &Agent, verdicts: &watch::Sender<Verdicts>) {
+    let mut duty = agent.duty("read SMART data", NEW_DISKS_INTERVAL);
+    let mut due = BTreeMap::new();
     loop {
-        repeating.tick().await;
-        let Some(folder) = repeating.finish(Folder::snapshot(data)) else { continue };
+        duty.tick().await;
+        let Some(folder) = duty.finish(Folder::snapshot(agent.directory())) else { continue };
+        let before = verdicts.borrow().clone();
         let disks: BTreeSet<PathBuf> = folder.osds().into_iter().flat_map(|osd| disks_of(&folder, osd)).collect();
         // The replacement of a disk may have the same path, but is a new device.
         let identify = |disk: PathBuf| (fs::metadata(&disk).map(|node| node.ino()).unwrap_or_default(), disk);
@@ -48,9 +50,12 @@ pub(crate) async fn follow_smart_data(data: &Path, verdicts: &watch::Sender<Verd
             let due = due.entry((node, disk.clone())).or_insert_with(boot_clock_now);
             if boot_clock_now() >= *due {
                 *due = boot_clock_now() + SMART_INTERVAL;
-                let verdict = repeating.finish(smart::read(&disk).await).flatten();
+                let verdict = duty.finish(smart::read(&disk).await).flatten();
                 verdicts.send_modify(|verdicts| verdicts.extend(verdict.map(|verdict| (disk, verdict))));
             }
+        }
+        if *verdicts.borrow() != before {
+            agent.wake_duties();
         }
     }
 }

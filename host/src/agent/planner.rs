@@ -4,23 +4,22 @@
 
 use std::{
     collections::BTreeMap,
-    path::Path,
     sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use anyhow::Result;
 use client::Cluster;
-use platform::Repeating;
+use protection::Goal;
 use replies::mon::QuorumStatus;
 use telemetry::clock::boot_clock_now;
-use tokio::sync::watch;
-use types::Time;
+use types::{Release, Time};
 
 use super::{
-    changes::{FALLBACK_INTERVAL, MonitorState},
+    changes::FALLBACK_INTERVAL,
     client_daemons::publish_key,
-    duties::SYNC_INTERVAL,
+    duties::{Agent, SYNC_INTERVAL},
+    roles::SERVING_REPORT_INTERVAL,
 };
 use crate::{
     cluster::{
@@ -43,7 +42,7 @@ use crate::{
 /// How long an agent may be silent before its host's roles move. It reports every minute.
 const LOST_AFTER: Duration = Duration::from_secs(600);
 /// A longer pause between two rounds means that the quorum or the leadership was lost.
-const ROUND_GAP_MAX: Duration = Duration::from_secs(30);
+const ROUND_GAP_MAX: Duration = FALLBACK_INTERVAL.saturating_mul(2);
 
 /// For how long each host has not reported, on this planner's own clock.
 #[derive(Debug, Default)]
@@ -71,40 +70,37 @@ impl Silences {
 
 /// Runs the planner's duties, which share one connection.
 pub(super) struct Planner<'p> {
-    data: &'p Path,
-    changes: watch::Receiver<MonitorState>,
+    agent: &'p Agent,
     connection: Mutex<Option<Cluster>>,
 }
 
 impl<'p> Planner<'p> {
-    pub fn new(data: &'p Path, changes: watch::Receiver<MonitorState>) -> Self {
-        Self { data, changes, connection: Mutex::default() }
+    pub fn new(agent: &'p Agent) -> Self {
+        Self { agent, connection: Mutex::default() }
     }
 
-    /// Repeats a duty after each change on the monitors, whenever this host's monitor leads. It never returns.
-    pub async fn repeat_while_leading(&self, name: &'static str, duty: impl AsyncFn(&Cluster) -> Result<()>) {
-        let mut repeating = Repeating::new(name, SYNC_INTERVAL);
-        let mut changes = self.changes.clone();
+    /// Repeats a step after each change, whenever this host's monitor leads. A step may return the time after which it
+    /// is due without a change. It never returns.
+    pub async fn repeat_while_leading(&self, name: &str, step: impl AsyncFn(&Cluster) -> Result<Option<Duration>>) {
+        let mut duty = self.agent.duty(name, SYNC_INTERVAL);
         loop {
-            repeating.tick().await;
-            changes.mark_unchanged();
-            let outcome = self.run_if_leading(&duty).await;
-            if repeating.finish(outcome).is_none() {
-                *self.connection() = None;
-                continue;
-            }
-            tokio::select! {
-                Ok(()) = changes.changed() => {}
-                () = platform::pause(FALLBACK_INTERVAL) => {}
+            duty.tick().await;
+            match duty.finish(self.run_if_leading(&step).await) {
+                Some(Some(patience)) => duty.repeat_within(patience),
+                Some(None) => {}
+                None => *self.connection() = None,
             }
         }
     }
 
-    async fn run_if_leading(&self, duty: &impl AsyncFn(&Cluster) -> Result<()>) -> Result<()> {
-        let folder = Folder::snapshot(self.data)?;
+    async fn run_if_leading(
+        &self,
+        step: &impl AsyncFn(&Cluster) -> Result<Option<Duration>>,
+    ) -> Result<Option<Duration>> {
+        let folder = Folder::snapshot(self.agent.directory())?;
         let Some((monitor, _)) = folder.monitors().next() else {
             *self.connection() = None;
-            return Ok(());
+            return Ok(None);
         };
         let known = self.connection().clone();
         let cluster = match known {
@@ -113,7 +109,7 @@ impl<'p> Planner<'p> {
         };
         *self.connection() = Some(cluster.clone());
         let status: QuorumStatus = query(&cluster, "quorum_status", &[]).await?;
-        if status.quorum_leader_name.as_deref() == Some(monitor) { duty(&cluster).await } else { Ok(()) }
+        if status.quorum_leader_name.as_deref() == Some(monitor) { step(&cluster).await } else { Ok(None) }
     }
 
     fn connection(&self) -> MutexGuard<'_, Option<Cluster>> {
@@ -121,7 +117,8 @@ impl<'p> Planner<'p> {
     }
 }
 
-pub(crate) async fn assign_roles(cluster: &Cluster, silences: &Silences) -> Result<()> {
+/// Returns how soon the silence of a host that serves clients must be noticed, if there is such a host.
+pub(crate) async fn assign_roles(cluster: &Cluster, silences: &Silences) -> Result<Option<Duration>> {
     let mut hosts = list_hosts(cluster).await?;
     cluster.refresh_map().await?;
     let stored: Vec<Assignment> = hosts.iter().map(|host| host.assignment.clone()).collect();
@@ -131,8 +128,9 @@ pub(crate) async fn assign_roles(cluster: &Cluster, silences: &Silences) -> Resu
         }
     }
     let silences: Vec<Duration> = hosts.iter().map(|host| silences.observe(host, boot_clock_now())).collect();
+    let kind = spread_over(cluster, &hosts).await?;
     let sites: Vec<Site> =
-        hosts.iter().zip(&silences).map(|(host, silence)| site_of(cluster, host, *silence)).collect();
+        hosts.iter().zip(&silences).map(|(host, silence)| site_of(cluster, host, kind, *silence)).collect();
     let planned = plan_roles(&hosts, &sites);
     for ((host, roles), stored) in hosts.iter_mut().zip(planned).zip(stored) {
         let added = roles.difference(&stored.roles).filter(|role| role.is_explicit());
@@ -151,15 +149,30 @@ pub(crate) async fn assign_roles(cluster: &Cluster, silences: &Silences) -> Resu
     finish_maintenance(cluster, &hosts).await?;
     set_device_classes(cluster, &hosts).await?;
     // Neither failure may hold up the other step.
-    change_monitors(cluster, &hosts).await.and(publish_summary(cluster, &hosts, &silences).await)
+    change_monitors(cluster, &hosts).await.and(publish_summary(cluster, &hosts, &silences).await)?;
+    Ok(hosts.iter().any(|host| host.status.failover.is_serving()).then_some(SERVING_REPORT_INTERVAL))
 }
 
-fn site_of(cluster: &Cluster, host: &Host, silence: Duration) -> Site {
+/// The type of the CRUSH buckets among which the roles are spread. The goal `room` needs a quorum without any one room.
+async fn spread_over(cluster: &Cluster, hosts: &[Host]) -> Result<&'static str> {
+    let has_goals = cluster.map().daemons_support(Release::FIFTH);
+    if !has_goals || hosts.iter().all(|host| bucket_above(cluster, host, "room").is_none()) {
+        return Ok("rack");
+    }
+    let summary: protection::Summary = query(cluster, "protection", &[]).await?;
+    Ok(if summary.goal == Goal::Room { "room" } else { "rack" })
+}
+
+fn bucket_above(cluster: &Cluster, host: &Host, kind: &str) -> Option<String> {
     let map = cluster.map();
-    let location = map.crush.item_by_name(&host.name).map(|item| map.crush.location_of(item)).unwrap_or_default();
-    let rack = location.into_iter().find(|(kind, _)| kind == "rack").map(|(_, name)| name);
+    let location = map.crush.location_of(map.crush.item_by_name(&host.name)?);
+    location.into_iter().find(|(other, _)| other == kind).map(|(_, name)| name)
+}
+
+fn site_of(cluster: &Cluster, host: &Host, kind: &str, silence: Duration) -> Site {
+    let map = cluster.map();
     let is_up = host.osds(cluster).into_iter().any(|osd| map.is_up(osd));
-    Site { rack, is_up, is_lost: silence >= LOST_AFTER && !is_up }
+    Site { domain: bucket_above(cluster, host, kind), is_up, is_lost: silence >= LOST_AFTER && !is_up }
 }
 
 /// Adds the assigned monitors. A monitor is removed only when all assigned monitors are in the quorum.

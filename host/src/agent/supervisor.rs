@@ -1,22 +1,21 @@
-//! Keeps the daemons of a managed host running. It needs the monitors only to unlock an encrypted OSD.
+//! Keeps the daemons of a host running, unless restarts are off. It needs the monitors only to unlock an encrypted OSD.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use anyhow::{Result, bail};
-use platform::Repeating;
 use telemetry::clock::boot_clock_now;
 use types::{Backoff, Time};
 
-use super::duties::is_leaving_maintenance;
+use super::{duties::Agent, roles::is_leaving_maintenance};
 use crate::{
     daemons::{
         launch::{Launcher, Spawned},
         osds::{Location, is_created, locate, relink},
-        stop::{is_marked_stopped, stop_selected},
+        stop::{is_marked_stopped, running_daemons, stop_selected},
         volumes::check_key,
     },
     directory::{
-        folder::{Folder, Locked, managed},
+        folder::{Folder, Locked, is_locked, managed},
         plan::{Daemon, Role, daemons, is_monitor_created},
     },
     system::{devices::Survey, process::RunningProcess},
@@ -46,34 +45,63 @@ impl LastStart {
     }
 }
 
-/// It never returns.
-pub(crate) async fn supervise(data: &Path, program: &Path) {
-    let (mut repeating, mut starts) = (Repeating::new("supervise the daemons", CHECK_INTERVAL), BTreeMap::new());
+/// What follows the end of a daemon.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Restarts {
+    /// The supervisor starts the daemon again.
+    On,
+    /// The daemon stays down until the operator starts it.
+    Off,
+}
+
+/// What the supervisor does after a check.
+enum Next {
+    AwaitChange,
+    Repeat,
+    End,
+}
+
+/// Returns only with restarts off, once no daemon runs and no command is about to start one.
+pub(super) async fn supervise(agent: &Agent, restarts: Restarts) {
+    let mut duty = agent.duty("supervise the daemons", CHECK_INTERVAL);
+    let mut starts = BTreeMap::new();
+    let data = agent.directory();
     loop {
-        repeating.tick().await;
-        repeating.finish(check(data, program, &mut starts).await);
+        duty.tick().await;
+        let next = match restarts {
+            Restarts::On => restart_ended(data, agent.program(), &mut starts).await,
+            Restarts::Off if !running_daemons(data).is_empty() => Ok(Next::AwaitChange),
+            Restarts::Off => Ok(if is_locked(data) { Next::Repeat } else { Next::End }),
+        };
+        match duty.finish(next) {
+            Some(Next::End) => return,
+            Some(Next::Repeat) => duty.repeat_within(Duration::ZERO),
+            Some(Next::AwaitChange) | None => {}
+        }
     }
 }
 
-async fn check(data: &Path, program: &Path, starts: &mut BTreeMap<String, LastStart>) -> Result<()> {
+async fn restart_ended(data: &Path, program: &Path, starts: &mut BTreeMap<String, LastStart>) -> Result<Next> {
     let seen = Folder::snapshot(data)?;
     if !managed(&seen)?.state.runs_daemons() && !is_leaving_maintenance(&seen) {
-        return stop_selected(&seen, |name| name != Daemon::agent().name).await.map(drop);
+        return stop_selected(&seen, |name| name != Daemon::agent().name).await.map(|_| Next::AwaitChange);
     }
+    let mut next = Next::AwaitChange;
     for daemon in daemons(&seen) {
         if !should_start(&seen, &daemon)? {
             continue;
         }
+        next = Next::Repeat;
         let Some(last) = LastStart::try_start(starts.get(&daemon.name).copied(), boot_clock_now()) else { continue };
         match start(&seen, program, &daemon).await {
             // A command is changing the host.
-            Err(error) if error.is::<Locked>() => return Ok(()),
+            Err(error) if error.is::<Locked>() => break,
             Err(error) => tracing::warn!("cannot start {}: {error:#}", daemon.name),
             Ok(()) => {}
         }
         starts.insert(daemon.name, last);
     }
-    Ok(())
+    Ok(next)
 }
 
 fn should_start(folder: &Folder, daemon: &Daemon) -> Result<bool> {

@@ -1,8 +1,8 @@
 //! Decides which hosts run monitors, managers, gateways and metadata servers. A pure function of the host records.
 //!
 //! A host keeps a role until the operator drains the host or changes its `--role`, or until the role can be spread over
-//! more racks. The roles of a lost host move to spare hosts, except for its monitor: that one may be running behind a
-//! network partition, so only the operator replaces it.
+//! more racks or rooms. The roles of a lost host move to spare hosts, except for its monitor: that one may be running
+//! behind a network partition, so only the operator replaces it.
 
 use std::collections::BTreeSet;
 
@@ -12,8 +12,8 @@ use crate::directory::mode::{HostRole, HostState};
 /// What the cluster map says about a host.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Site {
-    /// The CRUSH bucket of type `rack` above the host.
-    pub rack: Option<String>,
+    /// The CRUSH bucket above the host, among which the roles are spread: its rack, or its room for the goal `room`.
+    pub domain: Option<String>,
     /// Whether one of the host's OSDs is up.
     pub is_up: bool,
     /// Whether the host has shown no sign of life for minutes.
@@ -40,11 +40,11 @@ pub(crate) fn plan_roles(hosts: &[Host], sites: &[Site]) -> Vec<BTreeSet<HostRol
         spare.sort_by_key(|index| hosts[*index].assignment.roles.union(&planned[*index]).count());
         let count = wanted(role, chosen.len() + spare.len());
         while chosen.len() < count
-            && let Some(best) = (0..spare.len()).min_by_key(|at| in_rack_of(spare[*at], &chosen, sites))
+            && let Some(best) = (0..spare.len()).min_by_key(|at| in_domain_of(spare[*at], &chosen, sites))
         {
             chosen.push(spare.remove(best));
         }
-        spread_over_racks(hosts, sites, count, &mut chosen, spare);
+        spread_over_domains(hosts, sites, count, &mut chosen, spare);
         if chosen.is_empty() && matches!(role, HostRole::Mon | HostRole::Mgr) {
             // A cluster cannot work without these, so the last one stays.
             chosen.extend((0..hosts.len()).find(holds));
@@ -56,18 +56,18 @@ pub(crate) fn plan_roles(hosts: &[Host], sites: &[Site]) -> Vec<BTreeSet<HostRol
     planned
 }
 
-/// How many of the chosen hosts are in this host's rack. Zero for a host without a rack.
-fn in_rack_of(host: usize, chosen: &[usize], sites: &[Site]) -> usize {
-    chosen.iter().filter(|other| sites[host].rack.is_some() && sites[**other].rack == sites[host].rack).count()
+/// How many of the chosen hosts are in this host's domain. Zero for a host without a domain.
+fn in_domain_of(host: usize, chosen: &[usize], sites: &[Site]) -> usize {
+    chosen.iter().filter(|other| sites[host].domain.is_some() && sites[**other].domain == sites[host].domain).count()
 }
 
-/// Moves a role out of racks that have at least two more of its daemons than the rack of a running spare host.
-fn spread_over_racks(hosts: &[Host], sites: &[Site], count: usize, chosen: &mut Vec<usize>, mut spare: Vec<usize>) {
-    spare.retain(|host| sites[*host].rack.is_some() && sites[*host].is_up);
+/// Moves a role out of domains that have at least two more of its daemons than the domain of a running spare host.
+fn spread_over_domains(hosts: &[Host], sites: &[Site], count: usize, chosen: &mut Vec<usize>, mut spare: Vec<usize>) {
+    spare.retain(|host| sites[*host].domain.is_some() && sites[*host].is_up);
     let is_movable =
         |host: &usize| hosts[*host].status.roles.is_none() && hosts[*host].request.state == HostState::Active;
     loop {
-        let with_load = |host: usize| (in_rack_of(host, chosen, sites), host);
+        let with_load = |host: usize| (in_domain_of(host, chosen, sites), host);
         let Some((load @ 2.., source)) = chosen.iter().copied().filter(is_movable).map(with_load).max() else { return };
         // A monitor counts as chosen until its replacement has joined the quorum. It needs no second replacement.
         if chosen.len() <= count {
@@ -143,7 +143,7 @@ mod tests {
         let mut hosts = [host("a"), host("b"), host("c"), host("d")];
         (1..=3).for_each(|joined| drop(settle(&mut hosts[..joined])));
         let mut sites =
-            ["1", "1", "2", "3"].map(|rack| Site { rack: Some(rack.to_owned()), is_up: rack == "1", is_lost: false });
+            ["1", "1", "2", "3"].map(|rack| Site { domain: Some(rack.to_owned()), is_up: rack == "1", is_lost: false });
         assert_eq!(settle_in(&mut hosts, &sites), ["mon,mgr,s3,mds", "mon,mgr,s3,mds", "mon,s3", ""]);
         sites.iter_mut().for_each(|site| site.is_up = true);
         let spread = ["mon,mgr,s3,mds", "", "mon,s3,mds", "mon,mgr,s3"];

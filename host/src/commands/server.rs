@@ -28,15 +28,14 @@ use super::{addresses::check_not_a_clone, setup::check_host_name};
 use crate::{
     agent::{
         cluster_key::follow_rotations,
-        duties::{apply_services, lock_agent, run_duties},
+        duties::{Agent, lock_agent},
+        roles::apply_services,
+        supervisor::Restarts,
     },
     daemons::{
-        history::{MonitorsBehind, wait_for_boots},
         keepalived::Keepalived,
-        keys::connect_as_host,
         launch::{Launcher, Progress, READY_TIMEOUT},
-        osds::{is_created, locate_all, report_missing, start_existing, start_new},
-        ready::wait_for_osds,
+        osds::locate_all,
         stop::{STOPPED_DIRECTORY, clear_stopped, stop_children, stop_selected},
     },
     directory::{
@@ -44,11 +43,11 @@ use crate::{
         folder::{Folder, Listeners, Topology, managed},
         mode::{HostRole, HostState, Managed, Mode},
         ownership::{check_address_unserved, check_owner},
-        plan::{Daemon, Role, daemons, is_monitor_created, service},
+        plan::{Daemon, Role, daemons, is_monitor_created, service, unlisted_agent},
     },
     startup::{
-        bootstrap::{FIRST_MONITOR, bootstrap},
-        monitors::start_monitors,
+        bootstrap::FIRST_MONITOR,
+        sequence::{Quorum, is_only_monitor, start_monitors, start_osds},
     },
     system::{devices::Survey, monitor_commands::connect, process::RunningProcess, space::check_room},
 };
@@ -127,6 +126,7 @@ pub struct ServerAddresses {
 pub struct Server {
     options: ServerOptions,
     directories: Directories,
+    agent: Agent,
     _lock: File,
 }
 
@@ -141,6 +141,10 @@ impl Server {
                 let folder = Folder::snapshot(main)?;
                 check_owner(&folder)?;
                 check_existing(&folder, &options)?;
+                // The agent of `ika up` has the lock that the conversion needs.
+                if let Some(agent) = unlisted_agent(&folder) {
+                    stop_selected(&folder, |name| name == agent.name).await?;
+                }
             }
             MainState::Lost => {
                 let former = loss::find_copy(&directories, &options)?.preview();
@@ -155,7 +159,13 @@ impl Server {
         if directories.state == MainState::Lost {
             loss::find_copy(&directories, &options)?.restore(&directories.main)?;
         }
-        Ok(Self { options, directories, _lock: lock })
+        let agent = Agent::new(&directories.main, &options.program);
+        Ok(Self { options, directories, agent, _lock: lock })
+    }
+
+    /// The agent that [`Self::supervise`] runs.
+    pub fn agent(&self) -> &Agent {
+        &self.agent
     }
 
     /// The cluster directory.
@@ -184,23 +194,18 @@ impl Server {
                 );
                 loss::rebuild_monitor(&mut folder, &mut launcher).await?;
             }
-            start_monitors(&folder, &mut launcher).await?;
         } else {
             folder.set_managed(Managed { services: BTreeSet::new(), ..managed(&folder)? })?;
-            let osds = folder.osd_count();
-            bootstrap(&mut folder, &mut launcher, osds).await?;
         }
+        let osds = folder.osd_count();
+        start_monitors(&mut folder, &mut launcher, osds).await?;
         if is_alone {
             launcher.report.check()?;
         }
         loss::restore_keys(&mut folder, &mut launcher).await?;
         let locations = locate_all(&folder, &mut Survey::new(&self.options.program), &[]).await?;
-        start_existing(&mut launcher, &mut folder, &locations).await;
-        report_missing(&mut launcher, &mut folder, &locations, None).await?;
-        match complete_osds(&mut launcher, &mut folder).await {
-            Err(error) if error.is::<MonitorsBehind>() => return Err(error),
-            Err(error) => launcher.fail("cluster", error),
-            Ok(()) => {}
+        if let Some(cluster) = start_osds(&mut folder, &mut launcher, &locations, Quorum::Unattended).await? {
+            loss::warn_of_too_few_osds(&folder, &cluster, &mut launcher);
         }
         match launcher.report.check() {
             Err(error) if is_alone && !self.options.degraded => {
@@ -327,10 +332,10 @@ impl Server {
     /// Runs the agent. Returns when the host has lost its address and has another, for which the server must start again.
     pub async fn supervise(&self) {
         tokio::select! {
-            () = run_duties(self.directory(), &self.options.program) => {}
-            () = loss::retire_lost_osds(self.directory(), &self.options.program) => {}
-            () = follow_rotations(self.directory()) => {}
-            () = listeners::wait_for_other_address(self.directory()) => {}
+            () = self.agent.run_duties(Restarts::On) => {}
+            () = loss::retire_lost_osds(&self.agent) => {}
+            () = follow_rotations(&self.agent) => {}
+            () = listeners::wait_for_other_address(&self.agent) => {}
         }
     }
 
@@ -397,10 +402,6 @@ fn check_existing(folder: &Folder, options: &ServerOptions) -> Result<()> {
     }
 }
 
-fn is_only_monitor(folder: &Folder) -> bool {
-    folder.monitors().next().is_some() && folder.config().monitors.len() == 1
-}
-
 /// Refuses a new address for a copy of a server or host that is still running.
 async fn check_original_stopped(folder: &Folder, wanted: SocketAddr) -> Result<()> {
     let Some((_, former)) = folder.monitors().next().filter(|_| is_only_monitor(folder)) else {
@@ -412,24 +413,4 @@ async fn check_original_stopped(folder: &Folder, wanted: SocketAddr) -> Result<(
 /// Returns how many were running.
 async fn stop_daemons(folder: &Folder) -> Result<usize> {
     stop_selected(folder, |name| name != Daemon::agent().name).await
-}
-
-/// Creates the new OSDs, and waits until all are up. A host without new OSDs in a larger cluster needs no quorum here.
-async fn complete_osds(launcher: &mut Launcher<'_>, folder: &mut Folder) -> Result<()> {
-    let has_new = folder.added_osds().iter().any(|osd| osd.id.is_none())
-        || folder.osds().into_iter().any(|osd| !is_created(folder, osd));
-    if !has_new && !is_only_monitor(folder) {
-        return Ok(());
-    }
-    let cluster = connect_as_host(folder, READY_TIMEOUT).await.context("connect to the monitors")?;
-    if is_only_monitor(folder) {
-        wait_for_boots(launcher, folder, &cluster).await?;
-    }
-    if has_new {
-        start_new(launcher, folder, &cluster).await?;
-    } else {
-        wait_for_osds(launcher, folder, &cluster).await?;
-    }
-    loss::warn_of_too_few_osds(folder, &cluster, launcher);
-    Ok(())
 }

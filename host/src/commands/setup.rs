@@ -19,7 +19,7 @@ use crate::{
     daemons::{
         keys::{connect_as_host, enroll_host, has_host_key},
         launch::{Launched, Launcher, Progress, READY_TIMEOUT, Report},
-        stop::{clear_stopped, running_daemons},
+        stop::running_daemons,
         systemd::{self, SYSTEM_DIRECTORY},
         volumes::{StorageOptions, adopt, is_adoptable, plan_layouts},
     },
@@ -27,15 +27,15 @@ use crate::{
         added_osds::{Medium, WantedOsds, check_new_device},
         folder::{Folder, Topology, managed},
         mode::{HostRole, HostState, Managed, Mode},
-        plan::{Daemon, Role, daemons, service},
+        plan::{Daemon, service},
     },
     startup::{
-        bootstrap::{FIRST_MONITOR, bootstrap},
+        bootstrap::FIRST_MONITOR,
         join::{
             JoinOptions, JoinPlan, check_host, connect_with_token, create_member, host_config, local_address_towards,
             plan_files,
         },
-        monitors::start_monitors,
+        sequence::start_monitors,
     },
     system::{
         devices::{Survey, distinct},
@@ -104,10 +104,15 @@ pub struct SetUp {
     pub report: Report,
 }
 
+/// Whether a cluster directory is that of `ika server`, `ika init` or their `ika join`.
+pub fn is_managed(data: &Path) -> Result<bool> {
+    Ok(Folder::snapshot(data)?.managed().is_some())
+}
+
 /// Whether `ika join` concerns a cluster that `ika init` created.
 pub async fn is_managed_join(options: &JoinOptions) -> Result<bool> {
     if options.data.join("ika.toml").exists() {
-        return Ok(Folder::snapshot(&options.data)?.managed().is_some());
+        return is_managed(&options.data);
     }
     let cluster = connect_with_token(options).await?;
     let arguments = [("key".to_owned(), CLUSTER_KEY.to_owned())].into();
@@ -140,18 +145,19 @@ pub async fn init(options: JoinOptions, more: &HostOptions, progress: Progress<'
             Folder::make_host(&options.data, config, mode, topology, Some((FIRST_MONITOR, address)))?
         }
     };
-    let admin = if folder.is_founded() {
-        start_monitors(&folder, &mut launcher).await?;
-        connect(&folder.config(), READY_TIMEOUT).await.context("connect to the monitors")?
-    } else {
-        let mut osds = u32::try_from(new_media(&options)?.len())?;
+    let mut osds = 0;
+    if !folder.is_founded() {
+        osds = u32::try_from(new_media(&options)?.len())?;
         if more.storage.shares_devices() {
             launcher.say(
                 "OSDs share a device, so each host gets one replica; there is no redundancy until more hosts join",
             );
             osds = 1;
         }
-        bootstrap(&mut folder, &mut launcher, osds).await?
+    }
+    let admin = match start_monitors(&mut folder, &mut launcher, osds).await? {
+        Some(admin) => admin,
+        None => connect(&folder.config(), READY_TIMEOUT).await.context("connect to the monitors")?,
     };
     let mut set_up = start_host(folder, options.clone(), &more.storage, &mut launcher).await?;
     let reply: replies::auth::JoinToken = query(&admin, "auth join-token", &[("monitor", "true")]).await?;
@@ -206,7 +212,7 @@ pub async fn join(options: JoinOptions, more: &HostOptions, progress: Progress<'
             }
         }
     }
-    start_monitors(&folder, &mut launcher).await?;
+    start_monitors(&mut folder, &mut launcher, 0).await?;
     start_host(folder, options.clone(), &more.storage, &mut launcher).await.map(Some)
 }
 
@@ -347,8 +353,8 @@ async fn start_host(
     let Launched { folder, report, .. } =
         JoinPlan::make_with(options, storage).await?.launch(|line| launcher.say(line)).await?;
     launcher.report.failed.extend(report.failed);
-    daemons(&folder).iter().try_for_each(|daemon| clear_stopped(&folder, &daemon.name))?;
-    launcher.start(&folder, READY_TIMEOUT, |daemon| daemon.role == Role::Agent).await;
+    launcher.report.started.extend(report.started);
+    launcher.report.running.extend(report.running);
     let directory = folder.path().to_owned();
     drop(folder);
     if launcher.report.failed.is_empty() {

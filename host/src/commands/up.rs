@@ -1,6 +1,7 @@
 //! `ika up`: creates what is missing, starts what is not running, and waits until the cluster serves.
 //!
-//! The host is set up like any other, but runs no agent (decision 0411). This command does once what an agent repeats.
+//! The host starts like any other, with restarts off (decision 0411). It has no planner, so this command chooses the
+//! services and raises the replica count.
 
 mod erasure;
 mod shape;
@@ -13,21 +14,17 @@ use client::Cluster;
 use crate::{
     cluster::redundancy,
     daemons::{
-        history::wait_for_boots,
         launch::{Launched, Launcher, READY_TIMEOUT},
-        osds::{locate_all, report_missing, start_existing, start_new},
+        osds::locate_all,
         ready::{health_warnings, provide_pool, wait_for_health, wait_for_manager},
         stop::running_daemons,
     },
     directory::{folder::Folder, mode::Mode, ownership::check_address_unserved, plan::Role},
     startup::{
-        bootstrap::{bootstrap, complete_keys, provide_dashboard_password},
-        monitors::{admit_monitors, create_missing_monitors, start_monitors},
+        bootstrap::provide_dashboard_password,
+        sequence::{Quorum, start_agent, start_monitors, start_osds},
     },
-    system::{
-        devices::Survey,
-        monitor_commands::{REPLY_TIMEOUT, connect},
-    },
+    system::devices::Survey,
 };
 pub use erasure::ErasureCode;
 use shape::{apply_options, wanted_topology};
@@ -151,63 +148,36 @@ pub async fn launch_with(
     }
     folder.set_options(more.daemon_options.clone())?;
     let mut launcher = Launcher::new(&options.program, &mut progress);
-    let mut admin = None;
-    if !folder.is_founded() {
-        let osds = folder.osd_count();
-        match bootstrap(&mut folder, &mut launcher, osds).await {
-            Ok(cluster) => admin = Some(cluster),
-            Err(error) => {
-                if launcher.report.failed.is_empty() {
-                    launcher.fail("cluster", error);
-                }
-                return Ok(Launched { report: launcher.report, folder, warnings: Vec::new() });
+    let osds = folder.osd_count();
+    let admin = match start_monitors(&mut folder, &mut launcher, osds).await {
+        Err(error) if !folder.is_founded() => {
+            if launcher.report.failed.is_empty() {
+                launcher.fail("cluster", error);
             }
-        }
-    }
-    create_missing_monitors(&folder, &mut launcher).await?;
-    if admin.is_none() {
-        start_monitors(&folder, &mut launcher).await?;
-    }
-    // Without a majority here, a quorum is possible only with monitors on other hosts.
-    let has_majority = launcher.report.started.len() + launcher.report.running.len() > launcher.report.failed.len();
-    let timeout = if has_majority { READY_TIMEOUT } else { REPLY_TIMEOUT };
-    let locations = locate_all(&folder, &mut Survey::new(&options.program), &[]).await?;
-    start_existing(&mut launcher, &mut folder, &locations).await;
-
-    let connected = match admin {
-        Some(cluster) => Ok(cluster),
-        None => connect(&folder.config(), timeout).await,
-    };
-    let cluster = match connected {
-        Ok(cluster) => cluster,
-        Err(error) => {
-            report_missing(&mut launcher, &mut folder, &locations, None).await?;
-            launcher.fail("monitors", format!("{error}; the manager and the services were not started"));
             return Ok(Launched { report: launcher.report, folder, warnings: Vec::new() });
         }
+        admin => admin?,
     };
-    report_missing(&mut launcher, &mut folder, &locations, Some(&cluster.map())).await?;
-    let warnings = complete(&mut launcher, &mut folder, &cluster, options, code).await.unwrap_or_else(|error| {
-        launcher.fail("cluster", error);
-        Vec::new()
-    });
+    let locations = locate_all(&folder, &mut Survey::new(&options.program), &[]).await?;
+    let mut warnings = Vec::new();
+    if let Some(cluster) = start_osds(&mut folder, &mut launcher, &locations, Quorum::Required(admin)).await? {
+        match provide_services(&mut launcher, &mut folder, &cluster, options, code).await {
+            Ok(remaining) => warnings = remaining,
+            Err(error) => launcher.fail("cluster", error),
+        }
+    }
+    start_agent(&folder, &mut launcher).await?;
     Ok(Launched { report: launcher.report, folder, warnings })
 }
 
-/// The steps that need a quorum. Returns the remaining health warnings.
-async fn complete(
+/// Provides the pools and the services that the options name. Returns the remaining health warnings.
+async fn provide_services(
     launcher: &mut Launcher<'_>,
     folder: &mut Folder,
     cluster: &Cluster,
     options: &UpOptions,
     code: Option<ErasureCode>,
 ) -> Result<Vec<String>> {
-    complete_keys(folder, launcher, cluster).await?;
-    admit_monitors(folder, launcher, cluster, |daemon| daemon.role == Role::Mgr).await;
-    if cluster.map().monitors.len() == 1 {
-        wait_for_boots(launcher, folder, cluster).await?;
-    }
-    start_new(launcher, folder, cluster).await?;
     wait_for_manager(launcher, folder, cluster).await?;
     provide_dashboard_password(folder, cluster).await?;
     if let Some(code) = code {

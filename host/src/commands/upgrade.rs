@@ -24,8 +24,9 @@ use crate::{
     directory::{
         folder::Folder,
         mode::HostState,
-        plan::{Role, daemons, host_of},
+        plan::{Daemon, Role, daemons, host_of},
     },
+    startup::sequence::start_agent,
     system::{monitor_commands::command, process::RunningProcess},
 };
 
@@ -184,7 +185,7 @@ pub async fn upgrade_directory(
     let seen = Folder::snapshot(data)?;
     if seen.managed().is_some() || seen.config().cluster != cluster.map().cluster {
         bail!(Error::invalid(format!(
-            "invalid --data {}: expected a directory of this cluster without a host agent",
+            "invalid --data {}: expected a directory of this cluster that is not a managed host",
             data.display()
         )));
     }
@@ -209,6 +210,13 @@ pub async fn upgrade_directory(
         launcher.report.check().context("the upgrade has stopped")?;
         drop(folder);
         wait_until(say, async || obstacle_to_serving(cluster, &step, before).await).await?;
+    }
+    // The agent follows only a program that is installed at the path of its own.
+    let agent = Daemon::agent().name;
+    if RunningProcess::find(&seen.run_path(&agent))?.is_some_and(|process| process.is_outdated(program)) {
+        let folder = Folder::open(data)?;
+        stop_selected(&folder, |name| name == agent).await?;
+        start_agent(&folder, &mut Launcher::new(program, say)).await?;
     }
     Ok(restarted)
 }

@@ -114,7 +114,7 @@ pub(crate) async fn provide_server_key(admin: &Cluster, server: &Daemon) -> Resu
 }
 
 /// Completes the configuration of an OSD, a manager or a metadata server that an operator starts by hand with the
-/// `ika.toml` of a host without an agent. A daemon that has no key there is enrolled as `client.admin`, which needs a
+/// `ika.toml` of a host that is not managed. A daemon that has no key there is enrolled as `client.admin`, which needs a
 /// quorum. Any other configuration is returned unchanged.
 pub async fn with_daemon_key(config: Config, name: &EntityName) -> Result<Config> {
     let role = match name.kind {

@@ -10,7 +10,7 @@ use crate::{
     directory::{
         folder::Folder,
         mode::HostState,
-        plan::{Daemon, Role, daemons},
+        plan::{Daemon, Role, daemons, unlisted_agent},
     },
     system::process::{RunningProcess, wait_until_ended},
 };
@@ -79,6 +79,7 @@ pub fn daemon_names(path: &Path) -> Result<Vec<String>> {
 pub(crate) async fn stop_selected(folder: &Folder, selected: impl Fn(&str) -> bool) -> Result<usize> {
     let stage_of = |role: Role| if role.is_service() { 0 } else { 1 + u8::from(role == Role::Mon) };
     let (mut stopped, mut stubborn) = (0, Vec::new());
+    stop_group(folder, unlisted_agent(folder).filter(|agent| selected(&agent.name)).as_slice(), &mut stubborn).await?;
     for stage in 0..3 {
         let mut group = daemons(folder);
         group.retain(|daemon| stage_of(daemon.role) == stage && selected(&daemon.name));
@@ -152,7 +153,7 @@ pub async fn stop_daemon(path: &Path, name: &str, order: StopOrder) -> Result<()
 pub async fn kill(path: &Path) -> Result<()> {
     let folder = Folder::open_for_any_owner(path)?;
     let mut running = Vec::new();
-    for daemon in daemons(&folder) {
+    for daemon in unlisted_agent(&folder).into_iter().chain(daemons(&folder)) {
         if let Some(process) = RunningProcess::find(&folder.run_path(&daemon.name))? {
             process.signal(Signal::SIGKILL)?;
             running.push((daemon.name, process));

@@ -22,7 +22,7 @@ use super::{
     added_osds::{AddedOsd, Medium, Volumes},
     mode::{Attached, Keys, Managed, Mode, Simulated},
     ownership::check_owner,
-    plan::{Daemon, simulated_host},
+    plan::{Daemon, simulated_host, unlisted_agent},
 };
 use crate::system::{
     files::{sync_directory, write_private},
@@ -140,6 +140,9 @@ const CLUSTER_FILE: &str = "ika.toml";
 /// Where clients find the administrator's key by themselves.
 pub(crate) const ADMIN_KEYRING: &str = "client.admin.keyring";
 
+/// Holds the process record of an agent that restarts no daemons.
+pub(crate) const AGENT_DIRECTORY: &str = "agent";
+
 /// How long the lock of a folder is waited for: longer than a killed process takes to end, shorter than patience.
 pub(crate) const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
 
@@ -251,7 +254,7 @@ impl Folder {
         }
     }
 
-    /// The host agent's settings, if an agent runs the daemons.
+    /// The settings of a host whose agent restarts the daemons and follows the planner.
     pub(crate) fn managed(&self) -> Option<&Managed> {
         if let Mode::Managed { settings, .. } = self.mode() { Some(settings) } else { None }
     }
@@ -430,7 +433,9 @@ impl Folder {
 
     /// Where a daemon's process is written down.
     pub fn run_path(&self, daemon: &str) -> PathBuf {
-        self.path.join("run").join(daemon)
+        // Scripts take each entry of `run` for a daemon of the cluster.
+        let is_unlisted = unlisted_agent(self).is_some_and(|agent| agent.name == daemon);
+        self.path.join(if is_unlisted { AGENT_DIRECTORY } else { "run" }).join(daemon)
     }
 
     /// A daemon's log.
@@ -698,6 +703,11 @@ fn lock(path: &Path) -> Result<File> {
     }
 }
 
+/// Whether a command is changing the cluster directory. It does not wait, and causes no event for the agent.
+pub(crate) fn is_locked(path: &Path) -> bool {
+    File::open(path.join("lock")).is_ok_and(|file| matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
+}
+
 fn read_file(path: &Path) -> Result<Option<ClusterFile>> {
     let name = path.join(CLUSTER_FILE);
     match client::read_text_file(&name) {
@@ -763,8 +773,7 @@ pub(crate) struct Listeners {
 }
 
 pub(crate) fn managed(folder: &Folder) -> Result<Managed> {
-    let missing =
-        || format!("{} has no host agent: its cluster was not created by `ika init`", folder.path().display());
+    let missing = || format!("{} is not a managed host: its cluster was created by `ika up`", folder.path().display());
     folder.managed().cloned().with_context(missing)
 }
 

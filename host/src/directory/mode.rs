@@ -19,11 +19,12 @@ use types::{OsdId, Uuid};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "StoredMode", into = "StoredMode")]
 pub(crate) enum Mode {
-    /// `ika up`: a whole cluster, with simulated hosts. No agent runs, so nothing restarts a daemon.
+    /// `ika up`: a whole cluster, with simulated hosts. The operator chooses the daemons, and the agent restarts none.
     Simulated(Simulated),
-    /// The OSDs of a host that has joined a cluster of `ika up`. No agent runs.
+    /// The OSDs of a host that has joined a cluster of `ika up`. The agent restarts none.
     Joined { host: String, keys: Keys },
-    /// `ika server`, `ika init` and their `ika join`. An agent runs the daemons, which always have their own keys.
+    /// `ika server`, `ika init` and their `ika join`. The planner assigns the daemons, and the agent restarts them. They
+    /// always have their own keys.
     Managed { host: String, settings: Managed, further: FurtherDirectories },
 }
 
@@ -43,7 +44,7 @@ impl Mode {
     }
 
     pub(super) fn settings_mut(&mut self) -> Result<&mut Managed> {
-        let Self::Managed { settings, .. } = self else { bail!("the host has no agent") };
+        let Self::Managed { settings, .. } = self else { bail!("the host is not a managed host") };
         Ok(settings)
     }
 
@@ -89,7 +90,7 @@ pub(crate) struct FurtherDirectories {
     pub revision: Option<u64>,
 }
 
-/// Those of a host without an agent.
+/// Those of a host that is not managed.
 static NO_DIRECTORIES: FurtherDirectories =
     FurtherDirectories { paths: BTreeMap::new(), attached: None, lost: BTreeSet::new(), revision: None };
 

@@ -122,6 +122,11 @@ pub(crate) fn daemons(folder: &Folder) -> Vec<Daemon> {
     }
 }
 
+/// The agent of a host with restarts off. It is not among [`daemons`], so commands neither list nor count it.
+pub(crate) fn unlisted_agent(folder: &Folder) -> Option<Daemon> {
+    folder.managed().is_none().then(Daemon::agent)
+}
+
 /// The daemon that a managed host runs for a role other than the monitor's.
 pub(crate) fn service(role: HostRole, host: &str) -> Option<Daemon> {
     let role = match role {

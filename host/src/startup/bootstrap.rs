@@ -12,7 +12,7 @@ use telemetry::{
     clock::boot_clock_now,
 };
 
-use super::monitors::{create_monitor, start_monitors};
+use super::monitors::{create_monitor, start_members};
 use crate::{
     cluster::{
         records::{CLUSTER_KEY, FORMAT_VERSION},
@@ -39,7 +39,7 @@ pub(crate) const FIRST_MONITOR: &str = "a";
 
 /// Creates and starts the first monitor, and configures a cluster that begins with `osds` OSDs. The daemons that the
 /// directory records get their keys. Returns a connection as `client.admin`.
-pub(crate) async fn bootstrap(folder: &mut Folder, launcher: &mut Launcher<'_>, osds: u32) -> Result<Cluster> {
+pub(super) async fn bootstrap(folder: &mut Folder, launcher: &mut Launcher<'_>, osds: u32) -> Result<Cluster> {
     let first = Daemon::new(Role::Mon, folder.monitors().next().context("this host has no monitor")?.0);
     if !folder.path().join(ADMIN_KEYRING).exists() {
         write_private(folder.path(), ADMIN_KEYRING, folder.config().admin_keyring()?.as_ref())?;
@@ -55,7 +55,7 @@ pub(crate) async fn bootstrap(folder: &mut Folder, launcher: &mut Launcher<'_>, 
         );
         create_monitor(folder, launcher, &first, true).await.with_context(|| first.name.clone())?;
     }
-    start_monitors(folder, launcher).await?;
+    start_members(folder, launcher).await?;
     wait_for_first_map(folder, &first).await;
     let admin = connect(&folder.config(), READY_TIMEOUT).await.context("connect to the monitors")?;
     if folder.keys() == Keys::PerDaemon {
@@ -86,7 +86,7 @@ async fn secure_cluster(folder: &Folder, admin: &Cluster) -> Result<()> {
 
 /// Gives keys to the daemons that lack one: those that are new, and those whose key the monitors have lost in a rebuild
 /// or removed in a purge. On a managed host, the agent does this for new daemons.
-pub(crate) async fn complete_keys(folder: &Folder, launcher: &mut Launcher<'_>, admin: &Cluster) -> Result<()> {
+pub(super) async fn complete_keys(folder: &Folder, launcher: &mut Launcher<'_>, admin: &Cluster) -> Result<()> {
     if folder.keys() == Keys::Shared {
         return Ok(());
     }

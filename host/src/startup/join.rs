@@ -13,11 +13,12 @@ use anyhow::{Context, Result, bail};
 use client::{Cluster, Config, ErrorKind, JoinToken, PublishedMap};
 use types::OsdId;
 
+use super::sequence::{Quorum, start_agent, start_osds};
 use crate::{
     daemons::{
         keys::{connect_as_host, enroll_host, has_host_key, requires_daemon_keys},
         launch::{Failure, Launched, Launcher, READY_TIMEOUT, Report},
-        osds::{Location, Locations, is_in_map, locate_all, report_missing, start_existing, start_new},
+        osds::{Location, Locations, is_in_map, locate_all},
         volumes::{Layout, StorageOptions, plan_layouts},
     },
     directory::{
@@ -203,7 +204,7 @@ impl JoinPlan {
         Report { failed, ..Report::default() }.check()
     }
 
-    /// Creates what is missing, starts every OSD that can start, and waits until those are up.
+    /// Creates what is missing, starts every OSD that can start, waits until those are up, and starts the agent.
     pub async fn launch(self, mut progress: impl FnMut(&str) + Send) -> Result<Launched> {
         let Self { options, host, additions } = self;
         let mut launcher = Launcher::new(&options.program, &mut progress);
@@ -235,20 +236,8 @@ impl JoinPlan {
         if !records.is_empty() {
             folder.put_osds(records)?;
         }
-        start_existing(&mut launcher, &mut folder, &locations).await;
-        let cluster = match cluster {
-            Some(cluster) => Ok(cluster),
-            None => connect_as_host(&folder, READY_TIMEOUT).await,
-        };
-        let map = cluster.as_ref().ok().map(Cluster::map);
-        report_missing(&mut launcher, &mut folder, &locations, map.as_deref()).await?;
-        let completed = match &cluster {
-            Ok(cluster) => start_new(&mut launcher, &mut folder, cluster).await,
-            Err(error) => Err(anyhow::anyhow!("{error}; the OSDs that started keep trying to reach the monitors")),
-        };
-        if let Err(error) = completed {
-            launcher.fail("cluster", error);
-        }
+        start_osds(&mut folder, &mut launcher, &locations, Quorum::Required(cluster)).await?;
+        start_agent(&folder, &mut launcher).await?;
         Ok(Launched { report: launcher.report, folder, warnings: Vec::new() })
     }
 }

@@ -34,7 +34,7 @@ pub(crate) async fn create_monitor(
 
 /// Starts the monitors that have a data directory, except those that [`admit_monitors`] starts. Before the cluster
 /// exists, a monitor that fails is an error; afterwards it is only in the report.
-pub(crate) async fn start_monitors(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<()> {
+pub(crate) async fn start_members(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<()> {
     if let Some(managed) = folder.managed() {
         fs::create_dir_all(folder.path().join(STOPPED_DIRECTORY)).context("create the directory `stopped`")?;
         if managed.systemd {

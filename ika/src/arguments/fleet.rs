@@ -199,7 +199,7 @@ pub struct Upgrade {
 pub enum UpgradeVerb {
     /// Restart the daemons that do not run their host's installed program, as soon as each is safe to stop
     Start {
-        /// Upgrade the daemons of this `ika up` or `ika join` directory, which has no host agent, to this program
+        /// Upgrade the daemons of this `ika up` or `ika join` directory, which is not a managed host, to this program
         #[arg(long, value_name = "DIR")]
         data: Option<PathBuf>,
         /// Also restart daemons without which data or the quorum is unavailable, as in a cluster of one host

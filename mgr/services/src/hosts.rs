@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use types::OsdId;
 
-pub use self::agent::serve_disk_requests;
+pub use self::agent::{serve_disk_requests, serve_disk_requests_with};
 use self::records::{Action, Operation, Request, State};
 use crate::api::{data, done, function};
 

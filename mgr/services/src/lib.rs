@@ -12,4 +12,4 @@ mod owners;
 mod s3_gateway;
 
 pub use api::{Services, endpoints};
-pub use hosts::serve_disk_requests;
+pub use hosts::{serve_disk_requests, serve_disk_requests_with};

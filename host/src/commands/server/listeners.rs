@@ -5,16 +5,15 @@
 use std::{
     fs,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener},
-    path::Path,
     time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
 use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
-use platform::Repeating;
 
 use super::{ServerOptions, is_only_monitor};
 use crate::{
+    agent::duties::Agent,
     commands::setup::{DASHBOARD_PORT, MONITOR_PORT, S3_PORT},
     directory::{
         folder::{Folder, Listeners},
@@ -23,6 +22,7 @@ use crate::{
     system::port::{check_free, choose_free},
 };
 
+/// How long a change of the addresses must last. A DHCP client may remove an address and add it again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The ports of MinIO's S3 API and of its console.
 const MINIO_PORTS: [u16; 2] = [9000, 9001];
@@ -118,16 +118,21 @@ fn default_interface(routes: &str) -> Option<&str> {
 }
 
 /// Returns when a server that follows its host has lost its address and can use another, or has got its first.
-pub(super) async fn wait_for_other_address(data: &Path) {
-    let mut repeating = Repeating::new("check the host's address", CHECK_INTERVAL);
+pub(super) async fn wait_for_other_address(agent: &Agent) {
+    let mut duty = agent.duty("check the host's address", CHECK_INTERVAL);
+    let mut was_changed = false;
     loop {
-        repeating.tick().await;
-        let Some(folder) = repeating.finish(Folder::snapshot(data)) else { continue };
+        duty.tick().await;
+        let Some(folder) = duty.finish(Folder::snapshot(agent.directory())) else { continue };
         let is_lost = follows_host(&folder) && !is_own(folder.topology().listen);
         let has_none = is_lost || (follows_host(&folder) && folder.topology().listen.is_loopback());
-        if (is_lost && is_only_monitor(&folder)) || (has_none && !main_address(None).is_loopback()) {
-            return;
+        let is_changed = (is_lost && is_only_monitor(&folder)) || (has_none && !main_address(None).is_loopback());
+        match is_changed {
+            true if was_changed => return,
+            true => duty.repeat_within(CHECK_INTERVAL),
+            false => {}
         }
+        was_changed = is_changed;
     }
 }
 

@@ -14,12 +14,11 @@ use std::{collections::BTreeSet, ffi::OsString, fs, path::Path, time::Duration};
 use anyhow::{Context, Result, bail, ensure};
 use client::Cluster;
 use nix::unistd::{AccessFlags, access};
-use platform::Repeating;
 use types::{OsdId, Uuid};
 
 use super::{ServerOptions, directories::Directories};
 use crate::{
-    agent::cluster_key::fetch_admin_keyring,
+    agent::{cluster_key::fetch_admin_keyring, duties::Agent},
     cluster::{drain::Drain, maintenance::wait_until},
     daemons::{
         keys::{enroll_host, has_host_key, issue_key, monitor_config},
@@ -169,13 +168,13 @@ pub(super) fn warn_of_too_few_osds(folder: &Folder, cluster: &Cluster, launcher:
 }
 
 /// Moves the replicas of the lost OSDs to the others, and then purges the lost ones. It never returns.
-pub(super) async fn retire_lost_osds(data: &Path, program: &Path) {
-    let mut repeating = Repeating::new("remove the lost OSDs", CHECK_INTERVAL);
+pub(super) async fn retire_lost_osds(agent: &Agent) {
+    let mut duty = agent.duty("remove the lost OSDs", CHECK_INTERVAL);
     let mut connection = None;
     loop {
-        repeating.tick().await;
+        duty.tick().await;
         let once = async {
-            let folder = Folder::snapshot(data)?;
+            let folder = Folder::snapshot(agent.directory())?;
             if folder.lost_osds().is_empty() {
                 return Ok(None);
             }
@@ -184,12 +183,15 @@ pub(super) async fn retire_lost_osds(data: &Path, program: &Path) {
                 None => connect(&folder.config(), REPLY_TIMEOUT).await?,
             };
             for osd in folder.lost_osds() {
-                retire_step(&folder, program, &cluster, *osd).await?;
+                retire_step(&folder, agent.program(), &cluster, *osd).await?;
             }
             anyhow::Ok(Some(cluster))
         };
         let outcome = once.await;
-        connection = repeating.finish(outcome).flatten();
+        connection = duty.finish(outcome).flatten();
+        if connection.is_some() {
+            duty.repeat_within(CHECK_INTERVAL);
+        }
     }
 }
 

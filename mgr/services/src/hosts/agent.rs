@@ -16,7 +16,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use local::hosts::AgentConnection;
+use local::hosts::{self, AgentConnection};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     net::unix::pipe,
@@ -79,39 +79,40 @@ struct Agent<'a> {
 
 /// Runs the disk commands that the dashboard requests from the host whose cluster directory is `data`.
 pub async fn serve_disk_requests(data: &Path, program: &Path) -> Infallible {
+    let host_agent = hosts::Agent::new(data, program);
+    tokio::join!(serve_disk_requests_with(&host_agent), host_agent.follow_changes()).0
+}
+
+/// Runs the disk commands that the dashboard requests, with the connection of an agent that runs in this process.
+pub async fn serve_disk_requests_with(host_agent: &hosts::Agent) -> Infallible {
     let mut agent = Agent {
-        data,
-        program,
+        data: host_agent.directory(),
+        program: host_agent.program(),
         operations: Operations::default(),
         stored: None,
         stored_ms: 0,
         commands: JoinSet::new(),
     };
-    let (mut poll, mut connection, mut last_error) = (tokio::time::interval(POLL_INTERVAL), None, String::new());
-    poll.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut duty = host_agent.duty("check for disk requests", POLL_INTERVAL);
     loop {
-        poll.tick().await;
+        duty.tick().await;
         let once = async {
-            let open = match connection.take() {
-                Some(open) => open,
-                None => AgentConnection::open(data).await?,
-            };
-            agent.synchronize(&open).await.map(|()| open)
+            let Some(connection) = AgentConnection::shared_with(host_agent)? else { return Ok(()) };
+            agent.synchronize(&connection).await
         };
-        match Box::pin(once).await.map_err(|error| format!("{error:#}")) {
-            Ok(open) => (connection, last_error) = (Some(open), String::new()),
-            Err(error) => {
-                if error != last_error {
-                    tracing::warn!("cannot check for disk requests: {error}; retrying");
-                }
-                last_error = error;
-                poll.reset_after(RETRY_INTERVAL);
-            }
+        if duty.finish(Box::pin(once).await).is_none() {
+            duty.repeat_within(RETRY_INTERVAL);
+        } else if agent.has_progress_to_report() {
+            duty.repeat_within(POLL_INTERVAL);
         }
     }
 }
 
 impl Agent<'_> {
+    fn has_progress_to_report(&self) -> bool {
+        !self.commands.is_empty() || *self.operations.lock() != self.stored.as_deref().unwrap_or_default()
+    }
+
     async fn synchronize(&mut self, connection: &AgentConnection) -> Result<()> {
         let AgentConnection { cluster, host, .. } = connection;
         while self.commands.try_join_next().is_some() {}

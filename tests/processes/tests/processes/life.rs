@@ -9,7 +9,9 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use tests_daemons::{TestCluster, program, temporary_folder};
+use local::RunningProcess;
+use nix::sys::signal::Signal;
+use tests_daemons::{TestCluster, eventually, program, temporary_folder, wait_until};
 
 fn ika(arguments: &[&str]) -> Result<Output> {
     Command::new(program()?).args(arguments).output().context("run ika")
@@ -61,13 +63,48 @@ async fn a_cluster_keeps_its_data_from_start_to_start() -> Result<()> {
 async fn a_daemon_that_was_killed_a_moment_ago_is_started() -> Result<()> {
     let cluster = TestCluster::start(1, 3).await?;
     for daemon in ["osd.0", "osd.1", "osd.2"] {
-        let find = || local::RunningProcess::find(&cluster.path().join("run").join(daemon));
+        let find = || RunningProcess::find(&cluster.path().join("run").join(daemon));
         let killed = find()?.context("it runs")?;
-        killed.signal(nix::sys::signal::Signal::SIGKILL)?;
+        killed.signal(Signal::SIGKILL)?;
         // Not by the program: an idle daemon has ended before that has begun.
         cluster.up().await?;
         ensure!(find()?.is_some_and(|process| process != killed), "{daemon} was not started anew");
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_agent_restarts_nothing_and_ends_with_the_daemons() -> Result<()> {
+    let cluster = TestCluster::start_sized(1, 1, 1 << 30).await?;
+    let find_agent = || RunningProcess::find(&cluster.path().join("agent/host.agent"))?.context("no agent runs");
+    let agent = find_agent()?;
+    wait_until("the agent has backed up the monitor", || Ok(cluster.path().join("backups/monitors").exists())).await?;
+    let manager = local::running_daemons(cluster.path())["mgr.x"];
+    manager.signal(Signal::SIGKILL)?;
+    wait_until("the manager has ended", || Ok(!manager.is_running())).await?;
+
+    let mut worker = Command::new(cluster.program());
+    worker.args(["job", "worker", "--id", "one"]).env("IKA_CONFIG", cluster.path().join("ika.toml"));
+    let mut worker = worker.stdout(Stdio::null()).spawn()?;
+    let counted = eventually("`ika versions` counts the agent and the worker", || {
+        let versions = cluster.ika_json(&["versions"])?;
+        let has_one = |kind: &str| versions[kind].as_object().is_some_and(|counts| counts.values().eq([&1]));
+        ensure!(has_one("agent") && has_one("job"), "{versions}");
+        Ok(())
+    })
+    .await;
+    worker.kill().and_then(|()| worker.wait())?;
+    counted?;
+    ensure!(cluster.ika_json(&["host", "ls"])? == serde_json::json!([]));
+    let daemons = local::running_daemons(cluster.path());
+    ensure!(daemons.keys().eq(["mon.a", "osd.0"]), "{daemons:?}");
+
+    daemons.values().try_for_each(|process| process.signal(Signal::SIGKILL))?;
+    wait_until("the agent has ended", || Ok(!agent.is_running())).await?;
+    ensure!(local::running_daemons(cluster.path()).is_empty());
+    cluster.up().await?;
+    let agent = find_agent()?;
+    ensure!(local::down(cluster.path()).await? == 3 && !agent.is_running());
     Ok(())
 }
 

@@ -1,0 +1,253 @@
+//! Applies the host's assignment and request, and reports the host's status.
+//!
+//! A host with restarts off has neither record, and sends no report: the disks and daemons of one machine would
+//! contradict the simulated hosts of `ika up`.
+
+use std::{collections::BTreeSet, net::SocketAddr, path::Path, time::Duration};
+
+use anyhow::{Context, Result};
+use client::{Cluster, Config};
+use platform::Repeating;
+use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
+use tokio::{net::TcpStream, sync::watch, time::timeout};
+use types::Time;
+
+use super::{
+    certificates::certificate_problems,
+    client_daemons::{apply_job_worker, fetch_key},
+    cluster_key,
+    disk_uses::disk_uses,
+    duties::{Agent, SYNC_INTERVAL},
+    failover::apply_floating_address,
+    inventory::{self, Verdicts},
+};
+use crate::{
+    cluster::{
+        quorum::quorum_is_in_map,
+        records::{Assignment, DaemonStatus, FailoverStatus, HostStatus, Record, Request, monitor_at, send_request},
+    },
+    daemons::{
+        confinement::prepare_daemon, keys::enroll, launch::Launcher, stop::stop_selected, systemd::SYSTEM_DIRECTORY,
+    },
+    directory::{
+        folder::{Folder, managed},
+        mode::{HostRole, HostState, Managed, Mode},
+        plan::{Daemon, Role, create_mon_arguments, daemons, is_monitor_created, service},
+    },
+    system::process::RunningProcess,
+};
+
+/// How often an unchanged status is reported. Each report is a write on every monitor.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// The interval on a host that has the floating address or serves NFS, so that health soon shows its loss.
+pub(super) const SERVING_REPORT_INTERVAL: Duration = Duration::from_secs(10);
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+const LEAVING_MAINTENANCE: &str = "leaving-maintenance";
+
+/// Makes the agent start the daemons without waiting for a quorum, if this machine is `host` of the configured cluster and
+/// is in maintenance. The agent updates the host's request once the monitors reply.
+pub fn leave_maintenance_locally(config: &Config, host: &str) -> Result<()> {
+    for data in
+        [&config.folder, Path::new(SYSTEM_DIRECTORY)].into_iter().filter(|data| data.join("agent.lock").exists())
+    {
+        let folder = Folder::snapshot(&data.join("."))?;
+        let is_named = folder.config().cluster == config.cluster && folder.joined_as() == Some(host);
+        if is_named && folder.managed().is_some_and(|managed| managed.state == HostState::Maintenance) {
+            let marker = folder.path().join(LEAVING_MAINTENANCE);
+            return std::fs::write(&marker, "").with_context(|| format!("write {}", marker.display()));
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn is_leaving_maintenance(folder: &Folder) -> bool {
+    folder.path().join(LEAVING_MAINTENANCE).exists()
+}
+
+/// It never returns.
+pub(super) async fn synchronize(
+    agent: &Agent,
+    failover: &watch::Sender<FailoverStatus>,
+    verdicts: &watch::Sender<Verdicts>,
+) {
+    let mut duty = agent.duty("synchronize with the monitors", SYNC_INTERVAL);
+    let mut applying = Repeating::new("apply the host's roles", SYNC_INTERVAL);
+    let mut reported: Option<(HostStatus, Time)> = None;
+    let data = agent.directory();
+    loop {
+        duty.tick().await;
+        // Returns the time until the next step, if one is due without a change.
+        let once = async {
+            let Some(cluster) = agent.cluster() else { return Ok(None) };
+            let folder = Folder::snapshot(data)?;
+            let state = match folder.mode() {
+                Mode::Managed { settings, .. } if settings.state != HostState::Removed => settings.state,
+                Mode::Joined { .. } => return apply_monitor_addresses(&folder, &cluster).await.map(|()| None),
+                Mode::Managed { .. } | Mode::Simulated(_) => return Ok(None),
+            };
+            // The first call starts the reports with which health names a host whose clock is wrong.
+            let clock = cluster.clock().await?;
+            let host = folder.host_name();
+            let request = Request::load(&cluster, host).await?.unwrap_or_default();
+            if is_leaving_maintenance(&folder) {
+                if state != HostState::Maintenance {
+                    std::fs::remove_file(data.join(LEAVING_MAINTENANCE)).context("finish leaving maintenance")?;
+                } else if request.state == HostState::Maintenance {
+                    let leave =
+                        |request: &mut Request| (request.state, request.unset_noout) = (HostState::Active, true);
+                    send_request(&cluster, host, leave).await?;
+                    return Ok(Some(Duration::ZERO));
+                }
+            }
+            let applied = applying.finish(apply(&folder, agent.program(), &cluster, &request).await);
+            let folder = Folder::snapshot(data)?;
+            let now_ms = clock.now().now_ms();
+            let status =
+                status(&folder, agent.program(), request.number, &failover.borrow(), &verdicts.borrow(), now_ms)?;
+            if reported.as_ref().is_none_or(|(last, due)| *last != status || boot_clock_now() >= *due) {
+                HostStatus { reported_ms: wall_clock_milliseconds(), ..status.clone() }.store(&cluster, host).await?;
+                let interval = if status.failover.is_serving() { SERVING_REPORT_INTERVAL } else { REPORT_INTERVAL };
+                reported = Some((status, boot_clock_now() + interval));
+            }
+            let due = applied.and(reported.as_ref()).map(|(_, due)| due.since(boot_clock_now()));
+            anyhow::Ok(Some(due.unwrap_or_default()))
+        };
+        let outcome = once.await;
+        if let Some(patience) = duty.finish(outcome).flatten() {
+            duty.repeat_within(patience);
+        }
+    }
+}
+
+/// Records changes in `ika.toml` and stops daemons; the supervisor starts them. `seen` is not locked, because the lock
+/// must not be held while the monitors are slow.
+async fn apply(seen: &Folder, program: &Path, cluster: &Cluster, request: &Request) -> Result<()> {
+    let (host, before) = (seen.host_name(), managed(seen)?);
+    if request.state != before.state {
+        tracing::info!("the host's state is now {}", request.state);
+        let mut folder = Folder::open(seen.path())?;
+        folder.set_managed(Managed { state: request.state, ..managed(&folder)? })?;
+    }
+    let is_requested = |name: &str| {
+        let process = RunningProcess::find(&seen.run_path(name)).ok().flatten();
+        process.is_some_and(|process| request.restart.get(name) == Some(&process.pid) && process.is_outdated(program))
+    };
+    stop_selected(seen, is_requested).await?;
+    if let Some(Assignment { mut roles }) = Assignment::load(cluster, host).await? {
+        roles.remove(&HostRole::Mon);
+        apply_services(seen, cluster, &before.services, roles).await?;
+    }
+    apply_monitor_addresses(seen, cluster).await?;
+    apply_monitor(seen, program, cluster, SocketAddr::new(seen.topology().listen, before.monitor_port)).await?;
+    apply_floating_address(seen, cluster).await?;
+    apply_job_worker(seen, cluster).await
+}
+
+async fn apply_monitor_addresses(seen: &Folder, cluster: &Cluster) -> Result<()> {
+    let addresses = monitors_to_store(seen, cluster).await?;
+    if addresses == seen.config().monitors {
+        return Ok(());
+    }
+    let mut folder = Folder::open(seen.path())?;
+    folder.change_config(|config| config.monitors = addresses)?;
+    daemons(&folder).iter().try_for_each(|daemon| prepare_daemon(&folder, daemon))
+}
+
+pub(crate) async fn apply_services(
+    seen: &Folder,
+    cluster: &Cluster,
+    before: &BTreeSet<HostRole>,
+    services: BTreeSet<HostRole>,
+) -> Result<()> {
+    if services == *before {
+        return Ok(());
+    }
+    let host = seen.host_name();
+    for daemon in services.difference(before).filter_map(|role| service(*role, host)) {
+        match daemon.role {
+            Role::Nbd | Role::Nfs => fetch_key(seen, cluster, &daemon).await?,
+            _ => enroll(seen, cluster, &daemon).await?,
+        }
+    }
+    let dropped: Vec<Daemon> = before.difference(&services).filter_map(|role| service(*role, host)).collect();
+    let mut folder = Folder::open(seen.path())?;
+    stop_selected(&folder, |name| dropped.iter().any(|daemon| daemon.name == name)).await?;
+    folder.set_managed(Managed { services, ..managed(&folder)? })
+}
+
+/// Follows the monitor map: creates the monitor that has this host's address, and retires one that has been removed.
+async fn apply_monitor(seen: &Folder, program: &Path, cluster: &Cluster, address: SocketAddr) -> Result<()> {
+    let (wanted, present) = (monitor_at(cluster, address), seen.monitors().next().map(|(name, _)| name));
+    if let Some(id) = present.filter(|id| cluster.map().monitors.values().all(|monitor| monitor.name != *id)) {
+        if !quorum_is_in_map(cluster).await? {
+            return Ok(());
+        }
+        let (mut folder, name) = (Folder::open(seen.path())?, Daemon::new(Role::Mon, id).name);
+        stop_selected(&folder, |other| other == name).await?;
+        let kept = folder.set_aside_daemon(&name)?;
+        tracing::info!(?kept, "{name} has been removed from the cluster");
+        return folder.set_monitor(None);
+    }
+    // While hosts change addresses, the map may show another monitor at this one.
+    let wanted = present.map(str::to_owned).or(wanted);
+    let Some(mon) = wanted.map(|id| Daemon::new(Role::Mon, id)).filter(|mon| !is_monitor_created(seen, mon)) else {
+        return Ok(());
+    };
+    if let Err(error) = cluster_key::refresh(seen).await {
+        tracing::warn!("cannot check the cluster key: {error:#}; after a rotation, repeat `ika join` with a new token");
+    }
+    let mut folder = Folder::open(seen.path())?;
+    folder.set_monitor(Some((&mon.id, address)))?;
+    let mut log = |line: &str| tracing::info!("{line}");
+    Launcher::new(program, &mut log).create(&mon, create_mon_arguments(&folder, &mon, false)).await
+}
+
+fn status(
+    folder: &Folder,
+    program: &Path,
+    request: u64,
+    failover: &FailoverStatus,
+    verdicts: &Verdicts,
+    now_ms: u64,
+) -> Result<HostStatus> {
+    let managed = managed(folder)?;
+    let daemon_status = |daemon: Daemon| {
+        let process = RunningProcess::find(&folder.run_path(&daemon.name))?;
+        let outdated = process.is_some_and(|process| process.is_outdated(program));
+        Ok((daemon.name, DaemonStatus { pid: process.map(|process| process.pid), outdated }))
+    };
+    let daemons = daemons(folder).into_iter().filter(|daemon| daemon.role != Role::Agent);
+    Ok(HostStatus {
+        address: SocketAddr::new(folder.topology().listen, managed.monitor_port),
+        monitor: folder.monitors().next().map(|(name, _)| name.to_owned()),
+        roles: managed.roles,
+        has_cluster_key: folder.config().key.is_some(),
+        state: managed.state,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        reported_ms: 0,
+        request,
+        daemons: daemons.map(daemon_status).collect::<Result<_>>()?,
+        devices: inventory::devices(folder, verdicts),
+        failover: failover.clone(),
+        disks: disk_uses(folder),
+        certificate_problems: certificate_problems(folder, now_ms),
+    })
+}
+
+/// The monitor addresses to store in `ika.toml`: those of the map, unless they would cut this host off. Right after a
+/// renumbering, the map still has only the old addresses.
+async fn monitors_to_store(folder: &Folder, cluster: &Cluster) -> Result<Vec<SocketAddr>> {
+    let published: Vec<SocketAddr> = cluster.refresh_map().await?.monitor_addresses().collect();
+    let stored = folder.config().monitors;
+    if published.iter().any(|address| stored.contains(address)) {
+        return Ok(published);
+    }
+    for address in &published {
+        if matches!(timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_))) {
+            return Ok(published);
+        }
+    }
+    Ok(stored)
+}
