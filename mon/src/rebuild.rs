@@ -14,7 +14,7 @@ use std::{
 };
 
 use map::{MapHistory, MonitorEntry, PublishedMap};
-use mon_state::{Rebuild, State};
+use mon_state::{MapGap, Rebuild, State};
 use net::{ClusterKey, Identity, control::ControlClient};
 use platform::random_number;
 use telemetry::clock::wall_clock_milliseconds;
@@ -49,7 +49,8 @@ pub struct RebuildSettings {
     pub backup: Option<Vec<u8>>,
     /// Data directories of stopped monitors. The one with the most advanced log is used instead of the backup.
     pub survivors: Vec<PathBuf>,
-    /// Accept a survivor's map although no OSD confirms that it is the newest.
+    /// Accept a survivor's map although no OSD confirms that it is the newest, or the OSDs' map although the backup's
+    /// is newer.
     pub accept_unconfirmed_map: bool,
 }
 
@@ -114,6 +115,11 @@ pub async fn rebuild(settings: RebuildSettings) -> Result<Rebuilt> {
         |map: &PublishedMap| histories.iter().any(|history| map.check_descends_from(&history.newest).is_err());
     let survivor_was_behind = survivor.as_ref().is_some_and(|survivor| survivor.is_damaged)
         || survivor_map.as_deref().is_some_and(has_forked);
+    let gap = match survivor {
+        Some(_) => MapGap::Allow,
+        None if settings.accept_unconfirmed_map => MapGap::DropNewerMap,
+        None => MapGap::Refuse,
+    };
     let backup = match survivor {
         Some(survivor) => Some(survivor.state),
         None => settings.backup.as_deref().map(State::from_backup).transpose()?,
@@ -131,6 +137,7 @@ pub async fn rebuild(settings: RebuildSettings) -> Result<Rebuilt> {
         monitors: std::iter::once(own).chain(others).map(entry).collect(),
         folder,
         wall_ms: wall_clock_milliseconds(),
+        gap,
     })?;
     let owner = Owner::new(settings.cluster, own, folder, Some(Seat { id, group }));
     DataFolder::create(&settings.data, owner, |store: &Path| {

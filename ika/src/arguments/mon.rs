@@ -56,13 +56,14 @@ pub struct RebuildMon {
     pub from_osds: Vec<PathBuf>,
     /// A file from `ika mon backup`, to restore what OSDs do not store: keys, mutes and configuration history; of
     /// several files, the newest is used
-    #[arg(long, value_name = "FILE", num_args = 1..)]
+    #[arg(long, value_name = "FILE", num_args = 1.., group = "monitor_state")]
     pub from_backup: Vec<PathBuf>,
     /// Data directories of stopped surviving monitors; keeps client keys, and retires these directories
-    #[arg(long, value_name = "DIR", num_args = 1.., conflicts_with = "from_backup")]
+    #[arg(long, value_name = "DIR", num_args = 1.., group = "monitor_state")]
     pub from_monitor: Vec<PathBuf>,
-    /// Use the survivor's map even if no OSD confirms that it is the newest
-    #[arg(long, requires = "from_monitor")]
+    /// Use the survivor's map even if no OSD confirms that it is the newest, or the OSDs' map if the backup's is newer
+    /// and the changes between are missing
+    #[arg(long, requires = "monitor_state")]
     pub yes_i_really_mean_it: bool,
 }
 

@@ -56,6 +56,21 @@ pub struct Rebuild {
     pub folder: MonUuid,
     /// Wall time in milliseconds since 1970.
     pub wall_ms: u64,
+    /// What to do if the backup's map is newer than those of the OSDs, and the increments between are missing.
+    pub gap: MapGap,
+}
+
+/// How to treat epochs that lie after the newest map of any OSD and have no increments. A PG that skips them cannot tell
+/// which OSDs accepted writes meanwhile, and stays down until an OSD that saw them runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MapGap {
+    /// Keep the newer map. A surviving monitor drops increments only after the running OSDs have them.
+    Allow,
+    /// Fail the rebuild.
+    Refuse,
+    /// Continue from the OSDs' map, without the later changes.
+    DropNewerMap,
 }
 
 impl State {
@@ -106,7 +121,7 @@ impl State {
 ///
 /// # Errors
 /// `NotFound` when nobody has a map, `Invalid` when the maps are of another cluster, or no history has the pools of all
-/// OSDs.
+/// OSDs, or a gap is refused.
 pub fn rebuild(from: Rebuild) -> Result<(State, MonId)> {
     let backup_history = from.backup.as_ref().and_then(State::history);
     let osd_count = from.histories.len();
@@ -118,9 +133,20 @@ pub fn rebuild(from: Rebuild) -> Result<(State, MonId)> {
             other.newest.cluster, from.cluster
         )));
     }
-    let newest = choose(&histories, &histories[..osd_count])?;
-    let ancestors: Vec<MapHistory> = histories.iter().filter(|other| continues(newest, other)).cloned().collect();
-    let mut steps = newest.steps(&ancestors);
+    let osds = &histories[..osd_count];
+    let mut newest = choose(&histories, osds)?;
+    let mut steps = steps_to(newest, &histories);
+    let steps_from = steps.first().map_or(newest.newest.epoch(), |(epoch, _)| epoch.previous());
+    if let Some(reached) = osds.iter().map(|osd| osd.newest.epoch()).max().filter(|reached| *reached < steps_from) {
+        match from.gap {
+            MapGap::Allow => {}
+            MapGap::Refuse => return Err(gap_error(reached, newest.newest.epoch())),
+            MapGap::DropNewerMap => {
+                newest = choose(osds, osds)?;
+                steps = steps_to(newest, osds);
+            }
+        }
+    }
     let mut map = Arc::clone(&newest.newest);
     let known = map.epoch();
     // A history that was not chosen may have counted further.
@@ -147,6 +173,20 @@ pub fn rebuild(from: Rebuild) -> Result<(State, MonId)> {
     let line = LogLine { time_ms: from.wall_ms, level: LogLevel::Warning, text };
     let before = from.backup.unwrap_or_default();
     Ok((before.continued(map, steps, roster.encode(), line), id))
+}
+
+/// The unbroken increments that end at the map of `newest`, from that history and from those that it continues.
+fn steps_to(newest: &MapHistory, histories: &[MapHistory]) -> Vec<(Epoch, Bytes)> {
+    let ancestors: Vec<MapHistory> = histories.iter().filter(|other| continues(newest, other)).cloned().collect();
+    newest.steps(&ancestors)
+}
+
+fn gap_error(osds: Epoch, backup: Epoch) -> Error {
+    Error::invalid(format!(
+        "the backup has epoch {backup}, these OSDs have at most epoch {osds}, and the changes between are missing, so newer \
+         writes may exist only on other OSDs; pass those OSDs to `ika mon rebuild --from-osds` too, or give up such \
+         writes and the later map changes with --yes-i-really-mean-it"
+    ))
 }
 
 /// Returns the causes. The new monitors must not serve such an increment, and another history may have it intact.
@@ -222,7 +262,7 @@ mod tests {
         };
         let monitors = [("a", 1), ("b", 2)].map(monitor).to_vec();
         let (group, folder) = (MonGroup(Uuid::from_random([5; 16])), monitor_uuid(50));
-        Rebuild { cluster, histories, backup, group, monitors, folder, wall_ms: 9_000_000 }
+        Rebuild { cluster, histories, backup, group, monitors, folder, wall_ms: 9_000_000, gap: MapGap::Refuse }
     }
 
     fn history(state: &State, from: u32) -> MapHistory {

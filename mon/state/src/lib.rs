@@ -35,7 +35,7 @@ mod state;
 mod topology;
 
 pub use answers::{ANSWER_BYTES_MAX, ANSWERS_PER_ASKER_MAX, ASKERS_MAX};
-pub use backup::{EPOCHS_AHEAD, Rebuild, rebuild};
+pub use backup::{EPOCHS_AHEAD, MapGap, Rebuild, rebuild};
 pub use commands::{
     ArgumentDescription, ArgumentForm, CommandDescription, MONITORS_MAX, awaited_sequence, check_arguments,
     command_descriptions, manager_request, needs_census,

@@ -7,7 +7,7 @@ use types::{BootNonce, EntityName, ErrorKind, MonGroup, OsdId, StoreUsage, Uuid}
 use wire::{CommandId, ControlReply, ControlRequest, OsdBoot};
 
 use super::rig::{Rig, address, admin, boot, monitor_uuid};
-use crate::{Rebuild, State, rebuild};
+use crate::{MapGap, Rebuild, State, rebuild};
 
 /// A cluster of three OSDs after these commands. All such clusters share their history up to the first command.
 fn after(commands: &[&str]) -> Rig {
@@ -97,16 +97,42 @@ fn the_beacon_of_a_running_osd_reveals_that_the_monitors_are_behind() {
 }
 
 fn rebuilt(monitor: &Rig, osds: &[&Rig]) -> types::Result<State> {
+    rebuilt_from(monitor, monitor.states[0].clone(), osds, MapGap::Refuse)
+}
+
+fn rebuilt_from(monitor: &Rig, backup: State, osds: &[&Rig], gap: MapGap) -> types::Result<State> {
     let rebuilt = rebuild(Rebuild {
         cluster: monitor.map().cluster,
         histories: osds.iter().map(|osd| osd.states[0].history().unwrap()).collect(),
-        backup: Some(monitor.states[0].clone()),
+        backup: Some(backup),
         group: MonGroup(Uuid::from_random([5; 16])),
         monitors: vec![MonitorEntry { name: "a".to_owned(), address: address(1) }],
         folder: monitor_uuid(50),
         wall_ms: monitor.wall_ms,
+        gap,
     });
     rebuilt.map(|(state, _)| state)
+}
+
+#[test]
+fn a_backup_whose_increments_do_not_reach_the_osds_needs_a_confirmation() {
+    let osd = after(&[]);
+    let monitor = after(&["osd set noout", "osd set noscrub", "config-key set a/b hello"]);
+    let reached = osd.map().epoch;
+    let with_gap = |gap| rebuilt_from(&monitor, monitor.states[0].with_recent_history(0), &[&osd], gap);
+
+    let refusal = with_gap(MapGap::Refuse).unwrap_err().to_string();
+    assert!(refusal.contains(&format!("at most epoch {reached}")), "{refusal}");
+    assert!(with_gap(MapGap::Allow).unwrap().history_base() > reached);
+    let confirmed = with_gap(MapGap::DropNewerMap).unwrap();
+    confirmed.assert_invariants();
+    assert!(confirmed.history_base() <= reached, "the OSD can follow epoch by epoch");
+    assert_eq!(confirmed.map().unwrap().flags, osd.map().flags);
+    assert_eq!(confirmed.keys()["a/b"], "hello");
+
+    // With its increments, the backup needs no confirmation, and its map stays.
+    let whole = rebuilt_from(&monitor, monitor.states[0].clone(), &[&osd], MapGap::DropNewerMap).unwrap();
+    assert_eq!(whole.map().unwrap().flags, monitor.map().flags);
 }
 
 #[test]
