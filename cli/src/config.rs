@@ -82,7 +82,10 @@ pub(crate) fn run_locally(
             }
         }
         ("set" | "get" | "rm", [target, rest @ ..]) => {
-            HostOption::find(&options, rest.first()?)?;
+            let name = rest.first()?;
+            if HostOption::find(&options, name).is_none() {
+                return host::unknown_option(&options, target, name).map(Err);
+            }
             let host = host?;
             let run = |config: Config| host::execute(host, &options, &config.folder, [*verb, *target], rest, console);
             Some(config_of(&command.global).and_then(run))

@@ -153,6 +153,21 @@ fn role_of(target: &str) -> &str {
     target.split_once('.').map_or(target, |(role, _)| role)
 }
 
+/// The error for a name that is not among `options`, if the monitors store no options for the target either.
+pub(super) fn unknown_option(options: &[HostOption], target: &str, name: &str) -> Option<Error> {
+    let role = role_of(target);
+    let names: Vec<&str> =
+        options.iter().filter(|option| option.role == role).map(|option| option.name.as_str()).collect();
+    if names.is_empty() || ["mon", "osd", "mgr"].contains(&role) {
+        return None;
+    }
+    Some(Error::invalid(format!(
+        "invalid option `{name}` for {target}: expected one of {}; `ika config help` lists the options of the whole \
+         cluster, whose target is `global`",
+        names.join(", ")
+    )))
+}
+
 /// The rows of `config dump`.
 pub(super) fn settings(host: &dyn HostSettings, directory: &Path) -> Result<Vec<Setting>> {
     let options = HostOption::all(Some(host));
@@ -311,6 +326,16 @@ mod tests {
         assert!(host.0.borrow().is_empty());
         host.run("set osd osd_discard true").unwrap();
         assert!(host.run("set osd.3 osd_discard false").unwrap_err().message.contains("uses those of its role"));
+    }
+
+    #[test]
+    fn an_unknown_option_of_a_gateway_is_named_and_those_of_osds_go_to_the_monitors() {
+        let options = HostOption::all(Some(&Memory::default()));
+        let error = unknown_option(&options, "s3.a", "region").unwrap();
+        assert!(error.message.starts_with("invalid option `region` for s3.a: expected one of s3_domain;"), "{error}");
+        for target in ["osd.3", "global", "client"] {
+            assert!(unknown_option(&options, target, "log_level").is_none(), "{target}");
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ use super::{announce_ready, begin, crash_directory, current_thread, make_private
 use crate::{
     arguments::mon::{CreateMon, Mon, MonVerb, RebuildMon, RunMon},
     crash_reports,
+    local_cluster::print,
 };
 
 /// Creates or runs a monitor.
@@ -49,21 +50,21 @@ fn rebuild_mon(arguments: &RebuildMon) -> Result<()> {
         accept_unconfirmed_map: arguments.yes_i_really_mean_it,
     }))?;
     make_private(&arguments.data);
-    println!(
-        "created mon.{} in {}; the newest map found has epoch {}, and the new monitors continue at epoch {}",
+    print(&format!(
+        "created mon.{} in {}; the newest map found has epoch {}, and the new monitors continue at epoch {}\n\
+         compared with the maps of {} OSD(s)\n",
         arguments.id,
         arguments.data.display(),
         rebuilt.found,
-        rebuilt.begins
-    );
-    println!("compared with the maps of {} OSD(s)", rebuilt.osds);
+        rebuilt.begins,
+        rebuilt.osds
+    ))?;
     if rebuilt.survivor_was_behind {
         eprintln!("warning: the surviving monitor missed recent changes; check `ika auth ls` and `ika config-key ls`");
     }
-    println!(
-        "start this monitor, then move the other monitors' directories aside and recreate them with `ika mon create --join`"
-    );
-    Ok(())
+    print(
+        "start this monitor, then move the other monitors' directories aside and recreate them with `ika mon create --join`\n",
+    )
 }
 
 /// The content of the newest of these backups. An unreadable one is an error only if all are.
@@ -98,8 +99,7 @@ fn create_mon(arguments: &CreateMon) -> Result<()> {
         address,
         beginning: if arguments.join { mon::Beginning::Joins } else { mon::Beginning::Founds(members) },
     })?;
-    println!("created mon.{} in {}", arguments.id, arguments.data.display());
-    Ok(())
+    print(&format!("created mon.{} in {}\n", arguments.id, arguments.data.display()))
 }
 
 fn run_mon(arguments: &RunMon) -> Result<()> {

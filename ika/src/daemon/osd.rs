@@ -17,6 +17,7 @@ use crate::{
     },
     crash_reports,
     exit_watcher::{self, ExitWatcher},
+    local_cluster::print,
 };
 
 /// Creates or runs an OSD.
@@ -44,8 +45,7 @@ fn create_osd(arguments: &CreateOsd) -> Result<()> {
         size: arguments.size,
         store: StoreOptions::default(),
     })?;
-    println!("created osd.{} in {}", arguments.daemon.id, arguments.daemon.data.display());
-    Ok(())
+    print(&format!("created osd.{} in {}\n", arguments.daemon.id, arguments.daemon.data.display()))
 }
 
 fn prepare_osd(arguments: &PrepareOsd) -> Result<()> {
@@ -56,7 +56,7 @@ fn prepare_osd(arguments: &PrepareOsd) -> Result<()> {
     if !osd::is_created(&data) {
         let (cluster, uuid) = (config.cluster, Some(OsdUuid(arguments.uuid)));
         osd::create(&CreateSettings { cluster, id, uuid, data, size: None, store: StoreOptions::default() })?;
-        println!("created osd.{id} in {}", arguments.data.display());
+        print(&format!("created osd.{id} in {}\n", arguments.data.display()))?;
     }
     Ok(())
 }

@@ -45,7 +45,10 @@ pub(crate) fn answer(
         report["explanation"] = explanation.lines().collect();
     }
     let mut answer = answer_json(&report);
-    answer.status = sentence(&found, homeless);
+    // An explanation may announce data that moves between pools, which the comparison of placements does not count.
+    let is_explained_alone = explanation.is_some() && found.pgs_moved == 0 && homeless == 0;
+    answer.status =
+        if is_explained_alone { "dry run, nothing was changed".to_owned() } else { sentence(&found, homeless) };
     if !outages.is_empty() {
         answer.status += &format!("; client I/O would block: {}", availability::describe(outages));
     }

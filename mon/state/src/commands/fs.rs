@@ -165,7 +165,11 @@ pub(super) fn volume_create(view: &View<'_>, draft: &mut Draft, arguments: &Argu
     let data = pool_for("data_pool", "data", default)?;
     add_file_system(draft, name, [&metadata, &data], arguments)?;
     let has_server = view.memory.mds.alive(view.now, view.map.map()).next().is_some();
-    let advice = if has_server { "" } else { "; start a metadata server with `ika mds run`" };
+    let advice = if has_server {
+        ""
+    } else {
+        "; no metadata server runs yet: a managed host with the role `mds` starts one, or run `ika mds run`"
+    };
     Ok(answer_status(format!("file system '{name}' created{advice}")))
 }
 
