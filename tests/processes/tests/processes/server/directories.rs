@@ -11,6 +11,7 @@ use super::{
 };
 
 mod copies;
+mod erasure;
 mod loss;
 
 #[test]
