@@ -10,6 +10,7 @@ use std::{
     collections::BTreeSet,
     net::SocketAddr,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -65,6 +66,8 @@ pub struct Rebuilt {
     pub osds: usize,
     /// Whether the survivor is known to lack recent changes: an OSD has a newer map or another history, or its store is damaged.
     pub survivor_was_behind: bool,
+    /// The epoch of the backup's or the survivor's map, if that map is newer than those of the OSDs and was not continued.
+    pub dropped: Option<Epoch>,
 }
 
 /// Creates the first monitor of a new generation.
@@ -126,6 +129,8 @@ pub async fn rebuild(settings: RebuildSettings) -> Result<Rebuilt> {
     };
     let found = newest.max(backup.as_ref().map(State::epoch)).unwrap_or(Epoch::ZERO);
 
+    let backup_map = backup.as_ref().and_then(State::map).filter(|map| Some(map.epoch()) > newest).cloned();
+
     let entry = |member: &Member| MonitorEntry { name: member.name.clone(), address: member.address };
     let others = members.iter().filter(|member| *member != own);
     let (folder, group) = (MonUuid(random_uuid()?), MonGroup(random_uuid()?));
@@ -146,7 +151,9 @@ pub async fn rebuild(settings: RebuildSettings) -> Result<Rebuilt> {
         }
         consensus::plant(store, &state, id, own.address)
     })?;
-    Ok(Rebuilt { found, begins: state.epoch(), osds, survivor_was_behind })
+    let is_dropped = |map: &Arc<PublishedMap>| state.checksum_at(map.epoch()).is_some_and(|sum| sum != map.checksum());
+    let dropped = backup_map.filter(is_dropped).map(|map| map.epoch());
+    Ok(Rebuilt { found, begins: state.epoch(), osds, survivor_was_behind, dropped })
 }
 
 fn most_advanced(folders: &[DataFolder]) -> Result<Option<Salvaged>> {

@@ -59,6 +59,9 @@ fn rebuild_mon(arguments: &RebuildMon) -> Result<()> {
         rebuilt.begins,
         rebuilt.osds
     ))?;
+    if let Some(epoch) = rebuilt.dropped {
+        eprintln!("warning: the OSDs' map is continued, so the later map changes up to epoch {epoch} are undone");
+    }
     if rebuilt.survivor_was_behind {
         eprintln!("warning: the surviving monitor missed recent changes; check `ika auth ls` and `ika config-key ls`");
     }

@@ -195,7 +195,7 @@ impl State {
     }
 
     /// The checksum of the map of an epoch, if that map or its increment is kept.
-    pub(crate) fn checksum_at(&self, epoch: Epoch) -> Option<u32> {
+    pub fn checksum_at(&self, epoch: Epoch) -> Option<u32> {
         if epoch == self.epoch() {
             return self.map.as_ref().map(|map| map.checksum());
         }

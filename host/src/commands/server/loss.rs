@@ -125,7 +125,10 @@ pub(super) async fn rebuild_monitor(folder: &mut Folder, launcher: &mut Launcher
     for osd in folder.osds().into_iter().filter(|osd| folder.volumes(*osd).is_none() && is_created(folder, *osd)) {
         arguments.extend(["--from-osds".into(), folder.osd_path(osd).into()]);
     }
-    launcher.create(&monitor, arguments).await.context("rebuild the monitor")
+    // A refusal may advise an option of that command.
+    let command = arguments.join(" ".as_ref());
+    let created = launcher.create(&monitor, arguments).await;
+    created.with_context(|| format!("rebuild the monitor with `ika {}`", command.display()))
 }
 
 /// Fetches the keys if the cluster directory was recreated. The host's own key comes last, and marks the end.
