@@ -34,7 +34,7 @@ use crate::{
 
 /// How long a bucket's first record waits for others.
 const BATCH_AGE: Duration = Duration::from_secs(5);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Bytes after which a batch is written early.
 const BATCH_BYTES: usize = 4 << 20;
 /// Bytes of all waiting records. Further records are dropped.

@@ -13,7 +13,7 @@ use platform::Repeating;
 use s3_store::{objects::records::random, timers::within};
 use serde::Serialize;
 use telemetry::{CounterBy, MetricRegistry, clock::wall_clock_milliseconds};
-use tokio::{sync::watch, task::JoinSet};
+use tokio::{sync::watch, task::JoinSet, time::Instant};
 use types::{Backoff, Seed};
 
 /// The pause after a first failure. It doubles with each further failure in a row.
@@ -21,13 +21,15 @@ const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// How long a shutdown waits for running work before it cancels the work.
 pub(crate) const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+/// Idle pauses end at multiples of this period, so that all workers of a gateway share their wake-ups.
+const BEAT: Duration = Duration::from_millis(500);
 
 /// When a worker needs its next step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Progress {
     /// At once.
     Busy,
-    /// After this pause.
+    /// After this pause, or up to half a second earlier.
     Idle(Duration),
     /// After the shortest back-off. One of many tasks failed, which must not slow down the others.
     TaskFailed(Error),
@@ -113,8 +115,9 @@ pub struct Supervisor {
 impl Supervisor {
     pub fn start(workers: Vec<Box<dyn Worker>>, statuses: &Statuses) -> Self {
         let (running, stop) = watch::channel(());
-        let tasks = workers.into_iter().map(|worker| supervise(worker, statuses.clone(), stop.clone())).collect();
-        Self { tasks, running }
+        let started = Instant::now();
+        let tasks = workers.into_iter().map(|worker| supervise(worker, statuses.clone(), stop.clone(), started));
+        Self { tasks: tasks.collect(), running }
     }
 
     /// Lets each worker end its step and finish.
@@ -124,7 +127,13 @@ impl Supervisor {
     }
 }
 
-async fn supervise(mut worker: Box<dyn Worker>, statuses: Statuses, mut stop: watch::Receiver<()>) {
+/// Shortens a pause so that it ends at the last beat within it, if there is one.
+fn to_beat(pause: Duration, started: Instant) -> Duration {
+    let excess = Duration::from_nanos_u128((started.elapsed() + pause).as_nanos() % BEAT.as_nanos());
+    if excess < pause { pause - excess } else { pause }
+}
+
+async fn supervise(mut worker: Box<dyn Worker>, statuses: Statuses, mut stop: watch::Receiver<()>, started: Instant) {
     let name = worker.name();
     let mut repeating = Repeating::new(format!("run the background worker `{name}`"), BACKOFF_MIN);
     loop {
@@ -143,6 +152,10 @@ async fn supervise(mut worker: Box<dyn Worker>, statuses: Statuses, mut stop: wa
         if repeating.finish(verdict).is_none() {
             statuses.errors.with(name).increment();
         }
+        let outcome = outcome.map(|progress| match progress {
+            Progress::Idle(pause) => Progress::Idle(to_beat(pause, started)),
+            other => other,
+        });
         let Some(wait) = statuses.update(name, |status| status.record(outcome)) else { return };
         repeating.reschedule(wait);
         tokio::select! {
@@ -193,6 +206,35 @@ mod tests {
         supervisor.shutdown().await;
         let status = &statuses.list()["flaky"];
         assert_eq!((status.state, status.errors, status.last_error.as_deref()), ("stopped", 3, Some("failure 3")));
+    }
+
+    /// Records when its steps begin. Each takes the first duration, and requests a pause of the second.
+    struct Periodic(Duration, Duration, Arc<Mutex<Vec<Instant>>>);
+
+    impl Worker for Periodic {
+        fn name(&self) -> &'static str {
+            "periodic"
+        }
+
+        fn work(&mut self) -> BoxFuture<'_, Result<Progress>> {
+            self.2.lock().unwrap().push(Instant::now());
+            Box::pin(pause(self.0).map(|()| Ok(Progress::Idle(self.1))))
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_workers_wake_together_and_never_late() {
+        let steps = Arc::<Mutex<Vec<Instant>>>::default();
+        let workers = [(3, 500), (7, 1000), (11, 1000), (130, 2000)].map(|(step, idle)| {
+            Box::new(Periodic(Duration::from_millis(step), Duration::from_millis(idle), Arc::clone(&steps))) as _
+        });
+        let supervisor = Supervisor::start(workers.into(), &Statuses::new(&MetricRegistry::new("test")));
+        pause(Duration::from_millis(9900)).await;
+        supervisor.shutdown().await;
+        let mut steps = steps.lock().unwrap();
+        assert_eq!(steps.len(), 20 + 10 + 10 + 5);
+        steps.dedup();
+        assert_eq!(steps.len(), 20);
     }
 
     #[test]
