@@ -35,8 +35,8 @@ const SCATTERED_READS_MIN: usize = 4;
 const RUNS_MIN: usize = 3;
 /// 512 KiB, so that 4 MiB take at most eight device reads.
 const RUN_UNITS_GOOD: usize = 128;
-/// Direct runs on their way to the device from which nothing is rewritten. Each rewrite holds the buffer of its read.
-const PENDING_RUNS_MAX: usize = 16;
+/// Nothing is rewritten while this many direct runs or rewrites wait for the device. Each rewrite holds the buffer of its read.
+const PENDING_MAX: usize = 16;
 
 /// The index ranges of `units` that each rewrite puts into one run.
 fn plan_rewrites(units: &[Unit], shared: &SharedUnits) -> Vec<Vec<Range<usize>>> {
@@ -72,7 +72,9 @@ impl State {
             && !self.database_full
             // A change that is being prepared may have loaded the object's old segments.
             && self.is_prepared()
-            && self.pending_runs.len() < PENDING_RUNS_MAX
+            && self.pending_runs.len() < PENDING_MAX
+            // Only a rewrite has no callback.
+            && self.journal_queue.iter().filter(|record| record.done.is_none()).count() < PENDING_MAX
     }
 }
 

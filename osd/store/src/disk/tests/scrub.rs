@@ -166,6 +166,21 @@ fn a_scrub_makes_an_image_two_device_reads_while_a_snapshot_shares_its_blocks() 
 }
 
 #[test]
+fn few_rewrites_wait_for_a_journal_that_is_held_up() {
+    let store = Store::new(32 << 20);
+    let images = (10..50).step_by(2);
+    for image in images.clone() {
+        store.write(image, 0, vec![1; 256 << 10].into());
+        store.commit(StoreOp::Clone { source: object(image), target: object(image + 1) });
+    }
+    for block in [5, 15, 25, 35, 45] {
+        images.clone().for_each(|image| store.write(image, block * 4096, vec![2; 4096].into()));
+    }
+    images.for_each(|image| _ = store.engine.read(&scrub_read(image)).unwrap());
+    assert_eq!(store.engine.state().journal_queue.len(), 16);
+}
+
+#[test]
 fn a_crash_while_blocks_are_gathered_loses_nothing() {
     let (device, keys) = formatted(12 << 20);
     let tape = Tape::new(device.content(), keys.content());
