@@ -86,13 +86,24 @@ fn has_kind(error: &anyhow::Error, kind: ErrorKind) -> bool {
     error.downcast_ref::<client::Error>().is_some_and(|error| error.kind == kind)
 }
 
+/// Closes the agent's connection when its duties end. A server starts them again after its address has changed.
+struct Disconnect<'a>(&'a Agent);
+
+impl Drop for Disconnect<'_> {
+    fn drop(&mut self) {
+        self.0.set_cluster(None);
+    }
+}
+
 /// Keeps the agent connected, and wakes the duties after each change on the monitors. It never returns.
 pub(super) async fn follow_monitors(agent: &Agent) {
     let mut duty = agent.duty("follow the monitors", SYNC_INTERVAL);
     let mut last: Option<(AgentConnection, MonitorState)> = None;
+    let _disconnect = Disconnect(agent);
     loop {
         agent.set_cluster(last.as_ref().map(|(connection, _)| connection.cluster.clone()));
         duty.tick().await;
+        let was_connected = last.is_some();
         let once = async {
             let (connection, before) = match last.take() {
                 Some(last) => last,
@@ -113,7 +124,7 @@ pub(super) async fn follow_monitors(agent: &Agent) {
         last = duty.finish(outcome).flatten();
         if last.is_some() {
             duty.repeat_within(Duration::ZERO);
-        } else if is_denied {
+        } else if is_denied && !was_connected {
             // A new keyring is an event.
             duty.repeat_within(REPLY_TIMEOUT);
         }
