@@ -23,6 +23,9 @@ use crate::{
     system::monitor_commands::{REPLY_TIMEOUT, query},
 };
 
+/// One attempt of `mon watch`, including the three seconds for which the monitors delay it.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// A connection with the key of a host's agent.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -69,9 +72,11 @@ impl MonitorState {
         let sequence = self.sequence.map(|sequence| sequence.to_string());
         let mut arguments = vec![("kind", "agent"), ("id", host.as_str())];
         arguments.extend(sequence.as_deref().map(|sequence| ("after", sequence)));
-        match query(cluster, "mon watch", &arguments).await {
-            // Monitors before release 5 do not know the command.
-            Err(error) if has_kind(&error, ErrorKind::Invalid) => query(cluster, "mon stat", &[]).await,
+        match query(&cluster.with_timeouts(None, Some(WATCH_TIMEOUT)), "mon watch", &arguments).await {
+            // Monitors before release 5 do not know the command. Slow ones have too little time left after the delay.
+            Err(error) if has_kind(&error, ErrorKind::Invalid) || has_kind(&error, ErrorKind::Retry) => {
+                query(cluster, "mon stat", &[]).await
+            }
             state => state,
         }
     }

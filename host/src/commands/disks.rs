@@ -28,6 +28,7 @@ use crate::{
         folder::{Folder, Locked},
         plan::{Daemon, simulated_host},
     },
+    startup::sequence::start_agent,
     system::{
         devices::{Survey, canonical, erase_label},
         monitor_commands::{REPLY_TIMEOUT, command, connect},
@@ -293,6 +294,10 @@ async fn start_replacement(
     create_and_start(launcher, folder, cluster, &[new]).await;
     wait_for_osds(launcher, folder, cluster).await?;
     launcher.report.check()?;
+    // With restarts off, the agent has ended if the old OSD was the host's last daemon.
+    if folder.managed().is_none() {
+        start_agent(folder, launcher).await?;
+    }
     Ok(new)
 }
 

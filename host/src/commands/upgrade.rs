@@ -211,13 +211,13 @@ pub async fn upgrade_directory(
         drop(folder);
         wait_until(say, async || obstacle_to_serving(cluster, &step, before).await).await?;
     }
-    // The agent follows only a program that is installed at the path of its own.
+    // An earlier release has started no agent, and an agent follows only a program that is installed at its own path.
+    let folder = Folder::open(data)?;
     let agent = Daemon::agent().name;
-    if RunningProcess::find(&seen.run_path(&agent))?.is_some_and(|process| process.is_outdated(program)) {
-        let folder = Folder::open(data)?;
+    if RunningProcess::find(&folder.run_path(&agent))?.is_some_and(|process| process.is_outdated(program)) {
         stop_selected(&folder, |name| name == agent).await?;
-        start_agent(&folder, &mut Launcher::new(program, say)).await?;
     }
+    start_agent(&folder, &mut Launcher::new(program, say)).await?;
     Ok(restarted)
 }
 

@@ -79,7 +79,12 @@ pub fn daemon_names(path: &Path) -> Result<Vec<String>> {
 pub(crate) async fn stop_selected(folder: &Folder, selected: impl Fn(&str) -> bool) -> Result<usize> {
     let stage_of = |role: Role| if role.is_service() { 0 } else { 1 + u8::from(role == Role::Mon) };
     let (mut stopped, mut stubborn) = (0, Vec::new());
-    stop_group(folder, unlisted_agent(folder).filter(|agent| selected(&agent.name)).as_slice(), &mut stubborn).await?;
+    let agent = unlisted_agent(folder).filter(|agent| selected(&agent.name));
+    let agents = stop_group(folder, agent.as_slice(), &mut stubborn).await?;
+    // It counts only for `ika down --only host.agent`.
+    if !daemons(folder).iter().any(|daemon| selected(&daemon.name)) {
+        stopped += agents;
+    }
     for stage in 0..3 {
         let mut group = daemons(folder);
         group.retain(|daemon| stage_of(daemon.role) == stage && selected(&daemon.name));

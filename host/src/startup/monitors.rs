@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail};
 use client::Cluster;
 
 use crate::{
@@ -13,6 +13,7 @@ use crate::{
     },
     directory::{
         folder::Folder,
+        labels::{BACKUP_FILE, BACKUPS_DIRECTORY},
         plan::{Daemon, Role, create_mon_arguments, is_monitor_created},
     },
     system::monitor_commands::command,
@@ -51,11 +52,15 @@ pub(crate) async fn start_members(folder: &Folder, launcher: &mut Launcher<'_>) 
 pub(crate) async fn create_missing_monitors(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<()> {
     let mut missing = monitors(folder);
     missing.retain(|mon| !is_monitor_created(folder, mon));
-    ensure!(
-        missing.len() < folder.monitors().count(),
-        "{} has lost the data directories of all its monitors; `ika mon rebuild` recreates one from the OSDs",
-        folder.path().display()
-    );
+    if missing.len() == folder.monitors().count() {
+        let backup = folder.path().join(BACKUPS_DIRECTORY).join(BACKUP_FILE);
+        let advice = format!("; add `--from-backup {}` to keep the keys", backup.display());
+        bail!(
+            "{} has lost the data directories of all its monitors; `ika mon rebuild` recreates one from the OSDs{}",
+            folder.path().display(),
+            if backup.exists() { advice.as_str() } else { "" }
+        );
+    }
     for mon in missing {
         if let Err(error) = create_monitor(folder, launcher, &mon, false).await {
             launcher.fail(&mon.name, error);
