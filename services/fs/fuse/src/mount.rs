@@ -76,7 +76,9 @@ impl Mount {
         };
         let device = Arc::new(device);
         let features = negotiate(&device, options)?;
-        if let Err(error) = readahead::enlarge(&directory) {
+        if !options.bypasses_caches
+            && let Err(error) = readahead::enlarge(&directory)
+        {
             tracing::info!(%error, "the mount keeps the kernel's default readahead");
         }
         let connection = Connection { features, device, records, takeovers: 0, root: fs.root() };

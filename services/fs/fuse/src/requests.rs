@@ -26,6 +26,9 @@ use crate::{
     standby::Connection,
 };
 
+/// Returns how long the kernel may cache attributes, and records that it does.
+type Cache = fn(&FileSystem, &Attr) -> Duration;
+
 pub(crate) struct Requests {
     pub fs: FileSystem,
     pub notices: Arc<Notices>,
@@ -90,7 +93,7 @@ impl Requests {
             Call::GetAttr => {
                 let attr = fs.getattr_for_kernel(id).await?;
                 self.note_wakeup(&attr, header.thread);
-                Ok(replies::attributes(&self.describe(node, attr, fs.cache_attributes(&attr))?))
+                Ok(replies::attributes(&self.describe(node, attr, Some(FileSystem::cache_attributes))?))
             }
             Call::SetAttr { mut changes, handle, clears_set_id } => {
                 let is_empty = changes == SetAttr::default();
@@ -103,8 +106,8 @@ impl Requests {
                 let truncation = changes.size.map(|_| fs.start_truncation(id));
                 let attr = Box::pin(fs.setattr(id, &changes, handle, caller)).await?;
                 self.note_wakeup(&attr, header.thread);
-                let validity = if truncation.is_some() { Duration::ZERO } else { fs.cache_changed_attributes(&attr) };
-                let inode = self.describe(node, attr, validity)?;
+                let cache = truncation.is_none().then_some::<Cache>(FileSystem::cache_changed_attributes);
+                let inode = self.describe(node, attr, cache)?;
                 let reply = replies::attributes(&inode);
                 let Some(truncation) = truncation else { return Ok(reply) };
                 Ok(truncation.finish(reply, inode.attr.size))
@@ -188,9 +191,9 @@ impl Requests {
         }
     }
 
-    fn describe(&self, node: u64, attr: Attr, validity: Duration) -> Result<Described> {
+    fn describe(&self, node: u64, attr: Attr, cache: Option<Cache>) -> Result<Described> {
+        let validity = cache.filter(|_| self.may_cache()).map_or(Duration::ZERO, |cache| cache(&self.fs, &attr));
         let (attr, sent) = self.fs.sent_attributes(attr);
-        let validity = if self.may_cache() { validity } else { Duration::ZERO };
         Ok(Described { node, number: self.nodes.number(attr.id)?, attr, validity, sent })
     }
 
@@ -198,7 +201,7 @@ impl Requests {
         let child = self.nodes.child(node, attr.id, attr.kind)?;
         self.fs.remember(attr.id, attr.kind);
         name.into_iter().for_each(|name| self.note_name(id, name, Some(attr)));
-        let inode = self.describe(child, attr, self.fs.cache_changed_attributes(&attr))?;
+        let inode = self.describe(child, attr, Some(FileSystem::cache_changed_attributes))?;
         let validity = name.map_or(Duration::ZERO, |name| self.cache_name(id, name, Some(attr)));
         Ok(Body::default().entry(Some(&inode), validity))
     }
@@ -217,7 +220,7 @@ impl Requests {
     /// Adds the result of a lookup, whose reference the library has counted.
     fn found(&self, body: Body, (node, id): (u64, InodeId), name: &[u8], attr: Option<Attr>) -> Result<Body> {
         let describe = |attr: Attr| {
-            self.describe(self.nodes.child(node, attr.id, attr.kind)?, attr, self.fs.cache_attributes(&attr))
+            self.describe(self.nodes.child(node, attr.id, attr.kind)?, attr, Some(FileSystem::cache_attributes))
         };
         let inode = attr.map(describe).transpose()?;
         self.note_name(id, name, attr);
