@@ -332,7 +332,12 @@ async fn purge_when_safe(
         match step {
             Step::MarkOut => bail!(Error::exists(format!("osd.{osd} has been marked in again, so it is not retired"))),
             Step::Stop => {
-                stop_if_running(launcher, &folder, osd).await?;
+                stop_if_running(launcher, &folder, osd).await.with_context(|| {
+                    format!(
+                        "other OSDs have all data of osd.{osd}, but it does not stop; if its disk hangs, detach the \
+                         disk or restart the host, then repeat the command"
+                    )
+                })?;
             }
             Step::AwaitDown | Step::Purge => {}
         }

@@ -18,10 +18,18 @@ fn a_watch_is_held_until_the_state_changes() {
         assert!(sequence_of(&operator.ask(request).await) <= awaited);
         assert!(begun.elapsed() >= Duration::from_secs(3), "an unchanged state delays the reply");
 
-        let known = sequence_of(&operator.command("mon stat").await);
-        let watch = operator.request(&format!("mon watch agent a {known}"));
-        let change = operator.request("config-key set host/a/request {}");
-        let (reply, _) = tokio::join!(operator.ask(watch), operator.ask(change));
-        assert!(sequence_of(&reply) > known, "the reply has the change");
+        // A busy machine can delay one reply, but without the wake-up each takes the whole timeout.
+        for attempt in 1.. {
+            let known = sequence_of(&operator.command("mon stat").await);
+            let watch = operator.request(&format!("mon watch agent a {known}"));
+            let change = operator.request(&format!("config-key set host/a/request {attempt}"));
+            let begun = Instant::now();
+            let (reply, _) = tokio::join!(operator.ask(watch), operator.ask(change));
+            if begun.elapsed() < Duration::from_secs(3) {
+                assert!(sequence_of(&reply) > known, "the reply has the change");
+                break;
+            }
+            assert!(attempt < 5, "a change does not end the watch");
+        }
     });
 }

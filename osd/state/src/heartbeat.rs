@@ -22,7 +22,7 @@ const PEERS_MIN: usize = 10;
 /// the data of their session.
 const PADDED_EVERY: u64 = 32;
 /// A link is reported from this many slow heartbeats on. A restart or a pause causes one.
-const SLOW_PINGS_MIN: u32 = 3;
+const SLOW_PINGS_MIN: u32 = 2;
 /// A link without a slow heartbeat for this long has recovered.
 const LINK_RECOVERED_AFTER: Duration = Duration::from_secs(20);
 

@@ -8,8 +8,8 @@ use std::{collections::VecDeque, time::Duration};
 use types::Time;
 use wire::{FaultReport, SlowLink};
 
-/// If scheduling makes a heartbeat slow, one of its two ends was delayed for at least this long.
-const DELAY_MIN: Duration = SlowLink::SLOW_PING.checked_div(2).expect("the divisor is not zero");
+/// A heartbeat waits for three wake-ups, so a round that begins this late shows that scheduling can make it slow.
+const LATE_MIN: Duration = SlowLink::SLOW_PING.checked_div(3).expect("the divisor is not zero");
 /// The manager calls no device slow that costs less.
 const COST_DOUBTED_FROM: Duration = Duration::from_millis(5);
 /// The store's threads wait for a CPU too, so a request can be delayed for this multiple of the worker's wait.
@@ -21,8 +21,16 @@ pub(crate) struct Starvation {
     round_wait: Duration,
     /// The wait for a CPU since the device's cost was last measured.
     cost_wait: Duration,
-    /// The end of each delayed round and its wait for a CPU, oldest first.
-    delayed: VecDeque<(Time, Duration)>,
+    /// Oldest first.
+    delayed: VecDeque<Round>,
+}
+
+#[derive(Debug)]
+struct Round {
+    end: Time,
+    is_late: bool,
+    /// The wait for a CPU beyond [`SlowLink::SLOW_PING`]. A busy worker has many short waits, which delay nothing much.
+    long_wait: Duration,
 }
 
 impl Starvation {
@@ -34,16 +42,17 @@ impl Starvation {
     /// A round also begins `late` if the worker was stopped or blocked. That delays heartbeats, but does not excuse
     /// the device, which may be the cause.
     pub fn end_round(&mut self, now: Time, late: Duration) {
-        while self.delayed.pop_front_if(|(end, _)| now.since(*end) >= FaultReport::WINDOW).is_some() {}
-        let wait = std::mem::take(&mut self.round_wait);
-        if wait.max(late) >= DELAY_MIN {
-            self.delayed.push_back((now, wait));
+        while self.delayed.pop_front_if(|round| now.since(round.end) >= FaultReport::WINDOW).is_some() {}
+        let long_wait = std::mem::take(&mut self.round_wait).saturating_sub(SlowLink::SLOW_PING);
+        let is_late = late >= LATE_MIN;
+        if is_late || !long_wait.is_zero() {
+            self.delayed.push_back(Round { end: now, is_late, long_wait });
         }
     }
 
     pub fn describe(&self, report: &mut FaultReport) {
-        report.delayed_rounds = u32::try_from(self.delayed.len()).unwrap_or(u32::MAX);
-        report.cpu_wait = self.delayed.iter().map(|(_, wait)| *wait).sum();
+        report.delayed_rounds = self.delayed.iter().map(|round| u32::from(round.is_late)).sum();
+        report.cpu_wait = self.delayed.iter().map(|round| round.long_wait).sum();
     }
 
     /// Returns the device's cost, or zero for "unknown" if it is high and the wait for a CPU can explain the time for
@@ -70,8 +79,8 @@ mod tests {
             starvation.describe(&mut report);
             (report.delayed_rounds, report.cpu_wait.as_millis())
         };
-        assert_eq!(round(1, 99, 99), (0, 0));
-        assert_eq!(round(2, 100, 0), (1, 100));
+        assert_eq!(round(1, 200, 66), (0, 0));
+        assert_eq!(round(2, 300, 67), (1, 100));
         assert_eq!(round(3, 0, 3_000), (2, 100), "a blocked worker has not waited for a CPU");
         assert_eq!(round(62, 0, 0), (1, 0));
         assert_eq!(round(63, 0, 0), (0, 0));

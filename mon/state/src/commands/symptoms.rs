@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use map::{ClusterMap, Weight};
+use map::{ClusterMap, OsdState, Weight};
 use replies::cluster::Finding;
 use types::{EntityName, Error, OsdId, Result, Time};
 use wire::{ClusterDigest, FaultReport, SlowLink, SlowOsd};
@@ -32,10 +32,16 @@ const QUIET_DEVICES_MIN: usize = 2;
 /// A link is named from this many slow heartbeats within the window on. OSDs report links with far fewer, so a cluster
 /// whose links are all near this number has no quiet ones to compare with.
 const SLOW_PINGS_MIN: u32 = 8;
-/// A host is named if its links with most other hosts have this many slow heartbeats together.
-const HOST_SLOW_PINGS_MIN: u32 = 12;
+/// A link with fewer slow heartbeats is quiet.
+const QUIET_PINGS: u32 = 3;
+/// A host is named if its links with most other hosts have this many slow heartbeats together, and per pair of hosts
+/// [`HOST_SLOWER_BY`] times as many as the other links.
+const HOST_SLOW_PINGS_MIN: u64 = 12;
+const HOST_SLOWER_BY: u64 = 4;
 /// The slow heartbeats from which a link counts against its hosts.
 const POOLED_PINGS_MIN: u32 = 2;
+/// A second of waiting for a CPU delays one heartbeat of a link on average. The rest is a margin for chance.
+const PINGS_PER_CPU_SECOND: u32 = 2;
 /// The store's threads wait for a CPU too, so a stall can be this multiple of the wait that an OSD reports.
 const STALL_PER_CPU_WAIT: u32 = 2;
 /// In a large cluster, a host exchanges heartbeats with at least about this many others. Only those links can be quiet.
@@ -150,25 +156,45 @@ pub(crate) fn stalling_devices(view: &View<'_>) -> BTreeMap<OsdId, String> {
     suspects.into_iter().filter_map(describe).collect()
 }
 
-/// The slow heartbeats of a link that the scheduling delays at its two ends do not explain.
+/// The slow heartbeats on each link of an OSD that its own scheduling delays explain.
+fn excused_pings(view: &View<'_>, osd: OsdId) -> u32 {
+    report_of(view, osd).map_or(0, |report| {
+        let by_waits = report.cpu_wait.saturating_mul(PINGS_PER_CPU_SECOND).as_secs();
+        report.delayed_rounds.saturating_add(u32::try_from(by_waits).unwrap_or(u32::MAX))
+    })
+}
+
 fn unexplained_pings(view: &View<'_>, osd: OsdId, link: &SlowLink) -> u32 {
-    let delayed_rounds = |osd: OsdId| report_of(view, osd).map_or(0, |report| report.delayed_rounds);
-    link.slow_pings.saturating_sub(delayed_rounds(osd)).saturating_sub(delayed_rounds(link.peer))
+    link.slow_pings.saturating_sub(excused_pings(view, osd)).saturating_sub(excused_pings(view, link.peer))
 }
 
 /// The hosts whose links with most of the `watched` other hosts are slow. A loss that is too rare to name any one link
-/// shows in their sum.
-fn lossy_hosts<'a>(view: &'a View<'_>, links: &[(OsdId, SlowLink)], watched: usize) -> BTreeSet<&'a str> {
+/// shows in their sum. `other_pairs` counts the pairs of hosts that exchange heartbeats and avoid one host.
+fn lossy_hosts<'a>(
+    view: &'a View<'_>,
+    links: &[(OsdId, SlowLink)],
+    watched: usize,
+    other_pairs: usize,
+) -> BTreeSet<&'a str> {
     let map = view.map.map();
-    let mut slow_pings: BTreeMap<&str, u32> = BTreeMap::new();
+    // For each host, all slow heartbeats and the unexplained ones.
+    let mut sums: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
     for (osd, link) in links {
         for end in [*osd, link.peer] {
-            let sum = slow_pings.entry(host_of(map, end)).or_default();
-            *sum = sum.saturating_add(unexplained_pings(view, *osd, link));
+            let (all, unexplained) = sums.entry(host_of(map, end)).or_default();
+            *all += u64::from(link.slow_pings);
+            *unexplained += u64::from(unexplained_pings(view, *osd, link));
         }
     }
-    let mut hosts = neighbours(map, links);
-    hosts.retain(|host, far| far.len() * 2 > watched && slow_pings[host] >= HOST_SLOW_PINGS_MIN);
+    let total: u64 = links.iter().map(|(_, link)| u64::from(link.slow_pings)).sum();
+    let suspects = links.iter().filter(|(osd, link)| unexplained_pings(view, *osd, link) >= POOLED_PINGS_MIN);
+    let mut hosts = neighbours(map, suspects);
+    hosts.retain(|host, far| {
+        let (all, unexplained) = sums[host];
+        far.len() * 2 > watched
+            && unexplained >= HOST_SLOW_PINGS_MIN
+            && unexplained * other_pairs as u64 >= HOST_SLOWER_BY * (total - all) * watched as u64
+    });
     hosts.into_keys().collect()
 }
 
@@ -183,24 +209,29 @@ fn slow_links(view: &View<'_>) -> Vec<(OsdId, SlowLink)> {
     if links.is_empty() {
         return links;
     }
-    let neighbours = neighbours(map, &links);
+    let neighbours = neighbours(map, links.iter().filter(|(_, link)| link.slow_pings >= QUIET_PINGS));
     let pairs = neighbours.values().map(BTreeSet::len).sum::<usize>() / 2;
     let hosts: BTreeSet<&str> = map.up_osds().map(|(_, state)| state.host.as_str()).collect();
     let others = hosts.len().saturating_sub(1);
     let pairs_without_one = others * others.saturating_sub(1).min(WATCHED_HOSTS) / 2;
-    let stands_out = |osd: OsdId| (pairs - neighbours[host_of(map, osd)].len()) * 2 < pairs_without_one;
-    links.retain(|(osd, link)| unexplained_pings(view, *osd, link) >= POOLED_PINGS_MIN);
-    let lossy_hosts = lossy_hosts(view, &links, others.min(WATCHED_HOSTS));
+    let stands_out = |host: &str| (pairs - neighbours.get(host).map_or(0, BTreeSet::len)) * 2 < pairs_without_one;
+    let lossy_hosts = lossy_hosts(view, &links, others.min(WATCHED_HOSTS), pairs_without_one);
     links.retain(|(osd, link)| {
-        let is_slow_alone = unexplained_pings(view, *osd, link) >= SLOW_PINGS_MIN;
-        let is_suspect = |end: OsdId| stands_out(end) && (is_slow_alone || lossy_hosts.contains(host_of(map, end)));
-        is_suspect(*osd) || is_suspect(link.peer)
+        let slow_pings = unexplained_pings(view, *osd, link);
+        let least = |host: &str| if lossy_hosts.contains(host) { POOLED_PINGS_MIN } else { SLOW_PINGS_MIN };
+        [*osd, link.peer]
+            .map(|end| host_of(map, end))
+            .into_iter()
+            .any(|host| stands_out(host) && slow_pings >= least(host))
     });
     links
 }
 
 /// For each host, the hosts at the other end of these links.
-fn neighbours<'a>(map: &'a ClusterMap, links: &[(OsdId, SlowLink)]) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
+fn neighbours<'a, 'l>(
+    map: &'a ClusterMap,
+    links: impl IntoIterator<Item = &'l (OsdId, SlowLink)>,
+) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
     let mut neighbours: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (osd, link) in links {
         let near = host_of(map, *osd);
@@ -252,6 +283,15 @@ pub(super) fn down_cause(view: &View<'_>, osd: OsdId) -> Option<String> {
     }
 }
 
+/// The OSDs that run but stay down, for `ika why slow`: clients have waited for each of them.
+pub(super) fn kept_down(view: &View<'_>) -> Vec<Finding> {
+    let describe = |(osd, state): (&OsdId, &OsdState)| {
+        let says = format!("osd.{osd} on host {} is down although it runs: {}", state.host, down_cause(view, *osd)?);
+        Some(Finding { says, evidence: Vec::new(), next: format!("ika why osd {osd}") })
+    };
+    view.map.osds.iter().filter(|(_, state)| !state.up).filter_map(describe).collect()
+}
+
 /// What `ika why osd` says about the device and the links of an OSD.
 pub(super) fn findings(view: &View<'_>, osd: OsdId) -> Vec<Finding> {
     let map = view.map.map();
@@ -276,6 +316,16 @@ pub(super) fn findings(view: &View<'_>, osd: OsdId) -> Vec<Finding> {
     if !evidence.is_empty() {
         let says = "the OSD's heartbeats are often slow; a link may be losing packets".to_owned();
         findings.push(Finding { says, evidence, next: "ika why slow".to_owned() });
+    }
+    let excused = excused_pings(view, osd);
+    if excused >= QUIET_PINGS {
+        findings.push(Finding {
+            says: format!(
+                "the OSD is often delayed, as by busy CPUs; this excuses {excused} slow heartbeats a minute on each link"
+            ),
+            evidence: Vec::new(),
+            next: format!("check the load of host {}", host_of(map, osd)),
+        });
     }
     findings
 }

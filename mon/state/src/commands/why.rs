@@ -64,6 +64,7 @@ fn of_slow(view: &View<'_>) -> Vec<Finding> {
     ];
     let mut findings = of_health(view);
     findings.retain(|finding| SLOW.iter().any(|code| finding.says.starts_with(&format!("{code}: "))));
+    findings.extend(super::symptoms::kept_down(view));
     let Some(digest) = view.fresh_digest() else { return findings };
     for osd in digest.osds.iter().filter(|osd| osd.slow_ops > 0) {
         let says =

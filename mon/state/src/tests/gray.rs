@@ -339,6 +339,8 @@ fn the_links_of_a_host_are_judged_together() {
     let mut cluster = Cluster::new();
     report_links(&mut cluster, |osd, peer| if osd == 3 { [3, 4, 4][peer as usize] } else { 0 });
     assert!(!cluster.ask("health detail").contains("OSD_SLOW_PING_TIME_BACK"));
+    report_links(&mut cluster, |osd, _| if osd == 3 { 4 } else { 2 });
+    assert!(!cluster.ask("health detail").contains("OSD_SLOW_PING_TIME_BACK"), "all links have begun to lose packets");
     report_links(&mut cluster, |osd, _| if osd == 3 { 4 } else { 0 });
     assert!(cluster.ask("health detail").contains("often slow to and from h3\""));
     report_links(&mut cluster, |osd, peer| {
@@ -359,6 +361,7 @@ fn an_osd_that_waits_for_a_cpu_is_not_blamed_on_its_links_or_its_device() {
     let slow_pings = |osd, peer| if osd == 3 || peer == 3 { 20 } else { 0 };
     report_delayed_links(&mut cluster, 19, slow_pings);
     assert!(!cluster.ask("health detail").contains("OSD_SLOW_PING_TIME_BACK"));
+    assert!(cluster.ask("why osd 3").contains("this excuses 19 slow heartbeats"));
     report_delayed_links(&mut cluster, 10, slow_pings);
     assert!(cluster.ask("health detail").contains("often slow to and from h3\""));
     for (cpu_seconds, is_named) in [(3, false), (2, true)] {
@@ -380,7 +383,9 @@ fn health_says_why_a_running_osd_stays_down() {
     assert!(health.contains("osd.3 (host=h3) is down: its large heartbeats get no reply from osd.1 on host h1"));
     report.device_wait = 30 * SECOND;
     cluster.report(3, &report);
-    assert!(cluster.ask("why osd 3").contains("its device has not completed a request for 30 s"));
+    for line in ["why osd 3", "why slow"] {
+        assert!(cluster.ask(line).contains("its device has not completed a request for 30 s"), "{line}");
+    }
     let reply = cluster.rig.ask(admin(), report.to_request());
     assert!(matches!(reply, ControlReply::Failed(error) if error.kind == ErrorKind::Denied));
 }

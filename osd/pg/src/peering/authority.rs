@@ -141,15 +141,15 @@ impl PeeringHandler<'_> {
     }
 
     /// Whether the peer's primary affinity is 0, as that of an OSD with a slow device. Before release 5 a temporary
-    /// set ignores the affinity, and primaries that choose differently would alternate.
+    /// set ignores the affinity.
     pub(super) fn is_avoided(&self, osd: OsdId) -> bool {
         let map = &self.view.map;
         map.osds.get(&osd).is_some_and(|state| state.primary_affinity == map::Weight::ZERO)
             && map.daemons_support(Release::FIFTH)
     }
 
-    /// The primary while the up primary is backfilled: the authority, unless it is avoided and another member has all
-    /// of its own objects.
+    /// The primary while the up primary is backfilled: the authority, unless it is avoided and another member has the
+    /// same log and no missing object. That member then chooses itself as the authority, so the primary stays.
     ///
     /// Unlike Ceph: a draining OSD would otherwise serve the reads and the backfill.
     fn temporary_primary(&self, authority: PeerId) -> PeerId {
@@ -157,10 +157,13 @@ impl PeeringHandler<'_> {
             return authority;
         }
         let reaches = self.reached_by(authority);
-        let is_complete = |peer| self.info_of(peer).is_some_and(|info| info.last_complete >= info.last_update);
+        let log = |peer| self.info_of(peer).map(|info| (info.log_tail, info.last_update, info.last_epoch_started));
+        let is_equal = |peer| {
+            log(peer) == log(authority) && self.info_of(peer).is_some_and(|info| info.last_complete >= info.last_update)
+        };
         let interval = &self.view.interval;
         let mut members = std::iter::once(self.view.me).chain(interval.up_peers()).chain(interval.acting_peers());
-        members.find(|peer| !self.is_avoided(peer.osd) && reaches(*peer) && is_complete(*peer)).unwrap_or(authority)
+        members.find(|peer| !self.is_avoided(peer.osd) && reaches(*peer) && is_equal(*peer)).unwrap_or(authority)
     }
 
     /// The acting set of a replicated PG when that log rules.
