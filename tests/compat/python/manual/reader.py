@@ -17,7 +17,7 @@ JOB = re.compile(rf"(?:\w+=(?:'[^']*'|\S*) )*ika ({'|'.join(JOBS)})\b")
 # These commands change nothing. The reader repeats them until they print what the page shows.
 QUERY = re.compile(
     r"ika (status|health|progress|df|why|what-if|durability|forecast|top|tell \S+ ops|affected|protection$|osd (df|dump|pool in-use)"
-    r"|(\S+ ){1,3}(ls|du|show|stat|status)\b)|curl -s |df "
+    r"|(\S+ ){1,3}(ls|du|show|stat|status)\b)|curl -s |df |aws (s3 ls|s3api head-object) "
 )
 WAIT_SECONDS = 300
 # The home directory in the pages.

@@ -61,6 +61,28 @@ SCENES = {
             "ika backup create offsite bucket:photos && aws s3 rm s3://photos/2026/cat.jpg",
         },
     ),
+    "docs/operating/dashboard.md": Scene(
+        FOUR_HOSTS, {"127.0.0.1:8080/": "127.0.0.1:…/"}, {"ika mgr run": "not run: the cluster has a manager"}
+    ),
+    "docs/operating/disaster-recovery.md": Scene(
+        [
+            *(f"ika up --detach --mons 1 --osds 1 --data {data}" for data in ("west", "ika-data")),
+            "for data in west ika-data; do export IKA_CONFIG=~/$data/ika.toml; "
+            "ika osd pool create vms 8 && ika fs volume create home; done",
+            "ika image create vms/disk --size 1G && ika fs subvolume create home ada",
+            "ika job worker",
+        ],
+        {"west.toml": "west/ika.toml", "s3:https://s3.example.com/backups/site1": "~/backups"},
+        {
+            "export AWS_ACCESS_KEY_ID": "setup: head -c 24 /dev/urandom | base64 >passphrase; "
+            "ika remote add safe ~/backups --passphrase-file passphrase && ika backup create safe all",
+            "ika server /srv/ika --restore": "not run: step 9 of the tutorial runs it",
+            "ika backup restore $location --passphrase-file passphrase all": "not run: needs a new cluster",
+            "ika backup resume": "not run: the tutorial runs it",
+            "ika remote add offsite": "not run: needs a new cluster",
+            "export RESTIC_REPOSITORY": "not run: needs restic; backups.py restores with it",
+        },
+    ),
     "docs/operating/erasure-coding.md": Scene(
         [*FOUR_HOSTS, "head -c 40M /dev/urandom >large; aws s3 mb s3://first; aws s3 cp large s3://first/"],
         {"fail node2": "fail host1", "moved 3 versions (28311552 bytes)": "moved …"},
@@ -71,7 +93,24 @@ SCENES = {
         {"ika join --device /dev/nvme0n1": "setup: ika down && rm -r ika-data && ika init --listen 192.0.2.1 --role mon,mgr"},
     ),
     "docs/operating/install.md": Scene(THREE_HOSTS, ONLY_CONSOLE),
+    "docs/operating/migration.md": Scene(
+        [
+            OTHER_SERVICE.replace("USER=other", "USER=admin"),
+            f"{PICTURES}; echo other-secret >secret.txt",
+            "AWS_ACCESS_KEY_ID=admin AWS_SECRET_ACCESS_KEY=other-secret "
+            "aws --endpoint-url http://192.0.2.2:7480 s3 sync pictures s3://photos",
+            *server("first"),
+        ],
+        {"https://old.example.com": "http://192.0.2.2:7480"},
+        {"rbd snap create": "not run: needs Ceph", "rsync": "not run: needs Ceph"},
+    ),
     "docs/operating/monitors.md": Scene(["ika up --detach --mds 0"], ONLY_CONSOLE),
+    "docs/operating/protection.md": Scene(
+        [
+            THREE_HOSTS[0] + " && ika config set global mon_failure_domain_widens_after 5",
+            *THREE_HOSTS[1:],
+        ]
+    ),
     "docs/operating/replace-a-disk.md": Scene(
         [
             *THREE_HOSTS,
@@ -82,6 +121,13 @@ SCENES = {
         ],
         {"$ ika disk": "node2$ ika disk"},
         {"ika disk replace 4 --device /dev/sdd\n": "not compared: shows moments of the recovery"},
+    ),
+    "docs/operating/server.md": Scene(
+        [],
+        {
+            "ika server /srv/ika\n": "ika server /srv/ika --bucket photos\n",
+            "key rm IO27GIHITGOZHXDQI3RA": "key rm $(ika s3 key ls | awk '/photos/ {print $1}')",
+        },
     ),
     "docs/using/s3.md": Scene(
         ["ika up --detach --mons 1 --mds 0", PICTURES, "echo an-old-secret-key >secret.txt"],
@@ -95,9 +141,7 @@ SCENES = {
     "docs/using/s3-encryption.md": Scene(
         [*server("first"), "echo text >report.pdf"], {}, {"vault secrets": "not run: needs vault.example.com"}
     ),
-    "docs/using/s3-iam.md": Scene(
-        server("photos"), {"key rm ACCESS_KEY": "key rm $(ika s3 key ls | awk '/gallery/ {print $1}')"}
-    ),
+    "docs/using/s3-iam.md": Scene(server("photos")),
     "docs/using/s3-integration.md": Scene(
         [
             *server("docs,photos,logs"),
@@ -105,23 +149,24 @@ SCENES = {
             "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=company -keyout ca.key -out company-ca.pem",
         ],
         {},
-        {
-            "topic=": "setup: ika s3 destination allow webhook https://hooks.example.com/s3",
-            "ika s3 import": "not run: needs old.example.com",
-        },
+        {"ika s3 import": "not run: needs old.example.com"},
     ),
-    "docs/using/s3-lifecycle.md": Scene([*FOUR_HOSTS, "aws s3 mb s3://first"]),
+    "docs/using/s3-lifecycle.md": Scene(
+        [*FOUR_HOSTS, PICTURES, "aws s3 mb s3://first && aws s3 sync pictures s3://first"]
+    ),
     "docs/using/s3-replication.md": Scene(
         [
             OTHER_SERVICE,
             "ika up --detach --mons 1 --mds 0",
             'eval "$(ika s3 env --user ada)"; aws s3 mb s3://photos',
             "aws s3api put-bucket-versioning --bucket photos --versioning-configuration Status=Enabled",
+            "AWS_ACCESS_KEY_ID=other AWS_SECRET_ACCESS_KEY=other-secret aws --endpoint-url http://192.0.2.2:7480 "
+            "s3api put-bucket-versioning --bucket photos --versioning-configuration Status=Enabled",
+            "head -c 300K /dev/urandom >cat.jpg",
         ],
         OTHER_KEY | {"https://s3.west.example": "http://192.0.2.2:7480"},
     ),
     "docs/using/s3-versioning.md": Scene(
-        [*server("first"), "aws s3 cp /etc/os-release s3://first/host"],
-        {"MARKER_ID": "$(aws s3api list-object-versions --bucket first --query DeleteMarkers[0].VersionId --output text)"},
+        [*server("first"), "echo 'Hello, ika' >hello.txt; aws s3 cp hello.txt s3://first/"]
     ),
 }
