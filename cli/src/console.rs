@@ -87,6 +87,17 @@ fn cannot_write(error: io::Error) -> Error {
     }
 }
 
+/// The text in single quotes, as one word of a POSIX shell.
+pub fn shell_quote(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// The text as one word of a POSIX shell, in quotes only if it needs them.
+pub fn shell_word(text: &str) -> String {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/+=@".contains(&byte));
+    if is_plain && !text.is_empty() { text.to_owned() } else { shell_quote(text) }
+}
+
 /// The exit code of each kind, as the crate's documentation lists them.
 pub fn exit_code(kind: ErrorKind) -> ExitCode {
     ExitCode::from(match kind {
@@ -99,6 +110,15 @@ pub fn exit_code(kind: ErrorKind) -> ExitCode {
         ErrorKind::Damaged => 8,
         ErrorKind::RefreshMap | ErrorKind::Closed | ErrorKind::Internal => 1,
     })
+}
+
+#[cfg(test)]
+#[test]
+fn a_word_is_quoted_only_if_a_shell_would_change_it() {
+    assert_eq!(
+        ["/srv/ika.toml", "ada l", "it's", ""].map(shell_word),
+        ["/srv/ika.toml", "'ada l'", r"'it'\''s'", "''"]
+    );
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ pub use affected::causes::{PgQuery, query as query_pg};
 pub use arguments::{Format, command, parse_rate, parse_size};
 pub use cli_text::{new_lines as new_log_entries, plain as format_reply, verdict_errno};
 pub use config::HostSettings;
-pub use console::{Console, exit_code};
+pub use console::{Console, exit_code, shell_quote, shell_word};
 pub use monitor::KEY_COMMANDS;
 pub use offline::{ArgumentCheck, CommandTree, unknown_command};
 pub use placement_group::COMMANDS as COMMANDS_OF_GROUPS;

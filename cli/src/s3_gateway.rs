@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::{
     arguments::{Format, S3Arguments, S3BucketCommand, S3Command, S3KeyArguments, S3KeyCommand, S3UserCommand},
-    console::Console,
+    console::{Console, shell_quote},
 };
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -112,7 +112,7 @@ async fn environment(s3: &Administration, user: &str, console: Console) -> Resul
         ("AWS_DEFAULT_REGION", s3::REGION_DEFAULT.to_owned()),
         ("AWS_ENDPOINT_URL", endpoint),
     ];
-    let export = |(name, value): &(&str, String)| format!("export {name}='{}'\n", value.replace('\'', r"'\''"));
+    let export = |(name, value): &(&str, String)| format!("export {name}={}\n", shell_quote(value));
     let plain = || exports.iter().map(export).collect();
     console.show(plain, || exports.iter().map(|(name, value)| ((*name).to_owned(), json!(value))).collect())
 }

@@ -27,7 +27,7 @@ pub fn print_environment(options: &Env) -> Result<()> {
         ("LD_LIBRARY_PATH", prepend(&libraries, "LD_LIBRARY_PATH")?),
         ("PKG_CONFIG_PATH", prepend(&libraries.join("pkgconfig"), "PKG_CONFIG_PATH")?),
     ]);
-    let export = |(name, value): (&&str, &String)| format!("export {name}='{}'\n", value.replace('\'', r"'\''"));
+    let export = |(name, value): (&&str, &String)| format!("export {name}={}\n", cli::shell_quote(value));
     let console = Console { format: options.format };
     Ok(console.show(|| variables.iter().map(export).collect(), || serde_json::json!(variables))?)
 }

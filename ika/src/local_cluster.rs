@@ -221,7 +221,7 @@ fn cluster_summary(started: &Launched) -> String {
     let program = own_program().unwrap_or_else(|_| "ika".into());
     let program = program.display();
     let mut examples = vec![
-        format!("export IKA_CONFIG={}", folder.config_path().display()),
+        export_line(&folder.config_path()),
         format!("{program} status"),
         format!("{program} object -p {DEMO_POOL} put greeting /etc/hostname"),
         format!("{program} object -p {DEMO_POOL} get greeting -"),
@@ -235,6 +235,11 @@ fn cluster_summary(started: &Launched) -> String {
         examples.push(format!("{program} fs volume create home; mkdir mnt; {program} mount home mnt"));
     }
     format!("{text}\nTo try:\n  {}\n", examples.join("\n  "))
+}
+
+/// The shell command that selects a configuration file.
+pub fn export_line(config: &Path) -> String {
+    format!("export IKA_CONFIG={}", cli::shell_word(&config.to_string_lossy()))
 }
 
 /// Writes to standard output. A reader that has gone away is not an error.

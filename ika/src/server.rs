@@ -23,7 +23,7 @@ use crate::{
     daemon::{current_thread, shutdown_signal, start_log},
     end,
     host_options::scheme_of,
-    local_cluster::{own_program, print, row, say},
+    local_cluster::{export_line, own_program, print, row, say},
 };
 use provisioning::Pending;
 use restore::Restore;
@@ -155,7 +155,7 @@ async fn announce(server: &Server) -> Result<()> {
         row(&mut text, name, format_args!("{}://{reachable}{note}", scheme_of(directory, &addresses.host, role)?));
     }
     row(&mut text, "monitors", addresses.monitors.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
-    row(&mut text, "commands", format_args!("export IKA_CONFIG={}", directory.join("ika.toml").display()));
+    row(&mut text, "commands", export_line(&directory.join("ika.toml")));
     print(&text)
 }
 

@@ -6,17 +6,13 @@ use serde_json::{Value, json};
 
 use crate::{
     arguments::s3::S3KeyScope,
-    console::Console,
+    console::{Console, shell_word},
     figures::{self, Side},
 };
 
 /// A line of an environment file. Docker's `--env-file` keeps quotes, so only values that need them have them.
 fn assignment(name: &str, value: &str) -> String {
-    if value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:/+=@".contains(&byte)) {
-        format!("{name}={value}\n")
-    } else {
-        format!("{name}='{}'\n", value.replace('\'', r"'\''"))
-    }
+    format!("{name}={}\n", shell_word(value))
 }
 
 fn scope_value(scope: &KeyScope) -> Value {
