@@ -53,4 +53,6 @@ jobs:
         uses: actions/upload-artifact@v7
         with:
           name: nightly-${{ matrix.step }}
-          path: target/nightly
+          path: |
+            target/nightly
+            target/test-logs

@@ -21,6 +21,12 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/prepare
       - run: ${{ matrix.command }}
+      - if: failure()
+        uses: actions/upload-artifact@v7
+        with:
+          name: logs-${{ strategy.job-index }}
+          path: ~/.cache/ika/ci-logs
+          include-hidden-files: true
 
   build:
     strategy:
