@@ -17,6 +17,8 @@ use crate::{
 };
 
 const IMAGE_BYTES: usize = 4 << 20;
+/// A gap on the device that no read spans.
+const FAR_BYTES: usize = 68 << 10;
 
 /// A device that records the offset of each read.
 struct HardDisk {
@@ -140,10 +142,17 @@ fn the_objects_of_a_chunk_are_read_in_one_sweep_of_the_disk() {
 }
 
 #[test]
-fn a_scrub_makes_an_image_one_device_read_once_its_snapshot_is_gone() {
+fn moved_blocks_that_are_close_on_the_device_need_no_rewrite() {
     let store = Store::with_image(24 << 20);
+    assert_eq!((store.image().1, store.scrub()), (1, 0));
+}
+
+#[test]
+fn a_scrub_makes_an_image_one_device_read_once_its_snapshot_is_gone() {
+    let store = Store::new(24 << 20);
+    store.write_image(60, FAR_BYTES);
     let (data, reads) = store.image();
-    assert_eq!((reads, store.scrub()), (2, 0), "shared blocks stay where they are");
+    assert_eq!(reads, 61);
     store.commit(StoreOp::Remove { object: object(1) });
     assert_eq!([store.scrub(), store.scrub()], [1, 0]);
     assert!(store.image() == (data, 1));
@@ -152,7 +161,7 @@ fn a_scrub_makes_an_image_one_device_read_once_its_snapshot_is_gone() {
 #[test]
 fn a_scrub_makes_an_image_two_device_reads_while_a_snapshot_shares_its_blocks() {
     let store = Store::new(24 << 20);
-    store.write_image(60, 32 << 10);
+    store.write_image(60, FAR_BYTES);
     let (data, reads) = store.image();
     assert_eq!(reads, 61);
     assert_eq!([store.scrub(), store.scrub()], [1, 0]);
@@ -186,7 +195,7 @@ fn a_crash_while_blocks_are_gathered_loses_nothing() {
     let tape = Tape::new(device.content(), keys.content());
     let device = MemoryDevice::recorded(device.content(), Arc::clone(&tape));
     let store = Store::over((device, MemoryKeyValue::recorded(keys.content(), Arc::clone(&tape))));
-    store.write_image(6, 32 << 10);
+    store.write_image(6, FAR_BYTES);
     let contents = |store: &Store| {
         let extent = Extent { offset: 0, length: IMAGE_BYTES as u64 };
         [0, 1, 2].map(|number| store.engine.read(&StoreRead::Data { object: object(number), extent }).unwrap())
