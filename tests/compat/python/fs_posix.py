@@ -609,6 +609,21 @@ class TwoMounts(Case):
         done = threading.Event()
         together((rewrite,), *[(read, self.open(side / "file")) for side in (self.a, self.b)])
 
+    def test_parallel_readers_of_several_pages_see_no_zeros_after_a_truncation(self) -> None:
+        def rewrite() -> None:
+            try:
+                for number in range(100):
+                    (self.a / "file").write_bytes(b"x" * (number * 7919 % 30000 + 1))
+            finally:
+                done.set()
+
+        def read(fd: int) -> None:
+            while not done.is_set():
+                self.assertEqual(os.pread(fd, 65536, 0).count(0), 0)
+
+        done = threading.Event()
+        together((rewrite,), *[(read, self.open(self.b / "file")) for _ in range(4)])
+
     def test_appends_of_a_mebibyte_stay_whole(self):
         def append(side, letter):
             fd = self.open(side / "log", os.O_WRONLY | os.O_CREAT | os.O_APPEND)

@@ -286,24 +286,34 @@ impl Volume {
         let fills_pages = route == Route::Cached;
         let on_arrival = self.lock().mirrors.get(&ino).map(|mirror| (mirror.size_events(), mirror.unapplied_size()));
         let is_held_back = |state: &State| fills_pages && state.kernel(ino, Mirror::is_resizing);
+        let is_too_early = |state: &State, size: u64| {
+            fills_pages && state.kernel(ino, |mirror| mirror.has_lower_short_read(range.start, size))
+        };
+        let mut size = u64::MAX;
         loop {
             let request = fills_pages.then(|| self.register(ino, &range, PageUse::Filling));
-            let resizes = self.until(|state| state.resizes(ino).filter(|_| !is_held_back(state))).await;
+            let may_start = |state: &State| !is_held_back(state) && !is_too_early(state, size);
+            let resizes = self.until(|state| state.resizes(ino).filter(|_| may_start(state))).await;
             let mut lowering = None;
             let start = |state: &mut State, inode: Inode| {
-                if is_held_back(state) {
+                size = inode.size;
+                if is_held_back(state) || is_too_early(state, size) {
                     return Ok(Some(None));
                 }
                 let mut content = state.content(ino, &inode, &range)?;
                 if let Some(request) = &request {
                     let mirror = state.mirrors.entry(ino).or_default();
                     if range.end > inode.size && mirror.may_exceed(inode.size) {
-                        lowering = Some(Lowering::start(self, ino, mirror, inode.size));
+                        let lowering = lowering.insert(Lowering::start(self, ino, mirror, inode.size));
                         // The kernel would ignore the short reply, and show zeros up to its own size. It repeats a
                         // readahead that fails.
-                        if on_arrival.is_none_or(|(events, size)| events != mirror.size_events() || size > inode.size) {
+                        if on_arrival.is_none_or(|(events, sent)| events != mirror.size_events() || sent > size) {
                             return Err(Errno::EINTR);
                         }
+                        lowering.accept(mirror, range.start);
+                    }
+                    if range.start > inode.size {
+                        mirror.note_long_tail();
                     }
                     mirror.remove_request(request.id);
                     content.buffered.extend(mirror.waiting_writes_in(&content.range));

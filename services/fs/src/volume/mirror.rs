@@ -254,6 +254,16 @@ impl Mirror {
         self.lowerings > 0
     }
 
+    /// Whether a read from `offset` has to wait in a file of `size` bytes. The kernel takes the offset of an empty reply
+    /// as the size, and then ignores the short replies for lower offsets.
+    pub fn has_lower_short_read(&self, offset: u64, size: u64) -> bool {
+        offset > size && (self.is_lowering() || self.request_in(&(size..offset), PageUse::Filling).is_some())
+    }
+
+    pub fn note_long_tail(&mut self) {
+        self.has_long_tail = true;
+    }
+
     /// Whether another client has changed the inode within the last second.
     pub fn is_changing_elsewhere(&self, now: Time) -> bool {
         self.recalled_at.is_some_and(|at| now.since(at) < VALIDITY)

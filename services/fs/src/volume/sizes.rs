@@ -49,12 +49,21 @@ pub(super) struct Lowering {
     volume: Arc<Volume>,
     ino: Ino,
     size: u64,
+    /// The size that the kernel takes from a reply beyond the end of the file.
+    sent: SentSize,
 }
 
 impl Lowering {
     pub fn start(volume: &Arc<Volume>, ino: Ino, mirror: &mut Mirror, size: u64) -> Self {
         mirror.start_lowering();
-        Self { volume: Arc::clone(volume), ino, size }
+        Self { volume: Arc::clone(volume), ino, size, sent: SentSize::default() }
+    }
+
+    /// Records that the read from `offset` gets a short reply. Beyond the end, that reply overtakes the other reads.
+    pub fn accept(&mut self, mirror: &mut Mirror, offset: u64) {
+        if offset > self.size {
+            self.sent = mirror.note_sent_size(offset);
+        }
     }
 
     /// Returns the short reply to a read from `offset`. The lease keeps an invalidation from overtaking it.
@@ -180,18 +189,27 @@ impl Volume {
     }
 
     /// Sends the size if the kernel's may be too small. A caller that has locked the last page sets `locks_end`.
-    pub(super) async fn send_size(&self, ino: Ino, lease: &Lease, locks_end: bool) {
-        let (size, _sent) = {
+    pub(super) async fn send_size(self: &Arc<Self>, ino: Ino, lease: &Lease, locks_end: bool) {
+        let (size, kept) = {
             let mut state = self.lock();
             let size = state.outdated_sizes.contains(&ino).then(|| state.settled_size(ino)).flatten();
             let Some(size) = size else { return };
-            (size, state.mirrors.get_mut(&ino).filter(|_| size > 0).map(|mirror| mirror.note_sent_size(size)))
+            let sent = state.mirrors.get_mut(&ino).filter(|_| size > 0).map(|mirror| mirror.note_sent_size(size));
+            (size, (sent, self.hold(&mut state, ino)))
         };
         if let Some(size) = NonZeroU64::new(size) {
-            let patience = if locks_end { PATIENCE } else { NOTICE_MAX };
-            if timeout(patience, self.kernel().raise_size(self.root.sibling(ino), size)).await.is_err() {
+            let notice = timeout(NOTICE_MAX, self.kernel().raise_size(self.root.sibling(ino), size));
+            // The notice keeps the lease, because it may only be late. It must not raise the size after a truncation.
+            let sending = self.runtime.spawn(async move {
+                let is_finished = notice.await.is_ok();
+                drop(kept);
+                is_finished
+            });
+            if !matches!(timeout(if locks_end { PATIENCE } else { NOTICE_MAX }, sending).await, Ok(Ok(true))) {
                 tracing::debug!(ino, "the notice of a size waits for the last page");
             }
+        } else {
+            drop(kept);
         }
         let mut state = self.lock();
         if state.session.generation() == lease.generation {
