@@ -73,7 +73,10 @@ pub(crate) fn plan_boot(
         nonce: boot.nonce,
         host: boot.host.clone(),
     })?;
-    plan_weight(draft, boot, known.as_ref())?;
+    // A restart does not repair a slow device, so its drain continues. Another device takes the ID over without it.
+    if !memory.drains.is_drained(boot.osd) || known.as_ref().is_none_or(|osd| osd.uuid != boot.uuid) {
+        plan_weight(draft, boot, known.as_ref())?;
+    }
     plan_location(draft, boot)?;
     draft.log(LogLevel::Info, format!("osd.{} [{}] on {} boot", boot.osd, boot.address, boot.host));
     memory.osds.insert(boot.osd, Heard { at: now, nonce: boot.nonce, said: None });

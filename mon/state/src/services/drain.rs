@@ -3,7 +3,8 @@
 //! This is the step after `slow.rs` has lowered the primary affinity. The OSD keeps running, and stays in each acting set
 //! until its successor is backfilled. An empty device shows no symptoms, so the OSD is later marked in again as a trial.
 //!
-//! Owns: the timers and the count of drains, which are lost with leadership. The map says which OSD is drained.
+//! Owns: the timers and the count of drains, which are lost with leadership. The map says which running OSD is drained.
+//! Only the leader knows whether an OSD that is down was drained, or was marked out for being down.
 //!
 //! Invariants
 //! 1. At most one OSD is drained.
@@ -35,6 +36,13 @@ const STILL_SLOW_TIMES: u64 = 4;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Drains(BTreeMap<OsdId, Suspect>);
 
+impl Drains {
+    /// Whether the OSD was marked out for its slow device, so that a restart must not mark it in.
+    pub(super) fn is_drained(&self, osd: OsdId) -> bool {
+        self.0.get(&osd).is_some_and(|suspect| suspect.is_drained)
+    }
+}
+
 #[derive(Debug, Clone, Copy)]
 struct Suspect {
     is_drained: bool,
@@ -55,6 +63,10 @@ pub(super) fn former_weight(state: &OsdState) -> Option<Weight> {
     state.weight_before_out.filter(|_| state.up && !state.is_in())
 }
 
+fn is_out_automatically(state: &OsdState) -> bool {
+    !state.is_in() && state.weight_before_out.is_some()
+}
+
 /// Drains a slow OSD, or ends its drain.
 pub(crate) fn plan_drain(drains: &mut Drains, view: &View<'_>, draft: &mut Draft) -> Result<()> {
     let now = view.now;
@@ -63,7 +75,7 @@ pub(crate) fn plan_drain(drains: &mut Drains, view: &View<'_>, draft: &mut Draft
     for osd in passed_over.keys().copied() {
         let Some(state) = draft.map().osds.get(&osd) else { continue };
         let former = former_weight(state);
-        let is_drained = former.is_some();
+        let is_drained = is_out_automatically(state) && (state.up || drains.is_drained(osd));
         let suspect = drains.0.entry(osd).or_insert(Suspect { is_drained, since: now, drains: 0, obstacle: None });
         if suspect.is_drained != is_drained {
             let drains = suspect.drains.saturating_add(is_drained.into());
@@ -137,7 +149,7 @@ fn drain(
     osd: OsdId,
     earlier_drains: u32,
 ) -> Result<Option<&'static str>> {
-    // A failed trial only cancels the backfill onto the OSD. The data is still where it would go.
+    // A failed trial cancels the backfill onto the OSD, so the PGs need not be clean.
     let is_trial = earlier_drains > 0;
     if !are_pgs_ready(view, digest, is_trial) || draft.map().osds.values().any(|state| state.is_in() && !state.up) {
         return Ok(Some("not all PGs are clean"));
@@ -149,7 +161,7 @@ fn drain(
     let checkpoint = draft.checkpoint();
     let weight_before_out = before.osds.get(&osd).map(|state| state.weight);
     draft.change(Change::OsdWeight { osd, weight: Weight::ZERO, weight_before_out })?;
-    let obstacle = placement_obstacle(view, &before, draft, is_trial)?;
+    let obstacle = placement_obstacle(view, &before, draft, osd, is_trial)?;
     if obstacle.is_some() {
         draft.roll_back(checkpoint);
     } else {
@@ -183,7 +195,7 @@ fn cluster_obstacle(
         Some("noout, nobackfill, norebalance or norecover is set")
     } else if digest.slow_osds.len() * slow::SHARE > map.osds.len().max(slow::SHARE) {
         Some("more than a quarter of the devices are slow")
-    } else if passed_over.keys().any(|other| map.osds.get(other).and_then(former_weight).is_some()) {
+    } else if passed_over.keys().any(|other| map.osds.get(other).is_some_and(is_out_automatically)) {
         Some("another OSD is being drained")
     } else if need(view).is_some() {
         Some("an OSD has failed or is nearly full")
@@ -200,6 +212,7 @@ fn placement_obstacle(
     view: &View<'_>,
     before: &ClusterMap,
     draft: &Draft,
+    drained: OsdId,
     is_trial: bool,
 ) -> Result<Option<&'static str>> {
     let (movement, homeless) = dry_run::compare(view, before, draft.map())?;
@@ -207,12 +220,14 @@ fn placement_obstacle(
         return Ok(Some("some replicas or shards would have no OSD"));
     }
     let usages = df::usages(view);
-    let fits = |osd: &OsdId, bytes: u64| {
-        usages.get(osd).is_some_and(|usage| usage.total_bytes > 0 && !is_nearfull(before, usage, bytes))
-    };
+    let usage_of = |osd: &OsdId| usages.get(osd).filter(|usage| usage.total_bytes > 0);
+    // After a trial, only what the OSD has received moves back. The rest is still where it would go.
+    let bytes_max = usage_of(&drained).filter(|_| is_trial).map_or(u64::MAX, |usage| usage.used_bytes);
+    let fits =
+        |osd: &OsdId, bytes: u64| usage_of(osd).is_some_and(|usage| !is_nearfull(before, usage, bytes.min(bytes_max)));
     let all_fit =
         movement.osds.iter().all(|(osd, moved)| moved.arriving.copies == 0 || fits(osd, moved.arriving.bytes));
-    Ok((!all_fit && !is_trial).then_some("another OSD would become nearly full"))
+    Ok((!all_fit).then_some("another OSD would become nearly full"))
 }
 
 /// For each OSD that is drained or cannot be, what ika has done or why it has not.

@@ -56,7 +56,9 @@ pub(crate) fn plan_slow(now: Time, good_since: &mut GoodSince, view: &View<'_>, 
                 continue;
             }
             draft.change(Change::OsdPrimaryAffinity { osd: *osd, affinity: Weight(*affinity) })?;
-            draft.log(LogLevel::Info, format!("osd.{osd} can be primary again: its device is as fast as its peers"));
+            // The OSD may have been idle or down, so its speed is not known.
+            let reason = format!("its device has not been reported as slow for {} min", GOOD_FOR.as_secs() / 60);
+            draft.log(LogLevel::Info, format!("osd.{osd} has its primary affinity again: {reason}"));
         }
     }
     for osd in slow_osds.into_iter().filter(|osd| !before.contains_key(osd)) {
