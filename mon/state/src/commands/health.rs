@@ -365,20 +365,19 @@ fn slow_ops(view: &View<'_>) -> Option<Check> {
 /// Ceph knows no such check: a device that is not dead but far slower than its like slows down everybody who writes to it.
 fn osd_slow_device(view: &View<'_>) -> Option<Check> {
     let map = view.map.map();
-    let line = |slow: &SlowOsd| {
-        let osd = slow.osd;
-        let is_in = map.osds.get(&osd).is_some_and(map::OsdState::is_in);
-        let advice = if is_in {
-            format!("`ika osd out {osd}` moves its data to other OSDs")
-        } else {
-            "it is already out".to_owned()
-        };
-        format!("{}; {advice}", super::symptoms::describe_slow_device(map, slow))
-    };
+    let line = |slow: &SlowOsd| super::symptoms::describe_slow_device(map, slow);
     let slow_osds = view.fresh_digest().into_iter().flat_map(|digest| &digest.slow_osds);
     let mut lines: BTreeMap<_, _> = slow_osds.map(|slow| (slow.osd, line(slow))).collect();
     lines.extend(super::symptoms::stalling_devices(view));
-    for (osd, step) in crate::services::drain::describe(view) {
+    let steps = crate::services::drain::describe(view);
+    for (osd, line) in &mut lines {
+        if map.osds.get(osd).is_some_and(map::OsdState::is_in) {
+            *line = format!("{line}; `ika osd out {osd}` moves its data to other OSDs");
+        } else if !steps.contains_key(osd) {
+            line.push_str("; it is already out");
+        }
+    }
+    for (osd, step) in steps {
         lines.entry(osd).and_modify(|line| *line = format!("{line}; {step}")).or_insert(step);
     }
     let detail: Vec<String> = lines.into_values().collect();

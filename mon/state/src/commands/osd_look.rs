@@ -181,7 +181,9 @@ pub(super) fn find(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnsw
 }
 
 pub(super) fn perf(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    let rows = view.fresh_digest().into_iter().flat_map(|digest| &digest.osds).map(|osd| {
+    let reported = view.fresh_digest().into_iter().flat_map(|digest| &digest.osds);
+    // An OSD that is down commits nothing, and would look like the fastest.
+    let rows = reported.filter(|osd| view.map.is_up(osd.osd)).map(|osd| {
         let microseconds = osd.commit_latency_microseconds;
         // As with BlueStore: what is committed is applied.
         PerfInfo {

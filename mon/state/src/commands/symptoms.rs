@@ -143,7 +143,7 @@ pub(crate) fn stalling_devices(view: &View<'_>) -> BTreeMap<OsdId, String> {
         }
         let evidence = format!(
             "the device of osd.{osd} on host {} stalled {} times in the last {} s, for {} s in all and for up to {} ms, \
-             while {quiet} comparable devices never did{}; `ika osd out {osd}` moves its data to other OSDs",
+             while {quiet} comparable devices never did{}",
             host_of(map, osd),
             report.stalls,
             FaultReport::WINDOW.as_secs(),
@@ -267,13 +267,35 @@ pub(super) fn check_links(view: &View<'_>) -> Option<Check> {
     Some(Check::new("OSD_SLOW_PING_TIME_BACK", Severity::Warning, summary, detail))
 }
 
+/// The evidence that the device of an OSD hangs, whether the OSD is up or down.
+fn hang(view: &View<'_>, osd: OsdId) -> Option<String> {
+    let wait = report_of(view, osd)?.device_wait;
+    (!wait.is_zero()).then(|| format!("its device has not completed a request for {} s", wait.as_secs()))
+}
+
+/// The next step for a device that is slow or hangs. Only its host knows the device's path.
+pub(super) fn replacement_advice(map: &ClusterMap, osd: OsdId) -> String {
+    format!("on host {}, `ika disk ls` shows the device, and `ika disk replace {osd}` replaces it", host_of(map, osd))
+}
+
+/// The next step for the cause that [`down_cause`] gives.
+pub(super) fn down_advice(view: &View<'_>, osd: OsdId) -> String {
+    let map = view.map.map();
+    let host = host_of(map, osd);
+    if hang(view, osd).is_some() {
+        format!("check the kernel log and the cable; {}", replacement_advice(map, osd))
+    } else if report_of(view, osd).is_some_and(|report| !report.unreachable.is_empty()) {
+        format!("compare the MTU of host {host}, its peers and the switch ports; the OSD boots when it gets replies")
+    } else {
+        format!("check the OSD's log on host {host}; the OSD boots when the hold-down ends")
+    }
+}
+
 /// Why an OSD stays down although its process runs.
 pub(super) fn down_cause(view: &View<'_>, osd: OsdId) -> Option<String> {
     let map = view.map.map();
     match report_of(view, osd) {
-        Some(report) if !report.device_wait.is_zero() => {
-            Some(format!("its device has not completed a request for {} s", report.device_wait.as_secs()))
-        }
+        _ if let Some(cause) = hang(view, osd) => Some(cause),
         Some(report) if !report.unreachable.is_empty() => {
             let name = |peer: &OsdId| format!("osd.{peer} on host {}", host_of(map, *peer));
             let peers: Vec<String> = report.unreachable.iter().map(name).collect();
@@ -283,39 +305,50 @@ pub(super) fn down_cause(view: &View<'_>, osd: OsdId) -> Option<String> {
     }
 }
 
-/// The OSDs that run but stay down, for `ika why slow`: clients have waited for each of them.
-pub(super) fn kept_down(view: &View<'_>) -> Vec<Finding> {
+/// The OSDs that hang, or that run but stay down, for `ika why slow`: clients have waited for each of them.
+pub(super) fn stuck_osds(view: &View<'_>) -> Vec<Finding> {
     let describe = |(osd, state): (&OsdId, &OsdState)| {
-        let says = format!("osd.{osd} on host {} is down although it runs: {}", state.host, down_cause(view, *osd)?);
+        let says = if state.up {
+            format!("osd.{osd} on host {} is up, but {}", state.host, hang(view, *osd)?)
+        } else {
+            format!("osd.{osd} on host {} is down although it runs: {}", state.host, down_cause(view, *osd)?)
+        };
         Some(Finding { says, evidence: Vec::new(), next: format!("ika why osd {osd}") })
     };
-    view.map.osds.iter().filter(|(_, state)| !state.up).filter_map(describe).collect()
+    view.map.osds.iter().filter_map(describe).collect()
 }
 
 /// What `ika why osd` says about the device and the links of an OSD.
 pub(super) fn findings(view: &View<'_>, osd: OsdId) -> Vec<Finding> {
     let map = view.map.map();
     let mut findings = Vec::new();
+    let is_in = map.osds.get(&osd).is_some_and(OsdState::is_in);
+    let mark_out = if is_in { format!("ika osd out {osd}") } else { String::new() };
     if let Some(evidence) = stalling_devices(view).remove(&osd) {
         let says = "the OSD's device stalls, which delays all writes to its PGs".to_owned();
-        findings.push(Finding { says, evidence: vec![evidence], next: format!("ika osd out {osd}") });
+        findings.push(Finding { says, evidence: vec![evidence], next: mark_out.clone() });
     }
     if let Some(found) = view.fresh_digest().and_then(|digest| digest.slow_osds.iter().find(|found| found.osd == osd)) {
         let times = found.cost_microseconds / found.usual_microseconds.max(1);
         findings.push(Finding {
             says: format!("the OSD's device is {times} times slower than the other devices of its class"),
             evidence: vec![describe_slow_device(map, found)],
-            next: format!("ika osd out {osd}"),
+            next: mark_out,
         });
     }
     if let Some(says) = slow::describe(view, osd, !findings.is_empty()) {
         findings.push(Finding { says, evidence: Vec::new(), next: String::new() });
     }
+    if let Some(cause) = hang(view, osd) {
+        let says = format!("the OSD hangs: {cause}");
+        findings.push(Finding { says, evidence: Vec::new(), next: down_advice(view, osd) });
+    }
     let links = slow_links(view).into_iter().filter(|(from, link)| *from == osd || link.peer == osd);
     let evidence: Vec<String> = links.map(|(from, link)| describe_link(map, from, &link)).collect();
     if !evidence.is_empty() {
         let says = "the OSD's heartbeats are often slow; a link may be losing packets".to_owned();
-        findings.push(Finding { says, evidence, next: "ika why slow".to_owned() });
+        let next = "check the cables, the switch ports and the load of these hosts".to_owned();
+        findings.push(Finding { says, evidence, next });
     }
     let excused = excused_pings(view, osd);
     if excused >= QUIET_PINGS {

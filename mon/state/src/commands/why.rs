@@ -20,13 +20,19 @@ use crate::{availability, hierarchy};
 
 /// Lines of the cluster log that are shown as evidence.
 const LOG_LINES: usize = 3;
+/// The PGs that are shown as evidence of a check. A long list would scroll its cause off the screen.
+const PG_LINES: usize = 5;
 
 fn finding(says: impl Into<String>, next: impl Into<String>) -> Finding {
     Finding { says: says.into(), evidence: Vec::new(), next: next.into() }
 }
 
 fn of_health(view: &View<'_>) -> Vec<Finding> {
-    let explain = |check: health::Check| {
+    let explain = |mut check: health::Check| {
+        if check.detail.len() > PG_LINES && check.detail.iter().all(|line| line.starts_with("pg ")) {
+            check.detail.truncate(PG_LINES);
+            check.detail.push("`ika health detail` lists more PGs".to_owned());
+        }
         let known = checks::find(check.code).map(|known| (known.effect, known.next));
         let (meaning, next) = known.unwrap_or(("", "ika health detail"));
         Finding {
@@ -64,23 +70,18 @@ fn of_slow(view: &View<'_>) -> Vec<Finding> {
     ];
     let mut findings = of_health(view);
     findings.retain(|finding| SLOW.iter().any(|code| finding.says.starts_with(&format!("{code}: "))));
-    findings.extend(super::symptoms::kept_down(view));
+    findings.extend(super::symptoms::stuck_osds(view));
     let Some(digest) = view.fresh_digest() else { return findings };
     for osd in digest.osds.iter().filter(|osd| osd.slow_ops > 0) {
         let says =
             format!("osd.{} has {} operations that have been blocked for more than 30 seconds", osd.osd, osd.slow_ops);
-        findings.push(finding(says, format!("ika daemon osd.{} ops", osd.osd)));
+        findings.push(finding(says, format!("ika tell osd.{} ops", osd.osd)));
     }
     if digest.copying.is_some() {
         findings.push(finding(
             "recovery or backfill is running and uses the device time that clients leave idle",
             "ika progress",
         ));
-    }
-    if let Some(slowest) = digest.osds.iter().max_by_key(|osd| osd.commit_latency_microseconds) {
-        let milliseconds = slowest.commit_latency_microseconds / 1000;
-        let says = format!("osd.{} has the highest commit latency: {milliseconds} ms on average", slowest.osd);
-        findings.push(finding(says, format!("ika daemon osd.{} ops slowest", slowest.osd)));
     }
     findings
 }
@@ -108,7 +109,7 @@ fn of_osd(view: &View<'_>, osd: OsdId) -> Result<Vec<Finding>> {
         findings.push(Finding {
             says: format!("osd.{osd} has been down since epoch {} although it runs: {cause}", state.down_at),
             evidence: log_of(view, &format!("osd.{osd}")),
-            next: format!("check the device and the network of host {}; the OSD boots when they work", state.host),
+            next: super::symptoms::down_advice(view, osd),
         });
     } else {
         let says = if state.dead_epoch >= state.down_at && state.dead_epoch.0 > 0 {
@@ -131,8 +132,11 @@ fn of_osd(view: &View<'_>, osd: OsdId) -> Result<Vec<Finding>> {
     }
     let drain_step = crate::services::drain::describe(view).remove(&osd);
     match (state.is_in(), state.weight_before_out) {
-        _ if let Some(step) = drain_step => findings.push(finding(step, "ika why slow")),
-        (true, _) => {}
+        (true, _) => findings.extend(drain_step.map(|step| finding(step, ""))),
+        (false, _) if let Some(step) = drain_step => {
+            let advice = super::symptoms::replacement_advice(map, osd);
+            findings.push(finding(step, format!("{advice}; `ika osd out {osd}` keeps the OSD out until then")));
+        }
         (false, Some(_)) => findings.push(finding(
             "the OSD was marked out because it was down for too long; it is marked in again when it boots",
             "",

@@ -6,10 +6,13 @@ use map::Weight;
 use types::{BootNonce, EntityKind, EntityName, ErrorKind, OsdId, StoreUsage};
 use wire::{
     ClusterDigest, ControlReply, ControlRequest, FailureEvidence, FaultReport, OsdFailure, OsdStatistics, PgStateFlags,
-    SlowLink, SlowOsd,
+    PgStatistics, SlowLink, SlowOsd,
 };
 
-use super::rig::{Rig, admin, boot};
+use super::{
+    rig::{Rig, admin, boot},
+    text::lost_pg,
+};
 
 mod drain;
 
@@ -21,11 +24,15 @@ struct Cluster {
     rig: Rig,
     /// What the manager reports of every PG; `None` if there is no manager.
     pg_state: Option<PgStateFlags>,
+    /// The PGs that the manager lists as not clean.
+    listed_pgs: Vec<PgStatistics>,
     /// The cost of a request on every device; zero if they are idle.
     device_cost_microseconds: u64,
     /// The cost on each device that the manager names as slow.
     slow: Vec<(u32, u64)>,
     usage: StoreUsage,
+    /// What osd.3 has used, if that differs from `usage`.
+    last_used_bytes: Option<u64>,
     stored_bytes: u64,
     /// The PGs that an OSD still has while it is out.
     pgs_left: u32,
@@ -40,9 +47,11 @@ impl Cluster {
         let mut cluster = Self {
             rig,
             pg_state: Some(PgStateFlags::ACTIVE),
+            listed_pgs: Vec::new(),
             device_cost_microseconds: 100,
             slow: Vec::new(),
             usage: StoreUsage::default(),
+            last_used_bytes: None,
             stored_bytes: 0,
             pgs_left: 0,
         };
@@ -67,19 +76,25 @@ impl Cluster {
         self.rig.ask(EntityName::osd(OsdId(osd)), request) == ControlReply::Done
     }
 
+    fn usage_of(&self, osd: u32) -> StoreUsage {
+        let used_bytes = self.last_used_bytes.filter(|_| osd == OSDS - 1).unwrap_or(self.usage.used_bytes);
+        StoreUsage { used_bytes, ..self.usage }
+    }
+
     fn pass(&mut self, seconds: u32) {
         for _ in 0..seconds {
             self.rig.wait(SECOND);
             let up: Vec<_> = self.rig.map().up_osds().map(|(osd, state)| (osd, state.nonce)).collect();
             for (osd, nonce) in up {
                 let epoch = self.rig.map().epoch;
-                let beacon = ControlRequest::Beacon { osd, nonce, epoch, lowest_needed: epoch, usage: self.usage };
+                let usage = self.usage_of(osd.0);
+                let beacon = ControlRequest::Beacon { osd, nonce, epoch, lowest_needed: epoch, usage };
                 self.rig.ask(EntityName::osd(osd), beacon);
             }
             let Some(state) = self.pg_state else { continue };
             let statistics = |osd| OsdStatistics {
                 osd: OsdId(osd),
-                usage: self.usage,
+                usage: self.usage_of(osd),
                 pgs: if self.rig.map().osds[&OsdId(osd)].is_in() { 6 } else { self.pgs_left },
                 commit_latency_microseconds: 0,
                 device_cost_microseconds: self.device_cost_microseconds,
@@ -96,6 +111,7 @@ impl Cluster {
                 osds: (0..OSDS).map(statistics).collect(),
                 pools: self.rig.map().pools.keys().map(|pool| (*pool, 1, self.stored_bytes)).collect(),
                 pg_states: vec![(state, 8)],
+                pgs_not_clean: self.listed_pgs.clone(),
                 slow_osds: self.slow.iter().map(slow).collect(),
                 ..ClusterDigest::default()
             };
@@ -373,6 +389,34 @@ fn an_osd_that_waits_for_a_cpu_is_not_blamed_on_its_links_or_its_device() {
 }
 
 #[test]
+fn why_slow_names_a_hung_osd_that_is_still_up_and_no_healthy_one() {
+    let mut cluster = Cluster::new();
+    assert!(!cluster.ask("why slow").contains("osd."));
+    let mut report = FaultReport::default();
+    report.device_wait = 30 * SECOND;
+    cluster.report(3, &report);
+    for line in ["why osd 3", "why slow"] {
+        let output = cluster.ask(line);
+        assert!(output.contains("its device has not completed a request for 30 s"), "{output}");
+        assert_eq!(output.matches("osd.").count(), 1, "{output}");
+    }
+}
+
+#[test]
+fn why_shortens_a_long_list_of_pgs() {
+    let mut cluster = Cluster::new();
+    let state = PgStateFlags::ACTIVE.with(PgStateFlags::DEGRADED);
+    let row = |seed| PgStatistics { state, ..lost_pg(format!("1.{seed}").parse().unwrap()) };
+    cluster.pg_state = Some(state);
+    cluster.listed_pgs = (0..8).map(row).collect();
+    cluster.pass(1);
+    let why = cluster.ask("why PG_DEGRADED");
+    assert_eq!(why.matches("of pool 'p'").count(), 5, "{why}");
+    assert!(why.contains("`ika health detail` lists more PGs"), "{why}");
+    assert!(cluster.ask("health detail").contains("pg 1.7 of pool 'p'"));
+}
+
+#[test]
 fn health_says_why_a_running_osd_stays_down() {
     let mut cluster = Cluster::new();
     cluster.fail(3);
@@ -381,11 +425,16 @@ fn health_says_why_a_running_osd_stays_down() {
     cluster.report(3, &report);
     let health = cluster.ask("health detail");
     assert!(health.contains("osd.3 (host=h3) is down: its large heartbeats get no reply from osd.1 on host h1"));
+    assert!(cluster.ask("why slow").contains("osd.3 on host h3 is down although it runs: its large heartbeats"));
+    assert!(cluster.ask("why osd 3").contains("compare the MTU of host h3"));
     report.device_wait = 30 * SECOND;
     cluster.report(3, &report);
     for line in ["why osd 3", "why slow"] {
         assert!(cluster.ask(line).contains("its device has not completed a request for 30 s"), "{line}");
     }
+    assert!(cluster.ask("why osd 3").contains("on host h3, `ika disk ls` shows the device, and `ika disk replace 3`"));
+    let perf: serde_json::Value = serde_json::from_str(&cluster.ask("osd perf")).unwrap();
+    assert_eq!(perf["osdstats"]["osd_perf_infos"].as_array().unwrap().len(), 3, "an OSD that is down has no latency");
     let reply = cluster.rig.ask(admin(), report.to_request());
     assert!(matches!(reply, ControlReply::Failed(error) if error.kind == ErrorKind::Denied));
 }

@@ -305,7 +305,7 @@ fn mds(rig: &mut Rig, command: &Command) -> String {
 }
 
 /// A placement group that nobody can lead.
-fn lost_pg(pg: PgId) -> PgStatistics {
+pub(super) fn lost_pg(pg: PgId) -> PgStatistics {
     PgStatistics {
         pg,
         state: PgStateFlags::PEERING.with(PgStateFlags::DOWN),

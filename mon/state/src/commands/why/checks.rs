@@ -264,7 +264,7 @@ const EXPLANATIONS: &[Explanation] = &[
         cause: "An OSD that is marked in has exited, does not respond, or is held down because its disk or link hangs.",
         effect: "their replicas are unavailable until the OSDs restart, or are marked out and recovered elsewhere",
         remedy: "Run `ika why osd N`. Start the OSD, or replace its disk.",
-        next: "ika osd tree down",
+        next: "ika why osd N",
         guide: "docs/operating/troubleshooting.md#an-osd-is-down",
     },
     Explanation {
@@ -286,7 +286,7 @@ const EXPLANATIONS: &[Explanation] = &[
     Explanation {
         code: "OSD_HOST_DOWN",
         cause: "All OSDs of a host that are marked in are down.",
-        effect: "all OSDs of a host are down; check its power, its network and its daemons",
+        effect: "all OSDs of a host are down; unless `ika why osd N` names a cause, check its power and network",
         remedy: "Start the host. If it is gone for good, join a replacement and remove it.",
         next: "ika osd tree down",
         guide: "docs/operating/troubleshooting.md#an-osd-is-down",
@@ -328,7 +328,7 @@ const EXPLANATIONS: &[Explanation] = &[
         cause: "Heartbeats on one link, or on the links of one host, often take 200 ms or more, unlike most others.",
         effect: "a link loses packets or a host is overloaded, which delays writes",
         remedy: "Check the cables, the switch ports and the load of the named hosts.",
-        next: "ika why slow",
+        next: "ika why osd N",
         guide: "docs/operating/gray-failures.md#thresholds",
     },
     Explanation {

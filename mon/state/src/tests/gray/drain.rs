@@ -42,8 +42,11 @@ fn a_slow_osd_is_drained_and_tried_again_after_growing_pauses() {
     assert_changes_after(&mut cluster, 60);
     for line in ["health detail", "why slow", "why osd 3"] {
         let step = "ika has marked osd.3 out because its device is slow, and tries it again in 10 min";
-        assert!(cluster.ask(line).contains(step), "{line}");
+        let output = cluster.ask(line);
+        assert!(output.contains(step) && !output.contains("already out"), "{output}");
     }
+    let why = cluster.ask("why osd 3");
+    assert!(why.contains("`ika disk replace 3`") && !why.contains("\"ika osd out 3\""), "{why}");
     cluster.pgs_left = 2;
     cluster.pass(700);
     assert!(!is_in(&cluster), "the trial waits for the backfill");
@@ -73,6 +76,52 @@ fn a_drain_ends_when_the_cluster_needs_the_osd() {
     assert!(is_in(&cluster));
     cluster.pass(70);
     assert!(is_in(&cluster));
+}
+
+#[test]
+fn a_drain_outlasts_a_restart_but_not_a_long_absence() {
+    let mut cluster = with_a_slow_device(Rig::new());
+    assert_changes_after(&mut cluster, 60);
+    cluster.pass(2);
+    cluster.ask("osd down 3");
+    cluster.pass(10);
+    assert!(cluster.boots(SLOW, 2));
+    assert!(!is_in(&cluster));
+    assert_changes_after(&mut cluster, 600);
+
+    assert_changes_after(&mut cluster, 60);
+    cluster.slow.clear();
+    cluster.ask("osd down 3");
+    cluster.pass(305);
+    assert!(cluster.ask("log last 20").contains("its device has not been reported as slow for 5 min"));
+    assert!(cluster.boots(SLOW, 3));
+    assert!(is_in(&cluster));
+}
+
+#[test]
+fn a_slow_osd_that_was_marked_out_for_being_down_is_marked_in_when_it_boots() {
+    let mut cluster = with_a_slow_device(Rig::new());
+    cluster.ask("config set mon mon_osd_down_out_interval 60s");
+    cluster.pass(3);
+    cluster.ask("osd down 3");
+    cluster.pass(65);
+    assert!(!is_in(&cluster));
+    assert!(cluster.boots(SLOW, 2));
+    assert!(is_in(&cluster));
+}
+
+#[test]
+fn a_failed_trial_needs_space_for_what_the_osd_has_received() {
+    let mut cluster = with_a_slow_device(Rig::new());
+    assert_changes_after(&mut cluster, 60);
+    assert_changes_after(&mut cluster, 600);
+    cluster.usage.used_bytes = (1 << 40) / 100 * 84;
+    cluster.pass(70);
+    assert!(is_in(&cluster));
+    assert!(cluster.ask("health detail").contains("because another OSD would become nearly full"));
+    cluster.last_used_bytes = Some(1 << 30);
+    cluster.pass(60);
+    assert!(!is_in(&cluster));
 }
 
 #[test]
