@@ -105,7 +105,9 @@ impl Endpoint {
     /// Refuses parameters that are unknown or missing.
     pub(crate) fn check(&self, given: &BTreeMap<String, String>) -> Result<()> {
         if let Some(unknown) = given.keys().find(|given| self.declared().all(|(name, _)| name != *given)) {
-            return Err(Error::invalid(format!("unknown parameter `{unknown}`: expected {:?}", self.parameters)));
+            let names: Vec<&str> = self.declared().map(|(name, _)| name).collect();
+            let expected = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+            return Err(Error::invalid(format!("unknown parameter `{unknown}`: expected {expected}")));
         }
         match self.declared().find(|(name, is_required)| *is_required && !given.contains_key(*name)) {
             Some((missing, _)) => Err(Error::invalid(format!("missing parameter `{missing}`"))),

@@ -143,6 +143,12 @@ impl Exchange {
     pub async fn tell(&self, map: &ClusterMap, target: &str, line: &str) -> Result<Value> {
         let mut results = self.run(map, target, line).await;
         if results.is_empty() {
+            if let Some((osd, state)) = map.osds.iter().find(|(osd, _)| format!("osd.{osd}") == target) {
+                return Err(Error::not_found(format!(
+                    "{target} is down; see `ika why osd {osd}`, or if its process runs, use `ika daemon {target}` on host {}",
+                    state.host
+                )));
+            }
             return Err(Error::not_found(format!(
                 "no running daemon matches `{target}`: expected a name such as osd.3, mon.a or osd.*"
             )));
