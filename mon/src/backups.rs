@@ -5,7 +5,7 @@
 //! Invariants
 //! 1. A command's reply leaves only after each working directory has all keys and the map, so no change exists
 //!    on one disk alone. A directory that fails or hangs is skipped, and is tried again every second.
-//!    The file `backups-behind` in the monitor's own directory lists such backups, so that the host agent omits them.
+//!    The file `backups-behind` in the monitor's own directory lists such backups, and the host agent reports them.
 //! 2. A backup is never replaced by an older state, and one with keys that the monitor has lost is kept.
 //!
 //! After a crash: each file is a complete backup.
@@ -17,6 +17,7 @@ use std::{
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
+        mpsc::sync_channel,
     },
     time::Duration,
 };
@@ -25,9 +26,9 @@ use anyhow::{Context, Result, bail, ensure};
 use mon_state::State;
 use platform::durable::Replacement;
 use tokio::{
-    sync::{Notify, watch},
+    sync::{Notify, oneshot, watch},
     task::JoinSet,
-    time::{Instant, MissedTickBehavior, interval, timeout_at},
+    time::{Instant, MissedTickBehavior, interval, timeout},
 };
 use types::Epoch;
 
@@ -43,7 +44,7 @@ const BEHIND_FILE: &str = "backups-behind";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How soon other changes are written, such as lines of the cluster log.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
-/// How long a reply waits for a directory before that counts as hung.
+/// How long a write or a read may take before its directory counts as hung.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long after its start a monitor may still be replaying its log.
@@ -69,13 +70,44 @@ impl Version {
 }
 
 #[derive(Debug, Default)]
+struct Progress {
+    /// The version of the last write that has ended, successfully or not.
+    attempted: Option<Version>,
+    /// Whether the current write has exceeded its time.
+    is_hung: bool,
+}
+
+impl Progress {
+    fn permits_reply(&self, needed: Version) -> bool {
+        self.is_hung || self.attempted.is_some_and(|version| version.covers(needed))
+    }
+}
+
+#[derive(Debug, Default)]
 struct Target {
     file: PathBuf,
     wanted: Notify,
-    /// The version of the last write that has ended, successfully or not.
-    attempted: watch::Sender<Option<Version>>,
-    is_hung: AtomicBool,
+    progress: watch::Sender<Progress>,
     has_failed: AtomicBool,
+}
+
+impl Target {
+    /// Runs a write to its end, and marks the directory as hung after `limit`. The writer measures the time, because a
+    /// client may give up earlier. The write has a thread of its own, because a runtime awaits its threads at shutdown.
+    async fn run(&self, limit: Duration, write: impl FnOnce() -> Result<bool> + Send + 'static) -> Result<bool> {
+        let (done, mut outcome) = oneshot::channel();
+        // A failed send means that the monitor has stopped.
+        std::thread::Builder::new().spawn(move || drop(done.send(write()))).context("start a thread")?;
+        let outcome = match timeout(limit, &mut outcome).await {
+            Ok(outcome) => outcome,
+            Err(_) => {
+                tracing::warn!("writing {} takes too long; it may lack new keys", self.file.display());
+                self.progress.send_modify(|progress| progress.is_hung = true);
+                outcome.await
+            }
+        };
+        outcome.context("the thread failed")?
+    }
 }
 
 /// The backups of one monitor. Clones share them.
@@ -107,9 +139,8 @@ impl Backups {
         let mut listed = None;
         loop {
             check.tick().await;
-            let is_behind = |target: &&Arc<Target>| {
-                target.is_hung.load(Ordering::Relaxed) || target.has_failed.load(Ordering::Relaxed)
-            };
+            let is_behind =
+                |target: &&Arc<Target>| target.progress.borrow().is_hung || target.has_failed.load(Ordering::Relaxed);
             let lines = self.targets.iter().filter(is_behind).map(|target| format!("{}\n", target.file.display()));
             let text: String = lines.collect();
             if listed.as_ref() == Some(&text) {
@@ -127,7 +158,7 @@ impl Backups {
         }
     }
 
-    /// Waits until each directory has the keys and the map of the applied state, or has failed.
+    /// Waits until each directory has the keys and the map of the applied state, has failed, or hangs.
     pub async fn flush(&self, shared: &SharedState) {
         if self.targets.is_empty() {
             return;
@@ -136,18 +167,12 @@ impl Backups {
         if needed.epoch == Epoch::ZERO {
             return;
         }
-        let is_done = |attempted: &Option<Version>| attempted.is_some_and(|version| version.covers(needed));
-        let is_due =
-            |target: &&Arc<Target>| !target.is_hung.load(Ordering::Relaxed) && !is_done(&target.attempted.borrow());
+        let is_due = |target: &&Arc<Target>| !target.progress.borrow().permits_reply(needed);
         let due: Vec<&Arc<Target>> = self.targets.iter().filter(is_due).collect();
         due.iter().for_each(|target| target.wanted.notify_one());
-        let deadline = Instant::now() + WRITE_TIMEOUT;
         for target in due {
-            let mut attempted = target.attempted.subscribe();
-            let is_late = timeout_at(deadline, attempted.wait_for(is_done)).await.is_err();
-            if is_late && !target.is_hung.swap(true, Ordering::Relaxed) {
-                tracing::warn!("writing {} takes too long; it may lack new keys", target.file.display());
-            }
+            let mut progress = target.progress.subscribe();
+            drop(progress.wait_for(|progress| progress.permits_reply(needed)).await.expect("the target has a sender"));
         }
     }
 }
@@ -176,7 +201,7 @@ async fn keep_current(target: Arc<Target>, shared: Arc<SharedState>) {
         };
         let (file, is_own) = (target.file.clone(), written.is_some());
         let write = move || if is_own { write(&file, &state).map(|()| true) } else { take_over(&file, &state) };
-        let outcome = tokio::task::spawn_blocking(write).await.context("the task failed").flatten();
+        let outcome = target.run(WRITE_TIMEOUT, write).await;
         written = matches!(outcome, Ok(true)).then(|| (version, Instant::now()));
         let error = match outcome {
             Ok(false) if started.elapsed() >= REPLAY_TIME => Some("it is newer than this monitor's state".to_owned()),
@@ -188,8 +213,7 @@ async fn keep_current(target: Arc<Target>, shared: Arc<SharedState>) {
         }
         target.has_failed.store(error.is_some(), Ordering::Relaxed);
         last_error = error;
-        target.is_hung.store(false, Ordering::Relaxed);
-        target.attempted.send_replace(Some(version));
+        target.progress.send_replace(Progress { attempted: Some(version), is_hung: false });
     }
 }
 
@@ -228,6 +252,21 @@ fn take_over(file: &Path, state: &State) -> Result<bool> {
     write(file, state).map(|()| true)
 }
 
+/// The backups that can be read within `limit`, with their paths.
+fn read_backups(directories: &[PathBuf], limit: Duration) -> Result<Vec<(PathBuf, Vec<u8>)>> {
+    let (done, reads) = sync_channel(directories.len());
+    for directory in directories {
+        let (done, file) = (done.clone(), directory.join(BACKUP_FILE));
+        // A failed send means that the caller has given up.
+        let read = move || drop(done.send(fs::read(&file).map(|bytes| (file, bytes))));
+        std::thread::Builder::new().spawn(read).context("start a thread")?;
+    }
+    drop(done);
+    let deadline = Instant::now() + limit;
+    let next = || reads.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok();
+    Ok(std::iter::from_fn(next).flatten().collect())
+}
+
 /// Refuses the store of a lone monitor if one of its backups is newer. A monitor with peers catches up from them.
 pub(crate) fn check_not_older(settings: &MonSettings, directories: &[PathBuf], store: &Path) -> Result<()> {
     if directories.is_empty() {
@@ -238,12 +277,11 @@ pub(crate) fn check_not_older(settings: &MonSettings, directories: &[PathBuf], s
     if own.map().is_none_or(|map| map.monitors.len() > 1) {
         return Ok(());
     }
-    let read = |directory: &PathBuf| {
-        let file = directory.join(BACKUP_FILE);
-        let backup = State::from_backup(&fs::read(&file).ok()?).ok()?;
+    let decode = |(file, bytes): (PathBuf, Vec<u8>)| {
+        let backup = State::from_backup(&bytes).ok()?;
         (backup.map()?.cluster == settings.cluster && backup.is_ahead_of(&own)).then_some((file, backup))
     };
-    let newer = directories.iter().filter_map(read);
+    let newer = read_backups(directories, WRITE_TIMEOUT)?.into_iter().filter_map(decode);
     let Some((file, backup)) = newer.max_by_key(|(_, backup)| (backup.epoch(), backup.sequence())) else {
         return Ok(());
     };
@@ -257,4 +295,33 @@ pub(crate) fn check_not_older(settings: &MonSettings, directories: &[PathBuf], s
         data = settings.data.display(),
         file = file.display(),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_write_that_hangs_releases_the_replies_although_none_has_waited() {
+        let (target, needed) = (Target::default(), Version { sequence: 1, epoch: Epoch::ZERO, keys: 0 });
+        let (release, released) = sync_channel(1);
+        let mut progress = target.progress.subscribe();
+        assert!(!progress.borrow().permits_reply(needed));
+        let later = async {
+            drop(progress.wait_for(|progress| progress.permits_reply(needed)).await.unwrap());
+            release.send(true).unwrap();
+        };
+        let (outcome, ()) = tokio::join!(target.run(Duration::from_millis(10), move || Ok(released.recv()?)), later);
+        assert!(outcome.unwrap());
+    }
+
+    #[test]
+    fn a_backup_that_hangs_does_not_block_the_start() {
+        let directories = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let paths = directories.each_ref().map(|directory| directory.path().to_owned());
+        assert!(std::process::Command::new("mkfifo").arg(paths[0].join(BACKUP_FILE)).status().unwrap().success());
+        fs::write(paths[1].join(BACKUP_FILE), "good").unwrap();
+        let read = read_backups(&paths, Duration::from_secs(3)).unwrap();
+        assert_eq!(read, [(paths[1].join(BACKUP_FILE), b"good".to_vec())]);
+    }
 }

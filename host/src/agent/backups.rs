@@ -13,8 +13,9 @@ use std::{fs, io::ErrorKind, path::Path, time::Duration};
 
 use anyhow::{Context, Result};
 use telemetry::clock::boot_clock_now;
+use types::Uuid;
 
-use super::duties::Agent;
+use super::{disk_uses::backups_behind, duties::Agent};
 use crate::{
     daemons::keys::monitor_config,
     directory::{
@@ -23,6 +24,7 @@ use crate::{
     },
     system::{
         files::write_private,
+        hangs::in_directory,
         monitor_commands::{REPLY_TIMEOUT, connect},
     },
 };
@@ -49,10 +51,9 @@ pub(super) async fn back_up_monitors(agent: &Agent) {
             // One failed disk must neither block the agent nor keep the backup from the others.
             let write = move || {
                 let own = store(folder.path(), &backup, &text);
-                // A directory that is not mounted must not get the files, which have all keys.
-                let mounted = folder.attached_directories().filter(|(osd, directory)| holds_osd(directory, **osd));
-                let rotated: Vec<_> =
-                    mounted.map(|(_, directory)| keep_daily(&provide_backups_directory(directory)?)).collect();
+                let behind = backups_behind(&folder);
+                let current = folder.attached_directories().filter(|(_, directory)| !behind.contains(directory));
+                let rotated: Vec<_> = current.map(|(osd, directory)| keep_daily_in(directory, *osd)).collect();
                 rotated.into_iter().fold(own.and(repair_copies(&folder)), Result::and)
             };
             tokio::task::spawn_blocking(write).await?
@@ -71,6 +72,13 @@ fn store(directory: &Path, backup: &[u8], cluster_file: &[u8]) -> Result<()> {
 
 fn repair_copies(seen: &Folder) -> Result<()> {
     if seen.has_outdated_copies()? { Folder::open(seen.path())?.update_copies(Overwrite::All) } else { Ok(()) }
+}
+
+fn keep_daily_in(directory: &Path, osd: Uuid) -> Result<()> {
+    let path = directory.to_owned();
+    // A directory that is not mounted must not get the files, which have all keys.
+    let keep = move || if holds_osd(&path, osd) { keep_daily(&provide_backups_directory(&path)?) } else { Ok(()) };
+    in_directory(directory, keep)?
 }
 
 fn keep_daily(backups: &Path) -> Result<()> {

@@ -14,10 +14,13 @@ use std::{
 use nix::sys::stat::{major, minor};
 use protection::DiskUse;
 
-use crate::directory::{
-    folder::Folder,
-    labels::{BACKUP_FILE, BACKUPS_DIRECTORY},
-    plan::{Daemon, Role, daemons},
+use crate::{
+    directory::{
+        folder::Folder,
+        labels::{BACKUP_FILE, BACKUPS_DIRECTORY},
+        plan::{Daemon, Role, daemons},
+    },
+    system::hangs::in_directory,
 };
 
 /// Stacked block devices that are followed, such as dm-crypt on LVM on a partition.
@@ -34,13 +37,17 @@ enum Identity {
     Anonymous(u64),
 }
 
-/// The disks of the daemons. An OSD whose files are missing has none.
+/// The disks of the daemons. An OSD whose files are missing or do not respond has none.
 pub(crate) fn disk_uses(folder: &Folder) -> Vec<DiskUse> {
     // Without the table, btrfs subvolumes and ZFS datasets look like separate file systems.
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     let mut disks: BTreeMap<Identity, DiskUse> = BTreeMap::new();
-    let mut note = |path: &Path, daemon: Option<&str>| {
-        for identity in identify(path, &mounts, LAYERS_MAX) {
+    let disks_below = |directory: &Path, path: &Path| {
+        let (path, mounts) = (path.to_owned(), mounts.clone());
+        in_directory(directory, move || identify(&path, &mounts, LAYERS_MAX)).unwrap_or_default()
+    };
+    let mut note = |directory: &Path, path: &Path, daemon: Option<&str>| {
+        for identity in disks_below(directory, path) {
             let name = match &identity {
                 Identity::Named(name) => name.clone(),
                 Identity::Anonymous(_) => path.display().to_string(),
@@ -50,35 +57,41 @@ pub(crate) fn disk_uses(folder: &Folder) -> Vec<DiskUse> {
         }
     };
     // The directories come first, because they are the best names for their file systems.
-    note(folder.path(), None);
-    folder.attached_directories().for_each(|(_, directory)| note(directory, None));
+    note(folder.path(), folder.path(), None);
+    folder.attached_directories().for_each(|(_, directory)| note(directory, directory, None));
     for daemon in daemons(folder) {
         let data = folder.data_path(&daemon.name);
+        let directory = daemon.osd_id().map_or_else(|| folder.path().to_owned(), |osd| folder.osd_directory(osd));
         match daemon.role {
-            Role::Osd => ["block", "db"].iter().for_each(|name| note(&data.join(name), Some(&daemon.name))),
-            Role::Mon => note(&data, Some(&daemon.name)),
-            Role::S3 | Role::Mds => note(folder.path(), Some(&daemon.name)),
+            Role::Osd => ["block", "db"].iter().for_each(|name| note(&directory, &data.join(name), Some(&daemon.name))),
+            Role::Mon => note(&directory, &data, Some(&daemon.name)),
+            Role::S3 | Role::Mds => note(&directory, folder.path(), Some(&daemon.name)),
             Role::Mgr | Role::Nbd | Role::Nfs | Role::Job | Role::Agent => {}
         }
     }
-    for backup in current_backups(folder) {
-        for identity in identify(&backup, &mounts, LAYERS_MAX) {
+    let behind = backups_behind(folder);
+    let further = folder.attached_directories().map(|(_, directory)| directory);
+    for directory in further.filter(|directory| folder.monitors().next().is_some() && !behind.contains(directory)) {
+        for identity in disks_below(directory, &backup_file(directory)) {
             disks.entry(identity).and_modify(|disk| disk.has_backup = true);
         }
     }
     disks.into_values().filter(|disk| !disk.daemons.is_empty()).collect()
 }
 
-/// The files that the host's monitor keeps current in the further directories of a server.
-fn current_backups(folder: &Folder) -> Vec<PathBuf> {
+fn backup_file(directory: &Path) -> PathBuf {
+    directory.join(BACKUPS_DIRECTORY).join(BACKUP_FILE)
+}
+
+/// The further directories of a server whose backup the host's monitor is not known to keep current.
+pub(super) fn backups_behind(folder: &Folder) -> Vec<PathBuf> {
     let Some((monitor, _)) = folder.monitors().next() else { return Vec::new() };
-    let behind = match fs::read_to_string(folder.data_path(&Daemon::new(Role::Mon, monitor).name).join(BEHIND_FILE)) {
-        Ok(behind) => behind,
-        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
-        Err(_) => return Vec::new(),
+    let listed = fs::read_to_string(folder.data_path(&Daemon::new(Role::Mon, monitor).name).join(BEHIND_FILE));
+    let is_behind = |directory: &PathBuf| match &listed {
+        Ok(listed) => listed.lines().any(|line| Path::new(line) == backup_file(directory)),
+        Err(error) => error.kind() != ErrorKind::NotFound,
     };
-    let files = folder.attached_directories().map(|(_, directory)| directory.join(BACKUPS_DIRECTORY).join(BACKUP_FILE));
-    files.filter(|file| behind.lines().all(|line| Path::new(line) != file)).collect()
+    folder.attached_directories().map(|(_, directory)| directory.clone()).filter(is_behind).collect()
 }
 
 /// The disks below a file or a block device; none if it does not exist.

@@ -19,6 +19,7 @@ use crate::{
     directory::folder::Folder,
     system::{
         devices::canonical,
+        hangs::in_directory,
         smart::{self, Smart, SmartState},
     },
 };
@@ -68,7 +69,9 @@ pub(crate) fn devices(folder: &Folder, verdicts: &Verdicts) -> Vec<Device> {
         let path = folder.medium(osd).device().map_or_else(|| folder.block_path(osd), canonical);
         let name = path.strip_prefix("/dev").ok().map(|name| name.to_string_lossy().replace('/', "!"));
         let device = name.and_then(|name| describe(&sysfs.join(name), &mounts)).unwrap_or_else(|| {
-            let size_bytes = fs::metadata(&path).map_or(0, |file| file.len());
+            let file = path.clone();
+            let size = move || fs::metadata(file).map_or(0, |file| file.len());
+            let size_bytes = in_directory(&folder.osd_directory(osd), size).unwrap_or(0);
             Device { path, size_bytes, class: None, model: None, osd: None, in_use: None, smart: None }
         });
         devices.push(Device { osd: Some(osd), in_use: Some(format!("osd.{osd}")), ..device });

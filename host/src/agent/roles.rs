@@ -16,7 +16,7 @@ use super::{
     certificates::certificate_problems,
     client_daemons::{apply_job_worker, fetch_key},
     cluster_key,
-    disk_uses::disk_uses,
+    disk_uses::{backups_behind, disk_uses},
     duties::{Agent, SYNC_INTERVAL},
     failover::apply_floating_address,
     inventory::{self, Verdicts},
@@ -232,6 +232,7 @@ fn status(
         devices: inventory::devices(folder, verdicts),
         failover: failover.clone(),
         disks: disk_uses(folder),
+        backups_behind: backups_behind(folder).iter().map(|directory| directory.display().to_string()).collect(),
         certificate_problems: certificate_problems(folder, now_ms),
     })
 }

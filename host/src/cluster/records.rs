@@ -77,6 +77,9 @@ pub struct HostStatus {
     /// What is wrong with the TLS certificates of the daemons.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub certificate_problems: Vec<String>,
+    /// The further directories of a server in which the monitor cannot keep its backup current.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backups_behind: Vec<String>,
 }
 
 /// What the operator's commands request from a host.

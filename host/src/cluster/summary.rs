@@ -49,6 +49,7 @@ impl Summary {
         let checks = [
             ("DEVICE_HEALTH", hosts.iter().flat_map(disk_problems).collect()),
             ("FLOATING_ADDRESS", address.map_or_else(Vec::new, |_| address_problems(hosts, &holders, nfs_host))),
+            ("MON_BACKUP_BEHIND", hosts.iter().flat_map(backup_problems).collect()),
             ("NFS_SERVER_DOWN", standbys.map(|host| format!("nfs.{} is not active", host.name)).collect()),
             ("TLS_CERTIFICATE", hosts.iter().flat_map(certificate_problems).collect()),
         ];
@@ -76,6 +77,10 @@ fn disk_problems(host: &Host) -> impl Iterator<Item = String> {
         let user = device.osd.map_or_else(|| "a DB device".to_owned(), |osd| format!("osd.{osd}"));
         Some(format!("{} on host {} ({user}): {smart}", device.path.display(), host.name))
     })
+}
+
+fn backup_problems(host: &Host) -> impl Iterator<Item = String> {
+    host.status.backups_behind.iter().map(|directory| format!("{directory} on host {} fails or hangs", host.name))
 }
 
 fn certificate_problems(host: &Host) -> impl Iterator<Item = String> {
@@ -115,6 +120,14 @@ pub(crate) async fn publish_summary(cluster: &Cluster, hosts: &[Host], silences:
 mod tests {
     use super::*;
     use crate::cluster::records::tests::host;
+
+    #[test]
+    fn a_backup_that_is_behind_is_named() {
+        let mut hosts = [host("a")];
+        hosts[0].status.backups_behind = vec!["/disk3".to_owned()];
+        let checks = Summary::of(&hosts, &[Duration::ZERO], None).checks;
+        assert_eq!(checks["MON_BACKUP_BEHIND"], ["/disk3 on host a fails or hangs"]);
+    }
 
     #[test]
     fn the_claims_of_a_silent_host_do_not_count() {

@@ -6,11 +6,16 @@
 
 mod list;
 
-use std::{fs, io::ErrorKind, path::PathBuf};
+use std::{
+    fs,
+    io::ErrorKind,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context, Result, bail};
 use client::{Cluster, Config, Error};
 use lifecycle::retirement::Step;
+use nix::sys::signal::Signal;
 use serde::Serialize;
 use types::{EntityName, OsdId, OsdUuid};
 
@@ -18,10 +23,13 @@ use crate::{
     cluster::drain::{self, Drain},
     daemons::{
         launch::{Launcher, READY_TIMEOUT},
-        osds::{Location, allocate_id, create_and_start, forget_purged, is_created, is_in_map, locate, process_of},
+        osds::{
+            Location, allocate_id, create_and_start, forget_purged, is_created, is_in_map, locate, process_of,
+            release_disk,
+        },
         ready::wait_for_osds,
-        stop::{StopOrder, stop_daemon},
-        volumes::{Layout, StorageOptions, deactivate, erase, inherit_options, plan_layouts, remove_key},
+        stop::{mark_stopped, stop_or_kill},
+        volumes::{Layout, StorageOptions, erase, inherit_options, plan_layouts, remove_key},
     },
     directory::{
         added_osds::{AddedOsd, GROWING, Medium, check_new_device},
@@ -301,13 +309,15 @@ async fn start_replacement(
     Ok(new)
 }
 
-/// Returns whether the OSD was running.
-async fn stop_if_running(launcher: &mut Launcher<'_>, folder: &Folder, osd: OsdId) -> Result<bool> {
+/// The process of an OSD may remain afterwards, stuck in I/O.
+async fn stop_if_running(launcher: &mut Launcher<'_>, folder: &Folder, osd: OsdId) -> Result<()> {
     if process_of(folder, osd)?.is_none() {
-        return Ok(false);
+        return Ok(());
     }
     launcher.say(&format!("stopping osd.{osd}"));
-    stop_daemon(folder.path(), &Daemon::osd(osd).name, StopOrder::Politely).await.map(|()| true)
+    let own = Daemon::osd(osd).name;
+    mark_stopped(folder.path(), &own)?;
+    stop_or_kill(folder, |name| name == own).await.map(drop)
 }
 
 /// Returns the locked cluster directory, and whether this call purged the OSD, rather than another command.
@@ -328,16 +338,18 @@ async fn purge_when_safe(
         if !exists {
             return Ok((folder, false));
         }
-        let step = drain.state(is_local && process_of(&folder, osd)?.is_some()).next_step();
+        let process = if is_local { process_of(&folder, osd)? } else { None };
+        // A killed process serves nothing, even if a disk that hangs keeps it from ending.
+        let state = drain.state(process.is_some_and(|process| !process.is_ending()));
+        let step = state.next_step();
         match step {
             Step::MarkOut => bail!(Error::exists(format!("osd.{osd} has been marked in again, so it is not retired"))),
             Step::Stop => {
-                stop_if_running(launcher, &folder, osd).await.with_context(|| {
-                    format!(
-                        "other OSDs have all data of osd.{osd}, but it does not stop; if its disk hangs, detach the \
-                         disk or restart the host, then repeat the command"
-                    )
-                })?;
+                // An OSD that is down has no shutdown notice to send, and its store is no longer needed.
+                if let Some(process) = process.filter(|_| !state.is_up) {
+                    process.signal(Signal::SIGKILL)?;
+                }
+                stop_if_running(launcher, &folder, osd).await?;
             }
             Step::AwaitDown | Step::Purge => {}
         }
@@ -361,8 +373,18 @@ async fn purge_when_safe(
 async fn destroy_store(launcher: &mut Launcher<'_>, folder: &mut Folder, osd: OsdId) -> Result<Option<PathBuf>> {
     launcher.say(&format!("purged osd.{osd}"));
     let mut erased = None;
-    if let Some((uuid, _)) = folder.volumes(osd) {
-        deactivate(folder, osd).await?;
+    if !release_disk(launcher, folder, osd).await? {
+        let disk = folder.medium(osd).device().map_or_else(|| folder.osd_directory(osd), Path::to_owned);
+        launcher.say(&format!("{} was not erased, and still has the data of osd.{osd}", disk.display()));
+        if let Some((uuid, volumes)) = folder.volumes(osd) {
+            if let Some(device) = &volumes.db_device {
+                launcher.say(&format!("the metadata partition of OSD {uuid} remains on {}", device.display()));
+            }
+            if volumes.encrypted {
+                launcher.say(&format!("the dm-crypt mappings of OSD {uuid} stay open until the host restarts"));
+            }
+        }
+    } else if let Some((uuid, _)) = folder.volumes(osd) {
         erased = erase(launcher, folder, uuid).await;
     } else if folder.medium(osd).device().is_some() {
         // `locate` returns only a device that carries this OSD's label. The path may belong to the replacement by now.

@@ -21,6 +21,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use client::{Cluster, ClusterKey, Config};
+use nix::sys::signal::Signal;
 use platform::random_bytes;
 use types::{ClusterId, Uuid};
 
@@ -36,7 +37,7 @@ use crate::{
         keepalived::Keepalived,
         launch::{Launcher, Progress, READY_TIMEOUT},
         osds::locate_all,
-        stop::{STOPPED_DIRECTORY, clear_stopped, stop_children, stop_selected},
+        stop::{STOPPED_DIRECTORY, clear_stopped, running_daemons, stop_children, stop_or_kill, stop_selected},
     },
     directory::{
         added_osds::{GROWING, GROWING_BYTES_MIN},
@@ -51,7 +52,7 @@ use crate::{
     },
     system::{devices::Survey, monitor_commands::connect, process::RunningProcess, space::check_room},
 };
-use directories::{Directories, MainState};
+use directories::{Directories, MainState, WITHOUT_DIRECTORY};
 
 /// The options of `ika server`. `None` keeps the stored value, or selects the default for a new server.
 #[derive(Debug, Clone)]
@@ -133,6 +134,7 @@ pub struct Server {
 impl Server {
     /// Checks and locks the directories.
     pub async fn open(options: ServerOptions) -> Result<Self> {
+        directories::check_responding(&options)?;
         let directories = Directories::inspect(&options)?;
         let main = &directories.main;
         match directories.state {
@@ -227,10 +229,9 @@ impl Server {
         let directories = Directories::inspect(options)?;
         directories.absorb_own_osd(&mut folder)?;
         directories.check_against(&folder, options)?;
-        // The daemons of a server that was killed are still running.
-        if stop_daemons(&folder).await? > 0 {
-            launcher.say("stopped the daemons of the previous run");
-        }
+        // Before the next change of `ika.toml`, which is copied to each attached directory.
+        directories.detach_others(&mut folder)?;
+        let stuck = stop_previous_run(&folder, options, launcher).await?;
         if folder.managed().is_none() {
             conversion::convert(&mut folder, launcher, &new_host_name(options)?).await?;
         }
@@ -239,7 +240,15 @@ impl Server {
 
         let (listeners, before) = (Listeners::choose(Some(&folder), options)?, folder.topology().listen);
         let roles = managed(&folder)?.roles;
-        listeners.check_free(|role| roles.as_ref().is_none_or(|roles| roles.contains(&role)))?;
+        let free = listeners.check_free(|role| roles.as_ref().is_none_or(|roles| roles.contains(&role)));
+        if let (Err(error), Some((daemon, process))) = (&free, stuck.last()) {
+            bail!("{error:#}; {}", process.describe_stuck(&daemon.name));
+        }
+        free?;
+        // A monitor may be stuck in writing a backup. Its store has a lock, which refuses a second process if it is open.
+        for (monitor, _) in stuck.iter().filter(|(daemon, _)| daemon.role == Role::Mon) {
+            RunningProcess::forget(&folder.run_path(&monitor.name))?;
+        }
         check_original_stopped(&folder, listeners.monitor).await?;
         if listeners.monitor.ip() != before {
             launcher.say(&format!("moving the daemons from {before} to {}", listeners.monitor.ip()));
@@ -348,7 +357,9 @@ impl Server {
         let stopped = async { stop_daemons(&Folder::snapshot(self.directory())?).await }.await;
         // The disk of the cluster directory may have failed.
         let rest = if stopped.is_ok() { Ok(()) } else { stop_children().await };
-        stopped.and(rest).and(released)
+        let stuck: Vec<_> = stopped?.iter().map(|(daemon, process)| process.describe_stuck(&daemon.name)).collect();
+        ensure!(stuck.is_empty(), "all daemons have stopped serving, but:\n  {}", stuck.join("\n  "));
+        rest.and(released)
     }
 }
 
@@ -410,7 +421,37 @@ async fn check_original_stopped(folder: &Folder, wanted: SocketAddr) -> Result<(
     if former == wanted { Ok(()) } else { check_address_unserved(folder, former).await }
 }
 
-/// Returns how many were running.
-async fn stop_daemons(folder: &Folder) -> Result<usize> {
-    stop_selected(folder, |name| name != Daemon::agent().name).await
+/// Returns the daemons that are stuck in I/O.
+async fn stop_daemons(folder: &Folder) -> Result<Vec<(Daemon, RunningProcess)>> {
+    stop_or_kill(folder, |name| name != Daemon::agent().name).await
+}
+
+/// Stops the daemons that a previous server has left. Returns those that are stuck in I/O, and refuses a stuck OSD whose
+/// directory is to be used.
+async fn stop_previous_run(
+    folder: &Folder,
+    options: &ServerOptions,
+    launcher: &mut Launcher<'_>,
+) -> Result<Vec<(Daemon, RunningProcess)>> {
+    let mut running = running_daemons(folder.path());
+    running.remove(&Daemon::agent().name);
+    if running.is_empty() {
+        return Ok(Vec::new());
+    }
+    launcher.say("stopping the daemons of the previous run");
+    let is_left_out = |daemon: &Daemon| daemon.osd_id().is_some_and(|osd| folder.detached_directory(osd).is_some());
+    // The store of an OSD that is given up needs no clean shutdown.
+    for daemon in daemons(folder).into_iter().filter(|daemon| options.accept_loss && is_left_out(daemon)) {
+        running.get(&daemon.name).map_or(Ok(()), |process| process.signal(Signal::SIGKILL))?;
+    }
+    let stuck = stop_daemons(folder).await?;
+    for (daemon, process) in &stuck {
+        let cause = process.describe_stuck(&daemon.name);
+        if let Some(osd) = daemon.osd_id().filter(|_| !is_left_out(daemon)) {
+            bail!("{cause}; to start without it, omit {} and {WITHOUT_DIRECTORY}", folder.osd_directory(osd).display());
+        }
+        launcher.say(&format!("warning: {cause}"));
+    }
+    launcher.say("stopped the daemons of the previous run");
+    Ok(stuck)
 }

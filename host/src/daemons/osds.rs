@@ -13,14 +13,14 @@ use anyhow::{Context, Result, bail};
 use client::{Cluster, PublishedMap};
 use platform::durable::Replacement;
 use replies::osd::NewOsd;
-use types::{Epoch, OsdId, Release, Uuid};
+use types::{Epoch, OsdId, Release, Time, Uuid};
 
 use super::{
     keys::{enroll, has_key, requires_daemon_keys},
     launch::{Creation, Launcher, READY_TIMEOUT},
     preparation::clear_device,
     ready::wait_for_osds,
-    volumes::{deactivate, find_both, provision},
+    volumes::{deactivate, detach, find_both, provision},
 };
 use crate::{
     directory::{
@@ -31,7 +31,8 @@ use crate::{
         plan::{Daemon, Role, create_osd_arguments, host_of, simulated_host},
     },
     system::{
-        devices::{Content, Survey, kernel_candidates},
+        devices::{Content, PROBE_TIMEOUT, Survey, kernel_candidates},
+        hangs::in_directory,
         monitor_commands::query,
         process::{POLL_INTERVAL, RunningProcess},
         space::check_room,
@@ -57,7 +58,12 @@ pub(crate) type Locations = BTreeMap<OsdId, Location>;
 
 pub(crate) fn is_created(folder: &Folder, osd: OsdId) -> bool {
     // The data directory of a partitioned OSD may not be mounted.
-    folder.volumes(osd).map_or_else(|| folder.osd_path(osd).join("created").exists(), |(_, volumes)| volumes.created)
+    if let Some((_, volumes)) = folder.volumes(osd) {
+        return volumes.created;
+    }
+    let marker = folder.osd_path(osd).join("created");
+    // A directory that hangs may have a store, so none is created there.
+    in_directory(&folder.osd_directory(osd), move || marker.exists()).unwrap_or(true)
 }
 
 pub(crate) fn process_of(folder: &Folder, osd: OsdId) -> Result<Option<RunningProcess>> {
@@ -90,7 +96,9 @@ pub(crate) async fn locate(folder: &Folder, survey: &mut Survey, given: &[PathBu
     let block = folder.block_path(osd);
     let Some(AddedOsd { uuid, medium: Medium::Device(recorded), .. }) = folder.added_osd(osd) else {
         let missing = |error| Location::Missing(format!("cannot access device {}: {error}", block.display()));
-        return fs::metadata(&block).map_or_else(missing, |_| Location::InPlace);
+        let file = block.clone();
+        let found = in_directory(&folder.osd_directory(osd), move || fs::metadata(file));
+        return found.and_then(|found| Ok(found?)).map_or_else(missing, |_| Location::InPlace);
     };
     if folder.volumes(osd).is_some() {
         return match Box::pin(find_both(folder, *uuid, given)).await {
@@ -211,6 +219,23 @@ pub(crate) async fn report_missing(
     Ok(())
 }
 
+/// Unmounts the volumes of a stopped OSD that has been purged. Returns false, and says why, if its disk hangs.
+pub(crate) async fn release_disk(launcher: &mut Launcher<'_>, folder: &Folder, osd: OsdId) -> Result<bool> {
+    let name = Daemon::osd(osd).name;
+    match process_of(folder, osd)?.filter(RunningProcess::is_ending) {
+        Some(process) if !process.end_by(Time::ZERO).await? => {
+            launcher.say(&process.describe_stuck(&name));
+            // The monitors reuse the id. The process keeps the lock on its device, so no other OSD can open that.
+            RunningProcess::forget(&folder.run_path(&name))?;
+        }
+        _ => match tokio::time::timeout(PROBE_TIMEOUT, Box::pin(deactivate(folder, osd))).await {
+            Ok(deactivated) => return deactivated.map(|()| true),
+            Err(_) => launcher.say(&format!("the disk of {name} does not respond")),
+        },
+    }
+    Box::pin(detach(folder, osd)).await.map(|()| false)
+}
+
 /// Drops the record of an OSD that is no longer in the cluster map. The purge may have been forced, so the device is
 /// left alone and the data directory is kept. Returns the directory's new path, if there was one.
 pub(crate) async fn forget_purged(
@@ -218,7 +243,7 @@ pub(crate) async fn forget_purged(
     folder: &mut Folder,
     osd: OsdId,
 ) -> Result<Option<PathBuf>> {
-    Box::pin(deactivate(folder, osd)).await?;
+    release_disk(launcher, folder, osd).await?;
     let kept = folder.set_aside(osd)?;
     folder.remove_osd(osd)?;
     let suffix = kept.as_ref().map(|path| format!("; its data directory is kept as {}", path.display()));
@@ -283,7 +308,7 @@ pub(crate) async fn allocate_id(
     let osd = OsdId(query::<NewOsd>(cluster, "osd new", &arguments).await?.osdid);
     if folder.osds().contains(&osd) || folder.lost_osds().contains(&osd) {
         // The monitors reuse only ids that are not in the map.
-        if process_of(folder, osd)?.is_some() {
+        if process_of(folder, osd)?.is_some_and(|process| !process.is_ending()) {
             bail!("the monitors allocated id {osd}, but an osd.{osd} is still running here; stop that process first");
         }
         forget_purged(launcher, folder, osd).await?;

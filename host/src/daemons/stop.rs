@@ -1,9 +1,10 @@
 //! Stops daemons, in an order that lets each shut down cleanly.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeMap, fs, path::Path, pin::pin, time::Duration};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
+use telemetry::clock::boot_clock_now;
 
 use super::volumes::deactivate;
 use crate::{
@@ -12,8 +13,11 @@ use crate::{
         mode::HostState,
         plan::{Daemon, Role, daemons, unlisted_agent},
     },
-    system::process::{RunningProcess, wait_until_ended},
+    system::process::{RunningProcess, STOP_DEADLINE, wait_until_ended},
 };
+
+/// How long a daemon may take to stop before the log names it.
+const NOTICE_AFTER: Duration = Duration::from_secs(5);
 
 /// How a daemon is ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +55,7 @@ pub async fn down_where(path: &Path, selected: impl Fn(&str) -> bool) -> Result<
 /// Holds one empty file per daemon that the host agent must not restart. Only a managed host has this directory.
 pub(crate) const STOPPED_DIRECTORY: &str = "stopped";
 
-fn mark_stopped(path: &Path, name: &str) -> Result<()> {
+pub(crate) fn mark_stopped(path: &Path, name: &str) -> Result<()> {
     let directory = path.join(STOPPED_DIRECTORY);
     if !directory.exists() {
         return Ok(());
@@ -77,7 +81,6 @@ pub fn daemon_names(path: &Path) -> Result<Vec<String>> {
 }
 
 pub(crate) async fn stop_selected(folder: &Folder, selected: impl Fn(&str) -> bool) -> Result<usize> {
-    let stage_of = |role: Role| if role.is_service() { 0 } else { 1 + u8::from(role == Role::Mon) };
     let (mut stopped, mut stubborn) = (0, Vec::new());
     let agent = unlisted_agent(folder).filter(|agent| selected(&agent.name));
     let agents = stop_group(folder, agent.as_slice(), &mut stubborn).await?;
@@ -85,9 +88,7 @@ pub(crate) async fn stop_selected(folder: &Folder, selected: impl Fn(&str) -> bo
     if !daemons(folder).iter().any(|daemon| selected(&daemon.name)) {
         stopped += agents;
     }
-    for stage in 0..3 {
-        let mut group = daemons(folder);
-        group.retain(|daemon| stage_of(daemon.role) == stage && selected(&daemon.name));
+    for group in stages(folder, &selected) {
         stopped += stop_group(folder, &group, &mut stubborn).await?;
     }
     // Reported last, so that a daemon that hangs does not keep the others running.
@@ -97,13 +98,62 @@ pub(crate) async fn stop_selected(folder: &Folder, selected: impl Fn(&str) -> bo
     Ok(stopped)
 }
 
+/// The selected services, OSDs and monitors, in the order in which they stop.
+fn stages(folder: &Folder, selected: impl Fn(&str) -> bool) -> [Vec<Daemon>; 3] {
+    let stage_of = |role: Role| if role.is_service() { 0 } else { 1 + u8::from(role == Role::Mon) };
+    [0, 1, 2].map(|stage| {
+        let mut group = daemons(folder);
+        group.retain(|daemon| stage_of(daemon.role) == stage && selected(&daemon.name));
+        group
+    })
+}
+
+/// Stops the selected daemons, and kills those that miss the deadline. Returns those that are stuck in I/O; they keep
+/// their records, so they are not started again.
+pub(crate) async fn stop_or_kill(
+    folder: &Folder,
+    selected: impl Fn(&str) -> bool,
+) -> Result<Vec<(Daemon, RunningProcess)>> {
+    let mut stuck = Vec::new();
+    for group in stages(folder, selected) {
+        let deadline = boot_clock_now() + STOP_DEADLINE;
+        for (daemon, process) in terminate(folder, &group)? {
+            let mut end = pin!(process.end_by(deadline));
+            let has_ended = match tokio::time::timeout(NOTICE_AFTER, &mut end).await {
+                Ok(has_ended) => has_ended?,
+                Err(_) => {
+                    let seconds = deadline.since(boot_clock_now()).as_secs();
+                    if !process.is_ending() {
+                        tracing::warn!(
+                            "{} (process {}) still runs; killing it in {seconds} s",
+                            daemon.name,
+                            process.pid
+                        );
+                    }
+                    end.await?
+                }
+            };
+            if has_ended {
+                RunningProcess::forget(&folder.run_path(&daemon.name))?;
+            } else {
+                stuck.push((daemon.clone(), process));
+            }
+        }
+    }
+    Ok(stuck)
+}
+
 /// Stops the daemons that this process has started, when their records are gone with the cluster directory.
 pub(crate) async fn stop_children() -> Result<()> {
     let children = RunningProcess::children()?;
     children.iter().try_for_each(|child| child.signal(Signal::SIGTERM))?;
+    let (deadline, mut stuck) = (boot_clock_now() + STOP_DEADLINE, Vec::new());
     for child in children {
-        wait_until_ended("a daemon", child).await?;
+        if !child.end_by(deadline).await? {
+            stuck.push(child.describe_stuck("a daemon"));
+        }
     }
+    ensure!(stuck.is_empty(), "{}", stuck.join("\n"));
     Ok(())
 }
 
@@ -116,7 +166,8 @@ pub fn running_daemons(path: &Path) -> BTreeMap<String, RunningProcess> {
     fs::read_dir(path.join("run")).into_iter().flatten().flatten().filter_map(running).collect()
 }
 
-async fn stop_group(folder: &Folder, group: &[Daemon], stubborn: &mut Vec<String>) -> Result<usize> {
+/// Sends SIGTERM to the daemons that are running, and returns them.
+fn terminate<'g>(folder: &Folder, group: &'g [Daemon]) -> Result<Vec<(&'g Daemon, RunningProcess)>> {
     let mut running = Vec::new();
     for daemon in group {
         if let Some(process) = RunningProcess::find(&folder.run_path(&daemon.name))? {
@@ -131,7 +182,11 @@ async fn stop_group(folder: &Folder, group: &[Daemon], stubborn: &mut Vec<String
             signalled = signalled.and(process.signal(signal));
         }
     }
-    signalled?;
+    signalled.map(|()| running)
+}
+
+async fn stop_group(folder: &Folder, group: &[Daemon], stubborn: &mut Vec<String>) -> Result<usize> {
+    let running = terminate(folder, group)?;
     for (daemon, process) in &running {
         match wait_until_ended(&daemon.name, *process).await {
             Ok(()) => RunningProcess::forget(&folder.run_path(&daemon.name))?,

@@ -20,7 +20,7 @@ mod provisioning;
 mod search;
 mod standalone;
 
-pub(crate) use activation::{activate, check_key, deactivate};
+pub(crate) use activation::{activate, check_key, deactivate, detach};
 pub use adoption::adopt_disk;
 pub(crate) use adoption::{adopt, is_adoptable};
 pub(crate) use encryption::remove_key;

@@ -426,6 +426,12 @@ impl Folder {
         self.data_path(&Daemon::osd(osd).name)
     }
 
+    /// The directory that hangs with an OSD's disk: its further directory, or else its data directory.
+    pub(crate) fn osd_directory(&self, osd: OsdId) -> PathBuf {
+        let further = self.added_osd(osd).and_then(|record| self.directories().get(&record.uuid));
+        further.cloned().unwrap_or_else(|| self.osd_path(osd))
+    }
+
     /// An OSD's backing file, or the link to its device.
     pub(crate) fn block_path(&self, osd: OsdId) -> PathBuf {
         self.osd_path(osd).join("block")

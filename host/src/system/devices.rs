@@ -18,7 +18,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use types::{ClusterId, OsdId, Uuid};
 
-use super::{partitions::osds_on, tools::signatures};
+use super::{hangs::Operation, partitions::osds_on, tools::signatures};
 
 /// Bytes at the start of a device that must be zero. Partition tables, file systems and volumes have signatures there.
 const SIGNATURE_BYTES: usize = 1 << 20;
@@ -26,6 +26,8 @@ const BUSY_WAIT_MAX: Duration = Duration::from_secs(5);
 const BUSY_RETRY: Duration = Duration::from_millis(50);
 /// How long reading a label may take, including the spin-up of a disk.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long erasing a label may take. It includes a flush of the whole device.
+const ERASE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Labels that are read concurrently.
 const PROBES_MAX: usize = 16;
 /// The generation of a store that was formatted and never opened.
@@ -228,7 +230,8 @@ pub(crate) fn erase_advice(device: &Path) -> String {
 /// Zeroes the start of a device, which destroys the store on it.
 pub(crate) fn erase_label(device: &Path) -> Result<()> {
     let mut file = open_exclusively(device)?;
-    let erased = file.write_all(&vec![0; SIGNATURE_BYTES]).and_then(|()| file.sync_all());
+    let erase = move || file.write_all(&vec![0; SIGNATURE_BYTES]).and_then(|()| file.sync_all());
+    let erased = Operation::begin(device, ERASE_TIMEOUT, erase)?.finish()?;
     erased.with_context(|| format!("erase the label of {}", device.display()))
 }
 

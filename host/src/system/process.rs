@@ -27,7 +27,9 @@ use types::Time;
 /// How often a condition without an event is checked, such as a health check or the exit of another process's child.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a daemon may take to end after it was asked to; flushing a store takes seconds at worst.
-const STOP_DEADLINE: Duration = Duration::from_secs(30);
+pub(crate) const STOP_DEADLINE: Duration = Duration::from_secs(30);
+/// How long a killed process may wait for I/O without a break before it counts as stuck.
+const STUCK_AFTER: Duration = Duration::from_secs(5);
 /// How often an ending process is looked at: it is not our child when it was started by an earlier `ika up`.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(20);
 
@@ -123,7 +125,46 @@ impl RunningProcess {
         // Signals that wait for the whole process, a bit for each (proc_pid_status(5)).
         let pending = field("ShdPnd:").and_then(|bits| u64::from_str_radix(bits, 16).ok());
         let is_killed = pending.is_some_and(|bits| bits & (1 << (Signal::SIGKILL as u32 - 1)) != 0);
-        is_killed || field("State:").is_some_and(|state| state.starts_with(['Z', 'X']))
+        // An exiting process releases its memory before it closes its files.
+        is_killed || field("VmSize:").is_none() || field("State:").is_some_and(|state| state.starts_with(['Z', 'X']))
+    }
+
+    /// Whether a thread is in a wait that no signal interrupts.
+    fn waits_for_io(&self) -> bool {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid)).into_iter().flatten().flatten();
+        let mut states = threads.filter_map(|thread| fs::read_to_string(thread.path().join("status")).ok());
+        states.any(|status| status.lines().any(|line| line.starts_with("State:\tD")))
+    }
+
+    /// Kills the process, unless it ends before the deadline. Returns false if it is stuck in the kernel. Such a process
+    /// runs no further instruction, but keeps its open files and their locks.
+    pub(crate) async fn end_by(&self, deadline: Time) -> Result<bool> {
+        let mut look = tokio::time::interval(LOOK_AGAIN_AFTER);
+        while self.is_running() && !self.is_ending() && boot_clock_now() < deadline {
+            look.tick().await;
+        }
+        self.signal(Signal::SIGKILL)?;
+        let killed = boot_clock_now();
+        let mut last_active = killed;
+        while self.is_running() {
+            let now = boot_clock_now();
+            if !self.waits_for_io() {
+                last_active = now;
+            }
+            if now.since(last_active) >= STUCK_AFTER || now.since(killed) >= STOP_DEADLINE {
+                return Ok(false);
+            }
+            look.tick().await;
+        }
+        Ok(true)
+    }
+
+    /// The cause and the remedy for a process that SIGKILL does not end.
+    pub(crate) fn describe_stuck(&self, name: &str) -> String {
+        format!(
+            "{name} (process {}) is stuck in I/O, and ends only when its disk responds, is detached, or the host restarts",
+            self.pid
+        )
     }
 
     /// Sends a signal, unless the process has ended.
@@ -289,6 +330,9 @@ pub(crate) async fn wait_until_ended(name: &str, process: RunningProcess) -> Res
     let mut look = tokio::time::interval(LOOK_AGAIN_AFTER);
     while process.is_running() {
         if boot_clock_now() >= deadline {
+            if process.is_ending() {
+                bail!("{}", process.describe_stuck(name));
+            }
             bail!("{name} (process {}) has not exited; check its log, or end it with `kill -9 {0}`", process.pid);
         }
         look.tick().await;
@@ -334,6 +378,16 @@ mod tests {
         assert_eq!(RunningProcess::find_original(&copy.join("osd.0")).unwrap(), original.canonicalize().ok());
         fs::rename(&original, &moved).unwrap();
         assert!(RunningProcess::find(&moved.join("osd.0")).unwrap().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_process_that_does_not_stop_is_killed_at_the_deadline() {
+        let mut child = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
+        let pid = child.id().cast_signed();
+        let process = RunningProcess { pid, start_ticks: start_ticks_of(pid).unwrap() };
+        assert!(!process.is_ending());
+        assert!(process.end_by(boot_clock_now() + Duration::from_millis(50)).await.unwrap());
+        assert_eq!(std::os::unix::process::ExitStatusExt::signal(&child.wait().unwrap()), Some(9));
     }
 
     #[test]

@@ -20,10 +20,15 @@ use crate::{
         labels::{DirectoryLabel, LABEL_FILE, data_directory, link_directory, provide_backups_directory},
     },
     system::{
+        devices::PROBE_TIMEOUT,
         files::{sync_directory, write_private},
+        hangs::Operation,
         space::check_room,
     },
 };
+
+/// The advice for a directory that hangs, after "omit it and".
+pub(super) const WITHOUT_DIRECTORY: &str = "add --degraded, or --accept-loss to give it up";
 
 /// What the cluster directory holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -175,6 +180,13 @@ impl Directories {
         )
     }
 
+    /// Ends the use of the directories that were not given, whose disks may hang.
+    pub fn detach_others(&self, folder: &mut Folder) -> Result<()> {
+        let given: BTreeSet<Uuid> = self.labelled()?.into_iter().map(|(_, osd)| osd).collect();
+        let attached: BTreeSet<Uuid> = folder.attached_directories().map(|(osd, _)| *osd).collect();
+        if attached.is_subset(&given) { Ok(()) } else { folder.attach_directories(&attached & &given) }
+    }
+
     /// Records an OSD for each new directory, and the present paths of the others. No other directory is used afterwards.
     pub fn record(&self, folder: &mut Folder, launcher: &mut Launcher<'_>) -> Result<()> {
         let new_osd = || AddedOsd::new(Medium::SizeBytes(GROWING));
@@ -215,6 +227,24 @@ impl Directories {
         }
         Ok(())
     }
+}
+
+/// Refuses a directory whose disk hangs. A flush reaches the disk even if all metadata is cached.
+pub(super) fn check_responding(options: &ServerOptions) -> Result<()> {
+    let begin = |path: &PathBuf| {
+        let directory = path.clone();
+        Operation::begin(path, PROBE_TIMEOUT, move || sync_directory(&directory))
+    };
+    let flushes: Vec<_> = options.directories.iter().take(OSDS_MAX as usize).map(begin).collect::<Result<_>>()?;
+    for flush in flushes {
+        match flush.finish() {
+            Ok(Ok(())) => {}
+            // The later checks decide about a directory that is new or has failed.
+            Ok(Err(error)) => tracing::debug!("{error:#}"),
+            Err(error) => bail!("{error}; to start without it, omit it and {WITHOUT_DIRECTORY}"),
+        }
+    }
+    Ok(())
 }
 
 /// Names the outdated one of two cluster directories of one server, as after `--accept-loss`.

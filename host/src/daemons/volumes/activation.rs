@@ -5,6 +5,7 @@ use std::{
     io::ErrorKind,
     os::unix::fs::{MetadataExt, chown},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use anyhow::{Context, Result, ensure};
@@ -23,6 +24,7 @@ use crate::{
     },
 };
 
+const DETACH_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const MOUNT: &str = "mount -t ext4 -o noatime,nodev,nosuid,noexec,errors=remount-ro";
 
 /// Prepares a partitioned OSD for its start. Other OSDs need nothing.
@@ -125,4 +127,21 @@ pub(crate) async fn deactivate(folder: &Folder, osd: OsdId) -> Result<()> {
     unmount(folder, &folder.osd_path(osd)).await?;
     lock(uuid, Part::Data).await?;
     lock(uuid, Part::Metadata).await
+}
+
+/// Frees the mount point of a partitioned OSD whose disk hangs. The kernel keeps the file system, and dm-crypt its
+/// mappings.
+pub(crate) async fn detach(folder: &Folder, osd: OsdId) -> Result<()> {
+    if folder.volumes(osd).is_none() {
+        return Ok(());
+    }
+    let directory = folder.osd_path(osd);
+    if mounted_on(folder, &directory)?.is_some() {
+        let tool = mount_tool(folder, "umount --lazy --no-canonicalize")?.arg(&directory);
+        // The last user of a file system flushes it, after the kernel has freed the mount point.
+        if let Ok(outcome) = tokio::time::timeout(DETACH_TIMEOUT, tool.run()).await {
+            outcome?;
+        }
+    }
+    unmount(folder, &directory).await
 }

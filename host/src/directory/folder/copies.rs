@@ -5,18 +5,19 @@
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},
-    sync::mpsc::sync_channel,
     time::{Duration, SystemTime},
 };
 
 use anyhow::{Context, Result};
-use telemetry::clock::boot_clock_now;
 use types::ClusterId;
 
 use super::{CLUSTER_FILE, ClusterFile, Folder, read_file, write_file};
 use crate::{
     directory::labels::{BACKUPS_DIRECTORY, holds_osd, provide_backups_directory},
-    system::files::write_private,
+    system::{
+        files::write_private,
+        hangs::{Operation, in_directory},
+    },
 };
 
 /// Empty files of the cluster directory that later starts of `ika server` depend on.
@@ -33,15 +34,25 @@ pub(crate) enum Overwrite {
 }
 
 impl Folder {
-    /// Whether a mounted directory lacks the present file or a marker. Needs no lock, and blocks if a disk hangs.
+    /// Whether a mounted directory lacks the present file or a marker. Needs no lock, and fails if a disk hangs
+    /// and all other copies are current.
     pub(crate) fn has_outdated_copies(&self) -> Result<bool> {
         let text = fs::read(self.config_path()).context("read ika.toml")?;
-        let is_current = |backups: PathBuf| {
-            fs::read(backups.join(CLUSTER_FILE)).is_ok_and(|copy| copy == text)
-                && markers_of(&backups) == markers_of(&self.path)
-        };
-        let mut mounted = self.attached_directories().filter(|(osd, directory)| holds_osd(directory, **osd));
-        Ok(mounted.any(|(_, directory)| !is_current(directory.join(BACKUPS_DIRECTORY))))
+        let mut result = Ok(false);
+        for (osd, directory) in self.attached_directories() {
+            let (osd, path) = (*osd, directory.clone());
+            let (text, markers) = (text.clone(), markers_of(&self.path));
+            let is_outdated = move || {
+                let backups = path.join(BACKUPS_DIRECTORY);
+                let has_file = || fs::read(backups.join(CLUSTER_FILE)).is_ok_and(|copy| copy == text);
+                holds_osd(&path, osd) && !(has_file() && markers_of(&backups) == markers)
+            };
+            match in_directory(directory, is_outdated) {
+                Ok(true) => return Ok(true),
+                outcome => result = result.and(outcome),
+            }
+        }
+        result
     }
 
     /// Writes all copies at once, so that a failed disk keeps none from the others.
@@ -49,7 +60,6 @@ impl Folder {
         let mut writes = Vec::new();
         for (osd, directory) in self.attached_directories() {
             let text = fs::read(self.config_path()).context("read ika.toml")?;
-            let (done, outcome) = sync_channel(1);
             let write = {
                 let osd = *osd;
                 let directory = directory.clone();
@@ -67,17 +77,10 @@ impl Folder {
                     write_copy(&provide_backups_directory(&directory)?, &markers, &text)
                 }
             };
-            // A failed send means that the caller has given up.
-            std::thread::Builder::new().spawn(move || drop(done.send(write()))).context("start a thread")?;
-            writes.push((directory, outcome));
+            writes.push(Operation::begin(directory, WRITE_TIMEOUT, write));
         }
-        let started = boot_clock_now();
-        let mut result = Ok(());
-        for (directory, outcome) in writes {
-            let outcome = outcome.recv_timeout(WRITE_TIMEOUT.saturating_sub(boot_clock_now().since(started)));
-            result = result.and(outcome.with_context(|| format!("write to {}", directory.display())).flatten());
-        }
-        result
+        let outcomes: Vec<Result<()>> = writes.into_iter().map(|write| write?.finish()?).collect();
+        outcomes.into_iter().collect()
     }
 }
 

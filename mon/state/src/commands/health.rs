@@ -76,6 +76,7 @@ pub(crate) const CODES: &[&str] = &[
     "MDS_INSUFFICIENT_STANDBY",
     "MGR_DIGEST_STALE",
     "MGR_DOWN",
+    "MON_BACKUP_BEHIND",
     "MON_BEHIND",
     "MON_CLOCK_SKEW",
     "MON_DISK_CRIT",

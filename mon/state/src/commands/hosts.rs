@@ -10,9 +10,10 @@ use super::{
 };
 
 const SUMMARY_KEY: &str = "host-planner/summary";
-const CHECKS: [(&str, &str); 4] = [
+const CHECKS: [(&str, &str); 5] = [
     ("DEVICE_HEALTH", "disks report SMART problems"),
     ("FLOATING_ADDRESS", "the floating address is not fully available"),
+    ("MON_BACKUP_BEHIND", "a directory lacks a current backup of the monitor"),
     ("NFS_SERVER_DOWN", "no NFS server is active"),
     ("TLS_CERTIFICATE", "TLS certificates are invalid or expire soon"),
 ];

@@ -145,6 +145,14 @@ const EXPLANATIONS: &[Explanation] = &[
         guide: "docs/operating/daemons.md#starting-and-stopping",
     },
     Explanation {
+        code: "MON_BACKUP_BEHIND",
+        cause: "The monitor of a server cannot write its backup to a further directory, which fails or hangs.",
+        effect: "that directory lacks the newest keys, so it cannot replace a lost first directory",
+        remedy: "Check the disk of the named directory. If it has failed, start the server without the directory.",
+        next: "ika health detail",
+        guide: "docs/operating/server.md#a-directory-that-hangs",
+    },
+    Explanation {
         code: "MON_BEHIND",
         cause: "An OSD has maps that the monitors lack, as after a lone monitor has returned from an older copy.",
         effect: "the monitors have lost history and accept no changes; the OSDs keep their data",
