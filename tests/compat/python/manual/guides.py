@@ -35,6 +35,7 @@ NOT_RUN = {
     "docs/concepts/reliability.md": "builds and runs tests",
     "docs/operating/csi.md": "needs a kubelet",
     "docs/operating/damage.md": "needs an object whose replicas are all lost",
+    "docs/operating/gray-failures.md": "needs a slow disk, a hung disk and a wrong MTU",
     "docs/operating/hosts.md": "hosts/manual.py runs its `sh` blocks",
     "docs/operating/https.md": "needs DNS names and certificates; hosts/applications.py runs its proxies",
     "docs/operating/kubernetes.md": "needs Kubernetes",
