@@ -97,6 +97,8 @@ struct State {
     expiring: BTreeSet<Ino>,
     /// The files that are open for reading, and may be longer than the kernel knows.
     outdated_sizes: BTreeSet<Ino>,
+    /// The files that are open for reading and writing, as a shared mapping with stores requires.
+    mappable: BTreeSet<Ino>,
     /// Counts the kernel's requests on pages.
     page_requests: u64,
     snapshots: Snapshots,

@@ -392,13 +392,13 @@ class TwoMounts(Case):
         self.assertFalse((self.b / "queue/job").exists())
         self.assertEqual((eventually(working_directory), os.listdir("..")), (str(self.b / "done/moved"), ["moved"]))
 
-    def test_a_moved_directory_has_its_new_parent_once_its_path_is_used(self):
+    def test_a_moved_directory_has_its_new_parent(self):
         (self.a / "old/moved").mkdir(parents=True)
         (self.a / "new").mkdir()
         fd = self.open(self.b / "old/moved", os.O_RDONLY)
         (self.a / "old/moved").rename(self.a / "new/moved")
         parent = (self.a / "new").stat().st_ino
-        self.assertEqual(((self.b / "new/moved/..").stat().st_ino, os.stat("..", dir_fd=fd).st_ino), (parent, parent))
+        self.assertEqual((os.stat("..", dir_fd=fd).st_ino, (self.b / "new/moved/..").stat().st_ino), (parent, parent))
 
     def test_a_file_that_the_other_mount_unlinks_stays_readable(self):
         (self.a / "file").write_text("content")

@@ -86,11 +86,12 @@ impl Requests {
         };
         match call {
             FileCall::Read { offset, length, route } => {
-                let data = fs.read_for_kernel(handle, offset, length, route).await?;
+                let data = fs.read_for_kernel(handle, offset, length, route).await;
+                // After a failure, the thread still compares the pages before these with the size.
                 if route == Route::Cached {
                     self.notices.wakeups.note(id, thread);
                 }
-                Ok(data)
+                data
             }
             FileCall::Write { offset, data, route, flags, clears_set_id } => {
                 // When a write bypasses the page cache, the kernel neither removes privileges nor syncs. With

@@ -82,7 +82,7 @@ impl Mount {
             tracing::info!(%error, "the mount keeps the kernel's default readahead");
         }
         let connection = Connection { features, device, records, takeovers: 0, root: fs.root() };
-        let requests = Requests::new(fs, &connection)?;
+        let requests = Requests::new(fs, &connection, &directory)?;
         let has_synced = Arc::clone(&requests.has_synced);
         let mut mount = Self::start(directory, connection, requests)?;
         let checked = match namespace {
@@ -129,7 +129,7 @@ impl Mount {
         connection.save()?;
         let session = Session::new(Arc::clone(&connection.device), requests);
         let (runtime, (end, ended)) = (runtime::Handle::current(), oneshot::channel());
-        let maintenance = Arc::clone(&session).maintain(directory.clone());
+        let maintenance = Arc::clone(&session).maintain();
         thread::Builder::new().name("fuse".into()).spawn(move || {
             let _runtime = runtime.enter();
             let maintenance = runtime.spawn(maintenance);

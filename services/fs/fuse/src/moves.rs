@@ -1,7 +1,8 @@
 //! Directories that another mount has moved while a program here uses them.
 //!
 //! The kernel detaches such a directory when it finds its old name gone, and `getcwd` fails from then on. No notice
-//! can move a name, but a lookup of the new path does. The mount therefore finds that path and looks it up.
+//! can move a name, but a lookup of the new path does. The mount therefore finds that path and looks it up. It also does
+//! so before the kernel resolves `..`, which causes no request other than that for the directory's attributes.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -11,13 +12,16 @@ use std::{
     path::{Path, PathBuf},
     process::Stdio,
     sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use filesystem::{Credentials, Errno, FileSystem, InodeId, Result};
-use tokio::process::Command;
+use tokio::{process::Command, task::yield_now, time::timeout};
 
 /// Components of a path of `PATH_MAX` bytes.
 const DEPTH_MAX: usize = 2048;
+/// How long a request waits for the lookup of a new path. Its caller may have locked a directory on that path.
+const FOLLOW_MAX: Duration = Duration::from_secs(5);
 
 type Name = (InodeId, Vec<u8>);
 
@@ -51,11 +55,18 @@ impl Table {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Moves(Mutex<Table>);
+pub(crate) struct Moves {
+    table: Mutex<Table>,
+    mount_point: PathBuf,
+}
 
 impl Moves {
+    pub fn new(mount_point: PathBuf) -> Self {
+        Self { table: Mutex::default(), mount_point }
+    }
+
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records the directory that the kernel finds under a name, or that it finds none.
@@ -94,13 +105,32 @@ impl Moves {
     }
 
     /// Attaches each detached directory under its new name.
-    pub async fn follow(&self, fs: &FileSystem, mount_point: &Path) {
+    pub async fn follow(&self, fs: &FileSystem) {
         for id in self.take_detached().into_iter().filter(|&id| fs.is_referenced(id)) {
-            let followed = async { look_up(&mount_point.join(find_path(fs, id).await?)).await };
-            if let Err(error) = followed.await {
+            if let Err(error) = self.attach(fs, id).await {
                 tracing::debug!(ino = id.ino, %error, "cannot find the new path of a directory");
             }
         }
+    }
+
+    /// Attaches a directory under its new name if the kernel has it under another parent. Returns whether it has tried.
+    pub async fn follow_parent(&self, fs: &FileSystem, id: InodeId) -> Result<bool> {
+        let known = self.table().names.get(&id).map(|&(parent, _)| parent);
+        if known.is_none() || known == Some(fs.parent(id).await?) {
+            return Ok(false);
+        }
+        // The thread that reads the requests must not start a process.
+        yield_now().await;
+        if !matches!(timeout(FOLLOW_MAX, Box::pin(self.attach(fs, id))).await, Ok(Ok(()))) {
+            let mut table = self.table();
+            table.remove(id);
+            table.detached.insert(id);
+        }
+        Ok(true)
+    }
+
+    async fn attach(&self, fs: &FileSystem, id: InodeId) -> io::Result<()> {
+        look_up(&self.mount_point.join(find_path(fs, id).await?)).await
     }
 }
 

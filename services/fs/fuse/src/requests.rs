@@ -2,6 +2,7 @@
 
 use std::{
     io,
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -46,7 +47,7 @@ pub(crate) fn empty((): ()) -> Bytes {
 }
 
 impl Requests {
-    pub fn new(fs: &FileSystem, connection: &Connection) -> io::Result<Self> {
+    pub fn new(fs: &FileSystem, connection: &Connection, mount_point: &Path) -> io::Result<Self> {
         let Connection { device, records, features, takeovers, root } = connection.clone();
         let page_bytes = sysconf(SysconfVar::PAGE_SIZE)?.ok_or(io::ErrorKind::Unsupported)?.unsigned_abs();
         let nodes = Arc::new(Nodes::new(root, Arc::clone(&records))?);
@@ -59,7 +60,7 @@ impl Requests {
             notices,
             features,
             handles,
-            moves: Moves::default(),
+            moves: Moves::new(mount_point.to_owned()),
             has_synced: Arc::default(),
             nodes,
             directories,
@@ -91,7 +92,10 @@ impl Requests {
                 self.found(Body::default(), (node, id), &name, found).map(Bytes::from)
             }
             Call::GetAttr => {
-                let attr = fs.getattr_for_kernel(id).await?;
+                let mut attr = fs.getattr_for_kernel(id).await?;
+                if attr.kind == FileKind::Directory && self.moves.follow_parent(fs, id).await? {
+                    attr = fs.getattr(id).await?;
+                }
                 self.note_wakeup(&attr, header.thread);
                 Ok(replies::attributes(&self.describe(node, attr, Some(FileSystem::cache_attributes))?))
             }

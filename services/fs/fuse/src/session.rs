@@ -4,7 +4,6 @@ use std::{
     collections::HashMap,
     io,
     panic::AssertUnwindSafe,
-    path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -126,7 +125,7 @@ impl Session {
     }
 
     /// Does the work that no request starts. Never resolves.
-    pub async fn maintain(self: Arc<Self>, mount_point: PathBuf) {
+    pub async fn maintain(self: Arc<Self>) {
         let Requests { fs, handles, moves, .. } = &self.requests;
         let clean = async {
             loop {
@@ -139,7 +138,7 @@ impl Session {
         let follow = async {
             loop {
                 platform::pause(FOLLOW_INTERVAL).await;
-                moves.follow(fs, &mount_point).await;
+                moves.follow(fs).await;
             }
         };
         let ((), ()) = tokio::join!(clean, follow);

@@ -121,7 +121,7 @@ impl Standby {
         if fs.root() != self.0.root {
             return Err(io::Error::other("the mounted path names another directory than before"));
         }
-        let requests = Requests::new(fs, &self.0)?;
+        let requests = Requests::new(fs, &self.0, directory)?;
         requests.handles.reopen(fs).await?;
         Mount::start(directory.to_owned(), self.0.clone(), requests)
     }

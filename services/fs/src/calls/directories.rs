@@ -64,6 +64,12 @@ impl FileSystem {
         self.getattr(id).await.map_err(|errno| if errno == Errno::ESTALE { Errno::ENOENT } else { errno })
     }
 
+    /// The parent of a directory. Unlike a lookup of `..`, it needs no lease on that parent.
+    #[doc(hidden)]
+    pub async fn parent(&self, id: InodeId) -> Result<InodeId> {
+        Ok(self.parent_of(id, &self.peek(id).await?))
+    }
+
     async fn find_subvolume(&self, name: &[u8]) -> Result<InodeId> {
         for refresh in [false, true] {
             let subvolumes = self.mount.backend.subvolumes(refresh).await.map_err(|error| Errno::from(&error))?;

@@ -38,7 +38,9 @@ impl Drop for PageRequest<'_> {
         if state.mirrors.get_mut(&self.ino).is_some_and(|mirror| mirror.remove_request(self.id) && mirror.has_pages()) {
             self.volume.give_up(&mut state, self.ino, Level::Pin);
         }
-        if state.kernel(self.ino, Mirror::is_invalidating) {
+        // A read beyond the end may be waiting for this request.
+        let has_fills = |mirror: &Mirror| mirror.request_in(&(0..u64::MAX), PageUse::Filling).is_some();
+        if state.kernel(self.ino, |mirror| mirror.is_invalidating() || has_fills(mirror)) {
             self.volume.changed.notify_waiters();
         }
     }

@@ -222,6 +222,7 @@ impl Volume {
                 Open { is_readable, is_writable, is_lost: false, error: None, fails_write: false, fails_close: false },
             );
             node.was_opened = true;
+            state.mappable.extend((is_readable && is_writable).then_some(ino));
         };
         if let Some(lease) = created {
             let mut state = self.lock();
@@ -261,6 +262,10 @@ impl Volume {
         if state.leases.get_mut(ino).and_then(|node| node.opens.remove(&handle)).is_some() {
             self.relax(&mut state, ino);
         }
+        let is_mappable = |node: &Node| node.opens.values().any(|open| open.is_readable && open.is_writable);
+        if !state.leases.get(ino).is_some_and(is_mappable) {
+            state.mappable.remove(&ino);
+        }
         if state.locks.contains(ino) {
             drop(state);
             self.runtime.spawn(Arc::clone(self).release_closed(ino, handle));
@@ -269,7 +274,16 @@ impl Volume {
 
     pub async fn read(self: &Arc<Self>, ino: Ino, source: &Source, range: Range<u64>, route: Route) -> Result<Bytes> {
         let (inode, snapshot) = match source {
-            &Source::Live(handle) => return self.read_live(ino, handle, range, route).await,
+            &Source::Live(handle) => {
+                let offset = range.start;
+                let is_aborted =
+                    |state: &mut State| state.kernel(ino, |mirror| mirror.aborts_fill(offset)).then_some(());
+                return tokio::select! {
+                    biased;
+                    data = self.read_live(ino, handle, range, route) => data,
+                    () = self.until(is_aborted), if route == Route::Cached => Err(Errno::EINTR),
+                };
+            }
             Source::Snapshot(inode, snapshot) => (inode, *snapshot),
         };
         loop {
@@ -312,12 +326,9 @@ impl Volume {
                         }
                         lowering.accept(mirror, range.start);
                     }
-                    if range.start > inode.size {
-                        mirror.note_long_tail();
-                    }
                     mirror.remove_request(request.id);
                     content.buffered.extend(mirror.waiting_writes_in(&content.range));
-                    mirror.note_pages(range.end > inode.size);
+                    mirror.note_filled(&range, inode.size);
                 }
                 Ok(Some(Some(Started { content, lease: self.hold(state, ino), reaches_end: range.end >= inode.size })))
             };

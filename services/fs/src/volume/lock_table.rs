@@ -58,6 +58,8 @@ struct File {
     /// The `fcntl` locks and the `flock` locks.
     held: [Vec<Lock>; 2],
     is_delegated: bool,
+    /// An owner has had a write lock under the delegation.
+    was_write_locked: bool,
     contended_at: Option<Time>,
 }
 
@@ -130,6 +132,7 @@ impl LockTable {
         let is_delegable = changed.len() <= DELEGATED_RANGES_MAX && change.owner() != (Lock::DELEGATION.owner, false);
         if changed == file.held(change.is_flock) || (file.is_delegated && is_delegable) {
             file.held[usize::from(change.is_flock)] = changed;
+            file.was_write_locked |= file.is_delegated && change.lock.kind == LockKind::Write;
             Plan::Done
         } else if file.is_delegated {
             Plan::ReturnDelegation
@@ -138,6 +141,18 @@ impl LockTable {
         } else {
             Plan::Send
         }
+    }
+
+    /// Whether a change releases or downgrades a write lock.
+    pub fn ends_write_lock(&self, ino: Ino, LockChange { lock, is_flock }: LockChange) -> bool {
+        let held = self.files.get(&ino).map_or(&[][..], |file| file.held(is_flock));
+        let changed = lock.applied_to(held);
+        lock.kind != LockKind::Write && held.iter().any(|old| old.kind == LockKind::Write && !changed.contains(old))
+    }
+
+    /// Whether the file is delegated, and has had a write lock under this delegation.
+    pub fn was_write_locked(&self, ino: Ino) -> bool {
+        self.files.get(&ino).is_some_and(|file| file.is_delegated && file.was_write_locked)
     }
 
     /// Records a change that the MDS has applied.
@@ -156,6 +171,7 @@ impl LockTable {
     pub fn note_delegation(&mut self, ino: Ino, is_granted: bool, now: Time) {
         let file = self.files.entry(ino).or_default();
         file.is_delegated = is_granted;
+        file.was_write_locked = false;
         file.contended_at = (!is_granted).then_some(now);
     }
 

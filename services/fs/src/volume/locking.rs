@@ -26,6 +26,8 @@ const WAL_INDEX_USE: u64 = 128;
 const WAL_INDEX_GUARD: (u64, Handle) = (u64::MAX - 1, Handle(0));
 /// Requests that the return of one delegation has in flight.
 const PARALLEL_LOCKS: usize = 8;
+/// Closed files that keep their delegation, because its return would drop the pages of other files.
+const CLOSED_DELEGATIONS_MAX: usize = 128;
 
 pub(crate) fn whole_file(kind: LockKind, (owner, is_flock): Owner) -> LockChange {
     LockChange { lock: Lock { kind, start: 0, end: END, owner, pid: 0 }, is_flock }
@@ -117,7 +119,7 @@ impl Volume {
         let is_last = self.lock().leases.get(ino).is_none_or(|node| node.opens.is_empty());
         let (generation, unlocks) = self.lock().unlocks(ino, |_, handle| is_last || handle == closed);
         let mut result = self.apply_lock_changes(&turn, generation, unlocks).await;
-        if is_last {
+        if is_last && !self.keep_delegation(ino) {
             result = result.and(self.return_delegation(&turn, false).await);
         }
         if let Err(errno) = result {
@@ -128,6 +130,20 @@ impl Volume {
         if state.leases.get(ino).is_none_or(|node| node.opens.is_empty()) {
             state.locks.remove_unused(ino);
         }
+    }
+
+    /// Whether a closed file keeps its delegation. At the limit, starts to return those of all closed files together.
+    fn keep_delegation(self: &Arc<Self>, ino: Ino) -> bool {
+        let state = self.lock();
+        if !state.locks.was_write_locked(ino) || state.files_with_dirty_pages(ino).next().is_none() {
+            return false;
+        }
+        let mut closed = state.locks.files();
+        closed.retain(|&file| state.leases.get(file).is_none_or(|node| node.opens.is_empty()));
+        if closed.len() > CLOSED_DELEGATIONS_MAX {
+            closed.into_iter().for_each(|file| self.recall_delegation(&state, file, false));
+        }
+        true
     }
 
     /// Starts to return the delegation of a file's locks, after a request for it that is in flight.
@@ -196,6 +212,12 @@ impl Volume {
                     state.locks.note_delegation(ino, is_granted, self.backend.now());
                 }
                 Plan::Send => {
+                    // Without delegations, a sole client would drop its pages at each unlock.
+                    let may_pass_on =
+                        |state: &State| state.session.has_release_5() && state.locks.ends_write_lock(ino, change);
+                    if may_pass_on(&self.lock()) {
+                        self.pass_on_stores(ino).await;
+                    }
                     self.send_lock(generation, ino, change).await?;
                     let mut state = self.lock();
                     state.session.check_generation(generation)?;
@@ -214,6 +236,9 @@ impl Volume {
     /// Sends the locks that were taken under the delegation, and then releases it.
     async fn return_delegation(self: &Arc<Self>, turn: &LockTurn, is_contended: bool) -> Result<()> {
         let ino = turn.ino;
+        if self.lock().locks.was_write_locked(ino) {
+            self.pass_on_stores(ino).await;
+        }
         let (generation, held) = {
             let mut state = self.lock();
             (state.session.generation(), state.locks.end_delegation(ino, is_contended.then(|| self.backend.now())))

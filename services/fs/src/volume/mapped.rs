@@ -32,6 +32,11 @@ impl State {
         self.mirrors.iter().filter(|(_, mirror)| mirror.has_stores()).map(|(&ino, _)| ino)
     }
 
+    /// The files other than `except` of which the kernel may have dirty pages.
+    pub(super) fn files_with_dirty_pages(&self, except: Ino) -> impl Iterator<Item = Ino> {
+        self.mappable.iter().copied().filter(move |&ino| ino != except && self.kernel(ino, Mirror::may_have_pages))
+    }
+
     fn has_collected(&self, ino: Ino, range: &Range<u64>) -> bool {
         self.kernel(ino, |mirror| mirror.stores().has_page_in(range.clone()))
     }
@@ -152,6 +157,23 @@ impl Volume {
             Ok(())
         })
         .await
+    }
+
+    /// Writes the dirty pages of all files but `locked` back, which also makes the other clients drop their copies. The
+    /// MDS recalls the locked file itself (decision 0530).
+    pub(super) async fn pass_on_stores(self: &Arc<Self>, locked: Ino) {
+        let mut awaited = Vec::new();
+        {
+            let mut state = self.lock();
+            for ino in state.files_with_dirty_pages(locked).collect::<Vec<_>>() {
+                awaited.push((ino, state.mirrors[&ino].invalidations()));
+                self.give_up(&mut state, ino, Level::Pin);
+            }
+        }
+        for (ino, before) in awaited {
+            let is_pending = |mirror: &Mirror| mirror.may_have_pages() && mirror.invalidations() == before;
+            self.until(|state| (!state.kernel(ino, is_pending)).then_some(())).await;
+        }
     }
 
     /// Waits until the stores that the kernel has written back are in the buffer or have failed.

@@ -87,6 +87,8 @@ pub(super) struct Mirror {
     has_tail: bool,
     /// Whole pages of zeros may follow that page, because a short read lowers the size without dropping any.
     has_long_tail: bool,
+    /// The lowest offset at which a short reply has left zeros in the pages, until the file grows.
+    zeros_from: Option<u64>,
     /// The pages have outlived their lease.
     is_stale: bool,
     is_invalidating: bool,
@@ -231,6 +233,7 @@ impl Mirror {
 
     pub fn start_resize(&mut self) {
         self.resizes += 1;
+        self.zeros_from = None;
     }
 
     pub fn finish_resize(&mut self) {
@@ -260,8 +263,19 @@ impl Mirror {
         offset > size && (self.is_lowering() || self.request_in(&(size..offset), PageUse::Filling).is_some())
     }
 
-    pub fn note_long_tail(&mut self) {
-        self.has_long_tail = true;
+    /// Records the reply to a read of `range` that fills pages of a file with this size.
+    pub fn note_filled(&mut self, range: &Range<u64>, size: u64) {
+        self.note_pages(range.end > size);
+        if range.end > size {
+            self.zeros_from = Some(self.zeros_from.unwrap_or(u64::MAX).min(size.max(range.start)));
+            self.has_long_tail |= range.start > size;
+        }
+    }
+
+    /// Whether a read from `offset` must fail instead of waiting for the next lease. Its thread may hold an earlier
+    /// page with zeros, which it compares with the size only after the reply.
+    pub fn aborts_fill(&self, offset: u64) -> bool {
+        self.is_invalidating && self.zeros_from.is_some_and(|zeros| offset > zeros)
     }
 
     /// Whether another client has changed the inode within the last second.
@@ -308,6 +322,11 @@ impl Mirror {
 
     pub fn has_pages(&self) -> bool {
         self.has_pages
+    }
+
+    /// Includes the pages that an invalidation has not dropped yet.
+    pub fn may_have_pages(&self) -> bool {
+        self.has_pages || self.is_invalidating
     }
 
     pub fn note_resize(&mut self) {
@@ -379,6 +398,7 @@ impl Mirror {
         self.invalidations = self.invalidations.wrapping_add(1);
         self.names.clear();
         self.size_events += 1;
+        self.zeros_from = None;
         self.is_stale &= self.has_pages;
         self.has_tail &= self.has_pages;
     }
@@ -408,10 +428,11 @@ impl Mirror {
         parts.map(|(offset, data)| (offset, Bytes::copy_from_slice(data))).collect()
     }
 
-    /// The pages of a request of this kind that overlaps the range.
+    /// The pages of a request of this kind that overlaps the range. An aborted read is about to unlock its pages.
     pub fn request_in(&self, range: &Range<u64>, usage: PageUse) -> Option<Range<u64>> {
         let mut found = self.requests.values().filter(|request| request.1 == usage).map(|request| &request.0);
-        found.find(|pages| pages.start < range.end && range.start < pages.end).cloned()
+        let is_aborted = |pages: &Range<u64>| usage == PageUse::Filling && self.aborts_fill(pages.start);
+        found.find(|pages| pages.start < range.end && range.start < pages.end && !is_aborted(pages)).cloned()
     }
 
     /// The number of write-backs so far, or `None` while one is unfinished.
@@ -429,6 +450,7 @@ impl Mirror {
 
     /// Records that the file grows. Returns the bytes whose pages must be dropped, because they may show zeros.
     pub fn start_tail_drop(&mut self, old_size: u64) -> Option<Range<u64>> {
+        self.zeros_from = None;
         if !mem::take(&mut self.has_tail) {
             return None;
         }

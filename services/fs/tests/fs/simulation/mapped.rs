@@ -226,6 +226,46 @@ fn finds_an_unlock_that_writes_nothing_back() {
 }
 
 #[test]
+fn the_lock_of_another_file_passes_on_stores() {
+    for closes in [false, true] {
+        script(false, async |_, one, other| {
+            let kernels = [Kernel::attach(one).await?, Kernel::attach(other).await?];
+            kernels[1].access(0, 0, None).await?;
+            for count in 0..6 {
+                let kernel = &kernels[usize::from(count % 2)];
+                let file = create(&kernel.fs, "/lock", 0).await?;
+                kernel.fs.flock(file, LockKind::Write, 1, true).await?;
+                assert_eq!(kernel.access(0, 0, Some(count + 1)).await?, count);
+                match closes {
+                    true => kernel.fs.close(file).await?,
+                    false => kernel.fs.flock(file, LockKind::Unlock, 1, false).await?,
+                }
+                pause(200).await;
+            }
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn the_lock_files_of_a_sole_client_drop_its_pages_only_at_the_limit() {
+    script(false, async |_, one, _| {
+        let kernel = Kernel::attach(one).await?;
+        kernel.access(0, 0, Some(1)).await?;
+        for number in 0..=128 {
+            assert!(kernel.pages[0].lock().await.is_some(), "{number}");
+            let file = create(&kernel.fs, &format!("/lock{number}"), 0).await?;
+            kernel.fs.flock(file, LockKind::Write, 1, false).await?;
+            kernel.fs.close(file).await?;
+            pause(100).await;
+        }
+        pause(1000).await;
+        assert!(kernel.pages[0].lock().await.is_none());
+        Ok(())
+    });
+}
+
+#[test]
 fn the_second_of_two_truncations_reports_that_its_dirty_pages_are_lost() {
     script(false, async |_, one, other| {
         let kernels = [Kernel::attach(one).await?, Kernel::attach(other).await?];

@@ -1,4 +1,4 @@
-//! A model of how the kernel keeps the size and the last page of one file, and programs that must read no zeros.
+//! A model of how the kernel keeps the size and the pages of one file, and programs that must read no zeros.
 //!
 //! As in Linux, a thread acts on a reply some time after it was woken, and a reader compares the size with its page
 //! only then. The kernel ignores a size or a short read that an invalidation, another size or a write has
@@ -24,14 +24,21 @@ use tokio::sync;
 use types::{Seed, SeededRandom};
 
 use super::{
-    actor::Verdict,
+    actor::{Verdict, below},
     mount, run,
+    scripted::script,
     world::{World, pause},
 };
-use crate::harness::{ROOT, create, stat};
+use crate::harness::{READ_WRITE, ROOT, TRUNCATE, create, stat};
 
-/// The file never outgrows its first page.
+/// The file that is appended to never outgrows its first page.
 const PAGE_BYTES: u32 = 256;
+/// The most pages of the file that is rewritten.
+const PAGES: usize = 3;
+
+fn offset_of(page: usize) -> u64 {
+    page as u64 * u64::from(PAGE_BYTES)
+}
 
 /// The planted bugs: what the front end leaves out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +71,7 @@ struct Kernel {
     handle: Handle,
     omitted: Option<Omitted>,
     inode: Arc<Mutex<Inode>>,
-    page: Arc<sync::Mutex<Option<Vec<u8>>>>,
+    pages: Arc<[sync::Mutex<Option<Vec<u8>>>; PAGES]>,
     /// Writes and changes of attributes exclude each other.
     inode_lock: Arc<sync::Mutex<()>>,
 }
@@ -81,10 +88,10 @@ impl KernelCache for Kernel {
 
     fn drop_pages(&self, _: InodeId, range: Range<u64>) -> BoxFuture<'static, ()> {
         self.inode().version += 1;
-        let page = Arc::clone(&self.page);
+        let pages = Arc::clone(&self.pages);
         tokio::spawn(async move {
-            if range.start == 0 {
-                page.lock().await.take();
+            for number in (0..PAGES).filter(|&number| range.contains(&offset_of(number))) {
+                pages[number].lock().await.take();
             }
         })
         .map(drop)
@@ -115,6 +122,17 @@ impl KernelCache for Kernel {
 }
 
 impl Kernel {
+    async fn attach(fs: FileSystem, random: SeededRandom, omitted: Option<Omitted>) -> Result<Self> {
+        let handle = create(&fs, "/f", 0).await?;
+        let id = stat(&fs, "/f").await?.id;
+        fs.remember(id, FileKind::File);
+        let inode = Inode { size: 0, version: 0, is_truncating: false, woken: BTreeSet::new(), random };
+        let inode = Arc::new(Mutex::new(inode));
+        let kernel = Self { fs, id, handle, omitted, inode, pages: Arc::default(), inode_lock: Arc::default() };
+        kernel.fs.attach_kernel(Arc::new(kernel.clone()))?;
+        Ok(kernel)
+    }
+
     fn inode(&self) -> MutexGuard<'_, Inode> {
         self.inode.lock().unwrap()
     }
@@ -175,27 +193,56 @@ impl Kernel {
         Ok(())
     }
 
-    /// Returns the whole file from the page cache, as `splice` does.
-    async fn splice(&self) -> Result<Vec<u8>> {
-        if self.inode().size == 0 {
+    /// Returns the content for a locked page, and applies the size of a short reply unless that was overtaken.
+    async fn fill(&self, number: usize) -> Result<Vec<u8>> {
+        let version = self.inode().version;
+        let reply = self.fs.read_for_kernel(self.handle, offset_of(number), PAGE_BYTES, Route::Cached).await?;
+        let mut bytes = reply.to_vec();
+        let end = offset_of(number) + bytes.len() as u64;
+        let is_current = self.inode().version == version && !self.inode().is_truncating;
+        if is_current && end < offset_of(number + 1).min(self.inode().size) {
+            self.set_size(end);
+        }
+        bytes.resize(PAGE_BYTES as usize, 0);
+        Ok(bytes)
+    }
+
+    /// Reads from the start of a page through the page cache, as `splice` does. A reader takes the following pages
+    /// too, and keeps all of them while it waits for one that is locked.
+    async fn splice(&self, first: usize) -> Result<Vec<u8>> {
+        if self.inode().size <= offset_of(first) {
             return Ok(Vec::new());
         }
-        let mut page = self.page.lock().await;
+        let mut page = self.pages[first].lock().await;
         if page.is_none() {
-            let version = self.inode().version;
-            let reply = self.fs.read_for_kernel(self.handle, 0, PAGE_BYTES, Route::Cached).await?;
-            let mut bytes = reply.to_vec();
-            let is_current = self.inode().version == version && !self.inode().is_truncating;
-            if is_current && (bytes.len() as u64) < self.inode().size {
-                self.set_size(bytes.len() as u64);
-            }
-            bytes.resize(PAGE_BYTES as usize, 0);
-            *page = Some(bytes);
+            *page = Some(self.fill(first).await?);
         }
         let mut found = page.clone().unwrap();
-        self.wake(page).await;
-        found.truncate(self.inode().size.try_into().unwrap());
+        let locked = self.pages.get(first + 1).filter(|next| next.try_lock().is_err());
+        match locked {
+            Some(next) => {
+                drop(page);
+                found.extend(next.lock().await.iter().flatten());
+            }
+            None => self.wake(page).await,
+        }
+        found.truncate(self.inode().size.saturating_sub(offset_of(first)).try_into().unwrap());
         Ok(found)
+    }
+
+    /// Reads from a page on until it gets zeros.
+    async fn keep_reading(&self, first: usize, mut random: SeededRandom) -> Verdict<()> {
+        loop {
+            pause(1 + random.below(20)).await;
+            if random.chance(1, 2) {
+                self.update_size().await.map_err(|errno| errno.to_string())?;
+            }
+            match self.splice(first).await {
+                Ok(bytes) if bytes.contains(&0) => return Err(format!("a reader got zeros: {bytes:?}")),
+                Ok(_) | Err(Errno::EINTR) => {}
+                Err(errno) => return Err(errno.to_string()),
+            }
+        }
     }
 
     /// Writes at the start or at the end of the file, and bypasses the page cache. The kernel takes an append to begin
@@ -203,7 +250,7 @@ impl Kernel {
     async fn write(&self, appends: bool) -> Result<()> {
         let _lock = self.inode_lock.lock().await;
         let offset = if appends { self.inode().size } else { 0 };
-        self.page.lock().await.take();
+        self.pages[0].lock().await.take();
         let sent =
             self.fs.write_for_kernel(self.handle, (offset, appends), &vec![1; 3].into(), Route::Direct, ok(())).await?;
         self.wake(self.encode(sent).await).await;
@@ -225,7 +272,7 @@ impl Kernel {
         let has_changed = self.inode().size != size;
         self.set_size(size);
         if has_changed {
-            self.page.lock().await.take();
+            self.pages[0].lock().await.take();
         }
         self.inode().is_truncating = false;
         Ok(())
@@ -238,31 +285,9 @@ async fn scenario(world: &Arc<World>, mut random: SeededRandom, omitted: Option<
     world.start_mds();
     let mut kernels = Vec::new();
     for host in 0..2 {
-        let fs = mount(world, host, false).await;
-        let handle = create(&fs, "/f", 0).await.unwrap();
-        let id = stat(&fs, "/f").await.unwrap().id;
-        fs.remember(id, FileKind::File);
-        let inode = Inode { size: 0, version: 0, is_truncating: false, woken: BTreeSet::new(), random: random.fork() };
-        let inode = Arc::new(Mutex::new(inode));
-        let kernel =
-            Kernel { fs: fs.clone(), id, handle, omitted, inode, page: Arc::default(), inode_lock: Arc::default() };
-        fs.attach_kernel(Arc::new(kernel.clone())).unwrap();
-        kernels.push(kernel);
+        kernels.push(Kernel::attach(mount(world, host, false).await, random.fork(), omitted).await.unwrap());
     }
-    let read = async |kernel: &Kernel, mut random: SeededRandom| -> Verdict<()> {
-        loop {
-            pause(1 + random.below(20)).await;
-            if random.chance(1, 2) {
-                kernel.update_size().await.map_err(|errno| errno.to_string())?;
-            }
-            match kernel.splice().await {
-                Ok(bytes) if bytes.contains(&0) => return Err(format!("a reader got zeros: {bytes:?}")),
-                Ok(_) | Err(Errno::EINTR) => {}
-                Err(errno) => return Err(errno.to_string()),
-            }
-        }
-    };
-    let readers = try_join_all([0, 0, 1, 1].map(|host| read(&kernels[host], random.fork())));
+    let readers = try_join_all([0, 0, 1, 1].map(|host| kernels[host].keep_reading(0, random.fork())));
     let mut other_random = random.fork();
     let has_other_writer = random.chance(1, 2);
     let write_other = async {
@@ -304,6 +329,50 @@ fn simulate(seed: Seed, omitted: Option<Omitted>) -> Verdict<u64> {
 fn readers_get_no_zeros_while_a_file_grows_and_shrinks() {
     for_each_seed_in_parallel(0..count(60, 6000), |seed| {
         simulate(seed, None).unwrap_or_else(|violation| panic!("{violation}"));
+    });
+}
+
+/// One host empties and rewrites a file without a pause, and programs on another host read each of its pages.
+async fn rewrite(world: &Arc<World>, mut random: SeededRandom) -> Verdict<()> {
+    world.start_mds();
+    let kernel = Kernel::attach(mount(world, 0, false).await, random.fork(), None).await.unwrap();
+    let writer = mount(world, 1, false).await;
+    let readers = try_join_all((0..2 * PAGES).map(|reader| kernel.keep_reading(reader % PAGES, random.fork())));
+    let write = async {
+        for _ in 0..20 {
+            let file = writer.open(kernel.id, READ_WRITE | TRUNCATE, ROOT).await?;
+            writer.write(file, 0, &vec![1; 1 + below(&mut random, PAGES * PAGE_BYTES as usize)]).await?;
+            writer.close(file).await?;
+        }
+        Ok::<_, Errno>(())
+    };
+    tokio::select! {
+        biased;
+        read = readers => read.map(drop),
+        written = write => written.map_err(|errno| errno.to_string()),
+    }
+}
+
+#[test]
+fn readers_of_several_pages_get_no_zeros_while_a_file_is_rewritten() {
+    for_each_seed_in_parallel(0..count(60, 6000), |seed| {
+        run(seed, None, async |world, random| rewrite(world, random).await).unwrap();
+    });
+}
+
+#[test]
+fn a_read_that_a_reply_from_beyond_the_end_may_have_overtaken_is_repeated() {
+    script(false, async |_, one, other| {
+        let kernel = Kernel::attach(one, SeededRandom::new(Seed(0)), None).await?;
+        other.write(create(&other, "/f", 0).await?, 0, &[1; PAGES * PAGE_BYTES as usize]).await?;
+        kernel.update_size().await?;
+        other.setattr(kernel.id, &SetAttr { size: Some(0), ..SetAttr::default() }, None, ROOT).await?;
+        pause(500).await;
+        kernel.fill(1).await?;
+        assert_eq!(kernel.inode().size, offset_of(1));
+        assert_eq!(kernel.splice(0).await, Err(Errno::EINTR));
+        assert_eq!(kernel.splice(0).await, Ok(Vec::new()));
+        Ok(())
     });
 }
 
