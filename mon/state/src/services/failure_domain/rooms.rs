@@ -42,7 +42,10 @@ impl Layout {
             _ => return Err("that needs three rooms with OSDs, or two rooms with two hosts each".to_owned()),
         };
         if view.settings.pool_default_size() != SIZE {
-            return Err(format!("that needs osd_pool_default_size {SIZE}"));
+            return Err(format!(
+                "that needs osd_pool_default_size {SIZE}, which a cluster that began with fewer OSDs gets once the \
+                 new replicas are complete"
+            ));
         }
         if view.fresh_digest().is_none() {
             return Err("the sizes of the pools are not known yet".to_owned());
