@@ -256,9 +256,14 @@ impl FileSystem {
         file.volume.read(file.id.number(), &file.source, offset..end, route).await
     }
 
-    /// Writes for the kernel, at `offset` or at the end of the file. Does not sync, and leaves the set-id bits to
-    /// `prepare`. That runs once an invalidation knows of the locked pages, and not for a write-back.
-    pub async fn write_for_kernel(
+    /// Writes for the kernel, at `offset` or at the end of the file. Does not sync, and leaves the set-id bits.
+    pub async fn write_for_kernel(&self, handle: Handle, at: (u64, bool), data: &Bytes, route: Route) -> Result<()> {
+        self.prepare_and_write(handle, at, data, route, async { Ok(()) }).await.map(drop)
+    }
+
+    /// Writes like [`Self::write_for_kernel`], and leaves the set-id bits to `prepare`. That runs once an invalidation
+    /// knows of the locked pages, and not for a write-back. Drop the result after the reply has been sent.
+    pub async fn prepare_and_write(
         &self,
         handle: Handle,
         (offset, appends): (u64, bool),

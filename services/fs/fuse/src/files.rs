@@ -107,7 +107,7 @@ impl Requests {
                 };
                 // The flags are the current ones: `fcntl` may have set O_APPEND after the open, as `fdopen` does.
                 let sent =
-                    fs.write_for_kernel(handle, (offset, flags & libc::O_APPEND != 0), &data, route, prepare).await?;
+                    fs.prepare_and_write(handle, (offset, flags & libc::O_APPEND != 0), &data, route, prepare).await?;
                 handles.note_write(file)?;
                 if route == Route::Direct && flags & libc::O_DSYNC != 0 {
                     handles.flush(file, fs.fsync(handle)).await?;

@@ -115,7 +115,7 @@ impl Kernel {
         let Some((value, true)) = page.take() else { return Ok(()) };
         let _lock = self.write_back_lock.read().await;
         self.fs
-            .write_for_kernel(
+            .prepare_and_write(
                 self.handle,
                 (number as u64 * STRIDE, false),
                 &vec![value].into(),
@@ -147,7 +147,7 @@ impl Kernel {
         *page = page.map(|(_, is_dirty)| (value, is_dirty));
         let locked = page.is_none().then_some(page);
         self.fs
-            .write_for_kernel(self.handle, (number as u64 * STRIDE, false), &vec![value].into(), Route::Cached, ok(()))
+            .prepare_and_write(self.handle, (number as u64 * STRIDE, false), &vec![value].into(), Route::Cached, ok(()))
             .await?;
         drop(locked);
         Ok(())

@@ -97,7 +97,7 @@ impl Kernel {
         page.is_dirty = false;
         let _lock = self.write_back_lock.read().await;
         let data = page.bytes.clone().into();
-        drop(self.fs.write_for_kernel(self.handle, (OFFSETS[number], false), &data, Route::WriteBack, ok(())).await);
+        drop(self.fs.prepare_and_write(self.handle, (OFFSETS[number], false), &data, Route::WriteBack, ok(())).await);
     }
 
     /// Returns a byte of a mapped page, and then stores into it.
@@ -122,7 +122,7 @@ impl Kernel {
         let _locked = page.is_none().then_some(page);
         let offset = OFFSETS[number] + byte as u64;
         self.fs
-            .write_for_kernel(self.handle, (offset, false), &vec![value].into(), Route::Cached, ok(()))
+            .prepare_and_write(self.handle, (offset, false), &vec![value].into(), Route::Cached, ok(()))
             .await
             .map(drop)
     }

@@ -251,8 +251,10 @@ impl Kernel {
         let _lock = self.inode_lock.lock().await;
         let offset = if appends { self.inode().size } else { 0 };
         self.pages[0].lock().await.take();
-        let sent =
-            self.fs.write_for_kernel(self.handle, (offset, appends), &vec![1; 3].into(), Route::Direct, ok(())).await?;
+        let sent = self
+            .fs
+            .prepare_and_write(self.handle, (offset, appends), &vec![1; 3].into(), Route::Direct, ok(()))
+            .await?;
         self.wake(self.encode(sent).await).await;
         let size = self.inode().size.max(offset + 3);
         self.set_size(size);
