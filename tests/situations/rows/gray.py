@@ -211,7 +211,7 @@ def full_load(world: World) -> Iterator[None]:
         cluster.create_pool(pool, "test", is_erasure)
     cluster.wait_until_clean()
     lines = {pool: f"object -p {pool} bench 3600 write -b 4096 --concurrent-ios 32 --no-cleanup" for pool in pools}
-    writers = [subprocess.Popen(cluster.words(line), stdout=subprocess.DEVNULL) for line in lines.values()]
+    writers = [cluster.spawn(pool, cluster.words(line)) for pool, line in lines.items()]
     yield
     expect(all(writer.poll() is None for writer in writers), "a writer of the load has ended")
     kill([writer.pid for writer in writers])

@@ -80,7 +80,8 @@ ask 'truncate 16M' ''
 ask 'write -P 7 15M 4k' 'wrote 4096/4096'
 ask length '16 MiB'
 echo quit >&"${qemu[1]}"
-wait "$qemu_process"
+# Its status reports the refused `truncate`.
+wait "$qemu_process" || [[ $? == 1 ]]
 plugin 1 '$ika->deactivate_volume("tank", $scfg, $volume)'
 [[ $(ika image showmapped --format json) == '[]' ]]
 qemu-io -f raw -r -c 'read -q -P 7 15M 4k' "$(plugin 0 'print scalar $ika->path($scfg, $volume, "tank")')"
