@@ -25,7 +25,7 @@ pub trait KernelCache: Send + Sync + 'static {
     fn drop_attributes(&self, id: InodeId) -> BoxFuture<'static, bool>;
     /// Waits for each locked page, and writes each dirty page back.
     fn drop_pages(&self, id: InodeId, range: Range<u64>) -> BoxFuture<'static, ()>;
-    /// Sets the size of a regular file if the kernel's is smaller, and then waits for the lock of the last page.
+    /// Sets the size of a regular file if the kernel's is smaller. May then wait for the lock of the last page.
     fn raise_size(&self, id: InodeId, size: NonZeroU64) -> BoxFuture<'static, ()>;
     /// Waits for the directory's lock.
     fn expire_names(&self, directory: InodeId, names: Vec<Vec<u8>>) -> BoxFuture<'static, ()>;

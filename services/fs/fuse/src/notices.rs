@@ -1,12 +1,19 @@
 //! Invalidates and updates the kernel's caches. Each notice gets a thread of its own, because the kernel may block it.
 
-use std::{num::NonZeroU64, ops::Range, sync::Arc};
+use std::{
+    num::NonZeroU64,
+    ops::Range,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use filesystem::{InodeId, kernel::KernelCache};
 use futures::{FutureExt, future::BoxFuture};
-use tokio::task::spawn_blocking;
+use nix::unistd::gettid;
+use tokio::{task::spawn_blocking, time::timeout};
 
 use crate::{
+    callers::Caller,
     device::Device,
     nodes::Nodes,
     replies::{Body, count},
@@ -21,6 +28,8 @@ const PRUNE: i32 = 9;
 const EXPIRE_ONLY: u32 = 1;
 /// The offset -1.
 const NO_PAGES: u64 = u64::MAX;
+/// How often an unfinished notice of a size is checked for having blocked.
+const BLOCKED_POLL: Duration = Duration::from_millis(10);
 
 pub(crate) struct Notices {
     device: Arc<Device>,
@@ -61,11 +70,22 @@ impl KernelCache for Notices {
     }
 
     /// Only a store of at least one byte raises the size. A real byte could overwrite a mapped store, so the notice
-    /// announces the last byte of the file and withholds it. The kernel sets the size before it copies.
+    /// announces the last byte of the file and withholds it. The kernel sets the size before it locks the
+    /// page, so a thread that sleeps has done so. That page's read may be waiting for the caller to return its lease.
     fn raise_size(&self, id: InodeId, size: NonZeroU64) -> BoxFuture<'static, ()> {
         let body = Body::default().u64s(&[self.nodes.live(id), size.get() - 1]).u32s(&[1, 0]);
         let device = Arc::clone(&self.device);
-        spawn_blocking(move || device.notify_with_unreadable_byte(STORE, body)).map(drop).boxed()
+        let thread = Arc::new(OnceLock::new());
+        let started = Arc::clone(&thread);
+        let mut notice = spawn_blocking(move || {
+            started.get_or_init(|| gettid().as_raw().cast_unsigned());
+            device.notify_with_unreadable_byte(STORE, body);
+        });
+        let is_asleep = |&thread: &u32| Caller::find(thread).is_none_or(|caller| !caller.is_runnable());
+        async move {
+            while timeout(BLOCKED_POLL, &mut notice).await.is_err() && !thread.get().is_some_and(is_asleep) {}
+        }
+        .boxed()
     }
 
     fn expire_names(&self, directory: InodeId, names: Vec<Vec<u8>>) -> BoxFuture<'static, ()> {
