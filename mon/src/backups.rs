@@ -71,7 +71,7 @@ impl Version {
 
 #[derive(Debug, Default)]
 struct Progress {
-    /// The version of the last write that has ended, successfully or not.
+    /// The newest version that needed no write, or whose write has ended, successfully or not.
     attempted: Option<Version>,
     /// Whether the current write has exceeded its time.
     is_hung: bool,
@@ -194,7 +194,12 @@ async fn keep_current(target: Arc<Target>, shared: Arc<SharedState>) {
             let is_current = |(last, at): (Version, Instant)| {
                 (last.epoch, last.keys) == (version.epoch, version.keys) && at.elapsed() < REFRESH_INTERVAL
             };
-            if version.epoch == Epoch::ZERO || written.is_some_and(is_current) {
+            if version.epoch == Epoch::ZERO {
+                continue;
+            }
+            if written.is_some_and(is_current) {
+                // A reply may wait for a change that a later command has undone.
+                target.progress.send_modify(|progress| progress.attempted = Some(version));
                 continue;
             }
             (version, state.clone())

@@ -29,12 +29,13 @@ use crate::{
         },
         ready::wait_for_osds,
         stop::{mark_stopped, stop_or_kill},
+        systemd::begin_stopping_unit,
         volumes::{Layout, StorageOptions, erase, inherit_options, plan_layouts, remove_key},
     },
     directory::{
         added_osds::{AddedOsd, GROWING, Medium, check_new_device},
         folder::{Folder, Locked},
-        plan::{Daemon, simulated_host},
+        plan::{Daemon, simulated_host, uses_systemd},
     },
     startup::sequence::start_agent,
     system::{
@@ -315,9 +316,15 @@ async fn stop_if_running(launcher: &mut Launcher<'_>, folder: &Folder, osd: OsdI
         return Ok(());
     }
     launcher.say(&format!("stopping osd.{osd}"));
-    let own = Daemon::osd(osd).name;
-    mark_stopped(folder.path(), &own)?;
-    stop_or_kill(folder, |name| name == own).await.map(drop)
+    prevent_restart(folder, osd).await?;
+    stop_or_kill(folder, |name| name == Daemon::osd(osd).name).await.map(drop)
+}
+
+/// Keeps the agent and systemd from restarting an OSD that is killed.
+async fn prevent_restart(folder: &Folder, osd: OsdId) -> Result<()> {
+    let daemon = Daemon::osd(osd);
+    mark_stopped(folder.path(), &daemon.name)?;
+    if uses_systemd(folder) { begin_stopping_unit(&daemon).await } else { Ok(()) }
 }
 
 /// Returns the locked cluster directory, and whether this call purged the OSD, rather than another command.
@@ -347,10 +354,12 @@ async fn purge_when_safe(
             Step::Stop => {
                 // An OSD that is down has no shutdown notice to send, and its store is no longer needed.
                 if let Some(process) = process.filter(|_| !state.is_up) {
+                    prevent_restart(&folder, osd).await?;
                     process.signal(Signal::SIGKILL)?;
                 }
                 stop_if_running(launcher, &folder, osd).await?;
             }
+            Step::AwaitDown | Step::Purge if process.is_some() => prevent_restart(&folder, osd).await?,
             Step::AwaitDown | Step::Purge => {}
         }
         if step != Step::Purge {

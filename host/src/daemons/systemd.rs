@@ -87,6 +87,11 @@ pub(crate) async fn start_unit(folder: &Folder, daemon: &Daemon) -> Result<()> {
     Ok(())
 }
 
+/// Begins to stop the unit of a daemon other than the agent. systemd then does not restart it, even after SIGKILL.
+pub(crate) async fn begin_stopping_unit(daemon: &Daemon) -> Result<()> {
+    run("systemctl", &["stop", "--no-block", &format!("ika@{}.service", daemon.name)]).await.map(drop)
+}
+
 async fn run(program: &str, arguments: &[&str]) -> Result<String> {
     let shown = format!("{program} {}", arguments.join(" "));
     let output = tokio::process::Command::new(program).args(arguments).stdin(Stdio::null()).output().await;

@@ -122,7 +122,8 @@ pub(super) async fn rebuild_monitor(folder: &mut Folder, launcher: &mut Launcher
     arguments.extend([folder.config_path().into(), "--data".into(), folder.data_path(&monitor.name).into()]);
     arguments.push("--from-backup".into());
     arguments.extend(backups);
-    for osd in folder.osds().into_iter().filter(|osd| folder.volumes(*osd).is_none() && is_created(folder, *osd)) {
+    let given = folder.osds().into_iter().filter(|osd| folder.detached_directory(*osd).is_none());
+    for osd in given.filter(|osd| folder.volumes(*osd).is_none() && is_created(folder, *osd)) {
         arguments.extend(["--from-osds".into(), folder.osd_path(osd).into()]);
     }
     // A refusal may advise an option of that command.
