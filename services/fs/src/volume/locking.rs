@@ -212,10 +212,7 @@ impl Volume {
                     state.locks.note_delegation(ino, is_granted, self.backend.now());
                 }
                 Plan::Send => {
-                    // Without delegations, a sole client would drop its pages at each unlock.
-                    let may_pass_on =
-                        |state: &State| state.session.has_release_5() && state.locks.ends_write_lock(ino, change);
-                    if may_pass_on(&self.lock()) {
+                    if self.lock().must_pass_on_stores(ino, change) {
                         self.pass_on_stores(ino).await;
                     }
                     self.send_lock(generation, ino, change).await?;
@@ -262,6 +259,13 @@ impl Volume {
 }
 
 impl State {
+    /// Whether a change that goes to the MDS may let another client take over a write lock. No other client can use a
+    /// guarded WAL index. Before release 5 there are no delegations, so a sole client would pay at each unlock.
+    fn must_pass_on_stores(&self, ino: Ino, change: LockChange) -> bool {
+        let is_guarded = self.locks.owners(ino).any(|(owner, _)| owner == (WAL_INDEX_GUARD.0, true));
+        self.session.has_release_5() && !is_guarded && self.locks.ends_write_lock(ino, change)
+    }
+
     /// The current generation, and the changes that release all locks of some owners.
     fn unlocks(&self, ino: Ino, is_released: impl Fn(Owner, Handle) -> bool) -> (u64, Vec<LockChange>) {
         let released = self.locks.owners(ino).filter(|&(owner, handle)| is_released(owner, handle));

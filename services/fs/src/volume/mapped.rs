@@ -170,10 +170,13 @@ impl Volume {
                 self.give_up(&mut state, ino, Level::Pin);
             }
         }
-        for (ino, before) in awaited {
-            let is_pending = |mirror: &Mirror| mirror.may_have_pages() && mirror.invalidations() == before;
-            self.until(|state| (!state.kernel(ino, is_pending)).then_some(())).await;
-        }
+        self.until(|state| {
+            awaited.retain(|&(ino, before)| {
+                state.kernel(ino, |mirror| mirror.may_have_pages() && mirror.invalidations() == before)
+            });
+            awaited.is_empty().then_some(())
+        })
+        .await;
     }
 
     /// Waits until the stores that the kernel has written back are in the buffer or have failed.
