@@ -74,7 +74,9 @@ pub(crate) fn plan_boot(
         host: boot.host.clone(),
     })?;
     // A restart does not repair a slow device, so its drain continues. Another device takes the ID over without it.
-    if !memory.drains.is_drained(boot.osd) || known.as_ref().is_none_or(|osd| osd.uuid != boot.uuid) {
+    // A restored primary affinity ends the drain, and the draft has it before the leader's memory follows.
+    let is_still_suspect = |osd: &map::OsdState| osd.uuid == boot.uuid && osd.primary_affinity == Weight::ZERO;
+    if !(memory.drains.is_drained(boot.osd) && known.as_ref().is_some_and(is_still_suspect)) {
         plan_weight(draft, boot, known.as_ref())?;
     }
     plan_location(draft, boot)?;
