@@ -82,16 +82,16 @@ impl Store {
         store
     }
 
-    /// Between two overwrites, object 2 grows by `distance` bytes.
+    /// Before each overwrite, object 2 grows by `distance` bytes.
     fn write_image(&self, overwrites: u64, distance: usize) {
         let image_bytes = IMAGE_BYTES * overwrites as usize / 60;
         self.write(0, 0, (0..image_bytes).map(|at| (at / 4093) as u8).collect());
         self.commit(StoreOp::Clone { source: object(0), target: object(1) });
         for number in 0..overwrites {
-            self.write(0, (9 + 17 * number) * 4096, vec![number as u8; 4096].into());
             if distance > 0 {
                 self.write(2, number * distance as u64, vec![2; distance].into());
             }
+            self.write(0, (9 + 17 * number) * 4096, vec![number as u8; 4096].into());
         }
     }
 
