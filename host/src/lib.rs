@@ -34,7 +34,7 @@ mod released;
 mod startup;
 mod system;
 
-pub use agent::inventory::read_smart_data;
+pub use agent::{backups::preserve_monitor_backup, inventory::read_smart_data};
 pub use commands::{
     disks::{DiskOptions, DiskOutcome, DiskPlan, DiskRow, DiskState, Replacement, list_disks},
     started::{Started, up},

@@ -9,18 +9,23 @@
 //! In a further directory, the monitor itself keeps `monitors` current (decision 0521), and each change of `ika.toml`
 //! is copied at once. The agent rotates the backups, and repeats a copy that has failed.
 
-use std::{fs, io::ErrorKind, path::Path, time::Duration};
+use std::{
+    fs,
+    io::ErrorKind,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Context, Result};
 use telemetry::clock::boot_clock_now;
-use types::Uuid;
+use types::{Epoch, Uuid};
 
 use super::{disk_uses::backups_behind, duties::Agent};
 use crate::{
     daemons::keys::monitor_config,
     directory::{
         folder::{Folder, Overwrite},
-        labels::{BACKUP_FILE, holds_osd, provide_backups_directory},
+        labels::{BACKUP_FILE, BACKUPS_DIRECTORY, holds_osd, provide_backups_directory},
     },
     system::{
         files::write_private,
@@ -70,6 +75,20 @@ fn store(directory: &Path, backup: &[u8], cluster_file: &[u8]) -> Result<()> {
     keep_daily(&backups)
 }
 
+/// Copies the newest backup in a cluster directory to a name that the agent never replaces, for monitors that begin at
+/// `epoch` without its keys. Returns the copy, or `None` if there is no backup.
+pub fn preserve_monitor_backup(directory: &Path, epoch: Epoch) -> Result<Option<PathBuf>> {
+    let backups = directory.join(BACKUPS_DIRECTORY);
+    let newest = backups.join(BACKUP_FILE);
+    let bytes = match fs::read(&newest) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        bytes => bytes.with_context(|| format!("read {}", newest.display()))?,
+    };
+    let name = format!("{BACKUP_FILE}.before-epoch-{epoch}");
+    write_private(&backups, &name, &bytes)?;
+    Ok(Some(backups.join(name)))
+}
+
 fn repair_copies(seen: &Folder) -> Result<()> {
     if seen.has_outdated_copies()? { Folder::open(seen.path())?.update_copies(Overwrite::All) } else { Ok(()) }
 }
@@ -106,6 +125,17 @@ fn rotate(backups: &Path) -> std::io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_preserved_backup_outlasts_later_ones() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(preserve_monitor_backup(directory.path(), Epoch(1040)).unwrap(), None);
+        store(directory.path(), b"with keys", b"").unwrap();
+        let kept = preserve_monitor_backup(directory.path(), Epoch(1040)).unwrap().unwrap();
+        store(directory.path(), b"without keys", b"").unwrap();
+        assert!(kept.ends_with("backups/monitors.before-epoch-1040"));
+        assert_eq!(fs::read(kept).unwrap(), b"with keys");
+    }
 
     #[test]
     fn one_backup_of_each_of_seven_days_is_kept() {

@@ -50,6 +50,17 @@ fn rebuild_mon(arguments: &RebuildMon) -> Result<()> {
         accept_unconfirmed_map: arguments.yes_i_really_mean_it,
     }))?;
     make_private(&arguments.data);
+    if arguments.from_backup.is_empty()
+        && arguments.from_monitor.is_empty()
+        && let Some(kept) = local::preserve_monitor_backup(&config.folder, rebuilt.begins)?
+    {
+        eprintln!(
+            "warning: the new monitor lacks the keys that the backup {} has; to keep them, move {} aside and repeat \
+             the command with --from-backup",
+            kept.display(),
+            arguments.data.display()
+        );
+    }
     print(&format!(
         "created mon.{} in {}; the newest map found has epoch {}, and the new monitors continue at epoch {}\n\
          compared with the maps of {} OSD(s)\n",
