@@ -89,9 +89,6 @@ def further_osd(world: World) -> Iterator[tuple[int, Disk]]:
     until("the new OSD is up", lambda: osd in cluster.up_osds())
     with cluster.faulty_disks([site]) as (disk,):
         yield osd, disk
-    # No OSD is safe to destroy until the map has been unchanged for 10 s, and each snapshot changes it.
-    for workload in world.workloads:
-        workload.takes_snapshots = False
     cluster.run(f"disk retire {osd} --data {cluster.directory(site)}", site)
 
 

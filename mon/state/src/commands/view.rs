@@ -35,11 +35,12 @@ impl View<'_> {
         self.memory.digest.as_ref().map(|(_, digest)| digest.as_ref())
     }
 
-    /// The newest digest, if all of it was reported on the published map for sure. One that came soon after a change may still
+    /// The newest digest, if all of it was reported on the present placement for sure. One that came soon after a change may still
     /// call a placement group clean that has just lost a copy.
     pub fn settled_digest(&self) -> Option<&ClusterDigest> {
         let (at, _) = self.memory.digest.as_ref()?;
-        let (_, since) = self.memory.epoch_since?;
+        // Epochs that move nothing, such as those of snapshots, may follow each other without a pause.
+        let since = self.memory.assessor.placed_since(self.map).or(self.memory.epoch_since.map(|(_, since)| since))?;
         self.fresh_digest().filter(|_| *at >= since + SETTLED_AFTER)
     }
 

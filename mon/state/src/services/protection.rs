@@ -150,12 +150,17 @@ impl Assessor {
 
     /// Notes each published map.
     pub fn follow(&mut self, now: Time, map: &Arc<PublishedMap>) {
-        let since = self.placed.as_ref().filter(|(known, _)| has_same_placement(known, map)).map(|(_, since)| *since);
+        let since = self.placed_since(map);
         if since.is_none() {
             self.baseline = None;
             self.assessment = None;
         }
         self.placed = Some((Arc::clone(map), since.unwrap_or(now)));
+    }
+
+    /// Since when the PGs have been placed as in `map`. `None` until a map with that placement has been noted.
+    pub fn placed_since(&self, map: &ClusterMap) -> Option<Time> {
+        self.placed.as_ref().filter(|(known, _)| has_same_placement(known, map)).map(|(_, since)| *since)
     }
 
     /// The digest, if it describes the present placement.
