@@ -35,7 +35,7 @@ impl View<'_> {
         self.memory.digest.as_ref().map(|(_, digest)| digest.as_ref())
     }
 
-    /// The newest digest, if all of it was reported on the present placement for sure. One that came soon after a change may still
+    /// The newest digest, if all of it describes the present placement. One that came soon after a change may still
     /// call a placement group clean that has just lost a copy.
     pub fn settled_digest(&self) -> Option<&ClusterDigest> {
         let (at, _) = self.memory.digest.as_ref()?;
