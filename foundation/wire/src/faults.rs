@@ -49,10 +49,10 @@ pub struct FaultReport {
     pub device_wait: Duration,
     /// For an OSD that stays down because of its links, the peers that do not reply to padded heartbeats.
     pub unreachable: Vec<OsdId>,
-    /// The heartbeat rounds in which the OSD itself was delayed for half of [`SlowLink::SLOW_PING`] or more. Each can
-    /// explain one slow heartbeat on each of its links.
+    /// The heartbeat rounds in which the OSD itself was delayed for a third of [`SlowLink::SLOW_PING`] or more. Each
+    /// can explain one slow heartbeat on each of its links.
     pub delayed_rounds: u32,
-    /// The time for which the OSD waited for a CPU in those rounds.
+    /// The sum, over all rounds, of the OSD's wait for a CPU beyond [`SlowLink::SLOW_PING`].
     pub cpu_wait: Duration,
 }
 
