@@ -300,8 +300,8 @@ fn a_server_runs_a_job_worker_and_an_nbd_server_on_demand() -> Result<()> {
         for line in ["osd pool create images", "image create images/disk --size 1M"] {
             ika(data, line)?;
         }
+        // A schedule without `--at` is due at once.
         ika(data, "schedule snapshot hourly image:images/disk --every 1h --keep 2n")?;
-        ika(data, "job run hourly")?;
         eventually("the worker has taken a snapshot", || {
             ensure!(ika(data, "image snap ls images/disk")?.to_string().contains("hourly-"));
             Ok(())
