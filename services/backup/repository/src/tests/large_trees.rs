@@ -1,5 +1,7 @@
 //! Directories that are never in memory as a whole.
 
+use std::{env, process::Command, thread};
+
 use types::ErrorKind;
 
 use super::*;
@@ -66,9 +68,20 @@ fn peak_bytes() -> u64 {
     line.trim_end_matches("kB").trim().parse::<u64>().unwrap() << 10
 }
 
-/// Whole trees would take more than 900 bytes for each entry. Needs a process of its own, as nextest provides.
+/// Whole trees would take more than 900 bytes for each entry.
 #[tokio::test]
 async fn the_next_backup_of_a_large_directory_takes_300_bytes_for_each_entry() {
+    // By default, glibc keeps freed buffers in each thread's arena, so the peak depends on which thread ran a task.
+    // With a fixed threshold it returns them at once. It reads the variable only at the start of a process.
+    const THRESHOLD: &str = "MALLOC_MMAP_THRESHOLD_";
+    if env::var_os(THRESHOLD).is_none() {
+        let mut again = Command::new(env::current_exe().unwrap());
+        again.args(["--exact", thread::current().name().unwrap()]).env(THRESHOLD, "65536");
+        let output = again.output().unwrap();
+        let report = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && report.contains(" 1 passed"), "{report}");
+        return;
+    }
     let count: u64 = tests_kit::count(60_000, 1_000_000);
     let directory = tempfile::tempdir().unwrap();
     let repository = Repository::create(Arc::new(crate::Directory::new(directory.path())), PASSPHRASE).await.unwrap();
