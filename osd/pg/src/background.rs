@@ -23,6 +23,16 @@ impl WorkClass {
     pub const ALL: [Self; 4] = [Self::Recovery, Self::Backfill, Self::Scrub, Self::Trim];
 }
 
+/// How much time clients leave to background work.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Throttle {
+    /// An item must be short, because the OSD can pause only between items.
+    #[default]
+    Tight,
+    /// An item may take seconds.
+    Loose,
+}
+
 /// The background work of a PG, by class.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Background {

@@ -7,6 +7,8 @@ use osd_erasure::ShardMemory;
 use types::{BootNonce, OsdId, limits};
 use wire::ScrubDepth;
 
+use crate::Throttle;
+
 /// Bytes of an object that are copied with one message. All that is written meanwhile waits for them: a disk that does
 /// 150 MB/s is busy with them for 7 ms, and with four times as many, from several sides at once, for longer than clients bear.
 const PART_BYTES: u64 = 1 << 20;
@@ -82,6 +84,8 @@ pub struct ScrubConfig {
     pub metadata_chunk_objects: usize,
     /// Objects in a chunk of a scrub of data. A chunk of small objects grows up to `metadata_chunk_objects`.
     pub data_chunk_objects: usize,
+    /// The limit for a chunk of small objects under [`Throttle::Loose`]. A hard disk reads 256 in about two seconds.
+    pub long_chunk_objects: usize,
     /// How often clients' writes may take a chunk's place before it takes theirs. Ceph: `osd_scrub_max_preemptions`.
     pub preemptions_max: u32,
     /// Objects that one scrub repairs without being told. Ceph: `osd_scrub_auto_repair_num_errors`. More than this is not
@@ -128,6 +132,14 @@ impl ScrubConfig {
         }
         .max(1)
     }
+
+    /// The limit up to which a chunk of small objects grows.
+    pub(crate) fn chunk_objects_max(&self, depth: ScrubDepth, throttle: Throttle) -> usize {
+        self.chunk_objects(depth).max(match (depth, throttle) {
+            (ScrubDepth::Data, Throttle::Loose) => self.long_chunk_objects,
+            _ => self.metadata_chunk_objects,
+        })
+    }
 }
 
 impl Default for ScrubConfig {
@@ -139,6 +151,7 @@ impl Default for ScrubConfig {
             data_every: Duration::from_secs(14 * 24 * 3600),
             metadata_chunk_objects: 25,
             data_chunk_objects: 4,
+            long_chunk_objects: limits::SCAN_PAGE_OBJECTS,
             preemptions_max: 5,
             auto_repair_objects_max: 5,
             silence_max: Duration::from_secs(60),

@@ -9,7 +9,7 @@ use map::{EffectiveSettings, PublishedMap};
 use types::{Epoch, LogVersion, OsdId, Result, StoreRead, StoreReadResult, Transaction};
 use wire::{ClientOp, ClientReply, Notification, OpTarget, PgBody, PgMessage, Urgency};
 
-use crate::{CallOutcomes, ClassCalls, CopiedObject, CopySource, OpenOp, WorkClass};
+use crate::{CallOutcomes, ClassCalls, CopiedObject, CopySource, OpenOp, Throttle, WorkClass};
 
 /// A client's connection to this OSD, numbered by the shell, never reused while the process lives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -79,7 +79,7 @@ pub enum Event {
     /// The OSD's answer to [`Action::RequestScrubPlace`].
     ScrubPlace(ScrubPlace),
     /// One piece of this work may begin, if it is still wanted.
-    MayBegin(WorkClass),
+    MayBegin(WorkClass, Throttle),
     /// How full the OSD is has changed class.
     Fullness(crate::Fullness),
     /// What operators chose for this OSD has changed.

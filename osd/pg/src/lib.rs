@@ -40,7 +40,7 @@ mod watch;
 mod write;
 
 pub use backend::Digester;
-pub use background::{Background, WorkClass};
+pub use background::{Background, Throttle, WorkClass};
 pub use boundary::{plain_results, store_reads};
 pub use config::{Checks, PgConfig, ScrubConfig, ScrubGoals};
 pub use copy::{CopiedObject, CopySource};

@@ -228,7 +228,7 @@ impl Pg {
     pub fn handle(&mut self, now: Time, event: Event, actions: &mut Vec<Action>) {
         visit(|| self.visit_of(&event));
         let is_routine = self.routine_until.is_some() && event.is_routine();
-        self.out.permits.begin_event(if let Event::MayBegin(class) = event { Some(class) } else { None });
+        self.out.permits.begin_event(if let Event::MayBegin(class, _) = event { Some(class) } else { None });
         self.out.begin_event(now, actions);
         self.dispatch(event);
         self.run_follow_ups();

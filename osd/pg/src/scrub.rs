@@ -35,7 +35,7 @@ use wire::{InconsistentObject, ObjectDigest, ScrubDepth, ScrubOrder, ScrubRecord
 
 use self::job::DigestJob;
 use crate::{
-    Action, PeerId,
+    Action, PeerId, Throttle,
     backend::Backend,
     metadata::Metadata,
     outbox::{Outbox, Pending},
@@ -92,6 +92,8 @@ pub(crate) struct Scrub {
     checked_through: LogVersion,
     /// Chunks so far: names questions and answers.
     chunks: u64,
+    /// As of the latest permit.
+    throttle: Throttle,
 }
 
 /// A scrub under way.
@@ -201,6 +203,10 @@ impl Run {
 impl Scrub {
     pub fn gate(&mut self) -> ScrubGate<'_> {
         ScrubGate(self)
+    }
+
+    pub fn set_throttle(&mut self, throttle: Throttle) {
+        self.throttle = throttle;
     }
 
     /// A read met a damaged shard. A deep scrub checks the other shards before it rebuilds that one.

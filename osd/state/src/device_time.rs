@@ -23,7 +23,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use map::{ConfigOption, EffectiveSettings};
-use osd_pg::{Background, WorkClass};
+use osd_pg::{Background, Throttle, WorkClass};
 use types::{ShardedPgId, Time};
 
 const CLASSES: usize = WorkClass::ALL.len();
@@ -222,6 +222,10 @@ impl DeviceTime {
 
     /// Who may begin a piece now. Asked again and again until nobody may.
     pub fn permit(&mut self, now: Time) -> Option<(ShardedPgId, WorkClass)> {
+        // The usual case, after every event of the OSD.
+        if self.groups.is_empty() {
+            return None;
+        }
         let classes = (0..CLASSES).filter(|class| self.is_wanted(*class));
         let class = classes.min_by_key(|class| self.used[*class])?;
         self.pass(now);
@@ -238,6 +242,12 @@ impl DeviceTime {
         group.served = self.permissions;
         self.permitted_at = now;
         Some((*pg, WorkClass::ALL[class]))
+    }
+
+    /// Items start every [`BEGINS_WITHIN`] even under the least share, so items of two seconds run four at a time. They
+    /// are allowed only while the share covers that.
+    pub fn throttle(&self) -> Throttle {
+        if self.allowed() >= SHARE_FULL * 4 / PIECES_FULL { Throttle::Loose } else { Throttle::Tight }
     }
 
     /// When `permit` may say something else.

@@ -871,6 +871,7 @@ fn scrub_of(profile: Profile) -> ScrubConfig {
         data_every: Duration::from_secs(9),
         metadata_chunk_objects: 3,
         data_chunk_objects: 2,
+        long_chunk_objects: 3,
         auto_repair_objects_max: 1000,
         cursor_saved_every: Duration::from_millis(50),
         ..ScrubConfig::default()

@@ -46,7 +46,7 @@ impl Pg {
             Event::Fullness(fullness) => self.handle_fullness(fullness),
             Event::Settings(settings) => self.view.config.follow(&settings),
             // What begins follows from it at the end of the event.
-            Event::MayBegin(_) => {}
+            Event::MayBegin(_, throttle) => self.scrub.set_throttle(throttle),
             Event::Tick => self.handle_tick(),
         }
     }

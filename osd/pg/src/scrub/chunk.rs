@@ -12,7 +12,7 @@ use super::{
     name_range, past_name,
 };
 use crate::{
-    PeerId,
+    PeerId, Throttle,
     outbox::{FollowUp, Pending},
     view::View,
 };
@@ -34,7 +34,9 @@ impl Scrub {
         }
         run.preemptions += 1;
         run.chunk = None;
-        run.chunk_objects = (run.chunk_objects / 2).max(1);
+        // A long chunk shrinks to a short one at once, so that a write never waits for a long chunk.
+        let short = view.config.scrub.chunk_objects_max(run.depth, Throttle::Tight);
+        run.chunk_objects = (run.chunk_objects.min(short) / 2).max(1);
         run.pause_until = now + retry / 10;
         self.job = None;
         true
@@ -59,7 +61,9 @@ impl ScrubHandler<'_> {
     /// The search goes on: which objects come next?
     pub(super) fn begin_chunk_listing(&mut self) {
         let range = self.view.range();
-        let Some(run) = &self.scrub.run else { return };
+        let Some(run) = &mut self.scrub.run else { return };
+        let limit = self.view.config.scrub.chunk_objects_max(run.depth, self.scrub.throttle);
+        run.chunk_objects = run.chunk_objects.min(limit);
         let begin = run.position.clone().max(range.begin());
         let (depth, objects_max) = (run.depth, run.chunk_objects);
         let number = self.new_chunk(begin.clone(), range.end(), depth, Step::Listing, self.out.now);
@@ -156,11 +160,10 @@ impl ScrubHandler<'_> {
         run.position = bound;
         run.preemptions = 0;
         // Small objects cost a seek each, and the seeks are the shorter the more of them are read together.
-        let config = &self.view.config.scrub;
-        let usual = config.chunk_objects(run.depth);
+        let usual = self.view.config.scrub.chunk_objects(run.depth);
         let is_small = chunk.own.is_some_and(|own| are_small(own.objects.values(), usual));
-        let objects_max = if is_small { usual.max(config.metadata_chunk_objects) } else { usual };
-        run.chunk_objects = (run.chunk_objects * 2).min(objects_max);
+        let doubled = run.chunk_objects * 2;
+        run.chunk_objects = if is_small { doubled } else { doubled.min(usual) };
         for verdict in verdicts {
             self.suspect(verdict.found.object);
         }

@@ -10,9 +10,6 @@ use wire::{ObjectDigest, PgBody, ScrubDepth};
 use super::{Digesting, Digests, Progress, ScrubHandler, digest::PART_BYTES};
 use crate::{Digester, PeerId, outbox::Pending};
 
-/// Objects that are digested side by side. A hard disk reads so many in a quarter of a second.
-const OPEN_OBJECTS_MAX: usize = 32;
-
 /// A page in the making.
 #[derive(Debug)]
 pub(super) struct DigestJob {
@@ -22,7 +19,6 @@ pub(super) struct DigestJob {
     depth: ScrubDepth,
     end: Cursor,
     is_listed: bool,
-    objects: VecDeque<ObjectId>,
     /// The unfinished digests take turns, so all metadata is known before any data is read.
     open: VecDeque<Digesting>,
     /// The digests whose reads are in progress, in the order of the reads.
@@ -40,7 +36,6 @@ impl DigestJob {
             depth,
             end,
             is_listed: false,
-            objects: VecDeque::new(),
             open: VecDeque::new(),
             reading: VecDeque::new(),
             finished: BTreeMap::new(),
@@ -54,7 +49,8 @@ impl DigestJob {
                 return Err(types::Error::internal("the store returned an unexpected result"));
             };
             self.is_listed = true;
-            self.objects = objects.into_iter().filter(is_content).collect();
+            let begin = |object| Digesting::new(self.digester, object, self.depth);
+            self.open = objects.into_iter().filter(is_content).map(begin).collect();
             self.end = self.end.clone().min(next);
             return Ok(());
         }
@@ -72,13 +68,17 @@ impl DigestJob {
 
     /// What is read next; `None` when the page is done.
     fn questions(&mut self) -> Option<Vec<StoreRead>> {
-        if self.open.is_empty() {
-            let next = self.objects.drain(..self.objects.len().min(OPEN_OBJECTS_MAX));
-            self.open.extend(next.map(|object| Digesting::new(self.digester, object, self.depth)));
-        }
         let first = self.open.pop_front()?;
-        let mut room = first.next_data_bytes().map_or(0, |bytes| PART_BYTES - bytes);
+        let room = first.next_data_bytes().map_or(0, |bytes| PART_BYTES - bytes);
         self.reading.push_back(first);
+        if room > 0 {
+            self.add_data_reads(room);
+        }
+        Some(self.reading.iter().flat_map(Digesting::questions).collect())
+    }
+
+    /// Adds the pending reads of data that fit into `room` bytes.
+    fn add_data_reads(&mut self, mut room: u64) {
         for other in std::mem::take(&mut self.open) {
             match other.next_data_bytes().filter(|bytes| *bytes <= room) {
                 Some(bytes) => {
@@ -88,7 +88,6 @@ impl DigestJob {
                 None => self.open.push_back(other),
             }
         }
-        Some(self.reading.iter().flat_map(Digesting::questions).collect())
     }
 }
 
@@ -188,7 +187,8 @@ mod tests {
 
     #[test]
     fn small_objects_are_requested_together_and_large_ones_part_by_part() {
-        assert_eq!(digest(&[5000; 40]).1, [32, 8]);
+        assert_eq!(digest(&[5000; 40]).1, [40]);
+        assert_eq!(digest(&[100_000; 50]).1, [41, 9]);
         assert_eq!(digest(&[0, 1, 0, 2]).1, [2]);
         assert_eq!(digest(&[4 << 20, 5 << 20, 4 << 20]).1, [1; 4]);
     }

@@ -185,6 +185,17 @@ fn recovery_and_scrub_are_charged_for_the_seeks_of_a_hard_disk() {
 }
 
 #[test]
+fn long_items_are_allowed_only_while_no_participant_has_slow_clients() {
+    let mut bench = Bench::new(&[(0, WorkClass::Scrub)]);
+    bench.run(Duration::from_secs(5), STEP, |_| Some(Duration::from_millis(50)));
+    assert_eq!(bench.time.throttle(), Throttle::Tight);
+    bench.run(Duration::from_secs(5), STEP, |_| None);
+    assert_eq!(bench.time.throttle(), Throttle::Loose);
+    bench.time.set_share_of_others(SHARE_FIRST);
+    assert_eq!(bench.time.throttle(), Throttle::Tight);
+}
+
+#[test]
 fn without_clients_nothing_is_held_back() {
     let mut bench = Bench::new(&[(0, WorkClass::Backfill), (1, WorkClass::Backfill)]);
     assert!(bench.time.permit(bench.now).is_some());

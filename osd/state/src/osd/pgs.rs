@@ -129,7 +129,7 @@ impl Osd {
         }
         for _ in 0..PERMISSIONS_PER_EVENT {
             let Some((pg, class)) = self.device_time.permit(now) else { break };
-            self.deliver(now, pg, PgEvent::MayBegin(class), actions);
+            self.deliver(now, pg, PgEvent::MayBegin(class, self.device_time.throttle()), actions);
         }
         let removed = std::mem::take(&mut self.removed);
         if removed.is_empty() {

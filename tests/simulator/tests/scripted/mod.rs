@@ -11,6 +11,7 @@ mod peering;
 mod recovery;
 mod recovery_space;
 mod regressions;
+mod scrub_order;
 mod single;
 mod snapshots;
 mod space;

@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
-use osd_pg::{Action, Checks, CopySource, Event, Pg, PgConfig, SessionId, Ticket, WorkClass};
+use osd_pg::{Action, Checks, CopySource, Event, Pg, PgConfig, SessionId, Throttle, Ticket, WorkClass};
 use store::{MemoryStore, ObjectStore};
 use types::{
     ClientId, Epoch, ErrorKind, ObjectName, OsdId, RequestId, SnapshotId, StoreRead, StoreReadResult, Time, limits,
@@ -38,7 +38,7 @@ impl Single {
         Self::with(Checks::EveryEvent)
     }
 
-    fn with(checks: Checks) -> Self {
+    pub fn with(checks: Checks) -> Self {
         let monitor = Monitor::new();
         let mut actions = Vec::new();
         let config = PgConfig { checks, ..PgConfig::new(OsdId(0)) };
@@ -115,7 +115,7 @@ impl Single {
             WorkClass::ALL.into_iter().find(|class| wanted[*class as usize])
         };
         while let Some(class) = wanted(&self.pg) {
-            self.hear(Event::MayBegin(class));
+            self.hear(Event::MayBegin(class, Throttle::Tight));
         }
         if self.monitor.grant_wishes() {
             let map = self.monitor.newest().clone();
@@ -137,15 +137,25 @@ impl Single {
 
     /// Sends an operation of a client, whose session has its number.
     pub fn send(&mut self, client: u64, ops: Vec<SubOp>) -> u64 {
-        self.sequence += 1;
-        let name = ObjectName::new(OBJECT);
+        let request = self.request(client, self.target(ObjectName::new(OBJECT)), ops);
+        self.hear(request);
+        self.sequence
+    }
+
+    pub fn target(&self, name: ObjectName) -> OpTarget {
         let (_, hash) = self.monitor.newest().object_pg(PG.pool, &name).expect("is placed");
+        OpTarget::Object { name: name.into(), hash }
+    }
+
+    /// The event of a client's next operation.
+    pub fn request(&mut self, client: u64, target: OpTarget, ops: Vec<SubOp>) -> Event {
+        self.sequence += 1;
         let op = ClientOp {
             request: RequestId { client: ClientId(client), sequence: self.sequence },
             lowest_open: 1,
             epoch: self.monitor.newest().epoch(),
             pg: PG,
-            target: OpTarget::Object { name: name.into(), hash },
+            target,
             snapshot: self.snapshot,
             snapshot_context: self.context.clone(),
             flags: self.flags,
@@ -153,8 +163,7 @@ impl Single {
             modified_ms: 7,
             ops,
         };
-        self.hear(Event::ClientOp { session: SessionId(client), op: Box::new(op) });
-        self.sequence
+        Event::ClientOp { session: SessionId(client), op: Box::new(op) }
     }
 
     pub fn outcome(&mut self, sequence: u64) -> Option<Result<OpSuccess, OpFailure>> {
