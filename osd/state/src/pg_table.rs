@@ -134,7 +134,7 @@ impl PgTable {
     }
 
     fn end_peering(&mut self, id: ShardedPgId) -> bool {
-        self.peering.remove(&id) && self.peering.is_empty()
+        !self.peering.is_empty() && self.peering.remove(&id) && self.peering.is_empty()
     }
 
     pub fn assert_invariants(&self) {

@@ -75,6 +75,9 @@ impl Reservations {
 
 impl Side {
     fn grant(&mut self, places_max: usize) -> Option<ShardedPgId> {
+        if self.waiting.is_empty() {
+            return None;
+        }
         // This is asked after every event of the OSD, while most groups may wait: they are looked at only for a free place.
         let told_again = self.held.iter().find(|pg| self.waiting.contains_key(pg)).copied();
         let next = || {
