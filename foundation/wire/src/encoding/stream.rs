@@ -41,6 +41,7 @@ impl WireType {
         }
     }
 
+    #[inline]
     fn from_number(number: u64) -> Result<Self> {
         Ok(match number {
             0 => Self::Varint,
@@ -48,8 +49,13 @@ impl WireType {
             2 => Self::Delimited,
             3 => Self::Payload,
             5 => Self::Fixed32,
-            other => return Err(Error::invalid(format!("wire type {other} is unknown"))),
+            other => return Err(Self::unknown(other)),
         })
+    }
+
+    #[cold]
+    fn unknown(number: u64) -> Error {
+        Error::invalid(format!("wire type {number} is unknown"))
     }
 }
 
@@ -203,6 +209,7 @@ impl<'a> Decoder<'a> {
         Self { input, shared, depth: 0 }
     }
 
+    #[inline]
     fn take(&mut self, length: usize) -> Result<&'a [u8]> {
         let Some((taken, rest)) = self.input.split_at_checked(length) else {
             return Err(self.too_short(length));
@@ -247,6 +254,7 @@ impl<'a> Decoder<'a> {
         Err(Error::invalid("a number ends too early or has more than 64 bits"))
     }
 
+    #[inline]
     fn length(&mut self) -> Result<usize> {
         usize::try_from(self.varint()?).map_err(|_| Error::invalid("a length exceeds the address space"))
     }
