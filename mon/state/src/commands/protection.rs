@@ -231,7 +231,7 @@ fn place_replicas(view: &View<'_>, draft: &mut Draft, record: &Record, may_share
         note(failure_domain::widen_now(view, draft)?, "host", same_size);
     }
     if let Some(Err(cause)) = layout {
-        lines.push(format!("the pools do not move to separate rooms: {cause}; repeat this command afterwards"));
+        lines.push(format!("the pools cannot move to separate rooms yet: {cause}"));
     }
     if record.declines_hosts() && !may_share_hosts {
         lines.push("the pools keep their failure domains, because some OSDs share a disk".to_owned());

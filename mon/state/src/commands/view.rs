@@ -11,7 +11,7 @@ use wire::{ClusterDigest, CommandAnswer};
 use crate::{memory::Memory, settings::Settings, state::State};
 
 /// After a change of the map every OSD has reported on it and the manager has passed that on: several report intervals.
-pub(crate) const SETTLED_AFTER: Duration = Duration::from_secs(10);
+const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
 /// The replicated state and the leader's memory at one moment.
 pub(crate) struct View<'a> {
@@ -38,9 +38,14 @@ impl View<'_> {
     /// The newest digest, if all of it describes the present placement. One that came soon after a change may still
     /// call a placement group clean that has just lost a copy.
     pub fn settled_digest(&self) -> Option<&ClusterDigest> {
-        let (at, _) = self.memory.digest.as_ref()?;
         // Epochs that move nothing, such as those of snapshots, may follow each other without a pause.
         let since = self.memory.assessor.placed_since(self.map).or(self.memory.epoch_since.map(|(_, since)| since))?;
+        self.digest_settled_since(since)
+    }
+
+    /// The newest digest, if all of it describes a placement that has held since this time.
+    pub fn digest_settled_since(&self, since: Time) -> Option<&ClusterDigest> {
+        let (at, _) = self.memory.digest.as_ref()?;
         self.fresh_digest().filter(|_| *at >= since + SETTLED_AFTER)
     }
 

@@ -291,6 +291,9 @@ impl<'a> Round<'a> {
             self.run_service("autoscale", |memory, draft| {
                 autoscale::plan_autoscaling(&View { now, asker, state, map, memory, settings }, draft)
             });
+            self.run_service("rooms", |memory, draft| {
+                failure_domain::rooms::plan_first_move(&View { now, asker, state, map, memory, settings }, draft)
+            });
         }
         if self.memory.health_next.is_none_or(|next| now >= next) {
             self.memory.health_next = Some(health::next_look(now));

@@ -21,10 +21,7 @@ use wire::ClusterDigest;
 
 use super::failure_domain::{self, Domain};
 use crate::{
-    commands::{
-        df, pool,
-        view::{SETTLED_AFTER, View},
-    },
+    commands::{df, pool, view::View},
     draft::Draft,
     entry::{LogLevel, encode_json},
     state::{State, reserved::PROTECTION_KEY},
@@ -163,12 +160,6 @@ impl Assessor {
         self.placed.as_ref().filter(|(known, _)| has_same_placement(known, map)).map(|(_, since)| *since)
     }
 
-    /// The digest, if it describes the present placement.
-    fn settled_digest<'v>(&self, view: &'v View<'_>) -> Option<&'v ClusterDigest> {
-        let ((_, since), (at, _)) = self.placed.as_ref().zip(view.memory.digest.as_ref())?;
-        view.fresh_digest().filter(|_| *at >= *since + SETTLED_AFTER)
-    }
-
     fn is_counting(&self, view: &View<'_>) -> bool {
         self.baseline.as_ref().is_some_and(|baseline| (baseline.counted as u64) < view.pg_count())
     }
@@ -186,7 +177,7 @@ impl Assessor {
     }
 
     fn assess(&mut self, view: &View<'_>, topology: &Topology) {
-        let Some(digest) = self.settled_digest(view) else {
+        let Some(digest) = self.placed_since(view.map).and_then(|since| view.digest_settled_since(since)) else {
             self.assessment = None;
             return;
         };

@@ -321,6 +321,20 @@ fn the_goal_room_spreads_the_replicas_over_two_or_three_rooms() {
 }
 
 #[test]
+fn the_goal_room_is_carried_out_once_it_is_possible_and_then_left_to_the_operator() {
+    let mut fleet = three_hosts();
+    let mut after = |commands: &[&str]| {
+        commands.iter().for_each(|command| drop(fleet.run(command)));
+        (0..6).for_each(|_| fleet.settle());
+        fleet.layout("p")
+    };
+    let [a, b, c] = ["a", "b", "c"].map(|host| format!("osd crush move {host} room=room-{host} root=default"));
+    assert_eq!(after(&["osd pool set p pg_autoscale_mode off", "protection set room", &a, &b]), "3 2 replicated_rule");
+    assert_eq!(after(&[&c]), "3 2 replicated_room");
+    assert_eq!(after(&["osd pool set p size 2"]), "2 1 replicated_room");
+}
+
+#[test]
 fn a_gateways_report_of_its_vault_token_is_a_warning_until_it_is_outdated() {
     let mut fleet = three_hosts();
     for (age_minutes, expected) in [(14, &["S3_VAULT_TOKEN"][..]), (16, &[])] {

@@ -4,13 +4,17 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crush::{Mode, RuleType, Step};
 use map::{Change, ClusterMap, Pool};
+use protection::Goal;
 use types::{OsdId, Result};
 
 use super::{Domain, OPTION, Wish, can_hold, capacities, domains, hosts, is_managed, provide_named_rule, provide_rule};
 use crate::{
     commands::{df, pool, view::View},
     draft::Draft,
+    entry::LogLevel,
     hierarchy::{self, from_crush},
+    services::protection::Record,
+    state::reserved::PROTECTION_KEY,
 };
 
 /// The default replica count that both layouts start from.
@@ -110,6 +114,26 @@ impl Layout {
         }
         Ok(pools.iter().map(|pool| pool.name.clone()).collect())
     }
+}
+
+/// Makes the move that `protection set room` could not make yet. It does nothing once a pool has a layout's rule, so it
+/// neither undoes an operator's later change, nor changes the layout when a room is lost.
+pub(crate) fn plan_first_move(view: &View<'_>, draft: &mut Draft) -> Result<()> {
+    let map = draft.map();
+    let rules = [Layout::Separate, Layout::Stretch].map(|layout| map.crush.rule_by_name(layout.rule_name()));
+    // A command of this round may have lowered the goal.
+    let is_due = Record::of(view.state)?.goal == Goal::Room
+        && !draft.planned_keys().contains_key(PROTECTION_KEY)
+        && map.pools.values().all(|pool| !rules.contains(&Some(pool.crush_rule)))
+        && map.osds.values().all(|osd| osd.up);
+    let Some(layout) = is_due.then(|| Layout::choose(view).ok()).flatten() else { return Ok(()) };
+    for name in layout.apply(view, draft)? {
+        draft.log(
+            LogLevel::Info,
+            format!("pool '{name}' now places its replicas in different rooms, for the goal `room`"),
+        );
+    }
+    Ok(())
 }
 
 /// Gives the pools that are spread over rooms three replicas on separate hosts again. Returns their names.

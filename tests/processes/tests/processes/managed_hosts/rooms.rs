@@ -20,8 +20,8 @@ fn the_goal_room_moves_replicas_and_roles_so_that_a_room_may_fail() -> Result<()
             fleet.ika(&format!("osd crush move h{host} room={room} root=default"))?;
         }
         fleet.wait_until_redundant().await?;
+        fleet.ika("protection set room")?;
         eventually("the pools have their rule", || {
-            fleet.ika("protection set room")?;
             let rule = fleet.ika("osd pool get .s3.data crush_rule")?;
             ensure!(rule["crush_rule"] == "replicated_room", "{rule}");
             Ok(())
