@@ -65,6 +65,7 @@ async fn list(data: &Path, console: Console) -> Result<()> {
     let smart = local::read_smart_data(data).await?;
     let line = |row: &DiskRow| {
         let state = match row.state {
+            DiskState::Running if row.cause.is_some() => "down",
             DiskState::Running => "running",
             DiskState::Stopped => "stopped",
             DiskState::Missing => "missing",

@@ -7,7 +7,7 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::Result;
 use client::Cluster;
-use telemetry::admin::{SOCKET_SUFFIX, ask};
+use telemetry::admin::ask;
 use tokio::sync::watch;
 
 use super::duties::{Agent, SYNC_INTERVAL};
@@ -80,7 +80,7 @@ pub(super) async fn hold_floating_address(agent: &Agent, status: &watch::Sender<
                 let process = service(role, host).map(|daemon| RunningProcess::find(&folder.run_path(&daemon.name)));
                 anyhow::Ok(process.transpose()?.flatten().is_some())
             };
-            let socket = folder.config().sockets_directory().join(format!("nfs.{host}.{SOCKET_SUFFIX}"));
+            let socket = folder.socket_path(&format!("nfs.{host}"));
             found.serves_nfs = runs(HostRole::Nfs)? && is_active(socket).await;
             let has_clients =
                 [HostRole::S3, HostRole::Mgr, HostRole::Nfs].iter().any(|role| managed.services.contains(role));

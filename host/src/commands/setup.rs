@@ -386,8 +386,9 @@ async fn wait_for_roles(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<
     }
     // The stored assignment of a running host may predate the `--role` of this command.
     let Managed { roles, state, .. } = managed(folder)?;
-    let explicit: BTreeSet<HostRole> =
-        roles.into_iter().flatten().filter(|role| role.is_explicit() && state == HostState::Active).collect();
+    let is_due =
+        |role: &HostRole| state == HostState::Active && (*role != HostRole::Mon || folder.config().key.is_some());
+    let stated: BTreeSet<HostRole> = roles.into_iter().flatten().filter(is_due).collect();
     let (deadline, mut poll) = (boot_clock_now() + READY_TIMEOUT, tokio::time::interval(Duration::from_millis(200)));
     loop {
         poll.tick().await;
@@ -397,9 +398,8 @@ async fn wait_for_roles(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<
             Some(daemon) => running.contains_key(&daemon.name),
             None => running.keys().any(|name| name.starts_with("mon.")),
         };
-        let missing = assignment.map(|assignment| {
-            assignment.roles.union(&explicit).copied().filter(|role| !runs(role)).collect::<Vec<_>>()
-        });
+        let missing = assignment
+            .map(|assignment| assignment.roles.union(&stated).copied().filter(|role| !runs(role)).collect::<Vec<_>>());
         if status.is_some() && missing.as_ref().is_some_and(Vec::is_empty) {
             return Ok(());
         }

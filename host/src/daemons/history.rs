@@ -5,10 +5,7 @@ use std::{fmt, time::Duration};
 use anyhow::Result;
 use client::Cluster;
 use replies::health::Health;
-use telemetry::{
-    admin::{SOCKET_SUFFIX, ask},
-    clock::boot_clock_now,
-};
+use telemetry::{admin::ask, clock::boot_clock_now};
 use types::Time;
 
 use super::launch::{Launcher, READY_TIMEOUT};
@@ -89,7 +86,6 @@ pub(crate) async fn wait_for_boots(launcher: &mut Launcher<'_>, folder: &Folder,
 
 /// An OSD that has exited or does not reply is left to [`super::ready::wait_for_osds`].
 fn is_booting(folder: &Folder, osd: &Daemon) -> bool {
-    let socket = folder.config().sockets_directory().join(format!("{}.{SOCKET_SUFFIX}", osd.name));
     RunningProcess::find(&folder.run_path(&osd.name)).is_ok_and(|process| process.is_some())
-        && ask(&socket, "status").is_ok_and(|status| status["state"] != "active")
+        && ask(&folder.socket_path(&osd.name), "status").is_ok_and(|status| status["state"] != "active")
 }

@@ -444,6 +444,10 @@ impl Folder {
         self.path.join(if is_unlisted { AGENT_DIRECTORY } else { "run" }).join(daemon)
     }
 
+    pub(crate) fn socket_path(&self, daemon: &str) -> PathBuf {
+        self.config().sockets_directory().join(format!("{daemon}.{}", telemetry::admin::SOCKET_SUFFIX))
+    }
+
     /// A daemon's log.
     pub fn log_path(&self, daemon: &str) -> PathBuf {
         self.path.join("log").join(format!("{daemon}.log"))

@@ -7,10 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use client::{Cluster, PasswordHash};
 use replies::auth::KeyStatus;
-use telemetry::{
-    admin::{SOCKET_SUFFIX, ask},
-    clock::boot_clock_now,
-};
+use telemetry::{admin::ask, clock::boot_clock_now};
 
 use super::monitors::{create_monitor, start_members};
 use crate::{
@@ -108,7 +105,7 @@ pub(super) async fn complete_keys(folder: &Folder, launcher: &mut Launcher<'_>, 
 /// A new monitor refuses clients until it has committed its first map, and a refused client warns and backs off. This
 /// only saves time, so it ends at any error, which the connection then reports.
 async fn wait_for_first_map(folder: &Folder, monitor: &Daemon) {
-    let socket = folder.config().sockets_directory().join(format!("{}.{SOCKET_SUFFIX}", monitor.name));
+    let socket = folder.socket_path(&monitor.name);
     let (deadline, mut poll) = (boot_clock_now() + REPLY_TIMEOUT, tokio::time::interval(Duration::from_millis(10)));
     while boot_clock_now() < deadline && ask(&socket, "status").is_ok_and(|status| status["newest_map"] == 0) {
         poll.tick().await;

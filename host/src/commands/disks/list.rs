@@ -4,11 +4,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use serde::Serialize;
-use types::OsdId;
+use telemetry::admin::ask;
+use tokio::task::spawn_blocking;
+use types::{ErrorKind, OsdId};
 
 use crate::{
     daemons::osds::{Location, is_created, locate_all},
-    directory::folder::Folder,
+    directory::{folder::Folder, plan::Daemon},
     system::devices::Survey,
 };
 
@@ -21,7 +23,7 @@ pub struct DiskRow {
     pub device: PathBuf,
     /// Whether the OSD runs, or could run.
     pub state: DiskState,
-    /// Why the OSD cannot start.
+    /// Why the OSD cannot start, or why it does not serve although its process runs.
     pub cause: Option<String>,
     /// The OSD that an unfinished `ika disk replace` is replacing with this one.
     pub replaces: Option<OsdId>,
@@ -56,5 +58,23 @@ pub async fn list_disks(path: &Path, program: &Path) -> Result<Vec<DiskRow>> {
     };
     let mut rows: Vec<DiskRow> = folder.osds().into_iter().map(row).collect();
     rows.sort_by_key(|row| row.osd);
+    let begin = |row: &DiskRow| {
+        let (osd, socket) = (row.osd, folder.socket_path(&Daemon::osd(row.osd).name));
+        spawn_blocking(move || why_down(osd, &socket))
+    };
+    let running = rows.iter_mut().filter(|row| row.state == DiskState::Running);
+    for (cause, row) in running.map(|row| (begin(row), row)).collect::<Vec<_>>() {
+        row.cause = cause.await?;
+    }
     Ok(rows)
+}
+
+/// Why an OSD whose process runs does not serve. An OSD that this user may not ask counts as serving.
+fn why_down(osd: OsdId, socket: &Path) -> Option<String> {
+    match ask(socket, "status") {
+        Ok(status) if status["state"] == "active" => None,
+        Ok(_) => Some(format!("its process runs, but it is not up; see `ika why osd {osd}`")),
+        Err(error) if error.kind == ErrorKind::Denied => None,
+        Err(error) => Some(format!("its process runs, but does not respond: {}", error.message)),
+    }
 }

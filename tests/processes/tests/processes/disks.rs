@@ -93,6 +93,13 @@ async fn a_dead_disk_keeps_nothing_else_down_and_one_command_replaces_it() -> Re
     expect(&on_host(&cluster, "up --detach --osds 3")?, 0, "3 OSDs")?;
     ensure!(cluster.ika_json(&["osd", "ls"])? == json!([0, 1, 3]));
     expect(&on_host(&cluster, "disk replace 2")?, 3, "osd.2 does not exist")?;
+
+    expect(&cluster.ika(&["osd", "set", "noup"])?, 0, "")?;
+    expect(&cluster.ika(&["osd", "down", "3"])?, 0, "")?;
+    let list = ["disk", "ls", "--data", text(cluster.path())];
+    wait_for(&cluster, &list, |output| expect(output, 0, "osd.3    down").is_ok()).await?;
+    expect(&on_host(&cluster, "disk ls --format json")?, 0, "see `ika why osd 3`")?;
+    expect(&cluster.ika(&["osd", "unset", "noup"])?, 0, "")?;
     check_data(&pool).await
 }
 

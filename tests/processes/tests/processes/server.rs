@@ -319,6 +319,8 @@ fn a_server_runs_a_job_worker_and_an_nbd_server_on_demand() -> Result<()> {
             Ok(())
         })
         .await?;
+        stdout(Command::new(program()?).args(["join", "--role", "mon,mgr,s3,mds", "--data"]).arg(data).output()?)?;
+        ensure!(local::running_daemons(data).keys().any(|name| name.starts_with("mds.")), "join waits for a new role");
         running.stop()?;
         ensure!(local::running_daemons(data).is_empty());
         Ok(())
