@@ -6,14 +6,17 @@ use std::{
     io::{BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write},
     os::{
         fd::AsFd,
-        unix::{fs::MetadataExt, process::CommandExt},
+        unix::{
+            fs::MetadataExt,
+            process::{CommandExt, ExitStatusExt},
+        },
     },
     path::{Path, PathBuf},
-    process::{Child, ChildStdout, Command, Stdio},
+    process::{Child, ChildStdout, Command, ExitStatus, Stdio},
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use nix::{
     errno::Errno,
     libc::{CLOSE_RANGE_CLOEXEC, c_uint, close_range},
@@ -139,24 +142,25 @@ impl RunningProcess {
     /// Kills the process, unless it ends before the deadline. Returns false if it is stuck in the kernel. Such a process
     /// runs no further instruction, but keeps its open files and their locks.
     pub(crate) async fn end_by(&self, deadline: Time) -> Result<bool> {
-        let mut look = tokio::time::interval(LOOK_AGAIN_AFTER);
-        while self.is_running() && !self.is_ending() && boot_clock_now() < deadline {
-            look.tick().await;
-        }
+        self.wait_while(deadline, || !self.is_ending()).await;
         self.signal(Signal::SIGKILL)?;
-        let killed = boot_clock_now();
-        let mut last_active = killed;
-        while self.is_running() {
-            let now = boot_clock_now();
+        let mut last_active = boot_clock_now();
+        let deadline = last_active + STOP_DEADLINE;
+        let is_active = || {
             if !self.waits_for_io() {
-                last_active = now;
+                last_active = boot_clock_now();
             }
-            if now.since(last_active) >= STUCK_AFTER || now.since(killed) >= STOP_DEADLINE {
-                return Ok(false);
-            }
-            look.tick().await;
+            boot_clock_now().since(last_active) < STUCK_AFTER
+        };
+        Ok(self.wait_while(deadline, is_active).await)
+    }
+
+    /// Waits for the end of the process, until the deadline and while the condition holds. Returns whether it has ended.
+    async fn wait_while(&self, deadline: Time, mut condition: impl FnMut() -> bool) -> bool {
+        while self.is_running() && boot_clock_now() < deadline && condition() {
+            platform::pause(LOOK_AGAIN_AFTER).await;
         }
-        Ok(true)
+        !self.is_running()
     }
 
     /// The cause and the remedy for a process that SIGKILL does not end.
@@ -261,7 +265,7 @@ impl Starting {
     pub fn detach(mut self, name: String) -> Result<()> {
         let wait = move || match self.child.wait() {
             Ok(status) if status.success() => {}
-            Ok(status) => tracing::warn!("{name} exited ({status}): {}", exit_cause(&self.log_path, self.log_start)),
+            Ok(status) => tracing::warn!("{name} exited ({status}): {}", self.cause(status)),
             Err(error) => tracing::warn!(%error, "cannot wait for {name}"),
         };
         std::thread::Builder::new().spawn(wait).map(drop).context("start a thread")
@@ -276,9 +280,17 @@ impl Starting {
         BufReader::new(&mut self.stdout).read_line(&mut line).context("read the daemon's readiness line")?;
         if line.trim().is_empty() {
             let status = self.child.wait().context("wait for the daemon to exit")?;
-            bail!("failed to start ({status}): {}", exit_cause(&self.log_path, self.log_start));
+            bail!("failed to start ({status}): {}", self.cause(status));
         }
         Ok(())
+    }
+
+    /// A daemon logs nothing when it is killed, so its last line would mislead.
+    fn cause(&self, status: ExitStatus) -> String {
+        if status.signal() == Some(Signal::SIGKILL as i32) {
+            return "it was killed; if no operator did that, look for the out-of-memory killer in `dmesg`".to_owned();
+        }
+        exit_cause(&self.log_path, self.log_start)
     }
 }
 
@@ -321,23 +333,17 @@ pub(crate) fn exit_cause(log_path: &Path, start: u64) -> String {
     let tail = read_tail().unwrap_or_default();
     let tail = String::from_utf8_lossy(&tail);
     let mut lines = tail.lines().rev().filter(|line| !line.trim().is_empty());
-    let fatal = lines.clone().find_map(|line| line.strip_prefix("ika: "));
-    format!("{} (see {})", fatal.or_else(|| lines.next()).unwrap_or("nothing was logged"), log_path.display())
+    let fatal = lines.clone().find_map(|line| line.strip_prefix("ika: ")).map(str::to_owned);
+    let cause = fatal.or_else(|| lines.next().map(|line| format!("its last log line is `{line}`")));
+    format!("{} (see {})", cause.as_deref().unwrap_or("nothing was logged"), log_path.display())
 }
 
 pub(crate) async fn wait_until_ended(name: &str, process: RunningProcess) -> Result<()> {
-    let deadline = boot_clock_now() + STOP_DEADLINE;
-    let mut look = tokio::time::interval(LOOK_AGAIN_AFTER);
-    while process.is_running() {
-        if boot_clock_now() >= deadline {
-            if process.is_ending() {
-                bail!("{}", process.describe_stuck(name));
-            }
-            bail!("{name} (process {}) has not exited; check its log, or end it with `kill -9 {0}`", process.pid);
-        }
-        look.tick().await;
+    if process.wait_while(boot_clock_now() + STOP_DEADLINE, || true).await {
+        return Ok(());
     }
-    Ok(())
+    ensure!(!process.is_ending(), "{}", process.describe_stuck(name));
+    bail!("{name} (process {}) has not exited; check its log, or end it with `kill -9 {0}`", process.pid)
 }
 
 #[cfg(test)]
@@ -364,7 +370,17 @@ mod tests {
         fs::write(&log, format!("{earlier}INFO starting\nika: open block: I/O error\nWARN the watcher\n")).unwrap();
         assert!(exit_cause(&log, 0).starts_with("open block: I/O error (see "));
         fs::write(&log, format!("{earlier}ERROR panic\n\n")).unwrap();
-        assert!(exit_cause(&log, earlier.len() as u64).starts_with("ERROR panic (see "));
+        assert!(exit_cause(&log, earlier.len() as u64).starts_with("its last log line is `ERROR panic` (see "));
+    }
+
+    #[test]
+    fn the_log_of_a_killed_daemon_is_not_quoted() {
+        let directory = tempfile::tempdir().unwrap();
+        let [run, log] = ["run", "log"].map(|name| directory.path().join(name));
+        let arguments = ["-c", "echo unrelated >&2; kill -9 $$"].map(OsString::from).into();
+        let mut daemon = Starting::spawn(Path::new("sh"), arguments, &run, &log).unwrap();
+        let error = daemon.ready_blocking(boot_clock_now() + STOP_DEADLINE).unwrap_err().to_string();
+        assert!(error.contains("it was killed") && !error.contains("unrelated"), "{error}");
     }
 
     #[test]
@@ -387,7 +403,7 @@ mod tests {
         let process = RunningProcess { pid, start_ticks: start_ticks_of(pid).unwrap() };
         assert!(!process.is_ending());
         assert!(process.end_by(boot_clock_now() + Duration::from_millis(50)).await.unwrap());
-        assert_eq!(std::os::unix::process::ExitStatusExt::signal(&child.wait().unwrap()), Some(9));
+        assert_eq!(child.wait().unwrap().signal(), Some(9));
     }
 
     #[test]
