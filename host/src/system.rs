@@ -3,7 +3,6 @@
 pub(crate) mod devices;
 pub(crate) mod events;
 pub(crate) mod files;
-pub(crate) mod hangs;
 pub(crate) mod monitor_commands;
 pub(crate) mod partitions;
 pub(crate) mod port;

@@ -17,16 +17,15 @@ use std::{
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
-        mpsc::sync_channel,
     },
     time::Duration,
 };
 
 use anyhow::{Context, Result, bail, ensure};
 use mon_state::State;
-use platform::durable::Replacement;
+use platform::{durable::Replacement, hangs::Operation};
 use tokio::{
-    sync::{Notify, oneshot, watch},
+    sync::{Notify, watch},
     task::JoinSet,
     time::{Instant, MissedTickBehavior, interval, timeout},
 };
@@ -93,20 +92,15 @@ struct Target {
 
 impl Target {
     /// Runs a write to its end, and marks the directory as hung after `limit`. The writer measures the time, because a
-    /// client may give up earlier. The write has a thread of its own, because a runtime awaits its threads at shutdown.
+    /// client may give up earlier.
     async fn run(&self, limit: Duration, write: impl FnOnce() -> Result<bool> + Send + 'static) -> Result<bool> {
-        let (done, mut outcome) = oneshot::channel();
-        // A failed send means that the monitor has stopped.
-        std::thread::Builder::new().spawn(move || drop(done.send(write()))).context("start a thread")?;
-        let outcome = match timeout(limit, &mut outcome).await {
-            Ok(outcome) => outcome,
-            Err(_) => {
-                tracing::warn!("writing {} takes too long; it may lack new keys", self.file.display());
-                self.progress.send_modify(|progress| progress.is_hung = true);
-                outcome.await
-            }
-        };
-        outcome.context("the thread failed")?
+        let mut write = Operation::begin(&self.file, limit, write)?;
+        if timeout(limit, write.ended()).await.is_err() {
+            tracing::warn!("writing {} takes too long; it may lack new keys", self.file.display());
+            self.progress.send_modify(|progress| progress.is_hung = true);
+            write.ended().await;
+        }
+        write.finish()?
     }
 }
 
@@ -259,17 +253,12 @@ fn take_over(file: &Path, state: &State) -> Result<bool> {
 
 /// The backups that can be read within `limit`, with their paths.
 fn read_backups(directories: &[PathBuf], limit: Duration) -> Result<Vec<(PathBuf, Vec<u8>)>> {
-    let (done, reads) = sync_channel(directories.len());
-    for directory in directories {
-        let (done, file) = (done.clone(), directory.join(BACKUP_FILE));
-        // A failed send means that the caller has given up.
-        let read = move || drop(done.send(fs::read(&file).map(|bytes| (file, bytes))));
-        std::thread::Builder::new().spawn(read).context("start a thread")?;
-    }
-    drop(done);
-    let deadline = Instant::now() + limit;
-    let next = || reads.recv_timeout(deadline.saturating_duration_since(Instant::now())).ok();
-    Ok(std::iter::from_fn(next).flatten().collect())
+    let begin = |directory: &PathBuf| {
+        let file = directory.join(BACKUP_FILE);
+        Operation::begin(&file.clone(), limit, move || fs::read(&file).map(|bytes| (file, bytes)))
+    };
+    let reads: Vec<_> = directories.iter().map(begin).collect::<Result<_, _>>()?;
+    Ok(reads.into_iter().flat_map(|read| read.finish().flatten()).collect())
 }
 
 /// Refuses the store of a lone monitor if one of its backups is newer. A monitor with peers catches up from them.
@@ -309,7 +298,7 @@ mod tests {
     #[tokio::test]
     async fn a_write_that_hangs_releases_the_replies_although_none_has_waited() {
         let (target, needed) = (Target::default(), Version { sequence: 1, epoch: Epoch::ZERO, keys: 0 });
-        let (release, released) = sync_channel(1);
+        let (release, released) = std::sync::mpsc::sync_channel(1);
         let mut progress = target.progress.subscribe();
         assert!(!progress.borrow().permits_reply(needed));
         let later = async {

@@ -1,11 +1,12 @@
-//! What all shells need from the operating system: durable file replacement, connections, random bytes and timers.
+//! What all shells need from the operating system: files that are durable or hang, connections, random bytes and timers.
 //!
 //! Does not know: what a file holds, or which protocol a connection speaks.
 
 pub mod durable;
+pub mod hangs;
 pub mod listener;
 mod random;
 mod timers;
 
 pub use random::{random_bytes, random_number};
-pub use timers::{Repeating, pause};
+pub use timers::{Repeating, aligned_interval, pause};

@@ -2,12 +2,24 @@
 
 use std::{fmt::Display, time::Duration};
 
-use tokio::time::{Interval, MissedTickBehavior, Sleep};
+use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
+use types::Time;
 
 /// Completes `duration` after this call. For back-off and polling, where no event announces a change.
 #[expect(clippy::disallowed_methods, reason = "this is the one place that sleeps")]
 pub fn pause(duration: Duration) -> Sleep {
     tokio::time::sleep(duration)
+}
+
+/// Ticks at once, and then whenever the host's boot clock, which shows `now`, reaches a multiple of `period`.
+///
+/// Periodic tasks that use it share one wake-up, also with those that use [`Time::next_beat`]. Missed ticks are skipped.
+/// Panics if `period` is zero.
+pub fn aligned_interval(now: Time, period: Duration) -> Interval {
+    let since_tick = Duration::from_nanos_u128(u128::from(now.as_nanoseconds()) % period.as_nanos());
+    let mut interval = tokio::time::interval_at(Instant::now() - since_tick, period);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    interval
 }
 
 /// Paces a task that repeats, and logs an error only when it differs from the previous one.
@@ -50,9 +62,18 @@ impl Repeating {
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::Instant;
-
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_aligned_interval_stays_on_the_multiples_of_its_period_after_a_delay() {
+        let start = Instant::now();
+        let mut interval = aligned_interval(Time::ZERO + Duration::from_secs(27), Duration::from_secs(10));
+        for (delay, expected) in [(0, 0), (0, 3), (25, 28), (0, 33), (0, 43)] {
+            pause(Duration::from_secs(delay)).await;
+            interval.tick().await;
+            assert_eq!(start.elapsed().as_secs(), expected);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn rescheduling_moves_only_the_next_step() {

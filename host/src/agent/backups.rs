@@ -17,6 +17,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use platform::hangs::in_directory;
 use telemetry::clock::boot_clock_now;
 use types::{Epoch, Uuid};
 
@@ -29,7 +30,6 @@ use crate::{
     },
     system::{
         files::write_private,
-        hangs::in_directory,
         monitor_commands::{REPLY_TIMEOUT, connect},
     },
 };

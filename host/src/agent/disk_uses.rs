@@ -12,15 +12,13 @@ use std::{
 };
 
 use nix::sys::stat::{major, minor};
+use platform::hangs::in_directory;
 use protection::DiskUse;
 
-use crate::{
-    directory::{
-        folder::Folder,
-        labels::{BACKUP_FILE, BACKUPS_DIRECTORY},
-        plan::{Daemon, Role, daemons},
-    },
-    system::hangs::in_directory,
+use crate::directory::{
+    folder::Folder,
+    labels::{BACKUP_FILE, BACKUPS_DIRECTORY},
+    plan::{Daemon, Role, daemons},
 };
 
 /// Stacked block devices that are followed, such as dm-crypt on LVM on a partition.

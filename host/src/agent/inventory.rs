@@ -9,6 +9,7 @@ use std::{
 };
 
 use anyhow::Result;
+use platform::hangs::in_directory;
 use telemetry::clock::boot_clock_now;
 use tokio::sync::watch;
 use types::OsdId;
@@ -19,7 +20,6 @@ use crate::{
     directory::folder::Folder,
     system::{
         devices::canonical,
-        hangs::in_directory,
         smart::{self, Smart, SmartState},
     },
 };

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use client::{Cluster, PublishedMap};
-use platform::durable::Replacement;
+use platform::{durable::Replacement, hangs::in_directory};
 use replies::osd::NewOsd;
 use types::{Epoch, OsdId, Release, Time, Uuid};
 
@@ -32,7 +32,6 @@ use crate::{
     },
     system::{
         devices::{Content, PROBE_TIMEOUT, Survey, kernel_candidates},
-        hangs::in_directory,
         monitor_commands::query,
         process::{POLL_INTERVAL, RunningProcess},
         space::check_room,
@@ -98,7 +97,7 @@ pub(crate) async fn locate(folder: &Folder, survey: &mut Survey, given: &[PathBu
         let missing = |error| Location::Missing(format!("cannot access device {}: {error}", block.display()));
         let file = block.clone();
         let found = in_directory(&folder.osd_directory(osd), move || fs::metadata(file));
-        return found.and_then(|found| Ok(found?)).map_or_else(missing, |_| Location::InPlace);
+        return found.flatten().map_or_else(missing, |_| Location::InPlace);
     };
     if folder.volumes(osd).is_some() {
         return match Box::pin(find_both(folder, *uuid, given)).await {

@@ -13,12 +13,13 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
+use platform::hangs::Operation;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::task::JoinSet;
 use types::{ClusterId, OsdId, Uuid};
 
-use super::{hangs::Operation, partitions::osds_on, tools::signatures};
+use super::{partitions::osds_on, tools::signatures};
 
 /// Bytes at the start of a device that must be zero. Partition tables, file systems and volumes have signatures there.
 const SIGNATURE_BYTES: usize = 1 << 20;

@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use nix::unistd::{AccessFlags, Uid, access};
+use platform::hangs::Operation;
 use types::{ClusterId, OsdId, Uuid};
 
 use super::{ServerOptions, mounts::check_mounted};
@@ -22,7 +23,6 @@ use crate::{
     system::{
         devices::PROBE_TIMEOUT,
         files::{sync_directory, write_private},
-        hangs::Operation,
         space::check_room,
     },
 };
@@ -235,7 +235,7 @@ pub(super) fn check_responding(options: &ServerOptions) -> Result<()> {
         let directory = path.clone();
         Operation::begin(path, PROBE_TIMEOUT, move || sync_directory(&directory))
     };
-    let flushes: Vec<_> = options.directories.iter().take(OSDS_MAX as usize).map(begin).collect::<Result<_>>()?;
+    let flushes: Vec<_> = options.directories.iter().take(OSDS_MAX as usize).map(begin).collect::<Result<_, _>>()?;
     for flush in flushes {
         match flush.finish() {
             Ok(Ok(())) => {}

@@ -9,15 +9,13 @@ use std::{
 };
 
 use anyhow::{Context, Result};
+use platform::hangs::{Operation, in_directory};
 use types::ClusterId;
 
 use super::{CLUSTER_FILE, ClusterFile, Folder, read_file, write_file};
 use crate::{
     directory::labels::{BACKUPS_DIRECTORY, holds_osd, provide_backups_directory},
-    system::{
-        files::write_private,
-        hangs::{Operation, in_directory},
-    },
+    system::files::write_private,
 };
 
 /// Empty files of the cluster directory that later starts of `ika server` depend on.
@@ -52,7 +50,7 @@ impl Folder {
                 outcome => result = result.and(outcome),
             }
         }
-        result
+        Ok(result?)
     }
 
     /// Writes all copies at once, so that a failed disk keeps none from the others.
