@@ -7,30 +7,35 @@ use std::{
     fs::File,
     future::poll_fn,
     io::{self, ErrorKind, Read},
-    os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd},
+    os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd, RawFd},
     path::Path,
     task::Poll,
 };
 
 use anyhow::{Context, Result};
 use nix::{
-    NixPath,
     errno::Errno,
     libc,
-    sys::socket::{AddressFamily, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, socket},
+    sys::{
+        inotify::{AddWatchFlags, InitFlags, Inotify},
+        socket::{AddressFamily, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, socket},
+    },
 };
 use tokio::io::{Interest, unix::AsyncFd};
 
 use super::process::RunningProcess;
 
 /// A write counts only when its file is closed, so that the stores of the daemons cause no events.
-const FILE_EVENTS: u32 =
-    libc::IN_CREATE | libc::IN_CLOSE_WRITE | libc::IN_MOVE | libc::IN_DELETE | libc::IN_MOVE_SELF | libc::IN_ONLYDIR;
+const FILE_EVENTS: AddWatchFlags = AddWatchFlags::from_bits_retain(
+    libc::IN_CREATE | libc::IN_CLOSE_WRITE | libc::IN_MOVE | libc::IN_DELETE | libc::IN_MOVE_SELF | libc::IN_ONLYDIR,
+);
 const ADDRESS_EVENTS: i32 = libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR;
 
 /// A subscription to this host's network addresses, and to the directories and processes that are added to it.
 #[derive(Debug)]
 pub(crate) struct Events {
+    watches: Inotify,
+    /// A second descriptor of `watches`.
     files: AsyncFd<File>,
     addresses: AsyncFd<File>,
     exits: Vec<AsyncFd<File>>,
@@ -38,26 +43,20 @@ pub(crate) struct Events {
 
 impl Events {
     pub fn subscribe() -> Result<Self> {
-        // SAFETY: the call takes no pointer.
-        let files = unsafe { libc::inotify_init1(libc::IN_NONBLOCK | libc::IN_CLOEXEC) };
-        let files = Errno::result(files).context("create an inotify instance")?;
-        // SAFETY: the descriptor is new, and nothing else owns it.
-        let files = unsafe { OwnedFd::from_raw_fd(files) };
+        let watches =
+            Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC).context("create an inotify instance")?;
+        let files = watches.as_fd().try_clone_to_owned().context("duplicate a descriptor")?;
         let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
         let addresses = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute);
         let addresses = addresses.context("open a netlink socket")?;
         let groups = NetlinkAddr::new(0, ADDRESS_EVENTS.cast_unsigned());
         bind(addresses.as_raw_fd(), &groups).context("subscribe to the network addresses")?;
-        Ok(Self { files: register(files)?, addresses: register(addresses)?, exits: Vec::new() })
+        Ok(Self { watches, files: register(files)?, addresses: register(addresses)?, exits: Vec::new() })
     }
 
     /// Adds the entries of a directory, unless it is missing or unreadable. Adding it again changes nothing.
     pub fn add_directory(&self, path: &Path) -> Result<()> {
-        // SAFETY: the path is a C string that outlives the call.
-        let add = |path: &std::ffi::CStr| unsafe {
-            libc::inotify_add_watch(self.files.as_raw_fd(), path.as_ptr(), FILE_EVENTS)
-        };
-        match path.with_nix_path(add).and_then(Errno::result) {
+        match self.watches.add_watch(path, FILE_EVENTS) {
             Ok(_) | Err(Errno::ENOENT | Errno::ENOTDIR | Errno::EACCES | Errno::EIO) => Ok(()),
             Err(error) => Err(error).with_context(|| format!("watch {}", path.display())),
         }
