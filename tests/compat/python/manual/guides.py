@@ -49,7 +49,6 @@ NOT_RUN = {
     "docs/using/openstack.md": "needs OpenStack",
     "docs/using/proxmox.md": "needs Proxmox VE",
     "docs/using/python.md": "builds the wheel; python_package.rs runs the page's Python",
-    "docs/using/s3-clients.md": "needs a gateway at s3.example.com, and each client's configuration",
 }
 
 

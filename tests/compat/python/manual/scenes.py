@@ -1,7 +1,9 @@
 """What the pages assume whose examples name other machines and services, or do not begin with an empty host."""
 
 import re
+import sys
 from dataclasses import dataclass, field
+from pathlib import Path
 
 
 @dataclass
@@ -38,6 +40,8 @@ THREE_HOSTS = [
 # node2 is the other S3 service.
 OTHER_SERVICE = "node2$ IKA_ROOT_USER=other IKA_ROOT_PASSWORD=other-secret ika server ~/ika --bucket photos"
 OTHER_KEY = {"AWS_ACCESS_KEY_ID=… AWS_SECRET_ACCESS_KEY=…": "AWS_ACCESS_KEY_ID=other AWS_SECRET_ACCESS_KEY=other-secret"}
+# The directory of the AWS SDK is beside that of this Python.
+NODE_MODULES = f"ln -s {Path(sys.prefix).with_name('javascript')}/node_modules ."
 # hosts/manual.py runs the `sh` blocks of these pages.
 ONLY_CONSOLE = {"```sh": "```text"}
 
@@ -138,6 +142,21 @@ SCENES = {
         },
     ),
     "docs/using/s3-access.md": Scene([*server("photos"), "ika s3 user create ada && ika s3 user create bob"]),
+    "docs/using/s3-clients.md": Scene(
+        [*server("first")[:2], PICTURES, "echo horse >passphrase; mkdir -p .aws .config/rclone", NODE_MODULES],
+        {
+            "https://s3.example.com": "http://192.0.2.1:7480",
+            # The reader saves the configurations, and runs the programs.
+            "```ini\n[profile": '```sh\neval "$(ika s3 env --user ada)"\ncat >.aws/config <<END\n[profile',
+            "```ini\n[ika]": "```sh\ncat >.config/rclone/rclone.conf <<END\n[ika]",
+            "= ACCESS_KEY\n": "= $AWS_ACCESS_KEY_ID\n",
+            "= SECRET_KEY\n": "= $AWS_SECRET_ACCESS_KEY\nEND\n",
+            "```python\n": "```console\n$ python <<'END'\n",
+            ".decode())\n": ".decode())\nEND\nhello from Python\n",
+            "```js\n": "```console\n$ node --input-type=module <<'END'\n",
+            "transformToString());\n": "transformToString());\nEND\n…\nhello from JavaScript\n…\n",
+        },
+    ),
     "docs/using/s3-encryption.md": Scene(
         [*server("first"), "echo text >report.pdf"], {}, {"vault secrets": "not run: needs vault.example.com"}
     ),

@@ -37,8 +37,8 @@ class Terminal:
         (home / ".curlrc").write_text("no-progress-meter\n")
         self._outputs = host.srv.with_name("output")
         self._outputs.mkdir()
-        # The AWS CLI is beside this Python.
-        path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+        # The AWS CLI is beside this Python, and MinIO's client in another group of the test tools.
+        path = f"{Path(sys.executable).parent}:{Path(sys.prefix).with_name('conda-s3')}/bin:{os.environ['PATH']}"
         environment = {"PATH": path, "HOME": HOME, "LANG": "C.UTF-8", "AWS_EC2_METADATA_DISABLED": "true"}
         self._shell = host.open_shell(environment)
         self._ask("cd; shopt -s expand_aliases; set -o pipefail; echo 0")

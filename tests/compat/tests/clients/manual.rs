@@ -54,6 +54,9 @@ fn the_readme_and_the_first_guides_work() -> Result<()> {
 #[test]
 #[ignore = "takes minutes: ./dev test --long"]
 fn the_other_guides_work() -> Result<()> {
+    let tools = Tools::new()?;
+    let clients = (tools.find(Tool::Rclone), tools.conda(&["minio-client", "restic"]), tools.javascript_sdk());
+    let (Some(_), Some(_), Some(_)) = clients else { return Ok(()) };
     follow("long")
 }
 
