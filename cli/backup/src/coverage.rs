@@ -10,8 +10,9 @@ use backup::{Backup, Catalog, Remotes, Schedule, Source, Survey};
 use backup_repository::Repository;
 use client::{Cluster, Error, Result};
 use jobs::State;
+use platform::Repeating;
 use serde_json::{Value, json};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use crate::{
     arguments::Place,
@@ -53,8 +54,7 @@ pub(crate) async fn follow_backups(call: &Invocation<'_>, place: &Place, reposit
 pub(crate) async fn keep_publishing(cluster: &Cluster) -> Infallible {
     let mut published = None;
     let mut due = Instant::now();
-    let mut ticks = interval(POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = Repeating::new("find the sources without a backup schedule", POLL_INTERVAL);
     loop {
         ticks.tick().await;
         let progress = |it: Schedule| (it.name, it.job.last_outcome().cloned(), it.job.state(0) == State::Paused);
@@ -65,9 +65,7 @@ pub(crate) async fn keep_publishing(cluster: &Cluster) -> Infallible {
         }
         published = seen;
         due = Instant::now() + PUBLISH_INTERVAL;
-        if let Err(error) = Box::pin(backup::publish_coverage(cluster)).await {
-            tracing::warn!(%error, "cannot find the sources without a backup schedule");
-        }
+        ticks.finish(Box::pin(backup::publish_coverage(cluster)).await);
     }
 }
 

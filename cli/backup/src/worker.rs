@@ -5,12 +5,10 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use backup::{BackupJob, MigrationJob, SnapshotJob};
 use client::{Cluster, CommandArguments, Config, Error, Result};
 use jobs::{Worker, WorkerSettings};
+use platform::Repeating;
 use serde_json::json;
 use telemetry::admin::{AdminDesk, Question};
-use tokio::{
-    net::TcpListener,
-    time::{MissedTickBehavior, timeout},
-};
+use tokio::{net::TcpListener, time::timeout};
 
 use crate::{WorkerOptions, coverage, mirrors::MIRROR_JOB};
 
@@ -71,13 +69,9 @@ pub async fn run_worker(
 async fn keep_reporting(cluster: &Cluster, id: &str) -> Infallible {
     let arguments: CommandArguments =
         [("kind", "job"), ("id", id)].map(|(name, value)| (name.into(), value.into())).into();
-    let mut interval = tokio::time::interval(REPORT_INTERVAL);
-    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut reports = Repeating::new("report this worker's release", REPORT_INTERVAL);
     loop {
-        interval.tick().await;
-        // Monitors before release 5 do not know the command.
-        if let Err(error) = cluster.command("mon watch", arguments.clone(), "").await {
-            tracing::debug!(%error, "cannot report this worker's release");
-        }
+        reports.tick().await;
+        reports.finish(cluster.command("mon watch", arguments.clone(), "").await);
     }
 }
