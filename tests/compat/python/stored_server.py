@@ -142,7 +142,8 @@ def has_files(directory: str, **changed: bytes) -> bool:
 
 def snapshot_schedule() -> bool:
     before = sorted(name for name in os.listdir("volumes/work/.snap") if name.startswith("daily-"))
-    ika("job run daily")
+    # The stored job may be overdue, and the command fails while the worker runs it.
+    eventually(lambda: ika("job run daily") is not None)
     return has_files(f"volumes/work/.snap/{before[0]}") and eventually(
         lambda: ika("fs subvolume snapshot ls home work").count(b"daily-") > len(before)
     )
