@@ -1,6 +1,6 @@
 //! The calls of a front end whose kernel caches names, attributes and pages (decision 0320). Not a stable interface.
 
-use std::{num::NonZeroU64, ops::Range, sync::Arc, time::Duration};
+use std::{any::Any, num::NonZeroU64, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
@@ -29,9 +29,23 @@ pub trait KernelCache: Send + Sync + 'static {
     fn raise_size(&self, id: InodeId, size: NonZeroU64) -> BoxFuture<'static, ()>;
     /// Waits for the directory's lock.
     fn expire_names(&self, directory: InodeId, names: Vec<Vec<u8>>) -> BoxFuture<'static, ()>;
-    /// Waits until the threads that have received a size or a page of the file have acted on it. Waits for no request.
+    /// Waits until the threads that have received a size, a page or a name of the inode, or that carry a notice about
+    /// it, have acted or are blocked. Waits for no request.
     fn await_replies(&self, _: InodeId) -> BoxFuture<'static, ()> {
         std::future::ready(()).boxed()
+    }
+    /// Like [`Self::await_replies`], but also waits while such a thread is blocked by a locked page.
+    fn await_attributes(&self, id: InodeId) -> BoxFuture<'static, ()> {
+        self.await_replies(id)
+    }
+    /// Waits until every thread that may use the file has acted or is blocked, and its requests have arrived. This is
+    /// expensive, and waits for no request.
+    fn await_all_threads(&self, id: InodeId) -> BoxFuture<'static, ()> {
+        self.await_replies(id)
+    }
+    /// Whether the kernel writes copies of dirty pages back, for which [`Self::drop_pages`] does not wait.
+    fn copies_dirty_pages(&self) -> bool {
+        false
     }
     /// Whether [`Self::prune`] has an effect.
     fn can_prune(&self) -> bool {
@@ -54,15 +68,15 @@ impl Truncation {
     }
 }
 
-/// Stands for a size that a reply gives the kernel. Drop it after that reply has been sent.
+/// Stands for a size or a name that a reply gives the kernel. Drop it after that reply has been sent.
 #[derive(Debug, Clone, Default)]
 pub struct SentSize {
-    _size: Option<Arc<u64>>,
+    _kept: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 impl SentSize {
-    pub(crate) fn new(size: Arc<u64>) -> Self {
-        Self { _size: Some(size) }
+    pub(crate) fn new(kept: Arc<impl Any + Send + Sync>) -> Self {
+        Self { _kept: Some(kept) }
     }
 }
 
@@ -138,9 +152,19 @@ impl FileSystem {
         self.leasing(id).map(|volume| volume.note_growth(id.number(), size)).unwrap_or_default()
     }
 
-    /// Must precede a change of the size.
+    /// Records that a reply carries names of a directory.
+    pub fn note_names(&self, id: InodeId) -> SentSize {
+        self.leasing(id).map(|volume| volume.note_unsent(id.number())).unwrap_or_default()
+    }
+
+    /// Must precede a change of the size, during which the kernel holds back the dirty pages.
     pub fn start_truncation(&self, id: InodeId) -> Truncation {
-        Truncation(self.leasing(id).map(|volume| volume.start_resize(id.number())))
+        Truncation(self.leasing(id).map(|volume| volume.start_resize(id.number(), true)))
+    }
+
+    /// Must precede an allocation that may extend the file.
+    pub fn start_allocation(&self, id: InodeId) -> Truncation {
+        Truncation(self.leasing(id).map(|volume| volume.start_resize(id.number(), false)))
     }
 
     /// Whether another client has changed the inode within the last second.
@@ -190,15 +214,39 @@ impl FileSystem {
 
     /// Looks up a name and counts a reference. The file can then be opened even if another client removes it.
     pub async fn lookup_for_kernel(&self, parent: InodeId, name: &[u8], caller: &Credentials) -> Result<Attr> {
+        self.lookup_and_keep_size(parent, name, caller).await.map(|(attr, _)| attr)
+    }
+
+    /// Combines [`Self::lookup_for_kernel`] and [`Self::keep_size`].
+    pub async fn lookup_and_keep_size(
+        &self,
+        parent: InodeId,
+        name: &[u8],
+        caller: &Credentials,
+    ) -> Result<(Attr, SentSize)> {
         loop {
             let attr = self.lookup(parent, name, caller).await?;
-            let Some(volume) = self.leasing(attr.id) else { return Ok(attr) };
+            let Some(volume) = self.leasing(attr.id) else { return Ok((attr, SentSize::default())) };
             volume.await_pages(attr.id.number()).await;
+            let kept = self.keep_size(attr).await?;
             match volume.pin(attr.id.number(), attr.kind).await {
                 Err(Errno::ESTALE) => {}
-                pinned => return pinned.map(|()| attr),
+                pinned => return pinned.map(|()| kept),
             }
         }
+    }
+
+    /// Renews the attributes of a file that is open for reading, and keeps its lease for the reply that carries them.
+    /// The caller must not wait for anything before it drops the result.
+    pub async fn keep_size(&self, attr: Attr) -> Result<(Attr, SentSize)> {
+        let kept = match self.leasing(attr.id).filter(|_| attr.kind == FileKind::File) {
+            Some(volume) => volume.keep_size(attr.id.number()).await?,
+            None => None,
+        };
+        Ok(match kept {
+            Some((inode, lease)) => (Attr::of(attr.id, &inode), SentSize::new(Arc::new(lease))),
+            None => (attr, SentSize::default()),
+        })
     }
 
     /// Returns the attributes, once the kernel has no page that contradicts them.

@@ -6,7 +6,8 @@
 //! the MDS does not have yet, and `room` limits deferred data to pools with space. `snapshots` and `preloaded` hold
 //! the metadata of snapshots. `locking` changes the locks that `lock_table` records, and `write_errors` holds unreported
 //! losses. `session_state`, `lease_table` and `write_back` own the parts of the shared state that they name.
-//! `mapped` writes dirty mapped pages back, and `stores` holds them during a recall.
+//! `mapped` writes dirty mapped pages back, and `stores` holds them during a recall. `settling` waits for the
+//! kernel's threads.
 
 mod cache;
 mod coherence;
@@ -22,6 +23,7 @@ mod preloaded;
 mod room;
 mod session;
 mod session_state;
+mod settling;
 mod sizes;
 mod snapshots;
 mod stores;

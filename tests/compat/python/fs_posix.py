@@ -452,6 +452,29 @@ class TwoMounts(Case):
                 for view in one, two:
                     self.assertEqual([view[offset : offset + 2] for offset in offsets], [bytes([value, value])] * 3)
 
+    def test_a_write_back_of_mapped_pages_during_a_truncation_overwrites_no_store(self) -> None:
+        def truncate(size: int) -> None:
+            try:
+                os.ftruncate(files[0], size)
+            finally:
+                done.set()
+
+        def write_back() -> None:
+            # SYNC_FILE_RANGE_WRITE starts the write-back as the kernel's flusher does, without the inode's lock.
+            while not done.wait(0.002):
+                checked(LIBC.sync_file_range(files[0], ctypes.c_int64(0), ctypes.c_int64(0), 2))
+
+        (self.a / "file").write_bytes(bytes(mmap.PAGESIZE))
+        files = [self.open(side / "file") for side in (self.a, self.b)]
+        with mmap.mmap(files[0], 0) as one, mmap.mmap(files[1], 0) as two:
+            for value in range(1, 5):
+                done = threading.Event()
+                one[0], two[1] = value, value
+                together((truncate, mmap.PAGESIZE + value), (write_back,))
+                one.flush()
+                two.flush()
+                self.assertEqual([one[:2], two[:2]], [bytes([value, value])] * 2)
+
     def test_files_that_bypass_the_page_cache_can_be_mapped(self) -> None:
         appender = self.open(self.a / "log", os.O_RDWR | os.O_CREAT | os.O_APPEND)
         os.write(appender, b"first")
@@ -623,6 +646,23 @@ class TwoMounts(Case):
 
         done = threading.Event()
         together((rewrite,), *[(read, self.open(self.b / "file")) for _ in range(4)])
+
+    def test_parallel_readers_see_no_zeros_while_a_file_is_cut_within_a_page_and_extended(self) -> None:
+        def change() -> None:
+            try:
+                for number in range(30):
+                    os.write(writer, b"x" * (number * 7919 % 9000 + 1000))
+                    os.ftruncate(writer, number * 101 % 1000)
+            finally:
+                done.set()
+
+        def read(fd: int) -> None:
+            while not done.is_set():
+                self.assertEqual(os.pread(fd, 65536, 0).count(0), 0)
+
+        done = threading.Event()
+        writer = self.open(self.a / "file", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+        together((change,), *[(read, self.open(self.b / "file")) for _ in range(4)])
 
     def test_appends_of_a_mebibyte_stay_whole(self):
         def append(side, letter):

@@ -13,8 +13,17 @@ pub(crate) struct Caller(String);
 
 impl Caller {
     pub fn find(thread: u32) -> Option<Self> {
-        let is_own_namespace = fs::read_link("/proc/self").ok()? == Path::new(&process::id().to_string());
-        let status = fs::read(format!("/proc/{thread}/status")).ok().filter(|_| is_own_namespace)?;
+        Self::read(thread).filter(|_| Self::is_own_namespace())
+    }
+
+    /// Whether `/proc` numbers the threads as the kernel's requests do.
+    pub fn is_own_namespace() -> bool {
+        fs::read_link("/proc/self").is_ok_and(|own| own == Path::new(&process::id().to_string()))
+    }
+
+    /// Takes the number that the thread has in `/proc`.
+    pub fn read(thread: u32) -> Option<Self> {
+        let status = fs::read(format!("/proc/{thread}/status")).ok()?;
         Some(Self(String::from_utf8_lossy(&status).into_owned()))
     }
 
@@ -35,6 +44,14 @@ impl Caller {
     /// Whether the thread runs or waits for a CPU.
     pub fn is_runnable(&self) -> bool {
         self.field("State:").starts_with('R')
+    }
+
+    /// Whether this thread may be waiting for the lock of a page. The place of its wait is `0` if it has just been
+    /// woken, or if this process may not see it.
+    pub fn waits_for_page(&self, thread: u32) -> bool {
+        let is_page = |place: String| place == "0" || place.contains("folio") || place.contains("page");
+        self.field("State:").starts_with('D')
+            && fs::read_to_string(format!("/proc/{thread}/wchan")).ok().is_none_or(is_page)
     }
 
     pub fn is_zombie(&self) -> bool {

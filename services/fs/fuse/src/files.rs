@@ -126,7 +126,7 @@ impl Requests {
                 if self.removes_privileges() {
                     fs.remove_capabilities(id).await?;
                 }
-                let growth = (mode & libc::FALLOC_FL_KEEP_SIZE == 0).then(|| fs.start_truncation(id));
+                let growth = (mode & libc::FALLOC_FL_KEEP_SIZE == 0).then(|| fs.start_allocation(id));
                 fs.fallocate(handle, mode, offset, length).await?;
                 let Some(growth) = growth else { return Ok(Bytes::new()) };
                 self.notices.wakeups.note(id, thread);

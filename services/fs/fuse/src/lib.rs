@@ -23,6 +23,7 @@ mod readahead;
 mod records;
 mod replies;
 mod requests;
+mod runnable;
 mod session;
 mod standby;
 mod wakeups;

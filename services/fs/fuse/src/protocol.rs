@@ -74,6 +74,8 @@ pub enum Message {
     Forget(Vec<(u64, u64)>),
     /// The caller of this request has received a signal.
     Interrupt(u64),
+    /// The kernel's response to the `NOTIFY_RETRIEVE` whose number is in the header.
+    Retrieved,
     Call(Call),
 }
 
@@ -299,6 +301,7 @@ fn parse_message(opcode: u32, node: u64, body: &mut Fields, features: u64) -> Re
             Message::Init { major, readahead_bytes, features: u64::from(high) << 32 | low }
         }
         36 => Message::Interrupt(body.u64()?),
+        41 => Message::Retrieved,
         42 => {
             let (count, body) = (body.u32()?, body.skip(4)?);
             Message::Forget((0..count).map(|_| Ok((body.u64()?, body.u64()?))).collect::<Result<_>>()?)

@@ -126,8 +126,8 @@ pub(crate) fn init(readahead_bytes: u32, features: u64) -> Bytes {
     body.u32s(&[(features >> 32) as u32]).u32s(&[0; 7]).into()
 }
 
-pub(crate) fn attributes(inode: &Described) -> Bytes {
-    Body::default().u64s(&[inode.validity.as_secs()]).u32s(&[inode.validity.subsec_nanos(), 0]).attr(inode).into()
+pub(crate) fn attributes(inode: &Described) -> Body {
+    Body::default().u64s(&[inode.validity.as_secs()]).u32s(&[inode.validity.subsec_nanos(), 0]).attr(inode)
 }
 
 /// `fuse_write_out`.

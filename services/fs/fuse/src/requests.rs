@@ -78,26 +78,28 @@ impl Requests {
     pub async fn serve(&self, header: Header, call: Call, interrupt: &CancellationToken) -> Result<Bytes> {
         let (fs, node, caller) = (&self.fs, header.node, &Credentials::checked(header.uid, header.gid));
         let id = self.nodes.inode(node)?;
-        let created = |name: &[u8], attr: Attr| {
-            self.note_wakeup(&attr, header.thread);
-            self.created((node, id), Some(name), attr).map(Bytes::from)
-        };
+        let created =
+            |name: &[u8], attr: Attr| self.created((node, id), Some(name), attr, header.thread).map(Bytes::from);
         match call {
             Call::Lookup(name) => {
-                let found = match fs.lookup_for_kernel(id, &name, caller).await {
+                let (found, kept) = match fs.lookup_and_keep_size(id, &name, caller).await {
                     Err(Errno::ENOENT) => None,
                     found => Some(found?),
-                };
+                }
+                .unzip();
                 found.iter().for_each(|attr| self.note_wakeup(attr, header.thread));
-                self.found(Body::default(), (node, id), &name, found).map(Bytes::from)
+                let body = self.found(self.start_names(id, header.thread), (node, id), &name, found)?;
+                Ok(body.with_size(kept.unwrap_or_default()).into())
             }
             Call::GetAttr => {
                 let mut attr = fs.getattr_for_kernel(id).await?;
                 if attr.kind == FileKind::Directory && self.moves.follow_parent(fs, id).await? {
                     attr = fs.getattr(id).await?;
                 }
+                let (attr, kept) = fs.keep_size(attr).await?;
                 self.note_wakeup(&attr, header.thread);
-                Ok(replies::attributes(&self.describe(node, attr, Some(FileSystem::cache_attributes))?))
+                let inode = self.describe(node, attr, Some(FileSystem::cache_attributes))?;
+                Ok(replies::attributes(&inode).with_size(kept).into())
             }
             Call::SetAttr { mut changes, handle, clears_set_id } => {
                 let is_empty = changes == SetAttr::default();
@@ -112,7 +114,7 @@ impl Requests {
                 self.note_wakeup(&attr, header.thread);
                 let cache = truncation.is_none().then_some::<Cache>(FileSystem::cache_changed_attributes);
                 let inode = self.describe(node, attr, cache)?;
-                let reply = replies::attributes(&inode);
+                let reply = replies::attributes(&inode).into();
                 let Some(truncation) = truncation else { return Ok(reply) };
                 Ok(truncation.finish(reply, inode.attr.size))
             }
@@ -141,8 +143,7 @@ impl Requests {
                     Some(name) => Box::pin(self.create(&header, (id, name), (mode, umask), flags)).await?,
                     None => fs.create_unnamed(id, mode, umask, flags, caller).await?,
                 };
-                self.note_wakeup(&attr, header.thread);
-                self.opened(self.created((node, id), name.as_deref(), attr)?, attr.id, handle, flags)
+                self.opened(self.created((node, id), name.as_deref(), attr, header.thread)?, attr.id, handle, flags)
             }
             Call::File(file, call) => self.serve_file((id, file), call, header, interrupt).await,
             Call::StatFs => fs.statfs_with_unused(id).await.map(|(space, unused)| replies::space(&space, unused)),
@@ -195,19 +196,27 @@ impl Requests {
         }
     }
 
+    /// Starts a reply with names of a directory, and records the thread that will store them.
+    fn start_names(&self, directory: InodeId, thread: u32) -> Body {
+        self.notices.wakeups.note(directory, thread);
+        Body::default().with_size(self.fs.note_names(directory))
+    }
+
     fn describe(&self, node: u64, attr: Attr, cache: Option<Cache>) -> Result<Described> {
         let validity = cache.filter(|_| self.may_cache()).map_or(Duration::ZERO, |cache| cache(&self.fs, &attr));
         let (attr, sent) = self.fs.sent_attributes(attr);
         Ok(Described { node, number: self.nodes.number(attr.id)?, attr, validity, sent })
     }
 
-    fn created(&self, (node, id): (u64, InodeId), name: Option<&[u8]>, attr: Attr) -> Result<Body> {
+    fn created(&self, (node, id): (u64, InodeId), name: Option<&[u8]>, attr: Attr, thread: u32) -> Result<Body> {
+        self.note_wakeup(&attr, thread);
+        let body = self.start_names(id, thread);
         let child = self.nodes.child(node, attr.id, attr.kind)?;
         self.fs.remember(attr.id, attr.kind);
         name.into_iter().for_each(|name| self.note_name(id, name, Some(attr)));
         let inode = self.describe(child, attr, Some(FileSystem::cache_changed_attributes))?;
         let validity = name.map_or(Duration::ZERO, |name| self.cache_name(id, name, Some(attr)));
-        Ok(Body::default().entry(Some(&inode), validity))
+        Ok(body.entry(Some(&inode), validity))
     }
 
     fn cache_name(&self, parent: InodeId, name: &[u8], attr: Option<Attr>) -> Duration {
@@ -238,8 +247,8 @@ impl Requests {
         capacity: u32,
         thread: u32,
     ) -> Result<Bytes> {
-        let ((entries, first), mut body) =
-            (self.directories.read(&self.fs, handle, id, position).await?, Body::default());
+        let (entries, first) = self.directories.read(&self.fs, handle, id, position).await?;
+        let mut body = self.start_names(id, thread);
         for entry in &entries[first..] {
             if !body.has_room(entry, capacity) {
                 break;

@@ -4,18 +4,23 @@
 //! not report that moment, so the mount watches the thread in `/proc`.
 
 use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
+    collections::{BTreeMap, btree_map::Entry},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use filesystem::InodeId;
-use tokio::time::{Instant, sleep_until};
+use futures::future::join_all;
+use nix::unistd::gettid;
+use tokio::{
+    task::{JoinHandle, spawn_blocking},
+    time::{Instant, sleep_until},
+};
 
 use crate::callers::Caller;
 
 /// How long after a reply the mount waits at most for a thread that is ready to run.
-const WAIT_MAX: Duration = Duration::from_secs(2);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long after a reply the mount waits for a thread that it cannot see.
 const WAIT_UNSEEN: Duration = Duration::from_millis(20);
 /// The CPU time in which a thread has certainly acted on a reply.
@@ -24,16 +29,26 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Entries below which old ones are not removed.
 const SWEPT_MIN: usize = 1024;
 
+/// What a thread has to do before it counts as finished, unless it uses the CPU for long enough.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Until {
+    Asleep,
+    /// It sleeps for another reason than the lock of a page.
+    PastPages,
+}
+
 #[derive(Debug, Default)]
 struct Table {
     /// By inode and thread.
     replied_at: BTreeMap<(InodeId, u32), Instant>,
     /// The number of entries at which old ones are removed next.
     sweep_at: usize,
+    /// The number of notices that wait for a thread.
+    unstarted: BTreeMap<InodeId, usize>,
 }
 
-#[derive(Debug, Default)]
-pub(crate) struct Wakeups(Mutex<Table>);
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Wakeups(Arc<Mutex<Table>>);
 
 impl Wakeups {
     fn table(&self) -> MutexGuard<'_, Table> {
@@ -50,26 +65,47 @@ impl Wakeups {
         }
     }
 
-    /// Resolves when each thread that has received a reply about the inode so far has slept or run.
-    pub fn await_threads(&self, id: InodeId) -> impl Future<Output = ()> + use<> {
-        let table = self.table();
-        let threads: Vec<_> =
-            table.replied_at.range((id, 0)..=(id, u32::MAX)).map(|(&(_, thread), &at)| (thread, at)).collect();
-        async move {
-            for (thread, replied_at) in threads {
-                await_thread(thread, replied_at).await;
+    /// Sends a notice from another thread, which then counts as woken.
+    pub fn spawn<T: Send + 'static>(&self, id: InodeId, notify: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+        *self.table().unstarted.entry(id).or_default() += 1;
+        let wakeups = self.clone();
+        spawn_blocking(move || {
+            wakeups.note(id, gettid().as_raw().cast_unsigned());
+            if let Entry::Occupied(mut count) = wakeups.table().unstarted.entry(id) {
+                *count.get_mut() -= 1;
+                if *count.get() == 0 {
+                    count.remove();
+                }
             }
+            notify()
+        })
+    }
+
+    /// Resolves when each thread that has received a reply about the inode so far has slept or run.
+    pub fn await_threads(&self, id: InodeId, until: Until) -> impl Future<Output = ()> + use<> {
+        let wakeups = self.clone();
+        async move {
+            let called = Instant::now();
+            while wakeups.table().unstarted.contains_key(&id) && called.elapsed() < WAIT_MAX {
+                platform::pause(POLL_INTERVAL).await;
+            }
+            let threads: Vec<_> = wakeups
+                .table()
+                .replied_at
+                .range((id, 0)..=(id, u32::MAX))
+                .map(|(&(_, thread), &at)| (thread, at))
+                .collect();
+            join_all(threads.into_iter().map(|(thread, at)| await_thread(thread, at, until))).await;
         }
     }
 }
 
-async fn await_thread(thread: u32, replied_at: Instant) {
+pub(crate) async fn await_thread(thread: u32, replied_at: Instant, until: Until) {
     let mut first_run_time = None;
     while replied_at.elapsed() < WAIT_MAX {
-        match Caller::find(thread) {
-            None => return sleep_until(replied_at + WAIT_UNSEEN).await,
-            Some(caller) if !caller.is_runnable() => return,
-            Some(_) => {}
+        let Some(caller) = Caller::find(thread) else { return sleep_until(replied_at + WAIT_UNSEEN).await };
+        if !(caller.is_runnable() || (until == Until::PastPages && caller.waits_for_page(thread))) {
+            return;
         }
         let Some(run_time) = Caller::run_time(thread) else { return sleep_until(replied_at + WAIT_UNSEEN).await };
         if run_time >= *first_run_time.get_or_insert(run_time) + RUN_TIME {
@@ -88,10 +124,10 @@ mod tests {
         let wakeups = Wakeups::default();
         let replied_at = Instant::now();
         wakeups.note(InodeId::live(7), 0);
-        wakeups.await_threads(InodeId::live(8)).await;
+        wakeups.await_threads(InodeId::live(8), Until::Asleep).await;
         assert_eq!(replied_at.elapsed(), Duration::ZERO);
         for _ in 0..2 {
-            wakeups.await_threads(InodeId::live(7)).await;
+            wakeups.await_threads(InodeId::live(7), Until::Asleep).await;
             assert_eq!(replied_at.elapsed(), WAIT_UNSEEN);
         }
     }

@@ -476,6 +476,9 @@ impl Volume {
         // Pages that were written under a range grant are valid only as long as the grant.
         let keep = if node.has_range_grant() { keep.min(Level::Pin) } else { keep };
         let must_end_grant = node.needs_other_grant && node.grant.is_some();
+        if keep < Level::Shared && self.settle(state, ino) {
+            return;
+        }
         if keep == Level::Shared || !self.invalidate(state, ino) {
             self.release(state, ino, keep, None);
         } else if must_end_grant {

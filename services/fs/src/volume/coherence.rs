@@ -14,9 +14,12 @@ use types::Time;
 
 use super::{
     Lease, Response, State, Volume,
-    mirror::{CHANGE_VALIDITY, Cached, Mirror, PageUse, REPLY_DELAY, VALIDITY, expiry},
+    mirror::{CHANGE_VALIDITY, Cached, Mirror, PageUse, REPLY_DELAY, VALIDITY, expiry, late_expiry},
 };
-use crate::{Attr, Result, kernel::KernelCache};
+use crate::{
+    Attr, Result,
+    kernel::{KernelCache, Route},
+};
 
 /// How long an invalidation runs before it counts as blocked by an unfinished request on its pages.
 pub(super) const PATIENCE: Duration = Duration::from_millis(20);
@@ -251,6 +254,9 @@ impl Volume {
         let (id, pages) =
             (state.page_requests, bytes.start - bytes.start % page..bytes.end.div_ceil(page).saturating_mul(page));
         state.mirrors.entry(ino).or_default().add_request(id, pages, usage);
+        if usage != PageUse::Filling && state.kernel(ino, |mirror| mirror.is_settling() || mirror.is_invalidating()) {
+            self.changed.notify_waiters();
+        }
         PageRequest { volume: self, ino, id }
     }
 
@@ -350,22 +356,29 @@ impl Volume {
         {
             platform::pause(RETRY_PAUSE).await;
         }
-        if let Some(sent) = cached.named_at.filter(|&sent| expiry(sent) > self.backend.now()) {
+        if let Some(sent) = cached.named_at.filter(|&sent| late_expiry(sent) > self.backend.now()) {
             // The kernel stores a revalidated name without the directory's lock.
             sleep_until(self.instant(sent + REPLY_DELAY)).await;
-            if timeout_at(self.instant(expiry(sent)), self.kernel().expire_names(id, cached.names)).await.is_err() {
+            self.await_unsent(ino).await;
+            self.kernel().await_replies(id).await;
+            let expired = late_expiry(sent).min(self.backend.now() + VALIDITY);
+            if timeout_at(self.instant(expired), self.kernel().expire_names(id, cached.names)).await.is_err() {
                 tracing::debug!(ino, "the names of a locked directory have expired");
             }
         }
         if cached.has_pages {
-            self.drop_pages(ino, 0..FILE_BYTES_MAX).await;
-            // A reader compares the size with its page only after it has found the page.
-            self.kernel().await_replies(id).await;
+            let has_skipped = self.drop_pages(ino, 0..FILE_BYTES_MAX).await;
+            // A reader compares the size with its page only after it has found the page. A notice that has skipped
+            // pages may have overtaken a read that has not arrived yet.
+            self.await_readers(ino, cached.has_tail || has_skipped).await;
+            if self.kernel().copies_dirty_pages() && self.lock().mappable.contains(&ino) {
+                self.await_copied_pages(ino).await;
+            }
         }
-        // Older kernels drop a page without waiting for its write-back.
         let finish = |state: &mut State| {
             let mirror = state.mirrors.get_mut(&ino).expect("a mirror outlives its invalidation");
             mirror.finished_write_backs()?;
+            mirror.finish_collecting();
             if mirror.has_stores() {
                 return Some(false);
             }
@@ -384,12 +397,19 @@ impl Volume {
         self.changed.notify_waiters();
     }
 
+    /// Waits for the threads that replies have woken. With `is_thorough`, also for those that have made no request.
+    async fn await_readers(&self, ino: Ino, is_thorough: bool) {
+        let id = self.root.sibling(ino);
+        let is_thorough = is_thorough && self.lock().has_readers(ino);
+        if is_thorough { self.kernel().await_all_threads(id) } else { self.kernel().await_replies(id) }.await;
+    }
+
     /// Drops the pages at the old end of a file that has grown. The kernel would otherwise show the zeros in them
-    /// as soon as it learns the new size.
-    pub(super) async fn drop_tail(self: Arc<Self>, ino: Ino, tail: Range<u64>) {
+    /// as soon as it learns the new size. A write through the page cache has updated the page that a reader holds.
+    pub(super) async fn drop_tail(self: Arc<Self>, ino: Ino, tail: Range<u64>, route: Route) {
         let page = self.page_bytes();
         self.drop_pages(ino, tail.start - tail.start % page..tail.end.next_multiple_of(page)).await;
-        self.kernel().await_replies(self.root.sibling(ino)).await;
+        self.await_readers(ino, route == Route::Direct).await;
         if let Some(mirror) = self.lock().mirrors.get_mut(&ino) {
             mirror.finish_tail_drop();
         }
@@ -413,8 +433,10 @@ impl Volume {
         self.give_up(&mut state, ino, Level::Pin);
     }
 
-    async fn drop_pages(&self, ino: Ino, range: Range<u64>) {
+    /// Returns whether locked pages were skipped.
+    async fn drop_pages(&self, ino: Ino, range: Range<u64>) -> bool {
         let mut ranges = vec![range];
+        let mut has_skipped = false;
         while let Some(range) = ranges.pop() {
             if !range.is_empty()
                 && let Err(locked) = self.try_drop_pages(ino, &range).await
@@ -423,8 +445,10 @@ impl Volume {
                 let locked = locked.start.max(range.start)..locked.end.min(range.end);
                 ranges.extend((locked != range).then(|| locked.clone()));
                 ranges.extend([range.start..locked.start, locked.end..range.end]);
+                has_skipped = true;
             }
         }
+        has_skipped
     }
 
     /// Fails with pages that an unfinished request has locked. Such pages have no content that could become stale.

@@ -39,6 +39,8 @@ pub(crate) enum Source {
 #[derive(Clone, Copy)]
 pub(super) enum Need {
     Read,
+    /// A read that has locked pages.
+    Fill,
     Write(WriteIntent),
     /// A write for which a range grant is enough.
     WriteRange {
@@ -59,7 +61,7 @@ impl Need {
     /// invalidation collects, and a write must not overtake a short read.
     fn is_held_back(self, mirror: &Mirror) -> bool {
         match self {
-            Self::Read => mirror.is_invalidating(),
+            Self::Read | Self::Fill => mirror.is_invalidating(),
             Self::Write(_) | Self::WriteRange { .. } => mirror.is_invalidating() || mirror.is_lowering(),
             Self::WriteBack(_) => false,
         }
@@ -151,6 +153,7 @@ impl Volume {
                 let precedes_recall = generation == Some(state.session.generation())
                     || match need {
                         Need::Read | Need::WriteRange { .. } => false,
+                        Need::Fill => state.serves_fills(ino),
                         Need::Write(_) => state.kernel(ino, Mirror::awaits_append),
                         Need::WriteBack(_) => true,
                     };
@@ -173,7 +176,7 @@ impl Volume {
                 self.until(|state| (!must_wait(state)).then_some(())).await;
                 continue;
             }
-            if !matches!(need, Need::Read) && acquiring.is_none() {
+            if !matches!(need, Need::Read | Need::Fill) && acquiring.is_none() {
                 let key = (ino, matches!(need, Need::WriteBack(_)));
                 self.until(|state| state.write_back.start_acquiring(key).then_some(())).await;
                 // The task that had the right before may have got a grant that serves this write too.
@@ -181,7 +184,7 @@ impl Volume {
                 continue;
             }
             let operation = match need {
-                Need::Read => Operation::Acquire { ino, write: None },
+                Need::Read | Need::Fill => Operation::Acquire { ino, write: None },
                 Need::Write(write) => Operation::Acquire { ino, write: Some(write) },
                 Need::WriteRange { offset, length } => {
                     let state = self.lock();
@@ -199,7 +202,13 @@ impl Volume {
                 }
             };
             let is_extension = operation.is_extension();
-            granted = match self.ask(0, operation).await {
+            let response = tokio::select! {
+                biased;
+                response = self.ask(0, operation) => response,
+                // The MDS may have granted the lease to another request, and queued this one behind the recall.
+                () = self.until(|state| state.serves_fills(ino).then_some(())), if matches!(need, Need::Fill) => continue,
+            };
+            granted = match response {
                 Err(Errno::EOPNOTSUPP) if is_extension => None,
                 response => response?.lease,
             };
@@ -332,7 +341,8 @@ impl Volume {
                 }
                 Ok(Some(Some(Started { content, lease: self.hold(state, ino), reaches_end: range.end >= inode.size })))
             };
-            let started = self.with_lease(ino, Some(handle), Need::Read, start).await;
+            let need = if fills_pages { Need::Fill } else { Need::Read };
+            let started = self.with_lease(ino, Some(handle), need, start).await;
             if let Some(lowering) = lowering.take_if(|_| started.is_err()) {
                 lowering.prepare_repetition().await;
             }

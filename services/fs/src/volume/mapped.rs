@@ -16,7 +16,7 @@ use super::{
     io::Need,
     mirror::{Mirror, PageUse},
 };
-use crate::{Handle, Result, buffer::length};
+use crate::{Handle, Result, buffer::length, kernel::SentSize};
 
 fn intent_of(range: &Range<u64>) -> WriteIntent {
     WriteIntent { offset: Some(range.start), length: range.end - range.start }
@@ -44,7 +44,13 @@ impl State {
 
 impl Volume {
     /// Buffers dirty mapped pages. If their lease is being recalled, they go ahead of the request that recalls it.
-    pub(super) async fn write_back(self: &Arc<Self>, ino: Ino, handle: Handle, offset: u64, data: &[u8]) -> Result<()> {
+    pub(super) async fn write_back(
+        self: &Arc<Self>,
+        ino: Ino,
+        handle: Handle,
+        offset: u64,
+        data: &[u8],
+    ) -> Result<SentSize> {
         let (can_go_ahead, generation) = {
             let state = self.lock();
             (state.session.has_release_4(), (!state.kernel(ino, Mirror::is_stale)).then(|| state.session.generation()))
@@ -53,6 +59,16 @@ impl Volume {
         let intent = intent_of(&range);
         let usage = if can_go_ahead { PageUse::WritingBack } else { PageUse::Changing };
         let _request = self.register(ino, &range, usage);
+        let is_late = {
+            let state = self.lock();
+            // With an MDS that lacks the extensions, each truncation delays pages beyond their lease.
+            state.session.has_extensions() && !state.kernel(ino, Mirror::expects_write_back)
+        };
+        if is_late {
+            tracing::warn!(volume = self.id, ino, offset, "a mapped page has arrived after the end of its lease");
+            self.lock().fail_writes(ino, Errno::EIO);
+            return Err(Errno::EIO);
+        }
         let attempt = |state: &mut State, inode: Inode| match inode.size.saturating_sub(offset).min(intent.length) {
             _ if generation != Some(state.session.generation()) => Err(Errno::EIO),
             // Under a range grant, the file may be longer than this client knows.
@@ -91,7 +107,7 @@ impl Volume {
             () = self.await_loss(generation) => Err(Errno::EIO),
             written = write => written,
         };
-        written.inspect_err(|&errno| self.lock().fail_writes(ino, errno))
+        written.inspect_err(|&errno| self.lock().fail_writes(ino, errno)).map(|()| self.note_unsent(ino))
     }
 
     /// Resolves when the session no longer has this generation.

@@ -25,6 +25,8 @@ pub(crate) const VALIDITY: Duration = Duration::from_secs(1);
 pub(super) const CHANGE_VALIDITY: Duration = Duration::from_millis(10);
 /// How long a woken thread may take to store a reply in the kernel's cache.
 pub(super) const REPLY_DELAY: Duration = Duration::from_millis(100);
+/// How long the front end waits for a thread that is later than that.
+const LATE_REPLY_MAX: Duration = Duration::from_secs(2);
 /// How long after a recall the kernel caches no names and attributes of the inode.
 const CONTENDED_FOR: Duration = Duration::from_secs(10);
 /// How long after a lookup the mount checks whether the kernel still uses a regular file that may have been removed.
@@ -52,6 +54,7 @@ pub(super) struct Cached {
     /// When the kernel received the newest of the names.
     pub named_at: Option<Time>,
     pub has_pages: bool,
+    pub has_tail: bool,
 }
 
 #[derive(Debug, Default)]
@@ -69,12 +72,22 @@ pub(super) struct Mirror {
     size_events: u64,
     /// The largest size that was sent since the last wait for the kernel's threads began.
     sent_size: u64,
-    /// The sizes in replies that the front end has not sent yet.
+    /// A size was sent that the kernel's unknown reads have not been checked against.
+    has_new_size: bool,
+    /// Counts the replies with attributes.
+    attribute_replies: u64,
+    /// The first replies with attributes whose threads have finished with the pages.
+    applied_replies: u64,
+    /// A recall waits for the threads of the other replies.
+    is_settling: bool,
+    /// The sizes in replies that the front end has not sent yet; zero for a reply without a size.
     unsent_sizes: Vec<Weak<u64>>,
     /// The largest size that was sent before that wait, for as long as it lasts.
     awaited_size: Weak<u64>,
     /// The truncations of this mount whose result the kernel has not applied yet.
     resizes: u32,
+    /// Those of them during which the kernel holds back dirty pages.
+    truncations: u32,
     /// The short reads that lower the kernel's size, or that the kernel is about to repeat.
     lowerings: u32,
     attributes_until: Option<Time>,
@@ -92,6 +105,8 @@ pub(super) struct Mirror {
     /// The pages have outlived their lease.
     is_stale: bool,
     is_invalidating: bool,
+    /// The running invalidation has not received all dirty pages yet.
+    is_collecting: bool,
     /// Counts the finished invalidations.
     invalidations: u32,
     /// What the running invalidation has collected.
@@ -111,6 +126,11 @@ pub(super) struct Mirror {
 /// When the kernel stops using a reply.
 pub(super) fn expiry(sent: Time) -> Time {
     sent + VALIDITY + REPLY_DELAY
+}
+
+/// When the kernel stops using a reply that its thread has stored late.
+pub(super) fn late_expiry(sent: Time) -> Time {
+    sent + VALIDITY + LATE_REPLY_MAX
 }
 
 impl Mirror {
@@ -171,6 +191,33 @@ impl Mirror {
     pub fn raise_size(&mut self, size: u64) {
         self.size_max = self.size_max.max(size);
         self.size_events += 1;
+        self.has_new_size = true;
+    }
+
+    /// Whether a size was sent since the last call.
+    pub fn take_new_size(&mut self) -> bool {
+        mem::take(&mut self.has_new_size)
+    }
+
+    pub fn note_attribute_reply(&mut self) {
+        self.attribute_replies += 1;
+    }
+
+    /// The number of replies with attributes so far, if the thread of one may still change the pages.
+    pub fn unapplied_replies(&self) -> Option<u64> {
+        (self.attribute_replies > self.applied_replies).then_some(self.attribute_replies)
+    }
+
+    pub fn note_applied_replies(&mut self, count: u64) {
+        self.applied_replies = self.applied_replies.max(count).min(self.attribute_replies);
+    }
+
+    pub fn is_settling(&self) -> bool {
+        self.is_settling
+    }
+
+    pub fn set_settling(&mut self, is_settling: bool) {
+        self.is_settling = is_settling;
     }
 
     /// Records a size that a thread of the kernel applies some time after the result has been dropped.
@@ -185,7 +232,7 @@ impl Mirror {
         self.note_unapplied(u64::MAX)
     }
 
-    fn note_unapplied(&mut self, size: u64) -> SentSize {
+    pub fn note_unapplied(&mut self, size: u64) -> SentSize {
         self.sent_size = self.sent_size.max(size);
         let unsent = Arc::new(size);
         self.unsent_sizes.retain(|size| size.strong_count() > 0);
@@ -196,6 +243,16 @@ impl Mirror {
     /// The largest size in a reply that the front end has not sent yet.
     pub fn unsent_size(&self) -> u64 {
         self.unsent_sizes.iter().filter_map(Weak::upgrade).map(|size| *size).max().unwrap_or(0)
+    }
+
+    /// The replies that the front end has not sent yet. Each ends when it has been sent.
+    pub fn unsent_replies(&self) -> Vec<Weak<u64>> {
+        self.unsent_sizes.clone()
+    }
+
+    /// Ends with the running wait for the threads that have received a size.
+    pub fn awaited_size(&self) -> Weak<u64> {
+        Weak::clone(&self.awaited_size)
     }
 
     /// Limits a size so that it exposes no zeros in a tail page that is still being dropped.
@@ -231,13 +288,29 @@ impl Mirror {
         self.size_events
     }
 
-    pub fn start_resize(&mut self) {
+    pub fn start_resize(&mut self, is_truncation: bool) {
         self.resizes += 1;
+        self.truncations += u32::from(is_truncation);
         self.zeros_from = None;
     }
 
-    pub fn finish_resize(&mut self) {
+    pub fn finish_resize(&mut self, is_truncation: bool) {
         self.resizes = self.resizes.saturating_sub(1);
+        self.truncations = self.truncations.saturating_sub(is_truncation.into());
+    }
+
+    /// Whether a truncation that keeps the lease holds back the kernel's write-backs.
+    pub fn holds_back_pages(&self) -> bool {
+        self.truncations > 0 && !self.has_request(PageUse::Changing)
+    }
+
+    /// Whether a change by this mount may keep a page locked until the lease has been returned.
+    pub fn is_changing_here(&self) -> bool {
+        self.is_resizing() || self.has_request(PageUse::Changing) || self.has_request(PageUse::WritingBack)
+    }
+
+    pub fn has_request(&self, usage: PageUse) -> bool {
+        self.requests.values().any(|request| request.1 == usage)
     }
 
     pub fn is_resizing(&self) -> bool {
@@ -285,7 +358,7 @@ impl Mirror {
 
     /// Drops the names and the split append that have timed out. Returns whether one is left that will time out.
     pub fn expire(&mut self, now: Time) -> bool {
-        self.names.retain(|_, (_, sent)| now < expiry(*sent));
+        self.names.retain(|_, (_, sent)| now < late_expiry(*sent));
         self.split_append_at.take_if(|at| now.since(*at) >= SPLIT_APPEND_FOR);
         !self.names.is_empty() || self.awaits_append()
     }
@@ -299,7 +372,7 @@ impl Mirror {
     }
 
     pub fn note_attributes(&mut self, now: Time) {
-        self.attributes_until = Some(expiry(now));
+        self.attributes_until = Some(late_expiry(now));
     }
 
     pub fn note_changed_attributes(&mut self, now: Time) {
@@ -327,6 +400,15 @@ impl Mirror {
     /// Includes the pages that an invalidation has not dropped yet.
     pub fn may_have_pages(&self) -> bool {
         self.has_pages || self.is_invalidating
+    }
+
+    /// Whether a page that the kernel writes back now was filled under the present lease.
+    pub fn expects_write_back(&self) -> bool {
+        self.has_pages || self.is_collecting || self.has_request(PageUse::Changing)
+    }
+
+    pub fn finish_collecting(&mut self) {
+        self.is_collecting = false;
     }
 
     pub fn note_resize(&mut self) {
@@ -383,12 +465,14 @@ impl Mirror {
             return None;
         }
         self.is_invalidating = true;
+        self.is_collecting = true;
         Some(Cached {
             attributes_until: self.attributes_until.take(),
             change_until: self.change_until.take(),
             names: self.names.keys().cloned().collect(),
             named_at: self.names.values().map(|&(_, sent)| sent).max(),
             has_pages: mem::take(&mut self.has_pages),
+            has_tail: self.has_tail,
         })
     }
 

@@ -7,25 +7,31 @@
 use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::future::OptionFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use mds_state::Ino;
 use tokio::{task::JoinHandle, time::timeout};
 
-use super::{Lease, State, Volume, cache::Node, coherence::PATIENCE, io::Need, mirror::Mirror};
-use crate::{Result, kernel::SentSize};
+use super::{
+    Lease, State, Volume, cache::Node, coherence::PATIENCE, io::Need, mirror::Mirror, settling::await_dropped,
+};
+use crate::{
+    InodeId, Result,
+    kernel::{KernelCache, SentSize},
+};
 
 /// How often the mount requests the size of an open file that another client may have extended.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a notice may delay a recall. A request that waits for the lease may have locked the last page.
 const NOTICE_MAX: Duration = Duration::from_secs(1);
-/// How often a failed read checks whether the replies with a larger size have been sent.
-const UNSENT_POLL: Duration = Duration::from_millis(1);
+/// How often the mount checks whether the front end has sent a reply.
+pub(super) const UNSENT_POLL: Duration = Duration::from_millis(1);
 
 /// Holds back the reads that fill pages of a file. The kernel ignores a short reply until it has applied its own
 /// truncation. Dropping this takes the volume's lock.
 pub(crate) struct Resizing {
     volume: Arc<Volume>,
     ino: Ino,
+    is_truncation: bool,
 }
 
 impl Resizing {
@@ -38,7 +44,9 @@ impl Resizing {
 
 impl Drop for Resizing {
     fn drop(&mut self) {
-        self.volume.lock().mirrors.get_mut(&self.ino).into_iter().for_each(Mirror::finish_resize);
+        if let Some(mirror) = self.volume.lock().mirrors.get_mut(&self.ino) {
+            mirror.finish_resize(self.is_truncation);
+        }
         self.volume.changed.notify_waiters();
     }
 }
@@ -79,7 +87,7 @@ impl Lowering {
         while volume.lock().kernel(self.ino, |mirror| mirror.unsent_size() > self.size) {
             platform::pause(UNSENT_POLL).await;
         }
-        let applied = volume.await_sent_sizes(&mut volume.lock(), self.ino);
+        let applied = volume.await_sent_sizes(&mut volume.lock(), self.ino, |kernel, id| kernel.await_all_threads(id));
         OptionFuture::from(applied).await;
         volume.runtime.spawn(async move {
             platform::pause(PATIENCE).await;
@@ -121,7 +129,7 @@ impl<T: Send> Drop for Reply<T> {
 }
 
 impl State {
-    fn has_readers(&self, ino: Ino) -> bool {
+    pub(super) fn has_readers(&self, ino: Ino) -> bool {
         self.leases.get(ino).is_some_and(|node| node.opens.values().any(|open| open.is_readable))
     }
 
@@ -145,9 +153,10 @@ impl Volume {
         Bytes::from_owner(Reply { body, volume: Arc::clone(self), ino, kept: Some(kept) })
     }
 
-    pub fn start_resize(self: &Arc<Self>, ino: Ino) -> Resizing {
-        self.lock().mirrors.get_mut(&ino).into_iter().for_each(Mirror::start_resize);
-        Resizing { volume: Arc::clone(self), ino }
+    pub fn start_resize(self: &Arc<Self>, ino: Ino, is_truncation: bool) -> Resizing {
+        self.lock().mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.start_resize(is_truncation));
+        self.changed.notify_waiters();
+        Resizing { volume: Arc::clone(self), ino, is_truncation }
     }
 
     /// Returns the size that a reply has to carry instead of `size`, and records it. The file may have changed since
@@ -157,6 +166,7 @@ impl Volume {
         let size = state.leases.get(ino).and_then(Node::view).map_or(size, |inode| inode.size);
         let Some(mirror) = state.mirrors.get_mut(&ino) else { return (size, SentSize::default()) };
         let size = mirror.limit_size(size);
+        mirror.note_attribute_reply();
         (size, mirror.note_sent_size(size))
     }
 
@@ -170,18 +180,23 @@ impl Volume {
         if self.front_end.kernel.get().is_some() && state.has_readers(ino) {
             state.outdated_sizes.insert(ino);
         }
-        if let Some(applied) = self.await_sent_sizes(state, ino) {
+        if let Some(applied) = self.await_sent_sizes(state, ino, |kernel, id| kernel.await_replies(id)) {
             self.runtime.spawn(applied);
         }
     }
 
     /// Waits until the kernel has applied the sizes that were sent so far. `None` if it has already.
-    pub(super) fn await_sent_sizes(&self, state: &mut State, ino: Ino) -> Option<impl Future<Output = ()> + use<>> {
+    fn await_sent_sizes(
+        &self,
+        state: &mut State,
+        ino: Ino,
+        wait: fn(&dyn KernelCache, InodeId) -> BoxFuture<'static, ()>,
+    ) -> Option<impl Future<Output = ()> + use<>> {
         let mirror = state.mirrors.get_mut(&ino).filter(|mirror| mirror.unapplied_size() > 0)?;
         let kernel = self.front_end.kernel.get()?;
         // A reply that counts as sent has its thread in the kernel's list by now.
         let awaited = mirror.start_awaiting_sizes();
-        let applied = kernel.await_replies(self.root.sibling(ino));
+        let applied = wait(&**kernel, self.root.sibling(ino));
         Some(async move {
             applied.await;
             drop(awaited);
@@ -219,6 +234,9 @@ impl Volume {
 
     /// Sends the size if the kernel's may be too small, and recalls the writers for that.
     pub async fn update_size(self: &Arc<Self>, ino: Ino) -> Result<()> {
+        // A recall does not wait for the threads that have received the size of a closed file.
+        let awaited = self.lock().mirrors.get(&ino).map(Mirror::awaited_size);
+        await_dropped(awaited).await;
         if self.lock().outdated_sizes.contains(&ino) {
             self.await_pages(ino).await;
             let lease = self.with_lease(ino, None, Need::Read, |state, _| Ok(Some(self.hold(state, ino)))).await?;

@@ -144,7 +144,7 @@ impl Volume {
     ) -> Result<SentSize> {
         let (length, page, most) = (data.len() as u64, self.page_bytes(), u64::from(WRITE_BYTES_MAX));
         let request = match route {
-            Route::WriteBack => return self.write_back(ino, handle, offset, data).await.map(|()| SentSize::default()),
+            Route::WriteBack => return self.write_back(ino, handle, offset, data).await,
             Route::Cached => Some(self.register(ino, &(offset..offset.saturating_add(length)), PageUse::Changing)),
             Route::Direct => None,
         };
@@ -158,6 +158,9 @@ impl Volume {
         if !is_second_part {
             self.end_split_append(&mut self.lock(), ino);
             self.await_buffer_space().await;
+            if route == Route::Direct {
+                self.settle_for_write(ino).await;
+            }
         }
         let intent =
             WriteIntent { offset: (!appends).then_some(offset), length: if is_first_part { most } else { length } };
@@ -182,7 +185,7 @@ impl Volume {
                 // The kernel has copied an append into the pages at an outdated end.
                 self.give_up(state, ino, Level::Pin);
             }
-            let tail = tail.map(|tail| self.runtime.spawn(Arc::clone(self).drop_tail(ino, tail)));
+            let tail = tail.map(|tail| self.runtime.spawn(Arc::clone(self).drop_tail(ino, tail, route)));
             let filled = lease.map(|lease| self.runtime.spawn(Arc::clone(self).drop_filled(ino, written, lease)));
             Ok(Some((sent, [tail, filled])))
         };

@@ -24,6 +24,7 @@ use super::{
     ACTORS, STEPS,
     actor::{Verdict, below},
     faults, mount,
+    scripted::script,
     world::{HOSTS, World, pause},
 };
 use crate::harness::{ROOT, create, mkdir, stat};
@@ -62,6 +63,8 @@ struct Kernel {
     /// A truncation excludes the writes and holds back the dirty pages.
     file_lock: Arc<sync::RwLock<()>>,
     write_back_lock: Arc<sync::RwLock<()>>,
+    /// Shared by the threads that have received a name and have not stored it.
+    woken: Arc<sync::RwLock<()>>,
 }
 
 impl KernelCache for Kernel {
@@ -95,9 +98,24 @@ impl KernelCache for Kernel {
             kernel.names.lock().unwrap().remove(&directory)
         })
     }
+
+    fn await_replies(&self, _: InodeId) -> BoxFuture<'static, ()> {
+        Arc::clone(&self.woken).write_owned().map(drop).boxed()
+    }
 }
 
 impl Kernel {
+    async fn attach(fs: FileSystem, missed: Option<Missed>) -> Result<Self> {
+        let handle = create(&fs, "/file", 0).await?;
+        fs.write(handle, ACTORS as u64 * STRIDE, &[0]).await?;
+        fs.remember(stat(&fs, "/file").await?.id, FileKind::File);
+        let (pages, modes, names, directory_lock, file_lock, write_back_lock, woken) = Default::default();
+        let kernel =
+            Self { fs, handle, missed, pages, modes, names, directory_lock, file_lock, write_back_lock, woken };
+        kernel.fs.attach_kernel(Arc::new(kernel.clone()))?;
+        Ok(kernel)
+    }
+
     /// A notice is slower than a round trip to the MDS, so a lease that does not wait for it is found.
     fn notice(&self, kind: Missed, effect: impl Future + Send + 'static) -> BoxFuture<'static, ()> {
         let is_delivered = self.missed != Some(kind);
@@ -256,17 +274,34 @@ pub async fn scenario(world: &Arc<World>, mut random: SeededRandom, missed: Opti
     let mut kernels = Vec::new();
     for host in 0..HOSTS {
         let fs = mount(world, host, random.chance(1, 3)).await;
-        let (handle, (pages, modes, names, directory_lock, file_lock, write_back_lock)) =
-            (create(&fs, "/file", 0).await.unwrap(), Default::default());
-        fs.write(handle, ACTORS as u64 * STRIDE, &[0]).await.unwrap();
-        fs.remember(stat(&fs, "/file").await.unwrap().id, FileKind::File);
-        let kernel =
-            Kernel { fs: fs.clone(), handle, missed, pages, modes, names, directory_lock, file_lock, write_back_lock };
-        fs.attach_kernel(Arc::new(kernel.clone())).unwrap();
-        kernels.push(kernel);
+        kernels.push(Kernel::attach(fs, missed).await.unwrap());
     }
     if random.chance(1, 2) {
         tokio::spawn(faults::inject(Arc::clone(world), random.fork(), false));
     }
     try_join_all((0..ACTORS).map(|number| act(&kernels, number, random.fork()))).await.map(drop)
+}
+
+#[test]
+fn a_name_that_its_thread_stores_late_is_invalidated() {
+    // The name is created before the thread runs, or after the name would have expired without that delay.
+    for created_at in [50, 1400] {
+        script(false, async |_, one, other| {
+            let kernel = Kernel::attach(one, None).await?;
+            let directory = mkdir(&other, "/d").await?;
+            assert_eq!(kernel.fs.lookup_for_kernel(directory, b"f", ROOT).await, Err(Errno::ENOENT));
+            let validity = kernel.fs.cache_name(directory, b"f", None);
+            assert!(!validity.is_zero());
+            let store = async {
+                let _woken = kernel.woken.read().await;
+                pause(900).await;
+                kernel.names.lock().unwrap().insert(directory, (None, Instant::now() + validity));
+                Ok(())
+            };
+            let create = pause(created_at).then(|()| other.mknod(directory, b"f", 0o600, 0, 0, ROOT));
+            futures::try_join!(store, create)?;
+            assert_eq!(kernel.stat(directory).await?, Some(0o600));
+            Ok(())
+        });
+    }
 }

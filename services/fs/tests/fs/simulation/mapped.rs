@@ -45,6 +45,8 @@ struct Kernel {
     inode_lock: Arc<Mutex<()>>,
     /// A truncation holds back the dirty pages.
     write_back_lock: Arc<RwLock<()>>,
+    /// Whether the front end knows that an invalidation does not wait for [`Self::write_copy_back`].
+    knows_of_copies: bool,
 }
 
 impl KernelCache for Kernel {
@@ -77,16 +79,29 @@ impl KernelCache for Kernel {
     fn expire_names(&self, _: InodeId, _: Vec<Vec<u8>>) -> BoxFuture<'static, ()> {
         async {}.boxed()
     }
+
+    /// The copies that a truncation has held back arrive meanwhile.
+    fn await_all_threads(&self, _: InodeId) -> BoxFuture<'static, ()> {
+        pause(1).boxed()
+    }
+
+    fn copies_dirty_pages(&self) -> bool {
+        self.knows_of_copies
+    }
 }
 
 impl Kernel {
     async fn attach(fs: FileSystem) -> Result<Self> {
+        Self::attach_with(fs, false).await
+    }
+
+    async fn attach_with(fs: FileSystem, knows_of_copies: bool) -> Result<Self> {
         let handle = create(&fs, "/f", 0).await?;
         fs.fallocate(handle, 0, 0, FILE_BYTES).await?;
         let id = stat(&fs, "/f").await?.id;
         fs.remember(id, FileKind::File);
         let (pages, inode_lock, write_back_lock) = Default::default();
-        let kernel = Self { fs, id, handle, pages, inode_lock, write_back_lock };
+        let kernel = Self { fs, id, handle, pages, inode_lock, write_back_lock, knows_of_copies };
         kernel.fs.attach_kernel(Arc::new(kernel.clone()))?;
         Ok(kernel)
     }
@@ -98,6 +113,16 @@ impl Kernel {
         let _lock = self.write_back_lock.read().await;
         let data = page.bytes.clone().into();
         drop(self.fs.prepare_and_write(self.handle, (OFFSETS[number], false), &data, Route::WriteBack, ok(())).await);
+    }
+
+    /// Writes a page back as Linux does before 6.16: the page is clean and unlocked while its copy is on the way.
+    async fn write_copy_back(&self, number: usize) {
+        let mut copy = self.pages[number]
+            .lock()
+            .await
+            .as_mut()
+            .map(|page| Page { bytes: page.bytes.clone(), is_dirty: std::mem::take(&mut page.is_dirty) });
+        self.write_back(number, &mut copy).await;
     }
 
     /// Returns a byte of a mapped page, and then stores into it.
@@ -138,6 +163,7 @@ impl Kernel {
     /// Sets each size in turn while the dirty pages are held back.
     async fn resize(&self, sizes: &[u64]) -> Result<()> {
         let _locks = (self.inode_lock.lock().await, self.write_back_lock.write().await);
+        let _truncation = self.fs.start_truncation(self.id);
         for &size in sizes {
             self.fs.setattr(self.id, &SetAttr { size: Some(size), ..SetAttr::default() }, None, ROOT).await?;
         }
@@ -296,6 +322,22 @@ fn a_truncation_removes_capabilities_and_keeps_the_dirty_pages_of_both_hosts() {
         assert_eq!(storing.fs.get_xattr(storing.id, NAME, ROOT).await, Err(Errno::ENODATA));
         Ok(())
     });
+}
+
+#[test]
+fn the_copy_of_a_page_that_a_truncation_holds_back_overwrites_no_store() {
+    for (knows_of_copies, synced, stored) in [(true, Ok(()), [1, 2]), (false, Err(Errno::EIO), [0, 2])] {
+        script(false, async |_, one, other| {
+            let truncating = Kernel::attach_with(one, knows_of_copies).await?;
+            let storing = Kernel::attach(other).await?;
+            truncating.access(0, 0, Some(1)).await?;
+            storing.access(0, 1, Some(2)).await?;
+            futures::try_join!(truncating.resize(&[FILE_BYTES + 1]), truncating.write_copy_back(0).map(Ok))?;
+            assert_eq!((truncating.msync().await, storing.msync().await), (synced, Ok(())));
+            assert_eq!(storing.fs.read(storing.handle, 0, 2).await?, stored[..]);
+            Ok(())
+        });
+    }
 }
 
 #[test]

@@ -2,7 +2,8 @@
 //!
 //! As in Linux, a thread acts on a reply some time after it was woken, and a reader compares the size with its page
 //! only then. The kernel ignores a size or a short read that an invalidation, another size or a write has
-//! overtaken. The front end may be descheduled before and after it has chosen the size for a reply.
+//! overtaken. A thread that applies a new size then zeroes the rest of the last page. A reader may be descheduled
+//! before it has made any request, and the front end before and after it has chosen the size for a reply.
 
 use std::{
     collections::BTreeSet,
@@ -53,6 +54,10 @@ enum Omitted {
     CurrentSize,
     /// It counts a reply as sent before it is.
     Sending,
+    /// It does not wait for a thread that waits for the page that it is going to zero.
+    Zeroing,
+    /// It waits only for the threads that have made a request.
+    Search,
 }
 
 struct Inode {
@@ -61,6 +66,12 @@ struct Inode {
     is_truncating: bool,
     /// The threads that have a reply and have not acted on it.
     woken: BTreeSet<u64>,
+    /// The threads that have applied a new size and have not zeroed the last page.
+    zeroing: BTreeSet<u64>,
+    /// The threads that wait for a CPU and have not made a request.
+    preempted: BTreeSet<u64>,
+    /// Whether a new size zeroes the last page. That is harmful if both hosts change the size at once.
+    zeroes_tail: bool,
     random: SeededRandom,
 }
 
@@ -110,23 +121,47 @@ impl KernelCache for Kernel {
     }
 
     fn await_replies(&self, _: InodeId) -> BoxFuture<'static, ()> {
+        self.await_threads(Omitted::Wakeups, |inode| &inode.woken)
+    }
+
+    fn await_attributes(&self, id: InodeId) -> BoxFuture<'static, ()> {
         let kernel = self.clone();
-        let woken = self.inode().woken.clone();
+        self.await_replies(id).then(move |()| kernel.await_threads(Omitted::Zeroing, |inode| &inode.zeroing)).boxed()
+    }
+
+    fn await_all_threads(&self, id: InodeId) -> BoxFuture<'static, ()> {
+        let kernel = self.clone();
+        self.await_replies(id).then(move |()| kernel.await_threads(Omitted::Search, |inode| &inode.preempted)).boxed()
+    }
+}
+
+impl Kernel {
+    /// Waits until the threads that are in a set now have left it.
+    fn await_threads(&self, wait: Omitted, set: fn(&Inode) -> &BTreeSet<u64>) -> BoxFuture<'static, ()> {
+        let kernel = self.clone();
+        let threads = set(&self.inode()).clone();
         async move {
-            while kernel.omitted != Some(Omitted::Wakeups) && !kernel.inode().woken.is_disjoint(&woken) {
+            while kernel.omitted != Some(wait) && !set(&kernel.inode()).is_disjoint(&threads) {
                 pause(1).await;
             }
         }
         .boxed()
     }
-}
 
-impl Kernel {
     async fn attach(fs: FileSystem, random: SeededRandom, omitted: Option<Omitted>) -> Result<Self> {
         let handle = create(&fs, "/f", 0).await?;
         let id = stat(&fs, "/f").await?.id;
         fs.remember(id, FileKind::File);
-        let inode = Inode { size: 0, version: 0, is_truncating: false, woken: BTreeSet::new(), random };
+        let inode = Inode {
+            size: 0,
+            version: 0,
+            is_truncating: false,
+            woken: BTreeSet::new(),
+            zeroing: BTreeSet::new(),
+            preempted: BTreeSet::new(),
+            zeroes_tail: true,
+            random,
+        };
         let inode = Arc::new(Mutex::new(inode));
         let kernel = Self { fs, id, handle, omitted, inode, pages: Arc::default(), inode_lock: Arc::default() };
         kernel.fs.attach_kernel(Arc::new(kernel.clone()))?;
@@ -162,6 +197,34 @@ impl Kernel {
         self.inode().woken.remove(&thread);
     }
 
+    /// Deschedules a thread that the front end does not know of.
+    async fn preempt(&self) {
+        let thread = self.inode().random.draw();
+        self.inode().preempted.insert(thread);
+        self.lag().await;
+        self.inode().preempted.remove(&thread);
+    }
+
+    /// Zeroes the last page from a new size on, and drops the pages some time later.
+    async fn zero_tail(&self, size: u64) {
+        let thread = self.inode().random.draw();
+        self.inode().zeroing.insert(thread);
+        self.lag().await;
+        let size = usize::try_from(size).unwrap();
+        if let Some(page) = self.pages.get(size / PAGE_BYTES as usize) {
+            let mut page = page.lock().await;
+            match size % PAGE_BYTES as usize {
+                0 => *page = None,
+                end => page.iter_mut().for_each(|bytes| bytes[end..].fill(0)),
+            }
+        }
+        self.inode().zeroing.remove(&thread);
+        self.lag().await;
+        for page in self.pages.iter() {
+            page.lock().await.take();
+        }
+    }
+
     /// The front end's work between the library's result and the reply.
     async fn encode(&self, sent: SentSize) -> Option<SentSize> {
         let kept = (self.omitted != Some(Omitted::Sending)).then_some(sent);
@@ -184,11 +247,16 @@ impl Kernel {
     async fn update_size(&self) -> Result<()> {
         let version = self.inode().version;
         let attr = self.fs.getattr_for_kernel(self.id).await?;
+        let (attr, kept) = self.fs.keep_size(attr).await?;
         self.fs.cache_attributes(&attr);
         let (size, sent) = self.describe(attr).await;
-        self.wake(sent).await;
+        self.wake((sent, kept)).await;
         if self.inode().version == version && !self.inode().is_truncating {
+            let is_new = self.inode().size != size;
             self.set_size(size);
+            if is_new && self.inode().zeroes_tail {
+                self.zero_tail(size).await;
+            }
         }
         Ok(())
     }
@@ -196,6 +264,7 @@ impl Kernel {
     /// Returns the content for a locked page, and applies the size of a short reply unless that was overtaken.
     async fn fill(&self, number: usize) -> Result<Vec<u8>> {
         let version = self.inode().version;
+        self.preempt().await;
         let reply = self.fs.read_for_kernel(self.handle, offset_of(number), PAGE_BYTES, Route::Cached).await?;
         let mut bytes = reply.to_vec();
         let end = offset_of(number) + bytes.len() as u64;
@@ -214,7 +283,8 @@ impl Kernel {
             return Ok(Vec::new());
         }
         let mut page = self.pages[first].lock().await;
-        if page.is_none() {
+        let is_cached = page.is_some();
+        if !is_cached {
             *page = Some(self.fill(first).await?);
         }
         let mut found = page.clone().unwrap();
@@ -223,6 +293,10 @@ impl Kernel {
             Some(next) => {
                 drop(page);
                 found.extend(next.lock().await.iter().flatten());
+            }
+            None if is_cached => {
+                drop(page);
+                self.preempt().await;
             }
             None => self.wake(page).await,
         }
@@ -292,6 +366,7 @@ async fn scenario(world: &Arc<World>, mut random: SeededRandom, omitted: Option<
     let readers = try_join_all([0, 0, 1, 1].map(|host| kernels[host].keep_reading(0, random.fork())));
     let mut other_random = random.fork();
     let has_other_writer = random.chance(1, 2);
+    kernels.iter().for_each(|kernel| kernel.inode().zeroes_tail = !has_other_writer);
     let write_other = async {
         loop {
             pause(20 + other_random.below(200)).await;
@@ -380,7 +455,15 @@ fn a_read_that_a_reply_from_beyond_the_end_may_have_overtaken_is_repeated() {
 
 #[test]
 fn finds_zeros_after_each_omission() {
-    for omitted in [Omitted::Wakeups, Omitted::Truncations, Omitted::Sizes, Omitted::CurrentSize, Omitted::Sending] {
+    for omitted in [
+        Omitted::Wakeups,
+        Omitted::Truncations,
+        Omitted::Sizes,
+        Omitted::CurrentSize,
+        Omitted::Sending,
+        Omitted::Zeroing,
+        Omitted::Search,
+    ] {
         let is_found = |&seed: &u64| simulate(Seed(seed), Some(omitted)).is_err_and(|found| found.contains("zeros"));
         let seed = (0..500).find(is_found).unwrap_or_else(|| panic!("no seed finds {omitted:?}"));
         println!("seed {seed} finds {omitted:?}");

@@ -1,0 +1,92 @@
+//! Finds the threads that the scheduler may have stopped in the middle of using a file (decision 0531).
+//!
+//! A thread that finds its pages in the cache makes no request, so only a search of `/proc` shows it.
+
+use std::{collections::BTreeSet, fs, sync::Arc};
+
+use tokio::{sync::Mutex, task::spawn_blocking, time::Instant};
+
+use crate::callers::Caller;
+
+/// A process with more descriptors counts as a user of every file.
+const DESCRIPTORS_MAX: usize = 256;
+
+#[derive(Debug)]
+struct Thread {
+    number: u32,
+    /// The inode numbers of its open files, if they are known.
+    files: Option<BTreeSet<u64>>,
+}
+
+#[derive(Debug)]
+struct Search {
+    started: Instant,
+    threads: Vec<Thread>,
+}
+
+/// Callers share a search that has started after their calls.
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Runnable(Arc<Mutex<Option<Search>>>);
+
+impl Runnable {
+    /// The threads that run or wait for a CPU, and may have a file with this inode number open.
+    pub async fn users_of(&self, ino: u64) -> Vec<u32> {
+        let called = Instant::now();
+        let mut newest = self.0.lock().await;
+        if newest.as_ref().is_none_or(|search| search.started <= called) {
+            let started = Instant::now();
+            *newest = spawn_blocking(search).await.ok().map(|threads| Search { started, threads });
+        }
+        let threads = newest.iter().flat_map(|search| &search.threads);
+        let users = threads.filter(|thread| thread.files.as_ref().is_none_or(|files| files.contains(&ino)));
+        users.map(|thread| thread.number).collect()
+    }
+}
+
+/// The entries of a directory whose names are numbers. A process that has ended has none.
+fn numbers(directory: &str) -> impl Iterator<Item = u32> + use<> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+fn search() -> Vec<Thread> {
+    let others = numbers("/proc").filter(|&process| process != std::process::id());
+    let threads = others.flat_map(|process| numbers(&format!("/proc/{process}/task")));
+    let runnable = threads.filter(|&thread| Caller::read(thread).is_some_and(|caller| caller.is_runnable()));
+    runnable.map(|number| Thread { number, files: open_files(number) }).collect()
+}
+
+/// `None` for a thread of the kernel, which has no descriptors, and before Linux 5.14. A `stat` of the descriptors
+/// would wait for this mount.
+fn open_files(thread: u32) -> Option<BTreeSet<u64>> {
+    let descriptors: Vec<_> = numbers(&format!("/proc/{thread}/fdinfo")).take(DESCRIPTORS_MAX + 1).collect();
+    let inode = |descriptor: &u32| {
+        let description = fs::read_to_string(format!("/proc/{thread}/fdinfo/{descriptor}")).ok()?;
+        description.lines().find_map(|line| line.strip_prefix("ino:"))?.trim().parse().ok()
+    };
+    (1..=DESCRIPTORS_MAX).contains(&descriptors.len()).then(|| descriptors.iter().map(inode).collect())?
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{os::unix::fs::MetadataExt, process::Stdio};
+
+    use tokio::process::Command;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_busy_process_is_a_user_of_the_files_that_it_has_inherited() {
+        let file = fs::File::open("/dev/zero").unwrap();
+        let ino = file.metadata().unwrap().ino();
+        let busy = Command::new("cat").stdin(file).stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+        let runnable = Runnable::default();
+        // The process may sleep while it starts.
+        for _ in 0..1000 {
+            if runnable.users_of(ino).await.contains(&busy.id().unwrap()) {
+                return;
+            }
+        }
+        panic!("no search has found the process");
+    }
+}

@@ -1,0 +1,135 @@
+//! Waits for the kernel's threads, so that nothing that began under one lease takes effect under the next (decisions
+//! 0531 and 0533).
+
+use std::sync::{Arc, Weak};
+
+use mds_state::{Ino, Inode, protocol::Level};
+
+use super::{
+    Lease, State, Volume,
+    io::Need,
+    mirror::{Mirror, PageUse},
+    sizes::UNSENT_POLL,
+};
+use crate::{Result, kernel::SentSize};
+
+pub(super) async fn await_dropped(values: impl IntoIterator<Item = Weak<u64>>) {
+    for value in values {
+        while value.strong_count() > 0 {
+            platform::pause(UNSENT_POLL).await;
+        }
+    }
+}
+
+impl State {
+    /// Whether a read that fills pages is served although its lease is being recalled.
+    pub(super) fn serves_fills(&mut self, ino: Ino) -> bool {
+        self.kernel(ino, Mirror::is_settling) && self.cached(ino).is_some()
+    }
+}
+
+impl Volume {
+    /// Returns the inode with its lease, if the file is open for reading.
+    pub async fn keep_size(self: &Arc<Self>, ino: Ino) -> Result<Option<(Inode, Lease)>> {
+        {
+            let mut state = self.lock();
+            if !state.has_readers(ino) {
+                return Ok(None);
+            }
+            // The end of a write grant does not concern the size.
+            let is_kept = state.keeps_shared(ino) && !state.kernel(ino, Mirror::is_invalidating);
+            if let Some(inode) = state.cached(ino).filter(|_| is_kept) {
+                return Ok(Some((inode, self.hold(&mut state, ino))));
+            }
+        }
+        let keep = |state: &mut State, inode| Ok(Some((inode, self.hold(state, ino))));
+        Box::pin(self.with_lease(ino, None, Need::Read, keep)).await.map(Some)
+    }
+
+    /// Records a reply without a size, for [`Self::await_unsent`].
+    pub fn note_unsent(&self, ino: Ino) -> SentSize {
+        self.lock().mirrors.get_mut(&ino).map(|mirror| mirror.note_unapplied(0)).unwrap_or_default()
+    }
+
+    /// Waits until the front end has sent the replies that it has now. Until then, their threads seem to be idle.
+    pub(super) async fn await_unsent(&self, ino: Ino) {
+        let unsent = self.lock().mirrors.get(&ino).map(Mirror::unsent_replies).unwrap_or_default();
+        await_dropped(unsent).await;
+    }
+
+    /// The first step of returning a shared lease. Returns whether the invalidation has to wait.
+    ///
+    /// A thread that receives a new size zeroes the rest of the last page, and first waits for that page's lock. The
+    /// reads that hold such locks are therefore served under the recalled lease: the next lease may have data there.
+    pub(super) fn settle(self: &Arc<Self>, state: &mut State, ino: Ino) -> bool {
+        let is_read = state.has_readers(ino) && state.leases[ino].level == Level::Shared;
+        let Some(mirror) = state.mirrors.get_mut(&ino) else { return false };
+        if mirror.is_settling() || mirror.is_invalidating() || !is_read {
+            return mirror.is_settling();
+        }
+        if mirror.take_new_size() {
+            // That size may have overtaken a read that has not arrived yet. The invalidation finds its locked pages.
+            mirror.note_pages(false);
+        }
+        let Some(replies) = mirror.unapplied_replies() else { return false };
+        mirror.set_settling(true);
+        self.runtime.spawn(Arc::clone(self).run_settling(ino, replies));
+        self.changed.notify_waiters();
+        true
+    }
+
+    async fn run_settling(self: Arc<Self>, ino: Ino, replies: u64) {
+        tokio::select! {
+            biased;
+            () = self.until(|state| state.kernel(ino, Mirror::is_changing_here).then_some(())) => {}
+            () = self.await_attributes(ino) => {}
+        }
+        let mut state = self.lock();
+        if let Some(mirror) = state.mirrors.get_mut(&ino) {
+            mirror.note_applied_replies(replies);
+            mirror.set_settling(false);
+        }
+        self.advance(&mut state, ino);
+    }
+
+    async fn await_attributes(&self, ino: Ino) {
+        self.await_unsent(ino).await;
+        self.kernel().await_attributes(self.root.sibling(ino)).await;
+    }
+
+    /// Precedes a write that bypasses the page cache. The kernel may have learned the end of the previous write from
+    /// attributes, and their thread would zero the new bytes in the last page.
+    pub(super) async fn settle_for_write(&self, ino: Ino) {
+        let has_pages = |mirror: &&Mirror| mirror.has_pages() || mirror.has_request(PageUse::Filling);
+        let replies = {
+            let state = self.lock();
+            state
+                .mirrors
+                .get(&ino)
+                .filter(has_pages)
+                .filter(|_| state.has_readers(ino))
+                .and_then(Mirror::unapplied_replies)
+        };
+        if let Some(replies) = replies {
+            self.await_attributes(ino).await;
+            self.lock().mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.note_applied_replies(replies));
+        }
+    }
+
+    /// Waits for the copies of dirty pages, which the kernel may still be collecting or holding back. The reply to
+    /// one write-back can release the next.
+    pub(super) async fn await_copied_pages(&self, ino: Ino) {
+        let count = |state: &mut State| match state.mirrors.get(&ino) {
+            Some(mirror) => mirror.finished_write_backs().filter(|_| !mirror.holds_back_pages()),
+            None => Some(0),
+        };
+        loop {
+            let before = self.until(count).await;
+            self.await_unsent(ino).await;
+            self.kernel().await_all_threads(self.root.sibling(ino)).await;
+            if count(&mut self.lock()) == Some(before) {
+                return;
+            }
+        }
+    }
+}
