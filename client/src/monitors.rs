@@ -152,5 +152,6 @@ pub(crate) async fn follow_maps(
             }
         }
     };
-    tokio::join!(subscribe, fetch, follow);
+    // `follow` first: a subscription that begins with one known monitor ends when the client learns of more.
+    tokio::join!(follow, subscribe, fetch);
 }

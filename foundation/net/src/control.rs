@@ -12,6 +12,7 @@ mod replay;
 mod sealed;
 mod server;
 mod sessions;
+mod transport;
 
 pub use client::{ControlClient, MapStream};
 #[doc(hidden)]

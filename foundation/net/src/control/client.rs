@@ -13,21 +13,17 @@ use std::{
 use bytes::Bytes;
 use platform::random_bytes;
 use tokio::{
-    sync::Mutex as AsyncMutex,
+    sync::{Mutex as AsyncMutex, watch},
     time::{Instant, sleep_until, timeout_at},
 };
-use tonic::{
-    Code, Request, Status, Streaming,
-    client::Grpc,
-    codegen::http::uri::PathAndQuery,
-    transport::{Channel, Endpoint},
-};
+use tonic::{Code, Request, Status, Streaming, client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel};
 use types::{Backoff, EntityName, Epoch, Error, ErrorKind, Result, Seed, limits};
 use wire::{ControlReply, ControlRequest, MapShare, decode_control_reply, decode_map_share, encode_control_request};
 
 use super::{
     codec::{CALL, HELLO, PROVE, RawCodec, SUBSCRIBE},
     sealed::{Purpose, SEALED_HEAD_BYTES, Sealed, seal},
+    transport::{Pings, open_channel},
 };
 use crate::{
     Identity, PeerAddress, Refusal, RefusalReason,
@@ -35,20 +31,12 @@ use crate::{
     proof::{Prover, SessionKey, Transcript},
 };
 
-/// How often an idle connection is tried, and how long the answer may take: dead after five seconds.
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
-/// For the connection alone.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// For one attempt of a call that has other addresses to try: a monitor without a quorum holds its callers.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after all addresses have failed.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(800));
 /// Connections kept; beyond it the first in order of addresses goes.
 const LINKS_MAX: usize = 64;
-/// Bytes in flight on one stream and on one connection before the receiver has taken them.
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
 /// A proved session with a server.
 struct ClientSession {
@@ -62,6 +50,7 @@ struct ClientSession {
 struct Link {
     address: SocketAddr,
     channel: Channel,
+    pings: Pings,
     /// Made by the first caller; the others wait for it.
     session: AsyncMutex<Option<Arc<ClientSession>>>,
     /// Cleared when a session begins.
@@ -72,7 +61,7 @@ struct Inner {
     identity: Identity,
     /// Whom it was made to ask; the last resort once others are known.
     first_addresses: Vec<SocketAddr>,
-    addresses: Mutex<Arc<[SocketAddr]>>,
+    addresses: watch::Sender<Arc<[SocketAddr]>>,
     /// Which address answered last.
     preferred: AtomicUsize,
     links: Mutex<BTreeMap<SocketAddr, Arc<Link>>>,
@@ -116,19 +105,11 @@ fn from_status(address: SocketAddr, status: &Status) -> AttemptError {
 }
 
 impl Link {
-    fn new(address: SocketAddr) -> Result<Self> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .map_err(|error| Error::invalid(format!("the address {address} cannot be used: {error}")))?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .tcp_nodelay(true)
-            .http2_keep_alive_interval(KEEP_ALIVE)
-            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
-            .keep_alive_while_idle(true)
-            .initial_stream_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+    fn new(address: SocketAddr, pings: Pings) -> Result<Self> {
         Ok(Self {
             address,
-            channel: endpoint.connect_lazy(),
+            channel: open_channel(address, pings)?,
+            pings,
             session: AsyncMutex::default(),
             last_refusal: Mutex::default(),
         })
@@ -264,7 +245,7 @@ impl Link {
         decode_control_reply(&opened).map_err(AttemptError::Final)
     }
 
-    async fn subscribe(self: &Arc<Self>, own: &Identity, have: Epoch) -> Result<MapStream, AttemptError> {
+    async fn subscribe(self: &Arc<Self>, client: &Inner, have: Epoch) -> Result<MapStream, AttemptError> {
         let send = async |message: Bytes| {
             let mut grpc = self.grpc().await?;
             let path = PathAndQuery::from_static(SUBSCRIBE);
@@ -272,8 +253,15 @@ impl Link {
             Ok(outcome.map_err(|status| from_status(self.address, &status))?.into_inner())
         };
         let body = have.0.to_le_bytes();
-        let (session, counter, stream) = self.sealed(own, Purpose::Subscribe, &body, send).await?;
-        Ok(MapStream { link: self.clone(), session, counter, index: 0, stream })
+        let (session, counter, stream) = self.sealed(&client.identity, Purpose::Subscribe, &body, send).await?;
+        Ok(MapStream {
+            link: self.clone(),
+            session,
+            counter,
+            index: 0,
+            stream,
+            addresses: client.addresses.subscribe(),
+        })
     }
 }
 
@@ -282,7 +270,7 @@ impl ControlClient {
     pub fn new(identity: Identity, addresses: Vec<SocketAddr>) -> Self {
         let inner = Inner {
             identity,
-            addresses: Mutex::new(addresses.as_slice().into()),
+            addresses: watch::Sender::new(addresses.as_slice().into()),
             first_addresses: addresses,
             preferred: AtomicUsize::new(0),
             links: Mutex::default(),
@@ -298,7 +286,7 @@ impl ControlClient {
 
     /// Whom it asks.
     pub fn addresses(&self) -> Arc<[SocketAddr]> {
-        self.inner.addresses.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.inner.addresses.borrow().clone()
     }
 
     /// Asks these from now on. Those that the client was made with stay behind them, for when nobody else answers.
@@ -307,27 +295,31 @@ impl ControlClient {
         let missing = |address: &&SocketAddr| !next.contains(address);
         let last: Vec<SocketAddr> = self.inner.first_addresses.iter().filter(missing).copied().collect();
         next.extend(last);
-        let mut known = self.inner.addresses.lock().unwrap_or_else(PoisonError::into_inner);
-        if **known == *next {
-            return;
-        }
-        // Whoever answered last goes on being asked.
-        let preferred = known.get(self.inner.preferred.load(Ordering::Relaxed) % known.len().max(1));
-        let index = preferred.and_then(|address| next.iter().position(|other| other == address)).unwrap_or(0);
-        self.inner.preferred.store(index, Ordering::Relaxed);
-        *known = next.into();
+        self.inner.addresses.send_if_modified(|known| {
+            if **known == *next {
+                return false;
+            }
+            // Whoever answered last goes on being asked.
+            let preferred = known.get(self.inner.preferred.load(Ordering::Relaxed) % known.len().max(1));
+            let index = preferred.and_then(|address| next.iter().position(|other| other == address)).unwrap_or(0);
+            self.inner.preferred.store(index, Ordering::Relaxed);
+            *known = next.into();
+            true
+        });
     }
 
-    fn link(&self, address: SocketAddr) -> Result<Arc<Link>> {
+    /// A connection that pings at least this often. One that pings less is replaced, and closes after its last call.
+    fn link(&self, address: SocketAddr, pings: Pings) -> Result<Arc<Link>> {
         self.inner.identity.check()?;
         let mut links = self.inner.links.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(link) = links.get(&address) {
+        if let Some(link) = links.get(&address).filter(|link| link.pings >= pings) {
             return Ok(link.clone());
         }
+        links.remove(&address);
         if links.len() >= LINKS_MAX {
             links.pop_first();
         }
-        let link = Arc::new(Link::new(address)?);
+        let link = Arc::new(Link::new(address, pings)?);
         links.insert(address, link.clone());
         Ok(link)
     }
@@ -367,14 +359,35 @@ impl ControlClient {
         request: ControlRequest,
         deadline: Duration,
     ) -> Result<ControlReply> {
-        let (body, link) = (Self::encode(&request)?, self.link(address)?);
-        let deadline = Instant::now() + deadline;
-        flatten(address, timeout_at(deadline, link.call(&self.inner.identity, &body)).await)
+        self.call_once(address, Pings::Frequent, request, deadline).await
+    }
+
+    /// Asks this address once, at less cost than [`Self::call_at`], for a request that repeats while the cluster is
+    /// idle. A frozen server may hold the call until its deadline, so keep the deadline short.
+    pub async fn poll_at(
+        &self,
+        address: SocketAddr,
+        request: ControlRequest,
+        deadline: Duration,
+    ) -> Result<ControlReply> {
+        self.call_once(address, Pings::Rare, request, deadline).await
+    }
+
+    async fn call_once(
+        &self,
+        address: SocketAddr,
+        pings: Pings,
+        request: ControlRequest,
+        deadline: Duration,
+    ) -> Result<ControlReply> {
+        let body = Self::encode(&request)?;
+        let link = self.link(address, pings)?;
+        flatten(address, timeout_at(Instant::now() + deadline, link.call(&self.inner.identity, &body)).await)
     }
 
     /// Whether a server of this cluster runs at `address`, even if it refuses this client's key.
     pub async fn probe(&self, address: SocketAddr, deadline: Duration) -> Result<bool> {
-        let link = self.link(address)?;
+        let link = self.link(address, Pings::Frequent)?;
         let request = Self::encode(&ControlRequest::GetMaps { have: Epoch::ZERO })?;
         let outcome = timeout_at(Instant::now() + deadline, link.call(&self.inner.identity, &request)).await;
         // A server checks the cluster ID before the key.
@@ -386,7 +399,7 @@ impl ControlClient {
     pub async fn subscribe(&self, have: Epoch) -> Result<MapStream> {
         let rounds = u32::try_from(self.addresses().len()).unwrap_or(u32::MAX);
         let deadline = Instant::now() + ATTEMPT_TIMEOUT * rounds.max(1);
-        let subscribe = async |link: Arc<Link>| link.subscribe(&self.inner.identity, have).await;
+        let subscribe = async |link: Arc<Link>| link.subscribe(&self.inner, have).await;
         self.try_addresses(deadline, subscribe).await
     }
 
@@ -407,7 +420,7 @@ impl ControlClient {
             }
             let index = self.inner.preferred.load(Ordering::Relaxed) % addresses.len();
             let address = addresses[index];
-            let link = self.link(address)?;
+            let link = self.link(address, pings_needed(address, &addresses))?;
             let until = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
             let outcome = timeout_at(until, attempt(link)).await;
             refused += usize::from(matches!(outcome, Ok(Err(AttemptError::Refused(_)))));
@@ -439,6 +452,11 @@ impl ControlClient {
     }
 }
 
+/// A client must detect a frozen server quickly only if it knows another one.
+fn pings_needed(server: SocketAddr, known: &[SocketAddr]) -> Pings {
+    if known.iter().all(|address| *address == server) { Pings::Rare } else { Pings::Frequent }
+}
+
 fn flatten<T>(address: SocketAddr, outcome: Result<Result<T, AttemptError>, tokio::time::error::Elapsed>) -> Result<T> {
     match outcome {
         Ok(Ok(value)) => Ok(value),
@@ -456,6 +474,7 @@ pub struct MapStream {
     counter: u64,
     index: u64,
     stream: Streaming<Bytes>,
+    addresses: watch::Receiver<Arc<[SocketAddr]>>,
 }
 
 impl MapStream {
@@ -464,11 +483,19 @@ impl MapStream {
         self.link.address
     }
 
-    /// The next maps; `None` when the server ended the stream or the connection broke. Dropping the future loses
-    /// nothing.
+    /// The next maps. Returns `None` when the server has ended the stream, the connection has broken, or the client has
+    /// learned of a second server and needs a connection that detects a frozen one. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Option<MapShare> {
         let address = self.link.address;
-        let message = match self.stream.message().await {
+        let pings = self.link.pings;
+        let needs_more_pings =
+            async { self.addresses.wait_for(|known| pings_needed(address, known) > pings).await.is_ok() };
+        let message = tokio::select! {
+            biased;
+            message = self.stream.message() => message,
+            true = needs_more_pings => return None,
+        };
+        let message = match message {
             Ok(message) => message?,
             Err(status) => {
                 tracing::debug!(%address, %status, "a subscription broke");

@@ -15,17 +15,23 @@ use std::{
     time::Duration,
 };
 
-use futures::{Stream, stream::unfold};
-use platform::listener::next_connection;
+use futures::{
+    FutureExt, Stream,
+    future::{BoxFuture, MaybeDone, maybe_done},
+    stream::unfold,
+};
+use platform::{listener::next_connection, pause};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
+    sync::watch,
     task::JoinSet,
     time::{Instant, timeout},
 };
 use tonic::transport::server::Connected;
 use types::EntityKind;
 
+use super::transport::enable_keepalives;
 use crate::{
     Refusal, Visitors,
     slots::{Slot, Slots},
@@ -37,6 +43,8 @@ const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long whoever speaks the protocol may stay before he has proved who he is. Clients do that at once.
 const STRANGER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a stopping server waits for a client to take its last replies and close.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state of a connection's peer, shared by the connection and all its requests.
 #[derive(Debug, Clone, Default)]
@@ -80,6 +88,7 @@ pub(super) struct Connection {
     begun: Instant,
     visitors: Visitors,
     slot: Arc<Slot>,
+    expiry: MaybeDone<BoxFuture<'static, ()>>,
 }
 
 /// The connections as they come. Dropping the stream closes the port.
@@ -87,8 +96,9 @@ pub(super) fn incoming(
     listener: TcpListener,
     slots: Arc<Slots>,
     visitors: Visitors,
+    stopping: watch::Receiver<bool>,
 ) -> impl Stream<Item = io::Result<Connection>> {
-    let door = Door { listener, slots, visitors, beginning: JoinSet::new() };
+    let door = Door { listener, slots, visitors, stopping, beginning: JoinSet::new() };
     unfold(door, |mut door| async move {
         let connection = door.next().await;
         Some((Ok(connection), door))
@@ -99,6 +109,7 @@ struct Door {
     listener: TcpListener,
     slots: Arc<Slots>,
     visitors: Visitors,
+    stopping: watch::Receiver<bool>,
     beginning: JoinSet<Option<Connection>>,
 }
 
@@ -117,7 +128,7 @@ impl Door {
                     }
                 }
                 (stream, _) = next => {
-                    self.beginning.spawn(begin(stream, self.slots.take(), self.visitors.clone()));
+                    self.beginning.spawn(begin(stream, self.slots.take(), self.visitors.clone(), self.stopping.clone()));
                 }
             }
         }
@@ -125,7 +136,12 @@ impl Door {
 }
 
 /// The connection, if it speaks the protocol in time.
-async fn begin(mut stream: TcpStream, slot: Slot, visitors: Visitors) -> Option<Connection> {
+async fn begin(
+    mut stream: TcpStream,
+    slot: Slot,
+    visitors: Visitors,
+    stopping: watch::Receiver<bool>,
+) -> Option<Connection> {
     let mut preface = [0; PREFACE.len()];
     let read = tokio::select! {
         biased;
@@ -141,9 +157,29 @@ async fn begin(mut stream: TcpStream, slot: Slot, visitors: Visitors) -> Option<
         tracing::debug!(address = ?stream.peer_addr(), "somebody connects and does not speak this protocol");
         return None;
     }
+    if let Err(error) = enable_keepalives(&stream) {
+        tracing::warn!(%error, "cannot enable TCP keepalives on a control connection");
+    }
     let slot = Arc::new(slot);
     let guest = Guest(Arc::new(Knowledge { slot: Arc::downgrade(&slot), ..Knowledge::default() }));
-    Some(Connection { stream, given: 0, guest, begun: Instant::now(), visitors, slot })
+    let expiry = maybe_done(expires(guest.clone(), stopping).boxed());
+    Some(Connection { stream, given: 0, guest, begun: Instant::now(), visitors, slot, expiry })
+}
+
+/// Resolves when the server stops.
+pub(super) async fn stops(mut stopping: watch::Receiver<bool>) {
+    // An error means that the sender is gone, which is a stop as well.
+    let _ = stopping.wait_for(|is_stopping| *is_stopping).await;
+}
+
+/// Resolves when the peer has not authenticated in time, or has not closed in time after the server's stop.
+async fn expires(guest: Guest, stopping: watch::Receiver<bool>) {
+    let is_unauthenticated = pause(STRANGER_TIMEOUT).map(|()| !guest.is_admitted());
+    let stopped = stops(stopping).then(|()| pause(SHUTDOWN_TIMEOUT));
+    tokio::select! {
+        true = is_unauthenticated => {}
+        () = stopped => {}
+    }
 }
 
 impl Connection {
@@ -152,10 +188,10 @@ impl Connection {
         !self.guest.is_admitted() && self.begun.elapsed() > STRANGER_TIMEOUT
     }
 
-    /// Fails once an unauthenticated peer is evicted or overdue. The server pings every second, so reads and writes
-    /// call this often enough to notice the deadline.
-    fn check_admission(&self, context: &Context<'_>) -> io::Result<()> {
-        let must_close = !self.guest.is_admitted() && (self.slot.poll_evicted(context).is_ready() || self.is_overdue());
+    /// Fails once the connection has expired, or an unauthenticated peer is evicted. Either wakes the task.
+    fn check_admission(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        let is_evicted = !self.guest.is_admitted() && self.slot.poll_evicted(context).is_ready();
+        let must_close = is_evicted || self.expiry.poll_unpin(context).is_ready();
         if must_close { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
     }
 }

@@ -1,6 +1,6 @@
 //! The server of the control plane.
 
-use std::{convert::Infallible, future::Future, net::SocketAddr, pin::Pin, sync::Arc, task, time::Duration};
+use std::{convert::Infallible, future::Future, net::SocketAddr, pin::Pin, sync::Arc, task};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -21,9 +21,10 @@ use wire::{ControlReply, ControlRequest, MapShare, decode_control_request, encod
 
 use super::{
     codec::{CALL, HELLO, PROVE, RawCodec, SERVICE, SUBSCRIBE},
-    incoming::{Guest, incoming},
+    incoming::{Guest, incoming, stops},
     sealed::{Purpose, SEALED_HEAD_BYTES, seal},
     sessions::{Doubt, ServerSession, Sessions},
+    transport::{CONNECTION_WINDOW_BYTES, PING_TIMEOUT, Pings, STREAM_WINDOW_BYTES},
 };
 use crate::{
     ClientAccess, ConnectionLimits, Identity, Refusal, RefusalReason, Visitors,
@@ -32,14 +33,8 @@ use crate::{
     socket::listen,
 };
 
-/// How often an idle connection is tried, and how long the answer may take: dead after five seconds.
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Calls at once on one connection.
 const STREAMS_MAX: u32 = 512;
-/// Bytes in flight on one stream and on one connection before the receiver has taken them.
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
 /// The authenticated peer of a control session.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,12 +82,12 @@ impl ControlServer {
             visitors: visitors.clone(),
             sessions: Arc::new(Sessions::new(identity, access)),
             handler,
-            stopping,
+            stopping: stopping.clone(),
             guest: Guest::default(),
         };
         let router = Server::builder()
-            .http2_keepalive_interval(Some(KEEP_ALIVE))
-            .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
+            .http2_keepalive_interval(Some(Pings::Rare.interval()))
+            .http2_keepalive_timeout(Some(PING_TIMEOUT))
             .max_concurrent_streams(STREAMS_MAX)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -103,7 +98,7 @@ impl ControlServer {
             stop.send_replace(true);
         };
         let slots = Slots::new(ConnectionLimits::of_process());
-        let connections = incoming(listener, slots.clone(), visitors.clone());
+        let connections = incoming(listener, slots.clone(), visitors.clone(), stopping);
         let task = tokio::spawn(async move {
             if let Err(error) = router.serve_with_incoming_shutdown(connections, stopped).await {
                 tracing::error!(%error, "the control plane's server stopped");
@@ -145,12 +140,6 @@ struct ControlService {
 
 impl NamedService for ControlService {
     const NAME: &'static str = SERVICE;
-}
-
-/// Resolves when the server stops.
-async fn stops(mut stopping: watch::Receiver<bool>) {
-    // An error means that the sender is gone, which is a stop as well.
-    let _ = stopping.wait_for(|is_stopping| *is_stopping).await;
 }
 
 fn block(bytes: &[u8]) -> Result<&Block, Status> {

@@ -23,7 +23,7 @@ use wire::{CommandAnswer, ControlReply, ControlRequest, MapShare};
 use crate::{anywhere, identity, name, relay, run};
 
 /// Longer than any call here takes.
-const DEADLINE: Duration = Duration::from_secs(20);
+pub const DEADLINE: Duration = Duration::from_secs(20);
 
 /// Answers consensus calls with their body and who sent them, holds farewells for ever, shares maps on demand.
 #[derive(Default)]
@@ -61,7 +61,7 @@ impl ControlHandler for Echo {
 pub struct Running {
     pub server: ControlServer,
     handler: Arc<Echo>,
-    stop: oneshot::Sender<()>,
+    pub stop: oneshot::Sender<()>,
 }
 
 pub fn start(address: SocketAddr, identity: Identity) -> Running {
@@ -80,7 +80,7 @@ pub fn echo(body: Bytes) -> ControlRequest {
     ControlRequest::Consensus { method: "echo".to_owned(), body }
 }
 
-fn client(addresses: &[SocketAddr]) -> ControlClient {
+pub fn client(addresses: &[SocketAddr]) -> ControlClient {
     ControlClient::new(identity("client.admin"), addresses.to_vec())
 }
 

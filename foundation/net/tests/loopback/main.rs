@@ -6,6 +6,7 @@ mod encryption;
 mod handshake;
 mod lending;
 mod limits;
+mod liveness;
 mod sessions;
 
 use std::{net::SocketAddr, time::Duration};

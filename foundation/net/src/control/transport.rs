@@ -1,0 +1,70 @@
+//! The TCP and HTTP/2 settings of control connections, and with them the detection of failures.
+//!
+//! TCP keepalives detect a cut link or a dead host on every connection, and wake no process. Only an HTTP/2 ping detects
+//! a frozen process, but each ping wakes both ends. So frequent pings go only from a client that waits for its server
+//! and has another server to turn to.
+
+use std::{net::SocketAddr, time::Duration};
+
+use hyper_util::client::legacy::connect::HttpConnector;
+use nix::sys::socket::{setsockopt, sockopt};
+use tokio::net::TcpStream;
+use tonic::transport::{Channel, Endpoint};
+use types::{Error, Result};
+
+/// The silence before a TCP keepalive, and between two of them.
+const PROBE_SECONDS: u32 = 1;
+/// The kernel closes a connection whose data or keepalives stay unacknowledged for this long.
+const DEAD_AFTER_SECONDS: u32 = 5;
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the reply to a ping may take.
+pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(4);
+/// Bytes in flight on one stream and on one connection before the receiver has taken them.
+pub(super) const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+pub(super) const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+
+/// How often one end of a connection sends an HTTP/2 ping.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Pings {
+    /// Enough to close the connection of a frozen process, or one that a proxy keeps open.
+    Rare,
+    /// Detects a frozen peer within five seconds.
+    Frequent,
+}
+
+impl Pings {
+    /// The silence before a ping.
+    pub(super) fn interval(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::Rare => 30,
+            Self::Frequent => 1,
+        })
+    }
+}
+
+/// A channel that connects on first use, and again after a failure. It pings only while a call or a subscription is open.
+pub(super) fn open_channel(address: SocketAddr, pings: Pings) -> Result<Channel> {
+    let endpoint = Endpoint::from_shared(format!("http://{address}"))
+        .map_err(|error| Error::invalid(format!("the address {address} cannot be used: {error}")))?
+        .http2_keep_alive_interval(pings.interval())
+        .keep_alive_timeout(PING_TIMEOUT)
+        .keep_alive_while_idle(false)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+    // The endpoint's own connector has no user timeout, and the kernel sends no keepalive while data is unacknowledged.
+    let mut connector = HttpConnector::new();
+    connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
+    connector.set_nodelay(true);
+    connector.set_keepalive(Some(Duration::from_secs(PROBE_SECONDS.into())));
+    connector.set_keepalive_interval(Some(Duration::from_secs(PROBE_SECONDS.into())));
+    connector.set_tcp_user_timeout(Some(Duration::from_secs(DEAD_AFTER_SECONDS.into())));
+    Ok(endpoint.connect_with_connector_lazy(connector))
+}
+
+/// Gives an accepted connection the TCP keepalives of its client's end.
+pub(super) fn enable_keepalives(stream: &TcpStream) -> nix::Result<()> {
+    setsockopt(stream, sockopt::TcpKeepIdle, &PROBE_SECONDS)?;
+    setsockopt(stream, sockopt::TcpKeepInterval, &PROBE_SECONDS)?;
+    setsockopt(stream, sockopt::KeepAlive, &true)?;
+    setsockopt(stream, sockopt::TcpUserTimeout, &(DEAD_AFTER_SECONDS * 1000))
+}
