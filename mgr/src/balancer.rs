@@ -21,7 +21,7 @@ use types::{Epoch, Release};
 use crate::{
     board::Role,
     inquiries::within,
-    shared_state::{MONITORS_DEADLINE, Manager, lock},
+    shared_state::{MONITORS_DEADLINE, Manager, lock, ticks},
 };
 
 /// `off` stops the balancer. With any other value or none, it runs.
@@ -164,8 +164,7 @@ impl Manager {
 
     /// Removes upmaps that a map change has turned against their rule. This also runs while the balancer is off.
     pub async fn repair_upmaps(&self) -> Infallible {
-        let mut interval = tokio::time::interval(REPAIR_INTERVAL);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut interval = ticks(REPAIR_INTERVAL);
         let mut checked = Epoch::ZERO;
         loop {
             interval.tick().await;

@@ -4,11 +4,11 @@ use std::{convert::Infallible, time::Duration};
 
 use client::{Cluster, Error, Result};
 use telemetry::clock::{boot_clock_now, instant_of};
-use tokio::time::MissedTickBehavior;
 
 use crate::{
     board::{Board, Role},
     buckets::BucketSource,
+    shared_state::ticks,
     standing::Standing,
 };
 
@@ -25,8 +25,7 @@ const BUCKETS_MAX: usize = 500;
 
 /// Asks the monitors until the future is dropped. `own_url` is where this manager's dashboard is.
 pub(crate) async fn ask_monitors(cluster: &Cluster, board: &Board, own_url: &str) -> Infallible {
-    let mut interval = tokio::time::interval(INTERVAL);
-    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut interval = ticks(INTERVAL);
     let mut was_active = false;
     loop {
         interval.tick().await;
@@ -44,15 +43,14 @@ pub(crate) async fn ask_monitors(cluster: &Cluster, board: &Board, own_url: &str
 /// Looks through the buckets until the future is dropped.
 pub(crate) async fn ask_for_buckets(cluster: &Cluster, board: &Board, source: Option<&dyn BucketSource>) -> Infallible {
     let Some(source) = source else { return std::future::pending().await };
-    let mut interval = tokio::time::interval(INTERVAL);
-    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut interval = ticks(INTERVAL);
     loop {
         interval.tick().await;
         if board.role() == Role::Standby || !board.needs_buckets() {
             continue;
         }
         note(within(BUCKETS_DEADLINE, source.buckets(cluster, BUCKETS_MAX)).await, |rows| board.set_buckets(rows));
-        interval.reset_after(BUCKETS_INTERVAL);
+        platform::pause(BUCKETS_INTERVAL).await;
     }
 }
 

@@ -29,7 +29,7 @@ use crate::{
     board::{Board, Role},
     http::{Site, router, serve},
     inquiries,
-    shared_state::{Manager, lock},
+    shared_state::{Manager, lock, ticks},
     tell,
 };
 
@@ -184,6 +184,8 @@ fn work<'a>(
         });
         let managing = async {
             tokio::select! {
+                // The beacon computes the figures that the others use in the same tick.
+                biased;
                 never = beat(&settings.name, manager, control, &handler.all_serve, own) => never,
                 never = manager.record_history() => never,
                 never = report_space(manager, control) => never,
@@ -232,8 +234,7 @@ async fn beat(
     (address, nonce): (SocketAddr, BootNonce),
 ) -> Infallible {
     let Manager { cluster, board, .. } = manager;
-    let mut beacon = tokio::time::interval(BEACON_INTERVAL);
-    beacon.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut beacon = ticks(BEACON_INTERVAL);
     let is_active = |map: &ClusterMap| map.managers.active.as_ref().is_some_and(|manager| manager.nonce == nonce);
     let mut active = false;
     loop {
@@ -270,7 +271,7 @@ async fn beat(
 
 /// Sends the monitors the space of the PGs while this manager is active.
 async fn report_space(manager: &Manager, control: &ControlClient) -> Infallible {
-    let mut interval = tokio::time::interval(BEACON_INTERVAL);
+    let mut interval = ticks(BEACON_INTERVAL);
     loop {
         interval.tick().await;
         let figures = manager.board.figures();
@@ -281,8 +282,8 @@ async fn report_space(manager: &Manager, control: &ControlClient) -> Infallible 
         {
             tracing::debug!(%error, "cannot report the space of the PGs");
         }
-        interval.reset_after(
-            BEACON_INTERVAL + Duration::from_secs(figures.space.pgs.len() as u64 / REPORTED_PGS_PER_SECOND),
-        );
+        for _ in 0..figures.space.pgs.len() as u64 / REPORTED_PGS_PER_SECOND {
+            interval.tick().await;
+        }
     }
 }

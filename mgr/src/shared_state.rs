@@ -10,8 +10,8 @@ use client::{Cluster, CommandArguments, Error, ErrorKind, Result};
 use map::{ConfigOption, ConfigSubject, EffectiveSettings, Mapping};
 use mgr_planning::{Assumptions, Durability, History, Situation};
 use protection::Topology;
-use telemetry::clock::wall_clock_milliseconds;
-use tokio::time::MissedTickBehavior;
+use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
+use tokio::time::Interval;
 use types::Release;
 use wire::ClusterDigest;
 
@@ -33,6 +33,13 @@ const OUTLOOK_INTERVAL: Duration = Duration::from_secs(15);
 /// The yearly disk failure rate, in percent, that is assumed unless the operator gives one.
 pub(crate) const FAILURE_PERCENT_DEFAULT: f64 = 2.0;
 pub(crate) const MONITORS_DEADLINE: Duration = Duration::from_secs(5);
+/// OSDs report at whole seconds of their boot clock. Those on this host have done so after this delay.
+const TICK_DELAY: Duration = Duration::from_millis(100);
+
+/// Paces a periodic task, with a period of whole seconds. All such tasks share one wake-up.
+pub(crate) fn ticks(period: Duration) -> Interval {
+    platform::aligned_interval(boot_clock_now() + (period - TICK_DELAY), period)
+}
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -116,8 +123,7 @@ impl Manager {
 
     /// Recomputes the forecasts that `/metrics` exports.
     pub async fn update_outlook(&self) -> Infallible {
-        let mut interval = tokio::time::interval(OUTLOOK_INTERVAL);
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut interval = ticks(OUTLOOK_INTERVAL);
         loop {
             interval.tick().await;
             let outlook = async {
@@ -147,8 +153,7 @@ impl Manager {
 
     /// Adds an observation to the history every second while this manager is active, and stores it periodically.
     pub async fn record_history(&self) -> Infallible {
-        let mut interval = tokio::time::interval(Duration::from_secs(1));
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut interval = ticks(Duration::from_secs(1));
         let mut recovered = 0;
         loop {
             interval.tick().await;

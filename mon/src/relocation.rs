@@ -14,7 +14,8 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{MissedTickBehavior, interval};
+use platform::aligned_interval;
+use telemetry::clock::boot_clock_now;
 use types::{Error, MonId, Result};
 
 use crate::{
@@ -57,8 +58,7 @@ pub(crate) async fn follow_addresses(
 ) -> Infallible {
     let leader = || consensus.standing().borrow().leader;
     let exchange = async {
-        let mut ticks = interval(CHECK_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = aligned_interval(boot_clock_now(), CHECK_INTERVAL);
         loop {
             ticks.tick().await;
             if leader().is_none() || consensus.address_of(id) != Some(own.address) {
@@ -68,8 +68,7 @@ pub(crate) async fn follow_addresses(
     };
     // A separate loop, because these steps may wait for a quorum that only the exchange can restore.
     let publish = async {
-        let mut ticks = interval(CHECK_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = aligned_interval(boot_clock_now(), CHECK_INTERVAL);
         loop {
             ticks.tick().await;
             let has_moved = shared.monitor_addresses().get(&id).is_some_and(|address| *address != own.address);

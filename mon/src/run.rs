@@ -19,8 +19,11 @@ use net::{
     ClientAccess, ClusterKey, Identity, KeyFile,
     control::{ControlClient, ControlServer},
 };
-use platform::{random_bytes, random_number};
-use telemetry::{admin::AdminDesk, clock::wall_clock_milliseconds};
+use platform::{aligned_interval, random_bytes, random_number};
+use telemetry::{
+    admin::AdminDesk,
+    clock::{boot_clock_now, wall_clock_milliseconds},
+};
 use tokio::sync::{mpsc, watch};
 use types::{BootNonce, ClusterId, EntityKind, EntityName, ErrorKind, MonGroup, MonId, MonUuid, Release};
 
@@ -255,8 +258,7 @@ impl Part<'_> {
 /// Stores rotated cluster keys in the monitor's keyring, until that fails. The state alone is not enough: after a restart it
 /// may be outdated until a quorum exists, and a quorum needs the current key.
 async fn follow_cluster_keys(shared: &SharedState, keys: &KeyFile) -> types::Error {
-    let mut interval = tokio::time::interval(KEYRING_INTERVAL);
-    interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut interval = aligned_interval(boot_clock_now(), KEYRING_INTERVAL);
     loop {
         interval.tick().await;
         let agreed = shared.read().cluster_keys();

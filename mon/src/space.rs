@@ -12,10 +12,9 @@ use net::{
     ClientAccess, EntityKeys, Identity,
     control::{ControlHandler, ControlPeer, ControlServer},
 };
-use tokio::{
-    sync::{mpsc, oneshot},
-    time::{MissedTickBehavior, interval},
-};
+use platform::aligned_interval;
+use telemetry::clock::boot_clock_now;
+use tokio::sync::{mpsc, oneshot};
 use types::{EntityName, Epoch, Error, Result, limits::MONITOR_FREE_BYTES_MIN};
 use wire::{ControlReply, ControlRequest, MapShare};
 
@@ -36,8 +35,7 @@ pub(crate) fn free_bytes(folder: &Path) -> Result<u64> {
 
 /// Resolves when the free space is on the other side of a bound.
 async fn wait_until(folder: &Path, free: &FreeBytes, is_reached: impl Fn(u64) -> bool) {
-    let mut ticks = interval(INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = aligned_interval(boot_clock_now(), INTERVAL);
     loop {
         ticks.tick().await;
         match free(folder) {

@@ -153,7 +153,7 @@ impl Monitors {
         let is_numbered = matches!(request, ControlRequest::Statistics(_));
         let number = if is_numbered { self.reports.sent.fetch_add(1, Ordering::Relaxed) + 1 } else { 0 };
         tokio::task::spawn_local(async move {
-            match this.managers.call_at(manager, request, ANSWER_DEADLINE).await {
+            match this.managers.poll_at(manager, request, ANSWER_DEADLINE).await {
                 Ok(ControlReply::Failed(error)) | Err(error) => {
                     tracing::debug!(%error, %manager, "the manager did not take statistics");
                 }

@@ -4,6 +4,8 @@ use std::{convert::Infallible, path::PathBuf, time::Duration};
 
 use net::{Credential, Identity, control::ControlClient};
 use nix::sys::statvfs::statvfs;
+use platform::aligned_interval;
+use telemetry::clock::boot_clock_now;
 use types::{EntityName, limits::MONITOR_FREE_BYTES_MIN};
 use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
 
@@ -24,8 +26,7 @@ pub fn watch_system_disk(
     let addresses = settings.monitors.clone();
     async move {
         let monitors = ControlClient::new(Identity { cluster, entity, nonce, credential }, addresses);
-        let mut interval = tokio::time::interval(INTERVAL);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut interval = aligned_interval(boot_clock_now(), INTERVAL);
         loop {
             interval.tick().await;
             let Some(free_bytes) = free_bytes_if_full(path.clone()).await else { continue };

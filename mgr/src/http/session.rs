@@ -20,7 +20,7 @@ use sha2::Sha256;
 use super::subject::Subject;
 use crate::{
     inquiries::within,
-    shared_state::{MONITORS_DEADLINE, lock},
+    shared_state::{MONITORS_DEADLINE, lock, ticks},
     sign_in::{AccessKey, Account, Credential, Directory, IdentityProvider},
 };
 
@@ -248,8 +248,7 @@ impl Accounts {
 
     /// Keeps the cached accounts up to date.
     pub async fn refresh(&self) -> Infallible {
-        let mut interval = tokio::time::interval(REFRESH_INTERVAL);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut interval = ticks(REFRESH_INTERVAL);
         loop {
             interval.tick().await;
             let subjects: Vec<Subject> = lock(&self.cached).keys().cloned().collect();

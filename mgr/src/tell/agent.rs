@@ -16,6 +16,8 @@ use crate::shared_state::MONITORS_DEADLINE;
 
 /// The pause after a failure.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(3));
+/// Also the time to detect a frozen manager, which the monitors replace after ten seconds by default.
+const POLL_TIMEOUT: Duration = POLL_LENGTH.saturating_add(Duration::from_secs(2));
 
 struct Agent {
     control: ControlClient,
@@ -61,7 +63,7 @@ impl Agent {
         let mut input = Bytes::new();
         loop {
             let request = self.request(POLL, std::mem::take(&mut input));
-            let task = output(self.managers.call_at(address, request, POLL_LENGTH * 2).await?)?;
+            let task = output(self.managers.poll_at(address, request, POLL_TIMEOUT).await?)?;
             self.backoff.reset();
             if !task.is_empty() {
                 let Task { id, line } = parse(&task)?;

@@ -19,7 +19,7 @@ use super::{
     Standing,
     first_election::{Claim, FirstElection, Prospect},
     network::{Connection, Network},
-    raft::{QUORUM_LOST_AFTER, Types},
+    raft::{QUORUM_LOST_AFTER, Types, wait_while_alone},
 };
 
 /// The method that carries a [`Keepalive`], and returns whether the receiver follows it. The number is the version of
@@ -126,6 +126,9 @@ impl Elections {
             };
             let is_lost = !is_followed && confirmed_at.elapsed() + KEEPALIVES_AFTER >= QUORUM_LOST_AFTER;
             contacts.set_majority_lost(is_lost.then_some(vote.leader_id.term));
+            if is_followed && wait_while_alone(&self.raft).await {
+                confirmed_at = Instant::now();
+            }
         }
     }
 

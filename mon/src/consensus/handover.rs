@@ -19,7 +19,12 @@ use openraft::Raft;
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 use types::MonId;
 
-use super::{Standing, elections::is_majority, network::Network, raft::Types};
+use super::{
+    Standing,
+    elections::is_majority,
+    network::Network,
+    raft::{Types, wait_while_alone},
+};
 
 /// The method that returns [`SyncTimes::longest_ms`]. The number is the version of the format.
 pub(super) const SYNC_TIME: &str = "sync-time.1";
@@ -95,6 +100,9 @@ impl Handover {
                 tracing::warn!(?sync_time, "handing over the leadership: the disk is much slower than the others'");
                 self.network.contacts.fall_silent(standing.term, now + SILENCE_MAX);
                 next_attempt = now + ATTEMPT_INTERVAL;
+            }
+            if slow_sync.is_none() && wait_while_alone(&self.raft).await {
+                led_at = Instant::now();
             }
         }
     }

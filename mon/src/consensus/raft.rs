@@ -364,6 +364,20 @@ fn tell_standing(standing: &watch::Sender<Standing>, next: Standing) {
     });
 }
 
+/// Whether this monitor leads and is the only member. No timeout can change that.
+fn leads_alone(metrics: &RaftMetrics<u64, BasicNode>) -> bool {
+    metrics.state.is_leader() && metrics.membership_config.nodes().count() == 1
+}
+
+/// Suspends a periodic task that only concerns other members while there is none. Returns whether it has waited.
+pub(super) async fn wait_while_alone(raft: &Raft<Types>) -> bool {
+    let mut metrics = raft.metrics();
+    if !leads_alone(&metrics.borrow()) {
+        return false;
+    }
+    metrics.wait_for(|metrics| !leads_alone(metrics)).await.is_ok()
+}
+
 async fn watch_standing(
     id: MonId,
     mut metrics: watch::Receiver<RaftMetrics<u64, BasicNode>>,
@@ -371,9 +385,11 @@ async fn watch_standing(
     standing: watch::Sender<Standing>,
 ) {
     let mut ticks = time::interval(STANDING_INTERVAL);
+    ticks.set_missed_tick_behavior(time::MissedTickBehavior::Skip);
     loop {
         let next = standing_of(id, &metrics.borrow_and_update(), &contacts);
         tell_standing(&standing, next);
+        let is_settled = next.leader == Some(id) && leads_alone(&metrics.borrow());
         tokio::select! {
             changed = metrics.changed() => {
                 if changed.is_err() {
@@ -381,7 +397,7 @@ async fn watch_standing(
                     return;
                 }
             }
-            _ = ticks.tick() => {}
+            _ = ticks.tick(), if !is_settled => {}
         }
     }
 }

@@ -5,7 +5,7 @@
 //! handlers must tolerate a second, concurrent run. Due times are in cluster time.
 //!
 //! The last byte of the key selects the partition. A gateway reads a partition when a task that it knows of is due, and
-//! every [`POLL_MS`] to find the tasks of other processes.
+//! looks up the first task of every partition each [`POLL_MS`], to find the tasks of other processes.
 
 use std::{
     sync::{
@@ -17,7 +17,7 @@ use std::{
 
 use bytes::Bytes;
 use client::{ClusterClock, Error, OpBuilder, Pool, Result};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 
 use crate::{
     objects::records::random,
@@ -80,14 +80,16 @@ pub struct Queue {
     pub(crate) table: Table,
     prefix: u8,
     clock: ClusterClock,
-    /// When each partition is read next.
+    /// When the first known task of each partition is due; `u64::MAX` if none is known.
     polls: Arc<[AtomicU64]>,
+    next_discovery_ms: Arc<AtomicU64>,
 }
 
 impl Queue {
     /// The queue owns the keys of `table` that begin with `prefix`.
     pub(crate) fn new(table: Table, prefix: u8, clock: ClusterClock) -> Self {
-        Self { polls: table.partitions().map(|_| AtomicU64::new(0)).collect(), table, prefix, clock }
+        let polls = table.partitions().map(|_| AtomicU64::new(u64::MAX)).collect();
+        Self { table, prefix, clock, polls, next_discovery_ms: Arc::default() }
     }
 
     /// A queue with a table of its own.
@@ -153,15 +155,19 @@ impl Queue {
         if !self.table.is_partitioned() {
             return self.due(now, b"", limit).await;
         }
-        let mut waiting: Vec<_> = self.polls.iter().map(|at| at.load(Relaxed)).zip(self.table.partitions()).collect();
         // A time beyond the interval was set before the clock stepped back.
-        waiting.retain(|(at, _)| !(now + 1..=now + POLL_MS).contains(at));
+        if !(now + 1..=now + POLL_MS).contains(&self.next_discovery_ms.load(Relaxed)) {
+            self.next_discovery_ms.store(now + POLL_MS, Relaxed);
+            self.discover(now).await?;
+        }
+        let mut waiting: Vec<_> = self.polls.iter().map(|at| at.load(Relaxed)).zip(self.table.partitions()).collect();
+        waiting.retain(|(at, _)| *at <= now);
         waiting.sort_unstable();
         for (_, partition) in waiting {
             if tasks.len() == limit {
                 break;
             }
-            self.polls[usize::from(partition.0)].store(now + POLL_MS, Relaxed);
+            self.polls[usize::from(partition.0)].store(u64::MAX, Relaxed);
             let room = u32::try_from(limit - tasks.len()).unwrap_or(u32::MAX);
             let build = |guard: OpBuilder| {
                 let due = guard.omap_get_range([self.prefix], self.position(now + 1), room);
@@ -175,6 +181,22 @@ impl Queue {
             tasks.extend(due.entries.into_iter().map(|(key, value)| Task { key, value }));
         }
         Ok(tasks)
+    }
+
+    /// Learns when the first task of each partition is due. The reads are concurrent, so that they share wake-ups. A
+    /// partition that fails does not hide the others.
+    async fn discover(&self, now_ms: u64) -> Result<()> {
+        let build = |guard: OpBuilder| guard.omap_get_names([self.prefix], [self.prefix], 1);
+        let build = &build;
+        let reads = self.table.partitions().map(|partition| async move {
+            let Some(pages) = within(POLL_TIME_MAX, self.table.read(partition, build)).await else { return Ok(()) };
+            let [page] = pages?;
+            if let Some((first, _)) = page.entries.first() {
+                self.wake(partition, due_time(first).max(now_ms));
+            }
+            Ok(())
+        });
+        join_all(reads.collect::<Vec<_>>()).await.into_iter().collect()
     }
 
     /// Replaces a task. Returns `None` if another gateway has taken it.
