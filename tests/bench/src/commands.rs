@@ -5,7 +5,7 @@ use tokio::runtime::Runtime;
 
 use crate::{
     contract::Contract,
-    following, map_changes, monitors,
+    following, idle, map_changes, monitors,
     options::Options,
     pauses, placement, quality, recovery, scaling,
     suite::{self, Suite},
@@ -66,7 +66,7 @@ impl Command {
 const TIMED: &str = "seconds rounds quick compare";
 
 #[rustfmt::skip]
-static COMMANDS: [Command; 19] = [
+static COMMANDS: [Command; 20] = [
     command("all", "seconds rounds quick compare unencrypted keys files image-mib",
         Run::Suites(&[table::CLUSTER, table::SERVER, table::NETWORK, table::GROWTH]),
         "Run services, network and tenfold (needs root and 40 GiB of disk)").with_libraries(),
@@ -74,6 +74,8 @@ static COMMANDS: [Command; 19] = [
         "Measure erasure coding, images, files and S3 on seven OSDs, and then one server (needs root and 30 GiB)")
         .with_libraries(),
     command("server", TIMED, Run::Suites(&[table::SERVER]), "Measure S3 on `ika server`, beside MinIO on one drive"),
+    command("idle", "seconds compare", Run::Alone(idle::run),
+        "Count the wake-ups and the CPU time of `ika server` without requests, beside MinIO").three_rounds(30),
     command("network", TIMED, Run::Suites(&[table::NETWORK]),
         "Measure S3 on one server from another network namespace, with a round trip of 1 ms (needs root)"),
     command("s3", TIMED, Run::Suites(&[table::GATEWAY]),

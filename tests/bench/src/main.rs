@@ -15,6 +15,7 @@ mod figures;
 mod files;
 mod fio;
 mod following;
+mod idle;
 mod link;
 mod load;
 mod map_changes;
