@@ -39,7 +39,7 @@ use crate::{
     write_intents::{Lease, WriteIntents},
 };
 use cache::Cache;
-use download::{Memory, Span, length_of};
+use download::{Memory, Span};
 
 /// Bytes in a piece: large enough that the cost of an operation is small beside that of its bytes, small enough that
 /// a piece's way through memory is short.
@@ -52,8 +52,6 @@ const WRITE_MEMORY_BYTES: usize = 192 << 20;
 const READ_MEMORY_BYTES: usize = 192 << 20;
 /// Bytes of all buffers that the consumers of downloads reference.
 const REFERENCED_MEMORY_BYTES: usize = 96 << 20;
-/// The shards' parts of a smaller read are joined: each could keep a larger receive buffer in memory.
-const UNJOINED_BYTES_MIN: usize = 2 << 20;
 /// Pieces removed at once.
 const REMOVALS_AT_ONCE: usize = 8;
 /// The attribute of a first piece that says who owns it.
@@ -417,34 +415,28 @@ impl Blobs {
             .boxed())
     }
 
-    async fn read_span(self: Arc<Self>, freshness: Freshness, pool: Option<u64>, span: Span) -> Result<Vec<Bytes>> {
+    async fn read_span(self: Arc<Self>, freshness: Freshness, pool: Option<u64>, span: Span) -> Result<Bytes> {
         if freshness == Freshness::Stored {
             return self.read_stored(pool, span).await;
         }
         let key = (pool, span.clone());
         if let Some(bytes) = self.cache.get(&key) {
-            return Ok(vec![bytes]);
+            return Ok(bytes);
         }
-        let slices = self.read_stored(pool, span).await?;
-        self.cache.offer(&key, &slices);
-        Ok(slices)
+        let bytes = self.read_stored(pool, span).await?;
+        self.cache.offer(&key, &bytes);
+        Ok(bytes)
     }
 
-    async fn read_stored(&self, pool: Option<u64>, span: Span) -> Result<Vec<Bytes>> {
-        let wanted = span.len();
+    async fn read_stored(&self, pool: Option<u64>, span: Span) -> Result<Bytes> {
         let Span { tag, piece: number, range } = span;
+        let wanted = range.end - range.start;
         let object = piece(&self.existing_pool(pool).await?, tag, number);
-        let slices = if wanted >= UNJOINED_BYTES_MIN {
-            object.read_slices(range).await
-        } else {
-            object.read(range).await.map(|bytes| vec![bytes])
-        };
-        let slices = slices.map_err(|error| error.context("read data"))?;
-        let length = length_of(&slices);
-        if length != wanted {
-            return Err(Error::damaged(format!("piece {number} of {tag} returned {length} of {wanted} bytes")));
+        let bytes = object.read(range).await.map_err(|error| error.context("read data"))?;
+        if bytes.len() as u64 != wanted {
+            return Err(Error::damaged(format!("piece {number} of {tag} returned {} of {wanted} bytes", bytes.len())));
         }
-        Ok(slices)
+        Ok(bytes)
     }
 }
 

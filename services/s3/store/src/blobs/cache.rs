@@ -16,7 +16,7 @@ use bytes::Bytes;
 use telemetry::{Counter, Gauge, MetricRegistry};
 use tokio::time::Instant;
 
-use super::download::{Span, length_of};
+use super::download::Span;
 use crate::{garbage::GRACE_MS, timers::pause};
 
 /// Deleted data stays in memory about as long as it stays in its pool.
@@ -120,8 +120,8 @@ impl Cache {
     }
 
     /// Records a read from the pool, and keeps its bytes if the same range was read recently.
-    pub fn offer(&self, key: &Key, slices: &[Bytes]) {
-        assert_eq!(length_of(slices), key.1.len(), "only a complete read is cached");
+    pub fn offer(&self, key: &Key, bytes: &[u8]) {
+        assert_eq!(bytes.len(), key.1.len(), "only a complete read is cached");
         let is_admitted = {
             let mut state = self.state();
             let is_repeated = weight(key) <= state.capacity && !state.missed.insert(key, (), Instant::now());
@@ -130,7 +130,7 @@ impl Cache {
         };
         if is_admitted {
             // A reference would keep the whole receive buffer, which may be larger.
-            let bytes = Bytes::from(slices.concat());
+            let bytes = Bytes::copy_from_slice(bytes);
             let mut state = self.state();
             state.entries.insert(key, bytes, Instant::now());
             self.trim(&mut state);
@@ -164,11 +164,11 @@ mod tests {
     /// Returns whether the read was a hit.
     fn read(cache: &Cache, number: u8) -> bool {
         let key = (None, Span { tag: Tag { writer: 1, sequence: number.into() }, piece: 0, range: 0..ENTRY as u64 });
-        let stored: Vec<u8> = (number..251).cycle().take(ENTRY).collect();
+        let stored = vec![number; ENTRY];
         let found = cache.get(&key);
         match &found {
             Some(bytes) => assert!(*bytes == stored),
-            None => cache.offer(&key, &stored.chunks(5000).map(Bytes::copy_from_slice).collect::<Vec<_>>()),
+            None => cache.offer(&key, &stored),
         }
         found.is_some()
     }

@@ -7,7 +7,7 @@
 //! of their own, and without a share of that budget the slices are small copies. Stalled consumers can thus cost other
 //! downloads a copy, but never their large reads.
 
-use std::{collections::VecDeque, ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use client::{
@@ -15,7 +15,7 @@ use client::{
     classes::s3_index::{Blob, Tag},
 };
 use futures::{
-    Stream, StreamExt, TryStreamExt,
+    StreamExt,
     stream::{self, BoxStream},
 };
 use telemetry::Counter;
@@ -23,14 +23,14 @@ use tokio::sync::mpsc;
 
 use super::PIECE_BYTES;
 use crate::{
-    memory::{Budget, HOLD_MAX, PRIVATE_BYTES, Share},
+    memory::{Budget, Extent, HOLD_MAX, PRIVATE_BYTES, Share},
     timers::within,
 };
 
 /// The largest read.
 const WINDOW_MAX: usize = PIECE_BYTES as usize;
-/// Bytes of a batch of slices that reference their extent. Each batch costs a switch of tasks.
-const BATCH_BYTES: usize = 512 << 10;
+/// Bytes of a slice that references its extent. Each slice costs a switch of tasks.
+const SLICE_BYTES: usize = 512 << 10;
 
 /// What all downloads share.
 #[derive(Debug, Clone)]
@@ -42,32 +42,10 @@ pub(super) struct Memory {
     pub copied: Counter,
 }
 
-/// The result of one read. An erasure-coded pool returns one slice for each stripe unit.
-struct Extent {
-    slices: Vec<Bytes>,
-    /// `None` for a private buffer.
-    share: Option<Share>,
-}
-
-pub(super) fn length_of(slices: &[Bytes]) -> usize {
-    slices.iter().map(Bytes::len).sum()
-}
-
-/// Removes the first `room` bytes, or all if there are fewer.
-fn take_batch(slices: &mut VecDeque<Bytes>, mut room: usize) -> Vec<Bytes> {
-    let mut batch = Vec::new();
-    while let Some(whole) = slices.pop_front_if(|slice| slice.len() <= room) {
-        room -= whole.len();
-        batch.push(whole);
-    }
-    batch.extend(slices.front_mut().filter(|_| room > 0).map(|slice| slice.split_to(room)));
-    batch
-}
-
-/// A slice of an extent. The extent's share returns with its last slice.
+/// An extent whose share returns with its last slice.
 struct Referenced {
     bytes: Bytes,
-    _share: Arc<Share>,
+    _share: Share,
 }
 
 impl AsRef<[u8]> for Referenced {
@@ -125,13 +103,13 @@ pub(super) fn stream<F>(
     read: impl Fn(Span) -> F + Send + Sync + 'static,
 ) -> BoxStream<'static, Result<Bytes>>
 where
-    F: Future<Output = Result<Vec<Bytes>>> + Send + 'static,
+    F: Future<Output = Result<Bytes>> + Send + 'static,
 {
     parts.retain(|(_, range)| !range.is_empty());
     let start = Cursor { parts: &parts, offset: 0 };
     let Some(first) = start.span(PRIVATE_BYTES) else { return stream::empty().boxed() };
     if start.after(first.len()).parts.is_empty() {
-        return flatten(stream::once(read(first)));
+        return stream::once(read(first)).boxed();
     }
     let (sender, mut receiver) = mpsc::channel(1);
     tokio::spawn(async move {
@@ -140,18 +118,14 @@ where
             drop(sender.send(Err(error)).await);
         }
     });
-    flatten(stream::poll_fn(move |context| receiver.poll_recv(context)))
+    stream::poll_fn(move |context| receiver.poll_recv(context)).boxed()
 }
 
-fn flatten(batches: impl Stream<Item = Result<Vec<Bytes>>> + Send + 'static) -> BoxStream<'static, Result<Bytes>> {
-    batches.map_ok(|batch| stream::iter(batch).map(Ok::<_, client::Error>)).try_flatten().boxed()
-}
-
-async fn produce<F: Future<Output = Result<Vec<Bytes>>>>(
+async fn produce<F: Future<Output = Result<Bytes>>>(
     mut cursor: Cursor<'_>,
     memory: &Memory,
     read: impl Fn(Span) -> F,
-    sender: &mpsc::Sender<Result<Vec<Bytes>>>,
+    sender: &mpsc::Sender<Result<Bytes>>,
 ) -> Result<()> {
     let budget = &memory.buffers;
     let mut window = WINDOW_MAX;
@@ -166,16 +140,16 @@ async fn produce<F: Future<Output = Result<Vec<Bytes>>>>(
                 }
                 let share = if span.len() > PRIVATE_BYTES { budget.try_take(span.len()) } else { None };
                 let span = if share.is_some() { span } else { cursor.span(PRIVATE_BYTES).unwrap_or(span) };
-                Extent { slices: read(span).await?, share }
+                Extent { bytes: read(span).await?, share: share.map(Arc::new) }
             }
         };
-        let length = length_of(&extent.slices);
+        let length = extent.bytes.len();
         // A private extent is delivered without a deadline, so no share may be held beside it.
         let next = cursor.after(length).span(window).filter(|_| extent.share.is_some() && window == WINDOW_MAX);
         let next = next.and_then(|span| Some((budget.try_take(span.len())?, read(span))));
         let read_ahead = async {
             let (share, read) = next?;
-            Some(read.await.map(|slices| Extent { slices, share: Some(share) }))
+            Some(read.await.map(|bytes| Extent { bytes, share: Some(Arc::new(share)) }))
         };
         let ((sent, was_fast), next) = tokio::join!(deliver(extent, window, memory, sender), read_ahead);
         cursor = cursor.after(sent);
@@ -194,33 +168,30 @@ async fn deliver(
     extent: Extent,
     window: usize,
     memory: &Memory,
-    sender: &mpsc::Sender<Result<Vec<Bytes>>>,
+    sender: &mpsc::Sender<Result<Bytes>>,
 ) -> (usize, bool) {
     let started = tokio::time::Instant::now();
     let is_private = extent.share.is_none();
+    let bytes = extent.bytes.clone();
     // A reduced window marks a slow consumer.
-    let is_referenced = !is_private && window == WINDOW_MAX;
-    let share = is_referenced.then(|| memory.referenced.try_take(length_of(&extent.slices))).flatten().map(Arc::new);
-    let batch_bytes = if share.is_some() { BATCH_BYTES } else { PRIVATE_BYTES };
-    let mut rest = VecDeque::from(extent.slices);
+    let share = if !is_private && window == WINDOW_MAX { memory.referenced.try_take(bytes.len()) } else { None };
+    let referenced = match share {
+        Some(share) => Some(Bytes::from_owner(Referenced { bytes, _share: share })),
+        None => is_private.then_some(bytes),
+    };
+    let slice_bytes = if referenced.is_some() { SLICE_BYTES } else { PRIVATE_BYTES };
     let mut sent = 0;
     let sending = async {
-        while !rest.is_empty() {
+        for slice in extent.bytes.chunks(slice_bytes) {
             let Ok(slot) = sender.reserve().await else { return };
-            let batch = take_batch(&mut rest, batch_bytes);
-            let length = length_of(&batch);
-            slot.send(Ok(match &share {
-                Some(share) => {
-                    let reference = |bytes| Bytes::from_owner(Referenced { bytes, _share: Arc::clone(share) });
-                    batch.into_iter().map(reference).collect()
-                }
-                None if is_private => batch,
+            slot.send(Ok(match &referenced {
+                Some(whole) => whole.slice(sent..sent + slice.len()),
                 None => {
-                    memory.copied.add(length as u64);
-                    vec![batch.concat().into()]
+                    memory.copied.add(slice.len() as u64);
+                    Bytes::copy_from_slice(slice)
                 }
             }));
-            sent += length;
+            sent += slice.len();
         }
     };
     if is_private {
@@ -257,9 +228,7 @@ mod tests {
         let read = move |Span { tag, piece, range }| {
             assert!(range.end <= u64::from(PIECE_BYTES));
             let start = piece * u64::from(PIECE_BYTES);
-            let mut bytes = VecDeque::from([content(tag, start + range.start..start + range.end)]);
-            let slice_bytes = if piece == 0 { 50_000 } else { WINDOW_MAX };
-            std::future::ready(Ok(std::iter::from_fn(|| take_batch(&mut bytes, slice_bytes).pop()).collect()))
+            std::future::ready(Ok(content(tag, start + range.start..start + range.end)))
         };
         (stream(parts, memory.clone(), read), expected.concat())
     }
@@ -301,25 +270,11 @@ mod tests {
         assert_eq!(copied_by_a_fast_download(&memory(BUDGET, BUDGET)).await.0, 0);
         let stored = Bytes::from(vec![7; WINDOW_MAX]);
         let addresses = stored.as_ptr().addr()..stored.as_ptr().addr() + WINDOW_MAX;
-        let read = move |_| std::future::ready(Ok(vec![stored.clone()]));
+        let read = move |_| std::future::ready(Ok(stored.clone()));
         let whole = vec![(blob(1), 0..WINDOW_MAX as u64)];
         let slices: Vec<_> = stream(whole, memory(BUDGET, BUDGET), read).collect().await;
         assert_eq!(slices.len(), 8);
         assert!(slices.iter().all(|slice| addresses.contains(&slice.as_ref().unwrap().as_ptr().addr())));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn stripe_units_reach_the_consumer_in_the_buffers_of_their_shards() {
-        const UNIT: usize = 16 << 10;
-        let shards = [1, 2, 3, 4].map(|byte| Bytes::from(vec![byte; WINDOW_MAX / 4]));
-        let unit = |number: usize| shards[number % 4].slice(number / 4 * UNIT..).slice(..UNIT);
-        let units: Vec<Bytes> = (0..WINDOW_MAX / UNIT).map(unit).collect();
-        let place = |slice: &Bytes| (slice.as_ptr().addr(), slice.len());
-        let expected: Vec<_> = units.iter().map(place).collect();
-        let read = move |_| std::future::ready(Ok(units.clone()));
-        let whole = vec![(blob(1), 0..WINDOW_MAX as u64)];
-        let slices: Vec<Bytes> = stream(whole, memory(BUDGET, BUDGET), read).try_collect().await.unwrap();
-        assert!(slices.iter().map(place).eq(expected));
     }
 
     #[tokio::test(start_paused = true)]
@@ -340,7 +295,7 @@ mod tests {
     async fn a_failed_read_ends_the_download_with_its_error() {
         let read = |span: Span| {
             let bytes = Bytes::from(vec![0; span.len()]);
-            std::future::ready(if span.piece == 0 { Ok(vec![bytes]) } else { Err(client::Error::not_found("gone")) })
+            std::future::ready(if span.piece == 0 { Ok(bytes) } else { Err(client::Error::not_found("gone")) })
         };
         let results: Vec<_> = stream(vec![(blob(1), 0..9 << 20)], memory(BUDGET, 0), read).collect().await;
         assert!(results.last().unwrap().is_err());
