@@ -245,9 +245,10 @@ impl DeviceTime {
     }
 
     /// Items start every [`BEGINS_WITHIN`] even under the least share, so items of two seconds run four at a time. They
-    /// are allowed only while the share covers that.
+    /// are allowed only while the share covers that, and not because recovery is late.
     pub fn throttle(&self) -> Throttle {
-        if self.allowed() >= SHARE_FULL * 4 / PIECES_FULL { Throttle::Loose } else { Throttle::Tight }
+        let is_forced = self.share_least > SHARE_LEAST;
+        if !is_forced && self.allowed() >= SHARE_FULL * 4 / PIECES_FULL { Throttle::Loose } else { Throttle::Tight }
     }
 
     /// When `permit` may say something else.

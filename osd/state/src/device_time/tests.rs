@@ -193,6 +193,8 @@ fn long_items_are_allowed_only_while_no_participant_has_slow_clients() {
     assert_eq!(bench.time.throttle(), Throttle::Loose);
     bench.time.set_share_of_others(SHARE_FIRST);
     assert_eq!(bench.time.throttle(), Throttle::Tight);
+    (0..20).for_each(|_| bench.time.note_copying(bench.now, 1 << 40, 0));
+    assert_eq!((bench.time.allowed(), bench.time.throttle()), (SHARE_FULL, Throttle::Tight), "recovery is late");
 }
 
 #[test]
