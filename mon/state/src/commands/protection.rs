@@ -210,7 +210,12 @@ fn describe_maintenance(survival: &Survival) -> String {
 }
 
 /// Gives the managed replicated pools the rules and sizes for a goal. Returns one line for each kind of change.
-fn place_replicas(view: &View<'_>, draft: &mut Draft, record: &Record, may_share_hosts: bool) -> Result<Vec<String>> {
+fn place_replicas(
+    view: &View<'_>,
+    draft: &mut Draft,
+    record: &mut Record,
+    may_share_hosts: bool,
+) -> Result<Vec<String>> {
     let mut lines = Vec::new();
     let mut note = |pools: Vec<String>, domain: &str, effect: &str| {
         lines
@@ -231,7 +236,9 @@ fn place_replicas(view: &View<'_>, draft: &mut Draft, record: &Record, may_share
         note(failure_domain::widen_now(view, draft)?, "host", same_size);
     }
     if let Some(Err(cause)) = layout {
+        record.awaits_rooms = true;
         lines.push(format!("the pools cannot move to separate rooms yet: {cause}"));
+        lines.push("they move to three rooms as soon as they can; for two rooms, repeat this command then".to_owned());
     }
     if record.declines_hosts() && !may_share_hosts {
         lines.push("the pools keep their failure domains, because some OSDs share a disk".to_owned());
@@ -255,7 +262,7 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         other => return Err(Error::internal(format!("the goal `{other}` is declared but not handled"))),
     };
     let before = Record::of(view.state)?;
-    let mut record = Record { goal: stated.unwrap_or(hardware.allowed), stated: stated.is_some(), reached: false };
+    let mut record = Record { goal: stated.unwrap_or(hardware.allowed), stated: stated.is_some(), ..Record::default() };
     // With the failure domain `osd`, CRUSH could choose several OSDs of one disk.
     let needs_hosts =
         (record.goal == Goal::Disk && hardware.has_shared_disk) || !shared_devices::groups(view)?.is_empty();
@@ -271,7 +278,7 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         lines.push(cost);
     }
     erasure::release_others(draft, target, may_share_hosts)?;
-    lines.extend(place_replicas(view, draft, &record, may_share_hosts)?);
+    lines.extend(place_replicas(view, draft, &mut record, may_share_hosts)?);
     lines.extend(erasure::review_move(view, draft.map(), target)?);
     let is_unchanged = draft.changes_since(&checkpoint).is_empty();
     record.reached = before.reached && is_unchanged && (before.goal, before.stated) == (record.goal, record.stated);

@@ -292,7 +292,7 @@ impl<'a> Round<'a> {
                 autoscale::plan_autoscaling(&View { now, asker, state, map, memory, settings }, draft)
             });
             self.run_service("rooms", |memory, draft| {
-                failure_domain::rooms::plan_first_move(&View { now, asker, state, map, memory, settings }, draft)
+                failure_domain::rooms::plan_awaited_move(&View { now, asker, state, map, memory, settings }, draft)
             });
         }
         if self.memory.health_next.is_none_or(|next| now >= next) {

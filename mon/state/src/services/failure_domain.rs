@@ -202,12 +202,17 @@ pub(crate) fn propose(
 /// The proposals of this moment; none while figures are old or copies are missing: those come first.
 pub(crate) fn proposals(view: &View<'_>) -> BTreeSet<PoolId> {
     // Asked at every tick; in most clusters that is all.
-    let Some(digest) = view.fresh_digest().filter(|_| !wanting_hosts(view).is_empty()) else {
+    if wanting_hosts(view).is_empty() || !is_whole(view) {
         return BTreeSet::new();
-    };
-    let is_whole =
-        digest.degraded_copies == 0 && digest.pg_states.iter().all(|(state, _)| state.contains(PgStateFlags::ACTIVE));
-    if is_whole { propose(view.map.map(), &df::pool_sums(view), &df::usages(view)) } else { BTreeSet::new() }
+    }
+    propose(view.map.map(), &df::pool_sums(view), &df::usages(view))
+}
+
+/// Whether current statistics show all PGs active, and no replica missing.
+fn is_whole(view: &View<'_>) -> bool {
+    view.fresh_digest().is_some_and(|digest| {
+        digest.degraded_copies == 0 && digest.pg_states.iter().all(|(state, _)| state.contains(PgStateFlags::ACTIVE))
+    })
 }
 
 /// The waiting pools, unless the operator has set a goal that does not include hosts.

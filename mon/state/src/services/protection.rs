@@ -42,6 +42,9 @@ pub(crate) struct Record {
     pub stated: bool,
     /// Whether the last assessment found that the pools meet the goal.
     pub reached: bool,
+    /// Whether `protection set room` has left the move of the pools to the monitors.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_rooms: bool,
 }
 
 impl Record {
@@ -309,7 +312,7 @@ pub(crate) fn plan_protection(assessor: &mut Assessor, view: &View<'_>, draft: &
     let stored = Record::of(view.state)?;
     let mut record = stored;
     if !record.stated && hardware.allowed > record.goal {
-        record = Record { goal: hardware.allowed, stated: false, reached: false };
+        record = Record { goal: hardware.allowed, ..Record::default() };
         draft.log(LogLevel::Info, format!("the protection goal is now `{}`", record.goal));
     }
     if record.goal > Goal::None {

@@ -321,17 +321,37 @@ fn the_goal_room_spreads_the_replicas_over_two_or_three_rooms() {
 }
 
 #[test]
-fn the_goal_room_is_carried_out_once_it_is_possible_and_then_left_to_the_operator() {
-    let mut fleet = three_hosts();
-    let mut after = |commands: &[&str]| {
+fn the_goal_room_is_carried_out_once_three_rooms_are_whole_and_then_left_to_the_operator() {
+    let after = |fleet: &mut Fleet, commands: &[&str]| {
         commands.iter().for_each(|command| drop(fleet.run(command)));
         (0..6).for_each(|_| fleet.settle());
         fleet.layout("p")
     };
-    let [a, b, c] = ["a", "b", "c"].map(|host| format!("osd crush move {host} room=room-{host} root=default"));
-    assert_eq!(after(&["osd pool set p pg_autoscale_mode off", "protection set room", &a, &b]), "3 2 replicated_rule");
-    assert_eq!(after(&[&c]), "3 2 replicated_room");
-    assert_eq!(after(&["osd pool set p size 2"]), "2 1 replicated_room");
+    let mut fleet = three_hosts();
+    fleet.add_host("d", &[1], 100 * GIB);
+    fleet.run("osd pool set p pg_autoscale_mode off");
+    assert_eq!(after(&mut fleet, &["protection set room"]), "3 2 replicated_rule");
+    for (host, room) in [("a", "east"), ("b", "east"), ("c", "west"), ("d", "west")] {
+        fleet.run(&format!("osd crush move {host} room={room} root=default"));
+    }
+    assert_eq!(after(&mut fleet, &[]), "3 2 replicated_rule", "two rooms need a fourth replica");
+    fleet.report(PgStateFlags::DEGRADED, &[0, 1], 1);
+    fleet.unclean[0].state = PgStateFlags::PEERING;
+    assert_eq!(after(&mut fleet, &["osd crush move b room=north root=default"]), "3 2 replicated_rule");
+    fleet.unclean.clear();
+    assert_eq!(after(&mut fleet, &[]), "3 2 replicated_room");
+    assert_eq!(after(&mut fleet, &["osd pool set p crush_rule replicated_rule"]), "3 2 replicated_rule");
+}
+
+#[test]
+fn the_stored_goal_keeps_its_bytes() {
+    for stored in [
+        r#"{"goal":"room","stated":true,"reached":false}"#,
+        r#"{"goal":"room","stated":true,"reached":false,"awaits_rooms":true}"#,
+    ] {
+        let record: crate::services::protection::Record = serde_json::from_str(stored).unwrap();
+        assert_eq!(serde_json::to_string(&record).unwrap(), stored);
+    }
 }
 
 #[test]

@@ -4,10 +4,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crush::{Mode, RuleType, Step};
 use map::{Change, ClusterMap, Pool};
-use protection::Goal;
 use types::{OsdId, Result};
 
-use super::{Domain, OPTION, Wish, can_hold, capacities, domains, hosts, is_managed, provide_named_rule, provide_rule};
+use super::{
+    Domain, OPTION, Wish, can_hold, capacities, domains, hosts, is_managed, is_whole, provide_named_rule, provide_rule,
+};
 use crate::{
     commands::{df, pool, view::View},
     draft::Draft,
@@ -116,22 +117,22 @@ impl Layout {
     }
 }
 
-/// Makes the move that `protection set room` could not make yet. It does nothing once a pool has a layout's rule, so it
-/// neither undoes an operator's later change, nor changes the layout when a room is lost.
-pub(crate) fn plan_first_move(view: &View<'_>, draft: &mut Draft) -> Result<()> {
+/// Makes, once, the move that `protection set room` could not make yet. Only that command changes a replica count,
+/// because two usable rooms may be a passing state of three.
+pub(crate) fn plan_awaited_move(view: &View<'_>, draft: &mut Draft) -> Result<()> {
+    let record = Record::of(view.state)?;
     let map = draft.map();
-    let rules = [Layout::Separate, Layout::Stretch].map(|layout| map.crush.rule_by_name(layout.rule_name()));
-    // A command of this round may have lowered the goal.
-    let is_due = Record::of(view.state)?.goal == Goal::Room
+    let is_due = record.awaits_rooms
+        // A command of this round may have set another goal.
         && !draft.planned_keys().contains_key(PROTECTION_KEY)
-        && map.pools.values().all(|pool| !rules.contains(&Some(pool.crush_rule)))
-        && map.osds.values().all(|osd| osd.up);
-    let Some(layout) = is_due.then(|| Layout::choose(view).ok()).flatten() else { return Ok(()) };
-    for name in layout.apply(view, draft)? {
-        draft.log(
-            LogLevel::Info,
-            format!("pool '{name}' now places its replicas in different rooms, for the goal `room`"),
-        );
+        && is_whole(view)
+        && Layout::choose(view) == Ok(Layout::Separate)
+        && map.pools.values().all(|pool| Layout::of(map, pool) != Some(Layout::Stretch));
+    if is_due {
+        for name in Layout::Separate.apply(view, draft)? {
+            draft.log(LogLevel::Info, format!("pool '{name}' now places its replicas in different rooms"));
+        }
+        Record { awaits_rooms: false, reached: false, ..record }.store(draft);
     }
     Ok(())
 }
