@@ -46,12 +46,14 @@ impl Caller {
         self.field("State:").starts_with('R')
     }
 
-    /// Whether this thread may be waiting for the lock of a page. The place of its wait is `0` if it has just been
-    /// woken, or if this process may not see it.
-    pub fn waits_for_page(&self, thread: u32) -> bool {
-        let is_page = |place: String| place == "0" || place.contains("folio") || place.contains("page");
-        self.field("State:").starts_with('D')
-            && fs::read_to_string(format!("/proc/{thread}/wchan")).ok().is_none_or(is_page)
+    /// Whether this thread waits for the lock of a page. `None` if it has just been woken, or if this process may not
+    /// see where it waits.
+    pub fn waits_for_page(&self, thread: u32) -> Option<bool> {
+        if !self.field("State:").starts_with('D') {
+            return Some(false);
+        }
+        let place = fs::read_to_string(format!("/proc/{thread}/wchan")).ok().filter(|place| place != "0")?;
+        Some(place.contains("folio") || place.contains("page"))
     }
 
     pub fn is_zombie(&self) -> bool {

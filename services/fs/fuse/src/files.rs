@@ -94,6 +94,7 @@ impl Requests {
                 data
             }
             FileCall::Write { offset, data, route, flags, clears_set_id } => {
+                let _counted = (route == Route::WriteBack).then(|| self.notices.queue.start_write_back());
                 // When a write bypasses the page cache, the kernel neither removes privileges nor syncs. With
                 // `HANDLE_KILLPRIV_V2`, it leaves the set-id bits of every write to the mount.
                 let prepare = async {

@@ -19,6 +19,7 @@ mod notices;
 mod options;
 #[doc(hidden)]
 pub mod protocol;
+mod queue;
 mod readahead;
 mod records;
 mod replies;

@@ -3,10 +3,7 @@
 use std::{
     num::NonZeroU64,
     ops::Range,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
@@ -17,7 +14,6 @@ use futures::{
 };
 use nix::unistd::gettid;
 use tokio::{
-    sync::watch,
     task::spawn_blocking,
     time::{Instant, timeout},
 };
@@ -26,15 +22,15 @@ use crate::{
     callers::Caller,
     device::Device,
     nodes::Nodes,
+    queue::Queue,
     replies::{Body, count},
     runnable::Runnable,
-    wakeups::{Until, WAIT_MAX, Wakeups, await_thread},
+    wakeups::{Until, Wakeups, await_thread},
 };
 
 const INVAL_INODE: i32 = 2;
 const INVAL_ENTRY: i32 = 3;
 const STORE: i32 = 4;
-const RETRIEVE: i32 = 5;
 const PRUNE: i32 = 9;
 /// Without this flag the kernel also detaches the mounts and working directories below the name.
 const EXPIRE_ONLY: u32 = 1;
@@ -50,9 +46,7 @@ pub(crate) struct Notices {
     can_prune: bool,
     pub wakeups: Wakeups,
     runnable: Runnable,
-    /// The highest numbers of the markers that were put into the kernel's queue of requests, and that have left it.
-    sent_marker: Arc<AtomicU64>,
-    received_marker: watch::Sender<u64>,
+    pub queue: Arc<Queue>,
 }
 
 /// `fuse_notify_prune_out` with its nodes.
@@ -62,42 +56,9 @@ fn prune_notice(nodes: &[u64]) -> Body {
 
 impl Notices {
     pub fn new(device: Arc<Device>, nodes: Arc<Nodes>, page_bytes: u64) -> Self {
+        let queue = Arc::new(Queue::new(Arc::clone(&device)));
         let can_prune = device.accepts_notice(PRUNE, prune_notice(&[]));
-        Self {
-            device,
-            nodes,
-            page_bytes,
-            can_prune,
-            wakeups: Wakeups::default(),
-            runnable: Runnable::default(),
-            sent_marker: Arc::default(),
-            received_marker: watch::Sender::new(0),
-        }
-    }
-
-    /// Ignores the markers of an earlier process of the mount.
-    pub fn note_marker(&self, number: u64) {
-        if number <= self.sent_marker.load(Ordering::SeqCst) {
-            self.received_marker.send_modify(|highest| *highest = number.max(*highest));
-        }
-    }
-
-    /// Resolves when the requests have started that were queued before the first poll. The kernel queues its response
-    /// to a retrieval of no bytes behind them.
-    fn await_queue(&self, id: InodeId) -> impl Future<Output = ()> + use<> {
-        let device = Arc::clone(&self.device);
-        let node = self.nodes.live(id);
-        let sent = Arc::clone(&self.sent_marker);
-        let mut received = self.received_marker.subscribe();
-        async move {
-            let number = sent.fetch_add(1, Ordering::SeqCst) + 1;
-            let body = Body::default().u64s(&[number, node, 0]).u32s(&[0, 0]);
-            if spawn_blocking(move || device.notify(RETRIEVE, body)).await.unwrap_or(false)
-                && timeout(WAIT_MAX, received.wait_for(|&highest| highest >= number)).await.is_err()
-            {
-                tracing::warn!(ino = id.ino, "the kernel's queued requests have not arrived in time");
-            }
-        }
+        Self { device, nodes, page_bytes, can_prune, wakeups: Wakeups::default(), runnable: Runnable::default(), queue }
     }
 
     fn invalidate(&self, id: InodeId, offset: u64, length: u64) -> BoxFuture<'static, bool> {
@@ -161,13 +122,13 @@ impl KernelCache for Notices {
         let woken = self.await_replies(id);
         let runnable = self.runnable.clone();
         let ino = self.nodes.live(id);
-        let queue = self.await_queue(id);
+        let queue = Arc::clone(&self.queue);
         async move {
             woken.await;
             let users = runnable.users_of(ino).await;
             let found_at = Instant::now();
             join_all(users.into_iter().map(|thread| await_thread(thread, found_at, Until::Asleep))).await;
-            queue.await;
+            queue.await_requests(ino).await;
         }
         .boxed()
     }

@@ -2,18 +2,19 @@
 //!
 //! A thread that finds its pages in the cache makes no request, so only a search of `/proc` shows it.
 
-use std::{collections::BTreeSet, fs, sync::Arc};
+use std::{collections::BTreeSet, fs, io, sync::Arc};
 
 use tokio::{sync::Mutex, task::spawn_blocking, time::Instant};
 
 use crate::callers::Caller;
 
 /// A process with more descriptors counts as a user of every file.
-const DESCRIPTORS_MAX: usize = 256;
+const DESCRIPTORS_MAX: usize = 1024;
 
+/// A process with its runnable threads.
 #[derive(Debug)]
-struct Thread {
-    number: u32,
+struct User {
+    threads: Vec<u32>,
     /// The inode numbers of its open files, if they are known.
     files: Option<BTreeSet<u64>>,
 }
@@ -21,7 +22,7 @@ struct Thread {
 #[derive(Debug)]
 struct Search {
     started: Instant,
-    threads: Vec<Thread>,
+    users: Vec<User>,
 }
 
 /// Callers share a search that has started after their calls.
@@ -35,36 +36,41 @@ impl Runnable {
         let mut newest = self.0.lock().await;
         if newest.as_ref().is_none_or(|search| search.started <= called) {
             let started = Instant::now();
-            *newest = spawn_blocking(search).await.ok().map(|threads| Search { started, threads });
+            *newest = spawn_blocking(search).await.ok().map(|users| Search { started, users });
         }
-        let threads = newest.iter().flat_map(|search| &search.threads);
-        let users = threads.filter(|thread| thread.files.as_ref().is_none_or(|files| files.contains(&ino)));
-        users.map(|thread| thread.number).collect()
+        let users = newest.iter().flat_map(|search| &search.users);
+        let users = users.filter(|user| user.files.as_ref().is_none_or(|files| files.contains(&ino)));
+        users.flat_map(|user| user.threads.iter().copied()).collect()
     }
 }
 
-/// The entries of a directory whose names are numbers. A process that has ended has none.
-fn numbers(directory: &str) -> impl Iterator<Item = u32> + use<> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+/// The entries of a directory whose names are numbers.
+fn numbers(directory: &str) -> io::Result<impl Iterator<Item = u32> + use<>> {
+    Ok(fs::read_dir(directory)?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()))
 }
 
-fn search() -> Vec<Thread> {
-    let others = numbers("/proc").filter(|&process| process != std::process::id());
-    let threads = others.flat_map(|process| numbers(&format!("/proc/{process}/task")));
-    let runnable = threads.filter(|&thread| Caller::read(thread).is_some_and(|caller| caller.is_runnable()));
-    runnable.map(|number| Thread { number, files: open_files(number) }).collect()
+fn search() -> Vec<User> {
+    let is_runnable = |&thread: &u32| Caller::read(thread).is_some_and(|caller| caller.is_runnable());
+    let user = |process| {
+        let threads: Vec<_> = numbers(&format!("/proc/{process}/task")).ok()?.filter(is_runnable).collect();
+        let thread = *threads.first()?;
+        // A thread that has ended uses no file. One that this process may not inspect counts as not visible.
+        let descriptors = numbers(&format!("/proc/{thread}/fdinfo")).ok()?.take(DESCRIPTORS_MAX + 1).collect();
+        Some(User { threads, files: open_files(thread, descriptors) })
+    };
+    let processes = numbers("/proc").ok().filter(|_| Caller::is_own_namespace()).into_iter().flatten();
+    processes.filter(|&process| process != std::process::id()).filter_map(user).collect()
 }
 
 /// `None` for a thread of the kernel, which has no descriptors, and before Linux 5.14. A `stat` of the descriptors
 /// would wait for this mount.
-fn open_files(thread: u32) -> Option<BTreeSet<u64>> {
-    let descriptors: Vec<_> = numbers(&format!("/proc/{thread}/fdinfo")).take(DESCRIPTORS_MAX + 1).collect();
-    let inode = |descriptor: &u32| {
-        let description = fs::read_to_string(format!("/proc/{thread}/fdinfo/{descriptor}")).ok()?;
-        description.lines().find_map(|line| line.strip_prefix("ino:"))?.trim().parse().ok()
-    };
-    (1..=DESCRIPTORS_MAX).contains(&descriptors.len()).then(|| descriptors.iter().map(inode).collect())?
+fn open_files(thread: u32, descriptors: Vec<u32>) -> Option<BTreeSet<u64>> {
+    if !(1..=DESCRIPTORS_MAX).contains(&descriptors.len()) {
+        return None;
+    }
+    let read = |descriptor| fs::read_to_string(format!("/proc/{thread}/fdinfo/{descriptor}")).ok();
+    let inode = |text: String| text.lines().find_map(|line| line.strip_prefix("ino:"))?.trim().parse().ok();
+    descriptors.into_iter().filter_map(read).map(inode).collect()
 }
 
 #[cfg(test)]
@@ -84,6 +90,7 @@ mod tests {
         // The process may sleep while it starts.
         for _ in 0..1000 {
             if runnable.users_of(ino).await.contains(&busy.id().unwrap()) {
+                assert!(!runnable.users_of(u64::MAX).await.contains(&busy.id().unwrap()));
                 return;
             }
         }

@@ -161,7 +161,7 @@ impl Session {
                 Ok(Message::Interrupt(unique)) => {
                     self.waiting().get(&unique).into_iter().for_each(CancellationToken::cancel)
                 }
-                Ok(Message::Retrieved) => self.requests.notices.note_marker(header.unique),
+                Ok(Message::Retrieved) => self.requests.notices.queue.note_marker(header.unique),
                 Ok(Message::Init { .. }) => self.device.reply(header.unique, Err(Errno::EINVAL)),
                 Err(errno) => self.device.reply(header.unique, Err(errno)),
             }

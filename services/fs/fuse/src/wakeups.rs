@@ -25,7 +25,7 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(2);
 const WAIT_UNSEEN: Duration = Duration::from_millis(20);
 /// The CPU time in which a thread has certainly acted on a reply.
 const RUN_TIME: Duration = Duration::from_millis(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Entries below which old ones are not removed.
 const SWEPT_MIN: usize = 1024;
 
@@ -104,7 +104,11 @@ pub(crate) async fn await_thread(thread: u32, replied_at: Instant, until: Until)
     let mut first_run_time = None;
     while replied_at.elapsed() < WAIT_MAX {
         let Some(caller) = Caller::find(thread) else { return sleep_until(replied_at + WAIT_UNSEEN).await };
-        if !(caller.is_runnable() || (until == Until::PastPages && caller.waits_for_page(thread))) {
+        let may_wait =
+            || replied_at.elapsed() < WAIT_UNSEEN || Caller::find(thread).is_some_and(|now| now.is_runnable());
+        if !(caller.is_runnable()
+            || (until == Until::PastPages && caller.waits_for_page(thread).unwrap_or_else(may_wait)))
+        {
             return;
         }
         let Some(run_time) = Caller::run_time(thread) else { return sleep_until(replied_at + WAIT_UNSEEN).await };

@@ -511,6 +511,11 @@ impl Volume {
             return state.send_log();
         }
         if level < Level::Shared {
+            if let Some(mirror) = state.mirrors.get_mut(&ino).filter(|mirror| mirror.has_dropped_pages()) {
+                mirror.set_returned_mtime(
+                    node.inode.as_ref().map(|inode| node.written.map_or(inode.mtime, |written| written.mtime)),
+                );
+            }
             self.lose_shared(ino, node);
         }
         node.level = level;
@@ -521,6 +526,9 @@ impl Volume {
         if level < Level::Shared {
             self.note_outdated_size(state, ino);
             state.expiring.extend(is_pinned.then_some(ino));
+            if state.has_readers(ino) {
+                self.changed.notify_waiters();
+            }
         }
         state.send_release(release);
     }

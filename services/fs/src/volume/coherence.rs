@@ -16,10 +16,7 @@ use super::{
     Lease, Response, State, Volume,
     mirror::{CHANGE_VALIDITY, Cached, Mirror, PageUse, REPLY_DELAY, VALIDITY, expiry, late_expiry},
 };
-use crate::{
-    Attr, Result,
-    kernel::{KernelCache, Route},
-};
+use crate::{Attr, Result, kernel::KernelCache};
 
 /// How long an invalidation runs before it counts as blocked by an unfinished request on its pages.
 pub(super) const PATIENCE: Duration = Duration::from_millis(20);
@@ -366,12 +363,12 @@ impl Volume {
                 tracing::debug!(ino, "the names of a locked directory have expired");
             }
         }
-        if cached.has_pages {
+        if cached.has_pages || cached.may_have_fills {
             let has_skipped = self.drop_pages(ino, 0..FILE_BYTES_MAX).await;
             // A reader compares the size with its page only after it has found the page. A notice that has skipped
             // pages may have overtaken a read that has not arrived yet.
             self.await_readers(ino, cached.has_tail || has_skipped).await;
-            if self.kernel().copies_dirty_pages() && self.lock().mappable.contains(&ino) {
+            if cached.has_pages && self.kernel().copies_dirty_pages() && self.lock().mappable.contains(&ino) {
                 self.await_copied_pages(ino).await;
             }
         }
@@ -380,6 +377,8 @@ impl Volume {
             mirror.finished_write_backs()?;
             mirror.finish_collecting();
             if mirror.has_stores() {
+                // Other clients may write under this lease now, so its modification time would not reveal them.
+                mirror.set_returned_mtime(None);
                 return Some(false);
             }
             mirror.finish_invalidation();
@@ -405,11 +404,11 @@ impl Volume {
     }
 
     /// Drops the pages at the old end of a file that has grown. The kernel would otherwise show the zeros in them
-    /// as soon as it learns the new size. A write through the page cache has updated the page that a reader holds.
-    pub(super) async fn drop_tail(self: Arc<Self>, ino: Ino, tail: Range<u64>, route: Route) {
+    /// as soon as it learns the new size.
+    pub(super) async fn drop_tail(self: Arc<Self>, ino: Ino, tail: Range<u64>, is_thorough: bool) {
         let page = self.page_bytes();
         self.drop_pages(ino, tail.start - tail.start % page..tail.end.next_multiple_of(page)).await;
-        self.await_readers(ino, route == Route::Direct).await;
+        self.await_readers(ino, is_thorough).await;
         if let Some(mirror) = self.lock().mirrors.get_mut(&ino) {
             mirror.finish_tail_drop();
         }

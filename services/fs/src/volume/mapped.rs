@@ -6,6 +6,7 @@
 
 use std::{ops::Range, sync::Arc};
 
+use futures::FutureExt;
 use mds_state::{
     Errno, Ino, Inode,
     protocol::{Level, WriteIntent},
@@ -65,9 +66,8 @@ impl Volume {
             state.session.has_extensions() && !state.kernel(ino, Mirror::expects_write_back)
         };
         if is_late {
-            tracing::warn!(volume = self.id, ino, offset, "a mapped page has arrived after the end of its lease");
-            self.lock().fail_writes(ino, Errno::EIO);
-            return Err(Errno::EIO);
+            let written = self.write_late_pages(ino, handle, offset, data).await;
+            return written.inspect_err(|&errno| self.lock().fail_writes(ino, errno)).map(|()| self.note_unsent(ino));
         }
         let attempt = |state: &mut State, inode: Inode| match inode.size.saturating_sub(offset).min(intent.length) {
             _ if generation != Some(state.session.generation()) => Err(Errno::EIO),
@@ -108,6 +108,33 @@ impl Volume {
             written = write => written,
         };
         written.inspect_err(|&errno| self.lock().fail_writes(ino, errno)).map(|()| self.note_unsent(ino))
+    }
+
+    /// Buffers pages that the invalidation of their lease has missed, unless another client has written the file since.
+    async fn write_late_pages(self: &Arc<Self>, ino: Ino, handle: Handle, offset: u64, data: &[u8]) -> Result<()> {
+        let intent = WriteIntent { offset: Some(offset), length: data.len() as u64 };
+        let attempt = |state: &mut State, inode: Inode| {
+            if !state.kernel(ino, |mirror| mirror.returned_mtime() == Some(inode.mtime)) {
+                return Err(Errno::EIO);
+            }
+            let inside = length(inode.size.saturating_sub(offset).min(intent.length));
+            if inside == 0 {
+                return Ok(Some(offset..offset));
+            }
+            let written = self.try_buffer(state, (ino, &inode), intent, &data[..inside])?;
+            let mtime = state.cached(ino).map(|inode| inode.mtime);
+            state.mirrors.entry(ino).or_default().set_returned_mtime(mtime);
+            Ok(written)
+        };
+        let written = tokio::select! {
+            biased;
+            // An invalidation waits for this request, and could not tell the stores from another client's writes.
+            () = self.until(|state| state.kernel(ino, Mirror::is_invalidating).then_some(())) => Err(Errno::EIO),
+            written = self.await_buffer_space().then(|()| self.with_lease(ino, Some(handle), Need::Write(intent), attempt)) => written,
+        };
+        written
+            .map(drop)
+            .inspect_err(|errno| tracing::warn!(ino, %errno, "mapped pages have arrived after their lease"))
     }
 
     /// Resolves when the session no longer has this generation.

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use mds_state::{FILE_BYTES_MAX, FileKind, Ino};
+use mds_state::{FILE_BYTES_MAX, FileKind, Ino, Timestamp};
 use types::Time;
 
 use super::stores::Stores;
@@ -55,6 +55,7 @@ pub(super) struct Cached {
     pub named_at: Option<Time>,
     pub has_pages: bool,
     pub has_tail: bool,
+    pub may_have_fills: bool,
 }
 
 #[derive(Debug, Default)]
@@ -72,8 +73,10 @@ pub(super) struct Mirror {
     size_events: u64,
     /// The largest size that was sent since the last wait for the kernel's threads began.
     sent_size: u64,
-    /// A size was sent that the kernel's unknown reads have not been checked against.
+    /// A size was sent since the last invalidation began. It may have overtaken a read that has not arrived yet.
     has_new_size: bool,
+    /// The next invalidation has to find the locked pages of such reads.
+    may_have_fills: bool,
     /// Counts the replies with attributes.
     attribute_replies: u64,
     /// The first replies with attributes whose threads have finished with the pages.
@@ -86,8 +89,12 @@ pub(super) struct Mirror {
     awaited_size: Weak<u64>,
     /// The truncations of this mount whose result the kernel has not applied yet.
     resizes: u32,
-    /// Those of them during which the kernel holds back dirty pages.
-    truncations: u32,
+    /// The changes of the size that hold back dirty pages and have started, and those that have finished.
+    truncations: (u64, u64),
+    /// An invalidation has dropped pages, and their lease has not been returned yet.
+    has_dropped_pages: bool,
+    /// The modification time with which the last lease on pages was returned, or that a late page has set since.
+    returned_mtime: Option<Timestamp>,
     /// The short reads that lower the kernel's size, or that the kernel is about to repeat.
     lowerings: u32,
     attributes_until: Option<Time>,
@@ -194,9 +201,13 @@ impl Mirror {
         self.has_new_size = true;
     }
 
-    /// Whether a size was sent since the last call.
+    /// Whether a size was sent that no invalidation has followed. The caller takes care of the reads that it overtook.
     pub fn take_new_size(&mut self) -> bool {
         mem::take(&mut self.has_new_size)
+    }
+
+    pub fn expect_fills(&mut self) {
+        self.may_have_fills = true;
     }
 
     pub fn note_attribute_reply(&mut self) {
@@ -245,9 +256,10 @@ impl Mirror {
         self.unsent_sizes.iter().filter_map(Weak::upgrade).map(|size| *size).max().unwrap_or(0)
     }
 
-    /// The replies that the front end has not sent yet. Each ends when it has been sent.
+    /// The replies that the front end has not sent yet, but not those to writes, which may wait for a recall.
     pub fn unsent_replies(&self) -> Vec<Weak<u64>> {
-        self.unsent_sizes.clone()
+        let is_awaited = |size: &&Weak<u64>| size.upgrade().is_some_and(|size| *size != u64::MAX);
+        self.unsent_sizes.iter().filter(is_awaited).cloned().collect()
     }
 
     /// Ends with the running wait for the threads that have received a size.
@@ -290,18 +302,22 @@ impl Mirror {
 
     pub fn start_resize(&mut self, is_truncation: bool) {
         self.resizes += 1;
-        self.truncations += u32::from(is_truncation);
+        self.truncations.0 += u64::from(is_truncation);
         self.zeros_from = None;
     }
 
     pub fn finish_resize(&mut self, is_truncation: bool) {
         self.resizes = self.resizes.saturating_sub(1);
-        self.truncations = self.truncations.saturating_sub(is_truncation.into());
+        self.truncations.1 = self.truncations.0.min(self.truncations.1 + u64::from(is_truncation));
     }
 
-    /// Whether a truncation that keeps the lease holds back the kernel's write-backs.
-    pub fn holds_back_pages(&self) -> bool {
-        self.truncations > 0 && !self.has_request(PageUse::Changing)
+    pub fn truncations_started(&self) -> u64 {
+        self.truncations.0
+    }
+
+    /// Whether one of the first `truncations` keeps the lease and holds back the kernel's write-backs.
+    pub fn holds_back_pages(&self, truncations: u64) -> bool {
+        self.truncations.1 < truncations.min(self.truncations.0) && !self.has_request(PageUse::Changing)
     }
 
     /// Whether a change by this mount may keep a page locked until the lease has been returned.
@@ -407,6 +423,19 @@ impl Mirror {
         self.has_pages || self.is_collecting || self.has_request(PageUse::Changing)
     }
 
+    pub fn has_dropped_pages(&self) -> bool {
+        self.has_dropped_pages
+    }
+
+    pub fn returned_mtime(&self) -> Option<Timestamp> {
+        self.returned_mtime
+    }
+
+    pub fn set_returned_mtime(&mut self, mtime: Option<Timestamp>) {
+        self.returned_mtime = mtime;
+        self.has_dropped_pages = false;
+    }
+
     pub fn finish_collecting(&mut self) {
         self.is_collecting = false;
     }
@@ -417,7 +446,7 @@ impl Mirror {
 
     /// Whether the kernel may still use anything that needs the lease.
     pub fn needs_lease(&self, now: Time) -> bool {
-        self.is_invalidating || self.has_pages || !self.names.is_empty() || self.attributes_until > Some(now)
+        self.may_have_pages() || self.may_have_fills || !self.names.is_empty() || self.attributes_until > Some(now)
     }
 
     pub fn is_empty(&self, now: Time) -> bool {
@@ -466,6 +495,7 @@ impl Mirror {
         }
         self.is_invalidating = true;
         self.is_collecting = true;
+        self.has_dropped_pages |= self.has_pages;
         Some(Cached {
             attributes_until: self.attributes_until.take(),
             change_until: self.change_until.take(),
@@ -473,6 +503,7 @@ impl Mirror {
             named_at: self.names.values().map(|&(_, sent)| sent).max(),
             has_pages: mem::take(&mut self.has_pages),
             has_tail: self.has_tail,
+            may_have_fills: mem::take(&mut self.may_have_fills),
         })
     }
 

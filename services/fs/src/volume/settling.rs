@@ -7,6 +7,7 @@ use mds_state::{Ino, Inode, protocol::Level};
 
 use super::{
     Lease, State, Volume,
+    cache::Node,
     io::Need,
     mirror::{Mirror, PageUse},
     sizes::UNSENT_POLL,
@@ -42,7 +43,13 @@ impl Volume {
                 return Ok(Some((inode, self.hold(&mut state, ino))));
             }
         }
-        let keep = |state: &mut State, inode| Ok(Some((inode, self.hold(state, ino))));
+        // The MDS would renew a lease that it has not recalled, and each reply would prolong the settling.
+        let is_returning = |node: &Node| node.lowering_to.is_some_and(|keep| keep < Level::Shared);
+        self.until(|state| (!state.has_readers(ino) || !is_returning(&state.leases[ino])).then_some(())).await;
+        let keep = |state: &mut State, inode| {
+            state.mirrors.get_mut(&ino).into_iter().for_each(Mirror::note_attribute_reply);
+            Ok(Some((inode, self.hold(state, ino))))
+        };
         Box::pin(self.with_lease(ino, None, Need::Read, keep)).await.map(Some)
     }
 
@@ -68,8 +75,7 @@ impl Volume {
             return mirror.is_settling();
         }
         if mirror.take_new_size() {
-            // That size may have overtaken a read that has not arrived yet. The invalidation finds its locked pages.
-            mirror.note_pages(false);
+            mirror.expect_fills();
         }
         let Some(replies) = mirror.unapplied_replies() else { return false };
         mirror.set_settling(true);
@@ -90,6 +96,7 @@ impl Volume {
             mirror.set_settling(false);
         }
         self.advance(&mut state, ino);
+        self.changed.notify_waiters();
     }
 
     async fn await_attributes(&self, ino: Ino) {
@@ -119,15 +126,21 @@ impl Volume {
     /// Waits for the copies of dirty pages, which the kernel may still be collecting or holding back. The reply to
     /// one write-back can release the next.
     pub(super) async fn await_copied_pages(&self, ino: Ino) {
-        let count = |state: &mut State| match state.mirrors.get(&ino) {
-            Some(mirror) => mirror.finished_write_backs().filter(|_| !mirror.holds_back_pages()),
+        let count = |state: &State, truncations| match state.mirrors.get(&ino) {
+            Some(mirror) => mirror.finished_write_backs().filter(|_| !mirror.holds_back_pages(truncations)),
             None => Some(0),
         };
-        loop {
-            let before = self.until(count).await;
+        let started = || self.lock().mirrors.get(&ino).map_or(0, Mirror::truncations_started);
+        let mut truncations = started();
+        for round in 0.. {
+            let before = self.until(|state| count(state, truncations)).await;
             self.await_unsent(ino).await;
             self.kernel().await_all_threads(self.root.sibling(ino)).await;
-            if count(&mut self.lock()) == Some(before) {
+            // A truncation holds pages back before its request arrives. Later truncations find no copies.
+            if round == 0 {
+                truncations = started();
+            }
+            if count(&self.lock(), truncations) == Some(before) {
                 return;
             }
         }

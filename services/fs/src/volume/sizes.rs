@@ -7,17 +7,14 @@
 use std::{collections::BTreeMap, num::NonZeroU64, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, OptionFuture};
+use futures::future::OptionFuture;
 use mds_state::Ino;
 use tokio::{task::JoinHandle, time::timeout};
 
 use super::{
     Lease, State, Volume, cache::Node, coherence::PATIENCE, io::Need, mirror::Mirror, settling::await_dropped,
 };
-use crate::{
-    InodeId, Result,
-    kernel::{KernelCache, SentSize},
-};
+use crate::{Result, kernel::SentSize};
 
 /// How often the mount requests the size of an open file that another client may have extended.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -87,7 +84,7 @@ impl Lowering {
         while volume.lock().kernel(self.ino, |mirror| mirror.unsent_size() > self.size) {
             platform::pause(UNSENT_POLL).await;
         }
-        let applied = volume.await_sent_sizes(&mut volume.lock(), self.ino, |kernel, id| kernel.await_all_threads(id));
+        let applied = volume.await_sent_sizes(&mut volume.lock(), self.ino, true);
         OptionFuture::from(applied).await;
         volume.runtime.spawn(async move {
             platform::pause(PATIENCE).await;
@@ -164,9 +161,13 @@ impl Volume {
     pub fn choose_sent_size(&self, ino: Ino, size: u64) -> (u64, SentSize) {
         let mut state = self.lock();
         let size = state.leases.get(ino).and_then(Node::view).map_or(size, |inode| inode.size);
+        let is_leased = state.keeps_shared(ino);
         let Some(mirror) = state.mirrors.get_mut(&ino) else { return (size, SentSize::default()) };
         let size = mirror.limit_size(size);
-        mirror.note_attribute_reply();
+        // During a recall, `keep_size` counts its reply. The replies to this mount's changes must not prolong that.
+        if is_leased {
+            mirror.note_attribute_reply();
+        }
         (size, mirror.note_sent_size(size))
     }
 
@@ -180,23 +181,29 @@ impl Volume {
         if self.front_end.kernel.get().is_some() && state.has_readers(ino) {
             state.outdated_sizes.insert(ino);
         }
-        if let Some(applied) = self.await_sent_sizes(state, ino, |kernel, id| kernel.await_replies(id)) {
+        // A range grant ends without an invalidation, so a read that its writes have overtaken may not have arrived.
+        let is_thorough = state.has_readers(ino)
+            && !state.keeps_shared(ino)
+            && state.mirrors.get_mut(&ino).is_some_and(Mirror::take_new_size);
+        if let Some(applied) = self.await_sent_sizes(state, ino, is_thorough) {
             self.runtime.spawn(applied);
         }
     }
 
-    /// Waits until the kernel has applied the sizes that were sent so far. `None` if it has already.
+    /// Waits until the kernel has applied the sizes that were sent so far. `None` if it has already. With
+    /// `is_thorough`, the reads that those sizes have overtaken have also arrived.
     fn await_sent_sizes(
         &self,
         state: &mut State,
         ino: Ino,
-        wait: fn(&dyn KernelCache, InodeId) -> BoxFuture<'static, ()>,
+        is_thorough: bool,
     ) -> Option<impl Future<Output = ()> + use<>> {
         let mirror = state.mirrors.get_mut(&ino).filter(|mirror| mirror.unapplied_size() > 0)?;
         let kernel = self.front_end.kernel.get()?;
         // A reply that counts as sent has its thread in the kernel's list by now.
         let awaited = mirror.start_awaiting_sizes();
-        let applied = wait(&**kernel, self.root.sibling(ino));
+        let id = self.root.sibling(ino);
+        let applied = if is_thorough { kernel.await_all_threads(id) } else { kernel.await_replies(id) };
         Some(async move {
             applied.await;
             drop(awaited);

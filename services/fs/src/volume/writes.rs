@@ -181,11 +181,18 @@ impl Volume {
             }
             let sent = mirror.note_write(written.end.max(offset.saturating_add(length)));
             let tail = if written.end > inode.size { mirror.start_tail_drop(inode.size) } else { None };
+            // A cached write updates the page that a reader holds. After a direct one, the kernel caches no attributes,
+            // so that each `read` makes a request and only the first write has to search for readers.
+            let misses_page = tail.is_some() && route == Route::Direct;
+            let is_thorough = misses_page && mirror.may_cache(self.backend.now());
+            if misses_page {
+                mirror.note_recall(self.backend.now());
+            }
             if fills_pages && written.start != offset {
                 // The kernel has copied an append into the pages at an outdated end.
                 self.give_up(state, ino, Level::Pin);
             }
-            let tail = tail.map(|tail| self.runtime.spawn(Arc::clone(self).drop_tail(ino, tail, route)));
+            let tail = tail.map(|tail| self.runtime.spawn(Arc::clone(self).drop_tail(ino, tail, is_thorough)));
             let filled = lease.map(|lease| self.runtime.spawn(Arc::clone(self).drop_filled(ino, written, lease)));
             Ok(Some((sent, [tail, filled])))
         };
@@ -257,7 +264,8 @@ impl Volume {
     /// Delays an error until the kernel no longer shows the data that was lost.
     async fn report(&self, ino: Ino, mut error: impl FnMut(&mut State) -> Result<()>) -> Result<()> {
         self.until(|state| {
-            let is_shown = state.write_errors.contains(ino) && state.kernel(ino, Mirror::is_invalidating);
+            let is_dropping = |mirror: &Mirror| mirror.is_settling() || mirror.is_invalidating();
+            let is_shown = state.write_errors.contains(ino) && state.kernel(ino, is_dropping);
             (!is_shown).then(|| error(state))
         })
         .await

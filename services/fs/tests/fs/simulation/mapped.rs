@@ -341,6 +341,38 @@ fn the_copy_of_a_page_that_a_truncation_holds_back_overwrites_no_store() {
 }
 
 #[test]
+fn a_page_that_arrives_after_its_lease_is_written_if_no_other_host_has_written() {
+    script(false, async |_, one, other| {
+        let kernel = Kernel::attach(one).await?;
+        kernel.access(0, 0, Some(1)).await?;
+        let held_back = kernel.write_back_lock.write().await;
+        let recall = async {
+            other.setattr(kernel.id, &SetAttr { mode: Some(0o600), ..SetAttr::default() }, None, ROOT).await?;
+            drop(held_back);
+            Ok::<_, Errno>(())
+        };
+        futures::try_join!(kernel.write_copy_back(0).map(Ok), recall)?;
+        kernel.msync().await?;
+        assert_eq!(kernel.fs.read(kernel.handle, 0, 1).await?, [1][..]);
+        Ok(())
+    });
+}
+
+/// The front end syncs an `O_DSYNC` write before it replies.
+#[test]
+fn a_synchronous_direct_write_reports_a_failed_flush() {
+    script(false, async |world, one, _| {
+        let kernel = Kernel::attach_with(one, true).await?;
+        kernel.access(0, 0, None).await?;
+        let _sent =
+            kernel.fs.prepare_and_write(kernel.handle, (0, false), &vec![1].into(), Route::Direct, ok(())).await?;
+        world.lock().is_full = true;
+        assert_eq!(kernel.fs.fsync(kernel.handle).await, Err(Errno::ENOSPC));
+        Ok(())
+    });
+}
+
+#[test]
 fn a_store_beyond_a_truncation_stays_lost_when_the_file_grows_again() {
     script(false, async |_, one, other| {
         let (truncating, storing) = (Kernel::attach(one).await?, Kernel::attach(other).await?);

@@ -13,7 +13,7 @@ use std::{
 };
 
 use filesystem::{
-    Attr, Errno, FileKind, FileSystem, Handle, InodeId, Result, SetAttr,
+    Attr, Errno, FileKind, FileSystem, Handle, InodeId, LockKind, Result, SetAttr,
     kernel::{KernelCache, Route, SentSize},
 };
 use futures::{
@@ -72,6 +72,8 @@ struct Inode {
     preempted: BTreeSet<u64>,
     /// Whether a new size zeroes the last page. That is harmful if both hosts change the size at once.
     zeroes_tail: bool,
+    /// A program appends on this host. Its writes wait only for the readers that make requests.
+    has_writer: bool,
     random: SeededRandom,
 }
 
@@ -160,6 +162,7 @@ impl Kernel {
             zeroing: BTreeSet::new(),
             preempted: BTreeSet::new(),
             zeroes_tail: true,
+            has_writer: false,
             random,
         };
         let inode = Arc::new(Mutex::new(inode));
@@ -294,7 +297,7 @@ impl Kernel {
                 drop(page);
                 found.extend(next.lock().await.iter().flatten());
             }
-            None if is_cached => {
+            None if is_cached && !self.inode().has_writer => {
                 drop(page);
                 self.preempt().await;
             }
@@ -367,6 +370,8 @@ async fn scenario(world: &Arc<World>, mut random: SeededRandom, omitted: Option<
     let mut other_random = random.fork();
     let has_other_writer = random.chance(1, 2);
     kernels.iter().for_each(|kernel| kernel.inode().zeroes_tail = !has_other_writer);
+    kernels[0].inode().has_writer = true;
+    kernels[1].inode().has_writer = has_other_writer;
     let write_other = async {
         loop {
             pause(20 + other_random.below(200)).await;
@@ -450,6 +455,33 @@ fn a_read_that_a_reply_from_beyond_the_end_may_have_overtaken_is_repeated() {
         assert_eq!(kernel.splice(0).await, Err(Errno::EINTR));
         assert_eq!(kernel.splice(0).await, Ok(Vec::new()));
         Ok(())
+    });
+}
+
+#[test]
+fn requests_for_the_size_do_not_keep_a_mount_from_passing_on_a_lock() {
+    script(false, async |_, one, other| {
+        let kernel = Kernel::attach(one, SeededRandom::new(Seed(0)), None).await?;
+        kernel.write(true).await?;
+        kernel.splice(0).await?;
+        let lock = create(&kernel.fs, "/lock", 0).await?;
+        kernel.fs.flock(lock, LockKind::Write, 1, false).await?;
+        let poll = async |_| {
+            for _ in 0..1000 {
+                kernel.update_size().await?;
+            }
+            Ok::<_, Errno>(())
+        };
+        let pass_on = async {
+            pause(100).await;
+            kernel.fs.flock(lock, LockKind::Unlock, 1, false).await?;
+            other.flock(create(&other, "/lock", 0).await?, LockKind::Write, 1, true).await
+        };
+        tokio::select! {
+            biased;
+            polled = try_join_all((0..8).map(poll)) => panic!("the lock has waited for the readers: {polled:?}"),
+            passed = pass_on => passed,
+        }
     });
 }
 
