@@ -1,9 +1,16 @@
 //! Which control connections send pings, and how a frozen peer is detected.
 
-use std::{future::pending, net::SocketAddr, time::Duration};
+use std::{
+    fs,
+    future::pending,
+    net::SocketAddr,
+    os::fd::{BorrowedFd, RawFd},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use net::control::{ControlClient, MapStream};
+use nix::sys::socket::{SockaddrIn, getpeername, getsockname, getsockopt, sockopt};
 use tokio::{
     io::copy_bidirectional,
     net::{TcpListener, TcpStream},
@@ -59,6 +66,38 @@ async fn subscribe(client: &ControlClient) -> MapStream {
 /// A request that the test's server never replies to.
 fn held() -> ControlRequest {
     ControlRequest::Farewell { osd: OsdId(1), nonce: BootNonce(1) }
+}
+
+/// This process's descriptors of both ends of the connections to `server`.
+fn sockets_of(server: SocketAddr) -> Vec<RawFd> {
+    let is_end = |descriptor: &RawFd| {
+        let (Ok(own), Ok(peer)) = (getsockname::<SockaddrIn>(*descriptor), getpeername::<SockaddrIn>(*descriptor))
+        else {
+            return false;
+        };
+        [own, peer].map(SocketAddr::from).contains(&server)
+    };
+    let entries = fs::read_dir("/proc/self/fd").expect("a list of descriptors");
+    entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).filter(is_end).collect()
+}
+
+#[test]
+fn the_kernel_watches_both_ends_of_a_connection() {
+    run(async {
+        let running = start(anywhere(), identity("mon.a"));
+        let server = running.server.local_address();
+        let _maps = subscribe(&client(&[server])).await;
+        let sockets = sockets_of(server);
+        assert_eq!(sockets.len(), 2);
+        for descriptor in sockets {
+            // SAFETY: only this thread's runtime can close the socket, and it does not run during the loop.
+            let socket = unsafe { BorrowedFd::borrow_raw(descriptor) };
+            assert_eq!(getsockopt(&socket, sockopt::KeepAlive), Ok(true));
+            assert_eq!(getsockopt(&socket, sockopt::TcpKeepIdle), Ok(1));
+            assert_eq!(getsockopt(&socket, sockopt::TcpKeepInterval), Ok(1));
+            assert_eq!(getsockopt(&socket, sockopt::TcpUserTimeout), Ok(5000));
+        }
+    });
 }
 
 #[test]
