@@ -7,11 +7,7 @@ use client_ops::{Submission, Target};
 use types::{Error, ErrorKind, ObjectName, OmapPage, Result, SnapshotId, XattrMap, limits};
 use wire::{OpFailure, OpSuccess, SnapshotContext, SubOp, SubOpResult};
 
-use crate::{
-    OpBuilder, Pool,
-    operation::extent,
-    submit::{Completion, Terms},
-};
+use crate::{OpBuilder, Pool, operation::extent, submit::Terms};
 
 /// Bytes in one of the reads that a long read is cut into: several are under way before the first is consumed,
 /// and none holds an OSD for long.
@@ -151,24 +147,6 @@ impl Object {
             at = end;
         }
         Ok(bytes.freeze())
-    }
-
-    /// Reads the same bytes as [`Self::read`], as consecutive slices. This saves a copy if the data comes directly from
-    /// the shards of an erasure-coded pool. Each slice keeps the buffer of its shard's whole reply in memory.
-    pub async fn read_slices(&self, range: Range<u64>) -> Result<Vec<Bytes>> {
-        if extent(&range).length > limits::OPERATION_PAYLOAD_BYTES_MAX as u64 {
-            return Ok(vec![self.read(range).await?]);
-        }
-        let submission = self.describe(OpBuilder::new().read(range));
-        self.know_snapshots(&submission).await.map_err(|error| about(error, &self.name))?;
-        match self.pool.submitter().complete(submission).await {
-            Completion::Direct(read) => Ok(read.into_slices()),
-            Completion::Reply(Ok(mut success)) => match success.results.pop() {
-                Some(SubOpResult::Data(data)) => Ok(vec![data]),
-                _ => Err(unexpected(&self.name)),
-            },
-            Completion::Reply(Err(failure)) => Err(about(Error::from(failure), &self.name)),
-        }
     }
 
     /// Reads the whole object atomically.

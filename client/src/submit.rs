@@ -13,7 +13,6 @@ use std::{
 };
 
 use client_ops::{DirectRead, Submission, Target, check_operation};
-use futures::FutureExt;
 use tokio::sync::oneshot;
 use tracing::Instrument;
 use types::{ClientId, PoolId, SnapshotId};
@@ -34,15 +33,6 @@ pub(crate) enum Completion {
     Reply(Outcome),
     /// The caller's task joins the parts, so that the driver's lock is not held during the copy.
     Direct(Box<DirectRead>),
-}
-
-impl Completion {
-    fn into_outcome(self) -> Outcome {
-        match self {
-            Self::Reply(outcome) => outcome,
-            Self::Direct(read) => Ok(read.finish(net::data::concatenate)),
-        }
-    }
 }
 
 /// What every pool and object of a cluster sends its operations through.
@@ -129,27 +119,23 @@ impl Submitter {
 
     /// Carries out one operation.
     pub fn submit(&self, submission: Box<Submission>) -> impl Future<Output = Outcome> + Send + use<'_> {
-        self.complete(submission).map(Completion::into_outcome)
-    }
-
-    /// Like [`Self::submit`], but leaves the parts of a direct read unjoined.
-    pub fn complete(&self, submission: Box<Submission>) -> impl Future<Output = Completion> + Send + use<'_> {
         let Submission { pool, target, ops, .. } = &*submission;
         let span = tracing::debug_span!("operation", %pool, %target, steps = ops.len());
         self.carry_out(submission).instrument(span)
     }
 
-    async fn carry_out(&self, submission: Box<Submission>) -> Completion {
-        let failed = |error| Completion::Reply(Err(OpFailure { error, step: None }));
-        let bytes = match check_operation(&submission.target, &submission.ops) {
-            Ok(bytes) => bytes,
-            Err(error) => return failed(error),
-        };
+    async fn carry_out(&self, submission: Box<Submission>) -> Outcome {
+        let failed = |error| OpFailure { error, step: None };
+        let bytes = check_operation(&submission.target, &submission.ops).map_err(failed)?;
         let (answer, outcome) = oneshot::channel();
         let mut waiting = Waiting { handle: submission.handle, driver: Some(&self.driver) };
         self.driver.submit(Queued { client: self.client, submission, payload_bytes: bytes }, answer);
         let outcome = outcome.await;
         waiting.driver = None;
-        outcome.unwrap_or_else(|_| failed(closed()))
+        match outcome {
+            Ok(Completion::Reply(outcome)) => outcome,
+            Ok(Completion::Direct(read)) => Ok(read.finish(net::data::concatenate)),
+            Err(_) => Err(failed(closed())),
+        }
     }
 }

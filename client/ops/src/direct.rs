@@ -57,17 +57,6 @@ pub struct DirectRead {
 impl DirectRead {
     /// The operation's result. `concatenate` copies the data, so a shell calls this without holding a lock.
     pub fn finish(mut self, concatenate: impl FnOnce(&[Bytes]) -> Bytes) -> OpSuccess {
-        let data = concatenate(&self.take_slices());
-        self.referral.results[self.step] = SubOpResult::Data(data);
-        self.referral
-    }
-
-    /// The data in logical order, as one slice of a shard's reply for each stripe unit.
-    pub fn into_slices(mut self) -> Vec<Bytes> {
-        self.take_slices()
-    }
-
-    fn take_slices(&mut self) -> Vec<Bytes> {
         let unit = u64::from(self.layout.stripe_unit);
         let (mut chunks, mut at) = (Vec::new(), self.range.offset);
         while at < self.range.end() {
@@ -76,7 +65,8 @@ impl DirectRead {
             chunks.push(self.parts[position].split_to(index(length)));
             at += length;
         }
-        chunks
+        self.referral.results[self.step] = SubOpResult::Data(concatenate(&chunks));
+        self.referral
     }
 
     /// The range of a data shard that holds bytes of the read. It may be empty.

@@ -250,18 +250,15 @@ async fn direct_reads_fall_back_to_the_primary_when_a_data_shard_is_killed() -> 
         ensure!(object.read_all().await? == new, "the object has wrong bytes");
         let range = pool.at(snapshot).object("large").read(12_345..8 << 20).await?;
         ensure!(range == old[12_345..], "the snapshot has wrong bytes");
-        let slices = pool.at(snapshot).object("large").read_slices(12_345..8 << 20).await?;
-        ensure!(slices.concat() == range, "the slices have wrong bytes");
-        Ok(slices.len())
+        Ok(())
     };
     // On a busy machine a shard can time out, and then it is avoided for a while.
     let read_directly = async |new: &[u8]| {
         let deadline = tokio::time::Instant::now() + GO_ON_WITHIN;
         loop {
             let before = connection.direct_read_counts().completed;
-            let slices = read_both(new).await?;
-            if connection.direct_read_counts().completed == before + 3 {
-                ensure!(slices == old.len().div_ceil(16 * KIB), "{slices} slices: expected one for each stripe unit");
+            read_both(new).await?;
+            if connection.direct_read_counts().completed == before + 2 {
                 return Ok(());
             }
             ensure!(tokio::time::Instant::now() < deadline, "reads are not direct");
