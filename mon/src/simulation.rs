@@ -365,6 +365,7 @@ fn a_leader_whose_disk_hangs_is_replaced() {
             let (hung, _) = leadership(world)?;
             world.places[hung].disk.delay(600_000);
             let began = Instant::now();
+            let is_replaced = || !world.places[hung].leads() && world.places.iter().any(|place| place.leads());
             let replaced = async {
                 if seed % 2 == 1 {
                     // Followers that restart must not wait for the hung leader either.
@@ -374,14 +375,17 @@ fn a_leader_whose_disk_hangs_is_replaced() {
                         place.start(world);
                     }
                 }
-                while world.places[hung].leads() || !world.places.iter().any(|place| place.leads()) {
+                while !is_replaced() {
                     platform::pause(Duration::from_millis(100)).await;
                 }
             };
             tokio::select! {
                 biased;
                 () = replaced => {}
-                _ = operator.command("log hung") => return Err("the command ended before the election".to_owned()),
+                // The successor may reply between two polls.
+                _ = operator.command("log hung") => if !is_replaced() {
+                    return Err("the command ended before the election".to_owned());
+                },
             }
             let took = began.elapsed();
             if took <= Duration::from_secs(15) { Ok(()) } else { Err(format!("there was no successor for {took:?}")) }
