@@ -18,6 +18,7 @@ use nix::{
     sys::{
         prctl::set_pdeathsig,
         signal::{Signal, kill},
+        wait::{Id, WaitPidFlag, WaitStatus, waitid},
     },
     unistd::Pid,
 };
@@ -47,6 +48,8 @@ pub(crate) const FILE_SYSTEM: [Packaged; 2] =
 const WAIT_MAX: Duration = Duration::from_secs(300);
 /// Between two looks; each costs Ceph's command line about as much.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// The lines of a daemon's log that an error quotes.
+const LOG_LINES: usize = 20;
 
 pub(crate) struct CephCluster {
     folder: PathBuf,
@@ -74,6 +77,12 @@ impl Daemon {
 
     pub fn id(&self) -> u32 {
         self.process.id()
+    }
+
+    /// Leaves the exit status to `drop`, so that the process ID is not reused before.
+    fn has_exited(&self) -> bool {
+        let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+        waitid(Id::Pid(Pid::from_raw(self.id().cast_signed())), flags) != Ok(WaitStatus::StillAlive)
     }
 
     pub fn spawn(name: &str, command: &mut Command) -> Result<Self> {
@@ -164,13 +173,21 @@ impl CephCluster {
     /// Until it has at least so many placement groups, and all are clean.
     pub fn wait_healthy(&self, pgs_min: u64) -> Result<()> {
         wait_until("Ceph is healthy", || {
+            if self.daemons.iter().any(Daemon::has_exited) {
+                return Ok(());
+            }
             let status: Value = serde_json::from_str(&self.run("ceph status --format json")?)?;
             let (pgs, commonest) = (&status["pgmap"]["num_pgs"], &status["pgmap"]["pgs_by_state"][0]);
             let is_clean = commonest["state_name"] == "active+clean" && commonest["count"] == *pgs;
             let is_healthy = status["health"]["status"] == "HEALTH_OK";
             ensure!(is_healthy && is_clean && pgs.as_u64() >= Some(pgs_min), "its status is {status}");
             Ok(())
-        })
+        })?;
+        let Some(Daemon { name, .. }) = self.daemons.iter().find(|daemon| daemon.has_exited()) else { return Ok(()) };
+        // The directory is removed after a failure. A monitor exits if less than 2 % of its file system is free.
+        let log = fs::read_to_string(self.folder.join(format!("{name}.log"))).context("read Ceph's log")?;
+        let last: Vec<&str> = log.lines().skip(log.lines().count().saturating_sub(LOG_LINES)).collect();
+        bail!("Ceph's {name} has exited; its log ends with:\n{}", last.join("\n"))
     }
 
     /// Starts radosgw, with a user.
