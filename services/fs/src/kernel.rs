@@ -152,6 +152,13 @@ impl FileSystem {
         self.leasing(id).map(|volume| volume.note_growth(id.number(), size)).unwrap_or_default()
     }
 
+    /// Records that a file is opened for reads through the page cache.
+    pub fn note_cached_reader(&self, id: InodeId) {
+        if let Some(volume) = self.leasing(id) {
+            volume.note_cached_reader(id.number());
+        }
+    }
+
     /// Records that a reply carries names of a directory.
     pub fn note_names(&self, id: InodeId) -> SentSize {
         self.leasing(id).map(|volume| volume.note_unsent(id.number())).unwrap_or_default()

@@ -36,6 +36,9 @@ impl Requests {
             }
             false => flags & libc::O_APPEND != 0,
         };
+        if !is_direct && flags & libc::O_DIRECT == 0 && flags & libc::O_ACCMODE != libc::O_WRONLY {
+            self.fs.note_cached_reader(id);
+        }
         // Pages that the library does not know of are from an earlier process of the mount.
         let keep = if self.fs.has_cached_pages(id) { OPEN_KEEP_CACHE } else { 0 };
         Ok(body.opened(self.handles.add(id, handle, flags)?, keep | if is_direct { OPEN_DIRECT_IO } else { 0 }).into())

@@ -363,6 +363,11 @@ impl Volume {
                 tracing::debug!(ino, "the names of a locked directory have expired");
             }
         }
+        if cached.may_have_fills {
+            // The notice finds only the reads that a size has overtaken by then.
+            self.lock().mirrors.get_mut(&ino).into_iter().for_each(Mirror::note_late_sizes);
+            self.kernel().await_replies(id).await;
+        }
         if cached.has_pages || cached.may_have_fills {
             let has_skipped = self.drop_pages(ino, 0..FILE_BYTES_MAX).await;
             // A reader compares the size with its page only after it has found the page. A notice that has skipped

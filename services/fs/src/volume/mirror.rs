@@ -67,6 +67,8 @@ pub(super) struct Mirror {
     is_removed_here: bool,
     /// The file was reached by the name of an SQLite WAL index.
     is_wal_index: bool,
+    /// The file was opened for reads through the page cache.
+    has_cached_reader: bool,
     /// No size that the kernel may have is larger.
     size_max: u64,
     /// Counts the events that make the kernel ignore the size in the reply to an earlier read.
@@ -77,6 +79,8 @@ pub(super) struct Mirror {
     has_new_size: bool,
     /// The next invalidation has to find the locked pages of such reads.
     may_have_fills: bool,
+    /// A size was still unsent when an invalidation or a wait for its thread began.
+    has_late_size: bool,
     /// Counts the replies with attributes.
     attribute_replies: u64,
     /// The first replies with attributes whose threads have finished with the pages.
@@ -85,8 +89,8 @@ pub(super) struct Mirror {
     is_settling: bool,
     /// The sizes in replies that the front end has not sent yet; zero for a reply without a size.
     unsent_sizes: Vec<Weak<u64>>,
-    /// The largest size that was sent before that wait, for as long as it lasts.
-    awaited_size: Weak<u64>,
+    /// The largest size that was sent before each such wait, for as long as that wait lasts.
+    awaited_sizes: Vec<Weak<u64>>,
     /// The truncations of this mount whose result the kernel has not applied yet.
     resizes: u32,
     /// The changes of the size that hold back dirty pages and have started, and those that have finished.
@@ -194,6 +198,15 @@ impl Mirror {
         self.is_wal_index
     }
 
+    pub fn note_cached_reader(&mut self) {
+        self.has_cached_reader = true;
+    }
+
+    /// Whether the kernel has pages, or a read may fill some.
+    pub fn uses_pages(&self) -> bool {
+        self.has_cached_reader || self.has_pages || self.has_request(PageUse::Filling)
+    }
+
     /// Records that the kernel may take this size.
     pub fn raise_size(&mut self, size: u64) {
         self.size_max = self.size_max.max(size);
@@ -204,6 +217,18 @@ impl Mirror {
     /// Whether a size was sent that no invalidation has followed. The caller takes care of the reads that it overtook.
     pub fn take_new_size(&mut self) -> bool {
         mem::take(&mut self.has_new_size)
+    }
+
+    /// Records the sizes that a wait for the kernel's threads would miss if it began now.
+    pub fn note_late_sizes(&mut self) {
+        self.has_late_size |= self.unsent_size() > 0;
+    }
+
+    /// Whether a size has missed the last such wait. The caller takes care of the reads that it overtook.
+    pub fn take_late_size(&mut self) -> bool {
+        let had_late_size = mem::take(&mut self.has_late_size);
+        self.note_late_sizes();
+        had_late_size
     }
 
     pub fn expect_fills(&mut self) {
@@ -262,9 +287,9 @@ impl Mirror {
         self.unsent_sizes.iter().filter(is_awaited).cloned().collect()
     }
 
-    /// Ends with the running wait for the threads that have received a size.
-    pub fn awaited_size(&self) -> Weak<u64> {
-        Weak::clone(&self.awaited_size)
+    /// The running waits for the threads that have received a size.
+    pub fn awaited_sizes(&self) -> Vec<Weak<u64>> {
+        self.awaited_sizes.clone()
     }
 
     /// Limits a size so that it exposes no zeros in a tail page that is still being dropped.
@@ -274,14 +299,15 @@ impl Mirror {
 
     /// The largest size that a thread of the kernel may still apply.
     pub fn unapplied_size(&self) -> u64 {
-        self.sent_size.max(self.awaited_size.upgrade().map_or(0, |size| *size))
+        self.awaited_sizes.iter().filter_map(Weak::upgrade).map(|size| *size).fold(self.sent_size, u64::max)
     }
 
     /// Starts a wait for the threads that have received a size. The sizes count as applied once the result is dropped.
     pub fn start_awaiting_sizes(&mut self) -> Arc<u64> {
         let size = Arc::new(self.unapplied_size());
         self.sent_size = self.unsent_size();
-        self.awaited_size = Arc::downgrade(&size);
+        self.awaited_sizes.retain(|size| size.strong_count() > 0);
+        self.awaited_sizes.push(Arc::downgrade(&size));
         size
     }
 
@@ -325,7 +351,7 @@ impl Mirror {
         self.is_resizing() || self.has_request(PageUse::Changing) || self.has_request(PageUse::WritingBack)
     }
 
-    pub fn has_request(&self, usage: PageUse) -> bool {
+    fn has_request(&self, usage: PageUse) -> bool {
         self.requests.values().any(|request| request.1 == usage)
     }
 

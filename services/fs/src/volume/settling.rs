@@ -5,16 +5,10 @@ use std::sync::{Arc, Weak};
 
 use mds_state::{Ino, Inode, protocol::Level};
 
-use super::{
-    Lease, State, Volume,
-    cache::Node,
-    io::Need,
-    mirror::{Mirror, PageUse},
-    sizes::UNSENT_POLL,
-};
+use super::{Lease, State, Volume, cache::Node, io::Need, mirror::Mirror, sizes::UNSENT_POLL};
 use crate::{Result, kernel::SentSize};
 
-pub(super) async fn await_dropped(values: impl IntoIterator<Item = Weak<u64>>) {
+pub(super) async fn await_dropped(values: Vec<Weak<u64>>) {
     for value in values {
         while value.strong_count() > 0 {
             platform::pause(UNSENT_POLL).await;
@@ -32,6 +26,10 @@ impl State {
 impl Volume {
     /// Returns the inode with its lease, if the file is open for reading.
     pub async fn keep_size(self: &Arc<Self>, ino: Ino) -> Result<Option<(Inode, Lease)>> {
+        let keep = |state: &mut State, inode| {
+            state.mirrors.get_mut(&ino).into_iter().for_each(Mirror::note_attribute_reply);
+            Ok(Some((inode, self.hold(state, ino))))
+        };
         {
             let mut state = self.lock();
             if !state.has_readers(ino) {
@@ -40,17 +38,17 @@ impl Volume {
             // The end of a write grant does not concern the size.
             let is_kept = state.keeps_shared(ino) && !state.kernel(ino, Mirror::is_invalidating);
             if let Some(inode) = state.cached(ino).filter(|_| is_kept) {
-                return Ok(Some((inode, self.hold(&mut state, ino))));
+                return keep(&mut state, inode);
             }
         }
         // The MDS would renew a lease that it has not recalled, and each reply would prolong the settling.
         let is_returning = |node: &Node| node.lowering_to.is_some_and(|keep| keep < Level::Shared);
         self.until(|state| (!state.has_readers(ino) || !is_returning(&state.leases[ino])).then_some(())).await;
-        let keep = |state: &mut State, inode| {
-            state.mirrors.get_mut(&ino).into_iter().for_each(Mirror::note_attribute_reply);
-            Ok(Some((inode, self.hold(state, ino))))
-        };
         Box::pin(self.with_lease(ino, None, Need::Read, keep)).await.map(Some)
+    }
+
+    pub fn note_cached_reader(&self, ino: Ino) {
+        self.lock().mirrors.get_mut(&ino).into_iter().for_each(Mirror::note_cached_reader);
     }
 
     /// Records a reply without a size, for [`Self::await_unsent`].
@@ -107,15 +105,10 @@ impl Volume {
     /// Precedes a write that bypasses the page cache. The kernel may have learned the end of the previous write from
     /// attributes, and their thread would zero the new bytes in the last page.
     pub(super) async fn settle_for_write(&self, ino: Ino) {
-        let has_pages = |mirror: &&Mirror| mirror.has_pages() || mirror.has_request(PageUse::Filling);
         let replies = {
             let state = self.lock();
-            state
-                .mirrors
-                .get(&ino)
-                .filter(has_pages)
-                .filter(|_| state.has_readers(ino))
-                .and_then(Mirror::unapplied_replies)
+            let mirror = state.mirrors.get(&ino).filter(|mirror| mirror.uses_pages() && state.has_readers(ino));
+            mirror.and_then(Mirror::unapplied_replies)
         };
         if let Some(replies) = replies {
             self.await_attributes(ino).await;

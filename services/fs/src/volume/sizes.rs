@@ -182,9 +182,9 @@ impl Volume {
             state.outdated_sizes.insert(ino);
         }
         // A range grant ends without an invalidation, so a read that its writes have overtaken may not have arrived.
-        let is_thorough = state.has_readers(ino)
-            && !state.keeps_shared(ino)
-            && state.mirrors.get_mut(&ino).is_some_and(Mirror::take_new_size);
+        let is_returned = !state.keeps_shared(ino);
+        let has_missed = |mirror: &mut Mirror| mirror.take_late_size() | (is_returned && mirror.take_new_size());
+        let is_thorough = state.has_readers(ino) && state.mirrors.get_mut(&ino).is_some_and(has_missed);
         if let Some(applied) = self.await_sent_sizes(state, ino, is_thorough) {
             self.runtime.spawn(applied);
         }
@@ -242,7 +242,7 @@ impl Volume {
     /// Sends the size if the kernel's may be too small, and recalls the writers for that.
     pub async fn update_size(self: &Arc<Self>, ino: Ino) -> Result<()> {
         // A recall does not wait for the threads that have received the size of a closed file.
-        let awaited = self.lock().mirrors.get(&ino).map(Mirror::awaited_size);
+        let awaited = self.lock().mirrors.get(&ino).map(Mirror::awaited_sizes).unwrap_or_default();
         await_dropped(awaited).await;
         if self.lock().outdated_sizes.contains(&ino) {
             self.await_pages(ino).await;

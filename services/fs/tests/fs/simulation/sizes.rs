@@ -154,6 +154,7 @@ impl Kernel {
         let handle = create(&fs, "/f", 0).await?;
         let id = stat(&fs, "/f").await?.id;
         fs.remember(id, FileKind::File);
+        fs.note_cached_reader(id);
         let inode = Inode {
             size: 0,
             version: 0,
