@@ -46,13 +46,16 @@ impl Caller {
         self.field("State:").starts_with('R')
     }
 
-    /// Whether this thread waits for the lock of a page. `None` if it has just been woken, or if this process may not
-    /// see where it waits.
+    /// Whether this thread may be waiting for the lock of a page. `None` if this process may not see where it waits.
     pub fn waits_for_page(&self, thread: u32) -> Option<bool> {
         if !self.field("State:").starts_with('D') {
             return Some(false);
         }
-        let place = fs::read_to_string(format!("/proc/{thread}/wchan")).ok().filter(|place| place != "0")?;
+        let place = fs::read_to_string(format!("/proc/{thread}/wchan")).ok()?;
+        if place == "0" {
+            // The thread is still on a run queue, or this process may not inspect it. The same right guards `fdinfo`.
+            return fs::read_dir(format!("/proc/{thread}/fdinfo")).is_ok().then_some(true);
+        }
         Some(place.contains("folio") || place.contains("page"))
     }
 

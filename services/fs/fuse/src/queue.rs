@@ -68,7 +68,7 @@ impl Queue {
             }
         };
         if timeout(WAIT_MAX, drain).await.is_err() {
-            tracing::debug!(node, "the kernel's queue of requests has not drained");
+            tracing::warn!(node, "the kernel's queue of requests has not drained");
         }
     }
 

@@ -53,10 +53,10 @@ fn search() -> Vec<User> {
     let is_runnable = |&thread: &u32| Caller::read(thread).is_some_and(|caller| caller.is_runnable());
     let user = |process| {
         let threads: Vec<_> = numbers(&format!("/proc/{process}/task")).ok()?.filter(is_runnable).collect();
-        let thread = *threads.first()?;
         // A thread that has ended uses no file. One that this process may not inspect counts as not visible.
-        let descriptors = numbers(&format!("/proc/{thread}/fdinfo")).ok()?.take(DESCRIPTORS_MAX + 1).collect();
-        Some(User { threads, files: open_files(thread, descriptors) })
+        let (thread, descriptors) =
+            threads.iter().find_map(|&thread| Some((thread, numbers(&format!("/proc/{thread}/fdinfo")).ok()?)))?;
+        Some(User { threads, files: open_files(thread, descriptors.take(DESCRIPTORS_MAX + 1).collect()) })
     };
     let processes = numbers("/proc").ok().filter(|_| Caller::is_own_namespace()).into_iter().flatten();
     processes.filter(|&process| process != std::process::id()).filter_map(user).collect()

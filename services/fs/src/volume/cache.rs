@@ -511,8 +511,8 @@ impl Volume {
             return state.send_log();
         }
         if level < Level::Shared {
-            if let Some(mirror) = state.mirrors.get_mut(&ino).filter(|mirror| mirror.has_dropped_pages()) {
-                mirror.set_returned_mtime(
+            if let Some(mirror) = state.mirrors.get_mut(&ino) {
+                mirror.note_returned_lease(
                     node.inode.as_ref().map(|inode| node.written.map_or(inode.mtime, |written| written.mtime)),
                 );
             }

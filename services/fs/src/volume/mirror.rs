@@ -79,6 +79,8 @@ pub(super) struct Mirror {
     has_new_size: bool,
     /// The next invalidation has to find the locked pages of such reads.
     may_have_fills: bool,
+    /// An invalidation has done so, and the lease has not been returned yet.
+    has_sought_fills: bool,
     /// A size was still unsent when an invalidation or a wait for its thread began.
     has_late_size: bool,
     /// Counts the replies with attributes.
@@ -231,8 +233,18 @@ impl Mirror {
         had_late_size
     }
 
+    /// Makes the next invalidation find the reads that a new size has overtaken. It does so once for each lease, because
+    /// the replies to this mount's own changes carry sizes too, and would otherwise keep the lease without limit.
     pub fn expect_fills(&mut self) {
-        self.may_have_fills = true;
+        self.may_have_fills |= !self.has_sought_fills && self.take_new_size();
+    }
+
+    /// Records the return of the shared lease on a file with this modification time.
+    pub fn note_returned_lease(&mut self, mtime: Option<Timestamp>) {
+        self.has_sought_fills = false;
+        if self.has_dropped_pages {
+            self.set_returned_mtime(mtime);
+        }
     }
 
     pub fn note_attribute_reply(&mut self) {
@@ -449,10 +461,6 @@ impl Mirror {
         self.has_pages || self.is_collecting || self.has_request(PageUse::Changing)
     }
 
-    pub fn has_dropped_pages(&self) -> bool {
-        self.has_dropped_pages
-    }
-
     pub fn returned_mtime(&self) -> Option<Timestamp> {
         self.returned_mtime
     }
@@ -503,6 +511,7 @@ impl Mirror {
     pub fn note_stale_pages(&mut self) {
         self.note_pages(true);
         self.is_stale = true;
+        self.set_returned_mtime(None);
     }
 
     pub fn is_stale(&self) -> bool {
@@ -512,6 +521,8 @@ impl Mirror {
     pub fn lose_session(&mut self) {
         self.is_stale = self.has_pages || self.is_invalidating;
         self.split_append_at = None;
+        self.has_sought_fills = false;
+        self.set_returned_mtime(None);
     }
 
     /// Returns `None` if an invalidation is running or none is needed.
@@ -521,7 +532,9 @@ impl Mirror {
         }
         self.is_invalidating = true;
         self.is_collecting = true;
-        self.has_dropped_pages |= self.has_pages;
+        // The modification time of a later lease says nothing about stale pages.
+        self.has_dropped_pages |= self.has_pages && !self.is_stale;
+        self.has_sought_fills |= self.may_have_fills;
         Some(Cached {
             attributes_until: self.attributes_until.take(),
             change_until: self.change_until.take(),

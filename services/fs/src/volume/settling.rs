@@ -72,9 +72,7 @@ impl Volume {
         if mirror.is_settling() || mirror.is_invalidating() || !is_read {
             return mirror.is_settling();
         }
-        if mirror.take_new_size() {
-            mirror.expect_fills();
-        }
+        mirror.expect_fills();
         let Some(replies) = mirror.unapplied_replies() else { return false };
         mirror.set_settling(true);
         self.runtime.spawn(Arc::clone(self).run_settling(ino, replies));

@@ -74,6 +74,8 @@ struct Inode {
     zeroes_tail: bool,
     /// A program appends on this host. Its writes wait only for the readers that make requests.
     has_writer: bool,
+    /// The milliseconds that the front end waits for threads that it cannot see.
+    unseen_wait: Option<u64>,
     random: SeededRandom,
 }
 
@@ -123,7 +125,9 @@ impl KernelCache for Kernel {
     }
 
     fn await_replies(&self, _: InodeId) -> BoxFuture<'static, ()> {
-        self.await_threads(Omitted::Wakeups, |inode| &inode.woken)
+        let unseen_wait = self.inode().unseen_wait;
+        unseen_wait
+            .map_or_else(|| self.await_threads(Omitted::Wakeups, |inode| &inode.woken), |wait| pause(wait).boxed())
     }
 
     fn await_attributes(&self, id: InodeId) -> BoxFuture<'static, ()> {
@@ -164,6 +168,7 @@ impl Kernel {
             preempted: BTreeSet::new(),
             zeroes_tail: true,
             has_writer: false,
+            unseen_wait: None,
             random,
         };
         let inode = Arc::new(Mutex::new(inode));
@@ -482,6 +487,34 @@ fn requests_for_the_size_do_not_keep_a_mount_from_passing_on_a_lock() {
             biased;
             polled = try_join_all((0..8).map(poll)) => panic!("the lock has waited for the readers: {polled:?}"),
             passed = pass_on => passed,
+        }
+    });
+}
+
+#[test]
+fn changes_of_attributes_do_not_keep_another_host_from_writing() {
+    script(false, async |_, one, other| {
+        let kernel = Kernel::attach(one, SeededRandom::new(Seed(0)), None).await?;
+        kernel.write(true).await?;
+        kernel.splice(0).await?;
+        // Each wait lasts until the next reply has been sent.
+        kernel.inode().unseen_wait = Some(400);
+        let change = async {
+            for _ in 0..300 {
+                kernel.set_attributes(None).await?;
+            }
+            Ok::<_, Errno>(())
+        };
+        let write = async {
+            pause(100).await;
+            let file = other.open(kernel.id, READ_WRITE, ROOT).await?;
+            other.write(file, 0, &[2]).await?;
+            other.close(file).await
+        };
+        tokio::select! {
+            biased;
+            changed = change => panic!("the write has waited for the changes: {changed:?}"),
+            written = write => written,
         }
     });
 }
