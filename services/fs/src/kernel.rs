@@ -5,6 +5,7 @@ use std::{any::Any, num::NonZeroU64, ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 use mds_state::{Credentials, Errno, FileKind, protocol::IO_BYTES_MAX};
+use types::Time;
 
 use crate::{
     Attr, FileSystem, Handle, InodeId, Result,
@@ -42,6 +43,10 @@ pub trait KernelCache: Send + Sync + 'static {
     /// expensive, and waits for no request.
     fn await_all_threads(&self, id: InodeId) -> BoxFuture<'static, ()> {
         self.await_replies(id)
+    }
+    /// Waits until the requests that programs are waiting for have arrived, but not for their replies.
+    fn await_requests(&self, _: InodeId) -> BoxFuture<'static, ()> {
+        std::future::ready(()).boxed()
     }
     /// Whether the kernel writes copies of dirty pages back, for which [`Self::drop_pages`] does not wait.
     fn copies_dirty_pages(&self) -> bool {
@@ -224,18 +229,19 @@ impl FileSystem {
         self.lookup_and_keep_size(parent, name, caller).await.map(|(attr, _)| attr)
     }
 
-    /// Combines [`Self::lookup_for_kernel`] and [`Self::keep_size`].
+    /// Acts as [`Self::lookup_for_kernel`], and keeps the size as [`Self::getattr_and_keep_size`] does.
     pub async fn lookup_and_keep_size(
         &self,
         parent: InodeId,
         name: &[u8],
         caller: &Credentials,
     ) -> Result<(Attr, SentSize)> {
+        let arrived = self.now(parent);
         loop {
             let attr = self.lookup(parent, name, caller).await?;
             let Some(volume) = self.leasing(attr.id) else { return Ok((attr, SentSize::default())) };
             volume.await_pages(attr.id.number()).await;
-            let kept = self.keep_size(attr).await?;
+            let kept = self.keep_size(attr, arrived).await?;
             match volume.pin(attr.id.number(), attr.kind).await {
                 Err(Errno::ESTALE) => {}
                 pinned => return pinned.map(|()| kept),
@@ -243,11 +249,21 @@ impl FileSystem {
         }
     }
 
-    /// Renews the attributes of a file that is open for reading, and keeps its lease for the reply that carries them.
-    /// The caller must not wait for anything before it drops the result.
-    pub async fn keep_size(&self, attr: Attr) -> Result<(Attr, SentSize)> {
+    /// Acts as [`Self::getattr_for_kernel`]. If a file is open for reading, it also keeps the lease for the reply. The
+    /// caller must then not wait for anything before it drops the result.
+    pub async fn getattr_and_keep_size(&self, id: InodeId) -> Result<(Attr, SentSize)> {
+        let arrived = self.now(id);
+        self.keep_size(self.getattr_for_kernel(id).await?, arrived).await
+    }
+
+    /// The time by the clock of an inode's volume. A volume that is not in use yet has no earlier events.
+    fn now(&self, id: InodeId) -> Time {
+        self.leasing(id).map_or(Time::ZERO, |volume| volume.now())
+    }
+
+    async fn keep_size(&self, attr: Attr, arrived: Time) -> Result<(Attr, SentSize)> {
         let kept = match self.leasing(attr.id).filter(|_| attr.kind == FileKind::File) {
-            Some(volume) => volume.keep_size(attr.id.number()).await?,
+            Some(volume) => volume.keep_size(attr.id.number(), arrived).await?,
             None => None,
         };
         Ok(match kept {

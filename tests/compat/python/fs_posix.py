@@ -664,6 +664,25 @@ class TwoMounts(Case):
         writer = self.open(self.a / "file", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
         together((change,), *[(read, self.open(self.b / "file")) for _ in range(4)])
 
+    def test_a_reader_gets_each_append_that_has_returned_while_the_next_ones_run(self) -> None:
+        def append() -> None:
+            try:
+                for _ in range(40):
+                    returned.append(os.write(writer, b"x" * 1000))
+            finally:
+                done.set()
+
+        def read(fd: int) -> None:
+            while not done.is_set():
+                size = sum(returned)
+                self.assertEqual(os.pread(fd, 1000, size - 1000), b"x" * 1000)
+
+        done = threading.Event()
+        writer = self.open(self.a / "file", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+        readers = [(read, self.open(self.b / "file")) for _ in range(2)]
+        returned = [os.write(writer, b"x" * 1000)]
+        together((append,), *readers)
+
     def test_appends_of_a_mebibyte_stay_whole(self):
         def append(side, letter):
             fd = self.open(side / "log", os.O_WRONLY | os.O_CREAT | os.O_APPEND)

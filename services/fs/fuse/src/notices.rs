@@ -133,6 +133,12 @@ impl KernelCache for Notices {
         .boxed()
     }
 
+    fn await_requests(&self, id: InodeId) -> BoxFuture<'static, ()> {
+        let queue = Arc::clone(&self.queue);
+        let node = self.nodes.live(id);
+        async move { queue.await_foreground_requests(node).await }.boxed()
+    }
+
     /// Linux does so before 6.16. `NOTIFY_PRUNE` is the oldest sign of a later kernel that the mount uses.
     fn copies_dirty_pages(&self) -> bool {
         !self.can_prune

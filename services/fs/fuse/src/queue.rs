@@ -72,6 +72,13 @@ impl Queue {
         }
     }
 
+    /// Acts as [`Self::await_requests`], but not for readahead and write-backs beyond the kernel's limit.
+    pub async fn await_foreground_requests(&self, node: u64) {
+        if timeout(WAIT_MAX, self.pass_marker(node)).await.is_err() {
+            tracing::warn!(node, "the kernel's queued requests have not arrived in time");
+        }
+    }
+
     /// The kernel queues its response to a retrieval of no bytes behind its other requests.
     async fn pass_marker(&self, node: u64) {
         let number = self.sent_marker.fetch_add(1, SeqCst) + 1;

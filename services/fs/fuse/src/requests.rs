@@ -92,11 +92,10 @@ impl Requests {
                 Ok(body.with_size(kept.unwrap_or_default()).into())
             }
             Call::GetAttr => {
-                let mut attr = fs.getattr_for_kernel(id).await?;
+                let (mut attr, kept) = fs.getattr_and_keep_size(id).await?;
                 if attr.kind == FileKind::Directory && self.moves.follow_parent(fs, id).await? {
                     attr = fs.getattr(id).await?;
                 }
-                let (attr, kept) = fs.keep_size(attr).await?;
                 self.note_wakeup(&attr, header.thread);
                 let inode = self.describe(node, attr, Some(FileSystem::cache_attributes))?;
                 Ok(replies::attributes(&inode).with_size(kept).into())

@@ -377,6 +377,10 @@ impl Volume {
                 self.await_copied_pages(ino).await;
             }
         }
+        if self.lock().has_readers(ino) {
+            // A request for the size that the notices have overtaken must arrive before the invalidation ends.
+            self.kernel().await_requests(id).await;
+        }
         let finish = |state: &mut State| {
             let mirror = state.mirrors.get_mut(&ino).expect("a mirror outlives its invalidation");
             mirror.finished_write_backs()?;
@@ -386,7 +390,7 @@ impl Volume {
                 mirror.set_returned_mtime(None);
                 return Some(false);
             }
-            mirror.finish_invalidation();
+            mirror.finish_invalidation(self.backend.now());
             if mirror.is_stale() {
                 self.invalidate(state, ino);
             } else if !mirror.is_referenced() && mirror.is_empty(self.backend.now()) {

@@ -122,6 +122,8 @@ pub(super) struct Mirror {
     is_collecting: bool,
     /// Counts the finished invalidations.
     invalidations: u32,
+    /// When the last one finished.
+    invalidated_at: Option<Time>,
     /// What the running invalidation has collected.
     stores: Stores,
     recalled_at: Option<Time>,
@@ -546,10 +548,16 @@ impl Mirror {
         })
     }
 
-    pub fn finish_invalidation(&mut self) {
+    /// Whether an invalidation has overtaken a request that arrived at this time. The kernel then ignores its reply.
+    pub fn has_overtaken(&self, arrived: Time) -> bool {
+        self.invalidated_at >= Some(arrived)
+    }
+
+    pub fn finish_invalidation(&mut self, now: Time) {
         assert!(mem::take(&mut self.is_invalidating), "one invalidation of an inode runs at a time");
         assert!(self.stores.is_empty(), "an invalidation ends after its stores are buffered");
         self.invalidations = self.invalidations.wrapping_add(1);
+        self.invalidated_at = Some(now);
         self.names.clear();
         self.size_events += 1;
         self.zeros_from = None;

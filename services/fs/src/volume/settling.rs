@@ -4,6 +4,7 @@
 use std::sync::{Arc, Weak};
 
 use mds_state::{Ino, Inode, protocol::Level};
+use types::Time;
 
 use super::{Lease, State, Volume, cache::Node, io::Need, mirror::Mirror, sizes::UNSENT_POLL};
 use crate::{Result, kernel::SentSize};
@@ -24,8 +25,21 @@ impl State {
 }
 
 impl Volume {
-    /// Returns the inode with its lease, if the file is open for reading.
-    pub async fn keep_size(self: &Arc<Self>, ino: Ino) -> Result<Option<(Inode, Lease)>> {
+    pub fn now(&self) -> Time {
+        self.backend.now()
+    }
+
+    /// Returns the inode with its lease for the reply to a request, if the file is open for reading.
+    pub async fn keep_size(self: &Arc<Self>, ino: Ino, arrived: Time) -> Result<Option<(Inode, Lease)>> {
+        let Some((inode, lease)) = self.lease_for_readers(ino).await? else { return Ok(None) };
+        // The caller would go on with the old size, because the kernel ignores the reply.
+        if self.lock().kernel(ino, |mirror| mirror.has_overtaken(arrived)) {
+            Box::pin(self.raise_size(ino, &lease, false)).await;
+        }
+        Ok(Some((inode, lease)))
+    }
+
+    async fn lease_for_readers(self: &Arc<Self>, ino: Ino) -> Result<Option<(Inode, Lease)>> {
         let keep = |state: &mut State, inode| {
             state.mirrors.get_mut(&ino).into_iter().for_each(Mirror::note_attribute_reply);
             Ok(Some((inode, self.hold(state, ino))))

@@ -212,10 +212,16 @@ impl Volume {
 
     /// Sends the size if the kernel's may be too small. A caller that has locked the last page sets `locks_end`.
     pub(super) async fn send_size(self: &Arc<Self>, ino: Ino, lease: &Lease, locks_end: bool) {
+        if self.lock().outdated_sizes.contains(&ino) {
+            self.raise_size(ino, lease, locks_end).await;
+        }
+    }
+
+    /// Sends the size in a notice, which the kernel applies unless its own size is larger.
+    pub(super) async fn raise_size(self: &Arc<Self>, ino: Ino, lease: &Lease, locks_end: bool) {
         let (size, kept) = {
             let mut state = self.lock();
-            let size = state.outdated_sizes.contains(&ino).then(|| state.settled_size(ino)).flatten();
-            let Some(size) = size else { return };
+            let Some(size) = state.settled_size(ino) else { return };
             let sent = state.mirrors.get_mut(&ino).filter(|_| size > 0).map(|mirror| mirror.note_sent_size(size));
             (size, (sent, self.hold(&mut state, ino)))
         };

@@ -255,8 +255,7 @@ impl Kernel {
     /// The request that precedes a `read`.
     async fn update_size(&self) -> Result<()> {
         let version = self.inode().version;
-        let attr = self.fs.getattr_for_kernel(self.id).await?;
-        let (attr, kept) = self.fs.keep_size(attr).await?;
+        let (attr, kept) = self.fs.getattr_and_keep_size(self.id).await?;
         self.fs.cache_attributes(&attr);
         let (size, sent) = self.describe(attr).await;
         self.wake((sent, kept)).await;
@@ -488,6 +487,41 @@ fn requests_for_the_size_do_not_keep_a_mount_from_passing_on_a_lock() {
             polled = try_join_all((0..8).map(poll)) => panic!("the lock has waited for the readers: {polled:?}"),
             passed = pass_on => passed,
         }
+    });
+}
+
+/// The next append recalls the lease while the request for the size waits, so the kernel ignores many replies.
+#[test]
+fn a_request_for_the_size_gives_the_kernel_all_appends_that_have_returned() {
+    for_each_seed_in_parallel(0..count(10, 1000), |seed| {
+        let scenario = async |world: &Arc<World>, mut random: SeededRandom| {
+            world.start_mds();
+            let reader = Kernel::attach(mount(world, 0, false).await, random.fork(), None).await.unwrap();
+            let writer = Kernel::attach(mount(world, 1, false).await, random.fork(), None).await.unwrap();
+            let append = async {
+                for _ in 0..30 {
+                    writer.write(true).await.map_err(|errno| errno.to_string())?;
+                }
+                Ok(())
+            };
+            let poll = async |_| {
+                loop {
+                    let returned = writer.inode().size;
+                    reader.update_size().await.map_err(|errno| errno.to_string())?;
+                    let size = reader.inode().size;
+                    if size < returned {
+                        return Verdict::<()>::Err(format!("the kernel has {size} of {returned} bytes"));
+                    }
+                    pause(1).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                polled = try_join_all((0..2).map(poll)) => polled.map(drop),
+                appended = append => appended,
+            }
+        };
+        run(seed, None, scenario).unwrap_or_else(|violation| panic!("{violation}"));
     });
 }
 
