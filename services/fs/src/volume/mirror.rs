@@ -71,6 +71,8 @@ pub(super) struct Mirror {
     has_cached_reader: bool,
     /// No size that the kernel may have is larger.
     size_max: u64,
+    /// No size that the kernel may have is smaller.
+    size_min: u64,
     /// Counts the events that make the kernel ignore the size in the reply to an earlier read.
     size_events: u64,
     /// The largest size that was sent since the last wait for the kernel's threads began.
@@ -272,6 +274,7 @@ impl Mirror {
 
     /// Records a size that a thread of the kernel applies some time after the result has been dropped.
     pub fn note_sent_size(&mut self, size: u64) -> SentSize {
+        self.size_min = self.size_min.min(size);
         self.raise_size(size);
         self.note_unapplied(size)
     }
@@ -328,12 +331,23 @@ impl Mirror {
     /// Records that the kernel certainly takes this size if its own is larger, and that no earlier reply raises it.
     pub fn lower_size(&mut self, size: u64) {
         self.size_max = self.size_max.min(size);
+        self.size_min = self.size_min.min(size);
         self.sent_size = self.sent_size.min(size);
     }
 
     /// Whether the kernel's size may be larger than `size`.
     pub fn may_exceed(&self, size: u64) -> bool {
         self.size_max > size
+    }
+
+    /// Whether the kernel's size may be smaller than `size`.
+    pub fn may_lack(&self, size: u64) -> bool {
+        self.size_min < size
+    }
+
+    /// Records that a notice has raised the kernel's size to at least `size`, which is still the size of the file.
+    pub fn note_raised_size(&mut self, size: u64) {
+        self.size_min = size;
     }
 
     pub fn size_events(&self) -> u64 {

@@ -32,8 +32,8 @@ impl Volume {
     /// Returns the inode with its lease for the reply to a request, if the file is open for reading.
     pub async fn keep_size(self: &Arc<Self>, ino: Ino, arrived: Time) -> Result<Option<(Inode, Lease)>> {
         let Some((inode, lease)) = self.lease_for_readers(ino).await? else { return Ok(None) };
-        // The caller would go on with the old size, because the kernel ignores the reply.
-        if self.lock().kernel(ino, |mirror| mirror.has_overtaken(arrived)) {
+        // The kernel ignores an overtaken reply. A needless notice would overtake the reads that lower its size.
+        if self.lock().kernel(ino, |mirror| mirror.has_overtaken(arrived) && mirror.may_lack(inode.size)) {
             Box::pin(self.raise_size(ino, &lease, false)).await;
         }
         Ok(Some((inode, lease)))

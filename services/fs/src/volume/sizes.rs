@@ -225,6 +225,7 @@ impl Volume {
             let sent = state.mirrors.get_mut(&ino).filter(|_| size > 0).map(|mirror| mirror.note_sent_size(size));
             (size, (sent, self.hold(&mut state, ino)))
         };
+        let mut is_raised = false;
         if let Some(size) = NonZeroU64::new(size) {
             let notice = timeout(NOTICE_MAX, self.kernel().raise_size(self.root.sibling(ino), size));
             // The notice keeps the lease, because it may only be late. It must not raise the size after a truncation.
@@ -233,7 +234,8 @@ impl Volume {
                 drop(kept);
                 is_finished
             });
-            if !matches!(timeout(if locks_end { PATIENCE } else { NOTICE_MAX }, sending).await, Ok(Ok(true))) {
+            is_raised = matches!(timeout(if locks_end { PATIENCE } else { NOTICE_MAX }, sending).await, Ok(Ok(true)));
+            if !is_raised {
                 tracing::debug!(ino, "the notice of a size waits for the last page");
             }
         } else {
@@ -242,6 +244,9 @@ impl Volume {
         let mut state = self.lock();
         if state.session.generation() == lease.generation {
             state.outdated_sizes.remove(&ino);
+            if is_raised && state.settled_size(ino) == Some(size) {
+                state.mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.note_raised_size(size));
+            }
         }
     }
 
