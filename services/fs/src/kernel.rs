@@ -4,7 +4,7 @@ use std::{any::Any, num::NonZeroU64, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mds_state::{Credentials, Errno, FileKind, protocol::IO_BYTES_MAX};
+use mds_state::{Credentials, Errno, FileKind, Inode, protocol::IO_BYTES_MAX};
 use types::Time;
 
 use crate::{
@@ -308,6 +308,11 @@ impl FileSystem {
         if let Some(volume) = self.leasing(from.0) {
             volume.move_cached_names((from.0.number(), from.1), (to.0.number(), to.1), is_exchange).await;
         }
+    }
+
+    /// Returns an inode with its current owner, mode and ACL, without disturbing the writers of other ranges.
+    pub async fn peek_for_kernel(&self, id: InodeId) -> Result<Inode> {
+        self.peek(id).await
     }
 
     /// Returns the mode without disturbing the writers of other ranges.

@@ -683,6 +683,33 @@ class TwoMounts(Case):
         returned = [os.write(writer, b"x" * 1000)]
         together((append,), *readers)
 
+    def test_a_former_owner_cannot_change_a_file_through_its_descriptor(self) -> None:
+        (self.a / "file").write_bytes(b"x")
+        os.chown(self.a / "file", 1000, 0)
+        fd = self.open(self.b / "file", os.O_RDONLY)
+        os.chown(self.a / "file", 0, 0)
+        with user(1000):
+            self.fails(errno.EPERM, os.fchmod, fd, 0o666)
+            self.fails(errno.EPERM, os.fchown, fd, 1000, 1000)
+            self.fails(errno.EPERM, os.utime, fd, (1, 1))
+            self.fails(errno.EPERM, os.setxattr, fd, "system.posix_acl_access", acl(6, 6, 4, 6, 4))
+
+    def test_a_revoked_permission_holds_while_the_other_mount_keeps_appending(self) -> None:
+        append = "import os\nwhile True: os.write(1, b'x' * 1000)"
+        writer = self.open(self.a / "file", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+        self.open(self.b / "file", os.O_RDONLY)
+        with subprocess.Popen([sys.executable, "-c", append], stdout=writer) as appender:
+            try:
+                eventually(lambda: os.fstat(writer).st_size > 0)
+                for _ in range(5):
+                    os.fchmod(writer, 0o644)
+                    os.stat(self.b / "file")
+                    os.fchmod(writer, 0o600)
+                    with user(1000):
+                        self.fails(errno.EACCES, self.open, self.b / "file", os.O_RDONLY)
+            finally:
+                appender.kill()
+
     def test_appends_of_a_mebibyte_stay_whole(self):
         def append(side, letter):
             fd = self.open(side / "log", os.O_WRONLY | os.O_CREAT | os.O_APPEND)

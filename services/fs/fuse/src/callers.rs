@@ -59,6 +59,11 @@ impl Caller {
         Some(place.contains("folio") || place.contains("page"))
     }
 
+    /// Whether the thread has no effective capability.
+    pub fn is_unprivileged(&self) -> bool {
+        self.mask("CapEff:") == 0
+    }
+
     pub fn is_zombie(&self) -> bool {
         self.field("State:").starts_with('Z')
     }

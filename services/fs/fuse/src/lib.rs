@@ -17,6 +17,7 @@ mod moves;
 mod nodes;
 mod notices;
 mod options;
+mod permissions;
 #[doc(hidden)]
 pub mod protocol;
 mod queue;

@@ -22,6 +22,7 @@ use crate::{
     moves::Moves,
     nodes::Nodes,
     notices::Notices,
+    permissions,
     protocol::{Call, Header, feature},
     replies::{self, Body, Described},
     standby::Connection,
@@ -78,6 +79,7 @@ impl Requests {
     pub async fn serve(&self, header: Header, call: Call, interrupt: &CancellationToken) -> Result<Bytes> {
         let (fs, node, caller) = (&self.fs, header.node, &Credentials::checked(header.uid, header.gid));
         let id = self.nodes.inode(node)?;
+        permissions::recheck(fs, id, &header, &call).await?;
         let created =
             |name: &[u8], attr: Attr| self.created((node, id), Some(name), attr, header.thread).map(Bytes::from);
         match call {
