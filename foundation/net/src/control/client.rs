@@ -299,7 +299,7 @@ impl ControlClient {
             if **known == *next {
                 return false;
             }
-            // Whoever answered last goes on being asked.
+            // The server that replied last stays preferred.
             let preferred = known.get(self.inner.preferred.load(Ordering::Relaxed) % known.len().max(1));
             let index = preferred.and_then(|address| next.iter().position(|other| other == address)).unwrap_or(0);
             self.inner.preferred.store(index, Ordering::Relaxed);
