@@ -85,7 +85,7 @@ fn install_peers(root: &Path) -> Result<PathBuf> {
 
 /// Runs `./dev package`, which prints the tarball's path last, and replaces `directory` with the tarball's contents.
 fn unpack_package(root: &Path, directory: &Path) -> Result<PathBuf> {
-    let output = Command::new(root.join("dev")).arg("package").stderr(std::io::stderr()).output()?;
+    let output = steps::builder_command(root.join("dev")).arg("package").stderr(std::io::stderr()).output()?;
     ensure!(output.status.success(), "`./dev package` failed");
     let paths = String::from_utf8(output.stdout)?;
     let tarball = paths.lines().last().context("`./dev package` printed no path")?;

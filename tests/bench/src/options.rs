@@ -141,6 +141,10 @@ impl Options {
         self.rounds.unwrap_or(if self.quick { 1 } else { self.command().rounds })
     }
 
+    pub fn prints_json(&self) -> bool {
+        self.json.as_ref().is_some_and(|file| file.as_os_str() == STANDARD_OUTPUT)
+    }
+
     pub fn has_layer(&self, layer: &str) -> bool {
         self.layers.iter().any(|named| named == layer)
     }

@@ -7,7 +7,7 @@ use tests_daemons::{OwnNetwork, again_in_own_network};
 
 use crate::{
     figures::{Figure, Figures},
-    options::{Options, STANDARD_OUTPUT},
+    options::Options,
     program::{Packaged, check_installed},
     report::Report,
     system::System,
@@ -160,6 +160,10 @@ pub(crate) fn run(suites: &[Suite], options: &Options) -> Result<Option<Report>>
     selected.iter().flat_map(|(suite, _)| (suite.needs)(options)).try_for_each(check_installed)?;
     let mut whole = Report::default();
     for (suite, groups) in selected {
+        // A suite that fails must not cost the results of the earlier ones.
+        if !whole.rows.is_empty() && !options.prints_json() {
+            whole.write(options)?;
+        }
         let systems = (suite.setup)(options)?;
         let mut report = Report::default();
         groups.iter().try_for_each(|group| group.run(&systems, options, &mut report))?;
@@ -171,7 +175,7 @@ pub(crate) fn run(suites: &[Suite], options: &Options) -> Result<Option<Report>>
 
 /// Prints text unless the standard output is for JSON.
 pub(crate) fn print(options: &Options, text: &str) {
-    if options.json.as_ref().is_none_or(|file| file.as_os_str() != STANDARD_OUTPUT) {
+    if !options.prints_json() {
         println!("{text}");
     }
 }
