@@ -1,7 +1,10 @@
 //! `./dev nightly`: runs the checks that take hours, each as a call of `./dev`, and records their outcomes.
 //!
 //! `catalog` has the steps, and `record` decides which are left. This module keeps the record and one log per step in
-//! `target/nightly/`. The record is replaced atomically before and after each step, so a crash loses only that step.
+//! `target/nightly/`. The record is replaced atomically before, during and after each step.
+//!
+//! `xtask/run-test` creates a file in `passed/STEP/` for each test that passes, and does not repeat such a test. A step
+//! keeps these files only if it resumes an attempt of the record, so they count only for one revision and night.
 
 mod catalog;
 mod record;
@@ -15,13 +18,16 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, builder::PossibleValuesParser};
 use platform::durable::Replacement;
 
 use crate::steps;
 use catalog::{Call, Night, STEPS, Step};
 use record::{Outcome, Record};
+
+/// The variable that names the directory in which `xtask/run-test` marks the tests that have passed.
+const PASSED_VARIABLE: &str = "IKA_PASSED";
 
 /// These variables would narrow a step, or make it test another program.
 const NARROWING_VARIABLES: [&str; 4] = ["IKA_SEED", "IKA_SEEDS", "IKA_SITUATIONS", "IKA_PROGRAM"];
@@ -34,7 +40,7 @@ pub(crate) struct Options {
     /// List the steps with their outcomes and commands, and run nothing
     #[arg(long)]
     list: bool,
-    /// Discard the recorded outcomes of the steps first
+    /// Discard the recorded outcomes of the steps and of their tests first
     #[arg(long, conflicts_with = "list")]
     again: bool,
 }
@@ -84,36 +90,59 @@ impl Runner<'_> {
     }
 
     fn run_step(&self, record: &mut Record, step: &Step, night: Night, lock: &File) -> Result<()> {
-        record.start(step, night);
+        if record.unfinished(step).is_none() {
+            self.forget_passed_tests(step)?;
+        }
+        let earlier_seconds = record.start(step, night);
         self.save(record)?;
         let call = step.call(night, self.threads);
         eprintln!("dev: nightly step {}: {call}", step.name);
         let begun = steps::now();
-        let status = self.call_with_log(&call, &self.log_path(step), lock)?;
+        let seconds = || earlier_seconds + begun.elapsed().as_secs();
+        let mut saved_seconds = earlier_seconds;
+        // An interruption usually ends this process too, so the time is saved while the step runs.
+        let status = self.call_with_log(step, &call, lock, || {
+            if seconds() < saved_seconds + 60 {
+                return Ok(());
+            }
+            saved_seconds = seconds();
+            record.update(step, Outcome::Interrupted, saved_seconds);
+            self.save(record)
+        })?;
         let revision = steps::revision(self.root)?;
-        ensure!(
-            revision == record.revision(),
-            "the checkout changed from {} to {revision} during the step {}, so its outcome is not recorded",
-            record.revision(),
-            step.name
-        );
+        if revision != record.revision() {
+            self.forget_passed_tests(step)?;
+            bail!(
+                "the checkout changed from {} to {revision} during the step {}, so its outcome is not recorded",
+                record.revision(),
+                step.name
+            );
+        }
         let outcome = match status.code() {
             Some(0) => Outcome::Passed,
             Some(_) => Outcome::Failed,
             None => Outcome::Interrupted,
         };
-        record.finish(step, outcome, begun.elapsed().as_secs());
+        record.update(step, outcome, seconds());
         self.save(record)
     }
 
     /// Runs `./dev`, and copies its output to the log and to standard output.
-    fn call_with_log(&self, call: &Call, path: &Path, lock: &File) -> Result<ExitStatus> {
-        let mut log = File::create(path).with_context(|| format!("create {}", path.display()))?;
+    fn call_with_log(
+        &self,
+        step: &Step,
+        call: &Call,
+        lock: &File,
+        mut after_line: impl FnMut() -> Result<()>,
+    ) -> Result<ExitStatus> {
+        let (path, passed) = (self.log_path(step), self.passed_path(step));
+        fs::create_dir_all(&passed).with_context(|| format!("create {}", passed.display()))?;
+        let mut log = File::create(&path).with_context(|| format!("create {}", path.display()))?;
         let mut write = |line: &str| writeln!(log, "{line}").with_context(|| format!("write {}", path.display()));
         write(&call.to_string())?;
         let (reader, writer) = pipe().context("create a pipe")?;
         let mut command = steps::builder_command(self.root.join("dev"));
-        set_environment(command.args(&call.arguments).current_dir(self.root), call);
+        set_environment(command.args(&call.arguments).current_dir(self.root).env(PASSED_VARIABLE, passed), call);
         // A step that outlives this process keeps the lock, so the next run does not start beside it.
         command.stdin(lock.try_clone().context("share the lock")?);
         command.stdout(writer.try_clone().context("share a pipe")?).stderr(writer);
@@ -125,6 +154,7 @@ impl Runner<'_> {
             let line = String::from_utf8_lossy(&line);
             println!("{line}");
             write(&line)?;
+            after_line()?;
         }
         child.wait().context("wait for ./dev")
     }
@@ -152,6 +182,18 @@ impl Runner<'_> {
 
     fn log_path(&self, step: &Step) -> PathBuf {
         self.directory.join(format!("{}.log", step.name))
+    }
+
+    fn passed_path(&self, step: &Step) -> PathBuf {
+        self.directory.join("passed").join(step.name)
+    }
+
+    fn forget_passed_tests(&self, step: &Step) -> Result<()> {
+        let path = self.passed_path(step);
+        match fs::remove_dir_all(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            removed => removed.with_context(|| format!("remove {}", path.display())),
+        }
     }
 
     fn lock(&self) -> Result<File> {
@@ -211,6 +253,16 @@ echo "${!#} CI=$CI" >>target/calls
 [[ ! -f target/${!#} ]] || . "target/${!#}"
 "#;
 
+    /// A step with the tests `a` and `b`. A test notes its name, and fails if `target/NAME-fails` exists.
+    const TWO_TESTS: &str = r#"
+export IKA_SKIPS=target/skips
+status=0
+for name in a b; do
+    bash target/run-test sh -c 'printf "$1 " >>target/tests; test ! -f "target/$1-fails"' --exact $name || status=1
+done
+exit $status
+"#;
+
     /// A repository with that `./dev`.
     struct Checkout(TempDir);
 
@@ -235,13 +287,26 @@ echo "${!#} CI=$CI" >>target/calls
             fs::read_to_string(self.0.path().join(path)).unwrap()
         }
 
+        fn runner(&self, night: u64) -> Runner<'_> {
+            let root = self.0.path();
+            Runner { root, directory: root.join("target/nightly"), tonight: Night(night), threads: 1 }
+        }
+
+        /// Runs a step with seeds as `prelude` and [`TWO_TESTS`]. Returns the tests that ran, and the outcome.
+        fn run_tests(&self, prelude: &str, night: u64, again: bool) -> String {
+            self.write("target/run-test", include_str!("../run-test"));
+            self.write("target/--test=simulation", &format!("{prelude}{TWO_TESTS}"));
+            self.write("target/tests", "");
+            let options = Options { steps: vec!["seeds-profiles".to_owned()], list: false, again };
+            let outcome = if self.runner(night).run(&options).is_ok() { "passed" } else { "failed" };
+            self.read("target/tests") + outcome
+        }
+
         /// Runs three steps. Returns the error, if any, and the services of the steps that ran.
         fn run(&self) -> (String, String) {
             self.write("target/calls", "");
-            let root = self.0.path();
-            let runner = Runner { root, directory: root.join("target/nightly"), tonight: Night(7), threads: 1 };
             let steps = ["planted-block", "planted-index", "planted-fs"].map(str::to_owned).to_vec();
-            let error = runner.run(&Options { steps, list: false, again: false }).err();
+            let error = self.runner(7).run(&Options { steps, list: false, again: false }).err();
             let calls = self.read("target/calls").replace(" CI=true\n", " ");
             (error.map(|error| error.to_string()).unwrap_or_default(), calls.trim_end().to_owned())
         }
@@ -266,6 +331,28 @@ echo "${!#} CI=$CI" >>target/calls
         checkout.write("target/index", "");
         assert_eq!(checkout.run(), (String::new(), "block index".into()));
         assert_eq!(checkout.run(), (String::new(), String::new()));
+    }
+
+    #[test]
+    fn a_step_repeats_only_the_tests_that_have_not_passed_at_its_revision_and_night() {
+        let checkout = Checkout::new();
+        assert_eq!(checkout.run_tests("touch target/b-fails", 7, false), "a b failed");
+        assert_eq!(checkout.run_tests("", 7, false), "b failed");
+        assert_eq!(checkout.read("target/skips"), "sh a\tpassed earlier\n");
+        assert_eq!(checkout.run_tests("", 7, true), "a b failed");
+        checkout.write("new", "");
+        assert_eq!(checkout.run_tests("", 7, false), "a b failed");
+        assert_eq!(checkout.run_tests("rm target/b-fails", 7, false), "b passed");
+        assert_eq!(checkout.run_tests("", 8, false), "a b passed");
+    }
+
+    #[test]
+    fn a_test_is_repeated_if_it_may_have_been_skipped_or_have_tested_another_revision() {
+        let checkout = Checkout::new();
+        assert_eq!(checkout.run_tests("touch target/b-fails; unset CI", 7, false), "a b failed");
+        assert_eq!(checkout.run_tests("touch new", 7, false), "a b failed");
+        fs::remove_file(checkout.0.path().join("new")).unwrap();
+        assert_eq!(checkout.run_tests("", 7, false), "a b failed");
     }
 
     #[test]

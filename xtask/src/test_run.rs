@@ -3,7 +3,7 @@
 mod durations;
 
 use std::{
-    fmt,
+    env, fmt,
     fs::{self, File},
     io::{BufRead, BufReader, ErrorKind, Write, pipe},
     path::{Path, PathBuf},
@@ -26,6 +26,12 @@ const PROGRAM_VARIABLE: &str = "IKA_PROGRAM";
 
 /// The variable that names the file to which `tests_kit::skip` appends.
 const SKIPS_VARIABLE: &str = "IKA_SKIPS";
+
+/// The reason with which `xtask/run-test` appends a test to that file if a resumed nightly step does not repeat it.
+const PASSED_EARLIER: &str = "passed earlier";
+
+/// The variable in which `./dev` names packages that the build optimizes although `Cargo.toml` does not.
+const OPTIMIZE_VARIABLE: &str = "IKA_OPTIMIZE";
 
 /// The test binaries of `tests/` that start real processes.
 const WITH_PROCESSES: [&str; 3] = ["processes", "clusters", "clients"];
@@ -89,7 +95,7 @@ pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option
     prepare(root, tier, &selection)?;
     if arguments.is_empty() {
         // A separate step, so that compiling and running are timed separately.
-        steps::cargo(root, &["build", "--locked", "--workspace", "--tests"])?;
+        build(root, &["--workspace", "--tests"])?;
     }
     let skips_path = steps::target_folder()?.join(format!("skipped-tests.{}", std::process::id()));
     File::create(&skips_path).with_context(|| format!("create {}", skips_path.display()))?;
@@ -101,7 +107,8 @@ pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option
     let (mut counts, mut is_success) = (Counts::default(), true);
     for runner in selection.runners(tier) {
         let mut command = steps::cargo_command();
-        command.args(runner).args(["--locked", selection.packages]).args(arguments).current_dir(root);
+        command.args(runner).args(["--locked", selection.packages]).args(optimizations());
+        command.args(arguments).current_dir(root);
         // Backtraces of returned errors would bury the message; panics keep theirs.
         command.env("RUST_LIB_BACKTRACE", "0").env(SKIPS_VARIABLE, &skips_path);
         command.envs(program.map(|program| (PROGRAM_VARIABLE, program)));
@@ -119,7 +126,11 @@ pub(crate) fn run(root: &Path, tier: Tier, arguments: &[String], program: Option
         Err(error) => return Err(error).with_context(|| format!("read {}", junit.display())),
     }
     for (test, reason) in counts.add_skips(&skips) {
-        println!("SKIPPED {test}: {reason}");
+        if reason == PASSED_EARLIER {
+            println!("PASSED EARLIER {test}");
+        } else {
+            println!("SKIPPED {test}: {reason}");
+        }
     }
     eprintln!("dev: tests took {}, including the build", steps::seconds(begun.elapsed()));
     println!("{counts}");
@@ -148,7 +159,7 @@ fn prepare(root: &Path, tier: Tier, selection: &Selection) -> Result<()> {
     ];
     let packages: Vec<_> = packages.into_iter().filter(|(part, _)| needs(*part)).map(|(_, package)| package).collect();
     if !packages.is_empty() {
-        steps::cargo(root, &[&["build", "--locked", SHARED_FEATURES], &packages[..]].concat())?;
+        build(root, &[&[SHARED_FEATURES], &packages[..]].concat())?;
     }
     if needs(Part::Libraries) {
         link_libraries(root, &steps::target_folder()?.join("debug"))?;
@@ -157,6 +168,20 @@ fn prepare(root: &Path, tier: Tier, selection: &Selection) -> Result<()> {
         python::build_wheel(root)?;
     }
     Ok(())
+}
+
+/// Runs `cargo build` with the profile of the tests, so that both share their libraries.
+fn build(root: &Path, selection: &[&str]) -> Result<()> {
+    let options = optimizations();
+    let mut arguments = vec!["build", "--locked"];
+    arguments.extend(selection.iter().copied().chain(options.iter().map(String::as_str)));
+    steps::cargo(root, &arguments)
+}
+
+/// Cargo's options for [`OPTIMIZE_VARIABLE`]. Cargo's own variables cannot set the profile of a single package.
+fn optimizations() -> Vec<String> {
+    let packages = env::var(OPTIMIZE_VARIABLE).unwrap_or_default();
+    packages.split_whitespace().map(|package| format!("--config=profile.dev.package.{package}.opt-level='s'")).collect()
 }
 
 /// Builds the C libraries into `lib` beside the programs, and returns that directory.
@@ -285,6 +310,8 @@ struct Counts {
     failed: usize,
     /// Tests that cannot run on this machine. Tests of the other tier are not counted at all.
     skipped: usize,
+    /// Tests that did not run, because they passed in an earlier run of their nightly step.
+    passed_earlier: usize,
 }
 
 impl Counts {
@@ -308,20 +335,26 @@ impl Counts {
         }
     }
 
-    /// Moves the tests that called `tests_kit::skip` from passed to skipped. Returns each with its reason.
+    /// Moves the tests that did not run from passed to their own counts. Returns each with its reason.
     fn add_skips<'a>(&mut self, skips: &'a str) -> Vec<(&'a str, &'a str)> {
         let mut tests: Vec<_> = skips.lines().filter_map(|line| line.split_once('\t')).collect();
         tests.sort_unstable();
         tests.dedup_by_key(|(test, _)| *test);
         self.passed = self.passed.saturating_sub(tests.len());
-        self.skipped += tests.len();
+        let passed_earlier = tests.iter().filter(|(_, reason)| *reason == PASSED_EARLIER).count();
+        self.passed_earlier += passed_earlier;
+        self.skipped += tests.len() - passed_earlier;
         tests
     }
 }
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped)
+        write!(f, "{} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped)?;
+        if self.passed_earlier > 0 {
+            write!(f, ", {} passed earlier", self.passed_earlier)?;
+        }
+        Ok(())
     }
 }
 
@@ -357,6 +390,8 @@ mod tests {
         let skipped = counts.add_skips("b\tno browser\na\tno root\nb\tno driver\n");
         assert_eq!(skipped, [("a", "no root"), ("b", "no browser")]);
         assert_eq!(counts.to_string(), "15 passed, 3 failed, 2 skipped");
+        counts.add_skips("one-1f c\tpassed earlier\ntwo-2e c\tpassed earlier\n");
+        assert_eq!(counts.to_string(), "13 passed, 3 failed, 2 skipped, 2 passed earlier");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //! 1. A step counts as interrupted from its start until its end is recorded, so a crash never leaves a pass behind.
-//! 2. A step that has not passed keeps its night, and so its seeds.
+//! 2. A step that has not passed keeps its night, and so its seeds. Its next run adds to its seconds.
 //!
 //! The stored text has the revision, and then the name, outcome, night and seconds of each step that has started:
 //!
@@ -38,7 +38,7 @@ impl Outcome {
     }
 }
 
-/// The last run of a step.
+/// The last run of a step, with the earlier runs that it resumed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Attempt {
     pub outcome: Outcome,
@@ -88,6 +88,11 @@ impl Record {
         self.attempts.get(step.name).copied()
     }
 
+    /// The attempt that the next run of a step resumes. It has the same revision and night as that run.
+    pub fn unfinished(&self, step: &Step) -> Option<Attempt> {
+        self.attempt(step).filter(|last| last.outcome != Outcome::Passed)
+    }
+
     /// The night with which a step must run, or `None` if it is done.
     pub fn plan(&self, step: &Step, tonight: Night) -> Option<Night> {
         match self.attempt(step) {
@@ -101,12 +106,15 @@ impl Record {
         self.attempts.remove(step.name);
     }
 
-    pub fn start(&mut self, step: &Step, night: Night) {
-        self.attempts.insert(step.name.to_owned(), Attempt { outcome: Outcome::Interrupted, night, seconds: 0 });
+    /// Returns the seconds of the earlier runs that this one resumes.
+    pub fn start(&mut self, step: &Step, night: Night) -> u64 {
+        let seconds = self.unfinished(step).map_or(0, |last| last.seconds);
+        self.attempts.insert(step.name.to_owned(), Attempt { outcome: Outcome::Interrupted, night, seconds });
+        seconds
     }
 
-    pub fn finish(&mut self, step: &Step, outcome: Outcome, seconds: u64) {
-        let attempt = self.attempts.get_mut(step.name).expect("a step starts before it finishes");
+    pub fn update(&mut self, step: &Step, outcome: Outcome, seconds: u64) {
+        let attempt = self.attempts.get_mut(step.name).expect("the step has started");
         *attempt = Attempt { outcome, seconds, ..*attempt };
     }
 }
@@ -130,7 +138,7 @@ mod tests {
         let mut record = Record::new("abc");
         record.start(step(name), Night(7));
         if let Some(outcome) = outcome {
-            record.finish(step(name), outcome, 60);
+            record.update(step(name), outcome, 60);
         }
         let stored = Record::decode(&record.encode(), "abc").unwrap();
         assert_eq!(stored, record);
@@ -163,6 +171,15 @@ mod tests {
         let mut record = stored_after("seeds", Some(Outcome::Passed));
         record.start(step("seeds"), Night(8));
         assert_eq!(record.encode(), "revision abc\nseeds interrupted 8 0\n");
+    }
+
+    #[test]
+    fn a_resumed_step_keeps_its_seconds() {
+        for outcome in [Outcome::Interrupted, Outcome::Failed] {
+            let mut record = stored_after("hosts", Some(outcome));
+            assert_eq!(record.start(step("hosts"), Night(7)), 60);
+            assert_eq!(record.encode(), "revision abc\nhosts interrupted 7 60\n");
+        }
     }
 
     #[test]
