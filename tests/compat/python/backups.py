@@ -40,8 +40,8 @@ RANDOM = random.Random(1)
 CLEANUP = contextlib.ExitStack()
 
 
-def run(*words, code=0, **options):
-    done = subprocess.run(words, capture_output=True, text=True, errors="replace", timeout=600, **options)
+def run(*words, code=0, timeout=600, **options):
+    done = subprocess.run(words, capture_output=True, text=True, errors="replace", timeout=timeout, **options)
     assert done.returncode == code, f"{words}: {done.returncode} instead of {code}: {done.stdout} {done.stderr}"
     return done.stderr if code else done.stdout
 
@@ -103,11 +103,11 @@ def start_minio():
 
 
 @contextlib.contextmanager
-def cluster(name):
+def cluster(name, osd_size="2G"):
     """A cluster with the pool `demo` and the file system `home`. It is destroyed afterwards."""
     os.environ["IKA_CONFIG"] = os.path.abspath(f"{name}/ika.toml")
     try:
-        ika(f"up --data {name} --mons 1 --osds 1 --osd-size 2G --detach")
+        ika(f"up --data {name} --mons 1 --osds 1 --osd-size {osd_size} --detach")
         ika("config set global osd_pool_default_pg_num 4")
         ika("fs volume create home")
         yield
@@ -790,21 +790,22 @@ def interrupted() -> None:
 
 def many() -> None:
     """The memory of a first and of a second backup of FILES files with different contents."""
-    count = int(os.environ["FILES"])
-    with cluster("a"):
+    count, hour = int(os.environ["FILES"]), 3600
+    # Each file takes a block of 4 KiB, so a million take 3.8 GiB.
+    with cluster("a", osd_size="8G"):
         with mounted("-o nowsync") as mount:
             for number in range(count):
                 if number % 1000 == 0:
                     directory = mount / str(number)
                     directory.mkdir()
                 (directory / f"file-{number}").write_text(str(number))
-            run("sync", str(directory))
+            run("sync", str(directory), timeout=hour)
         ika("remote add safe repository --passphrase-file passphrase")
         for _ in range(2):
             _, status, usage = os.wait4(start(IKA, *"backup create safe volume:home".split()).pid, 0)
             print(f"the backup took {usage.ru_maxrss >> 10} MiB")
             assert status == 0 and usage.ru_maxrss << 10 <= 512 * MIB, (status, usage)
-        assert ika("backup files safe volume:home").count("/file-") == count
+        assert run(IKA, *"backup files safe volume:home".split(), timeout=hour).count("/file-") == count
 
 
 if __name__ == "__main__":
