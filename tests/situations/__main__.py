@@ -13,7 +13,7 @@ from pathlib import Path
 
 from .cluster import Cluster
 from .hosts import system
-from .rows import GRAY_ROWS, LONG_ONLY, ROWS, SERVER_ROWS
+from .rows import GRAY_ROWS, GROUPS, LONG_ONLY, ROWS, SERVER_ROWS, group_of
 from .runner import FAILED, Results, print_table, run_rows
 from .server import SingleServer
 from .world import POOL_KINDS, Options, World
@@ -35,6 +35,7 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("--libraries", type=Path, help="Use the C libraries here, and not in `lib` beside the program")
     parser.add_argument("--nfs-packages", type=Path, help="Also test NFS, with the packages that are unpacked here")
     parser.add_argument("--long", action="store_true", help="Run each row in full, and combine situations at random")
+    parser.add_argument("--group", choices=GROUPS, help="Run only those of the rows that are in this group")
     parser.add_argument("--pool", choices=POOL_KINDS, help="Run the rows about gray failures on this kind of pool only")
     parser.add_argument("--clusters", type=int, choices=range(1, 5), default=1, help="Divide the rows among clusters")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="Repeat the choices of a run")
@@ -44,7 +45,7 @@ def parse_arguments() -> argparse.Namespace:
     for name in set(arguments.rows) - set(ROWS):
         parser.error(f"invalid row `{name}`: expected one of {', '.join(ROWS)}")
     wanted = arguments.rows or [name for name in ROWS if arguments.long or name not in LONG_ONLY]
-    arguments.rows = [name for name in ROWS if name in wanted]
+    arguments.rows = [name for name in ROWS if name in wanted and arguments.group in (None, group_of(name))]
     if arguments.pool and (others := [name for name in arguments.rows if name not in GRAY_ROWS]):
         parser.error(f"invalid row `{others[0]}` for --pool: expected one of {', '.join(GRAY_ROWS)}")
     return arguments
@@ -60,6 +61,9 @@ def divide(arguments: argparse.Namespace) -> dict[str, list[str]]:
 
 def run_outside(arguments: argparse.Namespace) -> int:
     """Starts one harness for each cluster, and merges their results."""
+    if not arguments.rows:
+        print(f"none of the selected rows is in the group {arguments.group}")
+        return 0
     print(f"the seed is {arguments.seed}", flush=True)
     environment = {**os.environ, "PYTHONPATH": str(Path(__file__).resolve().parents[1])}
     again = [*NAMESPACES, *FIRST_PROCESS, sys.executable, "-B", "-m", __package__, *sys.argv[1:]]

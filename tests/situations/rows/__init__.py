@@ -47,3 +47,11 @@ ROWS: dict[str, Callable[[World], None]] = {
     # Last, because its short form leaves a further OSD in the cluster.
     "move": space.move,
 }
+# The long form of each group takes about 30 minutes, and is a test in tests/compat/tests/clients/situations.rs.
+GROUPS = ("general", "gray", "identity")
+
+
+def group_of(name: str) -> str:
+    if name in GRAY_ROWS:
+        return "gray"
+    return "identity" if ROWS[name].__module__ in (identity.__name__, disaster.__name__) else "general"

@@ -1,5 +1,7 @@
 //! Every service in every bad situation. `tests/situations` is the harness, and `docs/concepts/reliability.md` has the
 //! rules. `IKA_SITUATIONS` selects rows by name, or all if it is empty. `IKA_SEED` repeats the choices of a run.
+//!
+//! With `--long`, each test runs the selected rows of one group. `tests/situations/rows` gives every row its group.
 
 use std::{env, process::Command};
 
@@ -17,6 +19,23 @@ const USUAL_ROWS: &str = "checker guards";
 
 #[test]
 fn every_service_keeps_the_rule_of_every_situation() -> Result<()> {
+    run_harness(is_long().then_some("general"))
+}
+
+#[test]
+#[ignore = "takes half an hour: ./dev test --long"]
+fn every_service_keeps_the_rules_of_gray_failures() -> Result<()> {
+    run_harness(Some("gray"))
+}
+
+#[test]
+#[ignore = "takes half an hour: ./dev test --long"]
+fn every_service_keeps_the_rules_of_copied_and_lost_hosts() -> Result<()> {
+    run_harness(Some("identity"))
+}
+
+/// Runs the selected rows of `long_group` in the long form, or else all selected rows in the short form.
+fn run_harness(long_group: Option<&str>) -> Result<()> {
     if !can_mount() {
         return Ok(());
     }
@@ -31,13 +50,17 @@ fn every_service_keeps_the_rule_of_every_situation() -> Result<()> {
     // Debian's Python has the bindings. It ends with this test, and takes the clusters with it.
     let mut harness = Command::new("setpriv");
     harness.args(["--pdeathsig", "KILL", "/usr/bin/python3", "-B", "-m", "situations"]).current_dir(source(".."));
-    let rows = env::var("IKA_SITUATIONS").unwrap_or_else(|_| if is_long() { "" } else { USUAL_ROWS }.to_owned());
+    let default_rows = if long_group.is_some() { "" } else { USUAL_ROWS };
+    let rows = env::var("IKA_SITUATIONS").unwrap_or_else(|_| default_rows.to_owned());
     harness.args(rows.split_whitespace());
     harness.arg("--program").arg(tests_daemons::program()?).arg("--libraries").arg(directory()?);
     harness.arg("--nfs-packages").arg(nfs.path(""));
-    // Most short rows wait for timeouts, so two clusters share them. The usual rows cost less than a second cluster.
-    harness.args(is_long().then_some("--long"));
-    harness.args((!is_long() && rows != USUAL_ROWS).then_some("--clusters=2"));
+    if let Some(group) = long_group {
+        harness.args(["--long", "--group", group]);
+    } else if rows != USUAL_ROWS {
+        // Most short rows wait for timeouts, so two clusters share them. The usual rows cost less than a second one.
+        harness.arg("--clusters=2");
+    }
     harness.args(env::var("IKA_SEED").map(|seed| format!("--seed={seed}")));
     harness.args(env::var_os("IKA_KEEP").map(|_| "--keep"));
     let status = harness.status().context("start the harness")?;
