@@ -82,7 +82,7 @@ impl Guest {
     /// Boots the guest and runs `script` as root with `bash -eux -o pipefail`. Returns its standard output.
     ///
     /// The script starts in `directory`, the only part of the host that it can change. It reaches each of the host's
-    /// loopback `ports` as 127.0.0.1:PORT, and can use `modprobe`, `busybox`, e2fsprogs and `mount.nfs`.
+    /// loopback `ports` as 127.0.0.1:PORT, and can use `modprobe`, `busybox`, e2fsprogs, xfsprogs and `mount.nfs`.
     pub fn run(&self, directory: &Path, ports: &[u16], script: &str) -> Result<String> {
         let job = tempfile::tempdir()?;
         let file = |name: &str| job.path().join(name);

@@ -19,6 +19,8 @@ const SEEDS_PER_NIGHT: u64 = 1_000;
 
 const PROCESS_PACKAGES: [&str; 3] = ["ika-tests-compat", "ika-tests-daemons", "ika-tests-operations"];
 const PROCESS_BINARIES: &str = "binary(clients) | binary(processes) | binary(clusters)";
+/// These CSI tests need the kernel's NBD. A test of the step `kubernetes` runs them in an emulated machine.
+const GUEST_TESTS: &str = "binary(driver) & test(/^node::/)";
 
 #[derive(Debug, Clone, Copy)]
 enum Work {
@@ -87,7 +89,9 @@ impl Step {
             Work::Plain(arguments) => Call::new(arguments),
             Work::Modules(modules) => process_tests(&format!("test(/^({modules})::/)")),
             Work::OtherModules => process_tests(&format!("not test(/^({})::/)", modules_with_steps().join("|"))),
-            Work::OtherTests => Call::new(&["test", "--long", "-E", &format!("not ({PROCESS_BINARIES})")]),
+            Work::OtherTests => {
+                Call::new(&["test", "--long", "-E", &format!("not ({PROCESS_BINARIES} | ({GUEST_TESTS}))")])
+            }
             Work::PlantedBugs => Call::new(&["sim", "--planted", &threads]),
             Work::ClusterSeeds(offset) => {
                 let seeds = format!("--seeds={}..{}", offset + seeds.start, offset + seeds.end);

@@ -7,6 +7,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 use tests_compat::{Guest, Tool, Tools, Unpacked, run};
 use tests_daemons::{program, released_program};
 
@@ -16,17 +17,31 @@ const PACKAGES: [&str; 5] = ["kubernetes-server", "kubernetes-node", "kubernetes
 const RELEASE_3: &str = "f6ee2f9c";
 const SCRATCH: &str = env!("CARGO_TARGET_TMPDIR");
 
-/// Builds the operator of a source tree, which is a cargo workspace of its own.
-fn build_operator(tree: &Path, target: &Path) -> Result<PathBuf> {
+fn cargo_in(workspace: &Path) -> Command {
     let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["build", "--locked", "--target-dir"]).arg(target).current_dir(tree.join("kubernetes/operator"));
+    cargo.current_dir(workspace);
     // Build scripts watch the variables that describe this test's package, and would run again.
     for (name, _) in env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             cargo.env_remove(name);
         }
     }
-    run(&mut cargo).map(|_| target.join("debug/ika-operator"))
+    cargo
+}
+
+/// Builds the operator of a source tree, which is a cargo workspace of its own.
+fn build_operator(tree: &Path, target: &Path) -> Result<PathBuf> {
+    let mut cargo = cargo_in(&tree.join("kubernetes/operator"));
+    run(cargo.args(["build", "--locked", "--target-dir"]).arg(target)).map(|_| target.join("debug/ika-operator"))
+}
+
+/// Builds the test binary of `kubernetes/csi/tests/driver`.
+fn build_driver_tests() -> Result<PathBuf> {
+    let arguments = "test --locked --no-run --message-format=json -p ika-features -p ika-csi --test=driver";
+    let built = run(cargo_in(&source("../..")).args(arguments.split(' ')))?;
+    let messages = String::from_utf8(built.stdout)?;
+    let executable = |line: &str| serde_json::from_str::<Value>(line).ok()?["executable"].as_str().map(PathBuf::from);
+    messages.lines().find_map(executable).context("cargo has named no test binary")
 }
 
 /// The command that runs `script`, with the arguments that all scripts take. `None` if the test is skipped.
@@ -86,4 +101,20 @@ fn pods_keep_their_data_on_a_real_kubelet() -> Result<()> {
     scenario.args(guest.command_line(&directory, &directory, &script)?);
     play(&mut scenario).with_context(|| format!("the node's logs are in {}", directory.display()))?;
     Ok(fs::remove_dir_all(directory)?)
+}
+
+/// These tests need the kernel's NBD, which many hosts lack. `./dev nightly` runs them only here.
+#[test]
+#[ignore = "boots an emulated machine"]
+fn the_csi_tests_of_block_volumes_pass_on_a_kernel_with_nbd() -> Result<()> {
+    let Some(guest) = Guest::find(&Tools::new()?) else { return Ok(()) };
+    let (tests, program, directory) = (build_driver_tests()?, program()?, tempfile::tempdir()?);
+    // With CI=true, a test that would be skipped fails.
+    let script = format!(
+        "modprobe --all crc32c_generic nbd ext4 xfs
+         CI=true TMPDIR=/run IKA_PROGRAM={program:?} {tests:?} --include-ignored --test-threads=1 node::"
+    );
+    let output = guest.run(directory.path(), &[], &script)?;
+    ensure!(output.contains("test node::"), "no test has run: {output}");
+    Ok(())
 }
