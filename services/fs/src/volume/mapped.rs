@@ -23,6 +23,11 @@ fn intent_of(range: &Range<u64>) -> WriteIntent {
     WriteIntent { offset: Some(range.start), length: range.end - range.start }
 }
 
+/// The part of `data`, which starts at `offset`, that lies within a file of `size` bytes.
+fn clip_to_size(offset: u64, data: &[u8], size: u64) -> &[u8] {
+    &data[..data.len().min(length(size.saturating_sub(offset)))]
+}
+
 impl State {
     fn is_granted(&self, ino: Ino, inode: &Inode, range: &Range<u64>) -> bool {
         self.leases.get(ino).and_then(|node| node.grant.as_ref()).is_some_and(|grant| grant.covers(inode, range))
@@ -60,21 +65,12 @@ impl Volume {
         let intent = intent_of(&range);
         let usage = if can_go_ahead { PageUse::WritingBack } else { PageUse::Changing };
         let _request = self.register(ino, &range, usage);
-        let is_late = {
-            let state = self.lock();
-            // With an MDS that lacks the extensions, each truncation delays pages beyond their lease.
-            state.session.has_extensions() && !state.kernel(ino, Mirror::expects_write_back)
-        };
-        if is_late {
-            let written = self.write_late_pages(ino, handle, offset, data).await;
-            return written.inspect_err(|&errno| self.lock().fail_writes(ino, errno)).map(|()| self.note_unsent(ino));
-        }
-        let attempt = |state: &mut State, inode: Inode| match inode.size.saturating_sub(offset).min(intent.length) {
+        let attempt = |state: &mut State, inode: Inode| match clip_to_size(offset, data, inode.size) {
             _ if generation != Some(state.session.generation()) => Err(Errno::EIO),
             // Under a range grant, the file may be longer than this client knows.
-            inside if inside < intent.length && state.leases[ino].has_range_grant() => Ok(None),
-            0 => Ok(Some(offset..offset)),
-            inside => self.try_buffer(state, (ino, &inode), intent, &data[..length(inside)]),
+            inside if inside.len() < length(intent.length) && state.leases[ino].has_range_grant() => Ok(None),
+            [] => Ok(Some(offset..offset)),
+            inside => self.try_buffer(state, (ino, &inode), intent, inside),
         };
         let write = async {
             self.await_buffer_space().await;
@@ -101,11 +97,20 @@ impl Volume {
             }
             self.with_lease(ino, Some(handle), Need::WriteBack(intent), attempt).await.map(drop)
         };
-        let written = tokio::select! {
-            biased;
-            // Pages of a lost session could overwrite what other clients have written since.
-            () = self.await_loss(generation) => Err(Errno::EIO),
-            written = write => written,
+        let is_late = {
+            let state = self.lock();
+            // With an MDS that lacks the extensions, each truncation delays pages beyond their lease.
+            state.session.has_extensions() && !state.kernel(ino, Mirror::expects_write_back)
+        };
+        let written = if is_late {
+            Box::pin(self.write_late_pages(ino, handle, offset, data)).await
+        } else {
+            tokio::select! {
+                biased;
+                // Pages of a lost session could overwrite what other clients have written since.
+                () = self.await_loss(generation) => Err(Errno::EIO),
+                written = write => written,
+            }
         };
         written.inspect_err(|&errno| self.lock().fail_writes(ino, errno)).map(|()| self.note_unsent(ino))
     }
@@ -117,11 +122,11 @@ impl Volume {
             if !state.kernel(ino, |mirror| mirror.returned_mtime() == Some(inode.mtime)) {
                 return Err(Errno::EIO);
             }
-            let inside = length(inode.size.saturating_sub(offset).min(intent.length));
-            if inside == 0 {
+            let inside = clip_to_size(offset, data, inode.size);
+            if inside.is_empty() {
                 return Ok(Some(offset..offset));
             }
-            let written = self.try_buffer(state, (ino, &inode), intent, &data[..inside])?;
+            let written = self.try_buffer(state, (ino, &inode), intent, inside)?;
             let mtime = state.cached(ino).map(|inode| inode.mtime);
             state.mirrors.entry(ino).or_default().set_returned_mtime(mtime);
             Ok(written)
