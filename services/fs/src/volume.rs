@@ -7,12 +7,13 @@
 //! the metadata of snapshots. `locking` changes the locks that `lock_table` records, and `write_errors` holds unreported
 //! losses. `session_state`, `lease_table` and `write_back` own the parts of the shared state that they name.
 //! `mapped` writes dirty mapped pages back, and `stores` holds them during a recall. `settling` waits for the
-//! kernel's threads.
+//! kernel's threads, and `kernel_sizes` records the sizes that they may apply.
 
 mod cache;
 mod coherence;
 mod deferring;
 mod io;
+mod kernel_sizes;
 mod lease_table;
 mod lock_table;
 mod locking;

@@ -126,7 +126,7 @@ impl Volume {
         let mirror = state.timed_mirror(ino);
         mirror.remember(FileKind::File, self.backend.now());
         mirror.note_stale_pages();
-        mirror.raise_size(FILE_BYTES_MAX);
+        mirror.sizes.raise_size(FILE_BYTES_MAX);
         self.invalidate(&mut state, ino);
     }
 
@@ -365,7 +365,7 @@ impl Volume {
         }
         if cached.may_have_fills {
             // The notice finds only the reads that a size has overtaken by then.
-            self.lock().mirrors.get_mut(&ino).into_iter().for_each(Mirror::note_late_sizes);
+            self.lock().mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.sizes.note_late_sizes());
             self.kernel().await_replies(id).await;
         }
         if cached.has_pages || cached.may_have_fills {
@@ -405,11 +405,10 @@ impl Volume {
         self.changed.notify_waiters();
     }
 
-    /// Waits for the threads that replies have woken. With `is_thorough`, also for those that have made no request.
+    /// Waits for the kernel's threads, but thoroughly only if the file is open for reading.
     async fn await_readers(&self, ino: Ino, is_thorough: bool) {
-        let id = self.root.sibling(ino);
         let is_thorough = is_thorough && self.lock().has_readers(ino);
-        if is_thorough { self.kernel().await_all_threads(id) } else { self.kernel().await_replies(id) }.await;
+        self.await_threads(ino, is_thorough).await;
     }
 
     /// Drops the pages at the old end of a file that has grown. The kernel would otherwise show the zeros in them

@@ -307,7 +307,8 @@ impl Volume {
 
     async fn read_live(self: &Arc<Self>, ino: Ino, handle: Handle, range: Range<u64>, route: Route) -> Result<Bytes> {
         let fills_pages = route == Route::Cached;
-        let on_arrival = self.lock().mirrors.get(&ino).map(|mirror| (mirror.size_events(), mirror.unapplied_size()));
+        let on_arrival =
+            self.lock().mirrors.get(&ino).map(|mirror| (mirror.sizes.size_events(), mirror.sizes.unapplied_size()));
         let is_held_back = |state: &State| fills_pages && state.kernel(ino, Mirror::is_resizing);
         let is_too_early = |state: &State, size: u64| {
             fills_pages && state.kernel(ino, |mirror| mirror.has_lower_short_read(range.start, size))
@@ -326,11 +327,11 @@ impl Volume {
                 let mut content = state.content(ino, &inode, &range)?;
                 if let Some(request) = &request {
                     let mirror = state.mirrors.entry(ino).or_default();
-                    if range.end > inode.size && mirror.may_exceed(inode.size) {
+                    if range.end > inode.size && mirror.sizes.may_exceed(inode.size) {
                         let lowering = lowering.insert(Lowering::start(self, ino, mirror, inode.size));
                         // The kernel would ignore the short reply, and show zeros up to its own size. It repeats a
                         // readahead that fails.
-                        if on_arrival.is_none_or(|(events, sent)| events != mirror.size_events() || sent > size) {
+                        if on_arrival.is_none_or(|(events, sent)| events != mirror.sizes.size_events() || sent > size) {
                             return Err(Errno::EINTR);
                         }
                         lowering.accept(mirror, range.start);

@@ -3,6 +3,7 @@
 
 use std::sync::{Arc, Weak};
 
+use futures::future::BoxFuture;
 use mds_state::{Ino, Inode, protocol::Level};
 use types::Time;
 
@@ -33,7 +34,7 @@ impl Volume {
     pub async fn keep_size(self: &Arc<Self>, ino: Ino, arrived: Time) -> Result<Option<(Inode, Lease)>> {
         let Some((inode, lease)) = self.lease_for_readers(ino).await? else { return Ok(None) };
         // The kernel ignores an overtaken reply. A needless notice would overtake the reads that lower its size.
-        if self.lock().kernel(ino, |mirror| mirror.has_overtaken(arrived) && mirror.may_lack(inode.size)) {
+        if self.lock().kernel(ino, |mirror| mirror.has_overtaken(arrived) && mirror.sizes.may_lack(inode.size)) {
             Box::pin(self.raise_size(ino, &lease, false)).await;
         }
         Ok(Some((inode, lease)))
@@ -67,13 +68,19 @@ impl Volume {
 
     /// Records a reply without a size, for [`Self::await_unsent`].
     pub fn note_unsent(&self, ino: Ino) -> SentSize {
-        self.lock().mirrors.get_mut(&ino).map(|mirror| mirror.note_unapplied(0)).unwrap_or_default()
+        self.lock().mirrors.get_mut(&ino).map(|mirror| mirror.sizes.note_unapplied(0)).unwrap_or_default()
     }
 
     /// Waits until the front end has sent the replies that it has now. Until then, their threads seem to be idle.
     pub(super) async fn await_unsent(&self, ino: Ino) {
-        let unsent = self.lock().mirrors.get(&ino).map(Mirror::unsent_replies).unwrap_or_default();
+        let unsent = self.lock().mirrors.get(&ino).map(|mirror| mirror.sizes.unsent_replies()).unwrap_or_default();
         await_dropped(unsent).await;
+    }
+
+    /// Waits for the threads that replies have woken. With `is_thorough`, also for those that have made no request.
+    pub(super) fn await_threads(&self, ino: Ino, is_thorough: bool) -> BoxFuture<'static, ()> {
+        let id = self.root.sibling(ino);
+        if is_thorough { self.kernel().await_all_threads(id) } else { self.kernel().await_replies(id) }
     }
 
     /// The first step of returning a shared lease. Returns whether the invalidation has to wait.

@@ -34,7 +34,7 @@ pub(crate) struct Resizing {
 impl Resizing {
     /// Ends when the kernel has applied this reply, which sets its size.
     pub fn finish(self, reply: Bytes, size: u64) -> Bytes {
-        self.volume.lock().mirrors.get_mut(&self.ino).into_iter().for_each(|mirror| mirror.lower_size(size));
+        self.volume.lock().mirrors.get_mut(&self.ino).into_iter().for_each(|mirror| mirror.sizes.lower_size(size));
         Arc::clone(&self.volume).keep_until_applied(self.ino, reply, self)
     }
 }
@@ -67,21 +67,21 @@ impl Lowering {
     /// Records that the read from `offset` gets a short reply. Beyond the end, that reply overtakes the other reads.
     pub fn accept(&mut self, mirror: &mut Mirror, offset: u64) {
         if offset > self.size {
-            self.sent = mirror.note_sent_size(offset);
+            self.sent = mirror.sizes.note_sent_size(offset);
         }
     }
 
     /// Returns the short reply to a read from `offset`. The lease keeps an invalidation from overtaking it.
     pub fn finish(self, offset: u64, reply: Bytes, lease: Lease) -> Bytes {
         let size = self.size.max(offset);
-        self.volume.lock().mirrors.get_mut(&self.ino).into_iter().for_each(|mirror| mirror.lower_size(size));
+        self.volume.lock().mirrors.get_mut(&self.ino).into_iter().for_each(|mirror| mirror.sizes.lower_size(size));
         Arc::clone(&self.volume).keep_until_applied(self.ino, reply, (self, lease))
     }
 
     /// Follows a read that was overtaken. Keeps earlier replies and later writes from overtaking its repetition too.
     pub async fn prepare_repetition(self) {
         let volume = Arc::clone(&self.volume);
-        while volume.lock().kernel(self.ino, |mirror| mirror.unsent_size() > self.size) {
+        while volume.lock().kernel(self.ino, |mirror| mirror.sizes.unsent_size() > self.size) {
             platform::pause(UNSENT_POLL).await;
         }
         let applied = volume.await_sent_sizes(&mut volume.lock(), self.ino, true);
@@ -168,12 +168,12 @@ impl Volume {
         if is_leased {
             mirror.note_attribute_reply();
         }
-        (size, mirror.note_sent_size(size))
+        (size, mirror.sizes.note_sent_size(size))
     }
 
     /// Records that the kernel raises its size to `size` when it receives a reply.
     pub fn note_growth(&self, ino: Ino, size: u64) -> SentSize {
-        self.lock().mirrors.get_mut(&ino).map(|mirror| mirror.note_write(size)).unwrap_or_default()
+        self.lock().mirrors.get_mut(&ino).map(|mirror| mirror.sizes.note_write(size)).unwrap_or_default()
     }
 
     /// Records that another client may change the size of a file, or may have changed it.
@@ -183,7 +183,8 @@ impl Volume {
         }
         // A range grant ends without an invalidation, so a read that its writes have overtaken may not have arrived.
         let is_returned = !state.keeps_shared(ino);
-        let has_missed = |mirror: &mut Mirror| mirror.take_late_size() | (is_returned && mirror.take_new_size());
+        let has_missed =
+            |mirror: &mut Mirror| mirror.sizes.take_late_size() | (is_returned && mirror.sizes.take_new_size());
         let is_thorough = state.has_readers(ino) && state.mirrors.get_mut(&ino).is_some_and(has_missed);
         if let Some(applied) = self.await_sent_sizes(state, ino, is_thorough) {
             self.runtime.spawn(applied);
@@ -198,12 +199,11 @@ impl Volume {
         ino: Ino,
         is_thorough: bool,
     ) -> Option<impl Future<Output = ()> + use<>> {
-        let mirror = state.mirrors.get_mut(&ino).filter(|mirror| mirror.unapplied_size() > 0)?;
-        let kernel = self.front_end.kernel.get()?;
+        let mirror = state.mirrors.get_mut(&ino).filter(|mirror| mirror.sizes.unapplied_size() > 0)?;
+        self.front_end.kernel.get()?;
         // A reply that counts as sent has its thread in the kernel's list by now.
-        let awaited = mirror.start_awaiting_sizes();
-        let id = self.root.sibling(ino);
-        let applied = if is_thorough { kernel.await_all_threads(id) } else { kernel.await_replies(id) };
+        let awaited = mirror.sizes.start_awaiting_sizes();
+        let applied = self.await_threads(ino, is_thorough);
         Some(async move {
             applied.await;
             drop(awaited);
@@ -222,7 +222,7 @@ impl Volume {
         let (size, kept) = {
             let mut state = self.lock();
             let Some(size) = state.settled_size(ino) else { return };
-            let sent = state.mirrors.get_mut(&ino).filter(|_| size > 0).map(|mirror| mirror.note_sent_size(size));
+            let sent = state.mirrors.get_mut(&ino).filter(|_| size > 0).map(|mirror| mirror.sizes.note_sent_size(size));
             (size, (sent, self.hold(&mut state, ino)))
         };
         let mut is_raised = false;
@@ -245,7 +245,7 @@ impl Volume {
         if state.session.generation() == lease.generation {
             state.outdated_sizes.remove(&ino);
             if is_raised && state.settled_size(ino) == Some(size) {
-                state.mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.note_raised_size(size));
+                state.mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.sizes.note_raised_size(size));
             }
         }
     }
@@ -253,7 +253,7 @@ impl Volume {
     /// Sends the size if the kernel's may be too small, and recalls the writers for that.
     pub async fn update_size(self: &Arc<Self>, ino: Ino) -> Result<()> {
         // A recall does not wait for the threads that have received the size of a closed file.
-        let awaited = self.lock().mirrors.get(&ino).map(Mirror::awaited_sizes).unwrap_or_default();
+        let awaited = self.lock().mirrors.get(&ino).map(|mirror| mirror.sizes.awaited_sizes()).unwrap_or_default();
         await_dropped(awaited).await;
         if self.lock().outdated_sizes.contains(&ino) {
             self.await_pages(ino).await;

@@ -179,7 +179,7 @@ impl Volume {
             if fills_pages && lease.is_none() {
                 mirror.note_pages(false);
             }
-            let sent = mirror.note_write(written.end.max(offset.saturating_add(length)));
+            let sent = mirror.sizes.note_write(written.end.max(offset.saturating_add(length)));
             let tail = if written.end > inode.size { mirror.start_tail_drop(inode.size) } else { None };
             // A cached write updates the page that a reader holds. After a direct one, the kernel caches no attributes,
             // so that each `read` makes a request and only the first write has to search for readers.
