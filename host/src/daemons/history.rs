@@ -5,10 +5,13 @@ use std::{fmt, time::Duration};
 use anyhow::Result;
 use client::Cluster;
 use replies::health::Health;
-use telemetry::{admin::ask, clock::boot_clock_now};
+use telemetry::clock::boot_clock_now;
 use types::Time;
 
-use super::launch::{Launcher, READY_TIMEOUT};
+use super::{
+    launch::{Launcher, READY_TIMEOUT},
+    ready::is_osd_active,
+};
 use crate::{
     directory::{
         folder::Folder,
@@ -87,5 +90,5 @@ pub(crate) async fn wait_for_boots(launcher: &mut Launcher<'_>, folder: &Folder,
 /// An OSD that has exited or does not reply is left to [`super::ready::wait_for_osds`].
 fn is_booting(folder: &Folder, osd: &Daemon) -> bool {
     RunningProcess::find(&folder.run_path(&osd.name)).is_ok_and(|process| process.is_some())
-        && ask(&folder.socket_path(&osd.name), "status").is_ok_and(|status| status["state"] != "active")
+        && matches!(is_osd_active(&folder.socket_path(&osd.name)), Ok(false))
 }

@@ -1,9 +1,11 @@
 //! Waits until a cluster serves: first by its map, then by its health.
 
+use std::path::Path;
+
 use anyhow::{Result, bail};
 use client::Cluster;
 use replies::health::Health;
-use telemetry::clock::boot_clock_now;
+use telemetry::{admin::ask, clock::boot_clock_now};
 
 use super::launch::{Launcher, READY_TIMEOUT};
 use crate::{
@@ -28,6 +30,11 @@ const TRANSIENT_CHECKS: [&str; 8] = [
     "PG_DEGRADED",
     "SLOW_OPS",
 ];
+
+/// Asks the OSD behind this admin socket whether it has booted and serves. Blocks until it replies.
+pub(crate) fn is_osd_active(socket: &Path) -> types::Result<bool> {
+    ask(socket, "status").map(|status| status["state"] == "active")
+}
 
 /// Waits until each running OSD of this host is up or has failed. Whether it is in is the operator's choice.
 pub(crate) async fn wait_for_osds(launcher: &mut Launcher<'_>, folder: &Folder, cluster: &Cluster) -> Result<()> {

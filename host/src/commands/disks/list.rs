@@ -4,12 +4,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use serde::Serialize;
-use telemetry::admin::ask;
 use tokio::task::spawn_blocking;
 use types::{ErrorKind, OsdId};
 
 use crate::{
-    daemons::osds::{Location, is_created, locate_all},
+    daemons::{
+        osds::{Location, is_created, locate_all},
+        ready::is_osd_active,
+    },
     directory::{folder::Folder, plan::Daemon},
     system::devices::Survey,
 };
@@ -71,9 +73,9 @@ pub async fn list_disks(path: &Path, program: &Path) -> Result<Vec<DiskRow>> {
 
 /// Why an OSD whose process runs does not serve. An OSD that this user may not ask counts as serving.
 fn why_down(osd: OsdId, socket: &Path) -> Option<String> {
-    match ask(socket, "status") {
-        Ok(status) if status["state"] == "active" => None,
-        Ok(_) => Some(format!("its process runs, but it is not up; see `ika why osd {osd}`")),
+    match is_osd_active(socket) {
+        Ok(true) => None,
+        Ok(false) => Some(format!("its process runs, but it is not up; see `ika why osd {osd}`")),
         Err(error) if error.kind == ErrorKind::Denied => None,
         Err(error) => Some(format!("its process runs, but does not respond: {}", error.message)),
     }
