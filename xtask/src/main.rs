@@ -67,7 +67,7 @@ enum Word {
     Sim(simulator::Sitting),
     /// Print the trace of one seed: every event, or those of one PG or object
     Replay(simulator::Replay),
-    /// Build `ika` with PGO and test it as real processes; takes an hour on two cores
+    /// Build `ika` with PGO and test it as real processes; takes over an hour on two cores
     Release,
     /// Build the container image as an OCI archive, without a container engine
     Image(image::Image),
