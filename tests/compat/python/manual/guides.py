@@ -43,7 +43,7 @@ NOT_RUN = {
     "docs/operating/upgrading.md": "needs an earlier release",
     "docs/reference/commands.md": "waits for an OSD to be drained",
     "docs/reference/performance.md": "builds and runs benchmarks",
-    "docs/using/c-libraries.md": "builds the libraries",
+    "docs/using/c-libraries.md": "needs the libraries",
     "docs/using/libcephfs.md": "needs the libraries and the reader's C program",
     "docs/using/librbd.md": "needs the libraries",
     "docs/using/openstack.md": "needs OpenStack",
