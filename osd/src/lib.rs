@@ -10,6 +10,7 @@ mod admin;
 mod class_calls;
 mod clock;
 mod cluster_network;
+mod compaction;
 mod completions;
 mod cpu_wait;
 mod create;

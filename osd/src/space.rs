@@ -1,4 +1,5 @@
 //! Measures the space of this OSD's PGs in the background, and reports it to the manager (decision 0350).
+//! The measurements also tell `compaction` when data has been removed.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -8,7 +9,7 @@ use telemetry::clock::{boot_clock_now, instant_of};
 use types::{Epoch, Error, OsdId, PgRange, Release, Result, ShardedPgId, Time};
 use wire::{PgInfo, PgSpace, SpaceReport};
 
-use crate::{admin::Window, damage, monitors::Monitors};
+use crate::{admin::Window, compaction::Compactor, damage, monitors::Monitors};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// On average, measuring takes one part in this many of the time.
@@ -33,6 +34,13 @@ struct Measured {
 
 type Replicas = BTreeMap<ShardedPgId, Replica>;
 
+struct Listing {
+    manager: SocketAddr,
+    replicas: Replicas,
+    /// No PG is left out, such as one that is being removed.
+    is_complete: bool,
+}
+
 #[derive(Default)]
 struct Meter {
     measured: BTreeMap<ShardedPgId, Measured>,
@@ -40,6 +48,7 @@ struct Meter {
     pass: Vec<ShardedPgId>,
     /// The time spent, multiplied by [`TIME_SHARE`], is paid off at this moment.
     paid_at: Time,
+    compactor: Compactor,
 }
 
 impl Meter {
@@ -74,12 +83,17 @@ impl Meter {
         }
     }
 
-    fn report(&mut self, store: &dyn ObjectStore, whoami: OsdId, replicas: &Replicas) -> Result<SpaceReport> {
+    fn report(&mut self, store: &dyn ObjectStore, whoami: OsdId, listing: &Listing) -> Result<SpaceReport> {
+        let Listing { replicas, is_complete, .. } = listing;
         self.advance(store, replicas);
         let mut report = SpaceReport::default();
         report.pgs.extend(
             self.measured.iter().filter_map(|(id, known)| Some(estimate(*id, known.sample?, &replicas[id].info))),
         );
+        // A PG that is missing from the report still has its keys.
+        if *is_complete && report.pgs.len() == replicas.len() {
+            self.compactor.advance(store, report.pgs.iter().map(|space| space.omap_bytes).sum());
+        }
         let damaged = damage::count(store)?;
         report.damaged_objects.extend((damaged > 0).then_some((whoami, damaged)));
         Ok(report)
@@ -100,14 +114,15 @@ fn estimate(id: ShardedPgId, sample: SpaceSample, info: &PgInfo) -> PgSpace {
 }
 
 /// The active manager and the replicas to report; `None` below the upgrade gate.
-fn list_replicas(osd: &Osd) -> Option<(SocketAddr, Replicas)> {
+fn list_replicas(osd: &Osd) -> Option<Listing> {
     let map = osd.map().filter(|map| map.daemons_support(Release::FOURTH))?;
     let replicas = osd.pgs().filter(|pg| !pg.is_being_removed()).filter_map(|pg| {
         let pool = map.pools.get(&pg.id().pool).filter(|pool| pg.id().seed < pool.pg_num)?;
         let range = PgRange::of(pg.sharded_id().stored(), pool.pg_num);
         Some((pg.sharded_id(), Replica { range, interval: pg.interval(), info: pg.info().clone() }))
     });
-    Some((map.managers.active.as_ref()?.address, replicas.collect()))
+    let (manager, replicas): (_, Replicas) = (map.managers.active.as_ref()?.address, replicas.collect());
+    Some(Listing { manager, is_complete: replicas.len() == osd.pgs().count(), replicas })
 }
 
 /// Reports until the task is aborted.
@@ -115,9 +130,9 @@ pub(crate) async fn report_space(whoami: OsdId, store: Arc<dyn ObjectStore>, win
     let mut meter = Meter::default();
     loop {
         tokio::time::sleep_until(instant_of(boot_clock_now().next_beat(ROUND_INTERVAL)).into()).await;
-        let Some((manager, replicas)) = window.inspect(list_replicas).await.flatten() else { continue };
-        let store = Arc::clone(&store);
-        let round = tokio::task::spawn_blocking(move || (meter.report(&*store, whoami, &replicas), meter));
+        let Some(listing) = window.inspect(list_replicas).await.flatten() else { continue };
+        let (store, manager) = (Arc::clone(&store), listing.manager);
+        let round = tokio::task::spawn_blocking(move || (meter.report(&*store, whoami, &listing), meter));
         let report;
         (report, meter) =
             round.await.unwrap_or_else(|error| (Err(Error::internal(error.to_string())), Meter::default()));

@@ -135,6 +135,14 @@ pub trait KeyValue: Send + Sync {
     /// Makes every batch written before this call durable.
     fn flush(&self) -> Result<()>;
 
+    /// Drops removed and replaced values from a range that starts at `from`. Returns the start of the next one, if any.
+    fn compact(&self, _from: &[u8]) -> Result<Option<Vec<u8>>> {
+        Ok(None)
+    }
+
+    /// Makes a running [`Self::compact`] return soon. Nothing may be written or flushed afterwards.
+    fn shut_down(&self) {}
+
     /// Space used and left.
     fn usage(&self) -> Result<KeyValueUsage>;
 

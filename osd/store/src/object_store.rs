@@ -107,6 +107,14 @@ pub trait ObjectStore: Send + Sync {
         Ok(None)
     }
 
+    /// Returns the space of removed metadata to the file system, for a part of the database that starts at `from`. The
+    /// first part starts at the empty key. The result is the start of the next part, if any. May wait for the disk.
+    ///
+    /// Refuses with kind `Full` if the file system may lack room for the new files.
+    fn compact(&self, _from: &[u8]) -> Result<Option<Vec<u8>>> {
+        Ok(None)
+    }
+
     /// Takes the objects in which reads have met a damaged block since the last call.
     fn take_damaged(&self) -> Vec<ObjectId> {
         Vec::new()

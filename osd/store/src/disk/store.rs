@@ -15,7 +15,7 @@ use bytes::Bytes;
 use types::{Cursor, Error, ObjectId, Result, StoreCounts, StoreRead, StoreReadResult, StoreUsage, Transaction};
 
 use super::{
-    checkpoint::Scope,
+    checkpoint::{DATABASE_FREE_BYTES_MIN, Scope},
     engine::Engine,
     external_journal,
     fsck::{self, FsckDepth, FsckReport, HearProgress, Problem, RepairMode},
@@ -28,7 +28,7 @@ use super::{
 use crate::{
     clock::now,
     device::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, DeviceProfile, open_device},
-    key_value::{KeyValue, RocksKeyValue},
+    key_value::{KeyValue, KeyValueUsage, RocksKeyValue},
     object_store::{CommitCallback, ConfigChanges, ObjectStore, SpaceSample, TryRead},
     turn::Then,
 };
@@ -48,6 +48,9 @@ const PAYLOAD_MEMORY_KEPT_FOR: Duration = Duration::from_secs(600);
 /// How long a durable record waits for others before it is carried out; until then it is answered from memory. A batch costs
 /// the database less than as many batches, and of the changes to one key only the last one counts.
 const BEFORE_APPLY: Duration = Duration::from_secs(1);
+
+/// A bound on what one compaction writes before it deletes its inputs. RocksDB aims at 25 files of 64 MiB.
+const COMPACTED_BYTES_MAX: u64 = 2 << 30;
 
 /// Lookups that the disk gets at once for transactions that wait. RocksDB needs a thread for each.
 const PREFETCH_THREADS: usize = 8;
@@ -417,6 +420,18 @@ impl ObjectStore for DiskStore {
         super::space::measure(&*self.engine.keys.view(), begin, end).map(Some)
     }
 
+    fn compact(&self, from: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.engine.check_open()?;
+        let KeyValueUsage { used_bytes, free_bytes } = self.engine.keys.usage()?;
+        // A flush that finds no room fails the store. The stores of one file system tend to compact together.
+        let sharers = self.engine.state().growth.as_ref().map_or(1, |growth| growth.sharers.get());
+        let needed = 2 * DATABASE_FREE_BYTES_MIN + u64::from(sharers) * used_bytes.min(COMPACTED_BYTES_MAX);
+        if free_bytes < needed {
+            return Err(Error::full(format!("its file system has {free_bytes} bytes free: expected {needed}")));
+        }
+        self.engine.keys.compact(from)
+    }
+
     fn take_damaged(&self) -> Vec<ObjectId> {
         std::mem::take(&mut self.engine.state().damaged)
     }
@@ -456,6 +471,7 @@ impl ObjectStore for DiskStore {
         engine.step_resize();
         let result = engine.check_open().and_then(|()| engine.save_allocation());
         self.stop(Error::closed("the store is closed; open it again"));
+        engine.keys.shut_down();
         result
     }
 }

@@ -172,6 +172,14 @@ impl KeyValue for FilteredKeyValue {
         self.inner.flush()
     }
 
+    fn compact(&self, from: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.inner.compact(from)
+    }
+
+    fn shut_down(&self) {
+        self.inner.shut_down();
+    }
+
     fn usage(&self) -> Result<KeyValueUsage> {
         self.inner.usage()
     }

@@ -260,6 +260,24 @@ impl KeyValue for RocksKeyValue {
         self.db.flush_opt(&options).map_err(|error| failed("flush", &error))
     }
 
+    /// The range ends with the next file of the deepest level. RocksDB widens it to whole files of the other levels.
+    fn compact(&self, from: &[u8]) -> Result<Option<Vec<u8>>> {
+        let files = self.db.live_files().map_err(|error| failed("list the files", &error))?;
+        // The files of level 0 overlap each other.
+        let deepest = files.iter().map(|file| file.level).max().filter(|level| *level > 0);
+        let ends = files.into_iter().filter(|file| Some(file.level) == deepest).filter_map(|file| file.end_key);
+        let ends: Vec<Vec<u8>> = ends.filter(|end| &end[..] >= from).collect();
+        // The last range is open. New keys would otherwise add a further range each time.
+        let end = ends.iter().min().filter(|_| ends.len() > 1);
+        // RocksDB's C API returns no status. An error that endangers the database fails the next write.
+        self.db.compact_range(Some(from), end);
+        Ok(end.map(|end| [&end[..], &[0]].concat()))
+    }
+
+    fn shut_down(&self) {
+        self.db.cancel_all_background_work(false);
+    }
+
     fn usage(&self) -> Result<KeyValueUsage> {
         let used =
             self.db.property_int_value("rocksdb.total-sst-files-size").map_err(|error| failed("measure", &error))?;
@@ -325,6 +343,36 @@ mod tests {
             assert_ne!(sorted, changes);
             assert_eq!(effect(&sorted), effect(&changes), "seed {seed}");
         }
+    }
+
+    #[test]
+    fn compacting_range_by_range_returns_the_space_of_removed_values_and_keeps_the_others() {
+        let folder = tempfile::tempdir().unwrap();
+        let keys = RocksKeyValue::create(folder.path(), 64 << 20).unwrap();
+        let mut random = SeededRandom::new(Seed(1));
+        let mut value = || -> Bytes { (0..512).flat_map(|_| random.draw().to_le_bytes()).collect() };
+        let values: Vec<(Bytes, Bytes)> = (0..300).map(|number| (format!("{number:03}").into(), value())).collect();
+        let write = |changes: Vec<KeyChange>| keys.write(&batch_of(&changes)).unwrap();
+        // Each third becomes a file of the deepest level.
+        for third in values.chunks(100) {
+            write(third.iter().cloned().map(|(key, value)| KeyChange::Put { key, value }).collect());
+            keys.db.compact_range::<&[u8], &[u8]>(None, None);
+        }
+        let (kept, removed): (Vec<_>, Vec<_>) = values.into_iter().partition(|(key, _)| key.ends_with(b"0"));
+        for third in removed.chunks(90) {
+            write(third.iter().map(|(key, _)| KeyChange::Delete { key: key.clone() }).collect());
+            keys.flush().unwrap();
+        }
+        let before = keys.usage().unwrap().used_bytes;
+
+        let steps = std::iter::successors(Some(Vec::new()), |from| keys.compact(from).unwrap()).take(10).count();
+        assert_eq!(steps, 3);
+        let after = keys.usage().unwrap().used_bytes;
+        assert!(after < before / 5, "{before} bytes became {after}");
+        for (key, value) in kept {
+            assert_eq!(keys.get(&key, ReadTier::Disk), Ok(Lookup::Found(value)));
+        }
+        assert!(removed.iter().all(|(key, _)| keys.get(key, ReadTier::Disk) == Ok(Lookup::Absent)));
     }
 
     /// Whole filters drove each other out of their shard of the cache: at 9.7 million objects an OSD fell to an eighth of its rate.
