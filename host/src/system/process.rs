@@ -333,7 +333,9 @@ pub(crate) fn exit_cause(log_path: &Path, start: u64) -> String {
     let tail = read_tail().unwrap_or_default();
     let tail = String::from_utf8_lossy(&tail);
     let mut lines = tail.lines().rev().filter(|line| !line.trim().is_empty());
-    let fatal = lines.clone().find_map(|line| line.strip_prefix("ika: ")).map(str::to_owned);
+    // clap reports an invalid option or variable with the second prefix.
+    let fatal = lines.clone().find_map(|line| line.strip_prefix("ika: ").or_else(|| line.strip_prefix("error: ")));
+    let fatal = fatal.map(str::to_owned);
     let cause = fatal.or_else(|| lines.next().map(|line| format!("its last log line is `{line}`")));
     format!("{} (see {})", cause.as_deref().unwrap_or("nothing was logged"), log_path.display())
 }
@@ -369,6 +371,8 @@ mod tests {
         let earlier = "ika: an earlier failure\n";
         fs::write(&log, format!("{earlier}INFO starting\nika: open block: I/O error\nWARN the watcher\n")).unwrap();
         assert!(exit_cause(&log, 0).starts_with("open block: I/O error (see "));
+        fs::write(&log, "error: invalid value 'lots'\n\nFor more information, try '--help'.\n").unwrap();
+        assert!(exit_cause(&log, 0).starts_with("invalid value 'lots' (see "));
         fs::write(&log, format!("{earlier}ERROR panic\n\n")).unwrap();
         assert!(exit_cause(&log, earlier.len() as u64).starts_with("its last log line is `ERROR panic` (see "));
     }
