@@ -19,7 +19,7 @@ pub struct Env {
     /// [default: $IKA_CONFIG, or ika.toml in ika-data, /etc/ika or /var/lib/ika]
     #[arg(long, short = 'c', value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Directory that contains librados.so.2 [default: lib beside this program]
+    /// Directory that contains librados.so.2 [default: that of this installation, or lib beside this program]
     #[arg(long, value_name = "DIR")]
     pub lib_dir: Option<PathBuf>,
     /// Output format
