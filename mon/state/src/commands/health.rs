@@ -302,8 +302,11 @@ fn pool_low_redundancy(view: &View<'_>) -> Option<Check> {
         return None;
     }
     let has_osds = map.osds.values().filter(|osd| osd.is_in()).count() >= SAFE_SIZE as usize;
+    let is_reduced = super::protection::is_default_size_reduced(view);
     let line = |(name, size): (&str, u32)| {
-        let advice = if has_osds {
+        let advice = if has_osds && is_reduced && size == view.settings.pool_default_size() {
+            "ika adds copies automatically while the disks are up; `ika protection` shows the result".to_owned()
+        } else if has_osds {
             format!(
                 "run `ika up` again on the first host, or `ika osd pool set {name} size 3` and \
                  `ika config rm global osd_pool_default_size`"

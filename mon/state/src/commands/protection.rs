@@ -115,11 +115,17 @@ pub(super) fn check(view: &View<'_>) -> Option<Check> {
     (!detail.is_empty()).then(|| Check::new("PROTECTION_UNMET", Severity::Warning, summary, detail))
 }
 
+/// Whether ika has lowered the default size for managed hosts. The planner then raises it as disks are added.
+pub(super) fn is_default_size_reduced(view: &View<'_>) -> bool {
+    let size = view.settings.pool_default_size();
+    view.state.keys().get(REDUCED_SIZE_KEY).is_some_and(|stored| *stored == size.to_string())
+}
+
 /// Whether fewer than three replicas are no cause for a warning: the operator wants no protection, or ika has chosen
 /// the default size and the cluster has no disk for a further replica.
 pub(super) fn accepts_default_size(view: &View<'_>) -> bool {
     let size = view.settings.pool_default_size();
-    let is_reduced = view.state.keys().get(REDUCED_SIZE_KEY).is_some_and(|stored| *stored == size.to_string());
+    let is_reduced = is_default_size_reduced(view);
     let has_no_spare_disk = || hardware(view).is_ok_and(|hardware| hardware.disks <= size as usize);
     Record::of(view.state).is_ok_and(|record| record.stated && record.goal == Goal::None)
         || (view.map.daemons_support(Release::FIFTH) && is_reduced && has_no_spare_disk())
