@@ -586,6 +586,16 @@ fn pool_failure_domain(view: &View<'_>) -> Option<Check> {
     };
     let line = |pool: PoolId| {
         let name = pool_name(view.map.map(), pool);
+        if super::protection::may_advise_host_goal(view) {
+            let otherwise = match wait.as_secs() {
+                0 => String::new(),
+                seconds => format!(", or ika does so automatically after {seconds} s"),
+            };
+            return format!(
+                "pool '{name}' may have several copies on one host; `ika protection set host` separates them \
+                 now{otherwise}"
+            );
+        }
         format!(
             "pool '{name}' has failure domain osd, but the cluster has enough hosts for failure domain host: run \
              `osd pool set {name} failure_domain host`{then}"
