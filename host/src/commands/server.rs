@@ -81,6 +81,8 @@ pub struct ServerOptions {
     pub convert: bool,
     /// Fails instead of creating a new server.
     pub no_create: bool,
+    /// Whether the caller fills a new server from a backup, so that empty directories are expected.
+    pub restores: bool,
     /// Gives a new server MinIO's default ports, 9000 and 9001.
     pub minio_ports: bool,
 }
@@ -101,6 +103,7 @@ impl ServerOptions {
             convert,
             accept_loss: false,
             no_create: false,
+            restores: false,
             minio_ports: false,
         }
     }
@@ -260,11 +263,15 @@ impl Server {
     }
 
     fn create(&self, launcher: &mut Launcher<'_>) -> Result<Folder> {
-        launcher.say(&format!(
-            "NOTE: creating a new, empty server in {}. If you expected data there, stop it and check the mounts; \
-             --no-create forbids this",
-            self.directory().display()
-        ));
+        if self.options.restores {
+            launcher.say(&format!("creating a new server in {} for the restore", self.directory().display()));
+        } else {
+            launcher.say(&format!(
+                "NOTE: creating a new, empty server in {}. If you expected data there, stop it and check the mounts; \
+                 --no-create forbids this",
+                self.directory().display()
+            ));
+        }
         let Listeners { monitor, s3, dashboard } = Listeners::choose(None, &self.options)?;
         let topology =
             Topology { s3: Some(s3), dashboard: Some(dashboard), ..Topology::of_host(monitor.ip(), GROWING) };

@@ -147,6 +147,7 @@ impl Settings {
         options.accept_loss = arguments.accept_loss;
         options.convert = arguments.convert;
         options.no_create = arguments.no_create;
+        options.restores = arguments.restore.is_some();
         options.minio_ports = credentials.as_ref().is_some_and(Credentials::has_minio_names);
         apply_addresses(&mut options, arguments, &mut variables)?;
 
