@@ -115,11 +115,6 @@ pub(super) fn check(view: &View<'_>) -> Option<Check> {
     (!detail.is_empty()).then(|| Check::new("PROTECTION_UNMET", Severity::Warning, summary, detail))
 }
 
-/// Whether `protection set host` is available and would replace no goal that the operator has set.
-pub(super) fn may_advise_host_goal(view: &View<'_>) -> bool {
-    view.map.daemons_support(Release::FIFTH) && Record::of(view.state).is_ok_and(|record| !record.stated)
-}
-
 /// Whether ika has lowered the default size for managed hosts. The planner then raises it as disks are added.
 pub(super) fn is_default_size_reduced(view: &View<'_>) -> bool {
     let size = view.settings.pool_default_size();
@@ -190,6 +185,11 @@ pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
         pools: pools.collect(),
     };
     reply(report.text(), &report)
+}
+
+/// Whether `protection set host` is available and would replace no goal that the operator has set.
+pub(super) fn may_advise_host_goal(view: &View<'_>) -> bool {
+    view.map.daemons_support(Release::FIFTH) && Record::of(view.state).is_ok_and(|record| !record.stated)
 }
 
 pub(super) fn topology(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
