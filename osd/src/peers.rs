@@ -6,9 +6,10 @@
 //! Invariants
 //! 1. Whenever a session is given up, its messages count as lost and the machine hears of it: it knows what must be said again.
 //! 2. Nothing more is heard on a session once another has taken its place, so no message overtakes another.
+//! 3. Messages that are dropped in the pause after a failure are reported to the machine when the next session opens.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     net::SocketAddr,
     rc::Rc,
     time::Duration,
@@ -104,13 +105,15 @@ pub(crate) struct Peers {
     senders: BTreeMap<SessionId, SessionSender>,
     peers: BTreeMap<OsdId, Peer>,
     visits: BTreeMap<Life, Visit>,
+    /// The OSDs for which a message was dropped since their last session (invariant 3).
+    dropped: BTreeSet<OsdId>,
     attempts: Attempt,
 }
 
 impl Peers {
     pub fn new(identity: Rc<Identity>, sessions: Sessions) -> Self {
-        let (senders, peers, visits) = Default::default();
-        Self { identity, sessions, senders, peers, visits, attempts: 0 }
+        let (senders, peers, visits, dropped) = Default::default();
+        Self { identity, sessions, senders, peers, visits, dropped, attempts: 0 }
     }
 
     /// Follows what becomes of sessions.
@@ -164,7 +167,7 @@ impl Peers {
                 heard.push_back(Event::PeerReset(to));
             }
             Some(State::Opening { waiting, .. }) => waiting.push_back(message),
-            Some(State::FailedAt(at)) if now.since(*at) < TRY_AGAIN_AFTER => {}
+            Some(State::FailedAt(at)) if now.since(*at) < TRY_AGAIN_AFTER => _ = self.dropped.insert(to),
             Some(State::FailedAt(_)) | None => self.open((to, nonce), address, 0, VecDeque::from([message])),
         }
     }
@@ -239,6 +242,10 @@ impl Peers {
             Some(State::Open(link)) => link.give_up(osd, heard),
             Some(State::FailedAt(_)) | None => {}
         }
+        // The machine resends at once after a failure, so those messages fall into the pause.
+        if self.dropped.remove(&osd) {
+            heard.push_back(Event::PeerReset(osd));
+        }
     }
 
     /// Another OSD has opened a session. It has given up any that it had opened before.
@@ -283,6 +290,7 @@ impl Peers {
     /// Closes the session to an OSD that is down or has moved.
     pub fn disconnect(&mut self, osd: OsdId) {
         self.peers.remove(&osd);
+        self.dropped.remove(&osd);
     }
 }
 

@@ -1,7 +1,5 @@
 //! Two OSDs' sessions over the loopback, with lists in the place of their machines.
 
-use std::collections::BTreeSet;
-
 use auth::Service;
 use net::{ClientAccess, ClusterKey, ServiceTickets, data::Listener};
 use tokio::sync::mpsc;
@@ -180,4 +178,21 @@ async fn a_session_that_takes_no_answer_is_closed_for_both() {
     assert!(matches!(heard.make_contiguous(), [Event::SessionClosed(closed)] if *closed == session));
     assert!(!sender.is_open());
     drop(link);
+}
+
+/// A handshake is refused whenever the ticket keys are replaced. A write that was dropped then waited for `replicate_retry`.
+#[tokio::test(flavor = "local")]
+async fn a_message_dropped_after_a_failure_is_resent_on_the_next_session() {
+    let mut nodes = [0, 1].map(|number| Node::new(number, false));
+    let [low, high] = &mut nodes;
+    low.peers.peers.insert(high.osd, Peer { address: high.address, nonce: NONCE, state: State::FailedAt(NOW) });
+    low.say(high);
+    assert_eq!(low.resets, 0, "a reset during the pause would cause a loop");
+    // As the next heartbeat does.
+    low.peers.open((high.osd, NONCE), high.address, 0, VecDeque::new());
+    while nodes[1].heard.is_empty() {
+        step(&mut nodes).await;
+    }
+    assert_eq!(nodes[1].heard, [1]);
+    assert_eq!(nodes[0].resets, 1);
 }
