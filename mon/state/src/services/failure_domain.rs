@@ -15,7 +15,7 @@ use std::{
 
 use crush::{Mode, Step};
 use map::{Change, ClusterMap, OsdState, Pool, PoolOptions};
-use types::{Error, OsdId, PoolId, Result, StoreUsage, Time};
+use types::{Error, OsdId, PoolId, Release, Result, StoreUsage, Time};
 use wire::PgStateFlags;
 
 use crate::{
@@ -244,6 +244,8 @@ pub(crate) fn obstacle(view: &View<'_>, pool: &Pool) -> String {
         format!("its {0} replicas need {0} hosts with OSDs, and there are {hosts}", pool.size)
     } else if lacking_space(view).iter().any(|other| other.id == pool.id) {
         "some hosts are down or too small for their share of the data; add disks to the smaller hosts".to_owned()
+    } else if view.map.daemons_support(Release::FIFTH) && Record::of(view.state).is_ok_and(|record| !record.stated) {
+        "`ika protection set host` moves its data now".to_owned()
     } else {
         format!("`ika osd pool set {} {OPTION} host` moves its data now", pool.name)
     }
