@@ -586,7 +586,7 @@ fn pool_failure_domain(view: &View<'_>) -> Option<Check> {
     };
     let line = |pool: PoolId| {
         let name = pool_name(view.map.map(), pool);
-        if super::protection::may_advise_host_goal(view) {
+        if failure_domain::may_advise_host_goal(view) {
             let otherwise = match wait.as_secs() {
                 0 => String::new(),
                 seconds => format!(", or ika does so automatically after {seconds} s"),

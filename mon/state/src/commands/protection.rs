@@ -187,11 +187,6 @@ pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     reply(report.text(), &report)
 }
 
-/// Whether `protection set host` is available and would replace no goal that the operator has set.
-pub(super) fn may_advise_host_goal(view: &View<'_>) -> bool {
-    view.map.daemons_support(Release::FIFTH) && Record::of(view.state).is_ok_and(|record| !record.stated)
-}
-
 pub(super) fn topology(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     answer_value(&hardware(view)?.topology)
 }

@@ -235,6 +235,11 @@ pub(crate) fn lacking_space<'v>(view: &View<'v>) -> Vec<&'v Pool> {
     pools
 }
 
+/// Whether `protection set host` is available and would replace no goal that the operator has set.
+pub(crate) fn may_advise_host_goal(view: &View<'_>) -> bool {
+    view.map.daemons_support(Release::FIFTH) && Record::of(view.state).is_ok_and(|record| !record.stated)
+}
+
 /// What keeps a pool with the failure domain `osd` from using hosts, with the remedy.
 pub(crate) fn obstacle(view: &View<'_>, pool: &Pool) -> String {
     let hosts = hosts(view.map.map()).len();
@@ -244,7 +249,7 @@ pub(crate) fn obstacle(view: &View<'_>, pool: &Pool) -> String {
         format!("its {0} replicas need {0} hosts with OSDs, and there are {hosts}", pool.size)
     } else if lacking_space(view).iter().any(|other| other.id == pool.id) {
         "some hosts are down or too small for their share of the data; add disks to the smaller hosts".to_owned()
-    } else if view.map.daemons_support(Release::FIFTH) && Record::of(view.state).is_ok_and(|record| !record.stated) {
+    } else if may_advise_host_goal(view) {
         "`ika protection set host` moves its data now".to_owned()
     } else {
         format!("`ika osd pool set {} {OPTION} host` moves its data now", pool.name)
