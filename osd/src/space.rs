@@ -37,8 +37,8 @@ type Replicas = BTreeMap<ShardedPgId, Replica>;
 struct Listing {
     manager: SocketAddr,
     replicas: Replicas,
-    /// No PG is left out, such as one that is being removed.
-    is_complete: bool,
+    /// All PGs of the OSD, including those that `replicas` leaves out, such as one that is being removed.
+    pg_count: usize,
 }
 
 #[derive(Default)]
@@ -84,14 +84,14 @@ impl Meter {
     }
 
     fn report(&mut self, store: &dyn ObjectStore, whoami: OsdId, listing: &Listing) -> Result<SpaceReport> {
-        let Listing { replicas, is_complete, .. } = listing;
+        let Listing { replicas, pg_count, .. } = listing;
         self.advance(store, replicas);
         let mut report = SpaceReport::default();
         report.pgs.extend(
             self.measured.iter().filter_map(|(id, known)| Some(estimate(*id, known.sample?, &replicas[id].info))),
         );
         // A PG that is missing from the report still has its keys.
-        if *is_complete && report.pgs.len() == replicas.len() {
+        if report.pgs.len() == *pg_count {
             self.compactor.advance(store, report.pgs.iter().map(|space| space.omap_bytes).sum());
         }
         let damaged = damage::count(store)?;
@@ -121,8 +121,8 @@ fn list_replicas(osd: &Osd) -> Option<Listing> {
         let range = PgRange::of(pg.sharded_id().stored(), pool.pg_num);
         Some((pg.sharded_id(), Replica { range, interval: pg.interval(), info: pg.info().clone() }))
     });
-    let (manager, replicas): (_, Replicas) = (map.managers.active.as_ref()?.address, replicas.collect());
-    Some(Listing { manager, is_complete: replicas.len() == osd.pgs().count(), replicas })
+    let manager = map.managers.active.as_ref()?.address;
+    Some(Listing { manager, replicas: replicas.collect(), pg_count: osd.pgs().count() })
 }
 
 /// Reports until the task is aborted.

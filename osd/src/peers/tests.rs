@@ -180,7 +180,7 @@ async fn a_session_that_takes_no_answer_is_closed_for_both() {
     drop(link);
 }
 
-/// A handshake is refused whenever the ticket keys are replaced. A write that was dropped then waited for `replicate_retry`.
+/// Replacing the ticket keys causes refused handshakes. Without a reset, a dropped write waits for `replicate_retry`.
 #[tokio::test(flavor = "local")]
 async fn a_message_dropped_after_a_failure_is_resent_on_the_next_session() {
     let mut nodes = [0, 1].map(|number| Node::new(number, false));
