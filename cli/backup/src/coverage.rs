@@ -69,18 +69,42 @@ pub(crate) async fn keep_publishing(cluster: &Cluster) -> Infallible {
     }
 }
 
-/// This cluster's newest backup of each source, with the name of its remote.
-async fn newest_backups(cluster: &Cluster, schedules: &[Schedule]) -> Result<BTreeMap<Source, (String, Backup)>> {
-    let own = cluster.map().cluster.to_string();
+/// The backups of all clusters in the schedules' remotes, oldest first, each with the name of its remote.
+async fn read_backups(cluster: &Cluster, schedules: &[Schedule]) -> Result<Vec<(String, Backup)>> {
     let mut backups = Vec::new();
     for name in schedules.iter().map(|schedule| &schedule.spec.remote).collect::<BTreeSet<_>>() {
         let read = async { Catalog::read(&*Remotes(cluster).get(name).await?.open().await?).await };
         let catalog = read.await.map_err(|error| error.context(format!("read the remote {name}")))?;
         backups.extend(catalog.backups.into_iter().map(|backup| (name.clone(), backup)));
     }
-    backups.retain(|(_, backup)| backup.manifest.hostname == own);
     backups.sort_by_key(|(_, backup)| backup.manifest.time);
-    Ok(backups.into_iter().map(|entry| (entry.1.source.clone(), entry)).collect())
+    Ok(backups)
+}
+
+/// Explains why a source is missing although the cluster was restored from a backup of it. Such a backup does not
+/// count, because it lacks later changes, and the source may be a new one with the same name.
+///
+/// `foreign` has other clusters' backups of the missing sources.
+async fn restore_note(
+    cluster: &Cluster,
+    schedules: &[Schedule],
+    foreign: &[(String, Backup)],
+    now_ms: u64,
+) -> Option<String> {
+    if foreign.is_empty() {
+        return None;
+    }
+    // The status is correct without the note.
+    let origins = backup::restored_from(cluster).await.ok()?;
+    let mut earlier = foreign.iter().filter(|(_, backup)| origins.contains(&backup.manifest.hostname));
+    let (remote, schedule) =
+        earlier.find_map(|(remote, backup)| Some((remote, schedules.iter().find(|it| it.covers(&backup.source))?)))?;
+    let condition = if schedule.job.state(now_ms) == State::Paused { " after `ika backup resume`" } else { "" };
+    Some(format!(
+        "\nThis cluster was restored, and only its own backups count. `ika backup ls {remote}` lists the earlier ones.\n\
+         To make new backups now, run `ika job run {}`{condition}.",
+        schedule.name
+    ))
 }
 
 pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
@@ -93,18 +117,24 @@ pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
         [it.name.clone(), it.spec.remote.clone(), it.job.state(now_ms).name().to_owned(), success, verified]
     };
     let jobs = table(["SCHEDULE", "REMOTE", "STATE", "LAST SUCCESS", "ALL VERIFIED"], schedules.iter().map(job_row));
-    let newest = newest_backups(cluster, &schedules).await.inspect_err(|_| {
+    let backups = read_backups(cluster, &schedules).await.inspect_err(|_| {
         // The schedules need no remote, and show since when it has failed.
         if !call.console.format.is_json() {
             call.console.remark(jobs.trim_end());
         }
     })?;
+    let id = cluster.map().cluster.to_string();
+    let (own, mut foreign): (Vec<_>, Vec<_>) = backups.into_iter().partition(|entry| entry.1.manifest.hostname == id);
+    let newest: BTreeMap<Source, (String, Backup)> =
+        own.into_iter().map(|entry| (entry.1.source.clone(), entry)).collect();
     let mut sources = Survey::take(cluster).await?.complete()?;
     sources.push(Source::Cluster);
     let jobs_of = |source: &Source| -> Vec<&str> {
         schedules.iter().filter(|schedule| schedule.covers(source)).map(|schedule| schedule.name.as_str()).collect()
     };
     let missing: Vec<String> = sources.iter().filter(|it| !newest.contains_key(it)).map(Source::to_string).collect();
+    foreign.retain(|(_, backup)| !newest.contains_key(&backup.source) && sources.contains(&backup.source));
+    let note = Box::pin(restore_note(cluster, &schedules, &foreign, now_ms)).await.unwrap_or_default();
     let text = || {
         if schedules.is_empty() {
             return "No backup is scheduled; `ika backup schedule nightly REMOTE all` covers everything.".to_owned();
@@ -119,7 +149,7 @@ pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
         let rows = table(["SOURCE", "NEWEST BACKUP", "REMOTE", "SCHEDULE"], sources.iter().map(source_row));
         let lacking = if missing.is_empty() { String::new() } else { format!("; missing: {}", missing.join(" ")) };
         format!(
-            "{jobs}\n{rows}\nSources with a backup: {} of {}{lacking}",
+            "{jobs}\n{rows}\nSources with a backup: {} of {}{lacking}{note}",
             sources.len() - missing.len(),
             sources.len()
         )

@@ -24,7 +24,7 @@ use client::{Cluster, Error, Result};
 pub(crate) use held::Held;
 pub use held::resume;
 pub use plan::Plan;
-pub use restore::{Restored, has_mds, is_restored, restore_all};
+pub use restore::{Restored, has_mds, is_restored, restore_all, restored_from};
 pub use save::Saved;
 use serde::{Deserialize, Serialize};
 use setup::Setup;

@@ -50,7 +50,7 @@ mod tests;
 mod verification;
 mod volume;
 
-pub use all::{Plan, Restored, Saved, Survey, has_mds, is_restored, restore_all, resume};
+pub use all::{Plan, Restored, Saved, Survey, has_mds, is_restored, restore_all, restored_from, resume};
 pub use backup_schedule::{BackupJob, BackupSpec};
 pub use catalog::{Backup, Catalog, Summary};
 pub use contents::check_rewritten;

@@ -413,6 +413,7 @@ def server():
     job_until("nightly", "has run", lambda job: job["successes"])
     status = ask("backup status")
     assert len(status["sources"]) == 5 and not status["missing"] and status["schedules"][0]["verified_ms"], status
+    assert "was restored" not in ika("backup status")
     os.rename("repository", "away")
     refused("backup status", 3, "LAST SUCCESS")
     os.rename("away", "repository")
@@ -435,6 +436,9 @@ def server():
     assert ask("fs subvolume info home ada")["bytes_quota"] == 1 << 30
     assert ask("nfs export info nas /ada") == export
     assert ask("job show nightly")["state"] == "paused" and "RESTORE_PENDING" in ask("health detail")["checks"]
+    text = ika("backup status")
+    assert "Sources with a backup: 0 of " in text and "`ika backup ls safe` lists the earlier ones" in text, text
+    assert "run `ika job run nightly` after `ika backup resume`." in text, text
     with mounted("--name client.ada --keyring ada.keyring", "home:/volumes/ada") as volume:
         assert_same(describe_files(volume), files)
         listed = ask("backup files safe volume:home/ada notes")
@@ -449,6 +453,7 @@ def server():
         assert [(volume / name).read_text() for name in ["notes/second", "third"]] == ["notes/second", "changed"]
     ika("backup resume")
     job_until("nightly", "has run", lambda job: job["successes"])
+    assert "was restored" not in ika("backup status")
     application.delete_object(Bucket="photos", Key="2026/cat")
     stop_server(second)
 

@@ -68,6 +68,11 @@ pub async fn is_restored(cluster: &Cluster) -> Result<bool> {
     Ok(RestoreRecord::load(cluster).await?.is_some_and(|record| record.stage != Stage::Restoring))
 }
 
+/// The ids of the clusters that a restore of all sources has made this cluster from, directly or not.
+pub async fn restored_from(cluster: &Cluster) -> Result<Vec<String>> {
+    Ok(RestoreRecord::load(cluster).await?.map_or_else(Vec::new, |record| record.origins.into_keys().collect()))
+}
+
 /// Whether a metadata server has registered.
 pub async fn has_mds(cluster: &Cluster) -> Result<bool> {
     let MdsStat { fsmap } = cluster.command_as("mds stat", CommandArguments::new()).await?;
