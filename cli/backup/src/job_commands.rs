@@ -39,9 +39,7 @@ fn show_state(call: &Invocation<'_>, name: &str, job: &Job, now_ms: u64) -> Resu
     let text = || match (job.state(now_ms), job.next_run_ms()) {
         (State::Scheduled | State::Failed | State::Waiting, Some(next_ms)) => {
             let when = if next_ms > now_ms { format!("at {}", time(next_ms)) } else { "now".to_owned() };
-            format!(
-                "The job {name} is due {when}. `ika server` and `ika init` run it; `ika up` needs `ika job worker`."
-            )
+            cli_text::job::due(name, &when)
         }
         (state, _) => format!("The job {name} is {}.", state.name()),
     };

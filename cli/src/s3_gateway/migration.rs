@@ -58,9 +58,7 @@ pub(super) async fn migrate(
         let timing = (arguments.every, arguments.limit);
         let job =
             Box::pin(MigrationJob::create((cluster, s3), name, (&source, &options), timing, arguments.replace)).await?;
-        let text = || {
-            format!("The job {name} is due now. `ika server` and `ika init` run it; `ika up` needs `ika job worker`.")
-        };
+        let text = || cli_text::job::due(name, "now");
         return console.show(text, || job.describe(name, job.definition().start_ms));
     }
     options.throttle = Some(migration_throttle(&Meter::new(arguments.limit)));

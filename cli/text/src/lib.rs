@@ -10,6 +10,7 @@ pub mod daemon;
 pub mod figures;
 mod fs;
 mod health;
+pub mod job;
 mod log;
 mod osd;
 mod pg;
