@@ -1,6 +1,6 @@
 //! Arguments of `ika s3 run`.
 
-use std::{net::IpAddr, path::PathBuf, time::Duration};
+use std::{env, net::IpAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 
@@ -73,8 +73,13 @@ pub struct RunS3 {
     #[arg(long, value_name = "COUNT", default_value_t = 2048, value_parser = clap::value_parser!(u16).range(1..))]
     pub max_connections: u16,
     /// Memory for objects that are downloaded repeatedly; 0 for none [default: 512M, or an eighth of the memory]
-    #[arg(long, value_name = "SIZE", env = "IKA_S3_CACHE_SIZE", value_parser = parse_cache_size)]
+    #[arg(long, value_name = "SIZE", env = unless_empty("IKA_S3_CACHE_SIZE"), value_parser = parse_cache_size)]
     pub cache_size: Option<u64>,
+}
+
+/// Makes an empty environment variable count as unset. clap would parse the empty value.
+fn unless_empty(variable: &'static str) -> Option<&'static str> {
+    env::var_os(variable).is_none_or(|value| !value.is_empty()).then_some(variable)
 }
 
 fn parse_domain(text: &str) -> Result<String, String> {

@@ -458,6 +458,8 @@ def server():
     stop_server(second)
 
     os.rename("repository", "unreachable")
+    # An empty variable, as a Compose file leaves it, must not keep the gateway from starting.
+    os.environ["IKA_S3_CACHE_SIZE"] = ""
     start_server("b", restore)
     assert application.list_objects_v2(Bucket="photos")["KeyCount"] == 0
 
