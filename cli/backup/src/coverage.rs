@@ -101,7 +101,7 @@ async fn restore_note(
         earlier.find_map(|(remote, backup)| Some((remote, schedules.iter().find(|it| it.covers(&backup.source))?)))?;
     let condition = if schedule.job.state(now_ms) == State::Paused { " after `ika backup resume`" } else { "" };
     Some(format!(
-        "\nThis cluster was restored, and only its own backups count. `ika backup ls {remote}` lists the earlier ones.\n\
+        "\nThis cluster was restored; only its own backups count. `ika backup ls {remote}` lists the earlier ones.\n\
          To make new backups now, run `ika job run {}`{condition}.",
         schedule.name
     ))
