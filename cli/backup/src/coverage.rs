@@ -147,7 +147,10 @@ pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
             [source.to_string(), or_dash(time) + mark, or_dash(found.map(|(remote, _)| remote.clone())), or_dash(jobs)]
         };
         let rows = table(["SOURCE", "NEWEST BACKUP", "REMOTE", "SCHEDULE"], sources.iter().map(source_row));
-        let lacking = if missing.is_empty() { String::new() } else { format!("; missing: {}", missing.join(" ")) };
+        let is_incomplete = |source: &&Source| newest.get(source).is_some_and(|(_, backup)| backup.is_incomplete());
+        let incomplete: Vec<String> = sources.iter().filter(is_incomplete).map(Source::to_string).collect();
+        let gaps = [("incomplete", &incomplete), ("missing", &missing)].into_iter().filter(|gap| !gap.1.is_empty());
+        let lacking = gaps.map(|(label, names)| format!("; {label}: {}", names.join(" "))).collect::<Vec<_>>().concat();
         format!(
             "{jobs}\n{rows}\nSources with a backup: {} of {}{lacking}{note}",
             sources.len() - missing.len(),

@@ -760,6 +760,8 @@ def repair():
         refused("backup create site volume:home", 8, "is incomplete: cannot read `/bad`")
         refused("backup restore site volume:home --to volume:home/copy", 8, "not in the backup: `/bad`")
         assert [(path.name, path.read_bytes()) for path in (mount / "volumes/copy").iterdir()] == [("good", b"good")]
+        ika("backup schedule nightly site volume:home --at 02:00")
+        assert "; incomplete: volume:home" in (status := ika("backup status")), status
 
 
 def interrupted() -> None:
