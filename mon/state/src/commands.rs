@@ -30,6 +30,7 @@ mod fs;
 mod general;
 pub(crate) mod health;
 pub(crate) mod health_mute;
+mod health_pools;
 mod health_space;
 pub(crate) mod history;
 mod hosts;

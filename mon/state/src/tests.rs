@@ -10,6 +10,7 @@ mod bytes;
 mod cluster_network;
 mod golden;
 mod gray;
+mod health;
 mod join;
 mod lineage;
 mod ownership;

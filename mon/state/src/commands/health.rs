@@ -8,15 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use map::{ClusterFlags, PoolFlags};
 use replies::health::{Detail, Health, Summary};
 use serde::{Deserialize, Serialize};
-use types::{PgId, PoolId, Result};
+use types::{MonId, PgId, PoolId, Result};
 use wire::{CommandAnswer, PgStateFlags, PgStatistics, SlowOsd};
 
 use super::{
-    Arguments, cluster_network, crash, df, health_mute, health_space, mon, osd_state, releases,
+    Arguments, cluster_network, crash, df, health_mute, health_pools, health_space, mon, osd_state, releases,
     view::{View, answer_json, pool_name},
 };
 use crate::{
     availability,
+    roster::Roster,
     services::{
         autoscale::{self, Mode, Proposal, Wishes},
         failure_domain, quotas,
@@ -25,6 +26,8 @@ use crate::{
 
 /// Lines of detail of one check; the count says how many there are in all.
 const DETAIL_MAX: usize = 50;
+/// Inactive or degraded PGs that a check lists. One failed host affects most PGs alike, so a few examples suffice.
+const PG_EXAMPLES_MAX: usize = 5;
 
 /// How bad it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -198,11 +201,13 @@ fn mon_down(view: &View<'_>) -> Option<Check> {
     if quorum.is_empty() {
         return None;
     }
+    let is_new = |id: MonId| Roster::of(view.state).is_ok_and(|roster| roster.folder(id).is_none());
     let detail: Vec<String> = monitors
         .iter()
         .filter(|(id, _)| !quorum.contains(id))
         .map(|(id, monitor)| {
-            format!("mon.{} (rank {id}) addr {} is down (out of quorum)", monitor.name, monitor.address)
+            let cause = if is_new(*id) { ": it is new and has not joined yet" } else { "" };
+            format!("mon.{} (rank {id}) addr {} is down (out of quorum){cause}", monitor.name, monitor.address)
         })
         .collect();
     let summary =
@@ -446,11 +451,28 @@ fn pg_words(view: &View<'_>, is: &impl Fn(PgStateFlags) -> bool) -> String {
     if names.is_empty() { "unknown".to_owned() } else { names.join(", ") }
 }
 
+/// Shortens the detail of a [`pg_check`] to [`PG_EXAMPLES_MAX`] PGs and the number of the others.
+fn keep_examples(mut check: Check) -> Check {
+    if check.detail.len() > PG_EXAMPLES_MAX {
+        check.detail.truncate(PG_EXAMPLES_MAX);
+        let more = check.count.saturating_sub(PG_EXAMPLES_MAX as u64);
+        check.detail.push(format!("{more} more {}; `ika pg ls` lists all PGs", if more == 1 { "PG" } else { "PGs" }));
+    }
+    check
+}
+
 fn pg_availability(view: &View<'_>) -> Option<Check> {
-    let reported: u64 = view.fresh_digest()?.pg_states.iter().map(|(_, count)| u64::from(*count)).sum();
+    let digest = view.fresh_digest()?;
+    let reported: u64 = digest.pg_states.iter().map(|(_, count)| u64::from(*count)).sum();
     let unknown = view.pg_count().saturating_sub(reported);
     let is = |state: PgStateFlags| !state.contains(PgStateFlags::ACTIVE) || state.contains(PgStateFlags::STALE);
     let known = pg_check(view, "PG_AVAILABILITY", Severity::Warning, "Reduced data availability", is);
+    let known = known.map(keep_examples).map(|mut check| {
+        let inactive: Vec<&PgStatistics> = digest.pgs_not_clean.iter().filter(|row| is(row.state)).collect();
+        let is_partial = (inactive.len() as u64) < check.count;
+        check.detail = [health_pools::waiting_pools(view, &inactive, is_partial), check.detail].concat();
+        check
+    });
     match (known, unknown) {
         (known, 0) => known,
         (Some(mut check), unknown) => {
@@ -472,6 +494,7 @@ fn pg_degraded(view: &View<'_>) -> Option<Check> {
     pg_check(view, "PG_DEGRADED", Severity::Warning, &what, |state| {
         state.contains(PgStateFlags::DEGRADED) || state.contains(PgStateFlags::UNDERSIZED)
     })
+    .map(keep_examples)
 }
 
 fn pg_damaged(view: &View<'_>) -> Option<Check> {

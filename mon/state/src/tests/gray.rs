@@ -405,12 +405,12 @@ fn why_slow_names_a_hung_osd_that_is_still_up_and_no_healthy_one() {
 #[test]
 fn why_shortens_a_long_list_of_pgs() {
     let mut cluster = Cluster::new();
-    let state = PgStateFlags::ACTIVE.with(PgStateFlags::DEGRADED);
+    let state = PgStateFlags::ACTIVE.with(PgStateFlags::INCONSISTENT);
     let row = |seed| PgStatistics { state, ..lost_pg(format!("1.{seed}").parse().unwrap()) };
     cluster.pg_state = Some(state);
     cluster.listed_pgs = (0..8).map(row).collect();
     cluster.pass(1);
-    let why = cluster.ask("why PG_DEGRADED");
+    let why = cluster.ask("why PG_DAMAGED");
     assert_eq!(why.matches("of pool 'p'").count(), 5, "{why}");
     assert!(why.contains("`ika health detail` lists more PGs"), "{why}");
     assert!(cluster.ask("health detail").contains("pg 1.7 of pool 'p'"));
