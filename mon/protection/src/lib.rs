@@ -16,6 +16,6 @@ mod topology;
 
 pub use conversion::{S3_DATA_POOL, Stage};
 pub use copies::Copies;
-pub use summary::{Goal, Summary, describe};
+pub use summary::{Goal, Summary, describe, describe_briefly};
 pub use survival::{Finding, PoolSurvival, Survival, Tally, Verdict, assess};
 pub use topology::{Disk, DiskUse, Level, Place, Service, Topology, disk_names};

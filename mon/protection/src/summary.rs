@@ -55,8 +55,17 @@ pub struct Summary {
     pub goal_met: bool,
 }
 
-/// Completes the sentence "The cluster survives …".
+/// Completes the sentence "The cluster survives …", with the cause of each finding.
 pub fn describe(survival: &Survival, topology: &Topology) -> String {
+    sentence(survival, topology, |cause| format!(" ({cause})"))
+}
+
+/// Completes the sentence "The cluster survives …". Only an unknown verdict has its cause.
+pub fn describe_briefly(survival: &Survival, topology: &Topology) -> String {
+    sentence(survival, topology, |_| String::new())
+}
+
+fn sentence(survival: &Survival, topology: &Topology, explain: fn(&str) -> String) -> String {
     if topology.osds.values().map(|place| &place.disk).collect::<BTreeSet<_>>().len() == 1 {
         return "nothing: all data is on one disk".to_owned();
     }
@@ -69,10 +78,10 @@ pub fn describe(survival: &Survival, topology: &Topology) -> String {
     for (level, Finding { verdict, domain, cause }) in survival.iter().skip(serving.len()) {
         let lost = domain.as_ref().map_or_else(|| format!("a {level}"), |domain| format!("{level} {domain}"));
         parts.push(match verdict {
-            Verdict::MayLoseData => format!("not the loss of {lost} ({cause})"),
+            Verdict::MayLoseData => format!("not the loss of {lost}{}", explain(cause)),
             Verdict::Unknown => format!("unknown ({cause})"),
             Verdict::LosesNothing | Verdict::KeepsServing => {
-                format!("any 1 {level} without data loss, but service stops without {lost} ({cause})")
+                format!("any 1 {level} without data loss, but service stops without {lost}{}", explain(cause))
             }
         });
         if *verdict < Verdict::LosesNothing {

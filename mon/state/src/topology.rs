@@ -61,6 +61,10 @@ pub(crate) struct Hardware {
     pub disks: usize,
     /// Whether one of those disks has several such OSDs.
     pub has_shared_disk: bool,
+    /// The monitors that are out of the quorum, each as `mon.NAME on host HOST`.
+    pub absent_monitors: Vec<String>,
+    /// The hosts whose OSDs and monitors are all down, and then such daemons of other hosts.
+    pub down: Vec<String>,
 }
 
 /// Collects the places of daemons.
@@ -178,6 +182,24 @@ fn count_domains<'p>(places: impl IntoIterator<Item = &'p Place>, level: Level) 
     places.into_iter().map(|place| place.domain(level)).collect::<BTreeSet<_>>().len()
 }
 
+fn on_host((daemon, host): &(String, String)) -> String {
+    format!("{daemon} on host {host}")
+}
+
+/// Computes [`Hardware::down`]. An OSD that the operator has marked out is not expected to run.
+fn list_down(map: &ClusterMap, absent_monitors: &[(String, String)], silent: &BTreeSet<&str>) -> Vec<String> {
+    let mut daemons = absent_monitors.to_vec();
+    for (osd, state) in &map.osds {
+        if !state.up && !state.host.is_empty() && (state.is_in() || state.weight_before_out.is_some()) {
+            daemons.push((format!("osd.{osd}"), state.host.clone()));
+        }
+    }
+    let (on_silent, others): (Vec<_>, Vec<_>) =
+        daemons.into_iter().partition(|(_, host)| silent.contains(host.as_str()));
+    let hosts: BTreeSet<String> = on_silent.iter().map(|(_, host)| format!("host {host}")).collect();
+    hosts.into_iter().chain(others.iter().map(on_host)).collect()
+}
+
 /// The hardware as the monitors know it now.
 pub(crate) fn hardware(view: &View<'_>) -> Result<Arc<Hardware>> {
     view.memory.assessor.hardware(view)
@@ -193,9 +215,13 @@ pub(crate) fn survey(view: &View<'_>) -> Result<Hardware> {
 
     let roster = Roster::of(view.state)?;
     let mut voters = Vec::new();
+    let mut absent: Vec<(String, String)> = Vec::new();
     for (id, monitor) in map.monitors.iter().filter(|(id, _)| roster.folder(**id).is_some()) {
         let host = survey.host_of(monitor);
         voters.push((survey.locate(&host, format!("mon.{}", monitor.name)), view.memory.quorum.members.contains(id)));
+        if !view.memory.quorum.members.contains(id) {
+            absent.push((format!("mon.{}", monitor.name), host));
+        }
     }
     let quorum: Vec<Place> = voters.iter().filter(|(_, is_up)| *is_up).map(|(place, _)| place.clone()).collect();
     let backups = quorum.iter().flat_map(|monitor| survey.backups(&monitor.host));
@@ -210,6 +236,7 @@ pub(crate) fn survey(view: &View<'_>) -> Result<Hardware> {
     for (host, _) in states.filter(|(_, is_up)| *is_up) {
         silent.remove(host);
     }
+    let down = list_down(map, &absent, &silent);
     let has_file_systems = FsMap::of(map).is_ok_and(|fs_map| !fs_map.file_systems.is_empty());
     let gateways = survey.service("s3.", "S3 gateway", &silent);
     let metadata_servers = survey.service("mds.", "metadata server", &silent).filter(|_| has_file_systems);
@@ -238,5 +265,7 @@ pub(crate) fn survey(view: &View<'_>) -> Result<Hardware> {
         allowed,
         disks,
         has_shared_disk,
+        absent_monitors: absent.iter().map(on_host).collect(),
+        down,
     })
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use map::{ConfigTarget, Pool};
 use protection::{
     Copies, Goal, Level, PoolSurvival, Stage, Summary, Survival, Tally, Topology, Verdict, assess, describe,
+    describe_briefly,
 };
 use serde::Serialize;
 use types::{Error, Release, Result};
@@ -25,11 +26,13 @@ use crate::{
         failure_domain::{self, rooms},
         protection::{Record, pool_shortfalls},
     },
-    topology::{MONITORS, hardware},
+    topology::{Hardware, MONITORS, hardware},
 };
 
 /// The size to which ika has lowered `osd_pool_default_size` in a cluster of managed hosts.
 const REDUCED_SIZE_KEY: &str = "host-planner/reduced_pool_size";
+/// The most hosts and daemons that the line `down` names.
+const DOWN_NAMED_MAX: usize = 5;
 
 #[derive(Serialize)]
 struct Report<'a> {
@@ -39,6 +42,8 @@ struct Report<'a> {
     goal_stated: bool,
     /// Why the goal is not met.
     missing: Vec<String>,
+    #[serde(skip)]
+    down: &'a [String],
     pools: BTreeMap<&'a str, PoolReport<'a>>,
 }
 
@@ -46,13 +51,16 @@ struct Report<'a> {
 struct PoolReport<'a> {
     /// Whether the goal applies to the pool.
     covered: bool,
+    /// Whether the S3 data has left the pool. It still counts, because late uploads may have reached it.
+    #[serde(skip)]
+    is_retired: bool,
     /// `None` while the PGs have not reported on their present placement.
     levels: Option<&'a Survival>,
 }
 
 /// Everything that keeps the cluster from its goal.
-fn shortfalls(view: &View<'_>, record: &Record, topology: &Topology) -> Vec<String> {
-    unfinished_move(view, record).into_iter().chain(missing_copies(view, record, topology)).collect()
+fn shortfalls(view: &View<'_>, record: &Record, hardware: &Hardware) -> Vec<String> {
+    unfinished_move(view, record).into_iter().chain(missing_copies(view, record, hardware)).collect()
 }
 
 fn unfinished_move(view: &View<'_>, record: &Record) -> Option<String> {
@@ -65,7 +73,8 @@ fn unfinished_move(view: &View<'_>, record: &Record) -> Option<String> {
     ))
 }
 
-fn missing_copies(view: &View<'_>, record: &Record, topology: &Topology) -> Vec<String> {
+fn missing_copies(view: &View<'_>, record: &Record, hardware: &Hardware) -> Vec<String> {
+    let topology = &hardware.topology;
     let Some(level) = record.goal.level() else { return Vec::new() };
     if !topology.levels().contains(&level) {
         return vec![format!("no OSD is in a {level}; `ika osd crush move HOST {level}=NAME` places a host")];
@@ -82,6 +91,9 @@ fn missing_copies(view: &View<'_>, record: &Record, topology: &Topology) -> Vec<
             let lost = finding.domain.map(|domain| format!("without {level} {domain}, ")).unwrap_or_default();
             let remedy = match level {
                 Level::Disk => "three monitors must run, or a server needs directories on two disks".to_owned(),
+                _ if !hardware.absent_monitors.is_empty() => {
+                    format!("start or reconnect {}", hardware.absent_monitors.join(", "))
+                }
                 _ => format!("three monitors must run in different {level}s"),
             };
             shortfalls.push(format!("{lost}{}; {remedy}", finding.cause));
@@ -90,15 +102,16 @@ fn missing_copies(view: &View<'_>, record: &Record, topology: &Topology) -> Vec<
     shortfalls
 }
 
-fn summarize(view: &View<'_>, record: &Record, topology: &Topology) -> Summary {
+fn summarize(view: &View<'_>, record: &Record, hardware: &Hardware) -> Summary {
+    let topology = &hardware.topology;
     let levels = assess(view.memory.assessor.pools(view, topology).map(|pools| pools.values().collect()), topology);
-    let goal_met = shortfalls(view, record, topology).is_empty();
-    Summary { survives: describe(&levels, topology), levels, goal: record.goal, goal_met }
+    let goal_met = shortfalls(view, record, hardware).is_empty();
+    Summary { survives: describe_briefly(&levels, topology), levels, goal: record.goal, goal_met }
 }
 
 /// The key `protection` of `status`.
 pub(super) fn summary(view: &View<'_>) -> Result<Summary> {
-    Ok(summarize(view, &Record::of(view.state)?, &hardware(view)?.topology))
+    Ok(summarize(view, &Record::of(view.state)?, &*hardware(view)?))
 }
 
 pub(super) fn check(view: &View<'_>) -> Option<Check> {
@@ -108,7 +121,7 @@ pub(super) fn check(view: &View<'_>) -> Option<Check> {
         if record.goal == Goal::None {
             return Ok((summary, unfinished_move(view, &record).into_iter().collect()));
         }
-        Ok((summary, shortfalls(view, &record, &hardware(view)?.topology)))
+        Ok((summary, shortfalls(view, &record, &*hardware(view)?)))
     };
     let (summary, detail) =
         find().unwrap_or_else(|error| ("the protection goal cannot be checked".to_owned(), vec![error.message]));
@@ -140,6 +153,12 @@ fn words(verdict: Verdict) -> &'static str {
     }
 }
 
+fn down_line(down: &[String]) -> Option<String> {
+    let (named, others) = down.split_at(down.len().min(DOWN_NAMED_MAX));
+    let more = if others.is_empty() { String::new() } else { format!(", and {} more", others.len()) };
+    (!named.is_empty()).then(|| format!("down:     {}{more}", named.join(", ")))
+}
+
 impl Report<'_> {
     fn text(&self) -> String {
         let Summary { survives, levels, goal, goal_met } = &self.summary;
@@ -152,6 +171,7 @@ impl Report<'_> {
             false => "NOT MET",
         };
         let mut lines = vec![format!("survives: {survives}"), format!("goal:     {goal} ({origin}), {state}")];
+        lines.extend(down_line(self.down));
         lines.extend(self.missing.iter().map(|line| format!("missing:  {line}")));
         lines.push(String::new());
         for (level, finding) in levels {
@@ -162,7 +182,13 @@ impl Report<'_> {
         for (name, pool) in &self.pools {
             let Some(levels) = pool.levels else { continue };
             let verdicts = levels.iter().map(|(level, finding)| format!("{level}: {}", words(finding.verdict)));
-            let remark = if pool.covered { "" } else { " (has its own settings; the automatic goal does not apply)" };
+            let remark = if pool.is_retired {
+                " (the S3 data has left it; ika removes it once it has been empty for five minutes)"
+            } else if pool.covered {
+                ""
+            } else {
+                " (has its own settings; the automatic goal does not apply)"
+            };
             lines.push(format!("pool '{name}'{remark}: {}", verdicts.collect::<Vec<_>>().join("; ")));
         }
         lines.join("\n")
@@ -176,12 +202,14 @@ pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let assessed = view.memory.assessor.pools(view, topology);
     let pools = view.map.pools.values().map(|pool| {
         let levels = assessed.and_then(|pools| pools.get(&pool.id)).map(|survival| &survival.levels);
-        (pool.name.as_str(), PoolReport { covered: record.covers(view, pool), levels })
+        let is_retired = Stage::of(pool) == Some(Stage::Retired);
+        (pool.name.as_str(), PoolReport { covered: record.covers(view, pool), is_retired, levels })
     });
     let report = Report {
-        summary: summarize(view, &record, topology),
+        summary: summarize(view, &record, &hardware),
         goal_stated: record.stated,
-        missing: shortfalls(view, &record, topology),
+        missing: shortfalls(view, &record, &hardware),
+        down: &hardware.down,
         pools: pools.collect(),
     };
     reply(report.text(), &report)

@@ -103,6 +103,23 @@ impl Fleet {
         self.json("protection")["missing"].to_string()
     }
 
+    /// Why the verdict on a level is not better.
+    fn cause(&mut self, level: &str) -> String {
+        self.json("protection")["levels"][level]["cause"].as_str().unwrap().to_owned()
+    }
+
+    /// Asserts that the detail of a health check contains a text.
+    #[track_caller]
+    fn assert_detail(&mut self, code: &str, expected: &str) {
+        let check = self.json("health")["checks"][code].to_string();
+        assert!(check.contains(expected), "{code}: {check}");
+    }
+
+    /// The line `down` of `protection`.
+    fn down(&mut self) -> Option<String> {
+        self.run("protection").lines().find_map(|line| line.strip_prefix("down:     ")).map(str::to_owned)
+    }
+
     /// One second, with the beacons of the OSDs that are up and a digest of 2 GiB of data.
     fn tick(&mut self) {
         self.rig.wait(Duration::from_secs(1));
@@ -385,9 +402,10 @@ fn a_server_on_several_disks_loses_nothing_but_stops_without_the_first() {
         fleet.settle();
         assert_eq!(
             fleet.survives(),
-            "any 1 disk without data loss, but service stops without disk a:/d1 (no monitors would remain); \
-             not the loss of host a (8 of 8 PGs of pool 'p' may lose data)"
+            "any 1 disk without data loss, but service stops without disk a:/d1; not the loss of host a"
         );
+        assert_eq!(fleet.cause("disk"), "no monitors would remain");
+        assert_eq!(fleet.cause("host"), "8 of 8 PGs of pool 'p' may lose data");
         assert_eq!(fleet.warnings(), [""; 0]);
         let record = &fleet.rig.states[0].keys()["monitors/protection"];
         assert_eq!(record, r#"{"goal":"disk","stated":false,"reached":true}"#);
@@ -399,7 +417,7 @@ fn directories_of_one_file_system_miss_the_goal_if_they_have_all_copies() {
     let mut fleet = Fleet::server(&[1], &[1, 3]);
     fleet.run("osd pg-upmap 1.0 1 2 3");
     fleet.settle();
-    assert!(fleet.survives().starts_with("not the loss of disk a:/d2 ("), "{}", fleet.survives());
+    assert!(fleet.survives().starts_with("not the loss of disk a:/d2"), "{}", fleet.survives());
     assert!(fleet.missing().contains("without disk a:/d2, "), "{}", fleet.missing());
 }
 
@@ -450,8 +468,9 @@ fn an_assurance_ends_with_its_placement_its_statistics_and_its_quorum() {
     assert_eq!(fleet.survives(), "any 1 disk or host");
 
     fleet.rig.hear(Event::Quorum(quorum(&[1, 2])));
-    assert!(fleet.survives().contains("1 of 2 required monitors would remain"), "{}", fleet.survives());
-    assert!(fleet.missing().contains("three monitors"), "{}", fleet.missing());
+    assert!(fleet.survives().contains("but service stops"), "{}", fleet.survives());
+    assert_eq!(fleet.cause("host"), "1 of 2 required monitors would remain");
+    assert!(fleet.missing().contains("would remain; start or reconnect mon.c on host c"), "{}", fleet.missing());
     fleet.rig.hear(Event::Quorum(quorum(&[1, 2, 3])));
 
     fleet.report(PgStateFlags::DEGRADED, &[0, 3, 4], 2);
@@ -467,6 +486,69 @@ fn an_assurance_ends_with_its_placement_its_statistics_and_its_quorum() {
     assert_eq!(fleet.survives(), "any 1 disk or host");
     fleet.run("osd down 3");
     assert!(fleet.survives().starts_with("unknown"), "{}", fleet.survives());
+}
+
+#[test]
+fn the_report_names_what_is_down() {
+    let mut fleet = three_hosts();
+    assert_eq!(fleet.down(), None);
+    fleet.run("osd down 4");
+    assert_eq!(fleet.down().unwrap(), "osd.4 on host c");
+    fleet.rig.hear(Event::Quorum(quorum(&[1, 2])));
+    assert_eq!(fleet.down().unwrap(), "host c");
+    fleet.run("osd down 0");
+    assert_eq!(fleet.down().unwrap(), "host c, osd.0 on host a");
+    fleet.run("osd out 0");
+    assert_eq!(fleet.down().unwrap(), "host c");
+}
+
+#[test]
+fn the_list_of_what_is_down_is_bounded() {
+    let mut fleet = Fleet::server(&[1], &[8]);
+    fleet.run("osd down 0 1 2 3 4 5 6");
+    let down = fleet.down().unwrap();
+    assert!(down.ends_with("osd.4 on host a, and 2 more"), "{down}");
+}
+
+#[test]
+fn a_retired_pool_counts_and_is_explained() {
+    let mut fleet = with_s3_data();
+    fleet.run("protection set host --erasure");
+    fleet.run("protection set host");
+    fleet.run(&format!("osd pool application set {CODED} rgw protection retired"));
+    fleet.settle();
+    assert!(fleet.cause("host").contains(CODED), "{}", fleet.cause("host"));
+    let report = fleet.run("protection");
+    assert!(report.contains(&format!("pool '{CODED}' (the S3 data has left it; ika removes it")), "{report}");
+}
+
+#[test]
+fn the_host_goal_is_advised_while_the_goal_is_automatic() {
+    let mut fleet = grown(100 * GIB);
+    fleet.assert_detail("PROTECTION_UNMET", "`ika protection set host` moves its data now");
+    fleet.assert_detail("POOL_FAILURE_DOMAIN", "`ika protection set host` separates them now, or ika does so");
+    fleet.run("config set mon mon_failure_domain_widens_after 0s");
+    fleet.assert_detail("POOL_FAILURE_DOMAIN", "`ika protection set host` separates them now\"");
+}
+
+#[test]
+fn the_advice_does_not_replace_a_goal_of_the_operator() {
+    let mut fleet = Fleet::server(&[1, 2, 3], &[1, 1, 1]);
+    fleet.run("protection set host");
+    fleet.add_host("b", &[1], 100 * GIB);
+    fleet.add_host("c", &[1], 100 * GIB);
+    fleet.settle();
+    fleet.assert_detail("PROTECTION_UNMET", "`ika osd pool set p failure_domain host` moves its data now");
+    fleet.assert_detail("POOL_FAILURE_DOMAIN", "run `osd pool set p failure_domain host`");
+}
+
+#[test]
+fn health_says_whether_ika_adds_the_replicas_itself() {
+    let mut fleet = Fleet::server(&[1], &[1, 1]);
+    fleet.add_host("b", &[1], 100 * GIB);
+    fleet.assert_detail("POOL_LOW_REDUNDANCY", "ika adds copies automatically");
+    fleet.run("config-key rm host-planner/reduced_pool_size");
+    fleet.assert_detail("POOL_LOW_REDUNDANCY", "`ika osd pool set p size 3`");
 }
 
 #[test]
@@ -497,7 +579,8 @@ fn an_operators_pool_is_reported_and_never_changed() {
     let mut fleet = three_hosts();
     fleet.run("osd pool create scratch 4 --size 1");
     fleet.settle();
-    assert!(fleet.survives().contains("of pool 'scratch' may lose data"), "{}", fleet.survives());
+    assert!(fleet.survives().starts_with("not the loss of disk"), "{}", fleet.survives());
+    assert!(fleet.cause("disk").contains("of pool 'scratch' may lose data"), "{}", fleet.cause("disk"));
     assert_eq!(fleet.warnings(), [""; 0]);
     let before = fleet.rig.map().pools[&PoolId(2)].clone();
     for goal in ["disk", "host"] {
