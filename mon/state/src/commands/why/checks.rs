@@ -443,7 +443,7 @@ const EXPLANATIONS: &[Explanation] = &[
         effect: "replicas can share a host, so the loss of one host can lose all replicas of an object",
         remedy: "Wait ten minutes, or run `ika protection set host`. Add space if the detail says that the hosts are \
                  too small.",
-        next: "ika osd pool set POOL failure_domain host --dry-run",
+        next: "ika protection set host --dry-run",
         guide: "docs/operating/growing.md",
     },
     Explanation {
