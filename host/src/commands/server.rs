@@ -249,8 +249,8 @@ impl Server {
         }
         free?;
         // A monitor may be stuck in writing a backup. Its store has a lock, which refuses a second process if it is open.
-        for (monitor, _) in stuck.iter().filter(|(daemon, _)| daemon.role == Role::Mon) {
-            RunningProcess::forget(&folder.run_path(&monitor.name))?;
+        for (monitor, process) in stuck.iter().filter(|(daemon, _)| daemon.role == Role::Mon) {
+            process.forget(&folder.run_path(&monitor.name))?;
         }
         check_original_stopped(&folder, listeners.monitor).await?;
         if listeners.monitor.ip() != before {

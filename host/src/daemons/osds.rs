@@ -225,7 +225,7 @@ pub(crate) async fn release_disk(launcher: &mut Launcher<'_>, folder: &Folder, o
         Some(process) if !process.end_by(Time::ZERO).await? => {
             launcher.say(&process.describe_stuck(&name));
             // The monitors reuse the id. The process keeps the lock on its device, so no other OSD can open that.
-            RunningProcess::forget(&folder.run_path(&name))?;
+            process.forget(&folder.run_path(&name))?;
         }
         _ => match tokio::time::timeout(PROBE_TIMEOUT, Box::pin(deactivate(folder, osd))).await {
             Ok(deactivated) => return deactivated.map(|()| true),

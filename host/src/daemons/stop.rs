@@ -134,7 +134,7 @@ pub(crate) async fn stop_or_kill(
                 }
             };
             if has_ended {
-                RunningProcess::forget(&folder.run_path(&daemon.name))?;
+                process.forget(&folder.run_path(&daemon.name))?;
             } else {
                 stuck.push((daemon.clone(), process));
             }
@@ -189,7 +189,7 @@ async fn stop_group(folder: &Folder, group: &[Daemon], stubborn: &mut Vec<String
     let running = terminate(folder, group)?;
     for (daemon, process) in &running {
         match wait_until_ended(&daemon.name, *process).await {
-            Ok(()) => RunningProcess::forget(&folder.run_path(&daemon.name))?,
+            Ok(()) => process.forget(&folder.run_path(&daemon.name))?,
             Err(error) => stubborn.push(error.to_string()),
         }
     }
@@ -206,7 +206,7 @@ pub async fn stop_daemon(path: &Path, name: &str, order: StopOrder) -> Result<()
         StopOrder::AtOnce => Signal::SIGKILL,
     })?;
     wait_until_ended(name, process).await?;
-    RunningProcess::forget(&run_path)
+    process.forget(&run_path)
 }
 
 /// Ends every daemon of a folder at once, as a power cut would.
@@ -221,7 +221,7 @@ pub async fn kill(path: &Path) -> Result<()> {
     }
     for (name, process) in running {
         wait_until_ended(&name, process).await?;
-        RunningProcess::forget(&folder.run_path(&name))?;
+        process.forget(&folder.run_path(&name))?;
     }
     Ok(())
 }

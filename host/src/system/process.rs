@@ -104,8 +104,12 @@ impl RunningProcess {
         Ok(fs::read_dir("/proc").context("list the processes")?.flatten().filter_map(child).collect())
     }
 
-    /// Removes the record of a process that has ended.
-    pub(crate) fn forget(run_path: &Path) -> Result<()> {
+    /// Removes the record of this process, which has ended or is stuck. The agent may have started its successor while
+    /// the caller waited for the end; that record stays, because nothing could stop a process without one.
+    pub(crate) fn forget(&self, run_path: &Path) -> Result<()> {
+        if Self::find(run_path)?.is_some_and(|recorded| recorded != *self) {
+            return Ok(());
+        }
         rename_if_exists(run_path, &spare_path(run_path)).with_context(|| format!("remove {}", run_path.display()))
     }
 
@@ -408,6 +412,19 @@ mod tests {
         assert!(!process.is_ending());
         assert!(process.end_by(boot_clock_now() + Duration::from_millis(50)).await.unwrap());
         assert_eq!(child.wait().unwrap().signal(), Some(9));
+    }
+
+    #[test]
+    fn an_ended_process_does_not_remove_the_record_of_its_successor() {
+        let place = tempfile::tempdir().unwrap();
+        let run = place.path().join("run/s3.a");
+        fs::create_dir(place.path().join("run")).unwrap();
+        assert!(RunningProcess::record(std::process::id().cast_signed(), &run).unwrap());
+        let successor = RunningProcess::find(&run).unwrap().unwrap();
+        RunningProcess { start_ticks: successor.start_ticks - 1, ..successor }.forget(&run).unwrap();
+        assert_eq!(RunningProcess::find(&run).unwrap(), Some(successor));
+        successor.forget(&run).unwrap();
+        assert!(!run.exists());
     }
 
     #[test]
