@@ -3,6 +3,7 @@
 import os
 import socket
 import struct
+import time
 
 from ..client import ika
 from ..model import EXTENT_BYTES, SLOT_BYTES, locate
@@ -14,10 +15,23 @@ FORCE_UNIT_ACCESS = 1
 FIXED_NEWSTYLE_WITHOUT_PADDING = 3
 OPTION_EXPORT_NAME = 1
 REQUEST_MAGIC = 0x25609513
+NEGOTIATION_SECONDS = 60
 
 
 class Export:
     def __init__(self, path: str, name: str) -> None:
+        # The server ends a negotiation that outlasts its limit, as one does while the image's PGs are inactive.
+        while True:
+            begun = time.monotonic()
+            try:
+                self._negotiate(path, name)
+                return
+            except ConnectionError:
+                self._socket.close()
+                if time.monotonic() - begun < NEGOTIATION_SECONDS:
+                    raise
+
+    def _negotiate(self, path: str, name: str) -> None:
         self._socket = socket.socket(socket.AF_UNIX)
         self._socket.connect(path)
         self._receive(18)
