@@ -179,7 +179,7 @@ class Workload:
     def _step(self) -> None:
         self.write(self._random.choice(self._steady_slots or SLOTS))
         slot, snapshot = self._random.choice(SLOTS), self._random.choice([None, None, *self.model.snapshots])
-        self.model.check(slot, snapshot, self._request("read", slot, snapshot))
+        self._check(slot, snapshot)
         if self._steady_slots:
             return
         self._steps += 1
@@ -192,6 +192,23 @@ class Workload:
         while self._doomed_snapshots:
             self._request("remove_snapshot", self._doomed_snapshots[-1])
             self._doomed_snapshots.pop()
+
+    def _check(self, slot: int, snapshot: str | None) -> None:
+        """After a wrong reply, further reads show whether the data is lost or only this client is wrong."""
+        data = self._request("read", slot, snapshot)
+        try:
+            self.model.check(slot, snapshot, data)
+        except Violation as violation:
+            again = "; ".join(f"{server.value}: {self._read_again(slot, snapshot, server)}" for server in Server)
+            raise Violation(f"{violation}; new clients of each server got {again}") from None
+
+    def _read_again(self, slot: int, snapshot: str | None, server: Server) -> str:
+        try:
+            with contextlib.closing(self.service.connect(self.volume, server)) as reader:
+                self.model.check(slot, snapshot, reader.call("read", slot, snapshot))
+        except Violation as violation:
+            return str(violation)
+        return "the right data"
 
     def _snapshot(self, name: str) -> None:
         # A snapshot whose creation fails may exist nevertheless.
