@@ -28,7 +28,7 @@ def osd_marked_out(world: World) -> Iterator[None]:
     osd = world.random.randrange(len(world.cluster.osd_hosts))
     world.cluster.run(f"osd out {osd} --yes-i-really-mean-it")
     yield
-    world.cluster.run(f"osd in {osd}")
+    world.cluster.run(f"osd in {osd} --yes-i-really-mean-it")
 
 
 def frozen_role(world: World, role: str) -> AbstractContextManager[None]:
