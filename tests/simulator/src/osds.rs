@@ -328,6 +328,14 @@ impl Osds {
         node.devices += 1;
     }
 
+    /// Replaces the store of a stopped OSD with a copy. The OSD keeps its UUID, unlike after [`Self::wipe`].
+    pub fn restore(&mut self, stage: &mut Stage, osd: OsdId, copy: &MemoryStore) {
+        stage.note(format_args!("the disk of osd.{osd} is restored from a copy"));
+        let node = self.node(osd);
+        assert!(node.machine.is_none(), "a running OSD cannot be restored");
+        node.store = FaultyStore::with_content(copy);
+    }
+
     /// A unit of some object on this disk no longer has its checksum.
     pub fn rot(&mut self, stage: &mut Stage, osd: OsdId) {
         let store = self.content(osd);

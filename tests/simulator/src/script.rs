@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use map::{ErasureLayout, PublishedMap};
 use osd_pg::Pg;
+use store::MemoryStore;
 use tests_kit::{Arrival, Content, Packet};
 use types::{
     ClientId, ErrorKind, Extent, ObjectId, ObjectName, OsdId, PgId, PoolId, RequestId, Seed, ShardId, ShardedPgId,
@@ -227,6 +228,17 @@ impl Script {
         self.command(&format!("osd down {osd}"));
     }
 
+    /// Kills all OSDs at the same instant, so that no PG peers in between, and then marks them down.
+    pub fn kill_all(&mut self) {
+        let osds = self.world.osds.ids();
+        for osd in &osds {
+            self.world.kill_for(Node::Osd(*osd), FOREVER);
+        }
+        for osd in osds {
+            self.command(&format!("osd down {osd}"));
+        }
+    }
+
     /// Kills an OSD and marks it down. None of its unflushed transactions survives.
     pub fn cut_power(&mut self, osd: OsdId) {
         self.world.osds.store(osd).crash(0);
@@ -295,6 +307,16 @@ impl Script {
         self.world.monitors.restore(copy);
         self.world.restart(Node::Mon(0));
         self.wait_until(|script| script.world.monitors.newest_map().is_some());
+    }
+
+    /// A copy of the durable state of an OSD's store.
+    pub fn copy_osd(&self, osd: OsdId) -> MemoryStore {
+        self.world.osds.committed(osd)
+    }
+
+    /// Replaces the store of a stopped OSD with a copy. The checkers still expect every acknowledged write.
+    pub fn restore_osd(&mut self, osd: OsdId, copy: &MemoryStore) {
+        self.world.osds.restore(&mut self.world.stage, osd, copy);
     }
 
     /// The number of replicas and shards of a pool's PGs that the running OSDs hold.

@@ -7,6 +7,7 @@ mod fencing;
 mod gray;
 mod monitor;
 mod older_monitor;
+mod older_osd;
 mod peering;
 mod recovery;
 mod recovery_space;
