@@ -20,6 +20,8 @@ from .damage import differing_pgs
 
 # Long enough for every workload to write, and for a clone to disturb its original.
 STAY_SECONDS = 20
+# Long enough for the shards to store that all of them have the last write.
+COMMIT_FLOOR_SECONDS = 3
 
 
 @contextlib.contextmanager
@@ -223,8 +225,14 @@ def older_directory(world: World) -> None:
     first, *others = server.directories
     check_older_first_directory(world, first)
     with copies(world, server.site, [world.random.choice(others)]) as copied, newer_data(world):
+        # A known limit: shards cannot tell a write of the last second that one of them has lost from an unfinished one.
+        coded = world.of_kind(is_erasure=True)
+        in_parallel("finish the requests in flight", Workload.pause, coded)
+        world.wait(COMMIT_FLOOR_SECONDS)
         with server_off(world):
             world.say("a further directory returns from its copy")
+            for workload in coded:
+                workload.resume()
             put_back(copied)
             server.power_on()
         expect_equal_replicas(world)

@@ -72,6 +72,9 @@ fn ahead_of(head: LogVersion, infos: &[(PeerId, &PgInfo)], past: &PastIntervals,
         // An interval serves only after it has activated every member.
         past.known_since(present) <= activated && later.all(|interval| interval.acting.contains(&Some(peer.osd)))
     };
+    if planted(Bug::LongestLogRules) || planted(Bug::OwnLogRules) {
+        return None;
+    }
     let ahead = infos.iter().filter(|(_, info)| info.is_whole() && info.last_update > head);
     let current = ahead.filter(|(peer, info)| has_missed_nothing(*peer, info));
     let newest = current.max_by_key(|(peer, info)| (info.last_update, std::cmp::Reverse((info.log_tail, *peer))));
