@@ -6,7 +6,10 @@ use types::{
 };
 use wire::{ActivatePg, MissingSet, PgBody, PgInfo};
 
-use super::{PeeringHandler, Stage, authority::is_reached};
+use super::{
+    PeeringHandler, Stage,
+    authority::{is_reached, newest_activation},
+};
 use crate::{
     Action, PeerId,
     outbox::{FollowUp, Pending},
@@ -19,8 +22,10 @@ impl PeeringHandler<'_> {
             // Nothing of the past matters to a PG that never served.
             self.meta.clear_past();
         }
-        self.meta.edit_info().last_epoch_started = self.view.map.epoch();
-        self.meta.edit_info().last_interval_started = self.view.interval.since;
+        if !self.only_waits() {
+            self.meta.edit_info().last_epoch_started = self.view.map.epoch();
+            self.meta.edit_info().last_interval_started = self.view.interval.since;
+        }
         self.meta.edit_info().backfill = Cursor::End;
         self.adopt_history();
         self.peering.stage = Stage::Activating;
@@ -28,6 +33,20 @@ impl PeeringHandler<'_> {
         for osd in self.view.write_members() {
             self.order_activation(osd);
         }
+    }
+
+    /// Whether this replica is alone, below `min_size`, and already part of the newest activation that it knows.
+    ///
+    /// It then records no new one. That would make its log final, and if its disk has returned from an older copy, the
+    /// replicas that start later would undo acknowledged writes.
+    fn only_waits(&self) -> bool {
+        let started = self.meta.info().last_epoch_started;
+        let infos = self.peers.values().map(|peer| &peer.info).chain([self.meta.info()]);
+        !self.view.interval.may_serve()
+            && self.view.members().next().is_none()
+            && !self.view.is_creating()
+            && started > Epoch::ZERO
+            && started >= newest_activation(infos)
     }
 
     /// The most advanced history that any peer has.
@@ -117,9 +136,11 @@ impl PeeringHandler<'_> {
             }
             return;
         }
-        let info = self.meta.edit_info();
-        info.history.last_epoch_started = info.last_epoch_started;
-        info.history.last_interval_started = info.last_interval_started;
+        if self.meta.info().last_interval_started == self.view.interval.since {
+            let info = self.meta.edit_info();
+            info.history.last_epoch_started = info.last_epoch_started;
+            info.history.last_interval_started = info.last_interval_started;
+        }
 
         let is_enough = self.view.interval.may_serve() || planted(Bug::MinSizeIgnored);
         self.peering.stage = if is_enough { Stage::Active } else { Stage::Peered };

@@ -8,7 +8,7 @@ use types::{
 use wire::PgInfo;
 
 use super::{PeeringHandler, Stage};
-use crate::{PeerId, backend::Backend, interval::PastIntervals};
+use crate::{PeerId, backend::Backend};
 
 /// What one choice came to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,26 +59,6 @@ pub fn choose(infos: &[(PeerId, &PgInfo)], own: PeerId) -> Choice {
             (rank, std::cmp::Reverse(info.log_tail), *osd == own, std::cmp::Reverse(*osd))
         })
         .map_or(Choice::Nobody, |(osd, _)| Choice::Authority(*osd))
-}
-
-/// The complete replica with the newest entry after `head`, among those that have missed no interval with clients.
-///
-/// One OSD can activate alone, below `min_size`. If it has returned from an older copy of its disk, its log lacks
-/// acknowledged writes. Such an activation has served nobody, so it does not overrule the replicas that return later.
-fn ahead_of(head: LogVersion, infos: &[(PeerId, &PgInfo)], past: &PastIntervals, present: Epoch) -> Option<PeerId> {
-    let has_missed_nothing = |peer: PeerId, info: &PgInfo| {
-        let activated = info.last_interval_started;
-        let mut later = past.list().iter().filter(|interval| interval.first > activated && interval.maybe_wrote);
-        // An interval serves only after it has activated every member.
-        past.known_since(present) <= activated && later.all(|interval| interval.acting.contains(&Some(peer.osd)))
-    };
-    if planted(Bug::LongestLogRules) || planted(Bug::OwnLogRules) {
-        return None;
-    }
-    let ahead = infos.iter().filter(|(_, info)| info.is_whole() && info.last_update > head);
-    let current = ahead.filter(|(peer, info)| has_missed_nothing(*peer, info));
-    let newest = current.max_by_key(|(peer, info)| (info.last_update, std::cmp::Reverse((info.log_tail, *peer))));
-    newest.map(|(peer, _)| *peer)
 }
 
 /// The replicas that an acting set should have.
@@ -222,11 +202,7 @@ impl PeeringHandler<'_> {
             .chain(self.peers.iter().map(|(osd, peer)| (*osd, &peer.info)))
             .collect();
         let authority = match self.backend.choose_log(&infos, self.view.me) {
-            Choice::Authority(osd) if self.backend.erasure().is_some() => osd,
-            Choice::Authority(osd) => self
-                .info_of(osd)
-                .and_then(|info| ahead_of(info.last_update, &infos, self.meta.past(), self.view.interval.since))
-                .unwrap_or(osd),
+            Choice::Authority(osd) => osd,
             Choice::Nobody => {
                 self.peering.stage = Stage::Incomplete;
                 return;

@@ -32,9 +32,8 @@ fn restore_and_boot_first(position: usize, meanwhile: impl Fn(&mut Script, OsdId
     script.pass(Duration::from_secs(3));
     assert_eq!(script.acting(), [restored]);
     assert!(script.state().contains(PgStateFlags::PEERED) && !script.state().contains(PgStateFlags::ACTIVE));
-    // The restored OSD has the newest activation, but the oldest log.
     let alone = script.stored_info(restored).expect("the OSD has a replica");
-    assert!(alone.last_epoch_started > newest.last_epoch_started);
+    assert_eq!(alone.last_epoch_started, copied.last_epoch_started, "its older log must not become final");
     assert!(alone.last_update == copied.last_update && alone.last_update < newest.last_update);
 
     let stopped: Vec<OsdId> = script.map().osds.keys().copied().filter(|osd| *osd != restored).collect();

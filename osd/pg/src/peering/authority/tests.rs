@@ -32,26 +32,6 @@ fn the_newest_update_of_the_newest_interval_rules() {
 }
 
 #[test]
-fn an_activation_that_served_nobody_does_not_overrule_a_newer_log() {
-    let interval = |first: u32, acting: &[u32], maybe_wrote| {
-        let acting: Vec<_> = acting.iter().map(|osd| Some(OsdId(*osd))).collect();
-        let (first, last, primary) = (Epoch(first), Epoch(first + 1), acting[0]);
-        wire::PastInterval { first, last, up: acting.clone(), acting, primary, maybe_wrote, read_only: false }
-    };
-    let returning = PgInfo { last_interval_started: Epoch(3), ..info((3, 9), 3, 3) };
-    let ahead = |returning: &PgInfo, past: &[wire::PastInterval]| {
-        ahead_of(LogVersion::new(Epoch(3), 4), &[(peer(1), returning)], &PastIntervals::new(past.to_vec()), Epoch(9))
-    };
-    let (all, alone) = (interval(3, &[0, 1, 2], true), interval(7, &[0], false));
-    assert_eq!(ahead(&returning, &[all.clone(), alone.clone()]), Some(peer(1)));
-    let never_activated = [all.clone(), interval(5, &[0, 1, 2], true), alone.clone()];
-    assert_eq!(ahead(&returning, &never_activated), Some(peer(1)));
-    assert_eq!(ahead(&PgInfo { backfill: Cursor::Start, ..returning.clone() }, &never_activated), None);
-    assert_eq!(ahead(&returning, &[all, interval(5, &[0, 2], true), alone.clone()]), None, "others may have served");
-    assert_eq!(ahead(&returning, &[alone]), None, "the intervals between are unknown");
-}
-
-#[test]
 fn an_unfinished_copy_never_rules() {
     let mut unfinished = info((5, 9), 5, 5);
     unfinished.backfill = Cursor::Start;
