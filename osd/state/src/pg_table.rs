@@ -126,7 +126,7 @@ impl PgTable {
             self.timers.extend(deadline.map(|new| (new, id)));
         }
         let background = entry.pg.background();
-        if entry.pg.info().history.last_epoch_started < entry.pg.interval() && entry.pg.is_primary() {
+        if entry.pg.is_peering() {
             self.peering.insert(id);
             return Some((background, false));
         }

@@ -35,18 +35,20 @@ impl PeeringHandler<'_> {
         }
     }
 
-    /// Whether this replica is alone, below `min_size`, and already part of the newest activation that it knows.
+    /// Whether this replica is the only member, is below `min_size`, and has learned nothing from peering.
     ///
-    /// It then records no new one. That would make its log final, and if its disk has returned from an older copy, the
-    /// replicas that start later would undo acknowledged writes.
+    /// Such a replica records no activation, because its disk may have returned from an older copy. An activation would
+    /// make its log final, and the replicas that start later would undo acknowledged writes.
     fn only_waits(&self) -> bool {
-        let started = self.meta.info().last_epoch_started;
+        let (started, interval) = (self.meta.info().last_epoch_started, &self.view.interval);
         let infos = self.peers.values().map(|peer| &peer.info).chain([self.meta.info()]);
-        !self.view.interval.may_serve()
+        let has_acted = |past| interval.acting_in(past).any(|peer| peer == self.view.me);
+        !interval.may_serve()
             && self.view.members().next().is_none()
             && !self.view.is_creating()
             && started > Epoch::ZERO
             && started >= newest_activation(infos)
+            && self.meta.past().that_matter(started).all(has_acted)
     }
 
     /// The most advanced history that any peer has.

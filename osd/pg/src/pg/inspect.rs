@@ -22,6 +22,11 @@ impl Pg {
         self.view.is_primary()
     }
 
+    /// Whether this member is the primary and has not finished peering.
+    pub fn is_peering(&self) -> bool {
+        self.is_primary() && !self.peering.stage().is_serving()
+    }
+
     /// The PG together with this member's shard.
     pub fn sharded_id(&self) -> ShardedPgId {
         self.view.sharded_id()

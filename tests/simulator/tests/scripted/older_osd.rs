@@ -63,3 +63,23 @@ fn acknowledged_writes_survive_a_restored_osd_whose_copy_is_of_an_earlier_interv
         });
     }
 }
+
+/// Otherwise the PG would wait for that interval again, once new disks have taken the ids of the lost OSDs.
+#[test]
+fn a_lone_osd_records_that_it_has_passed_an_interval_of_lost_osds() {
+    let mut script = Script::replicated(3);
+    script.command("osd pool set p min_size 2");
+    script.wait_until_healed();
+    let acting = script.acting();
+    script.kill(acting[0]);
+    script.pass(Duration::from_secs(10));
+    script.wait_for(PgStateFlags::ACTIVE);
+    let missed = script.stored_info(acting[1]).expect("the OSD has a replica").last_epoch_started;
+    script.kill_all();
+    script.restart(acting[0]);
+    script.wait_for(PgStateFlags::DOWN);
+    acting[1..].iter().for_each(|osd| script.mark_lost(*osd));
+    script.wait_for(PgStateFlags::PEERED);
+    script.pass(Duration::from_secs(3));
+    assert!(script.stored_info(acting[0]).expect("the OSD has a replica").last_epoch_started > missed);
+}
