@@ -201,7 +201,8 @@ fn mon_down(view: &View<'_>) -> Option<Check> {
     if quorum.is_empty() {
         return None;
     }
-    let is_new = |id: MonId| Roster::of(view.state).is_ok_and(|roster| roster.folder(id).is_none());
+    let roster = Roster::of(view.state);
+    let is_new = |id: MonId| roster.as_ref().is_ok_and(|roster| roster.folder(id).is_none());
     let detail: Vec<String> = monitors
         .iter()
         .filter(|(id, _)| !quorum.contains(id))
@@ -453,12 +454,18 @@ fn pg_words(view: &View<'_>, is: &impl Fn(PgStateFlags) -> bool) -> String {
 
 /// Shortens the detail of a [`pg_check`] to [`PG_EXAMPLES_MAX`] PGs and the number of the others.
 fn keep_examples(mut check: Check) -> Check {
-    if check.detail.len() > PG_EXAMPLES_MAX {
-        check.detail.truncate(PG_EXAMPLES_MAX);
-        let more = check.count.saturating_sub(PG_EXAMPLES_MAX as u64);
-        check.detail.push(format!("{more} more {}; `ika pg ls` lists all PGs", if more == 1 { "PG" } else { "PGs" }));
-    }
+    let more = check.count.saturating_sub(PG_EXAMPLES_MAX as u64);
+    let rest = format!("{more} more {}; `ika pg ls` lists all PGs", if more == 1 { "PG" } else { "PGs" });
+    shorten_pg_list(&mut check.detail, rest);
     check
+}
+
+/// Replaces the lines after the first [`PG_EXAMPLES_MAX`] with `rest`. A long list would scroll its cause off the screen.
+pub(super) fn shorten_pg_list(lines: &mut Vec<String>, rest: String) {
+    if lines.len() > PG_EXAMPLES_MAX {
+        lines.truncate(PG_EXAMPLES_MAX);
+        lines.push(rest);
+    }
 }
 
 fn pg_availability(view: &View<'_>) -> Option<Check> {

@@ -18,7 +18,7 @@ use super::{
     health::{Check, Severity},
     pool, shared_devices,
     table::DRY_RUN,
-    view::{View, answer_status, answer_value, reply},
+    view::{View, answer_status, answer_value, reply, short_list},
 };
 use crate::{
     draft::{Draft, preview},
@@ -153,12 +153,6 @@ fn words(verdict: Verdict) -> &'static str {
     }
 }
 
-fn down_line(down: &[String]) -> Option<String> {
-    let (named, others) = down.split_at(down.len().min(DOWN_NAMED_MAX));
-    let more = if others.is_empty() { String::new() } else { format!(", and {} more", others.len()) };
-    (!named.is_empty()).then(|| format!("down:     {}{more}", named.join(", ")))
-}
-
 impl Report<'_> {
     fn text(&self) -> String {
         let Summary { survives, levels, goal, goal_met } = &self.summary;
@@ -171,7 +165,7 @@ impl Report<'_> {
             false => "NOT MET",
         };
         let mut lines = vec![format!("survives: {survives}"), format!("goal:     {goal} ({origin}), {state}")];
-        lines.extend(down_line(self.down));
+        lines.extend(short_list(self.down, DOWN_NAMED_MAX).map(|down| format!("down:     {down}")));
         lines.extend(self.missing.iter().map(|line| format!("missing:  {line}")));
         lines.push(String::new());
         for (level, finding) in levels {

@@ -12,7 +12,7 @@ use super::{
     health::{Check, Severity},
     parse,
     table::CONFIRM,
-    view::{View, answer_status, reply},
+    view::{View, answer_status, reply, short_list},
 };
 use crate::{
     draft::Draft,
@@ -130,11 +130,7 @@ pub(super) fn features(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> 
 fn names(daemons: &[RunningDaemon], select: impl Fn(&RunningDaemon) -> bool) -> Option<String> {
     let names: Vec<String> =
         daemons.iter().filter(|daemon| select(daemon)).map(|daemon| daemon.name.to_string()).collect();
-    match names.len() {
-        0 => None,
-        1..=NAMED_MAX => Some(names.join(", ")),
-        all => Some(format!("{} and {} more", names[..NAMED_MAX].join(", "), all - NAMED_MAX)),
-    }
+    short_list(&names, NAMED_MAX)
 }
 
 pub(super) fn require_osd_release(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

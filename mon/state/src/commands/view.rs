@@ -111,3 +111,10 @@ pub(crate) fn answer_status(status: impl Into<String>) -> CommandAnswer {
 pub(crate) fn object(fields: impl IntoIterator<Item = (String, Value)>) -> Value {
     Value::Object(fields.into_iter().collect::<Map<_, _>>())
 }
+
+/// `a, b, and 3 more`; `None` for no names.
+pub(super) fn short_list(names: &[String], named_max: usize) -> Option<String> {
+    let (named, others) = names.split_at(names.len().min(named_max));
+    let more = if others.is_empty() { String::new() } else { format!(", and {} more", others.len()) };
+    (!named.is_empty()).then(|| named.join(", ") + &more)
+}

@@ -20,8 +20,6 @@ use crate::{availability, hierarchy};
 
 /// Lines of the cluster log that are shown as evidence.
 const LOG_LINES: usize = 3;
-/// The PGs that are shown as evidence of a check. A long list would scroll its cause off the screen.
-const PG_LINES: usize = 5;
 
 fn finding(says: impl Into<String>, next: impl Into<String>) -> Finding {
     Finding { says: says.into(), evidence: Vec::new(), next: next.into() }
@@ -29,9 +27,8 @@ fn finding(says: impl Into<String>, next: impl Into<String>) -> Finding {
 
 fn of_health(view: &View<'_>) -> Vec<Finding> {
     let explain = |mut check: health::Check| {
-        if check.detail.len() > PG_LINES && check.detail.iter().all(|line| line.starts_with("pg ")) {
-            check.detail.truncate(PG_LINES);
-            check.detail.push("`ika health detail` lists more PGs".to_owned());
+        if check.detail.iter().all(|line| line.starts_with("pg ")) {
+            health::shorten_pg_list(&mut check.detail, "`ika health detail` lists more PGs".to_owned());
         }
         let known = checks::find(check.code).map(|known| (known.effect, known.next));
         let (meaning, next) = known.unwrap_or(("", "ika health detail"));
