@@ -18,7 +18,7 @@ pub mod server;
 pub mod store;
 pub mod tools;
 
-use std::ffi::OsString;
+use std::{env, ffi::OsString};
 
 use clap::{CommandFactory, Parser};
 
@@ -111,6 +111,11 @@ pub fn with_options_last(arguments: &[OsString]) -> Option<Vec<OsString>> {
     }
     let end = (command..arguments.len()).find(|at| arguments[*at] == "--").unwrap_or(arguments.len());
     (command > 1).then(|| [0..1, command..end, 1..command, end..arguments.len()].map(|part| &arguments[part]).concat())
+}
+
+/// Makes an empty environment variable count as unset. clap would parse the empty value.
+fn unless_empty(variable: &'static str) -> Option<&'static str> {
+    env::var_os(variable).is_none_or(|value| !value.is_empty()).then_some(variable)
 }
 
 /// Value parser for sizes. clap prints the message without the error kind.

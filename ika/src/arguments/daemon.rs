@@ -5,6 +5,8 @@ use std::{net::IpAddr, path::PathBuf};
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
 
+use super::unless_empty;
+
 /// The default port of a gateway. It lies in Ceph's range, and a gateway starts after the OSDs.
 const S3_PORT: u16 = 7480;
 
@@ -21,7 +23,7 @@ pub enum LogFormat {
 #[derive(Debug, Args)]
 pub struct Daemon {
     /// The cluster configuration file
-    #[arg(long, value_name = "FILE", env = "IKA_CONFIG")]
+    #[arg(long, value_name = "FILE", env = unless_empty("IKA_CONFIG"))]
     pub config: PathBuf,
     /// The daemon's id, such as `a` for mon.a or `3` for osd.3
     #[arg(long, value_name = "ID")]

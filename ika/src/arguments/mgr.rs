@@ -4,7 +4,7 @@ use std::{net::IpAddr, path::PathBuf};
 
 use clap::{Args, Subcommand};
 
-use super::daemon::Daemon;
+use super::{daemon::Daemon, unless_empty};
 
 /// `ika mgr run`
 #[derive(Debug, Args)]
@@ -31,7 +31,7 @@ pub struct RunMgr {
     #[arg(long, value_name = "PORT")]
     pub dashboard_port: Option<u16>,
     /// Serve the dashboard on this address instead, such as 0.0.0.0
-    #[arg(long, value_name = "IP", env = "IKA_DASHBOARD_LISTEN", requires = "dashboard_port")]
+    #[arg(long, value_name = "IP", env = unless_empty("IKA_DASHBOARD_LISTEN"), requires = "dashboard_port")]
     pub dashboard_listen: Option<IpAddr>,
     /// Public URL of the dashboard, if it differs from the listening address
     #[arg(long, value_name = "URL", requires = "dashboard_port")]

@@ -4,7 +4,7 @@ use std::{net::SocketAddr, path::PathBuf};
 
 use clap::{Args, Subcommand};
 
-use super::daemon::Daemon;
+use super::{daemon::Daemon, unless_empty};
 
 /// `ika mon run`, `ika mon create`
 #[derive(Debug, Args)]
@@ -43,7 +43,7 @@ pub struct RunMon {
 #[derive(Debug, Args)]
 pub struct RebuildMon {
     /// The cluster configuration file
-    #[arg(long, value_name = "FILE", env = "IKA_CONFIG")]
+    #[arg(long, value_name = "FILE", env = unless_empty("IKA_CONFIG"))]
     pub config: PathBuf,
     /// The monitor's id, such as `a` for mon.a
     #[arg(long, value_name = "ID")]
@@ -71,7 +71,7 @@ pub struct RebuildMon {
 #[derive(Debug, Args)]
 pub struct CreateMon {
     /// The cluster configuration file
-    #[arg(long, value_name = "FILE", env = "IKA_CONFIG")]
+    #[arg(long, value_name = "FILE", env = unless_empty("IKA_CONFIG"))]
     pub config: PathBuf,
     /// The monitor's id, such as `a` for mon.a
     #[arg(long, value_name = "ID")]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, builder::FalseyValueParser};
 use types::Uuid;
 
-use super::{daemon::Daemon, parse_size};
+use super::{daemon::Daemon, parse_size, unless_empty};
 
 /// `ika osd run`, `ika osd create`
 #[derive(Debug, Args)]
@@ -88,7 +88,7 @@ pub struct CreateOsd {
 #[derive(Debug, Args)]
 pub struct PrepareOsd {
     /// The cluster configuration file
-    #[arg(long, value_name = "FILE", env = "IKA_CONFIG")]
+    #[arg(long, value_name = "FILE", env = unless_empty("IKA_CONFIG"))]
     pub config: PathBuf,
     /// The OSD's number
     #[arg(long, value_name = "ID")]
@@ -106,6 +106,6 @@ pub struct PrepareOsd {
     #[arg(long, value_name = "HOST")]
     pub encrypt_for: Option<String>,
     /// Erase the store of this purged OSD from the device
-    #[arg(long, value_name = "UUID", env = "IKA_OSD_REPLACES")]
+    #[arg(long, value_name = "UUID", env = unless_empty("IKA_OSD_REPLACES"))]
     pub replaces: Option<Uuid>,
 }

@@ -1,10 +1,10 @@
 //! Arguments of `ika s3 run`.
 
-use std::{env, net::IpAddr, path::PathBuf, time::Duration};
+use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 
-use super::daemon::LogFormat;
+use super::{daemon::LogFormat, unless_empty};
 
 /// `ika s3 run`
 #[derive(Debug, Args)]
@@ -25,7 +25,7 @@ pub enum S3Verb {
 #[derive(Debug, Args)]
 pub struct RunS3 {
     /// The cluster configuration file
-    #[arg(long, value_name = "FILE", env = "IKA_CONFIG")]
+    #[arg(long, value_name = "FILE", env = unless_empty("IKA_CONFIG"))]
     pub config: PathBuf,
     /// The gateway's id, unique among running gateways; a newer gateway with the same id takes over
     #[arg(long, value_name = "ID")]
@@ -75,11 +75,6 @@ pub struct RunS3 {
     /// Memory for objects that are downloaded repeatedly; 0 for none [default: 512M, or an eighth of the memory]
     #[arg(long, value_name = "SIZE", env = unless_empty("IKA_S3_CACHE_SIZE"), value_parser = parse_cache_size)]
     pub cache_size: Option<u64>,
-}
-
-/// Makes an empty environment variable count as unset. clap would parse the empty value.
-fn unless_empty(variable: &'static str) -> Option<&'static str> {
-    env::var_os(variable).is_none_or(|value| !value.is_empty()).then_some(variable)
 }
 
 fn parse_domain(text: &str) -> Result<String, String> {
