@@ -7,6 +7,7 @@ use std::{
 
 use anyhow::{Result, bail};
 use cli::Console;
+use cli_text::figures::{self, Side};
 use client::{Cluster, Config};
 use local::{
     Progress,
@@ -148,12 +149,11 @@ pub fn device(arguments: &Device) -> ExitCode {
             || hosts.iter().flat_map(|host| host.status.devices.iter().map(move |device| (&host.name, device)));
         let row = |(host, device): (&String, &hosts::Device)| {
             let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "-".to_owned());
-            let size = format!("{:.1} GiB", device.size_bytes as f64 / f64::from(1 << 30));
             [
                 host.clone(),
                 device.path.display().to_string(),
                 text(&device.class),
-                size,
+                figures::bytes(device.size_bytes),
                 text(&device.model),
                 text(&device.in_use),
                 text(&device.smart.as_ref().map(ToString::to_string)),
@@ -253,12 +253,5 @@ fn reported(options: &Connection, work: impl AsyncFnOnce(Console, Progress<'_>) 
 }
 
 fn table<const COLUMNS: usize>(header: [&str; COLUMNS], rows: impl Iterator<Item = [String; COLUMNS]>) -> String {
-    let rows: Vec<[String; COLUMNS]> = std::iter::once(header.map(str::to_owned)).chain(rows).collect();
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0) + 2;
-    let widths: [usize; COLUMNS] = std::array::from_fn(width);
-    let line = |row: &[String; COLUMNS]| {
-        let cells: String = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
-        format!("{}\n", cells.trim_end())
-    };
-    rows.iter().map(line).collect()
+    figures::table(&header.map(|title| (title, Side::Left)), rows.map(Vec::from))
 }

@@ -1,31 +1,7 @@
 //! Numbers, times and tables as humans read them.
 
 use comfy_table::{CellAlignment, Table, presets::NOTHING};
-
-/// Bytes with a unit, three digits: `4 KiB`, `1.5 GiB`. Ceph's form.
-pub fn bytes(count: u64) -> String {
-    with_unit(count, &["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"], 1024)
-}
-
-/// A count with a thousands' letter: `12.3k`.
-pub fn count(count: u64) -> String {
-    let text = with_unit(count, &["", "k", "M", "G", "T", "P", "E"], 1000);
-    text.replace(' ', "")
-}
-
-fn with_unit(count: u64, units: &[&str], step: u64) -> String {
-    let mut scale = 1u64;
-    let mut unit = 0;
-    while unit + 1 < units.len() && count / scale >= step {
-        scale = scale.saturating_mul(step);
-        unit += 1;
-    }
-    let tenths = u128::from(count) * 10 / u128::from(scale);
-    if unit == 0 || tenths >= 100 || tenths % 10 == 0 {
-        return format!("{} {}", tenths / 10, units[unit]);
-    }
-    format!("{}.{} {}", tenths / 10, tenths % 10, units[unit])
-}
+pub use types::{format_count as count, format_size as bytes};
 
 /// Formats milliseconds since the Unix epoch as `2026-11-23T16:20:00.123+0000`.
 pub fn time(milliseconds: u64) -> String {
@@ -65,13 +41,6 @@ pub fn table(head: &[(&str, Side)], rows: impl IntoIterator<Item = Vec<String>>)
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn bytes_and_counts_have_units() {
-        let shown = [0, 1023, 1024, 1536, 10 << 10, 5 << 30, u64::MAX].map(bytes);
-        assert_eq!(shown, ["0 B", "1023 B", "1 KiB", "1.5 KiB", "10 KiB", "5 GiB", "15 EiB"]);
-        assert_eq!([999, 1000, 12_345].map(count), ["999", "1k", "12k"]);
-    }
 
     #[test]
     fn times_are_dates() {

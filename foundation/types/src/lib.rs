@@ -54,5 +54,5 @@ pub use store::{
 };
 pub use text_file::decode_text;
 pub use time::{Seed, SeededRandom, Time};
-pub use units::{parse_duration, parse_size};
+pub use units::{format_count, format_size, parse_duration, parse_size};
 pub use version::{Epoch, LogVersion};

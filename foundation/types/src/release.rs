@@ -21,7 +21,7 @@ impl Release {
     pub const THIRD: Self = Self(3);
     /// Adds cluster time, child client ids and recovery that omits holes.
     pub const FOURTH: Self = Self(4);
-    /// Adds the formats that the changelog lists for release 5.
+    /// Adds protection goals, reports of gray failures, backups of everything and delegated file locks.
     pub const FIFTH: Self = Self(5);
     /// The release of this program.
     pub const CURRENT: Self = Self::FIFTH;

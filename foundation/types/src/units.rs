@@ -1,4 +1,4 @@
-//! Parses sizes and durations as operators write them.
+//! Sizes, counts and durations as operators write and read them.
 
 use std::time::Duration;
 
@@ -49,6 +49,30 @@ pub fn parse_duration(text: &str) -> Result<Duration> {
     })
 }
 
+/// Formats a byte count as Ceph does, rounded down: `4 KiB`, `1.5 GiB`.
+pub fn format_size(bytes: u64) -> String {
+    with_unit(bytes, &["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"], 1024)
+}
+
+/// Formats a count with a decimal prefix, rounded down: `999`, `1.5k`, `12M`.
+pub fn format_count(count: u64) -> String {
+    with_unit(count, &["", "k", "M", "G", "T", "P", "E"], 1000).replace(' ', "")
+}
+
+fn with_unit(count: u64, units: &[&str], step: u64) -> String {
+    let mut scale = 1u64;
+    let mut unit = 0;
+    while unit + 1 < units.len() && count / scale >= step {
+        scale = scale.saturating_mul(step);
+        unit += 1;
+    }
+    let tenths = u128::from(count) * 10 / u128::from(scale);
+    if unit == 0 || tenths >= 100 || tenths % 10 == 0 {
+        return format!("{} {}", tenths / 10, units[unit]);
+    }
+    format!("{}.{} {}", tenths / 10, tenths % 10, units[unit])
+}
+
 /// The number and the lower-case unit. `None` if the number has no digit.
 fn split_unit(text: &str) -> Option<(&str, String)> {
     let text = text.trim();
@@ -68,6 +92,13 @@ fn scale(number: &str, unit: u128) -> Option<u128> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sizes_and_counts_are_formatted_with_units() {
+        let shown = [0, 1023, 1024, 1536, 10 << 10, 5 << 30, u64::MAX].map(format_size);
+        assert_eq!(shown, ["0 B", "1023 B", "1 KiB", "1.5 KiB", "10 KiB", "5 GiB", "15 EiB"]);
+        assert_eq!([999, 1000, 12_345].map(format_count), ["999", "1k", "12k"]);
+    }
 
     #[test]
     fn sizes_are_parsed_or_refused() {

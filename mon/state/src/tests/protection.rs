@@ -209,7 +209,7 @@ fn an_erasure_code_follows_from_the_hosts_and_says_what_it_gives_up() {
     let outlook = fleet.run("protection set host --erasure --dry-run");
     for expected in [
         "erasure code 2+1 across hosts: the S3 data survives 1 failure instead of 2, and S3 uploads wait",
-        "2048 MiB of S3 data moves to pool '.s3.data.k2m1', which writes 3072 MiB and then frees 6144 MiB",
+        "2 GiB of S3 data moves to pool '.s3.data.k2m1', which writes 3 GiB and then frees 6 GiB",
         "block images and file systems stay replicated",
         "maintenance: stopping a disk or a host can interrupt clients",
     ] {

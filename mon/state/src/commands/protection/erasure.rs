@@ -7,7 +7,7 @@ use std::sync::Arc;
 use crush::Mode;
 use map::{Change, ClusterMap, Pool};
 use protection::{Goal, S3_DATA_POOL, Stage};
-use types::{Error, PoolId, Result};
+use types::{Error, PoolId, Result, format_size};
 
 use crate::{
     availability,
@@ -160,21 +160,13 @@ pub(super) fn review_move(view: &View<'_>, map: &ClusterMap, target: Option<Pool
     if stored > room {
         return Err(Error::full(format!(
             "pool '{name}' has room for {} of the {} of S3 data; add disks or delete data first",
-            size_text(room),
-            size_text(stored)
+            format_size(room),
+            format_size(stored)
         )));
     }
-    let [stored, written, freed] = [stored, target.raw_bytes(stored), freed].map(size_text);
+    let [stored, written, freed] = [stored, target.raw_bytes(stored), freed].map(format_size);
     Ok(vec![
         format!("{stored} of S3 data moves to pool '{name}', which writes {written} and then frees {freed}"),
         "bucket indexes, small objects, block images and file systems stay replicated".to_owned(),
     ])
-}
-
-fn size_text(bytes: u64) -> String {
-    if bytes < 10 << 30 {
-        format!("{} MiB", bytes.div_ceil(1 << 20))
-    } else {
-        format!("{} GiB", bytes.div_ceil(1 << 30))
-    }
 }
