@@ -276,3 +276,22 @@ impl Remotes<'_> {
         self.0.command_line(&["config-key", "rm", &format!("{KEY_PREFIX}{name}")], "").await.map(drop)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_record_of_a_locked_bucket_differs_from_release_4() {
+        let fourth = concat!(
+            r#"{"version":1,"location":"/backups","passphrase":"words","repository":null,"access_key":null,"#,
+            r#""secret_key":null,"session_token":null,"region":null,"authorities":null}"#
+        );
+        let fifth = fourth.replace('}', r#","is_locked":true}"#);
+        for (record, is_locked) in [(fourth, false), (&fifth, true)] {
+            let remote = Remote { is_locked, ..Remote::new("/backups", "words") };
+            assert_eq!(serde_json::to_string(&remote).unwrap(), record);
+            assert_eq!(serde_json::from_str::<Remote>(record).unwrap().is_locked, is_locked);
+        }
+    }
+}

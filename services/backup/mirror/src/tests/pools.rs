@@ -254,6 +254,10 @@ async fn copies_follow_the_metadata_and_the_group_and_keep_what_the_peer_has_add
     edit(&east, "owner", Some("ada")).await?;
     east.sync(&west).await?;
     assert_eq!(describe(&west).await?, "colour=blue owner=ada machine:2");
+    // The stored format of release 5.
+    let stored = with_image(mirror::open(&west.images, "a").await, async |it| it.metadata_list().await).await?;
+    assert_eq!(stored["ika_mirror_metadata"], r#"["colour","owner"]"#);
+    assert_eq!(stored["ika_mirror_group"], "machine");
 
     edit(&west, "rack", Some("7")).await?;
     edit(&east, "colour", None).await?;
