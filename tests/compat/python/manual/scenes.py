@@ -30,6 +30,11 @@ def server(buckets: str) -> list[str]:
     return [start, "export IKA_CONFIG=~/ika/ika.toml", 'eval "$(ika s3 env --user root)"']
 
 
+def c_example(file: str) -> dict[str, str]:
+    """The placeholders that save a page's C program as `file`."""
+    return {"```c\n": f"```sh\ncat >{file} <<'END'\n", "\n}\n```": "\n}\nEND\n```"}
+
+
 FOUR_HOSTS = ["ika up --detach --mons 1 --osds 4 --mds 0", 'eval "$(ika s3 env)"']
 PICTURES = "mkdir pictures; head -c 300K /dev/urandom >pictures/cat.jpg; head -c 500K /dev/urandom >pictures/squid.jpg"
 THREE_HOSTS = [
@@ -37,11 +42,17 @@ THREE_HOSTS = [
     "node2$ echo TOKEN | ika join --mon 192.0.2.1 --token - --device /dev/sdb",
     "node3$ echo TOKEN | ika join --mon 192.0.2.1 --token - --device /dev/sdb",
 ]
+HEALTHY = "until ika health | grep -q HEALTH_OK; do sleep 1; done"
 # node2 is the other S3 service.
 OTHER_SERVICE = "node2$ IKA_ROOT_USER=other IKA_ROOT_PASSWORD=other-secret ika server ~/ika --bucket photos"
 OTHER_KEY = {"AWS_ACCESS_KEY_ID=… AWS_SECRET_ACCESS_KEY=…": "AWS_ACCESS_KEY_ID=other AWS_SECRET_ACCESS_KEY=other-secret"}
 # The directory of the AWS SDK is beside that of this Python.
 NODE_MODULES = f"ln -s {Path(sys.prefix).with_name('javascript')}/node_modules ."
+# Only the unpacked QEMU of the test tools has the `rbd` driver.
+QEMU = (
+    f"usr={Path(sys.prefix).with_name('qemu')}/usr; lib=$usr/lib/x86_64-linux-gnu; "
+    "export PATH=$usr/bin:$PATH LD_LIBRARY_PATH=$lib QEMU_MODULE_DIR=$lib/qemu"
+)
 # hosts/manual.py runs the `sh` blocks of these pages.
 ONLY_CONSOLE = {"```sh": "```text"}
 
@@ -96,6 +107,11 @@ SCENES = {
         {"--mon 192.0.2.1:3300": "--data joined --host other --mon $(grep -om1 '192.0.2.1:[0-9]*' ika-data/ika.toml)"},
         {"ika join --device /dev/nvme0n1": "setup: ika down && rm -r ika-data && ika init --listen 192.0.2.1 --role mon,mgr"},
     ),
+    "docs/operating/hosts.md": Scene(
+        [*THREE_HOSTS, "ika auth join-token", THREE_HOSTS[2].replace("node3", "node4"), HEALTHY],
+        ONLY_CONSOLE,
+        {"ika host drain node4": f"setup: {HEALTHY}"},
+    ),
     "docs/operating/install.md": Scene(THREE_HOSTS, ONLY_CONSOLE),
     "docs/operating/migration.md": Scene(
         [
@@ -120,7 +136,7 @@ SCENES = {
             *THREE_HOSTS,
             "ika join --device /dev/sdc",
             "node2$ ika join --device /dev/sdc",
-            "until ika health | grep -q HEALTH_OK; do sleep 1; done",
+            HEALTHY,
             "node2$ ika down --only osd.4 && umount /var/lib/ika/osd.4 && sfdisk --delete /dev/sdc",
         ],
         {"$ ika disk": "node2$ ika disk"},
@@ -132,6 +148,26 @@ SCENES = {
             "ika server /srv/ika\n": "ika server /srv/ika --bucket photos\n",
             "key rm IO27GIHITGOZHXDQI3RA": "key rm $(ika s3 key ls | awk '/photos/ {print $1}')",
         },
+    ),
+    "docs/using/c-libraries.md": Scene(
+        # Only Debian's own interpreter finds Debian's modules.
+        ["ika up --detach --mons 1 --mds 0", "alias python3=/usr/bin/python3"],
+        {
+            **c_example("hello.c"),
+            "```python\n": "```sh\ncat >hello.py <<'END'\n",
+            ".decode())\n": ".decode())\nEND\n",
+            # The page shows the directory of the package, not that of a build.
+            "…/lib/ika/lib/": "…/lib/",
+        },
+    ),
+    "docs/using/libcephfs.md": Scene(["ika up --detach --mons 1"], c_example("hello.c")),
+    "docs/using/librbd.md": Scene(
+        [
+            "ika up --detach --mons 1 --mds 0",
+            QEMU,
+            "head -c 9M /dev/urandom >debian.raw && qemu-img convert -O qcow2 debian.raw debian.qcow2",
+        ],
+        c_example("disk.c"),
     ),
     "docs/using/s3.md": Scene(
         ["ika up --detach --mons 1 --mds 0", PICTURES, "echo an-old-secret-key >secret.txt"],

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use tests_compat::{Tool, Tools};
+use tests_compat::{Tool, Tools, Unpacked};
 
 use crate::{fs::fixture::can_mount, libraries::source};
 
@@ -57,6 +57,9 @@ fn the_other_guides_work() -> Result<()> {
     let tools = Tools::new()?;
     let clients = (tools.find(Tool::Rclone), tools.conda(&["minio-client", "restic"]), tools.javascript_sdk());
     let (Some(_), Some(_), Some(_)) = clients else { return Ok(()) };
+    // The pages of the C libraries run these, with the libraries that `./dev test` builds beside the program.
+    let needed = [Tool::Ceph, Tool::Fio, Tool::PkgConfig, Tool::PythonRados].map(|tool| tools.find(tool));
+    let ([Some(_), Some(_), Some(_), Some(_)], Some(_)) = (needed, Unpacked::qemu(&tools)) else { return Ok(()) };
     follow("long")
 }
 
