@@ -27,7 +27,7 @@ use super::{
 use crate::system::{
     files::{sync_directory, write_private},
     port::choose_free,
-    process::RunningProcess,
+    process::{RunningProcess, SPARE_PREFIX},
 };
 pub(crate) use copies::{Overwrite, SavedCopy};
 
@@ -745,13 +745,11 @@ pub(crate) fn find_foreign_entry(path: &Path) -> Result<Option<String>> {
     let ours = ["run", "log", "lock", "agent.lock", "ika.toml.new", "ika-directory.toml.new", "lost+found"];
     for entry in fs::read_dir(path).with_context(|| format!("list {}", path.display()))? {
         let name = entry.with_context(|| format!("list {}", path.display()))?.file_name();
-        if !ours
-            .iter()
-            .chain(&copies::MARKERS)
-            .chain(&[ADMIN_KEYRING, "client.admin.keyring.new"])
-            .any(|known| *known == name)
-        {
-            return Ok(Some(name.to_string_lossy().into_owned()));
+        let name = name.to_string_lossy();
+        let mut known = ours.iter().chain(&copies::MARKERS).chain(&[ADMIN_KEYRING, "client.admin.keyring.new"]);
+        // `rm -r DIR/*` leaves the hidden records of stopped daemons.
+        if !known.any(|known| *known == name) && !name.starts_with(SPARE_PREFIX) {
+            return Ok(Some(name.into_owned()));
         }
     }
     Ok(None)
@@ -801,6 +799,16 @@ mod tests {
         nbd: None,
         dashboard: None,
     };
+
+    #[test]
+    fn a_directory_with_only_the_records_of_stopped_daemons_is_empty() -> Result<()> {
+        let place = tempfile::tempdir()?;
+        fs::write(place.path().join(".run.osd.0"), "")?;
+        assert_eq!(find_foreign_entry(place.path())?, None);
+        fs::write(place.path().join(".profile"), "")?;
+        assert_eq!(find_foreign_entry(place.path())?.as_deref(), Some(".profile"));
+        Ok(())
+    }
 
     #[test]
     fn a_folder_is_made_once_and_found_again() {

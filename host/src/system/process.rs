@@ -31,6 +31,8 @@ use types::Time;
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a daemon may take to end after it was asked to; flushing a store takes seconds at worst.
 pub(crate) const STOP_DEADLINE: Duration = Duration::from_secs(30);
+/// What precedes a daemon's name in the file that keeps its record while it is stopped.
+pub(crate) const SPARE_PREFIX: &str = ".run.";
 /// How long a killed process may wait for I/O without a break before it counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
 /// How often an ending process is looked at: it is not our child when it was started by an earlier `ika up`.
@@ -197,7 +199,7 @@ fn identify_parent(run_path: &Path) -> std::io::Result<(String, String)> {
 /// Where the record `DIR/run/NAME` is kept while its daemon is stopped: `DIR/.run.NAME`.
 fn spare_path(run_path: &Path) -> PathBuf {
     let name = run_path.file_name().unwrap_or_default().to_string_lossy();
-    run_path.parent().unwrap_or(run_path).with_file_name(format!(".run.{name}"))
+    run_path.parent().unwrap_or(run_path).with_file_name(format!("{SPARE_PREFIX}{name}"))
 }
 
 fn rename_if_exists(from: &Path, to: &Path) -> std::io::Result<()> {
