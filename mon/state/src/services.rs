@@ -5,6 +5,7 @@
 
 pub(crate) mod autoscale;
 pub(crate) mod boot;
+pub(crate) mod choose_tries;
 pub(crate) mod clients;
 pub(crate) mod cluster_network;
 pub(crate) mod credentials;

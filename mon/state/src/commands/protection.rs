@@ -23,6 +23,7 @@ use super::{
 use crate::{
     draft::{Draft, preview},
     services::{
+        choose_tries,
         failure_domain::{self, rooms},
         protection::{Record, pool_shortfalls},
     },
@@ -307,6 +308,7 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     }
     erasure::release_others(draft, target, may_share_hosts)?;
     lines.extend(place_replicas(view, draft, &mut record, may_share_hosts)?);
+    choose_tries::plan(draft)?;
     lines.extend(erasure::review_move(view, draft.map(), target)?);
     let is_unchanged = draft.changes_since(&checkpoint).is_empty();
     record.reached = before.reached && is_unchanged && (before.goal, before.stated) == (record.goal, record.stated);

@@ -23,7 +23,7 @@ use crate::{
     draft::Draft,
     entry::LogLevel,
     hierarchy::{self, from_crush},
-    services::protection::Record,
+    services::{choose_tries::is_tries, protection::Record},
 };
 
 /// The pool's option with the operator's wish.
@@ -154,8 +154,8 @@ pub(crate) fn provide_named_rule(
         return draft.change(Change::Crush(Arc::new(changed))).map(|()| rule);
     };
     let expected = create(&mut changed, &format!("{name}.expected"))?;
-    let [found, wanted] = [existing, expected].map(|rule| changed.rule(rule).map(|rule| &rule.steps));
-    if found == wanted {
+    let steps = |id: u32| changed.rule(id).into_iter().flat_map(|rule| &rule.steps).filter(|step| !is_tries(step));
+    if steps(existing).eq(steps(expected)) {
         return Ok(existing);
     }
     Err(Error::exists(format!(

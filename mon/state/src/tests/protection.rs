@@ -1,7 +1,8 @@
 //! What `status`, `protection`, health and `ok-to-stop` say about managed hosts, from one directory to three hosts.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
+use map::{ClusterMap, PublishedMap};
 use serde_json::{Value, json};
 use types::{BootNonce, EntityKind, EntityName, LogVersion, OsdId, PgId, PoolId, StoreUsage};
 use wire::{ClusterDigest, ControlReply, ControlRequest, IoCounters, PgStateFlags, PgStatistics};
@@ -199,6 +200,51 @@ fn with_s3_data() -> Fleet {
     let mut fleet = three_hosts();
     fleet.run("osd pool rename p .s3.data");
     fleet
+}
+
+/// The PGs that CRUSH leaves without all their OSDs, if these OSDs have the weight 0.
+fn short_pgs(fleet: &Fleet, drained: &[i32]) -> usize {
+    let mut map = ClusterMap::clone(fleet.rig.map());
+    drained.iter().for_each(|osd| Arc::make_mut(&mut map.crush).reweight(*osd, 0).unwrap());
+    let map = PublishedMap::new(map).unwrap();
+    let mut placer = map.placer();
+    map.pgs().filter(|pg| placer.place(*pg).up_osds().count() < map.pools[&pg.pool].size as usize).count()
+}
+
+#[test]
+fn every_pg_gets_its_osds_when_one_host_is_much_smaller() {
+    for times in [3, 16, 100] {
+        let mut fleet = grown(times * 300 * GIB);
+        fleet.run("osd pool create .s3.data 128");
+        fleet.run("osd pool set .s3.data failure_domain auto");
+        fleet.settle();
+        for (goal, drained) in [("host", &[][..]), ("host --erasure", &[]), ("host --erasure", &[]), ("disk", &[3])] {
+            fleet.run(&format!("protection set {goal}"));
+            assert_eq!(short_pgs(&fleet, drained), 0, "{goal}, with hosts of {times} times the size");
+            let settled = Arc::clone(&fleet.rig.map().crush);
+            fleet.settle();
+            assert_eq!(fleet.rig.map().crush, settled);
+        }
+    }
+}
+
+#[test]
+fn rules_get_more_tries_only_once_the_weights_are_uneven() {
+    let mut fleet = three_hosts();
+    fleet.run("osd crush reweight-subtree a 0.04");
+    fleet.run("osd pool create q 128");
+    fleet.run("osd crush rule create-replicated own default host");
+    fleet.settle();
+    let first_step =
+        |fleet: &mut Fleet, rule: &str| fleet.json(&format!("osd crush rule dump {rule}"))["steps"][0].take();
+    assert_eq!(first_step(&mut fleet, "replicated_rule")["op"], "take");
+    fleet.run("osd pool set p crush_rule own");
+    fleet.run("osd crush reweight-subtree a 0.002");
+    fleet.settle();
+    assert_eq!(first_step(&mut fleet, "replicated_rule"), json!({ "op": "set_choose_tries", "num": 512 }));
+    assert_eq!(first_step(&mut fleet, "own")["op"], "take");
+    fleet.run("osd pool set p crush_rule replicated_rule");
+    assert_eq!(short_pgs(&fleet, &[]), 0);
 }
 
 const CODED: &str = ".s3.data.k2m1";

@@ -19,7 +19,7 @@ use crate::{
     },
     draft::{Draft, preview},
     hierarchy::{self, from_crush},
-    services::failure_domain,
+    services::{choose_tries, failure_domain},
     topology::Hardware,
 };
 
@@ -109,6 +109,7 @@ pub(super) fn provide_pool(
     }
     let rule = provide_rule(draft, domain)?;
     store(draft, &pool, rule, stage)?;
+    choose_tries::plan(draft)?;
     let placed = preview(draft.map())?;
     if let Some(cause) = availability::shortage(&placed, &placed.pools[&pool.id], k + m, pool.pgs()) {
         return Err(Error::invalid(format!("the cluster cannot place the shards of a {k}+{m} pool: {cause}")));
