@@ -26,8 +26,8 @@ use crate::{
     services::{
         autoscale,
         boot::{self, BootOutcome},
-        clients, cluster_network, credentials, drain, failure, failure_domain, health, history, managers, mds, out,
-        placement_requests, protection, quotas, resizing, slow, time,
+        choose_tries, clients, cluster_network, credentials, drain, failure, failure_domain, health, history, managers,
+        mds, out, placement_requests, protection, quotas, resizing, slow, time,
     },
     settings::Settings,
     state::State,
@@ -297,6 +297,7 @@ impl<'a> Round<'a> {
         }
         if self.memory.health_next.is_none_or(|next| now >= next) {
             self.memory.health_next = Some(health::next_look(now));
+            self.run_service("CRUSH tries", |_, draft| choose_tries::plan(draft));
             self.run_service("health", |memory, draft| {
                 health::plan_health(&View { now, asker, state, map, memory, settings }, draft)
             });

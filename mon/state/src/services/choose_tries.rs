@@ -10,7 +10,7 @@ use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 use crush::{CrushMap, Rule, Step};
 use map::{Change, ClusterMap, OsdState};
-use types::Result;
+use types::{Release, Result};
 
 use crate::{
     draft::Draft,
@@ -86,8 +86,8 @@ fn raised_tries(map: &ClusterMap, rule: &Rule, size: u32) -> Option<i32> {
     let mut tries = u64::from(map.crush.tunables().choose_total_tries) + 1;
     for step in settings {
         match step {
-            Step::SetChooseTries(own) => tries = u64::try_from(*own).ok()?,
-            Step::SetChooseLeafTries(_) => {}
+            Step::SetChooseTries(own @ 1..) => tries = own.unsigned_abs().into(),
+            Step::SetChooseTries(_) | Step::SetChooseLeafTries(_) => {}
             _ => return None,
         }
     }
@@ -105,6 +105,10 @@ fn with_tries(crush: &CrushMap, id: u32, name: &str, mut rule: Rule, tries: i32)
 
 /// Raises the tries of each rule that has too few for its pools.
 pub(crate) fn plan(draft: &mut Draft) -> Result<()> {
+    // With the oldest tunables, the tries also apply within each domain, so more of them would move PGs.
+    if !draft.map().daemons_support(Release::FIFTH) || draft.map().crush.tunables().chooseleaf_descend_once == 0 {
+        return Ok(());
+    }
     for name in RULES {
         let map = draft.map();
         let Some(id) = map.crush.rule_by_name(name) else { continue };
@@ -116,7 +120,8 @@ pub(crate) fn plan(draft: &mut Draft) -> Result<()> {
         let Some(tries) = sizes.into_iter().filter_map(|size| raised_tries(map, rule, size)).max() else { continue };
         let changed = with_tries(&map.crush, id, name, rule.clone(), tries)?;
         draft.change(Change::Crush(Arc::new(changed)))?;
-        draft.log(LogLevel::Info, format!("CRUSH rule `{name}` now has {tries} tries, because the weights are uneven"));
+        draft
+            .log(LogLevel::Info, format!("CRUSH rule `{name}` now has {tries} tries, to find enough OSDs for all PGs"));
     }
     Ok(())
 }

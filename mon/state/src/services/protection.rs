@@ -19,10 +19,7 @@ use serde::{Deserialize, Serialize};
 use types::{Error, MonId, OsdId, PgId, PoolId, Release, Result, Time};
 use wire::ClusterDigest;
 
-use super::{
-    choose_tries,
-    failure_domain::{self, Domain},
-};
+use super::failure_domain::{self, Domain};
 use crate::{
     commands::{df, pool, view::View},
     draft::Draft,
@@ -311,7 +308,6 @@ pub(crate) fn plan_protection(assessor: &mut Assessor, view: &View<'_>, draft: &
     if !view.map.daemons_support(Release::FIFTH) || draft.planned_keys().contains_key(PROTECTION_KEY) {
         return Ok(());
     }
-    choose_tries::plan(draft)?;
     remove_retired_pools(assessor, view, draft)?;
     let stored = Record::of(view.state)?;
     let mut record = stored;
