@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use tests_daemons::TestCluster;
+use tests_daemons::{TestCluster, eventually};
 
 use crate::{
     mgr_commands::{run, sum, wait_for_json},
@@ -55,12 +55,17 @@ async fn thin_snapshotted_and_compressed_data_count_as_allocated() -> Result<()>
             && is_near(used(df, |_| true), df["stats"]["total_used_bytes"].as_u64().unwrap_or(0))
     })
     .await?;
-    let (osds, pgs) = (cluster.ika_json(&["osd", "df"])?, cluster.ika_json(&["pg", "ls"])?);
-    let pgs: Value = pgs["pg_stats"].as_array().into_iter().flatten().map(|pg| pg["stat_sum"].clone()).collect();
-    ensure!(is_near(sum(&pgs, "bytes_used"), sum(&osds["nodes"], "kb_used") << 10), "{pgs} {osds}");
-    let moved = cluster.ika_json(&["what-if", "fail", "osd.0"])?["bytes_to_move"].as_u64().context("no prediction")?;
-    ensure!(is_near(moved, osds["nodes"][0]["kb_used"].as_u64().unwrap_or(0) << 10), "{moved} {osds}");
-    Ok(())
+    // The usage of each OSD arrives in its own beacon, so their sum can be near while one is still old.
+    eventually("the OSDs report their usage", || {
+        let (osds, pgs) = (cluster.ika_json(&["osd", "df"])?, cluster.ika_json(&["pg", "ls"])?);
+        let pgs: Value = pgs["pg_stats"].as_array().into_iter().flatten().map(|pg| pg["stat_sum"].clone()).collect();
+        ensure!(is_near(sum(&pgs, "bytes_used"), sum(&osds["nodes"], "kb_used") << 10), "{pgs} {osds}");
+        let moved =
+            cluster.ika_json(&["what-if", "fail", "osd.0"])?["bytes_to_move"].as_u64().context("no prediction")?;
+        ensure!(is_near(moved, osds["nodes"][0]["kb_used"].as_u64().unwrap_or(0) << 10), "{moved} {osds}");
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
