@@ -11,7 +11,7 @@ use std::{
 };
 
 use mds_state::{
-    Credentials, Errno, Ino, Inode,
+    Credentials, Errno, Ino, Inode, ROOT,
     deferred::{Change, ChangeKind, Delegation, FIRST_GRANT, FIRST_WINDOW, LogEntry},
     format,
     protocol::{ClientMessage, Level, Name, Operation, Outcome, RENAME_NO_REPLACE, Reply, WriteGrant},
@@ -43,6 +43,8 @@ pub(super) struct Deferring {
     closed: BTreeMap<Ino, Option<(Errno, Time)>>,
     /// A loss that no sync of a directory or of the mount has reported.
     pub error: Option<Errno>,
+    /// The inodes that have got a loss which their directories have not, because the cache lacked those.
+    untraced: BTreeMap<Ino, Errno>,
     pub room: Room,
 }
 
@@ -137,7 +139,11 @@ impl State {
             while ino != 0 && marked.insert(ino) {
                 self.fail_writes(ino, errno);
                 self.deferring.error = Some(errno);
-                ino = self.leases.get(ino).map_or(0, |node| node.logged.directory);
+                let directory = self.leases.get(ino).map_or(0, |node| node.logged.directory);
+                if directory == 0 && ino != ROOT {
+                    self.deferring.untraced.insert(ino, errno);
+                }
+                ino = directory;
             }
         }
     }
@@ -533,10 +539,30 @@ impl Volume {
         result
     }
 
+    /// Passes the untraced losses on to the directories above them. Each stays recorded until that is done, so that no
+    /// other sync overtakes it.
+    async fn trace_losses(&self) -> Result<()> {
+        let mut reached = BTreeSet::from([ROOT]);
+        loop {
+            let Some(ino) = self.lock().deferring.untraced.keys().next_back().copied() else { return Ok(()) };
+            let parent = match self.inode(0, ino).await {
+                Ok(inode) => Some(inode.parent).filter(|_| inode.is_directory()),
+                Err(Errno::ENOENT | Errno::ESTALE) => None,
+                Err(errno) => return Err(errno),
+            };
+            let mut state = self.lock();
+            if let Some((errno, parent)) = state.deferring.untraced.remove(&ino).zip(parent) {
+                state.fail_writes(parent, errno);
+                state.deferring.untraced.extend(reached.insert(parent).then_some((parent, errno)));
+            }
+        }
+    }
+
     /// Makes all deferred changes and the data of all closed files durable. Reports a loss of any of them once.
     pub async fn sync_deferred(self: &Arc<Self>, directory: Option<Ino>) -> Result<()> {
         let flushed = self.await_closed_files().await;
         self.await_log().await;
+        let flushed = flushed.and(self.trace_losses().await);
         let mut state = self.lock();
         let own = directory.map_or(Ok(()), |directory| state.take_error(directory, None));
         state.deferring.error.take().map_or(own.and(flushed), Err)

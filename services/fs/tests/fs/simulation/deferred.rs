@@ -263,3 +263,27 @@ fn a_lost_change_fails_the_sync_of_a_parent_that_the_mount_has_not_looked_up() {
         Ok(())
     });
 }
+
+#[test]
+fn a_lost_change_of_a_file_fails_one_sync_of_each_directory_above_it() {
+    script(true, async |world, one, other| {
+        let mut above = Vec::new();
+        for path in ["/a", "/a/b", "/a/b/c"] {
+            above.push(mkdir(&other, path).await?);
+        }
+        let beside = mkdir(&other, "/beside").await?;
+        let file = unpack(&one, above[2], "f", 1).await?;
+        one.sync_directory(above[2]).await?;
+        cut_off(world, Path::HostToMds(0));
+        // The mount drops the leases of the directories when it reconnects, before it learns of the loss.
+        one.set_xattr(file.id, XATTR, b"lost", 0, ROOT).await?;
+        assert_eq!(other.get_xattr(file.id, XATTR, ROOT).await, Err(Errno::ENODATA));
+        assert_eq!(one.sync_directory(beside).await, Err(Errno::EIO));
+        one.sync_directory(beside).await?;
+        for directory in above {
+            assert_eq!(one.sync_directory(directory).await, Err(Errno::EIO));
+            one.sync_directory(directory).await?;
+        }
+        Ok(())
+    });
+}
