@@ -539,6 +539,8 @@ impl Volume {
             self.front_end.report_lost_lease(self.root.sibling(ino));
         }
         node.forget_metadata();
+        // Another client may now move the inode.
+        node.logged.directory = 0;
     }
 
     /// Keeps the cache within its limits.

@@ -43,8 +43,9 @@ pub(super) struct Deferring {
     closed: BTreeMap<Ino, Option<(Errno, Time)>>,
     /// A loss that no sync of a directory or of the mount has reported.
     pub error: Option<Errno>,
-    /// The inodes that have got a loss which their directories have not, because the cache lacked those.
-    untraced: BTreeMap<Ino, Errno>,
+    /// The inodes that have got a loss which their directories have not, because the cache lacked those. Each comes with
+    /// the number of levels that its loss has been passed up.
+    pub untraced: BTreeMap<Ino, (Errno, u16)>,
     pub room: Room,
 }
 
@@ -141,7 +142,7 @@ impl State {
                 self.deferring.error = Some(errno);
                 let directory = self.leases.get(ino).map_or(0, |node| node.logged.directory);
                 if directory == 0 && ino != ROOT {
-                    self.deferring.untraced.insert(ino, errno);
+                    self.deferring.untraced.insert(ino, (errno, 0));
                 }
                 ino = directory;
             }
@@ -542,18 +543,25 @@ impl Volume {
     /// Passes the untraced losses on to the directories above them. Each stays recorded until that is done, so that no
     /// other sync overtakes it.
     async fn trace_losses(&self) -> Result<()> {
-        let mut reached = BTreeSet::from([ROOT]);
+        let mut result = Ok(());
         loop {
-            let Some(ino) = self.lock().deferring.untraced.keys().next_back().copied() else { return Ok(()) };
+            let Some(ino) = self.lock().deferring.untraced.keys().next_back().copied() else { return result };
             let parent = match self.inode(0, ino).await {
                 Ok(inode) => Some(inode.parent).filter(|_| inode.is_directory()),
+                // The client that replaces this one continues.
+                Err(_) if self.failure().is_some() => return result,
                 Err(Errno::ENOENT | Errno::ESTALE) => None,
-                Err(errno) => return Err(errno),
+                Err(errno) => {
+                    result = Err(errno);
+                    Some(ROOT)
+                }
             };
             let mut state = self.lock();
-            if let Some((errno, parent)) = state.deferring.untraced.remove(&ino).zip(parent) {
-                state.fail_writes(parent, errno);
-                state.deferring.untraced.extend(reached.insert(parent).then_some((parent, errno)));
+            if let Some(((errno, levels), parent)) = state.deferring.untraced.remove(&ino).zip(parent) {
+                state.write_errors.extend_to(parent, errno);
+                // The parents in a damaged volume can form a cycle.
+                let next = levels.checked_add(1).filter(|_| parent != ROOT);
+                state.deferring.untraced.extend(next.map(|levels| (parent, (errno, levels))));
             }
         }
     }

@@ -26,12 +26,17 @@ pub(super) struct WriteErrors {
 
 impl WriteErrors {
     pub fn add(&mut self, ino: Ino, errno: Errno) {
+        self.extend_to(ino, errno);
+        self.of_volume = Some(errno);
+        self.count += 1;
+    }
+
+    /// Records for one more inode a loss that was added before.
+    pub fn extend_to(&mut self, ino: Ino, errno: Errno) {
         if self.files.len() >= FILES_MAX {
             self.files.pop_first();
         }
         self.files.insert(ino, WriteError { errno, is_unseen: true });
-        self.of_volume = Some(errno);
-        self.count += 1;
     }
 
     /// The number of losses so far, reported or not.

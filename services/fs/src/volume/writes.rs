@@ -341,6 +341,7 @@ impl Volume {
         let (mut new, mut old) = (self.lock(), failed.lock());
         new.write_errors = mem::take(&mut old.write_errors);
         new.deferring.error = old.deferring.error.take();
+        new.deferring.untraced = mem::take(&mut old.deferring.untraced);
     }
 
     /// Records that a file was emptied, so that its earlier losses do not concern handles that are opened later.

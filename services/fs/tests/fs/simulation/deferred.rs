@@ -287,3 +287,20 @@ fn a_lost_change_of_a_file_fails_one_sync_of_each_directory_above_it() {
         Ok(())
     });
 }
+
+#[test]
+fn a_change_of_an_open_file_that_another_mount_has_moved_is_not_deferred() {
+    script(true, async |world, one, other| {
+        let directory = mkdir(&other, "/a").await?;
+        mkdir(&other, "/b").await?;
+        let file = unpack(&one, directory, "f", 1).await?;
+        let handle = one.open(file.id, 0, ROOT).await?;
+        rename(&other, "/a/f", "/b/f", 0).await?;
+        pause(1100).await;
+        one.set_xattr(file.id, XATTR, b"kept", 0, ROOT).await?;
+        // A loss could reach only the directory that the file has left.
+        cut_off(world, Path::HostToMds(0));
+        assert_eq!(other.get_xattr(file.id, XATTR, ROOT).await?, b"kept");
+        one.close(handle).await
+    });
+}
