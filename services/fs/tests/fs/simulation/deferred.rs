@@ -108,6 +108,22 @@ async fn settled_tree(fs: &FileSystem, path: &str, is_harsh: bool) -> Verdict<Tr
     }
 }
 
+/// A new session may have made later changes, so each name has its own history. Such a change can also set the mode of
+/// an inode whose rename was lost, or rename a directory that has lost a change. It cannot rename such a file.
+fn is_explained(tree: &Tree, name: &str, states: &[Tree]) -> bool {
+    let attr = |tree: &Tree| tree.get(name).map(|(attr, ..)| *attr);
+    let Some(found) = attr(tree) else { return states.iter().any(|state| attr(state).is_none()) };
+    let has_its_mode =
+        |state: &Tree| state.values().any(|(other, ..)| (other.id, other.mode) == (found.id, found.mode));
+    states.iter().enumerate().any(|(index, state)| {
+        attr(state).is_some_and(|named| {
+            named.mode == found.mode
+                || (named.id == found.id && states[index..].iter().any(has_its_mode))
+                || (found.kind == FileKind::Directory && states.iter().any(has_its_mode))
+        })
+    })
+}
+
 async fn act(
     mounts: &[FileSystem],
     (path, directory, halves): (&str, Attr, [Attr; 2]),
@@ -141,9 +157,7 @@ async fn act(
         }
         pause(4 * SESSION_TIMEOUT_MS).await;
         tree = settled_tree(other, path, is_harsh).await?;
-        // A new session may have made later changes, so each name has its own history.
-        let mode = |tree: &Tree, name: u64| tree.get(&name.to_string()).map(|(attr, ..)| attr.mode);
-        if !(0..NAMES).all(|name| states.iter().any(|state| mode(state, name) == mode(&tree, name))) {
+        if !(0..NAMES).all(|name| is_explained(&tree, &name.to_string(), &states)) {
             return Err(format!(
                 "{path} is {:?} after a loss: expected one of {:?}",
                 outline(&tree),
