@@ -111,6 +111,7 @@ impl Monitors {
                 tracing::debug!(%error, "cannot present the newest map; the boot request will be repeated");
                 return;
             }
+            let have = if let ControlRequest::GetMaps { have } = request { Some(have) } else { None };
             match this.client.call(request, ANSWER_DEADLINE).await {
                 Ok(ControlReply::Failed(error)) if is_boot && error.kind == ErrorKind::Internal => {
                     if !this.has_logged_refusal.swap(true, Ordering::Relaxed) {
@@ -119,7 +120,10 @@ impl Monitors {
                 }
                 Ok(ControlReply::Failed(error)) => tracing::debug!(%error, "monitors refused"),
                 Ok(reply) => {
-                    let event = WorkerEvent::Machine(Event::MonitorsAnswered(Box::new(reply)));
+                    let event = WorkerEvent::Machine(match (have, reply) {
+                        (Some(have), ControlReply::Maps(share)) => Event::RequestedMaps { have, share },
+                        (_, reply) => Event::MonitorsAnswered(Box::new(reply)),
+                    });
                     // A closed queue is a worker that has ended: nobody is left to hear the answer.
                     drop(this.events.send(event).await);
                 }

@@ -6,7 +6,9 @@ use auth::OsdCapabilities;
 use bytes::Bytes;
 use map::EffectiveSettings;
 use osd_pg::{CallOutcomes, ClassCalls, SessionId, Ticket};
-use types::{BootNonce, EntityName, OsdId, Result, ShardedPgId, StoreRead, StoreReadResult, StoreUsage, Transaction};
+use types::{
+    BootNonce, EntityName, Epoch, OsdId, Result, ShardedPgId, StoreRead, StoreReadResult, StoreUsage, Transaction,
+};
 use wire::{ControlReply, ControlRequest, MapShare, Message, Ping, Pong, StatisticsReport};
 
 use crate::{Placed, PlacementJob};
@@ -40,6 +42,13 @@ pub enum Owner {
 pub enum Event {
     /// Maps from the monitors' subscription.
     Maps(MapShare),
+    /// The monitors' reply to a request for maps.
+    RequestedMaps {
+        /// The epoch that the request named.
+        have: Epoch,
+        /// The maps after it.
+        share: MapShare,
+    },
     /// Somebody opened a session to this OSD.
     SessionOpened {
         /// Its number.
@@ -99,7 +108,7 @@ pub enum Event {
         /// The call.
         ticket: Ticket,
     },
-    /// The monitors' answer to the last [`Action::AskMonitors`] of this kind; unanswered ones are asked again.
+    /// The monitors' reply to any other [`Action::AskMonitors`]. A request without a reply is repeated.
     MonitorsAnswered(Box<ControlReply>),
     /// How full the store is; the answer to [`Action::MeasureUsage`].
     Usage(StoreUsage),

@@ -69,6 +69,11 @@ impl Lineage {
         Ok(())
     }
 
+    /// Whether a broken chain of increments has made the OSD request the monitors' full map.
+    pub fn awaits_full_map(&self) -> bool {
+        self.awaits_full_map
+    }
+
     /// Whether the monitors are known to have another history.
     pub fn has_refused(&self) -> bool {
         self.refusal.is_some()

@@ -179,7 +179,8 @@ impl Osd {
     /// Hears one event and says what shall be done.
     pub fn handle(&mut self, now: Time, event: Event, actions: &mut Vec<Action>) {
         match event {
-            Event::Maps(share) => self.receive_unrequested_maps(now, MapSource::Monitors, share, actions),
+            Event::Maps(share) => self.receive_maps(now, MapSource::Subscription, share, actions),
+            Event::RequestedMaps { have, share } => self.receive_maps(now, MapSource::Reply { have }, share, actions),
             Event::Placed(placed) => self.handle_placed(now, *placed, actions),
             Event::SessionOpened { session, peer } => {
                 self.sessions.insert(session, Session::new(peer));
@@ -208,15 +209,13 @@ impl Osd {
                 }
                 None => {}
             },
-            Event::MonitorsAnswered(reply) => match *reply {
-                ControlReply::Maps(share) => self.receive_maps(now, MapSource::Monitors, share, actions),
+            Event::MonitorsAnswered(reply) => {
                 // The only command that the machine sends presents a map whose successor it has refused.
-                ControlReply::Answer(_) if self.lineage.has_refused() => {
+                if matches!(*reply, ControlReply::Answer(_)) && self.lineage.has_refused() {
                     self.lineage.note_confirmed();
                     self.ask_for_next_maps(actions);
                 }
-                _ => {}
-            },
+            }
             Event::Usage(usage) => self.note_usage(now, usage, actions),
             Event::CpuWait(wait) => self.starvation.note_cpu_wait(wait),
             Event::Tick => self.tick(now, actions),

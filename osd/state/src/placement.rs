@@ -21,10 +21,14 @@ use wire::MapShare;
 /// The shares that wait behind a job. Beyond this the oldest is dropped, first of those from peers.
 const WAITING_SHARES_MAX: usize = 64;
 
-/// The sender of a share, which decides what a map that does not apply means.
+/// The origin of a share. It decides whether a full map is taken, and what a map that does not apply means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MapSource {
-    Monitors,
+    Subscription,
+    /// The monitors' reply to a request for the maps after `have`.
+    Reply {
+        have: Epoch,
+    },
     Peer,
 }
 

@@ -323,7 +323,9 @@ impl Clients {
                 self.hear_monitors(number, *reply, command)?;
                 self.finish_command(stage, number)
             }
-            Letter::Ask { .. } | Letter::Answer { .. } | Letter::Subscribe { .. } => Ok(()),
+            Letter::Ask { .. } | Letter::Answer { .. } | Letter::Subscribe { .. } | Letter::RequestedMaps { .. } => {
+                Ok(())
+            }
         }
     }
 

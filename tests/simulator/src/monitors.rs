@@ -13,7 +13,7 @@ use mon_state::{
     Action, Checks, Event, Founding, Leader, Quorum, Roster, Secrets, State, Token, decode_entry, encode_entry,
 };
 use types::{BootNonce, ClusterId, EntityKind, EntityName, Epoch, MonGroup, MonId, MonUuid, OsdId, Uuid};
-use wire::{ControlReply, ControlRequest};
+use wire::ControlRequest;
 
 use crate::{
     Scenario,
@@ -268,8 +268,8 @@ impl Monitors {
             }
             Letter::Ask { asker, request } => {
                 if let ControlRequest::GetMaps { have } = *request {
-                    let reply = Box::new(ControlReply::Maps(self.mons[mon].state.share(have)));
-                    stage.send(Node::Mon(mon), asker, Letter::Answer { reply, command: None });
+                    let share = self.mons[mon].state.share(have);
+                    stage.send(Node::Mon(mon), asker, Letter::RequestedMaps { have, share });
                     return;
                 }
                 let Some(leading) = &mut self.leading else { return };
@@ -290,7 +290,7 @@ impl Monitors {
                     Event::Request { token, asker, release: Some(types::Release::CURRENT), request: *request },
                 );
             }
-            Letter::Data { .. } | Letter::Answer { .. } | Letter::Maps(_) => {}
+            Letter::Data { .. } | Letter::Answer { .. } | Letter::Maps(_) | Letter::RequestedMaps { .. } => {}
         }
     }
 

@@ -156,9 +156,10 @@ impl Osds {
         let machine = node.machine.as_mut().expect("the OSD is running");
         assert!(map.epoch() > epoch_of(machine).next(), "there is no epoch to skip");
         let full = Some((map.epoch(), map::encode_map(map.map())));
-        let reply = ControlReply::Maps(wire::MapShare { newest: map.epoch(), full, increments: Vec::new() });
+        let share = wire::MapShare { newest: map.epoch(), full, increments: Vec::new() };
+        let reply = Event::RequestedMaps { have: epoch_of(machine), share };
         let mut actions = Vec::new();
-        machine.handle(stage.now(), Event::MonitorsAnswered(Box::new(reply)), &mut actions);
+        machine.handle(stage.now(), reply, &mut actions);
         assert_eq!(epoch_of(machine), map.epoch());
         let done = node.carry_out(stage, actions, VecDeque::new());
         self.follow(stage, osd, done);
@@ -528,6 +529,7 @@ impl Osds {
         let life = node.life;
         match letter {
             Letter::Maps(share) => self.tell(stage, osd, life, Event::Maps(share)),
+            Letter::RequestedMaps { have, share } => self.tell(stage, osd, life, Event::RequestedMaps { have, share }),
             Letter::Answer { reply, .. } => {
                 if let ControlReply::Failed(error) = *reply {
                     stage.note(format_args!("osd.{osd} was refused: {error}"));

@@ -81,6 +81,8 @@ pub(crate) enum Letter {
     Subscribe { have: Epoch },
     /// Maps.
     Maps(MapShare),
+    /// A monitor's reply to a request for the maps after `have`.
+    RequestedMaps { have: Epoch, share: MapShare },
 }
 
 /// What is going to happen.

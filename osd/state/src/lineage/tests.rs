@@ -71,7 +71,7 @@ impl History {
         osd.handle(Time::ZERO, event, &mut actions);
         let reply = |action: Action| match &action {
             Action::AskMonitors(request) if let ControlRequest::GetMaps { have } = **request => {
-                self.serve(osd, Event::MonitorsAnswered(Box::new(ControlReply::Maps(self.share(have)))))
+                self.serve(osd, Event::RequestedMaps { have, share: self.share(have) })
             }
             _ => vec![action],
         };

@@ -65,7 +65,7 @@ impl Osd {
             }
             (Message::Pong(pong), Some(from)) => self.handle_pong(now, from, nonce, &pong, actions),
             (Message::MapShare(share), Some(_)) => {
-                self.receive_unrequested_maps(now, MapSource::Peer, share, actions);
+                self.receive_maps(now, MapSource::Peer, share, actions);
                 self.settle(now, actions);
             }
             (Message::MapRequest { have }, Some(from)) => {

@@ -18,25 +18,14 @@ use crate::{
 };
 
 impl Osd {
-    /// Maps that were not asked for, or of a peer. A whole one among them is for who has none: a peer may not have the
-    /// increments that are lacked here, and monitors may have been told that there was no map here yet. To jump over epochs is to
-    /// know nothing of the intervals in them, so the monitors are asked for the steps; they keep what is needed (decision 0064).
-    pub(super) fn receive_unrequested_maps(
+    pub(super) fn receive_maps(
         &mut self,
         now: Time,
         source: MapSource,
         mut share: MapShare,
         actions: &mut Vec<Action>,
     ) {
-        if self.gate.epoch() > Epoch::ZERO && share.full.is_some() && !planted(Bug::MapsJumped) {
-            share.full = None;
-            // Perhaps a peer was asked for this very epoch, and could not help.
-            self.map_wanted = self.map_wanted.min(self.gate.epoch());
-        }
-        self.receive_maps(now, source, share, actions);
-    }
-
-    pub(super) fn receive_maps(&mut self, now: Time, source: MapSource, share: MapShare, actions: &mut Vec<Action>) {
+        self.drop_needless_jump(source, &mut share);
         if self.placements.push(source, share) {
             // The dropped share may have been the reply to a request.
             self.map_wanted = self.map_wanted.min(self.gate.epoch());
@@ -44,26 +33,42 @@ impl Osd {
         self.take_waiting_maps(now, actions);
     }
 
+    /// A jump hides the intervals of the skipped epochs (decision 0064). A full map therefore stays in a share only if it
+    /// is the first, or the monitors' reply to a request that is still current.
+    fn drop_needless_jump(&mut self, source: MapSource, share: &mut MapShare) {
+        let own = self.gate.epoch();
+        let is_current = |have: Epoch| have == own || (have == Epoch::ZERO && self.lineage.awaits_full_map());
+        let may_jump = own == Epoch::ZERO || matches!(source, MapSource::Reply { have } if is_current(have));
+        if !may_jump && !planted(Bug::MapsJumped) && share.full.take().is_some() {
+            // The share may have been the reply to the request for this epoch.
+            self.map_wanted = self.map_wanted.min(own);
+        }
+    }
+
     pub(super) fn handle_placed(&mut self, now: Time, placed: Placed, actions: &mut Vec<Action>) {
         let (source, share) = self.placements.finish_job(placed);
-        self.take_share(now, source, &share, actions);
+        self.take_share(now, source, share, actions);
         self.take_waiting_maps(now, actions);
     }
 
     fn take_waiting_maps(&mut self, now: Time, actions: &mut Vec<Action>) {
         while let Some(next) = self.placements.next_step(self.gate.newest()) {
             match next {
-                Next::Take(source, share) => self.take_share(now, source, &share, actions),
+                Next::Take(source, share) => self.take_share(now, source, share, actions),
                 Next::Run(job) => actions.push(Action::Place(job)),
             }
         }
     }
 
-    fn take_share(&mut self, now: Time, source: MapSource, share: &MapShare, actions: &mut Vec<Action>) {
-        let Some(error) = self.take_maps(now, share, actions) else { return };
+    fn take_share(&mut self, now: Time, source: MapSource, mut share: MapShare, actions: &mut Vec<Action>) {
+        // The OSD may have advanced while the share waited for a placement job.
+        self.drop_needless_jump(source, &mut share);
+        let Some(error) = self.take_maps(now, &share, actions) else { return };
         match source {
             // The monitors' full map shows whether they were rebuilt, or have another history.
-            MapSource::Monitors => actions.push(Action::AskMonitors(Box::new(self.lineage.note_broken(&error)))),
+            MapSource::Subscription | MapSource::Reply { .. } => {
+                actions.push(Action::AskMonitors(Box::new(self.lineage.note_broken(&error))));
+            }
             // The peer may have diverged, so its increment proves nothing about this OSD.
             MapSource::Peer => {
                 tracing::debug!(%error, "cannot apply a peer's map; requesting it from the monitors");

@@ -56,8 +56,38 @@ fn a_whole_map_that_comes_late_is_not_jumped_to_unless_the_monitors_have_no_step
     let question = ControlRequest::GetMaps { have: first.epoch() };
     let asks = |action: &Action| matches!(action, Action::AskMonitors(request) if **request == question);
     assert!(actions.iter().any(asks), "{actions:?}");
-    osd.handle(now, Event::MonitorsAnswered(Box::new(ControlReply::Maps(whole(&newest)))), &mut actions);
+    osd.handle(now, Event::RequestedMaps { have: first.epoch(), share: whole(&newest) }, &mut actions);
     assert_eq!(osd.gate.epoch(), newest.epoch);
+}
+
+#[test]
+fn the_reply_to_an_outdated_request_skips_no_epochs() {
+    let first = copies::tests::map();
+    let (second, _) = changed(first.map(), vec![Change::Flags(ClusterFlags::NOOUT)]);
+    let (third, _) = changed(&second, vec![Change::Flags(ClusterFlags::default())]);
+    for have in [Epoch::ZERO, first.epoch().previous()] {
+        let mut osd = started(BootNonce(1), first.map(), at(0), &mut Vec::new());
+        let mut actions = Vec::new();
+        osd.handle(at(1), Event::RequestedMaps { have, share: whole(&third) }, &mut actions);
+        assert_eq!(osd.gate.epoch(), first.epoch());
+        let request = ControlRequest::GetMaps { have: first.epoch() };
+        assert!(actions.iter().any(|action| matches!(action, Action::AskMonitors(sent) if **sent == request)));
+    }
+}
+
+#[test]
+fn a_reply_that_became_outdated_behind_a_job_skips_no_epochs() {
+    let first = large_map(100, 4096);
+    let mut osd = started(BootNonce(1), &first, at(0), &mut Vec::new());
+    let (second, crush_share) = crush_change(&first);
+    let (third, _) = changed(&second, vec![Change::Flags(ClusterFlags::NOOUT)]);
+    let (fourth, _) = changed(&third, vec![Change::Flags(ClusterFlags::default())]);
+    let mut job = job_after(&mut osd, Event::Maps(crush_share));
+    assert!(job_after(&mut osd, Event::RequestedMaps { have: first.epoch, share: whole(&fourth) }).is_none());
+    while let Some(running) = job {
+        job = job_after(&mut osd, Event::Placed(Box::new(running.run())));
+    }
+    assert_eq!(osd.gate.epoch(), second.epoch);
 }
 
 /// The story: whoever waited for a cluster that started waited for the next of the OSDs' reports, which are two seconds apart.
@@ -74,7 +104,7 @@ fn a_new_manager_hears_of_the_osd_at_once() {
     let active = Some(ManagerEntry { name: "x".to_owned(), address, nonce: BootNonce(9) });
     let change = Change::Managers(Managers { active, ..Managers::default() });
     let next = first.map().apply(&Increment::new(first.map(), 1, vec![change]).unwrap()).unwrap();
-    osd.handle(now, Event::MonitorsAnswered(Box::new(ControlReply::Maps(whole(&next)))), &mut actions);
+    osd.handle(now, Event::RequestedMaps { have: first.epoch(), share: whole(&next) }, &mut actions);
     assert!(osd.deadline() <= Some(now));
     osd.handle(now, Event::Tick, &mut actions);
     assert!(actions.iter().any(reports));
@@ -344,7 +374,7 @@ fn the_shares_of_peers_do_not_displace_a_waiting_map_of_the_monitors() {
     let job = job_after(&mut osd, Event::Maps(crush_share.clone())).unwrap();
     assert!(job_after(&mut osd, Event::Maps(flag_share)).is_none());
     for _ in 0..100 {
-        osd.receive_unrequested_maps(at(1), MapSource::Peer, crush_share.clone(), &mut Vec::new());
+        osd.receive_maps(at(1), MapSource::Peer, crush_share.clone(), &mut Vec::new());
     }
     let job = job_after(&mut osd, Event::Placed(Box::new(job.run()))).unwrap();
     assert!(job_after(&mut osd, Event::Placed(Box::new(job.run()))).is_none());
