@@ -95,13 +95,19 @@ pub fn waiting(folder: &Path) -> io::Result<Vec<PathBuf>> {
 mod tests {
     use super::*;
 
+    /// Keeps a frame of this module in optimized builds too.
+    #[inline(never)]
+    fn backtrace() -> Backtrace {
+        std::hint::black_box(Backtrace::force_capture())
+    }
+
     #[test]
     fn reports_wait_in_order_and_are_not_many() {
         let place = tempfile::tempdir().unwrap();
         let folder = place.path().join("crash");
         assert!(waiting(&folder).unwrap().is_empty());
         for number in 0..WAITING_MAX + 3 {
-            let mut report = describe("osd.3", "an invariant broke", "shard.rs:7:1", &Backtrace::force_capture());
+            let mut report = describe("osd.3", "an invariant broke", "shard.rs:7:1", &backtrace());
             report["timestamp_ms"] = json!(1_700_000_000_000_u64 + number as u64);
             write(&folder, &report).unwrap();
         }
