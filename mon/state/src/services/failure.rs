@@ -220,7 +220,10 @@ fn judge(now: Time, settings: &Settings, memory: &Memory, map: &ClusterMap, targ
     let others = || map.osds.iter().filter(|(id, state)| **id != target && state.up);
     let hosts_there: BTreeSet<&str> = others().map(|(_, state): (_, &OsdState)| state.host.as_str()).collect();
     let hosts_reporting: BTreeSet<&str> = reports.keys().filter_map(host_of).collect();
-    let wanted = usize::try_from(settings.osd_failure_reporters_min()).unwrap_or(usize::MAX);
+    // An OSD with a hung device keeps sending beacons, and may have few watchers. Its own report confirms theirs.
+    let is_confirmed = memory.symptoms.is_hung(now, target);
+    let wanted = if is_confirmed { 1 } else { settings.osd_failure_reporters_min() };
+    let wanted = usize::try_from(wanted).unwrap_or(usize::MAX);
     let reporters_enough = reports.len() >= wanted.min(others().count());
     let hosts_enough = hosts_reporting.len() >= wanted.min(hosts_there.len());
     (reporters_enough && hosts_enough).then(|| {

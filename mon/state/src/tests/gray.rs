@@ -167,6 +167,25 @@ impl Cluster {
 }
 
 #[test]
+fn one_reporter_suffices_if_the_osd_reports_its_own_hung_device() {
+    for is_hung in [false, true] {
+        let mut cluster = Cluster::new();
+        let (reporter, target) = (OsdId(3), OsdId(0));
+        if is_hung {
+            let mut report = FaultReport::default();
+            report.device_wait = 8 * SECOND;
+            cluster.report(target.0, &report);
+        }
+        let nonce = cluster.rig.map().osds[&target].nonce;
+        let failure = OsdFailure { reporter, target, nonce, evidence: FailureEvidence::Silent(4 * SECOND) };
+        cluster.rig.ask(EntityName::osd(reporter), ControlRequest::Failure(failure));
+        cluster.pass(1);
+        assert_eq!(cluster.rig.map().is_up(target), !is_hung);
+        assert!(cluster.rig.map().is_up(reporter));
+    }
+}
+
+#[test]
 fn the_hold_down_grows_and_ends_with_a_restart_or_a_quiet_time() {
     let mut cluster = Cluster::new();
     assert_eq!(cluster.flap(3, 5), [0, 0, 15, 30, 60]);
