@@ -13,8 +13,8 @@ use wire::{FaultReport, NetworkStack, SlowLink};
 
 use crate::symptoms::Episodes;
 
-/// OSDs with the next higher numbers that are watched although no placement group is shared, so that everyone is
-/// watched by somebody even while no pool exists.
+/// An OSD watches this many OSDs with the next higher numbers, and continues at the lowest after the highest. Each OSD
+/// thus has as many watchers, even if it shares few PGs or none.
 const NEIGHBOURS: usize = 3;
 /// An OSD watches at least this many peers, or a third of a smaller cluster.
 const PEERS_MIN: usize = 10;
@@ -37,8 +37,7 @@ pub(crate) fn select_peers<T>(
     osd_count: usize,
 ) -> BTreeSet<OsdId> {
     let mut peers = partners;
-    peers.extend(up.range(OsdId(whoami.0.saturating_add(1))..).take(NEIGHBOURS).map(|(osd, _)| *osd));
-    peers.extend(up.keys().take(NEIGHBOURS.saturating_sub(peers.len())).copied());
+    peers.extend(up.range(whoami..).chain(up.range(..whoami)).take(NEIGHBOURS).map(|(osd, _)| *osd));
     peers.retain(|osd| up.contains_key(osd));
     let lacking = PEERS_MIN.min(osd_count / 3).saturating_sub(peers.len());
     if lacking > 0 {
@@ -273,6 +272,18 @@ mod tests {
             }
         }
         assert!(watchers.iter().all(|count| (NEIGHBOURS..=2 * PEERS_MIN).contains(count)), "{watchers:?}");
+    }
+
+    #[test]
+    fn an_osd_without_pgs_is_watched_whatever_its_number() {
+        for (idle, expected) in [(0, [5, 6, 7]), (1, [0, 6, 7]), (7, [4, 5, 6])] {
+            let watches_idle = |whoami: &u32| {
+                let up: BTreeMap<_, _> = (0..8).filter(|osd| osd != whoami).map(|osd| (OsdId(osd), ())).collect();
+                let partners = up.keys().copied().filter(|osd| osd.0 != idle).collect();
+                select_peers(OsdId(*whoami), partners, &up, 8).contains(&OsdId(idle))
+            };
+            assert_eq!(Vec::from_iter((0..8).filter(watches_idle)), expected, "osd.{idle}");
+        }
     }
 
     #[test]
