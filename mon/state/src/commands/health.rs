@@ -198,7 +198,7 @@ fn plural(count: usize, one: &str, many: &str) -> String {
 fn mon_down(view: &View<'_>) -> Option<Check> {
     let monitors = &view.map.map().monitors;
     let quorum = &view.memory.quorum.members;
-    if quorum.is_empty() {
+    if quorum.is_empty() || monitors.iter().all(|(id, _)| quorum.contains(id)) {
         return None;
     }
     let roster = Roster::of(view.state);
@@ -213,7 +213,7 @@ fn mon_down(view: &View<'_>) -> Option<Check> {
         .collect();
     let summary =
         format!("{}/{} mons down, quorum {}", detail.len(), monitors.len(), mon::quorum_names(view).join(","));
-    (!detail.is_empty()).then(|| Check::new("MON_DOWN", Severity::Warning, summary, detail))
+    Some(Check::new("MON_DOWN", Severity::Warning, summary, detail))
 }
 
 /// One monitor is a choice for a single host. Two lose their quorum twice as often.
