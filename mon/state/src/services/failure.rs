@@ -1,7 +1,8 @@
 //! Who is down: by reports of others, by proof from its own host, by its own farewell or its witness, by silence.
 //!
 //! Owns: the rules for how many reporters from where suffice. Ceph: an OSD is marked down when
-//! `mon_osd_min_down_reporters` OSDs from different subtrees report it.
+//! `mon_osd_min_down_reporters` OSDs from different subtrees report it. One suffices if the OSD says that its device
+//! hangs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
