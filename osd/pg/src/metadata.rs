@@ -7,9 +7,8 @@ mod resize;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use map::ClusterMap;
 use types::{
-    ClientId, Cursor, Epoch, Error, LogVersion, ObjectId, OsdId, PgId, RequestId, Result, Transaction,
+    ClientId, Cursor, Epoch, Error, LogVersion, ObjectId, PgId, RequestId, Result, Transaction,
     simulation::{Bug, planted},
 };
 use wire::{
@@ -23,6 +22,7 @@ use crate::{
     log::{PgLog, outcome_of},
     missing::{self, Divergence, Missing},
     outbox::{Outbox, Pending},
+    peer::Peers,
     requests::RememberedRequests,
     snapshots::before_name,
     stored::Changes,
@@ -337,18 +337,19 @@ impl Metadata {
         }
     }
 
-    /// OSDs that may have had writes of this PG and are neither there nor declared lost.
-    pub(crate) fn absent_witnesses(&self, map: &ClusterMap) -> BTreeSet<OsdId> {
-        let mut absent = BTreeSet::new();
+    /// The members of past intervals that have not sent their PG info, unless they are down and marked lost. Each may
+    /// have an object that the `peers` lack.
+    pub(crate) fn unheard_members(&self, view: &View, peers: &Peers) -> BTreeSet<PeerId> {
+        let mut unheard = BTreeSet::new();
         for interval in self.past.list() {
-            for osd in interval.acting.iter().flatten() {
-                let Some(state) = map.osds.get(osd) else { continue };
-                if !state.up && state.lost_at <= interval.first {
-                    absent.insert(*osd);
+            for peer in view.interval.acting_in(interval) {
+                let Some(state) = view.map.osds.get(&peer.osd) else { continue };
+                if peer != view.me && !peers.contains_key(&peer) && (state.up || state.lost_at <= interval.first) {
+                    unheard.insert(peer);
                 }
             }
         }
-        absent
+        unheard
     }
 
     /// The PG's counts are estimates until the rescan has ended.

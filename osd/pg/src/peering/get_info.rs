@@ -63,7 +63,8 @@ impl PeeringHandler<'_> {
         if serving_together {
             return;
         }
-        if !planted(Bug::PastNotAdopted) {
+        // A clean PG has no use for the past, and removes its strays.
+        if !self.peering.clean && !planted(Bug::PastNotAdopted) {
             self.meta.adopt_past(past_intervals, self.view.interval.since);
         }
         let earlier_grants_end = self.out.now + lease_remaining;
@@ -72,6 +73,15 @@ impl PeeringHandler<'_> {
         // This peer may have unfound objects.
         self.out.follow_up(FollowUp::PeerChanged(from));
         self.rewind_stray(from);
+    }
+
+    /// Queries the past members that peering did not wait for. One without a replica never announces itself.
+    pub(crate) fn query_unheard_members(&mut self) {
+        for peer in self.meta.unheard_members(self.view, self.peers) {
+            if self.view.map.is_up(peer.osd) {
+                self.out.send(self.view, peer, PgBody::QueryInfo);
+            }
+        }
     }
 
     /// The newest activation that is known to have reached all members.

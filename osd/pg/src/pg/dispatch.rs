@@ -523,6 +523,7 @@ impl Pg {
         self.recovery_handler().resend_backfills(late);
         self.recovery_handler().resend_reservation();
         self.peering_handler().resend_acting_wish();
+        self.peering_handler().query_unheard_members();
         self.scrub_handler().resend_scrub(None, late);
     }
 

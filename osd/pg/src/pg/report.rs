@@ -1,5 +1,7 @@
 //! What a PG reports to operators: statistics, state flags and `pg query`. Names follow Ceph where it has them.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde_json::{Value, json};
 use types::{Cursor, Error, OsdId, Result};
@@ -121,6 +123,8 @@ impl Pg {
                 })
             })
             .collect();
+        let unheard: BTreeSet<OsdId> =
+            self.meta.unheard_members(&self.view, &self.peers).iter().map(|peer| peer.osd).collect();
         let mut value = json!({
             "state": statistics.state.to_string(),
             "epoch": self.view.map.epoch().0,
@@ -134,7 +138,7 @@ impl Pg {
                 "probing_osds": numbers(self.peering.queried().map(|peer| &peer.osd)),
                 "blocked_by": numbers(self.peering.blocked_by()),
                 "past_intervals": past,
-                "might_have_unfound": numbers(&self.meta.absent_witnesses(&self.view.map)),
+                "might_have_unfound": numbers(&unheard),
             }],
             "num_missing": self.meta.missing().len(),
             "num_unfound": statistics.unfound_objects,

@@ -119,7 +119,7 @@ impl RecoveryHandler<'_> {
 
     /// A salvage has left damage in the local replica, which has the needed version.
     pub(super) fn note_salvage_failed(&mut self, object: &ObjectId, version: LogVersion) {
-        if self.meta.absent_witnesses(&self.view.map).is_empty() {
+        if self.meta.unheard_members(self.view, self.peers).is_empty() {
             self.recovery.damage.fetched.insert(object.clone(), version);
         }
         self.keep_damaged(object);

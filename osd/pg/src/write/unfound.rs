@@ -1,13 +1,15 @@
 //! Objects of which the newest version cannot be found, and the operator's way out.
 //!
 //! An object is unfound when its log entry is known and no member that is there has the content. It may come back with an
-//! OSD that is away; only when every OSD that could have it was asked or declared lost may an operator give it up: then
+//! OSD that is away; only when every OSD that could have it has replied or is marked lost may an operator give it up: then
 //! it goes back to the older version that the primary has, or it is removed. Either is a write like any other, with an
 //! entry in the log, so that every member, also one that comes back, learns of it in order. Ceph: `LOST_REVERT`,
 //! `LOST_DELETE`.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
-use types::{Error, LogVersion, ObjectId, Result, StoreOp, StoreRead, StoreReadResult, Transaction, XattrMap};
+use types::{Error, LogVersion, ObjectId, OsdId, Result, StoreOp, StoreRead, StoreReadResult, Transaction, XattrMap};
 use wire::{
     LogEntry, LogEntryKind, MissingObject, ObjectInfo, OpFailure, OpSuccess, SubOpResult, UnfoundFate,
     encode_object_info,
@@ -22,14 +24,22 @@ impl WriteHandler<'_> {
         if self.view.is_merging() {
             return Err(Error::retry(format!("{} is about to be merged with another placement group", self.view.pg)));
         }
-        let absent = self.meta.absent_witnesses(&self.view.map);
         let mut unfound = self.availability().unfound_objects();
         let Some(first) = unfound.next().cloned() else { return Ok(None) };
+        let unheard = self.meta.unheard_members(self.view, self.peers);
+        let (awaited, absent): (BTreeSet<OsdId>, BTreeSet<OsdId>) =
+            unheard.iter().map(|peer| peer.osd).partition(|osd| self.view.map.is_up(*osd));
         if !absent.is_empty() {
             let names: Vec<String> = absent.iter().map(|osd| format!("osd.{osd}")).collect();
             return Err(Error::invalid(format!(
                 "{} may still have the unfound objects of {}; start it, or mark it lost first (`ika osd lost`)",
                 names.join(", "),
+                self.view.pg
+            )));
+        }
+        if let Some(osd) = awaited.first() {
+            return Err(Error::retry(format!(
+                "osd.{osd} may still have the unfound objects of {}, and has not replied yet; try again",
                 self.view.pg
             )));
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tests_machines::Script;
 use types::{Cursor, ErrorKind, OsdId};
-use wire::{PgStateFlags, SubOp, SubOpResult, UnfoundFate};
+use wire::{PgBody, PgStateFlags, SubOp, SubOpResult, UnfoundFate};
 
 use super::peering::pair;
 
@@ -74,8 +74,8 @@ pub fn give_up(script: &mut Script, fate: UnfoundFate) -> types::Result<SubOpRes
     script.reply(request)
 }
 
-/// Only a lost OSD, which is returned, has the newest version of `old`.
-fn unfound() -> (Script, OsdId) {
+/// Only an OSD that is down, which is returned, has the newest version of `old`.
+fn holder_down() -> (Script, OsdId) {
     let (mut script, holder, other) = pair();
     script.kill(other);
     script.write("old", "the newest");
@@ -83,10 +83,36 @@ fn unfound() -> (Script, OsdId) {
     script.wait_for(PgStateFlags::ACTIVE);
     script.kill(holder);
     script.wait_for(PgStateFlags::RECOVERY_UNFOUND);
+    (script, holder)
+}
+
+/// As [`holder_down`], and that OSD is marked lost.
+fn unfound() -> (Script, OsdId) {
+    let (mut script, holder) = holder_down();
     let refusal = give_up(&mut script, UnfoundFate::Delete).expect_err("the holder may return");
     assert!(refusal.message.contains(&format!("osd.{holder} may still have")), "{refusal}");
     script.mark_lost(holder);
     (script, holder)
+}
+
+#[test]
+fn an_object_is_not_given_up_before_a_returned_osd_has_replied() {
+    let (mut script, holder) = holder_down();
+    script.command(&format!("osd out {holder}"));
+    script.pass(Duration::from_secs(5));
+    script.drop_messages(|_, body| matches!(body, PgBody::Info { .. }));
+    script.restart(holder);
+    script.pass(Duration::from_secs(2));
+    assert!(script.dropped_messages() > 0);
+
+    let refusal = give_up(&mut script, UnfoundFate::Delete).expect_err("the holder is up");
+    assert_eq!(refusal.kind, ErrorKind::Retry, "{refusal}");
+
+    // The primary asks again, and does not wait for the stray's next announcement.
+    script.drop_messages(|_, _| false);
+    script.pass(Duration::from_secs(2));
+    assert_eq!(script.primary().unwrap().statistics().unfound_objects, 0);
+    assert_eq!(script.read("old"), Ok("the newest".into()));
 }
 
 #[test]
