@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use map::{Change, HOLE, PgCondition, Placement, Pool};
+use map::{Change, HOLE, PgCondition, Placement, Pool, PublishedMap};
 use replies::pg::{Pg, PgDump, PgList, PgMap, PgSums};
 use serde_json::{Value, json};
 use types::{Error, ObjectName, OsdId, PgId, Result, limits};
@@ -98,6 +98,7 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
             absent.join(", ")
         )));
     }
+    check_still_lost(view.map, lost)?;
     let what = format!("{} objects with {} bytes, as last reported", lost.objects, lost.bytes);
     if !arguments.is_confirmed("yes_i_really_mean_it") {
         return Err(Error::invalid(format!(
@@ -106,6 +107,28 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
     }
     draft.change(Change::PgRenewed(pg))?;
     Ok(answer_status(format!("pg {pg} is being recreated empty; its contents are lost: {what}")))
+}
+
+/// Refuses a report from before an OSD's start, or from an OSD that is no longer the primary.
+fn check_still_lost(map: &PublishedMap, report: &PgStatistics) -> Result<()> {
+    let pg = report.pg;
+    if map.place(pg).acting_primary.is_none() {
+        let Some(holder) = report.acting.iter().find(|osd| map.is_up(**osd)) else { return Ok(()) };
+        return Err(Error::invalid(format!(
+            "pg {pg} is mapped to no running OSD, but osd.{holder} is up and may have its data; check the pool's CRUSH \
+             rule and which OSDs are in"
+        )));
+    }
+    if report.state == PgStateFlags::default() || report.state.contains(PgStateFlags::STALE) {
+        return Err(Error::retry(format!("the primary of pg {pg} has not reported yet; try again later")));
+    }
+    // Not `retry`: a client would repeat the command before that OSD has announced its replica.
+    match map.up_osds().find(|(_, state)| state.up_from > report.epoch) {
+        Some((osd, _)) => Err(Error::invalid(format!(
+            "osd.{osd} has just started and may have the data of pg {pg}; check the PG's state again"
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn brackets(osds: &[Option<OsdId>]) -> String {

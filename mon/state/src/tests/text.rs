@@ -346,7 +346,8 @@ fn manager(rig: &mut Rig, command: &Command) -> String {
     digest.degraded_copies = if degraded > 0 { 1000 } else { 0 };
     digest.unfound_objects = command.optional("unfound").unwrap_or(0);
     digest.rates.write_ops = 17;
-    digest.pgs_not_clean = command.optional::<PgId>("lost").map(lost_pg).into_iter().collect();
+    let epoch = command.optional("in_epoch").map_or(rig.map().epoch, Epoch);
+    digest.pgs_not_clean.extend(command.optional("lost").map(|pg| PgStatistics { epoch, ..lost_pg(pg) }));
     digest.rates.recovered_bytes = command.optional("copied_per_second").unwrap_or(0);
     if let Some(left_bytes) = command.optional("left") {
         digest.copying = Some(CopyProgress { left_bytes, copied_bytes: 1 << 20, seconds: 10 });
