@@ -18,7 +18,7 @@ use wire::{
 
 use crate::{
     AfterCommit, PeerId, PgConfig, StoredPg,
-    interval::PastIntervals,
+    interval::{PastIntervals, peers_of},
     log::{PgLog, outcome_of},
     missing::{self, Divergence, Missing},
     outbox::{Outbox, Pending},
@@ -337,19 +337,31 @@ impl Metadata {
         }
     }
 
-    /// The members of past intervals that have not sent their PG info, unless they are down and marked lost. Each may
-    /// have an object that the `peers` lack.
-    pub(crate) fn unheard_members(&self, view: &View, peers: &Peers) -> BTreeSet<PeerId> {
-        let mut unheard = BTreeSet::new();
+    /// The members of past intervals that may have an object which the primary cannot find. A member is no longer
+    /// awaited once it has sent its PG info and needs no rollback, or if it is down and marked lost.
+    pub(crate) fn awaited_peers(&self, view: &View, peers: &Peers) -> BTreeSet<PeerId> {
+        let has_replied = |peer: PeerId| peer == view.me || peers.contains_key(&peer);
+        let mut awaited = BTreeSet::new();
         for interval in self.past.list() {
-            for peer in view.interval.acting_in(interval) {
+            let up_set = peers_of(&interval.up, view.interval.shards.is_some());
+            for peer in view.interval.acting_in(interval).chain(up_set) {
                 let Some(state) = view.map.osds.get(&peer.osd) else { continue };
-                if peer != view.me && !peers.contains_key(&peer) && (state.up || state.lost_at <= interval.first) {
-                    unheard.insert(peer);
+                let is_lost = !state.up && state.lost_at > interval.first;
+                if !is_lost && (!has_replied(peer) || self.is_divergent_stray(view, peers, peer)) {
+                    awaited.insert(peer);
                 }
             }
         }
-        unheard
+        awaited
+    }
+
+    /// Whether a stray shard has entries that this log lacks. Until it rolls back, it cannot supply the authoritative
+    /// versions of the objects that those entries changed.
+    pub(crate) fn is_divergent_stray(&self, view: &View, peers: &Peers, stray: PeerId) -> bool {
+        let is_divergent = |head: LogVersion| head > self.log.tail() && !self.log.knows(head);
+        view.interval.shards.is_some()
+            && !view.interval.is_member(stray)
+            && peers.get(&stray).is_some_and(|peer| is_divergent(peer.info.last_update))
     }
 
     /// The PG's counts are estimates until the rescan has ended.

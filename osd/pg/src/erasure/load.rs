@@ -439,8 +439,7 @@ impl ErasureHandler<'_> {
             Purpose::Write(..) => Waiter::Write(head.clone()),
             Purpose::Pull(..) => Waiter::Pull,
         };
-        if waiter.is_client() && gather.has_met_damage() && self.meta.unheard_members(self.view, self.peers).is_empty()
-        {
+        if waiter.is_client() && gather.has_met_damage() && self.meta.awaited_peers(self.view, self.peers).is_empty() {
             // No OSD can return with another shard, so waiting is useless. Other ranges of the object stay readable.
             let error = Error::damaged(format!("too few intact shards of object {} remain to decode it", object.name));
             self.out.follow_up(FollowUp::Unreadable(object, version));

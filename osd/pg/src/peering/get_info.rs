@@ -75,9 +75,9 @@ impl PeeringHandler<'_> {
         self.rewind_stray(from);
     }
 
-    /// Queries the past members that peering did not wait for. One without a replica never announces itself.
-    pub(crate) fn query_unheard_members(&mut self) {
-        for peer in self.meta.unheard_members(self.view, self.peers) {
+    /// Queries the past members that peering did not wait for. An OSD without a replica never announces itself.
+    pub(crate) fn query_awaited_peers(&mut self) {
+        for peer in self.meta.awaited_peers(self.view, self.peers) {
             if self.view.map.is_up(peer.osd) {
                 self.out.send(self.view, peer, PgBody::QueryInfo);
             }

@@ -69,15 +69,9 @@ impl PeeringHandler<'_> {
         holders.iter().flatten().copied().find(|osd| !self.is_avoided(*osd) && can_serve(*osd))
     }
 
-    /// Tells a stray shard to roll back, if it has entries that this log lacks. Until it does, it cannot give the
-    /// authoritative versions of the objects that those entries changed.
+    /// Tells a divergent stray shard to roll back.
     pub(super) fn rewind_stray(&mut self, stray: PeerId) {
-        let is_divergent = |head: LogVersion| head > self.meta.log().tail() && !self.meta.log().knows(head);
-        if self.view.interval.shards.is_some()
-            && self.peering.stage.is_serving()
-            && !self.view.interval.is_member(stray)
-            && self.peers.get(&stray).is_some_and(|peer| is_divergent(peer.info.last_update))
-        {
+        if self.peering.stage.is_serving() && self.meta.is_divergent_stray(self.view, self.peers, stray) {
             self.out.send(
                 self.view,
                 stray,

@@ -99,6 +99,9 @@ impl Pg {
         }
         tracing::warn!(pg = %self.view.pg, %object, %version, "too few shards are reachable to decode an object");
         self.recovery.mark_unreadable(object.clone(), version, waiter.is_client());
+        if waiter.is_client() {
+            self.recovery_handler().postpone(object);
+        }
         match waiter {
             Waiter::Read(arrival) => self.write_handler().read_later(arrival),
             Waiter::Write(head) => self.write_handler().restart_write(&head),
@@ -523,7 +526,8 @@ impl Pg {
         self.recovery_handler().resend_backfills(late);
         self.recovery_handler().resend_reservation();
         self.peering_handler().resend_acting_wish();
-        self.peering_handler().query_unheard_members();
+        self.peering_handler().query_awaited_peers();
+        self.recovery_handler().resume_postponed();
         self.scrub_handler().resend_scrub(None, late);
     }
 

@@ -123,8 +123,8 @@ impl Pg {
                 })
             })
             .collect();
-        let unheard: BTreeSet<OsdId> =
-            self.meta.unheard_members(&self.view, &self.peers).iter().map(|peer| peer.osd).collect();
+        let awaited: BTreeSet<OsdId> =
+            self.meta.awaited_peers(&self.view, &self.peers).iter().map(|peer| peer.osd).collect();
         let mut value = json!({
             "state": statistics.state.to_string(),
             "epoch": self.view.map.epoch().0,
@@ -138,7 +138,7 @@ impl Pg {
                 "probing_osds": numbers(self.peering.queried().map(|peer| &peer.osd)),
                 "blocked_by": numbers(self.peering.blocked_by()),
                 "past_intervals": past,
-                "might_have_unfound": numbers(&unheard),
+                "might_have_unfound": numbers(&awaited),
             }],
             "num_missing": self.meta.missing().len(),
             "num_unfound": statistics.unfound_objects,

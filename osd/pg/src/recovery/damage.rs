@@ -20,12 +20,15 @@ pub(crate) struct Damage {
     fetched: BTreeMap<ObjectId, LogVersion>,
     /// No peer could supply these objects.
     hopeless: BTreeSet<ObjectId>,
+    /// A read or a salvage of these objects failed while a past member was awaited.
+    postponed: BTreeSet<ObjectId>,
 }
 
 impl Damage {
     pub fn forget(&mut self, object: &ObjectId) {
         self.fetched.remove(object);
         self.hopeless.remove(object);
+        self.postponed.remove(object);
     }
 
     /// Another peer may have the damaged blocks.
@@ -119,10 +122,31 @@ impl RecoveryHandler<'_> {
 
     /// A salvage has left damage in the local replica, which has the needed version.
     pub(super) fn note_salvage_failed(&mut self, object: &ObjectId, version: LogVersion) {
-        if self.meta.unheard_members(self.view, self.peers).is_empty() {
+        if !self.postpone(object) {
             self.recovery.damage.fetched.insert(object.clone(), version);
         }
         self.keep_damaged(object);
+    }
+
+    /// If a past member is awaited, remembers to try the object again. Returns whether it did.
+    pub(crate) fn postpone(&mut self, object: &ObjectId) -> bool {
+        let must_wait = !self.meta.awaited_peers(self.view, self.peers).is_empty();
+        if must_wait {
+            self.recovery.damage.postponed.insert(object.clone());
+        }
+        must_wait
+    }
+
+    /// Tries the postponed objects again once no peer is awaited, because a failure is final then.
+    pub(crate) fn resume_postponed(&mut self) {
+        if self.recovery.damage.postponed.is_empty() || !self.meta.awaited_peers(self.view, self.peers).is_empty() {
+            return;
+        }
+        for object in std::mem::take(&mut self.recovery.damage.postponed) {
+            self.recovery.unreadable.remove(&object);
+            self.recovery.failed_sources.remove(&object);
+            self.out.follow_up(FollowUp::Resume(object.head_of_name()));
+        }
     }
 
     /// Serves the damaged local object again, if no source is left.

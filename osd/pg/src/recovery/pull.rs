@@ -149,11 +149,8 @@ impl RecoveryHandler<'_> {
             failed.remove(&osd);
             !failed.is_empty()
         });
-        match self.peers.get(&osd) {
-            None => self.recovery.pulls.retain(|_, pull| pull.from != osd),
-            // No pull goes to a peer without a replica. A salvage that waited for its reply must start again.
-            Some(peer) if peer.info.history.epoch_created == Epoch::ZERO => self.recovery.failed_sources.clear(),
-            Some(_) => {}
+        if !self.peers.contains_key(&osd) {
+            self.recovery.pulls.retain(|_, pull| pull.from != osd);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Objects of which the newest version cannot be found, and the operator's way out.
 //!
 //! An object is unfound when its log entry is known and no member that is there has the content. It may come back with an
-//! OSD that is away; only when every OSD that could have it has replied or is marked lost may an operator give it up: then
+//! OSD that is away; only when every OSD that could have it has replied or is lost may an operator give it up: then
 //! it goes back to the older version that the primary has, or it is removed. Either is a write like any other, with an
 //! entry in the log, so that every member, also one that comes back, learns of it in order. Ceph: `LOST_REVERT`,
 //! `LOST_DELETE`.
@@ -26,9 +26,9 @@ impl WriteHandler<'_> {
         }
         let mut unfound = self.availability().unfound_objects();
         let Some(first) = unfound.next().cloned() else { return Ok(None) };
-        let unheard = self.meta.unheard_members(self.view, self.peers);
-        let (awaited, absent): (BTreeSet<OsdId>, BTreeSet<OsdId>) =
-            unheard.iter().map(|peer| peer.osd).partition(|osd| self.view.map.is_up(*osd));
+        let peers = self.meta.awaited_peers(self.view, self.peers);
+        let (running, absent): (BTreeSet<OsdId>, BTreeSet<OsdId>) =
+            peers.iter().map(|peer| peer.osd).partition(|osd| self.view.map.is_up(*osd));
         if !absent.is_empty() {
             let names: Vec<String> = absent.iter().map(|osd| format!("osd.{osd}")).collect();
             return Err(Error::invalid(format!(
@@ -37,7 +37,7 @@ impl WriteHandler<'_> {
                 self.view.pg
             )));
         }
-        if let Some(osd) = awaited.first() {
+        if let Some(osd) = running.first() {
             return Err(Error::retry(format!(
                 "osd.{osd} may still have the unfound objects of {}, and has not replied yet; try again",
                 self.view.pg

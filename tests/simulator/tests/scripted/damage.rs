@@ -104,6 +104,22 @@ fn an_inconsistent_object_is_forgotten_once_a_client_has_replaced_it() {
 }
 
 #[test]
+fn a_read_of_a_lost_block_waits_for_a_down_shard_until_its_osd_is_marked_lost() {
+    let mut script = damaged(Script::erasure(2, 1), &[(0, 3)]);
+    let absent = *script.acting().last().unwrap();
+    script.kill(absent);
+    script.command(&format!("osd out {absent}"));
+    script.wait_for(PgStateFlags::ACTIVE.with(PgStateFlags::RECOVERY_UNFOUND));
+    let read = script.send(VICTIM, vec![Script::READ]);
+    script.pass(Duration::from_secs(5));
+    assert!(!script.has_reply(read));
+
+    script.mark_lost(absent);
+    assert_eq!(script.reply(read).map_err(|error| error.kind), Err(ErrorKind::Damaged));
+    assert_partly_readable(&mut script);
+}
+
+#[test]
 fn a_lost_block_does_not_stop_the_writes_of_its_pg() {
     for is_given_up in [false, true] {
         let mut replicated = Script::replicated(2);
