@@ -341,13 +341,17 @@ impl Metadata {
     /// awaited once it has sent its PG info and needs no rollback, or if it is down and marked lost.
     pub(crate) fn awaited_peers(&self, view: &View, peers: &Peers) -> BTreeSet<PeerId> {
         let has_replied = |peer: PeerId| peer == view.me || peers.contains_key(&peer);
+        // A log that was trimmed past the fork cannot roll back.
+        let reaches_fork = |tail: LogVersion| tail <= self.log.tail() || self.log.knows(tail);
+        let will_roll_back =
+            |peer: PeerId| self.is_divergent_stray(view, peers, peer) && reaches_fork(peers[&peer].info.log_tail);
         let mut awaited = BTreeSet::new();
         for interval in self.past.list() {
             let up_set = peers_of(&interval.up, view.interval.shards.is_some());
             for peer in view.interval.acting_in(interval).chain(up_set) {
                 let Some(state) = view.map.osds.get(&peer.osd) else { continue };
                 let is_lost = !state.up && state.lost_at > interval.first;
-                if !is_lost && (!has_replied(peer) || self.is_divergent_stray(view, peers, peer)) {
+                if !is_lost && (!has_replied(peer) || will_roll_back(peer)) {
                     awaited.insert(peer);
                 }
             }

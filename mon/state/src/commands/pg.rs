@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use map::{Change, HOLE, PgCondition, Placement, Pool, PublishedMap};
+use map::{Change, ClusterMap, HOLE, PgCondition, Placement, Pool};
 use replies::pg::{Pg, PgDump, PgList, PgMap, PgSums};
 use serde_json::{Value, json};
 use types::{Error, ObjectName, OsdId, PgId, Result, limits};
@@ -98,7 +98,7 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
             absent.join(", ")
         )));
     }
-    check_still_lost(view.map, lost)?;
+    check_still_lost(map, view.map.place(pg).acting_primary, lost)?;
     let what = format!("{} objects with {} bytes, as last reported", lost.objects, lost.bytes);
     if !arguments.is_confirmed("yes_i_really_mean_it") {
         return Err(Error::invalid(format!(
@@ -110,9 +110,9 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
 }
 
 /// Refuses a report from before an OSD's start, or from an OSD that is no longer the primary.
-fn check_still_lost(map: &PublishedMap, report: &PgStatistics) -> Result<()> {
+fn check_still_lost(map: &ClusterMap, primary: Option<OsdId>, report: &PgStatistics) -> Result<()> {
     let pg = report.pg;
-    if map.place(pg).acting_primary.is_none() {
+    if primary.is_none() {
         let Some(holder) = report.acting.iter().find(|osd| map.is_up(**osd)) else { return Ok(()) };
         return Err(Error::invalid(format!(
             "pg {pg} is mapped to no running OSD, but osd.{holder} is up and may have its data; check the pool's CRUSH \
