@@ -114,9 +114,17 @@ impl World {
     /// only while all is well, and nobody dies while something is rotten.
     fn would_be_second(&self, fault: Fault) -> bool {
         match fault {
-            Fault::RotBlock => !self.faults.down.is_empty() || self.unclean().is_none_or(|unclean| !unclean.is_empty()),
+            Fault::RotBlock => !self.is_fully_redundant(),
             _ => self.osds.are_rotten(),
         }
+    }
+
+    /// Whether every write reaches all its replicas. Until the map shows that an OSD has restarted, its PGs count as
+    /// clean although it receives none of their writes.
+    fn is_fully_redundant(&self) -> bool {
+        self.faults.down.is_empty()
+            && self.monitors.newest_map().is_some_and(|map| self.osds.all_have(map.epoch()))
+            && self.unclean().is_some_and(|unclean| unclean.is_empty())
     }
 
     pub(crate) fn plan_fault(&mut self) {
