@@ -123,7 +123,7 @@ impl World {
     /// clean although it receives none of their writes.
     fn is_fully_redundant(&self) -> bool {
         self.faults.down.is_empty()
-            && self.monitors.newest_map().is_some_and(|map| self.osds.all_have(map.epoch()))
+            && self.osds.all_have(self.monitors.newest_epoch())
             && self.unclean().is_some_and(|unclean| unclean.is_empty())
     }
 
@@ -195,8 +195,7 @@ impl World {
     /// Only while every group is clean: then each object is on as many other disks as its pool wants.
     /// An erasure-coded pool loses up to m disks at once.
     fn wipe_disk(&mut self) {
-        let all_clean = self.unclean().is_some_and(|unclean| unclean.is_empty());
-        if !all_clean || !self.faults.down.is_empty() || !self.osds.all_have(self.monitors.newest_epoch()) {
+        if !self.is_fully_redundant() {
             return;
         }
         let count = self.scenario.erasure.map_or(1, |layout| 1 + self.stage.random.below(layout.parity_shards.into()));
