@@ -23,8 +23,10 @@ impl Release {
     pub const FOURTH: Self = Self(4);
     /// Adds protection goals, reports of gray failures, backups of everything and delegated file locks.
     pub const FIFTH: Self = Self(5);
+    /// Adds the records by which lost, damaged and rolled-back data is recognized.
+    pub const SIXTH: Self = Self(6);
     /// The release of this program.
-    pub const CURRENT: Self = Self::FIFTH;
+    pub const CURRENT: Self = Self::SIXTH;
 }
 
 impl fmt::Display for Release {

@@ -116,7 +116,7 @@ async fn upgrade(
     has_failed: &AtomicBool,
 ) -> Result<()> {
     // Marking an OSD out moves the old data with the new formats.
-    for step in ["status", "upgrade start --timeout 900 --data cluster", "osd require-osd-release 5", "osd out 0"] {
+    for step in ["status", "upgrade start --timeout 900 --data cluster", "osd require-osd-release 6", "osd out 0"] {
         new.run(&format!("$IKA {step}"))?;
         let before = new.progress(counts)?;
         wait_until(&format!("all workloads have progressed after `{step}`"), || {
