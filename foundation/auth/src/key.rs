@@ -8,6 +8,18 @@ use sha2::Sha256;
 use types::{Error, Result};
 use zeroize::{Zeroize, Zeroizing};
 
+/// Pads a key in Ceph's format to [`EntityKey::BYTES`].
+///
+/// ```text
+/// 0         2               10            12       28        32
+/// | type: 1 | creation time | length: 16  | secret | padding |
+/// ```
+const CEPH_PADDING: &[u8] = b"ceph";
+
+fn has_ceph_format(bytes: &[u8]) -> bool {
+    bytes.len() + CEPH_PADDING.len() == EntityKey::BYTES && bytes[..2] == [1, 0] && bytes[10..12] == [16, 0]
+}
+
 /// A key of 32 secret bytes. Its text form is base64, as in a keyring.
 ///
 /// Wiped when it is dropped, shown by nothing but [`EntityKey::to_base64`].
@@ -41,9 +53,10 @@ impl EntityKey {
         STANDARD.encode(Self::derived(&self.0, "fingerprint").0)
     }
 
-    /// The text form.
+    /// The text form. A key that was read in Ceph's format keeps that format.
     pub fn to_base64(&self) -> Zeroizing<String> {
-        Zeroizing::new(STANDARD.encode(self.0))
+        let unpadded = self.0.strip_suffix(CEPH_PADDING).filter(|bytes| has_ceph_format(bytes));
+        Zeroizing::new(STANDARD.encode(unpadded.unwrap_or(&self.0)))
     }
 }
 
@@ -65,11 +78,12 @@ impl FromStr for EntityKey {
     fn from_str(text: &str) -> Result<Self> {
         let refuse = || {
             Error::invalid(format!(
-                "invalid key: expected {} bytes in base64 (44 letters, digits, + and /)",
+                "invalid key: expected {} bytes in base64 (44 letters, digits, + and /), or a Ceph key (40, starting with AQ)",
                 Self::BYTES
             ))
         };
         let bytes = Zeroizing::new(STANDARD.decode(text).map_err(|_| refuse())?);
+        let bytes = if has_ceph_format(&bytes) { Zeroizing::new([&bytes[..], CEPH_PADDING].concat()) } else { bytes };
         Ok(Self(bytes.as_slice().try_into().map_err(|_| refuse())?))
     }
 }
@@ -97,5 +111,14 @@ mod tests {
             let error = wrong.parse::<EntityKey>().expect_err("not a key");
             assert!(error.message.contains("44 letters") && !error.message.contains("secret"), "{error}");
         }
+    }
+
+    #[test]
+    fn a_key_in_cephs_format_keeps_its_text() {
+        let bytes = b"\x01\0created!\x10\0sixteen bytes...";
+        let key: EntityKey = STANDARD.encode(bytes).parse().expect("a key");
+        assert_eq!(key.expose(), b"\x01\0created!\x10\0sixteen bytes...ceph");
+        assert_eq!(*EntityKey::new(*key.expose()).to_base64(), STANDARD.encode(bytes));
+        assert!(STANDARD.encode([7; 28]).parse::<EntityKey>().is_err());
     }
 }
