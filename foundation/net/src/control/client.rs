@@ -5,7 +5,7 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -33,6 +33,8 @@ use crate::{
 
 /// For one attempt of a call that has other addresses to try: a monitor without a quorum holds its callers.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the first handshake with a server may take before the client also tries the other servers.
+const HEAD_START: Duration = Duration::from_millis(500);
 /// The pause after all addresses have failed.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(800));
 /// Connections kept; beyond it the first in order of addresses goes.
@@ -55,6 +57,9 @@ struct Link {
     session: AsyncMutex<Option<Arc<ClientSession>>>,
     /// Cleared when a session begins.
     last_refusal: Mutex<Option<Refusal>>,
+    /// Whether a faster server may still replace this one. That happens at most once, because the faster server may
+    /// lack a quorum, and only before the first session, so that no request is abandoned.
+    is_replaceable: AtomicBool,
 }
 
 struct Inner {
@@ -112,6 +117,7 @@ impl Link {
             pings,
             session: AsyncMutex::default(),
             last_refusal: Mutex::default(),
+            is_replaceable: AtomicBool::new(true),
         })
     }
 
@@ -205,6 +211,7 @@ impl Link {
         });
         tracing::debug!(address = %self.address, server = %session.server, "a control session begins");
         *self.last_refusal.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        self.is_replaceable.store(false, Ordering::Relaxed);
         Ok(session)
     }
 
@@ -403,6 +410,21 @@ impl ControlClient {
         self.try_addresses(deadline, subscribe).await
     }
 
+    /// The index of a server that completes its handshake while the first handshake of `slow` is overdue.
+    async fn faster_server(&self, slow: &Link, addresses: &[SocketAddr]) -> Option<usize> {
+        sleep_until(Instant::now() + HEAD_START).await;
+        for (index, &address) in addresses.iter().enumerate() {
+            if address == slow.address || !slow.is_replaceable.load(Ordering::Relaxed) {
+                continue;
+            }
+            let link = self.link(address, Pings::Frequent).ok()?;
+            if let Ok(Ok(_)) = timeout_at(Instant::now() + HEAD_START, link.session(&self.inner.identity)).await {
+                return slow.is_replaceable.swap(false, Ordering::Relaxed).then_some(index);
+            }
+        }
+        None
+    }
+
     async fn try_addresses<T, F: Future<Output = Result<T, AttemptError>>>(
         &self,
         deadline: Instant,
@@ -422,7 +444,15 @@ impl ControlClient {
             let address = addresses[index];
             let link = self.link(address, pings_needed(address, &addresses))?;
             let until = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
-            let outcome = timeout_at(until, attempt(link)).await;
+            let is_replaceable = link.is_replaceable.load(Ordering::Relaxed);
+            let outcome = tokio::select! {
+                biased;
+                outcome = timeout_at(until, attempt(link.clone())) => outcome,
+                Some(faster) = Box::pin(self.faster_server(&link, &addresses)), if is_replaceable => {
+                    self.inner.preferred.store(faster, Ordering::Relaxed);
+                    continue;
+                }
+            };
             refused += usize::from(matches!(outcome, Ok(Err(AttemptError::Refused(_)))));
             let is_cut = outcome.is_err();
             let is_final = matches!(outcome, Ok(Err(AttemptError::Final(_))));

@@ -102,6 +102,19 @@ fn calls_are_answered_and_the_server_knows_who_asks() {
 }
 
 #[test]
+fn a_frozen_first_server_does_not_use_up_a_call() {
+    run(async {
+        let frozen = TcpListener::bind(anywhere()).await.expect("bound");
+        let running = start(anywhere(), identity("mon.b"));
+        let client = client(&[frozen.local_addr().expect("an address"), running.server.local_address()]);
+        // One attempt may take the whole of this deadline.
+        let reply = client.call(echo(Bytes::new()), Duration::from_secs(5)).await;
+        assert_eq!(reply, Ok(ControlReply::Consensus(Bytes::new())));
+        assert_eq!(running.handler.calls.lock().expect("not poisoned").len(), 1);
+    });
+}
+
+#[test]
 fn many_calls_at_once_share_one_session() {
     run(async {
         let running = start(anywhere(), identity("mon.a"));
