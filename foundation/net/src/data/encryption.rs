@@ -135,8 +135,22 @@ impl EncryptionRules {
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
     // AES-128 takes a fifth less CPU time than AES-256, and is as strong as the key exchange (X25519).
-    provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    let preferred = if has_aes_instructions() {
+        CipherSuite::TLS13_AES_128_GCM_SHA256
+    } else {
+        CipherSuite::TLS13_CHACHA20_POLY1305_SHA256
+    };
+    provider.cipher_suites.sort_by_key(|suite| suite.suite() != preferred);
     Arc::new(provider)
+}
+
+fn has_aes_instructions() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    return std::arch::is_x86_feature_detected!("aes");
+    #[cfg(target_arch = "aarch64")]
+    return std::arch::is_aarch64_feature_detected!("aes");
+    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+    false
 }
 
 fn internal(what: &str, error: impl fmt::Display) -> Error {
@@ -154,6 +168,7 @@ pub(super) fn acceptor() -> Result<TlsAcceptor> {
     let config = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&rustls::version::TLS13]);
     let mut config = config.map_err(set_up)?.with_no_client_auth().with_cert_resolver(Arc::new(shown));
     config.send_tls13_tickets = 0;
+    config.ignore_client_order = !has_aes_instructions();
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
@@ -398,7 +413,7 @@ mod tests {
         let connecting = async { connect(Box::new(near), &key()).await };
         let (mut own, peer) = tokio::try_join!(connecting, accepting).expect("a tunnel");
         let suite = peer.get_ref().1.negotiated_cipher_suite().expect("negotiated");
-        assert_eq!(suite.suite(), CipherSuite::TLS13_AES_128_GCM_SHA256);
+        assert_eq!(suite.suite() == CipherSuite::TLS13_AES_128_GCM_SHA256, has_aes_instructions());
         let mut early = [0; 5];
         own.incoming.read_exact(&mut early).await.expect("authentic");
         assert_eq!(&early, b"early");
