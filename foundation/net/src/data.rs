@@ -20,6 +20,7 @@ mod sender;
 mod session;
 mod stream;
 mod tunnel;
+pub(crate) mod tunnel_fuzzing;
 
 pub(crate) use frame::{HEADER_BYTES, Header};
 

@@ -1,5 +1,6 @@
 //! The doors at which bytes of strangers become values, for the fuzz rig alone: what they would be told, nothing else.
 
+pub use crate::data::tunnel_fuzzing::read_tls_records;
 use crate::{
     Refusal,
     data::{HEADER_BYTES, Header},

@@ -16,7 +16,7 @@ pub struct Target {
 }
 
 /// All of them.
-pub const TARGETS: [Target; 21] = [
+pub const TARGETS: [Target; 22] = [
     Target { name: "crush_text", run: placement::text, budget: Budget::PLACEMENT_MAP },
     Target { name: "crush_binary", run: placement::binary, budget: Budget::PLACEMENT_MAP },
     Target { name: "map_full", run: cluster_map::full, budget: Budget::PLACEMENT_MAP },
@@ -26,6 +26,7 @@ pub const TARGETS: [Target; 21] = [
     Target { name: "persisted", run: message::persisted, budget: Budget::MESSAGE },
     Target { name: "handshake", run: session::handshake, budget: Budget::MESSAGE },
     Target { name: "frames", run: session::frames, budget: Budget::MESSAGE },
+    Target { name: "tls_records", run: session::tls_records, budget: Budget::MESSAGE },
     Target { name: "authentication", run: authentication::authentication, budget: Budget::MESSAGE },
     Target { name: "s3_policy", run: s3_access::policy, budget: Budget::MESSAGE },
     Target { name: "s3_calls", run: s3_access::calls, budget: Budget::MESSAGE },

@@ -74,7 +74,7 @@ macro_rules! replays {
 }
 
 replays! {
-    s3_policy s3_calls backup_repository
+    s3_policy s3_calls backup_repository tls_records
     crush_text crush_binary map_full map_increment message control persisted handshake frames authentication superblock journal_group
     store_value nbd_connection image_stream mds_session mds_stored fuse_request
 }

@@ -93,6 +93,12 @@ impl TrafficKey {
         Ok(Self { sequence, ..key })
     }
 
+    /// A key that is no secret, for tests and the fuzz target.
+    pub fn for_tests(sequence: u64) -> Self {
+        let secret = Prk::new_less_safe(hkdf::HKDF_SHA256, &[7; 32]);
+        Self { sequence, ..Self::derive(&aead::AES_128_GCM, hkdf::HKDF_SHA256, secret) }
+    }
+
     fn derive(cipher: &'static aead::Algorithm, hash: hkdf::Algorithm, secret: Prk) -> Self {
         let key = expand(&secret, "key", cipher, |key| LessSafeKey::new(key.into()));
         let mut iv = [0; NONCE_LEN];
@@ -126,7 +132,7 @@ impl TrafficKey {
         self.update();
     }
 
-    fn seal_as(&mut self, content_type: u8, output: &mut Vec<u8>, fill: impl FnOnce(&mut Vec<u8>)) {
+    pub fn seal_as(&mut self, content_type: u8, output: &mut Vec<u8>, fill: impl FnOnce(&mut Vec<u8>)) {
         let start = output.len();
         output.extend_from_slice(&[0; HEADER_BYTES]);
         fill(output);
@@ -166,13 +172,6 @@ impl TrafficKey {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    impl TrafficKey {
-        pub fn for_tests(sequence: u64) -> Self {
-            let secret = Prk::new_less_safe(hkdf::HKDF_SHA256, &[7; 32]);
-            Self { sequence, ..Self::derive(&aead::AES_128_GCM, hkdf::HKDF_SHA256, secret) }
-        }
-    }
 
     #[test]
     fn a_key_is_updated_at_its_limit() {

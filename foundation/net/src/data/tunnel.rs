@@ -29,15 +29,8 @@ pub(super) fn over(
     (incoming, opening): (Box<dyn ReadStream>, TrafficKey),
     (outgoing, sealing): (Box<dyn WriteStream>, TrafficKey),
 ) -> Stream {
-    let owes_key_update = Arc::new(AtomicBool::new(false));
-    let records = RecordReader {
-        stream: incoming,
-        key: opening,
-        partial: Vec::new(),
-        owes_key_update: owes_key_update.clone(),
-        failure: None,
-    };
-    let reader = Reader { records, plaintext: Vec::new(), consumed: 0 };
+    let reader = Reader::new(incoming, opening);
+    let owes_key_update = reader.records.owes_key_update.clone();
     let writer = Writer { stream: outgoing, key: sealing, records: Vec::new(), written: 0, owes_key_update };
     Stream { incoming: Box::new(reader), outgoing: Box::new(writer), is_encrypted: true }
 }
@@ -113,11 +106,18 @@ impl RecordReader {
 }
 
 /// Reads into buffers of any size.
-struct Reader {
+pub(super) struct Reader {
     records: RecordReader,
     /// Data that was decrypted for a buffer too small for a record.
     plaintext: Vec<u8>,
     consumed: usize,
+}
+
+impl Reader {
+    pub fn new(stream: Box<dyn ReadStream>, key: TrafficKey) -> Self {
+        let records = RecordReader { stream, key, partial: Vec::new(), owes_key_update: Arc::default(), failure: None };
+        Self { records, plaintext: Vec::new(), consumed: 0 }
+    }
 }
 
 impl fmt::Debug for Reader {
@@ -283,14 +283,7 @@ mod tests {
     }
 
     fn reader(records: Vec<u8>, step: usize, targets: Arc<Mutex<Vec<Range<usize>>>>) -> Reader {
-        let records = RecordReader {
-            stream: Box::new(Wire { bytes: records.into(), step, targets }),
-            key: TrafficKey::for_tests(0),
-            partial: Vec::new(),
-            owes_key_update: Arc::default(),
-            failure: None,
-        };
-        Reader { records, plaintext: Vec::new(), consumed: 0 }
+        Reader::new(Box::new(Wire { bytes: records.into(), step, targets }), TrafficKey::for_tests(0))
     }
 
     #[tokio::test]
