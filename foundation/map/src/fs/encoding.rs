@@ -5,6 +5,7 @@
 //! format that a reader must know, followed by a protobuf message.
 //!
 //! Since release 5, the extension `fs.nowsync` lists the volumes whose mounts defer metadata. Older programs ignore it.
+//! Since release 6, the extension `fs.formatted` says which volumes have been formatted.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +19,7 @@ use crate::{Change, ClusterMap, EXTENSION_VALUE_BYTES_MAX};
 const HEAD: &str = "fs";
 const SHARD_PREFIX: &str = "fs.volumes.";
 const DEFERRING: &str = "fs.nowsync";
+const FORMATTED: &str = "fs.formatted";
 const SHARDS: u64 = 32;
 const FORMAT: u8 = 1;
 /// Room per volume for the name of an owner and a barrier, so that a failover never exceeds the size of an extension.
@@ -103,6 +105,26 @@ struct Deferring {
     volumes: Vec<u64>,
 }
 
+/// The volumes with an id below `below` are formatted, apart from `except`.
+#[derive(Clone, PartialEq, Message)]
+struct Formatted {
+    #[prost(uint64, tag = "1")]
+    below: u64,
+    /// Ascending.
+    #[prost(uint64, repeated, tag = "2")]
+    except: Vec<u64>,
+}
+
+impl Formatted {
+    fn of(map: &ClusterMap) -> Result<Self> {
+        map.extensions.get(FORMATTED).map_or_else(|| Ok(Self::default()), |value| decode(FORMATTED, value))
+    }
+
+    fn contains(&self, volume: VolumeId) -> bool {
+        volume.0 < self.below && self.except.binary_search(&volume.0).is_err()
+    }
+}
+
 fn decode<M: Message + Default>(name: &str, value: &[u8]) -> Result<M> {
     match value.split_first() {
         Some((&FORMAT, body)) => {
@@ -125,9 +147,24 @@ impl Volume {
     pub fn defers_metadata(&self, map: &ClusterMap) -> Result<bool> {
         Ok(deferring_volumes(map)?.contains(&self.id.0))
     }
+
+    /// Whether the monitors know that an MDS has created the volume's journal and index.
+    pub fn is_formatted(&self, map: &ClusterMap) -> Result<bool> {
+        Ok(Formatted::of(map)?.contains(self.id))
+    }
 }
 
 impl FsMap {
+    /// The change that sets [`Volume::is_formatted`] for the selected volumes. `None` if it is set for all of them.
+    pub fn mark_formatted(&self, map: &ClusterMap, is_selected: impl Fn(VolumeId) -> bool) -> Result<Option<Change>> {
+        let known = Formatted::of(map)?;
+        let unmarked = self.volumes.keys().copied().filter(|&id| !known.contains(id));
+        let (selected, others): (Vec<VolumeId>, Vec<VolumeId>) = unmarked.partition(|&id| is_selected(id));
+        let formatted = Formatted { below: self.volume_next.0, except: others.iter().map(|id| id.0).collect() };
+        let change = || Change::Extension { name: FORMATTED.to_owned(), value: Some(encode(&formatted)) };
+        Ok((!selected.is_empty()).then(change))
+    }
+
     /// The change of [`Volume::defers_metadata`]. It also drops the settings of volumes that no longer exist.
     pub fn set_deferral(&self, map: &ClusterMap, volume: VolumeId, defers_metadata: bool) -> Result<Change> {
         let mut volumes = deferring_volumes(map)?;

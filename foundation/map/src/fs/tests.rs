@@ -87,3 +87,14 @@ fn paths_resolve_to_volumes() {
     assert_eq!(resolve("//volumes//s/x/y"), Ok((2, "/x/y")));
     assert!(resolve("/volumes/t").is_err() && fs_map.resolve("b", "/").is_err());
 }
+
+#[test]
+fn a_volume_is_marked_as_formatted_once() {
+    let mark = |map: &ClusterMap, id| example().mark_formatted(map, |volume| volume == VolumeId(id)).unwrap();
+    let formatted = |map: &ClusterMap| [1, 2, 3].map(|id| volume(id, None).is_formatted(map).unwrap());
+    let map = stored(&example());
+    let map = sample::changed(&map, vec![mark(&map, 2).unwrap()]);
+    assert_eq!(map.extensions["fs.formatted"][..], [1, 0x08, 3, 0x12, 1, 1]);
+    assert_eq!((formatted(&map), mark(&map, 2)), ([false, true, false], None));
+    assert_eq!(formatted(&sample::changed(&map, vec![mark(&map, 1).unwrap()])), [true, true, false]);
+}
