@@ -42,6 +42,11 @@ pub fn keep_unused_for(time: Duration) {
     FREE.unused().time_max = time;
 }
 
+/// Lowers the limit of idle memory, which is 72 MiB at first. It applies from the next release of a buffer.
+pub fn keep_at_most(bytes: usize) {
+    FREE.unused().bytes_max = bytes.min(FREE_BYTES_MAX);
+}
+
 /// Gives back the memory that nobody has used for a while. Cheap enough to be called often.
 pub fn rest() {
     FREE.rest(now());
@@ -117,6 +122,7 @@ unsafe impl Sync for Memory {}
 struct Unused {
     by_length: BTreeMap<usize, VecDeque<(Duration, Memory)>>,
     bytes: usize,
+    bytes_max: usize,
     time_max: Duration,
 }
 
@@ -138,7 +144,14 @@ struct Free {
 
 impl Free {
     const fn new() -> Self {
-        Self { unused: Mutex::new(Unused { by_length: BTreeMap::new(), bytes: 0, time_max: UNUSED_TIME_DEFAULT }) }
+        Self {
+            unused: Mutex::new(Unused {
+                by_length: BTreeMap::new(),
+                bytes: 0,
+                bytes_max: FREE_BYTES_MAX,
+                time_max: UNUSED_TIME_DEFAULT,
+            }),
+        }
     }
 
     fn unused(&self) -> MutexGuard<'_, Unused> {
@@ -161,7 +174,7 @@ impl Free {
         unused.bytes += memory.length;
         unused.by_length.entry(memory.length).or_default().push_back((now, memory));
         let mut dropped = Vec::new();
-        while unused.bytes > FREE_BYTES_MAX {
+        while unused.bytes > unused.bytes_max {
             dropped.extend(unused.pop_oldest());
         }
         // Given to the allocator when nobody waits for the lock.
@@ -171,7 +184,7 @@ impl Free {
     fn rest(&self, now: Duration) {
         let mut dropped = Vec::new();
         let mut unused = self.unused();
-        let Unused { by_length, bytes, time_max } = &mut *unused;
+        let Unused { by_length, bytes, time_max, .. } = &mut *unused;
         for memories in by_length.values_mut() {
             let is_old = |(since, _): &mut (Duration, Memory)| now.saturating_sub(*since) >= *time_max;
             while let Some((_, memory)) = memories.pop_front_if(is_old) {
@@ -233,6 +246,9 @@ mod tests {
         assert!(free.take(KEPT_LENGTH_MAX).is_some());
         free.give(Memory::zeroed(KEPT_LENGTH_MAX + 1), second(30));
         assert!(free.take(KEPT_LENGTH_MAX + 1).is_none(), "it would drive out the others");
+        free.unused().bytes_max = 6 * MIB;
+        free.give(Memory::zeroed(MIB), second(31));
+        assert_eq!(free.unused().bytes, 5 * MIB);
     }
 
     #[test]

@@ -19,6 +19,6 @@ mod slabs;
 pub use aligned::{ALIGNMENT, AlignedBuffer};
 pub use checksum::{UNIT_LENGTH, checksum_around, checksum_of, checksums_of_units};
 pub use concatenation::concatenate;
-pub use free::{keep_unused_for, rest};
+pub use free::{keep_at_most, keep_unused_for, rest};
 pub use loan::Loan;
 pub use slabs::{SlabPiece, Slabs};
