@@ -143,6 +143,10 @@ bugs! {
     HungOsdBoots: "osd/state/src/boot.rs", "An OSD whose device hangs boots again at once.";
     HungReadIgnored: "osd/state/src/osd/liveness.rs", "An OSD whose reads hang replies to heartbeats as a healthy one does.";
     HeartbeatsNotPadded: "osd/state/src/boot.rs", "An OSD that is down tests its links with small heartbeats.";
+    MapsOfOutOsdTrimmed: "mon/state/src/services/history.rs", "The monitors trim the maps that an OSD needs once it is marked out.";
+    MapGapBlocksPeering: "osd/pg/src/peering/map_gap.rs", "A PG whose past intervals are unknown stays down although all OSDs have replied.";
+    CommitFloorIgnored: "osd/pg/src/peering/rollback.rs", "The log of a rolled-back disk overrules acknowledged writes.";
+    LoneActivationNotDeferred: "osd/pg/src/peering/rollback.rs", "A restarted replica makes its log final before a client needs it.";
 }
 
 #[cfg(not(feature = "simulation"))]

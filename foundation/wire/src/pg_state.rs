@@ -178,7 +178,8 @@ pub struct PgInfo {
     pub bytes: u64,
     /// The common past.
     pub history: PgHistory,
-    /// Erasure-coded pools: every shard has committed the entries up to here, so peering must not roll them back.
+    /// Every member has committed the entries up to here, so peering must not roll them back. Replicated pools record
+    /// it from release 6 on.
     pub commit_floor: Option<LogVersion>,
 }
 

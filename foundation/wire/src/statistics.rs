@@ -89,6 +89,8 @@ impl PgStateFlags {
     pub const SNAPTRIM_WAIT: Self = Self(1 << 27);
     /// Recovery waits because an OSD that lacks objects is full. Reported from release 4 on.
     pub const RECOVERY_TOOFULL: Self = Self(1 << 28);
+    /// A replica has acknowledged writes that the authoritative log lacks. Reported from release 6 on.
+    pub const DIVERGED: Self = Self(1 << 29);
 
     /// Every bit with its name, in the order in which Ceph prints them.
     pub const NAMES: [(&'static str, Self); 28] = [
@@ -124,7 +126,7 @@ impl PgStateFlags {
 
     /// Every flag with its name: [`Self::NAMES`], whose length is fixed, and the flags of later releases.
     pub fn names() -> impl Iterator<Item = (&'static str, Self)> {
-        Self::NAMES.into_iter().chain([("recovery_toofull", Self::RECOVERY_TOOFULL)])
+        Self::NAMES.into_iter().chain([("recovery_toofull", Self::RECOVERY_TOOFULL), ("diverged", Self::DIVERGED)])
     }
 
     /// Whether nothing is wrong or under way but a scrub or the removal of snapshots.
