@@ -6,6 +6,7 @@ pub mod durable;
 pub mod hangs;
 pub mod listener;
 mod random;
+pub mod storage;
 mod timers;
 
 pub use random::{random_bytes, random_number};
