@@ -40,6 +40,8 @@ pub struct SpaceReport {
     pub pgs: Vec<PgSpace>,
     /// For each OSD that has any, the number of objects in which its device returned damaged blocks.
     pub damaged_objects: Vec<(OsdId, u64)>,
+    /// For each OSD whose database has damage that it cannot repair, what is damaged. Sent from release 6 on.
+    pub damaged_databases: Vec<(OsdId, String)>,
 }
 
 impl SpaceReport {

@@ -30,7 +30,7 @@ record!(VolumeReport { 1 volume, 2 state, 3 clients, 4 inodes, 5 used_bytes, 6 s
 record!(MdsBeacon { 1 name, 2 address, 3 client, 4 is_stopping, 5 volumes });
 
 record!(PgSpace { 1 pg, 2 shard, 3 objects, 4 logical_bytes, 5 data_bytes, 6 omap_bytes });
-record!(SpaceReport { 1 pgs, 2 damaged_objects } check check_space_report);
+record!(SpaceReport { 1 pgs, 2 damaged_objects, 3 damaged_databases } check check_space_report);
 
 record!(SlowLink { 1 peer, 2 pings, 3 slow_pings, 4 longest });
 record!(FaultReport {

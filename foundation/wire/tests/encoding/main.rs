@@ -343,6 +343,15 @@ fn a_space_report_has_fixed_bytes_and_ascending_pgs() {
 }
 
 #[test]
+fn a_damaged_database_has_fixed_bytes_in_a_space_report() {
+    let mut report = wire::SpaceReport::default();
+    report.damaged_databases.push((types::OsdId(5), "x".to_owned()));
+    let bytes = wire::encode_space_report(&report);
+    assert_eq!(&bytes[..], b"\x01\x01\x1a\x05\x08\x05\x12\x01x");
+    assert_eq!(wire::decode_space_report(&bytes), Ok(report));
+}
+
+#[test]
 fn a_fault_report_has_fixed_bytes_and_a_limited_number_of_peers() {
     let nanoseconds = std::time::Duration::from_nanos;
     let mut link = wire::SlowLink::new(types::OsdId(5));
