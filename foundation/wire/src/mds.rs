@@ -36,7 +36,8 @@ pub struct VolumeReport {
     pub snapshots: u64,
     /// Client requests since this MDS opened the volume.
     pub requests: u64,
-    /// The cause of [`VolumeState::Damaged`]; otherwise empty.
+    /// The cause of [`VolumeState::Damaged`]. For an active volume, the first line names the clients that are late with
+    /// a lease, and since release 6 a second line describes overdue writes and requests.
     pub message: String,
 }
 
