@@ -124,8 +124,11 @@ impl AdminDesk {
         let answers = self.answers.read().unwrap_or_else(PoisonError::into_inner);
         let mut lines: Map<String, Value> = Map::new();
         for (question, _) in answers.iter() {
-            let usage = format!("{} {}", question.words, question.argument);
-            lines.insert(usage.trim_end().to_owned(), question.help.into());
+            // `ceph tell` accepts only the commands that are listed here.
+            for words in question.spellings() {
+                let usage = format!("{words} {}", question.argument);
+                lines.insert(usage.trim_end().to_owned(), question.help.into());
+            }
         }
         lines.insert("help".to_owned(), "List the admin commands".into());
         Value::Object(lines)
@@ -176,6 +179,7 @@ mod tests {
             assert_eq!(desk.answer(line), Ok(json!(answer)), "{line}");
         }
         let help = desk.answer("help").unwrap();
+        assert!(help["dump_historic_ops"].is_string(), "{help}");
         assert!(help["dump pg PGID"].is_string() && help["version"].is_string() && help["help"].is_string(), "{help}");
     }
 
