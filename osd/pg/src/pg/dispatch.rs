@@ -44,7 +44,10 @@ impl Pg {
             Event::RecoveryPlace(side) => self.recovery_handler().handle_recovery_place(side),
             Event::ScrubPlace(answer) => self.scrub_handler().handle_scrub_place(answer),
             Event::Fullness(fullness) => self.handle_fullness(fullness),
-            Event::Settings(settings) => self.view.config.follow(&settings),
+            Event::Settings(settings) => {
+                self.view.config.follow(&settings);
+                self.scrub_handler().note_settings();
+            }
             // What begins follows from it at the end of the event.
             Event::MayBegin(_, throttle) => self.scrub.set_throttle(throttle),
             Event::Tick => self.handle_tick(),

@@ -46,7 +46,7 @@ impl ScrubHandler<'_> {
             self.scrub.look_at = self.out.now + self.view.config.retry;
             return;
         }
-        if self.plan_first_scrubs(self.out.now) {
+        if self.plan_scrubs(self.out.now) {
             self.publish_scrub_record();
         }
         self.scrub.run = Some(match self.scrub_wanted(self.out.now) {

@@ -3,7 +3,8 @@
 //! Each group has a time at which its next scrub is due. A new group's first one lies at a place of its own within the
 //! interval, and each later one an interval after the one before began; so the scrubs of many groups stay spread, and the
 //! device reads all the time a little. Times are milliseconds of the primary's wall clock: they outlive the process. A
-//! due time further away than the interval is the trace of a clock that jumped, or of a longer interval, and is cut.
+//! due time further away than the interval is the trace of a clock that jumped, or of a longer interval, and is
+//! planned again like the first.
 
 use std::time::Duration;
 
@@ -33,32 +34,42 @@ impl ScrubHandler<'_> {
         }
     }
 
-    /// A group that never was scrubbed gets its place within the intervals. Says whether there was anything to do.
-    pub(super) fn plan_first_scrubs(&mut self, now: Time) -> bool {
-        if self.meta.scrub_record().deep_due_ms > 0 {
-            return false;
-        }
+    /// Fits the due times to the current intervals. Returns whether they have changed.
+    pub(super) fn plan_scrubs(&mut self, now: Time) -> bool {
         let wall = self.wall_ms(now);
         // Fibonacci hashing spreads neighbours; 1/1024 of an interval is fine enough.
         let name = self.view.pg.pool.0.wrapping_shl(32) ^ u64::from(self.view.pg.seed);
         let place = name.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 54;
-        let within = |interval: Duration| milliseconds(interval).saturating_mul(place + 1) / 1024;
-        let scrub_due_ms = wall + within(self.interval_of(ScrubDepth::Metadata));
-        let deep_due_ms = wall + within(self.interval_of(ScrubDepth::Data));
-        self.meta.edit_scrub_record(|record| {
-            record.scrub_due_ms = scrub_due_ms;
-            record.deep_due_ms = deep_due_ms;
-        });
-        true
+        let plan = |depth, due_ms: u64, stamp_ms: u64| {
+            let interval = milliseconds(self.interval_of(depth));
+            let is_planned = due_ms > 0 && due_ms <= wall.saturating_add(interval);
+            let due_ms = if is_planned { due_ms } else { wall + interval.saturating_mul(place + 1) / 1024 };
+            // A longer interval postpones the scrub.
+            if (1..=wall).contains(&stamp_ms) { due_ms.max(self.due_after(depth, stamp_ms)) } else { due_ms }
+        };
+        let record = self.meta.scrub_record();
+        let planned = (
+            plan(ScrubDepth::Metadata, record.scrub_due_ms, record.scrub_stamp_ms),
+            plan(ScrubDepth::Data, record.deep_due_ms, record.deep_stamp_ms),
+        );
+        let has_changed = planned != (record.scrub_due_ms, record.deep_due_ms);
+        if has_changed {
+            self.meta.edit_scrub_record(|record| (record.scrub_due_ms, record.deep_due_ms) = planned);
+        }
+        has_changed
+    }
+
+    /// Checks the schedule at once, because an interval may have changed.
+    pub(crate) fn note_settings(&mut self) {
+        self.scrub.look_at = self.out.now;
     }
 
     /// When the next scrub of this depth is due, in milliseconds since 1970.
-    fn scrub_due_ms(&self, depth: ScrubDepth, now: Time) -> u64 {
-        let due = match depth {
+    fn scrub_due_ms(&self, depth: ScrubDepth) -> u64 {
+        match depth {
             ScrubDepth::Metadata => self.meta.scrub_record().scrub_due_ms,
             ScrubDepth::Data => self.meta.scrub_record().deep_due_ms,
-        };
-        due.min(self.wall_ms(now).saturating_add(milliseconds(self.interval_of(depth))))
+        }
     }
 
     /// What shall be scrubbed now, if anything. An operator's word counts more than the cluster's flags.
@@ -73,7 +84,7 @@ impl ScrubHandler<'_> {
             return Some((depth, Some(order)));
         }
         let wall = self.wall_ms(now);
-        let is_due = |depth, flag| !self.view.map.flags.contains(flag) && self.scrub_due_ms(depth, now) <= wall;
+        let is_due = |depth, flag| !self.view.map.flags.contains(flag) && self.scrub_due_ms(depth) <= wall;
         if is_due(ScrubDepth::Data, ClusterFlags::NODEEP_SCRUB) {
             return Some((ScrubDepth::Data, None));
         }
@@ -96,7 +107,7 @@ impl ScrubHandler<'_> {
     /// When the schedule is worth another look.
     pub(super) fn next_look(&self, now: Time) -> Time {
         let wall = self.wall_ms(now);
-        let due = self.scrub_due_ms(ScrubDepth::Data, now).min(self.scrub_due_ms(ScrubDepth::Metadata, now));
+        let due = self.scrub_due_ms(ScrubDepth::Data).min(self.scrub_due_ms(ScrubDepth::Metadata));
         let until = Duration::from_millis(due.saturating_sub(wall)).max(self.view.config.retry);
         now + until.min(LOOK_EVERY)
     }
