@@ -147,6 +147,8 @@ pub struct State {
     /// Encoded increments by epoch.
     increments: VecDeque<(Epoch, Bytes)>,
     increments_bytes: usize,
+    /// Replaces [`INCREMENTS_KEPT_MIN`] and [`INCREMENTS_KEPT_MAX`] in simulations.
+    increments_kept: Option<(usize, usize)>,
     keys: BTreeMap<String, Bytes>,
     keys_bytes: usize,
     log: VecDeque<LogLine>,
@@ -167,6 +169,12 @@ impl State {
     /// The state before the first entry.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// The state before the first entry, which keeps between `min` and `max` increments. For simulations: all monitors
+    /// need the same limits, and a snapshot does not store them.
+    pub fn keeping_increments(min: usize, max: usize) -> Self {
+        Self { increments_kept: Some((min, max)), ..Self::default() }
     }
 
     /// The published map; none before the cluster was founded.
@@ -295,10 +303,10 @@ impl State {
     }
 
     fn forget_increments(&mut self, through: Option<Epoch>) {
+        let (min, max) = self.increments_kept.unwrap_or((INCREMENTS_KEPT_MIN, INCREMENTS_KEPT_MAX));
         while let Some((epoch, bytes)) = self.increments.front() {
-            let unneeded =
-                through.is_some_and(|through| *epoch <= through) && self.increments.len() > INCREMENTS_KEPT_MIN;
-            let too_many = self.increments.len() > INCREMENTS_KEPT_MAX || self.increments_bytes > INCREMENTS_BYTES_MAX;
+            let unneeded = through.is_some_and(|through| *epoch <= through) && self.increments.len() > min;
+            let too_many = self.increments.len() > max || self.increments_bytes > INCREMENTS_BYTES_MAX;
             if !unneeded && !too_many {
                 break;
             }

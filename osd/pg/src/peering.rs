@@ -10,7 +10,7 @@
 //! 1. Only the primary leaves `GetInfo`, and only with its own beginning of the interval on disk.
 //! 2. `Activating` is reached only when the map proves `up_thru >= since`, when reads by earlier primaries have ended, and
 //!    when a member of every past interval that may have written has replied, or a complete replica that was activated
-//!    after it.
+//!    after it. Where those intervals are unknown, every OSD that may have been in one has replied.
 //! 3. `Active` is reached only when every member that commits writes has the authoritative log on disk.
 
 mod activate;
@@ -18,6 +18,7 @@ mod authority;
 mod clean;
 mod get_info;
 mod get_log;
+mod map_gap;
 mod proof;
 mod replica;
 mod resend;
@@ -86,6 +87,8 @@ pub struct Peering {
     queried: BTreeMap<PeerId, Time>,
     /// Primary: OSDs whose return would unblock.
     blocked_by: BTreeSet<OsdId>,
+    /// Primary: whether all OSDs are queried, because no peer knows the past intervals.
+    has_map_gap: bool,
     /// Primary: the acting set that is wished for.
     acting_wanted: Option<Vec<OsdId>>,
     /// Primary: whose log is asked for, and when.
@@ -145,6 +148,10 @@ impl Peering {
         &self.blocked_by
     }
 
+    pub fn has_map_gap(&self) -> bool {
+        self.has_map_gap
+    }
+
     /// When the leases of earlier primaries expire, if peering waits only for that.
     pub fn deadline(&self, view: &View) -> Time {
         self.readable_after.filter(|_| self.stage == Stage::WaitProof && view.is_proven()).unwrap_or(Time::FAR_FUTURE)
@@ -164,6 +171,11 @@ impl Peering {
             Stage::Down if self.blocked_by.is_empty() => {
                 "no running OSD knows the past intervals of this placement group".to_owned()
             }
+            Stage::Down if self.has_map_gap => format!(
+                "the maps since the last activation are gone, so newer writes may exist on {}: start all of them, or \
+                 give up those writes with `ika osd lost ID`",
+                osds(self.blocked_by.iter().collect())
+            ),
             Stage::Down => format!(
                 "writes may exist only on {}: start one of them, or mark them lost",
                 osds(self.blocked_by.iter().collect())

@@ -1,18 +1,18 @@
-//! Which old increments nobody needs any more (docs/internals/invariants.md#commit-set: maps are kept down to the
-//! lowest last-clean epoch).
+//! Decides which old increments the monitors may trim (decision 0620).
 
-use types::Epoch;
+use types::{Epoch, simulation::SituationBug};
 
 use crate::{draft::Draft, memory::Memory, state::State};
 
-/// Lets increments go that lie below what every OSD of the map said it needs. Says nothing while one that is in was
-/// not heard: it may need any of them.
+/// Trims the increments below what every OSD has reported that it needs. An OSD without a report may need all of them,
+/// even if it is out: it may have the only replica of a PG.
 pub(crate) fn plan_forget(state: &State, memory: &Memory, draft: &mut Draft) {
     let mut lowest = draft.base().epoch();
     for (id, osd) in &draft.map().osds {
+        let may_have_pgs = osd.up || osd.lost_at < osd.down_at;
         match memory.osds.get(id).and_then(|heard| heard.said) {
             Some(said) if osd.up => lowest = lowest.min(said.lowest_needed),
-            _ if osd.is_in() => return,
+            _ if osd.is_in() || may_have_pgs && !SituationBug::MapsOfOutOsdTrimmed.is_planted() => return,
             _ => {}
         }
     }

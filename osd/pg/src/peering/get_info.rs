@@ -103,15 +103,36 @@ impl PeeringHandler<'_> {
         self.peers.get(&osd).map_or(Evidence::Awaited, |peer| evidence(&peer.info, interval))
     }
 
+    /// Whether the past intervals reach back to the last activation.
+    fn is_past_known(&self, started: Epoch, activated: Epoch) -> bool {
+        // A primary may die between the last member's activation and its announcement. No peer then knows that the
+        // PG ever was active. Since no PG info bounds the past from below, every interval in the list is asked
+        // about, and what must be shown is that nothing before the list could matter. By induction over
+        // activations: the first one is that of a PG being created, whose order carries a list that begins with its
+        // own interval, before which no client was served; or it reaches to the pool's creation. Each later order
+        // carries the list of a primary that passed this check, and is on disk together with the activation it
+        // names. So the list of the peer that was activated last reaches back far enough, it has been adopted here
+        // with the PG info, and it begins no later than that activation.
+        let known_from =
+            if started > Epoch::ZERO { started } else { self.view.made_in().max(self.last_interval_activated()) };
+        // A complete replica covers everything before its activation (decision 0152).
+        self.view.is_creating() || self.meta.past().known_since(self.view.interval.since) <= known_from.max(activated)
+    }
+
     pub(super) fn progress_get_info(&mut self) {
         let started = self.last_epoch_started();
         let activated = newest_activation(self.peers.values().map(|peer| &peer.info).chain([self.meta.info()]));
-        let prior =
+        let mut prior =
             Prior::build(self.meta.past(), &self.view.interval, &self.view.map, started, activated, |osd, interval| {
                 self.evidence_of(osd, interval)
             });
-        let unheard: BTreeSet<PeerId> =
-            prior.probe.iter().copied().filter(|osd| *osd != self.view.me && !self.peers.contains_key(osd)).collect();
+        let is_awaited = |peer: &PeerId| *peer != self.view.me && !self.peers.contains_key(peer);
+        let is_past_known = self.is_past_known(started, activated);
+        // A peer that has yet to reply may know the missing intervals.
+        let has_map_gap =
+            !is_past_known && !prior.probe.iter().any(is_awaited) && self.cover_map_gap(&mut prior, activated);
+        let unheard: BTreeSet<PeerId> = prior.probe.iter().copied().filter(is_awaited).collect();
+        self.peering.has_map_gap = has_map_gap;
         for osd in &unheard {
             if !self.peering.queried.contains_key(osd) {
                 self.peering.queried.insert(*osd, self.out.now);
@@ -123,23 +144,11 @@ impl PeeringHandler<'_> {
             self.peering.stage = Stage::GetInfo;
             return;
         }
-        if !self.view.is_creating() {
-            // A primary may die between the last member's activation and its announcement. No peer then knows that the
-            // PG ever was active. Since no PG info bounds the past from below, every interval in the list is asked
-            // about, and what must be shown is that nothing before the list could matter. By induction over
-            // activations: the first one is that of a PG being created, whose order carries a list that begins with its
-            // own interval, before which no client was served; or it reaches to the pool's creation. Each later order
-            // carries the list of a primary that passed this check, and is on disk together with the activation it
-            // names. So the list of the peer that was activated last reaches back far enough, it has been adopted here
-            // with the PG info, and it begins no later than that activation.
-            let known_from =
-                if started > Epoch::ZERO { started } else { self.view.made_in().max(self.last_interval_activated()) };
-            let past_is_known = self.meta.past().known_since(self.view.interval.since) <= known_from;
-            if (!prior.blocked_by.is_empty() || !past_is_known) && !planted(Bug::DownMembersIgnored) {
-                self.peering.blocked_by = prior.blocked_by;
-                self.peering.stage = Stage::Down;
-                return;
-            }
+        let is_blocked = !prior.blocked_by.is_empty() || !(is_past_known || self.peering.has_map_gap);
+        if is_blocked && !self.view.is_creating() && !planted(Bug::DownMembersIgnored) {
+            self.peering.blocked_by = prior.blocked_by;
+            self.peering.stage = Stage::Down;
+            return;
         }
         self.want_up_thru();
         self.choose_authority();

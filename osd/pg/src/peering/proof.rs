@@ -32,6 +32,9 @@ impl PeeringHandler<'_> {
         if self.view.is_creating() || planted(Bug::PriorLeaseIgnored) {
             return now;
         }
+        if self.peering.has_map_gap {
+            return self.view.interval_began + self.view.config.prior_lease;
+        }
         let started = self.last_epoch_started();
         self.meta.past().that_matter(started).map(|past| self.reads_of_interval_end(past)).max().unwrap_or(now)
     }

@@ -123,6 +123,11 @@ impl Pg {
         self.meta.epoch_stored().min(history.last_epoch_clean.max(history.epoch_created))
     }
 
+    /// Whether this primary has finished peering without knowing the past intervals.
+    pub fn has_peered_across_map_gap(&self) -> bool {
+        self.peering.has_map_gap() && self.peering.stage().is_serving()
+    }
+
     /// Whether the copy is being removed.
     pub fn is_being_removed(&self) -> bool {
         self.removal.is_some()
