@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use map::ClusterMap;
 use osd_erasure::Layout;
-use types::{LogVersion, ObjectId, PoolId, ShardId, StoreRead, Transaction};
+use types::{LogVersion, ObjectId, PoolId, Release, ShardId, StoreRead, Transaction};
 use wire::{ClientOp, LogEntry, PgInfo, PgLogSlice, Undo};
 
 use crate::{
@@ -192,9 +192,19 @@ impl Backend {
     }
 
     /// All members have committed the entries up to this version.
-    pub fn raise_commit_floor(&mut self, meta: &mut Metadata, committed: LogVersion) {
+    pub fn raise_commit_floor(&mut self, view: &View, meta: &mut Metadata, committed: LogVersion) {
         if let Self::Erasure(erasure) = self {
-            erasure.raise_commit_floor(meta, committed);
+            return erasure.raise_commit_floor(meta, committed);
+        }
+        let floor = committed.min(meta.log().head());
+        // Later peering may overrule an interval below `min_size`. A pool of size 1 has no replica to overrule.
+        if floor > meta.info().commit_floor.unwrap_or_default()
+            && view.interval.size > 1
+            && view.interval.may_serve()
+            && view.map.daemons_support(Release::SIXTH)
+        {
+            // While writes continue, their commits carry the floor.
+            meta.raise_commit_floor(floor, floor == meta.log().head());
         }
     }
 

@@ -25,7 +25,7 @@ use crate::{
     peer::Peers,
     requests::RememberedRequests,
     snapshots::before_name,
-    stored::Changes,
+    stored::{Changes, Resumption},
     view::View,
 };
 
@@ -41,6 +41,7 @@ pub(crate) struct Metadata {
     inconsistent: Vec<InconsistentObject>,
     /// Whether the object counts and the snapshot index are estimates (`rescan.rs`).
     is_rescan_due: bool,
+    resumption: Option<Resumption>,
     /// The epoch from which a restart replays maps.
     epoch_stored: Epoch,
     changes: Changes,
@@ -59,6 +60,7 @@ impl Metadata {
             scrub_record: ScrubRecord::default(),
             inconsistent: Vec::new(),
             is_rescan_due: false,
+            resumption: None,
             epoch_stored: Epoch::ZERO,
             changes: Changes::default(),
             info_changed: true,
@@ -83,6 +85,7 @@ impl Metadata {
         this.scrub_record = std::mem::take(&mut stored.scrub);
         this.inconsistent = std::mem::take(&mut stored.inconsistent);
         this.is_rescan_due = stored.rescan;
+        this.resumption = stored.resumption;
         if this.log.head() != this.info.last_update {
             return Err(Error::damaged(format!(
                 "the log ends at {} and the PG info says {}",
@@ -169,10 +172,28 @@ impl Metadata {
         self.info.last_complete = self.missing.complete_to(&self.log);
     }
 
-    /// The floor is a lower bound, so it needs a commit only if the undo records below it have been discarded.
-    pub(crate) fn raise_commit_floor(&mut self, floor: LogVersion, has_discarded_undo: bool) {
+    /// The floor is a lower bound, so it may wait for the next commit unless `must_commit` is set.
+    pub(crate) fn raise_commit_floor(&mut self, floor: LogVersion, must_commit: bool) {
         self.info.commit_floor = self.info.commit_floor.max(Some(floor));
-        self.info_changed |= has_discarded_undo;
+        self.info_changed |= must_commit;
+    }
+
+    pub(crate) fn resumption(&self) -> Option<Resumption> {
+        self.resumption
+    }
+
+    /// Records that the log continues in `epoch`. The first record since the PG was last clean stays.
+    pub(crate) fn note_resumption(&mut self, epoch: Epoch) {
+        if self.resumption.is_none_or(|earlier| earlier.epoch <= self.info.history.last_epoch_clean) {
+            self.set_resumption(Some(Resumption { head: self.log.head(), epoch }));
+        }
+    }
+
+    /// The record must go whenever the log takes entries from another replica or PG.
+    fn set_resumption(&mut self, resumption: Option<Resumption>) {
+        if std::mem::replace(&mut self.resumption, resumption) != resumption {
+            self.changes.put_resumption(resumption);
+        }
     }
 
     pub(crate) fn set_epoch(&mut self, epoch: Epoch) {
@@ -234,6 +255,7 @@ impl Metadata {
 
     /// No object is known to be right, so none is known to be missing either.
     pub(crate) fn restart_backfill(&mut self) {
+        self.set_resumption(None);
         self.missing.clear(&mut self.changes);
         self.edit_info().backfill = Cursor::Start;
     }
@@ -242,6 +264,7 @@ impl Metadata {
     pub(crate) fn merge_log(&mut self, slice: &PgLogSlice, divergence: Divergence<'_>) -> Result<BTreeSet<ObjectId>> {
         let cursor = &self.info.backfill;
         let remove = missing::merge(&mut self.log, &mut self.missing, cursor, slice, divergence, &mut self.changes)?;
+        self.set_resumption(None);
         self.edit_info().last_update = self.log.head();
         Ok(remove)
     }
@@ -366,6 +389,7 @@ impl Metadata {
         view.interval.shards.is_some()
             && !view.interval.is_member(stray)
             && peers.get(&stray).is_some_and(|peer| is_divergent(peer.info.last_update))
+            && !self.has_diverged_from(view, peers, stray)
     }
 
     /// The PG's counts are estimates until the rescan has ended.

@@ -22,6 +22,7 @@ mod map_gap;
 mod proof;
 mod replica;
 mod resend;
+mod rollback;
 mod shards;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +56,8 @@ pub enum Stage {
     Down,
     /// Primary: no peer that replied has a complete replica of the newest history.
     Incomplete,
+    /// Primary: a member has acknowledged writes that the authoritative log lacks. The operator must choose.
+    Diverged,
     /// Primary: waits for the map that lets another set serve.
     WaitActing,
     /// Primary: waits for the authoritative log.
@@ -89,6 +92,8 @@ pub struct Peering {
     blocked_by: BTreeSet<OsdId>,
     /// Primary: whether all OSDs are queried, because no peer knows the past intervals.
     has_map_gap: bool,
+    /// Primary: whether the activation waits only for the first client request (`rollback.rs`).
+    is_deferred: bool,
     /// Primary: the acting set that is wished for.
     acting_wanted: Option<Vec<OsdId>>,
     /// Primary: whose log is asked for, and when.
@@ -148,13 +153,19 @@ impl Peering {
         &self.blocked_by
     }
 
+    /// Whether the PG is ready, and activates with the first client request.
+    pub fn is_deferred(&self) -> bool {
+        self.is_deferred && self.stage == Stage::WaitProof
+    }
+
     pub fn has_map_gap(&self) -> bool {
         self.has_map_gap
     }
 
     /// When the leases of earlier primaries expire, if peering waits only for that.
     pub fn deadline(&self, view: &View) -> Time {
-        self.readable_after.filter(|_| self.stage == Stage::WaitProof && view.is_proven()).unwrap_or(Time::FAR_FUTURE)
+        let waits = self.stage == Stage::WaitProof && view.is_proven() && !self.is_deferred;
+        self.readable_after.filter(|_| waits).unwrap_or(Time::FAR_FUTURE)
     }
 
     /// What the PG waits for, in a sentence.
@@ -184,6 +195,14 @@ impl Peering {
                 "the running OSDs have too few complete shards with the newest history".to_owned()
             }
             Stage::Incomplete => "no running OSD has a complete replica with the newest history".to_owned(),
+            Stage::Diverged => format!(
+                "the newest history lacks acknowledged writes of {}, because another disk has returned from an older \
+                 copy and accepted writes: stop the OSDs of one side, and give it up with `ika osd lost ID`",
+                osds(self.blocked_by.iter().collect())
+            ),
+            Stage::WaitProof if self.is_deferred => {
+                "ready; activates with the first client request, or when another replica returns".to_owned()
+            }
             Stage::WaitActing => "waiting for a map with the new acting set".to_owned(),
             Stage::GetLog => "waiting for the authoritative log".to_owned(),
             Stage::WaitProof => "waiting for up_thru and for the previous primary's read lease to expire".to_owned(),
@@ -229,6 +248,7 @@ pub(crate) struct PeeringHandler<'a> {
     pub peering: &'a mut Peering,
     pub view: &'a View,
     pub leases: &'a Leases,
+    pub has_waiting_clients: bool,
     pub meta: &'a mut Metadata,
     pub peers: &'a mut Peers,
     pub backend: &'a mut Backend,
@@ -245,7 +265,7 @@ impl PeeringHandler<'_> {
             let before = self.peering.stage;
             match before {
                 // The log comes by message, the last two by nothing but a new interval.
-                Stage::Waiting | Stage::Replica | Stage::GetLog | Stage::Active | Stage::Peered => {}
+                Stage::Waiting | Stage::Replica | Stage::Diverged | Stage::GetLog | Stage::Active | Stage::Peered => {}
                 Stage::GetInfo | Stage::Down | Stage::Incomplete | Stage::WaitActing => self.progress_get_info(),
                 Stage::WaitProof => self.progress_proof(),
                 Stage::Activating => self.progress_activating(),
@@ -264,6 +284,10 @@ impl PeeringHandler<'_> {
         let gone: Vec<PeerId> =
             self.peers.keys().copied().filter(|osd| !is_member(*osd) && !map.is_up(osd.osd)).collect();
         for osd in gone {
+            if self.peering.stage == Stage::Diverged {
+                // This stray may have been one side of the conflict.
+                self.peering.stage = Stage::GetInfo;
+            }
             self.peers.remove(&osd);
             self.out.follow_up(FollowUp::PeerChanged(osd));
         }

@@ -563,6 +563,7 @@ impl Pg {
             peering: &mut self.peering,
             view: &self.view,
             leases: &self.leases,
+            has_waiting_clients: self.writes.has_waiting(),
             meta: &mut self.meta,
             peers: &mut self.peers,
             backend: &mut self.backend,

@@ -16,6 +16,7 @@
 //! tmp/<epoch, 4><number, 8><hash, 4 bytes> the object that is being received beside its place, at this version
 //! undo/<epoch, 4 bytes><number, 8 bytes>   Undo: how a shard reverses that entry (`erasure/undo.rs`)
 //! survey                                   empty: see `rescan.rs`
+//! resumed                                  <epoch, 4><head's epoch, 4><head's number, 8>: Resumption, from release 6 on
 //! ```
 //! A version and a placement hash belong to one object, so they name missing and half-received objects in fewer bytes than
 //! their names would take (a name and locator key together may exceed the limit of an omap key). The version alone would
@@ -53,6 +54,15 @@ const SCRUB: &[u8] = b"scrub";
 const INCONSISTENT: &[u8] = b"inc/";
 const UNDO: &[u8] = b"undo/";
 const RESCAN: &[u8] = b"survey";
+const RESUMED: &[u8] = b"resumed";
+
+/// Where a restarted primary continued its log while another replica was down. Its history has no entry between `head`
+/// and `epoch`. Unlike the log, this record still shows that after any number of writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Resumption {
+    pub head: LogVersion,
+    pub epoch: Epoch,
+}
 
 fn inconsistent_key(index: usize) -> Vec<u8> {
     let index = u32::try_from(index).unwrap_or(u32::MAX);
@@ -196,6 +206,15 @@ impl Changes {
         if is_due { self.put(RESCAN.to_vec(), Bytes::new()) } else { self.remove(RESCAN.to_vec()) }
     }
 
+    pub(crate) fn put_resumption(&mut self, resumption: Option<Resumption>) {
+        match resumption {
+            Some(Resumption { head, epoch }) => {
+                self.put(RESUMED.to_vec(), version_key(&epoch.0.to_be_bytes(), head).into());
+            }
+            None => self.remove(RESUMED.to_vec()),
+        }
+    }
+
     /// Stores an undo record.
     pub fn put_undo(&mut self, undo: &Undo) {
         self.put(version_key(UNDO, undo.version), encode_undo(undo));
@@ -254,6 +273,7 @@ pub struct StoredPg {
     pub(crate) scrub: ScrubRecord,
     pub(crate) inconsistent: Vec<InconsistentObject>,
     pub(crate) rescan: bool,
+    pub(crate) resumption: Option<Resumption>,
     pub(crate) undo: Vec<Undo>,
 }
 
@@ -298,6 +318,10 @@ impl StoredPg {
                 stored.undo.push(decode_undo(&value)?);
             } else if key == RESCAN {
                 stored.rescan = true;
+            } else if key == RESUMED {
+                let (epoch, head) = value.split_first_chunk().ok_or_else(unknown)?;
+                let head = version_of_key(head).ok_or_else(unknown)?;
+                stored.resumption = Some(Resumption { head, epoch: Epoch(u32::from_be_bytes(*epoch)) });
             } else if key == SCRUB {
                 stored.scrub = decode_scrub_record(&value)?;
             } else if key.starts_with(INCONSISTENT) {

@@ -219,6 +219,11 @@ impl Writes {
         self.committed_to
     }
 
+    /// Whether an operation waits for the PG to become active.
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     pub fn counters(&self) -> IoCounters {
         self.counters
     }

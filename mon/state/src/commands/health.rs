@@ -108,6 +108,7 @@ pub(crate) const CODES: &[&str] = &[
     "PG_BACKFILL_FULL",
     "PG_DAMAGED",
     "PG_DEGRADED",
+    "PG_DIVERGED",
     "PG_NOT_DEEP_SCRUBBED",
     "PG_NOT_SCRUBBED",
     "PG_RECOVERY_FULL",
@@ -165,6 +166,7 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         pg_availability(view),
         pg_degraded(view),
         pg_damaged(view),
+        pg_diverged(view),
         super::shared_devices::check(view),
         osd_scrub_errors(view),
         object_unfound(view),
@@ -508,6 +510,11 @@ fn pg_damaged(view: &View<'_>) -> Option<Check> {
     pg_check(view, "PG_DAMAGED", Severity::Error, "Possible data damage", |state| {
         state.contains(PgStateFlags::INCONSISTENT)
     })
+}
+
+fn pg_diverged(view: &View<'_>) -> Option<Check> {
+    let what = "Replicas have conflicting writes, as after a disk has returned from an older copy";
+    pg_check(view, "PG_DIVERGED", Severity::Error, what, |state| state.contains(PgStateFlags::DIVERGED))
 }
 
 fn osd_scrub_errors(view: &View<'_>) -> Option<Check> {

@@ -160,7 +160,8 @@ fn of_osd(view: &View<'_>, osd: OsdId) -> Result<Vec<Finding>> {
 }
 
 /// What a state of a placement group means, in the order of importance; `{}` is the group.
-const STATES: [(PgStateFlags, &str, &str); 12] = [
+const STATES: [(PgStateFlags, &str, &str); 13] = [
+    (PgStateFlags::DIVERGED, "replicas have conflicting acknowledged writes", "ika why PG_DIVERGED"),
     (PgStateFlags::DOWN, "OSDs that are down may hold acknowledged writes that no running OSD has", "ika pg query {}"),
     (PgStateFlags::INCOMPLETE, "no running OSD has a complete replica with the PG's latest history", "ika pg query {}"),
     (

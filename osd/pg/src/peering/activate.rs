@@ -1,7 +1,7 @@
 //! The primary sends its peers the authoritative log, and serves once all have it on disk.
 
 use types::{
-    Cursor, Epoch, LogVersion,
+    Cursor, Epoch, LogVersion, Release,
     simulation::{Bug, planted},
 };
 use wire::{ActivatePg, MissingSet, PgBody, PgInfo};
@@ -23,6 +23,9 @@ impl PeeringHandler<'_> {
             self.meta.clear_past();
         }
         if !self.only_waits() {
+            if self.view.map.daemons_support(Release::SIXTH) && self.is_log_unconfirmed() {
+                self.meta.note_resumption(self.view.interval.since);
+            }
             self.meta.edit_info().last_epoch_started = self.view.map.epoch();
             self.meta.edit_info().last_interval_started = self.view.interval.since;
         }
@@ -40,11 +43,15 @@ impl PeeringHandler<'_> {
     /// Such a replica records no activation, because its disk may have returned from an older copy. An activation would
     /// make its log final, and the replicas that start later would undo acknowledged writes.
     fn only_waits(&self) -> bool {
+        !self.view.interval.may_serve() && self.is_alone_and_current()
+    }
+
+    /// Whether this replica is the only member, and has missed neither an activation nor a relevant past interval.
+    pub(super) fn is_alone_and_current(&self) -> bool {
         let (started, interval) = (self.meta.info().last_epoch_started, &self.view.interval);
         let infos = self.peers.values().map(|peer| &peer.info).chain([self.meta.info()]);
         let has_acted = |past| interval.acting_in(past).any(|peer| peer == self.view.me);
-        !interval.may_serve()
-            && self.view.members().next().is_none()
+        self.view.members().next().is_none()
             && !self.view.is_creating()
             && started > Epoch::ZERO
             && started >= newest_activation(infos)

@@ -201,7 +201,7 @@ impl PeeringHandler<'_> {
         let infos: Vec<(PeerId, &PgInfo)> = std::iter::once((self.view.me, self.meta.info()))
             .chain(self.peers.iter().map(|(osd, peer)| (*osd, &peer.info)))
             .collect();
-        let authority = match self.backend.choose_log(&infos, self.view.me) {
+        let authority = match self.choose_log(infos) {
             Choice::Authority(osd) => osd,
             Choice::Nobody => {
                 self.peering.stage = Stage::Incomplete;

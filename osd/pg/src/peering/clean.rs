@@ -91,8 +91,10 @@ impl PeeringHandler<'_> {
 
     /// Lets the strays remove their replicas.
     fn remove_strays(&mut self) {
-        let strays: Vec<PeerId> =
-            self.peers.keys().copied().filter(|osd| !self.view.interval.is_member(*osd)).collect();
+        let is_needless = |peer: &PeerId| {
+            !self.view.interval.is_member(*peer) && !self.meta.has_diverged_from(self.view, self.peers, *peer)
+        };
+        let strays: Vec<PeerId> = self.peers.keys().copied().filter(is_needless).collect();
         for osd in strays {
             // It announces itself again if this gets lost.
             self.peers.remove(&osd);

@@ -61,7 +61,13 @@ impl PeeringHandler<'_> {
     ) {
         let serving_together = self.peering.stage >= Stage::Activating && self.view.interval.is_member(from);
         if serving_together {
-            return;
+            let was_complete = self.view.interval.is_acting(from)
+                && self.peers.get(&from).is_some_and(|peer| !peer.activated && peer.info.is_whole());
+            if self.peering.stage != Stage::Activating || !was_complete || info.is_whole() {
+                return;
+            }
+            // The member has refused its activation, and needs a backfill (`backfill_if_given_up`).
+            self.peering.stage = Stage::GetInfo;
         }
         // A clean PG has no use for the past, and removes its strays.
         if !self.peering.clean && !planted(Bug::PastNotAdopted) {

@@ -29,7 +29,12 @@ impl PeeringHandler<'_> {
     /// The authoritative log has come.
     pub(crate) fn handle_log(&mut self, from: PeerId, info: PgInfo, slice: &PgLogSlice, missing: MissingSet) {
         let awaited = self.peering.stage == Stage::GetLog && self.peering.log_from.is_some_and(|(osd, _)| osd == from);
-        if !awaited {
+        if !awaited || self.stop_if_diverged_from(slice) {
+            return;
+        }
+        if self.backfill_if_given_up(slice) {
+            self.peering.log_from = None;
+            self.peering.stage = Stage::GetInfo;
             return;
         }
         let transaction = match self.merge_slice(slice) {
@@ -55,6 +60,7 @@ impl PeeringHandler<'_> {
 
     /// Merges log, missing set and remembered requests; returns the changes to objects that must be committed with them.
     pub(super) fn merge_slice(&mut self, slice: &PgLogSlice) -> types::Result<types::Transaction> {
+        self.drop_unprotected_floor();
         let (mut transaction, restored) = self.backend.roll_back(self.meta, slice);
         let divergence =
             if planted(Bug::DivergentEntriesKept) { Divergence::Kept } else { Divergence::Undone(&restored) };
@@ -64,9 +70,17 @@ impl PeeringHandler<'_> {
         Ok(transaction)
     }
 
+    /// Replaces the local log, for a backfill from the start.
+    pub(super) fn restart_with_log(&mut self, slice: &PgLogSlice) {
+        self.meta.restart_with_log(slice);
+        self.drop_unprotected_floor();
+        self.backend.clear_undo(self.meta.changes());
+        self.take_answers(slice);
+    }
+
     /// The answers that the giver remembers beyond its log. A copy that the log reaches has seen those writes itself; one that is
     /// filled from the start knows of them from here alone.
-    pub(super) fn take_answers(&mut self, slice: &PgLogSlice) {
+    fn take_answers(&mut self, slice: &PgLogSlice) {
         if !planted(Bug::RememberedAnswersNotCopied) {
             self.meta.remember(&slice.requests, &self.view.config);
         }

@@ -21,6 +21,9 @@ impl PeeringHandler<'_> {
 
     /// Runs when the logs agree, and on each newer map. Earlier evidence of this interval stays valid.
     pub(super) fn begin_proof(&mut self) {
+        if self.stop_if_member_diverged() {
+            return;
+        }
         let after = self.earlier_reads_end(self.out.now);
         let known = self.peering.readable_after.unwrap_or(Time::FAR_FUTURE);
         self.peering.readable_after = Some(after.min(known));
@@ -64,7 +67,9 @@ impl PeeringHandler<'_> {
 
     pub(super) fn progress_proof(&mut self) {
         let earlier_reads_ended = self.peering.readable_after.is_some_and(|after| self.out.now >= after);
-        if self.view.is_proven() && earlier_reads_ended {
+        let is_ready = self.view.is_proven() && earlier_reads_ended;
+        self.peering.is_deferred = is_ready && self.may_defer_activation();
+        if is_ready && !self.peering.is_deferred {
             self.activate();
         }
     }

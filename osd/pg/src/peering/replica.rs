@@ -23,12 +23,14 @@ impl PeeringHandler<'_> {
             }
             return;
         }
+        if order.backfill.is_none() && (!self.meta.info().is_whole() || self.backfill_if_given_up(&order.log)) {
+            // The primary counts on a complete replica, so it must choose the acting set again.
+            return self.answer_info(from);
+        }
         let cursor_before = self.meta.info().backfill.clone();
         let merged = match &order.backfill {
             Some(Cursor::Start) => {
-                self.meta.restart_with_log(&order.log);
-                self.backend.clear_undo(self.meta.changes());
-                self.take_answers(&order.log);
+                self.restart_with_log(&order.log);
                 Ok(Default::default())
             }
             Some(cursor) => {

@@ -24,7 +24,7 @@ impl PeeringHandler<'_> {
     /// Resends whatever the current stage waits for.
     pub(crate) fn resend_peering(&mut self) {
         match self.peering.stage {
-            Stage::Waiting | Stage::Replica | Stage::Incomplete | Stage::Active | Stage::Peered => {}
+            Stage::Waiting | Stage::Replica | Stage::Incomplete | Stage::Diverged | Stage::Active | Stage::Peered => {}
             Stage::GetInfo | Stage::Down => {
                 let asked: Vec<PeerId> = self.peering.queried.keys().copied().collect();
                 for osd in asked {

@@ -262,7 +262,7 @@ impl Pg {
             PgBody::Replicate(write) => self.write_handler().handle_replicate(from, Arc::unwrap_or_clone(write)),
             PgBody::LeaseRequest { sent_nanoseconds, duration, committed_to } => {
                 if self.peering.is_replica() {
-                    self.backend.raise_commit_floor(&mut self.meta, committed_to);
+                    self.backend.raise_commit_floor(&self.view, &mut self.meta, committed_to);
                     self.leases.grant(&self.view, from, sent_nanoseconds, duration, &mut self.out);
                 }
             }
@@ -543,7 +543,7 @@ impl Pg {
 
     fn request_leases(&mut self) {
         let committed_to = self.writes.committed_to();
-        self.backend.raise_commit_floor(&mut self.meta, committed_to);
+        self.backend.raise_commit_floor(&self.view, &mut self.meta, committed_to);
         self.leases.request_all(&self.view, committed_to, &mut self.out);
     }
 

@@ -24,7 +24,7 @@ impl Pg {
 
     /// Whether this member is the primary and has not finished peering.
     pub fn is_peering(&self) -> bool {
-        self.is_primary() && !self.peering.stage().is_serving()
+        self.is_primary() && !self.peering.stage().is_serving() && !self.peering.is_deferred()
     }
 
     /// The PG together with this member's shard.
@@ -192,6 +192,7 @@ impl Pg {
             Stage::GetInfo => "GetInfo",
             Stage::Down => "Down",
             Stage::Incomplete => "Incomplete",
+            Stage::Diverged => "Diverged",
             Stage::WaitActing => "WaitActing",
             Stage::GetLog => "GetLog",
             Stage::WaitProof => "WaitProof",
@@ -203,12 +204,13 @@ impl Pg {
     }
 
     /// All that [`Pg::state_name`] may say.
-    pub const STATE_NAMES: [&'static str; 13] = [
+    pub const STATE_NAMES: [&'static str; 14] = [
         "Waiting",
         "Replica",
         "GetInfo",
         "Down",
         "Incomplete",
+        "Diverged",
         "WaitActing",
         "GetLog",
         "WaitProof",

@@ -76,17 +76,23 @@ impl Pg {
                 set(PgStateFlags::REPAIR, order == Some(ScrubOrder::Repair));
             }
         }
+        set(PgStateFlags::DIVERGED, !self.diverged_osds().is_empty());
         set(PgStateFlags::INCONSISTENT, self.meta.scrub_record().errors > 0);
         flags
+    }
+
+    fn diverged_osds(&self) -> BTreeSet<OsdId> {
+        self.peering.diverged_osds(&self.view, &self.meta, &self.peers)
     }
 
     fn stage_flags(&self) -> PgStateFlags {
         match self.peering.stage() {
             Stage::Waiting | Stage::Replica => PgStateFlags::default(),
             Stage::GetInfo | Stage::GetLog | Stage::WaitActing | Stage::Activating => PgStateFlags::PEERING,
+            Stage::WaitProof if self.peering.is_deferred() => PgStateFlags::ACTIVE.with(PgStateFlags::DEGRADED),
             Stage::WaitProof => PgStateFlags::PEERING.with(PgStateFlags::WAIT),
             Stage::Down => PgStateFlags::PEERING.with(PgStateFlags::DOWN),
-            Stage::Incomplete => PgStateFlags::PEERING.with(PgStateFlags::INCOMPLETE),
+            Stage::Incomplete | Stage::Diverged => PgStateFlags::PEERING.with(PgStateFlags::INCOMPLETE),
             // Reads are served, but operators and health checks must see that writes wait.
             Stage::Active if self.view.interval.is_read_only() => PgStateFlags::PEERED,
             Stage::Active => PgStateFlags::ACTIVE,
@@ -153,6 +159,9 @@ impl Pg {
                 "num_objects_repaired": record.repaired,
             },
         });
+        if statistics.state.contains(PgStateFlags::DIVERGED) {
+            value["diverged_osds"] = json!(numbers(&self.diverged_osds()));
+        }
         if statistics.unfound_objects > 0 {
             let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
             let listed = self.availability().unfound_objects().take(types::limits::INCONSISTENT_OBJECTS_MAX);

@@ -250,7 +250,7 @@ impl WriteHandler<'_> {
             self.meta.append(entry, write.lowest_open);
         }
 
-        self.backend.raise_commit_floor(self.meta, write.committed_to);
+        self.backend.raise_commit_floor(self.view, self.meta, write.committed_to);
         let outcomes = self.meta.trim_log(write.trim_to);
         if !planted(Bug::TrimmedAnswersForgotten) {
             self.meta.remember(&outcomes, &self.view.config);

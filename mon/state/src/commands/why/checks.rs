@@ -389,6 +389,14 @@ const EXPLANATIONS: &[Explanation] = &[
         guide: "docs/operating/troubleshooting.md#recovery-does-not-finish",
     },
     Explanation {
+        code: "PG_DIVERGED",
+        cause: "A disk has returned from an older copy, and has served while the OSDs with newer data were down.",
+        effect: "both sides keep their data; client I/O is blocked if both are assigned to the PG",
+        remedy: "Run `ika pg query PGID`. Stop the OSDs of one side, and give it up with `ika osd lost ID`.",
+        next: "ika pg ls diverged",
+        guide: "docs/operating/damage.md#a-disk-from-an-older-copy",
+    },
+    Explanation {
         code: "PG_NOT_DEEP_SCRUBBED",
         cause: "A deep scrub is late by half its interval, and by at least an hour.",
         effect: "damaged data in these PGs would go unnoticed",
