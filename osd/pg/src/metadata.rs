@@ -369,6 +369,11 @@ impl Metadata {
         let will_roll_back =
             |peer: PeerId| self.is_divergent_stray(view, peers, peer) && reaches_fork(peers[&peer].info.log_tail);
         let mut awaited = BTreeSet::new();
+        let last_clean = self.info.history.last_epoch_clean;
+        if last_clean > Epoch::ZERO && self.past.known_since(view.interval.since) > last_clean {
+            let unknown = view.possible_members_since(last_clean);
+            awaited.extend(unknown.filter(|peer| !has_replied(*peer) || will_roll_back(*peer)));
+        }
         for interval in self.past.list() {
             let up_set = peers_of(&interval.up, view.interval.shards.is_some());
             for peer in view.interval.acting_in(interval).chain(up_set) {

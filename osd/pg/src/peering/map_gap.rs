@@ -6,7 +6,18 @@
 use types::{Epoch, ShardId, simulation::SituationBug};
 
 use super::PeeringHandler;
-use crate::{PeerId, interval::Prior};
+use crate::{PeerId, interval::Prior, view::View};
+
+impl View {
+    /// Every replica or shard that an OSD may have served since this epoch, except on OSDs that are marked lost.
+    pub(crate) fn possible_members_since(&self, epoch: Epoch) -> impl Iterator<Item = PeerId> + '_ {
+        let is_sharded = self.interval.shards.is_some();
+        let positions = if is_sharded { self.interval.size as usize } else { 1 };
+        let shard = move |position| if is_sharded { ShardId::at(position) } else { ShardId::WHOLE };
+        let osds = self.map.osds.iter().filter(move |(_, state)| state.up || state.down_at > epoch.max(state.lost_at));
+        osds.flat_map(move |(&osd, _)| (0..positions).map(move |position| PeerId { osd, shard: shard(position) }))
+    }
+}
 
 impl PeeringHandler<'_> {
     /// Adds every OSD that may have had a replica or shard after `activated`, the newest known activation.
@@ -17,15 +28,11 @@ impl PeeringHandler<'_> {
         if activated == Epoch::ZERO || SituationBug::MapGapBlocksPeering.is_planted() {
             return false;
         }
-        let shards: Vec<ShardId> = match self.view.interval.shards {
-            Some(_) => (0..self.view.interval.size as usize).map(ShardId::at).collect(),
-            None => vec![ShardId::WHOLE],
-        };
-        for (&osd, state) in &self.view.map.osds {
-            if state.up {
-                prior.probe.extend(shards.iter().map(|&shard| PeerId { osd, shard }));
-            } else if state.down_at > activated.max(state.lost_at) {
-                prior.blocked_by.insert(osd);
+        for peer in self.view.possible_members_since(activated) {
+            if self.view.map.is_up(peer.osd) {
+                prior.probe.insert(peer);
+            } else {
+                prior.blocked_by.insert(peer.osd);
             }
         }
         true
