@@ -20,6 +20,7 @@ use std::{
 use types::Seed;
 
 use crate::{
+    limits::Crossing,
     profile::Profile,
     run::{Report, run_silently},
 };
@@ -134,7 +135,7 @@ fn write(path: &Path, progress: &Progress, revision: &str) -> std::io::Result<()
 
 impl Progress {
     fn render(&self, revision: &str) -> String {
-        let Report { digest, virtual_time, events, operations, direct_reads, direct_read_fallbacks, faults } =
+        let Report { digest, virtual_time, events, operations, direct_reads, direct_read_fallbacks, faults, crossings } =
             &self.report;
         let mut text = format!("revision {revision}\n");
         let mut line = |words: std::fmt::Arguments<'_>| {
@@ -146,6 +147,9 @@ impl Progress {
         line(format_args!("direct {direct_reads} {direct_read_fallbacks}"));
         for (fault, count) in faults {
             line(format_args!("fault {fault:?} {count}"));
+        }
+        for (crossing, count) in crossings {
+            line(format_args!("crossing {crossing:?} {count}"));
         }
         for range in ranges(&self.passed) {
             line(format_args!("passed {}..{}", range.start, range.end));
@@ -178,6 +182,10 @@ impl Progress {
                 }
                 ("direct", [reads, fallbacks]) => {
                     (progress.report.direct_reads, progress.report.direct_read_fallbacks) = (*reads, *fallbacks);
+                }
+                ("crossing", [count]) => {
+                    let named = Crossing::ALL.into_iter().find(|crossing| rest.starts_with(&format!("{crossing:?} ")));
+                    progress.report.crossings.extend(named.map(|crossing| (crossing, *count)));
                 }
                 ("fault", [count]) => {
                     let name = rest.split(' ').next().unwrap_or_default();
@@ -215,6 +223,7 @@ mod tests {
         progress.failed.insert(5, "not converged: 1.0 is peering".to_owned());
         progress.report.events = 12;
         progress.report.faults.insert(crate::profile::Fault::KillOsd, 4);
+        progress.report.crossings.insert(Crossing::MapsSkipped, 2);
         let text = progress.render("abc");
         let same = Progress::parse(&text, "abc");
         assert_eq!((same.passed, &same.failed), (progress.passed.clone(), &progress.failed));

@@ -49,7 +49,7 @@ impl World {
             hit
         });
         let (fault, _) = *chosen.expect("a number below the sum of the weights hits one");
-        if self.scenario.profile.rots() && self.would_be_second(fault) {
+        if self.scenario.profile.has(Fault::RotBlock) && self.would_be_second(fault) {
             self.plan_fault();
             return;
         }
@@ -104,14 +104,17 @@ impl World {
                 let osd = self.some_osd();
                 self.osds.rot(&mut self.stage, osd);
             }
+            Fault::RotArchives => self.rot_archives(),
+            Fault::Outage => self.begin_outage(),
+            Fault::RollBackDisk => self.copy_or_roll_back(),
             Fault::Operator => self.operator.meddle(&mut self.stage, &self.scenario),
             Fault::Resize => self.operator.resize(&mut self.stage),
         }
         self.plan_fault();
     }
 
-    /// Rot and a death at once are two faults of one object: its last good copy may be the one that dies. So something rots
-    /// only while all is well, and nobody dies while something is rotten.
+    /// A write into a corrupt block has its only intact copies elsewhere, and a crash may lose those (decision 0062).
+    /// Objects that clients change therefore rot only without other faults, unlike those of [`Self::rot_archives`].
     fn would_be_second(&self, fault: Fault) -> bool {
         match fault {
             Fault::RotBlock => !self.is_fully_redundant(),
@@ -121,7 +124,7 @@ impl World {
 
     /// Whether every write reaches all its replicas. Until the map shows that an OSD has restarted, its PGs count as
     /// clean although it receives none of their writes.
-    fn is_fully_redundant(&self) -> bool {
+    pub(crate) fn is_fully_redundant(&self) -> bool {
         self.faults.down.is_empty()
             && self.osds.all_have(self.monitors.newest_epoch())
             && self.unclean().is_some_and(|unclean| unclean.is_empty())
@@ -142,7 +145,7 @@ impl World {
         }
     }
 
-    fn kill(&mut self, node: Node) {
+    pub(crate) fn kill(&mut self, node: Node) {
         let after = self.some_duration();
         self.kill_for(node, after);
     }
@@ -271,7 +274,7 @@ impl World {
         }
     }
 
-    fn cut(&mut self, from: Node, to: Node, heal_after: Duration) {
+    pub(crate) fn cut(&mut self, from: Node, to: Node, heal_after: Duration) {
         self.stage.note(format_args!("cut {from} -> {to}"));
         let packets = self.stage.network.cut(self.stage.now(), &from, &to);
         self.stage.put_on_the_way(packets);

@@ -41,6 +41,8 @@ fn digest(osds: &Osds) -> ClusterDigest {
             *bytes += group.bytes;
             digest.copies += group.objects * group.up.len() as u64;
             digest.misplaced_copies += group.misplaced_copies;
+            let has_diverged = group.state.contains(PgStateFlags::DIVERGED);
+            digest.pg_states.extend(has_diverged.then_some((group.state, 1)));
             if !group.state.contains(PgStateFlags::CLEAN) {
                 digest.pgs_not_clean.push(group);
             }

@@ -24,14 +24,17 @@
 //! `foundation/types/src/simulation.rs`. A new action of a machine is carried out in `osds.rs`.
 //! A test of one particular sequence of events uses [`Script`].
 
+mod ageing;
 mod audit;
 mod campaign;
 mod clients;
 mod device;
+pub mod directed;
 mod faults;
 mod fencing;
 mod figures;
 mod gray;
+mod limits;
 mod monitors;
 mod operator;
 mod osds;
@@ -49,9 +52,10 @@ mod world;
 
 pub use campaign::{Campaign, Progress};
 pub use gray::DeviceFault;
+pub use limits::Crossing;
 pub use profile::{Clocks, DirectReads, Fault, Links, PROFILES, Profile};
 pub use recorder::{Coverage, Recorder};
-pub use run::{Failure, Report, describe_at, run, run_silently, run_until};
+pub use run::{Failure, Report, describe_at, run, run_script, run_silently, run_until};
 pub use scenario::{ERASURE_SEEDS_FROM, Place, Scenario, Snapshots};
 pub use script::Script;
 pub use world::Node;

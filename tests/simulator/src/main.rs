@@ -14,7 +14,7 @@ use std::{
 
 use clap::Parser;
 use nix::time::{ClockId, clock_gettime};
-use tests_machines::{Campaign, Coverage, Profile, Progress, Recorder, describe_at, run_until};
+use tests_machines::{Campaign, Coverage, Crossing, Profile, Progress, Recorder, describe_at, run_until};
 use tikv_jemallocator::Jemalloc;
 use types::{Seed, Time};
 
@@ -60,6 +60,10 @@ fn run(options: Run) -> ExitCode {
     println!("{}", summary(&progress));
     for (fault, count) in &progress.report.faults {
         println!("{count:>10} {fault:?}");
+    }
+    println!("limits crossed:");
+    for crossing in Crossing::ALL {
+        println!("{:>10} {crossing:?}", progress.report.crossings.get(&crossing).unwrap_or(&0));
     }
     if !progress.failed.is_empty() {
         println!("failed: {:?}", progress.failed.keys().collect::<Vec<_>>());

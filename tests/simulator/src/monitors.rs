@@ -16,7 +16,7 @@ use types::{BootNonce, ClusterId, EntityKind, EntityName, Epoch, MonGroup, MonId
 use wire::ControlRequest;
 
 use crate::{
-    Scenario,
+    Crossing, Scenario,
     world::{Happening, Letter, Node, Stage},
 };
 
@@ -55,6 +55,8 @@ pub(crate) struct Monitors {
     leading: Option<Leading>,
     term: u64,
     first: Founding,
+    /// The state of a new monitor, with the scenario's limits.
+    empty: State,
     wake_life: u64,
     wall_skew_ms: Vec<u64>,
     /// The monitors whose wall clocks have stepped, and by how many milliseconds.
@@ -86,8 +88,12 @@ impl Monitors {
         let folder = |id: &MonId| (*id, MonUuid(Uuid::from_random([u8::try_from(id.0).expect("few monitors"); 16])));
         let folders = first.monitors.keys().map(folder).collect();
         stage.queue.schedule_after(Duration::from_millis(10), Happening::Consensus(ConsensusStep::Elect));
+        let empty = State::keeping_increments(scenario.maps_kept.0, scenario.maps_kept.1);
         Self {
-            mons: (0..scenario.mons).map(|_| Monitor { up: true, ..Monitor::default() }).collect(),
+            mons: (0..scenario.mons)
+                .map(|_| Monitor { up: true, state: empty.clone(), ..Monitor::default() })
+                .collect(),
+            empty,
             log: Vec::new(),
             leading: None,
             term: 0,
@@ -150,7 +156,7 @@ impl Monitors {
     /// Replaces the disks of the monitors, which must be down, with copies that hold this log.
     pub fn restore(&mut self, log: Vec<Bytes>) {
         assert!(self.mons.iter().all(|mon| !mon.up), "a running monitor cannot be restored");
-        self.mons.iter_mut().for_each(|mon| mon.state = State::new());
+        self.mons.iter_mut().for_each(|mon| mon.state = self.empty.clone());
         self.log = log;
     }
 
@@ -215,7 +221,11 @@ impl Monitors {
         let leading = self.leading.as_ref().ok_or("somebody leads")?;
         let mon = leading.mon;
         let decoded = decode_entry(&entry).map_err(|error| format!("cannot decode a committed entry: {error}"))?;
+        let base = self.mons[mon].state.history_base().max(Epoch(1));
         let applied = self.mons[mon].state.apply(&decoded).map_err(|error| format!("apply an entry: {error}"))?;
+        if self.mons[mon].state.history_base() > base {
+            stage.count(Crossing::MapsTrimmed);
+        }
         stage.note(format_args!("mon.{mon} applies {} epoch {}", applied.sequence, applied.epoch));
         self.publish(stage, mon);
         for other in (0..self.mons.len()).filter(|other| *other != mon) {

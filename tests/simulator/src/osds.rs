@@ -25,7 +25,7 @@ use wire::{
 };
 
 use crate::{
-    Profile, Scenario,
+    Crossing, Profile, Scenario,
     device::Space,
     gray::{DeviceFault, SickDevice},
     promises::{self, Promise},
@@ -61,6 +61,7 @@ struct OsdNode {
     slow_until: Time,
     space: Space,
     sick: SickDevice,
+    maps_kept_max: usize,
 }
 
 /// What a client wants, as far as its answer is a promise.
@@ -124,6 +125,7 @@ impl Osds {
                 slow_until: Time::ZERO,
                 space: Space::default(),
                 sick: SickDevice::default(),
+                maps_kept_max: scenario.maps_kept.1,
             };
             osds.nodes.insert(id, node);
             osds.restart(stage, id);
@@ -161,6 +163,7 @@ impl Osds {
         let mut actions = Vec::new();
         machine.handle(stage.now(), reply, &mut actions);
         assert_eq!(epoch_of(machine), map.epoch());
+        stage.count(Crossing::MapsSkipped);
         let done = node.carry_out(stage, actions, VecDeque::new());
         self.follow(stage, osd, done);
     }
@@ -423,6 +426,7 @@ impl Osds {
             checks: Checks::EveryEvent,
             log_entries_max: scenario.log_entries_max,
             log_entries_min: scenario.log_entries_max / 2,
+            log_bytes_max: scenario.log_bytes_max,
             requests_remembered_max: scenario.requests_remembered_max,
             scan_page_objects: scenario.scan_page_objects,
             recovery_chunk_bytes: scenario.recovery_chunk_bytes,
@@ -464,6 +468,9 @@ impl Osds {
             let Some(interval) = self.serving(osd, pg).map(Pg::interval) else { continue };
             if self.node(osd).served.insert(pg, interval) != Some(interval) {
                 promises::judge(self, stage, osd, &Promise::Begun { pg });
+                if self.serving(osd, pg).is_some_and(Pg::has_peered_across_map_gap) {
+                    stage.count(Crossing::PeeredAcrossMapGap);
+                }
             }
         }
         for promise in done.promises {
@@ -578,6 +585,11 @@ impl Osds {
                     let (client, lowest) = (op.request.client, *lowest);
                     self.acknowledged.retain(|request, _| request.client != client || request.sequence >= lowest);
                 }
+                if let Message::Pg(message) = &message
+                    && let Some(crossing) = Crossing::of_message(&message.body, self.scenario.scan_page_objects)
+                {
+                    stage.count(crossing);
+                }
                 let old = self.group_of_old(osd, &message);
                 let is_push =
                     matches!(&message, Message::Pg(pg) if matches!(pg.body, PgBody::Push(_) | PgBody::PushChanges(_)));
@@ -674,8 +686,11 @@ impl OsdNode {
             let before = epoch_of(&machine);
             machine.handle(now, event, &mut actions);
             machine.assert_invariants();
-            if before > Epoch::ZERO && epoch_of(&machine) > before {
-                promises::judge_steps(self.id, before, epoch_of(&machine), &actions);
+            if before > Epoch::ZERO
+                && epoch_of(&machine) > before
+                && promises::judge_steps(self.id, before, epoch_of(&machine), &actions, self.maps_kept_max)
+            {
+                stage.count(Crossing::MapsSkipped);
             }
             stage.hear_visits();
         }
@@ -748,6 +763,9 @@ impl OsdNode {
             }
             Action::Read { owner, ticket, reads } => {
                 let results: Vec<_> = reads.iter().map(|read| unchecked::read(&self.store, read)).collect();
+                if let Some(crossing) = Crossing::of_reads(&reads, &results) {
+                    stage.count(crossing);
+                }
                 let is_slow = stage.now() < self.slow_until;
                 let hang = self.sick.delay_read(stage.now());
                 if !is_slow && hang.is_zero() && stage.random.chance(3, 4) {

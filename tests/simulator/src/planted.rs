@@ -12,7 +12,7 @@ use std::{
     thread,
 };
 
-use tests_machines::{ERASURE_SEEDS_FROM, Profile, run_silently};
+use tests_machines::{ERASURE_SEEDS_FROM, Profile, directed, run_script, run_silently};
 use types::{
     Seed,
     simulation::{self, SituationBug},
@@ -67,6 +67,25 @@ impl Bug {
         }
     }
 
+    /// The script that replaces the search for this bug.
+    fn script(self) -> Option<fn()> {
+        Some(match self {
+            Self::Protocol(simulation::Bug::OldTargetAccepted) => {
+                directed::a_request_of_an_earlier_interval_does_not_overtake_a_refused_one
+            }
+            Self::Protocol(simulation::Bug::WrongBytesTaken) => {
+                directed::a_client_rejects_corrupt_bytes_that_it_has_offered_to_check
+            }
+            Self::Situation(SituationBug::MapsOfOutOsdTrimmed) => {
+                directed::the_monitors_keep_the_maps_of_osds_that_are_out
+            }
+            Self::Situation(SituationBug::CommitFloorIgnored) => {
+                directed::a_commit_floor_overrules_the_activation_of_a_rolled_back_disk
+            }
+            _ => return None,
+        })
+    }
+
     /// The profile in which this seed searches for the bug.
     fn profile(self, seed: u64) -> &'static Profile {
         let name = match self {
@@ -79,6 +98,8 @@ impl Bug {
             Self::Situation(SituationBug::BlocklistIgnored) => "fencing",
             Self::Situation(SituationBug::WrongClockFollowed) => "clock-steps",
             Self::Situation(SituationBug::StaleShardRead | SituationBug::ChangedShardRead) => "direct-reads",
+            Self::Situation(SituationBug::MapGapBlocksPeering) => "outages",
+            Self::Situation(SituationBug::LoneActivationNotDeferred) => "older-disks",
             _ => return Profile::searched_by(seed),
         };
         Profile::named(name).expect("there is such a profile")
@@ -120,7 +141,7 @@ fn first_seed(bug: Bug) -> u64 {
 }
 
 impl Plan {
-    /// Tries what is left; prints each find as it comes and the whole table in the end. Says whether 95 % were found.
+    /// Tries what is left; prints each find as it comes and the whole table in the end. Says whether all were found.
     pub fn carry_out(&self) -> bool {
         let trials = Mutex::new(self.load());
         for round in ROUNDS {
@@ -150,23 +171,26 @@ impl Plan {
         print!("{}", self.table(&trials));
         let found = self.found(&trials);
         println!("\n{found} of {} found within {} seeds each", self.bugs.len(), self.seeds_max);
-        found * 100 >= self.bugs.len() * 95
+        found == self.bugs.len()
     }
 
     fn try_seeds(&self, bug: Bug, seeds: std::ops::Range<u64>) -> Trial {
         let end = seeds.end;
-        for number in seeds {
+        let script = bug.script().filter(|_| self.profile.is_none());
+        for number in seeds.take(if script.is_some() { 1 } else { usize::MAX }) {
             let seed = first_seed(bug) + number;
             let profile = self.profile.unwrap_or_else(|| bug.profile(seed));
+            let name = if script.is_some() { "a script" } else { profile.name };
+            let run = || script.map_or_else(|| run_silently(Seed(seed), profile).map(drop), run_script);
             bug.set_planted(true);
-            let outcome = run_silently(Seed(seed), profile);
+            let outcome = run();
             bug.set_planted(false);
             // What fails without the bug, too, was not found by looking for it.
             if let Err(reason) = outcome
-                && run_silently(Seed(seed), profile).is_ok()
+                && run().is_ok()
             {
                 let sentence: String = reason.lines().next().unwrap_or_default().chars().take(100).collect();
-                return Trial { seeds: number + 1, found: Some((profile.name.to_owned(), sentence.replace('|', "/"))) };
+                return Trial { seeds: number + 1, found: Some((name.to_owned(), sentence.replace('|', "/"))) };
             }
         }
         Trial { seeds: end, found: None }

@@ -55,11 +55,17 @@ pub enum Fault {
     AllDisksSlow,
     /// Every OSD waits for a CPU again and again, for a minute.
     BusyCpus,
+    /// All acting OSDs of a PG stop and are marked out, and the map changes many times.
+    Outage,
+    /// All OSDs lose power. One returns first, from an older copy of its disk.
+    RollBackDisk,
+    /// Blocks of objects that are never overwritten rot, also during failures and recovery.
+    RotArchives,
 }
 
 impl Fault {
     /// All kinds.
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 28] = [
         Self::KillOsd,
         Self::KillFilled,
         Self::KillMonitor,
@@ -85,6 +91,9 @@ impl Fault {
         Self::LossyLinks,
         Self::AllDisksSlow,
         Self::BusyCpus,
+        Self::Outage,
+        Self::RollBackDisk,
+        Self::RotArchives,
     ];
 
     /// Whether the cluster only becomes slow, so that no OSD may go down or out, or lose its primary affinity.
@@ -309,8 +318,20 @@ const DIRECT_READS: Profile = Profile {
     )
 };
 
-/// The profiles of `situations.rs`, `fencing.rs`, `device.rs` and `gray.rs`.
-const SITUATIONS: [Profile; 7] = [
+/// The profiles of `ageing.rs`, `situations.rs`, `fencing.rs`, `device.rs` and `gray.rs`.
+const SITUATIONS: [Profile; 10] = [
+    profile("outages", Links::Flaky, &[(Fault::Outage, 4), (Fault::KillOsd, 2), (Fault::Resize, 1)], 6_000),
+    profile("older-disks", Links::Healthy, &[(Fault::RollBackDisk, 1)], 2_000),
+    Profile {
+        is_thin: true,
+        fault_lasts: (Duration::from_millis(500), Duration::from_secs(6)),
+        ..profile(
+            "rot-and-crashes",
+            Links::Flaky,
+            &[(Fault::RotArchives, 16), (Fault::KillOsd, 6), (Fault::PowerFailure, 1), (Fault::Operator, 6)],
+            700,
+        )
+    },
     Profile {
         faults_for_s: (65, 70),
         ..profile(
@@ -376,7 +397,12 @@ impl Profile {
 
     /// Whether blocks rot.
     pub fn rots(&self) -> bool {
-        self.faults.iter().any(|(fault, _)| *fault == Fault::RotBlock)
+        self.has(Fault::RotBlock) || self.has(Fault::RotArchives)
+    }
+
+    /// Whether the profile makes this fault.
+    pub fn has(&self, wanted: Fault) -> bool {
+        self.faults.iter().any(|(fault, _)| *fault == wanted)
     }
 
     /// The profile of this name.

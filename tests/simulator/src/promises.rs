@@ -19,6 +19,7 @@
 //! 13. Who calls his copy whole up to a version has every write up to there that was acknowledged, or knows that he lacks it.
 //! 14. What was said before an interval began changes nothing in it.
 //! 15. Who has a map hears of every later one, as long as the monitors can tell.
+//! 16. A primary knows the past intervals of its PG, unless an OSD has skipped maps.
 
 use std::time::Duration;
 
@@ -32,6 +33,7 @@ use types::{
 use wire::{PgBody, PgMessage, decode_object_info};
 
 use crate::{
+    Crossing,
     osds::Osds,
     workload,
     world::{Node, Stage},
@@ -136,6 +138,10 @@ pub(crate) fn judge(osds: &Osds, stage: &Stage, primary: OsdId, promise: &Promis
             }
         }
         Promise::Begun { .. } => {
+            assert!(
+                !group.has_peered_across_map_gap() || stage.crossings.contains_key(&Crossing::MapsSkipped),
+                "promise.past: osd.{primary} lacks past intervals of {pg}, but no OSD has skipped a map"
+            );
             for (member, shard) in members(osds, group) {
                 let begun =
                     osds.committed_info(member, ShardedPgId { shard, ..pg }).map(|info| info.last_interval_started);
@@ -213,19 +219,21 @@ fn judge_grants(osds: &Osds, stage: &Stage, osd: OsdId, pg: ShardedPgId, after: 
     }
 }
 
-/// An OSD has gone from one map to another: the steps between them are on the way to its disk. In no world is so much of the past
-/// forgotten that the monitors have only the whole map for somebody.
-pub(crate) fn judge_steps(osd: OsdId, before: Epoch, after: Epoch, actions: &[Action]) {
+/// An OSD has gone from one map to another: the steps between them are on the way to its disk, unless they are more than
+/// the monitors can keep. Returns whether the OSD has skipped maps.
+pub(crate) fn judge_steps(osd: OsdId, before: Epoch, after: Epoch, actions: &[Action], kept_max: usize) -> bool {
     let stored = actions.iter().filter_map(|action| match action {
         Action::StoreConfig(changes) => Some(changes),
         _ => None,
     });
     let steps = stored.flatten().filter(|(key, value)| value.is_some() && is_step(key)).count();
+    let distance = usize::try_from(after.0 - before.0).unwrap_or(usize::MAX);
     assert!(
-        steps == usize::try_from(after.0 - before.0).unwrap_or(usize::MAX),
+        steps == distance || distance > kept_max,
         "promise.informed: osd.{osd} advances from epoch {before} to {after}, but has {steps} of the maps in \
              between"
     );
+    steps < distance
 }
 
 /// What an OSD has heard of a message of an interval that had ended for it: `before` and `after` are what it believed.
@@ -289,7 +297,7 @@ fn judge_readers(osds: &Osds, stage: &Stage, group: &Pg, object: &ObjectId) {
     }
 }
 
-fn version_of(store: &MemoryStore, object: &ObjectId, shard: ShardId) -> Option<LogVersion> {
+pub(crate) fn version_of(store: &MemoryStore, object: &ObjectId, shard: ShardId) -> Option<LogVersion> {
     let object = ObjectId { pool: object.pool.of_shard(shard), ..object.clone() };
     let Ok(StoreReadResult::Meta(meta)) = store.read(&StoreRead::Meta { object }) else {
         panic!("a question for what an object is has an answer")

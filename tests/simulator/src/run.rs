@@ -14,6 +14,7 @@ use tests_kit::EventLog;
 use types::{Seed, Time};
 
 use crate::{
+    limits::Crossing,
     profile::{Fault, Profile},
     recorder::Recorder,
     scenario::Scenario,
@@ -40,6 +41,8 @@ pub struct Report {
     pub direct_read_fallbacks: u64,
     /// Faults that were made, by kind.
     pub faults: BTreeMap<Fault, u64>,
+    /// How often each limit was crossed.
+    pub crossings: BTreeMap<Crossing, u64>,
 }
 
 impl Report {
@@ -51,6 +54,9 @@ impl Report {
         self.operations += other.operations;
         self.direct_reads += other.direct_reads;
         self.direct_read_fallbacks += other.direct_read_fallbacks;
+        for (crossing, count) in &other.crossings {
+            *self.crossings.entry(*crossing).or_default() += count;
+        }
         for (fault, count) in &other.faults {
             *self.faults.entry(*fault).or_default() += count;
         }
@@ -98,6 +104,14 @@ pub fn run(seed: Seed, profile: &Profile) -> Result<Report, Failure> {
 /// Runs one seed; only the reason of a failure is known.
 pub fn run_silently(seed: Seed, profile: &Profile) -> Result<Report, String> {
     run_until(seed, profile, Recorder::none(), Time::FAR_FUTURE)
+}
+
+/// Runs a script, and returns the message of its panic.
+pub fn run_script(script: fn()) -> Result<(), String> {
+    catch(|| {
+        script();
+        Ok(())
+    })
 }
 
 /// Runs one seed for a listener, up to a time.

@@ -7,7 +7,7 @@ use tests_kit::{HostClock, Link};
 use types::{OsdId, Seed, SeededRandom};
 
 use crate::{
-    profile::{Clocks, DirectReads, Links, Profile},
+    profile::{Clocks, DirectReads, Fault, Links, Profile},
     world::Node,
 };
 
@@ -21,6 +21,9 @@ pub const ERASURE_SEEDS_FROM: u64 = 1_000_000;
 
 /// The stripe unit of erasure-coded pools: the smallest, so that small objects span several stripes.
 pub(crate) const STRIPE_UNIT: u32 = 4096;
+
+/// The product's bounds on the increments that the monitors keep.
+pub(crate) const MAPS_KEPT: (usize, usize) = (mon_state::INCREMENTS_KEPT_MIN, mon_state::INCREMENTS_KEPT_MAX);
 
 /// Where an OSD stands.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,6 +80,10 @@ pub struct Scenario {
     pub converge_within: Duration,
     /// Entries that a log keeps: few, so that short runs need recovery by log and by scan.
     pub log_entries_max: usize,
+    /// Bytes above which a log is trimmed.
+    pub log_bytes_max: usize,
+    /// The increments that the monitors keep, at least and at most.
+    pub maps_kept: (usize, usize),
     /// Answers remembered beyond the log.
     pub requests_remembered_max: usize,
     /// Bytes of one part of a copied object.
@@ -145,6 +152,8 @@ impl Scenario {
             faults_for: Duration::from_secs(shortest + random.below(longest + 1 - shortest)),
             converge_within: Duration::from_secs(400),
             log_entries_max: usize::try_from(pick(&mut random, &[6, 12, 40, 3000])).expect("a small number"),
+            log_bytes_max: types::limits::PG_LOG_BYTES_MAX,
+            maps_kept: MAPS_KEPT,
             requests_remembered_max: 3000,
             recovery_chunk_bytes: pick(&mut random, &[24, 100, 1 << 20]),
             scan_page_objects: usize::try_from(pick(&mut random, &[1, 3, 30])).expect("a small number"),
@@ -176,7 +185,24 @@ impl Scenario {
             }
             DirectReads::Many => (scenario.direct_read_bytes_min, scenario.operations) = (Some(1), 250),
         }
+        scenario.shrink_limits(&mut random);
         scenario
+    }
+
+    /// Replaces limits that no run would reach by tiny ones, for some seeds.
+    fn shrink_limits(&mut self, random: &mut SeededRandom) {
+        if random.chance(1, 8) {
+            self.log_bytes_max = 2_000;
+        }
+        if random.chance(1, 4) || self.profile.has(Fault::Outage) {
+            self.maps_kept = (10, if random.chance(2, 3) { 10 } else { 40 });
+        }
+        if self.profile.has(Fault::RollBackDisk) {
+            // A restored OSD needs maps that it has released before.
+            self.maps_kept.1 = self.maps_kept.0;
+            // With a backfill target, the restored OSD would activate before the others return.
+            self.down_out_ms = 600_000;
+        }
     }
 
     /// Replaces the pool by an erasure-coded one, and the topology by one that can place its shards.

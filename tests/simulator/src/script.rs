@@ -20,7 +20,8 @@ use wire::{
 
 use crate::{
     DeviceFault, Place, Profile, Recorder, Scenario, audit,
-    scenario::STRIPE_UNIT,
+    scenario::{MAPS_KEPT, STRIPE_UNIT},
+    unchecked,
     world::{Happening, Letter, Node, World},
 };
 
@@ -43,6 +44,8 @@ pub struct Script {
     pub sequence: u64,
     /// The oldest request that the client says it still waits for.
     pub lowest_open: u64,
+    /// The map by which the client sends its requests, instead of the newest.
+    pub client_map: Option<Arc<PublishedMap>>,
 }
 
 impl Script {
@@ -61,7 +64,7 @@ impl Script {
     }
 
     fn new(size: u32, osds: u32, erasure: Option<ErasureLayout>) -> Self {
-        let scenario = Scenario {
+        Self::of(Scenario {
             mons: 1,
             direct_read_bytes_min: Some(STRIPE_UNIT.into()),
             osds: (0..osds).map(|host| (OsdId(host), Place { host, rack: 0 })).collect(),
@@ -72,11 +75,21 @@ impl Script {
             erasure,
             clients: 0,
             log_entries_max: 24,
+            log_bytes_max: types::limits::PG_LOG_BYTES_MAX,
+            maps_kept: MAPS_KEPT,
             recovery_chunk_bytes: 16 << 10,
             scan_page_objects: 4,
             down_out_ms: 3_600_000,
             ..Scenario::draw(Profile::named("quiet").expect("there is such a profile"), Seed(0))
-        };
+        })
+    }
+
+    /// A new cluster of the same shape, whose monitors keep between `min` and `max` increments.
+    pub fn keeping_maps(self, min: usize, max: usize) -> Self {
+        Self::of(Scenario { maps_kept: (min, max), ..self.world.scenario })
+    }
+
+    fn of(scenario: Scenario) -> Self {
         let mut script = Self {
             world: World::new(Seed(0), scenario, Recorder::none()),
             replies: BTreeMap::new(),
@@ -84,6 +97,7 @@ impl Script {
             dropped_messages: 0,
             sequence: 0,
             lowest_open: 1,
+            client_map: None,
         };
         script.world.stage.queue.schedule_after(Duration::from_secs(1), Happening::ManagerReports);
         script.wait_until_healed();
@@ -106,8 +120,9 @@ impl Script {
                 Happening::Packet(packet) if packet.to == CLIENT => {
                     if let Some(Arrival { content: Content::Message(letter), .. }) =
                         self.world.stage.network.arrive(packet)
-                        && let Letter::Data { message: Message::ClientReply(reply), .. } = letter
+                        && let Letter::Data { message: Message::ClientReply(mut reply), .. } = letter
                     {
+                        unchecked::check(&mut reply);
                         self.replies.insert(reply.request.sequence, reply.outcome);
                     }
                 }
@@ -166,6 +181,14 @@ impl Script {
     pub fn output(&mut self, line: &str) -> String {
         self.command(line);
         String::from_utf8_lossy(&self.world.operator.output).into_owned()
+    }
+
+    /// Publishes at least this many maps that change no placement.
+    pub fn publish_maps(&mut self, count: u32) {
+        for _ in 0..count.div_ceil(2) {
+            self.command("osd set noscrub");
+            self.command("osd unset noscrub");
+        }
     }
 
     /// The newest map.
@@ -325,6 +348,11 @@ impl Script {
         osds.ids().into_iter().flat_map(|osd| osds.groups(osd)).filter(|pg| pg.id().pool == pool).count()
     }
 
+    /// Stops the checkers from expecting the writes that were acknowledged so far.
+    pub fn forget_writes(&mut self) {
+        self.world.osds.accept_loss();
+    }
+
     /// Declares a dead OSD lost. The checkers no longer expect the writes that were acknowledged so far.
     pub fn mark_lost(&mut self, osd: OsdId) {
         self.world.osds.accept_loss();
@@ -382,7 +410,7 @@ impl Script {
     fn send_to(&mut self, target: OpTarget, ops: Vec<SubOp>, flags: OpFlags) -> u64 {
         self.wait_until(|script| script.primary().is_some());
         self.sequence += 1;
-        let map = self.map();
+        let map = self.client_map.clone().unwrap_or_else(|| self.map());
         let op = ClientOp {
             request: RequestId { client: ClientId(1), sequence: self.sequence },
             lowest_open: self.lowest_open,

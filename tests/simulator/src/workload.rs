@@ -4,6 +4,7 @@
 //! operation: give it to the kind whose judge can follow it, or write a file with a new [`Kind`] and list it in
 //! [`Workload::new`]. Values are unique over the run, so that whatever is read says which operation wrote it.
 
+pub(crate) mod archives;
 mod attributes;
 mod counters;
 mod listings;
@@ -143,7 +144,7 @@ impl Workload {
         let clients = scenario.clients;
         let reads_data = scenario.profile.direct_reads == crate::DirectReads::Many;
         let data_weight = if reads_data { 10 } else { 1 };
-        let kinds: Vec<(u64, Box<dyn Kind>)> = vec![
+        let mut kinds: Vec<(u64, Box<dyn Kind>)> = vec![
             (5 * data_weight, Box::new(registers::Registers::new())),
             (3, Box::new(attributes::Attributes::new())),
             (4, Box::new(logs::Logs::new(clients))),
@@ -154,6 +155,9 @@ impl Workload {
             (3, Box::new(listings::Listings::new())),
             (1, Box::new(questions::Questions::new(scenario))),
         ];
+        if scenario.profile.has(crate::Fault::RotArchives) {
+            kinds.push((20, Box::<archives::Archives>::default()));
+        }
         let looks = std::array::from_fn(|_| vec![0; kinds.len()]);
         Self { kinds, number_next: 0, scale: scenario.scale(), looks }
     }

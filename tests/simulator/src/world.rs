@@ -9,7 +9,9 @@ use types::{BootNonce, Epoch, OsdId, PgId, PoolId, Seed, SeededRandom, StoreRead
 use wire::{ControlReply, ControlRequest, MapShare, Message, PgStatistics};
 
 use crate::{
-    Scenario, audit,
+    Crossing, Scenario,
+    ageing::Rollback,
+    audit,
     clients::Clients,
     faults::Faults,
     fencing::{FIRST_WRITER, Fencing},
@@ -150,6 +152,7 @@ pub(crate) enum Happening {
     LinksRepaired(OsdId),
     CheckGrayFailure,
     PowerFails,
+    DiskRollsBack,
     Restart(Node),
     Heal(Node, Node),
     Found,
@@ -170,6 +173,7 @@ pub(crate) struct Stage {
     /// Whether power fails after the next acknowledged write.
     pub is_trapped: bool,
     pub mtu: SmallMtu,
+    pub crossings: BTreeMap<Crossing, u64>,
     clocks: BTreeMap<Node, HostClock>,
     mons: usize,
 }
@@ -177,6 +181,10 @@ pub(crate) struct Stage {
 impl Stage {
     pub fn now(&self) -> Time {
         self.queue.now()
+    }
+
+    pub fn count(&mut self, crossing: Crossing) {
+        *self.crossings.entry(crossing).or_default() += 1;
     }
 
     pub fn wall_ms(&self) -> u64 {
@@ -251,6 +259,7 @@ pub(crate) struct World {
     pub fencing: Fencing,
     pub situations: Situations,
     pub gray: Option<GrayFailure>,
+    pub rollback: Rollback,
     faults_ended: Option<Time>,
     founded: bool,
     pool: Option<PoolId>,
@@ -276,6 +285,7 @@ impl World {
             recorder,
             is_trapped: false,
             mtu: SmallMtu::default(),
+            crossings: BTreeMap::new(),
             clocks,
             mons,
         };
@@ -294,6 +304,7 @@ impl World {
             fencing: Fencing::default(),
             situations: Situations::default(),
             gray: None,
+            rollback: Rollback::default(),
             faults_ended: None,
             founded: false,
             pool: None,
@@ -357,6 +368,7 @@ impl World {
             direct_reads: self.clients.direct_read_counts().map(|counts| counts.completed).sum(),
             direct_read_fallbacks: self.clients.direct_read_counts().map(|counts| counts.fallbacks).sum(),
             faults: self.faults.made().clone(),
+            crossings: self.stage.crossings.clone(),
         }
     }
 
@@ -430,6 +442,10 @@ impl World {
             Happening::Found => self.found(),
             Happening::OperatorWaits { sequence } => self.operator.ask_again(&mut self.stage, sequence),
             Happening::ManagerReports => figures::report(&mut self.stage, &self.osds),
+            Happening::DiskRollsBack => self.roll_back(),
+            Happening::FaultsEnd if self.stage.now() < self.rollback.ends_at => {
+                self.stage.queue.schedule_at(self.rollback.ends_at, Happening::FaultsEnd);
+            }
             Happening::FaultsEnd if self.must_clients_end_first() => self.wait_for_clients()?,
             Happening::FaultsEnd => self.end_faults(),
             Happening::Look => {}
