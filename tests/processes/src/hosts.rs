@@ -51,7 +51,7 @@ pub fn test_in_own_network(test: &str, worker_threads: usize, body: impl Future<
     }
 }
 
-/// Runs this program again with these arguments in a network of its own, unless this is that run.
+/// Runs this program again with these arguments in network and mount namespaces of its own, unless this is that run.
 pub fn again_in_own_network(arguments: impl IntoIterator<Item: AsRef<OsStr>>) -> Result<OwnNetwork> {
     if std::env::var_os(INSIDE_VARIABLE).is_some() {
         run("ip", &["link", "set", "lo", "up"])?;
@@ -71,7 +71,7 @@ pub fn again_in_own_network(arguments: impl IntoIterator<Item: AsRef<OsStr>>) ->
     }
     let own = std::env::current_exe().context("find this program's own file")?;
     let mut command = Command::new("unshare");
-    command.arg("-n").arg(own).args(arguments).env(INSIDE_VARIABLE, "1");
+    command.args(["--net", "--mount"]).arg(own).args(arguments).env(INSIDE_VARIABLE, "1");
     let status = command.status().context("start this program in a network of its own")?;
     ensure!(status.success(), "it failed in its own network: {status}");
     Ok(OwnNetwork::Ran)

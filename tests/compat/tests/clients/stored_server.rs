@@ -18,7 +18,8 @@ use crate::{
 
 struct Sample {
     archive: &'static str,
-    directories: &'static [&'static str],
+    /// Those of `ika server`, beginning with the cluster directory.
+    arguments: &'static [&'static str],
     script: &'static str,
     checks: usize,
 }
@@ -27,7 +28,7 @@ struct Sample {
 fn a_server_of_release_4_opens_whole() -> Result<()> {
     let sample = Sample {
         archive: "stored/server-60413d40.tar.xz",
-        directories: &["disk1", "disk2"],
+        arguments: &["disk1", "disk2"],
         script: "python/stored_server.py",
         checks: 19,
     };
@@ -38,35 +39,59 @@ fn a_server_of_release_4_opens_whole() -> Result<()> {
 fn a_server_of_release_5_opens_whole() -> Result<()> {
     let sample = Sample {
         archive: "stored/server-release-5.tar.xz",
-        directories: &["disk1", "disk2", "disk3"],
+        arguments: &["disk1", "disk2", "disk3"],
         script: "python/stored_protected_server.py",
         checks: 11,
     };
     opens_whole("stored_server::a_server_of_release_5_opens_whole", &sample)
 }
 
-/// The server has fixed ports, so it gets a network namespace of its own.
+const RELEASE_5: Sample = Sample {
+    archive: "stored/server-2c9d0cad.tar.xz",
+    arguments: &["disk1", "disk2", "disk3"],
+    script: "python/stored_release_5.py",
+    checks: 22,
+};
+
+#[test]
+fn a_server_of_release_5_keeps_its_keys_and_continues_its_backups() -> Result<()> {
+    opens_whole("stored_server::a_server_of_release_5_keeps_its_keys_and_continues_its_backups", &RELEASE_5)
+}
+
+#[test]
+fn a_backup_of_release_5_restores_a_server() -> Result<()> {
+    let arguments = &["restored", "--restore", "/srv/sample/repository", "--passphrase-file", "passphrase"];
+    opens_whole(
+        "stored_server::a_backup_of_release_5_restores_a_server",
+        &Sample { arguments, checks: 12, ..RELEASE_5 },
+    )
+}
+
+/// The server has fixed ports and paths, so it gets network and mount namespaces of its own.
 fn opens_whole(test: &str, stored: &Sample) -> Result<()> {
     let Some(python) = Tools::new()?.find(Tool::Boto3).filter(|_| can_mount()) else { return Ok(()) };
     test_in_own_network(test, 2, async {
         let scratch = temporary_folder()?;
         run(Command::new("tar").arg("-xf").arg(source(stored.archive)).current_dir(scratch.path()))?;
         let sample = scratch.path().join("sample");
-        let _processes = Processes { folder: sample.join("disk1") };
+        // The samples were filled in /srv/sample, and name their remotes by that path.
+        run(Command::new("mount").arg("--bind").arg(scratch.path()).arg("/srv"))?;
+        let _processes = Processes { folder: sample.join(stored.arguments[0]) };
         let log = scratch.path().join("server.log");
-        let mut server = start_server(&sample, stored.directories, &log).await?;
+        let mut server = start_server(&sample, stored.arguments, &log).await?;
 
+        let config = sample.join(stored.arguments[0]).join("ika.toml");
         let mut checks = Command::new(&python);
         checks.arg("-B").arg(source(stored.script)).env("HOME", scratch.path());
-        expect_passes(checks.env("IKA", program()?).env("IKA_CONFIG", sample.join("disk1/ika.toml")), stored.checks)?;
+        expect_passes(checks.env("IKA", program()?).env("IKA_CONFIG", config), stored.checks)?;
         server.stop()
     })
 }
 
-async fn start_server(sample: &Path, directories: &[&str], log: &Path) -> Result<Process> {
+async fn start_server(sample: &Path, arguments: &[&str], log: &Path) -> Result<Process> {
     let output = File::create(log)?;
     let mut command = Command::new(program()?);
-    command.arg("server").args(directories).current_dir(sample).stdout(output.try_clone()?).stderr(output);
+    command.arg("server").args(arguments).current_dir(sample).stdout(output.try_clone()?).stderr(output);
     let mut server = Process(command.spawn()?);
     wait_until("the server is ready", || {
         let has_exited = server.0.try_wait()?.is_some();

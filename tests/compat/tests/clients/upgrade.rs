@@ -143,6 +143,12 @@ fn release_4_is_upgraded_under_the_load_of_its_clients() -> Result<()> {
     upgrade_under_load("60413d40", "IKA_FOURTH_RELEASE")
 }
 
+#[test]
+#[ignore = "builds release 5, unless IKA_FIFTH_RELEASE names its program: ./dev test --long"]
+fn release_5_is_upgraded_under_the_load_of_its_clients() -> Result<()> {
+    upgrade_under_load("2c9d0cad", "IKA_FIFTH_RELEASE")
+}
+
 fn upgrade_under_load(commit: &str, variable: &str) -> Result<()> {
     let tools = Tools::new()?;
     if !can_mount() || tools.find(Tool::Curl).is_none() || tools.find(Tool::QemuImg).is_none() {
