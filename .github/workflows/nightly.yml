@@ -20,6 +20,7 @@ jobs:
           - kubernetes
           - processes
           - seeds
+          - seeds-tests
           - seeds-erasure
           - seeds-block
           - seeds-index
@@ -46,7 +47,7 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - run: ./dev nightly ${{ matrix.step }}
+      - run: ./dev nightly --minutes 330 ${{ matrix.step }}
         # This leaves time to upload the log.
         timeout-minutes: 345
       - if: failure()

@@ -14,6 +14,9 @@ jobs:
       image: rust:1-bookworm
       # The tests create namespaces and mount file systems.
       options: --privileged --init
+      # A container's own /dev does not get the nodes of new partitions.
+      volumes:
+        - /dev:/dev
     steps:
       - uses: actions/checkout@v6
         with:

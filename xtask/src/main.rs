@@ -40,7 +40,7 @@ enum Word {
     Tidy,
     /// Check formatting, the house rules and lints
     Check {
-        /// Compare the libraries' public API with that of releases 3 and 4 instead
+        /// Compare the libraries' public API with that of the releases instead
         #[arg(long)]
         api: bool,
     },
@@ -61,7 +61,7 @@ enum Word {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Run the checks that take hours; resumes the previous run of the same revision
+    /// Run the checks that take hours, the stalest first, within a time budget
     Nightly(nightly::Options),
     /// Run simulated clusters; resumes the previous run, with failed seeds first
     Sim(simulator::Sitting),

@@ -4,7 +4,7 @@
 //! `target/nightly/`. The record is replaced atomically before, during and after each step.
 //!
 //! `xtask/run-test` creates a file in `passed/STEP/` for each test that passes, and does not repeat such a test. A step
-//! keeps these files only if it resumes an attempt of the record, so they count only for one revision and night.
+//! keeps these files only while it resumes an attempt of the record.
 
 mod catalog;
 mod record;
@@ -15,10 +15,10 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, ExitStatus},
     thread,
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::{Args, builder::PossibleValuesParser};
 use platform::durable::Replacement;
 
@@ -30,13 +30,19 @@ use record::{Outcome, Record};
 const PASSED_VARIABLE: &str = "IKA_PASSED";
 
 /// These variables would narrow a step, or make it test another program.
-const NARROWING_VARIABLES: [&str; 4] = ["IKA_SEED", "IKA_SEEDS", "IKA_SITUATIONS", "IKA_PROGRAM"];
+const NARROWING_VARIABLES: [&str; 5] = ["IKA_SEED", "IKA_SEEDS", "IKA_FRESH_SEEDS", "IKA_SITUATIONS", "IKA_PROGRAM"];
+
+/// The exit code with which `timeout` reports that it has stopped its command.
+const TIMED_OUT: i32 = 124;
 
 #[derive(Args)]
 pub(crate) struct Options {
     /// Run only these steps [default: all]
     #[arg(value_name = "STEP", value_parser = PossibleValuesParser::new(STEPS.map(|step| step.name)))]
     steps: Vec<String>,
+    /// Stop after this many minutes; the next run resumes
+    #[arg(long, default_value_t = 150, value_parser = clap::value_parser!(u32).range(1..))]
+    minutes: u32,
     /// List the steps with their outcomes and commands, and run nothing
     #[arg(long)]
     list: bool,
@@ -48,7 +54,8 @@ pub(crate) struct Options {
 pub(crate) fn run(root: &Path, options: &Options) -> Result<()> {
     let directory = steps::target_folder()?.join("nightly");
     let threads = thread::available_parallelism().context("count the CPUs")?.get();
-    Runner { root, directory, tonight: tonight()?, threads }.run(options)
+    let budget = Duration::from_mins(options.minutes.into());
+    Runner { root, directory, tonight: tonight()?, threads, budget }.run(options)
 }
 
 #[expect(clippy::disallowed_methods, reason = "the date selects the seeds")]
@@ -62,38 +69,59 @@ struct Runner<'a> {
     directory: PathBuf,
     tonight: Night,
     threads: usize,
+    budget: Duration,
 }
 
 impl Runner<'_> {
     fn run(&self, options: &Options) -> Result<()> {
         let is_chosen = |step: &&Step| options.steps.is_empty() || options.steps.iter().any(|name| name == step.name);
-        let chosen: Vec<&Step> = STEPS.iter().filter(is_chosen).collect();
-        if options.list {
-            self.print_list(&self.load()?, &chosen);
-            return Ok(());
-        }
-        let lock = self.lock()?;
+        let lock = if options.list { None } else { Some(self.lock()?) };
         let mut record = self.load()?;
+        let mut chosen: Vec<&Step> = STEPS.iter().filter(is_chosen).collect();
+        chosen.sort_by_key(|step| record.position(step));
+        let revision = steps::revision(self.root)?;
+        let Some(lock) = lock else {
+            self.print_list(&record, &chosen, &revision);
+            return Ok(());
+        };
         if options.again {
             chosen.iter().for_each(|step| record.forget(step));
         }
-        for step in &chosen {
-            if let Some(night) = record.plan(step, self.tonight) {
-                self.run_step(&mut record, step, night, &lock)?;
+        let plan = |step| Some((step, record.plan(step, self.tonight, &revision)?));
+        let due: Vec<(&Step, Night)> = chosen.iter().copied().filter_map(plan).collect();
+        let begun = steps::now();
+        let mut postponed = Vec::new();
+        for (index, &(step, night)) in due.iter().enumerate() {
+            let left = self.budget.saturating_sub(begun.elapsed());
+            let has_ended =
+                postponed.is_empty() && !left.is_zero() && self.run_step(&mut record, step, night, left, &lock)?;
+            // A step that had the whole budget must not keep the others from running.
+            if has_ended || index == 0 {
+                record.move_last(step);
+                self.save(&record)?;
             }
+            postponed.extend((!has_ended).then_some(step.name));
         }
         self.print_summary(&record, &chosen);
-        let left: Vec<&str> =
-            chosen.iter().filter(|step| record.plan(step, self.tonight).is_some()).map(|step| step.name).collect();
-        ensure!(left.is_empty(), "these steps did not pass: {}", left.join(", "));
+        if !postponed.is_empty() {
+            println!("The time is up. Left for the next run: {}", postponed.join(", "));
+        }
+        let has_failed = |step: &&&Step| match record.attempt(step).map(|last| last.outcome) {
+            Some(Outcome::Failed) => true,
+            _ if postponed.contains(&step.name) => !options.steps.is_empty(),
+            outcome => outcome != Some(Outcome::Passed),
+        };
+        let failed: Vec<&str> = chosen.iter().filter(has_failed).map(|step| step.name).collect();
+        ensure!(failed.is_empty(), "these steps did not pass: {}", failed.join(", "));
         Ok(())
     }
 
-    fn run_step(&self, record: &mut Record, step: &Step, night: Night, lock: &File) -> Result<()> {
+    /// Returns whether the step has ended within `limit`.
+    fn run_step(&self, record: &mut Record, step: &Step, night: Night, limit: Duration, lock: &File) -> Result<bool> {
         if record.unfinished(step).is_none() {
             self.forget_passed_tests(step)?;
         }
-        let earlier_seconds = record.start(step, night);
+        let earlier_seconds = record.start(step, night, &steps::revision(self.root)?);
         self.save(record)?;
         let call = step.call(night, self.threads);
         eprintln!("dev: nightly step {}: {call}", step.name);
@@ -101,7 +129,7 @@ impl Runner<'_> {
         let seconds = || earlier_seconds + begun.elapsed().as_secs();
         let mut saved_seconds = earlier_seconds;
         // An interruption usually ends this process too, so the time is saved while the step runs.
-        let status = self.call_with_log(step, &call, lock, || {
+        let status = self.call_with_log(step, &call, limit, lock, || {
             if seconds() < saved_seconds + 60 {
                 return Ok(());
             }
@@ -109,22 +137,14 @@ impl Runner<'_> {
             record.update(step, Outcome::Interrupted, saved_seconds);
             self.save(record)
         })?;
-        let revision = steps::revision(self.root)?;
-        if revision != record.revision() {
-            self.forget_passed_tests(step)?;
-            bail!(
-                "the checkout changed from {} to {revision} during the step {}, so its outcome is not recorded",
-                record.revision(),
-                step.name
-            );
-        }
         let outcome = match status.code() {
             Some(0) => Outcome::Passed,
+            Some(TIMED_OUT) | None => Outcome::Interrupted,
             Some(_) => Outcome::Failed,
-            None => Outcome::Interrupted,
         };
         record.update(step, outcome, seconds());
-        self.save(record)
+        self.save(record)?;
+        Ok(status.code() != Some(TIMED_OUT))
     }
 
     /// Runs `./dev`, and copies its output to the log and to standard output.
@@ -132,6 +152,7 @@ impl Runner<'_> {
         &self,
         step: &Step,
         call: &Call,
+        limit: Duration,
         lock: &File,
         mut after_line: impl FnMut() -> Result<()>,
     ) -> Result<ExitStatus> {
@@ -141,7 +162,9 @@ impl Runner<'_> {
         let mut write = |line: &str| writeln!(log, "{line}").with_context(|| format!("write {}", path.display()));
         write(&call.to_string())?;
         let (reader, writer) = pipe().context("create a pipe")?;
-        let mut command = steps::builder_command(self.root.join("dev"));
+        // `timeout` starts a process group, which Ctrl-C does not reach. It gets a signal when this process ends.
+        let mut command = steps::builder_command("setpriv");
+        command.args(["--pdeathsig=TERM", "timeout", &limit.as_secs_f64().to_string()]).arg(self.root.join("dev"));
         set_environment(command.args(&call.arguments).current_dir(self.root).env(PASSED_VARIABLE, passed), call);
         // A step that outlives this process keeps the lock, so the next run does not start beside it.
         command.stdin(lock.try_clone().context("share the lock")?);
@@ -159,21 +182,24 @@ impl Runner<'_> {
         child.wait().context("wait for ./dev")
     }
 
-    fn print_list(&self, record: &Record, chosen: &[&Step]) {
+    fn print_list(&self, record: &Record, chosen: &[&Step], revision: &str) {
         for step in chosen {
-            let night = record.plan(step, self.tonight).unwrap_or(self.tonight);
-            let last = record.attempt(step).filter(|last| last.night == night || !step.has_fresh_seeds());
-            let outcome = last.map_or("not run", |last| last.outcome.name());
-            println!("{:15} {outcome:11} {}", step.name, step.call(night, self.threads));
+            let night = record.plan(step, self.tonight, revision).unwrap_or(self.tonight);
+            println!("{}\n    {}", self.describe(record, step), step.call(night, self.threads));
         }
     }
 
+    fn describe(&self, record: &Record, step: &Step) -> String {
+        let Some(last) = record.attempt(step) else { return format!("{:15} not run", step.name) };
+        let (minutes, days) = (last.seconds.div_ceil(60), self.tonight.0.saturating_sub(last.night.0));
+        format!("{:15} {:11} {minutes:4} min {days:3} days ago at {}", step.name, last.outcome.name(), last.revision)
+    }
+
     fn print_summary(&self, record: &Record, chosen: &[&Step]) {
-        println!("\nNightly steps at revision {}:", record.revision());
+        println!("\nNightly steps:");
         for step in chosen {
-            let last = record.attempt(step).expect("every chosen step has run");
-            println!("{:15} {:11} {:4} min", step.name, last.outcome.name(), last.seconds.div_ceil(60));
-            if last.outcome != Outcome::Passed {
+            println!("{}", self.describe(record, step));
+            if let Some(last) = record.unfinished(step) {
                 println!("    command: {}", step.call(last.night, self.threads));
                 println!("    log:     {}", self.log_path(step).display());
             }
@@ -213,19 +239,16 @@ impl Runner<'_> {
     }
 
     fn load(&self) -> Result<Record> {
-        let revision = steps::revision(self.root)?;
-        let path = self.directory.join("record");
+        let path = self.directory.join("steps");
         match fs::read_to_string(&path) {
-            Ok(text) => {
-                Record::decode(&text, &revision).with_context(|| format!("remove the damaged {}", path.display()))
-            }
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Record::new(&revision)),
+            Ok(text) => Record::decode(&text).with_context(|| format!("remove the damaged {}", path.display())),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Record::default()),
             Err(error) => Err(error).with_context(|| format!("read {}", path.display())),
         }
     }
 
     fn save(&self, record: &Record) -> Result<()> {
-        let path = self.directory.join("record");
+        let path = self.directory.join("steps");
         Replacement::of(&path).write(record.encode()).with_context(|| format!("write {}", path.display()))
     }
 }
@@ -234,7 +257,7 @@ fn set_environment(command: &mut Command, call: &Call) {
     for variable in NARROWING_VARIABLES {
         command.env_remove(variable);
     }
-    command.envs(call.seeds.as_ref().map(|seeds| ("IKA_SEEDS", seeds)));
+    command.envs(call.seeds.clone());
     // A test that cannot run on this machine then fails, so its step does not pass.
     command.env("CI", "true");
 }
@@ -289,7 +312,13 @@ exit $status
 
         fn runner(&self, night: u64) -> Runner<'_> {
             let root = self.0.path();
-            Runner { root, directory: root.join("target/nightly"), tonight: Night(night), threads: 1 }
+            Runner {
+                root,
+                directory: root.join("target/nightly"),
+                tonight: Night(night),
+                threads: 1,
+                budget: Duration::from_hours(1),
+            }
         }
 
         /// Runs a step with seeds as `prelude` and [`TWO_TESTS`]. Returns the tests that ran, and the outcome.
@@ -297,7 +326,7 @@ exit $status
             self.write("target/run-test", include_str!("../run-test"));
             self.write("target/--test=simulation", &format!("{prelude}{TWO_TESTS}"));
             self.write("target/tests", "");
-            let options = Options { steps: vec!["seeds-profiles".to_owned()], list: false, again };
+            let options = Options { steps: vec!["seeds-profiles".to_owned()], minutes: 60, list: false, again };
             let outcome = if self.runner(night).run(&options).is_ok() { "passed" } else { "failed" };
             self.read("target/tests") + outcome
         }
@@ -306,7 +335,7 @@ exit $status
         fn run(&self) -> (String, String) {
             self.write("target/calls", "");
             let steps = ["planted-block", "planted-index", "planted-fs"].map(str::to_owned).to_vec();
-            let error = self.runner(7).run(&Options { steps, list: false, again: false }).err();
+            let error = self.runner(7).run(&Options { steps, minutes: 60, list: false, again: false }).err();
             let calls = self.read("target/calls").replace(" CI=true\n", " ");
             (error.map(|error| error.to_string()).unwrap_or_default(), calls.trim_end().to_owned())
         }
@@ -317,7 +346,7 @@ exit $status
         let checkout = Checkout::new();
         checkout.write("target/block", "echo seed 5 fails >&2; exit 1");
         checkout.write("target/index", "kill -KILL $$");
-        checkout.write("target/fs", "cp target/nightly/record target/record-during-fs");
+        checkout.write("target/fs", "cp target/nightly/steps target/record-during-fs");
         let error = "these steps did not pass: planted-block, planted-index";
         assert_eq!(checkout.run(), (error.into(), "block index fs".into()));
         let log = checkout.read("target/nightly/planted-block.log");
@@ -334,24 +363,22 @@ exit $status
     }
 
     #[test]
-    fn a_step_repeats_only_the_tests_that_have_not_passed_at_its_revision_and_night() {
+    fn a_step_repeats_only_the_tests_that_have_not_passed_in_its_attempt() {
         let checkout = Checkout::new();
         assert_eq!(checkout.run_tests("touch target/b-fails", 7, false), "a b failed");
         assert_eq!(checkout.run_tests("", 7, false), "b failed");
         assert_eq!(checkout.read("target/skips"), "sh a\tpassed earlier\n");
         assert_eq!(checkout.run_tests("", 7, true), "a b failed");
         checkout.write("new", "");
-        assert_eq!(checkout.run_tests("", 7, false), "a b failed");
+        assert_eq!(checkout.run_tests("", 7, false), "b failed");
         assert_eq!(checkout.run_tests("rm target/b-fails", 7, false), "b passed");
         assert_eq!(checkout.run_tests("", 8, false), "a b passed");
     }
 
     #[test]
-    fn a_test_is_repeated_if_it_may_have_been_skipped_or_have_tested_another_revision() {
+    fn a_test_is_repeated_if_it_may_have_been_skipped() {
         let checkout = Checkout::new();
         assert_eq!(checkout.run_tests("touch target/b-fails; unset CI", 7, false), "a b failed");
-        assert_eq!(checkout.run_tests("touch new", 7, false), "a b failed");
-        fs::remove_file(checkout.0.path().join("new")).unwrap();
         assert_eq!(checkout.run_tests("", 7, false), "a b failed");
     }
 
@@ -366,11 +393,29 @@ exit $status
     }
 
     #[test]
-    fn a_step_during_which_the_checkout_changes_does_not_pass() {
+    fn an_edit_discards_no_result() {
         let checkout = Checkout::new();
+        let first = steps::revision(checkout.0.path()).unwrap();
         checkout.write("target/index", "touch new");
-        let (error, calls) = checkout.run();
-        assert!(error.starts_with("the checkout changed") && calls == "block index", "{error}: {calls}");
-        assert!(checkout.read("target/nightly/record").contains("planted-index interrupted"));
+        assert_eq!(checkout.run(), (String::new(), "block index fs".into()));
+        let record = checkout.read("target/nightly/steps");
+        let passes: Vec<_> = record.lines().map(|line| (line.contains(" passed "), line.ends_with(&first))).collect();
+        assert_eq!(passes, [(true, true), (true, true), (true, false)]);
+        assert_eq!(checkout.run(), (String::new(), "block index".into()));
+        checkout.write("new", "edited");
+        assert_eq!(checkout.run(), (String::new(), "fs block index".into()), "the stalest step is first");
+    }
+
+    #[test]
+    fn the_budget_stops_a_step_and_the_others_run_first_next_time() {
+        let checkout = Checkout::new();
+        checkout.write("target/block", "sleep 600");
+        let steps = ["planted-block", "planted-fs"].map(str::to_owned).to_vec();
+        let runner = Runner { budget: Duration::from_secs(1), ..checkout.runner(7) };
+        let error = runner.run(&Options { steps, minutes: 60, list: false, again: false }).unwrap_err();
+        assert_eq!(error.to_string(), "these steps did not pass: planted-block, planted-fs");
+        assert!(checkout.read("target/nightly/steps").starts_with("planted-block interrupted"));
+        checkout.write("target/block", "");
+        assert_eq!(checkout.run(), (String::new(), "index fs block".into()));
     }
 }

@@ -2,17 +2,29 @@
 //!
 //! `IKA_SEED=7` runs one seed, `IKA_SEEDS=0..5000` a range, neither the test's own default. A seed that failed is
 //! remembered beside the test binary and runs first the next time, until it passes.
+//!
+//! With `IKA_FRESH_SEEDS=NIGHT:SECONDS`, a test continues after its own seeds, for that long, with seeds of that night.
 
 use std::{
     env,
     ops::Range,
     panic::resume_unwind,
     path::PathBuf,
-    sync::atomic::{AtomicBool, AtomicUsize, Ordering},
+    sync::{
+        Mutex,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
+    time::{Duration, Instant},
 };
 
 use types::Seed;
+
+/// The distance between the fresh seeds of one night, and so the number of nights after which they repeat. It is a
+/// prime, because simulations choose their faults by remainders of the seed.
+const FRESH_STRIDE: u64 = 997;
+/// The distance from the end of a test's own seeds to its fresh ones.
+const FRESH_OFFSET: u64 = 10_000;
 
 /// How much a test does: the first number in an ordinary run, the second in a long one (`./dev test --long`).
 #[must_use]
@@ -35,12 +47,12 @@ pub fn for_each_seed(defaults: Range<u64>, mut run: impl FnMut(Seed)) {
 /// As [`for_each_seed`], on as many threads as the machine has cores. Each seed still runs on one thread.
 pub fn for_each_seed_in_parallel(defaults: Range<u64>, run: impl Fn(Seed) + Sync) {
     let test = Test::current();
-    let seeds = test.seeds(defaults);
-    let next = AtomicUsize::new(0);
+    let seeds = Mutex::new(test.seeds(defaults));
+    let next = || seeds.lock().expect("choosing a seed does not panic").next();
     let failed = AtomicBool::new(false);
     let work = || {
         while !failed.load(Ordering::Relaxed) {
-            let Some(&seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) else { return };
+            let Some(seed) = next() else { return };
             let failure = FailureNotice { test: &test, seed };
             // The flag goes up before the seed runs on, so that a panic leaves it up and the others stop.
             let flag = RaiseOnPanic(&failed);
@@ -49,7 +61,7 @@ pub fn for_each_seed_in_parallel(defaults: Range<u64>, run: impl Fn(Seed) + Sync
             failure.withdraw();
         }
     };
-    let threads = thread::available_parallelism().map_or(1, usize::from).min(seeds.len());
+    let threads = thread::available_parallelism().map_or(1, usize::from);
     let outcome = thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
         workers.into_iter().map(|worker| worker.join()).filter_map(Result::err).next()
@@ -83,15 +95,17 @@ impl Test {
         }
     }
 
-    fn seeds(&self, defaults: Range<u64>) -> Vec<Seed> {
+    fn seeds(&self, defaults: Range<u64>) -> impl Iterator<Item = Seed> + Send {
         let one = env::var("IKA_SEED").ok();
         let range = env::var("IKA_SEEDS").ok();
         let asked = chosen_range(one.as_deref(), range.as_deref()).unwrap_or_else(|sentence| panic!("{sentence}"));
         let remembered = if asked.is_none() { self.remembered() } else { Vec::new() };
         let range = asked.unwrap_or(defaults);
         println!("{} {}: seeds {}..{}, first {remembered:?}", self.package, self.name, range.start, range.end);
-        let rest = range.filter(|seed| !remembered.contains(seed));
-        remembered.iter().copied().chain(rest).map(Seed).collect()
+        let fresh = env::var("IKA_FRESH_SEEDS").ok().map(|text| fresh_seeds(&text, range.end));
+        let first = remembered.clone();
+        let rest = range.filter(move |seed| !remembered.contains(seed));
+        first.into_iter().chain(rest).chain(fresh.into_iter().flatten()).map(Seed)
     }
 
     fn memory_path(&self) -> Option<PathBuf> {
@@ -157,6 +171,18 @@ impl Drop for FailureNotice<'_> {
     }
 }
 
+/// The seeds of `NIGHT:SECONDS`. The time counts from the first of them, which always runs.
+#[expect(clippy::disallowed_methods, reason = "the budget is in real time, and each seed stays deterministic")]
+fn fresh_seeds(text: &str, own_end: u64) -> impl Iterator<Item = u64> + use<> {
+    let parsed = text.split_once(':').and_then(|(night, seconds)| night.parse::<u64>().ok().zip(seconds.parse().ok()));
+    let (night, seconds) = parsed.unwrap_or_else(|| panic!("invalid IKA_FRESH_SEEDS `{text}`: expected NIGHT:SECONDS"));
+    let first = own_end + FRESH_OFFSET + night % FRESH_STRIDE;
+    let mut begun = None;
+    (0..u64::MAX).map(move |index| first + index * FRESH_STRIDE).take_while(move |seed| {
+        begun.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(seconds) || *seed == first
+    })
+}
+
 /// The seeds that the environment asks for, if it does.
 fn chosen_range(one: Option<&str>, range: Option<&str>) -> Result<Option<Range<u64>>, String> {
     if let Some(text) = one {
@@ -173,7 +199,7 @@ fn chosen_range(one: Option<&str>, range: Option<&str>) -> Result<Option<Range<u
 
 #[cfg(test)]
 mod tests {
-    use std::{collections::BTreeSet, panic::catch_unwind, sync::Mutex};
+    use std::{collections::BTreeSet, panic::catch_unwind};
 
     use super::*;
 
@@ -215,5 +241,12 @@ mod tests {
         order.clear();
         for_each_seed(10..20, |seed| order.push(seed.0));
         assert_eq!(order[0], 10);
+    }
+
+    #[test]
+    fn each_night_has_its_own_seeds_until_its_time_is_up() {
+        let nights = (20_000..20_000 + FRESH_STRIDE).flat_map(|night| fresh_seeds(&format!("{night}:999"), 40).take(5));
+        assert!(nights.collect::<BTreeSet<_>>().into_iter().eq(10_040..10_040 + 5 * FRESH_STRIDE));
+        assert_eq!(fresh_seeds("3:0", 40).collect::<Vec<_>>(), [10_043]);
     }
 }

@@ -17,6 +17,9 @@ const ERASURE_SEEDS_FROM: u64 = 1_000_000;
 /// The seeds that each night gets. Those with pools of both kinds last for 990 nights, and then repeat.
 const SEEDS_PER_NIGHT: u64 = 1_000;
 
+/// How long each seeded test runs fresh seeds.
+const SECONDS_PER_TEST: u64 = 30;
+
 const PROCESS_PACKAGES: [&str; 3] = ["ika-tests-compat", "ika-tests-daemons", "ika-tests-operations"];
 const PROCESS_BINARIES: &str = "binary(clients) | binary(processes) | binary(clusters)";
 /// These CSI tests need the kernel's NBD. A test of the step `kubernetes` runs them in an emulated machine.
@@ -32,6 +35,8 @@ enum Work {
     OtherModules,
     /// The tests that start no cluster.
     OtherTests,
+    /// Every seeded test, with its usual seeds and then with fresh ones.
+    TestSeeds,
     PlantedBugs,
     /// Clusters with the default fault profiles, from the night's seeds plus this offset.
     ClusterSeeds(u64),
@@ -47,14 +52,15 @@ pub(super) struct Step {
     work: Work,
 }
 
-/// The steps, in the order in which they run. `.github/workflows/nightly.yml` has a job for each.
-pub(super) const STEPS: [Step; 17] = [
+/// The steps, in the order of their first run. `.github/workflows/nightly.yml` has a job for each.
+pub(super) const STEPS: [Step; 18] = [
     Step { name: "situations", work: Work::Modules("situations") },
     Step { name: "upgrades", work: Work::Modules("rolling_upgrade|upgrade") },
     Step { name: "hosts", work: Work::Modules("hosts|managed_hosts|separation") },
     Step { name: "kubernetes", work: Work::Modules("kubernetes") },
     Step { name: "processes", work: Work::OtherModules },
     Step { name: "seeds", work: Work::ClusterSeeds(0) },
+    Step { name: "seeds-tests", work: Work::TestSeeds },
     Step { name: "seeds-erasure", work: Work::ClusterSeeds(ERASURE_SEEDS_FROM) },
     Step { name: "seeds-block", work: Work::ServiceSeeds("block") },
     Step { name: "seeds-index", work: Work::ServiceSeeds("index") },
@@ -71,15 +77,15 @@ pub(super) const STEPS: [Step; 17] = [
 /// One call of `./dev`. It is displayed as a shell command.
 #[derive(Debug)]
 pub(super) struct Call {
-    /// The value of `IKA_SEEDS`.
-    pub seeds: Option<String>,
+    /// The variable that chooses the seeds, and its value.
+    pub seeds: Option<(&'static str, String)>,
     pub arguments: Vec<String>,
 }
 
 impl Step {
     /// Whether the step does something else each night.
     pub fn has_fresh_seeds(&self) -> bool {
-        matches!(self.work, Work::ClusterSeeds(_) | Work::ProfileSeeds(_) | Work::ServiceSeeds(_))
+        matches!(self.work, Work::ClusterSeeds(_) | Work::ProfileSeeds(_) | Work::ServiceSeeds(_) | Work::TestSeeds)
     }
 
     pub fn call(&self, night: Night, threads: usize) -> Call {
@@ -92,6 +98,11 @@ impl Step {
             Work::OtherTests => {
                 Call::new(&["test", "--long", "-E", &format!("not ({PROCESS_BINARIES} | ({GUEST_TESTS}))")])
             }
+            // The tests of the module `seeds` count the seeds that they get.
+            Work::TestSeeds => Call {
+                seeds: Some(("IKA_FRESH_SEEDS", format!("{}:{SECONDS_PER_TEST}", night.0))),
+                ..Call::new(&["test", "-E", &format!("not ({PROCESS_BINARIES} | test(/^seeds::/))")])
+            },
             Work::PlantedBugs => Call::new(&["sim", "--planted", &threads]),
             Work::ClusterSeeds(offset) => {
                 let seeds = format!("--seeds={}..{}", offset + seeds.start, offset + seeds.end);
@@ -99,7 +110,7 @@ impl Step {
                 Call::new(&["sim", &seeds, &threads, &format!("--state=target/simulator/nightly-{}.state", self.name)])
             }
             Work::ProfileSeeds(count) => Call {
-                seeds: Some(format!("{}..{}", seeds.start, seeds.start + count)),
+                seeds: Some(("IKA_SEEDS", format!("{}..{}", seeds.start, seeds.start + count))),
                 ..Call::new(&["test", "--long", "--package=ika-tests-machines", "--test=simulation"])
             },
             Work::ServiceSeeds(world) => Call::new(&["sim", "--world", world, &format!("--seeds={seeds:?}")]),
@@ -131,8 +142,8 @@ impl Call {
 
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(seeds) = &self.seeds {
-            write!(f, "IKA_SEEDS={seeds} ")?;
+        if let Some((variable, seeds)) = &self.seeds {
+            write!(f, "{variable}={seeds} ")?;
         }
         f.write_str("./dev")?;
         for argument in &self.arguments {

@@ -18,7 +18,7 @@ use crate::{
 const USUAL_ROWS: &str = "checker guards";
 
 #[test]
-fn every_service_keeps_the_rule_of_every_situation() -> Result<()> {
+fn every_service_keeps_the_rules_of_the_selected_situations() -> Result<()> {
     run_harness(is_long().then_some("general"))
 }
 
