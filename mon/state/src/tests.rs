@@ -23,6 +23,7 @@ mod random;
 mod releases;
 mod replies;
 mod rig;
+mod round_trips;
 mod shared_devices;
 mod snapshots;
 mod text;

@@ -246,10 +246,12 @@ pub(crate) fn parse_decimal(text: &str) -> Option<u32> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     // Ceph's manual writes ratios as `.95`.
     let whole = if text.starts_with('.') { "0" } else { whole };
-    let digits = |part: &str| !part.is_empty() && part.len() <= 9 && part.bytes().all(|byte| byte.is_ascii_digit());
-    if !digits(whole) || !digits(fraction) {
+    let digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+    if !digits(whole) || !digits(fraction) || whole.len() > 9 {
         return None;
     }
+    // JSON output has up to 17 digits. Nine are enough to find the value that was printed.
+    let fraction = &fraction[..fraction.len().min(9)];
     let whole: u64 = whole.parse().ok()?;
     let scale = 10u64.pow(u32::try_from(fraction.len()).ok()?);
     let fraction: u64 = fraction.parse().ok()?;

@@ -239,7 +239,10 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
 pub(super) fn import(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let keyring = input(arguments)?.ok_or_else(|| Error::invalid("missing input: give a keyring with -i FILE"))?;
     for (name, entry) in &keyring.entities {
-        put(view, draft, name, entry)?;
+        // Unlike Ceph, which refuses it: a keyring without capabilities, as `get-or-create` prints it, sets only the key.
+        let known = if entry.capabilities == Capabilities::default() { planned(view, draft, name)? } else { None };
+        let capabilities = known.map_or_else(|| entry.capabilities.clone(), |known| known.capabilities);
+        put(view, draft, name, &KeyringEntry { key: entry.key.clone(), capabilities })?;
     }
     Ok(answer_status(format!("imported keyring with {} entities", keyring.entities.len())))
 }
