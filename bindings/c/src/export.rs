@@ -11,6 +11,23 @@ use crate::{
     pointers::{Handle, Pointer},
 };
 
+/// Exports functions that only return `$result`.
+///
+/// The functions ignore their arguments. In the C calling convention the caller removes those, so none is declared.
+macro_rules! stubs {
+    ($list:ident, $output:ty, $result:expr; $($name:ident),*) => {
+        $(
+            #[unsafe(no_mangle)]
+            extern "C" fn $name() -> $output {
+                $result
+            }
+        )*
+
+        #[cfg(test)]
+        const $list: &[&str] = &[$(stringify!($name)),*];
+    };
+}
+
 /// Exports functions with the C calling convention. Each body evaluates to a `Result` of the declared return type.
 /// The declarations and doc comments are also the source of the header file.
 macro_rules! export {

@@ -195,6 +195,11 @@ typedef struct {
     char *group_name, *group_snap_name;
 } rbd_snap_group_namespace_t;
 
+typedef struct {
+    rbd_snap_namespace_type_t original_namespace_type;
+    char *original_name;
+} rbd_snap_trash_namespace_t;
+
 typedef enum {
     RBD_IMAGE_MIGRATION_STATE_UNKNOWN = -1,
     RBD_IMAGE_MIGRATION_STATE_ERROR,

@@ -80,3 +80,17 @@ export!(
         Err(Errno::UNSUPPORTED)
     }
 );
+
+// Their arguments have types that only these features use, so our header does not declare them.
+stubs! { UNDECLARED, c_int, -libc::EOPNOTSUPP;
+    ceph_close_snapdiff, ceph_mds_command2, ceph_mount_perms_set, ceph_open_snapdiff, ceph_readdir_snapdiff
+}
+
+#[test]
+fn the_manual_lists_every_undeclared_function() {
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/using/libcephfs.md");
+    let manual = std::fs::read_to_string(path).unwrap();
+    for name in UNDECLARED {
+        assert!(manual.contains(&format!("`{name}`")), "{name} is missing");
+    }
+}

@@ -45,6 +45,7 @@ pub(crate) const HEADER: Header = Header {
         ("ListedGroupSnapshot", "rbd_group_snap_info_t"),
         ("ConfigOption", "rbd_config_option_t"),
         ("MigrationStatus", "rbd_image_migration_status_t"),
+        ("TrashNamespace", "rbd_snap_trash_namespace_t"),
         ("GroupNamespace", "rbd_snap_group_namespace_t"),
         ("ImageWatcher", "rbd_image_watcher_t"),
     ],

@@ -43,6 +43,20 @@ impl Record for ListedSnapshot {
     }
 }
 
+/// `rbd_snap_trash_namespace_t`.
+#[repr(C)]
+#[derive(Clone, Copy, Default)]
+struct TrashNamespace {
+    kind: c_int,
+    name: Buffer,
+}
+
+impl Record for TrashNamespace {
+    fn strings(self) -> impl IntoIterator<Item = Buffer> {
+        [self.name]
+    }
+}
+
 /// `rbd_snap_group_namespace_t`.
 #[repr(C)]
 #[derive(Clone, Copy, Default)]
@@ -261,6 +275,17 @@ export!(
     /// Copies the last name of a removed snapshot.
     fn rbd_snap_get_trash_namespace(image: Rbd, id: u64, name: Buffer, size: usize) -> c_int {
         name.fill_text(size, name_in(SnapshotKind::Trash, image, id)?).map(|_| 0)
+    }
+
+    /// Describes a removed snapshot. Its original type is always that of a user's snapshot.
+    fn rbd_snap_get_trash_namespace2(image: Rbd, id: u64, original: Out<TrashNamespace>, size: usize) -> c_int {
+        let (original, name) = (sized(original, size)?.required()?, name_in(SnapshotKind::Trash, image, id)?);
+        original.store(TrashNamespace { kind: 0, name: Buffer::duplicate(&name) })
+    }
+
+    /// Frees the string of the result of `rbd_snap_get_trash_namespace2`.
+    fn rbd_snap_trash_namespace_cleanup(original: Out<TrashNamespace>, size: usize) -> c_int {
+        lists::free(sized(original, size)?, 1).map(|()| 0)
     }
 
     /// Names the group's snapshot that a snapshot is part of. Returns -ENOENT if the image has left that group.

@@ -3,21 +3,6 @@
 
 use std::ffi::c_int;
 
-/// The functions ignore their arguments. In the C calling convention the caller removes those, so none is declared.
-macro_rules! stubs {
-    ($list:ident, $output:ty, $result:expr; $($name:ident),*) => {
-        $(
-            #[unsafe(no_mangle)]
-            extern "C" fn $name() -> $output {
-                $result
-            }
-        )*
-
-        #[cfg(test)]
-        const $list: &[&str] = &[$(stringify!($name)),*];
-    };
-}
-
 stubs! { FAILING, c_int, -libc::EOPNOTSUPP;
     rbd_aio_mirror_image_create_snapshot, rbd_aio_mirror_image_demote, rbd_aio_mirror_image_get_global_status,
     rbd_aio_mirror_image_get_info, rbd_aio_mirror_image_get_mode, rbd_aio_mirror_image_get_status,
@@ -35,7 +20,8 @@ stubs! { FAILING, c_int, -libc::EOPNOTSUPP;
     rbd_mirror_peer_site_set_attributes, rbd_mirror_peer_site_set_client_name, rbd_mirror_peer_site_set_direction,
     rbd_mirror_peer_site_set_name, rbd_mirror_site_name_get, rbd_mirror_site_name_set, rbd_mirror_uuid_get,
     rbd_quiesce_unwatch, rbd_quiesce_watch, rbd_rebuild_object_map, rbd_snap_get_mirror_namespace,
-    rbd_snap_mirror_namespace_cleanup, rbd_snap_set_limit
+    rbd_snap_mirror_namespace_cleanup, rbd_snap_set_limit, rbd_clone4, rbd_group_get_id, rbd_group_snap_get_info,
+    rbd_group_snap_list2, rbd_mirror_remote_namespace_get, rbd_mirror_remote_namespace_set
 }
 
 // These release the results of the functions above, so there is never anything to do.
@@ -43,7 +29,8 @@ stubs! { CLEANUPS, (), ();
     rbd_mirror_image_get_info_cleanup, rbd_mirror_image_global_status_cleanup,
     rbd_mirror_image_global_status_list_cleanup, rbd_mirror_image_info_list_cleanup,
     rbd_mirror_image_instance_id_list_cleanup, rbd_mirror_image_status_list_cleanup, rbd_mirror_peer_list_cleanup,
-    rbd_mirror_peer_site_list_cleanup, rbd_quiesce_complete
+    rbd_mirror_peer_site_list_cleanup, rbd_quiesce_complete, rbd_group_snap_get_info_cleanup,
+    rbd_group_snap_list2_cleanup
 }
 
 #[test]
