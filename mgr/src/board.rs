@@ -138,8 +138,12 @@ impl Board {
         (to_json(&self.view().history), updates)
     }
 
-    pub fn set_standing(&self, standing: Standing) {
-        self.view().standing = Some(Arc::new(standing));
+    pub fn set_standing(&self, mut standing: Standing) {
+        let mut view = self.view();
+        if let Some(previous) = &view.standing {
+            standing.follow(previous);
+        }
+        view.standing = Some(Arc::new(standing));
     }
 
     pub fn set_buckets(&self, buckets: Vec<BucketRow>) {

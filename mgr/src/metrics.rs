@@ -91,10 +91,14 @@ fn health(text: &mut Exposition, figures: &Figures, standing: Option<&Standing>)
         };
         text.family("ceph_health_status", Kind::Gauge, "Cluster health: 0 is HEALTH_OK, 1 HEALTH_WARN, 2 HEALTH_ERR")
             .sample(&[], status);
-        let mut family = text.family("ceph_health_detail", Kind::Gauge, "Failing health checks by name; 0 when muted");
+        let mut family =
+            text.family("ceph_health_detail", Kind::Gauge, "Health checks by name; 0 when muted or cleared");
         for check in &standing.checks {
             let labels: [exposition::Label<'_>; 2] = [("name", &check.code), ("severity", &check.severity)];
             family.sample(&labels, u8::from(!check.muted));
+        }
+        for (code, severity) in &standing.cleared {
+            family.sample(&[("name", code), ("severity", severity)], 0);
         }
     }
     let slow: u64 = figures.digest.osds.iter().map(|osd| u64::from(osd.slow_ops)).sum();
@@ -420,6 +424,7 @@ mod tests {
             at: now,
             status: "HEALTH_WARN".to_owned(),
             checks: vec![check],
+            cleared: [("MON_DOWN".to_owned(), "HEALTH_WARN".to_owned())].into(),
             quorum: vec!["a".to_owned()],
             leader: Some("a".to_owned()),
             file_systems: None,
@@ -433,6 +438,7 @@ mod tests {
         let text = sample_text();
         for line in [
             "ceph_health_status 1",
+            "ceph_health_detail{name=\"MON_DOWN\",severity=\"HEALTH_WARN\"} 0",
             "ceph_health_detail{name=\"OSD_DOWN\",severity=\"HEALTH_WARN\"} 1",
             "ceph_mon_quorum_status{ceph_daemon=\"mon.a\"} 1",
             "ceph_mon_quorum_status{ceph_daemon=\"mon.b\"} 0",

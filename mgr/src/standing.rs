@@ -1,6 +1,6 @@
 //! What the monitors say of the cluster, as far as it is shown: health with its checks, and who agrees.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use client::{CommandReply, Error, Result};
 use protection::Summary;
@@ -40,6 +40,8 @@ pub(crate) struct Standing {
     pub status: String,
     /// What is wrong, by code.
     pub checks: Vec<HealthCheck>,
+    /// The last severity of each check that has cleared since this manager started, by code.
+    pub cleared: BTreeMap<String, String>,
     /// Names of the monitors that agree.
     pub quorum: Vec<String>,
     /// The one that orders.
@@ -63,6 +65,13 @@ impl Standing {
         now.since(self.at) < AGE_MAX
     }
 
+    /// Notes the checks that have cleared since `previous`, or before it.
+    pub(crate) fn follow(&mut self, previous: &Self) {
+        self.cleared = previous.cleared.clone();
+        self.cleared.extend(previous.checks.iter().map(|check| (check.code.clone(), check.severity.clone())));
+        self.cleared.retain(|code, _| self.checks.iter().all(|check| check.code != *code));
+    }
+
     /// The status to show at `now`. Monitors without a quorum cannot report that, so their silence is an error.
     pub(crate) fn shown_at(self: &Arc<Self>, now: Time) -> Arc<Self> {
         if self.is_recent(now) {
@@ -82,6 +91,7 @@ impl Standing {
             at: self.at,
             status,
             checks,
+            cleared: self.cleared.clone(),
             quorum: Vec::new(),
             leader: None,
             file_systems: None,
@@ -105,6 +115,7 @@ impl Standing {
             at,
             status: answer.health.status,
             checks: answer.health.checks.into_iter().map(check).collect(),
+            cleared: BTreeMap::new(),
             quorum: answer.quorum_names,
             leader: answer.quorum_leader_name,
             file_systems: None,
@@ -130,6 +141,11 @@ mod tests {
         let standing = Standing::of(Time::ZERO, &answer).unwrap();
         assert_eq!((standing.status.as_str(), standing.quorum.len()), ("HEALTH_WARN", 2));
         assert_eq!(standing.checks[0].detail, ["osd.1 (host=h) is down"]);
+        let (mut healthy, mut relapsed) = (Standing { checks: Vec::new(), ..standing.clone() }, standing.clone());
+        healthy.follow(&standing);
+        healthy.follow(&healthy.clone());
+        relapsed.follow(&healthy);
+        assert_eq!((healthy.cleared["OSD_DOWN"].as_str(), relapsed.cleared.len()), ("HEALTH_WARN", 0));
         let nonsense = CommandReply { status: String::new(), output: b"[]".to_vec().into() };
         assert!(Standing::of(Time::ZERO, &nonsense).unwrap_err().message.contains("invalid status reply"));
     }

@@ -45,6 +45,9 @@ async fn an_operator_sees_the_volumes_and_the_loss_of_their_mds() -> Result<()> 
     wait_until("health shows the loss", || Ok(site.json("health")?["checks"]["MDS_ALL_DOWN"].is_object())).await?;
     let why = String::from_utf8(site.command("why").output()?.stdout)?;
     ensure!(why.contains("home:/volumes/alice has no metadata server") && why.contains("ika mds run"), "{why}");
-    let lost = [r#"ika_fs_volume_active{fs="home",path="/"} 0"#, r#"ceph_health_detail{name="MDS_ALL_DOWN""#];
+    let lost = [
+        r#"ika_fs_volume_active{fs="home",path="/"} 0"#,
+        r#"ceph_health_detail{name="MDS_ALL_DOWN",severity="HEALTH_ERR"} 1"#,
+    ];
     metrics_with(site, &lost).await.map(drop)
 }
