@@ -5,7 +5,7 @@
 use std::{
     ffi::OsStr,
     fs,
-    io::{self, Read, Write},
+    io::{self, Write},
     path::Path,
     process::ExitCode,
 };
@@ -64,11 +64,11 @@ struct RealFiles;
 
 impl Files for RealFiles {
     fn read(&mut self, path: &str) -> Result<Vec<u8>, String> {
-        if path == "-" {
-            let mut content = Vec::new();
-            return io::stdin().read_to_end(&mut content).map(|_| content).map_err(|error| reason(&error));
+        // A missing file is reported in the words of Ceph's tools.
+        if path != "-" {
+            fs::metadata(path).map_err(|error| reason(&error))?;
         }
-        fs::read(path).map_err(|error| reason(&error))
+        client::read_input(Path::new(path)).map_err(|error| error.message)
     }
 
     fn read_text(&mut self, path: &str) -> Result<String, TextError> {
@@ -107,5 +107,10 @@ mod tests {
     fn reasons_are_in_the_words_of_the_system() {
         let error = fs::read("/nowhere/at/all").expect_err("it does not exist");
         assert_eq!(reason(&error), "(2) No such file or directory");
+    }
+
+    #[test]
+    fn an_endless_map_is_refused() {
+        assert_eq!(RealFiles.read("/dev/zero").unwrap_err(), "/dev/zero is too large: the limit is 16 MiB");
     }
 }

@@ -18,7 +18,7 @@ use serde_json::json;
 use super::{arguments::Scope, session::Session};
 use crate::{
     console::Console,
-    figures::{Side, table},
+    figures::{Side, listing},
 };
 
 /// Set for the process that `map` starts in order to serve the device in the background.
@@ -152,5 +152,5 @@ fn show(console: Console) -> Result<()> {
     }
     let titles = ["ID", "POOL", "NAMESPACE", "IMAGE", "SNAP", "DEVICE", "PID"].map(|title| (title, Side::Left));
     let object = |row: &Vec<String>| KEYS.into_iter().zip(row.clone()).collect::<serde_json::Value>();
-    console.show(|| table(&titles, rows.iter().cloned()), || rows.iter().map(object).collect())
+    console.show(|| listing(&titles, rows.iter().cloned()), || rows.iter().map(object).collect())
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::session::Session;
 use crate::{
-    figures::{Side::Left, table},
+    figures::{Side::Left, listing},
     progress::Unit,
 };
 
@@ -182,7 +182,7 @@ async fn snapshots(session: &Session, command: GroupSnapshotCommand) -> Result<(
             let state = |snapshot: &GroupSnapshot| if snapshot.complete { "ok" } else { "incomplete" };
             let rows = snapshots.iter().map(|it| vec![it.name.clone(), state(it).to_owned()]);
             let values = snapshots.iter().map(|it| json!({ "snapshot": it.name, "state": state(it) }));
-            session.console.show(|| table(&[("NAME", Left), ("STATUS", Left)], rows), || values.collect())
+            session.console.show(|| listing(&[("NAME", Left), ("STATUS", Left)], rows), || values.collect())
         }
     }
 }

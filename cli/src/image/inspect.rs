@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::session::{Session, timestamp};
 use crate::figures::{
     Side::{Left, Right},
-    bytes, table,
+    bytes, listing,
 };
 
 #[derive(Debug, Subcommand)]
@@ -86,7 +86,7 @@ pub(super) async fn run(session: &Session, command: InspectCommand) -> Result<()
                 .map(|it| json!({ "offset": it.offset, "length": it.length, "exists": it.exists.to_string() }));
             session
                 .console
-                .show(|| table(&[("Offset", Left), ("Length", Left), ("Type", Left)], rows), || values.collect())
+                .show(|| listing(&[("Offset", Left), ("Length", Left), ("Type", Left)], rows), || values.collect())
         }
         InspectCommand::Children { image, all } => {
             let mut children = open(&image).await?.children().await?;
@@ -169,7 +169,7 @@ async fn list_long(session: &Session, images: &Images) -> Result<()> {
     })
     .await?;
     let head = [("NAME", Left), ("SIZE", Right), ("PARENT", Left), ("FMT", Right), ("PROT", Left), ("LOCK", Left)];
-    session.console.show(|| table(&head, rows), || values.into())
+    session.console.show(|| listing(&head, rows), || values.into())
 }
 
 fn parent_json(parent: &ParentInfo) -> Value {
@@ -276,7 +276,7 @@ async fn disk_usage(session: &Session, named: Option<&str>, exact: bool) -> Resu
         value
     });
     session.console.show(
-        || table(&[("NAME", Left), ("PROVISIONED", Right), ("USED", Right)], rows.chain(total)),
+        || listing(&[("NAME", Left), ("PROVISIONED", Right), ("USED", Right)], rows.chain(total)),
         || {
             let images: Value = values.collect();
             json!({ "images": images, "total_provisioned_size": total_provisioned, "total_used_size": total_used })

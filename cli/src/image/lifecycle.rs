@@ -9,7 +9,7 @@ use super::{
     arguments::{Destination, Layout, parse_image_size},
     session::Session,
 };
-use crate::figures::{Side, table};
+use crate::figures::{Side, listing};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum LifecycleCommand {
@@ -178,7 +178,7 @@ async fn namespace(session: &Session, command: NamespaceCommand) -> Result<()> {
     match command {
         NamespaceCommand::Ls { .. } => {
             let names = images.namespace_list().await?;
-            let plain = || table(&[("NAME", Side::Left)], names.iter().map(|name| vec![name.clone()]));
+            let plain = || listing(&[("NAME", Side::Left)], names.iter().map(|name| vec![name.clone()]));
             session.console.show(plain, || names.iter().map(|name| json!({ "name": name })).collect())
         }
         _ if name.is_empty() => Err(Error::invalid(format!("invalid namespace `{pool}`: expected POOL/NAMESPACE"))),

@@ -5,7 +5,7 @@ use client::{Error, Result};
 use serde_json::json;
 
 use super::session::Session;
-use crate::figures::{Side::Left, table};
+use crate::figures::{Side::Left, listing};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum MetadataCommand {
@@ -53,7 +53,7 @@ pub(super) async fn run(session: &Session, command: MetadataCommand) -> Result<(
         MetadataCommand::List { image } => {
             let pairs = session.open_read_only(&session.image_spec(&image)?).await?.metadata_list().await?;
             let rows = pairs.iter().map(|(key, value)| vec![key.clone(), value.clone()]);
-            session.console.show(|| table(&[("Key", Left), ("Value", Left)], rows), || json!(pairs))
+            session.console.show(|| listing(&[("Key", Left), ("Value", Left)], rows), || json!(pairs))
         }
         MetadataCommand::Set { image, key, value } => {
             session.open(&session.image_spec(&image)?).await?.metadata_set(&key, &value).await

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::session::{Session, timestamp};
 use crate::figures::{
     Side::{Left, Right},
-    bytes, table,
+    bytes, listing,
 };
 
 #[derive(Debug, Subcommand)]
@@ -131,7 +131,7 @@ async fn list(session: &Session, image: &str, all: bool) -> Result<()> {
         }
         value
     });
-    session.console.show(|| table(&head, rows), || values.collect())
+    session.console.show(|| listing(&head, rows), || values.collect())
 }
 
 async fn purge(session: &Session, image: &str) -> Result<()> {

@@ -14,7 +14,7 @@ use time::{
 
 use super::session::{Session, timestamp};
 use crate::{
-    figures::{Side::Left, table},
+    figures::{Side::Left, listing},
     progress::Unit,
 };
 
@@ -134,7 +134,7 @@ fn list(session: &Session, entries: &[TrashEntry], long: bool, time: ClusterTime
     };
     let plain = || match long {
         false => entries.iter().map(|entry| format!("{} {}\n", entry.id, entry.name)).collect(),
-        true => table(
+        true => listing(
             &[("ID", Left), ("NAME", Left), ("SOURCE", Left), ("DELETED_AT", Left), ("STATUS", Left)],
             (entries.iter())
                 .map(|it| vec![it.id.clone(), it.name.clone(), "USER".into(), timestamp(it.deleted_ms), status(it)]),

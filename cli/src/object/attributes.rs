@@ -1,6 +1,6 @@
 //! xattrs and omap, with the words of Ceph's `rados`.
 
-use std::{collections::BTreeMap, io::Read, path::Path};
+use std::{collections::BTreeMap, path::Path};
 
 use base64::Engine as _;
 use bytes::Bytes;
@@ -102,7 +102,7 @@ fn key_and_word(mut words: Vec<String>, file: Option<&Path>) -> Result<(Vec<u8>,
 }
 
 fn key_in(file: &Path) -> Result<Vec<u8>> {
-    std::fs::read(file).map_err(|error| Error::invalid(format!("cannot read the key from {}: {error}", file.display())))
+    client::read_input(file).map_err(|error| Error::invalid(format!("cannot read the key: {}", error.message)))
 }
 
 /// The bytes and nothing else, into a file or to where they can be piped.
@@ -118,11 +118,7 @@ fn value_in(value: Option<String>) -> Result<Bytes> {
     if let Some(value) = value {
         return Ok(value.into());
     }
-    let mut bytes = Vec::new();
-    match std::io::stdin().lock().read_to_end(&mut bytes) {
-        Ok(_) => Ok(bytes.into()),
-        Err(error) => Err(Error::invalid(format!("cannot read standard input: {error}"))),
-    }
+    client::read_input(Path::new("-")).map(Bytes::from)
 }
 
 fn value_out(value: &Bytes, name: &str, console: Console) -> Result<()> {

@@ -38,6 +38,12 @@ pub fn table(head: &[(&str, Side)], rows: impl IntoIterator<Item = Vec<String>>)
     table.to_string().lines().map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
+/// A table that has no heading if it has no rows. Scripts test `rbd`'s lists for being empty.
+pub fn listing(head: &[(&str, Side)], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let mut rows = rows.into_iter().peekable();
+    if rows.peek().is_some() { table(head, rows) } else { String::new() }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -55,5 +61,11 @@ mod tests {
         let rows = [vec!["a".to_owned(), "1".to_owned()], vec!["long".to_owned(), "100".to_owned()]];
         let text = table(&[("NAME", Side::Left), ("SIZE", Side::Right)], rows);
         assert_eq!(text, "NAME  SIZE\na        1\nlong   100\n");
+    }
+
+    #[test]
+    fn an_empty_listing_has_no_heading() {
+        assert_eq!(listing(&[("NAME", Side::Left)], []), "");
+        assert_eq!(listing(&[("NAME", Side::Left)], [vec!["a".to_owned()]]), "NAME\na\n");
     }
 }
