@@ -157,11 +157,11 @@ fn read_small_file(path: &str) -> Result<Option<String>> {
     use std::io::{ErrorKind, Read};
 
     const BYTES_MAX: u64 = 1 << 20;
-    let mut text = String::new();
-    match std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_string(&mut text)) {
+    let mut bytes = Vec::new();
+    match std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(Error::invalid(format!("read {path}: {error}"))),
         Ok(length) if length as u64 > BYTES_MAX => Err(Error::invalid(format!("{path} exceeds {BYTES_MAX} bytes"))),
-        Ok(_) => Ok(Some(text)),
+        Ok(_) => types::decode_text(&bytes).map(Some).map_err(|error| error.context(path)),
     }
 }
