@@ -4,12 +4,12 @@ use std::{
     convert::Infallible,
     fs,
     num::NonZeroU32,
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
+use platform::storage::probe;
 use store::DiskStore;
 
 /// An empty file in the data directory of an OSD whose backing file grows.
@@ -18,11 +18,11 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Counts the growing stores that are on the file system of `data`, and whose data directories are beside it.
 pub(crate) fn count_sharers(data: &Path) -> NonZeroU32 {
-    let file_system = |directory: &Path| fs::metadata(directory.join(GROWING_MARK)).ok().map(|mark| mark.dev());
+    let file_system = |directory: &Path| probe(&directory.join(GROWING_MARK)).ok().map(|mark| mark.space);
     let parent = std::path::absolute(data).ok().and_then(|data| data.parent().map(Path::to_owned));
     let Some((own, parent)) = file_system(data).zip(parent) else { return NonZeroU32::MIN };
     let siblings = fs::read_dir(parent).into_iter().flatten().flatten();
-    let count = siblings.filter(|entry| file_system(&entry.path()) == Some(own)).count();
+    let count = siblings.filter(|entry| file_system(&entry.path()).as_ref() == Some(&own)).count();
     u32::try_from(count).ok().and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MIN)
 }
 

@@ -20,7 +20,7 @@ use super::{
     connection::{follow_monitors, follow_pending_keys},
     failover::hold_floating_address,
     inventory::{Verdicts, follow_smart_data},
-    planner::{Planner, Silences, assign_roles, raise_redundancy},
+    planner::{Planner, Silences, assign_roles},
     roles::synchronize,
     supervisor::{Restarts, supervise},
 };
@@ -158,12 +158,10 @@ impl Agent {
     async fn manage(&self, failover: &watch::Sender<FailoverStatus>, verdicts: &watch::Sender<Verdicts>) {
         let silences = Silences::default();
         let planner = Planner::new(self);
-        let raise = async |cluster: &Cluster| raise_redundancy(cluster).await.map(|()| None);
         tokio::select! {
             () = hold_floating_address(self, failover) => {}
             () = follow_smart_data(self, verdicts) => {}
             () = planner.repeat_while_leading("assign roles", async |cluster| assign_roles(cluster, &silences).await) => {}
-            () = planner.repeat_while_leading("raise the replica count", raise) => {}
         }
     }
 

@@ -1,4 +1,4 @@
-//! The duties of the agent next to the leading monitor: roles, monitors, device classes, replica counts and health.
+//! The duties of the agent next to the leading monitor: roles, monitors, device classes and health.
 //!
 //! Every step is idempotent, so two planners may overlap during an election. The planner acts as its monitor.
 
@@ -27,15 +27,10 @@ use crate::{
         placement::{Site, plan_roles},
         quorum::quorum_names,
         records::{Assignment, Host, Record, list_hosts},
-        redundancy::{FULL_SIZE, REDUCED_SIZE_KEY, configured_size, raise_by_one},
         summary::publish_summary,
     },
     daemons::keys::monitor_config,
-    directory::{
-        folder::Folder,
-        mode::{HostRole, HostState},
-        plan::service,
-    },
+    directory::{folder::Folder, mode::HostRole, plan::service},
     system::monitor_commands::{REPLY_TIMEOUT, command, connect, query},
 };
 
@@ -212,31 +207,6 @@ async fn set_device_classes(cluster: &Cluster, hosts: &[Host]) -> Result<()> {
         }
     }
     outcome
-}
-
-/// Adds a replica to the pools of a cluster that started with fewer than three OSDs, once there are enough OSDs.
-pub(crate) async fn raise_redundancy(cluster: &Cluster) -> Result<()> {
-    let Some(size) = cluster.key_value(REDUCED_SIZE_KEY).await? else { return Ok(()) };
-    let size: u32 = size.parse()?;
-    // A drain may lower the size before it has marked the host's OSDs out.
-    let map = cluster.refresh_map().await?;
-    let is_leaving = |host: &Host| {
-        host.request.state == HostState::Draining && map.osds.values().any(|osd| osd.host == host.name && osd.is_in())
-    };
-    if map.osds.len() > size as usize && list_hosts(cluster).await?.iter().any(is_leaving) {
-        return Ok(());
-    }
-    raise_by_one(cluster, size, &mut |line| tracing::info!("{line}")).await?;
-    // The map also shows a step after which an earlier planner was interrupted.
-    match configured_size(&*cluster.refresh_map().await?) {
-        Some(now) if now == size => Ok(()),
-        Some(now) if now == size + 1 && now < FULL_SIZE => {
-            Ok(cluster.set_key_value(REDUCED_SIZE_KEY, now.to_string()).await?)
-        }
-        // A drain has changed the default and the key together.
-        _ if cluster.key_value(REDUCED_SIZE_KEY).await? != Some(size.to_string()) => Ok(()),
-        _ => command(cluster, "config-key rm", &[("key", REDUCED_SIZE_KEY)]).await.map(drop),
-    }
 }
 
 #[cfg(test)]

@@ -7,11 +7,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use anyhow::Result;
 use client::{Cluster, PublishedMap};
-use protection::{Goal, Topology};
+use protection::{Goal, REDUCED_SIZE_KEY, Topology};
 use serde::Deserialize;
 use types::{OsdId, Release};
 
-use super::redundancy::{FULL_SIZE, REDUCED_SIZE_KEY, configured_size};
+use super::redundancy::{FULL_SIZE, configured_size};
 use crate::{
     daemons::launch::Progress,
     system::monitor_commands::{command, query},

@@ -2,11 +2,11 @@
 
 use std::{
     collections::BTreeMap,
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context, Result, bail};
+use platform::storage::probe;
 
 /// Bytes that must stay free beside the backing files, for metadata, logs and monitors.
 const SPARE_BYTES: u64 = 1 << 30;
@@ -37,8 +37,8 @@ pub fn total_free_bytes(directories: &[PathBuf]) -> Result<u64> {
     let mut free = BTreeMap::new();
     for directory in directories {
         let existing = existing_ancestor(directory)?;
-        let device = existing.metadata().with_context(|| format!("examine {}", existing.display()))?.dev();
-        free.insert(device, free_bytes(&existing)?);
+        let space = probe(&existing).with_context(|| format!("examine {}", existing.display()))?.space;
+        free.insert(space, free_bytes(&existing)?);
     }
     Ok(free.into_values().fold(0, u64::saturating_add))
 }

@@ -79,6 +79,11 @@ impl Copies {
         &self.osds
     }
 
+    /// How many of the copies lack no object.
+    pub fn complete_count(&self) -> usize {
+        self.osds.len().saturating_sub(self.incomplete)
+    }
+
     /// How many copies must fail before data may be lost. Zero if that can be the case already.
     fn fatal_count(&self) -> usize {
         (self.osds.len() + 1).saturating_sub(self.data_shards + self.incomplete + usize::from(self.is_damaged))

@@ -10,12 +10,14 @@
 
 mod conversion;
 mod copies;
+mod growth;
 mod summary;
 mod survival;
 mod topology;
 
 pub use conversion::{S3_DATA_POOL, Stage};
 pub use copies::Copies;
+pub use growth::{Growth, REDUCED_SIZE_KEY};
 pub use summary::{Goal, Summary, describe, describe_briefly};
 pub use survival::{Finding, PoolSurvival, Survival, Tally, Verdict, assess};
 pub use topology::{Disk, DiskUse, Level, Place, Service, Topology, disk_names};

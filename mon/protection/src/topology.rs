@@ -72,7 +72,7 @@ pub struct Topology {
     pub osds: BTreeMap<OsdId, Place>,
     /// The services.
     pub services: Vec<Service>,
-    /// The OSDs and monitors whose disks no host agent has reported.
+    /// The OSDs and monitors whose disks no host agent has identified.
     pub unknown_disks: BTreeSet<String>,
 }
 
@@ -103,6 +103,9 @@ pub struct DiskUse {
     pub daemons: BTreeSet<String>,
     /// Whether the host's monitor keeps a current backup on the disk.
     pub has_backup: bool,
+    /// Whether this is a file system whose disk the agent cannot find.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unidentified: bool,
 }
 
 /// The path of each daemon's disk. Disks that share a daemon count as one, named after the disk with most daemons.
@@ -127,7 +130,7 @@ mod tests {
         let disk = |path: &str, daemons: &[&str]| DiskUse {
             path: path.to_owned(),
             daemons: daemons.iter().map(|name| (*name).to_owned()).collect(),
-            has_backup: false,
+            ..DiskUse::default()
         };
         let disks = [
             disk("db", &["osd.0", "osd.1", "osd.4"]),

@@ -8,7 +8,7 @@ mod auth;
 mod autoscale;
 mod blocklist;
 mod cluster_network;
-mod config;
+pub(crate) mod config;
 mod config_key;
 pub(crate) mod crash;
 mod crush_classes;

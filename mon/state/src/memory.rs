@@ -26,8 +26,8 @@ use crate::{
     lineage::Lineage,
     releases::Releases,
     services::{
-        cluster_network::ClusterNetwork, drain::Drains, failure::Patience, failure_domain::PossibleSince,
-        flapping::Flapping, mds::Beacons, protection::Assessor, separation::KeptDown, slow::GoodSince,
+        cluster_network::ClusterNetwork, drain::Drains, failure::Patience, flapping::Flapping, mds::Beacons,
+        planner::Planner, protection::Assessor, separation::KeptDown, slow::GoodSince,
     },
     state::State,
 };
@@ -153,8 +153,8 @@ pub(crate) struct Memory {
     /// Since when slow OSDs were not called slow.
     pub good_since: GoodSince,
     pub drains: Drains,
-    /// Since when copies of a pool could be on different hosts.
-    pub wider_since: PossibleSince,
+    /// The timers of the planner, and its obstacle.
+    pub planner: Planner,
     pub assessor: Assessor,
     /// When health is looked at again.
     pub health_next: Option<Time>,

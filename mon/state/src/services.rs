@@ -19,6 +19,7 @@ pub(crate) mod managers;
 pub(crate) mod mds;
 pub(crate) mod out;
 pub(crate) mod placement_requests;
+pub(crate) mod planner;
 pub(crate) mod protection;
 pub(crate) mod quotas;
 pub(crate) mod resizing;

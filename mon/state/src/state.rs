@@ -62,6 +62,8 @@ pub(crate) mod reserved {
     pub(crate) const HEALTH_KEY: &str = "health/checks";
     /// OSDs that lead nobody because their device is slow, with the primary affinity that they had.
     pub(crate) const SLOW_KEY: &str = "health/slow-osds";
+    /// The weights that the planner has given to OSDs that lost capacity, as JSON. Written from release 6 on.
+    pub(crate) const SHRUNK_KEY: &str = "health/shrunken-osds";
     /// Reports of crashes; their names follow, which begin with the time.
     pub(crate) const CRASH_PREFIX: &str = "crash/";
     /// Mutes; the check's code follows.

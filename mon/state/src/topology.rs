@@ -92,7 +92,11 @@ impl<'m> Survey<'m> {
             let daemons: BTreeSet<String> = osds.iter().map(|osd| format!("osd.{osd}")).collect();
             let disks = uses.entry(host).or_default();
             if !disks.iter().any(|disk| disk.daemons.is_superset(&daemons)) {
-                disks.push(DiskUse { path: daemons.first().cloned().unwrap_or_default(), daemons, has_backup: false });
+                disks.push(DiskUse {
+                    path: daemons.first().cloned().unwrap_or_default(),
+                    daemons,
+                    ..DiskUse::default()
+                });
             }
         }
         let name_disks = |(host, disks): (String, Vec<DiskUse>)| {
@@ -254,6 +258,11 @@ pub(crate) fn survey(view: &View<'_>) -> Result<Hardware> {
     };
     let disks = count_domains(in_use().map(|(_, place)| place), Level::Disk);
     let has_shared_disk = in_use().count() > disks;
+
+    // Such a file system counts as a disk, and the verdict states that assumption.
+    let reported = survey.hosts.values().flat_map(|status| &status.disks);
+    let assumed = reported.filter(|disk| disk.is_unidentified).flat_map(|disk| &disk.daemons);
+    survey.unknown_disks.extend(assumed.filter(|name| name.starts_with("osd.") || name.starts_with("mon.")).cloned());
 
     let monitors = [
         Service { name: "current copy of the cluster's keys".to_owned(), places: keys, needed: 1, holds_data: true },

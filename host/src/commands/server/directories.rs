@@ -3,13 +3,12 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context, Result, bail, ensure};
 use nix::unistd::{AccessFlags, Uid, access};
-use platform::hangs::Operation;
+use platform::{hangs::Operation, storage::probe};
 use types::{ClusterId, OsdId, Uuid};
 
 use super::{ServerOptions, mounts::check_mounted};
@@ -216,8 +215,8 @@ impl Directories {
         osds.into_iter().try_for_each(|osd| link_directory(folder, osd))?;
         let mut file_systems = BTreeMap::new();
         for path in self.all() {
-            let device = fs::metadata(path).with_context(|| format!("inspect {}", path.display()))?.dev();
-            if let Some(other) = file_systems.insert(device, path) {
+            let space = probe(path).with_context(|| format!("inspect {}", path.display()))?.space;
+            if let Some(other) = file_systems.insert(space, path) {
                 launcher.say(&format!(
                     "warning: {} and {} are on one file system; they share its capacity and are not redundant",
                     other.display(),

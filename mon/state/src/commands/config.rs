@@ -333,7 +333,7 @@ fn masked_subject(map: &map::ClusterMap, target: &ConfigTarget) -> Option<Config
 }
 
 /// Makes the changes and remembers them.
-pub(super) fn change(
+pub(crate) fn change(
     view: &View<'_>,
     draft: &mut Draft,
     reset_to: Option<u64>,

@@ -71,7 +71,7 @@ fn copies(mapping: &Mapping) -> u64 {
 }
 
 /// The bytes in one replica or shard of a PG. The PGs of a pool have about the same size; the digest knows the sum.
-fn bytes_per_group(view: &View<'_>) -> BTreeMap<PoolId, u64> {
+pub(crate) fn bytes_per_group(view: &View<'_>) -> BTreeMap<PoolId, u64> {
     let pools = super::df::allocated_sums(view);
     let parts = |pool: &map::Pool| u64::from(pool.pg_num).max(1) * u64::from(pool.data_shards());
     let groups = |pool: &PoolId| view.map.map().pools.get(pool).map_or(1, |pool| parts(pool));

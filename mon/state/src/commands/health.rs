@@ -56,7 +56,7 @@ pub(crate) struct Check {
 }
 
 impl Check {
-    pub(super) fn new(code: &'static str, severity: Severity, summary: String, detail: Vec<String>) -> Self {
+    pub(crate) fn new(code: &'static str, severity: Severity, summary: String, detail: Vec<String>) -> Self {
         let count = u64::try_from(detail.len()).unwrap_or(u64::MAX);
         Self { code, severity, summary, count, detail: detail.into_iter().take(DETAIL_MAX).collect() }
     }
@@ -92,6 +92,7 @@ pub(crate) const CODES: &[&str] = &[
     "OBJECT_UNFOUND",
     "OSDMAP_FLAGS",
     "OSD_BACKFILLFULL",
+    "OSD_CAPACITY_LOST",
     "OSD_CLUSTER_NETWORK",
     "OSD_DOWN",
     "OSD_FLAGS",
@@ -156,6 +157,7 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         osdmap_flags(view),
         osd_flags(view),
         too_few_osds(view),
+        crate::services::planner::weights::check(view),
         osd_full(view, "OSD_FULL", Severity::Error),
         osd_full(view, "OSD_BACKFILLFULL", Severity::Warning),
         osd_full(view, "OSD_NEARFULL", Severity::Warning),
@@ -312,7 +314,10 @@ fn pool_low_redundancy(view: &View<'_>) -> Option<Check> {
     let has_osds = map.osds.values().filter(|osd| osd.is_in()).count() >= SAFE_SIZE as usize;
     let is_reduced = super::protection::is_default_size_reduced(view);
     let line = |(name, size): (&str, u32)| {
-        let advice = if has_osds && is_reduced && size == view.settings.pool_default_size() {
+        let is_planned = is_reduced && size == view.settings.pool_default_size();
+        let advice = if let Some(obstacle) = view.memory.planner.obstacle().filter(|_| is_planned) {
+            format!("ika adds no further replica, because {obstacle}")
+        } else if has_osds && is_planned {
             "ika adds copies automatically while the disks are up; `ika protection` shows the result".to_owned()
         } else if has_osds {
             format!(

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use map::{ConfigTarget, Pool};
 use protection::{
-    Copies, Goal, Level, PoolSurvival, Stage, Summary, Survival, Tally, Topology, Verdict, assess, describe,
-    describe_briefly,
+    Copies, Goal, Growth, Level, PoolSurvival, REDUCED_SIZE_KEY, Stage, Summary, Survival, Tally, Topology, Verdict,
+    assess, describe, describe_briefly,
 };
 use serde::Serialize;
 use types::{Error, Release, Result};
@@ -25,13 +25,12 @@ use crate::{
     services::{
         choose_tries,
         failure_domain::{self, rooms},
+        planner::replicas,
         protection::{Record, pool_shortfalls},
     },
     topology::{Hardware, MONITORS, hardware},
 };
 
-/// The size to which ika has lowered `osd_pool_default_size` in a cluster of managed hosts.
-const REDUCED_SIZE_KEY: &str = "host-planner/reduced_pool_size";
 /// The most hosts and daemons that the line `down` names.
 const DOWN_NAMED_MAX: usize = 5;
 
@@ -324,6 +323,19 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         lines.push("`ika protection` shows what is still missing".to_owned());
     }
     Ok(answer_status(lines.join("\n")))
+}
+
+pub(super) fn grow(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let size = arguments.small_integer_if("size").ok_or_else(|| Error::internal("`size` is declared as required"))?;
+    let growth = replicas::grow(view, draft, size - 1)?;
+    let status = match &growth {
+        Growth::Raised(_) => format!("raised the default size and its pools to {size} replicas"),
+        Growth::Overridden => format!("nothing changed: osd_pool_default_size is not {}", size - 1),
+        Growth::LacksOsds => format!("nothing changed: there are too few OSDs for {size} replicas"),
+        Growth::Blocked(obstacle) => format!("nothing changed: {obstacle}"),
+        _ => return Err(Error::exists("no current statistics show that the replicas are complete; try again later")),
+    };
+    reply(status, &growth)
 }
 
 /// Changes the pools, the default size and the planner's record together, so that the planner can raise them again.

@@ -207,7 +207,7 @@ fn check_pg(pg: PgId, osds: &[OsdId], devices: &[SharedDevice]) -> Result<()> {
 }
 
 /// Refuses the changes after the checkpoint if they let a PG have two copies on one device.
-pub(super) fn check_changes(view: &View<'_>, draft: &Draft, checkpoint: &Checkpoint) -> Result<()> {
+pub(crate) fn check_changes(view: &View<'_>, draft: &Draft, checkpoint: &Checkpoint) -> Result<()> {
     let changes = draft.changes_since(checkpoint);
     let changes_rules = changes.iter().any(|change| match change {
         Change::Crush(_) => true,

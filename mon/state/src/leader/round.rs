@@ -270,14 +270,13 @@ impl<'a> Round<'a> {
             memory.drains = drains;
             planned
         });
-        self.run_service("failure domain", |memory, draft| {
-            let mut since = std::mem::take(&mut memory.wider_since);
-            let view = View { now, asker, state, map, memory, settings };
-            let planned = failure_domain::plan_widening(now, &mut since, &view, draft);
-            memory.wider_since = since;
+        self.memory.assessor.follow(now, map);
+        self.run_service("planner", |memory, draft| {
+            let mut planner = std::mem::take(&mut memory.planner);
+            let planned = planner.plan(&View { now, asker, state, map, memory, settings }, draft);
+            memory.planner = planner;
             planned
         });
-        self.memory.assessor.follow(now, map);
         self.run_service("protection", |memory, draft| {
             let mut assessor = std::mem::take(&mut memory.assessor);
             let view = View { now, asker, state, map, memory, settings };

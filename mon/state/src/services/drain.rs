@@ -104,7 +104,7 @@ pub(crate) fn plan_drain(drains: &mut Drains, view: &View<'_>, draft: &mut Draft
     Ok(())
 }
 
-fn has_flag(map: &ClusterMap, osd: OsdId, flag: ClusterFlags) -> bool {
+pub(super) fn has_flag(map: &ClusterMap, osd: OsdId, flag: ClusterFlags) -> bool {
     map.flags.contains(flag) || map.osds.get(&osd).is_some_and(|state| state.flags.contains(flag))
 }
 

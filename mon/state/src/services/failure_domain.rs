@@ -47,7 +47,7 @@ impl Domain {
     }
 
     /// The rule that it stands for. That of hosts is the first one of every cluster, by Ceph's name.
-    fn rule_name(self) -> &'static str {
+    pub fn rule_name(self) -> &'static str {
         match self {
             Self::Osd => "replicated_osd",
             Self::Host => "replicated_rule",

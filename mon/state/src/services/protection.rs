@@ -148,6 +148,16 @@ impl Assessor {
         Some(&self.assessment.as_ref().filter(|_| is_current && view.fresh_digest().is_some())?.pools)
     }
 
+    /// Whether current statistics show that no PG of the pool lacks a replica or an object.
+    pub fn has_all_copies(&self, view: &View<'_>, pool: &Pool) -> bool {
+        let is_current = self.placed_since(view.map).is_some() && view.fresh_digest().is_some();
+        self.assessment.as_deref().filter(|_| is_current).is_some_and(|Assessment { unhealthy, .. }| {
+            let mut own = unhealthy.pgs.iter().filter(|(pg, _)| pg.pool == pool.id).map(|(_, copies)| copies.as_ref());
+            unhealthy.is_complete
+                && own.all(|pg| pg.is_some_and(|copies| copies.complete_count() >= pool.size as usize))
+        })
+    }
+
     /// Notes each published map.
     pub fn follow(&mut self, now: Time, map: &Arc<PublishedMap>) {
         let since = self.placed_since(map);

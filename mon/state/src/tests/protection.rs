@@ -1,5 +1,7 @@
 //! What `status`, `protection`, health and `ok-to-stop` say about managed hosts, from one directory to three hosts.
 
+mod planner;
+
 use std::{sync::Arc, time::Duration};
 
 use map::{ClusterMap, PublishedMap};
@@ -24,13 +26,15 @@ struct Fleet {
     unclean: Vec<PgStatistics>,
     /// The pool that has the data.
     filled: PoolId,
+    /// Whether the OSDs report their part of the data as used.
+    reports_use: bool,
 }
 
 impl Fleet {
     fn new(monitors: &[u64]) -> Self {
         let mut rig = Rig::with(founding(monitors, monitors));
         rig.hear(Event::Quorum(quorum(monitors)));
-        Self { rig, capacities: Vec::new(), unclean: Vec::new(), filled: PoolId(1) }
+        Self { rig, capacities: Vec::new(), unclean: Vec::new(), filled: PoolId(1), reports_use: false }
     }
 
     /// A server with one pool. Each of its disks has this many directories.
@@ -124,10 +128,15 @@ impl Fleet {
     /// One second, with the beacons of the OSDs that are up and a digest of 2 GiB of data.
     fn tick(&mut self) {
         self.rig.wait(Duration::from_secs(1));
+        self.send_beacons();
+    }
+
+    fn send_beacons(&mut self) {
         for (osd, total_bytes) in (0..).map(OsdId).zip(self.capacities.clone()) {
             if self.rig.map().osds[&osd].up {
                 let epoch = self.rig.map().epoch;
-                let usage = StoreUsage { total_bytes, ..StoreUsage::default() };
+                let used_bytes = if self.reports_use { self.held(osd).min(total_bytes) } else { 0 };
+                let usage = StoreUsage { total_bytes, used_bytes, ..StoreUsage::default() };
                 let beacon = ControlRequest::Beacon { osd, nonce: BootNonce(1), epoch, lowest_needed: epoch, usage };
                 self.rig.ask(EntityName::osd(osd), beacon);
             }

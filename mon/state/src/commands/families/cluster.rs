@@ -68,6 +68,14 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         protection::set,
     ),
     change(
+        "protection grow",
+        &[need("size", Integer { min: 2, max: 3 })],
+        write("osd"),
+        DryRun::Placement,
+        "Add one replica to the default size and its pools, if the OSDs can hold it; `ika up` runs this",
+        protection::grow,
+    ),
+    change(
         "protection shrink",
         &[need("size", Integer { min: 1, max: 2 })],
         write("osd"),

@@ -259,6 +259,14 @@ const EXPLANATIONS: &[Explanation] = &[
         guide: "docs/operating/full-cluster.md#freeing-space",
     },
     Explanation {
+        code: "OSD_CAPACITY_LOST",
+        cause: "Other files have filled the file system of an OSD, and ika has lowered the OSD's weight.",
+        effect: "the other OSDs take their data, and fill sooner",
+        remedy: "Free space on that file system; the weight then returns. Or retire the disk.",
+        next: "ika osd df",
+        guide: "docs/operating/full-cluster.md#a-disk-that-another-program-fills",
+    },
+    Explanation {
         code: "OSD_CLUSTER_NETWORK",
         cause: "An OSD has no address in `cluster_network`, or cannot reach its peers there. This is normal just after \
                 a start.",

@@ -1,0 +1,167 @@
+//! The planner's replica counts and weights, on the 2 GiB of data that a fleet reports.
+
+use tests_kit::{count, for_each_seed};
+use types::SeededRandom;
+
+use super::*;
+
+impl Fleet {
+    /// The bytes that the map puts on an OSD.
+    pub(super) fn held(&self, osd: OsdId) -> u64 {
+        let map = self.rig.states[0].map().unwrap();
+        let pgs = map.pgs().filter(|pg| map.place(*pg).up_osds().any(|other| other == osd)).count();
+        pgs as u64 * 2 * GIB / u64::from(map.pools[&PoolId(1)].pg_num)
+    }
+
+    fn after_two_steps(&mut self) -> String {
+        (0..3).for_each(|_| self.settle());
+        self.layout("p")
+    }
+
+    fn eighths(&mut self, osd: u32) -> u32 {
+        self.after_two_steps();
+        self.rig.map().osds[&OsdId(osd)].weight.0 >> 13
+    }
+
+    fn set_key(&mut self, key: &str, value: &Value) {
+        let mut request = self.rig.command_request(&format!("config-key set {key}"));
+        request.input = value.to_string().into();
+        assert!(matches!(self.rig.ask(admin(), ControlRequest::Command(request)), ControlReply::Answer(_)));
+    }
+}
+
+#[test]
+fn the_third_replica_waits_until_the_second_is_complete() {
+    let mut fleet = Fleet::server(&[1], &[1]);
+    fleet.add_host("b", &[1, 1], 100 * GIB);
+    fleet.report(PgStateFlags::DEGRADED, &[0], 10);
+    assert_eq!(fleet.after_two_steps(), "2 1 replicated_rule");
+    assert!(fleet.refusal("protection grow 3").contains("try again later"));
+    fleet.unclean.clear();
+    assert_eq!(fleet.after_two_steps(), "3 2 replicated_osd");
+    assert!(!fleet.rig.states[0].keys().contains_key(protection::REDUCED_SIZE_KEY));
+    assert_eq!(fleet.json("protection grow 3"), json!({ "outcome": "overridden" }));
+}
+
+#[test]
+fn a_further_replica_does_not_undo_the_goal_host() {
+    let mut fleet = Fleet::server(&[1], &[1]);
+    fleet.run("protection set host");
+    fleet.add_host("b", &[1, 1], 100 * GIB);
+    assert_eq!(fleet.after_two_steps(), "2 1 replicated_rule");
+    fleet.assert_detail("POOL_LOW_REDUNDANCY", "needs another host");
+    fleet.add_host("c", &[1], 100 * GIB);
+    assert_eq!(fleet.after_two_steps(), "3 2 replicated_rule");
+}
+
+#[test]
+fn a_small_disk_gets_no_replica_that_would_stop_writes() {
+    for (bytes, remedy, size) in [(2 * GIB, "or delete data", "1"), (3 * GIB, "accept the little room", "2")] {
+        let mut fleet = Fleet::server(&[1], &[1]);
+        fleet.add_host("b", &[1], bytes);
+        assert_eq!(fleet.after_two_steps(), "1 1 replicated_rule");
+        fleet.assert_detail("POOL_LOW_REDUNDANCY", remedy);
+        fleet.run("protection set disk");
+        assert!(fleet.after_two_steps().starts_with(size));
+    }
+}
+
+#[test]
+fn a_draining_host_gets_no_replica() {
+    let mut fleet = Fleet::server(&[1], &[1]);
+    fleet.add_host("b", &[1], 100 * GIB);
+    fleet.set_key("host/b/request", &json!({ "state": "draining" }));
+    assert_eq!(fleet.after_two_steps(), "1 1 replicated_rule");
+    fleet.set_key("host/b/request", &json!({ "state": "active" }));
+    assert_eq!(fleet.after_two_steps(), "2 1 replicated_rule");
+}
+
+fn with_a_filled_disk(disks: &[u32]) -> Fleet {
+    let mut fleet = Fleet { reports_use: true, ..Fleet::server(&[1], disks) };
+    fleet.capacities[1] = fleet.held(OsdId(1));
+    fleet
+}
+
+#[test]
+fn a_disk_that_another_program_fills_loses_its_weight_until_it_has_room() {
+    let mut fleet = with_a_filled_disk(&[1; 4]);
+    assert_eq!(fleet.eighths(1), 0);
+    assert_eq!(fleet.rig.states[0].keys()["health/shrunken-osds"], r#"{"1":0}"#);
+    fleet.assert_detail("OSD_CAPACITY_LOST", "osd.1 has 0/8");
+    fleet.rig.elect();
+    for (capacity, eighths) in [(10, 0), (50, 4), (60, 4), (100, 8)] {
+        fleet.capacities[1] = capacity * GIB;
+        assert_eq!(fleet.eighths(1), eighths, "{capacity} GiB");
+    }
+    assert!(!fleet.warnings().contains(&"OSD_CAPACITY_LOST".to_owned()));
+}
+
+#[test]
+fn a_filled_disk_keeps_a_weight_that_is_needed_or_the_operators() {
+    assert_eq!(with_a_filled_disk(&[1; 3]).eighths(1), 8, "the third replica has no other disk");
+    for (command, eighths) in [("osd reweight 1 0.99", 7), ("osd set noout", 8)] {
+        let mut fleet = with_a_filled_disk(&[1; 4]);
+        fleet.run(command);
+        assert_eq!(fleet.eighths(1), eighths);
+    }
+    let mut fleet = with_a_filled_disk(&[1; 4]);
+    assert_eq!(fleet.eighths(1), 0);
+    fleet.run("osd out 1");
+    fleet.capacities[1] = 100 * GIB;
+    assert_eq!(fleet.eighths(1), 0);
+}
+
+#[test]
+fn the_verdict_states_that_an_unidentified_file_system_is_taken_for_a_disk() {
+    let mut fleet = Fleet::server(&[1], &[1, 1]);
+    fleet.settle();
+    let certain = fleet.survives();
+    let mut status: Value = serde_json::from_slice(&fleet.rig.states[0].keys()["host/a/status"]).unwrap();
+    status["disks"][1]["is_unidentified"] = json!(true);
+    fleet.set_key("host/a/status", &status);
+    assert_eq!(fleet.survives(), format!("{certain}; this assumes that no daemons share a disk"));
+}
+
+#[test]
+fn no_goal_is_undone_every_move_fits_and_the_map_settles() {
+    for_each_seed(0..count(25, 2000), |seed| {
+        let mut random = SeededRandom::new(seed);
+        let mut fleet = Fleet { reports_use: true, ..Fleet::server(&[1], &[1]) };
+        fleet.run("osd pool set p pg_autoscale_mode off");
+        for step in 0..14 {
+            let mut pick = |count: usize| usize::try_from(random.below(count as u64)).unwrap();
+            let (osd, bytes) = (pick(fleet.capacities.len()), [GIB, 3 * GIB, 50 * GIB, 100 * GIB][pick(4)]);
+            match pick(7) {
+                0 | 1 => fleet.add_host(&format!("h{step}"), &[1, 1][pick(2)..], bytes),
+                2 => _ = fleet.rig.command(&format!("protection set {}", ["host", "host", "disk", "none"][pick(4)])),
+                3 => _ = ["protection shrink 2", &format!("osd out {osd}")].map(|line| fleet.rig.command(line)),
+                4 => fleet.rig.elect(),
+                _ => fleet.capacities[osd] = bytes,
+            }
+            (0..pick(20)).for_each(|_| tick_and_check(&mut fleet));
+        }
+        (0..120).for_each(|_| tick_and_check(&mut fleet));
+        let epoch = fleet.rig.map().epoch;
+        fleet.after_two_steps();
+        assert_eq!(fleet.rig.map().epoch, epoch, "the map does not settle");
+    });
+}
+
+/// Lets the planner act on the present capacities, and checks what it has changed.
+fn tick_and_check(fleet: &mut Fleet) {
+    let held = |fleet: &Fleet| fleet.rig.map().osds.keys().map(|osd| fleet.held(*osd)).collect::<Vec<_>>();
+    let is_spread = |fleet: &Fleet| fleet.rig.map().pools.values().all(|pool| pool.size > 1 && pool.crush_rule == 0);
+    let plan = |fleet: &Fleet| {
+        let map = fleet.rig.map();
+        (map.pools[&PoolId(1)].size, map.osds.values().map(|osd| osd.weight).collect::<Vec<_>>())
+    };
+    fleet.send_beacons();
+    let (before, was_spread, planned) = (held(fleet), is_spread(fleet), plan(fleet));
+    fleet.tick();
+    assert!(!was_spread || is_spread(fleet) || fleet.json("protection")["goal"] != "host", "the goal is undone");
+    if plan(fleet) != planned {
+        for ((before, after), capacity) in before.iter().zip(held(fleet)).zip(&fleet.capacities) {
+            assert!(after <= *before || after * 100 <= capacity * 85, "{after} bytes go to a disk of {capacity}");
+        }
+    }
+}
