@@ -3,7 +3,7 @@
 mod scripted;
 
 use tests_kit::{count, for_each_seed_in_parallel};
-use tests_machines::{DirectReads, ERASURE_SEEDS_FROM, Fault, Profile, Report, Scenario, run, run_silently};
+use tests_machines::{Crossing, DirectReads, ERASURE_SEEDS_FROM, Fault, Profile, Report, Scenario, run, run_silently};
 use types::Seed;
 
 fn must_hold(seed: Seed, profile: &Profile) {
@@ -116,4 +116,18 @@ fn slow_disks_busy_cpus_and_lossy_links_under_load_cause_no_false_alarm() {
 fn maps_that_wait_for_placement_jobs_lose_nothing() {
     let profile = Profile::named("placement-jobs").expect("there is such a profile");
     for_each_seed_in_parallel(0..count(6, 300), |seed| must_hold(seed, profile));
+}
+
+#[test]
+fn outages_older_disks_and_rot_during_recovery_lose_nothing_and_cross_every_limit() {
+    let sum = std::sync::Mutex::new(Report::default());
+    for_each_seed_in_parallel(0..count(8, 300), |seed| {
+        for name in ["outages", "older-disks", "rot-and-crashes"] {
+            let profile = Profile::named(name).expect("there is such a profile");
+            let report = run(seed, profile).unwrap_or_else(|failure| panic!("{failure}"));
+            sum.lock().unwrap().add(&report);
+        }
+    });
+    let crossings = sum.into_inner().unwrap().crossings;
+    assert_eq!(Vec::from_iter(crossings.into_keys()), Crossing::ALL, "these seeds do not cross every limit");
 }

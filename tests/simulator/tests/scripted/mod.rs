@@ -3,8 +3,10 @@
 mod copy_from;
 mod damage;
 mod direct_reads;
+mod directed;
 mod fencing;
 mod gray;
+mod map_gap;
 mod monitor;
 mod older_monitor;
 mod older_osd;
@@ -13,6 +15,7 @@ mod recovery;
 mod recovery_space;
 mod regressions;
 mod scrub_order;
+mod scrub_schedule;
 mod single;
 mod snapshots;
 mod space;

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use tests_machines::Script;
-use types::OsdId;
+use types::{ErrorKind, OsdId};
 use wire::PgStateFlags;
+
+use super::peering::query;
 
 /// Restores the OSD at this position of the acting set. `meanwhile` runs between the copy and the last writes, and
 /// gets another acting OSD.
@@ -82,4 +84,113 @@ fn a_lone_osd_records_that_it_has_passed_an_interval_of_lost_osds() {
     script.wait_for(PgStateFlags::PEERED);
     script.pass(Duration::from_secs(3));
     assert!(script.stored_info(acting[0]).expect("the OSD has a replica").last_epoch_started > missed);
+}
+
+/// No commit floor covers the write, because the power fails as it is acknowledged.
+#[test]
+fn the_last_write_survives_a_restored_mirror_that_starts_first() {
+    for position in 0..2 {
+        let mut script = Script::replicated(2);
+        let (restored, intact) = (script.acting()[position], script.acting()[1 - position]);
+        script.write("object", "old");
+        let copy = script.copy_osd(restored);
+        script.write("object", "new");
+        script.kill_all();
+        let newest = script.stored_info(intact).unwrap();
+        assert!(newest.commit_floor < Some(newest.last_update));
+        script.restore_osd(restored, &copy);
+        script.restart(restored);
+        script.pass(Duration::from_secs(120));
+        assert_eq!(script.state().to_string(), "active+undersized+degraded");
+        script.restart(intact);
+        script.wait_until_healed();
+        assert_eq!(script.read("object"), Ok("new".into()));
+    }
+}
+
+#[test]
+fn acknowledged_writes_survive_restored_shards_that_activate_first() {
+    for (parity_shards, restored) in [(1, 0..1), (1, 2..3), (2, 0..2), (2, 2..4)] {
+        let mut script = Script::erasure(2, parity_shards);
+        let acting = script.acting();
+        script.write("object", "old");
+        let copies: Vec<_> = acting[restored].iter().map(|osd| (*osd, script.copy_osd(*osd))).collect();
+        script.write("object", "new");
+        script.pass(Duration::from_secs(3));
+        script.kill_all();
+        script.forget_writes();
+        copies.iter().for_each(|(osd, copy)| script.restore_osd(*osd, copy));
+        for osd in copies.iter().map(|(osd, _)| osd).chain(&acting) {
+            script.restart(*osd);
+            script.pass(Duration::from_secs(10));
+        }
+        script.wait_until_healed();
+        assert_eq!(script.read("object"), Ok("new".into()));
+    }
+}
+
+/// Lets each side of a mirror accept this many writes that the other lacks. Returns the restored OSD, which runs, and
+/// the intact one. Each has written an object with its own name.
+fn fork(position: usize, writes: (usize, usize)) -> (Script, OsdId, OsdId) {
+    let mut script = Script::replicated(2);
+    let (restored, intact) = (script.acting()[position], script.acting()[1 - position]);
+    script.write("old", "old");
+    let copy = script.copy_osd(restored);
+    (0..writes.0).for_each(|_| script.write(&format!("osd.{intact}"), "data"));
+    script.pass(Duration::from_secs(3));
+    script.kill_all();
+    script.forget_writes();
+    script.restore_osd(restored, &copy);
+    script.restart(restored);
+    (0..writes.1).for_each(|_| script.write(&format!("osd.{restored}"), "data"));
+    script.pass(Duration::from_secs(3));
+    script.forget_writes();
+    (script, restored, intact)
+}
+
+fn assert_diverged(script: &mut Script, intact: OsdId) {
+    let before = script.stored_info(intact).expect("the OSD has a replica").last_update;
+    script.restart(intact);
+    script.wait_for(PgStateFlags::DIVERGED);
+    script.pass(Duration::from_secs(15));
+    assert_eq!(script.stored_info(intact).expect("the OSD has a replica").last_update, before);
+    assert!(script.output("health").contains("PG_DIVERGED"));
+    assert_eq!(query(script)["diverged_osds"], serde_json::json!([intact]));
+}
+
+#[test]
+fn diverged_mirrors_keep_their_writes_until_the_operator_gives_one_up() {
+    // The log keeps fewer than 40 entries.
+    for writes in [(1, 1), (40, 1), (1, 40), (40, 40)] {
+        for (position, keeps_intact) in [(0, true), (0, false), (1, true), (1, false)] {
+            let (mut script, restored, intact) = fork(position, writes);
+            assert_diverged(&mut script, intact);
+            assert!(!script.state().contains(PgStateFlags::ACTIVE));
+
+            let (kept, lost) = if keeps_intact { (intact, restored) } else { (restored, intact) };
+            script.kill(lost);
+            script.mark_lost(lost);
+            script.wait_for(PgStateFlags::ACTIVE);
+            script.restart(lost);
+            script.wait_until_healed();
+            let reads = ["old".to_owned(), format!("osd.{kept}"), format!("osd.{lost}")].map(|name| script.read(&name));
+            assert_eq!(reads, [Ok("old".into()), Ok("data".into()), Err(ErrorKind::NotFound)]);
+        }
+    }
+}
+
+#[test]
+fn a_diverged_stray_is_removed_only_after_it_is_given_up() {
+    let (mut script, _, intact) = fork(0, (1, 1));
+    script.command(&format!("osd out {intact}"));
+    script.map().osds.keys().filter(|osd| **osd != intact).for_each(|osd| script.restart(*osd));
+    script.wait_until_healed();
+    assert_diverged(&mut script, intact);
+    assert_eq!(script.read("old"), Ok("old".into()));
+
+    script.kill(intact);
+    script.mark_lost(intact);
+    script.restart(intact);
+    script.wait_until(|script| script.stored_info(intact).is_none());
+    script.wait_until_healed();
 }

@@ -14,6 +14,12 @@ pub fn pair() -> (Script, OsdId, OsdId) {
     (script, acting[0], acting[1])
 }
 
+/// The output of `pg query`.
+pub fn query(script: &Script) -> serde_json::Value {
+    let output = script.primary().expect("the PG has a primary").query().expect("the query succeeds");
+    serde_json::from_slice(&output).expect("the output is JSON")
+}
+
 /// The primary dies before it learns that the replica was activated.
 #[test]
 fn an_activated_replica_serves_without_the_members_of_earlier_intervals() {
