@@ -57,8 +57,17 @@ pub(super) fn overdue(view: &View<'_>) -> Option<Check> {
     Some(Check::new("JOB_OVERDUE", Severity::Warning, summary, detail))
 }
 
+/// The warning of a check that cannot be computed.
+fn unreadable(code: &'static str, key: &str, error: &serde_json::Error) -> Check {
+    let detail = format!("{error}; correct it, or run `ika config-key rm {key}`").replace(char::is_control, " ");
+    Check::new(code, Severity::Warning, format!("the config-key {key} is invalid"), vec![detail])
+}
+
 pub(super) fn backup_missing(view: &View<'_>) -> Option<Check> {
-    let Findings { count, first } = serde_json::from_slice(view.state.keys().get(MISSING_KEY)?).ok()?;
+    let Findings { count, first } = match serde_json::from_slice(view.state.keys().get(MISSING_KEY)?) {
+        Ok(findings) => findings,
+        Err(error) => return Some(unreadable("BACKUP_MISSING", MISSING_KEY, &error)),
+    };
     let summary = match count {
         1 => "1 source is in no backup schedule".to_owned(),
         count => format!("{count} sources are in no backup schedule"),
@@ -68,7 +77,10 @@ pub(super) fn backup_missing(view: &View<'_>) -> Option<Check> {
 }
 
 pub(super) fn restore_pending(view: &View<'_>) -> Option<Check> {
-    let Restore { stage, problems } = serde_json::from_slice(view.state.keys().get(RESTORE_KEY)?).ok()?;
+    let Restore { stage, problems } = match serde_json::from_slice(view.state.keys().get(RESTORE_KEY)?) {
+        Ok(restore) => restore,
+        Err(error) => return Some(unreadable("RESTORE_PENDING", RESTORE_KEY, &error)),
+    };
     let state = match stage.as_str() {
         "restoring" => "a restore of all sources is unfinished; if it has stopped, repeat its command",
         "paused" => "jobs, lifecycle rules, notifications and access logs are paused until `ika backup resume`",

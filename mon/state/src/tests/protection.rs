@@ -713,3 +713,12 @@ fn the_primary_of_a_recovering_pg_may_lack_objects_too() {
     fleet.settle();
     assert_eq!([0, 1].map(|osd| fleet.json(&format!("osd ok-to-stop {osd}"))["ok_to_stop"].take()), [false, false]);
 }
+
+#[test]
+fn a_backup_record_that_cannot_be_read_is_a_warning() {
+    let mut fleet = Fleet::server(&[1], &[1]);
+    for (key, code) in [("backup/missing", "BACKUP_MISSING"), ("backup/restore", "RESTORE_PENDING")] {
+        fleet.run(&format!("config-key set {key} nonsense"));
+        fleet.assert_detail(code, "is invalid");
+    }
+}
