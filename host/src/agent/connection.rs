@@ -1,8 +1,8 @@
 //! The agent's connection to the monitors, which all duties and the tasks of other crates in its process share.
 
-use std::{path::Path, time::Duration};
+use std::{net::TcpListener, path::Path, time::Duration};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use client::{Cluster, Config, ErrorKind};
 use replies::auth::PendingKey;
 use serde::Deserialize;
@@ -113,6 +113,7 @@ pub(super) async fn follow_monitors(agent: &Agent) {
             let (connection, before) = match last.take() {
                 Some(last) => last,
                 None if has_identity(&Folder::snapshot(agent.directory())?) => {
+                    check_own_address(&Folder::snapshot(agent.directory())?)?;
                     (AgentConnection::open(agent.directory()).await?, MonitorState::default())
                 }
                 None => return Ok(None),
@@ -134,6 +135,14 @@ pub(super) async fn follow_monitors(agent: &Agent) {
             duty.repeat_within(REPLY_TIMEOUT);
         }
     }
+}
+
+/// A clone has the keys of its original, but not its address. Its reports would replace those of the original.
+pub(super) fn check_own_address(folder: &Folder) -> Result<()> {
+    let (host, address) = (folder.host_name(), folder.topology().listen);
+    TcpListener::bind((address, 0)).map(drop).with_context(|| {
+        format!("this machine lacks {address}, the address of host {host}; see `ika host set-address --help`")
+    })
 }
 
 /// A host that joined with the shared key could connect only under the name of one of its OSDs.

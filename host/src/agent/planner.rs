@@ -18,6 +18,7 @@ use types::{Release, Time};
 use super::{
     changes::FALLBACK_INTERVAL,
     client_daemons::publish_key,
+    connection::check_own_address,
     duties::{Agent, SYNC_INTERVAL},
     roles::SERVING_REPORT_INTERVAL,
 };
@@ -100,7 +101,10 @@ impl<'p> Planner<'p> {
         let known = self.connection().clone();
         let cluster = match known {
             Some(cluster) => cluster,
-            None => connect(&monitor_config(&folder, monitor), REPLY_TIMEOUT).await?,
+            None => {
+                check_own_address(&folder)?;
+                connect(&monitor_config(&folder, monitor), REPLY_TIMEOUT).await?
+            }
         };
         *self.connection() = Some(cluster.clone());
         let status: QuorumStatus = query(&cluster, "quorum_status", &[]).await?;

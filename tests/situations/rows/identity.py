@@ -106,9 +106,12 @@ def clone_host(world: World) -> None:
             data = f"--data {cluster.directory(original)}"
             state = lambda: (cluster.boots(), cluster.daemons(original), cluster.json("mon dump")["mons"])
             before = state()
+            reported = lambda: json.loads(cluster.run(f"config-key get host/{original}/status"))["daemons"]
+            report = reported()
             world.say(f"a clone of {original} starts")
             cluster.spawn(f"{clone}-agent", [*machine, *cluster.words(f"host run {data}")])
             world.wait(STAY_SECONDS)
+            expect(reported() == report, f"the clone has reported for its original: {reported()}")
             kill(clone.processes())
             move = [*machine, *cluster.words(f"host set-address {clone.address} {data}")]
             moved = subprocess.run(move, capture_output=True, text=True, timeout=PATIENCE)
