@@ -123,6 +123,16 @@ pub fn scheme_of(directory: &Path, host: &str, role: &str) -> Result<&'static st
     Ok(if has_certificate { "https" } else { "http" })
 }
 
+/// Refuses options with which a gateway would not start.
+pub fn check_gateway_options(options: &[String]) -> Result<()> {
+    let standard = ["s3", "run", "--config", "ika.toml", "--id", "new"].map(OsString::from);
+    if options.is_empty() {
+        Ok(())
+    } else {
+        check(standard.into_iter().chain(options.iter().map(OsString::from)).collect())
+    }
+}
+
 /// Refuses a command line with which the daemon would not start.
 fn check(arguments: Vec<OsString>) -> Result<()> {
     match Own::try_parse_from(std::iter::once("ika".into()).chain(arguments)) {

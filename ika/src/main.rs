@@ -36,7 +36,11 @@ fn main() -> ExitCode {
     if !cpu::check() {
         return ExitCode::FAILURE;
     }
-    let arguments: Vec<OsString> = env::args_os().collect();
+    let mut arguments: Vec<OsString> = env::args_os().collect();
+    // The entry point of MinIO's image accepts `minio server …` as a command.
+    if matches!(&arguments[..], [_, first, second, ..] if first == "minio" && second == "server") {
+        arguments.remove(1);
+    }
     let arguments = arguments::mount::from_mount_helper(&arguments).unwrap_or(arguments);
     if let Some((tool, arguments)) = placement_tool(&arguments) {
         return tool.run(&arguments);

@@ -1,5 +1,6 @@
 //! `ika server`: signals, the order of the start, and output.
 
+mod bucket_directories;
 mod init_process;
 mod peering;
 mod provisioning;
@@ -47,7 +48,7 @@ fn serve(arguments: &arguments::server::Server) -> Result<()> {
     start_log("host", "agent", None, LogFormat::Text)?;
     let text = |text: OsString| text.to_string_lossy().into_owned();
     let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-    let settings = Settings::new(arguments, own_program()?, variables)?;
+    let mut settings = Settings::new(arguments, own_program()?, variables)?;
     settings.warnings.iter().for_each(|warning| say(warning));
     current_thread()?.block_on(async {
         let mut shutdown = pin!(shutdown_signal()?);
@@ -55,7 +56,7 @@ fn serve(arguments: &arguments::server::Server) -> Result<()> {
             () = &mut shutdown => return Ok(()),
             restore = Box::pin(Restore::prepare(arguments)) => restore?,
         };
-        let server = Server::open(settings.options.clone()).await?;
+        let server = bucket_directories::open_server(&mut settings).await?;
         settings::enable_aliases_if_new(server.directory())?;
         if restore.is_some() {
             Restore::check_unused(&server)?;
@@ -88,6 +89,10 @@ async fn start_and_supervise(server: &Server, settings: &Settings, restore: Opti
         let s3 = Administration::open(admin.clone()).await.context("open the S3 pools")?;
         tag_class_pools(&admin, &s3).await?;
         provisioning::set_up(&admin, &s3, server.directory(), settings).await?;
+        if !settings.gateway_options.is_empty() {
+            // `Settings::new` has checked them.
+            local::hosts::set_daemon_options(server.directory(), "s3", &settings.gateway_options, |_| Ok(()))?;
+        }
         server.enable_services(&admin).await?;
     }
     // A later start may have to wait for other hosts, so the agent runs meanwhile.
@@ -107,7 +112,7 @@ async fn start_and_supervise(server: &Server, settings: &Settings, restore: Opti
             Ok(())
         };
         tokio::try_join!(provisioned, peered)?;
-        announce(server).await?;
+        announce(server, settings.is_quiet).await?;
         std::future::pending().await
     };
     tokio::select! {
@@ -131,9 +136,10 @@ async fn tag_class_pools(admin: &Cluster, s3: &Administration) -> Result<()> {
 }
 
 /// Prints the addresses once the gateway and the dashboard reply.
-async fn announce(server: &Server) -> Result<()> {
+async fn announce(server: &Server, is_quiet: bool) -> Result<()> {
     let (addresses, directory) = (server.addresses()?, server.directory());
-    let mut text = format!("The server {} is ready.\n", addresses.host);
+    let heading = format!("The server {} is ready.\n", addresses.host);
+    let mut text = heading.clone();
     for (name, role, address) in [("s3", "s3", addresses.s3), ("dashboard", "mgr", addresses.dashboard)] {
         let Some(port) = address.map(|address| address.port()) else { continue };
         let reachable = SocketAddr::new(addresses.listen, port);
@@ -156,7 +162,7 @@ async fn announce(server: &Server) -> Result<()> {
     }
     row(&mut text, "monitors", addresses.monitors.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
     row(&mut text, "commands", export_line(&directory.join("ika.toml")));
-    print(&text)
+    print(if is_quiet { &heading } else { &text })
 }
 
 /// The dashboard replies with 503 until a manager is active. With TLS, the reply is an alert, and this returns at once.

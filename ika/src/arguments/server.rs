@@ -66,4 +66,7 @@ pub struct Server {
     /// MinIO's form of --dashboard-port, such as :9001
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "dashboard_port")]
     pub console_address: Option<String>,
+    /// Omit the addresses from the message that the server is ready
+    #[arg(long)]
+    pub quiet: bool,
 }

@@ -7,10 +7,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use local::hosts::ServerOptions;
+use local::hosts::{ServerOptions, daemon_options};
 
 use super::root_user::Credentials;
-use crate::{arguments::server::Server, host_network::resolve_listen};
+use crate::{arguments::server::Server, host_network::resolve_listen, host_options::check_gateway_options};
 
 /// The variables of the root user's name and password, in the order of their precedence.
 const ROOT_VARIABLES: [[&str; 2]; 3] = [
@@ -37,6 +37,26 @@ const ADVICE: [(&[&str], &str); 11] = [
     (&["IDENTITY_"], "use an OpenID Connect provider of the IAM API"),
     (&["VOLUMES", "STORAGE_CLASS_"], "name one directory per disk on the command line"),
 ];
+
+/// MinIO's variables that the first start stores as options of the gateway.
+const GATEWAY_VARIABLES: [(&str, &str); 2] = [("MINIO_DOMAIN", "--domain"), ("MINIO_SERVER_URL", "--endpoint")];
+
+/// Whether ignoring a variable would leave data unencrypted, or access other than the operator expects.
+fn is_essential(name: &str, value: &str) -> bool {
+    let is_off = ["off", "false", "0"].contains(&value.to_lowercase().as_str());
+    match name {
+        "MINIO_KMS_AUTO_ENCRYPTION" => !is_off,
+        "MINIO_API_ROOT_ACCESS" => is_off,
+        _ => !is_off && ["MINIO_IDENTITY_", "MINIO_POLICY_"].iter().any(|prefix| name.starts_with(prefix)),
+    }
+}
+
+/// ika's way for one of MinIO's variables.
+fn advice(name: &str) -> Option<&'static str> {
+    let rest = name.strip_prefix("MINIO_")?;
+    let found = ADVICE.iter().find(|(prefixes, _)| prefixes.iter().any(|prefix| rest.starts_with(prefix)));
+    Some(found.map_or("ika has no such setting; see `ika help server`", |(_, advice)| advice))
+}
 
 /// The variables that have not been used yet. An empty variable counts as unset.
 struct Variables(BTreeMap<String, String>);
@@ -81,15 +101,23 @@ impl Variables {
         list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
     }
 
+    /// The gateway's options. An existing server takes only those that it has `stored`, and warns about the rest.
+    fn take_gateway_options(&mut self, stored: Option<&[String]>) -> Vec<String> {
+        let mut options = Vec::new();
+        for (name, option) in GATEWAY_VARIABLES {
+            let values = self.0.get(name).into_iter().flat_map(|list| list.split(','));
+            let words: Vec<String> = values.map(|value| format!("{option}={}", value.trim())).collect();
+            if stored.is_none_or(|stored| words.iter().all(|word| stored.contains(word))) {
+                self.0.remove(name);
+                options.extend(words);
+            }
+        }
+        options
+    }
+
     /// The values are left out, because they may be secret.
     fn warnings(&self) -> Vec<String> {
-        let warning = |name: &String| {
-            let rest = name.strip_prefix("MINIO_")?;
-            let found = ADVICE.iter().find(|(prefixes, _)| prefixes.iter().any(|prefix| rest.starts_with(prefix)));
-            let advice = found.map_or("ika has no such setting; see `ika help server`", |(_, advice)| advice);
-            Some(format!("warning: ignoring {name}: {advice}"))
-        };
-        self.0.keys().filter_map(warning).collect()
+        self.0.keys().filter_map(|name| Some(format!("warning: ignoring {name}: {}", advice(name)?))).collect()
     }
 }
 
@@ -116,6 +144,10 @@ pub(super) struct Settings {
     pub buckets: Vec<String>,
     /// `None` keeps the stored origins.
     pub cors_origins: Option<Vec<String>>,
+    /// Options that the first start gives to the gateway.
+    pub gateway_options: Vec<String>,
+    /// Whether to omit the addresses once the server is ready.
+    pub is_quiet: bool,
     /// One for each variable of MinIO that has no effect.
     pub warnings: Vec<String>,
 }
@@ -160,8 +192,18 @@ impl Settings {
             _ => Some(origins),
         };
         cors_origins.iter().flatten().try_for_each(|origin| s3::check_cors_origin(origin))?;
+        let is_new = !has("ika.toml");
+        if let Some((name, _)) = variables.0.iter().find(|(name, value)| is_new && is_essential(name, value)) {
+            bail!("cannot honor {name}: {}; unset it to start without its effect", advice(name).unwrap_or_default());
+        }
+        let stored = (!is_new || options.restores).then(|| {
+            let all = arguments.directories.iter().find_map(|path| daemon_options(path).ok());
+            all.and_then(|mut all| all.remove("s3")).unwrap_or_default()
+        });
+        let gateway_options = variables.take_gateway_options(stored.as_deref());
+        check_gateway_options(&gateway_options).context("invalid MINIO_DOMAIN or MINIO_SERVER_URL")?;
         warnings.extend(variables.warnings());
-        Ok(Self { options, credentials, buckets, cors_origins, warnings })
+        Ok(Self { options, credentials, buckets, cors_origins, gateway_options, is_quiet: arguments.quiet, warnings })
     }
 
     /// Whether the server is started with MinIO's root variables or addresses.
@@ -261,6 +303,9 @@ mod tests {
             ("MINIO_ACCESS_KEY=admin MINIO_SECRET_KEY=short", "invalid MINIO_SECRET_KEY"),
             ("IKA_ROOT_USER=admin IKA_ROOT_USER_FILE=name", "both IKA_ROOT_USER and IKA_ROOT_USER_FILE"),
             ("--console-address 127.0.0.1:9001", "the dashboard listens where S3 does"),
+            ("MINIO_KMS_AUTO_ENCRYPTION=on", "cannot honor MINIO_KMS_AUTO_ENCRYPTION"),
+            ("MINIO_API_ROOT_ACCESS=OFF", "cannot honor MINIO_API_ROOT_ACCESS"),
+            ("MINIO_DOMAIN=s3.test:9000", "invalid MINIO_DOMAIN"),
             ("--address 9000", "invalid --address"),
             ("--address :0", "invalid --address"),
             ("IKA_BUCKETS=photos:public", "invalid bucket name"),
@@ -270,5 +315,17 @@ mod tests {
             let error = settings(line).err().expect(line).to_string();
             assert!(error.contains(cause), "{line}: {error}");
         }
+    }
+
+    #[test]
+    fn only_a_new_server_takes_or_refuses_the_variables_of_the_gateway() {
+        let found = settings("MINIO_DOMAIN=a.test,b.test MINIO_KMS_AUTO_ENCRYPTION=off --quiet").unwrap();
+        assert_eq!(found.gateway_options, ["--domain=a.test", "--domain=b.test"]);
+        let directory = tempfile::tempdir().unwrap();
+        enable_aliases_if_new(directory.path()).unwrap();
+        std::fs::write(directory.path().join("ika.toml"), "").unwrap();
+        let line = format!("MINIO_DOMAIN=a.test MINIO_KMS_AUTO_ENCRYPTION=on {}", directory.path().display());
+        let found = settings(&line).unwrap();
+        assert!(found.gateway_options.is_empty() && found.warnings.len() == 2);
     }
 }

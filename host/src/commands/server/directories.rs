@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
@@ -270,7 +271,16 @@ fn resolve(path: &Path) -> Result<PathBuf> {
 fn check_writable(path: &Path) -> Result<()> {
     let existing = path.ancestors().find(|ancestor| ancestor.exists()).context("a file system has a root")?;
     if let Err(error) = access(existing, AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK) {
-        bail!("{} is not writable by user {}: {}", existing.display(), Uid::effective(), error.desc());
+        let user = Uid::effective();
+        let advice = match fs::metadata(existing).ok().filter(|found| found.uid() != user.as_raw()) {
+            Some(found) if existing == path => format!(
+                "; run `chown {user}` on it, or give a Compose service the line `user: \"{}:{}\"`",
+                found.uid(),
+                found.gid()
+            ),
+            _ => String::new(),
+        };
+        bail!("{} is not writable by user {user}: {}{advice}", existing.display(), error.desc());
     }
     Ok(())
 }

@@ -49,7 +49,15 @@ fn key_in(reply: &Value) -> String {
 
 fn minio(data: &Path, password: &str) -> Result<Command> {
     let mut command = Command::new(program()?);
-    command.arg("server").arg(data).args(["--console-address", ":9001", "--bucket", "photos,minio", "--host", "one"]);
+    command.env("MINIO_UPDATE", "off");
+    command.args(["minio", "server"]).arg(data).args([
+        "--console-address",
+        ":9001",
+        "--bucket",
+        "photos,minio",
+        "--host",
+        "one",
+    ]);
     command.env("MINIO_ROOT_USER", "admin").env("MINIO_ROOT_PASSWORD", password).env("MINIO_DOMAIN", "s3.test");
     Ok(command)
 }
@@ -140,8 +148,11 @@ fn a_server_takes_the_place_of_minio() -> Result<()> {
         let directory = temporary_folder()?;
         let data = directory.path().join("data");
         let _processes = Processes { folder: data.clone() };
+        std::fs::create_dir_all(data.join("traces"))?;
         let first = Running::start(&mut minio(&data, "a first secret")?).await?;
-        ensure!(first.said().contains("ignoring MINIO_DOMAIN"), "{}", first.said());
+        ensure!(first.said().contains("ignoring MINIO_UPDATE"), "{}", first.said());
+        ensure!(expect(200, ROOT, "GET /", &["-H", "Host: traces.s3.test"])?.contains("<ListBucketResult"));
+        expect(204, ROOT, "DELETE /traces", &[])?;
         // This needs the partitioned tables, like a migration or a restore.
         ika(&data, "s3 user assign-id root")?;
         check_probes(&data)?;
