@@ -79,9 +79,27 @@ impl Session {
 
     /// [`images`](Self::images) for creating an image with the layout's features.
     pub async fn creator(&self, spec: &ImageSpec, layout: &Layout) -> Result<Images> {
+        self.provide_first_pool(spec).await?;
         let images = self.images(spec).await?;
         let defaults = layout.features(&images.defaults()?);
         Ok(images.with_defaults(defaults))
+    }
+
+    /// Creates the default pool for the cluster's first image. Any other missing pool is more likely a mistake.
+    async fn provide_first_pool(&self, spec: &ImageSpec) -> Result<()> {
+        const NAME: &str = "rbd";
+        let map = self.cluster.map();
+        let has_pool = map.pools.values().any(|pool| pool.name == NAME || pool.applications.contains_key(NAME));
+        if has_pool || spec.pool != NAME || !spec.namespace.is_empty() {
+            return Ok(());
+        }
+        let created = self.cluster.command_line(&["osd", "pool", "create", NAME], Vec::new()).await;
+        created.map_err(|error| {
+            Error::not_found(format!("pool `{NAME}` does not exist, and cannot be created: {error}"))
+        })?;
+        self.console.remark(&format!("ika: created pool {NAME}"));
+        self.cluster.refresh_map().await?;
+        self.images(spec).await?.init().await
     }
 
     pub async fn open(&self, spec: &ImageSpec) -> Result<Image> {

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, net::SocketAddr, path::Path, time::Duration};
 
 use anyhow::{Context, Result};
-use client::{Cluster, Config};
+use client::{Cluster, Config, mds::FsMap};
 use platform::Repeating;
 use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
 use tokio::{net::TcpStream, sync::watch, time::timeout};
@@ -30,7 +30,7 @@ use crate::{
         confinement::prepare_daemon, keys::enroll, launch::Launcher, stop::stop_selected, systemd::SYSTEM_DIRECTORY,
     },
     directory::{
-        folder::{Folder, managed},
+        folder::{DEFAULT_ROLES, Folder, managed},
         mode::{HostRole, HostState, Managed, Mode},
         plan::{Daemon, Role, create_mon_arguments, daemons, is_monitor_created, service},
     },
@@ -140,9 +140,38 @@ async fn apply(seen: &Folder, program: &Path, cluster: &Cluster, request: &Reque
         apply_services(seen, cluster, &before.services, roles).await?;
     }
     apply_monitor_addresses(seen, cluster).await?;
+    add_role_on_demand(seen, cluster)?;
     apply_monitor(seen, program, cluster, SocketAddr::new(seen.topology().listen, before.monitor_port)).await?;
     apply_floating_address(seen, cluster).await?;
     apply_job_worker(seen, cluster).await
+}
+
+/// Gives a server with the default roles a metadata server, once a volume has none.
+fn add_role_on_demand(seen: &Folder, cluster: &Cluster) -> Result<()> {
+    let may_add = |folder: &Folder| -> Result<bool> {
+        let lacks_role = managed(folder)?.roles.is_some_and(|roles| !roles.contains(&HostRole::Mds));
+        Ok(lacks_role && folder.path().join(DEFAULT_ROLES).exists())
+    };
+    if !may_add(seen)? {
+        return Ok(());
+    }
+    let file_systems = FsMap::of(cluster.map().map())?;
+    if file_systems.volumes.is_empty() || !file_systems.daemons.is_empty() {
+        return Ok(());
+    }
+    let mut folder = Folder::open(seen.path())?;
+    if may_add(&folder)? {
+        tracing::info!("adding the role mds, because a file system has no metadata server");
+        add_role(&mut folder, HostRole::Mds)?;
+    }
+    Ok(())
+}
+
+/// Adds a role to those that the host has chosen.
+pub(crate) fn add_role(folder: &mut Folder, role: HostRole) -> Result<()> {
+    let mut managed = managed(folder)?;
+    managed.roles = managed.roles.map(|roles| roles.into_iter().chain([role]).collect());
+    folder.set_managed(managed)
 }
 
 async fn apply_monitor_addresses(seen: &Folder, cluster: &Cluster) -> Result<()> {

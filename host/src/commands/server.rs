@@ -30,7 +30,7 @@ use crate::{
     agent::{
         cluster_key::follow_rotations,
         duties::{Agent, lock_agent},
-        roles::apply_services,
+        roles::{add_role, apply_services},
         supervisor::Restarts,
     },
     daemons::{
@@ -41,7 +41,7 @@ use crate::{
     },
     directory::{
         added_osds::{GROWING, GROWING_BYTES_MIN},
-        folder::{Folder, Listeners, Topology, managed},
+        folder::{DEFAULT_ROLES, Folder, Listeners, Topology, managed},
         mode::{HostRole, HostState, Managed, Mode},
         ownership::{check_address_unserved, check_owner},
         plan::{Daemon, Role, daemons, is_monitor_created, service, unlisted_agent},
@@ -278,6 +278,7 @@ impl Server {
         let cluster = ClusterId(Uuid::from_random(random_bytes()?));
         let config = Config::new(cluster, ClusterKey(random_bytes()?), vec![monitor]);
         let mode = Mode::new_managed(&new_host_name(&self.options)?, new_managed(monitor.port(), Vec::new()));
+        fs::write(self.directory().join(DEFAULT_ROLES), "").with_context(|| format!("write {DEFAULT_ROLES}"))?;
         Folder::make_host(self.directory(), config, mode, topology, Some((FIRST_MONITOR, monitor)))
     }
 
@@ -318,10 +319,7 @@ impl Server {
 
     /// Adds a role to those that the server has chosen, for [`Self::enable_services`].
     pub fn add_role(&self, role: HostRole) -> Result<()> {
-        let mut folder = Folder::open(self.directory())?;
-        let mut managed = managed(&folder)?;
-        managed.roles = managed.roles.map(|roles| roles.into_iter().chain([role]).collect());
-        folder.set_managed(managed)
+        add_role(&mut Folder::open(self.directory())?, role)
     }
 
     /// Gives a new server its roles without waiting for the planner. The agent then starts their daemons.

@@ -25,7 +25,7 @@ use crate::{
     },
     directory::{
         added_osds::{Medium, WantedOsds, check_new_device},
-        folder::{Folder, Topology, managed},
+        folder::{DEFAULT_ROLES, Folder, Topology, managed},
         mode::{HostRole, HostState, Managed, Mode},
         plan::{Daemon, service},
     },
@@ -260,6 +260,10 @@ async fn open_existing(
     }
     let mut folder = Folder::open(&options.data)?;
     if more.roles.is_some() || more.automatic_roles {
+        let marker = folder.path().join(DEFAULT_ROLES);
+        if marker.exists() {
+            std::fs::remove_file(&marker).with_context(|| format!("remove {}", marker.display()))?;
+        }
         folder.set_managed(Managed { roles: more.roles.clone(), ..managed(&folder)? })?;
     }
     Ok(Some(folder))

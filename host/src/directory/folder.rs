@@ -29,7 +29,7 @@ use crate::system::{
     port::choose_free,
     process::{RunningProcess, SPARE_PREFIX},
 };
-pub(crate) use copies::{Overwrite, SavedCopy};
+pub(crate) use copies::{DEFAULT_ROLES, Overwrite, SavedCopy};
 
 /// How many of what a local cluster has. Stands in the cluster's file under `[local]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

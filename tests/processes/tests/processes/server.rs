@@ -297,6 +297,10 @@ fn a_server_runs_a_job_worker_and_an_nbd_server_on_demand() -> Result<()> {
         let (data, _processes) = (directory.path(), Processes { folder: directory.path().to_owned() });
         let running = Running::start(server(&[data])?.args(["--host", "one"])).await?;
         ensure!(local::running_daemons(data).into_keys().eq(["host.agent", "mgr.one", "mon.a", "osd.0", "s3.one"]));
+        // A new server provides the first pool for images, and a metadata server.
+        for line in ["image create first --size 1M", "image info rbd/first", "fs volume create home", "fs check home"] {
+            ika(data, line)?;
+        }
         for line in ["osd pool create images", "image create images/disk --size 1M"] {
             ika(data, line)?;
         }
@@ -319,6 +323,7 @@ fn a_server_runs_a_job_worker_and_an_nbd_server_on_demand() -> Result<()> {
             Ok(())
         })
         .await?;
+        ensure!(local::running_daemons(data).keys().all(|name| !name.starts_with("mds.")), "the operator's roles stay");
         stdout(Command::new(program()?).args(["join", "--role", "mon,mgr,s3,mds", "--data"]).arg(data).output()?)?;
         ensure!(local::running_daemons(data).keys().any(|name| name.starts_with("mds.")), "join waits for a new role");
         running.stop()?;
