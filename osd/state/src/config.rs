@@ -7,7 +7,7 @@ use osd_pg::PgConfig;
 use types::{BootNonce, OsdId, OsdUuid};
 use wire::NetworkStack;
 
-use crate::RecoveryGoals;
+use crate::{PacingLimits, RecoveryGoals};
 
 /// Identity and settings of one life of an OSD process.
 #[derive(Debug, Clone)]
@@ -43,6 +43,8 @@ pub struct OsdConfig {
     pub recovery: RecoveryGoals,
     /// In a cluster with more PGs than this, new maps wait for a [`crate::PlacementJob`]. CRUSH takes about 4 µs per PG.
     pub inline_pgs_max: u64,
+    /// How many bytes of large writes a session may have in the store beside other clients.
+    pub pacing: PacingLimits,
     /// What every placement group is told.
     pub pg: PgConfig,
 }
@@ -75,6 +77,7 @@ impl OsdConfig {
             scrubs_max: chosen.places(ConfigOption::OsdMaxScrubs),
             recovery: RecoveryGoals::chosen(&chosen),
             inline_pgs_max: 4096,
+            pacing: PacingLimits::default(),
             // A restarted group takes no part until the map shows this life of the process.
             pg: PgConfig { nonce: Some(nonce), ..pg },
         }

@@ -30,6 +30,7 @@ use crate::{
     lineage::Lineage,
     map_gate::MapGate,
     monitor_requests::{MonitorRequests, is_booted},
+    pacing::Pacing,
     pg_table::PgTable,
     placement::{MapSource, Placements},
     reservations::Reservations,
@@ -51,6 +52,7 @@ pub struct Osd {
     lineage: Lineage,
     pgs: PgTable,
     sessions: BTreeMap<SessionId, Session>,
+    pacing: Pacing,
     heartbeats: Heartbeats,
     requests: MonitorRequests,
     reservations: Reservations,
@@ -100,6 +102,7 @@ impl Osd {
             lineage: Lineage::default(),
             pgs: PgTable::default(),
             sessions: BTreeMap::new(),
+            pacing: Pacing::new(config.pacing),
             heartbeats: Heartbeats::new(now, config.ping_interval, config.grace),
             requests: MonitorRequests::new(now, config.beacon_interval),
             reservations: Reservations::new(config.reservations_max),
@@ -195,7 +198,9 @@ impl Osd {
             Event::Committed { owner, ticket } => self.committed(now, owner, ticket, actions),
             Event::ReadDone { owner: Owner::Pg(pg), ticket, results } => {
                 self.device_work.end_read(now, pg, ticket);
+                let earlier = actions.len();
                 self.deliver(now, pg, PgEvent::ReadDone { ticket, results }, actions);
+                self.pacing.note_read(pg, ticket, &actions[earlier..]);
             }
             Event::Called { pg, ticket, results, outcomes } => {
                 self.device_work.end_call(pg, ticket);
@@ -219,6 +224,9 @@ impl Osd {
             Event::Usage(usage) => self.note_usage(now, usage, actions),
             Event::CpuWait(wait) => self.starvation.note_cpu_wait(wait),
             Event::Tick => self.tick(now, actions),
+        }
+        while let Some((session, admitted)) = self.pacing.next_admitted(now) {
+            self.admit_paced_op(now, session, admitted, actions);
         }
         self.settle(now, actions);
     }
@@ -283,6 +291,11 @@ impl Osd {
         &self.answered
     }
 
+    /// The number of client operations that wait for their sessions' earlier large writes.
+    pub fn paced_operations(&self) -> usize {
+        self.pacing.waiting_count()
+    }
+
     /// Clients' operations here that have waited for an answer for longer than [`SLOW_AFTER`].
     fn count_slow_operations(&self, now: Time) -> u32 {
         let slow = self.pgs().map(|pg| pg.count_waiting(now, SLOW_AFTER)).sum::<usize>();
@@ -343,6 +356,7 @@ impl Osd {
     fn close_session(&mut self, now: Time, session: SessionId, actions: &mut Vec<Action>) {
         self.sessions.remove(&session);
         self.gate.forget_session(session);
+        self.pacing.forget_session(session);
         self.verifies.forget_session(session);
         self.broadcast(now, || PgEvent::SessionClosed(session), actions);
     }
@@ -352,6 +366,7 @@ impl Osd {
             self.device_time.note_client(now, took);
         }
         let Owner::Pg(pg) = owner else { return };
+        self.pacing.note_commit(now, pg, ticket);
         let Some(then) = self.pgs.take_deferred(pg, ticket) else { return };
         self.requests.note_made(pg);
         self.deliver(now, pg, PgEvent::Committed(ticket), actions);
@@ -379,6 +394,7 @@ impl Osd {
             self.device_cost = self.starvation.vet_cost(self.device_work.take_cost(now), busy);
             self.report_faults(now, actions);
             self.answered.forget_old(now);
+            self.pacing.expire_charges(now);
             self.slow_operations = self.count_slow_operations(now);
             let (left, moved) = (self.pgs().map(Pg::left_bytes).sum(), self.pgs.recovered_bytes());
             self.device_time.note_copying(now, left, moved);

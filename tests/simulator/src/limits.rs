@@ -24,11 +24,13 @@ pub enum Crossing {
     RecoveryMetCorruption,
     /// An OSD has started from an older copy of its disk.
     DiskRolledBack,
+    /// An operation has waited for its session's window of large writes.
+    WritePaced,
 }
 
 impl Crossing {
     /// All kinds.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::MapsTrimmed,
         Self::MapsSkipped,
         Self::PeeredAcrossMapGap,
@@ -38,6 +40,7 @@ impl Crossing {
         Self::ObjectSplitIntoParts,
         Self::RecoveryMetCorruption,
         Self::DiskRolledBack,
+        Self::WritePaced,
     ];
 
     pub(crate) fn of_message(body: &PgBody, scan_page_objects: usize) -> Option<Self> {

@@ -446,6 +446,7 @@ impl Osds {
         if scenario.profile.has_placement_jobs {
             config.inline_pgs_max = 0;
         }
+        config.pacing = scenario.pacing;
         let stored = read_stored(&node.store);
         let mut actions = Vec::new();
         let now = stage.clock_of(Node::Osd(osd)).local(stage.now());
@@ -683,9 +684,12 @@ impl OsdNode {
                 self.carry_out_one(stage, action, &mut ready, &mut done);
             }
             let Some(event) = ready.pop_front() else { break };
-            let before = epoch_of(&machine);
+            let (before, paced) = (epoch_of(&machine), machine.paced_operations());
             machine.handle(now, event, &mut actions);
             machine.assert_invariants();
+            if machine.paced_operations() > paced {
+                stage.count(Crossing::WritePaced);
+            }
             if before > Epoch::ZERO
                 && epoch_of(&machine) > before
                 && promises::judge_steps(self.id, before, epoch_of(&machine), &actions, self.maps_kept_max)

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use map::ErasureLayout;
+use osd_state::PacingLimits;
 use tests_kit::{HostClock, Link};
 use types::{OsdId, Seed, SeededRandom};
 
@@ -84,6 +85,8 @@ pub struct Scenario {
     pub log_bytes_max: usize,
     /// The increments that the monitors keep, at least and at most.
     pub maps_kept: (usize, usize),
+    /// How OSDs pace large writes.
+    pub pacing: PacingLimits,
     /// Answers remembered beyond the log.
     pub requests_remembered_max: usize,
     /// Bytes of one part of a copied object.
@@ -154,6 +157,7 @@ impl Scenario {
             log_entries_max: usize::try_from(pick(&mut random, &[6, 12, 40, 3000])).expect("a small number"),
             log_bytes_max: types::limits::PG_LOG_BYTES_MAX,
             maps_kept: MAPS_KEPT,
+            pacing: PacingLimits::default(),
             requests_remembered_max: 3000,
             recovery_chunk_bytes: pick(&mut random, &[24, 100, 1 << 20]),
             scan_page_objects: usize::try_from(pick(&mut random, &[1, 3, 30])).expect("a small number"),
@@ -196,6 +200,9 @@ impl Scenario {
         }
         if random.chance(1, 4) || self.profile.has(Fault::Outage) {
             self.maps_kept = (10, if random.chance(2, 3) { 10 } else { 40 });
+        }
+        if random.chance(1, 3) {
+            self.pacing = PacingLimits { write_bytes_min: 1, window_bytes: 1 };
         }
         if self.profile.has(Fault::RollBackDisk) {
             // A restored OSD needs maps that it has released before.

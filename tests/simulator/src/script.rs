@@ -26,7 +26,6 @@ use crate::{
 };
 
 const PG: PgId = PgId { pool: PoolId(1), seed: 0 };
-const CLIENT: Node = Node::Client(0);
 /// The simulated time after which a wait fails the test.
 const WAIT_MAX: Duration = Duration::from_secs(240);
 /// Longer than any script.
@@ -44,6 +43,8 @@ pub struct Script {
     pub sequence: u64,
     /// The oldest request that the client says it still waits for.
     pub lowest_open: u64,
+    /// The session on which requests are sent.
+    pub session: u32,
     /// The map by which the client sends its requests, instead of the newest.
     pub client_map: Option<Arc<PublishedMap>>,
 }
@@ -77,6 +78,7 @@ impl Script {
             log_entries_max: 24,
             log_bytes_max: types::limits::PG_LOG_BYTES_MAX,
             maps_kept: MAPS_KEPT,
+            pacing: osd_state::PacingLimits::default(),
             recovery_chunk_bytes: 16 << 10,
             scan_page_objects: 4,
             down_out_ms: 3_600_000,
@@ -97,6 +99,7 @@ impl Script {
             dropped_messages: 0,
             sequence: 0,
             lowest_open: 1,
+            session: 0,
             client_map: None,
         };
         script.world.stage.queue.schedule_after(Duration::from_secs(1), Happening::ManagerReports);
@@ -117,7 +120,7 @@ impl Script {
             }
             match happening {
                 Happening::Packet(packet) if self.is_dropped(&packet) => self.dropped_messages += 1,
-                Happening::Packet(packet) if packet.to == CLIENT => {
+                Happening::Packet(packet) if matches!(packet.to, Node::Client(_)) => {
                     if let Some(Arrival { content: Content::Message(letter), .. }) =
                         self.world.stage.network.arrive(packet)
                         && let Letter::Data { message: Message::ClientReply(mut reply), .. } = letter
@@ -428,7 +431,7 @@ impl Script {
         let shard = flags.shard().and_then(|position| *placement.acting.get(position)?);
         let to = shard.or(placement.acting_primary).expect("the PG has a primary");
         let letter = Letter::Data { nonce: None, message: Message::ClientOp(Box::new(op)) };
-        self.world.osds.receive(&mut self.world.stage, to, CLIENT, letter);
+        self.world.osds.receive(&mut self.world.stage, to, Node::Client(self.session), letter);
         self.sequence
     }
 

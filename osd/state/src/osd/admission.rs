@@ -10,7 +10,7 @@ use wire::{
     ClientOp, ClientReply, Message, OpFailure, OpTarget, PgBody, PgInfo, PgMessage, Pong, VerifyPage, VerifyRequest,
 };
 
-use crate::{Action, Osd, Owner, Peer, copies::Finished, placement::MapSource, rights::ClientRights};
+use crate::{Action, Osd, Owner, Peer, copies::Finished, pacing::Admitted, placement::MapSource, rights::ClientRights};
 
 /// A session that somebody opened to this OSD.
 #[derive(Debug)]
@@ -48,7 +48,11 @@ impl Osd {
             }
         }
         match (message, from) {
-            (Message::ClientOp(op), _) => self.admit_client_op(now, session, op, actions),
+            (Message::ClientOp(op), _) => {
+                if let Some(admitted) = self.pacing.admit(now, session, op) {
+                    self.admit_paced_op(now, session, admitted, actions);
+                }
+            }
             (Message::CopyRequest(op), Some(_)) if !op.is_write() => self.admit_client_op(now, session, op, actions),
             (Message::CopyReply(reply), Some(_)) => self.handle_copy_reply(now, *reply, actions),
             (Message::VerifyRequest(request), _) => self.verify(session, &request, actions),
@@ -125,6 +129,22 @@ impl Osd {
         match to {
             Some(osd) => self.send(osd, message, actions),
             None => actions.push(Action::Reply { session, message }),
+        }
+    }
+
+    pub(super) fn admit_paced_op(
+        &mut self,
+        now: Time,
+        session: SessionId,
+        (op, charge): Admitted,
+        actions: &mut Vec<Action>,
+    ) {
+        let (pg, earlier) = (op.pg, actions.len());
+        self.admit_client_op(now, session, op, actions);
+        if let Some(charge) = charge
+            && let Some(pg) = self.pgs.primary_shard(pg)
+        {
+            self.pacing.attach(charge, pg, &actions[earlier..]);
         }
     }
 

@@ -10,6 +10,7 @@ mod map_gap;
 mod monitor;
 mod older_monitor;
 mod older_osd;
+mod pacing;
 mod peering;
 mod recovery;
 mod recovery_space;
