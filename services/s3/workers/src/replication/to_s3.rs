@@ -25,7 +25,9 @@ use s3_store::{
         replica::{HEADER, merged_retention},
         state::Outcome,
     },
+    timers::pause,
 };
+use types::Backoff;
 
 use super::keys::{IDLE_TIMEOUT, REPLY_BYTES_MAX, Transfer};
 
@@ -36,6 +38,9 @@ const PARTS_MAX: u64 = 10_000;
 const DEFAULT_PART_BYTES: u64 = 512 << 20;
 /// AWS may take minutes to complete an upload, after it has begun its reply.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(900);
+/// The repetitions of one request of a multipart upload: about five minutes of pauses. Then the upload begins again.
+const REPETITIONS_MAX: u32 = 16;
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 /// The error codes with which a service refuses a version's own key, size or metadata. No retry changes those.
 const FINAL_REFUSALS: [&str; 5] =
     ["EntityTooLarge", "InvalidObjectName", "KeyTooLongError", "MetadataTooLarge", "XMinioInvalidObjectName"];
@@ -88,6 +93,20 @@ async fn version_id(reply: Reply, limit: Duration) -> Result<String, Failure> {
         return Err(Error::invalid("the destination's version id has more than 1024 bytes").into());
     }
     Ok(id)
+}
+
+/// Repeats a request after a temporary failure of the destination, because the parts that have arrived depend on it.
+async fn repeat<T, F: Future<Output = Result<T, SendError>>>(request: impl Fn() -> F) -> Result<T, SendError> {
+    for failures in 0..REPETITIONS_MAX {
+        match request().await {
+            Err(SendError::Destination(Failure { error, .. })) if error.kind == ErrorKind::Retry => {
+                tracing::info!(%error, "repeating a request of a multipart upload");
+            }
+            outcome => return outcome,
+        }
+        pause(BACKOFF.pause(failures)).await;
+    }
+    request().await
 }
 
 impl Requests<'_> {
@@ -190,15 +209,24 @@ impl Requests<'_> {
         let (mut listed, mut start) = (String::new(), 0);
         for (number, size) in (1..).zip(sizes) {
             let (number, range) = (u32::to_string(&number), start..start + size);
-            let reply = self.put(&[("partNumber", &number), ("uploadId", upload)], Vec::new(), parts, range).await?;
-            let etag = reply.header("etag").unwrap_or_default();
-            reply.document_or_failure(REPLY_BYTES_MAX, IDLE_TIMEOUT).await?;
+            let send = || async {
+                let query = [("partNumber", number.as_str()), ("uploadId", upload)];
+                let reply = self.put(&query, Vec::new(), parts, range.clone()).await?;
+                let etag = reply.header("etag").unwrap_or_default();
+                reply.document_or_failure(REPLY_BYTES_MAX, IDLE_TIMEOUT).await?;
+                Ok(etag)
+            };
+            // A failure of the first part loses nothing, and is reported at once.
+            let etag = if start == 0 { send().await } else { repeat(send).await }?;
             listed += &element("Part", text_element("PartNumber", number) + &text_element("ETag", etag));
             start += size;
         }
         let document = root_element("CompleteMultipartUpload", NAMESPACE, &listed);
-        let reply = self.send(Method::POST, &[("uploadId", upload)], Vec::new(), document).await?;
-        Ok(version_id(reply, COMPLETION_TIMEOUT).await?)
+        let complete = || async {
+            let reply = self.send(Method::POST, &[("uploadId", upload)], Vec::new(), document.clone()).await?;
+            Ok(version_id(reply, COMPLETION_TIMEOUT).await?)
+        };
+        repeat(complete).await
     }
 
     /// Returns whether the failure says that the service has no tags, as Backblaze B2, R2 and Garage do.
