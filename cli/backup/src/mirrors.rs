@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use crate::{
     arguments::{Enable, MirrorVerb, Timing},
+    backups::remark,
     invocation::Invocation,
     job_commands::create_job,
     text::{age, or_dash, table},
@@ -59,6 +60,7 @@ async fn enable(call: &Invocation<'_>, cluster: &Cluster, options: &Enable) -> R
     if let Some(other) = mirrors.iter().find(|other| (other.name == name) != (other.spec.source == *resource)) {
         return Err(Error::exists(format!("the job {} already mirrors {}", other.name, other.spec.source)));
     }
+    mirror::subvolume_warning(cluster, resource).await?.inspect(|warning| remark(call, warning));
     let timing = Timing { every: *every, at: None, replace: *replace };
     create_job(call, &name, MirrorJob::KIND, json!(spec), Some(&timing), rate.limit).await
 }
@@ -73,7 +75,10 @@ async fn demote(call: &Invocation<'_>, cluster: &Cluster, resource: &Resource, n
     }
     let rows = mirror::status(cluster, std::slice::from_ref(resource)).await?;
     let is_synced = rows.iter().all(|row| row.role != Some(Role::Demoted));
-    let next = if is_synced {
+    let omitted = mirror::subvolume_warning(cluster, resource).await?.inspect(|warning| remark(call, warning));
+    let next = if is_synced && omitted.is_some() {
+        "The peer has all its content, but not all subvolumes."
+    } else if is_synced {
         "The peer has all its content."
     } else {
         "The peer does not have its last content. If the peer was promoted by force, `ika mirror resync` discards it."

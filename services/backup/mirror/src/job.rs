@@ -16,7 +16,7 @@ use types::{ClusterId, Release};
 use crate::{
     Resource,
     pool::{PoolSync, all_members},
-    volume,
+    subvolume_warning, volume,
 };
 
 /// How long the remote's monitors may take to reply. A run that waited for ever would keep other jobs from its worker.
@@ -243,7 +243,10 @@ impl Kind for MirrorJob {
         let (synced, count) = (outcome?, failures.len());
         match failures.into_iter().next() {
             Some((image, error)) => Err(error.context(format!("images that failed: {count}; {image}"))),
-            None => Ok(format!("synced: {synced}; sent {} bytes", run.meter().transferred())),
+            None => {
+                let warning = subvolume_warning(run.cluster(), &spec.source).await?.map(|text| format!("; {text}"));
+                Ok(format!("synced: {synced}; sent {} bytes{}", run.meter().transferred(), warning.unwrap_or_default()))
+            }
         }
     }
 }

@@ -19,6 +19,7 @@ mod pool;
 mod resource;
 mod roles;
 mod status;
+mod subvolumes;
 #[cfg(test)]
 mod tests;
 mod volume;
@@ -28,3 +29,4 @@ pub use mirror_state::{Operation, Role};
 pub use resource::Resource;
 pub use roles::change_role;
 pub use status::{Status, status};
+pub use subvolumes::subvolume_warning;

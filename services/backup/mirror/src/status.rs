@@ -7,6 +7,7 @@ use mirror_state::{Replica, Role, key, snapshot_time_ms};
 use crate::{
     Mirror, Resource,
     pool::{PEER_KEY, all_members},
+    subvolumes,
     volume::Record,
 };
 
@@ -126,6 +127,12 @@ pub async fn status(cluster: &Cluster, wanted: &[Resource]) -> Result<Vec<Status
         let is_named = wanted.is_empty() || wanted.contains(&spec.source);
         if is_named && !rows.iter().any(|row| spec.source.contains(&row.resource)) {
             rows.push(Status::unknown(spec.source.clone(), None));
+        }
+        for subvolume in if is_named { subvolumes::omitted(cluster, &spec.source).await? } else { Vec::new() } {
+            if rows.iter().all(|row| row.resource != subvolume) {
+                let error = format!("{} does not include it; see `ika mirror enable`", spec.source);
+                rows.push(Status { state: "not mirrored", ..Status::unknown(subvolume, Some(error)) });
+            }
         }
     }
     if let Some(missing) = wanted.iter().find(|wanted| !rows.iter().any(|row| wanted.contains(&row.resource))) {

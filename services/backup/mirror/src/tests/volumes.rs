@@ -12,7 +12,7 @@ use filesystem::{
     VolumeAdmin,
 };
 use futures::FutureExt;
-use jobs::Meter;
+use jobs::{Definition, Jobs, Meter};
 use mds::MdsSettings;
 use nix::libc::{O_RDONLY, O_WRONLY};
 use tests_kit::{count, for_each_seed};
@@ -20,7 +20,7 @@ use types::{Seed, SeededRandom};
 
 use super::small_cluster;
 use crate::{
-    Operation, change_role,
+    MirrorJob, MirrorSpec, Operation, change_role, status, subvolume_warning,
     volume::{self, Record},
 };
 
@@ -336,5 +336,21 @@ async fn an_unwritten_volume_needs_no_resync_after_a_forced_promotion() -> Resul
     rig.change("east", Operation::Demote).await?;
     rig.sync("west", "east").await?;
     assert_eq!(rig.content("east").await?, rig.content("west").await?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_mirror_of_a_root_volume_names_the_subvolumes_that_it_omits() -> Result<()> {
+    let rig = Rig::start().await?;
+    let root = ["volume:home".parse()?];
+    for (job, source, expected) in [("a", "volume:home", &["volume:home/east"][..]), ("b", "volume:home/east", &[])] {
+        let spec = serde_json::json!(MirrorSpec::new(source.parse()?, "west"));
+        Jobs::new(&rig.cluster).create(job, Definition::new(MirrorJob::KIND, spec, 0), false).await?;
+        for wanted in [&root[..], &[]] {
+            let omitted = status(&rig.cluster, wanted).await?.into_iter().filter(|row| row.state == "not mirrored");
+            assert_eq!(omitted.map(|row| row.resource.to_string()).collect::<Vec<_>>(), expected);
+        }
+        assert_eq!(subvolume_warning(&rig.cluster, &root[0]).await?.is_none(), expected.is_empty());
+    }
     Ok(())
 }
