@@ -6,10 +6,13 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
+use types::{Error, Result};
 
 use crate::{
     BlobKind, Id,
     pack::{Blob, Pack},
+    reader::{in_pack, missing},
+    unfinished::Label,
 };
 
 /// An index file is closed at this many blobs, which keeps it below the format's limit of 8 MiB.
@@ -18,6 +21,9 @@ pub(crate) const FILE_BLOBS: usize = if cfg!(test) { 20 } else { 30_000 };
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct IndexFile {
     pub packs: Vec<Pack>,
+    /// The backup that has uploaded the packs. Since release 6; restic ignores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ika: Option<Label>,
 }
 
 impl IndexFile {
@@ -34,9 +40,17 @@ struct Position {
     offset: u32,
     length: u32,
     uncompressed_length: u32,
+    is_intact: bool,
 }
 
-/// Takes about 65 bytes for each blob. Of several copies of a blob, it knows the first.
+impl Position {
+    fn blob(&self) -> Blob {
+        let Self { id, kind, offset, length, uncompressed_length, .. } = *self;
+        Blob { id, kind, offset, length, uncompressed_length }
+    }
+}
+
+/// Takes about 65 bytes for each blob. Of several copies of a blob, it knows the first intact one.
 ///
 /// One hash table would take up to 180 bytes for each blob while it grows.
 #[derive(Default)]
@@ -50,24 +64,63 @@ pub(crate) struct Index {
 
 impl Index {
     pub fn add(&mut self, pack: &Pack) {
+        self.add_checked(pack, |_| true);
+    }
+
+    /// Adds a pack whose blob at an offset is damaged unless `is_intact` accepts that offset.
+    pub fn add_checked(&mut self, pack: &Pack, is_intact: impl Fn(u32) -> bool) {
         let number = u32::try_from(self.packs.len()).expect("memory holds fewer than 2^32 packs");
         self.packs.push(pack.id);
         for &Blob { id, kind, offset, length, uncompressed_length } in &pack.blobs {
+            let is_intact = is_intact(offset);
+            let position = Position { id, kind, pack: number, offset, length, uncompressed_length, is_intact };
             let shard = self.shards.entry(shard_of(&self.hasher, id)).or_default();
-            if let Err(at) = search(shard, kind, id) {
-                if shard.len() == shard.capacity() {
-                    shard.reserve_exact(shard.len() / 8 + 1);
+            match search(shard, kind, id) {
+                Ok(at) if shard[at].is_intact => {}
+                Ok(at) => shard[at] = position,
+                Err(at) => {
+                    if shard.len() == shard.capacity() {
+                        shard.reserve_exact(shard.len() / 8 + 1);
+                    }
+                    shard.insert(at, position);
                 }
-                shard.insert(at, Position { id, kind, pack: number, offset, length, uncompressed_length });
             }
         }
     }
 
-    /// The blob and the id of its pack.
-    pub fn find(&self, kind: BlobKind, id: Id) -> Option<(Id, Blob)> {
+    /// Changes which blobs of a pack count as intact. Passes over the whole index.
+    pub fn mark(&mut self, pack: Id, is_intact: impl Fn(u32) -> bool) {
+        for position in self.shards.values_mut().flatten().filter(|it| self.packs[it.pack as usize] == pack) {
+            position.is_intact = is_intact(position.offset);
+        }
+    }
+
+    /// The blobs that are read from this pack. Passes over the whole index.
+    pub fn blobs_of(&self, pack: Id) -> Vec<Blob> {
+        self.shards.values().flatten().filter(|it| self.packs[it.pack as usize] == pack).map(Position::blob).collect()
+    }
+
+    fn position(&self, kind: BlobKind, id: Id) -> Option<&Position> {
         let shard = self.shards.get(&shard_of(&self.hasher, id))?;
-        let Position { pack, offset, length, uncompressed_length, .. } = shard[search(shard, kind, id).ok()?];
-        Some((self.packs[pack as usize], Blob { id, kind, offset, length, uncompressed_length }))
+        Some(&shard[search(shard, kind, id).ok()?])
+    }
+
+    /// The blob and the id of its pack, unless the blob is known to be damaged.
+    pub fn find(&self, kind: BlobKind, id: Id) -> Option<(Id, Blob)> {
+        self.position(kind, id).filter(|it| it.is_intact).map(|it| (self.packs[it.pack as usize], it.blob()))
+    }
+
+    /// The blob and the id of its pack, also if the blob is damaged. The operator may have repaired the pack.
+    pub fn find_any(&self, kind: BlobKind, id: Id) -> Option<(Id, Blob)> {
+        self.position(kind, id).map(|it| (self.packs[it.pack as usize], it.blob()))
+    }
+
+    /// The result of [`Self::find`], or an error that names the damaged pack or the missing blob.
+    pub fn require(&self, kind: BlobKind, id: Id) -> Result<(Id, Blob)> {
+        self.find(kind, id).ok_or_else(|| match self.find_any(kind, id) {
+            Some((pack, _)) => in_pack(pack, Error::damaged(format!("the blob {} has no intact copy", id.short()))),
+            None => missing(id),
+        })
     }
 
     pub fn packs(&self) -> &[Id] {

@@ -7,6 +7,7 @@
 //! index/ID        which pack has which blob
 //! snapshots/ID    manifests: the root tree of one backup
 //! locks/ID        the programs that use the repository
+//! damage/ID       the packs that were found damaged; restic ignores this directory
 //! ```
 //!
 //! Owns: the format, its locks, pruning and verification. Does not know: the cluster, or what the files stand for.
@@ -15,11 +16,14 @@
 //! 1. A pack is durable before an index names it, and all indexes are durable before the manifest is written.
 //! 2. A blob is returned only if its MAC and its SHA-256 are right.
 //! 3. A prune deletes only packs that were in no index when it began, and only if no backup lacks a blob.
+//! 4. A blob that is recorded as damaged counts as missing, except for a read that has no other copy.
+//! 5. A read of a pack fails with `Damaged` only if the data is at fault. A failure of the remote is `Retry`.
 //!
 //! A crash leaves a lock, and packs or indexes that no backup needs. A later prune removes them.
 
 mod backend;
 mod cipher;
+mod damage;
 mod id;
 mod index;
 mod keys;
@@ -28,6 +32,7 @@ mod lock;
 mod manifest;
 mod pack;
 mod prune;
+mod read_ahead;
 mod reader;
 mod repository;
 mod retention;
@@ -35,6 +40,7 @@ mod retention;
 mod tests;
 mod timestamp;
 mod tree;
+mod unfinished;
 #[doc(hidden)]
 pub mod untrusted;
 mod verify;
@@ -51,5 +57,5 @@ pub use repository::Repository;
 pub use retention::ObjectLock;
 pub use timestamp::Timestamp;
 pub use tree::{Name, Node, NodeKind, Tree, Xattr};
-pub use verify::Verified;
+pub use verify::{Routine, Verified};
 pub use writer::Writer;

@@ -18,7 +18,10 @@ use tokio::{
 };
 use types::{Error, ErrorKind, Result};
 
-use crate::{Id, Repository, Timestamp, repository::LOCKS};
+use crate::{
+    Id, Repository, Timestamp,
+    repository::{LOCKS, path_of},
+};
 
 /// restic's limit.
 const STALE_AFTER_MS: u64 = 30 * 60 * 1000;
@@ -179,6 +182,11 @@ impl Lock {
 
     pub(crate) fn kind(&self) -> LockKind {
         self.kind
+    }
+
+    /// The path of the lock's current file within the repository. `None` if the lock is lost.
+    pub async fn path(&self) -> Option<String> {
+        self.file.lock().await.map(|id| path_of(LOCKS, id))
     }
 
     /// Fails unless the lock has been held without interruption until now.

@@ -1,12 +1,14 @@
 //! Manifests, which restic calls snapshots: one file for each complete backup.
 
+use std::collections::HashMap;
+
 use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use types::{Error, ErrorKind, Result};
 
 use crate::{
     Id, Repository, Timestamp,
-    repository::{REQUESTS_AT_ONCE, SNAPSHOTS},
+    repository::{SMALL_REQUESTS_AT_ONCE, SNAPSHOTS},
 };
 
 /// One backup.
@@ -43,16 +45,30 @@ pub struct Manifests {
 impl Repository {
     /// Reads all manifests. Call this before [`Self::load_index`], so that the index covers them.
     pub async fn manifests(&self) -> Result<Manifests> {
+        self.manifests_reusing(HashMap::new()).await
+    }
+
+    /// Lists all manifests, and reads those that are not `known`. A manifest never changes.
+    pub async fn manifests_reusing(&self, mut known: HashMap<Id, Manifest>) -> Result<Manifests> {
+        let mut listed = self.list(SNAPSHOTS).await?;
+        known.retain(|id, _| listed.remove(id).is_some());
         let read = |(id, _)| async move { (id, self.read_file::<Manifest>(SNAPSHOTS, id).await) };
-        let mut files = stream::iter(self.list(SNAPSHOTS).await?).map(read).buffered(REQUESTS_AT_ONCE);
-        let mut manifests = Manifests::default();
+        let mut files = stream::iter(listed).map(read).buffered(SMALL_REQUESTS_AT_ONCE);
+        let mut manifests = Manifests { readable: known.into_iter().collect(), damaged: Vec::new() };
+        let mut absent = Vec::new();
         while let Some((id, outcome)) = files.next().await {
             match outcome {
                 Ok(manifest) => manifests.readable.push((id, manifest)),
                 Err(error) if error.kind == ErrorKind::Damaged => manifests.damaged.push((id, error)),
-                // The backup was removed after the listing.
-                Err(error) if error.kind == ErrorKind::NotFound => {}
+                Err(error) if error.kind == ErrorKind::NotFound => absent.push((id, error)),
                 Err(error) => return Err(error),
+            }
+        }
+        // A backup may have been removed after the listing. If it was not, a prune must not go on without it.
+        if !absent.is_empty() {
+            let listed = self.list(SNAPSHOTS).await?;
+            if let Some((_, error)) = absent.iter().find(|(id, _)| listed.contains_key(id)) {
+                return Err(Error::retry(format!("the remote lists a backup that it does not return: {error}")));
             }
         }
         manifests.readable.sort_by_key(|(id, manifest)| (manifest.time, *id));

@@ -8,11 +8,12 @@ use std::collections::{HashMap, HashSet};
 use types::{Error, ErrorKind, Result};
 
 use crate::{
-    BlobKind, Id, Lock, LockKind, Repository, Writer,
+    BlobKind, Id, Lock, LockKind, Manifests, Repository, Writer,
     index::IndexFile,
     pack::Blob,
-    reader::{in_pack, missing},
-    repository::{DATA, INDEX, Inventory, path_of},
+    reader::AtDamage,
+    repository::{DAMAGE, DATA, INDEX, Inventory},
+    unfinished::unfinished,
 };
 
 /// Index files are merged when there are more than this, plus one for each hundred packs.
@@ -35,9 +36,27 @@ pub struct Pruned {
 impl Lock {
     /// Prunes the repository. The lock must be exclusive. Removes nothing if any backup is incomplete.
     pub async fn prune(&self) -> Result<Pruned> {
+        self.prune_and_record(None).await
+    }
+
+    /// Prunes, but keeps the recent uploads of backups that have failed, for their next attempts.
+    pub async fn prune_sparing_unfinished(&self, now_ms: u64) -> Result<Pruned> {
+        self.prune_and_record(Some(now_ms)).await
+    }
+
+    async fn prune_and_record(&self, sparing_at_ms: Option<u64>) -> Result<Pruned> {
+        let outcome = self.remove_unused(sparing_at_ms).await;
+        if let Err(error) = &outcome {
+            self.repository().record_damage().await.map_err(|failure| failure.context(error))?;
+        }
+        outcome
+    }
+
+    async fn remove_unused(&self, sparing_at_ms: Option<u64>) -> Result<Pruned> {
         assert_eq!(self.kind(), LockKind::Exclusive, "a prune needs the exclusive lock");
         let repository = self.repository();
-        let (inventory, used) = repository.find_used().await.map_err(|error| match error.kind {
+        let (manifests, mut inventory) = (repository.manifests().await?, repository.take_inventory().await?);
+        let used = repository.find_used(&manifests, &inventory).await.map_err(|error| match error.kind {
             ErrorKind::Damaged => error.context("nothing was pruned, because `ika backup verify` would fail"),
             _ => error,
         })?;
@@ -52,11 +71,27 @@ impl Lock {
             }
         }
         repository.backend.remove_unfinished().await?;
+        for (pack, recorded) in &inventory.damage {
+            if !indexed.contains(pack) && !inventory.lost_packs.contains(pack) {
+                for file in &recorded.files {
+                    repository.remove_file(DAMAGE, *file).await?;
+                }
+            }
+        }
+
+        // The index files of unfinished backups stay as they are, with their packs.
+        let is_damaged = |id: &Id| inventory.damage.contains_key(id);
+        let mut spared =
+            sparing_at_ms.map_or_else(Vec::new, |now_ms| unfinished(&inventory.uploads, &manifests.readable, now_ms));
+        spared.retain(|upload| upload.packs.iter().all(|id| indexed.contains(id) && !is_damaged(id)));
+        let spared: HashSet<Id> = spared.iter().flat_map(|it| it.packs.iter().chain([&it.file])).copied().collect();
+        inventory.files.retain(|id| !spared.contains(id));
+        indexed.retain(|id| !spared.contains(id));
 
         let used_bytes =
             |id: &Id| used.get(id).into_iter().flatten().map(|blob| u64::from(blob.length) + 41).sum::<u64>();
         let mut retired: Vec<Id> =
-            indexed.iter().copied().filter(|id| used_bytes(id) * 2 < inventory.packs[id]).collect();
+            indexed.iter().copied().filter(|id| is_damaged(id) || used_bytes(id) * 2 < inventory.packs[id]).collect();
         match self.repack(&retired, &used).await {
             Err(error) if error.kind == ErrorKind::Full => {
                 retired.retain(|id| !used.contains_key(id));
@@ -83,13 +118,8 @@ impl Lock {
         let (repository, writer) = (self.repository(), Writer::new(self));
         for id in packs {
             let Some(blobs) = used.get(id) else { continue };
-            let bytes = repository.backend.get(&path_of(DATA, *id), None).await?;
-            let mut copies = Vec::new();
-            for blob in blobs {
-                blob.check(&repository.cipher, &bytes).map_err(|error| in_pack(*id, error))?;
-                copies.push((*blob, bytes[blob.offset as usize..][..blob.length as usize].to_vec()));
-            }
-            writer.append(copies).await?;
+            let copies = repository.copy_blobs(*id, blobs).await;
+            writer.append(copies.map_err(|error| repository.blame(*id, error))?).await?;
         }
         writer.flush().await
     }
@@ -117,9 +147,26 @@ impl Lock {
 }
 
 impl Repository {
+    /// Reads and checks some blobs of a pack, as they are stored.
+    async fn copy_blobs(&self, pack: Id, blobs: &[Blob]) -> Result<Vec<(Blob, Vec<u8>)>> {
+        let whole = match self.read_pack(pack, None).await {
+            // The bad sector may be in an unused blob.
+            Err(error) if error.kind == ErrorKind::Damaged => None,
+            bytes => Some(bytes?),
+        };
+        let mut copies = Vec::new();
+        for blob in blobs {
+            let sealed = match whole.as_ref().filter(|bytes| blob.check(&self.cipher, bytes).is_ok()) {
+                Some(bytes) => bytes[blob.offset as usize..][..blob.length as usize].to_vec(),
+                None => self.read_sealed(pack, *blob).await?.into(),
+            };
+            copies.push((*blob, sealed));
+        }
+        Ok(copies)
+    }
+
     /// The blobs that backups need, by pack and in the order of their offsets.
-    async fn find_used(&self) -> Result<(Inventory, HashMap<Id, Vec<Blob>>)> {
-        let (manifests, inventory) = (self.manifests().await?, self.take_inventory().await?);
+    async fn find_used(&self, manifests: &Manifests, inventory: &Inventory) -> Result<HashMap<Id, Vec<Blob>>> {
         if let Some(error) = manifests.damaged.iter().map(|(_, error)| error).chain(&inventory.damaged_files).next() {
             return Err(error.clone());
         }
@@ -127,15 +174,15 @@ impl Repository {
         for (backup, manifest) in &manifests.readable {
             let mut visit = |kind, id| {
                 if kind == BlobKind::Tree || data.insert(id) {
-                    let (pack, blob) = self.index().find(kind, id).ok_or_else(|| missing(id))?;
+                    let (pack, blob) = self.index().require(kind, id)?;
                     used.entry(pack).or_default().push(blob);
                 }
                 Ok(())
             };
             let in_backup = |error: Error| error.context(format!("backup {}", backup.short()));
-            self.walk(manifest.tree, &mut trees, &mut visit).await.map_err(in_backup)?;
+            self.walk(manifest.tree, &mut trees, AtDamage::Stop, &mut visit).await.map_err(in_backup)?;
         }
         used.values_mut().for_each(|blobs| blobs.sort_unstable_by_key(|blob| blob.offset));
-        Ok((inventory, used))
+        Ok(used)
     }
 }

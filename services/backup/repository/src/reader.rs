@@ -2,6 +2,7 @@
 
 use std::{
     collections::{HashMap, HashSet},
+    ops::Range,
     sync::Arc,
 };
 
@@ -17,7 +18,7 @@ use crate::{
     index::Index,
     large_tree::decode_entries,
     pack::{Blob, Pack, decode_header, header_range},
-    repository::{DATA, REQUESTS_AT_ONCE, blocking, path_of},
+    repository::{CONFIG, DATA, REQUESTS_AT_ONCE, blocking, guard, path_of},
 };
 
 /// Adjacent blobs are fetched with one request, up to this many plain bytes.
@@ -44,6 +45,18 @@ impl References {
         self.subtrees.extend(node.subtree);
         Ok(())
     }
+}
+
+/// What a walk does at a missing or damaged blob. In both cases, it fails with the first such error.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AtDamage {
+    Stop,
+    Continue,
+}
+
+/// A refusal says nothing about the data, and must not be taken for the loss of the file that was being read.
+fn remote_failure(error: Error) -> Error {
+    Error::retry(format!("the remote has failed: {error}"))
 }
 
 pub(crate) fn missing(id: Id) -> Error {
@@ -75,14 +88,14 @@ impl Repository {
             self.tree(id).await?.into_nodes().into_iter().try_for_each(|node| add(&mut state, node))?;
             return Ok(state);
         }
-        let bytes = self.backend.get(&path_of(DATA, pack), Some(blob.range())).await?;
+        let bytes = self.read_pack(pack, Some(blob.range())).await.map_err(|error| self.blame(pack, error))?;
         let cipher = self.cipher.clone();
         let read = move || {
             let mut visit = |node| add(&mut state, node);
             blob.open_stream(&cipher, (bytes, blob.offset), |json| decode_entries(json, &mut visit))?;
             Ok(state)
         };
-        blocking(read).await.map_err(|error| in_pack(pack, error))
+        blocking(read).await.map_err(|error| self.blame(pack, error))
     }
 
     /// The chunks of a file in order, each with its offset. With `skips_holes`, chunks of zeroes may be left out.
@@ -136,31 +149,95 @@ impl Repository {
         &self,
         root: Id,
         seen: &mut HashSet<Id>,
+        at_damage: AtDamage,
         visit: &mut (dyn FnMut(BlobKind, Id) -> Result<()> + Send),
     ) -> Result<()> {
         let mut waiting = Vec::from_iter(seen.insert(root).then_some(root));
+        let mut first_damage = None;
+        let mut tolerate = |error: Error| {
+            if error.kind != ErrorKind::Damaged || at_damage == AtDamage::Stop {
+                return Err(error);
+            }
+            first_damage.get_or_insert(error);
+            Ok(())
+        };
         while !waiting.is_empty() {
             let batch = waiting.split_off(waiting.len().saturating_sub(REQUESTS_AT_ONCE));
-            batch.iter().try_for_each(|id| visit(BlobKind::Tree, *id))?;
+            batch.iter().try_for_each(|id| visit(BlobKind::Tree, *id).or_else(&mut tolerate))?;
             let trees = batch.into_iter().map(|id| self.fold_tree(id, References::add));
-            for References { data, subtrees } in futures::future::try_join_all(trees).await? {
-                data.into_iter().try_for_each(|id| visit(BlobKind::Data, id))?;
+            for tree in futures::future::join_all(trees).await {
+                let References { data, subtrees } = tree.or_else(|it| tolerate(it).map(|()| References::default()))?;
+                data.into_iter().try_for_each(|id| visit(BlobKind::Data, id).or_else(&mut tolerate))?;
                 waiting.extend(subtrees.into_iter().filter(|id| seen.insert(*id)));
             }
         }
-        Ok(())
+        first_damage.map_or(Ok(()), Err)
     }
 
     async fn fetch(&self, Request { pack, blobs }: Request) -> Result<Vec<(u64, Bytes)>> {
         let (first, last) = (blobs[0].1, blobs[blobs.len() - 1].1);
-        let bytes = self.backend.get(&path_of(DATA, pack), Some(first.range().start..last.range().end)).await?;
-        let cipher = self.cipher.clone();
-        let open = move |(offset, blob): (u64, Blob)| Ok((offset, blob.open(&cipher, &bytes, first.offset)?.into()));
-        blocking(move || blobs.into_iter().map(open).collect()).await.map_err(|error| in_pack(pack, error))
+        let range = first.range().start..last.range().end;
+        let open = |bytes: Result<Bytes>| {
+            let (cipher, blobs) = (self.cipher.clone(), blobs.clone());
+            blocking(move || -> Result<Vec<(u64, Bytes)>> {
+                let bytes = bytes?;
+                blobs.into_iter().map(|(at, blob)| Ok((at, blob.open(&cipher, &bytes, first.offset)?.into()))).collect()
+            })
+        };
+        match open(self.read_with_neighbours(pack, range.clone()).await).await {
+            // The transfer may have spoiled the bytes, so only a second read shows damage.
+            Err(error) if error.kind == ErrorKind::Damaged => {
+                open(self.read_pack(pack, Some(range)).await).await.map_err(|error| self.blame(pack, error))
+            }
+            chunks => chunks,
+        }
+    }
+
+    async fn read_with_neighbours(&self, pack: Id, range: Range<u64>) -> Result<Bytes> {
+        let block = guard(&self.read_ahead).plan_read(pack, &range);
+        if let Some(block) = block {
+            let fetch = || async {
+                match self.read_pack(pack, Some(block.range.clone())).await {
+                    Err(error) if error.kind == ErrorKind::Damaged => Ok(None),
+                    bytes => bytes.map(Some),
+                }
+            };
+            block.bytes.get_or_try_init(fetch).await?;
+            if let Some(bytes) = block.get(&range) {
+                return Ok(bytes);
+            }
+        }
+        self.read_pack(pack, Some(range)).await
+    }
+
+    /// Reads from the remote. Fails with `Damaged` if the pack is unreadable or gone, and otherwise with `Retry`.
+    pub(crate) async fn read_pack(&self, pack: Id, range: Option<Range<u64>>) -> Result<Bytes> {
+        match self.backend.get(&path_of(DATA, pack), range).await {
+            Err(error) if error.kind == ErrorKind::NotFound && self.has_lost(pack).await? => {
+                Err(Error::damaged(error.message))
+            }
+            Err(error) if error.kind != ErrorKind::Damaged => Err(remote_failure(error)),
+            outcome => outcome,
+        }
+    }
+
+    /// Whether the repository is there and lacks the pack. A disk that is not mounted has lost nothing.
+    pub(crate) async fn has_lost(&self, pack: Id) -> Result<bool> {
+        let path = path_of(DATA, pack);
+        let (directory, _) = path.rsplit_once('/').expect("a pack is in a directory");
+        let files = self.backend.list(directory).await.map_err(remote_failure)?;
+        self.backend.get(CONFIG, None).await.map_err(remote_failure)?;
+        Ok(files.iter().all(|(other, _)| *other != path))
+    }
+
+    /// The stored bytes of one blob, after a check.
+    pub(crate) async fn read_sealed(&self, pack: Id, blob: Blob) -> Result<Bytes> {
+        let (bytes, cipher) = (self.read_pack(pack, Some(blob.range())).await?, self.cipher.clone());
+        blocking(move || Blob { offset: 0, ..blob }.check(&cipher, &bytes).map(|()| bytes)).await
     }
 
     async fn locate(&self, kind: BlobKind, id: Id) -> Result<(Id, Blob)> {
-        let found = self.index().find(kind, id);
+        let found = self.index().find_any(kind, id);
         match found {
             Some(found) => Ok(found),
             None => self.unindexed.get_or_try_init(|| self.scan()).await?.find(kind, id).ok_or_else(|| missing(id)),
@@ -169,16 +246,15 @@ impl Repository {
 
     /// Reads the headers of the packs that no index names, so that a restore survives the loss of an index file.
     async fn scan(&self) -> Result<Index> {
-        let mut packs = self.list(DATA).await?;
+        let mut packs = self.list(DATA).await.map_err(remote_failure)?;
         for id in self.index().packs() {
             packs.remove(id);
         }
         let mut index = Index::default();
         for (id, size) in packs.into_iter().filter(|(_, size)| *size > 4) {
             let header = async {
-                let path = path_of(DATA, id);
-                let range = header_range(size, &self.backend.get(&path, Some(size - 4..size)).await?)?;
-                decode_header(&self.cipher.open(&self.backend.get(&path, Some(range)).await?)?)
+                let range = header_range(size, &self.read_pack(id, Some(size - 4..size)).await?)?;
+                decode_header(&self.cipher.open(&self.read_pack(id, Some(range)).await?)?)
             };
             match header.await {
                 Ok(blobs) => index.add(&Pack { id, blobs }),

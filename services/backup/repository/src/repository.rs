@@ -1,10 +1,10 @@
 //! An open repository: its key, its files and its index.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashSet},
     fmt,
     sync::{
-        Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+        Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -20,13 +20,17 @@ use types::{Error, ErrorCode, ErrorKind, Result};
 use crate::{
     Backend, BlobKind, Id, Timestamp,
     cipher::Cipher,
+    damage::Records,
     index::{Index, IndexFile},
     keys::{Config, KeyFile},
     pack::{compress, decompress},
+    read_ahead::ReadAhead,
+    unfinished::Upload,
 };
 
 pub(crate) const CONFIG: &str = "config";
 pub(crate) const KEYS: &str = "keys";
+pub(crate) const DAMAGE: &str = "damage";
 pub(crate) const DATA: &str = "data";
 pub(crate) const INDEX: &str = "index";
 pub(crate) const LOCKS: &str = "locks";
@@ -34,6 +38,8 @@ pub(crate) const SNAPSHOTS: &str = "snapshots";
 
 /// Reads or deletions that one operation has in flight.
 pub(crate) const REQUESTS_AT_ONCE: usize = 4;
+/// Reads of manifests and other small files that one operation has in flight.
+pub(crate) const SMALL_REQUESTS_AT_ONCE: usize = 16;
 /// Key files that a passphrase is tried on. Each takes a fraction of a second.
 const KEYS_MAX: usize = 32;
 /// The bytes of an index file, a manifest or a lock, stored or as JSON. An index file usually has at most 8 MiB.
@@ -52,6 +58,10 @@ pub(crate) fn from_json<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
 /// Runs work that needs the CPU or the disk outside the runtime's threads.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(|error| Error::internal(format!("a task failed: {error}")))?
+}
+
+pub(crate) fn guard<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 pub(crate) fn path_of(directory: &str, id: Id) -> String {
@@ -79,6 +89,9 @@ pub(crate) struct Inventory {
     pub lost_packs: HashSet<Id>,
     /// Whether a pack is in several index files.
     pub has_duplicates: bool,
+    /// The records of damage, also of packs that are gone.
+    pub damage: Records,
+    pub uploads: Vec<Upload>,
 }
 
 /// An open repository.
@@ -86,10 +99,18 @@ pub struct Repository {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) cipher: Cipher,
     id: Id,
+    /// The key file that the passphrase has opened.
+    key: Id,
     index: RwLock<Index>,
     /// The blobs of the packs that no index names. Only a reader that misses a blob loads them.
     pub(crate) unindexed: OnceCell<Index>,
     sent: AtomicU64,
+    /// The recorded damage of the indexed packs.
+    pub(crate) damage: Mutex<Records>,
+    /// The packs in which a read has met damage, until they are examined.
+    pub(crate) suspects: Mutex<BTreeSet<Id>>,
+    pub(crate) examining: tokio::sync::Mutex<()>,
+    pub(crate) read_ahead: Mutex<ReadAhead>,
 }
 
 impl fmt::Debug for Repository {
@@ -145,9 +166,21 @@ impl Repository {
                 Ok(Some((cipher, from_json::<Config>(&config)?)))
             };
             match blocking(unlock).await {
-                Ok(Some((cipher, Config { version: Config::VERSION, id, .. }))) => {
-                    let (index, unindexed, sent) = Default::default();
-                    return Ok(Arc::new(Self { backend, cipher, id, index, unindexed, sent }));
+                Ok(Some((cipher, Config { version: Config::VERSION, id: own, .. }))) => {
+                    let (index, unindexed, sent, damage, suspects, examining, read_ahead) = Default::default();
+                    return Ok(Arc::new(Self {
+                        backend,
+                        cipher,
+                        id: own,
+                        key: id,
+                        index,
+                        unindexed,
+                        sent,
+                        damage,
+                        suspects,
+                        examining,
+                        read_ahead,
+                    }));
                 }
                 Ok(Some((_, Config { version, .. }))) => {
                     return Err(Error::invalid(format!("{backend} has the repository format {version}: expected 2")));
@@ -164,12 +197,22 @@ impl Repository {
         self.id
     }
 
+    /// Where the repository is: a path or `s3:URL`.
+    pub fn location(&self) -> String {
+        self.backend.to_string()
+    }
+
+    /// The path of a file that only this repository and its copies have.
+    pub fn key_path(&self) -> String {
+        path_of(KEYS, self.key)
+    }
+
     /// The bytes that this handle has written.
     pub fn bytes_sent(&self) -> u64 {
         self.sent.load(Ordering::Relaxed)
     }
 
-    /// Loads the index. It omits lost packs and damaged index files, so a backup stores their blobs again.
+    /// Loads the index. It omits lost packs, damaged blobs and damaged index files, so a backup stores those again.
     pub async fn load_index(&self) -> Result<()> {
         self.take_inventory().await?.damaged_files.iter().for_each(|error| tracing::warn!(%error, "skipped an index"));
         Ok(())
@@ -184,8 +227,11 @@ impl Repository {
     pub(crate) async fn take_inventory(&self) -> Result<Inventory> {
         // In this order, the listing has every pack that the index files name.
         let files = self.list(INDEX).await?;
-        let mut found = Inventory { packs: self.list(DATA).await?, ..Inventory::default() };
+        let (packs, damage) = futures::try_join!(self.list(DATA), self.read_damage())?;
+        let mut found = Inventory { packs, damage, ..Inventory::default() };
         *self.index_mut() = Index::default();
+        *guard(&self.read_ahead) = ReadAhead::default();
+        guard(&self.damage).clear();
         let read = |(id, size): (Id, u64)| async move {
             if size > FILE_BYTES_MAX as u64 {
                 let path = path_of(INDEX, id);
@@ -203,11 +249,15 @@ impl Repository {
                 outcome => outcome?,
             };
             found.files.push(id);
+            let packs = || file.packs.iter().map(|pack| pack.id).collect();
+            found.uploads.extend(file.ika.map(|label| Upload { file: id, label, packs: packs() }));
             for pack in &file.packs {
                 if !seen.insert(pack.id) {
                     found.has_duplicates = true;
                 } else if found.packs.get(&pack.id) == Some(&pack.size()) {
-                    self.index_mut().add(pack);
+                    let damage = found.damage.get(&pack.id);
+                    self.index_mut().add_checked(pack, |offset| damage.is_none_or(|it| it.intact.contains(&offset)));
+                    guard(&self.damage).extend(damage.map(|recorded| (pack.id, recorded.clone())));
                 } else {
                     found.lost_packs.insert(pack.id);
                 }
@@ -244,7 +294,11 @@ impl Repository {
 
     pub(crate) async fn read_file<T: DeserializeOwned>(&self, directory: &str, id: Id) -> Result<T> {
         let path = path_of(directory, id);
-        let sealed = self.backend.get(&path, None).await?;
+        let mut sealed = self.backend.get(&path, None).await?;
+        if Id::of(&sealed) != id {
+            // The transfer may have spoiled the bytes, so only a second read shows damage.
+            sealed = self.backend.get(&path, None).await?;
+        }
         let decode = || {
             check_id(id, &sealed)?;
             match &self.cipher.open(&sealed)?[..] {

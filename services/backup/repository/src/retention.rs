@@ -9,7 +9,7 @@ use types::Result;
 
 use crate::{
     Id, Repository,
-    reader::missing,
+    reader::AtDamage,
     repository::{CONFIG, DATA, INDEX, KEYS, path_of},
 };
 
@@ -41,10 +41,10 @@ impl Repository {
         let mut seen = HashSet::new();
         for root in roots {
             let mut visit = |kind, id| {
-                packs.insert(self.index().find(kind, id).ok_or_else(|| missing(id))?.0);
+                packs.insert(self.index().require(kind, id)?.0);
                 Ok(())
             };
-            self.walk(*root, &mut seen, &mut visit).await?;
+            self.walk(*root, &mut seen, AtDamage::Stop, &mut visit).await?;
         }
         let mut paths = vec![CONFIG.to_owned()];
         for directory in [KEYS, INDEX] {

@@ -1,9 +1,12 @@
 //! A repository in memory whose requests can fail, and backups of seeded files.
 
+mod costs;
 mod failures;
 mod formats;
+mod healing;
 mod large_trees;
 mod remote;
+mod resuming;
 
 use std::{
     collections::BTreeMap,
@@ -29,6 +32,10 @@ struct Contents {
     is_full: bool,
     /// Removals are refused.
     is_append_only: bool,
+    /// Reads that touch this byte of this file fail.
+    bad_sector: Option<(String, u64)>,
+    reads: usize,
+    pack_bytes_read: usize,
 }
 
 #[derive(Default)]
@@ -97,7 +104,16 @@ impl Backend for Memory {
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
         let bytes = self.with(|contents| contents.files.get(path).cloned()).ok_or_else(|| Error::not_found(path))?;
         let clip = |offset: u64| usize::try_from(offset).unwrap().min(bytes.len());
-        Ok(range.map_or(bytes.clone(), |range| bytes.slice(clip(range.start)..clip(range.end))))
+        let range = range.unwrap_or(0..u64::MAX);
+        let bytes = bytes.slice(clip(range.start)..clip(range.end));
+        self.with(|contents| {
+            contents.reads += 1;
+            contents.pack_bytes_read += if path.starts_with("data/") { bytes.len() } else { 0 };
+            match &contents.bad_sector {
+                Some((file, at)) if file == path && range.contains(at) => Err(Error::damaged("I/O error")),
+                _ => Ok(bytes),
+            }
+        })
     }
 
     async fn list(&self, directory: &str) -> Result<Vec<(String, u64)>> {

@@ -3,6 +3,7 @@
 use crate::{
     Manifest, Tree,
     cipher::Cipher,
+    damage::DamageFile,
     index::{Index, IndexFile},
     keys::{Config, KeyFile},
     lock::LockFile,
@@ -32,5 +33,5 @@ pub fn decode(bytes: &[u8]) {
     }
     drop(from_json::<KeyFile>(bytes).and_then(|key| key.parameters()));
     drop(from_json::<Manifest>(bytes).map(|manifest| (manifest.time.milliseconds(), manifest.time.to_string())));
-    drop((from_json::<LockFile>(bytes), from_json::<Config>(bytes)));
+    drop((from_json::<LockFile>(bytes), from_json::<Config>(bytes), from_json::<DamageFile>(bytes)));
 }

@@ -3,7 +3,7 @@
 use std::{
     collections::HashSet,
     mem::take,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -12,10 +12,11 @@ use tokio::{task::JoinSet, time::Instant};
 use types::{Error, Result};
 
 use crate::{
-    BlobKind, Id, Lock, Manifest, Tree, TreeBuilder,
+    BlobKind, Id, Lock, Manifest, Timestamp, Tree, TreeBuilder,
     index::IndexFile,
     pack::{Blob, OpenPack, Pack},
-    repository::{DATA, INDEX, SNAPSHOTS, blocking},
+    repository::{DATA, INDEX, SNAPSHOTS, blocking, guard},
+    unfinished::Label,
 };
 
 /// Packs that are in memory while they are uploaded.
@@ -29,6 +30,8 @@ pub struct Writer<'a> {
     /// The blobs that a call has begun to store and that are not indexed yet.
     claimed: Arc<Mutex<HashSet<(BlobKind, Id)>>>,
     output: tokio::sync::Mutex<Output>,
+    /// For the index files, with the moment at which the backup began.
+    label: Option<(Label, Instant)>,
 }
 
 struct Output {
@@ -45,16 +48,29 @@ impl std::fmt::Debug for Writer<'_> {
     }
 }
 
-fn guard<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl<'a> Writer<'a> {
     /// The repository's index must have been loaded under `lock`.
     pub fn new(lock: &'a Lock) -> Self {
         let (data, trees, uploads, uploaded) = Default::default();
         let output = Output { data, trees, uploads, uploaded, indexed_at: Instant::now() };
-        Self { lock, claimed: Arc::default(), output: output.into() }
+        Self { lock, claimed: Arc::default(), output: output.into(), label: None }
+    }
+
+    /// Names the manifest that this writer will commit. Until that source has a backup,
+    /// [`Lock::prune_sparing_unfinished`] keeps what this writer has uploaded.
+    pub fn announce(&mut self, hostname: String, path: String, time: Timestamp) {
+        let began_ms = time.milliseconds();
+        self.label = Some((Label { hostname, path, began_ms, written_ms: began_ms }, Instant::now()));
+    }
+
+    /// Ends a backup that has failed. Indexes the packs that have arrived, so that the next backup does not send them.
+    pub async fn abandon(self) -> Result<()> {
+        let output = &mut *self.output.lock().await;
+        while let Some(joined) = output.uploads.join_next().await {
+            // The caller reports the first failure, which the other uploads usually share.
+            output.uploaded.packs.extend(joined.ok().and_then(Result::ok));
+        }
+        self.write_index(output).await
     }
 
     /// Stores the chunks that the repository lacks, next to each other, and returns the ids of all.
@@ -167,16 +183,20 @@ impl<'a> Writer<'a> {
     }
 
     async fn write_index(&self, output: &mut Output) -> Result<()> {
-        let (repository, file) = (self.lock.repository(), take(&mut output.uploaded));
+        let (repository, file) = (self.lock.repository(), &mut output.uploaded);
         if file.packs.is_empty() {
             return Ok(());
         }
+        file.ika = self.label.as_ref().map(|(label, began)| Label {
+            written_ms: label.began_ms + began.elapsed().as_secs() * 1000,
+            ..label.clone()
+        });
         // Without the lock, a prune may be deleting these packs.
         self.lock.check().await?;
-        repository.write_file(INDEX, &file).await?;
+        repository.write_file(INDEX, file).await?;
         output.indexed_at = Instant::now();
         let mut claimed = guard(&self.claimed);
-        for pack in &file.packs {
+        for pack in &take(file).packs {
             repository.index_mut().add(pack);
             for blob in &pack.blobs {
                 claimed.remove(&(blob.kind, blob.id));

@@ -171,7 +171,8 @@ impl Backend for Directory {
                     }
                 }
             }
-            Ok(files)
+            // A disk that is not mounted must not look like an empty repository.
+            fs::metadata(root).map(|_| files)
         })
         .await
     }

@@ -23,11 +23,16 @@ use s3_http::{
 use types::{Backoff, Error, ErrorCode, ErrorKind, Result, Seed};
 
 use super::{Backend, READ_BYTES_MAX};
-use crate::{Id, ObjectLock, repository::blocking};
+use crate::{
+    Id, ObjectLock,
+    repository::{DATA, blocking},
+};
 
 /// Attempts of one request: over two minutes of pauses. A server that has never replied gets fewer.
 const ATTEMPTS_MAX: u32 = 14;
 const FIRST_ATTEMPTS_MAX: u32 = 4;
+/// Attempts of a refused read of a pack, with a key that has read packs before: about ten seconds of pauses.
+const REFUSED_ATTEMPTS_MAX: u32 = 6;
 /// A pause doubles this many times.
 const DOUBLINGS_MAX: u32 = 6;
 /// The slowest transfer that does not time out, in bytes per second.
@@ -92,6 +97,7 @@ pub struct S3 {
     prefix: String,
     client: S3Client,
     has_replied: AtomicBool,
+    has_read_packs: AtomicBool,
 }
 
 #[derive(Default)]
@@ -126,7 +132,15 @@ impl S3 {
             client.with_credentials(Credentials { access_key, secret_key, session_token })
         };
         let bucket = bucket.to_owned();
-        Ok(Self { settings, url, bucket, prefix, client, has_replied: AtomicBool::new(false) })
+        Ok(Self {
+            settings,
+            url,
+            bucket,
+            prefix,
+            client,
+            has_replied: AtomicBool::new(false),
+            has_read_packs: AtomicBool::new(false),
+        })
     }
 
     /// Sends a request until it succeeds or fails for good. Every request is idempotent.
@@ -140,11 +154,20 @@ impl S3 {
         let md5 = blocking(move || Ok((!body.is_empty()).then(|| STANDARD.encode(Md5::digest(&body))))).await?;
         call.headers.extend(md5.map(|md5| ("content-md5", md5)));
         call.headers.push(("x-amz-content-sha256", hash));
+        let reads_pack =
+            call.method == Method::GET && call.query.is_empty() && call.path.is_some_and(|it| it.starts_with(DATA));
+        let was_allowed = reads_pack && self.has_read_packs.load(Ordering::Relaxed);
         let mut attempts = 0;
         let error = loop {
             attempts += 1;
             let error = match self.attempt(&call).await {
-                Ok(reply) => return Ok(reply),
+                Ok(reply) => {
+                    self.has_read_packs.fetch_or(reads_pack, Ordering::Relaxed);
+                    return Ok(reply);
+                }
+                Err(error) if error.kind == ErrorKind::Denied && was_allowed && attempts < REFUSED_ATTEMPTS_MAX => {
+                    error
+                }
                 Err(error) if error.kind == ErrorKind::Retry => error,
                 Err(error) => break error,
             };

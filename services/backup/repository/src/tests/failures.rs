@@ -5,7 +5,7 @@ use types::ErrorKind;
 use super::{Memory, PASSPHRASE, back_up, chunks, create, prune, restore, store, verify};
 use crate::{BlobKind, Id, LockKind, Repository, Timestamp, Writer, lock::LockFile, repository::path_of};
 
-fn flip_a_bit(memory: &Memory, path: &str) {
+pub(super) fn flip_a_bit(memory: &Memory, path: &str) {
     memory.with(|contents| {
         let mut bytes = contents.files[path].to_vec();
         bytes[40] ^= 1;

@@ -131,3 +131,12 @@ async fn the_region_that_the_server_names_is_used_and_another_endpoint_is_named(
     let (remote, _) = scripted(vec![(301, moved)], PATIENT).await;
     assert!(remote.get("config", None).await.unwrap_err().message.contains("the bucket is at s3.west.test"));
 }
+
+#[tokio::test]
+async fn a_short_refusal_of_a_key_that_has_read_packs_is_waited_out() {
+    let (refusal, pack) = ((403, ""), (200, "bytes"));
+    let (remote, requests) = scripted(vec![refusal, pack, refusal, refusal, pack, refusal], PATIENT).await;
+    for expected in [(false, 1), (true, 2), (true, 5), (false, 11)] {
+        assert_eq!((remote.get("data/ab/ab", None).await.is_ok(), requests.lock().unwrap().len()), expected);
+    }
+}

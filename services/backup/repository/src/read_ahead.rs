@@ -1,0 +1,93 @@
+//! Serves many small reads of one pack with one request.
+//!
+//! A backup stores small files and trees in about the order in which later reads need them. The first reads of a block
+//! fetch only their own bytes, so scattered reads transfer nothing extra.
+//!
+//! The blocks stay encrypted, and are dropped whenever the index is loaded. A verification begins with that, so it sees
+//! only what the remote has returned since.
+
+use std::{collections::VecDeque, ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use tokio::sync::OnceCell;
+
+use crate::Id;
+
+const BLOCK_BYTES: u64 = 1 << 20;
+/// A block extends this far into the next one, so that it has every small read that begins in it.
+const READ_BYTES_MAX: u64 = 64 << 10;
+/// The reads of a block that fetch only their own bytes.
+const SINGLE_READS: u32 = 2;
+/// The blocks whose reads are counted, and those among them whose bytes are kept.
+const COUNTED_MAX: usize = 1024;
+const KEPT_MAX: usize = 24;
+
+/// A part of a pack. The first reader fetches it.
+pub(crate) struct Block {
+    pub range: Range<u64>,
+    /// `None` if the block has a bad sector.
+    pub bytes: OnceCell<Option<Bytes>>,
+}
+
+impl Block {
+    /// The bytes of a range of the pack, if the block has them all.
+    pub fn get(&self, range: &Range<u64>) -> Option<Bytes> {
+        let bytes = self.bytes.get()?.as_ref()?;
+        let [start, end] = [range.start, range.end].map(|offset| usize::try_from(offset - self.range.start).ok());
+        bytes.get(start?..end?).map(|part| bytes.slice_ref(part))
+    }
+}
+
+/// Both lists have the most recently used block first, by its pack and its offset.
+#[derive(Default)]
+pub(crate) struct ReadAhead {
+    counted: VecDeque<((Id, u64), u32)>,
+    kept: VecDeque<((Id, u64), Arc<Block>)>,
+}
+
+fn remove<T>(list: &mut VecDeque<((Id, u64), T)>, key: (Id, u64)) -> Option<T> {
+    list.remove(list.iter().position(|(other, _)| *other == key)?).map(|(_, value)| value)
+}
+
+impl ReadAhead {
+    /// The block that serves this read. `None` if the read should fetch its own bytes.
+    pub fn plan_read(&mut self, pack: Id, range: &Range<u64>) -> Option<Arc<Block>> {
+        if range.end - range.start > READ_BYTES_MAX {
+            return None;
+        }
+        let start = range.start - range.start % BLOCK_BYTES;
+        let key = (pack, start);
+        let kept = remove(&mut self.kept, key);
+        if kept.is_none() {
+            let reads = remove(&mut self.counted, key).unwrap_or(0);
+            if reads < SINGLE_READS {
+                self.counted.push_front((key, reads + 1));
+                self.counted.truncate(COUNTED_MAX);
+                return None;
+            }
+        }
+        let range = start..start + BLOCK_BYTES + READ_BYTES_MAX;
+        let block = kept.unwrap_or_else(|| Arc::new(Block { range, bytes: OnceCell::new() }));
+        self.kept.push_front((key, Arc::clone(&block)));
+        self.kept.truncate(KEPT_MAX);
+        Some(block)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_repeated_small_reads_fetch_a_block_and_the_lists_are_bounded() {
+        let mut ahead = ReadAhead::default();
+        let pack = Id::of(b"");
+        for start in (0..2 * COUNTED_MAX as u64).map(|number| 2 * number * BLOCK_BYTES) {
+            let lengths = [1, 1, READ_BYTES_MAX + 1, READ_BYTES_MAX];
+            let plans = lengths.map(|length| ahead.plan_read(pack, &(start..start + length)).is_some());
+            assert_eq!(plans, [false, false, false, true]);
+            assert!(ahead.plan_read(pack, &(start + BLOCK_BYTES..start + BLOCK_BYTES + 1)).is_none());
+        }
+        assert_eq!((ahead.counted.len(), ahead.kept.len()), (COUNTED_MAX, KEPT_MAX));
+    }
+}
