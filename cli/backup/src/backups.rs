@@ -127,6 +127,7 @@ async fn create(call: &Invocation<'_>, place: &Place, sources: &[Source], rate: 
     let (cluster, meter) = (call.cluster().await?, Meter::new(rate.limit));
     let remote = place.find(call).await?;
     let repository = remote.open().await?;
+    backup::own_gateway_warning(cluster, &repository).await.inspect(|warning| remark(call, warning));
     let session = Session::begin(&repository).await?;
     let mut made = Vec::new();
     let mut failure = None::<Error>;
@@ -262,8 +263,12 @@ async fn verify(call: &Invocation<'_>, repository: &Arc<Repository>, names: &[St
         })
     };
     call.console.show(text, value)?;
+    let remedy = match &report.unrecorded {
+        Some(error) => format!("backups reuse the damaged data until a verification can record it: {error}"),
+        None => "back up again, remove the backups that stay damaged, and prune".to_owned(),
+    };
     match damaged.first().map(|(_, cause)| cause).or(report.problems.first()) {
-        Some(cause) => Err(Error::damaged(format!("the repository is damaged: {cause}"))),
+        Some(cause) => Err(Error::damaged(format!("the repository is damaged: {cause}; {remedy}"))),
         None => Ok(()),
     }
 }

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     convert::Infallible,
+    sync::Arc,
     time::Duration,
 };
 
@@ -35,10 +36,12 @@ pub(crate) async fn publish(call: &Invocation<'_>) -> Result<()> {
 }
 
 /// Follows a command that has added or removed backups. A location may belong to no cluster.
-pub(crate) async fn follow_backups(call: &Invocation<'_>, place: &Place, repository: &Repository) {
+pub(crate) async fn follow_backups(call: &Invocation<'_>, place: &Place, repository: &Arc<Repository>) {
     let follow = async {
         let cluster = call.cluster().await?;
-        if Schedule::list(cluster).await?.iter().any(|schedule| schedule.spec.remote == place.remote) {
+        if Schedule::list(cluster).await?.iter().any(|schedule| schedule.spec.remote == place.remote)
+            && backup::own_gateway_warning(cluster, repository).await.is_none()
+        {
             backup::record_newest(cluster, repository).await?;
             backup::publish_coverage(cluster).await?;
         }
@@ -70,12 +73,20 @@ pub(crate) async fn keep_publishing(cluster: &Cluster) -> Infallible {
 }
 
 /// The backups of all clusters in the schedules' remotes, oldest first, each with the name of its remote.
-async fn read_backups(cluster: &Cluster, schedules: &[Schedule]) -> Result<Vec<(String, Backup)>> {
+async fn read_backups(call: &Invocation<'_>, schedules: &[Schedule]) -> Result<Vec<(String, Backup)>> {
+    let cluster = call.cluster().await?;
     let mut backups = Vec::new();
     for name in schedules.iter().map(|schedule| &schedule.spec.remote).collect::<BTreeSet<_>>() {
-        let read = async { Catalog::read(&*Remotes(cluster).get(name).await?.open().await?).await };
-        let catalog = read.await.map_err(|error| error.context(format!("read the remote {name}")))?;
-        backups.extend(catalog.backups.into_iter().map(|backup| (name.clone(), backup)));
+        let read = async {
+            let repository = Remotes(cluster).get(name).await?.open().await?;
+            if let Some(warning) = backup::own_gateway_warning(cluster, &repository).await {
+                remark(call, &warning);
+                return Ok(Vec::new());
+            }
+            Catalog::read(&repository).await.map(|catalog| catalog.backups)
+        };
+        let counted = read.await.map_err(|error| error.context(format!("read the remote {name}")))?;
+        backups.extend(counted.into_iter().map(|backup| (name.clone(), backup)));
     }
     backups.sort_by_key(|(_, backup)| backup.manifest.time);
     Ok(backups)
@@ -117,7 +128,7 @@ pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
         [it.name.clone(), it.spec.remote.clone(), it.job.state(now_ms).name().to_owned(), success, verified]
     };
     let jobs = table(["SCHEDULE", "REMOTE", "STATE", "LAST SUCCESS", "ALL VERIFIED"], schedules.iter().map(job_row));
-    let backups = read_backups(cluster, &schedules).await.inspect_err(|_| {
+    let backups = read_backups(call, &schedules).await.inspect_err(|_| {
         // The schedules need no remote, and show since when it has failed.
         if !call.console.format.is_json() {
             call.console.remark(jobs.trim_end());

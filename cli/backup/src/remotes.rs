@@ -1,18 +1,20 @@
 //! `ika remote`, and how other commands name a repository.
 
 use std::{
+    collections::BTreeSet,
     fs,
     path::{Path, PathBuf, absolute},
     sync::Arc,
 };
 
 use backup::{Remote, Remotes};
-use backup_repository::Repository;
+use backup_repository::{Id, Repository};
 use client::{Config, Error, ErrorKind, Result, read_text_file, read_text_input};
 use serde_json::json;
 
 use crate::{
     arguments::{Place, RemoteVerb, Secrets},
+    backups::remark,
     invocation::Invocation,
     text::table,
 };
@@ -84,8 +86,10 @@ impl Place {
     }
 }
 
-async fn describe_object_lock(call: &Invocation<'_>, remote: &Remote) -> Result<()> {
-    match remote.open().await?.object_lock().await {
+async fn describe_bucket(call: &Invocation<'_>, remote: &Remote) -> Result<()> {
+    let repository = remote.open().await?;
+    backup::own_gateway_warning(call.cluster().await?, &repository).await.inspect(|warning| remark(call, warning));
+    match repository.object_lock().await {
         Ok(Some(lock)) => {
             let days = lock.period.as_secs() / 86_400;
             call.console.remark(&format!("note: each backup is locked in {} mode; days: {days}", lock.mode));
@@ -95,6 +99,17 @@ async fn describe_object_lock(call: &Invocation<'_>, remote: &Remote) -> Result<
             "warning: the key lacks s3:GetBucketObjectLockConfiguration, so backups do not extend any object lock",
         ),
         Err(error) => call.console.remark(&format!("warning: cannot read the bucket's object lock: {error}")),
+    }
+    Ok(())
+}
+
+/// Removes the snapshots for the repositories that the remotes had `before`, and no longer have.
+async fn release_snapshots(call: &Invocation<'_>, before: &BTreeSet<Id>) -> Result<()> {
+    let cluster = call.cluster().await?;
+    let former = before - &Remotes(cluster).repositories().await?;
+    if let Err(error) = Box::pin(backup::remove_base_snapshots(cluster, &former)).await {
+        let names: Vec<String> = former.iter().map(|id| format!("ika-backup-{}-*", id.short())).collect();
+        remark(call, &format!("remove the remaining snapshots {} yourself: {error}", names.join(" ")));
     }
     Ok(())
 }
@@ -113,13 +128,15 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &RemoteVerb) -> Result<()> 
             };
             let location = remote.location().to_owned();
             let is_temporary = remote.session_token.is_some();
+            let before = Remotes(call.cluster().await?).repositories().await?;
             let is_new = Remotes(call.cluster().await?).add(name, remote.clone(), *replace).await?;
+            release_snapshots(call, &before).await?;
             if remote.uses_role() {
                 call.console
                     .remark("note: no key is stored; workers and gateways need a role in their own environment");
             }
             if location.starts_with("s3:") && secrets.passphrase_file.is_some() {
-                describe_object_lock(call, &remote).await?;
+                describe_bucket(call, &remote).await?;
             }
             if is_temporary {
                 call.console
@@ -149,8 +166,10 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &RemoteVerb) -> Result<()> 
             call.console.show(|| table(["NAME", "LOCATION"], rows.clone()), value)
         }
         RemoteVerb::Rm { remote: name } => {
+            let before = Remotes(call.cluster().await?).repositories().await?;
             Remotes(call.cluster().await?).remove(name).await?;
-            let text = || format!("Removed the remote {name}. Its backups stay, and so do the snapshots ika-backup-*.");
+            release_snapshots(call, &before).await?;
+            let text = || format!("Removed the remote {name}. Its backups stay.");
             call.console.show(text, || json!({ "name": name }))
         }
     }

@@ -117,6 +117,7 @@ impl ServerRestore {
         }
         let newest = time(self.plan.run().manifest.time.milliseconds());
         say(&format!("restoring from {}, whose selected backup is of {newest}", self.remote.location()));
+        self.plan.wait_for_disk_report(cluster).await?;
         let meter = Meter::new(None);
         let work = backup::restore_all(cluster, &self.remote, &self.repository, &self.backup, &meter, say);
         let warn = |warning: &str| say(&format!("warning: {warning}"));

@@ -10,6 +10,7 @@
 //!
 //! A crash during a run leaves backups without an inventory, which the job's next attempt takes over.
 
+mod erasure;
 mod held;
 mod plan;
 mod rebuild;
@@ -106,7 +107,9 @@ mod tests {
         let with_exports = inventory
             .replace(r#""is_paused":false}}"#, exports)
             .replace(r#""inline_pool_bytes":null"#, r#""inline_pool_bytes":null,"replication_users":[["r","u"]]"#);
-        for inventory in [inventory, &with_exports] {
+        let with_code =
+            inventory.replace(r#""pg_num":32"#, r#""pg_num":32,"erasure":{"k":4,"m":2,"stripe_unit":4096}"#);
+        for inventory in [inventory, &with_exports, &with_code] {
             assert_eq!(to_json(&serde_json::from_str::<Inventory>(inventory).unwrap()), inventory.as_bytes());
         }
         let record = format!(r#"{{"stage":"paused","backup":"{}","origins":{{"a":5}},"#, "ab".repeat(32))

@@ -1,14 +1,17 @@
 //! The job that backs up some sources, verifies a share of its backups, and expires and prunes the older ones.
 
+use std::{collections::BTreeMap, mem::take, sync::Arc};
+
 use async_trait::async_trait;
-use backup_repository::{Id, LockKind, Repository};
+use backup_repository::{Id, LockKind, Repository, Routine};
 use client::{Error, ErrorKind, Result};
 use jobs::{Job, Kind, Retention, Run};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Backup, Catalog, Remotes, Session, Source, omitted_subvolumes, record_newest,
+    Backup, Catalog, Remotes, Session, Source, omitted_subvolumes, own_gateway_warning,
     sandbox::with_remedy,
+    status::record_catalog,
     verification::{PASS_MS_DEFAULT, Verification},
 };
 
@@ -37,6 +40,18 @@ impl BackupSpec {
 
 /// Keeps the checkpoint small.
 const MESSAGE_CHARACTERS_MAX: usize = 500;
+/// A prune reads the trees of all backups. A schedule prunes so rarely that each run pays for this many of a source.
+const PRUNED_BACKUPS_PER_RUN: usize = 8;
+
+/// What a job remembers about one repository from one due time to the next.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Upkeep {
+    verification: Verification,
+    /// As [`Routine::baseline`].
+    baseline: Option<Id>,
+    runs_since_prune: usize,
+}
 
 #[derive(Default, Serialize, Deserialize)]
 struct Checkpoint {
@@ -58,12 +73,32 @@ struct Checkpoint {
     /// Whether that verification has found damage. No backup expires then, because it may be the last intact one.
     #[serde(default)]
     has_damage: bool,
-    /// Kept from one due time to the next.
+    /// The repository to which the other fields apply. Absent before release 6.
+    repository: Option<Id>,
+    #[serde(flatten)]
+    upkeep: Upkeep,
+    /// For the other disks that take turns at the remote's location.
     #[serde(default)]
-    verification: Verification,
+    absent: BTreeMap<Id, Upkeep>,
 }
 
 impl Checkpoint {
+    /// Forgets which backups are made, so that the next attempt makes all of them.
+    fn begin_again(&mut self) {
+        let Self { occurrence, began_ms, repository, upkeep, absent, .. } = take(self);
+        *self = Self { occurrence, began_ms, repository, upkeep, absent, ..Self::default() };
+    }
+
+    /// What was backed up and verified in one repository says nothing about another.
+    fn turn_to(&mut self, repository: Id, accepted: &[Id]) {
+        if let Some(former) = self.repository.replace(repository).filter(|former| *former != repository) {
+            self.absent.insert(former, self.upkeep);
+            self.upkeep = self.absent.remove(&repository).unwrap_or_default();
+            self.absent.retain(|id, _| accepted.contains(id));
+            self.begin_again();
+        }
+    }
+
     fn note_failure(&mut self, error: &Error) {
         self.incomplete.get_or_insert(error.message.chars().take(MESSAGE_CHARACTERS_MAX).collect());
     }
@@ -71,40 +106,72 @@ impl Checkpoint {
 
 /// When the job's last pass of verification ended.
 pub(crate) fn verified_ms(job: &Job) -> Option<u64> {
-    Checkpoint::deserialize(job.checkpoint()).ok()?.verification.completed_ms()
+    Checkpoint::deserialize(job.checkpoint()).ok()?.upkeep.verification.completed_ms()
 }
 
 fn is_of_job(backup: &Backup, run: &Run<'_>) -> bool {
     backup.job.as_deref() == Some(run.name()) && backup.manifest.hostname == run.cluster().map().cluster.to_string()
 }
 
-/// Checks that the job's backups have all their data, and reads the next share of it. The caller holds a lock.
+/// Checks that the job's new backups have all their data, and reads the next share. The caller holds a lock.
 async fn verify_share(
     run: &Run<'_>,
     spec: &BackupSpec,
     repository: &Repository,
+    catalog: &Catalog,
     checkpoint: &mut Checkpoint,
 ) -> Result<()> {
     let pass_ms = spec.verify_within_ms.unwrap_or(PASS_MS_DEFAULT);
-    let Some(interval_ms) = run.interval_ms().filter(|_| pass_ms > 0 && !checkpoint.has_verified) else {
+    let interval_ms = run.interval_ms().filter(|_| pass_ms > 0);
+    if checkpoint.has_verified || (interval_ms.is_none() && !repository.has_recorded_damage()) {
         return Ok(());
-    };
-    let shares = checkpoint.verification.shares(interval_ms, pass_ms);
-    let Catalog { mut backups, damaged } = Catalog::read(repository).await?;
-    backups.retain(|backup| is_of_job(backup, run));
-    let manifests: Vec<_> = backups.into_iter().map(|backup| (backup.id, backup.manifest)).collect();
-    let verified = repository.verify_shares(&manifests, shares.clone()).await?;
-    // The owner of a damaged manifest is unknown, and such a manifest hides which backup is the newest.
-    let unreadable = damaged.into_iter().map(|(id, error)| (id, error.message));
-    match verified.damaged_backups.into_iter().chain(unreadable).next() {
-        Some((id, cause)) => {
-            checkpoint.has_damage = true;
-            checkpoint.note_failure(&Error::damaged(format!("the backup {} is damaged: {cause}", id.short())));
-        }
-        None => checkpoint.verification.advance(*shares.end(), run.cluster().time().await?.now_ms()),
     }
+    let own = catalog.backups.iter().filter(|backup| is_of_job(backup, run));
+    let manifests: Vec<_> = own.map(|backup| (backup.id, backup.manifest.clone())).collect();
+    // With a baseline, the job would also read the data of other sources.
+    let is_shared =
+        catalog.has_foreign || catalog.series(|_| true).len() > catalog.series(|it| is_of_job(it, run)).len();
+    let fresh = manifests.iter().filter(|(_, manifest)| manifest.time.milliseconds() >= checkpoint.began_ms);
+    let mut routine = Routine::default();
+    routine.shares = interval_ms.map(|interval_ms| checkpoint.upkeep.verification.shares(interval_ms, pass_ms));
+    routine.baseline = checkpoint.upkeep.baseline.filter(|_| !is_shared);
+    routine.fresh = fresh.map(|(id, _)| *id).collect();
+    let verified = repository.verify_routinely(&manifests, &routine).await?;
+    // The owner of a damaged manifest is unknown, and such a manifest hides which backup is the newest.
+    let unreadable = catalog.damaged.iter().map(|(id, error)| (*id, error.message.clone()));
+    let damage = verified.damaged_backups.into_iter().chain(unreadable).next();
+    let damage = damage.map(|(id, cause)| Error::damaged(format!("the backup {} is damaged: {cause}", id.short())));
+    checkpoint.upkeep.baseline = verified.baseline;
+    if let Some(damage) = damage.as_ref().filter(|_| verified.has_new_damage) {
+        checkpoint.begin_again();
+        checkpoint.has_damage = true;
+        run.save_checkpoint(checkpoint).await?;
+        return Err(Error::damaged(format!("{damage}; the next attempt stores that data again if the source has it")));
+    }
+    match (routine.shares, &damage) {
+        (Some(shares), None) => {
+            checkpoint.upkeep.verification.advance(*shares.end(), run.cluster().time().await?.now_ms())
+        }
+        (Some(shares), Some(_)) if verified.unrecorded.is_none() => {
+            checkpoint.upkeep.verification.pass_over(*shares.end())
+        }
+        _ => {}
+    }
+    checkpoint.has_damage = damage.is_some();
+    damage.inspect(|damage| checkpoint.note_failure(damage));
     checkpoint.has_verified = true;
     run.save_checkpoint(checkpoint).await
+}
+
+/// Returns `false` if another program uses the repository. A later run then prunes.
+async fn prune(run: &Run<'_>, repository: &Arc<Repository>) -> Result<bool> {
+    let now_ms = run.cluster().time().await?.earliest_ms();
+    let lock = match repository.lock(LockKind::Exclusive).await {
+        Err(error) if error.kind == ErrorKind::Exists => return Ok(false),
+        lock => lock?,
+    };
+    let pruned = lock.prune_sparing_unfinished(now_ms).await;
+    lock.release_after(pruned).await.map(|_| true)
 }
 
 /// The kind of job `backup`.
@@ -121,13 +188,14 @@ impl Kind for BackupJob {
         let (spec, cluster) = (run.spec::<BackupSpec>()?, run.cluster());
         let mut checkpoint = run.checkpoint::<Checkpoint>()?;
         if checkpoint.occurrence != run.occurrence() {
-            let verification = checkpoint.verification;
-            let began_ms = cluster.time().await?.earliest_ms();
-            checkpoint = Checkpoint { occurrence: run.occurrence(), began_ms, verification, ..Checkpoint::default() };
+            checkpoint.occurrence = run.occurrence();
+            checkpoint.began_ms = cluster.time().await?.earliest_ms();
+            checkpoint.begin_again();
         }
         let remote = Remotes(cluster).get(&spec.remote).await?;
         let explain = |error| with_remedy(error, remote.location());
         let repository = remote.open().await.map_err(explain)?;
+        checkpoint.turn_to(repository.id(), &remote.repositories());
         let session = Session::begin(&repository).await.map_err(explain)?;
         let mut made = Vec::<Id>::new();
         let mut failure = None;
@@ -166,33 +234,41 @@ impl Kind for BackupJob {
             failure.get_or_insert(error);
             None
         });
-        let verified = Box::pin(verify_share(run, &spec, &repository, &mut checkpoint)).await;
+        let catalog = match session.catalog().updated(&repository).await {
+            Ok(catalog) => catalog,
+            Err(error) => return session.end(Err(failure.unwrap_or(error))).await,
+        };
+        let verified = Box::pin(verify_share(run, &spec, &repository, &catalog, &mut checkpoint)).await;
         failure = failure.or(verified.err().map(|error| error.context("verify")));
         session.end(Ok(())).await?;
         let count = if checkpoint.run.is_some() { Source::All.to_string() } else { checkpoint.done.len().to_string() };
         let (read, sent) = (run.meter().transferred(), repository.bytes_sent());
         let mut summary = format!("sources backed up: {count}; read {read} bytes, sent {sent} bytes");
-        for warning in omitted_subvolumes(cluster, &spec.sources).await?.into_iter().chain(lock_warning) {
+        let own_gateway = own_gateway_warning(cluster, &repository).await;
+        for warning in
+            omitted_subvolumes(cluster, &spec.sources).await?.into_iter().chain(lock_warning).chain(own_gateway.clone())
+        {
             summary += &format!("; {warning}");
         }
         let expire = async {
             let Some(keep) = spec.keep.as_ref().filter(|_| !checkpoint.has_damage) else { return Ok(()) };
-            let catalog = Catalog::read(&repository).await?;
+            let catalog = catalog.updated(&repository).await?;
             let expired = catalog.expired(keep, |backup| is_of_job(backup, run));
+            checkpoint.upkeep.runs_since_prune += 1;
             // Only a run that still has its lease removes anything.
             run.save_checkpoint(&checkpoint).await?;
             for backup in expired.iter().filter(|backup| !made.contains(&backup.id)) {
                 repository.remove_manifest(backup.id).await?;
             }
-            match repository.lock(LockKind::Exclusive).await {
-                // Another program uses the repository. A later run prunes.
-                Err(error) if error.kind == ErrorKind::Exists => Ok(()),
-                lock => {
-                    let lock = lock?;
-                    let pruned = lock.prune().await;
-                    lock.release_after(pruned).await.map(drop)
-                }
+            let kept = catalog.series(|backup| expired.iter().all(|gone| gone.id != backup.id));
+            let is_due =
+                kept.iter().all(|series| series.len() <= checkpoint.upkeep.runs_since_prune * PRUNED_BACKUPS_PER_RUN);
+            // Providers report a lack of space in many ways.
+            if (is_due || failure.is_some() || repository.has_recorded_damage()) && prune(run, &repository).await? {
+                checkpoint.upkeep.runs_since_prune = 0;
+                run.save_checkpoint(&checkpoint).await?;
             }
+            Ok::<(), Error>(())
         };
         // Also after a failure, because that may be a lack of space.
         let expired = expire.await.map_err(|error| match error.kind {
@@ -201,7 +277,38 @@ impl Kind for BackupJob {
             }
             _ => error.context("prune"),
         });
-        let expired = expired.and(Box::pin(record_newest(cluster, &repository)).await);
+        let record = async {
+            let counted = if own_gateway.is_some() { Vec::new() } else { catalog.updated(&repository).await?.backups };
+            record_catalog(cluster, &repository, counted).await
+        };
+        let expired = expired.and(Box::pin(record).await);
         failure.or(checkpoint.incomplete.map(Error::damaged)).map_or(expired, Err).map(|()| summary)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_of_release_5_continues_and_each_repository_has_its_own_progress() {
+        let verification = json!({ "next": 7, "completed_ms": 9 });
+        let fifth = json!({ "occurrence": [1, 2, 3], "began_ms": 4, "done": [0], "verification": verification });
+        let mut checkpoint = Checkpoint::deserialize(fifth).unwrap();
+        let ids = [Id::of(b"first"), Id::of(b"second")];
+        for (id, expected) in [(ids[0], (1, Some(9))), (ids[1], (0, None)), (ids[0], (0, Some(9)))] {
+            checkpoint.turn_to(id, &ids);
+            checkpoint = Checkpoint::deserialize(json!(checkpoint)).unwrap();
+            assert_eq!((checkpoint.done.len(), checkpoint.upkeep.verification.completed_ms()), expected);
+        }
+        let unused = json!({ "verification": Verification::default(), "baseline": null, "runs_since_prune": 0 });
+        let sixth = json!({
+            "occurrence": [1, 2, 3], "began_ms": 4, "done": [], "has_verified": false, "has_damage": false,
+            "repository": ids[0], "verification": verification, "baseline": null, "runs_since_prune": 0,
+            "absent": { ids[1].to_string(): unused },
+        });
+        assert_eq!(json!(checkpoint), sixth);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use backup_repository::{Id, Manifest, Repository};
+use backup_repository::{Id, Manifest, Manifests, Repository};
 use client::{Error, Result};
 use jobs::Retention;
 use serde::{Deserialize, Serialize};
@@ -92,6 +92,8 @@ pub struct Catalog {
     pub backups: Vec<Backup>,
     /// The manifests that cannot be read.
     pub damaged: Vec<(Id, Error)>,
+    /// Whether another program also has backups in the repository.
+    pub(crate) has_foreign: bool,
 }
 
 fn is_source(text: &str) -> bool {
@@ -101,9 +103,28 @@ fn is_source(text: &str) -> bool {
 impl Catalog {
     /// Reads all manifests.
     pub async fn read(repository: &Repository) -> Result<Self> {
-        let manifests = repository.manifests().await?;
-        let backups = manifests.readable.into_iter().filter_map(|(id, manifest)| Backup::of(id, manifest)).collect();
-        Ok(Self { backups, damaged: manifests.damaged })
+        repository.manifests().await.map(Self::of)
+    }
+
+    /// The present catalog of the same repository. Reads only the manifests that are new.
+    pub(crate) async fn updated(&self, repository: &Repository) -> Result<Self> {
+        let known = self.backups.iter().map(|backup| (backup.id, backup.manifest.clone())).collect();
+        repository.manifests_reusing(known).await.map(Self::of)
+    }
+
+    fn of(Manifests { readable, damaged, .. }: Manifests) -> Self {
+        let count = readable.len();
+        let backups: Vec<_> = readable.into_iter().filter_map(|(id, manifest)| Backup::of(id, manifest)).collect();
+        Self { has_foreign: backups.len() < count, backups, damaged }
+    }
+
+    /// The selected backups of each source of each cluster, oldest first.
+    pub(crate) fn series(&self, is_selected: impl Fn(&Backup) -> bool) -> Vec<Vec<&Backup>> {
+        let mut series = BTreeMap::<_, Vec<&Backup>>::new();
+        for backup in self.backups.iter().filter(|backup| is_selected(backup)) {
+            series.entry((&backup.manifest.hostname, &backup.source)).or_default().push(backup);
+        }
+        series.into_values().collect()
     }
 
     /// The one id that begins with `prefix`. Its manifest may be damaged.
@@ -161,12 +182,8 @@ impl Catalog {
     /// The backups of a run of `all` stay while that run does. They go with it if a later run is complete, so that
     /// those of a deleted source expire too.
     pub fn expired(&self, retention: &Retention, is_selected: impl Fn(&Backup) -> bool) -> Vec<&Backup> {
-        let mut series = BTreeMap::<_, Vec<&Backup>>::new();
-        for backup in self.backups.iter().filter(|backup| is_selected(backup)) {
-            series.entry((&backup.manifest.hostname, &backup.source)).or_default().push(backup);
-        }
         let mut expired = Vec::new();
-        for backups in series.into_values() {
+        for backups in self.series(&is_selected) {
             let times: Vec<u64> = backups.iter().map(|backup| backup.manifest.time.milliseconds()).collect();
             let whole = backups.iter().rfind(|it| !it.is_incomplete() && !it.is_rewritten()).map(|backup| backup.id);
             let unkept = backups.into_iter().zip(retention.keeps(&times)).filter(|(_, kept)| !kept).map(|pair| pair.0);

@@ -51,7 +51,7 @@ pub(crate) async fn save(saver: &Saver<'_>, spec: &ImageSpec) -> Result<Backup> 
         let remove_unneeded = async {
             let Ok(backup) = &outcome else { return image.snapshot_remove(&name).await };
             for snapshot in image.snapshots().await? {
-                if snapshot.id < backup.summary.snapshot && snapshot.name.starts_with(&saver.snapshot_prefix()) {
+                if snapshot.id < backup.summary.snapshot && saver.supersedes(&snapshot.name).await? {
                     note_cleanup(image.snapshot_remove(&snapshot.name).await);
                 }
             }
@@ -68,11 +68,19 @@ pub(crate) async fn save(saver: &Saver<'_>, spec: &ImageSpec) -> Result<Backup> 
 async fn save_snapshot(saver: &Saver<'_>, image: &Image, name: &str) -> Result<Backup> {
     let view = image.at_snapshot(name).await?;
     let (info, id) = (view.info().await?, view.snapshot_id().expect("the view shows a snapshot"));
-    let (layout, origin) = (Layout::new(view.size(), CHUNK_BYTES_MIN)?, format!("image {}", image.id()));
+    let origin = format!("image {}", image.id());
+    let previous = saver.previous(&origin, DATA).await?;
+    let layout = match &previous {
+        Some((old, _)) => Layout::following(Some(old), view.size(), CHUNK_BYTES_MIN)?,
+        None => {
+            let restored = saver.namesake(DATA).await?.filter(|old| old.size <= view.size());
+            Layout::following(restored.as_ref(), view.size(), CHUNK_BYTES_MIN)?
+        }
+    };
     saver.meter.expect(layout.size);
     let has_snapshot = async |id| Ok::<_, Error>(image.all_snapshots().await?.iter().any(|found| found.info.id == id));
     let mut base = None;
-    if let Some((old, old_id)) = saver.previous(&origin, DATA).await?
+    if let Some((old, old_id)) = previous
         && old_id <= id
         && has_snapshot(old_id).await?
     {

@@ -18,7 +18,7 @@
 //! Invariants
 //! 1. A backup has every file or object whole, or else names it and is tagged as incomplete. A manifest is written only
 //!    if the snapshots that were read still exist.
-//! 2. A chunk of an earlier backup is reused only if the repository still has it.
+//! 2. A chunk of an earlier backup is reused only if the repository still has it, and does not record it as damaged.
 //! 3. A restore needs only the repository, and changes nothing that exists unless it is forced. The exception is
 //!    an unused S3 user of another cluster, which takes over the keys of the backup's user with its name.
 //! 4. A restore never writes a file that is known to have been cut, and succeeds only if it is known to be complete.
@@ -27,6 +27,7 @@
 
 mod all;
 mod backup_schedule;
+mod base_snapshots;
 mod bucket;
 mod catalog;
 mod cluster_state;
@@ -38,6 +39,7 @@ mod lines;
 mod listing;
 mod migration_job;
 mod objects;
+mod own_gateway;
 mod remote;
 mod restore;
 mod sandbox;
@@ -52,11 +54,13 @@ mod volume;
 
 pub use all::{Plan, Restored, Saved, Survey, has_mds, is_restored, restore_all, restored_from, resume};
 pub use backup_schedule::{BackupJob, BackupSpec};
+pub use base_snapshots::remove_base_snapshots;
 pub use catalog::{Backup, Catalog, Summary};
 pub use contents::check_rewritten;
 pub use coverage::{Schedule, publish_coverage};
 pub use listing::list_files;
 pub use migration_job::{MigrationJob, migration_throttle};
+pub use own_gateway::own_gateway_warning;
 pub use remote::{Remote, Remotes};
 pub use restore::{RestoreOptions, restore, restore_state_files};
 pub use saver::Session;

@@ -1,6 +1,6 @@
 //! Remotes: named repositories, S3 services and ika clusters with their secrets, as JSON under the monitors' keys `remote/NAME`.
 
-use std::{fmt, path::Path, sync::Arc};
+use std::{collections::BTreeSet, fmt, path::Path, sync::Arc};
 
 use backup_repository::{Backend, Directory, Id, Repository, S3, S3Settings};
 use client::{Cluster, CommandArguments, Config, Error, ErrorKind, Result};
@@ -11,6 +11,8 @@ use types::Release;
 
 const KEY_PREFIX: &str = "remote/";
 const VERSION: u32 = 1;
+/// The repositories that can take turns at one location.
+const REPOSITORIES_MAX: usize = 16;
 const LOCK_DENIED: &str =
     "the bucket has object lock, which backups cannot extend without s3:GetBucketObjectLockConfiguration";
 const LOCK_UNKNOWN: &str =
@@ -41,6 +43,9 @@ pub struct Remote {
     /// Whether the bucket had a default retention when the remote was added.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_locked: bool,
+    /// The repositories that were accepted at this location before, newest first. Since release 6.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    earlier: Vec<Id>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -74,6 +79,7 @@ impl Remote {
             authorities,
             cluster,
             is_locked: false,
+            earlier: Vec::new(),
         }
     }
 
@@ -131,6 +137,11 @@ impl Remote {
         self.repository
     }
 
+    /// The repositories that the remote accepts, newest first.
+    pub(crate) fn repositories(&self) -> Vec<Id> {
+        self.repository.iter().chain(&self.earlier).copied().collect()
+    }
+
     /// This remote, with the id of the repository that it has opened.
     pub(crate) fn bound_to(&self, repository: &Repository) -> Self {
         Self { repository: Some(repository.id()), ..self.clone() }
@@ -139,7 +150,7 @@ impl Remote {
     /// This remote's record, if the stored `record` has the same repository at another location.
     pub(crate) fn in_place_of(&self, record: &str) -> Option<Vec<u8>> {
         let stored: Self = serde_json::from_str(record).ok()?;
-        (stored.repository.is_some() && stored.repository == self.repository && stored.location != self.location)
+        (stored.repositories().contains(&self.repository?) && stored.location != self.location)
             .then(|| crate::saver::to_json(self))
     }
 
@@ -163,7 +174,7 @@ impl Remote {
     pub async fn open(&self) -> Result<Arc<Repository>> {
         self.check_holds_backups()?;
         let repository = Repository::open(self.backend()?, &self.passphrase).await?;
-        if self.repository.is_some_and(|id| id != repository.id()) {
+        if self.repository.is_some() && !self.repositories().contains(&repository.id()) {
             let location = &self.location;
             return Err(Error::exists(format!(
                 "{location} now has another repository; `ika remote add --replace` accepts it"
@@ -225,7 +236,12 @@ impl Remotes<'_> {
             remote.repository = Some(repository.id());
             // The new record also replaces one that is damaged.
             let old = old.and_then(|record| serde_json::from_str::<Remote>(&record).ok());
-            let was_locked = old.is_some_and(|old| old.is_locked && old.location == remote.location);
+            let old = old.filter(|old| old.location == remote.location);
+            if self.0.map().daemons_support(Release::SIXTH) {
+                let earlier = old.iter().flat_map(Remote::repositories).filter(|id| *id != repository.id());
+                remote.earlier = earlier.take(REPOSITORIES_MAX - 1).collect();
+            }
+            let was_locked = old.is_some_and(|old| old.is_locked);
             remote.is_locked = match repository.object_lock().await {
                 Err(error) if was_locked && error.kind == ErrorKind::Denied => return Err(error.context(LOCK_DENIED)),
                 Err(error) if was_locked => return Err(error.context("read the bucket's object lock")),
@@ -261,6 +277,23 @@ impl Remotes<'_> {
         Ok(keys.iter().filter_map(|key| key.strip_prefix(KEY_PREFIX)).map(str::to_owned).collect())
     }
 
+    /// All remotes, except those whose records are invalid. No backup can use those.
+    pub(crate) async fn readable(self) -> Result<Vec<Remote>> {
+        let mut remotes = Vec::new();
+        for name in self.names().await? {
+            match self.get(&name).await {
+                Err(error) if matches!(error.kind, ErrorKind::Damaged | ErrorKind::Invalid | ErrorKind::NotFound) => {}
+                remote => remotes.push(remote?),
+            }
+        }
+        Ok(remotes)
+    }
+
+    /// The repositories that any remote accepts.
+    pub async fn repositories(self) -> Result<BTreeSet<Id>> {
+        Ok(self.readable().await?.iter().flat_map(Remote::repositories).collect())
+    }
+
     /// Forgets a remote that no job uses. The repository stays.
     pub async fn remove(self, name: &str) -> Result<()> {
         match self.get(name).await {
@@ -282,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_record_of_a_locked_bucket_differs_from_release_4() {
+    fn only_the_record_of_a_locked_bucket_or_of_several_disks_differs_from_release_4() {
         let fourth = concat!(
             r#"{"version":1,"location":"/backups","passphrase":"words","repository":null,"access_key":null,"#,
             r#""secret_key":null,"session_token":null,"region":null,"authorities":null}"#
@@ -293,5 +326,7 @@ mod tests {
             assert_eq!(serde_json::to_string(&remote).unwrap(), record);
             assert_eq!(serde_json::from_str::<Remote>(record).unwrap().is_locked, is_locked);
         }
+        let sixth = fourth.replace('}', &format!(r#","earlier":["{}"]}}"#, "ab".repeat(32)));
+        assert_eq!(serde_json::to_string(&serde_json::from_str::<Remote>(&sixth).unwrap()).unwrap(), sixth);
     }
 }

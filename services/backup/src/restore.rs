@@ -99,7 +99,12 @@ pub async fn restore(
         };
         contents.conclude(outcome?)
     };
-    work.await.map_err(|error| error.context(format!("restore {target}")))
+    let outcome = work.await;
+    // A restore must also work with a key that can only read.
+    if let Err(error) = Box::pin(repository.record_damage()).await {
+        tracing::warn!(%error, "cannot record the damage in the repository; run `ika backup verify`");
+    }
+    outcome.map_err(|error| error.context(format!("restore {target}")))
 }
 
 /// Writes the files of a backup of the cluster's state into a new directory. It needs no cluster.

@@ -16,9 +16,10 @@ use futures::{StreamExt, stream};
 use jobs::Meter;
 use serde::Serialize;
 use tokio::sync::Semaphore;
+use types::Release;
 
 use crate::{
-    Backup, Catalog, Source, Summary, bucket,
+    Backup, Catalog, Source, Summary, base_snapshots, bucket,
     catalog::{INCOMPLETE_TAG, JOB_TAG, RUN_TAG, SOURCE_TAG},
     cluster_state,
     contents::{DOCUMENT_VERSION, LISTING, Listing},
@@ -30,6 +31,8 @@ use crate::{
 pub(crate) const FILE_CHUNK_BYTES: u64 = 1 << 20;
 /// Chunks double in size until there are at most this many, or until they reach restic's limit.
 const CHUNKS_WANTED: u64 = 1 << 18;
+/// A file or image that grows keeps the size of its chunks up to this many. Each backup stores all their ids.
+const CHUNKS_KEPT_MAX: u64 = 1 << 21;
 const CHUNK_BYTES_MAX: u64 = 8 << 20;
 /// The ids of one file's chunks are in one tree, which must fit into memory. The limit is 32 TiB.
 const CHUNKS_MAX: u64 = 1 << 22;
@@ -47,8 +50,11 @@ pub(crate) fn length(bytes: u64) -> usize {
     usize::try_from(bytes).expect("ika runs on 64-bit systems")
 }
 
-/// How a file or an image is cut into chunks. It follows from the size alone, and must not change between releases:
-/// the next backup finds a chunk of this one by its position.
+fn manifest_path(source: &Source) -> String {
+    format!("/{}", source.to_string().replacen(':', "/", 1))
+}
+
+/// How a file or an image is cut into chunks. The next backup finds a chunk of this one by its position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Layout {
     pub size: u64,
@@ -62,6 +68,20 @@ impl Layout {
             return Err(Error::invalid(format!("the size is {size} bytes; the limit of a backup is 32 TiB")));
         }
         Ok(Self { size, chunk_bytes })
+    }
+
+    /// The layout of a stored file. `None` if the number of its chunks fits none.
+    fn of(node: &Node, chunk_bytes_min: u64) -> Option<Self> {
+        let count = node.blobs().len();
+        let chunk_bytes = node.size.div_ceil(count.max(1) as u64).checked_next_power_of_two()?.max(chunk_bytes_min);
+        Some(Self { size: node.size, chunk_bytes }).filter(|it| chunk_bytes <= CHUNK_BYTES_MAX && it.count() == count)
+    }
+
+    /// Keeps the chunk size of the file's previous backup, so that a new size alone sends no data again.
+    pub fn following(old: Option<&Node>, size: u64, chunk_bytes_min: u64) -> Result<Self> {
+        let kept = old.and_then(|old| Self::of(old, chunk_bytes_min)).filter(|old| old.count() > 1);
+        let kept = kept.map(|old| Self { size, ..old }).filter(|kept| kept.count() as u64 <= CHUNKS_KEPT_MAX);
+        kept.map_or_else(|| Self::new(size, chunk_bytes_min), Ok)
     }
 
     pub fn count(self) -> usize {
@@ -135,12 +155,17 @@ impl Session {
         labels: Labels<'a>,
         meter: &'a Meter,
     ) -> Result<Saver<'a>> {
+        let time = Timestamp::from_milliseconds(cluster.time().await?.now_ms());
+        let mut writer = Writer::new(&self.lock);
+        if cluster.map().daemons_support(Release::SIXTH) {
+            writer.announce(cluster.map().cluster.to_string(), manifest_path(source), time);
+        }
         Ok(Saver {
             cluster,
             repository: &self.repository,
-            writer: Writer::new(&self.lock),
+            writer,
             meter,
-            time: Timestamp::from_milliseconds(cluster.time().await?.now_ms()),
+            time,
             catalog: &self.catalog,
             source,
             labels,
@@ -169,6 +194,11 @@ impl Session {
             Source::All => Err(Error::invalid("`all` includes every other source, and must be the only one")),
             Source::Group(_) => return Err(source.check_has_backups().expect_err("a group has no backups")),
         };
+        if outcome.is_err()
+            && let Err(error) = saver.writer.abandon().await
+        {
+            tracing::warn!(%error, "the next backup sends the last packs of this one again");
+        }
         outcome.map_err(|error| error.context(format!("back up {source}")))
     }
 
@@ -181,7 +211,7 @@ impl Session {
                 lock => lock?,
             };
             let Some(lock) = lock else { return Ok(()) };
-            let backups = Catalog::read(&self.repository).await?.backups;
+            let backups = self.catalog.updated(&self.repository).await?.backups;
             let roots: Vec<Id> = backups.iter().filter(|it| is_selected(it)).map(|it| it.manifest.tree).collect();
             if roots.is_empty() { Ok(()) } else { self.repository.extend_object_lock(&lock, &roots).await }
         };
@@ -215,13 +245,14 @@ pub(crate) struct Saver<'a> {
 }
 
 impl Saver<'_> {
-    /// Begins the names of the snapshots that backups into this repository take.
-    pub fn snapshot_prefix(&self) -> String {
-        format!("{}{}-", block::BACKUP_SNAPSHOT_PREFIX, self.repository.id().short())
+    /// Whether this backup, once it is complete, removes an older snapshot of its source.
+    pub async fn supersedes(&self, snapshot: &str) -> Result<bool> {
+        Ok(snapshot.starts_with(&base_snapshots::prefix(self.repository.id()))
+            || base_snapshots::is_abandoned(self.cluster, snapshot, self.time.milliseconds()).await?)
     }
 
     pub fn snapshot_name(&self) -> String {
-        format!("{}{}", self.snapshot_prefix(), self.time.milliseconds())
+        format!("{}{}", base_snapshots::prefix(self.repository.id()), self.time.milliseconds())
     }
 
     /// Records a file or object that cannot be read. The error names it.
@@ -252,22 +283,33 @@ impl Saver<'_> {
         Ok(root.find(name.as_bytes())?.map(|node| (node, last.summary.snapshot)))
     }
 
-    /// A tree of an earlier backup. A missing one counts as empty, so that its files are read again.
+    /// The entry `name` in the root of the last backup with this source's name. A restored source has its data.
+    pub async fn namesake(&self, name: &str) -> Result<Option<Node>> {
+        let last = self.catalog.backups.iter().rfind(|backup| backup.source == *self.source && !backup.is_rewritten());
+        self.old_tree(last.map(|backup| backup.manifest.tree)).await?.find(name.as_bytes())
+    }
+
+    /// A tree of an earlier backup. A missing or damaged one counts as empty, so that its files are read again.
     pub async fn old_tree(&self, id: Option<Id>) -> Result<PagedTree> {
         let Some(id) = id.filter(|id| self.repository.has_all(BlobKind::Tree, &[*id])) else {
             return Ok(PagedTree::default());
         };
-        // The index has a damaged tree too, so the new backup would refer to it instead of storing it again.
-        self.repository.paged_tree(id).await.map_err(|error| match error.kind {
-            ErrorKind::Damaged => Error::damaged(format!("{error}; move it out of the repository and back up again")),
-            _ => error,
-        })
+        match self.repository.paged_tree(id).await {
+            // Without the record, the new backup would refer to the damaged tree instead of storing it again.
+            Err(error) if error.kind == ErrorKind::Damaged => Box::pin(self.repository.record_damage()).await?,
+            tree => return tree,
+        }
+        if self.repository.has_all(BlobKind::Tree, &[id]) {
+            self.repository.paged_tree(id).await
+        } else {
+            Ok(PagedTree::default())
+        }
     }
 
     /// The chunk of the file `old` that has the same bytes as the chunk `at` of `layout`, if the repository has it.
     pub fn old_chunk(&self, old: &Node, chunk_bytes_min: u64, layout: Layout, at: usize) -> Option<Id> {
-        let before = Layout::new(old.size, chunk_bytes_min).ok()?;
-        let is_aligned = before.count() == old.blobs().len() && before.bytes(at..at + 1) == layout.bytes(at..at + 1);
+        let before = Layout::of(old, chunk_bytes_min)?;
+        let is_aligned = before.bytes(at..at + 1) == layout.bytes(at..at + 1);
         old.blobs().get(at).copied().filter(|id| is_aligned && self.repository.has_all(BlobKind::Data, &[*id]))
     }
 
@@ -376,7 +418,7 @@ impl Saver<'_> {
         let manifest = Manifest {
             time: self.time,
             tree,
-            paths: vec![format!("/{}", self.source.to_string().replacen(':', "/", 1))],
+            paths: vec![manifest_path(self.source)],
             hostname: self.cluster.map().cluster.to_string(),
             tags: [format!("{SOURCE_TAG}{}", self.source)]
                 .into_iter()

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use types::{JOBS_POOL, Release};
 
-use crate::{Catalog, Remotes, Schedule, Source, saver::to_json};
+use crate::{Backup, Catalog, Remotes, Schedule, Source, saver::to_json};
 
 pub(crate) const STATUS_KEY: &str = "backup/status";
 /// The names of each list in the monitors' value, and in the line.
@@ -37,18 +37,28 @@ fn object_name(repository: Id) -> String {
 
 /// Records which sources of the cluster have a complete backup in the repository, if the cluster has jobs.
 pub async fn record_newest(cluster: &Cluster, repository: &Repository) -> Result<()> {
+    record_catalog(cluster, repository, Catalog::read(repository).await?.backups).await
+}
+
+/// `backups` are those of the repository that count, oldest first.
+pub(crate) async fn record_catalog(cluster: &Cluster, repository: &Repository, mut backups: Vec<Backup>) -> Result<()> {
     let map = cluster.refresh_map().await?;
     if !map.daemons_support(Release::FIFTH) || !map.pools.values().any(|pool| pool.name == JOBS_POOL) {
         return Ok(());
     }
     let own = map.cluster.to_string();
-    let mut backups = Catalog::read(repository).await?.backups;
     backups.retain(|it| it.manifest.hostname == own && !it.is_incomplete() && !it.is_rewritten());
     // The catalog has the oldest backup first, so the newest one stays.
     let mut newest = Newest::new();
     newest.extend(backups.into_iter().map(|backup| (backup.source, backup.manifest.time.milliseconds())));
-    let object = cluster.pool(JOBS_POOL).await?.using_reserve().object(object_name(repository.id()));
-    object.write_full(to_json(&newest)).await
+    // Of disks that take turns, the status shows the one that was used last.
+    let mut remotes = Remotes(cluster).readable().await?;
+    remotes.retain(|remote| remote.repositories().contains(&repository.id()));
+    let ids: BTreeSet<Id> = remotes.iter().filter_map(|remote| remote.repository()).chain([repository.id()]).collect();
+    for id in ids {
+        cluster.pool(JOBS_POOL).await?.using_reserve().object(object_name(id)).write_full(to_json(&newest)).await?;
+    }
+    Ok(())
 }
 
 /// `None` if no remote of the schedules has a record.

@@ -1,4 +1,4 @@
-//! Backups on a cluster in memory. Volumes need daemons, and restic is a program; those tests are in `tests/compat`.
+//! Backups on a cluster in memory. The tests with mounts and with restic are in `tests/compat`.
 
 mod accounts;
 mod all;
@@ -7,12 +7,20 @@ mod memory;
 mod migration;
 mod objects;
 mod parts;
+mod remotes;
 mod rewritten;
 mod s3_site;
+mod schedules;
+mod volumes;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
-use backup_repository::{Directory, Repository};
+use backup_repository::{Directory, Id, Node, Repository};
 use block::{CreateOptions, Image, Images, OpenOptions};
 use bytes::Bytes;
 use client::{Cluster, Error, ErrorKind, Result};
@@ -70,6 +78,51 @@ async fn content(image: &Image) -> Result<Bytes> {
     image.read(0, usize::try_from(image.size()).unwrap()).await
 }
 
+fn noise(seed: u64, bytes: u64) -> Vec<u8> {
+    let mut random = SeededRandom::new(Seed(seed));
+    (0..bytes / 8).flat_map(|_| random.draw().to_le_bytes()).collect()
+}
+
+/// The packs of a repository, smallest first.
+fn packs(repository: &Path) -> Vec<PathBuf> {
+    let entries = |path: &Path| fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
+    let mut packs: Vec<_> = entries(&repository.join("data")).flat_map(|directory| entries(&directory)).collect();
+    packs.sort_by_key(|pack| pack.metadata().unwrap().len());
+    packs
+}
+
+fn flip_a_bit(pack: &Path, offset: usize) {
+    let mut bytes = fs::read(pack).unwrap();
+    bytes[offset] ^= 1;
+    fs::remove_file(pack).and_then(|()| fs::write(pack, bytes)).unwrap();
+}
+
+#[test]
+fn an_image_keeps_its_chunks_when_it_is_enlarged_and_when_it_is_restored() {
+    testing::run(async |pool| {
+        let mut site = Site::new(pool.cluster()).await?;
+        site.images.create("disk", 2 * MIB, &CreateOptions { object_size: Some(32 * MIB), data_pool: None }).await?;
+        let image = site.images.open("disk", &OpenOptions::default()).await?;
+        site.write(&image, 0, 2 * MIB).await?;
+        let original = content(&image).await?;
+        site.back_up("disk").await?;
+        image.resize(17 << 30, false, &|_, _| {}).await?;
+        image.close().await?;
+        let enlarged = site.back_up("disk").await?;
+        assert!(enlarged.summary.bytes_read == 0 && enlarged.summary.bytes_sent < MIB / 10, "{:?}", enlarged.summary);
+        let options = RestoreOptions { force: true, ..RestoreOptions::default() };
+        Box::pin(restore(&site.cluster, &site.repository, &enlarged, &options, &Meter::new(None))).await?;
+        assert!(site.back_up("disk").await?.summary.bytes_sent < MIB / 10);
+        let restored = site.images.open("disk", &OpenOptions::read_only()).await?;
+        assert!(restored.read(0, original.len()).await? == original);
+        restored.close().await
+    });
+    let mut old = Node::default();
+    (old.size, old.content) = ((128 << 10) + 1, Some(vec![Id::of(b""); 2]));
+    let chunk_kib = |size| Layout::following(Some(&old), size, 64 << 10).unwrap().chunk_bytes >> 10;
+    assert_eq!([MIB, 256 << 30, (256 << 30) + 1].map(chunk_kib), [128, 128, 2048]);
+}
+
 #[test]
 fn a_change_of_one_percent_costs_at_most_three() {
     testing::run(async |pool| {
@@ -103,12 +156,7 @@ fn exactly_one_share_of_a_verification_finds_a_damaged_pack() {
         let image = site.create("disk", MIB).await?;
         site.write(&image, 0, MIB).await?;
         let backup = site.back_up("disk").await?;
-        let entries = |path: &std::path::Path| std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
-        let packs = entries(&site.directory.path().join("data")).flat_map(|directory| entries(&directory));
-        let largest = packs.max_by_key(|pack| pack.metadata().unwrap().len()).unwrap();
-        let mut bytes = std::fs::read(&largest).unwrap();
-        bytes[500_000] ^= 1;
-        std::fs::remove_file(&largest).and_then(|()| std::fs::write(&largest, bytes)).unwrap();
+        flip_a_bit(packs(site.directory.path()).last().unwrap(), 500_000);
         let mut damaged = 0;
         for shares in [0..=0x7fff, 0x8000..=0xffff] {
             let report = site.repository.verify_shares(&[(backup.id, backup.manifest.clone())], shares).await?;

@@ -26,10 +26,15 @@ impl Verification {
 
     /// Records that the shares up to `last` are intact.
     pub fn advance(&mut self, last: u16, now_ms: u64) {
-        self.next = last.wrapping_add(1);
+        self.pass_over(last);
         if self.next == 0 {
             self.completed_ms = Some(now_ms);
         }
+    }
+
+    /// Goes on after `last` while a backup is damaged. That completes no pass.
+    pub fn pass_over(&mut self, last: u16) {
+        self.next = last.wrapping_add(1);
     }
 
     pub fn completed_ms(self) -> Option<u64> {

@@ -1,5 +1,6 @@
 //! A file volume is the directory `files`, with all attributes of its entries.
 
+mod links;
 mod restore;
 mod save;
 mod sizes;

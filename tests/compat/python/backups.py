@@ -616,9 +616,8 @@ def failures():
             refused("backup restore files volume:home --force", 8, data.name)
             assert [(path.name, path.read_bytes()) for path in mount.iterdir()] == [("file", b"newer")]
         write_at(trees, 20, b"rot")
-        refused("backup create files volume:home", 8, "move it out of the repository")
-        trees.unlink()
         ika("backup create files volume:home")
+        assert len(os.listdir("files/damage")) == 2
         with mounted() as mount:
             (mount / "file").unlink()
             (mount / "file/inner").mkdir(parents=True)
@@ -630,9 +629,9 @@ def failures():
         refused("backup verify local", 8, pack.name)
         refused("backup restore local image:demo/small --to image:demo/copy", 8, pack.name)
         assert not [name for name in ask("image ls demo") if name.startswith("copy")]
-        pack.unlink()
         ika("backup create local image:demo/small")
         ika("backup prune local")
+        assert "no errors" in run(os.environ["RESTIC"], "--no-cache", "--repo", "repository", "check", "--read-data")
         ika("backup verify local")
         assert_restores("local", content)
 
@@ -678,6 +677,22 @@ def versions():
         ika("backup restore site bucket:history --to bucket:copy --force")
         assert history("copy") == history("history")
         assert s3.get_bucket_versioning(Bucket="copy")["Status"] == "Suspended"
+
+        # A repository behind the cluster's own gateway is no backup, and its remote leaves no snapshot behind.
+        own = ask("s3 env --user ada")
+        words = f"remote add own s3:{own['AWS_ENDPOINT_URL']}/backups --passphrase-file passphrase".split()
+        added = subprocess.run([IKA, *words], capture_output=True, text=True, check=True, env=os.environ | own)
+        assert "is a bucket of this cluster" in added.stderr, added
+        import_image("disk", 1)
+        ika("backup schedule nightly own image:demo/disk")
+        process = worker("only")
+        assert "do not count" in job_until("nightly", "has run", lambda job: job["successes"])["last_result"]["message"]
+        until("status shows the run", lambda: "image:demo/disk" in ask("status")["backup"]["missing"])
+        assert "image:demo/disk" in ask("backup status")["missing"] and ask("image snap ls demo/disk")
+        kill(process)
+        ika("job cancel nightly")
+        ika("remote rm own")
+        assert not ask("image snap ls demo/disk")
 
 
 def overwrite(path, mark):

@@ -36,7 +36,7 @@ fn unless_exists(outcome: Result<()>) -> Result<()> {
 }
 
 impl Rebuild<'_> {
-    async fn command(&self, prefix: &str, arguments: &[(&str, &str)]) -> Result<()> {
+    pub(super) async fn command(&self, prefix: &str, arguments: &[(&str, &str)]) -> Result<()> {
         let arguments = arguments.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         self.cluster.command(prefix, arguments.collect(), "").await.map(drop)
     }
@@ -118,6 +118,9 @@ impl Rebuild<'_> {
         let pool = ("pool", name);
         let limit = u32::try_from((self.cluster.map().osds.len() * PGS_PER_OSD).next_power_of_two());
         let pg_num = saved.pg_num.min(limit.unwrap_or(u32::MAX)).to_string();
+        if let Some(code) = saved.erasure {
+            self.create_erasure_pool(&|_| name.to_owned(), code, &pg_num).await?;
+        }
         self.command("osd pool create", &[pool, ("pg_num", &pg_num)]).await?;
         self.cluster.refresh_map().await?;
         for (option, value) in &saved.options {
@@ -220,6 +223,9 @@ impl Rebuild<'_> {
     async fn prepare_s3(&self, saved: &S3Setup) -> Result<()> {
         let s3 = Administration::open(self.cluster.clone()).await?;
         s3.prepare_unused_tables().await?;
+        if let Some((_, pool)) = saved.storage_classes.first() {
+            self.log.check("the erasure code of S3", Box::pin(self.restore_s3_erasure(&s3, pool)).await)?;
+        }
         for (class, pool) in &saved.storage_classes {
             let existing = s3.storage_classes().await?;
             let current = existing.iter().find(|(name, _)| name == class).map(|(_, pool)| pool);

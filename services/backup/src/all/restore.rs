@@ -237,11 +237,13 @@ impl Restore<'_> {
         let options = RestoreOptions { force, is_part_of_all: true, ..RestoreOptions::default() };
         match Box::pin(restore(self.cluster, self.repository, backup, &options, self.meter)).await {
             Ok(remarks) => remarks.iter().for_each(|it| self.log.problem(&format!("{}: {it}", backup.source))),
-            Err(error) if concerns_one_item(&error) => {
+            Err(error) => {
                 self.check_remote().await.map_err(|failure| failure.context(&error))?;
+                if !concerns_one_item(&error) {
+                    return Err(error);
+                }
                 self.log.problem(&error.message);
             }
-            Err(error) => return Err(error),
         }
         Ok(())
     }

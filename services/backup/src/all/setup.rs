@@ -1,4 +1,4 @@
-//! What surrounds the data of a cluster, as far as it does not depend on the hosts, the disks or the redundancy.
+//! What surrounds the data of a cluster, as far as it does not depend on the hosts or the disks.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,12 @@ use jobs::{Definition, Jobs, State};
 use replies::{auth::Entities, config::Setting, fs::NfsExport};
 use s3::{Administration, Destination};
 use serde::{Deserialize, Serialize};
+use types::Release;
 
-use super::survey::{impatient, is_internal, may_hold_images, namespaces};
+use super::{
+    erasure::Code,
+    survey::{impatient, is_internal, may_hold_images, namespaces},
+};
 use crate::Source;
 
 /// The beginnings of the saved keys of the monitors' key-value store.
@@ -52,6 +56,9 @@ pub(super) struct ExportSetup {
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct PoolSetup {
     pub pg_num: u32,
+    /// Since release 6.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub erasure: Option<Code>,
     pub applications: BTreeMap<String, BTreeMap<String, String>>,
     /// As `osd pool set` takes them.
     pub options: BTreeMap<String, String>,
@@ -124,8 +131,10 @@ impl Setup {
             let mut options = pool.options.clone();
             options.retain(|name, _| name.starts_with("compression_"));
             options.extend((pool.flags.0 & NO_DELETE != 0).then(|| ("nodelete".to_owned(), "true".to_owned())));
+            let erasure = pool.erasure().filter(|_| map.daemons_support(Release::SIXTH));
             let mut saved = PoolSetup {
                 pg_num: pool.pg_num_target(),
+                erasure: erasure.map(|it| Code { k: it.data_shards, m: it.parity_shards, stripe_unit: it.stripe_unit }),
                 applications: pool.applications.clone(),
                 options,
                 quota_bytes: pool.quota_bytes,

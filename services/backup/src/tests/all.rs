@@ -35,7 +35,7 @@ pub(super) async fn create_image(images: &Images, name: &str) {
     image.close().await.unwrap();
 }
 
-async fn images_in_new_pool(site: &S3Site) -> Images {
+pub(super) async fn images_in_new_pool(site: &S3Site) -> Images {
     command(&site.cluster, "osd pool create vms 1").await;
     Images::new(&site.cluster, "vms", "").await.unwrap()
 }
@@ -318,4 +318,30 @@ async fn a_restore_keeps_what_clients_write_meanwhile_and_holds_back_replication
     let rules = ada.setting("versioned", "replication").await;
     assert!(rules.contains("<ExistingObjectReplication><Status>Disabled<"), "{rules}");
     assert_eq!(new.s3.replication_status().await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn erasure_coded_pools_come_back_with_the_widest_code_that_the_cluster_can_place() {
+    let old = S3Site::with_osds(4).await;
+    command(&old.cluster, "osd erasure-code-profile set wide k=3 m=1").await;
+    for pool in [".s3.data.k3m1", "archive"] {
+        command(&old.cluster, &format!("osd pool create {pool} 1 1 erasure wide")).await;
+    }
+    old.s3.set_storage_class("STANDARD", ".s3.data.k3m1").await.unwrap();
+    old.ada.0.create_bucket("photos").await.unwrap();
+    old.ada.put("photos/a", &[], vec![7; 100_000]).await;
+    assert_eq!(back_up_all(&old, &old, 1).await.failure, None);
+    for (osds, standard, k, notes) in [(4, ".s3.data.k3m1", 3, 0), (3, ".s3.data.k2m1", 2, 2), (1, ".s3.data", 1, 2)] {
+        let new = S3Site::with_osds(osds).await;
+        let lines = RefCell::new(String::new());
+        assert_eq!(restore(&new, &old, &|line| lines.borrow_mut().push_str(line)).await.unwrap().problems, [""; 0]);
+        assert_eq!(lines.take().matches("had the erasure code 3+1").count(), notes);
+        let s3 = s3::Administration::open(new.cluster.clone()).await.unwrap();
+        assert_eq!(s3.storage_classes().await.unwrap()[0].1, standard);
+        let map = new.cluster.refresh_map().await.unwrap();
+        let pools = [standard, "archive"].map(|name| map.pools.values().find(|pool| pool.name == name).unwrap());
+        assert_eq!(pools.map(|pool| pool.data_shards()), [k; 2]);
+        assert_eq!(protection::Stage::of(pools[0]), (k > 1).then_some(protection::Stage::Active));
+        assert_eq!(super::s3_site::User::provide(&s3, "ada").await.get("photos/a").await.unwrap(), vec![7; 100_000]);
+    }
 }

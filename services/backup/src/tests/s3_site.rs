@@ -22,12 +22,16 @@ pub(super) struct S3Site {
     pub ada: User,
     pub repository: Arc<Repository>,
     pub directory: tempfile::TempDir,
-    _daemons: testing::Cluster,
+    pub daemons: testing::Cluster,
 }
 
 impl S3Site {
     pub async fn start() -> Self {
-        let daemons = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
+        Self::with_osds(1).await
+    }
+
+    pub async fn with_osds(osds: u32) -> Self {
+        let daemons = testing::Cluster::start(testing::Settings { osds, ..Default::default() }).await.unwrap();
         let cluster = daemons.connect().await.unwrap();
         // The first gateway prepares the tables.
         let settings = Settings { name: "a".into(), endpoint: String::new(), region: "here".into() };
@@ -36,7 +40,7 @@ impl S3Site {
         let directory = tempfile::tempdir().unwrap();
         let repository = Repository::create(Arc::new(Directory::new(directory.path())), "secret").await.unwrap();
         let ada = User::provide(&s3, "ada").await;
-        Self { cluster, s3, ada, repository, directory, _daemons: daemons }
+        Self { cluster, s3, ada, repository, directory, daemons }
     }
 
     pub async fn back_up_with(&self, source: &str, meter: &Meter) -> Backup {

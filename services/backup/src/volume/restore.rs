@@ -164,7 +164,8 @@ impl Files<'_> {
                     continue;
                 }
             };
-            let entries = self.restorer.repository.tree(subtree(&node)?).await?.into_nodes();
+            let tree = self.restorer.repository.tree(subtree(&node)?).await.map_err(|error| at(&path, &"", error));
+            let entries = self.unless_lost(tree)?.unwrap_or_default().into_nodes();
             steps.push(Step::Finish(directory, node, path.clone(), self.created.get()));
             let mut small = Vec::new();
             for entry in entries.into_iter().filter(|entry| !self.cut.contains(&entry.inode)) {
@@ -176,18 +177,30 @@ impl Files<'_> {
                     self.link(*id, directory, &entry).await.map_err(in_entry)?;
                 } else if entry.links > 1 || entry.size > READ_BYTES {
                     // A large file has many requests in flight by itself.
-                    let id = self.create(directory, &entry).await.map_err(in_entry)?;
-                    linked.extend((entry.links > 1).then_some((entry.inode, id)));
+                    let id = self.unless_lost(self.create(directory, &entry).await.map_err(in_entry))?;
+                    linked.extend(id.filter(|_| entry.links > 1).map(|id| (entry.inode, id)));
                 } else {
                     small.push(entry);
                 }
             }
             let create = async |entry: Node| {
-                Box::pin(self.create(directory, &entry)).await.map(drop).map_err(|error| at(&path, &entry.name, error))
+                let created = Box::pin(self.create(directory, &entry)).await;
+                self.unless_lost(created.map_err(|error| at(&path, &entry.name, error))).map(drop)
             };
             stream::iter(small).map(create).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
         }
         Ok(())
+    }
+
+    /// Damage costs only the file or directory that it touches.
+    fn unless_lost<T>(&self, outcome: Result<T>) -> Result<Option<T>> {
+        match outcome {
+            Err(error) if error.kind == ErrorKind::Damaged => {
+                self.restorer.contents.note_loss(error);
+                Ok(None)
+            }
+            outcome => outcome.map(Some),
+        }
     }
 
     /// The continuation of a restore of `all` keeps a finished directory, because a client may have changed it.

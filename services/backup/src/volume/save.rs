@@ -3,6 +3,8 @@
 //! A file is unchanged if the last backup has the same inode number and ctime at its path; the MDS increases the ctime
 //! with every change. Of a large file that has changed, only the objects that differ between the snapshots are read.
 
+use std::cell::RefCell;
+
 use backup_repository::{BlobKind, Node, NodeKind, PagedTree, TreeBuilder, Xattr};
 use client::{Error, ErrorKind, Pool, Result, SnapshotId};
 use filesystem::{
@@ -11,7 +13,9 @@ use filesystem::{
 use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
 
 use super::{
-    FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume, list,
+    FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume,
+    links::Links,
+    list,
     sizes::{self, SIZES},
     stored_time,
 };
@@ -37,7 +41,7 @@ pub(crate) async fn save(saver: &Saver<'_>, file_system: &str, subvolume: Option
                 return admin.remove_snapshot(&snapshot.name).await;
             }
             for old in admin.snapshots().await? {
-                if old.number < snapshot.number && old.name.starts_with(&saver.snapshot_prefix()) {
+                if old.number < snapshot.number && saver.supersedes(&old.name).await? {
                     admin.remove_snapshot(&old.name).await?;
                 }
             }
@@ -66,7 +70,15 @@ async fn save_snapshot(
     let pool = cluster.map().pools.get(&volume.0.data_pool).map(|pool| pool.name.clone());
     let pool = cluster.pool(&pool.ok_or_else(|| Error::not_found("the volume's data pool does not exist"))?).await?;
     let (objects, mount) = (pool.namespace(volume.0.namespace()), volume.mount(cluster, true).await?);
-    let scan = Scan { saver, mount: &mount, objects, snapshot, base: base.as_ref(), root: Credentials::root() };
+    let scan = Scan {
+        saver,
+        mount: &mount,
+        objects,
+        snapshot,
+        base: base.as_ref(),
+        root: Credentials::root(),
+        links: RefCell::default(),
+    };
     let mut sizes = LineWriter::new(saver, SIZES);
     let files = Box::pin(scan.volume(old, &mut sizes)).await;
     let unmounted = mount.unmount().await;
@@ -91,6 +103,7 @@ struct Scan<'a> {
     /// The snapshot of the last backup.
     base: Option<&'a SnapshotInfo>,
     root: Credentials,
+    links: RefCell<Links>,
 }
 
 /// A directory whose subdirectories are not all saved yet.
@@ -206,14 +219,23 @@ impl Scan<'_> {
         }
         match kind {
             NodeKind::Symlink => node.set_link_target(&self.mount.readlink(entry.id).await?),
-            NodeKind::File if attr.size > 0 => node.content = Some(Box::pin(self.content(&attr, old)).await?),
+            NodeKind::File if attr.size > 0 => {
+                let shared = self.links.borrow_mut().visit(node.inode, node.links, node.size);
+                let mut unread = node.size;
+                let read = || {
+                    unread = 0;
+                    Box::pin(self.content(&attr, old))
+                };
+                node.content = Some(shared.get_or_try_init(read).await?.clone());
+                self.saver.meter.advance(unread);
+            }
             _ => {}
         }
         Ok(node)
     }
 
     async fn content(&self, attr: &Attr, old: Option<&Node>) -> Result<Vec<backup_repository::Id>> {
-        let layout = Layout::new(attr.size, FILE_CHUNK_BYTES)?;
+        let layout = Layout::following(old, attr.size, FILE_CHUNK_BYTES)?;
         let mut plan = vec![if layout.count() == 1 { Chunk::Read } else { Chunk::Hole }; layout.count()];
         let mut offset = if layout.count() == 1 { attr.size } else { 0 };
         while offset < attr.size

@@ -1,0 +1,81 @@
+//! The snapshots that images and volumes keep as the base of their next backup, one for each repository.
+//!
+//! Such a snapshot holds on to overwritten data. Without it, the next backup reads more, but sends no more.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use backup_repository::Id;
+use block::{BACKUP_SNAPSHOT_PREFIX, Image, OpenOptions, is_backup_snapshot};
+use client::{Cluster, Error, Result};
+
+use crate::{Remotes, Source, Survey, findings::Findings, volume::Volume};
+
+/// A disk or a location that has had no backup for this long loses its snapshot.
+const UNUSED_MS_MAX: u64 = 60 * 86_400_000;
+/// A source whose PGs or metadata server are down would keep the command waiting.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Begins the names of the snapshots that backups into a repository take. The time of the backup follows.
+pub(crate) fn prefix(repository: Id) -> String {
+    format!("{BACKUP_SNAPSHOT_PREFIX}{}-", repository.short())
+}
+
+/// Whether a backup took this snapshot long ago, for a repository that is not the only one of a remote.
+pub(crate) async fn is_abandoned(cluster: &Cluster, name: &str, now_ms: u64) -> Result<bool> {
+    let time_ms = name.rsplit('-').next().and_then(|time| time.parse().ok()).filter(|_| is_backup_snapshot(name));
+    if time_ms.is_none_or(|time_ms| now_ms.saturating_sub(time_ms) <= UNUSED_MS_MAX) {
+        return Ok(false);
+    }
+    let remotes = Remotes(cluster).readable().await?;
+    Ok(!remotes.iter().any(|remote| matches!(remote.repositories()[..], [only] if name.starts_with(&prefix(only)))))
+}
+
+/// Removes the snapshots that backups into these repositories have left in all images and volumes.
+pub async fn remove_base_snapshots(cluster: &Cluster, repositories: &BTreeSet<Id>) -> Result<()> {
+    if repositories.is_empty() {
+        return Ok(());
+    }
+    let goes = |name: &str| is_backup_snapshot(name) && repositories.iter().any(|id| name.starts_with(&prefix(*id)));
+    let Survey { sources, unlisted } = Survey::take(cluster).await?;
+    let mut failures = Findings::default();
+    unlisted.into_iter().for_each(|(_, error)| failures.add(error));
+    for source in sources {
+        match tokio::time::timeout(SOURCE_TIMEOUT, Box::pin(remove_from(cluster, &source, &goes))).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => failures.add(error.context(source)),
+            Err(_) => {
+                failures.add(format!("{source} does not reply, so the sources after it were skipped"));
+                break;
+            }
+        }
+    }
+    if failures.is_empty() { Ok(()) } else { Err(Error::retry(failures.to_string())) }
+}
+
+async fn remove_from(cluster: &Cluster, source: &Source, goes: &dyn Fn(&str) -> bool) -> Result<()> {
+    match source {
+        Source::Image(spec) => {
+            let image = Image::open(cluster, spec, &OpenOptions::default()).await?;
+            let remove = async {
+                for snapshot in image.snapshots().await?.iter().filter(|snapshot| goes(&snapshot.name)) {
+                    image.snapshot_remove(&snapshot.name).await?;
+                }
+                Ok(())
+            };
+            remove.await.and(image.close().await)
+        }
+        Source::Volume(file_system, name) => {
+            let admin = Volume::find(cluster, file_system, name.as_deref()).await?.admin(cluster).await?;
+            let remove = async {
+                for snapshot in admin.snapshots().await?.iter().filter(|snapshot| goes(&snapshot.name)) {
+                    admin.remove_snapshot(&snapshot.name).await?;
+                }
+                Ok(())
+            };
+            let outcome = remove.await;
+            admin.close().await;
+            outcome
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,58 @@
+//! Volumes, with a metadata server in this process.
+
+use client::{ErrorKind, Result};
+use filesystem::{Credentials, FileSystem, MountOptions};
+use mds::MdsSettings;
+use nix::libc::O_WRONLY;
+
+use super::{all::command, flip_a_bit, noise, packs, s3_site::S3Site};
+use crate::{remove_base_snapshots, volume::Volume};
+
+const FILE_BYTES: u64 = 100_000;
+
+async fn mount(site: &S3Site, path: &str) -> Result<FileSystem> {
+    let mut options = MountOptions::default();
+    path.clone_into(&mut options.path);
+    FileSystem::mount(&site.cluster, "home", options).await
+}
+
+#[tokio::test]
+async fn hard_links_are_read_once_and_damage_costs_one_file_until_the_next_backup() -> Result<()> {
+    let site = S3Site::start().await;
+    let settings = MdsSettings::new(site.daemons.config().clone(), "a", "127.0.0.1:0".parse().unwrap());
+    tokio::spawn(mds::run(settings, drop, std::future::pending()));
+    command(&site.cluster, "fs volume create home").await;
+    let (files, root) = (mount(&site, "/").await?, &Credentials::root());
+    let day = files.mkdir(files.root(), b"day", 0o755, 0, root).await?.id;
+    for name in *b"abc" {
+        let (attr, handle) = files.create(files.root(), &[name], 0o644, 0, O_WRONLY, root).await?;
+        files.write_at(handle, 0, &noise(name.into(), FILE_BYTES)).await?;
+        files.close(handle).await?;
+        for parent in [files.root(), day] {
+            files.link(attr.id, parent, &[name; 2], root).await?;
+        }
+    }
+    files.unmount().await?;
+    let first = site.back_up("volume:home").await;
+    assert_eq!((first.summary.bytes_read, first.summary.size), (3 * FILE_BYTES, 9 * FILE_BYTES));
+
+    let [trees, data] = &packs(site.directory.path())[..] else { panic!("expected two packs") };
+    flip_a_bit(data, 1000);
+    let error = site.restore(&first, "volume:home/part", false).await.unwrap_err();
+    assert!(error.kind == ErrorKind::Damaged && error.message.matches("is damaged").count() == 3, "{error}");
+    let part = mount(&site, "/volumes/part").await?;
+    assert_eq!(part.read_dir(part.root(), 2, root).await?.len(), 5);
+    part.unmount().await?;
+
+    assert_eq!(site.back_up("volume:home").await.summary.bytes_read, FILE_BYTES);
+    // The backup itself meets this damage.
+    flip_a_bit(trees, 20);
+    site.back_up("volume:home").await;
+    site.restore(&first, "volume:home/whole", false).await?;
+
+    remove_base_snapshots(&site.cluster, &[site.repository.id()].into()).await?;
+    let admin = Volume::find(&site.cluster, "home", None).await?.admin(&site.cluster).await?;
+    assert!(admin.snapshots().await?.is_empty());
+    admin.close().await;
+    Ok(())
+}
