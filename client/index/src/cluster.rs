@@ -1,5 +1,7 @@
 //! The transport over a pool of a cluster.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use client::{
     OpBuilder, Pool, SubOpResult,
@@ -21,6 +23,15 @@ impl Transport for Pool {
             Some(SubOpResult::Data(output)) => Ok(output),
             _ => Err(Error::internal(format!("the OSD returned no output for `{CLASS}.{}`", request.method))),
         }
+    }
+
+    async fn back_off(&self, duration: Duration) -> bool {
+        // A pool's futures also run on other executors.
+        let has_timers = tokio::runtime::Handle::try_current().is_ok();
+        if has_timers {
+            platform::pause(duration).await;
+        }
+        has_timers
     }
 }
 

@@ -163,15 +163,10 @@ impl<T: Transport> ExtendedIndex<T> {
                 Located::Reply(_, Reply::SpansLeaves) => {
                     return Err(Error::invalid("invalid update: expected keys of one group"));
                 }
-                Located::Reply(_, Reply::Blocked(Some(source))) => drop(objects.settle(source).await?),
-                Located::Reply(leaf, Reply::Blocked(None)) => {
-                    // After ascending writes, the pending split moves the key and leaves this leaf full, on purpose.
-                    if objects.settle(leaf).await?.is_some_and(|header| header.high.is_none_or(|high| lowest < high)) {
-                        objects.split(leaf, None).await?;
-                    }
-                }
+                Located::Reply(_, Reply::Blocked(Some(source))) => objects.finish_change(source).await?,
+                Located::Reply(leaf, Reply::Blocked(None)) => objects.make_room(leaf, &lowest).await?,
                 Located::Reply(..) => return Err(unexpected_reply()),
-                Located::Frozen(route) => drop(objects.settle(route.leaf).await?),
+                Located::Frozen(route) => objects.finish_change(route.leaf).await?,
             }
         }
         Err(contended(&objects.name))
@@ -282,9 +277,9 @@ impl<T: Transport> ExtendedIndex<T> {
                     None => return Ok(false),
                 },
                 Located::Reply(_, Reply::ConditionFailed(_) | Reply::Refused) => return Ok(false),
-                Located::Reply(leaf, Reply::Blocked(source)) => drop(objects.settle(source.unwrap_or(leaf)).await?),
+                Located::Reply(leaf, Reply::Blocked(source)) => objects.finish_change(source.unwrap_or(leaf)).await?,
                 Located::Reply(..) => return Err(unexpected_reply()),
-                Located::Frozen(route) => drop(objects.settle(route.leaf).await?),
+                Located::Frozen(route) => objects.finish_change(route.leaf).await?,
             }
         }
         Ok(true)

@@ -18,6 +18,7 @@ use crate::{
 pub(crate) const PAGE_BYTES: usize = 1 << 20;
 
 /// An open index. Concurrent tasks may share one handle, and any of its futures may be dropped at any point.
+/// A write may wait for the split that another write of the handle performs, so poll each write or drop it.
 #[derive(Debug)]
 pub struct Index<T> {
     pub(crate) objects: Objects<T>,
@@ -117,10 +118,10 @@ impl<T: Transport> Index<T> {
                 Located::Reply(_, Reply::Duplicate) => return Ok(Outcome::Applied),
                 Located::Reply(_, Reply::ConditionFailed(position)) => return Ok(Outcome::ConditionFailed(position)),
                 Located::Reply(_, Reply::SpansLeaves) => return Ok(Outcome::SpansLeaves),
-                Located::Reply(_, Reply::Blocked(Some(source))) => drop(self.objects.settle(source).await?),
-                Located::Reply(leaf, Reply::Blocked(None)) => self.objects.split(leaf, None).await?,
+                Located::Reply(_, Reply::Blocked(Some(source))) => self.objects.finish_change(source).await?,
+                Located::Reply(leaf, Reply::Blocked(None)) => self.objects.make_room(leaf, highest).await?,
                 Located::Reply(..) => return Err(unexpected_reply()),
-                Located::Frozen(route) => drop(self.objects.settle(route.leaf).await?),
+                Located::Frozen(route) => self.objects.finish_change(route.leaf).await?,
             }
         }
         Err(contended(&self.objects.name))
@@ -177,7 +178,7 @@ impl<T: Transport> Index<T> {
     pub(crate) async fn follow(&self, advice: Advice, leaf: LeafId, key: &[u8]) {
         let result = match advice {
             Advice::None => return,
-            Advice::Split => self.objects.split(leaf, Some(key)).await,
+            Advice::Split => self.objects.split(leaf, key).await,
             Advice::Remove => self.objects.remove_if_empty(leaf).await,
         };
         match result {

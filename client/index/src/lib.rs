@@ -8,12 +8,14 @@
 //! 1. Exactly one leaf accepts writes for a key at any time.
 //! 2. Reads never write, whatever state a crashed client has left.
 //! 3. Cached routes affect only the number of operations, never a result.
+//! 4. At most one task of a handle changes the structure of a leaf. That too affects no result.
 
 mod cluster;
 mod extended;
 mod handle;
 mod objects;
 mod routes;
+mod single_flight;
 mod structure;
 
 pub use client::classes::index::{

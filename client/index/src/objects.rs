@@ -1,8 +1,12 @@
 //! The objects of one index: their names, and typed calls of the class on them.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use client::classes::index::{Leaf, LeafId, LeafRead, LeafWrite, Reply, RootRead, RootWrite, decode, encode};
 use types::{Error, ErrorKind, Result};
+
+use crate::single_flight::SingleFlight;
 
 /// Bytes in the name of an index.
 pub const NAME_BYTES_MAX: usize = 1024;
@@ -25,11 +29,18 @@ pub trait Transport {
     /// Runs the method at most once and returns its output. After an error the method may have run, or may still run.
     /// A missing object is a `NotFound` error without a code.
     fn call(&self, request: Request) -> impl Future<Output = Result<Bytes>>;
+
+    /// Waits between two reads of the progress of another client's split. The default returns `false` at once, which
+    /// makes this client join the split. That suits an index with one writing process.
+    fn back_off(&self, _duration: Duration) -> impl Future<Output = bool> {
+        std::future::ready(false)
+    }
 }
 
 #[derive(Debug)]
 pub(crate) struct Objects<T> {
-    transport: T,
+    pub transport: T,
+    pub changes: SingleFlight,
     pub name: String,
     pub instance: u64,
     /// Whether leaves have counters, which must outlive them.
@@ -44,7 +55,7 @@ impl<T: Transport> Objects<T> {
                 "invalid index name of {length} bytes: expected 1 to {NAME_BYTES_MAX}"
             )));
         }
-        Ok(Self { transport, name: name.to_owned(), instance, is_extended: false })
+        Ok(Self { transport, changes: SingleFlight::default(), name: name.to_owned(), instance, is_extended: false })
     }
 
     pub async fn read_root(&self, request: &RootRead) -> Result<Reply> {

@@ -1,5 +1,7 @@
 //! Several clients run the real protocol while a seeded scheduler reorders, delays, repeats and loses their calls.
 
+mod crowd;
+
 use std::{
     cell::RefCell,
     collections::{BTreeMap, VecDeque},
@@ -415,6 +417,11 @@ fn concurrent_clients_agree_with_the_model() {
     });
     println!("{runs} runs: {totals:?}");
     assert!(runs < 100 || totals.len() == 9, "some events never happened: {totals:?}");
+}
+
+#[test]
+fn concurrent_clients_share_the_work_of_a_split() {
+    crowd::check_seeds();
 }
 
 #[test]

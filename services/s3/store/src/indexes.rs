@@ -39,6 +39,10 @@ impl Transport for Calls {
         self.counts.with(request.method).increment();
         self.pool.call(request)
     }
+
+    fn back_off(&self, duration: Duration) -> impl Future<Output = bool> {
+        self.pool.back_off(duration)
+    }
 }
 
 #[derive(Debug)]
