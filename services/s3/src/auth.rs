@@ -21,6 +21,7 @@ use s3_policy::{AccountSettings, CLUSTER_ACCOUNT, Caller, Session, Subject};
 use s3_store::{accounts::Accounts, users::Users};
 use s3s::{S3ErrorCode, S3Result};
 use telemetry::clock::boot_clock_now;
+use tokio::sync::OnceCell;
 use types::Time;
 
 use crate::{errors::of_cluster, iam::Tokens, key_usage::KeyUsage};
@@ -50,6 +51,15 @@ pub(crate) struct Identity {
     pub settings: AccountSettings,
     pub is_suspended: bool,
     pub signature: Option<Signature>,
+    /// The permanent key that has signed the request.
+    pub access_key: Option<Arc<str>>,
+}
+
+impl Identity {
+    /// The name under which the sender's requests wait for admission. A role's sessions share that of their account.
+    pub fn flow(&self) -> Arc<str> {
+        self.access_key.clone().unwrap_or_else(|| self.caller.account.as_str().into())
+    }
 }
 
 /// An identity with the secret of one access key.
@@ -71,24 +81,40 @@ impl Credentials {
 }
 
 /// Values that are valid for [`CACHE_LIFETIME`], or until this gateway changes an account.
-struct Cache<T>(Mutex<HashMap<String, (Time, u64, T)>>);
+struct Cache<T>(Mutex<HashMap<String, Cached<T>>>);
+
+/// The time and the generation before the value was loaded. The value is `None` if the load has failed.
+type Cached<T> = (Time, u64, Arc<OnceCell<Option<T>>>);
 
 impl<T: Clone> Cache<T> {
+    /// Concurrent requests share one load. If it fails, each runs its own.
     async fn get(&self, key: &str, generation: u64, load: impl Future<Output = S3Result<T>>) -> S3Result<T> {
         let (now, lock) = (boot_clock_now(), || self.0.lock().unwrap_or_else(PoisonError::into_inner));
-        if let Some((at, seen, value)) = lock().get(key)
-            && now.since(*at) < CACHE_LIFETIME
-            && *seen == generation
-        {
+        let cell = {
+            let mut cache = lock();
+            match cache.get(key) {
+                Some((at, seen, cell)) if now.since(*at) < CACHE_LIFETIME && *seen == generation => Arc::clone(cell),
+                _ => {
+                    if cache.len() >= CACHED_MAX {
+                        cache.clear();
+                    }
+                    let cell = Arc::default();
+                    cache.insert(key.to_owned(), (now, generation, Arc::clone(&cell)));
+                    cell
+                }
+            }
+        };
+        let (mut load, mut failure) = (std::pin::pin!(load), None);
+        let shared = async { load.as_mut().await.map_err(|error| failure = Some(error)).ok() };
+        if let Some(value) = cell.get_or_init(move || shared).await {
             return Ok(value.clone());
         }
-        let value = load.await?;
+        let Some(error) = failure else { return load.await };
         let mut cache = lock();
-        if cache.len() >= CACHED_MAX {
-            cache.clear();
+        if cache.get(key).is_some_and(|(.., stored)| Arc::ptr_eq(stored, &cell)) {
+            cache.remove(key);
         }
-        cache.insert(key.to_owned(), (now, generation, value.clone()));
-        Ok(value)
+        Err(error)
     }
 }
 
@@ -128,7 +154,11 @@ impl Keys {
         if let Some(key) = &credentials.permanent_key {
             self.usage.note(key, self.clock.now().now_ms());
         }
-        Identity { signature: Some(Signature { is_v4, place, signed_at }), ..credentials.identity }
+        Identity {
+            signature: Some(Signature { is_v4, place, signed_at }),
+            access_key: credentials.permanent_key,
+            ..credentials.identity
+        }
     }
 
     pub async fn display_name(&self, account: &str) -> S3Result<String> {
@@ -156,6 +186,7 @@ impl Keys {
                 settings: own.account.settings,
                 is_suspended: state.is_suspended,
                 signature: None,
+                access_key: None,
             }
         };
         Ok(own.account.caller(session, &cluster.account).map(identity).zip(user.map(|user| user.created_ms)))
@@ -290,4 +321,20 @@ impl Keys {
 
 fn place(is_in_query: bool) -> &'static str {
     if is_in_query { "REST-QUERY-STRING" } else { "REST-HEADER" }
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn concurrent_requests_load_a_key_once_for_each_generation() {
+    let (cache, loads) = (Cache(Mutex::default()), std::cell::Cell::new(0));
+    let load = async || {
+        tokio::task::yield_now().await;
+        Ok(loads.replace(loads.get() + 1))
+    };
+    for generation in 0..2 {
+        let values = futures::future::try_join_all((0..20).map(|_| cache.get("key", generation, load()))).await;
+        assert_eq!(values.unwrap(), [generation; 20]);
+    }
+    assert!(cache.get("unknown", 0, async { Err(S3ErrorCode::InvalidAccessKeyId.into()) }).await.is_err());
+    assert_eq!(cache.0.lock().unwrap().len(), 1);
 }

@@ -53,6 +53,9 @@ pub(crate) fn of_store(error: StoreError) -> S3Error {
         StoreError::NoSuchUpload => no_such_upload(),
         StoreError::ConditionFailed => condition_failed(),
         StoreError::Busy => busy(),
+        StoreError::Overloaded => {
+            refuse(S3ErrorCode::SlowDown, "The gateway has too many requests. Send fewer at once, and try again.")
+        }
         StoreError::Converting => refuse(S3ErrorCode::SlowDown, "The bucket's index is being converted. Try again."),
         StoreError::NotUpgraded => not_upgraded(),
         StoreError::WrongLength => incomplete(),

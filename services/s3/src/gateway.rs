@@ -91,6 +91,7 @@ impl Worker for Announcer {
     fn work(&mut self) -> BoxFuture<'_, Result<Progress>> {
         Box::pin(async move {
             let Gateway { storage, tracer, .. } = &*self.0;
+            storage.admission.set_osds(storage.cluster.map().up_osds().count());
             tracer.note_follower(storage.options.read_beside(FOLLOWER_KEY).await?);
             self.1.set_pools(storage.pool_ids());
             Ok(Progress::Idle(Duration::from_secs(2)))

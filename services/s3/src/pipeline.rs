@@ -30,7 +30,7 @@ use s3_http::{
 };
 use s3_policy::text_element;
 use s3_store::{
-    memory::{Budget, PRIVATE_BYTES},
+    memory::PRIVATE_BYTES,
     replication::replica,
     timers::{pause, within},
 };
@@ -61,8 +61,6 @@ use crate::{
 
 /// Bytes of a request's XML: enough for a thousand escaped keys of 1,024 bytes.
 const DOCUMENT_BYTES_MAX: usize = 8 << 20;
-/// Bytes of all XML bodies in memory, beyond the first [`PRIVATE_BYTES`] of each.
-const DOCUMENT_MEMORY_BYTES: usize = 128 << 20;
 /// How long a request waits during an outage. SDKs give up after 60 s.
 const STALL_MAX: Duration = Duration::from_secs(12);
 /// How long a copy may run before its reply begins.
@@ -90,7 +88,6 @@ pub(crate) struct Pipeline {
     website_domains: Vec<String>,
     behind_proxy: bool,
     idle_timeout: Duration,
-    documents: Budget,
     requests: AtomicU64,
 }
 
@@ -105,7 +102,6 @@ impl Pipeline {
             domains: own.chain(options.domains.iter().map(String::as_str)).chain(websites).map(host_name).collect(),
             behind_proxy: options.behind_proxy,
             idle_timeout: options.idle_timeout,
-            documents: Budget::new(DOCUMENT_MEMORY_BYTES),
             requests: AtomicU64::new(1),
             gateway,
         }
@@ -366,14 +362,15 @@ impl Pipeline {
         let claim = if head.query.contains_key("uploadId") { Claim::md5_of(head)? } else { Claim::of(head)? };
         let mut body = request_body(payload, claim)?;
         let (mut bytes, mut memory) = (BytesMut::new(), Vec::new());
-        while let Some(extent) = body.extent(PRIVATE_BYTES, &self.documents).await.map_err(of_store)? {
+        let buffers = &self.gateway.storage.admission.buffers;
+        while let Some(extent) = body.extent(PRIVATE_BYTES, buffers).await.map_err(of_store)? {
             if bytes.len() + extent.bytes.len() > limit {
                 let message = "An XML body may have at most 8 MiB, or 128 KiB in an anonymous request.";
                 return Err(refuse(S3ErrorCode::MaxMessageLengthExceeded, message));
             }
             if !bytes.is_empty() {
                 let busy = || refuse(S3ErrorCode::SlowDown, "Too many large XML bodies are in progress. Try again.");
-                memory.push(self.documents.try_take(extent.bytes.len()).ok_or_else(busy)?);
+                memory.push(buffers.try_take(extent.bytes.len()).ok_or_else(busy)?);
             }
             bytes.extend_from_slice(&extent.bytes);
         }

@@ -12,7 +12,11 @@ use hyper_util::{
 };
 use platform::listener::Acceptor;
 use s3_http::socket::Socket;
-use s3_store::{memory::PRIVATE_BYTES, timers::within};
+use s3_store::{
+    admission::{MEMORY_BYTES_DEFAULT, MEMORY_BYTES_MIN},
+    memory::PRIVATE_BYTES,
+    timers::within,
+};
 use s3s::StdError;
 use telemetry::{
     Counter,
@@ -39,6 +43,8 @@ const READERS_MAX: usize = 64;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Headers of one request. 2 KiB of user metadata can take several hundred.
 const HEADERS_MAX: usize = 500;
+/// The headers of a request must fit. AWS accepts 8 KiB.
+const CONNECTION_BUFFER_BYTES_MIN: usize = 32 << 10;
 /// How long running requests may take when the gateway shuts down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -60,6 +66,19 @@ pub struct HttpOptions {
     pub connections_max: usize,
     /// Bytes of memory for the data of objects that clients download repeatedly. The default is zero, for no cache.
     pub cache_bytes: usize,
+    /// Bytes of memory for the data of uploads and downloads; at least [`Self::MEMORY_BYTES_MIN`] are used. Transfers
+    /// that do not fit wait, and then get `SlowDown`. The default is 1.5 GiB.
+    pub memory_bytes: usize,
+}
+
+impl HttpOptions {
+    /// The least memory with which a gateway serves every kind of request.
+    pub const MEMORY_BYTES_MIN: usize = MEMORY_BYTES_MIN;
+
+    /// The size of the HTTP library's buffers, which a connection keeps even while it is idle or waits for admission.
+    fn connection_buffer_bytes(&self) -> usize {
+        (self.memory_bytes / 4 / self.connections_max.max(1)).clamp(CONNECTION_BUFFER_BYTES_MIN, PRIVATE_BYTES)
+    }
 }
 
 impl Default for HttpOptions {
@@ -72,6 +91,7 @@ impl Default for HttpOptions {
             idle_timeout: Duration::from_secs(60),
             connections_max: 2048,
             cache_bytes: 0,
+            memory_bytes: MEMORY_BYTES_DEFAULT,
         }
     }
 }
@@ -145,6 +165,7 @@ impl Server {
             }
             background.spawn(Arc::clone(&self.gateway).send_traces());
             self.gateway.storage.blobs.set_cache_bytes(self.options.cache_bytes);
+            self.gateway.storage.admission.set_memory(self.options.memory_bytes);
             self.gateway.storage.indexes.split_in_background();
             let (workers, mut running) = (self.gateway.start_workers(), self.gateway.storage.keep_alive());
             loop {
@@ -183,13 +204,13 @@ impl Server {
         let timeout = self.options.idle_timeout;
         let socket = Socket::new(stream, timeout, Arc::clone(&connection.unread));
         let outcome = match &self.options.certificate {
-            None => serve_http(socket, connection, pipeline, watcher, timeout).await,
+            None => serve_http(socket, connection, pipeline, watcher, &self.options).await,
             Some(certificate) => match within(timeout, certificate.acceptor().accept(socket)).await {
                 Some(Ok(stream)) => {
                     let is_newest = stream.get_ref().1.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_3);
                     let connection =
                         Connection { tls_version: Some(if is_newest { "1.3" } else { "1.2" }), ..connection };
-                    serve_http(stream, connection, pipeline, watcher, timeout).await
+                    serve_http(stream, connection, pipeline, watcher, &self.options).await
                 }
                 Some(Err(error)) => Err(error.into()),
                 None => Err("the TLS handshake timed out".into()),
@@ -207,14 +228,15 @@ async fn serve_http(
     connection: Connection,
     pipeline: Arc<Pipeline>,
     watcher: Watcher,
-    timeout: Duration,
+    options: &HttpOptions,
 ) -> Result<(), StdError> {
     let service = service_fn(move |request| {
         let (pipeline, connection) = (Arc::clone(&pipeline), connection.clone());
         Box::pin(async move { Ok::<_, Infallible>(pipeline.serve(request, connection).await) })
     });
     let mut builder = http1::Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(timeout).max_buf_size(PRIVATE_BYTES).max_headers(HEADERS_MAX);
+    builder.timer(TokioTimer::new()).header_read_timeout(options.idle_timeout);
+    builder.max_buf_size(options.connection_buffer_bytes()).max_headers(HEADERS_MAX);
     Ok(watcher.watch(builder.serve_connection(TokioIo::new(stream), service)).await?)
 }
 

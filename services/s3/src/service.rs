@@ -35,7 +35,7 @@ use s3_http::{
 use s3s::{S3, S3Request, S3Response, S3Result, dto};
 use telemetry::clock::boot_clock_now;
 
-use crate::{gateway::Gateway, request::Request};
+use crate::{errors::of_store, gateway::Gateway, request::Request};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Service {
@@ -45,8 +45,8 @@ pub(crate) struct Service {
 type Output = Box<dyn Any + Send>;
 
 impl Service {
-    /// Authorizes an operation and runs it in its own task. If the client disconnects, the task sees the body end early
-    /// and removes what it wrote, instead of being cancelled halfway.
+    /// Authorizes and admits an operation, and runs it in its own task. If the client disconnects, the task sees the
+    /// body end early and removes what it wrote, instead of being cancelled halfway.
     ///
     /// The output's type is erased, so that this code is compiled once and not for each operation.
     fn run<'a>(
@@ -61,7 +61,8 @@ impl Service {
             let outcome = async {
                 accepted.check(operation, &request.head)?;
                 self.authorize(&request, operation).await?;
-                let task = tokio::spawn(execution);
+                let ticket = self.gateway.storage.admission.admit(request.user.flow()).await.map_err(of_store)?;
+                let task = tokio::spawn(ticket.run(execution));
                 request.conclude(task.await.unwrap_or_else(|error| {
                     tracing::error!(%error, operation, "a request's task failed");
                     Err(internal_error())

@@ -13,6 +13,7 @@ use s3_http::{
     times::{format_http_date, seconds},
 };
 use s3_store::{
+    admission::Ticket,
     blobs::Freshness,
     buckets::{BucketInfo, Versioning},
     encryption::ObjectKey,
@@ -139,10 +140,11 @@ impl Service {
         if range.is_empty() {
             return Ok(Some(stream::empty().boxed()));
         }
+        let length = range.end - range.start;
+        Ticket::current().begin_transfer(Some(length)).await.map_err(of_store)?;
         let Some(parts) = found.store.parts_of(&found.key, &found.version).await.map_err(of_store)? else {
             return Ok(None);
         };
-        let length = range.end - range.start;
         let blobs = &self.gateway.storage.blobs;
         let mut bytes = blobs.read_from(freshness, found.version.data, parts, range, key).map_err(of_cluster)?;
         match bytes.next().await {

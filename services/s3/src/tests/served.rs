@@ -224,3 +224,32 @@ async fn a_trace_gives_the_reason_for_each_denial_and_no_secret() {
     assert!(request.reason.as_ref().is_some_and(|reason| reason.contains("time differs")), "{request:?}");
     assert!(!format!("{request:?}").contains(secret.as_str()), "{request:?}");
 }
+
+#[tokio::test]
+async fn paused_downloads_wait_for_memory_while_other_requests_are_served() {
+    let site = Site::start(&["a"]).await;
+    let (owner, admission) = (site.owner(), &site.servers[0].gateway.storage.admission);
+    // This leaves 68 transfer slots to one key.
+    admission.set_memory(HttpOptions::MEMORY_BYTES_MIN);
+    let film = Bytes::from(vec![7; 16 << 20]);
+    assert_eq!(send(&owner, Method::PUT, "film", &[], film.clone()).await.0, 200);
+    let begin = || owner.send(Call { bucket: "bucket", key: "film", ..Call::default() }, Bytes::new(), PATIENCE);
+    let mut paused = futures::future::try_join_all((0..68).map(|_| begin())).await.unwrap();
+    assert!(paused.iter().all(|reply| reply.status == 200));
+
+    assert_eq!(send(&owner, Method::PUT, "small", &[], "x".into()).await.0, 200);
+    assert_eq!(get(&owner, "small").await, (200, "x".into()));
+    let mut scope = KeyScope::default();
+    scope.bucket = "bucket".into();
+    let other = site.s3.create_bucket_key(&scope, None, GivenKey::default()).await.unwrap();
+    assert!(get(&site.client(0, Some((&other.access, &other.secret))), "film").await == (200, film.clone()));
+
+    let make_room = async {
+        while admission.waiting() == 0 {
+            pause(Duration::from_millis(20)).await;
+        }
+        paused.pop();
+    };
+    let (late, has_waited) = tokio::join!(get(&owner, "film"), within(PATIENCE, make_room));
+    assert!(late == (200, film) && has_waited.is_some());
+}

@@ -30,6 +30,7 @@ use telemetry::MetricRegistry;
 
 use crate::{
     StoreError, StoreResult,
+    admission::Ticket,
     body::Body,
     encryption::{self, ObjectKey},
     hashing::Lanes,
@@ -46,12 +47,6 @@ use download::{Memory, Span};
 pub(crate) const PIECE_BYTES: u32 = 4 << 20;
 /// Pieces of one blob that are written at once: enough to keep three OSDs busy.
 pub(crate) const PIECES_IN_FLIGHT: usize = 4;
-/// Bytes of all shared buffers of uploads.
-const WRITE_MEMORY_BYTES: usize = 192 << 20;
-/// Bytes of all shared buffers of downloads.
-const READ_MEMORY_BYTES: usize = 192 << 20;
-/// Bytes of all buffers that the consumers of downloads reference.
-const REFERENCED_MEMORY_BYTES: usize = 96 << 20;
 /// Pieces removed at once.
 const REMOVALS_AT_ONCE: usize = 8;
 /// The attribute of a first piece that says who owns it.
@@ -116,15 +111,15 @@ impl Written {
 }
 
 impl Blobs {
-    pub fn new(pool: Pool, intents: Arc<WriteIntents>, registry: &MetricRegistry) -> Self {
+    pub fn new(pool: Pool, intents: Arc<WriteIntents>, buffers: &Budget, registry: &MetricRegistry) -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             pool,
             intents,
-            write_memory: Budget::new(WRITE_MEMORY_BYTES),
+            write_memory: buffers.for_transfers(),
             read_memory: Memory {
-                buffers: Budget::new(READ_MEMORY_BYTES),
-                referenced: Budget::new(REFERENCED_MEMORY_BYTES),
+                buffers: buffers.for_transfers(),
+                referenced: buffers.for_references(),
                 copied: registry.counter("download_copied", "bytes", "Bytes of downloads that the gateway copied."),
             },
             cache: Cache::new(registry),
@@ -180,33 +175,48 @@ impl Blobs {
         body: &'a mut Body,
     ) -> BoxFuture<'a, StoreResult<Written>> {
         Box::pin(async move {
-            body.use_lanes(&self.lanes);
-            let Some(first) = body.extent(PIECE_BYTES as usize, &self.write_memory).await? else {
-                body.assert_complete(0);
-                return Ok(Written { data: Data::Nothing, inline: None, pool, lease: None });
-            };
-            if body.is_at_end() && body.received() <= inline_bytes_max {
-                body.catch_up().await?;
-                body.assert_complete(first.bytes.len() as u64);
-                let data = inline::new_data(first.bytes.len() as u64)?;
-                return Ok(Written { data, inline: Some(first.bytes), pool, lease: None });
-            }
-            let target = self.existing_pool(pool).await?;
-            let lease = self.intents.take().await?;
-            let tag = lease.tag();
-            match self.write_extents(&target, tag, owner, first, body).await {
-                Ok(size) => {
-                    body.assert_complete(size);
-                    let data = Data::Blob(Blob { tag, size, piece_bytes: PIECE_BYTES });
-                    Ok(Written { data, inline: None, pool, lease: Some(lease) })
-                }
-                Err(error) => {
-                    self.remove_half(pool, tag).await?;
-                    lease.settle();
-                    Err(error)
-                }
-            }
+            let ticket = Ticket::current();
+            ticket.begin_transfer(body.length()).await?;
+            ticket.leave_window();
+            let written = self.receive(inline_bytes_max, pool, owner, body).await?;
+            ticket.enter_window().await;
+            Ok(written)
         })
+    }
+
+    async fn receive(
+        &self,
+        inline_bytes_max: u64,
+        pool: Option<u64>,
+        owner: &Bytes,
+        body: &mut Body,
+    ) -> StoreResult<Written> {
+        body.use_lanes(&self.lanes);
+        let Some(first) = body.extent(PIECE_BYTES as usize, &self.write_memory).await? else {
+            body.assert_complete(0);
+            return Ok(Written { data: Data::Nothing, inline: None, pool, lease: None });
+        };
+        if body.is_at_end() && body.received() <= inline_bytes_max {
+            body.catch_up().await?;
+            body.assert_complete(first.bytes.len() as u64);
+            let data = inline::new_data(first.bytes.len() as u64)?;
+            return Ok(Written { data, inline: Some(first.bytes), pool, lease: None });
+        }
+        let target = self.existing_pool(pool).await?;
+        let lease = self.intents.take().await?;
+        let tag = lease.tag();
+        match self.write_extents(&target, tag, owner, first, body).await {
+            Ok(size) => {
+                body.assert_complete(size);
+                let data = Data::Blob(Blob { tag, size, piece_bytes: PIECE_BYTES });
+                Ok(Written { data, inline: None, pool, lease: Some(lease) })
+            }
+            Err(error) => {
+                self.remove_half(pool, tag).await?;
+                lease.settle();
+                Err(error)
+            }
+        }
     }
 
     /// Returns the size of the blob. No write is outstanding on return, so a removal cannot overtake one.
@@ -219,7 +229,7 @@ impl Blobs {
         body: &mut Body,
     ) -> StoreResult<u64> {
         let mut in_flight = FuturesUnordered::new();
-        let mut size = 0;
+        let (ticket, mut size) = (Ticket::current(), 0);
         let sending = async {
             let mut next = Some(first);
             while let Some(extent) = next {
@@ -229,27 +239,18 @@ impl Blobs {
                 let limit = if extent.share.is_some() { PIECES_IN_FLIGHT - 1 } else { 0 };
                 let offset = size;
                 size += extent.bytes.len() as u64;
-                in_flight.push(Self::write_extent(
-                    pool,
-                    tag,
-                    offset,
-                    extent,
-                    body.is_at_end(),
-                    is_first.then_some(owner),
-                ));
+                let permit = beside_writes(&mut in_flight, ticket.permit_data(extent.bytes.len())).await?;
+                let write = Self::write_extent(pool, tag, offset, extent, body.is_at_end(), is_first.then_some(owner));
+                in_flight.push(async move {
+                    let _permit = permit;
+                    write.await
+                });
                 while in_flight.len() > limit {
                     in_flight.try_next().await?;
                 }
                 let room = u64::from(PIECE_BYTES) - size % u64::from(PIECE_BYTES);
                 let receiving = body.extent(usize::try_from(room).expect("a piece fits usize"), &self.write_memory);
-                tokio::pin!(receiving);
-                // Writes must complete and return their memory while the client is silent.
-                next = loop {
-                    tokio::select! {
-                        extent = &mut receiving => break extent?,
-                        Some(written) = in_flight.next() => written?,
-                    }
-                };
+                next = beside_writes(&mut in_flight, receiving).await??;
                 if is_first {
                     in_flight.try_next().await?;
                 }
@@ -403,32 +404,40 @@ impl Blobs {
             pools.extend(part.placement.pool.map(|pool| (blob.tag, pool)));
             ranges.push((blob, range));
         }
-        let blobs = Arc::clone(self);
+        let (blobs, ticket) = (Arc::clone(self), Ticket::current());
+        let held = (pin, ticket.clone());
         let bytes = download::stream(ranges, self.read_memory.clone(), move |span| {
-            Arc::clone(&blobs).read_span(freshness, pools.get(&span.tag).copied(), span)
+            Arc::clone(&blobs).read_span(ticket.clone(), freshness, pools.get(&span.tag).copied(), span)
         });
         let bytes = if key.is_some() { encryption::decrypt(bytes, sections) } else { bytes };
         Ok(bytes
             .inspect(move |_| {
-                let _pinned = &pin;
+                let _held = &held;
             })
             .boxed())
     }
 
-    async fn read_span(self: Arc<Self>, freshness: Freshness, pool: Option<u64>, span: Span) -> Result<Bytes> {
+    async fn read_span(
+        self: Arc<Self>,
+        ticket: Ticket,
+        freshness: Freshness,
+        pool: Option<u64>,
+        span: Span,
+    ) -> Result<Bytes> {
         if freshness == Freshness::Stored {
-            return self.read_stored(pool, span).await;
+            return self.read_stored(&ticket, pool, span).await;
         }
         let key = (pool, span.clone());
         if let Some(bytes) = self.cache.get(&key) {
             return Ok(bytes);
         }
-        let bytes = self.read_stored(pool, span).await?;
+        let bytes = self.read_stored(&ticket, pool, span).await?;
         self.cache.offer(&key, &bytes);
         Ok(bytes)
     }
 
-    async fn read_stored(&self, pool: Option<u64>, span: Span) -> Result<Bytes> {
+    async fn read_stored(&self, ticket: &Ticket, pool: Option<u64>, span: Span) -> Result<Bytes> {
+        let _permit = ticket.permit_data(span.len()).await;
         let Span { tag, piece: number, range } = span;
         let wanted = range.end - range.start;
         let object = piece(&self.existing_pool(pool).await?, tag, number);
@@ -437,6 +446,20 @@ impl Blobs {
             return Err(Error::damaged(format!("piece {number} of {tag} returned {} of {wanted} bytes", bytes.len())));
         }
         Ok(bytes)
+    }
+}
+
+/// Waits for `next`. The writes complete meanwhile, and return their memory and their permits.
+async fn beside_writes<T>(
+    writes: &mut FuturesUnordered<impl Future<Output = Result<()>>>,
+    next: impl Future<Output = T>,
+) -> Result<T> {
+    tokio::pin!(next);
+    loop {
+        tokio::select! {
+            output = &mut next => return Ok(output),
+            Some(written) = writes.next() => written?,
+        }
     }
 }
 

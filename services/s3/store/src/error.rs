@@ -18,6 +18,8 @@ pub enum StoreError {
     ConditionFailed,
     /// The bucket or the object changes faster than the call can follow.
     Busy,
+    /// The request has waited too long for its admission.
+    Overloaded,
     Converting,
     NotUpgraded,
     WrongLength,
@@ -50,6 +52,7 @@ impl fmt::Display for StoreError {
             Self::NoSuchUpload => f.write_str("the upload does not exist"),
             Self::ConditionFailed => f.write_str("a precondition does not hold"),
             Self::Busy => f.write_str("the bucket or object is being changed concurrently"),
+            Self::Overloaded => f.write_str("the gateway has too many requests"),
             Self::Converting => f.write_str("the bucket's index is being converted"),
             Self::NotUpgraded => f.write_str(
                 "this feature needs a finished upgrade: upgrade all gateways, and run `ika osd require-osd-release 3`",
@@ -81,7 +84,7 @@ impl From<StoreError> for Error {
             StoreError::NoSuchBucket | StoreError::NoSuchKey | StoreError::NoSuchUpload => {
                 Self::not_found(error.to_string())
             }
-            StoreError::Busy | StoreError::Converting => Self::retry(error.to_string()),
+            StoreError::Busy | StoreError::Overloaded | StoreError::Converting => Self::retry(error.to_string()),
             _ => Self::invalid(error.to_string()),
         }
     }

@@ -13,11 +13,12 @@
 //! Invariants
 //! 1. A listed object is complete and equal to what was uploaded.
 //! 2. An acknowledged change is durable. Changes of one key are linearizable across all gateways.
-//! 3. Memory does not grow with the size of an object, and no request waits for memory that another request holds.
+//! 3. Memory does not grow with the size of an object, and a transfer that has begun never waits for memory.
 
 #![allow(missing_docs, reason = "internal to the gateway, whose public API is `ika-s3`")]
 
 pub mod accounts;
+pub mod admission;
 pub mod attributes;
 pub mod blobs;
 pub mod body;

@@ -20,6 +20,7 @@ use types::{PoolId, Release};
 use crate::{
     StoreError, StoreResult,
     accounts::Accounts,
+    admission::Admission,
     blobs::Blobs,
     buckets::{BucketInfo, Buckets, SettingsChange},
     cors::{CORS, Rule},
@@ -48,6 +49,7 @@ pub struct Storage {
     pub clock: ClusterClock,
     pub pools: Pools,
     pub intents: Arc<WriteIntents>,
+    pub admission: Arc<Admission>,
     pub blobs: Arc<Blobs>,
     pub buckets: Buckets,
     pub indexes: Indexes,
@@ -97,8 +99,10 @@ impl Storage {
             let directory = Directory::new(&pools.meta);
             directory.table.refresh().await?;
             let index_calls = registry.counter_by("index_calls", "", "method", "Calls of ordered bucket indexes.");
+            let admission = Admission::new(registry);
             Ok(Arc::new(Self {
-                blobs: Arc::new(Blobs::new(pools.data.clone(), Arc::clone(&intents), registry)),
+                blobs: Arc::new(Blobs::new(pools.data.clone(), Arc::clone(&intents), &admission.buffers, registry)),
+                admission,
                 buckets: Buckets::open(&pools, Arc::clone(&intents)).await?,
                 users: Users { directory: directory.clone() },
                 accounts: Arc::new(Accounts::new(directory)),

@@ -3,8 +3,8 @@
 //! A task reads large extents and passes them on in slices. If the consumer is too slow, the task drops the rest of the
 //! extent and later reads it again in smaller steps.
 //!
-//! A slice keeps its whole extent in memory for as long as the consumer pleases. Such extents therefore have a budget
-//! of their own, and without a share of that budget the slices are small copies. Stalled consumers can thus cost other
+//! A slice keeps its whole extent in memory for as long as the consumer pleases. Such extents therefore get only
+//! part of the budget, and without a share of it the slices are small copies. Stalled consumers can thus cost other
 //! downloads a copy, but never their large reads.
 
 use std::{ops::Range, sync::Arc};
