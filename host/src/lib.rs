@@ -55,6 +55,7 @@ pub use directory::{
 pub use released::{Daemon, Role};
 pub use startup::join::{JoinOptions, JoinPlan};
 pub use system::{
+    memory::HostMemory,
     process::RunningProcess,
     smart::{Smart, SmartState},
     space::total_free_bytes,

@@ -3,6 +3,7 @@
 pub(crate) mod devices;
 pub(crate) mod events;
 pub(crate) mod files;
+pub(crate) mod memory;
 pub(crate) mod monitor_commands;
 pub(crate) mod partitions;
 pub(crate) mod port;

@@ -3,7 +3,7 @@
 pub mod backup;
 pub mod csi;
 pub mod mds;
-pub mod memory_limit;
+mod memory_limit;
 pub mod mgr;
 pub mod mon;
 pub mod mount;

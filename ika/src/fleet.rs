@@ -90,7 +90,7 @@ pub fn host(arguments: &fleet::Host) -> ExitCode {
             }
             HostVerb::Ls => {
                 let hosts = hosts::list_hosts(cluster).await?;
-                let header = ["HOST", "ADDRESS", "STATE", "VERSION", "DAEMONS"];
+                let header = ["HOST", "ADDRESS", "STATE", "VERSION", "MEMORY", "DAEMONS"];
                 return Ok(console.show(|| table(header, hosts.iter().map(host_row)), || json!(hosts))?);
             }
             HostVerb::Run { .. } | HostVerb::Exec { .. } | HostVerb::SetAddress(_) | HostVerb::Options(_) => {
@@ -121,7 +121,7 @@ fn run_agent(data: &Path) -> Result<()> {
     })
 }
 
-fn host_row(host: &Host) -> [String; 5] {
+fn host_row(host: &Host) -> [String; 6] {
     let status = &host.status;
     let silence = telemetry::clock::wall_clock_milliseconds().saturating_sub(status.reported_ms) / 1000;
     let note =
@@ -133,7 +133,8 @@ fn host_row(host: &Host) -> [String; 5] {
         (Some(_), false) => name.clone(),
     });
     let (address, state) = (status.address.ip().to_string(), format!("{}{note}", host.request.state));
-    [host.name.clone(), address, state, status.version.clone(), daemons.collect::<Vec<_>>().join(", ")]
+    let memory = status.memory_bytes.map_or_else(|| "-".to_owned(), types::format_size);
+    [host.name.clone(), address, state, status.version.clone(), memory, daemons.collect::<Vec<_>>().join(", ")]
 }
 
 /// Runs `ika device`.

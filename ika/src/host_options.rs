@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ffi::OsString, path::Path};
 use anyhow::{Result, bail};
 use clap::{Arg, CommandFactory, Parser};
 use cli::{Console, HostSettings};
-use local::{Progress, hosts};
+use local::{HostMemory, Progress, hosts};
 use serde_json::json;
 use store::StoreOptions;
 use types::{Error, ErrorKind};
@@ -19,7 +19,6 @@ use crate::{
         osd::{Osd, OsdVerb},
         s3::{S3, S3Verb},
     },
-    daemon::memory_limit::OSD_BYTES_DEFAULT,
     local_cluster::own_program,
 };
 
@@ -145,7 +144,7 @@ fn check(arguments: Vec<OsString>) -> Result<()> {
         Ok(Own::Mds(Mds { verb: MdsVerb::Run(run) })) => run.ports.candidates().map(drop),
         Ok(Own::Osd(Osd { verb: OsdVerb::Run(run) })) => {
             run.ports.candidates()?;
-            let memory_bytes = usize::try_from(run.memory.unwrap_or(OSD_BYTES_DEFAULT))?;
+            let memory_bytes = usize::try_from(run.memory.unwrap_or(HostMemory::OSD_BYTES_MAX))?;
             Ok(StoreOptions { memory_bytes, ..StoreOptions::default() }.checked().map(drop)?)
         }
         Ok(_) => Ok(()),

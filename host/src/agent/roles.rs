@@ -34,7 +34,7 @@ use crate::{
         mode::{HostRole, HostState, Managed, Mode},
         plan::{Daemon, Role, create_mon_arguments, daemons, is_monitor_created, service},
     },
-    system::process::RunningProcess,
+    system::{memory::HostMemory, process::RunningProcess},
 };
 
 /// How often an unchanged status is reported. Each report is a write on every monitor.
@@ -263,6 +263,7 @@ fn status(
         disks: disk_uses(folder),
         backups_behind: backups_behind(folder).iter().map(|directory| directory.display().to_string()).collect(),
         certificate_problems: certificate_problems(folder, now_ms),
+        memory_bytes: Some(HostMemory::of_process().bytes()),
     })
 }
 

@@ -80,6 +80,9 @@ pub struct HostStatus {
     /// The further directories of a server in which the monitor cannot keep its backup current.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub backups_behind: Vec<String>,
+    /// The memory that the daemons divide, in bytes. Agents before release 6 do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_bytes: Option<u64>,
 }
 
 /// What the operator's commands request from a host.

@@ -50,7 +50,9 @@ use crate::{
         bootstrap::FIRST_MONITOR,
         sequence::{Quorum, is_only_monitor, start_monitors, start_osds},
     },
-    system::{devices::Survey, monitor_commands::connect, process::RunningProcess, space::check_room},
+    system::{
+        devices::Survey, memory::HostMemory, monitor_commands::connect, process::RunningProcess, space::check_room,
+    },
 };
 use directories::{Directories, MainState, WITHOUT_DIRECTORY};
 
@@ -181,6 +183,9 @@ impl Server {
     /// Creates what is missing, and starts the monitor and the OSDs.
     pub async fn start_storage(&self, progress: Progress<'_>) -> Result<()> {
         let mut launcher = Launcher::new(&self.options.program, progress);
+        if let Err(error) = HostMemory::of_process().check_server(self.directories.all().count()) {
+            launcher.say(&format!("warning: {error}"));
+        }
         let mut folder = self.prepare(&mut launcher).await?;
         if !managed(&folder)?.state.runs_daemons() {
             // The agent needs its key to learn that the maintenance has ended.
@@ -390,6 +395,7 @@ fn check_new(directories: &Directories, options: &ServerOptions) -> Result<()> {
         "no directory holds a server, so --accept-loss has nothing to continue from; check the mounts, or use --restore"
     );
     directories.all().try_for_each(mounts::check_mounted)?;
+    HostMemory::of_process().check_server(directories.all().count())?;
     new_host_name(options)?;
     Listeners::choose(None, options)?.check_free(|_| true)?;
     directories.all().try_for_each(|path| check_room(path, GROWING_BYTES_MIN))

@@ -42,7 +42,7 @@ pub struct RunMds {
     /// The ports to choose from
     #[command(flatten)]
     pub ports: PortRange,
-    /// Memory for cached metadata [default: 256M, or less under a cgroup's memory limit]
+    /// Memory for cached metadata [default: 256M, or less on a small host]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub cache_size: Option<u64>,
     /// Blocklist a client that does not respond for this time [default: 20s]

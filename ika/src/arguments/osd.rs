@@ -39,7 +39,7 @@ pub struct RunOsd {
     #[arg(long, value_name = "NAME")]
     pub host: Option<String>,
     /// Memory budget for the store's caches and write buffers; operations in flight use additional memory
-    /// [default: 1G, or less under a cgroup's memory limit]
+    /// [default: 1G, or less on a small host]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub memory: Option<u64>,
     /// Use TCP instead of a Unix socket for peers and clients on the same host

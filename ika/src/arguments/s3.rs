@@ -75,6 +75,9 @@ pub struct RunS3 {
     /// Memory for objects that are downloaded repeatedly; 0 for none [default: 512M, or an eighth of the memory]
     #[arg(long, value_name = "SIZE", env = unless_empty("IKA_S3_CACHE_SIZE"), value_parser = parse_cache_size)]
     pub cache_size: Option<u64>,
+    /// Memory for uploads and downloads; further transfers wait [default: 1536M, or less on a small host]
+    #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
+    pub memory: Option<u64>,
 }
 
 fn parse_domain(text: &str) -> Result<String, String> {
@@ -89,6 +92,11 @@ fn parse_domain(text: &str) -> Result<String, String> {
 
 fn parse_cache_size(text: &str) -> Result<u64, String> {
     types::parse_size(text).map_err(|error| error.to_string())
+}
+
+fn parse_memory(text: &str) -> Result<u64, String> {
+    let (bytes, least) = (parse_cache_size(text)?, s3::HttpOptions::MEMORY_BYTES_MIN as u64);
+    if bytes >= least { Ok(bytes) } else { Err(format!("expected at least {}M", least >> 20)) }
 }
 
 fn parse_idle_timeout(text: &str) -> Result<Duration, String> {

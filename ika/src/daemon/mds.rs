@@ -37,7 +37,8 @@ pub fn execute(arguments: &Mds) -> Result<()> {
     let admin = Admin::begin(&config, &name.to_string());
     let mut settings = MdsSettings::new(config, id, (options.listen, options.port).into());
     settings.ports = options.ports.candidates()?;
-    settings.cache_bytes = options.cache_size.unwrap_or_else(|| super::memory_limit::mds_bytes(settings.cache_bytes));
+    let budget = super::memory_limit::adopt();
+    settings.cache_bytes = options.cache_size.unwrap_or(budget.mds_bytes().min(settings.cache_bytes));
     settings.session_timeout = options.session_timeout.unwrap_or(settings.session_timeout);
     settings.admin = admin.desk.clone();
     let serving = |address: SocketAddr| announce_ready(&format!("{name} serves on {address}"));

@@ -84,7 +84,8 @@ fn run_osd(arguments: &RunOsd) -> Result<()> {
         local_socket: !arguments.no_local_socket,
         admin: admin.desk.clone(),
     };
-    let memory = arguments.memory.unwrap_or_else(|| memory_limit::osd_bytes(&daemon.data));
+    let budget = memory_limit::adopt();
+    let memory = arguments.memory.unwrap_or_else(|| budget.osd_bytes(&daemon.data));
     let memory_bytes = usize::try_from(memory).context("--memory exceeds the address space of this machine")?;
     let device = DeviceSettings {
         data: daemon.data.clone(),

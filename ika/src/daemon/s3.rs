@@ -20,7 +20,10 @@ pub fn execute(arguments: &S3) -> Result<()> {
     http.behind_proxy = options.behind_proxy;
     http.idle_timeout = options.idle_timeout;
     http.connections_max = options.max_connections.into();
-    let cache_bytes = options.cache_size.unwrap_or_else(super::memory_limit::s3_bytes);
+    let budget = super::memory_limit::adopt();
+    let memory = options.memory.unwrap_or(budget.s3_transfer_bytes().min(http.memory_bytes as u64));
+    http.memory_bytes = usize::try_from(memory).context("--memory exceeds the address space")?;
+    let cache_bytes = options.cache_size.unwrap_or(budget.s3_cache_bytes());
     http.cache_bytes = usize::try_from(cache_bytes).context("the cache size exceeds the address space")?;
     let scheme = if http.certificate.is_some() { "https" } else { "http" };
     let admin = Admin::begin(&config, &format!("s3.{}", options.id));

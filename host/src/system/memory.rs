@@ -1,0 +1,168 @@
+//! A host's memory budget, and each daemon's default share of it (docs/operating/install.md#memory).
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Result, ensure};
+
+/// Bytes below which no budget reduces a cache.
+const CACHE_BYTES_MIN: u64 = 16 << 20;
+const S3_CACHE_BYTES_MAX: u64 = 512 << 20;
+/// The RAM that the caches of a large machine's OSDs leave to the other daemons, besides a quarter of it.
+const OTHER_DAEMONS_BYTES: u64 = 2 << 30;
+/// What a server needs without its OSDs, and for each OSD.
+const SERVER_BYTES_MIN: u64 = 256 << 20;
+const OSD_BYTES_MIN: u64 = 64 << 20;
+
+/// The lowest memory limit of a cgroup and its ancestors.
+#[derive(Debug, PartialEq, Eq)]
+struct Limit {
+    bytes: u64,
+    cgroup: PathBuf,
+}
+
+impl Limit {
+    fn of_process() -> Option<Self> {
+        Self::find(&fs::read_to_string("/proc/self/cgroup").ok()?, Path::new("/sys/fs/cgroup"))
+    }
+
+    /// `membership` has the format of `/proc/self/cgroup`. In a container, only the root of each path may be mounted.
+    fn find(membership: &str, mount: &Path) -> Option<Self> {
+        let mut limits = Vec::new();
+        for line in membership.lines() {
+            let (root, file, path) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+                [_, "", path] => (mount.to_owned(), "memory.max", path),
+                [_, "memory", path] => (mount.join("memory"), "memory.limit_in_bytes", path),
+                _ => continue,
+            };
+            for cgroup in Path::new(path.trim_start_matches('/')).ancestors() {
+                // A cgroup without a limit has no such file, or has `max` in it.
+                let text = fs::read_to_string(root.join(cgroup).join(file)).unwrap_or_default();
+                limits.extend(text.trim().parse().ok().map(|bytes| Self { bytes, cgroup: cgroup.to_owned() }));
+            }
+        }
+        limits.into_iter().min_by_key(|limit| limit.bytes)
+    }
+
+    /// Whether the limit is on the systemd unit of one OSD.
+    fn is_of_one_osd(&self) -> bool {
+        self.cgroup.file_name().is_some_and(|name| name.to_string_lossy().starts_with("ika@osd."))
+    }
+}
+
+/// The memory that the daemons of a host divide: its RAM, or the limit of their cgroup if that is less.
+#[derive(Debug)]
+pub struct HostMemory {
+    installed: u64,
+    limit: Option<Limit>,
+}
+
+impl HostMemory {
+    /// The memory of an OSD's store on a host that has enough.
+    pub const OSD_BYTES_MAX: u64 = 1 << 30;
+
+    /// The budget that applies to this process.
+    pub fn of_process() -> Self {
+        let installed = nix::sys::sysinfo::sysinfo().map_or(u64::MAX, |info| info.ram_total());
+        Self { installed, limit: Limit::of_process() }
+    }
+
+    /// The whole budget.
+    pub fn bytes(&self) -> u64 {
+        self.limit.as_ref().map_or(self.installed, |limit| limit.bytes.min(self.installed))
+    }
+
+    /// The store's share for the OSD in `data`. The OSDs of one cluster directory get equal shares.
+    pub fn osd_bytes(&self, data: &Path) -> u64 {
+        let siblings = data.parent().and_then(|directory| fs::read_dir(directory).ok());
+        let is_osd = |name: &str| name.strip_prefix("osd.").is_some_and(|id| id.parse::<u32>().is_ok());
+        let osds =
+            siblings.into_iter().flatten().flatten().filter(|entry| is_osd(&entry.file_name().to_string_lossy()));
+        let osds = osds.count().max(1) as u64;
+        let of_machine = (self.installed / 4).max((self.installed / 4 * 3).saturating_sub(OTHER_DAEMONS_BYTES)) / osds;
+        let of_cgroup = |limit: &Limit| limit.bytes / 4 / if limit.is_of_one_osd() { 1 } else { osds };
+        of_machine.min(self.limit.as_ref().map_or(u64::MAX, of_cgroup)).clamp(CACHE_BYTES_MIN, Self::OSD_BYTES_MAX)
+    }
+
+    /// The most that a metadata server's cache should take.
+    pub fn mds_bytes(&self) -> u64 {
+        (self.bytes() / 8).max(CACHE_BYTES_MIN)
+    }
+
+    /// The most that an S3 gateway's uploads and downloads should take.
+    pub fn s3_transfer_bytes(&self) -> u64 {
+        self.bytes().saturating_sub(SERVER_BYTES_MIN) / 4
+    }
+
+    /// The size of an S3 gateway's read cache.
+    pub fn s3_cache_bytes(&self) -> u64 {
+        (self.bytes() / 8).min(self.s3_transfer_bytes()).min(S3_CACHE_BYTES_MAX)
+    }
+
+    /// The most that one daemon should keep in idle payload buffers.
+    pub fn idle_buffer_bytes(&self) -> u64 {
+        self.bytes() / 64
+    }
+
+    /// Fails with the figure that is needed if the budget is too small for a server with this many directories.
+    pub fn check_server(&self, directories: usize) -> Result<()> {
+        let needed = SERVER_BYTES_MIN + OSD_BYTES_MIN * directories as u64;
+        let (source, remedy) = if self.bytes() < self.installed {
+            ("its cgroup's limit is", "raise the memory limit of the container or service")
+        } else {
+            ("the machine has", "add memory")
+        };
+        let (needed, present) = (needed >> 20, self.bytes() >> 20);
+        ensure!(present >= needed, "this server needs {needed} MiB of memory, but {source} {present} MiB; {remedy}");
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_of_either_cgroup_version_counts() {
+        let mount = tempfile::tempdir().unwrap();
+        let files = [("a/b/memory.max", "max\n"), ("a/memory.max", "500\n"), ("memory/memory.limit_in_bytes", "700\n")];
+        for (path, text) in files {
+            fs::create_dir_all(mount.path().join(path).parent().unwrap()).unwrap();
+            fs::write(mount.path().join(path), text).unwrap();
+        }
+        let find = |membership| Limit::find(membership, mount.path());
+        assert_eq!(find("0::/a/b\n"), Some(Limit { bytes: 500, cgroup: "a".into() }));
+        assert_eq!(find("4:memory:/docker/x\n1:cpu:/a\n0::/\n"), Some(Limit { bytes: 700, cgroup: "".into() }));
+        assert_eq!(find("0::/other\n"), None);
+    }
+
+    #[test]
+    fn the_osds_of_a_directory_share_a_limit() {
+        let directory = tempfile::tempdir().unwrap();
+        for name in ["osd.0", "osd.1", "osd.1.old", "mon.a"] {
+            fs::create_dir(directory.path().join(name)).unwrap();
+        }
+        let mebibytes = |memory: HostMemory| memory.osd_bytes(&directory.path().join("osd.0")) >> 20;
+        assert_eq!([100, 2048, 1 << 20].map(|limit| mebibytes(limited(limit, ""))), [16, 256, 1024]);
+        assert_eq!(mebibytes(limited(2048, "system.slice/ika@osd.0.service")), 512);
+        assert_eq!([512, 4096, 6144].map(|installed| mebibytes(machine(installed))), [64, 512, 1024]);
+    }
+
+    fn machine(mebibytes: u64) -> HostMemory {
+        HostMemory { installed: mebibytes << 20, limit: None }
+    }
+
+    fn limited(mebibytes: u64, cgroup: &str) -> HostMemory {
+        HostMemory { limit: Some(Limit { bytes: mebibytes << 20, cgroup: cgroup.into() }), ..machine(1 << 20) }
+    }
+
+    #[test]
+    fn a_budget_that_is_too_small_is_refused_with_the_figure_needed() {
+        assert!(machine(448).check_server(3).is_ok() && limited(320, "").check_server(1).is_ok());
+        let refusal = |memory: HostMemory, directories| memory.check_server(directories).unwrap_err().to_string();
+        assert!(refusal(machine(447), 3).contains("needs 448 MiB of memory, but the machine has 447 MiB"));
+        assert!(refusal(limited(319, ""), 1).contains("needs 320 MiB of memory, but its cgroup's limit is 319 MiB"));
+    }
+}
