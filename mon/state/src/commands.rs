@@ -25,6 +25,7 @@ mod erasure_pools;
 mod erasure_profiles;
 mod exceptions;
 mod execute;
+pub(crate) mod failing_requests;
 mod families;
 mod fs;
 mod general;

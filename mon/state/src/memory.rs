@@ -20,8 +20,8 @@ use wire::{ClusterDigest, FailureEvidence};
 use crate::{
     clock::Clock,
     commands::{
-        pool_users::Announcements, service_map::ServiceMap, symptoms::Symptoms, system_disk::FullDisks,
-        time::WrongClocks,
+        failing_requests::FailingRequests, pool_users::Announcements, service_map::ServiceMap, symptoms::Symptoms,
+        system_disk::FullDisks, time::WrongClocks,
     },
     lineage::Lineage,
     releases::Releases,
@@ -145,6 +145,8 @@ pub(crate) struct Memory {
     pub mon_skews_ms: BTreeMap<MonId, i64>,
     pub wrong_clocks: WrongClocks,
     pub full_disks: FullDisks,
+    /// The gateways whose requests fail.
+    pub failing_requests: FailingRequests,
     pub lineage: Lineage,
     /// The epoch of the published map, and since when this leader knows it.
     pub epoch_since: Option<(Epoch, Time)>,

@@ -15,6 +15,7 @@ use crate::{
     key_usage::UsageWriter,
     metrics::Metrics,
     notifications::Internal,
+    request_health::HealthReporter,
     trace::{FOLLOWER_KEY, Tracer},
 };
 
@@ -73,6 +74,7 @@ impl Gateway {
         workers.push(Box::new(LogWriter(Arc::clone(self))));
         workers.push(Box::new(UsageWriter::new(Arc::clone(self))));
         workers.push(Box::new(InlineLimitReporter::new(Arc::clone(&self.storage))));
+        workers.push(Box::new(HealthReporter::new(Arc::clone(self))));
         let announcement = self.storage.cluster.announce_gateway(&self.settings.name, self.storage.pool_ids());
         workers.push(Box::new(Announcer(Arc::clone(self), announcement)));
         Supervisor::start(workers, &self.workers)

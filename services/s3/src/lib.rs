@@ -47,6 +47,7 @@ mod quotas;
 mod raw_request;
 pub mod replication;
 mod request;
+mod request_health;
 mod server;
 mod service;
 mod signed_request;

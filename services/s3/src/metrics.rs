@@ -14,6 +14,8 @@ pub(crate) struct Metrics {
     pub requests: CounterBy,
     pub errors: CounterBy,
     pub responses: CounterBy,
+    pub failures: Counter,
+    pub admission_waiting: Gauge,
     pub log_records: CounterBy,
     /// By existing bucket. The registry counts all buckets after the first 1,000 as `other`.
     bucket_requests: CounterBy,
@@ -35,6 +37,8 @@ impl Default for Metrics {
             requests: registry.counter_by("requests", "", "operation", "Authenticated requests by operation."),
             errors: registry.counter_by("errors", "", "code", "Authenticated requests that failed, by S3 error code."),
             responses: registry.counter_by("responses", "", "status", "Responses by HTTP status."),
+            failures: registry.counter("failures", "", "Responses with InternalError or ServiceUnavailable."),
+            admission_waiting: registry.gauge("admission_waiting", "", "Requests that wait for admission."),
             log_records: registry.counter_by("access_log_records", "", "outcome", "Access log records by outcome."),
             bucket_requests: registry.counter_by("bucket_requests", "", "bucket", "Requests by bucket."),
             bucket_client_errors: registry.counter_by(

@@ -53,6 +53,7 @@ use crate::{
     gateway::Gateway,
     iam, minio_paths,
     request::{Content, Exchange, Request},
+    request_health::is_failure,
     server::HttpOptions,
     service::{Service, control, replicas},
     waiting::while_client_waits,
@@ -162,6 +163,9 @@ impl Pipeline {
         let stated = response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         let length = stated.or_else(|| hyper::body::Body::size_hint(response.body()).exact()).unwrap_or(0);
         let error = error_code(&response);
+        if error.as_deref().is_some_and(is_failure) {
+            self.gateway.metrics.failures.increment();
+        }
         let summary = Summary {
             method: &method,
             uri: &uri,

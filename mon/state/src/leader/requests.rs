@@ -9,7 +9,7 @@ use wire::{CommandRequest, ControlReply, ControlRequest};
 use super::{Action, Leader, QUEUE_MAX, Token, Work};
 use crate::{
     answers::Known,
-    commands::{self, Handler, history, mon::WATCH, pool_users::ANNOUNCE, system_disk, view::View},
+    commands::{self, Handler, failing_requests, history, mon::WATCH, pool_users::ANNOUNCE, system_disk, view::View},
     credentials::{cluster_key, ticket, ticket_keys},
     memory::{Heard, Said},
     releases::{ServiceKind, check_release},
@@ -193,7 +193,8 @@ impl Leader {
             needs: commands::required_permissions(state, &work.asker, spec, &arguments)?,
         };
         let is_for_every_client =
-            [TimeReading::COMMAND, ANNOUNCE, WATCH, system_disk::REPORT, history::PRESENT].contains(&spec.prefix);
+            [TimeReading::COMMAND, ANNOUNCE, WATCH, system_disk::REPORT, failing_requests::REPORT, history::PRESENT]
+                .contains(&spec.prefix);
         if !(is_for_every_client && state.check_map_access(&work.asker).is_ok())
             && let Err(error) = state.check_access(&work.asker, &access)
             && !crate::daemon_keys::is_own_rotation(state, &work.asker, spec.prefix, arguments.given("entity"))
@@ -204,6 +205,7 @@ impl Leader {
             TimeReading::COMMAND => self.memory.wrong_clocks.note(now, state, &work.asker, &arguments)?,
             commands::service_map::BEACON => self.memory.service_map.note(now, &work.asker, &arguments)?,
             system_disk::REPORT => self.memory.full_disks.note(now, state, &work.asker, &arguments)?,
+            failing_requests::REPORT => self.memory.failing_requests.note(now, state, &work.asker, &arguments)?,
             history::PRESENT => {
                 let newest = self.newest_possible_epoch(state);
                 history::note(now, &mut self.memory.lineage, (state, newest), &work.asker, &arguments)?;

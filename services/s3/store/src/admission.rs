@@ -111,6 +111,11 @@ impl Admission {
         self.window.waiting() + self.transfers.waiting()
     }
 
+    /// Requests so far that were refused because the cluster did not keep up.
+    pub fn timed_out(&self) -> u64 {
+        self.refused.with("window").value()
+    }
+
     /// Requests, and their reads and writes of data, that have waited for the cluster for [`OVERDUE_AFTER`].
     pub fn overdue(&self) -> usize {
         self.window.held_for(OVERDUE_AFTER)

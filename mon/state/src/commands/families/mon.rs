@@ -3,7 +3,7 @@
 use types::TimeReading;
 
 use crate::commands::{
-    history, mon, mon_members, pool_users, system_disk,
+    failing_requests, history, mon, mon_members, pool_users, system_disk,
     table::{
         ArgumentKind::{Choice, Integer, Text, Words},
         CONFIRM, CommandSpec, DryRun, TEXT, change, may, need, query, read, read_secrets, write,
@@ -111,6 +111,13 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         &[need("free_bytes", TEXT)],
         read("mon"),
         "Report that a host's system disk is full (sent by OSDs)",
+        system_disk::noted,
+    ),
+    query(
+        failing_requests::REPORT,
+        &[need("name", TEXT), may("problem", TEXT)],
+        read("mon"),
+        "Report failed or overdue requests (sent by S3 gateways)",
         system_disk::noted,
     ),
     query(

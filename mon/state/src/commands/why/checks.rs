@@ -560,6 +560,15 @@ const EXPLANATIONS: &[Explanation] = &[
         guide: "docs/using/s3-replication.md",
     },
     Explanation {
+        code: "S3_REQUESTS_FAILING",
+        cause: "Within 30 s, three requests to a gateway got a server error or waited in vain for their turn, or one \
+                request has waited for the OSDs all that time.",
+        effect: "S3 clients get errors or time out",
+        remedy: "Resolve the other health checks, and read the gateway's log. If the OSDs are only busy, reduce the load.",
+        next: "ika health detail",
+        guide: "docs/operating/troubleshooting.md#s3-requests-fail",
+    },
+    Explanation {
         code: "S3_VAULT_TOKEN",
         cause: "The Vault token of a gateway is refused, cannot be checked, or ends within 14 days or a tenth of its \
                 lifetime, whichever is shorter.",
