@@ -25,6 +25,8 @@ const TIMES: u64 = 8;
 const LATENCY_TIMES: u64 = 2;
 /// A device that costs less than this is not slow, whatever others cost.
 const COST_MIN_MICROSECONDS: u64 = 5_000;
+/// No healthy hard disk costs this much. A median that does is no measure, so the fastest device takes its place.
+const HEALTHY_MICROSECONDS_MAX: u64 = 50_000;
 /// So long a device must have been far slower. With the delays of the reports, health names it within a minute.
 const SLOW_AFTER: Duration = Duration::from_secs(40);
 /// More is not added up, so that a device that has become good again is called so within half of it.
@@ -63,10 +65,12 @@ impl Slowness {
         }
         for mut class in classes.into_values().filter(|class| class.len() > LIKE_MIN) {
             class.sort_by_key(|report| report.device_cost_microseconds);
-            let usual = class[(class.len() - 1) / 2].device_cost_microseconds;
+            let median = (class.len() - 1) / 2;
+            let reference = if class[median].device_cost_microseconds < HEALTHY_MICROSECONDS_MAX { median } else { 0 };
+            let usual = class[reference].device_cost_microseconds;
             let mut latencies: Vec<u64> = class.iter().map(|report| report.commit_latency_microseconds).collect();
             latencies.sort_unstable();
-            let usual_latency = latencies[(class.len() - 1) / 2];
+            let usual_latency = latencies[reference];
             for report in class {
                 let latency = report.commit_latency_microseconds.max(report.device_cost_microseconds);
                 let watched = self.osds.entry(report.osd).or_default();
@@ -160,5 +164,12 @@ mod tests {
         assert_eq!(pass(&mut slowness, 300, [6_000, 40_000, 5_100]), [], "not eight times");
         assert_eq!(pass(&mut slowness, 300, [100, 4_900, 100]), [], "fast enough for anybody");
         assert_eq!(pass(&mut slowness, 300, [0, 60_000, 1_200]), [], "one other is no comparison");
+    }
+
+    #[test]
+    fn a_slow_majority_is_compared_with_the_fastest_device() {
+        let mut slowness = Slowness::default();
+        assert_eq!(pass(&mut slowness, 300, [900, 49_999, 49_999]), [], "hard disks beside one with a write cache");
+        assert_eq!(pass(&mut slowness, 40, [900, 50_000, 200_000]), [OsdId(1), OsdId(2)]);
     }
 }
