@@ -25,17 +25,23 @@ use std::{
     any::Any,
     sync::Arc,
     task::{Poll, ready},
+    time::Duration,
 };
 
 use futures::{FutureExt, future::BoxFuture};
+use hyper::StatusCode;
 use s3_http::{
-    errors::{access_denied, internal_error},
+    errors::{access_denied, internal_error, refuse},
     parameters::{self, Accepted},
 };
-use s3s::{S3, S3Request, S3Response, S3Result, dto};
+use s3_store::timers::pause;
+use s3s::{S3, S3Error, S3ErrorCode, S3Request, S3Response, S3Result, dto};
 use telemetry::clock::boot_clock_now;
 
 use crate::{errors::of_store, gateway::Gateway, request::Request};
+
+/// Spreads the three attempts of an SDK over the half minute in which the space of deleted data returns.
+const SPACE_WAIT: Duration = Duration::from_secs(18);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Service {
@@ -68,11 +74,25 @@ impl Service {
                     Err(internal_error())
                 }))
             };
-            let outcome = outcome.await;
+            let outcome = match outcome.await {
+                Err(error) => Err(self.await_space(&request, error).await),
+                outcome => outcome,
+            };
             let code = outcome.as_ref().err().map(|error| error.code().as_str());
             self.gateway.metrics.note(operation, boot_clock_now().since(started), code);
             outcome
         })
+    }
+
+    /// Turns the error of a full cluster into one that clients retry, while deleted data is about to be freed.
+    async fn await_space(&self, request: &Request, error: S3Error) -> S3Error {
+        let is_full = error.status_code() == Some(StatusCode::INSUFFICIENT_STORAGE);
+        // Callers within this process do not retry.
+        if !is_full || request.exchange.address.is_none() || !self.gateway.storage.indexes.expects_space() {
+            return error;
+        }
+        pause(SPACE_WAIT).await;
+        refuse(S3ErrorCode::SlowDown, "The cluster is full until recently deleted data has been freed. Try again.")
     }
 }
 

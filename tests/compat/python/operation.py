@@ -120,6 +120,23 @@ def check_overwrites(bucket):
     wait_for("space", lambda: all(signed("PUT", f"/{bucket}/k", body=DATA).status == 200 for _ in range(3)))
 
 
+def check_deleted_backup(bucket):
+    """The cluster is full at a tenth of its size. Once it has been emptied, uploads may have to retry, but never fail."""
+    s3.create_bucket(Bucket=bucket)
+    count = 0
+    while signed("PUT", f"/{bucket}/{count}", body=DATA).status == 200:
+        count += 1
+    for number in range(count):
+        s3.delete_object(Bucket=bucket, Key=str(number))
+
+    def is_stored():
+        status = signed("PUT", f"/{bucket}/new", body=DATA).status
+        assert status in (200, 503), f"status {status} after {count} deletions"
+        return status == 200
+
+    wait_for("space", is_stored)
+
+
 def check_outage(bucket):
     signed("GET", f"/{bucket}/k").expect(503, "ServiceUnavailable")
 

@@ -18,7 +18,10 @@ use index::{
 use telemetry::{CounterBy, clock::boot_clock_now};
 use types::Time;
 
-use crate::outbox::{Outbox, Outboxes};
+use crate::{
+    freed_space::FreedSpace,
+    outbox::{Outbox, Outboxes},
+};
 
 /// How long an index stays open without being used.
 const IDLE_TIME: Duration = Duration::from_secs(120);
@@ -54,6 +57,7 @@ pub struct OpenIndex {
     splitting: Arc<Mutex<BTreeSet<LeafId>>>,
     pub outbox: Outbox,
     outboxes: Arc<Outboxes>,
+    freed: Arc<Mutex<FreedSpace>>,
     usage: Mutex<Option<(Time, Counters)>>,
     /// PUTs of existing keys since the last PUT of a new key.
     overwrites: AtomicU8,
@@ -87,6 +91,9 @@ impl OpenIndex {
         };
         if let (Updated::Applied(_), Some((_, usage))) = (updated, &mut *self.cached_usage()) {
             *usage = [usage[0] + deltas[0], usage[1] + deltas[1]];
+        }
+        if matches!(updated, Updated::Applied(_)) {
+            self.freed.lock().unwrap_or_else(PoisonError::into_inner).note(boot_clock_now(), deltas[1]);
         }
         if let Some(full) = full.and_then(|full| self.start_split(full)) {
             self.index.split(&full).await;
@@ -149,6 +156,7 @@ pub struct Indexes {
     calls: Calls,
     pub outboxes: Arc<Outboxes>,
     splits_in_background: Arc<AtomicBool>,
+    freed: Arc<Mutex<FreedSpace>>,
     /// With the time of the last use.
     open: Mutex<HashMap<String, (Arc<OpenIndex>, Time)>>,
 }
@@ -156,13 +164,18 @@ pub struct Indexes {
 impl Indexes {
     pub fn new(pool: Pool, counts: CounterBy, outboxes: Outboxes) -> Self {
         let (calls, outboxes) = (Calls { pool, counts }, Arc::new(outboxes));
-        Self { calls, outboxes, splits_in_background: Arc::default(), open: Mutex::default() }
+        Self { calls, outboxes, splits_in_background: Arc::default(), freed: Arc::default(), open: Mutex::default() }
     }
 
     /// From now on, a write does not wait for the split of a leaf that it fills. A split that the end of the process
     /// interrupts is finished by a later writer.
     pub fn split_in_background(&self) {
         self.splits_in_background.store(true, Relaxed);
+    }
+
+    /// Whether this process has deleted data whose space is about to return.
+    pub fn expects_space(&self) -> bool {
+        self.freed.lock().unwrap_or_else(PoisonError::into_inner).is_expected(boot_clock_now())
     }
 
     /// The calls so far, by method.
@@ -182,6 +195,7 @@ impl Indexes {
             splitting: Arc::default(),
             outbox: Outbox::default(),
             outboxes: Arc::clone(&self.outboxes),
+            freed: Arc::clone(&self.freed),
             usage: Mutex::default(),
             overwrites: AtomicU8::new(0),
         };

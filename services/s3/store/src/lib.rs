@@ -28,6 +28,7 @@ pub mod cors;
 mod directory;
 pub mod encryption;
 mod error;
+mod freed_space;
 pub mod garbage;
 #[cfg(test)]
 mod golden;

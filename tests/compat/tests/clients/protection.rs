@@ -44,13 +44,23 @@ async fn opentofu_applies_plans_no_change_and_destroys() -> Result<()> {
 #[tokio::test]
 #[ignore = "waits for the short grace period of garbage"]
 async fn overwrites_do_not_keep_the_cluster_full() -> Result<()> {
+    check_in_little_space("overwrites").await
+}
+
+#[tokio::test]
+#[ignore = "waits for the short grace period of garbage"]
+async fn a_deleted_backup_makes_room_for_the_next_one() -> Result<()> {
+    check_in_little_space("deleted_backup").await
+}
+
+async fn check_in_little_space(name: &str) -> Result<()> {
     let Some((gateway, mut command)) = start("operation.py").await? else { return Ok(()) };
     for ratio in ["set-nearfull-ratio", "set-backfillfull-ratio", "set-full-ratio"] {
         run(Command::new(gateway.cluster.program())
             .args(["osd", ratio, "0.1"])
             .env("IKA_CONFIG", gateway.cluster.path().join("ika.toml")))?;
     }
-    run(command.arg("overwrites")).map(drop)
+    run(command.arg(name)).map(drop)
 }
 
 #[tokio::test]
