@@ -142,7 +142,8 @@ impl Service {
         }
         let length = range.end - range.start;
         Ticket::current().begin_transfer(Some(length)).await.map_err(of_store)?;
-        let Some(parts) = found.store.parts_of(&found.key, &found.version).await.map_err(of_store)? else {
+        let Some((parts, range)) = found.store.parts_for(&found.key, &found.version, range).await.map_err(of_store)?
+        else {
             return Ok(None);
         };
         let blobs = &self.gateway.storage.blobs;

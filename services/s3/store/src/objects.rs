@@ -10,6 +10,7 @@ mod inline;
 mod invariants;
 mod listing;
 pub mod migrated;
+mod ranges;
 pub mod records;
 pub mod replicated;
 

@@ -3,6 +3,7 @@
 mod inline;
 mod late_changes;
 mod partitions;
+mod ranges;
 mod replication;
 
 use std::{
