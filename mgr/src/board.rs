@@ -17,7 +17,7 @@ use types::{OsdId, Time};
 use wire::IoCounters;
 
 use crate::{
-    buckets::BucketRow,
+    buckets::BucketList,
     collector::Figures,
     history::{History, Point},
     metrics::{self, planning::Outlook},
@@ -48,7 +48,7 @@ struct View {
     served: Arc<BTreeMap<OsdId, IoCounters>>,
     outlook: Option<Arc<Outlook>>,
     /// With the time at which they were read.
-    buckets: Option<(Time, Arc<[BucketRow]>)>,
+    buckets: Option<(Time, Arc<BucketList>)>,
     /// The last request for `/metrics`.
     scraped: Option<Time>,
 }
@@ -146,7 +146,7 @@ impl Board {
         view.standing = Some(Arc::new(standing));
     }
 
-    pub fn set_buckets(&self, buckets: Vec<BucketRow>) {
+    pub fn set_buckets(&self, buckets: BucketList) {
         self.view().buckets = Some((boot_clock_now(), buckets.into()));
     }
 
@@ -211,14 +211,11 @@ mod tests {
         assert!(!board.needs_buckets());
         assert_eq!(board.bucket_metrics(boot_clock_now()), "");
         assert!(board.needs_buckets());
-        board.set_buckets(vec![BucketRow {
-            name: "b".into(),
-            owner: "ada".into(),
-            objects: 2,
-            bytes: 7,
-            created_ms: 0,
-        }]);
+        let rows =
+            vec![crate::BucketRow { name: "b".into(), owner: "ada".into(), objects: 2, bytes: 7, created_ms: 0 }];
+        board.set_buckets(BucketList { rows, total: 3 });
         let text = board.bucket_metrics(boot_clock_now());
+        assert!(text.contains("ika_s3_buckets 3\n") && text.contains("ika_s3_buckets_omitted 2\n"), "{text}");
         assert!(text.contains("ika_s3_bucket_size_bytes{bucket=\"b\"} 7\n"), "{text}");
         assert!(text.contains("ika_s3_bucket_objects{bucket=\"b\"} 2\n"), "{text}");
         assert_eq!(board.bucket_metrics(boot_clock_now() + BUCKET_METRICS_LIFETIME), "");

@@ -19,9 +19,29 @@ pub struct BucketRow {
     pub created_ms: u64,
 }
 
+/// The first buckets by name, and the number of all.
+#[derive(Debug)]
+pub(crate) struct BucketList {
+    pub rows: Vec<BucketRow>,
+    pub total: usize,
+}
+
+impl BucketList {
+    pub async fn read(source: &dyn BucketSource, cluster: &Cluster, rows_max: usize) -> Result<Self> {
+        let rows = source.buckets(cluster, rows_max).await?;
+        let total = if rows.len() < rows_max { rows.len() } else { source.count(cluster).await?.max(rows.len()) };
+        Ok(Self { rows, total })
+    }
+}
+
 /// Who knows the buckets.
 #[async_trait]
 pub trait BucketSource: Send + Sync + std::fmt::Debug {
     /// At most so many buckets, by name; none where no gateway ever ran. Must not change the cluster.
     async fn buckets(&self, cluster: &Cluster, count_max: usize) -> Result<Vec<BucketRow>>;
+
+    /// The number of all buckets. The manager asks only if its list may be cut.
+    async fn count(&self, cluster: &Cluster) -> Result<usize> {
+        Ok(self.buckets(cluster, usize::MAX).await?.len())
+    }
 }

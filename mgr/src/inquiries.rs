@@ -7,7 +7,7 @@ use telemetry::clock::{boot_clock_now, instant_of};
 
 use crate::{
     board::{Board, Role},
-    buckets::BucketSource,
+    buckets::{BucketList, BucketSource},
     shared_state::ticks,
     standing::Standing,
 };
@@ -49,7 +49,8 @@ pub(crate) async fn ask_for_buckets(cluster: &Cluster, board: &Board, source: Op
         if board.role() == Role::Standby || !board.needs_buckets() {
             continue;
         }
-        note(within(BUCKETS_DEADLINE, source.buckets(cluster, BUCKETS_MAX)).await, |rows| board.set_buckets(rows));
+        let list = within(BUCKETS_DEADLINE, BucketList::read(source, cluster, BUCKETS_MAX)).await;
+        note(list, |list| board.set_buckets(list));
         platform::pause(BUCKETS_INTERVAL).await;
     }
 }

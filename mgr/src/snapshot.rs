@@ -11,7 +11,7 @@ use types::{OsdId, PoolId, Time};
 use wire::{IoCounters, OsdStatistics, PgStateFlags};
 
 use crate::{
-    buckets::BucketRow,
+    buckets::{BucketList, BucketRow},
     collector::{Figures, PoolFigures},
     history::Point,
     standing::{HealthCheck, Standing},
@@ -46,6 +46,7 @@ pub(crate) struct Snapshot<'a> {
     unclean: Vec<UncleanRow>,
     unclean_count: usize,
     buckets: Option<&'a [BucketRow]>,
+    buckets_total: Option<usize>,
     buckets_age_ms: Option<u128>,
 }
 
@@ -193,7 +194,7 @@ pub(crate) struct Sources<'a> {
     pub figures: &'a Figures,
     pub standing: Option<&'a Standing>,
     /// With the time at which they were read.
-    pub buckets: Option<(Time, &'a [BucketRow])>,
+    pub buckets: Option<(Time, &'a BucketList)>,
     pub point: Point,
 }
 
@@ -231,7 +232,8 @@ impl<'a> Snapshot<'a> {
             states,
             unclean: unclean(figures),
             unclean_count: digest.pgs_not_clean.iter().filter(|pg| !pg.state.is_healthy()).count(),
-            buckets: sources.buckets.map(|(_, rows)| rows),
+            buckets: sources.buckets.map(|(_, list)| list.rows.as_slice()),
+            buckets_total: sources.buckets.map(|(_, list)| list.total),
             buckets_age_ms: sources.buckets.map(|(at, _)| sources.now.since(at).as_millis()),
         }
     }

@@ -73,7 +73,7 @@ function Overview({ snapshot, history, isStale }) {
       <Tree rows={snapshot.tree} />
       <Groups snapshot={snapshot} />
       <Pools rows={snapshot.pools} />
-      <Buckets rows={snapshot.buckets} ageMs={snapshot.buckets_age_ms} />
+      <Buckets rows={snapshot.buckets} total={snapshot.buckets_total} ageMs={snapshot.buckets_age_ms} />
     </div>
   );
 }

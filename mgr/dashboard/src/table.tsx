@@ -5,11 +5,16 @@ import { Stale, useNow } from "./stale";
 
 export type Column<Row> = [title: ComponentChildren, cell: (row: Row) => ComponentChildren, kind?: "number" | "fill" | "text"];
 
-export function Table<Row>(props: { rows: Row[]; columns: Column<Row>[]; empty?: string }): JSX.Element {
-  const { rows, columns, empty = "None." } = props;
+/** The manager's lists of buckets and images end at this length. */
+const LISTED_MAX = 500;
+
+/** `fullList` marks a list that the manager cuts, and is the command that shows all of it. */
+export function Table<Row>(props: { rows: Row[]; columns: Column<Row>[]; empty?: string; fullList?: string }): JSX.Element {
+  const { rows, columns, empty = "None.", fullList } = props;
   if (rows.length === 0) return <p class="hint">{empty}</p>;
   return (
     <div class="scroll">
+      {fullList && rows.length >= LISTED_MAX && <p class="hint">This list ends at {LISTED_MAX} rows; <code>{fullList}</code> shows all.</p>}
       <table>
         <thead>
           <tr>{columns.map(([title, , kind], column) => <th key={column} class={kind}>{title}</th>)}</tr>

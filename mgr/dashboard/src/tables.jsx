@@ -74,12 +74,13 @@ export function Pools({ rows }) {
 /** The manager reads the buckets every 15 s while a page is open. */
 const BUCKETS_AGE_MAX_MS = 60_000;
 
-export function Buckets({ rows, ageMs }) {
+export function Buckets({ rows, total, ageMs }) {
   return (
-    <Card id="buckets" title="S3 buckets" note={rows ? count(rows.length) : null} wide>
+    <Card id="buckets" title="S3 buckets" note={rows ? count(total) : null} wide>
       {ageMs > BUCKETS_AGE_MAX_MS && <Stale ageMs={ageMs} cause="The manager is waiting for the list of buckets." />}
       {rows === null && <p class="hint">Loading …</p>}
       {rows?.length === 0 && <p class="hint">No buckets.</p>}
+      {total > rows?.length && <p class="hint">This list ends at {count(rows.length)} rows; <code>ika s3 bucket ls</code> shows all.</p>}
       {rows?.length > 0 && (
         <div class="scroll">
           <table>

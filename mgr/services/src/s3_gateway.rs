@@ -84,6 +84,11 @@ impl BucketSource for Services {
         };
         Ok(s3.buckets(count_max).await?.into_iter().map(row).collect())
     }
+
+    async fn count(&self, cluster: &Cluster) -> Result<usize> {
+        let Some(s3) = Administration::open_existing(cluster.clone()).await? else { return Ok(0) };
+        s3.bucket_count().await
+    }
 }
 
 /// The S3 user that an administrator names in a parameter. `None` for an S3 user, who acts only as itself.

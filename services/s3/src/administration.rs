@@ -180,6 +180,11 @@ impl Administration {
         })
     }
 
+    /// The number of all buckets. It reads no bucket's index.
+    pub async fn bucket_count(&self) -> Result<usize> {
+        Ok(self.gateway.storage.buckets.list_records(None).await?.len())
+    }
+
     /// The name of the bucket whose index objects are named `b.ID.…` or `ID.SHARD`.
     pub async fn bucket_name(&self, id: &str) -> Result<Option<String>> {
         let Ok(id) = id.parse() else { return Ok(None) };

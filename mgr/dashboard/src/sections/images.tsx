@@ -38,7 +38,7 @@ export function Images({ snapshot }: SectionProps): JSX.Element {
   return (
     <Card id="images" title="Block images" note={create} wide>
       <Loaded query={useQuery<Image[]>("/images", {}, 30_000)}>{(images) => (
-        <Table rows={images} empty="No images." columns={[
+        <Table rows={images} empty="No images." fullList="ika image ls" columns={[
           ["Name", (image) => `${image.pool}/${image.name}`],
           ["Size", (image) => bytes(image.size), "number"],
           ["Snapshots", (image) => image.snapshots, "number"],

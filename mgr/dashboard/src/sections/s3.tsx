@@ -31,7 +31,7 @@ export function S3({ session, rest: [bucket, prefix = "", view = ""] }: PageProp
 function BucketTable({ mayBrowse, usage }: { mayBrowse: boolean; usage: Column<Usage>[] }): JSX.Element {
   return (
     <Loaded query={useQuery<Usage[]>("/s3/buckets", {}, 30_000)}>{(rows) => (
-      <Table rows={rows} empty="No buckets." columns={[
+      <Table rows={rows} empty="No buckets." fullList={usage.length > 0 ? "ika s3 bucket ls" : "aws s3 ls"} columns={[
         ["Name", ({ name }) => (mayBrowse ? <a href={path`#/s3/${name}`}>{name}</a> : name)],
         ...usage,
         ["Created", (bucket) => date(bucket.created_ms)],

@@ -8,7 +8,7 @@ use s3_http::{
     times::timestamp,
 };
 use s3_store::{
-    buckets::{BucketInfo, Made, NewBucket, Removed, VERSIONING, Versioning},
+    buckets::{BUCKETS_OF_USER_MAX, BucketInfo, Made, NewBucket, Removed, VERSIONING, Versioning},
     lock,
     objects::{Query, VersionsAfter},
 };
@@ -113,7 +113,11 @@ impl Service {
             Made::Before(_) => {
                 return Err(refuse(S3ErrorCode::BucketAlreadyExists, "The requested bucket name is not available."));
             }
-            Made::TooMany => return Err(refuse(S3ErrorCode::TooManyBuckets, "A user may own at most 1000 buckets.")),
+            Made::TooMany => {
+                let message =
+                    format!("A user may own at most {BUCKETS_OF_USER_MAX} buckets. `ika s3 user create` adds a user.");
+                return Err(refuse(S3ErrorCode::TooManyBuckets, message));
+            }
         }
         Ok(CreateBucketOutput { location: Some(format!("/{}", input.bucket)) })
     }

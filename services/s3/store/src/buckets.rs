@@ -54,8 +54,8 @@ const CACHED_MAX: usize = 10_000;
 const NO_REMEDIES: [&str; 5] = ["cors", "logging", "notification", "tags", "website"];
 /// Bytes of a change of settings that uses the reserve.
 const REMEDY_BYTES_MAX: usize = 64 << 10;
-/// Buckets of one user.
-pub const BUCKETS_OF_USER_MAX: usize = 1000;
+/// Buckets of one user, as on AWS. They fit in one page of ListBuckets.
+pub const BUCKETS_OF_USER_MAX: usize = 10_000;
 /// How long the creation of a bucket may take before its index is removed again.
 const CREATION_TIME_MAX_MS: u64 = 3_600_000;
 pub(crate) const FORMAT_KEY: &[u8] = b"b";
