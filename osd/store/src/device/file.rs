@@ -27,7 +27,7 @@ use nix::{
     fcntl::{FallocateFlags, OFlag, fallocate},
     libc::{RWF_DSYNC, iovec, pwritev2},
     sys::{
-        statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FsType, XFS_SUPER_MAGIC, fstatfs},
+        statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FUSE_SUPER_MAGIC, FsType, XFS_SUPER_MAGIC, fstatfs},
         statvfs::fstatvfs,
     },
 };
@@ -79,6 +79,7 @@ impl FileDevice {
         let open = |flags: OFlag| open_exclusively(path, flags);
         let mut file = match open(OFlag::O_DIRECT | OFlag::O_CLOEXEC) {
             Err(error) if error.raw_os_error() == Some(Errno::EINVAL as i32) => open(OFlag::O_CLOEXEC),
+            Ok(file) if refuses_direct_writes(&file, path) => open(OFlag::O_CLOEXEC),
             opened => opened,
         }
         .map_err(|error| failed("open", &error))?;
@@ -130,6 +131,21 @@ fn open_exclusively(path: &Path, flags: OFlag) -> std::io::Result<File> {
     }
     let message = "the device is in use: another process has it open, it is mounted, or it is part of another device";
     Err(std::io::Error::new(ErrorKind::ResourceBusy, message))
+}
+
+/// A FUSE file system such as mergerfs may accept O_DIRECT in `open`, and refuse it in `write`. This tries a write to
+/// a file beside the device. Any other error is left to the device's own writes.
+fn refuses_direct_writes(file: &File, path: &Path) -> bool {
+    let write = || {
+        if !file.metadata()?.is_file() || fstatfs(file)?.filesystem_type() != FUSE_SUPER_MAGIC {
+            return Ok(());
+        }
+        let (probe, mut options) = (path.canonicalize()?.with_added_extension("ika-probe"), OpenOptions::new());
+        let opened = options.write(true).create(true).truncate(false).custom_flags(OFlag::O_DIRECT.bits()).open(&probe);
+        let written = opened?.write_all_at(&AlignedBuffer::zeroed(DEVICE_ALIGNMENT), 0);
+        written.and(std::fs::remove_file(&probe))
+    };
+    write().is_err_and(|error: std::io::Error| error.raw_os_error() == Some(Errno::EINVAL as i32))
 }
 
 fn syncs_writes(file: &File) -> std::io::Result<bool> {
