@@ -37,6 +37,7 @@ pub(crate) mod history;
 mod hosts;
 mod jobs;
 mod join_token;
+mod lost_pgs;
 mod mgr;
 pub(crate) mod mon;
 mod mon_members;

@@ -77,6 +77,7 @@ pub(crate) const CODES: &[&str] = &[
     "MDS_CLIENT_LATE_RELEASE",
     "MDS_DAMAGE",
     "MDS_INSUFFICIENT_STANDBY",
+    "MDS_SLOW_REQUEST",
     "MGR_DIGEST_STALE",
     "MGR_DOWN",
     "MON_BACKUP_BEHIND",
@@ -108,6 +109,7 @@ pub(crate) const CODES: &[&str] = &[
     "PG_AVAILABILITY",
     "PG_BACKFILL_FULL",
     "PG_DAMAGED",
+    "PG_DATA_LOST",
     "PG_DEGRADED",
     "PG_DIVERGED",
     "PG_NOT_DEEP_SCRUBBED",
@@ -190,6 +192,7 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
     .chain(health_space::checks(view))
     .chain(super::time::checks(view))
     .flatten()
+    .chain(super::lost_pgs::check(view))
     .chain(super::fs::health::checks(view))
     .chain(super::hosts::checks(view))
     .collect();

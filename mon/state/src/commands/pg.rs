@@ -106,6 +106,7 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
         )));
     }
     draft.change(Change::PgRenewed(pg))?;
+    super::lost_pgs::record(draft, pg)?;
     Ok(answer_status(format!("pg {pg} is being recreated empty; its contents are lost: {what}")))
 }
 

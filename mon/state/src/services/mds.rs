@@ -14,7 +14,7 @@ use map::{
     BlocklistEntry, Change, ClusterMap,
     fs::{FsMap, MdsEntry, Volume, VolumeId},
 };
-use types::{ClientId, Error, ErrorCode, Result, Time};
+use types::{ClientId, Error, ErrorCode, Release, Result, Time};
 use wire::{MdsBeacon, VolumeReport, VolumeState};
 
 use crate::{commands::PERMANENT_UNTIL_MS, draft::Draft, entry::LogLevel};
@@ -136,6 +136,14 @@ pub(crate) fn plan_mds(now: Time, beacons: &mut Beacons, draft: &mut Draft) -> R
     let reports = beacons.reports(&before);
     let is_purged = |volume: &Volume| reports.get(&volume.id).is_some_and(|report| report.state == VolumeState::Purged);
     fs_map.volumes.retain(|_, volume| !(volume.is_removed && is_purged(volume)));
+    let is_served = |id| {
+        reports.get(&id).is_some_and(|report| matches!(report.state, VolumeState::Reconnect | VolumeState::Active))
+    };
+    if draft.map().daemons_support(Release::SIXTH)
+        && let Some(change) = fs_map.mark_formatted(draft.map(), is_served)?
+    {
+        draft.change(change)?;
+    }
 
     let has_successor = beacons.0.values().any(|received| received.is_alive(now, draft.map()) && !received.is_assumed);
     for (name, daemon) in &before.daemons {

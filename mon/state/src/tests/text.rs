@@ -288,6 +288,8 @@ fn mds(rig: &mut Rig, command: &Command) -> String {
             requests: 100,
             message: if state == Damaged {
                 "the journal is unreadable".to_owned()
+            } else if let Some(overdue) = command.optional::<String>("overdue") {
+                format!("\n{overdue}")
             } else {
                 command.optional("late").unwrap_or_default()
             },

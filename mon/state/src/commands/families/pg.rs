@@ -1,10 +1,10 @@
 //! Commands about placement groups (PGs).
 
 use crate::commands::{
-    pg, pg_lists,
+    lost_pgs, pg, pg_lists,
     table::{
         ArgumentKind::{Choice, Osd, Pg, Pool, Words},
-        CommandSpec, may, need, query, read,
+        CONFIRM, CommandSpec, DryRun, change, may, need, query, read, write,
     },
 };
 
@@ -48,4 +48,12 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         pg_lists::dump_stuck,
     ),
     query("pg map", &[need("pgid", Pg)], read("pg"), "Show the up set and the acting set of a PG", pg::map_of),
+    change(
+        "pg accept-loss",
+        &[need("pgid", Pg), CONFIRM],
+        write("osd"),
+        DryRun::No,
+        "Accept the loss of a recreated PG; its lost parts of files and images then read as zeros",
+        lost_pgs::accept,
+    ),
 ];

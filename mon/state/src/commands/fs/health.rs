@@ -34,10 +34,14 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         (quota > 0 && used >= quota)
             .then(|| format!("{}:{} uses {used} of {quota} bytes", volume.file_system, volume.path()))
     });
-    let late = volumes().filter(|volume| overview.state(volume) == "active").filter_map(|volume| {
-        let report = overview.reports.get(&volume.id).filter(|report| !report.message.is_empty())?;
-        Some(format!("{}:{}: {}", volume.file_system, volume.path(), report.message))
-    });
+    let reported = |line: usize| -> Vec<String> {
+        let describe = |volume: &Volume| {
+            let text = overview.reports.get(&volume.id)?.message.lines().nth(line).filter(|text| !text.is_empty())?;
+            Some(format!("{}:{}: {text}", volume.file_system, volume.path()))
+        };
+        volumes().filter(|volume| overview.state(volume) == "active").filter_map(describe).collect()
+    };
+    let (late, slow) = (reported(0), reported(1));
     let standbys = overview.standbys.len();
     let short = overview.fs_map.file_systems.values().filter(|entry| standbys < entry.standby_count_wanted as usize);
     let short = short.map(|entry| format!("{} wants {} and has {standbys}", entry.name, entry.standby_count_wanted));
@@ -45,9 +49,10 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         ("FS_DEGRADED", Severity::Warning, "volume(s) recovering", in_state(&["replay", "reconnect"])),
         ("FS_VOLUME_FULL", Severity::Warning, "volume(s) at their quota", full.collect()),
         ("MDS_ALL_DOWN", Severity::Error, "volume(s) offline", in_state(&["failed", "laggy"])),
-        ("MDS_CLIENT_LATE_RELEASE", Severity::Warning, "volume(s) waiting for a client", late.collect()),
+        ("MDS_CLIENT_LATE_RELEASE", Severity::Warning, "volume(s) waiting for a client", late),
         ("MDS_DAMAGE", Severity::Error, "volume(s) with damaged metadata", in_state(&["damaged"])),
         ("MDS_INSUFFICIENT_STANDBY", Severity::Warning, "file system(s) with too few standby MDS", short.collect()),
+        ("MDS_SLOW_REQUEST", Severity::Warning, "volume(s) with blocked writes or requests", slow),
         ("NFS_EXPORT_DOWN", Severity::Warning, "NFS export(s) cannot be mounted", super::nfs::failed_exports(view)),
     ]
     .into_iter()

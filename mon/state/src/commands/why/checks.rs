@@ -129,6 +129,15 @@ const EXPLANATIONS: &[Explanation] = &[
         guide: "docs/using/file-system.md#metadata-servers",
     },
     Explanation {
+        code: "MDS_SLOW_REQUEST",
+        cause: "A write of a volume's metadata or a client's request has not finished within 30 s.",
+        effect: "changes of these volumes wait",
+        remedy: "Clear `PG_AVAILABILITY`, `OSD_FULL` and `MDS_CLIENT_LATE_RELEASE` first. If the OSDs refuse the \
+                 writes, the detail has their error.",
+        next: "ika health detail",
+        guide: "docs/using/file-system.md#failures",
+    },
+    Explanation {
         code: "MGR_DIGEST_STALE",
         cause: "The leading monitor has no recent statistics from a manager. This is normal just after an election.",
         effect: "PG statistics are stale because no manager is reporting; the cluster map is not affected",
@@ -387,6 +396,14 @@ const EXPLANATIONS: &[Explanation] = &[
         remedy: "Run `ika pg repair PGID`. `ika affected` lists what to restore if damage remains.",
         next: "ika pg ls inconsistent",
         guide: "docs/operating/damage.md",
+    },
+    Explanation {
+        code: "PG_DATA_LOST",
+        cause: "`ika osd force-create-pg` has recreated a PG without its objects.",
+        effect: "access to the lost parts of files, images and buckets fails",
+        remedy: "Restore or delete what `ika affected` lists. Then run `ika affected --forget-lost`.",
+        next: "ika affected",
+        guide: "docs/operating/damage.md#recreated-pgs",
     },
     Explanation {
         code: "PG_DEGRADED",

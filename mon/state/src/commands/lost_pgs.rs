@@ -1,0 +1,51 @@
+//! Recreated PGs whose loss the operator has not accepted: their health check, and the acceptance (decision 0630).
+
+use map::{LostPg, fs::FsMap, views::timestamp};
+use types::{Error, PgId, Release, Result};
+use wire::CommandAnswer;
+
+use super::{
+    Arguments,
+    health::{Check, Severity},
+    view::{View, answer_status, pool_name},
+};
+use crate::draft::Draft;
+
+/// Records the loss of a PG if all daemons know such records.
+pub(super) fn record(draft: &mut Draft, pg: PgId) -> Result<()> {
+    if !draft.map().daemons_support(Release::SIXTH) {
+        return Ok(());
+    }
+    let change = draft.map().record_lost_pg(pg, draft.time.now_ms());
+    draft.change(change)
+}
+
+pub(super) fn accept(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let pg = arguments.pg("pgid");
+    if draft.map().lost_pgs().all(|lost| lost.pg != pg) {
+        return Ok(answer_status(format!("pg {pg} has no unaccepted loss")));
+    }
+    if !arguments.is_confirmed("yes_i_really_mean_it") {
+        return Err(Error::invalid(format!(
+            "the parts of files and images that were lost with pg {pg} would read as zeros; save the output of \
+             `ika affected`, and add --yes-i-really-mean-it"
+        )));
+    }
+    let change = draft.map().accept_lost_pgs(|lost| lost.pg == pg);
+    draft.change(change)?;
+    Ok(answer_status(format!("accepted the loss of pg {pg}")))
+}
+
+pub(super) fn check(view: &View<'_>) -> Option<Check> {
+    let map = view.map.map();
+    map.lost_pgs().next()?;
+    // `MDS_DAMAGE` reports a file system map that cannot be read.
+    let file_systems = FsMap::of(map).unwrap_or_default();
+    let describe = |LostPg { pg, recreated_ms, .. }| {
+        let user = file_systems.user_of(pg.pool).map(|user| format!(" of file system '{}'", user.name));
+        let (pool, user) = (pool_name(map, pg.pool), user.unwrap_or_default());
+        format!("pg {pg} in pool '{pool}'{user} was recreated empty at {}", timestamp(recreated_ms))
+    };
+    let detail: Vec<String> = map.lost_pgs().map(describe).collect();
+    Some(Check::new("PG_DATA_LOST", Severity::Warning, format!("{} pg(s) lost their data", detail.len()), detail))
+}
