@@ -7,7 +7,7 @@ use std::{
 };
 
 use client::{ClusterKey, CommandArguments, Config, Error, Result};
-use futures::future::{FutureExt, pending, try_join_all};
+use futures::future::{FutureExt, LocalBoxFuture, pending, try_join_all};
 use osd::OsdSettings;
 use platform::{random_bytes, random_number};
 use store::MemoryStore;
@@ -169,6 +169,19 @@ impl Cluster {
     #[inline(never)]
     pub fn start_osd(&self, id: u32) -> impl Future<Output = Result<()>> + Send {
         self.start_again(id).boxed()
+    }
+
+    /// Gives up the PGs of these objects with `osd force-create-pg`, and restarts all OSDs.
+    #[doc(hidden)]
+    pub fn lose_pgs_of<'a>(&'a self, objects: &'a [client::Object]) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let map = self.connect().await?.wait_for(|map| map.creating_pgs.is_empty()).await?;
+            let pgs = objects.iter().map(|object| Ok(map.object_pg(object.pool().id(), object.name())?.0));
+            let pgs = pgs.collect::<Result<Vec<_>>>()?;
+            self.osds.lock().await.iter_mut().for_each(|osd| osd.daemon = None);
+            crate::loss::recreate(&self.config, pgs).await?;
+            try_join_all(map.osds.keys().map(|osd| self.start_osd(osd.0))).await.map(drop)
+        })
     }
 
     async fn start_again(&self, id: u32) -> Result<()> {

@@ -25,5 +25,6 @@
 
 mod cluster;
 mod daemon;
+mod loss;
 
 pub use cluster::{Cluster, Settings, run};
