@@ -28,13 +28,15 @@ use tokio::{
 use types::{BootNonce, EntityKind, EntityName, Error, ErrorCode, ErrorKind, Result};
 
 use crate::{
-    admin, connection,
+    admin, cache_budget, connection,
     volume::{Assignment, VolumeHandle},
 };
 
 const CACHE_BYTES_MIN: u64 = 1 << 20;
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
+/// How often the cache is divided again. The volumes can exceed it by what they load in this time.
+const BALANCE_INTERVAL: Duration = Duration::from_millis(500);
 /// The shortest time between two beacons.
 const BEACON_PAUSE: Duration = Duration::from_millis(50);
 /// The shortest time between two requests for ticket keys.
@@ -54,7 +56,7 @@ pub struct MdsSettings {
     pub listen: SocketAddr,
     /// The ports to try, in this order. With none, the kernel chooses.
     pub ports: Vec<u16>,
-    /// The memory for cached metadata and leases, divided evenly among the volumes. At least 1 MiB.
+    /// The memory for cached metadata and leases, which the volumes share by use. At least 1 MiB.
     pub cache_bytes: u64,
     /// The silence after which a client may be evicted: one second to one hour.
     pub session_timeout: Duration,
@@ -156,6 +158,7 @@ pub async fn run(
             Err(error) = &mut rotating => Some(error),
             error = daemon.follow_map(&cluster) => Some(error),
             error = daemon.send_beacons(&cluster) => Some(error),
+            error = daemon.balance_caches() => Some(error),
             error = daemon.renew_ticket_keys(&cluster) => Some(error),
         };
         daemon.volumes.lock().clear();
@@ -208,9 +211,9 @@ impl Daemon {
     fn assign(&self, cluster: &Cluster, map: &FsMap, tasks: &mut JoinSet<()>) {
         let is_own = |volume: &&_| map.owner(volume).is_some_and(|owner| owner.client == cluster.client_id());
         let own: BTreeMap<_, _> = map.volumes.values().filter(is_own).map(|volume| (volume.id, volume)).collect();
-        let cache_bytes = self.settings.cache_bytes / own.len().max(1) as u64;
         let mut volumes = self.volumes.lock();
         volumes.retain(|id, _| own.contains_key(id));
+        let cache_bytes = self.cache_limit(&volumes);
         for (id, volume) in own {
             let assignment =
                 Assignment { volume: volume.clone(), cache_bytes, session_timeout: self.settings.session_timeout };
@@ -220,6 +223,21 @@ impl Daemon {
                     volumes.insert(id, VolumeHandle::start(cluster.clone(), assignment, Arc::clone(&self.news), tasks));
                 }
             }
+        }
+    }
+
+    fn cache_limit(&self, volumes: &BTreeMap<VolumeId, VolumeHandle>) -> u64 {
+        let used = volumes.values().map(VolumeHandle::memory_bytes).collect();
+        cache_budget::limit_per_volume(self.settings.cache_bytes, used)
+    }
+
+    /// Never returns.
+    async fn balance_caches(&self) -> Error {
+        loop {
+            platform::pause(BALANCE_INTERVAL).await;
+            let volumes = self.volumes.lock();
+            let limit = self.cache_limit(&volumes);
+            volumes.values().for_each(|volume| volume.limit_cache(limit));
         }
     }
 

@@ -9,6 +9,7 @@
 //! 3. A slow client or a damaged volume never delays the others.
 
 mod admin;
+mod cache_budget;
 mod connection;
 mod daemon;
 mod journal;

@@ -14,9 +14,12 @@ use client::{Cluster, OpBuilder, Pool, SnapshotContext, SnapshotId, mds::Volume}
 use futures::{StreamExt, TryStreamExt, stream};
 use index::{BATCH_BYTES_MAX, BATCH_ITEMS_MAX, Batch, Index, Outcome, Request, Settings, Transport};
 use mds_state::{
-    Errno, Ino, Io, IoResult, OBJECT_BYTES, Stored,
-    format::{Change, INDEX_NAME, RESIDENT_PREFIX, SALVAGE_NAME, SnapshotIds, object_extents, object_name},
+    Config, Errno, Ino, Io, IoResult, OBJECT_BYTES, Stored,
+    format::{
+        Change, INDEX_NAME, JOURNAL_NAME, RESIDENT_PREFIX, SALVAGE_NAME, SnapshotIds, object_extents, object_name,
+    },
     protocol::Context,
+    startup::Found,
 };
 use platform::random_number;
 use tokio::time::Instant;
@@ -29,6 +32,8 @@ pub(crate) const PARALLEL: usize = 8;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long after a write was refused for lack of space the pool counts as full.
 const FULL_FOR: Duration = Duration::from_secs(2);
+/// How long an error is shown as the cause of a delay.
+const REFUSAL_FOR: Duration = Duration::from_secs(30);
 /// Snapshots whose index stays open.
 const SNAPSHOT_INDEXES_MAX: usize = 16;
 pub(crate) const PAGE_KEYS: u32 = 1000;
@@ -80,6 +85,20 @@ impl Pools {
         })
     }
 
+    /// Whether a volume without a journal has been served before.
+    async fn was_formatted(&self, volume: &Volume, has_index: bool) -> Result<bool> {
+        let map = self.metadata.cluster().refresh_map().await?;
+        if volume.is_formatted(&map)? {
+            return Ok(true);
+        }
+        // The monitors' record lags, and needs release 6. Listings are slow, so only a recreated PG is a reason for them.
+        // An index needs no listing: it has a volume record unless the formatting was interrupted.
+        let (pg, _) = map.object_pg(volume.metadata_pool, self.metadata.object(JOURNAL_NAME).name())?;
+        let is_after_loss = !has_index && map.renewed_pgs.contains_key(&pg);
+        Ok(is_after_loss
+            && (self.metadata.objects().try_next().await?.is_some() || self.data.objects().try_next().await?.is_some()))
+    }
+
     /// Removes every object of the volume.
     pub async fn purge(&self) {
         for pool in [&self.data, &self.metadata] {
@@ -121,13 +140,15 @@ pub(crate) struct Storage {
     full_until: Mutex<Option<Instant>>,
     /// The last error that showed a lost object of the live index.
     damage: Mutex<Option<String>>,
+    /// The last error after which an operation was repeated, and its time.
+    refusal: Mutex<Option<(String, Instant)>>,
 }
 
 impl Storage {
     /// Reads the journal and the resident keys. Creates the objects of a new volume.
-    pub async fn open(pools: Pools) -> Result<(Self, Stored)> {
+    pub async fn open(pools: Pools, volume: &Volume, config: &Config) -> Result<(Self, Stored)> {
         loop {
-            match Self::try_open(pools.clone()).await {
+            match Self::try_open(pools.clone(), volume, config).await {
                 Err(error) if matches!(error.kind, ErrorKind::Retry | ErrorKind::Full) || is_fenced(&error) => {
                     pause_after("open a volume", &error).await;
                 }
@@ -136,15 +157,17 @@ impl Storage {
         }
     }
 
-    async fn try_open(pools: Pools) -> Result<(Self, Stored)> {
+    async fn try_open(pools: Pools, volume: &Volume, config: &Config) -> Result<(Self, Stored)> {
         let (journal, leaves) = (Journal::read(&pools.metadata).await?, Leaves::new(pools.metadata.clone()));
         if unless_missing(pools.metadata.object(SALVAGE_NAME).stat().await)?.is_some() {
             return Err(Error::damaged("a repair of the volume was interrupted"));
         }
         let checkpoint = journal.checkpoint()?;
-        let index = match unless_missing(Index::open(leaves.clone(), INDEX_NAME).await)? {
+        let index = unless_missing(Index::open(leaves.clone(), INDEX_NAME).await)?;
+        let was_formatted = checkpoint.is_some() || pools.was_formatted(volume, index.is_some()).await?;
+        Found { has_journal: checkpoint.is_some(), has_index: index.is_some(), was_formatted }.check(config)?;
+        let index = match index {
             Some(index) => index,
-            None if checkpoint.is_some() => return Err(Error::damaged("the volume has lost the root of its index")),
             None => create_index(leaves.clone()).await?,
         };
         let mut stored =
@@ -159,7 +182,7 @@ impl Storage {
             journal.reset(0).await?;
         }
         let snapshot_records = SnapshotRecords::open(&pools.metadata, &stored.resident).await?;
-        let (snapshot_indexes, full_until, damage) = Default::default();
+        let (snapshot_indexes, full_until, damage, refusal) = Default::default();
         Ok((
             Self {
                 pools,
@@ -170,6 +193,7 @@ impl Storage {
                 snapshot_indexes,
                 full_until,
                 damage,
+                refusal,
             },
             stored,
         ))
@@ -179,8 +203,15 @@ impl Storage {
         lock(&self.damage).clone()
     }
 
+    /// The error of an operation that keeps failing.
+    pub fn refusal(&self) -> Option<String> {
+        lock(&self.refusal).as_ref().filter(|(_, at)| at.elapsed() < REFUSAL_FOR).map(|(error, _)| error.clone())
+    }
+
     /// Reads the whole index, and returns the error that shows a lost object.
     pub async fn inspect(&self) -> Result<Option<String>> {
+        // An open index would hide the loss of its root from the check of the snapshots.
+        lock(&self.snapshot_indexes).clear();
         self.journal.confirm().await?;
         let damage = find_damage(self.pools.metadata.clone()).await?;
         lock(&self.damage).clone_from(&damage);
@@ -207,6 +238,7 @@ impl Storage {
                 tracing::error!(%error, ?io, "an operation on the volume's metadata has failed");
                 return IoResult::Failed(Errno::from(&error));
             }
+            *lock(&self.refusal) = Some((error.message.clone(), Instant::now()));
             pause_after("access the objects of a volume", &error).await;
         }
     }

@@ -22,7 +22,7 @@ use tokio::{
     task::{AbortHandle, JoinSet},
     time::{MissedTickBehavior, interval},
 };
-use types::{Error, Result};
+use types::{Error, Release, Result};
 use wire::Message;
 
 use crate::{
@@ -36,6 +36,8 @@ const INPUTS_MAX: usize = 1024;
 /// The bounds of a volume's journal. Between them it is a sixteenth of the volume's share of the cache.
 const JOURNAL_BYTES_MIN: u64 = 256 << 10;
 const JOURNAL_BYTES_MAX: u64 = 8 << 20;
+/// A journaled change takes several times its size in memory until it is written back.
+const JOURNAL_MEMORY_FACTOR: u64 = 4;
 
 /// What the daemon tells a volume's task.
 #[derive(Debug, Clone)]
@@ -74,7 +76,7 @@ impl SalvageRequest {
 pub(crate) struct Status {
     pub state: VolumeState,
     pub statistics: Statistics,
-    /// Why the volume is damaged, or which clients delay an active volume.
+    /// Why the volume is damaged, or what delays an active volume.
     pub message: String,
 }
 
@@ -107,6 +109,16 @@ impl VolumeHandle {
 
     pub fn reassign(&self, assignment: Assignment) {
         self.assignment.send_replace(assignment);
+    }
+
+    pub fn limit_cache(&self, bytes: u64) {
+        self.assignment.send_modify(|assignment| assignment.cache_bytes = bytes);
+    }
+
+    /// The memory that counts against [`Assignment::cache_bytes`].
+    pub fn memory_bytes(&self) -> u64 {
+        let statistics = self.status.borrow().statistics;
+        statistics.cache_bytes + JOURNAL_MEMORY_FACTOR * statistics.journal_bytes
     }
 
     pub fn route(&self) -> (Volume, mpsc::Sender<Input>) {
@@ -153,9 +165,9 @@ fn now(clock: &ClusterClock) -> Now {
 }
 
 fn configure(config: &mut Config, assignment: &Assignment) {
-    // A journaled change takes several times its size in memory until it is written back.
     config.journal_bytes_max = (assignment.cache_bytes / 16).clamp(JOURNAL_BYTES_MIN, JOURNAL_BYTES_MAX);
-    config.cache_bytes = assignment.cache_bytes.saturating_sub(4 * config.journal_bytes_max).max(JOURNAL_BYTES_MIN);
+    config.cache_bytes =
+        assignment.cache_bytes.saturating_sub(JOURNAL_MEMORY_FACTOR * config.journal_bytes_max).max(JOURNAL_BYTES_MIN);
     (config.quota_bytes, config.session_timeout) = (assignment.volume.quota_bytes, assignment.session_timeout);
 }
 
@@ -215,7 +227,6 @@ impl Task {
 
     /// Serves the volume until it has been removed and its clients and snapshots are gone.
     async fn serve(&self, volume: &Volume, pools: Pools, inputs: &mut mpsc::Receiver<Input>) -> Result<()> {
-        let (storage, stored) = Storage::open(pools).await?;
         let mut config = Config {
             is_root_volume: volume.subvolume.is_none(),
             root_owner: (volume.uid, volume.gid),
@@ -223,6 +234,7 @@ impl Task {
             seed: random_number()?,
             ..Config::default()
         };
+        let (storage, stored) = Storage::open(pools, volume, &config).await?;
         configure(&mut config, &self.assignment.borrow());
         let batches = stored.batches.len();
         let (storage, mut server) = (Arc::new(storage), Server::open(config, stored, now(&self.clock))?);
@@ -240,7 +252,7 @@ impl Task {
                     server.config.is_full = storage.is_full();
                     // The check visits every session and grant, which is too much for each event.
                     server.assert_invariants();
-                    self.publish(&server, storage.damage(), is_draining);
+                    self.publish(&server, &storage, is_draining);
                     if assignment.volume.is_removed && !std::mem::replace(&mut is_draining, true) { Event::Drain } else { Event::Tick }
                 }
                 Some(done) = operations.join_next() => {
@@ -295,15 +307,25 @@ impl Task {
         Ok(())
     }
 
-    fn publish(&self, server: &Server, damage: Option<String>, is_draining: bool) {
-        let statistics = server.statistics();
+    /// The lines of [`VolumeReport::message`].
+    fn describe_delays(&self, server: &Server, storage: &Storage) -> String {
+        let late = server.late_releases().join("; ");
+        match (server.overdue().filter(|_| self.cluster.map().daemons_support(Release::SIXTH)), storage.refusal()) {
+            (Some(overdue), Some(error)) => format!("{late}\n{overdue}: {error}"),
+            (Some(overdue), None) => format!("{late}\n{overdue}"),
+            (None, _) => late,
+        }
+    }
+
+    fn publish(&self, server: &Server, storage: &Storage, is_draining: bool) {
+        let (statistics, damage) = (server.statistics(), storage.damage());
         let state = match statistics.is_reclaiming {
             _ if is_draining => VolumeState::Purging,
             _ if damage.is_some() => VolumeState::Damaged,
             true => VolumeState::Reconnect,
             false => VolumeState::Active,
         };
-        let message = damage.unwrap_or_else(|| server.late_releases().join("; "));
+        let message = damage.unwrap_or_else(|| self.describe_delays(server, storage));
         let before = self.status.send_replace(Status { state, statistics, message });
         if (before.state, before.statistics.snapshots) != (state, statistics.snapshots) {
             self.news.notify_one();

@@ -1,4 +1,4 @@
-//! Finds the inconsistencies in a volume's index, from one pass over all keys in order, and proposes repairs.
+//! Finds the inconsistencies in a volume's index, from all its keys and their later changes, and proposes repairs.
 //!
 //! No repair discards file data: an inode without a name goes to `/lost+found`, and a lost inode is rebuilt.
 
@@ -38,25 +38,41 @@ struct Link {
     kind: FileKind,
 }
 
+#[derive(Debug, Clone, Copy)]
+struct Summary {
+    kind: FileKind,
+    /// `None` for an inode that is rebuilt.
+    shape: Option<Shape>,
+    /// What the inode adds to the volume's counts of files and bytes.
+    usage: (u64, u64),
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Checker {
-    volume: Volume,
-    links: Vec<Link>,
-    /// The shape is `None` for an inode that is rebuilt.
-    inodes: BTreeMap<Ino, (FileKind, Option<Shape>)>,
+    /// The seed of the directory hash.
+    seed: u64,
+    /// The targets of the entries, by directory and position.
+    entries: BTreeMap<(Ino, u64), (Ino, FileKind)>,
+    inodes: BTreeMap<Ino, Summary>,
     unreadable: BTreeSet<Ino>,
     orphans: BTreeSet<Ino>,
-    /// The xattrs that inodes list and whose values have not been seen.
+    /// The xattrs that inodes list. [`Self::finish`] keeps those without a value.
     xattrs: BTreeSet<(Ino, Vec<u8>)>,
-    files: u64,
-    bytes: u64,
+    /// Whether each stored value of an xattr is readable.
+    xattr_values: BTreeMap<(Ino, Vec<u8>), bool>,
+    /// The keys to delete, each with its problem.
+    invalid: BTreeMap<Vec<u8>, String>,
     report: CheckReport,
     repairs: Vec<Repair>,
 }
 
+fn is_number(ino: Ino) -> bool {
+    ino != 0 && ino >> INO_BITS == 0
+}
+
 impl Checker {
-    pub fn new(volume: Volume) -> Self {
-        Self { volume, ..Self::default() }
+    pub fn new(seed: u64) -> Self {
+        Self { seed, ..Self::default() }
     }
 
     fn found(&mut self, problem: String, repair: Repair) {
@@ -64,55 +80,87 @@ impl Checker {
         self.repairs.push(repair);
     }
 
-    pub fn visit(&mut self, key: &[u8], value: &[u8]) {
-        let is_number = |ino: Ino| ino != 0 && ino >> INO_BITS == 0;
-        let problem = match Key::decode(key) {
-            _ if key.starts_with(RESIDENT_PREFIX) => return,
-            Some(Key::Entry(directory, position)) if is_number(directory) => match format::decode::<Entry>(value) {
-                Ok(Entry { name, ino, kind })
-                    if format::position(self.volume.seed, &name) == position && is_number(ino) =>
-                {
-                    self.report.entries += 1;
-                    return self.links.push(Link { directory, position, ino, kind });
-                }
-                _ => format!("directory {directory} has a damaged entry"),
-            },
-            Some(Key::Inode(ino)) if is_number(ino) => return self.visit_inode(ino, value),
-            Some(Key::Orphan(ino)) => {
-                self.orphans.insert(ino);
-                return;
+    /// Replaces what is known about a key. `None` says that the key was deleted.
+    pub fn set(&mut self, key: &[u8], value: Option<&[u8]>) {
+        self.invalid.remove(key);
+        match (Key::decode(key), value) {
+            _ if key.starts_with(RESIDENT_PREFIX) => {}
+            (Some(Key::Entry(directory, position)), _) if is_number(directory) => {
+                self.set_entry(directory, position, value)
             }
-            Some(Key::Xattr(ino, name)) => {
-                if format::decode::<Vec<u8>>(value).is_ok() && self.xattrs.remove(&(ino, name.clone())) {
-                    return;
-                }
-                format!("inode {ino} has a stray or damaged xattr `{}`", name.escape_ascii())
+            (Some(Key::Inode(ino)), _) if is_number(ino) => self.set_inode(ino, value),
+            (Some(Key::Orphan(ino)), Some(_)) => drop(self.orphans.insert(ino)),
+            (Some(Key::Orphan(ino)), None) => drop(self.orphans.remove(&ino)),
+            (Some(Key::Xattr(ino, name)), Some(value)) => {
+                self.xattr_values.insert((ino, name), format::decode::<Vec<u8>>(value).is_ok());
             }
-            _ => format!("unknown key `{}`", key.escape_ascii()),
-        };
-        self.found(problem, Repair::Delete(key.to_vec()));
+            (Some(Key::Xattr(ino, name)), None) => drop(self.xattr_values.remove(&(ino, name))),
+            (_, Some(_)) => drop(self.invalid.insert(key.to_vec(), format!("unknown key `{}`", key.escape_ascii()))),
+            (_, None) => {}
+        }
     }
 
-    fn visit_inode(&mut self, ino: Ino, value: &[u8]) {
-        self.report.inodes += 1;
-        let Ok(inode) = format::decode::<Inode>(value) else {
-            self.unreadable.insert(ino);
-            return;
-        };
-        let (files, bytes) = inode.usage();
-        (self.files, self.bytes) = (self.files + files, self.bytes.saturating_add(bytes));
-        let entries = if inode.is_directory() { inode.size } else { 0 };
-        self.inodes.insert(ino, (inode.kind, Some(Shape { nlink: inode.nlink, entries, parent: inode.parent })));
-        self.xattrs.extend(inode.xattrs.into_iter().map(|name| (ino, name)));
+    fn set_entry(&mut self, directory: Ino, position: u64, value: Option<&[u8]>) {
+        self.entries.remove(&(directory, position));
+        match value.map(format::decode::<Entry>) {
+            Some(Ok(Entry { name, ino, kind })) if format::position(self.seed, &name) == position && is_number(ino) => {
+                self.entries.insert((directory, position), (ino, kind));
+            }
+            Some(_) => {
+                let problem = format!("directory {directory} has a damaged entry");
+                self.invalid.insert(Key::Entry(directory, position).encode(), problem);
+            }
+            None => {}
+        }
     }
 
-    pub fn finish(mut self) -> (CheckReport, Vec<Repair>) {
-        let links = std::mem::take(&mut self.links);
+    fn set_inode(&mut self, ino: Ino, value: Option<&[u8]>) {
+        self.inodes.remove(&ino);
+        self.unreadable.remove(&ino);
+        self.xattrs.extract_if((ino, Vec::new())..(ino + 1, Vec::new()), |_| true).for_each(drop);
+        match value.map(format::decode::<Inode>) {
+            Some(Ok(inode)) => {
+                let entries = if inode.is_directory() { inode.size } else { 0 };
+                let shape = Some(Shape { nlink: inode.nlink, entries, parent: inode.parent });
+                self.inodes.insert(ino, Summary { kind: inode.kind, shape, usage: inode.usage() });
+                self.xattrs.extend(inode.xattrs.into_iter().map(|name| (ino, name)));
+            }
+            Some(Err(_)) => drop(self.unreadable.insert(ino)),
+            None => {}
+        }
+    }
+
+    /// `volume` has the totals to verify. Those of a snapshot are never used.
+    pub fn finish(mut self, volume: Option<&Volume>) -> (CheckReport, Vec<Repair>) {
+        self.report.inodes = (self.inodes.len() + self.unreadable.len()) as u64;
+        self.report.entries = self.entries.len() as u64;
+        for ((ino, name), is_readable) in std::mem::take(&mut self.xattr_values) {
+            if !(is_readable && self.xattrs.remove(&(ino, name.clone()))) {
+                let problem = format!("inode {ino} has a stray or damaged xattr `{}`", name.escape_ascii());
+                self.invalid.insert(Key::Xattr(ino, name).encode(), problem);
+            }
+        }
+        for (key, problem) in std::mem::take(&mut self.invalid) {
+            self.found(problem, Repair::Delete(key));
+        }
+        let link = |((directory, position), (ino, kind))| Link { directory, position, ino, kind };
+        let links: Vec<Link> = std::mem::take(&mut self.entries).into_iter().map(link).collect();
+        if let Some(volume) = volume {
+            self.compare_totals(volume, &links);
+        }
+        self.rebuild_inodes(&links);
+        let links = self.sound_links(links);
+        self.compare_shapes(&links);
+        (self.report, self.repairs)
+    }
+
+    fn compare_totals(&mut self, volume: &Volume, links: &[Link]) {
         let named = links.iter().flat_map(|link| [link.ino, link.directory]);
         let highest = named.chain(self.inodes.keys().copied()).chain(self.unreadable.iter().copied()).max();
-        let (files, bytes) = (self.files, self.bytes);
-        let next_ino = self.volume.next_ino.max(highest.unwrap_or(0) + 1);
-        let Volume { files: stored_files, bytes: stored_bytes, next_ino: stored_next, .. } = self.volume;
+        let files = self.inodes.values().map(|inode| inode.usage.0).sum();
+        let bytes = self.inodes.values().map(|inode| inode.usage.1).fold(0, u64::saturating_add);
+        let next_ino = volume.next_ino.max(highest.unwrap_or(0) + 1);
+        let Volume { files: stored_files, bytes: stored_bytes, next_ino: stored_next, .. } = *volume;
         if (files, bytes, next_ino) != (stored_files, stored_bytes, stored_next) {
             let problem = format!(
                 "the volume counts {stored_files} inodes, {stored_bytes} bytes and next inode {stored_next}: \
@@ -120,10 +168,6 @@ impl Checker {
             );
             self.found(problem, Repair::Totals { files, bytes, next_ino });
         }
-        self.rebuild_inodes(&links);
-        let links = self.sound_links(links);
-        self.compare_shapes(&links);
-        (self.report, self.repairs)
     }
 
     fn rebuild_inodes(&mut self, links: &[Link]) {
@@ -134,7 +178,7 @@ impl Checker {
             if let btree_map::Entry::Vacant(vacant) = self.inodes.entry(ino) {
                 // The target of a symbolic link and the number of a device are lost with the inode.
                 let kind = if kind == FileKind::Directory { kind } else { FileKind::File };
-                vacant.insert((kind, None));
+                vacant.insert(Summary { kind, shape: None, usage: (0, 0) });
                 let problem = format!("inode {ino} is missing or damaged; its owner, mode and times are lost");
                 self.found(problem, Repair::Rebuild(ino, kind));
             }
@@ -150,8 +194,8 @@ impl Checker {
             let mut ancestors =
                 std::iter::successors(Some(directory), |ino| parents.get(ino).copied().filter(|_| *ino != ROOT));
             let cause = match kind {
-                _ if self.inodes[&directory].0 != FileKind::Directory => "is in an inode that is not a directory",
-                _ if self.inodes[&ino].0 != kind => "has the wrong file type",
+                _ if self.inodes[&directory].kind != FileKind::Directory => "is in an inode that is not a directory",
+                _ if self.inodes[&ino].kind != kind => "has the wrong file type",
                 FileKind::Directory if parents.contains_key(&ino) => "is a second name of a directory",
                 FileKind::Directory if ancestors.any(|ancestor| ancestor == ino) => "closes a cycle of directories",
                 _ => {
@@ -178,7 +222,7 @@ impl Checker {
             *subdirectories = subdirectories.saturating_add((link.kind == FileKind::Directory).into());
         }
         let mut nameless = Vec::new();
-        for (ino, (kind, stored)) in std::mem::take(&mut self.inodes) {
+        for (ino, Summary { kind, shape: stored, .. }) in std::mem::take(&mut self.inodes) {
             let (entries, subdirectories) = contents.get(&ino).copied().unwrap_or_default();
             let name = names.get(&ino).copied();
             if name.is_none() && entries == 0 && stored.is_some_and(|shape| shape.nlink == 0) {

@@ -105,6 +105,8 @@ pub enum PlantedBug {
     CompletedRequestsForgotten,
     /// A new MDS does not finish a truncation.
     TrimForgotten,
+    /// A volume without a journal and an index counts as new.
+    LostVolumeFormatted,
 }
 
 /// What the shell reads before the state machine starts. The journal must be read first, with the epoch barrier set.

@@ -51,6 +51,12 @@ pub struct Timestamp {
 }
 
 impl Timestamp {
+    /// Milliseconds since 1970, or zero for an earlier time.
+    pub fn milliseconds(self) -> u64 {
+        let fraction = u64::from(self.nanoseconds / 1_000_000);
+        u64::try_from(self.seconds).map_or(0, |seconds| seconds.saturating_mul(1000).saturating_add(fraction))
+    }
+
     /// Returns this time if it is later than `earlier`, and else one nanosecond after `earlier`.
     #[must_use]
     pub fn after(self, earlier: Self) -> Self {
@@ -214,6 +220,11 @@ pub struct Inode {
 }
 
 impl Inode {
+    /// The replacement of a lost inode. Its creation time is zero, so any lost PG may have held its data.
+    pub(crate) fn rebuilt(kind: FileKind, mode: u32, now: Timestamp) -> Self {
+        Self { btime: Timestamp::default(), ..Self::new(kind, mode, (0, 0), now) }
+    }
+
     /// An empty inode with one name.
     pub fn new(kind: FileKind, mode: u32, (uid, gid): (u32, u32), now: Timestamp) -> Self {
         Self {

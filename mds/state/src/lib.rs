@@ -34,6 +34,8 @@ pub mod protocol;
 pub mod salvage;
 mod server;
 mod sessions;
+#[doc(hidden)]
+pub mod startup;
 mod store;
 
 pub use acl::{ACCESS_ACL, Acl, DEFAULT_ACL};

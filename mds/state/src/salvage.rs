@@ -184,7 +184,7 @@ impl Salvage {
         if stored.as_ref().is_some_and(|inode| inode.kind != FileKind::File || is_trimming) {
             return None;
         }
-        let mut inode = stored.clone().unwrap_or_else(|| Inode::new(FileKind::File, 0o600, (0, 0), now));
+        let mut inode = stored.clone().unwrap_or_else(|| Inode::rebuilt(FileKind::File, 0o600, now));
         (inode.data_end, inode.size) = (inode.data_end.max(end), inode.size.max(end));
         if objects.iter().any(|index| inode.holes.overlap(&(index * OBJECT_BYTES..(index + 1) * OBJECT_BYTES))) {
             inode.holes = Holes::default();

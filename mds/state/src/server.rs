@@ -15,6 +15,7 @@ mod jobs;
 mod leases;
 mod locking;
 mod names;
+mod prefetch;
 mod requests;
 mod sessions;
 mod snapshots;
@@ -48,11 +49,17 @@ use crate::{
 const FIRST_INO: Ino = 16;
 /// The longest time between checkpoints while there are changes.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
+/// The time after which health reports an unfinished write or request. Ceph: `mds_op_complaint_time`.
+const OVERDUE: Duration = Duration::from_secs(30);
 
 /// Why an [`Io`] was started.
 #[derive(Debug)]
 enum Purpose {
     Load(CacheKey),
+    Prefetch {
+        snapshot: u64,
+        inos: Vec<Ino>,
+    },
     Scan {
         job: JobId,
         is_live: bool,
@@ -61,7 +68,10 @@ enum Purpose {
     },
     Job(JobId),
     Append,
-    Checkpoint(u64),
+    Checkpoint {
+        through: u64,
+        since: Time,
+    },
     Confirm,
     /// The confirmation of ownership before this client is fenced.
     BeforeFence(u64),
@@ -120,7 +130,7 @@ pub struct Server {
     jobs: Jobs,
     /// What the reply of the running request carries.
     updates: Updates,
-    /// The snapshot, pause or check for which all other changes wait.
+    /// The snapshot, pause or repair for which all other changes wait.
     frozen_by: Option<JobId>,
     is_draining: bool,
     ios: BTreeMap<IoId, Purpose>,
@@ -321,6 +331,21 @@ impl Server {
         }
     }
 
+    /// Describes the write to the metadata pool, or else the requests, that have waited for more than 30 seconds.
+    pub fn overdue(&self) -> Option<String> {
+        let late = |since: Time| Some(self.now.time.since(since)).filter(|&waited| waited > OVERDUE);
+        let mut writes = self.ios.values().filter_map(|purpose| match *purpose {
+            Purpose::Append => Some(("journal", late(self.appending_since?)?)),
+            Purpose::Checkpoint { since, .. } => Some(("index", late(since)?)),
+            _ => None,
+        });
+        if let Some((object, waited)) = writes.next() {
+            return Some(format!("the {object} could not be written for {} s", waited.as_secs()));
+        }
+        let waits: Vec<Duration> = self.jobs.request_starts().filter_map(late).collect();
+        Some(format!("{} request(s) have waited for up to {} s", waits.len(), waits.iter().max()?.as_secs()))
+    }
+
     /// Whether everything is written back and no work is pending.
     pub fn is_idle(&self) -> bool {
         self.ios.is_empty() && self.jobs.is_empty() && self.store.journal_bytes() == 0 && self.held_back.is_empty()
@@ -407,6 +432,7 @@ impl Server {
     fn finish_io(&mut self, id: IoId, result: IoResult) {
         match (self.ios.remove(&id), result) {
             (Some(Purpose::Load(key)), result) => self.finish_load(key, result),
+            (Some(Purpose::Prefetch { snapshot, inos }), result) => self.finish_prefetch(snapshot, inos, result),
             (Some(Purpose::Scan { job, is_live: true, prefix, from }), IoResult::Page { entries, next }) => {
                 let entries = self.store.overlay(entries, &prefix, &from, next.as_deref());
                 self.resume(job, IoResult::Page { entries, next });
@@ -416,7 +442,9 @@ impl Server {
                 self.appending_since = None;
                 self.store.finish_append();
             }
-            (Some(Purpose::Checkpoint(through)), IoResult::Done) => self.written_back = Some((through, self.next_io)),
+            (Some(Purpose::Checkpoint { through, .. }), IoResult::Done) => {
+                self.written_back = Some((through, self.next_io))
+            }
             (Some(Purpose::Confirm), IoResult::Done) => self.finish_confirmation(),
             (Some(Purpose::BeforeFence(client)), IoResult::Done) => {
                 self.start_now(Purpose::Fence(client), Io::Blocklist(client))
@@ -437,14 +465,19 @@ impl Server {
         if is_due && let Some(changes) = self.store.start_checkpoint() {
             self.checkpoint_due = self.now.time + CHECKPOINT_INTERVAL;
             let (through, context) = (self.store.newest, self.context(|ids| ids.metadata));
-            self.start(Purpose::Checkpoint(through), Io::Checkpoint { through, changes, context });
+            self.start(
+                Purpose::Checkpoint { through, since: self.now.time },
+                Io::Checkpoint { through, changes, context },
+            );
         }
     }
 
     /// Drops the changes that the index has, once no read can return what the index held before them.
     fn retire_checkpoint(&mut self) {
         let Some((through, last)) = self.written_back else { return };
-        if !self.ios.range(..=last).any(|(_, purpose)| matches!(purpose, Purpose::Load(_) | Purpose::Scan { .. })) {
+        let is_read =
+            |purpose: &_| matches!(purpose, Purpose::Load(_) | Purpose::Prefetch { .. } | Purpose::Scan { .. });
+        if !self.ios.range(..=last).any(|(_, purpose)| is_read(purpose)) {
             self.written_back = None;
             self.store.finish_checkpoint(through);
             self.jobs.wake_stalled();

@@ -60,6 +60,8 @@ pub(crate) struct Store {
     /// The keys that unfinished jobs have waited for, with the number of those jobs.
     pins: BTreeMap<CacheKey, u32>,
     pub cache_bytes: u64,
+    /// For each running check, the changes that it has not taken yet.
+    followers: BTreeMap<u64, Changes>,
 }
 
 fn journal_size(key: &[u8], value: Option<&Vec<u8>>) -> u64 {
@@ -153,6 +155,9 @@ impl Store {
         batch.changes.push((key.clone(), value.clone()));
         batch.bytes += bytes;
         self.dirty_bytes += bytes;
+        for changes in self.followers.values_mut() {
+            changes.insert(key.clone(), value.clone());
+        }
         let key = (0, key);
         self.uncache(&key);
         self.dirty.insert(key.1, value);
@@ -160,6 +165,15 @@ impl Store {
             Some(ino) => drop(self.deferred.insert(ino)),
             None => self.require_all(),
         }
+    }
+
+    /// Returns the changes since the job's previous call, and collects further ones.
+    pub fn follow(&mut self, job: u64) -> Changes {
+        mem::take(self.followers.entry(job).or_default())
+    }
+
+    pub fn stop_following(&mut self, job: u64) {
+        self.followers.remove(&job);
     }
 
     pub fn require_all(&mut self) {

@@ -1,4 +1,7 @@
-//! The online consistency check: scans the frozen volume, and applies the repairs that the checker proposes.
+//! The online consistency check: scans the volume or a snapshot, and applies the repairs that the checker proposes.
+//!
+//! Clients go on during the scan. The checker also receives their changes, so it has the current state when the scan
+//! ends. Only a repair then freezes the volume.
 //!
 //! Each repair is a journal record of its own. A check that is interrupted is simply run again.
 
@@ -22,19 +25,22 @@ const REBUILD_BYTES: u64 = 4096 * OBJECT_BYTES;
 
 #[derive(Debug)]
 pub(super) enum Check {
-    Scanning { checker: Box<Checker>, from: Vec<u8> },
-    Repairing { report: CheckReport, repairs: VecDeque<Repair> },
+    /// `from` is `None` after the last page.
+    Scanning {
+        checker: Box<Checker>,
+        from: Option<Vec<u8>>,
+    },
+    Repairing {
+        report: CheckReport,
+        repairs: VecDeque<Repair>,
+    },
 }
 
 impl Server {
     pub(super) fn check(&mut self, job: &mut Job, repair: bool) -> Step<CheckReport> {
-        let mut check = match job.check.take() {
-            Some(check) => check,
-            None => {
-                self.freeze(job)?;
-                Box::new(Check::Scanning { checker: Box::new(Checker::new(self.volume.clone())), from: Vec::new() })
-            }
-        };
+        let mut check = job.check.take().unwrap_or_else(|| {
+            Box::new(Check::Scanning { checker: Box::new(Checker::new(self.volume.seed)), from: Some(Vec::new()) })
+        });
         let step = self.advance_check(job, &mut check, repair);
         job.check = Some(check);
         step
@@ -44,23 +50,30 @@ impl Server {
         loop {
             match check {
                 Check::Scanning { checker, from } => {
-                    let (entries, next) = self.scan(job, &[], from, 1000)?;
-                    entries.iter().for_each(|(key, value)| checker.visit(key, value));
-                    if let Some(next) = next {
-                        *from = next;
-                    } else {
-                        let (report, repairs) = mem::take(checker).finish();
-                        // Write-backs may run from now on.
-                        self.jobs.wake_stalled();
-                        *check = Check::Repairing { report, repairs: if repair { repairs.into() } else { [].into() } };
+                    let is_live = job.snapshot == 0;
+                    if is_live {
+                        self.store.follow(job.id).iter().for_each(|(key, value)| checker.set(key, value.as_deref()));
                     }
+                    while let Some(start) = from {
+                        let (entries, next) = self.scan(job, &[], start, 1000)?;
+                        entries.iter().for_each(|(key, value)| checker.set(key, Some(value)));
+                        *from = next;
+                    }
+                    if repair {
+                        self.freeze(job)?;
+                    }
+                    self.store.stop_following(job.id);
+                    let (report, repairs) = mem::take(checker).finish(is_live.then_some(&self.volume));
+                    if !repair {
+                        return Ok(report);
+                    }
+                    // Write-backs may run from now on.
+                    self.jobs.wake_stalled();
+                    *check = Check::Repairing { report, repairs: repairs.into() };
                 }
                 Check::Repairing { report, repairs } => {
                     let Some(next) = repairs.front() else {
-                        return Ok(CheckReport {
-                            is_repaired: repair && report.problem_count > 0,
-                            ..mem::take(report)
-                        });
+                        return Ok(CheckReport { is_repaired: report.problem_count > 0, ..mem::take(report) });
                     };
                     self.await_journal(job)?;
                     // The repair is not the requester's change: it recalls every lease and grants none.
@@ -92,7 +105,7 @@ impl Server {
             &Repair::Rebuild(ino, kind) => {
                 self.exclude(job, &[ino], None)?;
                 let mode = if kind == FileKind::Directory { 0o700 } else { 0o600 };
-                self.put_inode(ino, None, &Inode::new(kind, mode, (0, 0), self.now.wall));
+                self.put_inode(ino, None, &Inode::rebuilt(kind, mode, self.now.wall));
                 if kind == FileKind::File && !self.trims.contains_key(&ino) {
                     // No session has client id zero, so a new MDS also finishes the probe.
                     let stored = format::Writer { client: 0, grant: 0, window: 0..REBUILD_BYTES };

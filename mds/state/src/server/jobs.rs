@@ -85,6 +85,8 @@ pub(super) struct Job {
     /// The inodes in whose queues the job stands until it finishes.
     wanted: BTreeSet<Ino>,
     is_in_io: bool,
+    /// When the job first ran.
+    started: Option<Time>,
 }
 
 #[derive(Debug, Default)]
@@ -116,6 +118,19 @@ impl Jobs {
 
     pub fn contains(&self, job: JobId) -> bool {
         self.all.contains_key(&job)
+    }
+
+    /// When each unfinished request began, apart from those that take long by design.
+    pub fn request_starts(&self) -> impl Iterator<Item = Time> {
+        self.all.values().filter_map(|(job, work)| {
+            let Work::Request { request, .. } = work else { return None };
+            job.started.filter(|_| !matches!(request.operation, Operation::Check { .. } | Operation::Evict(_)))
+        })
+    }
+
+    /// Registers the load of a key. Returns false if one is in flight.
+    pub fn begin_load(&mut self, key: CacheKey) -> bool {
+        !self.loads.contains_key(&key) && self.loads.insert(key, Vec::new()).is_none()
     }
 
     /// The jobs that wait for an inode, oldest first.
@@ -217,6 +232,7 @@ impl Server {
 
     fn run(&mut self, id: JobId, failure: Option<Errno>) {
         let Some((mut job, work)) = self.jobs.all.remove(&id) else { return };
+        job.started.get_or_insert(self.now.time);
         let step = match (&work, failure) {
             _ if job.is_in_io => Err(Stop::Wait),
             (_, Some(errno)) => Err(Stop::Failed(errno)),
@@ -269,6 +285,7 @@ impl Server {
 
     fn retire(&mut self, job: &Job) {
         self.jobs.stalled.remove(&job.id);
+        self.store.stop_following(job.id);
         self.unpin(job);
         for &ino in &job.wanted {
             self.jobs.queues.remove(&(ino, job.id));
@@ -299,14 +316,17 @@ impl Server {
         if self.jobs.pins.entry(job.id).or_default().insert(cache_key.clone()) {
             self.store.pin(cache_key.clone());
         }
-        let waiters = self.jobs.loads.entry(cache_key.clone()).or_default();
-        waiters.push(job.id);
-        if waiters.len() == 1 {
+        if self.jobs.begin_load(cache_key.clone()) {
             self.counts.cache_misses += 1;
-            let io = Io::Get { snapshot: job.snapshot, key: cache_key.1.clone() };
-            self.start_now(Purpose::Load(cache_key), io);
+            self.start_load(cache_key.clone());
         }
+        self.jobs.loads.entry(cache_key).or_default().push(job.id);
         Err(Stop::Wait)
+    }
+
+    pub(super) fn start_load(&mut self, key: CacheKey) {
+        let io = Io::Get { snapshot: key.0, key: key.1.clone() };
+        self.start_now(Purpose::Load(key), io);
     }
 
     pub(super) fn finish_load(&mut self, key: CacheKey, result: IoResult) {

@@ -73,6 +73,10 @@ impl Server {
             &Operation::ReadDir { directory, position } => self.read_dir(job, client, directory, position),
             Operation::GetXattr { ino: CONTROL_INO, name } => self.control(job, client, request, name),
             Operation::GetXattr { ino, name } => self.get_xattr(job, *ino, name).map(Outcome::Value),
+            Operation::Check { .. } | Operation::Evict(_) if !access.administer => Err(Errno::EACCES.into()),
+            &Operation::Check { repair } if !repair || request.snapshot == 0 => {
+                self.check(job, repair).map(Outcome::Report)
+            }
             _ if request.snapshot != 0 => Err(Errno::EROFS.into()),
             Operation::Acquire { write: Some(_), .. }
             | Operation::WriteBack { .. }
@@ -98,8 +102,6 @@ impl Server {
             &Operation::TestLock { ino, lock } => self.test_lock(job, client, ino, &lock).map(Outcome::Lock),
             Operation::ListSnapshots => Ok(Outcome::Snapshots(self.list_snapshots())),
             Operation::Status => Ok(Outcome::Status(self.status(access.administer))),
-            Operation::Check { .. } | Operation::Evict(_) if !access.administer => Err(Errno::EACCES.into()),
-            &Operation::Check { repair } => self.check(job, repair).map(Outcome::Report),
             &Operation::Evict(other) => self.evict(job, other).map(done),
             _ => {
                 let completed = Completed { sequence: request.sequence, result: self.change(job, client, request)? };
@@ -194,6 +196,7 @@ impl Server {
         if let Outcome::Entries { entries, .. } = &page
             && parent.size <= DESCRIBED_ENTRIES_MAX
         {
+            self.prefetch(job.snapshot, entries.iter().map(|(_, entry)| entry.ino));
             for &(_, Entry { ino, .. }) in entries {
                 match self.get::<Inode>(job, &Key::Inode(ino)) {
                     Ok(Some(inode)) if job.snapshot != 0 || !self.grants.contains(ino) => inodes.push((ino, inode)),
