@@ -149,7 +149,8 @@ impl VolumeAdmin {
     }
 
     /// Verifies a volume even if it is too damaged to open a session. With `repair`, rebuilds a lost journal or index
-    /// and then repairs the namespace. The report lists what could not be saved.
+    /// and then repairs the namespace. The report lists what could not be saved. [`Self::check_snapshots`] verifies the
+    /// snapshots.
     pub async fn check_volume(
         cluster: &Cluster,
         file_system: &str,
@@ -246,10 +247,33 @@ impl VolumeAdmin {
         self.run(Operation::RemoveSnapshot(name.to_owned())).await.map(drop)
     }
 
-    /// Verifies the volume's metadata, and repairs it if asked to. Changes by all clients wait meanwhile.
+    /// Verifies the volume's metadata, and repairs it if asked to. Changes by clients wait only for the repair.
     pub async fn check(&self, repair: bool) -> Result<CheckReport> {
         let Outcome::Report(report) = self.run(Operation::Check { repair }).await? else { return Err(unexpected()) };
         Ok(report)
+    }
+
+    /// Verifies the metadata of every snapshot, and describes each damaged one. A snapshot cannot be repaired.
+    /// Returns `None` if the MDS is too old to verify snapshots.
+    pub async fn check_snapshots(&self) -> Result<Option<Vec<String>>> {
+        let (operation, mut damaged) = (Operation::Check { repair: false }, Vec::new());
+        for SnapshotInfo { number, name, .. } in self.snapshots().await? {
+            let problem = match self.volume.ask(number, operation.clone()).await.map(|response| response.outcome) {
+                Ok(Outcome::Report(report)) => report.problems.into_iter().next(),
+                Ok(_) => return Err(unexpected()),
+                Err(errno) => match (self.volume.failure(), errno) {
+                    (Some(failure), _) => return Err(failure),
+                    (None, Errno::EROFS) => return Ok(None),
+                    (None, Errno::ESTALE) if self.snapshots().await?.iter().all(|other| other.number != number) => None,
+                    (None, Errno::EIO | Errno::ESTALE) => Some("a part of its index cannot be read".to_owned()),
+                    (None, _) => return Err(explain(errno, &operation)),
+                },
+            };
+            damaged.extend(problem.map(|problem| {
+                format!("snapshot `{name}` is damaged ({problem}); copy what you need from it, and remove it")
+            }));
+        }
+        Ok(Some(damaged))
     }
 
     /// Ends the session of a client, which loses its locks and its buffered data. If the client does not respond, this

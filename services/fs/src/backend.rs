@@ -57,6 +57,18 @@ pub trait Attachment: Send + Sync + 'static {
     fn connect(&self) -> BoxFuture<'_, Result<Connection>>;
     /// Runs an operation on a data object, with at least this epoch. A missing object reads as empty.
     fn data(&self, barrier: u32, ino: Ino, index: u64, operation: DataOperation) -> BoxFuture<'_, Result<Bytes>>;
+    /// Runs an operation on an object that may hold data of a file with the creation time `created`. Fails with
+    /// `Damaged` if the object is missing and its PG has been lost since then.
+    fn stored_data(
+        &self,
+        barrier: u32,
+        ino: Ino,
+        index: u64,
+        operation: DataOperation,
+        _created: Timestamp,
+    ) -> BoxFuture<'_, Result<Bytes>> {
+        self.data(barrier, ino, index, operation)
+    }
     /// Whether the newest map gives the data pool a quota.
     fn has_quota(&self) -> bool {
         false

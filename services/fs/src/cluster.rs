@@ -7,7 +7,7 @@ use std::sync::{
 
 use bytes::Bytes;
 use client::{
-    Cluster, ClusterClock, CommandArguments, OpBuilder, Pool, SnapshotContext, SnapshotId,
+    Cluster, ClusterClock, CommandArguments, Object, OpBuilder, Pool, SnapshotContext, SnapshotId,
     mds::{FsMap, MdsEntry, VolumeId},
 };
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
@@ -150,25 +150,40 @@ impl VolumeAttachment {
         })
     }
 
-    async fn run(&self, name: String, operation: DataOperation) -> Result<Bytes> {
-        let preserving = |context: &Context| -> Result<OpBuilder> {
-            let snapshots = context.snapshots.iter().map(|&id| SnapshotId(id));
-            Ok(OpBuilder::new()
-                .full_try()
-                .snapshot_context(&SnapshotContext::new(SnapshotId(context.newest), snapshots)?))
-        };
-        let object = self.pool.object(name);
-        let operation = match operation {
-            DataOperation::Read(range, 0) => return object.read(range).await,
-            DataOperation::Read(range, snapshot) => return object.at(SnapshotId(snapshot)).read(range).await,
-            DataOperation::Write(parts, context) => parts
-                .into_iter()
-                .fold(preserving(&context)?, |operation, (offset, data)| operation.write_at(offset, data)),
-            DataOperation::Zero(range, context) if range == (0..OBJECT_BYTES) => preserving(&context)?.remove(),
-            DataOperation::Zero(range, context) => preserving(&context)?.assert_exists().zero(range),
-        };
-        object.operate(operation).await.map(|_| Bytes::new()).map_err(|failure| failure.error)
+    /// Returns `None` if the operation needs an object that does not exist. A write begins with `guard`.
+    async fn run(
+        &self,
+        barrier: u32,
+        object: &Object,
+        guard: OpBuilder,
+        operation: &DataOperation,
+    ) -> Result<Option<Bytes>> {
+        let cluster = self.pool.cluster();
+        if cluster.epoch_barrier().0 < barrier {
+            cluster.set_epoch_barrier(client::Epoch(barrier)).await?;
+        }
+        match perform(object, guard, operation).await {
+            Err(error) if error.kind == ErrorKind::NotFound && error.code().is_none() => Ok(None),
+            result => result.map(Some),
+        }
     }
+}
+
+async fn perform(object: &Object, guard: OpBuilder, operation: &DataOperation) -> Result<Bytes> {
+    let preserving = |context: &Context| -> Result<OpBuilder> {
+        let snapshots = context.snapshots.iter().map(|&id| SnapshotId(id));
+        Ok(guard.full_try().snapshot_context(&SnapshotContext::new(SnapshotId(context.newest), snapshots)?))
+    };
+    let operation = match operation {
+        DataOperation::Read(range, 0) => return object.read(range.clone()).await,
+        DataOperation::Read(range, snapshot) => return object.at(SnapshotId(*snapshot)).read(range.clone()).await,
+        DataOperation::Write(parts, context) => parts
+            .iter()
+            .fold(preserving(context)?, |operation, (offset, data)| operation.write_at(*offset, data.clone())),
+        DataOperation::Zero(range, context) if *range == (0..OBJECT_BYTES) => preserving(context)?.remove(),
+        DataOperation::Zero(range, context) => preserving(context)?.assert_exists().zero(range.clone()),
+    };
+    object.operate(operation).await.map(|_| Bytes::new()).map_err(|failure| failure.error)
 }
 
 impl Attachment for VolumeAttachment {
@@ -196,13 +211,33 @@ impl Attachment for VolumeAttachment {
 
     fn data(&self, barrier: u32, ino: Ino, index: u64, operation: DataOperation) -> BoxFuture<'_, Result<Bytes>> {
         async move {
-            let cluster = self.pool.cluster();
-            if cluster.epoch_barrier().0 < barrier {
-                cluster.set_epoch_barrier(client::Epoch(barrier)).await?;
+            let object = self.pool.object(format::object_name(ino, index));
+            Ok(self.run(barrier, &object, OpBuilder::new(), &operation).await?.unwrap_or_default())
+        }
+        .boxed()
+    }
+
+    fn stored_data(
+        &self,
+        barrier: u32,
+        ino: Ino,
+        index: u64,
+        operation: DataOperation,
+        created: Timestamp,
+    ) -> BoxFuture<'_, Result<Bytes>> {
+        async move {
+            let object = self.pool.object(format::object_name(ino, index));
+            // The map is consulted afterwards, because a write may wait for a PG that is then recreated.
+            if let Some(data) = self.run(barrier, &object, OpBuilder::new().assert_exists(), &operation).await? {
+                return Ok(data);
             }
-            match self.run(format::object_name(ino, index), operation).await {
-                Err(error) if error.kind == ErrorKind::NotFound && error.code().is_none() => Ok(Bytes::new()),
-                result => result,
+            let loss = self.pool.cluster().map().loss_of(self.pool.id(), object.name());
+            match loss.filter(|loss| created.milliseconds() <= loss.recreated_ms) {
+                Some(loss) => Err(loss.error(object.name())),
+                None if matches!(operation, DataOperation::Write(..)) => {
+                    self.data(barrier, ino, index, operation).await
+                }
+                None => Ok(Bytes::new()),
             }
         }
         .boxed()

@@ -27,6 +27,7 @@ mod session_state;
 mod settling;
 mod sizes;
 mod snapshots;
+mod stored;
 mod stores;
 mod write_back;
 mod write_errors;
@@ -147,6 +148,7 @@ fn is_change(operation: &Operation) -> bool {
             | Operation::TestLock { .. }
             | Operation::ListSnapshots
             | Operation::Status
+            | Operation::Check { repair: false }
     )
 }
 
@@ -309,7 +311,7 @@ impl Volume {
 
     /// Returns `Outcome::Entries`.
     pub async fn list(&self, snapshot: u64, directory: Ino, position: u64) -> Result<Outcome> {
-        let cached = |state: &mut State| Ok(state.leases.get(directory).and_then(|node| node.listing(position)));
+        let cached = |state: &mut State| Ok(state.listing(directory, position));
         if snapshot == 0
             && let Some(page) = self.when_valid(cached).await?
         {

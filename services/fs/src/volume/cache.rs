@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use mds_state::{
-    Errno, Ino, Inode,
+    Errno, Ino, Inode, Timestamp,
     deferred::{ALL_EXCLUSIVE, LogEntry},
     format::{self, Entry},
     protocol::{
@@ -15,12 +15,17 @@ use mds_state::{
 use super::{Response, State, Volume, deferring::Logged, is_change, mirror::Mirror};
 use crate::{Handle, Result, buffer::Buffer};
 
+/// A page of a listing is requested again once it has lost this many inodes. One request brings them all back.
+const RELIST_INODES: usize = 4;
+
 #[derive(Debug)]
 pub(super) struct Grant {
     pub id: u64,
     pub data_end: u64,
     /// The end of the data that the OSDs have.
     pub stored_end: u64,
+    /// The file's creation time, from the first write on. A reconnect drops the cached inode.
+    pub created: Timestamp,
     pub window: Range<u64>,
     pub context: Arc<Context>,
     /// For a range grant: the range, and the inode without the writes of the present writers.
@@ -31,7 +36,16 @@ pub(super) struct Grant {
 
 impl Grant {
     pub fn new(WriteGrant { grant: id, data_end, window, context, .. }: WriteGrant) -> Self {
-        Self { id, data_end, stored_end: data_end, window, context: Arc::new(context), part: None, ends_in_log: false }
+        Self {
+            id,
+            data_end,
+            stored_end: data_end,
+            created: Timestamp::default(),
+            window,
+            context: Arc::new(context),
+            part: None,
+            ends_in_log: false,
+        }
     }
 }
 
@@ -54,6 +68,8 @@ pub(super) struct Open {
 struct Page {
     entries: Vec<(u64, Entry)>,
     next: Option<u64>,
+    /// The entries whose inodes were cached when the page arrived.
+    described: usize,
 }
 
 /// The cached names of a directory.
@@ -157,12 +173,6 @@ impl Node {
         self.grant.as_ref().is_some_and(|grant| grant.part.is_some())
     }
 
-    pub fn listing(&self, position: u64) -> Option<Outcome> {
-        let (_, Page { entries, next }) = self.entries.pages.range(..=position).next_back()?;
-        let rest = &entries[entries.partition_point(|entry| entry.0 < position)..];
-        next.is_none_or(|next| position < next).then(|| Outcome::Entries { entries: rest.to_vec(), next: *next })
-    }
-
     /// The writes that the OSDs have.
     pub fn flush_report(&self) -> Option<Flush> {
         let grant = self.grant.as_ref()?;
@@ -231,6 +241,28 @@ impl State {
         let node = self.leases.touch(ino)?;
         node.assert_invariants();
         node.view()
+    }
+
+    fn count_cached(&self, entries: &[(u64, Entry)]) -> usize {
+        entries.iter().filter(|(_, entry)| self.keeps_shared(entry.ino)).count()
+    }
+
+    /// The cached entries of a directory from a position on. Their inodes count as used, because lookups often follow.
+    pub(super) fn listing(&mut self, directory: Ino, position: u64) -> Option<Outcome> {
+        let (&start, page) = self.leases.get(directory)?.entries.pages.range(..=position).next_back()?;
+        let (first, next) = (page.entries.partition_point(|entry| entry.0 < position), page.next);
+        if next.is_some_and(|next| position >= next) {
+            return None;
+        }
+        if first == 0 && self.count_cached(&page.entries) + RELIST_INODES <= page.described {
+            self.leases.get_mut(directory)?.entries.pages.remove(&start);
+            return None;
+        }
+        let entries = page.entries[first..].to_vec();
+        for (_, entry) in &entries {
+            self.leases.touch(entry.ino);
+        }
+        Some(Outcome::Entries { entries, next })
     }
 
     /// Whether the inode has a shared lease that is not being returned.
@@ -393,7 +425,7 @@ impl Volume {
                 for (_, entry) in entries {
                     state.note_entry(Name { directory, name: entry.name.clone() }, entry.ino, false);
                 }
-                let page = Page { entries: entries.clone(), next: *next };
+                let page = Page { entries: entries.clone(), next: *next, described: state.count_cached(entries) };
                 state.leases.get_or_add(directory).entries.pages.insert(position, page);
                 state.leases.note_entry();
             }

@@ -17,6 +17,7 @@ use super::{
     mirror::{Mirror, PageUse},
     session_state::Access,
     sizes::Lowering,
+    stored::StoredData,
 };
 use crate::{
     Handle, Result,
@@ -73,6 +74,7 @@ pub(super) struct Content {
     access: Access,
     range: Range<u64>,
     data_end: u64,
+    stored: StoredData,
     /// Later parts override earlier ones, and all override the stored data.
     buffered: Extents,
     /// The snapshot's id in the data pool, or zero.
@@ -83,7 +85,8 @@ impl Content {
     /// The stored part of `range` that lies within the file.
     fn stored(access: Access, inode: &Inode, range: &Range<u64>, snapshot: u64) -> Self {
         let range = range.start.min(inode.size)..range.end.min(inode.size);
-        Self { access, range, data_end: inode.data_end, buffered: Vec::new(), snapshot }
+        let stored = StoredData::of(inode);
+        Self { access, range, data_end: inode.data_end, stored, buffered: Vec::new(), snapshot }
     }
 
     pub fn generation(&self) -> u64 {
@@ -112,9 +115,11 @@ impl Drop for Acquiring<'_> {
 impl State {
     /// The part of `range` that lies within a live file, with this client's own writes.
     pub(super) fn content(&self, ino: Ino, inode: &Inode, range: &Range<u64>) -> Result<Content> {
-        let stored = Content::stored(self.session.access()?, inode, range, 0);
-        let buffered = self.leases.get(ino).ok_or(Errno::EBADF)?.buffer.read(&stored.range);
-        Ok(Content { buffered, ..stored })
+        let mut content = Content::stored(self.session.access()?, inode, range, 0);
+        let node = self.leases.get(ino).ok_or(Errno::EBADF)?;
+        content.buffered = node.buffer.read(&content.range);
+        content.stored.end = node.grant.as_ref().map_or(inode.data_end, |grant| grant.stored_end);
+        Ok(content)
     }
 
     /// The number of finished `Resize` requests for a file, or `None` during one. They do not wait for reads.
@@ -364,10 +369,10 @@ impl Volume {
 
     /// Reads the stored bytes, and overlays them with the buffered ones.
     pub(super) async fn fetch(self: &Arc<Self>, ino: Ino, content: Content) -> Result<Bytes> {
-        let Content { access, range, data_end, buffered, snapshot } = content;
+        let Content { access, range, data_end, stored, buffered, snapshot } = content;
         let is_buffered = buffered.last().is_some_and(|(_, data)| data.len() as u64 == range.end - range.start);
-        let stored = range.start..if is_buffered { range.start } else { range.end.min(data_end) };
-        let parts = read_objects(&access, ino, stored, snapshot).await;
+        let wanted = range.start..if is_buffered { range.start } else { range.end.min(data_end) };
+        let parts = read_objects(&access, ino, &stored, wanted, snapshot).await;
         let parts = parts.map_err(|error| self.errno_of(access.generation, ino, &error))?;
         Ok(assemble(&range, parts.into_iter().chain(buffered).collect()))
     }
@@ -393,10 +398,16 @@ impl Volume {
     }
 }
 
-async fn read_objects(access: &Access, ino: Ino, range: Range<u64>, snapshot: u64) -> types::Result<Extents> {
+async fn read_objects(
+    access: &Access,
+    ino: Ino,
+    stored: &StoredData,
+    range: Range<u64>,
+    snapshot: u64,
+) -> types::Result<Extents> {
     let read = |(index, range): (u64, Range<u64>)| async move {
         let offset = index * OBJECT_BYTES + range.start;
-        Ok((offset, access.attachment.data(access.barrier, ino, index, DataOperation::Read(range, snapshot)).await?))
+        Ok((offset, stored.run(access, ino, index, DataOperation::Read(range, snapshot)).await?))
     };
     stream::iter(object_extents(range)).map(read).buffered(PARALLEL_OBJECTS).try_collect().await
 }

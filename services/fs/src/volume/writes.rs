@@ -18,6 +18,7 @@ use super::{
     io::{Need, PARALLEL_OBJECTS},
     mirror::{Mirror, PageUse},
     session_state::Access,
+    stored::StoredData,
 };
 use crate::{
     Handle, Result,
@@ -102,9 +103,10 @@ impl Volume {
         let node = state.leases.get_mut(ino).ok_or(Errno::EBADF)?;
         let start = intent.offset.unwrap_or(inode.size);
         let reserved = start.checked_add(intent.length).filter(|&end| end <= FILE_BYTES_MAX).ok_or(Errno::EFBIG)?;
-        let Some(grant) = node.grant.as_ref().filter(|grant| grant.covers(inode, &(start..reserved))) else {
+        let Some(grant) = node.grant.as_mut().filter(|grant| grant.covers(inode, &(start..reserved))) else {
             return Ok(None);
         };
+        grant.created = inode.btime;
         // The first part of a split append has paid for the second.
         let is_paid = state.mirrors.get(&ino).is_some_and(Mirror::awaits_append);
         if grant.id == FIRST_GRANT && !is_paid && !state.log.spend(reserved.saturating_sub(inode.size)) {
@@ -228,7 +230,8 @@ impl Volume {
             let zero = |(index, range)| (index, DataOperation::Zero(range, Arc::clone(&context)));
             let mut result = Ok(());
             for range in ranges {
-                result = result.and(change_objects(&access, ino, object_extents(range).map(zero), drop).await);
+                let operations = object_extents(range).map(zero);
+                result = result.and(change_objects(&access, ino, &StoredData::default(), operations, drop).await);
             }
             drop(lease);
             result.map_err(|error| volume.errno_of(access.generation, ino, &error))
@@ -372,14 +375,14 @@ impl Volume {
         let Some(node) = state.leases.get_mut(ino).filter(|node| node.buffer.dirty_bytes() > 0) else { return };
         node.is_flush_wanted = node.buffer.is_flushing() || node.logged.is_new;
         let (false, Some(grant)) = (node.is_flush_wanted, &node.grant) else { return };
-        let (context, range, stored_end, operations) =
-            (Arc::clone(&grant.context), grant.range(), grant.stored_end, node.buffer.start_flush());
+        let earlier = StoredData::dense(grant.stored_end, grant.created);
+        let (context, range, operations) = (Arc::clone(&grant.context), grant.range(), node.buffer.start_flush());
         node.flushes_started += 1;
         let (volume, generation, access) = (Arc::clone(self), state.session.generation(), state.session.access());
         self.runtime.spawn(async move {
             let (stored_end, result) = match access {
                 Ok(access) => loop {
-                    let stored = store(&access, ino, &operations, &context, &range, stored_end).await;
+                    let stored = store(&access, ino, &operations, &context, &range, &earlier).await;
                     match &stored.1 {
                         Err(error) if error.kind == ErrorKind::Full && volume.keep_refused(generation, ino, error) => {
                             platform::pause(REFUSED_PAUSE).await;
@@ -387,7 +390,7 @@ impl Volume {
                         _ => break stored,
                     }
                 },
-                Err(errno) => (stored_end, Err(errno.into())),
+                Err(errno) => (earlier.end, Err(errno.into())),
             };
             let error = result.err().map(|error| volume.errno_of(generation, ino, &error));
             volume.finish_flush(generation, ino, stored_end, error);
@@ -431,14 +434,15 @@ async fn store(
     operations: &[(u64, Extents)],
     context: &Arc<Context>,
     granted: &Range<u64>,
-    mut stored_end: u64,
+    earlier: &StoredData,
 ) -> (u64, types::Result<()>) {
     let (mut ends, mut writes, mut succeeded) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (index, parts) in operations.iter().cloned() {
         ends.push((index, index * OBJECT_BYTES + parts.last().map_or(0, |(at, data)| at + data.len() as u64)));
         writes.push((index, DataOperation::Write(parts, Arc::clone(context))));
     }
-    let result = change_objects(access, ino, writes.into_iter(), |number| succeeded.extend([number])).await;
+    let result = change_objects(access, ino, earlier, writes.into_iter(), |number| succeeded.extend([number])).await;
+    let mut stored_end = earlier.end;
     for (rank, number) in succeeded.into_iter().enumerate() {
         let (index, end) = ends[number];
         let object = index * OBJECT_BYTES..(index + 1) * OBJECT_BYTES;
@@ -456,6 +460,7 @@ async fn store(
 async fn change_objects(
     access: &Access,
     ino: Ino,
+    earlier: &StoredData,
     operations: impl Iterator<Item = (u64, DataOperation)> + Send,
     mut succeeded: impl FnMut(usize) + Send,
 ) -> types::Result<()> {
@@ -466,7 +471,7 @@ async fn change_objects(
             && running.len() < PARALLEL_OBJECTS
             && let Some((number, (index, operation))) = operations.next()
         {
-            let changing = access.attachment.data(access.barrier, ino, index, operation);
+            let changing = earlier.run(access, ino, index, operation);
             running.push(changing.map(move |outcome| outcome.map(|_| number)).boxed());
         }
         match running.next().await {

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod harness;
+mod lost_pgs;
 mod posix;
 mod salvage;
 mod simulation;

@@ -47,7 +47,7 @@ async fn kill_mds(harness: &mut Harness, name: &str) {
 }
 
 /// The contents of all files, wherever they are.
-async fn contents(fs: &FileSystem) -> BTreeSet<String> {
+pub async fn contents(fs: &FileSystem) -> BTreeSet<String> {
     let (mut paths, mut found) = (vec!["/".to_owned()], BTreeSet::new());
     while let Some(path) = paths.pop() {
         match stat(fs, &path).await.unwrap().kind {
@@ -104,6 +104,8 @@ async fn all_file_data_survives_the_loss_of_any_index_object() {
         assert_eq!(list(&fs, "/.snap").await.unwrap(), ["s", "t"], "{lost}");
         // A snapshot shares the leaves that have not changed since.
         let is_damaged = lost.contains("snapshot `s` stays damaged");
+        let named = harness.volume_admin().await.check_snapshots().await.unwrap().unwrap();
+        assert_eq!(named.iter().any(|problem| problem.contains("`s`")), is_damaged, "{named:?} after {lost}");
         if !is_damaged {
             assert_eq!(get(&fs, "/.snap/s/d/c").await.unwrap(), b"/d/c", "{lost}");
         }

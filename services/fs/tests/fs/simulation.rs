@@ -6,10 +6,12 @@
 
 mod actor;
 mod control;
+mod costs;
 mod deferred;
 mod faults;
 mod kernel;
 mod locks;
+mod loss;
 mod mapped;
 mod model;
 mod objects;
@@ -166,6 +168,45 @@ fn a_demotion_loses_no_write_and_nothing_changes_during_a_pause() {
         run(seed, None, scenario).unwrap();
     });
     assert!(snapshots.into_inner() > 0 || std::env::var_os("IKA_SEED").is_some(), "no pause ended with a snapshot");
+}
+
+#[test]
+fn a_volume_that_loses_metadata_keeps_its_file_data() {
+    for_each_seed_in_parallel(0..count(30, 3000), |seed| {
+        run(seed, None, loss::scenario).unwrap();
+    });
+}
+
+#[cfg(feature = "simulation")]
+#[test]
+fn finds_a_lost_volume_that_is_formatted_again() {
+    let violation = |seed| run(Seed(seed), Some(PlantedBug::LostVolumeFormatted), loss::scenario).err();
+    assert!((0..30).filter_map(violation).any(|violation| violation.contains("has the files {}")));
+}
+
+#[test]
+fn checks_find_no_problem_while_the_volume_changes() {
+    for_each_seed_in_parallel(0..count(12, 3000), |seed| {
+        let checked = async |world: &Arc<World>, random| {
+            let checking = async {
+                let admin = VolumeAdmin::open_on(Host::new(world, 0), 1).await.unwrap();
+                loop {
+                    let mut problems = admin.check(false).await.unwrap().problems;
+                    problems.extend(admin.check_snapshots().await.unwrap().unwrap());
+                    if !problems.is_empty() {
+                        return Err(format!("a check has found {problems:?}"));
+                    }
+                    pause(200).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                verdict = scenario(world, random, Seed(2 * (seed.0 % 2))) => verdict,
+                verdict = checking => verdict,
+            }
+        };
+        run(seed, None, checked).unwrap();
+    });
 }
 
 #[test]

@@ -5,11 +5,14 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 use bytes::Bytes;
 use filesystem::backend::DataOperation;
 use mds_state::{
-    Ino, IoResult, OBJECT_BYTES, Stored,
-    format::{Change, RESIDENT_PREFIX},
+    Config, Ino, IoResult, OBJECT_BYTES, Stored, Timestamp,
+    format::{Change, Entries, Key, RESIDENT_PREFIX},
     protocol::Context,
+    salvage::Salvage,
+    startup::Found,
 };
 use tokio::time::Instant;
+use types::{Result, SeededRandom};
 
 /// How long an OSD that no request forces to a newer map may take to get it.
 const MAP_LAG: Duration = Duration::from_secs(15);
@@ -58,6 +61,11 @@ pub struct Objects {
     index: Versions<BTreeMap<Vec<u8>, Vec<u8>>>,
     data: BTreeMap<(Ino, u64), Versions<Data>>,
     pub newest_snapshot: u64,
+    has_journal: bool,
+    /// Whether the root exists, without which only a salvage finds the records of `index`.
+    has_index: bool,
+    /// The record of the monitors.
+    was_formatted: bool,
 }
 
 impl Objects {
@@ -73,8 +81,50 @@ impl Objects {
         self.blocklist.get(&client).is_none_or(|(fence, since)| fence > seen && since.elapsed() < MAP_LAG)
     }
 
-    pub fn stored_journal(&self) -> Stored {
-        Stored { checkpoint: self.checkpoint, batches: self.journal.values().cloned().collect(), resident: Vec::new() }
+    /// Reads the journal. Formats a new volume.
+    pub fn open(&mut self, config: &Config) -> Result<Stored> {
+        let Self { has_journal, has_index, was_formatted, .. } = *self;
+        Found { has_journal, has_index, was_formatted }.check(config)?;
+        if !has_index {
+            self.index = Versions::default();
+        }
+        (self.has_journal, self.has_index, self.was_formatted) = (true, true, true);
+        Ok(Stored {
+            checkpoint: self.checkpoint,
+            batches: self.journal.values().cloned().collect(),
+            resident: Vec::new(),
+        })
+    }
+
+    pub fn lose_metadata(&mut self, random: &mut SeededRandom) {
+        if random.chance(2, 3) {
+            (self.has_journal, self.checkpoint, self.journal) = Default::default();
+        }
+        if random.chance(2, 3) {
+            self.has_index = false;
+            let lost_quarters = random.below(5);
+            self.index.head.retain(|_, _| random.below(4) >= lost_quarters);
+        }
+    }
+
+    /// The steps of the daemon's salvage, for files of one object.
+    pub fn salvage(&mut self, seed: u64) {
+        let batches: Vec<_> = std::mem::take(&mut self.journal).into_values().collect();
+        let mut salvage = Salvage::new(self.has_journal.then_some(self.checkpoint), &batches);
+        let (records, files) = (Entries::from_iter(std::mem::take(&mut self.index.head)), self.data_ends());
+        salvage.visit(records.clone());
+        for client in salvage.plan(seed) {
+            self.blocklist(client);
+        }
+        let context = salvage.context();
+        self.write_back(&salvage.first_records(files.keys().copied().max().unwrap_or(0), self.epoch), &context);
+        self.write_back(&salvage.copy(records), &context);
+        for (ino, end) in files {
+            let stored = self.index.head.get(&Key::Inode(ino).encode()).map(Vec::as_slice);
+            let change = salvage.reconcile(ino, stored, (&[0], end), Timestamp::default());
+            self.write_back(change.as_slice(), &context);
+        }
+        (self.has_journal, self.has_index, self.checkpoint) = (true, true, salvage.checkpoint());
     }
 
     pub fn resident(&self) -> Vec<(Vec<u8>, Vec<u8>)> {

@@ -73,6 +73,10 @@ pub struct State {
     pub failure: Option<String>,
     /// Of the MDS that handled the last event.
     pub statistics: Statistics,
+    pub overdue: Option<String>,
+    pub index_reads: u64,
+    /// The most keys that one scan returns.
+    pub page_keys: u32,
     /// Overrides the random cache size for each new MDS.
     pub cache_bytes: Option<u64>,
     /// The stored and the available bytes of the data pool, as the statistics show them.
@@ -125,6 +129,9 @@ impl World {
             clients: BTreeMap::new(),
             failure: None,
             statistics: Statistics::default(),
+            overdue: None,
+            index_reads: 0,
+            page_keys: 7,
             cache_bytes: None,
             space: (0, u64::MAX),
             has_quota: false,
@@ -219,7 +226,7 @@ impl Shell {
     }
 
     async fn serve(self: Arc<Self>, mut events: mpsc::Receiver<Event>) -> Result<()> {
-        let mut stored = self.access(Name::Journal, |objects| objects.stored_journal()).await;
+        let mut stored = self.access(Name::Journal, |objects| objects.open(&self.world.config)).await?;
         stored.resident = self.access(Name::Index, |objects| objects.resident()).await;
         let mut server = match Server::open(self.world.config.clone(), stored, self.world.now()) {
             // The successor may have written the index after this MDS read the journal.
@@ -245,6 +252,7 @@ impl Shell {
             server.handle(self.world.now(), event, &mut actions);
             server.assert_invariants();
             self.world.lock().statistics = server.statistics();
+            self.world.lock().overdue = server.overdue();
             for action in actions.drain(..) {
                 self.trace("->", &action);
                 let (connection, message) = match action {
@@ -267,10 +275,12 @@ impl Shell {
     }
 
     async fn perform(&self, io: Io) -> IoResult {
+        self.world.lock().index_reads += u64::from(matches!(io, Io::Get { .. } | Io::Scan { .. }));
         match io {
             Io::Get { snapshot, key } => return self.access(Name::Index, |objects| objects.get(snapshot, &key)).await,
-            Io::Scan { snapshot, prefix, from, .. } => {
-                return self.access(Name::Index, |objects| objects.scan(snapshot, &prefix, &from, 7)).await;
+            Io::Scan { snapshot, prefix, from, limit } => {
+                let limit = limit.min(self.world.lock().page_keys) as usize;
+                return self.access(Name::Index, |objects| objects.scan(snapshot, &prefix, &from, limit)).await;
             }
             Io::Append { sequence, batch } => {
                 drop(self.access(Name::Journal, |objects| objects.journal.insert(sequence, batch)).await)
