@@ -8,7 +8,7 @@ use types::Extent;
 
 use crate::{
     layout::{intersect, subtract},
-    location::{if_exists, unexpected_reply},
+    location::unexpected_reply,
     object_map::ObjectMap,
     tasks::for_each,
     view::View,
@@ -145,7 +145,7 @@ impl View {
 
     pub async fn allocation(&self, index: u64) -> Result<Option<Allocation>> {
         let read = OpBuilder::new().stat().map_extents(self.whole_object());
-        let Some(reply) = if_exists(self.object(index).operate(read).await)? else { return Ok(None) };
+        let Some(reply) = self.inspect(index, read).await? else { return Ok(None) };
         let [SubOpResult::Stat { size, .. }, SubOpResult::Extents(extents)] = &reply.results[..] else {
             return Err(unexpected_reply());
         };

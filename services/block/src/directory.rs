@@ -5,7 +5,7 @@ use client::{
     classes::rbd::{DirectoryChange, Entry, ID_PREFIX, TRASH_PREFIX},
 };
 
-use crate::location::{call, if_exists, list_omap, reserved, unexpected_reply};
+use crate::location::{call, check_not_lost, if_exists, list_omap, reserved, unexpected_reply};
 
 #[derive(Debug, Clone)]
 pub(crate) struct Directory(pub Object);
@@ -17,7 +17,8 @@ impl Directory {
     }
 
     pub async fn exists(&self) -> Result<bool> {
-        Ok(if_exists(self.0.operate(OpBuilder::new().stat()).await)?.is_some())
+        let found = if_exists(self.0.operate(OpBuilder::new().stat()).await)?;
+        check_not_lost(&self.0).await.map(|()| found.is_some())
     }
 
     pub async fn change(&self, change: &DirectoryChange) -> Result<()> {
@@ -25,7 +26,9 @@ impl Directory {
     }
 
     pub async fn list(&self, prefix: &str) -> Result<Vec<Entry>> {
-        list_omap(&self.0, prefix).await?.values().map(|bytes| Entry::decode(bytes)).collect()
+        let entries = list_omap(&self.0, prefix).await?;
+        check_not_lost(&self.0).await?;
+        entries.values().map(|bytes| Entry::decode(bytes)).collect()
     }
 
     pub async fn find(&self, prefix: &str, rest: &str) -> Result<Option<Entry>> {
@@ -39,7 +42,7 @@ impl Directory {
 
     async fn find_any(&self, keys: Vec<String>) -> Result<Option<Entry>> {
         let Some(reply) = if_exists(self.0.operate(OpBuilder::new().omap_get_keys(keys)).await)? else {
-            return Ok(None);
+            return check_not_lost(&self.0).await.map(|()| None);
         };
         let [SubOpResult::Omap(page)] = &reply.results[..] else { return Err(unexpected_reply()) };
         page.entries.first().map(|(_, bytes)| Entry::decode(bytes)).transpose()

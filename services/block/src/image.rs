@@ -7,7 +7,7 @@ mod snapshots;
 use std::{fmt, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use client::{Cluster, Error, ErrorCode, Result, SnapshotId, classes::rbd::Snapshot};
+use client::{Cluster, Error, ErrorCode, ErrorKind, Result, SnapshotId, classes::rbd::Snapshot};
 use types::ClientId;
 
 use crate::{
@@ -214,10 +214,20 @@ impl Image {
         let length = request_length(length)?;
         self.check_range(offset, length).await?;
         self.throttle(Direction::Read, length).await?;
-        let read = self
-            .session
-            .with_view(self.opened.at, |view| async move { view.read(range_within(offset, length, view.size)?).await });
-        read.await
+        let read = || {
+            self.session.with_view(self.opened.at, |view| async move {
+                view.read(range_within(offset, length, view.size)?).await
+            })
+        };
+        match read().await {
+            // In a recreated PG, an object looks lost between its mark in the object map and its first write.
+            Err(error)
+                if error.kind == ErrorKind::Damaged
+                    && self.session.location.cluster().map().lost_pgs().next().is_some() => {}
+            outcome => return outcome,
+        }
+        let _without_writers = self.session.quiesce.write().await;
+        read().await
     }
 
     /// Writes `data`, which is durable when this returns. A write is atomic only within one object.

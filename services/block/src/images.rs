@@ -3,6 +3,7 @@
 
 mod namespaces;
 mod removal;
+mod repair;
 mod trash;
 
 use std::collections::BTreeMap;
@@ -19,12 +20,13 @@ use telemetry::clock::wall_clock_milliseconds;
 use tokio::runtime::Handle;
 use types::Release;
 
+pub use self::repair::PoolRepair;
 use crate::{
     Defaults, Image, ImageEntry, ImageSpec, OpenOptions,
     directory::Directory,
     features::{self, Disabled},
     is_state_key,
-    location::{Location, call, list_omap, pool_by_id, reserved},
+    location::{Location, call, check_not_lost, list_omap, pool_by_id, reserved},
     tasks::Uncancellable,
     view::View,
 };
@@ -115,7 +117,9 @@ impl Images {
         let arguments = [("pool", self.pool.name()), ("app", "rbd"), ("yes_i_really_mean_it", is_forced)];
         let arguments = arguments.map(|(name, value)| (name.into(), value.into()));
         self.pool.cluster().command("osd pool application enable", CommandArguments::from(arguments), "").await?;
-        Directory::of(&self.pool.namespace("")).0.update().create().full_try().run().await?;
+        let directory = Directory::of(&self.pool.namespace(""));
+        check_not_lost(&directory.0).await?;
+        directory.0.update().create().full_try().run().await?;
         Ok(())
     }
 
@@ -193,6 +197,7 @@ impl Images {
     /// The name is claimed first, so that whatever a crash leaves behind can be listed and removed.
     async fn add(&self, name: &str, header: Header, metadata: BTreeMap<String, Bytes>) -> Result<()> {
         check_name("image", name)?;
+        check_not_lost(&self.directory().0).await?;
         let disabled = features::disabled_at_creation(&self.defaults()?.features)?;
         let (images, name, id) = (self.clone(), name.to_owned(), format!("{:016x}", random_number()?));
         let add = async move {

@@ -55,7 +55,7 @@ pub use defaults::Defaults;
 pub use diff::{DiffExtent, DiffOptions};
 pub use groups::{Group, GroupSnapshot};
 pub use image::{Image, OpenOptions, REQUEST_BYTES_MAX};
-pub use images::{CreateOptions, Images, OBJECT_SIZE_DEFAULT};
+pub use images::{CreateOptions, Images, OBJECT_SIZE_DEFAULT, PoolRepair};
 pub use info::{
     BACKUP_SNAPSHOT_PREFIX, ChildInfo, FEATURES, ImageEntry, ImageInfo, ImageOption, LockOwner, MIGRATION_SNAPSHOT,
     MIRROR_SNAPSHOT_PREFIX, OptionSource, ParentInfo, SnapshotInfo, SnapshotKind, SnapshotRecord, TrashEntry,

@@ -111,6 +111,9 @@ impl Location {
     }
 
     pub fn missing(&self) -> Error {
+        if let Some(loss) = loss_of(&self.header()) {
+            return loss;
+        }
         Error::not_found(format!(
             "the image with id `{}` has no header: it was removed, or its creation or removal was interrupted",
             self.image.id
@@ -248,6 +251,19 @@ pub(crate) fn if_exists(outcome: Result<OpSuccess, OpFailure>) -> Result<Option<
         Err(failure) if failure.error.kind == ErrorKind::NotFound && failure.step.is_some() => Ok(None),
         Err(failure) => Err(failure.error),
     }
+}
+
+/// The error for a missing object, if its PG was recreated and the operator has not accepted that loss.
+pub(crate) fn loss_of(object: &Object) -> Option<Error> {
+    let pool = object.pool();
+    pool.cluster().map().loss_of(pool.id(), object.name()).map(|loss| loss.error(object.name()))
+}
+
+/// Fails if a directory or an object map is missing from a recreated PG. Costs nothing in other PGs.
+pub(crate) async fn check_not_lost(object: &Object) -> Result<()> {
+    let Some(loss) = loss_of(object) else { return Ok(()) };
+    let remedy = format!("run `ika image pool repair {}`", object.pool().name());
+    if_exists(object.operate(OpBuilder::new().stat()).await)?.map(drop).ok_or_else(|| loss.context(remedy))
 }
 
 pub(crate) fn ignore_not_found(outcome: Result<()>) -> Result<()> {

@@ -12,7 +12,7 @@ use client::{
 
 use crate::{
     layout::intersect,
-    location::{PAGE_KEYS, call, if_exists, reserved, unexpected_reply},
+    location::{PAGE_KEYS, call, check_not_lost, if_exists, reserved, unexpected_reply},
 };
 
 /// The indexes of all objects that an image can have.
@@ -47,7 +47,10 @@ impl ObjectMap {
 
     pub async fn read(map: &Object, objects: &Range<u64>) -> Result<Self> {
         let missing = || Error::not_found(format!("the object map {} does not exist", map.name()));
-        Self::try_read(map, objects).await?.ok_or_else(missing)
+        match Self::try_read(map, objects).await? {
+            Some(found) => Ok(found),
+            None => check_not_lost(map).await.and_then(|()| Err(missing())),
+        }
     }
 
     /// The first object from `start` on that a stored page covers.

@@ -19,7 +19,7 @@ use tokio::{
 use crate::{
     OpenOptions,
     features::Disabled,
-    location::Location,
+    location::{Location, check_not_lost},
     lock::Event,
     object_locks::ObjectLocks,
     object_map::ObjectMap,
@@ -176,6 +176,9 @@ impl Session {
         };
         let load = async {
             let state = State::load(&location, default_limits, None, false).await?;
+            if !is_read_only {
+                check_not_lost(&location.map()).await?;
+            }
             Ok((state, if is_read_only { None } else { Some(location.map().watch_with_timeout(long_timeout).await?) }))
         };
         let (state, presence) = match load.await {

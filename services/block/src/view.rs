@@ -4,14 +4,15 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
 use client::{
-    Cluster, Error, ErrorCode, Object, OpBuilder, Pool, Result, SnapshotId, SubOpResult,
+    Cluster, Error, ErrorCode, Object, OpBuilder, OpSuccess, Pool, Result, SnapshotId, SubOpResult,
     classes::rbd::{Header, Parent, Pending},
 };
 use futures::{FutureExt, future::BoxFuture};
 
 use crate::{
     layout::{Layout, in_memory, intersect},
-    location::{Location, if_exists, unexpected_reply},
+    location::{Location, if_exists, loss_of, unexpected_reply},
+    object_map::ObjectMap,
     tasks::for_each,
 };
 
@@ -84,6 +85,19 @@ impl View {
         self.location.data_object(&self.data, index)
     }
 
+    /// Runs a read of a data object. Returns `None` for a hole, and fails if the object was lost with its PG.
+    pub async fn inspect(&self, index: u64, read: OpBuilder) -> Result<Option<OpSuccess>> {
+        let object = self.object(index);
+        let reply = if_exists(object.operate(read).await)?;
+        if reply.is_none()
+            && let Some(loss) = loss_of(&object)
+            && Box::pin(ObjectMap::read(&self.location.map(), &(index..index + 1))).await?.may_exist(index, self.at)
+        {
+            return Err(loss);
+        }
+        Ok(reply)
+    }
+
     /// Reads exactly the bytes of `range`.
     pub async fn read(&self, range: Range<u64>) -> Result<Bytes> {
         let length = in_memory(range.end - range.start);
@@ -117,7 +131,7 @@ impl View {
     /// Reads a range of an object, ignoring the parent. `None` if the object does not exist.
     pub async fn read_own(&self, index: u64, within: Range<u64>) -> Result<Option<Bytes>> {
         let length = within.end - within.start;
-        let reply = if_exists(self.object(index).operate(OpBuilder::new().read(within)).await)?;
+        let reply = self.inspect(index, OpBuilder::new().read(within)).await?;
         let data = reply.map(|mut reply| match reply.results.pop() {
             Some(SubOpResult::Data(data)) if data.len() as u64 <= length => Ok(data),
             _ => Err(unexpected_reply()),

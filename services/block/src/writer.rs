@@ -101,20 +101,32 @@ impl Writer {
             }
         };
         let object = self.session().object_locks.of(index);
+        // A partial write must not create an object that inherits data, or one that is lost while the write waits.
+        let (replaces, if_existing) = (self.covers(index, range), || OpBuilder::new().assert_exists());
         {
             let _shared = object.lock.read().await;
             if self.is_writable(index) {
-                let guard = if self.inherits(index) { OpBuilder::new().assert_exists() } else { OpBuilder::new() };
+                let guard = if self.inherits(index) || !replaces { if_existing() } else { OpBuilder::new() };
                 if self.apply(index, write(guard)).await? {
                     return Ok(());
                 }
             }
         }
-        let exclusive = object.lock.write().await;
-        // Boxed, to keep the future of the common case small.
-        Box::pin(self.prepare(index, self.covers(index, range))).await?;
-        let _shared = exclusive.downgrade();
-        self.apply(index, write(OpBuilder::new())).await.map(drop)
+        loop {
+            let exclusive = object.lock.write().await;
+            // Boxed, to keep the future of the common case small.
+            let prepare = Box::pin(async {
+                if !replaces && self.exists(index).await? {
+                    return self.mark_changed(index, OpBuilder::new()).await.map(|()| if_existing());
+                }
+                self.prepare(index, replaces).await.map(|()| OpBuilder::new())
+            });
+            let guard = prepare.await?;
+            let _shared = exclusive.downgrade();
+            if self.apply(index, write(guard)).await? {
+                return Ok(());
+            }
+        }
     }
 
     /// Returns the image offset of the first mismatch, or else writes. `range` lies within one object.
@@ -200,8 +212,7 @@ impl Writer {
 
     /// Makes an object ready for a write. `replaced` says that the write covers the whole object.
     async fn prepare(&self, index: u64, replaced: bool) -> Result<()> {
-        // Snapshots of the clone need the parent's data even if the live image does not.
-        if self.inherits(index) && !(replaced && self.state.header.snapshots.is_empty()) {
+        if self.inherits(index) && (!replaced || self.is_needed_by_snapshots(index).await?) {
             self.copy_up(index, self.state.header.overlap).await?;
         }
         self.mark_changed(index, OpBuilder::new()).await
@@ -212,7 +223,7 @@ impl Writer {
         if !self.inherits(index) {
             return self.remove(index).await;
         }
-        if !self.state.header.snapshots.is_empty() {
+        if self.is_needed_by_snapshots(index).await? {
             self.copy_up(index, self.state.header.overlap).await?;
         }
         // An absent object would show the parent's data again.
@@ -243,7 +254,7 @@ impl Writer {
         let session = self.session();
         // Without a snapshot context, the object exists in all the clone's snapshots too.
         let object = self.state.head.object(index).at(SnapshotId::HEAD);
-        if self.may_exist(index) && if_exists(object.operate(OpBuilder::new().stat()).await)?.is_some() {
+        if self.exists(index).await? {
             return Ok(());
         }
         let range = &self.layout().clip(index, &(0..overlap));
@@ -290,6 +301,22 @@ impl Writer {
         let session = self.session();
         let outcome = session.location.data_object(&self.state.data, index).operate(operation).await;
         Ok(session.check_write(if_exists(outcome))?.is_some())
+    }
+
+    /// Whether the clone's snapshots need the parent's data before an object is replaced. A lost object stays lost there.
+    async fn is_needed_by_snapshots(&self, index: u64) -> Result<bool> {
+        if self.state.header.snapshots.is_empty() {
+            return Ok(false);
+        }
+        match self.exists(index).await {
+            Err(error) if error.kind == ErrorKind::Damaged => Ok(false),
+            exists => exists.map(|exists| !exists),
+        }
+    }
+
+    /// Fails if the object was lost with its PG.
+    async fn exists(&self, index: u64) -> Result<bool> {
+        Ok(self.may_exist(index) && self.state.head.inspect(index, OpBuilder::new().stat()).await?.is_some())
     }
 
     fn is_writable(&self, index: u64) -> bool {

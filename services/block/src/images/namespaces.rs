@@ -19,7 +19,7 @@ impl Images {
     /// Creates a namespace in this handle's pool.
     pub async fn namespace_create(&self, name: &str) -> Result<()> {
         check_name("namespace", name)?;
-        self.namespaces().update().omap_set([(key(name), Bytes::new())].into()).full_try().run().await?;
+        self.register_namespace(name).await?;
         match Directory::of(&self.pool.namespace(name)).0.update().create_exclusive().full_try().run().await {
             Ok(_) => Ok(()),
             Err(failure) if failure.error.kind == ErrorKind::Exists => {
@@ -42,6 +42,12 @@ impl Images {
         }
         ignore_not_found(Directory::of(&self.pool.namespace(name)).change(&DirectoryChange::Destroy).await)?;
         self.namespaces().omap_remove([key(name)]).await
+    }
+
+    /// Adds a name to the list of namespaces.
+    pub(super) async fn register_namespace(&self, name: &str) -> Result<()> {
+        self.namespaces().update().omap_set([(key(name), Bytes::new())].into()).full_try().run().await?;
+        Ok(())
     }
 
     pub(super) fn no_namespace(&self, name: &str) -> Error {

@@ -8,6 +8,7 @@ mod groups;
 mod interrupted;
 mod io;
 mod liveness;
+mod lost_pgs;
 mod lost_pools;
 mod migration;
 mod model;

@@ -1,0 +1,113 @@
+//! Images after `osd force-create-pg`.
+
+use block::{CreateOptions, DiffOptions, Image, OpenOptions};
+use client::{ErrorKind, Result};
+
+use crate::rig::{OBJECT, QUIET, Rig, content, extents, filled, index, share, small_objects};
+
+#[track_caller]
+fn assert_lost<T: std::fmt::Debug>(outcome: Result<T>) {
+    let error = outcome.unwrap_err();
+    assert!(error.kind == ErrorKind::Damaged && error.message.contains("was lost with pg"), "{error}");
+}
+
+/// Creates an image of four objects, and fills the first two. Its data is in the pool `data`.
+async fn half_filled(rig: &Rig, name: &str) -> Image {
+    let options = CreateOptions { data_pool: Some("data".to_owned()), ..small_objects() };
+    rig.images.create(name, 4 * OBJECT, &options).await.unwrap();
+    let image = rig.open(name).await;
+    image.write(0, filled(1, 2 * OBJECT)).await.unwrap();
+    image
+}
+
+#[tokio::test]
+async fn lost_data_fails_until_it_is_replaced_or_its_loss_is_accepted() {
+    let rig = Rig::with(testing::Settings { osds: 1, pg_num: 1, ..Default::default() }).await;
+    let (plain, shared) = (half_filled(&rig, "plain").await, half_filled(&rig, "shared").await);
+    let snapshotted = half_filled(&rig, "snapshotted").await;
+    share(&shared).await;
+    snapshotted.snapshot_create("s").await.unwrap();
+    rig.filled("base", 2, 7).await.snapshot_create("s").await.unwrap();
+    let options = CreateOptions { data_pool: Some("data".to_owned()), object_size: None };
+    rig.images.create_clone(&"base@s".parse().unwrap(), "clone", &options).await.unwrap();
+    let clone = rig.open("clone").await;
+    clone.write(0, filled(1, 1)).await.unwrap();
+    clone.snapshot_create("s").await.unwrap();
+
+    rig.cluster.wait_for(|map| map.creating_pgs.is_empty()).await.unwrap();
+    // This write waits for the PG, and must not create the object again.
+    let any = [rig.cluster.pool("data").await.unwrap().object("any")];
+    rig.memory.kill_osd(0).await.unwrap();
+    let (written, lost) = tokio::join!(plain.write(1, filled(2, 1)), rig.memory.lose_pgs_of(&any));
+    lost.unwrap();
+    assert_lost(written);
+
+    assert_eq!(clone.read(OBJECT, 1).await.unwrap(), filled(7, 1));
+    assert_lost(clone.flatten(QUIET).await);
+    for image in [&plain, &shared, &snapshotted, &clone] {
+        assert_lost(image.write(1, filled(2, 1)).await);
+        assert_lost(image.read(0, 1).await);
+        assert_lost(image.diff(0..OBJECT, &DiffOptions::default()).await);
+        image.write(0, filled(3, OBJECT)).await.unwrap();
+        assert_eq!(image.read(0, 1).await.unwrap(), filled(3, 1));
+    }
+    for image in [&plain, &shared, &snapshotted] {
+        image.write(2 * OBJECT + 1, filled(0, 1)).await.unwrap();
+        assert_eq!(image.read(2 * OBJECT, index(2 * OBJECT)).await.unwrap(), filled(0, 2 * OBJECT));
+    }
+    for name in ["snapshotted", "clone"] {
+        assert_lost(rig.images.open(name, &OpenOptions::at_snapshot("s")).await.unwrap().read(0, 1).await);
+    }
+
+    rig.command(&format!("pg accept-loss {}.0 --yes-i-really-mean-it", any[0].pool().id())).await;
+    assert_eq!(rig.open("plain").await.read(OBJECT, 1).await.unwrap(), filled(0, 1));
+}
+
+#[tokio::test]
+async fn a_lost_directory_is_not_an_empty_one() {
+    let rig = Rig::start().await;
+    half_filled(&rig, "disk").await.close().await.unwrap();
+    rig.memory.lose_pgs_of(&[rig.images.pool().object("rbd_directory")]).await.unwrap();
+    assert_lost(rig.images.list().await);
+    assert_lost(rig.images.open("disk", &OpenOptions::read_only()).await);
+    assert_lost(rig.images.create("disk", OBJECT, &small_objects()).await);
+    assert_lost(rig.images.init().await);
+    rig.images.repair_pool().await.unwrap();
+    rig.create("disk", 1).await;
+}
+
+#[tokio::test]
+async fn a_repair_brings_back_an_image_without_a_name_and_an_object_map() {
+    let rig = Rig::start().await;
+    let image = half_filled(&rig, "disk").await;
+    image.snapshot_create("s").await.unwrap();
+    let before = content(&image).await;
+    image.discard(0, OBJECT).await.unwrap();
+    image.write(2 * OBJECT, filled(2, OBJECT)).await.unwrap();
+    let (after, changes) = (content(&image).await, extents(&image, Some("s"), false).await);
+    image.close().await.unwrap();
+    rig.images.namespace_create("tenant").await.unwrap();
+    let id = rig.images.list().await.unwrap().remove(0).id;
+    for name in ["rbd_directory", "rbd_namespace", &format!("rbd_object_map.{id}")] {
+        rig.images.pool().object(name).remove().await.unwrap();
+    }
+    for repairs in [2, 0] {
+        let report = rig.images.repair_pool().await.unwrap();
+        assert_eq!((report.repaired.len(), report.failed.len()), (repairs, 0), "{report:?}");
+    }
+    assert_eq!(rig.images.namespace_list().await.unwrap(), ["tenant"]);
+    let image = rig.open(&format!("recovered-{id}")).await;
+    assert_eq!(content(&image).await, after);
+    let found = extents(&image, Some("s"), false).await;
+    for (offset, length, exists) in changes {
+        assert!(
+            found.iter().any(|other| other.0 <= offset && offset + length <= other.0 + other.1 && other.2 == exists)
+        );
+    }
+    image.snapshot_rollback("s", QUIET).await.unwrap();
+    assert_eq!(content(&image).await, before);
+
+    image.close().await.unwrap();
+    rig.images.pool().object(format!("rbd_header.{id}")).remove().await.unwrap();
+    assert!(rig.images.repair_pool().await.unwrap().failed[0].contains("has no header"));
+}
