@@ -72,7 +72,8 @@ enum Purpose {
         through: u64,
         since: Time,
     },
-    Confirm,
+    /// With its start.
+    Confirm(Time),
     /// The confirmation of ownership before this client is fenced.
     BeforeFence(u64),
     Fence(u64),
@@ -331,16 +332,18 @@ impl Server {
         }
     }
 
-    /// Describes the write to the metadata pool, or else the requests, that have waited for more than 30 seconds.
+    /// Describes the access to the metadata pool, or else the requests, that have waited for more than 30 seconds.
     pub fn overdue(&self) -> Option<String> {
         let late = |since: Time| Some(self.now.time.since(since)).filter(|&waited| waited > OVERDUE);
-        let mut writes = self.ios.values().filter_map(|purpose| match *purpose {
-            Purpose::Append => Some(("journal", late(self.appending_since?)?)),
-            Purpose::Checkpoint { since, .. } => Some(("index", late(since)?)),
+        let mut accesses = self.ios.values().filter_map(|purpose| match *purpose {
+            Purpose::Append => Some(("the journal could not be written", late(self.appending_since?)?)),
+            Purpose::Checkpoint { since, .. } => Some(("the index could not be written", late(since)?)),
+            // Clients send no request while their renewals are unconfirmed.
+            Purpose::Confirm(since) => Some(("the journal could not be read", late(since)?)),
             _ => None,
         });
-        if let Some((object, waited)) = writes.next() {
-            return Some(format!("the {object} could not be written for {} s", waited.as_secs()));
+        if let Some((failure, waited)) = accesses.next() {
+            return Some(format!("{failure} for {} s", waited.as_secs()));
         }
         let waits: Vec<Duration> = self.jobs.request_starts().filter_map(late).collect();
         Some(format!("{} request(s) have waited for up to {} s", waits.len(), waits.iter().max()?.as_secs()))
@@ -445,7 +448,7 @@ impl Server {
             (Some(Purpose::Checkpoint { through, .. }), IoResult::Done) => {
                 self.written_back = Some((through, self.next_io))
             }
-            (Some(Purpose::Confirm), IoResult::Done) => self.finish_confirmation(),
+            (Some(Purpose::Confirm(_)), IoResult::Done) => self.finish_confirmation(),
             (Some(Purpose::BeforeFence(client)), IoResult::Done) => {
                 self.start_now(Purpose::Fence(client), Io::Blocklist(client))
             }

@@ -142,7 +142,7 @@ impl Server {
     /// Starts the read that proves that this MDS still owned the volume after the renewals arrived.
     pub(super) fn confirm_renewals(&mut self) {
         if self.sessions.start_confirmation() {
-            self.start_now(Purpose::Confirm, Io::Confirm);
+            self.start_now(Purpose::Confirm(self.now.time), Io::Confirm);
         }
     }
 

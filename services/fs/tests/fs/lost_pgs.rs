@@ -67,6 +67,7 @@ async fn lost_data_fails_until_it_is_replaced_or_its_loss_is_accepted() {
     let data = harness.pools(&harness.admin, "/").await.1;
     let object = [data.object(object_name(stat(&fs, "/film").await.unwrap().id.ino, 0))];
 
+    harness.admin.wait_for(|map| map.creating_pgs.is_empty()).await.unwrap();
     // This write waits for the PG, and must not create the object again.
     let file = create(&fs, "/film", 0).await.unwrap();
     fs.write(file, 1, b"x").await.unwrap();

@@ -91,19 +91,22 @@ fn writers_go_on_during_a_check() {
 
 #[test]
 fn a_volume_that_cannot_be_written_is_reported_until_it_recovers() {
-    let scenario = async |world: &Arc<World>, _| {
+    let scenario = async |world: &Arc<World>, idle_ms| {
         fill(world, 0).await;
         let fs = mount(world, 1, false).await;
         mkdir(&fs, "/before").await.unwrap();
+        pause(idle_ms).await;
         let mds = world.lock().owner.as_ref().unwrap().id;
         world.lock().held_until.insert(Path::MdsToOsds(mds), Instant::now() + Duration::from_secs(40));
         let mut reports = Vec::new();
         for milliseconds in [29_000, 6000, 10_000] {
             pause(milliseconds).await;
-            reports.push(world.lock().overdue.as_ref().map(|report| report.contains("could not be written for 3")));
+            reports.push(world.lock().overdue.as_ref().map(|report| report.contains(" for 3")));
         }
         assert_eq!(reports, [None, Some(true), None]);
         Ok(())
     };
-    run(Seed(0), None, scenario).unwrap();
+    for idle_ms in [0, 10_000] {
+        run(Seed(0), None, async |world, _| scenario(world, idle_ms).await).unwrap();
+    }
 }
