@@ -2,6 +2,7 @@
 
 mod copies;
 mod inline;
+mod lost_pgs;
 mod served;
 
 use bytes::Bytes;

@@ -1,8 +1,8 @@
-//! The objects in which buckets are stored, for `ika affected`.
+//! The objects in which buckets are stored, for `ika affected` and `ika s3 repair`.
 
 use client::{Error, Object, Result};
 use futures::future::BoxFuture;
-use s3_store::objects::records::version_key;
+use s3_store::{objects::records::version_key, repair::Repair};
 
 use super::Administration;
 
@@ -17,6 +17,12 @@ pub struct StoredVersion<'a> {
 }
 
 impl Administration {
+    /// Replaces the lost objects of the catalog, the users and the bucket indexes, so that the rest is served. A bucket
+    /// whose record is lost becomes `recovered-ID`, and belongs to `owner`.
+    pub fn repair<'a>(&'a self, owner: &'a str) -> BoxFuture<'a, Result<Repair>> {
+        Box::pin(self.gateway.storage.repair(owner))
+    }
+
     /// The names of all buckets. Reads no bucket index.
     pub fn all_bucket_names(&self) -> BoxFuture<'_, Result<Vec<String>>> {
         Box::pin(async move {

@@ -614,9 +614,13 @@ impl Buckets {
             }
             let index = index_name(record.id, record.attempt);
             let sealing = async { indexes.open(&index).await?.seal(marked.removals, VERSION).await };
-            if unless_missing(sealing.await)? == Some(false) {
+            let sealed = unless_missing(sealing.await)?;
+            if sealed != Some(true) {
                 let was_marked =
                     self.replace_record(name, &marked, &Record { is_removing: false, ..marked.clone() }).await?;
+                if was_marked && sealed.is_none() {
+                    return Err(Error::damaged(format!("bucket `{name}` has lost its index; run `ika s3 repair`")));
+                }
                 return Ok(if was_marked { Removed::NotEmpty } else { Removed::Disturbed });
             }
             let purge = Cleanup::Purge { index, bucket: record.id, shards: record.former_shards };

@@ -200,6 +200,21 @@ impl Directory {
         })
     }
 
+    /// Stores the claims that lost partitions held for the records of other partitions.
+    pub async fn restore_claims(&self) -> Result<()> {
+        if !self.table.is_partitioned() {
+            return Ok(());
+        }
+        for home in self.table.partitions() {
+            for claim in claims(&self.table.scan(home, b"i".to_vec()..b"y".to_vec(), usize::MAX).await?) {
+                if self.table.value(claim.partition(), claim.key()).await?.is_none() {
+                    self.move_claim(claim, Some(home)).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// `None` if the fence keeps changing.
     async fn commit_in(
         &self,

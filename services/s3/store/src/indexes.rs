@@ -21,6 +21,7 @@ use types::Time;
 use crate::{
     freed_space::FreedSpace,
     outbox::{Outbox, Outboxes},
+    pools::loss_of,
 };
 
 /// How long an index stays open without being used.
@@ -38,9 +39,14 @@ pub struct Calls {
 }
 
 impl Transport for Calls {
-    fn call(&self, request: Request) -> impl Future<Output = Result<Bytes>> {
+    async fn call(&self, request: Request) -> Result<Bytes> {
         self.counts.with(request.method).increment();
-        self.pool.call(request)
+        // Callers take a missing root for a removed bucket. The index itself notices a missing leaf.
+        let root = request.object.ends_with(".root").then(|| request.object.clone());
+        self.pool.call(request).await.map_err(|error| {
+            let missing = root.filter(|_| error.kind == client::ErrorKind::NotFound && error.code().is_none());
+            missing.and_then(|root| loss_of(&self.pool.object(root))).unwrap_or(error)
+        })
     }
 
     fn back_off(&self, duration: Duration) -> impl Future<Output = bool> {
@@ -204,7 +210,7 @@ impl Indexes {
 
     /// `name` has never been used.
     pub async fn create(&self, name: &str, leaf_keys: u64) -> Result<Arc<OpenIndex>> {
-        let settings = Settings { leaf_keys, grouping: Grouping::Terminator(0), ..Settings::default() };
+        let settings = settings_with(leaf_keys);
         Ok(self.insert(name, Index::create_instance(self.calls.clone(), name, settings, 0).await?))
     }
 
@@ -228,6 +234,10 @@ impl Indexes {
             now.since(*used) < IDLE_TIME || Arc::strong_count(index) > 1 || index.outbox.is_announced()
         });
     }
+}
+
+pub(crate) fn settings_with(leaf_keys: u64) -> Settings {
+    Settings { leaf_keys, grouping: Grouping::Terminator(0), ..Settings::default() }
 }
 
 /// Turns `NotFound` into `None`. A missing pool has an error code, and stays an error.

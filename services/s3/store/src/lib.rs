@@ -46,6 +46,7 @@ pub mod outbox;
 mod partitioning;
 pub mod pools;
 pub mod queue;
+pub mod repair;
 pub mod replication;
 pub mod storage;
 pub mod storage_classes;

@@ -15,7 +15,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use telemetry::clock::boot_clock_now;
 use types::Time;
 
-use crate::{indexes::unless_missing, pools::provide_object};
+use crate::{
+    indexes::unless_missing,
+    pools::{loss_of, provide_object},
+};
 
 pub const DAY_MS: u64 = 86_400_000;
 /// How long a gateway uses a shared record without reading it again.
@@ -98,6 +101,10 @@ impl<T: Default + Serialize + DeserializeOwned> Shared<T> {
 
     /// Changes the value atomically. `edit` may run several times.
     pub async fn change<V>(&self, edit: impl Fn(&mut T) -> Result<V>) -> Result<V> {
+        // A new keyring would reuse the names of the lost keys.
+        if let Some(loss) = loss_of(&self.object) {
+            unless_missing(self.object.stat().await)?.ok_or(loss)?;
+        }
         provide_object(&self.object).await?;
         for _ in 0..100 {
             let (mut value, old) = self.load().await?;

@@ -10,7 +10,7 @@ use crate::{Storage, objects::records::random, table::Table, timers::pause};
 
 impl Storage {
     /// In the order of their conversion. An older gateway would drop an event whose account it cannot find.
-    fn tables(&self) -> [&Table; 4] {
+    pub(crate) fn tables(&self) -> [&Table; 4] {
         [&self.events.table, &self.garbage.table, &self.buckets.table, &self.users.directory.table]
     }
 

@@ -1,7 +1,7 @@
 //! The three pools that the gateway keeps everything in.
 
 use bytes::Bytes;
-use client::{Cluster, CommandArguments, ErrorKind, Object, OpBuilder, Pool, Result};
+use client::{Cluster, CommandArguments, Error, ErrorKind, Object, OpBuilder, Pool, Result};
 use futures::future::BoxFuture;
 
 /// Users, buckets, gateways that write.
@@ -47,6 +47,12 @@ pub async fn provide_object(object: &Object) -> Result<()> {
         }
         found => found.map(drop),
     }
+}
+
+/// The error for a missing object, if its PG was recreated and the operator has not accepted that loss.
+pub(crate) fn loss_of(object: &Object) -> Option<Error> {
+    let loss = object.pool().cluster().map().loss_of(object.pool().id(), object.name())?;
+    Some(loss.error(object.name()).context("run `ika s3 repair`"))
 }
 
 /// All omap entries whose keys begin with `prefix`.

@@ -14,6 +14,7 @@
 //! 2. Every operation on the single object compares `~state`, so none takes effect there after the conversion.
 
 mod conversion;
+mod loss;
 
 use std::{
     collections::BTreeMap,
@@ -30,7 +31,7 @@ use client::{Comparison, Error, ErrorKind, Object, OmapPage, OpBuilder, Pool, Re
 use futures::future::{BoxFuture, try_join_all};
 use telemetry::clock::boot_clock_now;
 
-use crate::{objects::records::successor, pools::provide_object, timers::pause};
+use crate::{objects::records::successor, timers::pause};
 
 const STATE: &[u8] = b"~state";
 const FROZEN: &[u8] = b"frozen";
@@ -173,7 +174,7 @@ impl Table {
     /// Reads whether the table has been converted.
     pub async fn refresh(&self) -> Result<bool> {
         if !self.is_partitioned() {
-            provide_object(&self.single).await?;
+            self.provide_single().await?;
             let state = self.single.omap_values([STATE]).await?.remove(STATE);
             self.is_partitioned.fetch_or(state.as_deref() == Some(PARTITIONED), Ordering::AcqRel);
         }
@@ -213,9 +214,11 @@ impl Table {
                 match (failure.error.kind, failure.step) {
                     _ if is_missing && is_partitioned => {
                         let name = format!("{}.{}", self.name, partition.0);
-                        return Err(Error::damaged(format!("the object `{name}` of the S3 meta pool is missing")));
+                        return Err(Error::damaged(format!(
+                            "the object `{name}` of the S3 meta pool is missing; run `ika s3 repair`"
+                        )));
                     }
-                    _ if is_missing => provide_object(&object).await?,
+                    _ if is_missing => self.provide_single().await?,
                     (ErrorKind::Exists, Some(0)) => {
                         if self.refresh().await? {
                             continue;

@@ -320,7 +320,7 @@ impl Converter<'_> {
 }
 
 /// What the records of one key add to the bucket's counters.
-fn weight(key: &str, record: &[u8], value: &[u8]) -> Result<[i64; 2]> {
+pub(crate) fn weight(key: &str, record: &[u8], value: &[u8]) -> Result<[i64; 2]> {
     Ok(if value.first().is_some_and(|marks| marks & VERSION != 0) {
         Version::of_record(record, value)?.weight()
     } else if records::tag_of(record).is_ok_and(|id| record == records::upload_key(key, id)) {

@@ -27,7 +27,7 @@ use super::{
 use crate::{indexes::unless_missing, objects::records::random};
 
 /// A random id of the single object, and the number of the attempt.
-const ATTEMPT: &[u8] = b"~attempt";
+pub(super) const ATTEMPT: &[u8] = b"~attempt";
 /// Bytes of copies that are gathered before they are written.
 const BATCH_BYTES: usize = 1 << 20;
 

@@ -1,0 +1,185 @@
+//! S3 after the loss of objects of its meta and index pools.
+
+use std::collections::BTreeSet;
+
+use client::{
+    ErrorKind, Pool,
+    classes::index::{LeafRead, LeafWrite, Reply, RootWrite, decode, encode},
+};
+use futures::TryStreamExt;
+use index::{Request, Transport};
+use s3_store::options::Options;
+
+use crate::{Administration, UserClient};
+
+async fn open(cluster: &testing::Cluster) -> Administration {
+    Administration::open(cluster.connect().await.unwrap()).await.unwrap()
+}
+
+async fn start() -> (testing::Cluster, Administration, UserClient) {
+    let cluster = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
+    let s3 = open(&cluster).await;
+    s3.prepare_unused_tables().await.unwrap();
+    s3.provide_user("ada").await.unwrap();
+    let shrink = |options: &mut Options| {
+        options.leaf_keys = 6;
+        Ok(())
+    };
+    s3.gateway.storage.options.change(shrink).await.unwrap();
+    let client = s3.as_user("ada").await.unwrap();
+    (cluster, s3, client)
+}
+
+/// Stores keys that hold their names.
+async fn fill(client: &UserClient, bucket: &str, count: u32) -> BTreeSet<String> {
+    let keys: BTreeSet<String> = (0..count).map(|number| format!("k{number:02}")).collect();
+    for key in &keys {
+        client.put(bucket, key, key.clone().into()).await.unwrap();
+    }
+    keys
+}
+
+/// The keys of a bucket, after a check of their data and of the bucket's usage.
+async fn contents(s3: &Administration, client: &UserClient, bucket: &str) -> BTreeSet<String> {
+    let listed = client.list(bucket, "", None, 1000).await.unwrap().objects;
+    let keys: BTreeSet<String> = listed.into_iter().map(|object| object.key).collect();
+    for key in &keys {
+        let data: Vec<_> = client.get(bucket, key).await.unwrap().1.try_collect().await.unwrap();
+        assert_eq!(data.concat(), key.as_bytes());
+    }
+    let (storage, count) = (&s3.gateway.storage, keys.len() as u64);
+    assert_eq!(storage.usage(&storage.buckets.look(bucket).await.unwrap().unwrap()).await.unwrap(), (count, 3 * count));
+    keys
+}
+
+async fn repair(s3: &Administration) -> String {
+    let report = s3.repair("ada").await.unwrap();
+    assert_eq!(report.failed, [""; 0]);
+    assert_eq!(s3.repair("ada").await.unwrap(), Default::default());
+    report.repaired.join("\n")
+}
+
+async fn index_of(s3: &Administration, bucket: &str) -> String {
+    s3.gateway.storage.buckets.look(bucket).await.unwrap().unwrap().index_name().unwrap()
+}
+
+#[tokio::test]
+async fn a_lost_catalog_is_not_an_empty_one_and_a_repair_serves_every_bucket() {
+    let (cluster, s3, client) = start().await;
+    let mut keys = Vec::new();
+    for number in 0..12 {
+        client.create_bucket(&format!("bucket{number}")).await.unwrap();
+        fill(&client, &format!("bucket{number}"), 2).await;
+        keys.push(s3.provide_user(&format!("user{number}")).await.unwrap().1);
+    }
+    client.close().await.unwrap();
+    cluster.lose_pgs_of(&["buckets", "users"].map(|name| s3.gateway.storage.pools.meta.object(name))).await.unwrap();
+
+    let s3 = open(&cluster).await;
+    for error in [s3.all_bucket_names().await.unwrap_err(), s3.users().list().await.unwrap_err()] {
+        assert!(error.kind == ErrorKind::Damaged && error.message.contains("ika s3 repair"), "{error}");
+    }
+    assert!(s3.repair("absent").await.unwrap().failed[0].contains("--owner"));
+    s3.provide_user("ada").await.unwrap();
+    assert!(repair(&s3).await.contains("recovered-"));
+    let (buckets, client) = (s3.all_bucket_names().await.unwrap(), s3.as_user("ada").await.unwrap());
+    assert!(buckets.len() == 12 && buckets[0].starts_with("bucket"), "{buckets:?}");
+    for bucket in buckets {
+        assert_eq!(contents(&s3, &client, &bucket).await.len(), 2);
+    }
+    for key in keys {
+        let has_user = s3.users().find(&key.user).await.unwrap().is_some();
+        assert_eq!(s3.users().key(&key.access).await.unwrap().is_some(), has_user);
+    }
+}
+
+#[tokio::test]
+async fn a_bucket_that_has_lost_the_root_of_its_index_is_not_empty() {
+    let (cluster, s3, client) = start().await;
+    client.create_bucket("bucket").await.unwrap();
+    fill(&client, "bucket", 2).await;
+    let index = index_of(&s3, "bucket").await;
+    cluster.lose_pgs_of(&[s3.gateway.storage.pools.index.object(format!("{index}.root"))]).await.unwrap();
+    let s3 = open(&cluster).await;
+    assert_eq!(s3.gateway.storage.indexes.open(&index).await.unwrap_err().kind, ErrorKind::Damaged);
+    assert!(repair(&s3).await.contains("bucket bucket: rebuilt the root"));
+}
+
+#[tokio::test]
+async fn a_repair_keeps_the_keys_of_all_surviving_leaves() {
+    let (cluster, s3, client) = start().await;
+    let storage = &s3.gateway.storage;
+    // Each bit stands for one lost object: the three leaves and the root.
+    for lost in 1..16 {
+        let bucket = format!("bucket{lost}");
+        client.create_bucket(&bucket).await.unwrap();
+        let mut kept = fill(&client, &bucket, 15).await;
+        let index = storage.indexes.open(&index_of(&s3, &bucket).await).await.unwrap();
+        let leaves = index.leaves().await.unwrap();
+        let leaves = [leaves[0], leaves[1], leaves[leaves.len() - 1]];
+        index.scan(b"", b"", 1000).await.unwrap();
+        for key in kept.clone() {
+            let leaf = index.leaf_of(&s3_store::objects::records::version_key(&key, 0)).await.unwrap();
+            if leaves.iter().position(|other| *other == leaf).is_some_and(|bit| lost >> bit & 1 == 1) {
+                kept.remove(&key);
+            }
+        }
+        let objects = leaves.map(|leaf| index.leaf_object(leaf)).into_iter().chain([format!("{}.root", index.name)]);
+        for (_, object) in objects.enumerate().filter(|(bit, _)| lost >> bit & 1 == 1) {
+            storage.pools.index.object(object).remove().await.unwrap();
+        }
+        if lost == 8 {
+            open(&cluster).await.as_user("ada").await.unwrap().remove_bucket(&bucket).await.unwrap_err();
+        }
+        let report = repair(&s3).await;
+        assert!(report.contains(&bucket) && (lost != 2 || report.contains("the keys between `k0")), "{report}");
+        assert_eq!(contents(&s3, &client, &bucket).await, kept, "{report}");
+        assert_eq!(fill(&client, &bucket, 25).await, contents(&s3, &client, &bucket).await);
+    }
+}
+
+/// Takes the first leaf of an index into a split. Returns the name of the target.
+async fn interrupt_split(pool: &Pool, index: &str, is_committed: bool) -> String {
+    let call = async |object: &str, method, input| -> Reply {
+        decode(&pool.call(Request { object: object.to_owned(), method, input, use_reserve: false }).await.unwrap())
+            .unwrap()
+    };
+    let write = async |object: &str, request: LeafWrite| call(object, "leaf_write", encode(&request)).await;
+    let source = format!("{index}.{:016x}.1", 0);
+    let Reply::Leaf(leaf) = call(&source, "leaf_read", encode(&LeafRead::Stat)).await else { panic!("no header") };
+    let allocate = encode(&(0u64, RootWrite::Allocate { source: 1, epoch: leaf.epoch }));
+    let Reply::Allocated(target) = call(&format!("{index}.root"), "root_write", allocate).await else {
+        panic!("no id")
+    };
+    let name = format!("{index}.{:016x}.{target:x}", 0);
+    write(&name, LeafWrite::Create { settings: leaf.settings, source: Some(1) }).await;
+    assert_eq!(write(&source, LeafWrite::Begin { target, epoch: leaf.epoch, hint: None }).await, Reply::Done);
+    while let Reply::Transfer(transfer) = call(&source, "leaf_read", encode(&LeafRead::Export(target))).await {
+        write(&name, LeafWrite::Import(transfer.clone())).await;
+        if !is_committed {
+            break;
+        }
+        let records = transfer.records.into_iter().map(|(record, _)| record).collect();
+        write(&source, LeafWrite::Acknowledge { target, version: transfer.version, records, cursor: transfer.cursor })
+            .await;
+    }
+    name
+}
+
+#[tokio::test]
+async fn a_repair_ends_a_split_that_has_lost_its_root_or_its_target() {
+    let (_cluster, s3, client) = start().await;
+    let pool = &s3.gateway.storage.pools.index;
+    for (is_committed, loses_root) in [(false, false), (false, true), (true, false), (true, true)] {
+        let bucket = format!("{is_committed}-{loses_root}");
+        client.create_bucket(&bucket).await.unwrap();
+        fill(&client, &bucket, 8).await;
+        let index = index_of(&s3, &bucket).await;
+        let target = interrupt_split(pool, &index, is_committed).await;
+        pool.object(if loses_root { format!("{index}.root") } else { target }).remove().await.unwrap();
+        let report = repair(&s3).await;
+        let is_complete = contents(&s3, &client, &bucket).await.len() == 8;
+        assert_eq!(is_complete, !is_committed || loses_root, "{report}");
+        assert_eq!(fill(&client, &bucket, 20).await, contents(&s3, &client, &bucket).await);
+    }
+}

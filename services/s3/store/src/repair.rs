@@ -1,0 +1,162 @@
+//! `ika s3 repair`: replaces lost objects of the meta and index pools, so that the rest is served (decision 0630).
+//!
+//! A repair removes nothing. It is safe beside gateways, and can be repeated after an interruption.
+
+mod index_objects;
+
+use std::collections::BTreeMap;
+
+use client::{
+    Error, Result,
+    classes::s3_index::{Tag, encode},
+};
+use futures::TryStreamExt;
+use index::{Batch, Filter, LeafId, Update};
+
+use self::index_objects::IndexObjects;
+use crate::{
+    Storage,
+    buckets::{Layout, Record, SCHEMA, VERSIONING, Versioning, bucket_key, entries_of, pair_key},
+    indexes::{OpenIndex, unless_missing},
+    legacy::conversion::weight,
+    objects::records::{OBJECTS, VERSION, index_name, key_of},
+    pools::{loss_of, provide_object},
+    table::Change,
+};
+
+/// The result of a repair.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Repair {
+    /// Describes each change, and what stays lost with it.
+    pub repaired: Vec<String>,
+    /// Describes each bucket or index that stays unusable.
+    pub failed: Vec<String>,
+}
+
+impl Repair {
+    fn note(&mut self, subject: &str, outcome: Result<Vec<String>>) {
+        match outcome {
+            Ok(changes) => self.repaired.extend(changes.iter().map(|change| format!("{subject}: {change}"))),
+            Err(error) => self.failed.push(format!("{subject}: {error}")),
+        }
+    }
+}
+
+/// The bucket id, the attempt and the leaf in the name of an object of the index pool.
+fn parse_leaf(name: &[u8]) -> Option<(Tag, u64, LeafId)> {
+    let parts: Vec<&str> = str::from_utf8(name).ok()?.split('.').collect();
+    let ["b", id, attempt, _instance, leaf] = parts[..] else { return None };
+    Some((id.parse().ok()?, attempt.parse().ok()?, LeafId::from_str_radix(leaf, 16).ok()?))
+}
+
+impl Storage {
+    /// A bucket whose record is lost becomes `recovered-ID`, and belongs to `owner`.
+    pub async fn repair(&self, owner: &str) -> Result<Repair> {
+        let mut report = Repair::default();
+        for table in self.tables() {
+            report.repaired.extend(table.replace_lost_partitions().await?);
+        }
+        self.users.directory.restore_claims().await?;
+        let config = self.pools.meta.object("config");
+        if loss_of(&config).is_some() && unless_missing(config.stat().await)?.is_none() {
+            provide_object(&config).await?;
+            report.repaired.push("any shared options, storage classes and encryption keys are lost".to_owned());
+        }
+
+        let (mut leaves, mut objects) = (BTreeMap::<_, Vec<_>>::new(), self.pools.index.objects());
+        let buckets = self.buckets.list_records(None).await?;
+        while let Some(object) = objects.try_next().await? {
+            if let Some((id, attempt, leaf)) = parse_leaf(&object.name) {
+                leaves.entry((id, attempt)).or_default().push(leaf);
+            }
+        }
+        for bucket in buckets {
+            let Layout::Indexed(Record { id, attempt, .. }) = bucket.layout else { continue };
+            let leaves = leaves.remove(&(id, attempt)).unwrap_or_default();
+            report.note(&format!("bucket {}", bucket.name), self.repair_index(&index_name(id, attempt), &leaves).await);
+        }
+        // Of several conversions of one bucket, only the newest can have succeeded.
+        for ((id, attempt), leaves) in leaves.into_iter().rev() {
+            report.note(&format!("index {}", index_name(id, attempt)), self.adopt(id, attempt, &leaves, owner).await);
+        }
+        Ok(report)
+    }
+
+    async fn repair_index(&self, name: &str, leaves: &[LeafId]) -> Result<Vec<String>> {
+        let changes = IndexObjects::new(&self.pools.index, name).repair(leaves).await?;
+        if !changes.is_empty() {
+            let index = self.indexes.open(name).await?;
+            index.maintain().await?;
+            recount(&index).await?;
+        }
+        Ok(changes)
+    }
+
+    /// Gives a bucket to an index that has object versions and no record. A new or removed bucket has no versions.
+    async fn adopt(&self, id: Tag, attempt: u64, leaves: &[LeafId], owner: &str) -> Result<Vec<String>> {
+        let (index, name) = (index_name(id, attempt), format!("recovered-{id}"));
+        if self.buckets.name_of(id).await?.is_some()
+            || !IndexObjects::new(&self.pools.index, &index).has_entries(leaves).await?
+        {
+            return Ok(Vec::new());
+        }
+        let mut changes = self.repair_index(&index, leaves).await?;
+        let has_versions = unless_missing(async { has_versions(&*self.indexes.open(&index).await?).await }.await)?;
+        if has_versions != Some(true) || self.buckets.name_of(id).await?.is_some() {
+            return Ok(changes);
+        }
+        self.users
+            .user(owner)
+            .await
+            .map_err(|error| error.context("it needs an owner; create that user or use --owner"))?;
+        let created_ms = self.clock.now().now_ms();
+        let record = Record {
+            id,
+            owner: owner.to_owned(),
+            created_ms,
+            region: None,
+            attempt,
+            former_shards: 0,
+            // Above the number of any seal that an interrupted removal has left.
+            removals: created_ms,
+            is_removing: false,
+        };
+        // The bucket may have had versioning, and with it no write destroys a version.
+        let versioning = (pair_key(b's', &name, VERSIONING), encode(&Versioning::Enabled));
+        let change =
+            Change::default().if_equal(bucket_key(&name), None).set(entries_of(&name, &record)).set([versioning]);
+        if !self.buckets.table.apply(SCHEMA.partition_of(&name), change.use_reserve()).await? {
+            return Err(Error::exists(format!("another bucket has the name `{name}`; remove that bucket")));
+        }
+        changes.push(format!("its bucket has lost its name and settings, and is now `{name}` of the user `{owner}`"));
+        Ok(changes)
+    }
+}
+
+async fn has_versions(index: &OpenIndex) -> Result<bool> {
+    let (filter, mut next) = (Filter { marks: VERSION, ..Filter::default() }, Some(Vec::new()));
+    while let Some(from) = next {
+        let page = index.search(&[OBJECTS], &from, 1, &filter).await?;
+        if !page.entries.is_empty() {
+            return Ok(true);
+        }
+        next = page.next;
+    }
+    Ok(false)
+}
+
+/// Corrects the bucket's usage, of which each lost object held a part. A concurrent write may be counted twice.
+async fn recount(index: &OpenIndex) -> Result<()> {
+    let (mut deltas, mut next) = (index.counters().await?.map(|counted| -counted), Some(Vec::new()));
+    while let Some(from) = next {
+        let page = index.scan(&[OBJECTS], &from, 1000).await?;
+        for (record, value) in &page.entries {
+            let [objects, bytes] = weight(&key_of(record)?, record, value)?;
+            deltas = [deltas[0] + objects, deltas[1] + bytes];
+        }
+        next = page.next;
+    }
+    // An update needs a key, and no record has this one.
+    index.update(Update { batch: Batch::default().delete([OBJECTS]), deltas, ..Update::default() }).await.map(drop)
+}

@@ -1,0 +1,52 @@
+//! A table after the loss of its single object or of partitions (decision 0630).
+
+use client::{OpBuilder, Result, classes::s3_index::encode};
+use futures::future::try_join_all;
+
+use super::{BARRIER, Change, FENCE, PARTITIONED, Partition, STATE, Table, conversion::ATTEMPT};
+use crate::{indexes::unless_missing, objects::records::random, pools::loss_of};
+
+impl Table {
+    async fn missing_partitions(&self) -> Result<Vec<Partition>> {
+        let probe = |partition| async move {
+            Result::<_>::Ok(unless_missing(self.object(partition).stat().await)?.is_none().then_some(partition))
+        };
+        Ok(try_join_all(self.partitions().map(probe)).await?.into_iter().flatten().collect())
+    }
+
+    /// Creates the single object unless it exists. A lost one comes back as partitioned, so the table is not empty.
+    pub(super) async fn provide_single(&self) -> Result<()> {
+        let (pool, exists) = (self.single.pool(), unless_missing(self.single.stat().await)?.is_some());
+        // After a loss, a write of an entry outside the table may have created the object again.
+        if exists && pool.cluster().map().renewed_pgs.keys().all(|pg| pg.pool != pool.id()) {
+            return Ok(());
+        }
+        let may_be_lost = (!exists && loss_of(&self.single).is_some())
+            || self.missing_partitions().await?.len() < self.schema.partitions.into();
+        let mut change = Change::default().use_reserve();
+        if may_be_lost {
+            // A conversion stores its attempt before it creates a partition.
+            let barriers = self.schema.barriers.iter().map(|key| (key.to_vec(), BARRIER));
+            change = change.if_equal(ATTEMPT, None).if_equal(STATE, None);
+            change = change.set(barriers.chain([(STATE.to_vec(), PARTITIONED.into())]));
+        }
+        match self.single.operate(change.append_to(OpBuilder::new().create())).await {
+            Ok(_) if may_be_lost => tracing::error!(self.name, "replaced a lost object of the S3 meta pool"),
+            Err(failure) if failure.error.kind != client::ErrorKind::Exists => return Err(failure.error),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Creates the missing partitions empty, and describes them.
+    pub async fn replace_lost_partitions(&self) -> Result<Option<String>> {
+        self.provide_single().await?;
+        let missing = if self.refresh().await? { self.missing_partitions().await? } else { Vec::new() };
+        for &partition in &missing {
+            let fence = Change::default().set([(FENCE.to_vec(), encode(&random()?))]).use_reserve();
+            self.object(partition).operate(fence.append_to(OpBuilder::new())).await?;
+        }
+        let (name, lost, all) = (self.name, missing.len(), self.schema.partitions);
+        Ok((lost > 0).then(|| format!("the table `{name}` has lost the entries in {lost} of its {all} partitions")))
+    }
+}
