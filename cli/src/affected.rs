@@ -1,7 +1,8 @@
 //! `ika affected`: the S3 keys, images and files whose data is in damaged or lost objects and PGs.
 //!
 //! A PG that is down cannot be listed. So each service walks its own metadata, computes the names of its objects, and
-//! tests them against the causes. Metadata that cannot be read is reported, and the search continues.
+//! tests them against the causes. Metadata that cannot be read is reported, and the search continues. In a PG that was
+//! recreated, only the objects that are still missing count.
 
 pub(crate) mod causes;
 mod files;
@@ -10,7 +11,7 @@ mod keys;
 
 use std::{fmt::Display, ops::Range, process::ExitCode, time::Duration};
 
-use client::{Cluster, Error, Result};
+use client::{Cluster, Error, ErrorKind, Object, Result, mds::Volume};
 use serde::Serialize;
 use serde_json::json;
 use telemetry::clock::{boot_clock_now, instant_of};
@@ -26,7 +27,7 @@ const REQUESTS_AT_ONCE: usize = 16;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Without --pg and --object, the causes are all damaged, unfound and lost objects and all inactive PGs.\n\
+    after_help = "Without --pg and --object, the causes are all damaged, unfound and lost objects and all inactive and recreated PGs.\n\
 --timeout limits each request [default: 10]. The exit code is 1 if some metadata could not be searched."
 )]
 pub(crate) struct AffectedArguments {
@@ -39,7 +40,7 @@ pub(crate) struct AffectedArguments {
     /// Match --object only in this namespace [default: in every namespace]
     #[arg(long, short = 'N', requires = "object")]
     namespace: Option<String>,
-    /// Forget the objects that `pg mark_unfound_lost` has recorded
+    /// Accept the losses of `pg mark_unfound_lost` and `osd force-create-pg`; lost parts of files and images then read as zeros
     #[arg(long, conflicts_with_all = ["pg", "object"])]
     forget_lost: bool,
 }
@@ -89,12 +90,33 @@ struct Search {
 }
 
 impl Search {
+    /// Whether an object is missing from a recreated PG.
+    async fn is_missing(&self, object: &Object) -> bool {
+        let probe = async {
+            match object.stat().await {
+                Err(error) if error.kind == ErrorKind::NotFound => Ok(true),
+                outcome => outcome.map(|_| false),
+            }
+        };
+        self.causes.is_recreated(object.pool().id(), object.name())
+            && self.attempt(format!("object {}", object.name()), probe).await.unwrap_or(true)
+    }
+
     /// Runs a request within the time-out, and records its failure.
     async fn attempt<T>(&self, subject: impl Display, request: impl Future<Output = Result<T>>) -> Option<T> {
         let result = tokio::time::timeout_at(instant_of(boot_clock_now() + self.timeout).into(), request).await;
         self.gaps
             .note(subject, result.unwrap_or_else(|_| Err(Error::retry(format!("no reply within {:?}", self.timeout)))))
     }
+}
+
+/// Describes the files of a volume that have lost data with a recreated PG, and what could not be searched.
+pub(crate) async fn lost_files(cluster: &Cluster, volume: &Volume) -> Vec<String> {
+    let causes = Causes::of_recreated_pgs(cluster.map());
+    let search = Search { cluster: cluster.clone(), causes, timeout: TIMEOUT_DEFAULT, gaps: Gaps::default() };
+    let files = files::with_damaged_data(&search, volume).await;
+    let gaps = search.gaps.0.take().into_iter().map(|gap| format!("not searched for lost data: {gap}"));
+    files.iter().map(|file| format!("{file} lost with a recreated PG")).chain(gaps).collect()
 }
 
 pub(crate) async fn execute(
@@ -132,4 +154,12 @@ pub(crate) async fn execute(
     };
     console.show(plain, || json!({ "causes": search.causes.to_json(), "keys": keys, "images": images, "files": files, "not_searched": gaps }))?;
     Ok(if gaps.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+/// Prints the result of a service's repair. Fails if something could not be repaired.
+pub(crate) fn show_repair(console: Console, repaired: &[String], failed: &[String]) -> Result<()> {
+    let lines = repaired.iter().cloned().chain(failed.iter().map(|line| format!("not repaired: {line}")));
+    let plain = || lines.reduce(|all, line| all + "\n" + &line).unwrap_or_else(|| "nothing to repair".to_owned());
+    console.show(plain, || json!({ "repaired": repaired, "failed": failed }))?;
+    if failed.is_empty() { Ok(()) } else { Err(Error::damaged(format!("{} problem(s) remain", failed.len()))) }
 }

@@ -27,13 +27,13 @@ const REPORT_POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum FsCommand {
-    /// Verify the metadata of a file system or of one subvolume; changes to a volume wait while it is checked
+    /// Verify the metadata and snapshots of a file system or of one subvolume, and list files with lost data
     Check {
         /// The file system
         vol_name: String,
         /// Check only this subvolume [default: the root volume and all subvolumes]
         sub_name: Option<String>,
-        /// Repair the problems that are found
+        /// Repair the problems that are found; changes to a volume wait meanwhile
         #[arg(long)]
         repair: bool,
     },
@@ -151,6 +151,19 @@ fn volumes(cluster: &Cluster, file_system: &str, only: Option<String>) -> Result
     Ok(selected.into_iter().map(|volume| (volume.subvolume.clone(), volume.path())).collect())
 }
 
+/// The problems that no repair can solve: damaged snapshots, and files with lost data.
+async fn find_losses(cluster: &Cluster, name: &str, path: &str, console: Console) -> Result<Vec<String>> {
+    let fs_map = FsMap::of(&cluster.map())?;
+    let volume = fs_map.resolve(name, path)?.0;
+    let snapshots =
+        in_volume(cluster, name, volume.subvolume.as_deref(), async |admin| admin.check_snapshots().await).await?;
+    if snapshots.is_none() {
+        console
+            .remark(&format!("{name}:{path}: the snapshots were not checked, because the MDS is too old; upgrade it"));
+    }
+    Ok([snapshots.unwrap_or_default(), Box::pin(crate::affected::lost_files(cluster, volume)).await].concat())
+}
+
 /// Exits with 1 if a problem remains.
 async fn check(
     cluster: &Cluster,
@@ -161,11 +174,23 @@ async fn check(
 ) -> Result<ExitCode> {
     let (mut reports, mut has_problems) = (Vec::new(), false);
     for (subvolume, path) in volumes(cluster, name, only)? {
-        let report = VolumeAdmin::check_volume(cluster, name, subvolume.as_deref(), repair).await?;
+        let mut report = VolumeAdmin::check_volume(cluster, name, subvolume.as_deref(), repair).await?;
+        let repaired = if report.is_repaired { report.problem_count } else { 0 };
+        // A volume whose index is lost accepts no session.
+        if report.inodes > 0 || report.is_repaired {
+            let losses = find_losses(cluster, name, &path, console).await?;
+            report.is_repaired &= losses.is_empty();
+            report.problem_count += losses.len() as u64;
+            report.problems.extend(losses);
+        }
         has_problems |= report.problem_count > 0 && !report.is_repaired;
         if !console.format.is_json() {
             let (inodes, entries, count) = (report.inodes, report.entries, report.problem_count);
-            let repaired = if count > 0 && report.is_repaired { ", repaired" } else { "" };
+            let repaired = match repaired {
+                0 => String::new(),
+                _ if report.is_repaired => ", repaired".to_owned(),
+                _ => format!(", {repaired} of them repaired"),
+            };
             let problems: String = report.problems.iter().map(|problem| format!("  {problem}\n")).collect();
             console.data(&format!(
                 "{name}:{path}: {inodes} inodes, {entries} entries, {count} problems{repaired}\n{problems}"

@@ -52,6 +52,10 @@ pub(crate) async fn run(s3: &Administration, command: S3StorageCommand, console:
             s3.start_lifecycle().await.inspect(|()| console.remark("the lifecycle rules of all buckets are due now"))
         }
         S3StorageCommand::Option(command) => option(s3, command, console).await,
+        S3StorageCommand::Repair { owner } => {
+            let report = s3.repair(&owner).await?;
+            crate::affected::show_repair(console, &report.repaired, &report.failed)
+        }
     }
 }
 

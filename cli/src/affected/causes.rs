@@ -1,4 +1,4 @@
-//! The damaged, unfound and lost objects and the inactive PGs.
+//! The damaged, unfound and lost objects and the inactive and recreated PGs.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -38,13 +38,20 @@ impl From<&ObjectName> for Name {
 pub(super) struct Causes {
     pub map: Arc<PublishedMap>,
     pgs: BTreeMap<PgId, String>,
+    /// The ids that the recreated PGs had at the time of their loss.
+    recreated: Vec<PgId>,
     objects: BTreeMap<PoolId, BTreeMap<Name, &'static str>>,
 }
 
 impl Causes {
+    pub fn of_recreated_pgs(map: Arc<PublishedMap>) -> Self {
+        let recreated = map.lost_pgs().map(|lost| lost.pg).collect();
+        Self { map, pgs: BTreeMap::new(), recreated, objects: BTreeMap::new() }
+    }
+
     /// The causes that the arguments name, or else those that the cluster has.
     pub async fn find(cluster: &Cluster, arguments: &AffectedArguments, gaps: &Gaps) -> Result<Self> {
-        let mut causes = Self { map: cluster.refresh_map().await?, pgs: BTreeMap::new(), objects: BTreeMap::new() };
+        let mut causes = Self { recreated: Vec::new(), ..Self::of_recreated_pgs(cluster.refresh_map().await?) };
         for pg in &arguments.pg {
             if causes.map.pools.get(&pg.pool).is_none_or(|pool| pg.seed >= pool.pg_num) {
                 return Err(Error::not_found(format!("pg {pg} does not exist")));
@@ -59,6 +66,7 @@ impl Causes {
             causes.add(cluster.pool(pool).await?.id(), vec![name], "given");
         }
         if causes.is_empty() {
+            causes = Self::of_recreated_pgs(causes.map);
             gaps.note("the record of lost objects", causes.add_lost(cluster).await);
             causes.add_reported(cluster, gaps).await?;
         }
@@ -121,13 +129,13 @@ impl Causes {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.pgs.is_empty() && self.objects.is_empty()
+        self.pgs.is_empty() && self.recreated.is_empty() && self.objects.is_empty()
     }
 
     /// Whether any object of a namespace may be among the causes.
     pub fn touch(&self, pool: PoolId, namespace: &str) -> bool {
         let (mut names, namespace) = (self.objects.get(&pool).into_iter().flat_map(BTreeMap::keys), escaped(namespace));
-        self.pgs.keys().any(|pg| pg.pool == pool)
+        self.pgs.keys().chain(&self.recreated).any(|pg| pg.pool == pool)
             || names.any(|name| name.nspace.as_ref().is_none_or(|own| *own == namespace))
     }
 
@@ -140,8 +148,14 @@ impl Causes {
             || self.objects.get(&pool).is_some_and(is_named)
     }
 
-    pub fn contain_name(&self, pool: PoolId, namespace: &str, name: String) -> bool {
-        self.contain(pool, &ObjectName { namespace: namespace.into(), ..ObjectName::new(name) })
+    /// Whether the object's PG was recreated. The object may have been written again since.
+    pub fn is_recreated(&self, pool: PoolId, object: &ObjectName) -> bool {
+        !self.recreated.is_empty() && self.map.loss_of(pool, object).is_some()
+    }
+
+    fn named_pgs(&self) -> impl Iterator<Item = (&PgId, &str)> {
+        let recreated = self.recreated.iter().map(|pg| (pg, "recreated"));
+        self.pgs.iter().map(|(pg, state)| (pg, state.as_str())).chain(recreated)
     }
 
     pub fn pool_id(&self, name: &str) -> Option<PoolId> {
@@ -159,12 +173,12 @@ impl Causes {
             None | Some("") => format!("object {pool}/{name}: {state}"),
             Some(namespace) => format!("object {pool}/{name} in namespace {namespace}: {state}"),
         });
-        self.pgs.iter().map(|(pg, state)| format!("pg {pg}: {state}")).chain(objects).collect()
+        self.named_pgs().map(|(pg, state)| format!("pg {pg}: {state}")).chain(objects).collect()
     }
 
     pub fn to_json(&self) -> Value {
         let objects = self.named_objects().map(|(pool, name, state)| json!({ "pool": pool, "object": name.name, "namespace": name.nspace, "state": state }));
-        self.pgs.iter().map(|(pg, state)| json!({ "pgid": pg, "state": state })).chain(objects).collect()
+        self.named_pgs().map(|(pg, state)| json!({ "pgid": pg, "state": state })).chain(objects).collect()
     }
 }
 
@@ -210,6 +224,9 @@ async fn lost_keys(cluster: &Cluster) -> Result<Vec<String>> {
 pub(super) async fn forget_lost(cluster: &Cluster) -> Result<()> {
     for key in lost_keys(cluster).await? {
         cluster.command("config-key rm", CommandArguments::from([("key".to_owned(), key)]), "").await?;
+    }
+    for pg in Causes::of_recreated_pgs(cluster.refresh_map().await?).recreated {
+        cluster.command_line(&["pg", "accept-loss", &pg.to_string(), "--yes-i-really-mean-it"], "").await?;
     }
     Ok(())
 }

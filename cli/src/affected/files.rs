@@ -7,6 +7,7 @@ use filesystem::{Credentials, Errno, FileKind, FileSystem, InodeId, MountOptions
 use futures::{StreamExt, stream};
 use map::fs::{FsMap, Volume};
 use serde::Serialize;
+use types::ObjectName;
 
 use super::{Damage, REQUESTS_AT_ONCE, Search};
 
@@ -48,6 +49,12 @@ async fn in_volume(search: &Search, volume: &Volume) -> Vec<AffectedFile> {
             damage: Damage::METADATA,
         });
     }
+    found.extend(with_damaged_data(search, volume).await);
+    found
+}
+
+pub(super) async fn with_damaged_data(search: &Search, volume: &Volume) -> Vec<AffectedFile> {
+    let mut found = Vec::new();
     let subject = format!("volume {}:{}", volume.file_system, volume.path());
     let mut options = MountOptions::default();
     (options.path, options.read_only) = (volume.path(), true);
@@ -100,12 +107,25 @@ async fn examine(
     id: InodeId,
 ) -> Option<AffectedFile> {
     let layout = async { unless_removed(tokio::try_join!(mount.getattr(id), mount.data_objects(id)).map(Some)) };
-    let (attributes, objects) = search.attempt(format!("file {}:{path}", volume.file_system), layout).await??;
+    let subject = format!("file {}:{path}", volume.file_system);
+    let (attributes, objects) = search.attempt(&subject, layout).await??;
     let (namespace, mut damage) = (volume.namespace(), Damage::default());
     for (offset, name) in objects.take_while(|(offset, _)| *offset < attributes.size) {
-        if search.causes.contain_name(volume.data_pool, &namespace, name) {
+        let name = ObjectName { namespace: namespace.as_str().into(), ..ObjectName::new(name) };
+        let probe = async { unless_removed(is_unreadable(mount, id, offset).await) };
+        if search.causes.contain(volume.data_pool, &name)
+            || (search.causes.is_recreated(volume.data_pool, &name)
+                && search.attempt(&subject, probe).await.unwrap_or(true))
+        {
             damage.ranges.push(offset..attributes.size.min(offset + OBJECT_BYTES));
         }
     }
     (!damage.ranges.is_empty()).then(|| AffectedFile { file_system: volume.file_system.clone(), path, damage })
+}
+
+async fn is_unreadable(mount: &FileSystem, id: InodeId, offset: u64) -> filesystem::Result<bool> {
+    let file = mount.open(id, 0, &Credentials::root()).await?;
+    let read = mount.read(file, offset, 1).await;
+    mount.close(file).await?;
+    if read == Err(Errno::EIO) { Ok(true) } else { read.map(|_| false) }
 }

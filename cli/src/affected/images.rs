@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, fmt, ops::Range};
 
 use block::{DiffOptions, Image, Images, OpenOptions, ParentInfo};
-use client::Result;
+use client::{ErrorKind, Object, Result};
 use futures::{StreamExt, stream};
 use serde::Serialize;
-use types::PoolId;
+use types::{ObjectName, PoolId};
 
 use super::{Damage, REQUESTS_AT_ONCE, Search};
 
@@ -83,12 +83,16 @@ async fn in_pool(search: &Search, pool: &map::Pool) -> Vec<Layer> {
     let namespaces = search
         .attempt(format!("the image namespaces of {}", pool.name), async { open("").await?.namespace_list().await })
         .await;
+    let Some(handle) = search.attempt(format!("pool {}", pool.name), search.cluster.pool(&pool.name)).await else {
+        return Vec::new();
+    };
+    let is_affected =
+        async |object: Object| search.causes.contain(pool.id, object.name()) || search.is_missing(&object).await;
     let mut layers = Vec::new();
     for namespace in std::iter::once(String::new()).chain(namespaces.unwrap_or_default()) {
         let path = if namespace.is_empty() { pool.name.clone() } else { format!("{}/{namespace}", pool.name) };
-        if pool.applications.contains_key("rbd")
-            && search.causes.contain_name(pool.id, &namespace, "rbd_directory".to_owned())
-        {
+        let objects = handle.namespace(&namespace);
+        if pool.applications.contains_key("rbd") && is_affected(objects.object("rbd_directory")).await {
             layers.push(Layer::new("", &format!("{path}/*"), false, true));
         }
         let list = async {
@@ -98,11 +102,10 @@ async fn in_pool(search: &Search, pool: &map::Pool) -> Vec<Layer> {
             Ok((images, live.chain(trashed)))
         };
         let Some((images, entries)) = search.attempt(format!("the images of {path}"), list).await else { continue };
-        let searches = entries.map(|(id, name, in_trash)| {
-            let metadata = ["rbd_header", "rbd_object_map"]
-                .iter()
-                .any(|kind| search.causes.contain_name(pool.id, &namespace, format!("{kind}.{id}")));
-            in_image(search, &images, pool.id, Layer::new(&id, &format!("{path}/{name}"), in_trash, metadata))
+        let searches = entries.map(async |(id, name, in_trash)| {
+            let metadata = is_affected(objects.object(format!("rbd_header.{id}"))).await
+                || is_affected(objects.object(format!("rbd_object_map.{id}"))).await;
+            in_image(search, &images, pool.id, Layer::new(&id, &format!("{path}/{name}"), in_trash, metadata)).await
         });
         layers.extend(stream::iter(searches).buffered(REQUESTS_AT_ONCE).concat().await);
     }
@@ -115,12 +118,13 @@ async fn in_image(search: &Search, images: &Images, pool: PoolId, mut head: Laye
         return vec![head];
     };
     let mut layers = Vec::new();
-    if search.attempt(&subject, examine(search, &image, pool, &mut head)).await.is_some() {
+    if examine(search, &subject, &image, pool, &mut head).await.is_some() {
         for snapshot in search.attempt(&subject, image.all_snapshots()).await.unwrap_or_default() {
             let mut layer = Layer::new(&head.id, &head.own.image, head.own.in_trash, head.own.damage.metadata);
-            let examined =
-                async { examine(search, &image.at_snapshot_id(snapshot.info.id).await?, pool, &mut layer).await };
-            search.attempt(format!("{subject}@{}", snapshot.info.name), examined).await;
+            let subject = format!("{subject}@{}", snapshot.info.name);
+            if let Some(view) = search.attempt(&subject, image.at_snapshot_id(snapshot.info.id)).await {
+                examine(search, &subject, &view, pool, &mut layer).await;
+            }
             layer.own.snapshot = Some(snapshot.info.name);
             layers.push(layer);
         }
@@ -130,20 +134,32 @@ async fn in_image(search: &Search, images: &Images, pool: PoolId, mut head: Laye
     layers
 }
 
-async fn examine(search: &Search, image: &Image, pool: PoolId, layer: &mut Layer) -> Result<()> {
-    let (info, namespace) = (image.info().await?, &image.spec().namespace);
+async fn examine(search: &Search, subject: &str, image: &Image, pool: PoolId, layer: &mut Layer) -> Option<()> {
+    let (info, namespace) = (search.attempt(subject, image.info()).await?, &image.spec().namespace);
     let pool = info.data_pool.and_then(|name| search.causes.pool_id(&name)).unwrap_or(pool);
     if info.parent.is_none() && !search.causes.touch(pool, namespace) {
-        return Ok(());
+        return Some(());
     }
     let options = DiffOptions { from_snapshot: None, include_parent: false, whole_object: true };
-    let extents = image.diff(0..info.size, &options).await?;
+    let extents = search.attempt(subject, image.diff(0..info.size, &options)).await?;
     let written: Vec<Range<u64>> = extents.iter().map(|extent| extent.offset..extent.offset + extent.length).collect();
     for index in written.iter().flat_map(|range| range.start / info.object_size..range.end.div_ceil(info.object_size)) {
-        if search.causes.contain_name(pool, namespace, format!("{}.{index:016x}", info.block_name_prefix)) {
+        let name = ObjectName::new(format!("{}.{index:016x}", info.block_name_prefix));
+        let name = ObjectName { namespace: namespace.as_str().into(), ..name };
+        if search.causes.contain(pool, &name)
+            || (search.causes.is_recreated(pool, &name)
+                && search.attempt(subject, is_unreadable(image, index * info.object_size)).await.unwrap_or(true))
+        {
             layer.own.damage.ranges.push(index * info.object_size..info.size.min((index + 1) * info.object_size));
         }
     }
     layer.parent = info.parent.map(|parent| (parent, written));
-    Ok(())
+    Some(())
+}
+
+async fn is_unreadable(image: &Image, offset: u64) -> Result<bool> {
+    match image.read(offset, 1).await {
+        Err(error) if error.kind == ErrorKind::Damaged => Ok(true),
+        outcome => outcome.map(|_| false),
+    }
 }

@@ -55,15 +55,21 @@ pub(super) async fn find(search: &Search) -> Vec<AffectedKey> {
 }
 
 async fn in_bucket(search: &Search, s3: &Administration, bucket: String) -> Vec<AffectedKey> {
-    let (causes, mut versions) = (&search.causes, BTreeSet::new());
+    let (causes, mut versions, mut suspects) = (&search.causes, BTreeSet::new(), Vec::new());
     let visited = s3
         .visit_stored_objects(&bucket, |version, object| {
+            let owned = || version.map(|version| (version.key.to_owned(), version.version_id.to_owned()));
             if causes.contain(object.pool().id(), object.name()) {
-                versions.insert(version.map(|version| (version.key.to_owned(), version.version_id.to_owned())));
+                versions.insert(owned());
+            } else if causes.is_recreated(object.pool().id(), object.name()) {
+                suspects.push((owned(), object.clone()));
             }
         })
         .await;
     search.gaps.note(format_args!("bucket {bucket}"), visited);
+    let probe = |(version, object)| async move { search.is_missing(&object).await.then_some(version) };
+    let missing: Vec<_> = stream::iter(suspects).map(probe).buffer_unordered(REQUESTS_AT_ONCE).collect().await;
+    versions.extend(missing.into_iter().flatten());
     let entry = |(key, version_id): (Option<String>, _)| {
         let damage = if key.is_some() { Damage::default() } else { Damage::METADATA };
         AffectedKey { bucket: Some(bucket.clone()), key, version_id, damage }

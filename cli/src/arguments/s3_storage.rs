@@ -22,6 +22,12 @@ pub(crate) enum S3StorageCommand {
     /// Manage the options that all gateways share
     #[command(subcommand)]
     Option(S3OptionCommand),
+    /// Replace lost parts of the catalog, the users and the bucket indexes, and list what they held
+    Repair {
+        /// Give the buckets whose names are lost to this user
+        #[arg(long, value_name = "USER", default_value = "root")]
+        owner: String,
+    },
 }
 
 /// `ika s3 storage-class`

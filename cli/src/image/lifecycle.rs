@@ -75,7 +75,7 @@ pub(super) enum LifecycleCommand {
         #[arg(long, value_name = "SIZE", default_value = "4K", value_parser = types::parse_size)]
         sparse_size: u64,
     },
-    /// Prepare a pool for images
+    /// Prepare or repair a pool for images
     #[command(subcommand)]
     Pool(PoolCommand),
     /// Manage namespaces, which separate the images of tenants within a pool
@@ -93,6 +93,12 @@ pub(super) enum PoolCommand {
         /// Tag the pool even if it has another application
         #[arg(long, visible_alias = "yes-i-really-mean-it")]
         force: bool,
+    },
+    /// Rebuild the image directories and object maps that a pool has lost
+    Repair {
+        /// The pool [default: that of --pool]
+        #[arg(value_name = "POOL")]
+        pool_name: Option<String>,
     },
 }
 
@@ -165,6 +171,11 @@ pub(super) async fn run(session: &Session, command: LifecycleCommand) -> Result<
         LifecycleCommand::Pool(PoolCommand::Init { pool_name, force }) => {
             let images = session.pool(pool_name.as_deref()).await?;
             if force { images.init_forced().await } else { images.init().await }
+        }
+        LifecycleCommand::Pool(PoolCommand::Repair { pool_name }) => {
+            let images = Images::new(&session.cluster, session.pool_spec(pool_name.as_deref()).0, "").await?;
+            let report = images.repair_pool().await?;
+            crate::affected::show_repair(session.console, &report.repaired, &report.failed)
         }
         LifecycleCommand::Namespace(command) => namespace(session, command).await,
     }

@@ -1,9 +1,9 @@
 //! `ika affected` names the keys, images and files of an object or PG.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tests_compat::{Tool, Tools};
-use tests_daemons::TestCluster;
+use tests_daemons::{TestCluster, eventually};
 
 use crate::fs::fixture::{Site, can_mount};
 
@@ -78,4 +78,69 @@ async fn an_object_or_pg_is_traced_to_keys_images_and_files() -> Result<()> {
 
     site.refused("affected --pg 99.0", "does not exist")?;
     site.refused("affected --object test", "expected POOL/NAME")
+}
+
+/// Gives up the PGs of objects, each as `POOL NAME [NAMESPACE]`, while the only OSD is down.
+async fn lose_pgs(cluster: &TestCluster, site: Site<'_>, objects: &[String]) -> Result<()> {
+    cluster.stop("osd.0").await?;
+    eventually("the OSD is lost", || site.ika("osd lost 0 --yes-i-really-mean-it")).await?;
+    for object in objects {
+        let pg = site.json(&format!("osd map {object}"))?["pgid"].as_str().context("no PG")?.to_owned();
+        eventually("the PG is recreated", || site.ika(&format!("osd force-create-pg {pg} --yes-i-really-mean-it")))
+            .await?;
+    }
+    cluster.start_daemon("osd.0")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_of_a_recreated_pg_is_named_until_it_is_replaced_or_its_loss_is_accepted() -> Result<()> {
+    if !can_mount() || Tools::new()?.find(Tool::Curl).is_none() {
+        return Ok(());
+    }
+    let cluster = TestCluster::start_with_s3(1, 1, 1 << 30).await?;
+    let (site, _mds) = Site::new(&cluster)?;
+    site.ika("osd pool create blocks 1")?;
+    let mount = site.mount("home", "mount")?;
+    site.shell(
+        r#"head -c 1M /dev/urandom >data
+        eval "$($IKA s3 env)"
+        s3() {
+            curl -fsS --noproxy '*' --aws-sigv4 aws:amz:us-east-1:s3 -u "$AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" \
+                -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' "${@:2}" "$AWS_ENDPOINT_URL/$1"
+        }
+        s3 bucket -X PUT; s3 bucket/key -T data
+        $IKA image import data test/disk --data-pool blocks
+        cp data mount/film; mkdir mount/.snap/s"#,
+    )?;
+    let (blob, piece) = (site.ika("object -p .s3.data ls")?, site.ika("object -p cephfs.home.data -N fs.1 ls")?);
+    let objects = [
+        "blocks any".to_owned(),
+        format!(".s3.data {}", blob.trim()),
+        format!("cephfs.home.data {} fs.1", piece.trim()),
+    ];
+    mount.unmount()?;
+    lose_pgs(&cluster, site, &objects).await?;
+
+    let found = eventually("only the recreated PGs are causes", || {
+        let found = site.json("affected --timeout 120")?;
+        ensure!(pick(&found["causes"], &["state"]) == json!([["recreated"], ["recreated"], ["recreated"]]), "{found}");
+        Ok(found)
+    });
+    let found = found.await?;
+    assert_eq!(pick(&found["keys"], &["bucket", "key"]), json!([["bucket", "key"]]));
+    assert_eq!(pick(&found["images"], &["image"]), json!([["test/disk"]]));
+    assert_eq!(pick(&found["files"], &["path"]), json!([["/.snap/s/film"], ["/film"]]));
+    site.refused("image export test/disk -", "was lost with pg")?;
+    for repair in ["s3 repair", "image pool repair test"] {
+        assert_eq!(site.ika(repair)?.trim(), "nothing to repair");
+    }
+    let mount = site.mount("home", "again")?;
+    let check = site.shell("cat again/film >copy && exit 1; cp data again/film; ! $IKA fs check home --repair")?;
+    assert!(check.contains("1 problems\n  file home:/.snap/s/film: bytes 0 to 1048576 lost"), "{check}");
+    mount.unmount()?;
+
+    assert!(site.json("health detail")?["checks"].get("PG_DATA_LOST").is_some());
+    site.ika("affected --forget-lost")?;
+    assert!(site.json("health detail")?["checks"].get("PG_DATA_LOST").is_none());
+    site.ika("fs check home").map(drop)
 }
