@@ -22,6 +22,7 @@ use tests_daemons::{Processes, eventually, program, temporary_folder, test_in_ow
 mod applications;
 mod directories;
 mod growth;
+mod memory;
 mod restarts;
 
 const USER: &str = "operator";
