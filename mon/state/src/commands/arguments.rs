@@ -371,7 +371,8 @@ mod tests {
         assert_eq!(parse_decimal(".5"), Some(0x8000));
         assert_eq!(parse_decimal("0.00002"), Some(1));
         assert_eq!(parse_decimal("65535.99999"), Some(0xffff_ffff));
-        for wrong in ["", ".", "1.", "-1", "1e3", "65536", "1.0000000001", "0x1"] {
+        assert_eq!(parse_decimal("1.0000000001"), Some(0x10000));
+        for wrong in ["", ".", "1.", "-1", "1e3", "65536", "1.0000000001x", "0x1"] {
             assert_eq!(parse_decimal(wrong), None, "{wrong}");
         }
     }

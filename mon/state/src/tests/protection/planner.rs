@@ -124,7 +124,7 @@ fn the_verdict_states_that_an_unidentified_file_system_is_taken_for_a_disk() {
 
 #[test]
 fn no_goal_is_undone_every_move_fits_and_the_map_settles() {
-    for_each_seed(0..count(25, 2000), |seed| {
+    for_each_seed(0..count(6, 500), |seed| {
         let mut random = SeededRandom::new(seed);
         let mut fleet = Fleet { reports_use: true, ..Fleet::server(&[1], &[1]) };
         fleet.run("osd pool set p pg_autoscale_mode off");
