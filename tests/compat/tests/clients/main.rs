@@ -8,6 +8,7 @@ mod dashboard;
 mod fs;
 mod gateway;
 mod hosts;
+mod installation;
 mod keeping;
 mod kill;
 mod kubernetes;
