@@ -186,7 +186,7 @@ impl<'a> Round<'a> {
                 Ok(Some(Owed::ClientNumber(work.asker.clone())))
             }
             ControlRequest::Boot(boot) => {
-                match boot::plan_boot(self.input.now, self.input.settings, memory, draft, boot)? {
+                match boot::plan_boot(self.input.now, self.input.state, self.input.settings, memory, draft, boot)? {
                     BootOutcome::Up => {
                         memory.releases.note_osd(boot.osd, boot.nonce, work.release);
                         Ok(done)

@@ -15,8 +15,9 @@ use crate::{
     entry::LogLevel,
     hierarchy,
     memory::{Heard, Memory},
-    services::{failure, flapping, separation},
+    services::{failure, flapping, planner::weights, separation},
     settings::Settings,
+    state::State,
 };
 
 /// What became of an introduction.
@@ -30,6 +31,7 @@ pub(crate) enum BootOutcome {
 
 pub(crate) fn plan_boot(
     now: Time,
+    state: &State,
     settings: &Settings,
     memory: &mut Memory,
     draft: &mut Draft,
@@ -76,7 +78,9 @@ pub(crate) fn plan_boot(
     // A restart does not repair a slow device, so its drain continues. Another device takes the ID over without it.
     // A restored primary affinity ends the drain, and the draft has it before the leader's memory follows.
     let is_still_suspect = |osd: &map::OsdState| osd.uuid == boot.uuid && osd.primary_affinity == Weight::ZERO;
-    if !(memory.drains.is_drained(boot.osd) && known.as_ref().is_some_and(is_still_suspect)) {
+    let is_slow = memory.drains.is_drained(boot.osd) && known.as_ref().is_some_and(is_still_suspect);
+    let lacks_room = weights::keeps_out(state, boot.osd) && known.as_ref().is_some_and(|osd| osd.uuid == boot.uuid);
+    if !is_slow && !lacks_room {
         plan_weight(draft, boot, known.as_ref())?;
     }
     plan_location(draft, boot)?;

@@ -9,28 +9,44 @@ use types::{Error, OsdId, Release, Result, StoreUsage, format_size};
 use super::{Projection, fits};
 use crate::{
     commands::{
-        df,
+        df, dry_run,
         health::{Check, Severity},
         view::View,
     },
     draft::Draft,
     entry::{LogLevel, encode_json},
     hierarchy,
-    services::{drain, slow},
-    state::reserved::SHRUNK_KEY,
+    services::{drain, out, slow},
+    state::{State, reserved::SHRUNK_KEY},
 };
 
+const HOLDING_FLAGS: [ClusterFlags; 5] = [
+    ClusterFlags::NOOUT,
+    ClusterFlags::NOIN,
+    ClusterFlags::NOBACKFILL,
+    ClusterFlags::NOREBALANCE,
+    ClusterFlags::NORECOVER,
+];
 /// Weights are multiples of this fraction.
 const STEPS: u32 = 8;
 const STEP: u32 = Weight::ONE.0 / STEPS;
 /// How far below the nearfull ratio a new weight leaves its OSD, so that the weight does not change again soon.
 const MARGIN_PERMILLE: u32 = 150;
 
+fn recorded(state: &State) -> Result<BTreeMap<OsdId, u32>> {
+    let Some(stored) = state.keys().get(SHRUNK_KEY) else { return Ok(BTreeMap::new()) };
+    serde_json::from_slice(stored)
+        .map_err(|error| Error::damaged(format!("cannot read the weights of shrunken OSDs: {error}")))
+}
+
+/// Whether the OSD is out for lack of room, so that a restart must not mark it in. Health reports a damaged record.
+pub(crate) fn keeps_out(state: &State, osd: OsdId) -> bool {
+    recorded(state).is_ok_and(|weights| weights.get(&osd) == Some(&0))
+}
+
 /// The weights that the planner has lowered, without those that have been changed since.
 fn lowered(view: &View<'_>) -> Result<BTreeMap<OsdId, u32>> {
-    let Some(stored) = view.state.keys().get(SHRUNK_KEY) else { return Ok(BTreeMap::new()) };
-    let mut lowered: BTreeMap<OsdId, u32> = serde_json::from_slice(stored)
-        .map_err(|error| Error::damaged(format!("cannot read the weights of shrunken OSDs: {error}")))?;
+    let mut lowered = recorded(view.state)?;
     // `osd out` clears the former weight. An OSD that is out for being down keeps it.
     let is_unchanged = |state: &OsdState, weight: u32| match state.weight_before_out {
         _ if state.is_in() => state.weight.0 == weight,
@@ -52,17 +68,16 @@ fn capacity_steps(map: &ClusterMap, osd: OsdId, usage: &StoreUsage) -> Option<u3
 /// Changes at most one weight.
 pub(super) fn plan(view: &View<'_>, draft: &mut Draft) -> Result<()> {
     let map = view.map.map();
-    if !map.daemons_support(Release::SIXTH) {
+    if !map.daemons_support(Release::SIXTH) || view.pg_count() > dry_run::GROUPS_MAX {
         return Ok(());
     }
     let (mut lowered, slow) = (lowered(view)?, slow::passed_over(view)?);
     let are_all_up = map.osds.values().all(|state| state.up || !state.is_in());
     for (osd, usage) in df::usages(view).into_iter().filter(|(_, usage)| are_all_up && usage.total_bytes > 0) {
         let state = &map.osds[&osd];
-        let flags = [ClusterFlags::NOOUT, ClusterFlags::NOIN, ClusterFlags::NOBACKFILL, ClusterFlags::NOREBALANCE];
         let is_nearfull = !fits(usage.used_bytes, usage.total_bytes, map.full_ratios.nearfull_permille);
         let is_candidate = lowered.contains_key(&osd) || (is_nearfull && state.weight == Weight::ONE);
-        let is_held = slow.contains_key(&osd) || flags.into_iter().any(|flag| drain::has_flag(map, osd, flag));
+        let is_held = slow.contains_key(&osd) || HOLDING_FLAGS.into_iter().any(|flag| drain::has_flag(map, osd, flag));
         if !is_candidate || !state.up || is_held {
             continue;
         }
@@ -85,10 +100,11 @@ pub(super) fn plan(view: &View<'_>, draft: &mut Draft) -> Result<()> {
 /// Sets the highest other weight, up to `deserved` steps, with which all data fits. Returns it.
 fn reweight(view: &View<'_>, draft: &mut Draft, osd: OsdId, deserved: u32, is_nearfull: bool) -> Result<Option<u32>> {
     let present = view.map.osds[&osd].weight.0 / STEP;
+    let may_be_out = !view.settings.osd_down_out_interval().is_zero() && out::leaves_enough_in(view.settings, view.map);
     let candidates = match is_nearfull {
         // An OSD that has its whole capacity is the balancer's concern.
         true if deserved == STEPS => 0..0,
-        true => 0..present.min(deserved + 1),
+        true => u32::from(!may_be_out)..present.min(deserved + 1),
         false => (present + 2).min(STEPS)..deserved + 1,
     };
     if candidates.is_empty() {

@@ -97,6 +97,16 @@ fn a_disk_that_another_program_fills_loses_its_weight_until_it_has_room() {
 }
 
 #[test]
+fn a_restart_does_not_mark_a_filled_disk_in() {
+    let mut fleet = with_a_filled_disk(&[1; 4]);
+    assert_eq!(fleet.eighths(1), 0);
+    fleet.rig.ask(EntityName::osd(OsdId(1)), ControlRequest::Farewell { osd: OsdId(1), nonce: BootNonce(1) });
+    fleet.rig.ask(EntityName::osd(OsdId(1)), boot(1, "a", 2, 1, GIB));
+    let state = &fleet.rig.map().osds[&OsdId(1)];
+    assert!(state.up && !state.is_in(), "{state:?}");
+}
+
+#[test]
 fn a_filled_disk_keeps_a_weight_that_is_needed_or_the_operators() {
     assert_eq!(with_a_filled_disk(&[1; 3]).eighths(1), 8, "the third replica has no other disk");
     for (command, eighths) in [("osd reweight 1 0.99", 7), ("osd set noout", 8)] {
