@@ -89,10 +89,20 @@ impl Repository {
 
     pub(crate) async fn read_damage(&self) -> Result<Records> {
         let read = |(id, _)| async move { (id, self.read_file::<DamageFile>(DAMAGE, id).await) };
-        let mut files = stream::iter(self.list(DAMAGE).await?).map(read).buffered(SMALL_REQUESTS_AT_ONCE);
+        let listed = match self.list(DAMAGE).await {
+            // A key may be limited to restic's directories. A verification then reports that it cannot record damage.
+            Err(error) if error.kind == ErrorKind::Denied => {
+                tracing::warn!(%error, "cannot list the records of damage");
+                BTreeMap::new()
+            }
+            listed => listed?,
+        };
+        let mut files = stream::iter(listed).map(read).buffered(SMALL_REQUESTS_AT_ONCE);
         let mut records = Records::new();
         while let Some((id, outcome)) = files.next().await {
             match outcome {
+                // A verification has removed the record after the listing.
+                Err(error) if error.kind == ErrorKind::NotFound => {}
                 // A verification finds the pack again.
                 Err(error) if error.kind == ErrorKind::Damaged => tracing::warn!(%error, "skipped a record of damage"),
                 file => add(&mut records, id, file?),

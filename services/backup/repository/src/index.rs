@@ -1,7 +1,7 @@
 //! The index in memory: which pack has which blob.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     hash::{BuildHasher, RandomState},
 };
 
@@ -60,6 +60,8 @@ pub(crate) struct Index {
     shards: HashMap<u16, Vec<Position>>,
     /// Keyed, so that no choice of files fills one shard.
     hasher: RandomState,
+    /// Pairs of indexes into `packs`: a pack with a spare copy of a blob, and the pack from which that blob is read.
+    spares: HashSet<(u32, u32)>,
 }
 
 impl Index {
@@ -76,7 +78,7 @@ impl Index {
             let position = Position { id, kind, pack: number, offset, length, uncompressed_length, is_intact };
             let shard = self.shards.entry(shard_of(&self.hasher, id)).or_default();
             match search(shard, kind, id) {
-                Ok(at) if shard[at].is_intact => {}
+                Ok(at) if shard[at].is_intact => self.spares.extend(is_intact.then_some((number, shard[at].pack))),
                 Ok(at) => shard[at] = position,
                 Err(at) => {
                     if shard.len() == shard.capacity() {
@@ -98,6 +100,13 @@ impl Index {
     /// The blobs that are read from this pack. Passes over the whole index.
     pub fn blobs_of(&self, pack: Id) -> Vec<Blob> {
         self.shards.values().flatten().filter(|it| self.packs[it.pack as usize] == pack).map(Position::blob).collect()
+    }
+
+    /// The packs with a blob that has a spare copy in one of `others`.
+    pub fn packs_with_spares_in(&self, others: &[Id]) -> HashSet<Id> {
+        let others: HashSet<Id> = others.iter().copied().collect();
+        let pairs = self.spares.iter().filter(|pair| others.contains(&self.packs[pair.0 as usize]));
+        pairs.map(|pair| self.packs[pair.1 as usize]).collect()
     }
 
     fn position(&self, kind: BlobKind, id: Id) -> Option<&Position> {

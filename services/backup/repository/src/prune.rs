@@ -92,6 +92,12 @@ impl Lock {
             |id: &Id| used.get(id).into_iter().flatten().map(|blob| u64::from(blob.length) + 41).sum::<u64>();
         let mut retired: Vec<Id> =
             indexed.iter().copied().filter(|id| is_damaged(id) || used_bytes(id) * 2 < inventory.packs[id]).collect();
+        // A spare copy may be the only intact one.
+        let preferred = repository.index().packs_with_spares_in(&retired);
+        for id in preferred {
+            let Some(blobs) = used.get(&id) else { continue };
+            repository.copy_blobs(id, blobs).await.map_err(|error| repository.blame(id, error))?;
+        }
         match self.repack(&retired, &used).await {
             Err(error) if error.kind == ErrorKind::Full => {
                 retired.retain(|id| !used.contains_key(id));

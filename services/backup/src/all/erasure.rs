@@ -49,7 +49,8 @@ impl Plan {
             || setup.pools.values().any(|pool| pool.erasure.is_some());
         let mut polls = tokio::time::interval(Duration::from_secs(1));
         for _ in 0..REPORT_POLLS_MAX {
-            if !has_codes || topology(cluster).await?.unknown_disks.is_empty() {
+            // Without a report, a disk has the name of its daemon.
+            if !has_codes || topology(cluster).await?.osds.values().any(|place| place.disk.contains(':')) {
                 break;
             }
             polls.tick().await;

@@ -89,3 +89,28 @@ async fn a_damaged_header_costs_no_blob_and_a_read_only_remote_says_that_it_reco
     assert_eq!(verify(&repository).await, (vec![], 0));
     assert_eq!(restore(&repository, id).await.unwrap(), data.concat());
 }
+
+#[tokio::test]
+async fn a_prune_never_drops_the_only_intact_copy_of_a_blob_without_a_record() {
+    let (base, repository) = create().await;
+    let data = chunks([0]);
+    let id = back_up(&repository, &data).await.unwrap();
+    let first = pack_of(&repository, &data[0]);
+    flip_a_bit(&base, &first);
+    verify(&repository).await;
+    back_up(&repository, &data).await.unwrap();
+    flip_a_bit(&base, &first);
+    base.change(&base.paths("damage/")[0], None).unwrap();
+    let mut refusals = 0;
+    for pack in [first, pack_of(&repository, &data[0])] {
+        let memory = base.after_restart();
+        flip_a_bit(&memory, &pack);
+        let repository = memory.open().await;
+        for _ in 0..3 {
+            refusals += usize::from(prune(&repository).await.is_err());
+        }
+        assert!(memory.paths(&pack).is_empty());
+        assert_eq!(restore(&repository, id).await.unwrap(), data.concat());
+    }
+    assert_eq!(refusals, 1);
+}
