@@ -206,6 +206,7 @@ const TABLE: &[Row] = &[
         &[
             "ika-types",
             "ika-replies",
+            "ika-protection",
             "ika-client",
             "ika-backup-repository",
             "ika-jobs",
