@@ -140,9 +140,14 @@ impl OrphanScan {
         }
     }
 
-    /// Only the index of a removed bucket is missing.
+    /// The data of a bucket that has lost the root of its index is kept for the repair.
     async fn is_in_index(&self, index: &str, key: &str, part: Option<(Tag, u16)>, tag: Tag) -> Result<bool> {
-        let Some(index) = unless_missing(self.storage.indexes.open(index).await)? else { return Ok(false) };
-        Ok(unless_missing(Indexed(index).references(key, part, tag).await)?.unwrap_or(false))
+        if let Some(open) = unless_missing(self.storage.indexes.open(index).await)?
+            && let Some(is_referenced) = unless_missing(Indexed(open).references(key, part, tag).await)?
+        {
+            return Ok(is_referenced);
+        }
+        let buckets = self.storage.buckets.list_records(None).await?;
+        Ok(buckets.iter().any(|bucket| bucket.index_name().as_deref() == Some(index)))
     }
 }
