@@ -43,6 +43,9 @@ pub(crate) struct AffectedArguments {
     /// Accept the losses of `pg mark_unfound_lost` and `osd force-create-pg`; lost parts of files and images then read as zeros
     #[arg(long, conflicts_with_all = ["pg", "object"])]
     forget_lost: bool,
+    /// Confirm --forget-lost for recreated PGs
+    #[arg(long, requires = "forget_lost")]
+    yes_i_really_mean_it: bool,
 }
 
 /// What the causes affect in one key, image or file.
@@ -126,7 +129,7 @@ pub(crate) async fn execute(
     console: Console,
 ) -> Result<ExitCode> {
     if arguments.forget_lost {
-        return causes::forget_lost(cluster).await.map(|()| ExitCode::SUCCESS);
+        return causes::forget_lost(cluster, arguments.yes_i_really_mean_it).await.map(|()| ExitCode::SUCCESS);
     }
     let (timeout, gaps) = (timeout.unwrap_or(TIMEOUT_DEFAULT), Gaps::default());
     let cluster = cluster.with_timeouts(Some(timeout), Some(timeout));

@@ -221,12 +221,15 @@ async fn lost_keys(cluster: &Cluster) -> Result<Vec<String>> {
     Ok(keys)
 }
 
-pub(super) async fn forget_lost(cluster: &Cluster) -> Result<()> {
+pub(super) async fn forget_lost(cluster: &Cluster, is_confirmed: bool) -> Result<()> {
+    for pg in Causes::of_recreated_pgs(cluster.refresh_map().await?).recreated {
+        let pg = pg.to_string();
+        let mut words = vec!["pg", "accept-loss", pg.as_str()];
+        words.extend(is_confirmed.then_some("--yes-i-really-mean-it"));
+        cluster.command_line(&words, "").await?;
+    }
     for key in lost_keys(cluster).await? {
         cluster.command("config-key rm", CommandArguments::from([("key".to_owned(), key)]), "").await?;
-    }
-    for pg in Causes::of_recreated_pgs(cluster.refresh_map().await?).recreated {
-        cluster.command_line(&["pg", "accept-loss", &pg.to_string(), "--yes-i-really-mean-it"], "").await?;
     }
     Ok(())
 }

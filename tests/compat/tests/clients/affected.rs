@@ -140,7 +140,8 @@ async fn the_data_of_a_recreated_pg_is_named_until_it_is_replaced_or_its_loss_is
     mount.unmount()?;
 
     assert!(site.json("health detail")?["checks"].get("PG_DATA_LOST").is_some());
-    site.ika("affected --forget-lost")?;
+    site.refused("affected --forget-lost", "would read as zeros")?;
+    site.ika("affected --forget-lost --yes-i-really-mean-it")?;
     assert!(site.json("health detail")?["checks"].get("PG_DATA_LOST").is_none());
     site.ika("fs check home").map(drop)
 }
