@@ -29,6 +29,9 @@ use crate::{
     view::View,
 };
 
+/// The resumptions that a replica remembers. Each takes a restart without a peer, and a write after it.
+const RESUMPTIONS_MAX: usize = 64;
+
 #[derive(Debug)]
 pub(crate) struct Metadata {
     info: PgInfo,
@@ -41,7 +44,8 @@ pub(crate) struct Metadata {
     inconsistent: Vec<InconsistentObject>,
     /// Whether the object counts and the snapshot index are estimates (`rescan.rs`).
     is_rescan_due: bool,
-    resumption: Option<Resumption>,
+    /// Oldest first.
+    resumptions: Vec<Resumption>,
     /// The epoch from which a restart replays maps.
     epoch_stored: Epoch,
     changes: Changes,
@@ -60,7 +64,7 @@ impl Metadata {
             scrub_record: ScrubRecord::default(),
             inconsistent: Vec::new(),
             is_rescan_due: false,
-            resumption: None,
+            resumptions: Vec::new(),
             epoch_stored: Epoch::ZERO,
             changes: Changes::default(),
             info_changed: true,
@@ -85,7 +89,7 @@ impl Metadata {
         this.scrub_record = std::mem::take(&mut stored.scrub);
         this.inconsistent = std::mem::take(&mut stored.inconsistent);
         this.is_rescan_due = stored.rescan;
-        this.resumption = stored.resumption;
+        this.resumptions = std::mem::take(&mut stored.resumptions);
         if this.log.head() != this.info.last_update {
             return Err(Error::damaged(format!(
                 "the log ends at {} and the PG info says {}",
@@ -178,21 +182,27 @@ impl Metadata {
         self.info_changed |= must_commit;
     }
 
-    pub(crate) fn resumption(&self) -> Option<Resumption> {
-        self.resumption
+    pub(crate) fn resumptions(&self) -> &[Resumption] {
+        &self.resumptions
     }
 
-    /// Records that the log continues in `epoch`. The first record since the PG was last clean stays.
+    /// Records that the log continues in `epoch`.
     pub(crate) fn note_resumption(&mut self, epoch: Epoch) {
-        if self.resumption.is_none_or(|earlier| earlier.epoch <= self.info.history.last_epoch_clean) {
-            self.set_resumption(Some(Resumption { head: self.log.head(), epoch }));
+        let head = self.log.head();
+        self.resumptions.retain(|earlier| earlier.head != head);
+        if self.resumptions.len() >= RESUMPTIONS_MAX {
+            self.resumptions.remove(0);
         }
+        self.resumptions.push(Resumption { head, epoch });
+        self.changes.put_resumptions(&self.resumptions);
     }
 
-    /// The record must go whenever the log takes entries from another replica or PG.
-    fn set_resumption(&mut self, resumption: Option<Resumption>) {
-        if std::mem::replace(&mut self.resumption, resumption) != resumption {
-            self.changes.put_resumption(resumption);
+    /// A record must go when the log takes entries from a history that it does not describe.
+    fn retain_resumptions(&mut self, still_holds: impl Fn(&Resumption) -> bool) {
+        let count = self.resumptions.len();
+        self.resumptions.retain(still_holds);
+        if self.resumptions.len() < count {
+            self.changes.put_resumptions(&self.resumptions);
         }
     }
 
@@ -255,7 +265,7 @@ impl Metadata {
 
     /// No object is known to be right, so none is known to be missing either.
     pub(crate) fn restart_backfill(&mut self) {
-        self.set_resumption(None);
+        self.retain_resumptions(|_| false);
         self.missing.clear(&mut self.changes);
         self.edit_info().backfill = Cursor::Start;
     }
@@ -264,7 +274,7 @@ impl Metadata {
     pub(crate) fn merge_log(&mut self, slice: &PgLogSlice, divergence: Divergence<'_>) -> Result<BTreeSet<ObjectId>> {
         let cursor = &self.info.backfill;
         let remove = missing::merge(&mut self.log, &mut self.missing, cursor, slice, divergence, &mut self.changes)?;
-        self.set_resumption(None);
+        self.retain_resumptions(|resumed| !slice.entries.iter().any(|entry| resumed.excludes(entry.version)));
         self.edit_info().last_update = self.log.head();
         Ok(remove)
     }

@@ -196,8 +196,8 @@ impl Peering {
             }
             Stage::Incomplete => "no running OSD has a complete replica with the newest history".to_owned(),
             Stage::Diverged => format!(
-                "the newest history lacks acknowledged writes of {}, because another disk has returned from an older \
-                 copy and accepted writes: stop the OSDs of one side, and give it up with `ika osd lost ID`",
+                "the newest history lacks acknowledged writes of {}, as after another disk has returned from an older \
+                 copy or was marked lost: stop the OSDs of one side, and give it up with `ika osd lost ID`",
                 osds(self.blocked_by.iter().collect())
             ),
             Stage::WaitProof if self.is_deferred => {
@@ -296,6 +296,9 @@ impl PeeringHandler<'_> {
             && !self.view.map.is_up(from.osd)
         {
             self.peering.log_from = None;
+            self.peering.stage = Stage::GetInfo;
+        }
+        if self.peering.stage == Stage::WaitProof && self.has_past_member_returned() {
             self.peering.stage = Stage::GetInfo;
         }
         // The proof that an earlier primary is dead may follow the map that marked it down. It ends the wait for its

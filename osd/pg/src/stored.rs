@@ -16,7 +16,7 @@
 //! tmp/<epoch, 4><number, 8><hash, 4 bytes> the object that is being received beside its place, at this version
 //! undo/<epoch, 4 bytes><number, 8 bytes>   Undo: how a shard reverses that entry (`erasure/undo.rs`)
 //! survey                                   empty: see `rescan.rs`
-//! resumed                                  <epoch, 4><head's epoch, 4><head's number, 8>: Resumption, from release 6 on
+//! resumed                                  <epoch, 4><head's epoch, 4><head's number, 8> per Resumption, from release 6 on
 //! ```
 //! A version and a placement hash belong to one object, so they name missing and half-received objects in fewer bytes than
 //! their names would take (a name and locator key together may exceed the limit of an omap key). The version alone would
@@ -62,6 +62,20 @@ const RESUMED: &[u8] = b"resumed";
 pub(crate) struct Resumption {
     pub head: LogVersion,
     pub epoch: Epoch,
+}
+
+impl Resumption {
+    const BYTES: usize = 16;
+
+    /// Whether the history has skipped this version.
+    pub fn excludes(&self, version: LogVersion) -> bool {
+        version > self.head && version.epoch < self.epoch
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (epoch, head) = bytes.split_first_chunk::<4>()?;
+        Some(Self { head: version_of_key(head)?, epoch: Epoch(u32::from_be_bytes(*epoch)) })
+    }
 }
 
 fn inconsistent_key(index: usize) -> Vec<u8> {
@@ -206,13 +220,10 @@ impl Changes {
         if is_due { self.put(RESCAN.to_vec(), Bytes::new()) } else { self.remove(RESCAN.to_vec()) }
     }
 
-    pub(crate) fn put_resumption(&mut self, resumption: Option<Resumption>) {
-        match resumption {
-            Some(Resumption { head, epoch }) => {
-                self.put(RESUMED.to_vec(), version_key(&epoch.0.to_be_bytes(), head).into());
-            }
-            None => self.remove(RESUMED.to_vec()),
-        }
+    pub(crate) fn put_resumptions(&mut self, resumptions: &[Resumption]) {
+        let encode = |resumed: &Resumption| version_key(&resumed.epoch.0.to_be_bytes(), resumed.head);
+        let bytes: Vec<u8> = resumptions.iter().flat_map(encode).collect();
+        if bytes.is_empty() { self.remove(RESUMED.to_vec()) } else { self.put(RESUMED.to_vec(), bytes.into()) }
     }
 
     /// Stores an undo record.
@@ -273,7 +284,7 @@ pub struct StoredPg {
     pub(crate) scrub: ScrubRecord,
     pub(crate) inconsistent: Vec<InconsistentObject>,
     pub(crate) rescan: bool,
-    pub(crate) resumption: Option<Resumption>,
+    pub(crate) resumptions: Vec<Resumption>,
     pub(crate) undo: Vec<Undo>,
 }
 
@@ -319,9 +330,9 @@ impl StoredPg {
             } else if key == RESCAN {
                 stored.rescan = true;
             } else if key == RESUMED {
-                let (epoch, head) = value.split_first_chunk().ok_or_else(unknown)?;
-                let head = version_of_key(head).ok_or_else(unknown)?;
-                stored.resumption = Some(Resumption { head, epoch: Epoch(u32::from_be_bytes(*epoch)) });
+                let records: Option<Vec<Resumption>> =
+                    value.chunks(Resumption::BYTES).map(Resumption::decode).collect();
+                stored.resumptions = records.ok_or_else(unknown)?;
             } else if key == SCRUB {
                 stored.scrub = decode_scrub_record(&value)?;
             } else if key.starts_with(INCONSISTENT) {

@@ -77,6 +77,11 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
         Error::retry(format!("the state of pg {pg} is unknown because no manager is reporting; try again later"))
     })?;
     let known = digest.pgs_not_clean.iter().find(|known| known.pg == pg);
+    if known.is_some_and(|known| known.state.contains(PgStateFlags::DIVERGED)) {
+        return Err(Error::invalid(format!(
+            "pg {pg} has diverged, so its data still exists; give up one side with `osd lost` instead"
+        )));
+    }
     let is_lost = |state: PgStateFlags| {
         state == PgStateFlags::default()
             || [PgStateFlags::DOWN, PgStateFlags::INCOMPLETE, PgStateFlags::STALE]

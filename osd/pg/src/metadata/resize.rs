@@ -34,7 +34,7 @@ impl Metadata {
         }
         (child.scrub_record, child.inconsistent) = scrubs_within(&self.scrub_record, &self.inconsistent, range);
         child.is_rescan_due = true;
-        child.resumption = self.resumption;
+        child.resumptions.clone_from(&self.resumptions);
         child
     }
 
@@ -50,7 +50,7 @@ impl Metadata {
         changes.put_scrub_record(&self.scrub_record);
         changes.put_inconsistent_objects(0, &self.inconsistent);
         changes.put_rescan(self.is_rescan_due);
-        changes.put_resumption(self.resumption);
+        changes.put_resumptions(&self.resumptions);
         self.changes = Changes::default();
         changes
     }
@@ -79,7 +79,7 @@ impl Metadata {
             self.insert_missing(object.clone(), *missing);
         }
         let head = self.log.head().max(source.log.head());
-        self.set_resumption(None);
+        self.retain_resumptions(|_| false);
         self.log.begin_after(head, &mut self.changes);
         let info = self.edit_info();
         info.last_user_version = info.last_user_version.max(source.info.last_user_version);

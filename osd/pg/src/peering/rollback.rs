@@ -37,7 +37,7 @@ impl Metadata {
         let floor = peers.get(&peer).and_then(|known| protected_floor(view, peer.osd, &known.info));
         floor.is_some_and(|floor| {
             floor > self.log().tail() && !self.log().knows(floor)
-                || self.resumption().is_some_and(|resumed| floor > resumed.head && floor.epoch < resumed.epoch)
+                || self.resumptions().iter().any(|resumed| resumed.excludes(floor))
         })
     }
 }
@@ -54,13 +54,21 @@ impl super::Peering {
 }
 
 impl PeeringHandler<'_> {
-    /// Whether this OSD has restarted since its last activation, and an OSD that served with it has not replied.
+    /// Whether this OSD has restarted since its last activation, and an OSD that served with it is down.
     pub(super) fn is_log_unconfirmed(&self) -> bool {
         let (view, started) = (self.view, self.meta.info().last_epoch_started);
         let is_awaited =
             |peer: PeerId| view.map.osds.get(&peer.osd).is_some_and(|state| !state.up && state.lost_at < state.down_at);
         view.map.osds.get(&view.me.osd).is_some_and(|state| state.up_from > started)
             && self.meta.past().that_matter(started).flat_map(|past| view.interval.acting_in(past)).any(is_awaited)
+    }
+
+    /// Whether an OSD that may have a longer log has come up since the authoritative log was chosen.
+    pub(super) fn has_past_member_returned(&self) -> bool {
+        let view = self.view;
+        let intervals = self.meta.past().that_matter(self.last_epoch_started());
+        let mut members = intervals.flat_map(|past| view.interval.acting_in(past));
+        members.any(|peer| peer != view.me && view.map.is_up(peer.osd) && !self.peers.contains_key(&peer))
     }
 
     /// Invariant 1. A PG with work of its own does not wait: it may become clean, find objects or free space.

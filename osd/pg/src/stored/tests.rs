@@ -74,11 +74,11 @@ fn unknown_keys_and_half_of_a_pair_are_damage() {
 
 #[test]
 fn a_resumption_keeps_its_bytes() {
-    let resumption = Some(Resumption { head: LogVersion::new(Epoch(3), 4), epoch: Epoch(9) });
+    let resumptions = [Resumption { head: LogVersion::new(Epoch(3), 4), epoch: Epoch(9) }];
     let (key, value) = (b"resumed".to_vec(), Bytes::from_static(&[0, 0, 0, 9, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 4]));
     let mut changes = Changes::default();
-    changes.put_resumption(resumption);
+    changes.put_resumptions(&resumptions);
     assert_eq!(changes.entries[&key], value);
-    assert_eq!(StoredPg::decode(changes.entries).unwrap().resumption, resumption);
+    assert_eq!(StoredPg::decode(changes.entries).unwrap().resumptions, resumptions);
     assert!(StoredPg::decode([(key, value.slice(1..))]).is_err());
 }

@@ -194,3 +194,42 @@ fn a_diverged_stray_is_removed_only_after_it_is_given_up() {
     script.wait_until(|script| script.stored_info(intact).is_none());
     script.wait_until_healed();
 }
+
+#[test]
+fn a_waiting_restored_mirror_takes_the_log_of_a_peer_that_returns_as_a_stray() {
+    let mut script = Script::replicated(2);
+    let (restored, intact) = (script.acting()[0], script.acting()[1]);
+    script.write("object", "old");
+    let copy = script.copy_osd(restored);
+    script.write("object", "new");
+    script.kill_all();
+    script.command(&format!("osd out {intact}"));
+    script.restore_osd(restored, &copy);
+    script.restart(restored);
+    script.wait_for(PgStateFlags::ACTIVE);
+    script.restart(intact);
+    script.pass(Duration::from_secs(10));
+    assert_eq!(script.read("object"), Ok("new".into()));
+}
+
+/// The copy already has the record of a resumption, which must not hide the one after the rollback.
+#[test]
+fn a_fork_is_found_in_a_copy_that_was_taken_while_degraded() {
+    let mut script = Script::replicated(2);
+    let (restored, intact) = (script.acting()[0], script.acting()[1]);
+    script.write("object", "old");
+    script.kill_all();
+    script.restart(restored);
+    script.write("object", "alone");
+    let copy = script.copy_osd(restored);
+    script.restart(intact);
+    script.wait_until_healed();
+    script.write("object", "new");
+    script.pass(Duration::from_secs(3));
+    script.kill_all();
+    script.forget_writes();
+    script.restore_osd(restored, &copy);
+    script.restart(restored);
+    (0..40).for_each(|_| script.write("other", "data"));
+    assert_diverged(&mut script, intact);
+}
