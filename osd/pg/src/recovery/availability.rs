@@ -52,10 +52,12 @@ impl<'a> Availability<'a> {
     }
 
     /// Whether the primary is full, or a client waits for an object that the primary lacks and cannot find. A peer may
-    /// still serve the intact blocks of such an object.
+    /// still serve the intact blocks of such an object. The same holds without a client once every replica has failed
+    /// to supply an object, because only a primary with a replica of its own can repair it block by block.
     pub(crate) fn cannot_pull(&self) -> bool {
+        let refused = self.recovery.failed_sources.keys().filter(|_| self.view.interval.shards.is_none());
         self.view.fullness >= Fullness::Full
-            || self.recovery.wanted.iter().any(|object| {
+            || self.recovery.wanted.iter().chain(refused).any(|object| {
                 self.meta.missing().contains(object)
                     && !self.recovery.is_fetching(object)
                     && !self.is_recoverable(object)

@@ -200,3 +200,16 @@ fn a_block_repair_without_space_reports_no_damage() {
     script.send_to_pg(SubOp::ScrubPg(ScrubOrder::Repair));
     assert_repaired(script);
 }
+
+#[test]
+fn a_returning_primary_recovers_an_object_whose_replicas_are_damaged_in_different_blocks() {
+    let mut script = Script::replicated(3);
+    let primary = script.acting()[0];
+    script.write("other", "data");
+    script.kill(primary);
+    let mut script = damaged(script, &[(0, 3), (1, 4)]);
+    script.restart(primary);
+    script.wait_until(|script| script.acting()[0] == primary && script.state().contains(PgStateFlags::CLEAN));
+    script.send_to_pg(SubOp::ScrubPg(ScrubOrder::Repair));
+    assert_repaired(script);
+}
