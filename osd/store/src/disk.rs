@@ -6,6 +6,7 @@
 //! contains every one whose `done` was called with `Ok`. See docs/internals/store-format.md.
 
 mod allocation;
+mod allocation_log;
 mod allocator;
 mod bitmap;
 mod budget;
@@ -20,6 +21,7 @@ mod external_journal;
 mod few;
 mod fragments;
 mod fsck;
+mod fullness;
 mod group;
 mod growth;
 mod journal;
@@ -33,7 +35,9 @@ mod pieces;
 mod placement;
 mod prefetch;
 mod read;
+mod references;
 mod replay;
+mod salvage;
 mod sharing;
 mod sources;
 mod space;
@@ -52,6 +56,7 @@ pub use fsck::{
     FoundBytes, FsckDepth, FsckProgress, FsckReport, FsckStage, HearProgress, Problem, RepairMode, SegmentPlace,
     UnitPlace,
 };
+pub use salvage::Salvage;
 pub(crate) use stepped::SteppedStore;
 pub use store::{DiskStore, StoreInfo, StoreOptions};
 pub use superblock::Identity;

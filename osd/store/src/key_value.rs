@@ -6,12 +6,17 @@
 
 mod bloom;
 mod credit;
+mod deletions;
 mod filtered;
+mod gaps;
 mod log_check;
 mod memory;
+mod parity;
+mod protection;
 mod rocks;
 
 pub(crate) use filtered::FilteredKeyValue;
+pub(crate) use gaps::{Gap, scan_readable};
 pub use memory::MemoryKeyValue;
 pub use rocks::RocksKeyValue;
 
@@ -121,6 +126,40 @@ pub struct KeyValueUsage {
     pub free_bytes: u64,
 }
 
+impl KeyValueUsage {
+    /// The free space that a flush may need. A flush that finds none fails the store.
+    pub(crate) const FLUSH_BYTES: u64 = 128 << 20;
+    /// What one compaction may write before it deletes its inputs.
+    const COMPACTION_BYTES: u64 = 1 << 30;
+    /// The free space at which even the small writes that deletions need must stop.
+    pub(crate) const RESERVE_END_BYTES: u64 = 256 << 20;
+
+    /// The free space that is kept from ordinary writes, for deletions and compactions.
+    pub(crate) fn reserved_bytes(&self) -> u64 {
+        Self::RESERVE_END_BYTES + (self.used_bytes / 2).clamp(Self::RESERVE_END_BYTES, Self::COMPACTION_BYTES)
+    }
+
+    /// Whether the database takes more than four fifths of the space outside the reserve.
+    pub(crate) fn is_short(&self) -> bool {
+        self.free_bytes < self.reserved_bytes() + self.used_bytes / 4
+    }
+
+    /// The free space with which `sharers` databases of `live_bytes` each can compact at once.
+    pub(crate) fn needed_to_compact(live_bytes: u64, sharers: u32) -> u64 {
+        Self::FLUSH_BYTES + u64::from(sharers) * live_bytes.min(Self::COMPACTION_BYTES)
+    }
+}
+
+/// The files of a store's database in which damage was found.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MetadataDamage {
+    /// The files that were restored from their parity since the previous report.
+    pub repaired: Vec<String>,
+    /// The files that are still damaged.
+    pub unrepaired: Vec<String>,
+}
+
 /// An ordered map from bytes to bytes. Errors have kind `Closed` (it failed) or `Damaged` (stored bytes are wrong).
 pub trait KeyValue: Send + Sync {
     /// One value.
@@ -138,6 +177,20 @@ pub trait KeyValue: Send + Sync {
     /// Drops removed and replaced values from a range that starts at `from`. Returns the start of the next one, if any.
     fn compact(&self, _from: &[u8]) -> Result<Option<Vec<u8>>> {
         Ok(None)
+    }
+
+    /// Lets [`Self::maintain`] write parity files from now on.
+    fn enable_parity(&self) {}
+
+    /// Takes one step of the background work: reclaiming deleted entries, and writing and checking parity. `sharers` is
+    /// the number of databases on the file system.
+    fn maintain(&self, _sharers: u32) -> Result<()> {
+        Ok(())
+    }
+
+    /// Reports the damaged files.
+    fn take_damage(&self) -> MetadataDamage {
+        MetadataDamage::default()
     }
 
     /// Makes a running [`Self::compact`] return soon. Nothing may be written or flushed afterwards.

@@ -35,11 +35,12 @@ pub use device::{
 };
 pub use disk::{
     DiskStore, FoundBytes, FsckDepth, FsckProgress, FsckReport, FsckStage, HearProgress, Identity, Problem, RepairMode,
-    SegmentPlace, StoreInfo, StoreOptions, UnitPlace,
+    Salvage, SegmentPlace, StoreInfo, StoreOptions, UnitPlace,
 };
 pub use faulty::FaultyStore;
 pub use key_value::{
-    KeyChange, KeyValue, KeyValueUsage, KeyValueView, Lookup, MemoryKeyValue, ReadTier, RocksKeyValue, ScanEnd,
+    KeyChange, KeyValue, KeyValueUsage, KeyValueView, Lookup, MemoryKeyValue, MetadataDamage, ReadTier, RocksKeyValue,
+    ScanEnd,
 };
 pub use memory::MemoryStore;
 pub use object_store::{

@@ -18,11 +18,11 @@
 
 use bytes::Bytes;
 use types::{
-    Cursor, Error, Extent, ObjectId, Result, StoreCounts, StoreOp, StoreRead, StoreReadResult, StoreUsage, Transaction,
-    limits,
+    Cursor, Error, Extent, ObjectId, Release, Result, StoreCounts, StoreOp, StoreRead, StoreReadResult, StoreUsage,
+    Transaction, limits,
 };
 
-use crate::{device::ReadQueue, turn::Then};
+use crate::{device::ReadQueue, key_value::MetadataDamage, turn::Then};
 
 /// Bytes in the smallest piece of object data with a place and a checksum of its own. 4 KiB is what file systems
 /// and databases write, and the smallest write that all devices take.
@@ -114,6 +114,21 @@ pub trait ObjectStore: Send + Sync {
     fn compact(&self, _from: &[u8]) -> Result<Option<Vec<u8>>> {
         Ok(None)
     }
+
+    /// Takes one step of the background work on the metadata, and should be called every few seconds. It writes only
+    /// formats that `release` knows. May wait for the disk.
+    fn maintain(&self, _release: Release) -> Result<()> {
+        Ok(())
+    }
+
+    /// Reports the damaged files of the database.
+    fn take_metadata_damage(&self) -> MetadataDamage {
+        MetadataDamage::default()
+    }
+
+    /// Sets the usage, in thousandths, at which the caller stops ordinary writes. While a file system limits the store
+    /// and still has room for deletions, [`Self::usage`] then reports no more than that.
+    fn set_full_ratio(&self, _permille: u32) {}
 
     /// Takes the objects in which reads have met a damaged block since the last call.
     fn take_damaged(&self) -> Vec<ObjectId> {

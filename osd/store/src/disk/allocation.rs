@@ -1,7 +1,7 @@
 //! What all segments together say of the data area: which units are used, how often, and by how much compressed data.
 //!
-//! The truth is in the segments, and a walk over them finds it again after a crash. An orderly end writes it down besides,
-//! so that the next opening of a large store is a matter of moments:
+//! The truth is in the segments, and a walk over them finds it again. A store that has no allocation log
+//! (`allocation_log.rs`) writes it down at an orderly end, in the format of releases 1 to 5:
 //!
 //! ```text
 //! B            version:1 oldest_reader:1 generation:8 sequence:8 first_unit:8 unit_count:8 data_units:8
@@ -17,7 +17,7 @@ use bytes::Bytes;
 use types::{Error, Result};
 
 use super::{
-    allocator::{Allocator, SharedUnits},
+    allocator::{Allocator, Run, SharedUnits},
     engine::Engine,
     keys::{BITMAP, SHARED, bitmap_key, shared_key},
     object::Segment,
@@ -69,6 +69,38 @@ impl Allocation {
                 self.shared.set_further(unit.place, self.shared.further(unit.place) + 1);
             }
         }
+    }
+
+    /// Counts the references of `new` instead of those of `old`. Returns `false` if either does not fit.
+    pub fn replace(&mut self, old: &Segment, new: &Segment) -> bool {
+        if !old.stored().chain(new.stored()).all(|unit| self.allocator.contains(unit.place)) {
+            return false;
+        }
+        for unit in old.stored() {
+            match self.shared.further(unit.place) {
+                0 if !self.allocator.is_used(unit.place) => return false,
+                0 => self.allocator.free(Run { first: unit.place, count: 1 }),
+                further => self.shared.set_further(unit.place, further - 1),
+            }
+        }
+        for pack in old.packs().iter().filter(|pack| !self.allocator.is_used(pack.place())) {
+            self.packs.remove(pack);
+        }
+        self.add(new);
+        true
+    }
+
+    /// Sets the references to a free run. Returns `false` if the run or the count is impossible.
+    pub fn set_references(&mut self, run: Run, count: i64) -> bool {
+        let Ok(further) = u32::try_from(count - 1) else { return false };
+        if !self.allocator.contains(run.first) || !self.allocator.contains(run.end() - 1) {
+            return false;
+        }
+        self.allocator.take(run);
+        if further > 0 {
+            self.shared.share(run, further);
+        }
+        true
     }
 
     /// What an orderly end has written down at this moment; `None` when the segments must be asked.
@@ -138,6 +170,9 @@ impl Engine {
             let moment = Moment { generation: self.generation, sequence: state.applied_through };
             (moment, state.packs, state.allocator.word_count().div_ceil(PART_WORDS), state.shared.group_numbers())
         };
+        if self.end_allocation_log() {
+            return self.keys.flush();
+        }
         let all = |first: &'static [u8]| KeyChange::DeleteRange {
             begin: Bytes::from_static(first),
             end: Bytes::copy_from_slice(&[first[0] + 1]),

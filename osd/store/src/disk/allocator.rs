@@ -1,7 +1,7 @@
 //! Which units of the data area are free.
 //!
-//! Owns: one bit per unit, and the counts of further references to shared units. Both are rebuilt from the metadata
-//! when a store opens after a crash; `allocation.rs` keeps them over an orderly end.
+//! Owns: one bit per unit, and the counts of further references to shared units. `allocation_log.rs` and
+//! `allocation.rs` restore both when a store opens.
 //! Does not know: when a freed unit may be used again; the checkpoint tells it
 //! (docs/internals/invariants.md#journal-replay).
 //!
@@ -195,6 +195,11 @@ impl Allocator {
         true
     }
 
+    /// Marks a free run as used.
+    pub fn take(&mut self, run: Run) {
+        self.mark(Run { first: run.first - self.first_unit, count: run.count }, true);
+    }
+
     /// Gives units back.
     pub fn free(&mut self, run: Run) {
         self.mark(Run { first: run.first - self.first_unit, count: run.count }, false);
@@ -298,6 +303,15 @@ impl SharedUnits {
         let groups: std::collections::BTreeSet<u64> = self.groups.keys().chain(other.groups.keys()).copied().collect();
         let units = groups.into_iter().flat_map(|group| group * 64..(group + 1) * 64);
         units.filter(|unit| self.further(*unit) != other.further(*unit)).collect()
+    }
+
+    /// Gives each unit of a run this many references beyond the first, which is at least one.
+    pub fn share(&mut self, run: Run, count: u32) {
+        for group in run.first / 64..run.end().div_ceil(64) {
+            let counts = self.groups.entry(group).or_insert_with(|| Box::new([0; 64]));
+            let (first, last) = (run.first.max(group * 64), (run.end() - 1).min(group * 64 + 63));
+            counts[(first % 64) as usize..=(last % 64) as usize].fill(count);
+        }
     }
 
     /// Sets the references beyond the first.

@@ -8,11 +8,11 @@
 use types::Result;
 
 use super::{allocator::Run, engine::Engine, staging::UNIT_LENGTH, state::State, superblock::Superblock};
-use crate::object_store::UNIT_BYTES;
+use crate::{key_value::KeyValueUsage, object_store::UNIT_BYTES};
 
 /// Bytes that must be free on the database's file system for data to be taken. Compactions need space before they
 /// give some back; removals and recovery go on below this.
-pub(crate) const DATABASE_FREE_BYTES_MIN: u64 = 256 << 20;
+pub(crate) const DATABASE_FREE_BYTES_MIN: u64 = KeyValueUsage::RESERVE_END_BYTES;
 
 /// Shortest run of units that is discarded: 64 KiB. Flash is erased in larger pieces; shorter discards cost more than
 /// they give.
@@ -21,7 +21,7 @@ const DISCARD_UNITS_MIN: u64 = 16;
 const DISCARD_UNITS_MAX: u64 = (1 << 30) / UNIT_BYTES;
 
 /// Units written back with one call: enough to keep a disk's queue full.
-const UNITS_MAX: usize = 256;
+pub(super) const UNITS_MAX: usize = 256;
 
 /// Memory that a unit takes until it is written back, at most: it lies in the buffer of its group, which has a unit of its own for
 /// what is said of the others.
@@ -95,10 +95,11 @@ impl Engine {
             return Ok(());
         }
         self.device.flush()?;
+        self.merge_allocation_log()?;
         self.keys.flush()?;
         self.trim(target)?;
-        let database_full = self.keys.usage()?.free_bytes < DATABASE_FREE_BYTES_MIN;
-        self.state().database_full = database_full;
+        let free_bytes = self.keys.usage()?.free_bytes;
+        self.state().note_database_space(free_bytes);
         Ok(())
     }
 

@@ -19,8 +19,9 @@ use types::{Error, ObjectId, Result, StoreCounts, StoreUsage, Transaction};
 
 use super::{
     allocation::Allocation,
+    allocation_log::{AllocationLog, Unlogged},
     budget::CacheBudget,
-    checkpoint::DATABASE_FREE_BYTES_MIN,
+    fullness::Fullness,
     group::Record,
     growth::Urgency,
     keys::{config_key, header_key, omap_range, prefix_range, segment_key},
@@ -84,6 +85,8 @@ pub(crate) struct Engine {
     /// With the records that are being carried out; the list and the state's queue take turns.
     pub apply_gate: Mutex<Vec<Durable>>,
     pub checkpoint_gate: Mutex<()>,
+    /// Locked after the gates and before the state.
+    pub allocation_log: Mutex<AllocationLog>,
 }
 
 impl Engine {
@@ -429,16 +432,18 @@ impl Engine {
         let (used, total) =
             state.growing_capacity(available, metadata.used_bytes).unwrap_or((total.saturating_sub(free), total));
         if self.layout.is_growing {
-            state.database_full = metadata.free_bytes < DATABASE_FREE_BYTES_MIN;
+            state.note_database_space(metadata.free_bytes);
             self.wake_checkpoint(&mut state);
         }
         let waiting: usize = state.unprepared.iter().map(|submission| submission.change.data_bytes()).sum();
-        // The worse of the two halves: data without room for its metadata is no room.
-        let is_database_full = metadata.free_bytes < 2 * DATABASE_FREE_BYTES_MIN;
-        let used = if is_database_full { total } else { used.saturating_add(waiting as u64) };
+        let data = Fullness { used: used.saturating_add(waiting as u64).min(total), total };
+        let Fullness { used, total } = match self.layout.is_growing {
+            true => data.of_file(metadata, state.full_permille, state.has_blocks_for_deletions(available)),
+            false => data.of_device(metadata, state.full_permille),
+        };
         Ok(StoreUsage {
             total_bytes: total,
-            used_bytes: used.min(total),
+            used_bytes: used,
             metadata_bytes: metadata.used_bytes,
             compressed_bytes: state.packs.stored_units * UNIT_BYTES,
             compressed_from_bytes: state.packs.data_units * UNIT_BYTES,
@@ -581,12 +586,14 @@ impl Beginning {
             growth: None,
             shared: allocation.shared,
             packs: allocation.packs,
+            unlogged: Unlogged::default(),
             pending_free: VecDeque::new(),
             unreleased_units: 0,
             reserve_units: self.reserve_units,
             record_bytes_max: self.record_bytes_max,
             direct_units_min: self.direct_units_min,
             database_full: false,
+            full_permille: 1000,
             head_position: self.position,
             tail_position: self.position,
             tail_sequence: self.last_sequence + 1,

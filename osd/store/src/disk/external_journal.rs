@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// RocksDB leaves a file of this name alone.
-const FILE_NAME: &str = "journal";
+pub(super) const FILE_NAME: &str = "journal";
 
 /// Creates and opens an unformatted journal file.
 pub(super) fn create_file(db: &Path, layout: &Layout) -> Result<Arc<dyn BlockDevice>> {

@@ -22,10 +22,13 @@ pub(crate) use self::repair::repair;
 use self::walk::Walk;
 use super::{
     allocation::Allocation,
+    allocation_log,
+    allocator::{Allocator, SharedUnits},
     engine::Engine,
     metadata::Metadata,
     overlay::Overlay,
     replay::{FoundGroup, Journal, Journaled, applied_through, check_halves},
+    state::PackTotals,
     superblock::{SUPERBLOCK_OFFSETS, Superblock},
 };
 use crate::{device::BlockDevice, key_value::KeyValue};
@@ -106,8 +109,14 @@ pub struct FsckReport {
 impl FsckReport {
     fn add(&mut self, problem: Problem) {
         self.problem_count += 1;
+        // Blocks that are already marked must not crowd out the problems that a repair has yet to handle.
+        let is_marked = |problem: &Problem| matches!(problem, Problem::UnitKnownDamaged { .. });
         if self.problems.len() < PROBLEMS_TOLD_MAX {
             self.problems.push(problem);
+        } else if !is_marked(&problem)
+            && let Some(marked) = self.problems.iter_mut().rfind(|told| is_marked(told))
+        {
+            *marked = problem;
         }
     }
 }
@@ -188,7 +197,34 @@ fn check_inside(
     let journaled = journal.newest_units(&groups);
     let journaled = JournaledUnits { journal: &journal, units: &journaled };
     let walk = Walk::new(&metadata, device, &superblock.layout, Some(&journaled), report, hear).run(depth)?;
+    // A start does not use a log that it cannot load.
+    if report.problem_count == 0
+        && let Ok(Some(logged)) = allocation_log::recover(keys, &superblock.layout, &groups, applied, |_| {})
+    {
+        let Allocation { allocator, shared, packs } = &logged.allocation;
+        compare_allocation(&walk.allocation, allocator, shared, *packs, report);
+    }
     Ok(Found { groups, applied, walk })
+}
+
+/// Compares what the segments say with what is counted elsewhere.
+fn compare_allocation(
+    found: &Allocation,
+    allocator: &Allocator,
+    shared: &SharedUnits,
+    packs: PackTotals,
+    report: &mut FsckReport,
+) {
+    for unit in found.allocator.differences(allocator) {
+        report.add(Problem::Allocation { unit, is_referred_to: found.allocator.is_used(unit) });
+    }
+    for unit in found.shared.differences(shared) {
+        let (references, counted) = (found.shared.further(unit) + 1, shared.further(unit) + 1);
+        report.add(Problem::References { unit, references, counted });
+    }
+    if found.packs != packs {
+        report.add(Problem::Compressed { found: found.packs.stored_units, counted: packs.stored_units });
+    }
 }
 
 /// The changes of the records that a database which has come to `applied` lacks.
@@ -244,17 +280,7 @@ impl Engine {
                 report.add(Problem::Allocation { unit, is_referred_to: true });
             }
         }
-        for unit in found.allocator.differences(&state.allocator) {
-            report.add(Problem::Allocation { unit, is_referred_to: found.allocator.is_used(unit) });
-        }
-        for unit in found.shared.differences(&state.shared) {
-            let (references, counted) = (found.shared.further(unit) + 1, state.shared.further(unit) + 1);
-            report.add(Problem::References { unit, references, counted });
-        }
-        if found.packs != state.packs {
-            let (found, counted) = (found.packs.stored_units, state.packs.stored_units);
-            report.add(Problem::Compressed { found, counted });
-        }
+        compare_allocation(found, &state.allocator, &state.shared, state.packs, report);
     }
 }
 

@@ -24,10 +24,13 @@ use super::{
     state::State,
     superblock::{Layout, Superblock},
 };
-use crate::object_store::UNIT_BYTES;
+use crate::{key_value::KeyValueUsage, object_store::UNIT_BYTES};
 
 /// Space that the capacity leaves to the file system. Below 512 MiB, the database counts as full and a monitor warns.
 const KEPT_BYTES: u64 = 640 << 20;
+/// With less free space than this, the store returns all but its smallest spare. It is below [`KEPT_BYTES`], so that
+/// refilling the spare never causes it.
+const SCARCE_BYTES: u64 = 576 << 20;
 /// The largest spare: 1 GiB.
 const SPARE_UNITS_MAX: u64 = (1 << 30) / UNIT_BYTES;
 /// Granules that are searched under one hold of the state's lock: 4 GiB of the file.
@@ -60,6 +63,8 @@ pub(crate) struct Growth {
     /// Whether a checkpoint has freed blocks since the last search for free granules.
     pub has_freed: bool,
     can_punch: bool,
+    /// The free space of the database's file system, as last measured.
+    database_free_bytes: u64,
     /// The number of growing stores on the file system, including this one.
     pub sharers: NonZeroU32,
 }
@@ -74,6 +79,7 @@ impl Growth {
             is_limited: false,
             has_freed: false,
             can_punch: true,
+            database_free_bytes: u64::MAX,
             sharers: NonZeroU32::MIN,
         }
     }
@@ -111,6 +117,9 @@ impl State {
     /// The store grows when it has fewer free blocks than this, and shrinks when it has three times as many.
     fn spare_units(&self) -> u64 {
         let step = self.growth.as_ref().map_or(0, |growth| growth.step_units);
+        if self.growth.as_ref().is_some_and(|growth| growth.database_free_bytes < SCARCE_BYTES) {
+            return step;
+        }
         (self.occupied_units() / 16).min(SPARE_UNITS_MAX).max(step).next_multiple_of(GRANULE_UNITS)
     }
 
@@ -136,7 +145,26 @@ impl State {
         self.growth.as_ref().is_some_and(|growth| {
             let enough = if is_idle { growth.step_units / 4 } else { growth.step_units * 8 };
             // A checkpoint flushes the database, which fails the store if the file system has no room.
-            self.unreleased_units >= enough && !self.pending_free.is_empty() && !self.database_full
+            self.unreleased_units >= enough
+                && !self.pending_free.is_empty()
+                && growth.database_free_bytes >= KeyValueUsage::FLUSH_BYTES
+        })
+    }
+
+    /// Records the free space of the database's file system.
+    pub fn note_database_space(&mut self, free_bytes: u64) {
+        self.database_full = free_bytes < DATABASE_FREE_BYTES_MIN;
+        if let Some(growth) = &mut self.growth {
+            growth.has_freed |= free_bytes < SCARCE_BYTES && growth.database_free_bytes >= SCARCE_BYTES;
+            growth.database_free_bytes = free_bytes;
+        }
+    }
+
+    /// Whether a growing store has or can get the blocks for the small writes that deletions need.
+    pub fn has_blocks_for_deletions(&self, available: u64) -> bool {
+        self.growth.as_ref().is_some_and(|growth| {
+            let has_spare = self.allocator.free_units() >= growth.step_units / 16;
+            !growth.is_limited && (has_spare || available >= DATABASE_FREE_BYTES_MIN)
         })
     }
 

@@ -356,10 +356,10 @@ impl Engine {
                 batch.extend(record.changes.iter().filter(is_left));
             }
         }
-        let through = through.to_le_bytes();
-        batch.push(KeyChange::Put { key: APPLIED_THROUGH, value: &through });
+        let applied = through.to_le_bytes();
+        batch.push(KeyChange::Put { key: APPLIED_THROUGH, value: &applied });
         keep_last_of_each_key(&mut batch);
-        self.keys.write(&batch)
+        self.write_with_allocation(batch, through)
     }
 
     fn applied(&self, state: &mut State, record: &mut Durable) {

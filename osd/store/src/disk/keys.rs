@@ -3,6 +3,7 @@
 //! ```text
 //! A                                              the journal sequence carried out so far
 //! B part:4                                       which units were used at an orderly end (`allocation.rs`)
+//! B region:8 entry:8                             from release 6 on, instead: reference counts (`allocation_log.rs`)
 //! C key                                          one of the OSD's own values
 //! I                                              whose half this is
 //! M number:8 key                                 an omap entry of the object with this number

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use types::Result;
 
 use super::overlay::{Overlay, Pending};
-use crate::key_value::{KeyValueView, ReadTier};
+use crate::key_value::{KeyValue, KeyValueView, ReadTier};
 
 /// All keys and values at one moment.
 pub(crate) struct Metadata<'a> {
@@ -15,7 +15,12 @@ pub(crate) struct Metadata<'a> {
     pub pending: Overlay,
 }
 
-impl Metadata<'_> {
+impl<'a> Metadata<'a> {
+    /// The database alone, as it is now.
+    pub fn of(keys: &'a dyn KeyValue) -> Self {
+        Self { view: keys.view(), pending: Overlay::default() }
+    }
+
     /// One value.
     pub fn get(&self, key: &Bytes) -> Result<Option<Bytes>> {
         match self.pending.get(key) {

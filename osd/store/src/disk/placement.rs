@@ -163,6 +163,7 @@ impl Staging {
                 }
             }
         }
+        state.unlogged.add(record, &self.effects, state.packs);
         // Needed until the record is carried out and trimmed, and by nobody else.
         let outside = record.outside_runs().iter().flat_map(|run| (run.place..).take(run.crcs.len()));
         let outside: Vec<u64> = outside.collect();

@@ -8,8 +8,8 @@
 //! 3. All metadata changes are carried out, to the end. Only then is it known which units are still mapped.
 //! 4. The metadata is walked once: it tells which units are used and shared, and which journaled units are still
 //!    mapped with the journal's checksum. Those, and no others, are written back
-//!    (docs/internals/invariants.md#journal-replay). After an orderly end there are none, and what the walk would tell
-//!    is written down (`allocation.rs`).
+//!    (docs/internals/invariants.md#journal-replay). The allocation log and the journal's own segments make the walk
+//!    unnecessary (`allocation_log.rs`), and so does an orderly end (`allocation.rs`).
 //! 5. Everything is flushed, and new superblocks begin behind the old journal, with the next generation.
 //! 6. An empty group at the beginning makes what was found certain, and overwrites a torn group: it must not come
 //!    back to life when its payload is by chance written again.
@@ -24,6 +24,7 @@ use types::{Error, Result};
 
 use super::{
     allocation::{Allocation, Moment},
+    allocation_log::{self, AllocationLog, Recovered},
     engine::{Beginning, Engine, JournalScratch, Signals},
     group::{GROUP_HEADER_BYTES, GroupHeader, Record, decode_group, encode_group},
     keys::{APPLIED_THROUGH, HEADER, IDENTITY, all_segments, decode_segment_key},
@@ -34,12 +35,14 @@ use super::{
 };
 use crate::{
     device::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, Slabs},
-    key_value::{FilteredKeyValue, KeyChange, KeyValue, Lookup, ReadTier},
+    key_value::{FilteredKeyValue, KeyChange, KeyValue, Lookup, ReadTier, batch_of},
     object_store::UNIT_BYTES,
 };
 
 /// Bytes read at once while the ring is searched.
 const SEARCH_BYTES: usize = 1 << 20;
+/// Units that a replay reads from the ring before it writes them back, so that a disk does not seek between the two.
+const WRITE_BACK_UNITS: usize = 4096;
 /// One unit of this many is kept back, so that removals and repairs work on a full device.
 const RESERVE_SHARE: u64 = 256;
 /// Version of the database's identity value.
@@ -172,21 +175,35 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
     let last_sequence = groups.last().map_or(superblock.tail_sequence - 1, |group| group.header.sequence_last());
     let applied = applied_through(&*keys, &superblock, last_sequence)?;
     journal.fetch_outside(&mut groups, applied)?;
-    redo_metadata(&*keys, &groups, applied)?;
 
     let layout = superblock.layout.grown_to(device.size_bytes());
     if layout != superblock.layout {
         tracing::info!(from = superblock.layout.device_bytes, to = layout.device_bytes, "the device has grown");
     }
     let mut journaled = journal.newest_units(&groups);
-    let moment = Moment { generation: database_generation, sequence: last_sequence };
-    let saved = match groups.iter().any(|group| group.header.record_count > 0) {
-        true => None,
-        false => Allocation::load(&*keys, &layout, moment)?,
-    };
-    let allocation = match saved {
-        Some(allocation) => allocation,
-        None => walk_metadata(&*keys, &layout, &mut journaled)?,
+    let recovered =
+        allocation_log::recover(&*keys, &layout, &groups, applied, |segment| note_mapped(segment, &mut journaled));
+    redo_metadata(&*keys, &groups, applied)?;
+    let (allocation, log) = match recovered {
+        Ok(Some(Recovered { allocation, log, changes })) => {
+            if last_sequence > applied {
+                keys.write(&batch_of(&changes))?;
+            }
+            (allocation, log)
+        }
+        unusable => {
+            if let Err(error) = unusable {
+                tracing::warn!(%error, "cannot use the allocation log; reading all segments");
+            }
+            let moment = Moment { generation: database_generation, sequence: last_sequence };
+            let saved = match groups.iter().any(|group| group.header.record_count > 0) {
+                true => None,
+                false => Allocation::load(&*keys, &layout, moment)?,
+            };
+            let allocation = saved.map_or_else(|| walk_metadata(&*keys, &layout, &mut journaled), Ok)?;
+            let log = AllocationLog::absent(last_sequence, allocation.packs);
+            (allocation, log)
+        }
     };
     journal.write_back(&journaled)?;
     device.flush()?;
@@ -245,6 +262,7 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
         }),
         apply_gate: Mutex::default(),
         checkpoint_gate: Mutex::new(()),
+        allocation_log: Mutex::new(log),
     };
     if layout.is_growing {
         engine.begin_growth()?;
@@ -332,19 +350,25 @@ fn walk_metadata(keys: &dyn KeyValue, layout: &Layout, journaled: &mut HashMap<u
                 )));
             }
             allocation.add(&segment);
-            if !journaled.is_empty() {
-                for unit in segment.units().filter(|unit| !unit.packed && !unit.damaged) {
-                    if let Some(found) = journaled.get_mut(&unit.place) {
-                        found.mapped |= found.crc == unit.crc;
-                    }
-                }
-            }
+            note_mapped(&segment, journaled);
             Ok(())
         });
         outcome.is_ok()
     })?;
     outcome?;
     Ok(allocation)
+}
+
+/// Marks the journaled units that a current segment maps with the journal's checksum.
+fn note_mapped(segment: &Segment, journaled: &mut HashMap<u64, Journaled>) {
+    if journaled.is_empty() {
+        return;
+    }
+    for unit in segment.units().filter(|unit| !unit.packed && !unit.damaged) {
+        if let Some(found) = journaled.get_mut(&unit.place) {
+            found.mapped |= found.crc == unit.crc;
+        }
+    }
 }
 
 /// The ring of a store that is being opened or looked at.
@@ -529,15 +553,19 @@ impl Journal<'_> {
     /// unless it was written back before, reads will find its checksum wrong and say so.
     fn write_back(&self, journaled: &HashMap<u64, Journaled>) -> Result<()> {
         let mut places: Vec<(&u64, &Journaled)> = journaled.iter().filter(|(_, unit)| unit.mapped).collect();
-        places.sort_unstable_by_key(|(place, _)| **place);
-        let mut bytes = AlignedBuffer::zeroed(UNIT_LENGTH);
-        for (place, unit) in places {
-            self.read(unit.position, &mut bytes)?;
-            if crc32fast::hash(&bytes) == unit.crc {
-                self.device.write(place * UNIT_BYTES, &bytes)?;
-            } else {
-                tracing::warn!(device = self.device.name(), place, "a block in the journal is damaged");
+        places.sort_unstable_by_key(|(_, unit)| unit.position);
+        for some in places.chunks(WRITE_BACK_UNITS) {
+            let (mut buffer, mut writes) = (AlignedBuffer::zeroed(some.len() * UNIT_LENGTH), Vec::new());
+            for ((place, unit), bytes) in some.iter().zip(buffer.chunks_exact_mut(UNIT_LENGTH)) {
+                self.read(unit.position, bytes)?;
+                if crc32fast::hash(bytes) == unit.crc {
+                    writes.push((*place * UNIT_BYTES, &*bytes));
+                } else {
+                    tracing::warn!(device = self.device.name(), place, "a block in the journal is damaged");
+                }
             }
+            writes.sort_unstable_by_key(|(offset, _)| *offset);
+            writes.chunks(super::checkpoint::UNITS_MAX).try_for_each(|some| self.device.write_many(some))?;
         }
         Ok(())
     }

@@ -19,6 +19,7 @@ use bytes::{Bytes, BytesMut};
 use types::{Error, ObjectId, Transaction};
 
 use super::{
+    allocation_log::Unlogged,
     allocator::{Allocator, Run, SharedUnits},
     budget::CacheBudget,
     cache::Cache,
@@ -184,6 +185,7 @@ pub(crate) struct State {
     pub shared: SharedUnits,
     /// Packs that something refers to.
     pub packs: PackTotals,
+    pub unlogged: Unlogged,
     pub pending_free: VecDeque<PendingFree>,
     /// Units freed by records prepared so far and not yet free in `allocator`.
     pub unreleased_units: u64,
@@ -193,6 +195,8 @@ pub(crate) struct State {
     pub direct_units_min: usize,
     /// Whether the database's file system is nearly full, as last measured.
     pub database_full: bool,
+    /// The usage, in thousandths, at which the store's user stops ordinary writes.
+    pub full_permille: u32,
 
     pub head_position: u64,
     pub tail_position: u64,

@@ -12,10 +12,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use types::{Cursor, Error, ObjectId, Result, StoreCounts, StoreRead, StoreReadResult, StoreUsage, Transaction};
+use types::{
+    Cursor, Error, ObjectId, Release, Result, StoreCounts, StoreRead, StoreReadResult, StoreUsage, Transaction,
+};
 
 use super::{
-    checkpoint::{DATABASE_FREE_BYTES_MIN, Scope},
+    checkpoint::Scope,
     engine::Engine,
     external_journal,
     fsck::{self, FsckDepth, FsckReport, HearProgress, Problem, RepairMode},
@@ -28,7 +30,7 @@ use super::{
 use crate::{
     clock::now,
     device::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, DeviceProfile, open_device},
-    key_value::{KeyValue, KeyValueUsage, RocksKeyValue},
+    key_value::{KeyValue, KeyValueUsage, MetadataDamage, RocksKeyValue},
     object_store::{CommitCallback, ConfigChanges, ObjectStore, SpaceSample, TryRead},
     turn::Then,
 };
@@ -48,9 +50,6 @@ const PAYLOAD_MEMORY_KEPT_FOR: Duration = Duration::from_secs(600);
 /// How long a durable record waits for others before it is carried out; until then it is answered from memory. A batch costs
 /// the database less than as many batches, and of the changes to one key only the last one counts.
 const BEFORE_APPLY: Duration = Duration::from_secs(1);
-
-/// A bound on what one compaction writes before it deletes its inputs. RocksDB aims at 25 files of 64 MiB.
-const COMPACTED_BYTES_MAX: u64 = 2 << 30;
 
 /// Lookups that the disk gets at once for transactions that wait. RocksDB needs a thread for each.
 const PREFETCH_THREADS: usize = 8;
@@ -89,7 +88,7 @@ impl StoreOptions {
         Ok(*self)
     }
 
-    fn database_memory_bytes(&self) -> usize {
+    pub(super) fn database_memory_bytes(&self) -> usize {
         self.memory_bytes / 8 * 3
     }
 
@@ -243,9 +242,18 @@ impl DiskStore {
         tracing::info!(device = device.name(), block_bytes, %write_cache, "the store's device");
         // The device first: it says in words what is wrong when the two do not belong together.
         let device = external_journal::attach_file(device, db)?;
-        let keys = RocksKeyValue::open(db, options.database_memory_bytes())?;
         buffers::keep_unused_for(PAYLOAD_MEMORY_KEPT_FOR);
-        Self::start(device, Arc::new(keys), &options)
+        let open_keys = || RocksKeyValue::open(db, options.database_memory_bytes()).map(Arc::new);
+        let keys = open_keys()?;
+        match Self::start(Arc::clone(&device), Arc::clone(&keys) as _, &options) {
+            // A compaction that meets damage during the replay fails the database until it is reopened.
+            Err(error) if !keys.take_damage().repaired.is_empty() => {
+                tracing::warn!(%error, "opening the repaired database again");
+                drop(keys);
+                Self::start(device, open_keys()?, &options)
+            }
+            started => started,
+        }
     }
 
     /// Opens a store on these halves.
@@ -355,6 +363,10 @@ impl DiskStore {
         Ok(report)
     }
 
+    fn sharers(&self) -> u32 {
+        self.engine.state().growth.as_ref().map_or(1, |growth| growth.sharers.get())
+    }
+
     fn threads(&self) -> MutexGuard<'_, Vec<JoinHandle<()>>> {
         self.threads.lock().expect("no holder of this lock panics")
     }
@@ -423,13 +435,28 @@ impl ObjectStore for DiskStore {
     fn compact(&self, from: &[u8]) -> Result<Option<Vec<u8>>> {
         self.engine.check_open()?;
         let KeyValueUsage { used_bytes, free_bytes } = self.engine.keys.usage()?;
-        // A flush that finds no room fails the store. The stores of one file system tend to compact together.
-        let sharers = self.engine.state().growth.as_ref().map_or(1, |growth| growth.sharers.get());
-        let needed = 2 * DATABASE_FREE_BYTES_MIN + u64::from(sharers) * used_bytes.min(COMPACTED_BYTES_MAX);
+        let needed = KeyValueUsage::needed_to_compact(used_bytes, self.sharers());
         if free_bytes < needed {
             return Err(Error::full(format!("its file system has {free_bytes} bytes free: expected {needed}")));
         }
         self.engine.keys.compact(from)
+    }
+
+    fn maintain(&self, release: Release) -> Result<()> {
+        self.engine.check_open()?;
+        if release >= Release::SIXTH {
+            self.engine.keys.enable_parity();
+            self.engine.begin_allocation_log()?;
+        }
+        self.engine.keys.maintain(self.sharers())
+    }
+
+    fn take_metadata_damage(&self) -> MetadataDamage {
+        self.engine.keys.take_damage()
+    }
+
+    fn set_full_ratio(&self, permille: u32) {
+        self.engine.state().full_permille = permille;
     }
 
     fn take_damaged(&self) -> Vec<ObjectId> {

@@ -5,6 +5,7 @@
 
 #![expect(clippy::cast_possible_truncation, reason = "random draws are bounded far below every type's limit")]
 
+mod allocation_log;
 mod alone;
 mod cold;
 mod compressed;
@@ -18,6 +19,7 @@ mod halves;
 mod held;
 mod model;
 mod real;
+mod salvage;
 mod scrub;
 mod sharing;
 pub(super) mod workload;

@@ -16,7 +16,8 @@ use bytes::Bytes;
 use types::{KeyValueCounts, Result};
 
 use super::{
-    KeyChange, KeyValue, KeyValueUsage, KeyValueView, Lookup, ReadTier, ScanEnd, bloom::Bloom, disk_not_asked,
+    KeyChange, KeyValue, KeyValueUsage, KeyValueView, Lookup, MetadataDamage, ReadTier, ScanEnd, bloom::Bloom,
+    disk_not_asked,
 };
 
 /// Stored keys that a census looks at for each new one that is written.
@@ -174,6 +175,18 @@ impl KeyValue for FilteredKeyValue {
 
     fn compact(&self, from: &[u8]) -> Result<Option<Vec<u8>>> {
         self.inner.compact(from)
+    }
+
+    fn enable_parity(&self) {
+        self.inner.enable_parity();
+    }
+
+    fn maintain(&self, sharers: u32) -> Result<()> {
+        self.inner.maintain(sharers)
+    }
+
+    fn take_damage(&self) -> MetadataDamage {
+        self.inner.take_damage()
     }
 
     fn shut_down(&self) {

@@ -1,9 +1,20 @@
-//! RocksDB as the key-value half. Only this file knows it.
+//! RocksDB as the key-value half. Only this module knows it.
 //!
 //! It runs without its own log (the store's journal is its log) and with one column family, so that one flush puts
 //! a prefix of all batches into files named by a synced MANIFEST: the contract of [`super::KeyValue`].
 
-use std::{ops::ControlFlow, path::Path};
+mod upkeep;
+#[cfg(test)]
+mod upkeep_tests;
+
+use std::{
+    ops::ControlFlow,
+    path::Path,
+    sync::{
+        Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use bytes::Bytes;
 use rocksdb::{
@@ -13,14 +24,25 @@ use rocksdb::{
 };
 use types::{CacheCounts, Error, KeyValueCounts, Result};
 
+use self::upkeep::{DeletedRanges, Upkeep, names_of};
 use super::{
-    KeyChange, KeyValue, KeyValueUsage, KeyValueView, Lookup, ReadTier, ScanEnd, credit::Credit, log_check::check_logs,
+    KeyChange, KeyValue, KeyValueUsage, KeyValueView, Lookup, MetadataDamage, ReadTier, ScanEnd,
+    credit::Credit,
+    deletions::separate_ranges,
+    log_check::check_logs,
+    protection::{MANIFEST_RUN_BYTES, Protection},
 };
 
 /// A share of the memory budget: cached blocks get three quarters, write buffers one.
 const WRITE_BUFFER_SHARE: usize = 4;
 /// Of a write buffer, for its bloom filter: some eight bits for each entry of 150 bytes.
 const MEMTABLE_BLOOM_RATIO: f64 = 0.01;
+/// Range tombstones at which a write buffer is flushed. Overlapping ones cost a read the square of their number.
+const RANGE_TOMBSTONES_MAX: u32 = 256;
+/// RocksDB compacts a table that has [`DENSE_DELETIONS`] tombstones among this many adjacent entries.
+const DELETION_WINDOW: usize = 1024;
+/// Trimmed PG logs rarely reach this, because their tombstones lie between live entries.
+const DENSE_DELETIONS: usize = 900;
 
 /// RocksDB in a folder.
 pub struct RocksKeyValue {
@@ -33,6 +55,17 @@ pub struct RocksKeyValue {
     credit: Credit,
     /// Holds the statistics.
     options: Options,
+    protection: Protection,
+    keeps_parity: AtomicBool,
+    /// Held during a write, so that a range does not change between its listing and its deletion.
+    deleted_ranges: Mutex<DeletedRanges>,
+    upkeep: Mutex<Upkeep>,
+}
+
+/// A snapshot whose reads repair the files in which they meet damage.
+struct View<'a> {
+    snapshot: SnapshotWithThreadMode<'a, DB>,
+    keys: &'a RocksKeyValue,
 }
 
 /// Whether the folder must or must not hold a database already.
@@ -55,21 +88,60 @@ impl RocksKeyValue {
 
     /// Opens the database in the folder to look at it: no content changes, and writes are refused.
     pub fn open_read_only(folder: &Path, memory_bytes: usize) -> Result<Self> {
-        check_logs(folder)?;
-        let options = Self::options(memory_bytes, Existing::Required);
-        let db = DB::open_for_read_only(&options, folder, false)
-            .map_err(|error| failed(&format!("open {} read-only", folder.display()), &error))?;
-        Ok(Self::of(db, folder, options))
+        Self::inspect(folder, Self::options(memory_bytes, Existing::Required))
+    }
+
+    /// Opens the database read-only even if tables are missing or unreadable. Reads of their ranges then fail.
+    pub(crate) fn open_damaged(folder: &Path, memory_bytes: usize) -> Result<Self> {
+        let mut options = Self::options(memory_bytes, Existing::Required);
+        options.set_paranoid_checks(false);
+        Self::inspect(folder, options)
+    }
+
+    /// Repairs the files of a closed database from their parity, and returns the names of those that needed it.
+    pub(crate) fn repair_files(folder: &Path, memory_bytes: usize) -> Result<Vec<String>> {
+        let protection = Protection::open(folder)?;
+        protection.repair(&names_of(&Self::open_damaged(folder, memory_bytes)?.tables()?));
+        Ok(protection.take_damage().repaired)
+    }
+
+    fn inspect(folder: &Path, options: Options) -> Result<Self> {
+        let protection = Protection::read_only(folder);
+        let db = protection.with_repair(|| {
+            check_logs(folder)?;
+            DB::open_for_read_only(&options, folder, false)
+                .map_err(|error| failed(&format!("open {} read-only", folder.display()), &error))
+        })?;
+        Ok(Self::of(db, folder, options, protection))
     }
 
     fn open_with(folder: &Path, memory_bytes: usize, existing: Existing) -> Result<Self> {
+        let protection = Protection::open(folder)?;
         check_logs(folder)?;
         let options = Self::options(memory_bytes, existing);
-        let db = DB::open(&options, folder).map_err(|error| failed(&format!("open {}", folder.display()), &error))?;
-        Ok(Self::of(db, folder, options))
+        let open = || DB::open(&options, folder).map_err(|error| failed(&format!("open {}", folder.display()), &error));
+        let keys = Self::of(protection.with_repair(open)?, folder, options, protection);
+        keys.protection.retain(&names_of(&keys.tables()?))?;
+        Ok(keys)
     }
 
-    fn of(db: DB, folder: &Path, options: Options) -> Self {
+    fn keeps_parity(&self) -> bool {
+        self.keeps_parity.load(Ordering::Relaxed)
+    }
+
+    fn deleted_ranges(&self) -> MutexGuard<'_, DeletedRanges> {
+        self.deleted_ranges.lock().expect("no holder of this lock panics")
+    }
+
+    /// A thread that must not wait leaves a failed read, and so its repair, to one that may: it gets `deferred`.
+    fn read<T>(&self, tier: ReadTier, deferred: T, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
+        match tier {
+            ReadTier::Memory => Ok(attempt().unwrap_or(deferred)),
+            ReadTier::Disk => self.protection.with_repair(attempt),
+        }
+    }
+
+    fn of(db: DB, folder: &Path, options: Options, protection: Protection) -> Self {
         let mut write_options = WriteOptions::new();
         write_options.disable_wal(true);
         Self {
@@ -80,6 +152,10 @@ impl RocksKeyValue {
             get_from_disk: read_options(ReadTier::Disk),
             credit: Credit::default(),
             options,
+            keeps_parity: AtomicBool::new(protection.is_in_use()),
+            protection,
+            deleted_ranges: Mutex::default(),
+            upkeep: Mutex::default(),
         }
     }
 
@@ -106,7 +182,13 @@ impl RocksKeyValue {
         table.set_pin_top_level_index_and_filter(true);
         table.set_format_version(5);
 
-        let mut options = Options::default();
+        // The `rocksdb` crate has no setter for this option.
+        let mut options = Options::default()
+            .get_options_from_string(format!("memtable_max_range_deletions={RANGE_TOMBSTONES_MAX}"))
+            .expect("RocksDB knows this option");
+        options.add_compact_on_deletion_collector_factory(DELETION_WINDOW, DENSE_DELETIONS, 0.0);
+        options.set_max_compaction_bytes(KeyValueUsage::COMPACTION_BYTES);
+        options.set_max_manifest_file_size(MANIFEST_RUN_BYTES);
         options.create_if_missing(existing == Existing::Refused);
         options.set_error_if_exists(existing == Existing::Refused);
         // One family needs no atomic flush; it is set so that a second family later cannot break rule 1 by omission.
@@ -228,41 +310,51 @@ fn failed(doing: &str, error: &rocksdb::Error) -> Error {
 
 impl KeyValue for RocksKeyValue {
     fn get(&self, key: &[u8], tier: ReadTier) -> Result<Lookup> {
-        if tier == ReadTier::Memory {
-            let cached = looked_up(self.db.get_pinned_opt(key, &self.get_in_memory))?;
-            if cached != Lookup::NotInMemory || !self.credit.is_left() {
-                return Ok(cached);
+        self.read(tier, Lookup::NotInMemory, || {
+            if tier == ReadTier::Memory {
+                let cached = looked_up(self.db.get_pinned_opt(key, &self.get_in_memory))?;
+                if cached != Lookup::NotInMemory || !self.credit.is_left() {
+                    return Ok(cached);
+                }
             }
-        }
-        self.credit.meter(|| looked_up(self.db.get_pinned_opt(key, &self.get_from_disk)))
+            self.credit.meter(|| looked_up(self.db.get_pinned_opt(key, &self.get_from_disk)))
+        })
     }
 
     fn view(&self) -> Box<dyn KeyValueView + '_> {
-        Box::new(self.db.snapshot())
+        Box::new(View { snapshot: self.db.snapshot(), keys: self })
     }
 
     fn write(&self, changes: &[KeyChange<&[u8]>]) -> Result<()> {
         // Growing would copy megabytes several times, each time to memory that the kernel must clear.
         let mut batch = WriteBatch::with_capacity_bytes(changes.iter().map(bytes_in_batch).sum());
-        for change in in_key_order(changes) {
+        let mut deleted_ranges = self.deleted_ranges();
+        let has_range = changes.iter().any(|change| matches!(change, KeyChange::DeleteRange { .. }));
+        let separated = has_range.then(|| separate_ranges(changes));
+        if let Some((ranges, _)) = &separated {
+            self.delete_ranges(ranges, &mut batch, &mut deleted_ranges);
+        }
+        for change in in_key_order(separated.as_ref().map_or(changes, |(_, keys)| keys)) {
             match change {
                 KeyChange::Put { key, value } => batch.put(key, value),
                 KeyChange::Delete { key } => batch.delete(key),
                 KeyChange::DeleteRange { begin, end } => batch.delete_range(begin, end),
             }
         }
-        self.db.write_opt(batch, &self.write_options).map_err(|error| failed("write a batch", &error))
+        self.db
+            .write_opt(batch, &self.write_options)
+            .map_err(|error| self.protection.repair_for_restart(failed("write a batch", &error)))
     }
 
     fn flush(&self) -> Result<()> {
         let mut options = FlushOptions::default();
         options.set_wait(true);
-        self.db.flush_opt(&options).map_err(|error| failed("flush", &error))
+        self.db.flush_opt(&options).map_err(|error| self.protection.repair_for_restart(failed("flush", &error)))
     }
 
     /// The range ends with the next file of the deepest level. RocksDB widens it to whole files of the other levels.
     fn compact(&self, from: &[u8]) -> Result<Option<Vec<u8>>> {
-        let files = self.db.live_files().map_err(|error| failed("list the files", &error))?;
+        let files = self.tables()?;
         // The files of level 0 overlap each other.
         let deepest = files.iter().map(|file| file.level).max().filter(|level| *level > 0);
         let ends = files.into_iter().filter(|file| Some(file.level) == deepest).filter_map(|file| file.end_key);
@@ -274,19 +366,30 @@ impl KeyValue for RocksKeyValue {
         Ok(end.map(|end| [&end[..], &[0]].concat()))
     }
 
+    fn enable_parity(&self) {
+        self.keeps_parity.store(true, Ordering::Relaxed);
+    }
+
+    fn maintain(&self, sharers: u32) -> Result<()> {
+        self.maintain_at(crate::clock::now(), sharers)
+    }
+
+    fn take_damage(&self) -> MetadataDamage {
+        self.protection.take_damage()
+    }
+
     fn shut_down(&self) {
-        self.db.cancel_all_background_work(false);
+        self.db.cancel_all_background_work(true);
+        if let Err(error) = self.update_parity() {
+            tracing::warn!(%error, "the newest files of the database have no parity until the next start");
+        }
     }
 
     fn usage(&self) -> Result<KeyValueUsage> {
-        let used =
-            self.db.property_int_value("rocksdb.total-sst-files-size").map_err(|error| failed("measure", &error))?;
+        let used_bytes = self.property("rocksdb.total-sst-files-size")?;
         let space = nix::sys::statvfs::statvfs(&self.folder)
             .map_err(|error| Error::closed(format!("measure {}: {error}", self.folder.display())))?;
-        Ok(KeyValueUsage {
-            used_bytes: used.unwrap_or(0),
-            free_bytes: space.blocks_available().saturating_mul(space.fragment_size()),
-        })
+        Ok(KeyValueUsage { used_bytes, free_bytes: space.blocks_available().saturating_mul(space.fragment_size()) })
     }
 
     fn counts(&self) -> KeyValueCounts {
@@ -300,9 +403,9 @@ impl KeyValue for RocksKeyValue {
     }
 }
 
-impl KeyValueView for SnapshotWithThreadMode<'_, DB> {
+impl KeyValueView for View<'_> {
     fn get(&self, key: &[u8], tier: ReadTier) -> Result<Lookup> {
-        looked_up(self.get_pinned_opt(key, read_options(tier)))
+        self.keys.read(tier, Lookup::NotInMemory, || looked_up(self.snapshot.get_pinned_opt(key, read_options(tier))))
     }
 
     fn scan(
@@ -312,7 +415,18 @@ impl KeyValueView for SnapshotWithThreadMode<'_, DB> {
         tier: ReadTier,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<ScanEnd> {
-        RocksKeyValue::scan_with(self, begin, end, tier, visit)
+        let mut visited = 0_u64;
+        self.keys.read(tier, ScanEnd::NotInMemory, || {
+            // After a repair, the snapshot yields the same entries again.
+            let mut repeated = 0..visited;
+            RocksKeyValue::scan_with(&self.snapshot, begin, end, tier, &mut |key, value| {
+                if repeated.next().is_some() {
+                    return true;
+                }
+                visited += 1;
+                visit(key, value)
+            })
+        })
     }
 }
 

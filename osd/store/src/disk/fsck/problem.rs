@@ -119,14 +119,14 @@ pub enum Problem {
         /// The unit.
         unit: UnitPlace,
     },
-    /// The bitmap in memory is wrong. Only a store that is open has one.
+    /// The bitmap is wrong, in memory or in the allocation log.
     Allocation {
         /// The unit.
         unit: u64,
         /// Whether the metadata refers to it.
         is_referred_to: bool,
     },
-    /// The count of references in memory is wrong. Only a store that is open has one.
+    /// The count of references is wrong, in memory or in the allocation log.
     References {
         /// The unit.
         unit: u64,
@@ -135,7 +135,7 @@ pub enum Problem {
         /// References that are counted.
         counted: u32,
     },
-    /// The count of units with compressed data in memory is wrong. Only a store that is open has one.
+    /// The count of units with compressed data is wrong, in memory or in the allocation log.
     Compressed {
         /// Units that there are.
         found: u64,

@@ -8,8 +8,8 @@
 //! | bytes that are not those that were written, or are lost | marked as damaged: reads say so until another copy replaces them |
 //! | one of two superblocks | written anew from the other |
 //!
-//! Everything else is left as it is, since only another copy knows the truth. The bitmap of used units and the counts
-//! of shared ones need no repair: they are made anew from the metadata at every opening.
+//! Everything else is left as it is, since only another copy knows the truth. Every repair discards the stored allocation,
+//! so that the next opening derives it from the segments.
 //!
 //! Order: the journal's changes first, so that they cannot come over the repairs later; then the repairs; then a flush.
 //! Each is the same when done twice, so a crash in between only means doing it again.
@@ -85,7 +85,7 @@ enum Fate {
     Hole,
     /// Marked as damaged, at the place it has.
     Damaged,
-    /// Marked as damaged, at a place of its own, since the one it had is no place.
+    /// Marked as damaged, at a block that holds no data, since the one it had is no place.
     DamagedElsewhere,
 }
 
@@ -111,6 +111,13 @@ impl Plan {
                 Problem::SegmentCopy { object } if found.walk.is_complete => {
                     objects.insert(object);
                     plan.deeds.push(format!("removed the cached segment copy ({problem})"));
+                    continue;
+                }
+                Problem::Allocation { .. } | Problem::References { .. } | Problem::Compressed { .. }
+                    if plan.changes.is_empty() =>
+                {
+                    plan.changes.push(forget_allocation().copied());
+                    plan.deeds.push(format!("discarded the allocation log ({problem})"));
                     continue;
                 }
                 Problem::UnitPastEnd { unit, .. } => {
@@ -164,6 +171,8 @@ impl Plan {
         metadata: &Metadata<'_>,
     ) -> Result<()> {
         let mut allocator = found.walk.allocation.allocator.clone();
+        // Lost segments share their markers. Those of clones and of sparse objects would need more than they have freed.
+        let mut markers = [None; SEGMENT_UNITS];
         for (place, fates) in units {
             let key = segment_key(place.number, place.index);
             // What is missing or does not decode is lost whole; each of its units has a fate of its own.
@@ -183,10 +192,11 @@ impl Plan {
                         }
                     }
                     Fate::DamagedElsewhere => {
-                        let runs = allocator.allocate(1).ok_or_else(|| {
+                        markers[index] = markers[index].or_else(|| Some(allocator.allocate(1)?[0].first));
+                        let marker = markers[index].ok_or_else(|| {
                             Error::full("mark lost data as damaged: no free block is available for the marker")
                         })?;
-                        segment.set(index, Unit { damaged: true, ..Unit::plain(runs[0].first, 0) });
+                        segment.set(index, Unit { damaged: true, ..Unit::plain(marker, 0) });
                     }
                 }
             }

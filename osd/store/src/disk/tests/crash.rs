@@ -222,7 +222,10 @@ fn record_on((device, keys): (MemoryDevice, MemoryKeyValue), seed: Seed, workloa
     let interrupted = Arc::clone(&driver);
     device.set_hook(move || interrupted.interrupt());
     let steps = if driver.lazy { 3 * STEPS } else { STEPS };
-    for _ in 0..steps {
+    for step in 0..steps {
+        if seed.0 % 5 < 3 && step == 20 {
+            engine.begin_allocation_log().expect("create the allocation log");
+        }
         driver.work(&engine);
     }
     device.set_hook(|| {});

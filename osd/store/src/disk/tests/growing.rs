@@ -236,6 +236,28 @@ fn a_full_file_system_is_a_full_store_and_removals_free_it() {
 }
 
 #[test]
+fn a_store_that_has_lost_capacity_still_admits_the_writes_of_deletions() {
+    let rig = Rig::new();
+    rig.engine.state().full_permille = 950;
+    rig.put(0..6);
+    // As on btrfs, where overwriting the journal takes further space.
+    rig.file.room.store(KEPT_BYTES - 100 * MIB, Ordering::Relaxed);
+    let usage = rig.engine.usage().expect("usage");
+    assert_eq!((usage.used_bytes, usage.used_bytes * 1000 / usage.total_bytes), (6 * MIB, 951));
+}
+
+#[test]
+fn a_store_returns_its_spare_when_its_database_needs_the_space() {
+    let rig = Rig::new();
+    rig.put(0..18);
+    let allocated = rig.file.allocated_bytes();
+    rig.engine.state().note_database_space(400 * MIB);
+    rig.engine.step_resize();
+    assert!(rig.file.allocated_bytes() < allocated && !rig.engine.state().wants_resize());
+    rig.check(18);
+}
+
+#[test]
 fn a_file_that_cannot_get_longer_makes_the_store_full() {
     let rig = Rig::new();
     let stored = (0..30).take_while(|number| rig.commit(write(*number, 0, 1 << 20)).is_ok()).count() as u64;

@@ -47,6 +47,9 @@ fn run(seed: Seed, transaction: fn(&mut SeededRandom) -> Transaction, read: fn(&
     let mut submitted = 0;
     for step in 0..STEPS {
         let context = format!("seed {seed} step {step}");
+        if seed.0.is_multiple_of(2) && step % 100 == 30 {
+            engine.begin_allocation_log().expect("create the allocation log");
+        }
         match random.below(40) {
             0..=11 => {
                 let transaction = transaction(&mut random);

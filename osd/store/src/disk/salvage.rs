@@ -1,0 +1,228 @@
+//! Replaces a database that has unreadable blocks by a copy of its readable entries (decision 0610).
+//!
+//! Owns: the copy, and what each gap means for the objects. Does not know: which losses the OSD or the operator accepts.
+//!
+//! The copy is built beside the database, and the two directories are exchanged atomically. A crash before that leaves
+//! the store as it was. The damaged database is never deleted.
+
+use std::{
+    collections::BTreeSet,
+    fs, io,
+    os::unix::fs::{MetadataExt, chown},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
+use platform::durable::sync_directory;
+use types::{Cursor, Error, ObjectId, Result};
+
+use super::{
+    StoreOptions,
+    allocation::forget_allocation,
+    external_journal,
+    fsck::{self, FsckDepth, RepairMode},
+    keys::{
+        APPLIED_THROUGH, IDENTITY, all_config, all_headers, config_key, cursor_key, decode_header_key, header_key,
+        omap_range, prefix_range, segment_key,
+    },
+    metadata::Metadata,
+    object::Header,
+    replay::{Journal, applied_through, check_halves, redo_metadata},
+    superblock::Superblock,
+};
+use crate::{
+    device::{BlockDevice, open_device},
+    key_value::{Gap, KeyChange, KeyValue, Lookup, ReadTier, RocksKeyValue, batch_of, scan_readable},
+};
+
+/// Bytes that are copied with one batch.
+const BATCH_BYTES: usize = 4 << 20;
+
+/// The directory of the copy. It is removed unless it has been exchanged with the database.
+struct Scratch {
+    path: PathBuf,
+    is_kept: bool,
+}
+
+impl Scratch {
+    fn beside(db: &Path) -> io::Result<Self> {
+        let mut paths = (1..u32::MAX).map(|number| db.with_added_extension(format!("salvage-{number}")));
+        let path = paths.find(|path| !path.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
+        fs::create_dir(&path).map(|()| Self { path, is_kept: false })
+    }
+
+    fn exchange_with(&mut self, db: &Path) -> io::Result<()> {
+        let (original, journal) = (fs::metadata(db)?, db.join(external_journal::FILE_NAME));
+        fs::set_permissions(&self.path, original.permissions())?;
+        let give = |path: &Path| chown(path, Some(original.uid()), Some(original.gid()));
+        give(&self.path)?;
+        fs::read_dir(&self.path)?.try_for_each(|entry| give(&entry?.path()))?;
+        if journal.exists() {
+            fs::hard_link(journal, self.path.join(external_journal::FILE_NAME))?;
+        }
+        sync_directory(&self.path)?;
+        renameat2(AT_FDCWD, &self.path, AT_FDCWD, db, RenameFlags::RENAME_EXCHANGE)?;
+        self.is_kept = true;
+        sync_directory(&db.with_file_name("."))
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if !self.is_kept
+            && let Err(error) = fs::remove_dir_all(&self.path)
+        {
+            tracing::warn!(%error, path = %self.path.display(), "cannot remove the unused copy of the database");
+        }
+    }
+}
+
+/// A copy of a damaged database that has not replaced it yet. It keeps the device locked.
+pub struct Salvage {
+    device: Arc<dyn BlockDevice>,
+    db: PathBuf,
+    copy: RocksKeyValue,
+    /// Declared after the copy, which is closed first.
+    scratch: Scratch,
+    gaps: Vec<Gap>,
+    incomplete_omaps: BTreeSet<ObjectId>,
+}
+
+fn failed(db: &Path, error: &io::Error) -> Error {
+    Error::closed(format!("replace the database {}: {error}", db.display()))
+}
+
+impl Salvage {
+    /// Repairs the database's files from their parity, and adds a line for each to `repairs`. If entries are still
+    /// unreadable, it copies the others.
+    pub fn begin(device: &Path, db: &Path, options: &StoreOptions, repairs: &mut Vec<String>) -> Result<Option<Self>> {
+        let memory_bytes = options.checked()?.database_memory_bytes();
+        let device = external_journal::attach_file(open_device(device)?.0, db)?;
+        let repaired = RocksKeyValue::repair_files(db, memory_bytes)?;
+        repairs.extend(repaired.iter().map(|name| format!("restored the database file {name}")));
+        let damaged = RocksKeyValue::open_damaged(db, memory_bytes)?;
+        if scan_readable(&*damaged.view(), |_, _| Ok(()))?.is_empty() {
+            return Ok(None);
+        }
+        let db = db.canonicalize().map_err(|error| failed(db, &error))?;
+        let scratch = Scratch::beside(&db).map_err(|error| failed(&db, &error))?;
+        let copy = RocksKeyValue::create(&scratch.path, memory_bytes)?;
+        let gaps = copy_readable(&damaged, &copy)?;
+        let mut salvage = Self { device, db, copy, scratch, gaps, incomplete_omaps: BTreeSet::new() };
+        let has_identity = salvage.rescue(&damaged, IDENTITY)? && salvage.rescue(&damaged, APPLIED_THROUGH)?;
+        if !has_identity || salvage.meets_gap(&all_config()) {
+            return Err(Error::damaged(format!(
+                "the database {} has lost the OSD's identity or maps, and cannot be salvaged; replace this OSD",
+                salvage.db.display()
+            )));
+        }
+        salvage.replay_journal()?;
+        salvage.incomplete_omaps = salvage.inspect_objects(&damaged)?;
+        Ok(Some(salvage))
+    }
+
+    fn meets_gap(&self, (begin, end): &(Bytes, Bytes)) -> bool {
+        self.gaps.iter().any(|gap| gap.start[..] < end[..] && begin[..] < gap.end[..])
+    }
+
+    fn is_lost(&self, key: &[u8]) -> Result<bool> {
+        let is_in_gap = self.gaps.iter().any(|gap| (&gap.start[..]..&gap.end[..]).contains(&key));
+        Ok(is_in_gap && self.copy.get(key, ReadTier::Disk)? == Lookup::Absent)
+    }
+
+    /// Looks up a key that must exist, and returns whether the copy has it now. Unlike a scan, a lookup succeeds if a newer
+    /// table has the key, or if the damaged table's filter excludes it.
+    fn rescue(&self, damaged: &RocksKeyValue, key: &[u8]) -> Result<bool> {
+        if !self.is_lost(key)? {
+            return Ok(true);
+        }
+        let Ok(Lookup::Found(value)) = damaged.get(key, ReadTier::Disk) else { return Ok(false) };
+        self.copy.write(&[KeyChange::Put { key, value: &value }]).map(|()| true)
+    }
+
+    fn replay_journal(&self) -> Result<()> {
+        let superblock = Superblock::read(&*self.device)?;
+        check_halves(&superblock, &self.copy)?;
+        let journal = Journal { device: &*self.device, layout: superblock.layout, superblock: &superblock };
+        let (mut groups, _) = journal.find_groups()?;
+        let last = groups.last().map_or(superblock.tail_sequence - 1, |group| group.header.sequence_last());
+        let applied = applied_through(&self.copy, &superblock, last)?;
+        journal.fetch_outside(&mut groups, applied)?;
+        redo_metadata(&self.copy, &groups, applied)
+    }
+
+    /// Restores the segments that are known from elsewhere, and returns the objects that may have lost omap entries.
+    fn inspect_objects(&self, damaged: &RocksKeyValue) -> Result<BTreeSet<ObjectId>> {
+        let mut incomplete = BTreeSet::new();
+        Metadata::of(&self.copy).scan(&all_headers(), |key, value| {
+            let header = Header::decode_outline(value)?;
+            if header.has_omap && self.meets_gap(&omap_range(header.number)) {
+                incomplete.insert(decode_header_key(key)?);
+            }
+            for index in header.segments.iter() {
+                let key = &segment_key(header.number, index)[..];
+                if !self.rescue(damaged, key)?
+                    && let Some(value) = header.copy_of(index)
+                {
+                    self.copy.write(&[KeyChange::Put { key, value }])?;
+                }
+            }
+            Ok(())
+        })?;
+        Ok(incomplete)
+    }
+
+    /// The objects that may have lost omap entries.
+    pub fn incomplete_omaps(&self) -> &BTreeSet<ObjectId> {
+        &self.incomplete_omaps
+    }
+
+    /// Whether objects in this range may be lost together with their names.
+    pub fn may_lack_objects(&self, begin: &Cursor, end: &Cursor) -> bool {
+        self.meets_gap(&(cursor_key(begin), cursor_key(end)))
+    }
+
+    /// Whether this object, or a part of its omap, may be lost.
+    pub fn may_lack(&self, object: &ObjectId) -> Result<bool> {
+        Ok(self.incomplete_omaps.contains(object) || self.is_lost(&header_key(object))?)
+    }
+
+    /// The OSD's own values whose keys begin with `prefix`. They are complete.
+    pub fn list_config(&self, prefix: &[u8]) -> Result<Vec<(Vec<u8>, Bytes)>> {
+        let mut found = Vec::new();
+        Metadata::of(&self.copy).scan(&prefix_range(&config_key(prefix)), |key, value| {
+            found.push((key[1..].to_vec(), Bytes::copy_from_slice(value)));
+            Ok(())
+        })?;
+        Ok(found)
+    }
+
+    /// Marks the data of lost segments as damaged, and puts the copy in place. Lost objects and omap entries are absent from
+    /// then on. Returns a line for each repair.
+    pub fn finish(mut self) -> Result<Vec<String>> {
+        let report = fsck::repair(&*self.device, &self.copy, FsckDepth::Metadata, RepairMode::Apply, &mut |_| {})?;
+        self.copy.flush()?;
+        drop(self.copy);
+        self.scratch.exchange_with(&self.db).map_err(|error| failed(&self.db, &error))?;
+        let kept = self.scratch.path.display();
+        let replaced = format!("copied the readable metadata into a new database; the damaged one is now {kept}");
+        Ok([replaced].into_iter().chain(report.repairs).collect())
+    }
+}
+
+fn copy_readable(damaged: &RocksKeyValue, copy: &RocksKeyValue) -> Result<Vec<Gap>> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    let gaps = scan_readable(&*damaged.view(), |key, value| {
+        batch.push(KeyChange::Put { key, value }.copied());
+        bytes += key.len() + value.len();
+        if bytes >= BATCH_BYTES {
+            copy.write(&batch_of(&std::mem::take(&mut batch)))?;
+            bytes = 0;
+        }
+        Ok(())
+    })?;
+    batch.push(forget_allocation().copied());
+    copy.write(&batch_of(&batch)).map(|()| gaps)
+}

@@ -1,0 +1,94 @@
+//! The start after a crash. `model.rs` and `crash.rs` also run with the allocation log.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use types::{Seed, SeededRandom, StoreOp, Transaction};
+
+use super::{
+    super::{
+        checkpoint::Scope,
+        fsck::{FsckDepth, RepairMode, repair},
+        keys::{BITMAP, header_key, segment_key},
+        state::Change,
+    },
+    device_full::{outcome, write},
+    formatted, open, runs,
+    workload::{compare, object, random_step, settle, transaction},
+};
+use crate::{
+    key_value::{KeyChange, MemoryKeyValue},
+    memory::MemoryStore,
+};
+
+#[test]
+fn a_start_after_a_crash_reads_only_the_segments_of_the_journal() {
+    for seed in 0..runs(10, 200) {
+        let (mut random, model) = (SeededRandom::new(Seed(seed)), MemoryStore::new());
+        let (device, keys) = formatted(24 << 20);
+        let (device, mut keys) = (Arc::new(device), Arc::new(keys));
+        let mut engine = open(&device, &keys).unwrap();
+        for round in 0..6 {
+            let mut flushed = keys.content();
+            for step in 0..30 {
+                let transaction = transaction(&mut random);
+                model.apply(&transaction).unwrap();
+                let tail = engine.state().tail_sequence;
+                engine.submit(Change::Objects(transaction), Box::new(|result| assert_eq!(result, Ok(()))));
+                if step == 29 {
+                    settle(&engine)
+                } else {
+                    random_step(&engine, &mut random)
+                }
+                let begins = (round, step) == (0, 10);
+                if begins {
+                    engine.begin_allocation_log().unwrap();
+                }
+                if begins || engine.state().tail_sequence != tail || random.chance(1, 20) {
+                    flushed = keys.content();
+                }
+            }
+            // A start that reads all segments fails on this one.
+            let key = segment_key(1 << 40, 0);
+            keys = Arc::new(MemoryKeyValue::with_content(flushed));
+            keys.apply(&[KeyChange::Put { key: key.clone(), value: Bytes::from_static(b"nonsense") }]);
+            engine = open(&device, &keys).unwrap_or_else(|error| panic!("seed {seed}, round {round}: {error}"));
+            keys.apply(&[KeyChange::Delete { key }]);
+            compare(&|read| engine.read(read), &model, &format!("seed {seed}, round {round}"));
+            assert_eq!(engine.fsck(FsckDepth::Data).unwrap().problems, [], "seed {seed}, round {round}");
+        }
+    }
+}
+
+#[test]
+fn the_size_of_the_log_follows_neither_the_objects_nor_their_history() {
+    for count in [100, 1000] {
+        let (device, keys) = formatted(24 << 20);
+        let keys = Arc::new(keys);
+        let engine = open(&Arc::new(device), &keys).unwrap();
+        engine.begin_allocation_log().unwrap();
+        (0..count).for_each(|number| outcome(&engine, write(number, 0, 8192)).unwrap());
+        for number in 0..count / 2 {
+            outcome(&engine, Transaction::of(vec![StoreOp::Remove { object: object(number) }])).unwrap();
+        }
+        engine.step_checkpoint(Scope::Trim);
+        let log = keys.content().into_iter().filter(|(key, _)| key.starts_with(BITMAP));
+        let bytes: usize = log.map(|(key, value)| key.len() + value.len()).sum();
+        assert!(bytes < 1024, "{bytes} bytes for {count} objects");
+    }
+}
+
+#[test]
+fn fsck_discards_a_log_that_disagrees_with_the_segments() {
+    let (device, keys) = formatted(8 << 20);
+    let (device, keys) = (Arc::new(device), Arc::new(keys));
+    let engine = open(&device, &keys).unwrap();
+    engine.begin_allocation_log().unwrap();
+    outcome(&engine, write(1, 0, 4096)).unwrap();
+    engine.step_checkpoint(Scope::Trim);
+    let problems = |mode| repair(&*device, &*keys, FsckDepth::Metadata, mode, &mut |_| {}).unwrap().problem_count;
+    assert_eq!(problems(RepairMode::Never), 0);
+    keys.apply(&[header_key(&object(1)), segment_key(1 << 16, 0)].map(|key| KeyChange::Delete { key }));
+    assert_eq!([RepairMode::Never, RepairMode::Apply].map(problems), [1, 0]);
+    assert_eq!(open(&device, &keys).unwrap().usage().unwrap().used_bytes, 0);
+}
