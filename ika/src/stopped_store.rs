@@ -11,7 +11,7 @@ use std::{
 
 use clap::{Args, Subcommand};
 use cli::{Console, Format, Progress, Unit, exit_code};
-use osd::{ImportRequest, PoolCheck, StoppedOsd, StorePaths};
+use osd::{ImportRequest, Losses, PoolCheck, StoppedOsd, StorePaths};
 use serde_json::{Value, json};
 use store::{
     ArchiveSummary, DiskStore, FsckDepth, FsckProgress, FsckReport, FsckStage, ImportMode, ImportOutcome,
@@ -64,6 +64,9 @@ pub struct Fsck {
     /// Show the repairs without applying them
     #[arg(long, requires = "repair")]
     pub dry_run: bool,
+    /// Salvage a damaged database even if objects or omap entries are lost; use it only for data without other replicas
+    #[arg(long, requires = "repair", conflicts_with = "dry_run")]
+    pub accept_loss: bool,
 }
 
 /// `ika store dump`
@@ -232,12 +235,18 @@ fn check(paths: &StorePaths, command: &Fsck, console: Console) -> Result<ExitCod
         (true, true) => RepairMode::DryRun,
         (false, _) => RepairMode::Never,
     };
+    let losses = if command.accept_loss { Losses::Accepted } else { Losses::Refused };
+    let salvaged = match mode {
+        RepairMode::Apply => osd::repair_database(paths, &StoreOptions::default(), losses)?,
+        RepairMode::DryRun | RepairMode::Never => Vec::new(),
+    };
     let mut bars = Bars::default();
-    let report =
+    let mut report =
         DiskStore::fsck_offline(&paths.device, &paths.db, &StoreOptions::default(), (depth, mode), &mut |progress| {
             bars.hear(progress)
         })?;
     drop(bars);
+    report.repairs.splice(..0, salvaged);
     console.show(|| fsck_text(&report, mode), || fsck_json(&report, mode))?;
     Ok(if report.problem_count == 0 { ExitCode::SUCCESS } else { exit_code(ErrorKind::Damaged) })
 }

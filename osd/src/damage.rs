@@ -1,7 +1,8 @@
 //! Counts the objects in which this OSD's device has returned damaged blocks, for `OSD_TOO_MANY_REPAIRS`.
 //!
 //! Each has an empty value under `damaged/POOL.HASH` among the OSD's own values, which older releases ignore. An object
-//! and its clones count once, however often they are read. Both functions block.
+//! and its clones count once, however often they are read. A repaired file of the database counts like an object. Both
+//! functions block.
 
 use std::{collections::BTreeSet, sync::mpsc::sync_channel};
 
@@ -21,13 +22,14 @@ fn commit(store: &dyn ObjectStore, changes: ConfigChanges) -> Result<()> {
     receiver.recv().map_err(|_| Error::closed("the store was closed"))?
 }
 
-/// Records the newly damaged objects, and returns the count.
-pub(crate) fn count(store: &dyn ObjectStore) -> Result<u64> {
+/// Records the newly damaged objects and files, and returns the count.
+pub(crate) fn count(store: &dyn ObjectStore, files: &[String]) -> Result<u64> {
     let mut known: BTreeSet<Vec<u8>> = store.list_config(PREFIX.as_bytes())?.into_iter().map(|(key, _)| key).collect();
     let keys = store
         .take_damaged()
         .into_iter()
         .map(|object| format!("{PREFIX}{}.{:08x}", object.pool.0, object.hash).into_bytes());
+    let keys = keys.chain(files.iter().map(|name| format!("{PREFIX}{name}").into_bytes()));
     let new = keys.filter(|key| known.len() < OBJECTS_MAX && known.insert(key.clone()));
     commit(store, new.map(|key| (key, Some(Vec::new().into()))).collect())?;
     Ok(known.len() as u64)

@@ -1,5 +1,5 @@
 //! Measures the space of this OSD's PGs in the background, and reports it to the manager (decision 0350).
-//! The measurements also tell `compaction` when data has been removed.
+//! The same rounds drive the background work on the store's metadata.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -9,7 +9,7 @@ use telemetry::clock::{boot_clock_now, instant_of};
 use types::{Epoch, Error, OsdId, PgRange, Release, Result, ShardedPgId, Time};
 use wire::{PgInfo, PgSpace, SpaceReport};
 
-use crate::{admin::Window, compaction::Compactor, damage, monitors::Monitors};
+use crate::{admin::Window, damage, monitors::Monitors};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// On average, measuring takes one part in this many of the time.
@@ -37,8 +37,6 @@ type Replicas = BTreeMap<ShardedPgId, Replica>;
 struct Listing {
     manager: SocketAddr,
     replicas: Replicas,
-    /// All PGs of the OSD, including those that `replicas` leaves out, such as one that is being removed.
-    pg_count: usize,
 }
 
 #[derive(Default)]
@@ -48,7 +46,6 @@ struct Meter {
     pass: Vec<ShardedPgId>,
     /// The time spent, multiplied by [`TIME_SHARE`], is paid off at this moment.
     paid_at: Time,
-    compactor: Compactor,
 }
 
 impl Meter {
@@ -83,19 +80,28 @@ impl Meter {
         }
     }
 
-    fn report(&mut self, store: &dyn ObjectStore, whoami: OsdId, listing: &Listing) -> Result<SpaceReport> {
-        let Listing { replicas, pg_count, .. } = listing;
+    fn report(
+        &mut self,
+        store: &dyn ObjectStore,
+        whoami: OsdId,
+        replicas: &Replicas,
+        release: Release,
+    ) -> Result<SpaceReport> {
         self.advance(store, replicas);
         let mut report = SpaceReport::default();
         report.pgs.extend(
             self.measured.iter().filter_map(|(id, known)| Some(estimate(*id, known.sample?, &replicas[id].info))),
         );
-        // A PG that is missing from the report still has its keys.
-        if report.pgs.len() == *pg_count {
-            self.compactor.advance(store, report.pgs.iter().map(|space| space.omap_bytes).sum());
+        let metadata = store.take_metadata_damage();
+        if release >= Release::SIXTH {
+            report.damaged_databases.extend(metadata.unrepaired.first().map(|file| (whoami, file.clone())));
         }
-        let damaged = damage::count(store)?;
-        report.damaged_objects.extend((damaged > 0).then_some((whoami, damaged)));
+        match damage::count(store, &metadata.repaired) {
+            Ok(damaged) => report.damaged_objects.extend((damaged > 0).then_some((whoami, damaged))),
+            // The count may be in the damaged file, which must still be reported.
+            Err(error) if !report.damaged_databases.is_empty() => tracing::debug!(%error, "cannot count the damage"),
+            Err(error) => return Err(error),
+        }
         Ok(report)
     }
 }
@@ -122,23 +128,38 @@ fn list_replicas(osd: &Osd) -> Option<Listing> {
         Some((pg.sharded_id(), Replica { range, interval: pg.interval(), info: pg.info().clone() }))
     });
     let manager = map.managers.active.as_ref()?.address;
-    Some(Listing { manager, replicas: replicas.collect(), pg_count: osd.pgs().count() })
+    Some(Listing { manager, replicas: replicas.collect() })
+}
+
+/// The release whose formats the store may write.
+fn usable_release(osd: &Osd) -> Release {
+    if osd.map().is_some_and(|map| map.daemons_support(Release::SIXTH)) { Release::SIXTH } else { Release::FIRST }
 }
 
 /// Reports until the task is aborted.
 pub(crate) async fn report_space(whoami: OsdId, store: Arc<dyn ObjectStore>, window: Window, monitors: Monitors) {
     let mut meter = Meter::default();
+    let mut upkeep = platform::Repeating::new("maintain the database", ROUND_INTERVAL);
     loop {
         tokio::time::sleep_until(instant_of(boot_clock_now().next_beat(ROUND_INTERVAL)).into()).await;
-        let Some(listing) = window.inspect(list_replicas).await.flatten() else { continue };
-        let (store, manager) = (Arc::clone(&store), listing.manager);
-        let round = tokio::task::spawn_blocking(move || (meter.report(&*store, whoami, &listing), meter));
-        let report;
-        (report, meter) =
-            round.await.unwrap_or_else(|error| (Err(Error::internal(error.to_string())), Meter::default()));
+        let Some((listing, release)) = window.inspect(|osd| (list_replicas(osd), usable_release(osd))).await else {
+            continue;
+        };
+        let (store, mut taken) = (Arc::clone(&store), std::mem::take(&mut meter));
+        let round = tokio::task::spawn_blocking(move || {
+            let maintained = store.maintain(release);
+            let report =
+                listing.map(|listing| (listing.manager, taken.report(&*store, whoami, &listing.replicas, release)));
+            (maintained, report, taken)
+        });
+        let (maintained, report);
+        (maintained, report, meter) =
+            round.await.unwrap_or_else(|error| (Err(Error::internal(error.to_string())), None, Meter::default()));
+        upkeep.finish(maintained);
         match report {
-            Ok(report) => monitors.report(manager, report.to_request()),
-            Err(error) => tracing::warn!(%error, "cannot report the space of the PGs"),
+            Some((manager, Ok(report))) => monitors.report(manager, report.to_request()),
+            Some((_, Err(error))) => tracing::warn!(%error, "cannot report the space of the PGs"),
+            None => {}
         }
     }
 }

@@ -257,6 +257,9 @@ impl Worker {
                 }
                 Action::MeasureUsage => {
                     self.submit_postponed(Then::GoOn);
+                    if let Some(map) = self.machine.map() {
+                        self.store.set_full_ratio(map.full_ratios.full_permille);
+                    }
                     let usage = self.store.usage().map_err(|error| anyhow!("measure the store: {error}"))?;
                     (self.capacity_bytes, self.unchecked_bytes) = (usage.total_bytes, 0);
                     self.ready.push_back(Event::Usage(usage));

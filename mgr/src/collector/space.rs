@@ -9,6 +9,7 @@ use super::Collector;
 impl Collector {
     pub(crate) fn note_space(&mut self, osd: OsdId, mut report: SpaceReport) {
         report.damaged_objects.retain(|(subject, _)| *subject == osd);
+        report.damaged_databases.retain(|(subject, _)| *subject == osd);
         self.space.insert(osd, report);
     }
 
@@ -38,6 +39,9 @@ impl Collector {
             report.pgs.push(space);
         }
         report.damaged_objects.extend(self.space.values().filter_map(|report| report.damaged_objects.first()));
+        report
+            .damaged_databases
+            .extend(self.space.values().filter_map(|report| report.damaged_databases.first().cloned()));
         report
     }
 }

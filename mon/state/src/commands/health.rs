@@ -99,6 +99,7 @@ pub(crate) const CODES: &[&str] = &[
     "OSD_FLAGS",
     "OSD_FULL",
     "OSD_HOST_DOWN",
+    "OSD_METADATA_DAMAGED",
     "OSD_NEARFULL",
     "OSD_OTHER_HISTORY",
     "OSD_SCRUB_ERRORS",

@@ -28,6 +28,7 @@ pub(super) fn checks(view: &View<'_>) -> impl Iterator<Item = Option<Check>> {
         mon_disk(view, "MON_DISK_CRIT", Severity::Error, MON_FREE_BYTES_CRITICAL),
         too_many_pgs(view),
         too_many_repairs(view),
+        damaged_metadata(view),
         pg_check(view, "PG_BACKFILL_FULL", Severity::Warning, "Low space is blocking backfill", |state| {
             state.contains(PgStateFlags::BACKFILL_TOOFULL)
         }),
@@ -82,6 +83,15 @@ fn too_many_repairs(view: &View<'_>) -> Option<Check> {
         .collect();
     let summary = format!("too many repaired reads on {} OSDs", detail.len());
     (!detail.is_empty()).then(|| Check::new("OSD_TOO_MANY_REPAIRS", Severity::Warning, summary, detail))
+}
+
+fn damaged_metadata(view: &View<'_>) -> Option<Check> {
+    let damaged = view.memory.space.damaged_databases.iter().filter(|(osd, _)| view.map.is_up(*osd));
+    let remedy = "stop the OSD and run `ika store fsck DIR --repair` on its directory";
+    let detail: Vec<String> =
+        damaged.map(|(osd, file)| format!("osd.{osd} cannot repair {file} of its database; {remedy}")).collect();
+    let summary = format!("{} OSDs have damaged metadata", detail.len());
+    (!detail.is_empty()).then(|| Check::new("OSD_METADATA_DAMAGED", Severity::Error, summary, detail))
 }
 
 /// The OSDs that are in and at least this full.

@@ -1,10 +1,12 @@
 //! What an operator does with the store of an OSD that does not run: checks it, takes a placement group out, puts it in.
 
-use std::process::Output;
+use std::{fs, path::PathBuf, process::Output};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use tests_daemons::TestCluster;
+use tests_daemons::{TestCluster, wait_until};
+
+use crate::mgr_commands::wait_for_json;
 
 /// Objects written before the OSD is stopped.
 const OBJECTS: usize = 60;
@@ -85,4 +87,67 @@ async fn a_stopped_osds_store_is_checked_and_its_placement_groups_go_out_and_in(
     let verified = cluster.ika(&["osd", "verify"])?;
     ensure!(verified.status.success(), "{verified:?}");
     Ok(())
+}
+
+/// The files of the first OSD's database that have this extension.
+fn database_files(cluster: &TestCluster, extension: &str) -> Result<Vec<PathBuf>> {
+    let entries = fs::read_dir(cluster.path().join("osd.0/db"))?.collect::<std::io::Result<Vec<_>>>()?;
+    let paths = entries.iter().map(fs::DirEntry::path);
+    Ok(paths.filter(|path| path.extension().is_some_and(|found| found == extension)).collect())
+}
+
+/// Flips a bit wherever a table has this value.
+fn flip_value(cluster: &TestCluster, value: &[u8]) -> Result<()> {
+    let mut count = 0;
+    for table in database_files(cluster, "sst")? {
+        let mut bytes = fs::read(&table)?;
+        if let Some(at) = bytes.windows(32).position(|found| *found == value[100..132]) {
+            bytes[at] ^= 1;
+            fs::write(&table, bytes)?;
+            count += 1;
+        }
+    }
+    ensure!(count > 0, "no table has the value");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damaged_metadata_heals_from_its_parity_and_is_otherwise_reported_and_salvaged() -> Result<()> {
+    let cluster = TestCluster::start_sized(1, 1, 1 << 30).await?;
+    let pool = cluster.connect().await?.pool("test").await?;
+    let mut random = types::SeededRandom::new(types::Seed(1));
+    let values: Vec<Vec<u8>> =
+        (0..OBJECTS).map(|_| (0..1000).flat_map(|_| random.draw().to_le_bytes()).collect()).collect();
+    let entries = (0_u8..).zip(&values).map(|(key, value)| (vec![key], value.clone().into()));
+    pool.object("index").omap_set(entries.collect()).await?;
+    pool.object("other").write_full(vec![7; 5000]).await?;
+    wait_until("the database has parity", || Ok(!database_files(&cluster, "parity")?.is_empty())).await?;
+    let is_index_readable =
+        || cluster.ika(&["object", "-p", "test", "listomapkeys", "index"]).map(|output| output.status.success());
+
+    cluster.stop("osd.0").await?;
+    flip_value(&cluster, &values[30])?;
+    cluster.up().await?;
+    ensure!(is_index_readable()?);
+
+    cluster.stop("osd.0").await?;
+    flip_value(&cluster, &values[30])?;
+    database_files(&cluster, "parity")?.iter().try_for_each(fs::remove_file)?;
+    cluster.up().await?;
+    ensure!(!is_index_readable()?);
+    let is_reported = |health: &Value| health["checks"].get("OSD_METADATA_DAMAGED").is_some();
+    wait_for_json(&cluster, &["health"], is_reported).await?;
+
+    cluster.stop("osd.0").await?;
+    let store = cluster.path().join("osd.0").display().to_string();
+    let refused = cluster.ika(&["store", "fsck", &store, "--repair"])?;
+    let message = String::from_utf8_lossy(&refused.stderr);
+    ensure!(
+        refused.status.code() == Some(8) && message.contains("index") && message.contains("--accept-loss"),
+        "{message}"
+    );
+    expect(&cluster, 0, &["store", "fsck", &store, "--repair", "--accept-loss"])?;
+    cluster.up().await?;
+    ensure!(is_index_readable()? && pool.object("other").read_all().await? == vec![7; 5000]);
+    wait_for_json(&cluster, &["health"], |health| !is_reported(health)).await
 }

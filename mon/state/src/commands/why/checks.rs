@@ -317,6 +317,14 @@ const EXPLANATIONS: &[Explanation] = &[
         guide: "docs/operating/troubleshooting.md#an-osd-is-down",
     },
     Explanation {
+        code: "OSD_METADATA_DAMAGED",
+        cause: "A file of an OSD's database has damage that its parity cannot repair.",
+        effect: "some objects are unreadable on this OSD, and its next compaction may stop it",
+        remedy: "Replace the OSD if its data has other replicas. Otherwise stop it and repair its store.",
+        next: "ika store fsck DIR --repair",
+        guide: "docs/operating/damage.md#damaged-metadata",
+    },
+    Explanation {
         code: "OSD_NEARFULL",
         cause: "An OSD is above the nearfull ratio, which is 85 % by default.",
         effect: "these OSDs will soon be full; add capacity or delete data",
