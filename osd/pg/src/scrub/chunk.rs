@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{Cursor, ObjectId, Result, StoreRead, StoreReadResult, Time};
+use types::{Cursor, ErrorKind, ObjectId, Result, StoreRead, StoreReadResult, Time};
 use wire::{PgBody, ScrubDepth};
 
 use super::{
@@ -85,6 +85,7 @@ impl ScrubHandler<'_> {
                 }
                 chunk.step = Step::Quieting;
             }
+            Some(Err(error)) if error.kind == ErrorKind::Damaged => self.abandon_scrub(self.view.me),
             other => {
                 tracing::warn!(pg = %self.view.pg, ?other, "cannot list the objects of a scrub");
                 run.chunk = None;
@@ -139,12 +140,15 @@ impl ScrubHandler<'_> {
         }
     }
 
-    /// A member's digests.
+    /// A member's digests. They end at [`Cursor::Start`] if its metadata is damaged.
     pub(crate) fn handle_scrub_digests(&mut self, from: PeerId, number: u64, digests: Digests) {
         if let Some(chunk) = self.scrub.chunk().filter(|chunk| chunk.number == number)
             && let Some(slot) = chunk.theirs.get_mut(&from)
             && slot.is_none()
         {
+            if digests.end == Cursor::Start {
+                return self.abandon_scrub(from);
+            }
             *slot = Some(digests);
         }
     }

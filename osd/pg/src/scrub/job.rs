@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use types::{Cursor, GENERATION_NONE, ObjectId, Result, StoreRead, StoreReadResult, limits};
+use types::{Cursor, ErrorKind, GENERATION_NONE, ObjectId, Release, Result, StoreRead, StoreReadResult, limits};
 use wire::{ObjectDigest, PgBody, ScrubDepth};
 
 use super::{Digesting, Digests, Progress, ScrubHandler, digest::PART_BYTES};
@@ -119,9 +119,18 @@ impl ScrubHandler<'_> {
         let Some(job) = self.scrub.job.as_mut().filter(|job| job.number == number) else { return };
         for result in results {
             if let Err(error) = job.take(result) {
-                // The primary repeats its request.
                 tracing::warn!(pg = %self.view.pg, %error, "cannot list the objects of a scrub");
+                let (to, is_damaged) = (job.to, error.kind == ErrorKind::Damaged);
                 self.scrub.job = None;
+                match to {
+                    None if is_damaged => self.abandon_scrub(self.view.me),
+                    Some(to) if is_damaged && self.view.map.daemons_support(Release::SIXTH) => {
+                        let (end, objects, parity_digests) = (Cursor::Start, Vec::new(), Vec::new());
+                        self.out.send(self.view, to, PgBody::ScrubDigests { number, end, objects, parity_digests });
+                    }
+                    // The primary repeats its request.
+                    _ => {}
+                }
                 return;
             }
         }

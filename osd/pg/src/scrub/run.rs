@@ -170,6 +170,16 @@ impl ScrubHandler<'_> {
         self.scrub.put_off_until = self.scrub.look_at;
     }
 
+    /// An OSD's metadata is too damaged to list a chunk. Waiting for that OSD would block the chunk's writes and keep the
+    /// reservations from other PGs.
+    pub(super) fn abandon_scrub(&mut self, damaged: PeerId) {
+        const RETRY_AFTER: std::time::Duration = std::time::Duration::from_secs(3600);
+        tracing::warn!(pg = %self.view.pg, osd = %damaged, "abandoning the scrub, because an OSD has damaged metadata");
+        self.drop_chunk();
+        self.end_run();
+        self.scrub.put_off_until = self.out.now + RETRY_AFTER;
+    }
+
     fn end_run(&mut self) {
         let Some(run) = self.scrub.run.take() else { return };
         for osd in run.places.into_keys() {

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use osd_pg::{Action, Checks, Event, ScrubPlace, Throttle, WorkClass};
 use store::ObjectStore;
-use types::{ObjectName, StoreRead};
+use types::{Error, ObjectName, StoreRead, StoreReadResult};
 use wire::{OpTarget, ScrubOrder, SubOp};
 
 use super::single::Single;
@@ -19,6 +19,7 @@ struct HardDisk {
     /// The positions of each request for data, in disk order.
     sweeps: Vec<Vec<usize>>,
     replies: usize,
+    releases: usize,
 }
 
 fn position(read: &StoreRead) -> Option<usize> {
@@ -29,7 +30,7 @@ fn position(read: &StoreRead) -> Option<usize> {
 impl HardDisk {
     fn scrubbing(throttle: Throttle) -> Self {
         let single = Single::with(Checks::Never);
-        let mut disk = Self { single, throttle, events: VecDeque::new(), sweeps: Vec::new(), replies: 0 };
+        let mut disk = Self { single, throttle, events: VecDeque::new(), sweeps: Vec::new(), replies: 0, releases: 0 };
         for position in 0..OBJECTS {
             disk.write(position);
             while disk.step() {}
@@ -67,6 +68,7 @@ impl HardDisk {
                     self.events.push_back(Event::ReadDone { ticket, results: store.read_in_disk_order(&reads) });
                 }
                 Action::RequestScrubPlace => self.events.push_back(Event::ScrubPlace(ScrubPlace::Granted)),
+                Action::ReleaseScrubPlace => self.releases += 1,
                 Action::Reply { .. } => self.replies += 1,
                 _ => {}
             }
@@ -129,4 +131,27 @@ fn a_write_never_waits_for_a_long_chunk() {
         disk.events.extend(withheld);
     }
     assert_eq!(chunks, [256, 12, 6, 3, 1, 1]);
+}
+
+#[test]
+fn a_scrub_that_cannot_list_its_objects_releases_its_reservation_and_its_chunk() {
+    // The first listing finds the end of the chunk, and the second its objects.
+    for intact in [0, 1] {
+        let (mut disk, mut listings) = (HardDisk::scrubbing(Throttle::Tight), 0);
+        while disk.step() {
+            if let Some(Event::ReadDone { results, .. }) = disk.events.front_mut()
+                && matches!(results[..], [Ok(StoreReadResult::List { .. })])
+            {
+                if listings >= intact {
+                    results[0] = Err(Error::damaged("a bad block"));
+                }
+                listings += 1;
+            }
+        }
+        assert_eq!((listings, disk.releases), (intact + 1, 1));
+        let replies = disk.replies;
+        disk.write(0);
+        while disk.step() {}
+        assert_eq!(disk.replies, replies + 1);
+    }
 }
