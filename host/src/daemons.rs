@@ -5,6 +5,7 @@ pub(crate) mod history;
 pub(crate) mod keepalived;
 pub(crate) mod keys;
 pub(crate) mod launch;
+mod opening;
 pub(crate) mod osds;
 pub(crate) mod preparation;
 pub(crate) mod ready;

@@ -6,7 +6,9 @@ use anyhow::{Context, Result, bail};
 use telemetry::clock::boot_clock_now;
 use types::limits::MONITOR_FREE_BYTES_MIN;
 
-use super::{confinement::prepare_daemon, stop::clear_stopped, systemd::start_unit, volumes::activate};
+use super::{
+    confinement::prepare_daemon, opening::Deadline, stop::clear_stopped, systemd::start_unit, volumes::activate,
+};
 use crate::{
     directory::{
         folder::Folder,
@@ -19,7 +21,7 @@ use crate::{
     },
 };
 
-/// How long daemons may take to become ready. A start takes a few seconds on two busy cores.
+/// How long daemons may take to become ready without showing progress. A start takes a few seconds on two busy cores.
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A daemon, device or step that failed while the rest of a start continued.
@@ -153,9 +155,12 @@ impl<'l> Launcher<'l> {
                 Err(error) => self.fail(&daemon.name, error),
             }
         }
-        let deadline = boot_clock_now() + timeout;
+        let mut deadline = Deadline::after(boot_clock_now(), timeout);
         for (name, mut process) in starting {
-            let ready = process.ready(deadline).await;
+            while process.is_silent() && !deadline.has_passed(self, folder) {
+                platform::pause(Duration::from_millis(5)).await;
+            }
+            let ready = process.ready(boot_clock_now()).await;
             // A command in the foreground outlives its daemons, and reports why each has exited.
             match ready.and_then(|()| process.detach(name.clone())) {
                 Ok(()) => self.report.started.push(name),

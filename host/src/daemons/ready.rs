@@ -7,7 +7,10 @@ use client::Cluster;
 use replies::health::Health;
 use telemetry::{admin::ask, clock::boot_clock_now};
 
-use super::launch::{Launcher, READY_TIMEOUT};
+use super::{
+    launch::{Launcher, READY_TIMEOUT},
+    opening::Deadline,
+};
 use crate::{
     directory::{
         folder::Folder,
@@ -54,7 +57,7 @@ async fn wait_for_role(
     role: Role,
     is_in_map: impl Fn(&Daemon) -> bool,
 ) -> Result<()> {
-    let deadline = boot_clock_now() + READY_TIMEOUT;
+    let mut deadline = Deadline::after(boot_clock_now(), READY_TIMEOUT);
     let mut poll = tokio::time::interval(POLL_INTERVAL);
     for daemon in daemons(folder).into_iter().filter(|daemon| daemon.role == role) {
         let name = &daemon.name;
@@ -67,7 +70,7 @@ async fn wait_for_role(
                 launcher.fail(name, format!("exited: {}", exit_cause(&log, 0)));
                 break;
             }
-            if boot_clock_now() >= deadline {
+            if deadline.has_passed(launcher, folder) {
                 launcher
                     .fail(name, format!("is running, but the monitors do not list it as up; see {}", log.display()));
                 break;

@@ -261,10 +261,15 @@ impl Starting {
     /// Waits for the readiness line on the daemon's standard output. A daemon that misses the deadline keeps running.
     pub async fn ready(&mut self, deadline: Time) -> Result<()> {
         let mut poll = tokio::time::interval(Duration::from_millis(5));
-        while boot_clock_now() < deadline && wait_until_readable(&self.stdout, Time::ZERO) == Ok(false) {
+        while boot_clock_now() < deadline && self.is_silent() {
             poll.tick().await;
         }
         self.ready_blocking(deadline)
+    }
+
+    /// Whether the daemon has neither reported readiness nor exited.
+    pub fn is_silent(&self) -> bool {
+        wait_until_readable(&self.stdout, Time::ZERO) == Ok(false)
     }
 
     /// Does not wait for readiness. A thread collects the exit status, so that no zombie remains.
