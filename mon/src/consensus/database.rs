@@ -108,7 +108,9 @@ impl Database {
     }
 
     fn open_writable(path: &Path, options: &Options, mark: SyncMark) -> Result<Self> {
-        let db = DB::open_cf(options, path, families()).map_err(|error| not_opened(path, &error))?;
+        // `open_cf` would give the families the default options, with write buffers of 64 MiB.
+        let families = families().map(|name| (name, options.clone()));
+        let db = DB::open_cf_with_opts(options, path, families).map_err(|error| not_opened(path, &error))?;
         // RocksDB flushes everything that it recovered before `open` returns.
         mark.write(db.latest_sequence_number())?;
         Ok(Self { db: Arc::new(db), mark: Arc::new(Mutex::new(mark)) })
