@@ -60,5 +60,7 @@ fn list_losses(salvage: &Salvage) -> Result<Vec<String>> {
         lost.push("unknown objects outside the current PGs".to_owned());
     }
     lost.extend(salvage.incomplete_omaps().iter().map(|object| format!("omap entries of object {object}")));
+    // The salvage frees the blocks that only these files refer to, although the files may become readable again.
+    lost.extend(salvage.unreadable_files().iter().map(|name| format!("entries of the unreadable file {name}")));
     Ok(lost)
 }

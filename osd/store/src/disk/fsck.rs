@@ -198,7 +198,7 @@ fn check_inside(
     let journaled = JournaledUnits { journal: &journal, units: &journaled };
     let walk = Walk::new(&metadata, device, &superblock.layout, Some(&journaled), report, hear).run(depth)?;
     // A start does not use a log that it cannot load.
-    if report.problem_count == 0
+    if report.problems.iter().all(|problem| matches!(problem, Problem::UnitKnownDamaged { .. }))
         && let Ok(Some(logged)) = allocation_log::recover(keys, &superblock.layout, &groups, applied, |_| {})
     {
         let Allocation { allocator, shared, packs } = &logged.allocation;

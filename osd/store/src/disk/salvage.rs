@@ -87,6 +87,7 @@ pub struct Salvage {
     /// Declared after the copy, which is closed first.
     scratch: Scratch,
     gaps: Vec<Gap>,
+    unreadable_files: Vec<String>,
     incomplete_omaps: BTreeSet<ObjectId>,
 }
 
@@ -110,7 +111,8 @@ impl Salvage {
         let scratch = Scratch::beside(&db).map_err(|error| failed(&db, &error))?;
         let copy = RocksKeyValue::create(&scratch.path, memory_bytes)?;
         let gaps = copy_readable(&damaged, &copy)?;
-        let mut salvage = Self { device, db, copy, scratch, gaps, incomplete_omaps: BTreeSet::new() };
+        let unreadable_files = damaged.unreadable_tables()?;
+        let mut salvage = Self { device, db, copy, scratch, gaps, unreadable_files, incomplete_omaps: BTreeSet::new() };
         let has_identity = salvage.rescue(&damaged, IDENTITY)? && salvage.rescue(&damaged, APPLIED_THROUGH)?;
         if !has_identity || salvage.meets_gap(&all_config()) {
             return Err(Error::damaged(format!(
@@ -172,6 +174,11 @@ impl Salvage {
             Ok(())
         })?;
         Ok(incomplete)
+    }
+
+    /// The files that are missing or return I/O errors. Their entries may still exist.
+    pub fn unreadable_files(&self) -> &[String] {
+        &self.unreadable_files
     }
 
     /// The objects that may have lost omap entries.

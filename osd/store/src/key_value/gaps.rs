@@ -3,9 +3,9 @@
 //! A lost block may have replaced or deleted any key between its neighbours. That whole range is a gap, and the older
 //! values that other tables hold there are never returned.
 
-use types::Result;
+use types::{ErrorKind, Result};
 
-use super::{KeyValueView, ReadTier, protection::is_damage};
+use super::{KeyValueView, ReadTier};
 
 /// A key behind all keys of the store.
 const END: &[u8] = &[u8::MAX];
@@ -31,7 +31,7 @@ pub(crate) fn scan_readable(
         });
         visited?;
         match scanned {
-            Err(error) if is_damage(&error) => {
+            Err(error) if error.kind == ErrorKind::Damaged => {
                 let end = find_end(view, &next)?;
                 gaps.push(std::mem::replace(&mut next, end.clone())..end);
             }
@@ -42,7 +42,7 @@ pub(crate) fn scan_readable(
 
 fn can_scan_from(view: &dyn KeyValueView, key: &[u8]) -> Result<bool> {
     match view.scan(key, END, ReadTier::Disk, &mut |_, _| false) {
-        Err(error) if is_damage(&error) => Ok(false),
+        Err(error) if error.kind == ErrorKind::Damaged => Ok(false),
         scanned => scanned.map(|_| true),
     }
 }

@@ -54,13 +54,6 @@ struct Files {
     repaired: BTreeSet<String>,
 }
 
-/// Whether RocksDB found wrong bytes, an unreadable sector or a missing table, and not a shortage of some resource.
-pub(super) fn is_damage(error: &Error) -> bool {
-    error.kind == ErrorKind::Damaged
-        || table_in(error).is_some()
-            && ["Input/output error", "No such file"].iter().any(|cause| error.message.contains(cause))
-}
-
 /// RocksDB's C API names the file only in the message.
 fn table_in(error: &Error) -> Option<&str> {
     let end = error.message.rfind(TABLE_SUFFIX)?;
@@ -109,7 +102,7 @@ impl Protection {
         let mut tried = BTreeSet::new();
         loop {
             let error = match attempt() {
-                Err(error) if is_damage(&error) => error,
+                Err(error) if error.kind == ErrorKind::Damaged => error,
                 outcome => return outcome,
             };
             let name = table_in(&error).unwrap_or(UNNAMED);
@@ -123,7 +116,7 @@ impl Protection {
 
     /// Handles the error of a write or flush. After a compaction has met damage, RocksDB fails both until it is reopened.
     pub fn repair_for_restart(&self, error: Error) -> Error {
-        if !is_damage(&error) {
+        if error.kind != ErrorKind::Damaged {
             return error;
         }
         let (mut files, name) = (self.files(), table_in(&error).unwrap_or(UNNAMED));
@@ -242,8 +235,17 @@ impl Files {
         if !self.protected.contains(name) {
             return Ok(Condition::Unknown);
         }
-        let Some(parity) = fs::read(self.parity_path(name)).ok().and_then(|bytes| Parity::decode(&bytes)) else {
-            tracing::warn!(name, "the parity of a database file is unreadable; replacing it");
+        let stored = match fs::read(self.parity_path(name)) {
+            Ok(stored) => stored,
+            Err(error) if error.kind() == NotFound => Vec::new(),
+            Err(error) => {
+                // The error may be temporary, so the parity stays.
+                tracing::warn!(%error, name, "cannot read the parity of a database file");
+                return Ok(Condition::Unknown);
+            }
+        };
+        let Some(parity) = Parity::decode(&stored) else {
+            tracing::warn!(name, "the parity of a database file is damaged; replacing it");
             return self.forget(name).map(|()| Condition::Unknown);
         };
         let path = self.directory.join(name);

@@ -4,10 +4,10 @@
 //! a prefix of all batches into files named by a synced MANIFEST: the contract of [`super::KeyValue`].
 
 mod upkeep;
-#[cfg(test)]
-mod upkeep_tests;
 
 use std::{
+    fs::File,
+    io,
     ops::ControlFlow,
     path::Path,
     sync::{
@@ -103,6 +103,15 @@ impl RocksKeyValue {
         let protection = Protection::open(folder)?;
         protection.repair(&names_of(&Self::open_damaged(folder, memory_bytes)?.tables()?));
         Ok(protection.take_damage().repaired)
+    }
+
+    /// The tables that are missing or return I/O errors. Unlike wrong bytes, that may be temporary.
+    pub(crate) fn unreadable_tables(&self) -> Result<Vec<String>> {
+        let mut names = names_of(&self.tables()?);
+        names.retain(|name| {
+            File::open(self.folder.join(name)).and_then(|mut file| io::copy(&mut file, &mut io::sink())).is_err()
+        });
+        Ok(names)
     }
 
     fn inspect(folder: &Path, options: Options) -> Result<Self> {
@@ -305,7 +314,15 @@ fn bytes_in_batch(change: &KeyChange<&[u8]>) -> usize {
 
 fn failed(doing: &str, error: &rocksdb::Error) -> Error {
     let message = format!("{doing} in the store's database: {error}");
-    if error.kind() == rocksdb::ErrorKind::Corruption { Error::damaged(message) } else { Error::closed(message) }
+    // RocksDB's C API has no errno. A bad sector or a missing table is damage, unlike a shortage of some resource.
+    let text = error.to_string();
+    let is_unreadable =
+        text.contains(".sst") && ["Input/output error", "No such file"].iter().any(|cause| text.contains(cause));
+    if error.kind() == rocksdb::ErrorKind::Corruption || is_unreadable {
+        Error::damaged(message)
+    } else {
+        Error::closed(message)
+    }
 }
 
 impl KeyValue for RocksKeyValue {

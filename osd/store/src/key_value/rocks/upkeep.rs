@@ -12,13 +12,13 @@ use crate::key_value::{
 };
 
 /// A range with more entries than this, live or dead, gets a range tombstone.
-pub(super) const RANGE_KEYS_MAX: usize = 1024;
+const RANGE_KEYS_MAX: usize = 1024;
 /// Ranges of one batch whose keys are listed even if that needs the disk.
 const RANGES_FROM_DISK_MAX: usize = 32;
 /// Bytes of tables that get their parity in one step.
 const PROTECTED_BYTES_MAX: usize = 128 << 20;
 /// The first scrub of the files leaves the disk to peering and recovery for this long.
-pub(super) const FIRST_SCRUB_AFTER: Duration = Duration::from_secs(600);
+const FIRST_SCRUB_AFTER: Duration = Duration::from_secs(600);
 const SCRUB_INTERVAL: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The pause after each scrubbed file, which limits the scrub to about 2 MiB/s.
 const SCRUB_PAUSE: Duration = Duration::from_secs(30);
@@ -26,7 +26,7 @@ const SCRUB_PAUSE: Duration = Duration::from_secs(30);
 /// Totals since the opening.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct DeletedRanges {
-    pub tombstones: u64,
+    tombstones: u64,
     bytes: u64,
 }
 
@@ -153,3 +153,6 @@ impl RocksKeyValue {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -2,14 +2,12 @@
 
 use std::{collections::BTreeMap, fs, path::PathBuf, time::Duration};
 
+use bytes::Bytes;
 use rocksdb::WaitForCompactOptions;
 use types::{Seed, SeededRandom};
 
-use super::{
-    upkeep::{FIRST_SCRUB_AFTER, RANGE_KEYS_MAX},
-    *,
-};
-use crate::key_value::{MemoryKeyValue, batch_of, scan_readable};
+use super::*;
+use crate::key_value::{KeyChange, Lookup, MemoryKeyValue, MetadataDamage, batch_of, scan_readable};
 
 const MEMORY_BYTES: usize = 256 << 20;
 const HOUR: Duration = Duration::from_secs(3600);
@@ -160,6 +158,7 @@ fn a_scan_around_damage_returns_everything_outside_the_gaps_and_nothing_stale() 
     let lost_by = |name: &str, context: &str, damage: &dyn Fn(&mut Vec<u8>)| {
         let (_directory, path) = sample.damaged(name, damage);
         let keys = RocksKeyValue::open_damaged(&path, MEMORY_BYTES).unwrap();
+        assert_eq!(keys.unreadable_tables().unwrap().is_empty(), path.join(name).exists());
         let mut found = Vec::new();
         let gaps = scan_readable(&*keys.view(), |key, value| {
             found.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
