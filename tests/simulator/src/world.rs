@@ -591,7 +591,11 @@ impl World {
         format!(
             "{groups}; {}{}; clients: {}; monitors: {}; operator: {operator}; blocklist entries to expire: {}",
             self.untrimmed().unwrap_or_default(),
-            self.difference().unwrap_or_default(),
+            if self.osds.are_rotten() {
+                "corrupt blocks remain".to_owned()
+            } else {
+                self.difference().unwrap_or_default()
+            },
             self.clients.what_is_missing(),
             self.monitors.describe(),
             self.situations.awaited_expiries()
