@@ -73,7 +73,15 @@ async fn a_lost_catalog_is_not_an_empty_one_and_a_repair_serves_every_bucket() {
         keys.push(s3.provide_user(&format!("user{number}")).await.unwrap().1);
     }
     client.close().await.unwrap();
-    cluster.lose_pgs_of(&["buckets", "users"].map(|name| s3.gateway.storage.pools.meta.object(name))).await.unwrap();
+    let meta = &s3.gateway.storage.pools.meta;
+    let mut lost = vec![meta.object("buckets"), meta.object("users")];
+    for partition in (0..32).map(|number| meta.object(format!("buckets.{number}"))) {
+        if !partition.omap_values(["bbucket11"]).await.unwrap().is_empty() {
+            lost.push(partition);
+        }
+    }
+    assert_eq!(lost.len(), 3, "one partition has the record of bucket11");
+    cluster.lose_pgs_of(&lost).await.unwrap();
 
     let s3 = open(&cluster).await;
     for error in [s3.all_bucket_names().await.unwrap_err(), s3.users().list().await.unwrap_err()] {

@@ -231,7 +231,8 @@ async fn a_lost_object_never_empties_a_table() {
     storage.pools.meta.object("users").remove().await.unwrap();
     let next = rig.gateway("b").await;
     for _ in 0..2 {
-        assert_eq!(next.partition().await.unwrap_err().kind, ErrorKind::Damaged);
+        assert!(next.partition().await.unwrap());
+        check_everything(&next, 0).await;
     }
     check_everything(&storage, 0).await;
     storage.pools.meta.object("buckets.3").remove().await.unwrap();
