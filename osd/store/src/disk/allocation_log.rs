@@ -236,8 +236,8 @@ pub(crate) fn recover(
     let Some((mut log, mut allocation)) = AllocationLog::load(keys, layout, applied)? else { return Ok(None) };
     let mut newest = BTreeMap::new();
     for record in groups.iter().flat_map(|group| &group.records) {
-        // The blocks that held this record's changes may have been reused.
-        if record.outside.is_some() && record.sequence <= applied {
+        // This record's changes were not fetched, so its segments are unknown.
+        if record.outside.is_some() && record.changes.count() == 0 {
             return Ok(None);
         }
         log.sequence = log.sequence.max(record.sequence);

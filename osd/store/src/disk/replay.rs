@@ -174,7 +174,8 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
     let (mut groups, end_position) = journal.find_groups()?;
     let last_sequence = groups.last().map_or(superblock.tail_sequence - 1, |group| group.header.sequence_last());
     let applied = applied_through(&*keys, &superblock, last_sequence)?;
-    journal.fetch_outside(&mut groups, applied)?;
+    // The changes of applied records only spare the walk, so damage in them is no error.
+    journal.fetch_outside(&mut groups, 0).or_else(|_| journal.fetch_outside(&mut groups, applied))?;
 
     let layout = superblock.layout.grown_to(device.size_bytes());
     if layout != superblock.layout {
