@@ -117,12 +117,18 @@ fn repair_keeps_holes_and_shared_blocks() {
     assert_eq!(used(&script), before);
 }
 
+/// Gives a stopped OSD a small device. Without `noout`, the monitors would move its PG to a spare OSD.
+fn shrink(script: &mut Script, osd: OsdId, bytes: u64) {
+    script.command("osd set noout");
+    script.set_capacity(osd, bytes);
+}
+
 /// The OSD at this position returns, and its device holds two thirds of what it has missed.
 fn overfill(script: &mut Script, position: usize, object_blocks: u64) -> OsdId {
     script.write("first", "first");
     let small = script.acting()[position];
     script.kill(small);
-    script.set_capacity(small, 8 * 64 * BLOCK);
+    shrink(script, small, 8 * 64 * BLOCK);
     (0..12).for_each(|number| script.write(&format!("object-{number}"), blocks(number, object_blocks)));
     script.restart(small);
     script.wait_for(PgStateFlags::ACTIVE.with(PgStateFlags::RECOVERY_TOOFULL));
@@ -172,7 +178,7 @@ fn removing_a_snapshot_frees_the_space_that_recovery_waits_for() {
     script.run("object-old", SubOp::Remove).unwrap();
     let small = script.acting()[1];
     script.kill(small);
-    script.set_capacity(small, 512 * BLOCK);
+    shrink(&mut script, small, 512 * BLOCK);
     script.write("changed", blocks(2, 200));
     script.restart(small);
     script.wait_for(PgStateFlags::RECOVERY_TOOFULL);
