@@ -148,7 +148,7 @@ fn a_server_takes_the_place_of_minio() -> Result<()> {
         let directory = temporary_folder()?;
         let data = directory.path().join("data");
         let _processes = Processes { folder: data.clone() };
-        std::fs::create_dir_all(data.join("traces"))?;
+        fs::create_dir_all(data.join("traces"))?;
         let first = Running::start(&mut minio(&data, "a first secret")?).await?;
         ensure!(first.said().contains("ignoring MINIO_UPDATE"), "{}", first.said());
         ensure!(expect(200, ROOT, "GET /", &["-H", "Host: traces.s3.test"])?.contains("<ListBucketResult"));
