@@ -121,6 +121,11 @@ async fn the_data_of_a_recreated_pg_is_named_until_it_is_replaced_or_its_loss_is
     mount.unmount()?;
     lose_pgs(&cluster, site, &objects).await?;
 
+    // The data pool may have had images of its own.
+    let output = site.command("affected --timeout 120").output()?;
+    let is_named = String::from_utf8_lossy(&output.stdout).contains("run `ika image pool repair blocks`");
+    ensure!(is_named && output.status.code() == Some(1), "{output:?}");
+    site.ika("image pool repair blocks")?;
     let found = eventually("only the recreated PGs are causes", || {
         let found = site.json("affected --timeout 120")?;
         ensure!(pick(&found["causes"], &["state"]) == json!([["recreated"], ["recreated"], ["recreated"]]), "{found}");
