@@ -690,6 +690,12 @@ int rbd_snap_get_namespace_type(rbd_image_t image, uint64_t id, rbd_snap_namespa
 /* Copies the last name of a removed snapshot. */
 int rbd_snap_get_trash_namespace(rbd_image_t image, uint64_t id, char *name, size_t size);
 
+/* Describes a removed snapshot. Its original type is always that of a user's snapshot. */
+int rbd_snap_get_trash_namespace2(rbd_image_t image, uint64_t id, rbd_snap_trash_namespace_t *original, size_t size);
+
+/* Frees the string of the result of `rbd_snap_get_trash_namespace2`. */
+int rbd_snap_trash_namespace_cleanup(rbd_snap_trash_namespace_t *original, size_t size);
+
 /* Names the group's snapshot that a snapshot is part of. Returns -ENOENT if the image has left that group. */
 int rbd_snap_get_group_namespace(rbd_image_t image, uint64_t id, rbd_snap_group_namespace_t *names, size_t size);
 

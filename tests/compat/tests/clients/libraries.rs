@@ -119,10 +119,14 @@ pub fn check_against_header(theirs: &Path, ours: &str, prefix: &str) -> Result<(
     let (preamble, functions) = ours.split_once("/* BEGIN GENERATED FUNCTIONS */").context("find the functions")?;
     let (functions, _) = functions.split_once("/* END GENERATED FUNCTIONS */").context("find their end")?;
     // Ceph leaves some callback types unnamed.
-    let callbacks: Vec<_> = preamble.lines().filter(|line| line.starts_with("typedef int (*rbd_")).collect();
+    let mut types: Vec<_> = preamble.lines().filter(|line| line.starts_with("typedef int (*rbd_")).collect();
+    // Older headers of Ceph have neither this type nor its functions.
+    if !fs::read_to_string(theirs)?.contains("rbd_snap_trash_namespace_t") {
+        types.push("typedef struct trash_namespace rbd_snap_trash_namespace_t;");
+    }
     let scratch = tempfile::tempdir()?;
     let both = scratch.path().join("both.c");
-    fs::write(&both, format!("#include <time.h>\n#include {theirs:?}\n{}\n{functions}", callbacks.join("\n")))?;
+    fs::write(&both, format!("#include <time.h>\n#include {theirs:?}\n{}\n{functions}", types.join("\n")))?;
     run(Command::new("cc").args(["-fsyntax-only", "-Werror", "-Wno-deprecated-declarations"]).arg(both))?;
 
     let (exported, declared) = (exported_functions()?, output(Command::new("cc").args(["-E", "-P"]).arg(theirs))?);
