@@ -40,6 +40,7 @@ mod published;
 mod remap;
 mod removed_snapshots;
 mod safety;
+mod scrub_window;
 mod stale;
 mod subnets;
 pub mod tool;

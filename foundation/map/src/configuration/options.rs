@@ -8,7 +8,7 @@
 use types::{EntityKind, Error, Release, Result, limits, parse_size};
 
 use super::{ConfigTarget, Unit};
-use crate::{CLUSTER_NETWORK, Subnets};
+use crate::{CLUSTER_NETWORK, Subnets, scrub_window};
 
 /// When a new value counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -174,6 +174,12 @@ impl DeclaredOption {
             Values::Number { unit, default } => unit.text(default),
             Values::Text { default, .. } => default.to_owned(),
         }
+    }
+
+    /// The target under which a value for `target` is stored. An option with one value for all OSDs also accepts `osd`.
+    pub fn stored_target(&self, target: ConfigTarget) -> ConfigTarget {
+        let is_for_all_osds = matches!(self.scope, OptionScope::Cluster(_)) && self.name.starts_with("osd_");
+        if is_for_all_osds && target.to_string() == "osd" { ConfigTarget::GLOBAL } else { target }
     }
 
     /// Checks that the option can be set for `target`.
@@ -407,6 +413,11 @@ const fn global(name: &'static str, scope: OptionScope, values: Values, effect: 
     DeclaredOption { name, scope, takes: Takes::AtOnce, since: "0.1", effect, values }
 }
 
+const fn scrub_bound(name: &'static str, max: u64, effect: &'static str) -> DeclaredOption {
+    let values = Values::Number { unit: Unit::Count { min: 0, max }, default: 0 };
+    global(name, OptionScope::Cluster(Release::SIXTH), values, effect)
+}
+
 /// The options with one value for the whole cluster.
 const GLOBAL_OPTIONS: &[DeclaredOption] = &[
     global(
@@ -420,6 +431,10 @@ const GLOBAL_OPTIONS: &[DeclaredOption] = &[
         },
         "Network for replication, recovery and heartbeats between OSDs",
     ),
+    scrub_bound(scrub_window::HOURS[0], 23, "First hour (UTC) in which scheduled scrubs start"),
+    scrub_bound(scrub_window::HOURS[1], 23, "Hour (UTC) from which no scheduled scrub starts; equal hours allow all"),
+    scrub_bound(scrub_window::WEEKDAYS[0], 6, "First weekday on which scheduled scrubs start; Sunday is 0"),
+    scrub_bound(scrub_window::WEEKDAYS[1], 6, "Weekday from which no scheduled scrub starts; equal days allow all"),
     global(
         "s3_index_leaf_keys",
         OptionScope::Gateways,

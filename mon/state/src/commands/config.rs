@@ -45,6 +45,7 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     check_target(view, &target)?;
     let spec = option_by_name(arguments.text("name"))?;
     check_in_map(&spec)?;
+    let target = spec.stored_target(target);
     spec.check_target(&target)?;
     if let OptionScope::Cluster(release) = spec.scope
         && !draft.map().daemons_support(release)
@@ -71,6 +72,10 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
     let is_set = |target: &ConfigTarget| draft.map().configuration.get(name, target).is_some();
     // Earlier releases stored a target such as `osd.00` as it was written.
     let target = if is_set(&target) { target } else { canonical_target(target) };
+    let target = match option_by_name(name) {
+        Ok(option) => option.stored_target(target),
+        Err(_) => target,
+    };
     if !is_set(&target) {
         let note = match option_by_name(name) {
             Ok(option) => check_in_map(&option).map(|()| String::new())?,

@@ -84,6 +84,9 @@ impl ScrubHandler<'_> {
             return Some((depth, Some(order)));
         }
         let wall = self.wall_ms(now);
+        if !self.view.map.allows_scrubs_at(wall) {
+            return None;
+        }
         let is_due = |depth, flag| !self.view.map.flags.contains(flag) && self.scrub_due_ms(depth) <= wall;
         if is_due(ScrubDepth::Data, ClusterFlags::NODEEP_SCRUB) {
             return Some((ScrubDepth::Data, None));
@@ -107,6 +110,9 @@ impl ScrubHandler<'_> {
     /// When the schedule is worth another look.
     pub(super) fn next_look(&self, now: Time) -> Time {
         let wall = self.wall_ms(now);
+        if !self.view.map.allows_scrubs_at(wall) {
+            return now + LOOK_EVERY;
+        }
         let due = self.scrub_due_ms(ScrubDepth::Data).min(self.scrub_due_ms(ScrubDepth::Metadata));
         let until = Duration::from_millis(due.saturating_sub(wall)).max(self.view.config.retry);
         now + until.min(LOOK_EVERY)

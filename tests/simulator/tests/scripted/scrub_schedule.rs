@@ -31,3 +31,25 @@ fn a_changed_scrub_interval_takes_effect() {
     check_interval("osd_scrub_min_interval", |record| record.scrub_stamp_ms);
     check_interval("osd_deep_scrub_interval", |record| record.deep_stamp_ms);
 }
+
+/// The OSDs' clocks start on a Thursday at midnight.
+#[test]
+fn scheduled_scrubs_start_only_within_their_hours_and_days() {
+    let mut script = Script::replicated(2);
+    script.write("object", "data");
+    script.command("config set global osd_scrub_min_interval 1min");
+    for (unit, begin, end, is_open) in [
+        ("hour", 1, 6, false),
+        ("hour", 22, 0, false),
+        ("hour", 22, 6, true),
+        ("week_day", 5, 4, false),
+        ("week_day", 4, 5, true),
+    ] {
+        script.command(&format!("config set osd osd_scrub_begin_{unit} {begin}"));
+        script.command(&format!("config set global osd_scrub_end_{unit} {end}"));
+        script.pass(Duration::from_secs(5));
+        let before = record(&script).scrub_stamp_ms;
+        script.pass(Duration::from_secs(65));
+        assert_eq!(record(&script).scrub_stamp_ms > before, is_open, "{unit} {begin} to {end}");
+    }
+}
