@@ -7,6 +7,7 @@
 //! 1. Every answer is declared with its words, its argument and a line of help; `help` lists them all.
 //! 2. Whoever may open the socket may ask: it is for the user alone who runs the daemon.
 
+mod signatures;
 mod socket;
 
 use std::sync::{Arc, PoisonError, RwLock};
@@ -14,6 +15,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use serde_json::{Map, Value, json};
 use types::{Error, Result};
 
+pub use signatures::command_descriptions;
 pub use socket::{AdminSocket, SOCKET_SUFFIX, ask};
 
 use crate::{ProcessStatistics, logging};
@@ -92,6 +94,9 @@ impl AdminDesk {
         let line = line.split_whitespace().collect::<Vec<_>>().join(" ");
         if line == "help" {
             return Ok(self.help());
+        }
+        if line == "get_command_descriptions" {
+            return Ok(command_descriptions(&self.help()));
         }
         let (answer, argument) = self.find(&line)?;
         answer(&argument)

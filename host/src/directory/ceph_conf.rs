@@ -17,16 +17,24 @@ const FIRST_LINE: &str = "# Generated from ika.toml. Delete this line to keep yo
 /// absolute path. The file holds no secret.
 pub fn write_ceph_conf(config: &Config) -> Result<PathBuf> {
     let path = path::absolute(config.folder.join("ceph.conf")).context("find the current directory")?;
-    let keyring = |name: PathBuf| {
+    let setting = |key: &str, name: PathBuf| {
         let escaped = path.with_file_name("").join(name).to_string_lossy().replace('\\', "\\\\").replace('"', "\\\"");
-        format!("keyring = \"{escaped}\"\n")
+        format!("{key} = \"{escaped}\"\n")
     };
+    let keyring = |name: PathBuf| setting("keyring", name);
     let monitors: Vec<String> = config.monitors.iter().map(ToString::to_string).collect();
-    let mut text = format!("{FIRST_LINE}\n[global]\nfsid = {}\nmon_host = {}\n", config.cluster, monitors.join(", "));
-    text += &keyring("$name.keyring".into());
+    let mut global = format!("[global]\nfsid = {}\nmon_host = {}\n", config.cluster, monitors.join(", "));
+    global += &keyring("$name.keyring".into());
     if let Some(named) = &config.keyring {
-        text += &format!("[{}]\n{}", config.name, keyring(named.clone()));
+        global += &format!("[{}]\n{}", config.name, keyring(named.clone()));
     }
+    let socket = path::absolute(config.sockets_directory().join("$name.asok")).context("find the current directory")?;
+    // The daemons come first, so that a line which is appended to a copy of the file applies to clients.
+    let mut text = format!("{FIRST_LINE}\n");
+    for daemon in ["mon", "mgr", "osd", "mds"] {
+        text += &format!("[{daemon}]\n{}", setting("admin_socket", socket.clone()));
+    }
+    text += &global;
     match fs::read(&path) {
         Ok(stored) if stored == text.as_bytes() => return Ok(path),
         // The file is not synced, so a crash can leave it empty.

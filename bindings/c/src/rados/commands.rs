@@ -1,6 +1,6 @@
 //! Commands for the monitors, for single daemons and for placement groups (PGs).
 
-use std::{collections::BTreeMap, ffi::c_int};
+use std::ffi::c_int;
 
 use client::{Cluster, CommandArguments, CommandReply, Error, ErrorCode, ErrorKind, PgId, ScrubRequest, UnfoundAction};
 use replies::{commands::Description, mon::MonMap};
@@ -95,8 +95,9 @@ fn run_on_daemon(cluster: Rados, target: &str, command: (Out<Text>, usize), outp
             CommandArguments::from([("target".to_owned(), target.to_owned()), ("args".to_owned(), line)])
         };
         if request.prefix == DESCRIBE {
-            let help: BTreeMap<String, String> = cluster.command_as("tell", arguments("help".to_owned())).await?;
-            return Ok(command_json::descriptions(help.iter().map(|(usage, help)| admin_description(usage, help))));
+            let help: Value = cluster.command_as("tell", arguments("help".to_owned())).await?;
+            let output = telemetry::admin::command_descriptions(&help).to_string().into();
+            return Ok(Response { output, ..Response::default() });
         }
         let words: Vec<&str> =
             [&request.prefix].into_iter().chain(request.arguments.values()).map(String::as_str).collect();
@@ -113,15 +114,6 @@ async fn without_rank(cluster: &Cluster, target: &str) -> client::Result<String>
     let named = mons.iter().find(|monitor| monitor.name == rank.to_string());
     let found = named.or_else(|| mons.iter().find(|monitor| monitor.rank == rank));
     Ok(found.map_or_else(|| target.to_owned(), |monitor| format!("mon.{}", monitor.name)))
-}
-
-/// Describes a usage such as `dump pg PGID` or `log level [FILTER]`. An admin command has at most one argument.
-fn admin_description(usage: &str, help: &str) -> Value {
-    let is_literal = |word: &&str| word.starts_with(|first: char| first.is_ascii_lowercase());
-    let argument = (usage.split(' ').find(|word| !is_literal(word)))
-        .map(|word| json!({ "name": "argument", "type": "CephString", "n": "N", "req": !word.starts_with('[') }));
-    let signature: Vec<Value> = usage.split(' ').take_while(is_literal).map(Value::from).chain(argument).collect();
-    json!({ "sig": signature, "help": help, "module": "", "perm": "rw", "flags": 0 })
 }
 
 fn scrub_description((verb, _, help): &(&str, ScrubRequest, &str)) -> Value {

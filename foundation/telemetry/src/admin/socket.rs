@@ -29,7 +29,7 @@ use serde_json::{Value, json};
 use socket2::{Domain, SockAddr, Socket, Type};
 use types::{Error, Result};
 
-use super::AdminDesk;
+use super::{AdminDesk, signatures::ARGUMENT};
 
 /// How the file's name ends, behind the daemon's; Ceph's.
 pub const SOCKET_SUFFIX: &str = "asok";
@@ -174,7 +174,9 @@ fn understand(request: &[u8]) -> Result<String> {
     let example = "invalid admin request: expected JSON such as {\"prefix\": \"help\"}";
     let request: Value =
         serde_json::from_slice(request).map_err(|error| Error::invalid(format!("{example}: {error}")))?;
-    request["prefix"].as_str().map(str::to_owned).ok_or_else(|| Error::invalid(example))
+    let words = std::iter::once(&request["prefix"]).chain(request[ARGUMENT].as_array().into_iter().flatten());
+    let words: Option<Vec<&str>> = words.map(Value::as_str).collect();
+    words.map(|words| words.join(" ")).ok_or_else(|| Error::invalid(example))
 }
 
 /// Asks the daemon behind this socket.
