@@ -23,6 +23,7 @@ struct Replica {
     range: PgRange,
     interval: Epoch,
     info: PgInfo,
+    blocked_by: Vec<OsdId>,
 }
 
 struct Measured {
@@ -94,6 +95,9 @@ impl Meter {
         );
         let metadata = store.take_metadata_damage();
         if release >= Release::SIXTH {
+            for (id, replica) in replicas {
+                report.blocked_pgs.extend(replica.blocked_by.iter().map(|osd| (id.pg, *osd)));
+            }
             report.damaged_databases.extend(metadata.unrepaired.first().map(|file| (whoami, file.clone())));
         }
         match damage::count(store, &metadata.repaired) {
@@ -125,7 +129,10 @@ fn list_replicas(osd: &Osd) -> Option<Listing> {
     let replicas = osd.pgs().filter(|pg| !pg.is_being_removed()).filter_map(|pg| {
         let pool = map.pools.get(&pg.id().pool).filter(|pool| pg.id().seed < pool.pg_num)?;
         let range = PgRange::of(pg.sharded_id().stored(), pool.pg_num);
-        Some((pg.sharded_id(), Replica { range, interval: pg.interval(), info: pg.info().clone() }))
+        Some((
+            pg.sharded_id(),
+            Replica { range, interval: pg.interval(), info: pg.info().clone(), blocked_by: pg.blocked_by().collect() },
+        ))
     });
     let manager = map.managers.active.as_ref()?.address;
     Some(Listing { manager, replicas: replicas.collect() })

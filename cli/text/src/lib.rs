@@ -13,6 +13,7 @@ mod health;
 pub mod job;
 mod log;
 mod osd;
+mod osd_lists;
 mod pg;
 mod planning;
 mod pool;

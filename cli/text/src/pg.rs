@@ -8,11 +8,29 @@ use crate::figures::{
 };
 use crate::reply::or_dash;
 
-pub(super) fn dump(pgs: Vec<Pg>) -> String {
-    let set = |osds: &[u32], primary: i64| {
-        let member = |osd: &u32| if *osd == map::HOLE.0 { "NONE".to_owned() } else { osd.to_string() };
-        format!("[{}]p{primary}", osds.iter().map(member).collect::<Vec<_>>().join(","))
+fn members(osds: &[u32]) -> String {
+    let member = |osd: &u32| if *osd == map::HOLE.0 { "NONE".to_owned() } else { osd.to_string() };
+    format!("[{}]", osds.iter().map(member).collect::<Vec<_>>().join(","))
+}
+
+/// `pg dump pgs_brief`, in Ceph's columns.
+pub(super) fn brief(pgs: Vec<Pg>) -> String {
+    let row = |pg: Pg| {
+        vec![
+            pg.pgid,
+            pg.state,
+            members(&pg.up),
+            pg.up_primary.to_string(),
+            members(&pg.acting),
+            pg.acting_primary.to_string(),
+        ]
     };
+    let head = ["PG_STAT", "STATE", "UP", "UP_PRIMARY", "ACTING", "ACTING_PRIMARY"].map(|name| (name, Left));
+    table(&head, pgs.into_iter().map(row))
+}
+
+pub(super) fn dump(pgs: Vec<Pg>) -> String {
+    let set = |osds: &[u32], primary: i64| format!("{}p{primary}", members(osds));
     let row = |pg: Pg| {
         let sums = pg.stat_sum.as_ref();
         vec![

@@ -12,7 +12,8 @@ use serde_json::Value;
 use types::{Error, Result};
 
 use crate::{
-    auth, config, crash, daemon, fs, health, log, osd, pg, planning, pool, progress, status, verdict::Question, why,
+    auth, config, crash, daemon, fs, health, log, osd, osd_lists, pg, planning, pool, progress, status,
+    verdict::Question, why,
 };
 
 /// The errno value with which Ceph says no to a yes-or-no command such as `osd ok-to-stop`, given the command's JSON
@@ -23,7 +24,9 @@ pub fn verdict_errno(words: &[&str], output: &[u8]) -> u8 {
 
 /// Formats the JSON output of the command `words` as plain text. Output of an unexpected shape is shown as JSON.
 pub fn plain(words: &[&str], status: &str, value: &Value) -> String {
-    text(words, status, value).unwrap_or_else(|_| general(value))
+    // librados calls this. Programs for Ceph search the lines of `osd dump`, while `ika osd dump` prints JSON.
+    let text = if words == ["osd", "dump"] { osd_lists::dump(value) } else { text(words, status, value) };
+    text.unwrap_or_else(|_| general(value))
 }
 
 /// Reads a reply as the type that its command has.
@@ -62,6 +65,10 @@ pub fn text(words: &[&str], status: &str, value: &Value) -> Result<String> {
         ["health", "detail" | "--detail"] => health::detail(&parse(value)?),
         ["df", ..] => pool::df(parse(value)?),
         ["osd", "tree", ..] => osd::tree(&parse(value)?),
+        ["osd", "lspools"] => osd_lists::pools(value),
+        ["osd", "status"] => osd_lists::status(value),
+        ["osd", "blocked-by"] => osd_lists::blocked_by(value),
+        ["osd", "df", .., method] if method.ends_with("tree") => osd_lists::df_tree(value),
         ["osd", "df", ..] => osd::df(parse(value)?),
         ["osd", "blocklist", "ls"] => osd::blocklist(&parse::<Vec<_>>(value)?) + status,
         ["osd", "perf"] => osd::perf(&parse(value)?),
@@ -74,6 +81,9 @@ pub fn text(words: &[&str], status: &str, value: &Value) -> Result<String> {
         ["config", "log", ..] => config::log(parse(value)?),
         ["config", "help", _] => config::help(&parse(value)?),
         ["crash", "ls" | "ls-new"] => crash::list(parse(value)?),
+        ["pg", "dump", .., "pgs_brief"] => pg::brief(parse::<PgList>(value)?.pg_stats),
+        ["pg", "dump", ..] if value["pg_stats"].is_array() => pg::dump(parse::<PgList>(value)?.pg_stats),
+        ["pg", "dump", _, ..] if value["pg_map"].is_null() => general(value),
         ["pg", "dump", ..] => pg::dump(parse::<PgDump>(value)?.pg_map.pg_stats),
         ["pg", "ls" | "ls-by-pool" | "ls-by-osd" | "ls-by-primary", ..] => pg::dump(parse::<PgList>(value)?.pg_stats),
         ["pg", "dump_stuck", ..] => pg::dump(parse::<StuckPgs>(value)?.stuck_pg_stats),

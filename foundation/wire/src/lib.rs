@@ -60,7 +60,7 @@ pub use pg_state::{
 pub use scrub::{
     InconsistencyFlags, InconsistentCopy, InconsistentObject, ScrubDepth, ScrubOrder, ScrubRecord, UnfoundFate,
 };
-pub use space::{PgSpace, SpaceReport};
+pub use space::{PgSpace, PoolActivity, SpaceReport};
 pub use statistics::{
     ClusterDigest, CopyProgress, IoCounters, OsdStatistics, OverduePgs, PgStateFlags, PgStatistics, SlowOsd,
     StatisticsReport,

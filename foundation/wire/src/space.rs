@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use types::{OsdId, PgId, PoolId, ShardId, ShardedPgId};
 
-use crate::{CommandId, CommandRequest, ControlRequest, encode_space_report};
+use crate::{CommandId, CommandRequest, ControlRequest, IoCounters, encode_space_report};
 
 /// The space of a PG: of one replica or shard in an OSD's report, and of the whole acting set in the manager's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,12 +32,37 @@ impl PgSpace {
     }
 }
 
+/// The I/O and the recovery of one pool.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PoolActivity {
+    /// Totals since the manager became active.
+    pub totals: IoCounters,
+    /// Rates per second.
+    pub rates: IoCounters,
+    /// Missing replicas or shards of objects.
+    pub degraded_copies: u64,
+    /// Replicas or shards of objects that must move.
+    pub misplaced_copies: u64,
+    /// Objects without a known intact copy.
+    pub unfound_objects: u64,
+}
+
 /// An OSD's report to the active manager, or the manager's to the monitors.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SpaceReport {
     /// The PGs that have been measured, in ascending order.
     pub pgs: Vec<PgSpace>,
+    /// The activity of each pool. The manager sends it from release 6 on.
+    pub pools: BTreeMap<PoolId, PoolActivity>,
+    /// Each OSD's omap bytes before compression. The manager sends them from release 6 on.
+    pub omap_bytes: BTreeMap<OsdId, u64>,
+    /// PGs that cannot peer, each with an OSD that it waits for. Sent from release 6 on.
+    pub blocked_pgs: Vec<(PgId, OsdId)>,
+    /// The times of each PG's last scrub and deep scrub, in milliseconds since 1970, or zero. The manager sends them
+    /// from release 6 on.
+    pub scrub_stamps: Vec<(PgId, u64, u64)>,
     /// For each OSD that has any, the number of objects in which its device returned damaged blocks.
     pub damaged_objects: Vec<(OsdId, u64)>,
     /// For each OSD whose database has damage that it cannot repair, what is damaged. Sent from release 6 on.

@@ -8,8 +8,8 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Store data", &["s3", "image", "fs", "mount", "nfs", "nbd", "csi", "object", "compat"]),
     ("Protect data", &["protection", "backup", "mirror", "remote", "job", "schedule"]),
     ("Watch the cluster", &["status", "health", "watch", "df", "progress", "top", "log", "dashboard"]),
-    ("Diagnose problems", &["why", "affected", "crash", "tell", "daemon", "report", "store"]),
-    ("Manage hosts and disks", &["host", "node", "disk", "device", "upgrade", "versions", "features"]),
+    ("Diagnose problems", &["why", "affected", "crash", "tell", "daemon", "report", "store", "time-sync-status"]),
+    ("Manage hosts and disks", &["host", "node", "disk", "device", "upgrade", "version", "versions", "features"]),
     ("Manage pools and daemons", &["osd", "pg", "mon", "mgr", "mds", "service", "quorum_status", "fsid"]),
     ("Manage keys and settings", &["auth", "config", "config-key"]),
     ("Plan capacity and placement", &["what-if", "durability", "forecast", "balancer", "crushtool", "osdmaptool"]),
@@ -49,7 +49,7 @@ const SUMMARIES: &[(&str, &str)] = &[
 
 /// One paragraph for each group.
 pub(super) fn list(all: &Command) -> String {
-    const NAME_COLUMNS: usize = 14;
+    const NAME_COLUMNS: usize = 16;
     let line = |command: &Command| format!("  {:NAME_COLUMNS$} {}\n", command.get_name(), summary(command));
     let paragraph = |(heading, names): &(&str, &[&str])| {
         let lines: String = names.iter().filter_map(|name| all.find_subcommand(name)).map(line).collect();

@@ -1,7 +1,7 @@
 //! Combines the OSDs' measurements into the allocated space of each PG (decision 0350).
 
 use map::{ClusterMap, HOLE};
-use types::{OsdId, PgId, ShardId, ShardedPgId};
+use types::{OsdId, PgId, Release, ShardId, ShardedPgId};
 use wire::{PgSpace, SpaceReport};
 
 use super::Collector;
@@ -42,6 +42,32 @@ impl Collector {
         report
             .damaged_databases
             .extend(self.space.values().filter_map(|report| report.damaged_databases.first().cloned()));
+        if map.daemons_support(Release::SIXTH) {
+            self.add_activity(map, &mut report);
+        }
         report
+    }
+
+    fn add_activity(&self, map: &ClusterMap, report: &mut SpaceReport) {
+        let rates = self.rates();
+        for pool in map.pools.keys() {
+            let activity = report.pools.entry(*pool).or_default();
+            activity.totals = self.done.get(pool).copied().unwrap_or_default();
+            activity.rates = rates.get(pool).copied().unwrap_or_default();
+        }
+        for (pg, (_, reported)) in &self.pgs {
+            let (activity, statistics) = (report.pools.entry(pg.pool).or_default(), &reported.what);
+            activity.degraded_copies += statistics.degraded_copies;
+            activity.misplaced_copies += statistics.misplaced_copies;
+            activity.unfound_objects += statistics.unfound_objects;
+            let stamps = statistics.scrub.as_ref().map(|scrub| (*pg, scrub.scrub_stamp_ms, scrub.deep_stamp_ms));
+            report.scrub_stamps.push(stamps.unwrap_or((*pg, 0, 0)));
+        }
+        for (osd, own) in &self.space {
+            report.omap_bytes.insert(*osd, own.pgs.iter().map(|space| space.omap_bytes).fold(0, u64::saturating_add));
+            if map.is_up(*osd) {
+                report.blocked_pgs.extend(&own.blocked_pgs);
+            }
+        }
     }
 }

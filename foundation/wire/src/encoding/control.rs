@@ -10,8 +10,8 @@ use super::{
 };
 use crate::{
     ClientClaim, ClusterListener, CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest,
-    FailureEvidence, FaultReport, MapShare, MdsBeacon, OsdBoot, OsdFailure, PgSpace, Secret, SlowLink, SpaceReport,
-    VolumeReport, VolumeState,
+    FailureEvidence, FaultReport, MapShare, MdsBeacon, OsdBoot, OsdFailure, PgSpace, PoolActivity, Secret, SlowLink,
+    SpaceReport, VolumeReport, VolumeState,
 };
 
 record!(Secret { 1 bytes });
@@ -30,7 +30,10 @@ record!(VolumeReport { 1 volume, 2 state, 3 clients, 4 inodes, 5 used_bytes, 6 s
 record!(MdsBeacon { 1 name, 2 address, 3 client, 4 is_stopping, 5 volumes });
 
 record!(PgSpace { 1 pg, 2 shard, 3 objects, 4 logical_bytes, 5 data_bytes, 6 omap_bytes });
-record!(SpaceReport { 1 pgs, 2 damaged_objects, 3 damaged_databases } check check_space_report);
+record!(PoolActivity { 1 totals, 2 rates, 3 degraded_copies, 4 misplaced_copies, 5 unfound_objects });
+record!(SpaceReport {
+    1 pgs, 2 damaged_objects, 3 damaged_databases, 10 pools, 11 omap_bytes, 12 blocked_pgs, 13 scrub_stamps,
+} check check_space_report);
 
 record!(SlowLink { 1 peer, 2 pings, 3 slow_pings, 4 longest });
 record!(FaultReport {

@@ -343,6 +343,19 @@ fn a_space_report_has_fixed_bytes_and_ascending_pgs() {
 }
 
 #[test]
+fn the_activity_in_a_space_report_has_fixed_bytes() {
+    let (pg, osd) = (types::PgId { pool: types::PoolId(3), seed: 9 }, types::OsdId(5));
+    let (mut report, mut activity) = (wire::SpaceReport::default(), wire::PoolActivity::default());
+    (activity.totals.read_ops, activity.rates.write_bytes) = (1, 2);
+    (activity.degraded_copies, activity.misplaced_copies, activity.unfound_objects) = (3, 4, 5);
+    (report.pools, report.omap_bytes) = ([(pg.pool, activity)].into(), [(osd, 6)].into());
+    (report.blocked_pgs, report.scrub_stamps) = (vec![(pg, osd)], vec![(pg, 7, 8)]);
+    let bytes = wire::encode_space_report(&report);
+    compare_golden("activity.txt", &[("report".to_owned(), hexadecimal(&bytes))]);
+    assert_eq!(wire::decode_space_report(&bytes), Ok(report));
+}
+
+#[test]
 fn a_damaged_database_has_fixed_bytes_in_a_space_report() {
     let mut report = wire::SpaceReport::default();
     report.damaged_databases.push((types::OsdId(5), "x".to_owned()));

@@ -156,12 +156,14 @@ pub(super) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
         })
         .collect();
     let rules: Vec<CrushRule> = crush.rules().map(|(id, rule)| describe_rule(crush, id, rule)).collect();
+    let mut tunables = super::crush_tunables::describe(view);
+    tunables["profile"] = json!(crush.tunables().profile().map(crush::Profile::name));
     Ok(answer_json(&json!({
         "devices": devices,
         "types": types,
         "buckets": buckets,
         "rules": rules,
-        "tunables": { "profile": crush.tunables().profile().map(crush::Profile::name) },
+        "tunables": tunables,
     })))
 }
 

@@ -13,9 +13,13 @@ use super::{
 use crate::draft::Draft;
 
 pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    Ok(answer_json(&describe(view)))
+}
+
+pub(super) fn describe(view: &View<'_>) -> serde_json::Value {
     let tunables = view.map.map().crush.tunables();
     let profile = tunables.profile();
-    Ok(answer_json(&json!({
+    json!({
         "choose_local_tries": tunables.choose_local_tries,
         "choose_local_fallback_tries": tunables.choose_local_fallback_tries,
         "choose_total_tries": tunables.choose_total_tries,
@@ -27,7 +31,7 @@ pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
         "profile": profile.map_or("unknown", Profile::name),
         "optimal_tunables": u8::from(profile == Some(Profile::Jewel)),
         "legacy_tunables": u8::from(profile == Some(Profile::Argonaut)),
-    })))
+    })
 }
 
 /// Ceph: set crush tunables values to <profile>.

@@ -13,7 +13,7 @@ use wire::{CommandAnswer, OsdStatistics};
 
 use super::{
     Arguments,
-    view::{View, answer_json, pool_by_name},
+    view::{View, add_keys, answer_json, items},
 };
 use crate::hierarchy;
 
@@ -139,10 +139,38 @@ pub(super) fn df(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer
         compress_bytes_used: is_detail.then_some(usage.compressed_bytes),
         compress_under_bytes: is_detail.then_some(usage.compressed_from_bytes),
     };
-    Ok(answer_json(&Df { stats, stats_by_class: BTreeMap::new(), pools, digest_age_ms: view.digest_age_ms() }))
+    let mut reply = json!(Df { stats, stats_by_class: BTreeMap::new(), pools, digest_age_ms: view.digest_age_ms() });
+    reply["stats_by_class"] = by_class(view, &usages);
+    for (row, pool) in items(&mut reply["pools"]).zip(map.pools.values()).filter(|_| is_detail) {
+        let raw = |key: &str| row["stats"][key].as_u64().map(|bytes| pool.raw_bytes(bytes));
+        let sizes = json!({ "stored_raw": raw("stored"), "avail_raw": raw("max_avail") });
+        add_keys(&mut row["stats"], sizes);
+        add_keys(&mut row["stats"], super::pool_activity::totals(view, pool.id));
+    }
+    Ok(answer_json(&reply))
 }
 
-pub(super) fn osd_df(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+fn by_class(view: &View<'_>, usages: &BTreeMap<OsdId, StoreUsage>) -> Value {
+    let mut sums: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+    for (osd, usage) in usages {
+        if let Some(class) = view.map.crush.class_of(hierarchy::device_of(*osd)) {
+            let (total, used) = sums.entry(class).or_default();
+            (*total, *used) = (*total + usage.total_bytes, *used + usage.used_bytes);
+        }
+    }
+    let describe = |(total, used): (u64, u64)| {
+        json!({
+            "total_bytes": total,
+            "total_avail_bytes": total.saturating_sub(used),
+            "total_used_bytes": used,
+            "total_used_raw_bytes": used,
+            "total_used_raw_ratio": Decimal::ratio(used, total),
+        })
+    };
+    sums.into_iter().map(|(class, sum)| (class, describe(sum))).collect()
+}
+
+pub(super) fn osd_usage(view: &View<'_>) -> OsdDf {
     let map = view.map.map();
     let usages = usages(view);
     let reported: BTreeMap<OsdId, &OsdStatistics> =
@@ -155,11 +183,6 @@ pub(super) fn osd_df(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
         .map(|(id, state)| {
             let usage = usages.get(id).copied().unwrap_or_default();
             let row = rows.iter().find(|row| row.item == hierarchy::device_of(*id));
-            // How much fuller than the mean, without dividing twice.
-            let variation = Decimal::ratio(
-                usage.used_bytes.saturating_mul(total.total_bytes / 1024),
-                (total.used_bytes / 1024).saturating_mul(usage.total_bytes),
-            );
             OsdUsage {
                 id: id.0,
                 device_class: map.crush.class_of(hierarchy::device_of(*id)).unwrap_or_default().to_owned(),
@@ -177,14 +200,17 @@ pub(super) fn osd_df(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
                 compress_under_bytes: usage.compressed_from_bytes,
                 kb_avail: usage.total_bytes.saturating_sub(usage.used_bytes) / 1024,
                 utilization: Decimal::ratio(usage.used_bytes.saturating_mul(100), usage.total_bytes),
-                var: variation,
+                var: super::osd_df::variation(
+                    (usage.used_bytes, usage.total_bytes),
+                    (total.used_bytes, total.total_bytes),
+                ),
                 pgs: reported.get(id).map_or(0, |row| row.pgs),
                 recovered_bytes: reported.get(id).map_or(0, |row| row.recovered_bytes),
                 status: if state.up { "up" } else { "down" }.to_owned(),
             }
         })
         .collect();
-    Ok(answer_json(&OsdDf {
+    OsdDf {
         nodes,
         stray: Vec::new(),
         summary: TotalUsage {
@@ -193,22 +219,5 @@ pub(super) fn osd_df(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
             total_kb_avail: total.available_bytes() / 1024,
             average_utilization: Decimal::ratio(total.used_bytes.saturating_mul(100), total.total_bytes),
         },
-    }))
-}
-
-pub(super) fn pool_stats(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
-    let map = view.map.map();
-    let sums = pool_sums(view);
-    let pools: Vec<_> = match arguments.text_if("pool_name") {
-        Some(name) => vec![pool_by_name(map, name)?],
-        None => map.pools.values().collect(),
-    };
-    let rows: Vec<Value> = pools
-        .into_iter()
-        .map(|pool| {
-            let (objects, stored) = sums.get(&pool.id).copied().unwrap_or_default();
-            json!({ "pool_name": pool.name, "pool_id": pool.id, "objects": objects, "stored": stored })
-        })
-        .collect();
-    Ok(answer_json(&Value::Array(rows)))
+    }
 }

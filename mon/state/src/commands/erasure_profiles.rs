@@ -206,7 +206,7 @@ fn stored(map: &ClusterMap) -> Result<BTreeMap<String, Profile>> {
         .map_err(|error| Error::damaged(format!("the erasure code profiles in the map are malformed: {error}")))
 }
 
-fn all(map: &ClusterMap) -> Result<BTreeMap<String, Profile>> {
+pub(super) fn all(map: &ClusterMap) -> Result<BTreeMap<String, Profile>> {
     let mut profiles = stored(map)?;
     profiles.entry(DEFAULT.to_owned()).or_insert_with(|| Profile::defaults(map));
     Ok(profiles)

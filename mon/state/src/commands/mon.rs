@@ -108,3 +108,19 @@ pub(super) fn mgr_stat(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> 
         "num_standby": managers.standbys.len(),
     })))
 }
+
+/// The active manager serves the dashboard and the metrics on one port.
+pub(super) fn service_urls(view: &View<'_>) -> serde_json::Value {
+    let url = view.state.keys().get("mgr/dashboard/url").filter(|_| view.map.managers.active.is_some());
+    url.map(|url| String::from_utf8_lossy(url)).map_or(json!({}), |url| json!({ "dashboard": url, "prometheus": url }))
+}
+
+pub(super) fn mgr_services(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    Ok(answer_json(&service_urls(view)))
+}
+
+pub(super) fn minimal_conf(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    let monitors: Vec<String> = view.map.monitors.values().map(|monitor| monitor.address.to_string()).collect();
+    let text = format!("[global]\n\tfsid = {}\n\tmon_host = {}\n", view.map.cluster, monitors.join(", "));
+    Ok(CommandAnswer { status: String::new(), output: text.into() })
+}

@@ -79,3 +79,12 @@ pub(super) fn set_group(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
 pub(super) fn unset_group(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     apply(draft, flags(arguments.text("flags"))?, arguments.words("who"), false)
 }
+
+/// `osd add-noout` and its variants.
+pub(super) fn switch<const FLAG: u64, const IS_ON: bool>(
+    _: &View<'_>,
+    draft: &mut Draft,
+    arguments: &Arguments,
+) -> Result<CommandAnswer> {
+    apply(draft, ClusterFlags(FLAG), arguments.words("ids"), IS_ON)
+}

@@ -11,9 +11,9 @@ use wire::CommandAnswer;
 
 use super::{
     Arguments, pg,
-    view::{View, answer_json, answer_value, object, reply},
+    view::{View, answer_json, answer_value, items, object, reply},
 };
-use crate::{hierarchy, topology};
+use crate::{hierarchy, services::failure, topology};
 
 pub(super) fn counts(map: &ClusterMap) -> OsdStat {
     OsdStat {
@@ -60,7 +60,19 @@ pub(super) fn tree(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnsw
 }
 
 pub(super) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    answer_value(&views::osd_dump(view.map.map()))
+    let mut dump = json!(views::osd_dump(view.map.map()));
+    dump["erasure_code_profiles"] = json!(super::erasure_profiles::all(view.map.map())?);
+    for (row, osd) in items(&mut dump["osd_xinfo"]).zip(view.map.osds.keys()) {
+        // An OSD has none of the feature bits of Ceph's protocol.
+        row["features"] = 0.into();
+        row["laggy_probability"] = json!(failure::lagginess(view.now, view.memory, *osd));
+    }
+    Ok(answer_json(&dump))
+}
+
+pub(super) fn lspools(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    let rows = view.map.pools.values().map(|pool| json!({ "poolnum": pool.id, "poolname": pool.name }));
+    Ok(answer_json(&rows.collect::<Vec<_>>()))
 }
 
 /// The OSDs of a yes/no question. A mistyped ID is refused, because the answer for it would be yes.

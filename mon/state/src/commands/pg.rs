@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use map::{Change, ClusterMap, HOLE, PgCondition, Placement, Pool};
-use replies::pg::{Pg, PgDump, PgList, PgMap, PgSums};
+use replies::pg::{Pg, PgSums};
 use serde_json::{Value, json};
 use types::{Error, ObjectName, OsdId, PgId, Result, limits};
 use wire::{CommandAnswer, PgStateFlags, PgStatistics};
@@ -288,8 +288,15 @@ fn rows<'m>(view: &View<'_>, pools: impl Iterator<Item = &'m Pool>) -> Vec<Pg> {
             let pg = PgId { pool: pool.id, seed };
             let mut row = describe(pg, &placer.place(pg), reported.get(&pg).copied(), otherwise);
             if let Some(space) = view.fresh_digest().and(view.memory.space.get(pg.into())) {
-                let measured =
-                    PgSums { num_bytes: space.logical_bytes, num_objects: space.objects, ..PgSums::default() };
+                let zero = row.has_state("clean").then_some(0);
+                let measured = PgSums {
+                    num_bytes: space.logical_bytes,
+                    num_objects: space.objects,
+                    num_objects_degraded: zero,
+                    num_objects_misplaced: zero,
+                    num_objects_unfound: zero,
+                    ..PgSums::default()
+                };
                 let sums = row.stat_sum.get_or_insert(measured);
                 sums.bytes_used = Some(space.data_bytes.saturating_add(space.omap_bytes));
                 sums.omap_bytes_used = Some(space.omap_bytes);
@@ -303,15 +310,6 @@ fn rows<'m>(view: &View<'_>, pools: impl Iterator<Item = &'m Pool>) -> Vec<Pg> {
 /// Every placement group, with what is reported of it.
 pub(super) fn all_rows(view: &View<'_>) -> Vec<Pg> {
     rows(view, view.map.map().pools.values().map(AsRef::as_ref))
-}
-
-pub(super) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    let epoch = view.map.epoch().0;
-    Ok(answer_json(&PgDump {
-        pg_ready: view.fresh_digest().is_some(),
-        pg_map: PgMap { version: epoch, last_osdmap_epoch: epoch, pg_stats: all_rows(view) },
-        digest_age_ms: view.digest_age_ms(),
-    }))
 }
 
 /// The groups of a pool that are inconsistent; refused when that is not known of all of them.
@@ -330,6 +328,5 @@ pub(super) fn list_inconsistent(view: &View<'_>, arguments: &Arguments) -> Resul
 
 pub(super) fn ls_by_pool(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let pool = pool_by_name(view.map.map(), arguments.text("poolstr"))?;
-    let pg_stats = rows(view, std::iter::once(pool.as_ref()));
-    Ok(answer_json(&PgList { pg_ready: view.fresh_digest().is_some(), pg_stats }))
+    Ok(super::pg_dump::list(view, rows(view, std::iter::once(pool.as_ref()))))
 }

@@ -1,6 +1,6 @@
 //! Placement groups by pool, OSD and state: Ceph's `pg ls` and its like.
 
-use replies::pg::{Pg, PgList, StuckPgs};
+use replies::pg::{Pg, StuckPgs};
 use types::{Error, OsdId, Result};
 use wire::{CommandAnswer, PgStateFlags};
 
@@ -37,8 +37,7 @@ impl<'a> Filter<'a> {
 }
 
 fn list(view: &View<'_>, is_wanted: impl Fn(&Pg) -> bool) -> CommandAnswer {
-    let pg_stats = pg::all_rows(view).into_iter().filter(is_wanted).collect();
-    answer_json(&PgList { pg_ready: view.fresh_digest().is_some(), pg_stats })
+    super::pg_dump::list(view, pg::all_rows(view).into_iter().filter(is_wanted).collect())
 }
 
 pub(super) fn ls(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {

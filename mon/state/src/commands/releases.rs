@@ -72,6 +72,12 @@ fn count_versions(releases: impl Iterator<Item = Option<Release>>) -> BTreeMap<S
     counts
 }
 
+/// Tools choose their JSON keys by the third word, so the text begins with the version of Ceph that ika follows.
+pub(super) fn version(_: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    let name = format!("ceph version 20.2.0 compatible, {}", version_name(Some(Release::CURRENT)));
+    reply(&name, &BTreeMap::from([("version", &name)]))
+}
+
 pub(super) fn versions(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let daemons = view.memory.releases.running(view.map);
     let of =

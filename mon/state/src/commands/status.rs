@@ -6,12 +6,13 @@ use replies::{
     status::{MgrSummary, MonSummary, PgSummary, ServiceMap, StateCount, Status},
 };
 use serde::Serialize;
+use serde_json::json;
 use types::Result;
 use wire::CommandAnswer;
 
 use super::{
     Arguments, df, health, mon, osd_look, pg, progress,
-    view::{View, answer_json},
+    view::{View, add_keys, answer_json},
 };
 
 /// Ceph's fields, and ika's own.
@@ -48,7 +49,13 @@ pub(super) fn status(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
         progress_events: progress::events(view),
         digest_age_ms: view.digest_age_ms(),
     };
-    Ok(answer_json(&Reply { status, protection: super::protection::summary(view).ok() }))
+    let (ranks, has_volumes) = (status.fsmap.by_rank.len(), status.fsmap.num_volumes.is_some());
+    let mut reply = json!(Reply { status, protection: super::protection::summary(view).ok() });
+    reply["mgrmap"]["services"] = mon::service_urls(view);
+    if has_volumes {
+        add_keys(&mut reply["fsmap"], json!({ "up": ranks, "in": ranks }));
+    }
+    Ok(answer_json(&reply))
 }
 
 fn pgmap(view: &View<'_>) -> PgSummary {

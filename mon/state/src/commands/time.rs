@@ -4,6 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use auth::{CommandAccess, Permissions, Service};
 use map::views::timestamp;
+use replies::Decimal;
+use serde_json::{Value, json};
 use types::{EntityKind, EntityName, Error, Result, Time};
 use wire::CommandAnswer;
 
@@ -66,6 +68,18 @@ impl WrongClocks {
 pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let time = view.memory.clock.at(view.now);
     reply(unconfirmed_step(view).unwrap_or_else(|| format!("the cluster time is {}", timestamp(time.now_ms()))), &time)
+}
+
+pub(super) fn sync_status(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    let skews = view.memory.mon_skews_ms.iter().map(|(id, skew_ms)| {
+        let health = if skew_ms.unsigned_abs() > MON_SKEW_MS_MAX { "HEALTH_WARN" } else { "HEALTH_OK" };
+        let seconds = Decimal::ratio(skew_ms.unsigned_abs(), 1000).get();
+        (mon::name_of(view, *id), json!({ "skew": if *skew_ms < 0 { -seconds } else { seconds }, "health": health }))
+    });
+    reply(
+        "",
+        &json!({ "time_skew_status": skews.collect::<Value>(), "timechecks": { "epoch": view.memory.quorum.term } }),
+    )
 }
 
 pub(super) fn confirm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

@@ -112,6 +112,18 @@ pub(crate) fn object(fields: impl IntoIterator<Item = (String, Value)>) -> Value
     Value::Object(fields.into_iter().collect::<Map<_, _>>())
 }
 
+/// Adds the keys of the object `more` to the object `reply`. This extends a reply whose type is released.
+pub(super) fn add_keys(reply: &mut Value, more: Value) {
+    if let (Value::Object(reply), Value::Object(more)) = (reply, more) {
+        reply.extend(more);
+    }
+}
+
+/// The items of a list in a reply.
+pub(super) fn items(list: &mut Value) -> impl Iterator<Item = &mut Value> {
+    list.as_array_mut().into_iter().flatten()
+}
+
 /// `a, b, and 3 more`; `None` for no names.
 pub(super) fn short_list(names: &[String], named_max: usize) -> Option<String> {
     let (named, others) = names.split_at(names.len().min(named_max));

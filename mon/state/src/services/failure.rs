@@ -10,6 +10,7 @@ use std::{
 };
 
 use map::{Change, ClusterFlags, ClusterMap, Death, OsdState};
+use replies::Decimal;
 use types::{
     BootNonce, Epoch, OsdId, Result, Time,
     simulation::{Bug, planted},
@@ -52,6 +53,12 @@ pub(crate) fn note_return(now: Time, memory: &mut Memory, osd: OsdId) {
     let before = memory.patience.get(&osd).filter(|patience| now.since(patience.since) < PATIENCE_ENDS_AFTER);
     let part = before.map_or(PATIENCE_FIRST, |patience| (patience.part / 2).max(PATIENCE_LAST));
     memory.patience.insert(osd, Patience { part, since: now });
+}
+
+/// The share of the longest extra grace that an OSD has, from 0 to 1. Ceph's `laggy_probability` has this role.
+pub(crate) fn lagginess(now: Time, memory: &Memory, osd: OsdId) -> Decimal {
+    let patience = memory.patience.get(&osd).filter(|patience| now.since(patience.since) < PATIENCE_ENDS_AFTER);
+    patience.map(|patience| Decimal::ratio(PATIENCE_LAST.into(), patience.part.into())).unwrap_or_default()
 }
 
 /// How long an OSD must have been silent for a report to count.

@@ -27,6 +27,11 @@ impl Pg {
         self.is_primary() && !self.peering.stage().is_serving() && !self.peering.is_deferred()
     }
 
+    /// The OSDs without which this primary cannot peer.
+    pub fn blocked_by(&self) -> impl Iterator<Item = OsdId> + '_ {
+        self.peering.blocked_by().iter().copied().filter(|_| self.is_primary())
+    }
+
     /// The PG together with this member's shard.
     pub fn sharded_id(&self) -> ShardedPgId {
         self.view.sharded_id()

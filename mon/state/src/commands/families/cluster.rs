@@ -2,12 +2,12 @@
 
 use crate::{
     commands::{
-        df, general, health, health_mute, progress, protection, status,
+        df, general, health, health_mute, progress, protection, releases, status,
         table::{
             ArgumentKind::{Choice, Confirm, Integer, Phrase},
             CommandSpec, DryRun, TEXT, change, may, need, query, read, write,
         },
-        why,
+        time, why,
     },
     state::LOG_LINES_MAX,
 };
@@ -90,6 +90,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "Show the disk, host and room of each OSD, monitor and gateway",
         protection::topology,
     ),
+    query("version", &[], read("mon"), "Show the version of the leading monitor", releases::version),
+    query("time-sync-status", &[], read("mon"), "Show the clock skew of each monitor", time::sync_status),
     query("fsid", &[], read("fsid"), "Show the cluster ID", general::fsid),
     query(
         "report",

@@ -42,6 +42,13 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "Show the options in the configuration database that apply to a daemon or section",
         config::get,
     ),
+    query(
+        "config generate-minimal-conf",
+        &[],
+        read("mon"),
+        "Print a ceph.conf for a client of this cluster",
+        crate::commands::mon::minimal_conf,
+    ),
     query("config dump", &[], read("config"), "Show the configuration database", config::dump),
     query(
         "config show",

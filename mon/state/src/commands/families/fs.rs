@@ -148,6 +148,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "Revoke a client's access to a subvolume",
         access::subvolume_deauthorize,
     ),
+    query("fs dump", &[], read("mds"), "Show all file systems and metadata servers", status::dump),
     query("mds stat", &[], read("mds"), "Show the active and standby metadata servers", status::mds_stat),
     change(
         "mds fail",

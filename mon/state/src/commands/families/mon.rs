@@ -132,5 +132,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         history::accepted,
     ),
     query("mgr stat", &[], read("mgr"), "Show the active manager", mon::mgr_stat),
+    query("mgr services", &[], read("mgr"), "Show the URL of the dashboard and of the metrics", mon::mgr_services),
     query("mgr dump", &[], read("mgr"), "Show the active and standby managers", mon::mgr_dump),
 ];

@@ -1,15 +1,18 @@
 //! Commands about OSDs and cluster-wide flags.
 
+use map::ClusterFlags;
+
 use crate::commands::{
-    df, osd_flags, osd_look, osd_new, osd_state, pg, shared_devices,
+    osd_df, osd_flags, osd_look, osd_new, osd_state, pg, pg_dump, shared_devices,
     table::{
         ArgumentKind::{Choice, Decimal, Flag, Osd, Osds, Pg, Pool, Words},
-        CONFIRM, CommandSpec, DryRun, FORCE, TEXT, change, may, need, query, read, write,
+        ArgumentSpec, CONFIRM, CommandSpec, DryRun, FORCE, TEXT, change, may, need, query, read, write,
     },
 };
 
 /// 1.0 in 16.16 fixed point.
 const ONE: u32 = 0x1_0000;
+const IDS: &[ArgumentSpec] = &[need("ids", Words)];
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
     query("osd stat", &[], read("osd"), "Show how many OSDs are up and in", osd_look::stat),
@@ -22,7 +25,16 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         osd_look::tree,
     ),
     query("osd dump", &[], read("osd"), "Show the cluster map", osd_look::dump),
-    query("osd df", &[], read("osd"), "Show the space usage of each OSD", df::osd_df),
+    query(
+        "osd df",
+        &[may("output_method", Choice(&["plain", "tree"]))],
+        read("osd"),
+        "Show the space usage of each OSD, and with `tree` of each CRUSH bucket",
+        osd_df::osd_df,
+    ),
+    query("osd status", &[], read("osd"), "Show the host, space and state of each OSD", osd_df::status),
+    query("osd lspools", &[], read("osd"), "List the pools with their IDs", osd_look::lspools),
+    query("osd blocked-by", &[], read("osd"), "Show how many PGs cannot peer without each OSD", pg_dump::blocked_by),
     query("osd find", &[need("id", Osd)], read("osd"), "Show the address and CRUSH location of an OSD", osd_look::find),
     query(
         "osd map",
@@ -174,6 +186,70 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::No,
         "Clear flags on OSDs, CRUSH buckets or device classes",
         osd_flags::unset_group,
+    ),
+    change(
+        "osd add-noout",
+        IDS,
+        write("osd"),
+        DryRun::No,
+        "Set noout on OSDs",
+        osd_flags::switch::<{ ClusterFlags::NOOUT.0 }, true>,
+    ),
+    change(
+        "osd rm-noout",
+        IDS,
+        write("osd"),
+        DryRun::No,
+        "Clear noout on OSDs",
+        osd_flags::switch::<{ ClusterFlags::NOOUT.0 }, false>,
+    ),
+    change(
+        "osd add-noin",
+        IDS,
+        write("osd"),
+        DryRun::No,
+        "Set noin on OSDs",
+        osd_flags::switch::<{ ClusterFlags::NOIN.0 }, true>,
+    ),
+    change(
+        "osd rm-noin",
+        IDS,
+        write("osd"),
+        DryRun::No,
+        "Clear noin on OSDs",
+        osd_flags::switch::<{ ClusterFlags::NOIN.0 }, false>,
+    ),
+    change(
+        "osd add-nodown",
+        IDS,
+        write("osd"),
+        DryRun::No,
+        "Set nodown on OSDs",
+        osd_flags::switch::<{ ClusterFlags::NODOWN.0 }, true>,
+    ),
+    change(
+        "osd rm-nodown",
+        IDS,
+        write("osd"),
+        DryRun::No,
+        "Clear nodown on OSDs",
+        osd_flags::switch::<{ ClusterFlags::NODOWN.0 }, false>,
+    ),
+    change(
+        "osd add-noup",
+        IDS,
+        write("osd"),
+        DryRun::No,
+        "Set noup on OSDs",
+        osd_flags::switch::<{ ClusterFlags::NOUP.0 }, true>,
+    ),
+    change(
+        "osd rm-noup",
+        IDS,
+        write("osd"),
+        DryRun::No,
+        "Clear noup on OSDs",
+        osd_flags::switch::<{ ClusterFlags::NOUP.0 }, false>,
     ),
     change("osd pause", &[], write("osd"), DryRun::No, "Pause client I/O", osd_state::pause),
     change("osd unpause", &[], write("osd"), DryRun::No, "Resume client I/O", osd_state::unpause),

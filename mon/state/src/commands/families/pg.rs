@@ -1,7 +1,7 @@
 //! Commands about placement groups (PGs).
 
 use crate::commands::{
-    lost_pgs, pg, pg_lists,
+    lost_pgs, pg, pg_dump, pg_lists,
     table::{
         ArgumentKind::{Choice, Osd, Pg, Pool, Words},
         CONFIRM, CommandSpec, DryRun, change, may, need, query, read, write,
@@ -10,7 +10,13 @@ use crate::commands::{
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
     query("pg stat", &[], read("pg"), "Show a summary of the PGs", pg::stat),
-    query("pg dump", &[], read("pg"), "Show the statistics of all PGs", pg::dump),
+    query(
+        "pg dump",
+        &[may("dumpcontents", Choice(pg_dump::SECTIONS))],
+        read("pg"),
+        "Show the statistics of all PGs, pools and OSDs",
+        pg_dump::dump,
+    ),
     query("pg ls-by-pool", &[need("poolstr", Pool)], read("pg"), "List the PGs of a pool", pg::ls_by_pool),
     query(
         "pg list-inconsistent",

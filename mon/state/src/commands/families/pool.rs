@@ -3,7 +3,7 @@
 use types::limits;
 
 use crate::commands::{
-    autoscale, df, pool, pool_snapshots, snapshot_times,
+    autoscale, pool, pool_activity, pool_snapshots, snapshot_times,
     table::{
         ArgumentKind::{self, Choice, Integer, Pool, Text},
         CONFIRM, CONFIRM_TWICE, CommandSpec, DryRun, FORCE, TEXT, change, may, need, query, read, write,
@@ -41,7 +41,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         &[may("pool_name", Pool)],
         read("osd"),
         "Show the statistics of one pool, or of all pools",
-        df::pool_stats,
+        pool_activity::pool_stats,
     ),
     change(
         "osd pool rm",

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use map::fs::{FsMap, MdsEntry, Volume, VolumeId};
+use map::fs::{FileSystemEntry, FsMap, MdsEntry, Volume, VolumeId};
 use replies::fs::{Clients, FsPool, FsStatus, FsSummary, Mds, MdsStat, Rank, VolumeStatus};
-use serde_json::json;
+use serde_json::{Value, json};
 use types::{PoolId, Result};
 use wire::{CommandAnswer, VolumeReport, VolumeState};
 
 use crate::commands::{
     Arguments, df,
-    view::{View, answer_json, pool_name},
+    view::{View, add_keys, answer_json, pool_name},
 };
 
 /// The file system map together with what the MDS report.
@@ -84,7 +84,26 @@ pub(crate) fn summary(view: &View<'_>) -> Result<FsSummary> {
 }
 
 pub(crate) fn mds_stat(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    Ok(answer_json(&MdsStat { fsmap: summary(view)? }))
+    let mut reply = json!(MdsStat { fsmap: summary(view)? });
+    add_keys(&mut reply["fsmap"], daemons(view)?);
+    Ok(answer_json(&reply))
+}
+
+pub(crate) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    let mut reply = daemons(view)?;
+    reply["epoch"] = json!(view.map.epoch());
+    Ok(answer_json(&reply))
+}
+
+/// The standbys, and each file system with its active MDS.
+fn daemons(view: &View<'_>) -> Result<Value> {
+    let overview = Overview::of(view)?;
+    let alive = view.memory.mds.alive(view.now, view.map.map());
+    let standbys = alive.filter(|beacon| overview.standbys.contains(&beacon.name.as_str())).map(|beacon| {
+        json!({ "gid": beacon.client, "name": beacon.name, "rank": -1, "state": "up:standby", "addr": beacon.address })
+    });
+    let file_systems = overview.fs_map.file_systems.values().map(|entry| describe(&overview, entry));
+    Ok(json!({ "standbys": standbys.collect::<Value>(), "filesystems": file_systems.collect::<Result<Value>>()? }))
 }
 
 pub(crate) fn status(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -142,7 +161,12 @@ pub(crate) fn status(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
 
 pub(crate) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let overview = Overview::of(view)?;
-    let entry = overview.fs_map.file_system(arguments.text("fs_name"))?;
+    Ok(answer_json(&describe(&overview, overview.fs_map.file_system(arguments.text("fs_name"))?)?))
+}
+
+fn describe(overview: &Overview<'_>, entry: &FileSystemEntry) -> Result<Value> {
+    let (view, ranks) = (overview.view, overview.ranks(&entry.name));
+    let up = ranks.iter().enumerate().map(|(rank, (daemon, _))| (format!("mds_{rank}"), daemon.client.0));
     let root = overview.fs_map.resolve(&entry.name, "/")?.0;
     let info = overview.ranks(&entry.name).into_iter().enumerate().map(|(rank, (daemon, volumes))| {
         let state = format!("up:{}", overview.rank_state(&volumes));
@@ -150,7 +174,7 @@ pub(crate) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
             json!({ "gid": daemon.client, "name": daemon.name, "rank": rank, "state": state, "addr": daemon.address });
         (format!("gid_{}", daemon.client), info)
     });
-    Ok(answer_json(&json!({
+    Ok(json!({
         "id": entry.root,
         "mdsmap": {
             "epoch": view.map.epoch(),
@@ -161,7 +185,9 @@ pub(crate) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
             "nowsync": root.defers_metadata(view.map.map())?,
             "metadata_pool": entry.metadata_pool,
             "data_pools": entry.data_pools,
+            "in": (0..ranks.len()).collect::<Value>(),
+            "up": up.collect::<Value>(),
             "info": info.collect::<serde_json::Map<_, _>>(),
         },
-    })))
+    }))
 }
