@@ -22,7 +22,7 @@ fn socket_path(command: &MonitorCommand, name: &str) -> Result<PathBuf> {
     if name.contains('/') || Path::new(name).extension().is_some_and(|suffix| suffix == SOCKET_SUFFIX) {
         return Ok(name.into());
     }
-    let config = Config::load(&Config::find(command.global.config.as_deref())?)?;
+    let config = Config::load(&crate::find_config(command.global.config.as_deref())?)?;
     Ok(config.sockets_directory().join(format!("{name}.{SOCKET_SUFFIX}")))
 }
 

@@ -113,13 +113,16 @@ pub(crate) async fn execute(
     timeout: Option<Duration>,
     console: Console,
 ) -> Result<ExitCode> {
+    const MDS: &str = "the metadata server";
     let work = async {
         match command {
             FsCommand::Check { vol_name, sub_name, repair } => {
                 return check(cluster, &vol_name, sub_name, repair, console).await;
             }
-            FsCommand::Client(command) => clients(cluster, command, console).await?,
-            FsCommand::Subvolume(SubvolumeCommand::Snapshot(command)) => snapshots(cluster, command, console).await?,
+            FsCommand::Client(command) => console.wait_for(MDS, clients(cluster, command, console)).await?,
+            FsCommand::Subvolume(SubvolumeCommand::Snapshot(command)) => {
+                console.wait_for(MDS, snapshots(cluster, command, console)).await?
+            }
         }
         Ok(ExitCode::SUCCESS)
     };

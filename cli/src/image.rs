@@ -40,7 +40,9 @@ pub(crate) async fn carry_out(global: &GlobalOptions, arguments: ImageArguments,
     let waits_for_quorum =
         arguments.command.is_service() || matches!(arguments.command, ImageCommand::Device(DeviceCommand::Map(_)));
     let (cluster, defaults) = match arguments.ceph.settings(global)? {
-        Some(settings) => ceph_options::connect(&settings, global).await?,
+        Some(settings) => {
+            ceph_options::connect(&settings, global).await.inspect(|(cluster, _)| console.report_waits(cluster))?
+        }
         None if waits_for_quorum => (crate::run::connect(global).await?, block::Defaults::default()),
         None => (crate::run::connect_or_give_up(global).await?, block::Defaults::default()),
     };

@@ -24,6 +24,7 @@
 mod affected;
 mod arguments;
 mod config;
+mod config_search;
 mod console;
 mod daemon;
 mod dashboard;
@@ -43,6 +44,7 @@ mod run;
 mod s3_gateway;
 mod s3_storage;
 mod verify;
+mod waiting;
 
 use cli_text::figures;
 
@@ -50,6 +52,7 @@ pub use affected::causes::{PgQuery, query as query_pg};
 pub use arguments::{Format, command, parse_rate, parse_size};
 pub use cli_text::{new_lines as new_log_entries, plain as format_reply, verdict_errno};
 pub use config::HostSettings;
+pub use config_search::{ConfigFallback, find_config, set_config_fallback};
 pub use console::{Console, exit_code, shell_quote, shell_word};
 pub use monitor::KEY_COMMANDS;
 pub use offline::{ArgumentCheck, CommandTree, unknown_command};

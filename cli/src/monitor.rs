@@ -85,7 +85,9 @@ pub(crate) async fn carry_out(
     let reply = match Box::pin(crate::s3_storage::configure(cluster, &words)).await? {
         Some(reply) => Ok(reply),
         None if words.starts_with(&["fs", "subvolume", "rm"]) => {
-            Box::pin(crate::fs::remove_subvolume(cluster, &words, console)).await
+            console
+                .wait_for("the metadata server", Box::pin(crate::fs::remove_subvolume(cluster, &words, console)))
+                .await
         }
         None => cluster.command_line(&words, input).await,
     };
@@ -180,7 +182,7 @@ fn show(words: &[&str], answer: &CommandReply, console: Console) -> Result<()> {
         return Ok(());
     }
     let Ok(value) = serde_json::from_slice::<Value>(&answer.output) else {
-        if std::io::stdout().is_terminal() {
+        if std::io::stdout().is_terminal() && words != ["config", "generate-minimal-conf"] {
             return Err(Error::invalid("the output is binary; use -o FILE or redirect standard output"));
         }
         return console.raw(&answer.output);

@@ -222,11 +222,13 @@ pub(crate) async fn connect(global: &GlobalOptions) -> Result<Cluster> {
 }
 
 async fn connect_to(config: &Config, global: &GlobalOptions) -> Result<Cluster> {
-    Cluster::connect_with(config, Options { timeout: global.timeout, ..Options::default() }).await
+    let cluster = Cluster::connect_with(config, Options { timeout: global.timeout, ..Options::default() }).await?;
+    Console { format: global.format }.report_waits(&cluster);
+    Ok(cluster)
 }
 
 pub(crate) fn config_of(global: &GlobalOptions) -> Result<Config> {
-    let mut config = Config::load(&Config::find(global.config.as_deref())?)?;
+    let mut config = Config::load(&crate::find_config(global.config.as_deref())?)?;
     let by_id = global.entity_id.as_ref().map(|id| EntityName::new(EntityKind::Client, id));
     if let Some(name) = global.entity.clone().or(by_id) {
         config.name = name;

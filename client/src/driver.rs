@@ -110,6 +110,10 @@ impl Driver {
         driver
     }
 
+    pub fn longest_wait(&self) -> Option<(std::time::Duration, String)> {
+        self.enter(|state| state.table.longest_wait(boot_clock_now()))?
+    }
+
     /// A handle that is higher than all earlier ones.
     pub fn new_handle(&self) -> u64 {
         self.next_handle.fetch_add(1, Ordering::Relaxed)

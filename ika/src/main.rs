@@ -9,6 +9,7 @@ mod compat;
 mod cpu;
 mod crash_reports;
 mod daemon;
+mod discovery;
 mod disks;
 mod exit_watcher;
 mod fleet;
@@ -36,6 +37,7 @@ fn main() -> ExitCode {
     if !cpu::check() {
         return ExitCode::FAILURE;
     }
+    cli::set_config_fallback(discovery::find);
     let mut arguments: Vec<OsString> = env::args_os().collect();
     // The entry point of MinIO's image accepts `minio server …` as a command.
     if matches!(&arguments[..], [_, first, second, ..] if first == "minio" && second == "server") {

@@ -58,6 +58,7 @@ fn serve(arguments: &arguments::server::Server) -> Result<()> {
         };
         let server = bucket_directories::open_server(&mut settings).await?;
         settings::enable_aliases_if_new(server.directory())?;
+        let _record = crate::discovery::Record::publish(server.directory());
         if restore.is_some() {
             Restore::check_unused(&server)?;
         }

@@ -26,7 +26,7 @@ impl Connection {
 
     /// Loads the configuration, and applies `--name` and `--keyring`.
     pub fn load_config(&self) -> Result<Config> {
-        let mut config = Config::load(&Config::find(self.config.as_deref())?)?;
+        let mut config = Config::load(&cli::find_config(self.config.as_deref())?)?;
         config.name = self.name.clone().unwrap_or(config.name);
         let keyring = self.keyring.as_ref().map(absolute).transpose();
         config.keyring =
@@ -44,7 +44,12 @@ pub(crate) struct Invocation<'a> {
 impl Invocation<'_> {
     /// Connects at the first call, so that commands which need no cluster work without one.
     pub async fn cluster(&self) -> Result<&Cluster> {
-        self.cluster.get_or_try_init(async || Cluster::connect(&self.connection.load_config()?).await).await
+        let connect = async || {
+            let cluster = Cluster::connect(&self.connection.load_config()?).await?;
+            self.console.report_waits(&cluster);
+            Ok(cluster)
+        };
+        self.cluster.get_or_try_init(connect).await
     }
 }
 

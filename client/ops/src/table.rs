@@ -51,6 +51,7 @@ use crate::{
 mod referrals;
 #[cfg(test)]
 mod tests;
+mod waits;
 
 /// The operations of one client.
 #[derive(Debug)]

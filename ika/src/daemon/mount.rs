@@ -33,7 +33,7 @@ pub fn execute(mut arguments: Mount) -> Result<()> {
         ensure!(metadata.is_dir(), "cannot mount on {}: it is not a directory", directory.display());
         arguments.directory = directory.canonicalize()?;
     }
-    let file = absolute(Config::find(arguments.config.as_deref())?)?;
+    let file = absolute(cli::find_config(arguments.config.as_deref())?)?;
     let mut config = Config::load(&file)?;
     arguments.config = Some(file);
     for path in [&mut arguments.keyring, &mut arguments.log].into_iter().flatten() {

@@ -160,7 +160,9 @@ fn shown(output: &Output) -> String {
     if !text.is_empty() && !text.ends_with('\n') {
         text.push('\n');
     }
-    for line in String::from_utf8_lossy(&output.stderr).lines() {
+    // Whether a command reports a wait depends on the speed of the machine.
+    for line in String::from_utf8_lossy(&output.stderr).lines().filter(|line| !line.starts_with("ika: waiting for PG"))
+    {
         text += &format!("! {line}\n");
     }
     if let Some(code) = output.status.code().filter(|code| *code != 0) {

@@ -1,0 +1,167 @@
+//! Lets a command without a configuration find the user's one running `ika server`.
+//!
+//! A server keeps the path of its `ika.toml` in a record, and locks the record while it runs. A crash leaves an unlocked
+//! record, which commands ignore. Only a directory and records that no other user can write are trusted.
+
+mod harmless;
+
+use std::{
+    env,
+    ffi::OsString,
+    fs::{self, DirBuilder, File, Metadata, TryLockError},
+    hash::{DefaultHasher, Hash, Hasher},
+    io::{self, Read, Write},
+    os::unix::{
+        ffi::{OsStrExt, OsStringExt},
+        fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
+    },
+    path::{Path, PathBuf},
+};
+
+use client::{Error, Result};
+use nix::unistd::geteuid;
+
+use crate::local_cluster::say;
+
+/// Names the directory of the records, or is `off`.
+const VARIABLE: &str = "IKA_DISCOVERY";
+const EXTENSION: &str = "server";
+/// Linux's `PATH_MAX`.
+const RECORD_BYTES_MAX: u64 = 4096;
+
+fn directory() -> Result<Option<PathBuf>> {
+    let path_in = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    match env::var_os(VARIABLE).filter(|value| !value.is_empty()) {
+        Some(value) if value.eq_ignore_ascii_case("off") => Ok(None),
+        Some(value) => path_in(VARIABLE).map(Some).ok_or_else(|| {
+            Error::invalid(format!("invalid {VARIABLE} `{}`: expected off or an absolute path", value.display()))
+        }),
+        None => {
+            let state = path_in("XDG_STATE_HOME").or_else(|| Some(path_in("HOME")?.join(".local/state")));
+            Ok(state.map(|state| state.join("ika/servers")))
+        }
+    }
+}
+
+fn is_private(metadata: &Metadata) -> bool {
+    metadata.uid() == geteuid().as_raw() && metadata.mode() & 0o022 == 0
+}
+
+/// The record of this process's server.
+pub(crate) struct Record {
+    path: PathBuf,
+    _lock: File,
+}
+
+impl Record {
+    /// Returns `None` if the user has no writable home, as in a container. The server does not depend on its record.
+    pub fn publish(cluster_directory: &Path) -> Option<Self> {
+        let records = directory().inspect_err(|error| say(&format!("warning: {error}"))).ok()??;
+        let written = Self::write(&records, cluster_directory);
+        written.inspect_err(|error| tracing::debug!(%error, "cannot record this server for commands")).ok()
+    }
+
+    fn write(records: &Path, cluster_directory: &Path) -> io::Result<Self> {
+        // sudo may keep the caller's home, where root must create nothing.
+        let existing = records.ancestors().find_map(|ancestor| ancestor.metadata().ok());
+        if existing.is_none_or(|metadata| metadata.uid() != geteuid().as_raw()) {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        DirBuilder::new().recursive(true).mode(0o700).create(records)?;
+        if !is_private(&records.metadata()?) {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        let (config, mut hasher) = (cluster_directory.canonicalize()?.join("ika.toml"), DefaultHasher::new());
+        config.hash(&mut hasher);
+        let path = records.join(format!("{:016x}.{EXTENSION}", hasher.finish()));
+        let new = path.with_extension("new");
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+        file.try_lock()?;
+        file.write_all(config.as_os_str().as_bytes())?;
+        fs::rename(new, &path)?;
+        Ok(Self { path, _lock: file })
+    }
+}
+
+impl Drop for Record {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_file(&self.path) {
+            tracing::debug!(%error, "cannot remove the record of this server");
+        }
+    }
+}
+
+/// The configuration files of the running servers, in order.
+fn running(records: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    if !records.metadata().is_ok_and(|metadata| is_private(&metadata)) {
+        return Ok(found);
+    }
+    for entry in fs::read_dir(records)? {
+        let path = entry?.path();
+        if path.extension().is_none_or(|extension| extension != EXTENSION) {
+            continue;
+        }
+        let file = match File::open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            file => file?,
+        };
+        match file.try_lock_shared() {
+            Err(TryLockError::WouldBlock) if is_private(&file.metadata()?) => {
+                let mut config = Vec::new();
+                file.take(RECORD_BYTES_MAX).read_to_end(&mut config)?;
+                found.push(PathBuf::from(OsString::from_vec(config)));
+            }
+            Err(TryLockError::Error(error)) => return Err(error),
+            _ => {}
+        }
+    }
+    found.sort();
+    Ok(found)
+}
+
+/// The configuration for this process's command, after the usual places have failed with `missing`.
+pub(crate) fn find(missing: Error) -> Result<PathBuf> {
+    let Some(records) = directory()? else { return Err(missing) };
+    let unreadable = |error| Error::not_found(format!("{missing}; cannot read {}: {error}", records.display()));
+    let servers = running(&records).map_err(unreadable)?;
+    let words: Vec<String> = env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    let reason = match &servers[..] {
+        [] => return Err(missing),
+        [only] if harmless::is_harmless(&crate::manual::commands(), &words) => {
+            say(&format!("using the server in {}", only.parent().unwrap_or(only).display()));
+            return Ok(only.clone());
+        }
+        [_] => "a command that may change or delete data needs the name of its server",
+        _ => "several servers are running",
+    };
+    let option = |path: &PathBuf| format!("--config {}", cli::shell_word(&path.to_string_lossy()));
+    let options: Vec<String> = servers.iter().map(option).collect();
+    Err(Error::not_found(format!("{reason}: set IKA_CONFIG, or pass {}", options.join(" or "))))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs::Permissions, os::unix::fs::PermissionsExt};
+
+    use super::*;
+
+    #[test]
+    fn only_locked_and_private_records_count() {
+        let [home, first, second] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let records = home.path().join("state/servers");
+        let count = || running(&records).unwrap().len();
+        assert_eq!(count(), 0);
+        let [kept, stopped] = [&first, &second].map(|server| Record::write(&records, server.path()).unwrap());
+        assert_eq!(count(), 2);
+        fs::copy(&stopped.path, records.join("crashed.server")).unwrap();
+        drop(stopped);
+        assert_eq!(running(&records).unwrap(), [first.path().join("ika.toml")]);
+        for path in [&records, &kept.path] {
+            for (mode, expected) in [(0o720, 0), (0o702, 0), (0o700, 1)] {
+                fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+                assert_eq!(count(), expected);
+            }
+        }
+    }
+}
