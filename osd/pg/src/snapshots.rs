@@ -14,6 +14,7 @@
 
 pub mod index;
 pub mod trim;
+mod trim_scope;
 
 use std::collections::BTreeMap;
 

@@ -11,7 +11,7 @@
 use types::{LogVersion, Result, SnapshotId, StoreRead, StoreReadResult, Time, Transaction};
 use wire::{ClientOp, OpFlags, OpTarget, SnapshotContext, StepSet, SubOp};
 
-use super::index;
+use super::{index, trim_scope::TrimScope};
 use crate::{
     WorkClass,
     metadata::Metadata,
@@ -27,6 +27,7 @@ const TRIMS_IN_FLIGHT: usize = 16;
 pub(crate) struct Trim {
     /// How many snapshots had been removed when the walk began; another number is a reason to walk again.
     walked_for: u64,
+    scope: TrimScope,
     /// The key behind which the walk goes on; `None` when there is nothing more.
     after: Option<Vec<u8>>,
     /// Whether the store is being asked.
@@ -103,9 +104,13 @@ impl TrimHandler<'_> {
         }
         let removed = self.view.map.removed_snapshots(self.view.pg.pool);
         if self.trim.walked_for != removed.count() {
+            let pool = self.view.map.pools.get(&self.view.pg.pool);
+            let added = removed.count().checked_sub(self.trim.walked_for).filter(|_| self.trim.walked_for > 0);
+            let first = self.trim.scope.add_removals(pool, added, self.trim.after.is_some(), self.out.now);
             self.trim.walked_for = removed.count();
             self.trim.is_answer_void = self.trim.looking;
-            self.trim.after = removed.at_or_after(SnapshotId(0)).map(index::before_snapshot);
+            let first = removed.at_or_after(first).map(index::before_snapshot);
+            self.trim.after = first.into_iter().chain(self.trim.after.take()).min();
         }
         if self.trim.is_busy(committed_to) || self.out.now < self.trim.pause_until {
             return;
@@ -148,8 +153,7 @@ impl TrimHandler<'_> {
             };
             if !removed.contains(snapshot) {
                 // Between here and the next removed snapshot everything is kept.
-                let behind = removed.at_or_after(SnapshotId(snapshot.0.saturating_add(1)));
-                next = behind.map(index::before_snapshot);
+                next = self.trim.scope.skip(snapshot, removed).map(index::before_snapshot);
                 break;
             }
             if range.contains(&clone) {

@@ -1,6 +1,7 @@
 //! Scripted cases. Those with one OSD drive a PG directly (`single`); the others use [`tests_machines::Script`].
 
 mod copy_from;
+mod cost_laws;
 mod damage;
 mod direct_reads;
 mod directed;

@@ -31,6 +31,10 @@ pub struct Single {
     pub snapshot: SnapshotId,
     pub may_fail: StepSet,
     pub flags: OpFlags,
+    /// The reads and changes that the PG has requested from its store.
+    pub store_requests: usize,
+    /// The permits for background work that are left.
+    pub permits: u64,
 }
 
 impl Single {
@@ -57,6 +61,8 @@ impl Single {
             snapshot: SnapshotId::HEAD,
             may_fail: StepSet::default(),
             flags: OpFlags::default(),
+            store_requests: 0,
+            permits: u64::MAX,
         };
         single.carry_out(actions);
         single.advance(Duration::from_secs(30));
@@ -79,10 +85,12 @@ impl Single {
         for action in actions {
             match action {
                 Action::Commit { ticket, transaction, .. } => {
+                    self.store_requests += transaction.ops.len();
                     self.store.apply(&transaction).expect("a machine's transaction is taken");
                     events.push_back(Event::Committed(ticket));
                 }
                 Action::Read { ticket, reads } => {
+                    self.store_requests += reads.len();
                     let results = reads.iter().map(|read| self.store.read(read)).collect();
                     events.push_back(Event::ReadDone { ticket, results });
                 }
@@ -114,7 +122,8 @@ impl Single {
             let wanted = pg.background().wanted;
             WorkClass::ALL.into_iter().find(|class| wanted[*class as usize])
         };
-        while let Some(class) = wanted(&self.pg) {
+        while let Some(class) = wanted(&self.pg).filter(|_| self.permits > 0) {
+            self.permits -= 1;
             self.hear(Event::MayBegin(class, Throttle::Tight));
         }
         if self.monitor.grant_wishes() {

@@ -1,0 +1,93 @@
+//! How a PG's requests to its store grow with its history.
+
+use std::time::Duration;
+
+use osd_pg::Checks;
+use store::ObjectStore;
+use types::{Cursor, Extent, Seed, SeededRandom, SnapshotId, StoreRead, StoreReadResult};
+use wire::{SnapshotContext, SubOp};
+
+use super::single::Single;
+
+fn write(single: &mut Single, client: u64) {
+    single.one(client, SubOp::WriteFull("data".into())).expect("the write succeeds");
+}
+
+fn requests(single: &mut Single, work: impl FnOnce(&mut Single)) -> usize {
+    let before = single.store_requests;
+    work(single);
+    single.store_requests - before
+}
+
+fn remove(single: &mut Single, snapshots: impl IntoIterator<Item = u64>) {
+    let ids = snapshots.into_iter().map(SnapshotId);
+    single.monitor.change_pool(|pool| ids.for_each(|id| _ = pool.removed_snapshots.insert(id)));
+}
+
+/// An object with a clone for each even snapshot. The odd snapshots are removed, which the PG does not know yet.
+fn thinned(kept: u64) -> Single {
+    let mut single = Single::with(Checks::Never);
+    write(&mut single, 1);
+    for sequence in (1..=kept).map(|number| 2 * number) {
+        single.context = SnapshotContext { sequence, snapshots: vec![SnapshotId(sequence)] };
+        write(&mut single, 1);
+    }
+    remove(&mut single, (0..kept).map(|number| 2 * number + 1));
+    single
+}
+
+fn clones(single: &Single) -> Vec<u64> {
+    let list = StoreRead::List { begin: Cursor::Start, end: Cursor::End, objects_max: 1000 };
+    let Ok(StoreReadResult::List { objects, .. }) = single.store.read(&list) else { panic!("the store lists") };
+    objects.iter().filter(|object| object.is_clone()).map(|object| object.snapshot.0).collect()
+}
+
+/// The log holds 2,100 entries, and the PG remembers 3,000 further requests and 10,000 clients.
+#[test]
+fn a_write_costs_the_same_after_any_number_of_writes_and_clients() {
+    let [young, old] = [1_200, 12_000].map(|clients| {
+        let mut single = Single::with(Checks::Never);
+        (1..=clients).for_each(|client| write(&mut single, client));
+        requests(&mut single, |single| (0..500).for_each(|_| write(single, 1)))
+    });
+    assert!(old <= young * 3 / 2, "{young} requests became {old}");
+}
+
+#[test]
+fn cloning_reading_and_trimming_cost_the_same_beside_any_number_of_kept_snapshots() {
+    let [few, many] = [12, 120].map(|kept| {
+        let mut single = thinned(kept);
+        single.take_map();
+        remove(&mut single, [2, kept]);
+        let trim = requests(&mut single, Single::take_map);
+        assert_eq!(clones(&single).len() as u64, kept - 2);
+        single.context = SnapshotContext { sequence: 999, snapshots: vec![SnapshotId(999)] };
+        let clone = requests(&mut single, |single| write(single, 1));
+        single.snapshot = SnapshotId(4);
+        let read = SubOp::Read(Extent { offset: 0, length: 4 });
+        let read = requests(&mut single, |single| assert!(single.one(1, read).is_ok()));
+        // A periodic full walk retries the trims that have failed.
+        single.now = single.now + Duration::from_secs(6 * 3600);
+        remove(&mut single, [6]);
+        assert!(requests(&mut single, Single::take_map) as u64 >= kept - 3);
+        [trim, clone, read]
+    });
+    assert!(few.iter().zip(many).all(|(few, many)| many <= few * 3 / 2), "{few:?} requests became {many:?}");
+}
+
+#[test]
+fn removals_that_interrupt_a_walk_are_all_trimmed() {
+    for seed in 0..20 {
+        let (mut single, mut random) = (thinned(60), SeededRandom::new(Seed(seed)));
+        let mut kept = clones(&single);
+        for _ in 0..30 {
+            single.permits = random.below(24) >> random.below(4);
+            single.take_map();
+            let index = usize::try_from(random.below(kept.len() as u64)).expect("an index");
+            remove(&mut single, [kept.remove(index)]);
+        }
+        single.permits = u64::MAX;
+        single.take_map();
+        assert_eq!(clones(&single), kept, "seed {seed}");
+    }
+}
