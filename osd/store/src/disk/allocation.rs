@@ -17,10 +17,11 @@ use bytes::Bytes;
 use types::{Error, Result};
 
 use super::{
-    allocator::{Allocator, Run, SharedUnits},
+    allocator::{Allocator, Run},
     engine::Engine,
     keys::{BITMAP, SHARED, bitmap_key, shared_key},
     object::Segment,
+    shared_units::SharedUnits,
     state::PackTotals,
     superblock::Layout,
 };

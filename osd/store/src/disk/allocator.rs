@@ -1,7 +1,6 @@
 //! Which units of the data area are free.
 //!
-//! Owns: one bit per unit, and the counts of further references to shared units. `allocation_log.rs` and
-//! `allocation.rs` restore both when a store opens.
+//! Owns: one bit per unit. `allocation_log.rs` and `allocation.rs` restore it when a store opens.
 //! Does not know: when a freed unit may be used again; the checkpoint tells it
 //! (docs/internals/invariants.md#journal-replay).
 //!
@@ -9,7 +8,7 @@
 //! 1. `free_units` is the number of zero bits below `unit_count`.
 //! 2. A unit with further references is used.
 
-use std::{collections::BTreeMap, iter::successors, ops::Range};
+use std::{iter::successors, ops::Range};
 
 use super::{bitmap::Bitmap, few::Few};
 
@@ -33,8 +32,10 @@ pub(crate) const GRANULE_UNITS: u64 = 64;
 const LONG_SEARCH_WORDS: usize = 4096;
 /// Free runs that [`Allocator::seek_run`] examines from one starting point.
 const SEEK_RUNS_MAX: usize = 1024;
-/// The memory of the reference counts of 64 units, with their entry in the tree.
-const SHARED_GROUP_BYTES: usize = 288;
+/// A write of at least a granule gets runs of 1 MiB if there are any. A hard disk reads that in the time of one seek.
+const LONG_RUN_UNITS: u64 = 256;
+/// The free run that a growing store keeps ready once it receives large writes: 4 MiB, the usual object.
+const LOOKAHEAD_UNITS: u64 = 1024;
 
 /// The bitmap, next-fit: it goes on where it last found space, so that what is written together lies together.
 #[derive(Debug, Clone)]
@@ -44,12 +45,24 @@ pub(crate) struct Allocator {
     used: Bitmap,
     free_units: u64,
     cursor: u64,
+    /// Large writes have their own cursor, so that small writes still fill the gaps that large ones skip.
+    long_cursor: u64,
+    /// No search finds a run of this length until another granule is free.
+    lacking_run_units: u64,
 }
 
 impl Allocator {
     /// All of `unit_count` units from `first_unit` on are free.
     pub fn new(first_unit: u64, unit_count: u64) -> Self {
-        let mut allocator = Self { first_unit, unit_count: 0, used: Bitmap::default(), free_units: 0, cursor: 0 };
+        let mut allocator = Self {
+            first_unit,
+            unit_count: 0,
+            used: Bitmap::default(),
+            free_units: 0,
+            cursor: 0,
+            long_cursor: 0,
+            lacking_run_units: u64::MAX,
+        };
         allocator.extend(unit_count);
         allocator
     }
@@ -92,6 +105,19 @@ impl Allocator {
         }
         let mut runs = Few::new();
         let mut missing = count;
+        while count >= GRANULE_UNITS
+            && missing > 0
+            && let Some(run) = self.find_long(missing.min(LONG_RUN_UNITS), missing)
+        {
+            self.mark(run, true);
+            missing -= run.count;
+            self.long_cursor = run.end();
+            runs.push(Run { first: run.first + self.first_unit, count: run.count });
+        }
+        if count >= LONG_RUN_UNITS {
+            // Looks ahead, so that a growing store has a run for the next such write.
+            self.find_long(LOOKAHEAD_UNITS, LOOKAHEAD_UNITS);
+        }
         let mut searched_words = 0;
         let mut at = self.cursor;
         let mut wrapped = false;
@@ -115,19 +141,43 @@ impl Allocator {
         Some(runs)
     }
 
+    /// The next free run if it has `count_min` units, and otherwise the next such run of whole granules.
+    fn find_long(&mut self, count_min: u64, count_max: u64) -> Option<Run> {
+        let long_at = |from| self.find_free(from, count_max).filter(|run| run.count >= count_min);
+        let next = long_at(self.long_cursor);
+        if next.is_some() || count_min >= self.lacking_run_units {
+            return next;
+        }
+        let (words, _) = Self::position(count_min.next_multiple_of(GRANULE_UNITS));
+        let search = |from| long_at(self.used.next_zeros(Self::position(from).0, words)? as u64 * GRANULE_UNITS);
+        let found = search(self.long_cursor).or_else(|| search(0));
+        if found.is_none() {
+            self.lacking_run_units = count_min;
+        }
+        found
+    }
+
+    /// Whether a search for a long run has failed, and no granule has become free since.
+    pub fn lacks_long_runs(&self) -> bool {
+        self.lacking_run_units <= LOOKAHEAD_UNITS
+    }
+
     /// Makes the next allocation of `count` units take a single run. Returns `false` if a short search finds none.
     pub fn seek_run(&mut self, count: u64) -> bool {
+        let long = self.find_long(count, count);
         let runs_from = |from| {
             let runs = successors(self.find_free(from, count), |run| self.find_free(run.end(), count));
             runs.take(SEEK_RUNS_MAX)
         };
-        let found = [self.cursor, 0].into_iter().flat_map(runs_from).find(|run| run.count == count);
-        self.cursor = found.map_or(self.cursor, |run| run.first);
+        let found = long.or_else(|| [self.cursor, 0].into_iter().flat_map(runs_from).find(|run| run.count == count));
+        let cursor = if count < GRANULE_UNITS { &mut self.cursor } else { &mut self.long_cursor };
+        *cursor = found.map_or(*cursor, |run| run.first);
         found.is_some()
     }
 
     /// Appends free blocks.
     pub fn extend(&mut self, count: u64) {
+        self.lacking_run_units = u64::MAX;
         self.unit_count += count;
         self.free_units += count;
         self.used.grow_to(Self::position(self.unit_count.next_multiple_of(64)).0);
@@ -158,7 +208,7 @@ impl Allocator {
     /// Searches from the beginning again, so that tests see units used again as early as that may happen.
     #[cfg(test)]
     pub fn rewind(&mut self) {
-        self.cursor = 0;
+        (self.cursor, self.long_cursor) = (0, 0);
     }
 
     /// Words of the bitmap.
@@ -245,6 +295,9 @@ impl Allocator {
             let clean = if used { old & mask == 0 } else { old & mask == mask };
             assert!(clean, "units {at}+{length} of the data area change to used={used} once, not twice");
             self.used.set_word(word, old ^ mask);
+            if old == mask {
+                self.lacking_run_units = u64::MAX;
+            }
             at += length;
         }
         if used {
@@ -257,73 +310,6 @@ impl Allocator {
     fn position(relative: u64) -> (usize, u32) {
         let word = usize::try_from(relative / 64).expect("the bitmap is in memory");
         (word, (relative % 64) as u32)
-    }
-}
-
-/// References to units beyond the first: clones share units. Kept by groups of 64, since shared units lie together.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct SharedUnits {
-    groups: BTreeMap<u64, Box<[u32; 64]>>,
-}
-
-impl SharedUnits {
-    pub fn memory_bytes(&self) -> usize {
-        self.groups.len() * SHARED_GROUP_BYTES
-    }
-
-    /// References beyond the first.
-    pub fn further(&self, unit: u64) -> u32 {
-        self.groups.get(&(unit / 64)).map_or(0, |group| group[(unit % 64) as usize])
-    }
-
-    /// The groups of 64 units that have shared ones.
-    pub fn group_numbers(&self) -> Vec<u64> {
-        self.groups.keys().copied().collect()
-    }
-
-    /// The counts of a group as bytes.
-    pub fn group(&self, group: u64) -> Vec<u8> {
-        self.groups
-            .get(&group)
-            .into_iter()
-            .flat_map(|counts| counts.iter())
-            .flat_map(|count| count.to_le_bytes())
-            .collect()
-    }
-
-    /// Takes the counts of a group; `false` when they are not as many as a group has.
-    pub fn set_group(&mut self, group: u64, bytes: &[u8]) -> bool {
-        let counts = bytes.chunks_exact(4).map(|count| u32::from_le_bytes(count.try_into().expect("chunks of four")));
-        let counts: Option<Box<[u32; 64]>> = counts.collect::<Box<[u32]>>().try_into().ok();
-        counts.map(|counts| self.groups.insert(group, counts)).is_some()
-    }
-
-    /// Units whose counts differ.
-    pub fn differences(&self, other: &Self) -> Vec<u64> {
-        let groups: std::collections::BTreeSet<u64> = self.groups.keys().chain(other.groups.keys()).copied().collect();
-        let units = groups.into_iter().flat_map(|group| group * 64..(group + 1) * 64);
-        units.filter(|unit| self.further(*unit) != other.further(*unit)).collect()
-    }
-
-    /// Gives each unit of a run this many references beyond the first, which is at least one.
-    pub fn share(&mut self, run: Run, count: u32) {
-        for group in run.first / 64..run.end().div_ceil(64) {
-            let counts = self.groups.entry(group).or_insert_with(|| Box::new([0; 64]));
-            let (first, last) = (run.first.max(group * 64), (run.end() - 1).min(group * 64 + 63));
-            counts[(first % 64) as usize..=(last % 64) as usize].fill(count);
-        }
-    }
-
-    /// Sets the references beyond the first.
-    pub fn set_further(&mut self, unit: u64, count: u32) {
-        if count == 0 && !self.groups.contains_key(&(unit / 64)) {
-            return;
-        }
-        let group = self.groups.entry(unit / 64).or_insert_with(|| Box::new([0; 64]));
-        group[(unit % 64) as usize] = count;
-        if count == 0 && group.iter().all(|further| *further == 0) {
-            self.groups.remove(&(unit / 64));
-        }
     }
 }
 
@@ -434,14 +420,5 @@ mod tests {
         let mut allocator = Allocator::new(100, 10_000);
         assert_eq!(allocator.allocate(1024), Some([Run { first: 100, count: 1024 }].into()));
         assert_eq!(allocator.allocate(3), Some([Run { first: 1124, count: 3 }].into()));
-    }
-
-    #[test]
-    fn shared_units_are_forgotten_with_their_last_further_reference() {
-        let mut shared = SharedUnits::default();
-        shared.set_further(130, 2);
-        assert_eq!((shared.further(130), shared.further(131)), (2, 0));
-        shared.set_further(130, 0);
-        assert!(shared.groups.is_empty());
     }
 }

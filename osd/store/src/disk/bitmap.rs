@@ -41,6 +41,23 @@ impl Bitmap {
         self.pages.len() * size_of::<Page>() + self.mixed_count * MIXED_WORD_BYTES
     }
 
+    pub fn is_zero(&self) -> bool {
+        self.mixed_count == 0 && self.pages.iter().all(|page| page.full == 0)
+    }
+
+    /// The first of `count` adjacent zero words within one page, from `index` on. They may end behind the last word.
+    pub fn next_zeros(&self, index: usize, count: usize) -> Option<usize> {
+        let mut searched = u64::MAX << (index % PAGE_WORDS);
+        for (number, page) in self.pages.iter().enumerate().skip(index / PAGE_WORDS) {
+            let zeros = !(page.full | page.mixed) & std::mem::replace(&mut searched, u64::MAX);
+            let starts = if zeros == 0 { 0 } else { (1..count).fold(zeros, |starts, _| starts & (starts >> 1)) };
+            if starts != 0 {
+                return Some(number * PAGE_WORDS + starts.trailing_zeros() as usize);
+            }
+        }
+        None
+    }
+
     /// Appends words of zeros.
     pub fn grow_to(&mut self, word_count: usize) {
         assert!(word_count >= self.word_count, "a bitmap never shrinks");

@@ -26,7 +26,9 @@ impl State {
     /// Resizes the caches. Returns the bytes by which the allocation map exceeds the budget nevertheless.
     pub fn fit_caches(&mut self) -> usize {
         let (left, excess) = self.cache_budget.without(self.allocator.memory_bytes() + self.shared.memory_bytes());
-        self.data.set_bytes_max(left.data_bytes);
+        // The read cache lends at most half of its configured size.
+        self.clone_cache.set_bytes_max(left.data_bytes.min(self.cache_budget.data_bytes / 2));
+        self.data.set_bytes_max(left.data_bytes - self.clone_cache.bytes());
         self.cached.set_bytes_max(left.metadata_bytes);
         excess
     }

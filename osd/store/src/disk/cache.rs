@@ -44,6 +44,15 @@ impl<K: Eq + Hash, V> Cache<K, V> {
         Some(&mut entry.value)
     }
 
+    /// Does not count as a use.
+    pub fn peek(&self, key: &K) -> Option<&V> {
+        self.entries.get(key).map(|entry| &entry.value)
+    }
+
+    pub fn clear(&mut self) {
+        *self = Self { counts: self.counts, ..Self::new(self.bytes_max) };
+    }
+
     /// Where the entry of this key is, or rarely that of another: keys are not compared, so that the entry's memory is not waited
     /// for. It does not count as a use.
     pub fn guess(&self, key: &K) -> Option<&V> {

@@ -115,7 +115,11 @@ impl MetadataCache {
             return self.forget_segment(header.number, index);
         }
         let weight = segment.weight();
-        self.segments.insert((header.number, index), segment, weight);
+        let link = header.links.get(index);
+        if link.is_some() {
+            self.forget_segment(header.number, index);
+        }
+        self.segments.insert(link.unwrap_or((header.number, index)), segment, weight);
         self.keep_within_budget();
     }
 

@@ -25,7 +25,7 @@ pub(super) const UNITS_MAX: usize = 256;
 
 /// Memory that a unit takes until it is written back, at most: it lies in the buffer of its group, which has a unit of its own for
 /// what is said of the others.
-const WAITING_UNIT_BYTES: usize = 2 * UNIT_LENGTH;
+pub(super) const WAITING_UNIT_BYTES: usize = 2 * UNIT_LENGTH;
 
 /// Units at new places that wait at most before they are written back, in up to 8 MiB. Others may fill the memory that they have, since
 /// they are often written again and lie far apart. These gain nothing by waiting, and their memory is soon used again.
@@ -34,6 +34,8 @@ pub(crate) const NEW_UNITS_MAX: usize = 1024;
 /// How far a checkpoint goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
+    /// The blocks of a sweep that are due (`write_back.rs`). The last slice trims a ring that is half full.
+    Slice,
     /// Units to their places, so that their memory is free.
     WriteBack,
     /// All of it, so that the ring and freed units are free.
@@ -59,6 +61,8 @@ impl Engine {
     pub fn checkpoint_scope(&self, state: &State) -> Option<Scope> {
         if state.refusal.is_some() || state.durable_through < state.tail_sequence {
             None
+        } else if (state.is_slow || state.sweep.is_some()) && !state.is_idle && !state.wants_release(false) {
+            self.wants_slice(state).then_some(Scope::Slice)
         } else if state.ring_used() > self.layout.ring_bytes / 2 || state.wants_release(state.is_idle) {
             Some(Scope::Trim)
         } else if state.is_idle
@@ -73,7 +77,9 @@ impl Engine {
 
     /// Does it, for all that is durable now. A failure makes the store refuse everything.
     pub fn step_checkpoint(&self, scope: Scope) {
-        self.step_apply();
+        if scope != Scope::Slice || self.state().sweep.is_none() {
+            self.step_apply();
+        }
         let _gate = self.checkpoint_gate.lock().expect("a panic in a step is a broken invariant");
         if let Err(error) = self.checkpoint(scope) {
             self.fail(&error, Vec::new());
@@ -81,17 +87,20 @@ impl Engine {
     }
 
     fn checkpoint(&self, scope: Scope) -> Result<()> {
-        let target = {
-            let mut state = self.state();
-            if let Some(refusal) = &state.refusal {
-                return Err(refusal.clone());
-            }
-            state.is_idle = false;
-            state.new_units = 0;
-            state.applied_through
+        self.check_open()?;
+        if scope != Scope::Slice {
+            self.continue_sweep(scope)?;
+        }
+        if self.state().sweep.is_none() {
+            self.begin_sweep();
+        }
+        let Some(target) = self.continue_sweep(scope)? else { return Ok(()) };
+        let trims = match scope {
+            Scope::Slice => self.state().ring_used() > self.layout.ring_bytes / 2,
+            Scope::WriteBack => false,
+            Scope::Trim => true,
         };
-        self.write_back(target)?;
-        if scope == Scope::WriteBack {
+        if !trims {
             return Ok(());
         }
         self.device.flush()?;
@@ -100,24 +109,6 @@ impl Engine {
         self.trim(target)?;
         let free_bytes = self.keys.usage()?.free_bytes;
         self.state().note_database_space(free_bytes);
-        Ok(())
-    }
-
-    /// Writes what the records up to the target put into the journal to its places, in their order, so that the device joins
-    /// neighbours. The state is held for some of them at a time.
-    fn write_back(&self, target: u64) -> Result<()> {
-        let mut units = Vec::new();
-        let mut next = Some(0);
-        while let Some(from) = next {
-            next = self.state().unwritten.gather(from, target, &mut units);
-        }
-        // They lie in the buffers of their groups, so they are aligned.
-        let mut writes: Vec<(u64, &[u8])> =
-            units.iter().map(|(place, bytes)| (place * UNIT_BYTES, &bytes[..])).collect();
-        writes.sort_unstable_by_key(|(offset, _)| *offset);
-        assert!(writes.is_sorted_by(|one, next| one.0 < next.0), "what is carried out has one version of a unit");
-        writes.chunks(UNITS_MAX).try_for_each(|some| self.device.write_many(some))?;
-        while self.state().unwritten.forget_some(target) {}
         Ok(())
     }
 

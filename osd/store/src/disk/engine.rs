@@ -24,7 +24,7 @@ use super::{
     fullness::Fullness,
     group::Record,
     growth::Urgency,
-    keys::{config_key, header_key, omap_range, prefix_range, segment_key},
+    keys::{config_key, header_key, link_count_key, omap_range, prefix_range, segment_key},
     object::Segment,
     pack::Packer,
     sources::{Lending, Loaded, Need, Sources, Stop, header_or_none, missing_segment},
@@ -216,18 +216,7 @@ impl Engine {
                 Ok(())
             }
         };
-        let record = match applied.and_then(|()| staging.finish(&mut sources)) {
-            Ok(mut record) => {
-                staging.publish(&mut record, state);
-                record
-            }
-            Err(stop) => {
-                staging.abandon(state, lending);
-                return Err(stop);
-            }
-        };
-        state.next_sequence += 1;
-        Ok(record)
+        staging.conclude(applied, &mut sources)
     }
 
     /// Prepares the oldest queued change, with the disk's help. `false` when there is none to take.
@@ -349,6 +338,9 @@ impl Engine {
                 let encoded = self.stored(&segment_key(number, index))?;
                 let encoded = encoded.ok_or_else(|| missing_segment(number, index))?;
                 loaded.segments.insert((number, index), Arc::new(Segment::decode(&encoded)?));
+            }
+            Need::LinkCount(key, changes) => {
+                loaded.link_counts.insert(key, (changes, self.stored(&link_count_key(key))?));
             }
             Need::Unit(unit) => {
                 let mut buffer = AlignedBuffer::zeroed(UNIT_LENGTH);
@@ -551,6 +543,8 @@ impl Beginning {
             discards: false,
             stops_at_refusal: false,
             defragments: false,
+            shares_segments: false,
+            link_changes: 0,
             unprepared: VecDeque::new(),
             preparing: false,
             submitted_count: 0,
@@ -570,6 +564,9 @@ impl Beginning {
             written_at: crate::clock::now(),
             is_idle: false,
             new_units: 0,
+            sweep: None,
+            small_commit_time: std::time::Duration::ZERO,
+            is_slow: false,
             checkpoint_woken: false,
             apply_queue: Vec::new(),
             apply_bytes: 0,
@@ -579,6 +576,7 @@ impl Beginning {
             cache_budget: CacheBudget { metadata_bytes: self.cache_bytes, data_bytes: self.data_bytes },
             cached: super::cached::MetadataCache::new(self.cache_bytes),
             data: Cache::new(self.data_bytes),
+            clone_cache: super::clone_cache::CloneCache::new(),
             changes: Box::new([0; CHANGE_COUNTERS]),
             unwritten: super::unwritten::Unwritten::default(),
             pending_runs: std::collections::BTreeMap::new(),

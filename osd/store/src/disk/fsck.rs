@@ -2,7 +2,8 @@
 //!
 //! A check reads only, the journal included: what the journal still has to tell is laid over the database in memory.
 //! It goes through the metadata once, object by object, and with [`FsckDepth::Data`] once more for the bytes, in the
-//! order of their places. Memory is bounded: eight bytes for each object, one bit for each unit.
+//! order of their places. Memory is bounded: eight bytes for each object, one bit for each unit,
+//! and about 40 bytes for each shared segment.
 //!
 //! What a check finds is data ([`Problem`]); `fsck/repair.rs` knows which of it can be put right without inventing
 //! anything.
@@ -23,11 +24,12 @@ use self::walk::Walk;
 use super::{
     allocation::Allocation,
     allocation_log,
-    allocator::{Allocator, SharedUnits},
+    allocator::Allocator,
     engine::Engine,
     metadata::Metadata,
     overlay::Overlay,
     replay::{FoundGroup, Journal, Journaled, applied_through, check_halves},
+    shared_units::SharedUnits,
     state::PackTotals,
     superblock::{SUPERBLOCK_OFFSETS, Superblock},
 };

@@ -33,6 +33,8 @@ const KEPT_BYTES: u64 = 640 << 20;
 const SCARCE_BYTES: u64 = 576 << 20;
 /// The largest spare: 1 GiB.
 const SPARE_UNITS_MAX: u64 = (1 << 30) / UNIT_BYTES;
+/// A hole that has room for a run of 4 MiB wherever it begins.
+const LONG_HOLE_UNITS: u64 = (8 << 20) / UNIT_BYTES;
 /// Granules that are searched under one hold of the state's lock: 4 GiB of the file.
 const SEARCH_GRANULES: usize = 16_384;
 
@@ -123,9 +125,22 @@ impl State {
         (self.occupied_units() / 16).min(SPARE_UNITS_MAX).max(step).next_multiple_of(GRANULE_UNITS)
     }
 
-    /// The free blocks to add, if the spare is low.
+    /// Whether the file should grow because its free blocks are too scattered for large writes. For that, it takes at most
+    /// about twice the space of its data, and only from a file system with ample room.
+    fn wants_long_runs(&self) -> bool {
+        let (spare, occupied) = (self.spare_units(), self.occupied_units());
+        self.allocator.lacks_long_runs()
+            && (3 * spare..occupied + 3 * spare).contains(&self.allocator.free_units())
+            && self
+                .growth
+                .as_ref()
+                .is_some_and(|growth| growth.database_free_bytes > KEPT_BYTES + 16 * spare * UNIT_BYTES)
+    }
+
+    /// The free blocks to add, if the spare is low or has no long run.
     fn lacking_units(&self) -> Option<u64> {
-        let (spare, free) = (self.spare_units(), self.allocator.free_units());
+        let spare = self.spare_units();
+        let free = if self.wants_long_runs() { 0 } else { self.allocator.free_units() };
         self.growth.as_ref().filter(|growth| free < spare && !growth.is_refused).map(|_| 2 * spare - free)
     }
 
@@ -272,7 +287,14 @@ impl Engine {
         {
             let state = self.state();
             let Some(growth) = &state.growth else { return Ok(false) };
-            for run in growth.holes().chain([Run { first: end, count: missing }]) {
+            // Skipping short holes makes the file longer, which must end.
+            let skips =
+                urgency == Urgency::Spare && state.wants_long_runs() && growth.hole_units < state.occupied_units();
+            for run in growth
+                .holes()
+                .filter(|hole| !skips || hole.count >= LONG_HOLE_UNITS)
+                .chain([Run { first: end, count: missing }])
+            {
                 if missing == 0 {
                     break;
                 }

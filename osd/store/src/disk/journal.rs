@@ -34,6 +34,8 @@ use crate::{
 const GROUP_BYTES_MAX: usize = 4 << 20;
 /// Most bytes that go straight to their places with one group, so that small writes behind it wait only so long.
 const GROUP_DIRECT_BYTES_MAX: usize = 16 << 20;
+/// The limit on a slow device while no small write waits. Two flushes then cost a hard disk about a tenth of its time.
+const SLOW_GROUP_DIRECT_BYTES_MAX: usize = 32 << 20;
 /// Bytes copied together before direct runs that are not aligned are written: a whole object of the common size.
 const COPY_BYTES: usize = 4 << 20;
 const _: () = assert!(COPY_BYTES >= SEGMENT_UNITS * UNIT_LENGTH, "no piece of an object is longer than a segment");
@@ -47,6 +49,9 @@ const APPLY_BYTES_MAX: usize = 32 << 20;
 const COMMIT_HERE_MAX: Duration = Duration::from_micros(500);
 /// Bytes in the ring of a group that a caller writes itself: what a fast device takes in half of that time.
 const COMMIT_HERE_BYTES_MAX: usize = 256 << 10;
+
+/// A longer commit counts as this long, so that a single stall does not make a device slow.
+const COMMIT_SAMPLE_MAX: Duration = Duration::from_millis(8);
 
 /// Where the next group goes. Nobody but who holds the journal's gate changes it.
 struct Head {
@@ -94,6 +99,7 @@ impl Engine {
         bytes <= COMMIT_HERE_BYTES_MAX.min(state.group_bytes_max())
             && state.ring_used() + bytes.next_multiple_of(DEVICE_ALIGNMENT) as u64 <= self.layout.ring_bytes
             && state.apply_bytes <= APPLY_BYTES_MAX
+            && !self.write_back_lags(state)
     }
 
     /// Writes and flushes an empty group when the last one is not yet known to be flushed, so that a torn tail and a
@@ -116,7 +122,11 @@ impl Engine {
     /// more, gives back the memory of groups, and of payloads what is due, and says so.
     pub fn step_rest(&self) -> bool {
         let mut state = self.state();
-        if state.unwritten.version_count() > 0 || state.wants_release(true) || state.awaits_apply() {
+        if state.unwritten.version_count() > 0
+            || state.sweep.is_some()
+            || state.wants_release(true)
+            || state.awaits_apply()
+        {
             state.is_idle = true;
             self.wake_checkpoint(&mut state);
             return false;
@@ -147,11 +157,13 @@ impl Engine {
             return None;
         }
         let group_bytes_max = state.group_bytes_max();
+        let is_bulk = state.is_slow && state.journal_queue.iter().all(|record| !record.runs.is_empty());
+        let direct_bytes_max = if is_bulk { SLOW_GROUP_DIRECT_BYTES_MAX } else { GROUP_DIRECT_BYTES_MAX };
         let (mut ring_bytes, mut direct_bytes, mut count) = (GROUP_HEADER_BYTES, 0, 0);
         for record in &state.journal_queue {
             ring_bytes += record.ring_bytes();
             direct_bytes += record.runs.iter().map(|run| run.crcs.len() * UNIT_LENGTH).sum::<usize>();
-            if count > 0 && (ring_bytes > group_bytes_max || direct_bytes > GROUP_DIRECT_BYTES_MAX) {
+            if count > 0 && (ring_bytes > group_bytes_max || direct_bytes > direct_bytes_max) {
                 break;
             }
             count += 1;
@@ -288,6 +300,9 @@ impl Engine {
         state.groups.push_back(GroupMark { sequence_last: header.sequence_last(), end_position });
         state.pace = Pace::after(&records, state.journal_queue.len(), device_time);
         state.commits_here_from = (device_time <= COMMIT_HERE_MAX).then_some(state.pace.records);
+        if header.group_bytes() <= COMMIT_HERE_BYTES_MAX && records.iter().all(|record| record.runs.is_empty()) {
+            state.small_commit_time = (state.small_commit_time * 15 + device_time.min(COMMIT_SAMPLE_MAX)) / 16;
+        }
         let lagging = state.apply_bytes;
         for record in &mut records {
             state.apply_bytes += record.changes.encoded().len();

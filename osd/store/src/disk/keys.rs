@@ -5,6 +5,7 @@
 //! B part:4                                       which units were used at an orderly end (`allocation.rs`)
 //! B region:8 entry:8                             from release 6 on, instead: reference counts (`allocation_log.rs`)
 //! C key                                          one of the OSD's own values
+//! H number:8 slot:4                              the links to a shared segment (`shared_segments.rs`)
 //! I                                              whose half this is
 //! M number:8 key                                 an omap entry of the object with this number
 //! O pool:8 hash':4 namespace key name snapshot:8 generation:8 shard:1      an object's header
@@ -20,7 +21,10 @@
 use bytes::Bytes;
 use types::{Cursor, Error, ObjectId, ObjectName, PoolId, Result, ShardId, SnapshotId};
 
-use super::codec::encoded;
+use super::{
+    codec::encoded,
+    links::{GENERATION_SLOTS, SegmentKey},
+};
 
 /// The key of `applied_through`.
 pub(crate) const APPLIED_THROUGH: &[u8] = b"A";
@@ -38,6 +42,8 @@ const OMAP: u8 = b'M';
 pub(crate) const HEADER: u8 = b'O';
 /// The first byte of segments.
 const SEGMENT: u8 = b'S';
+/// The first byte of the link counts of shared segments.
+const LINK_COUNT: u8 = b'H';
 
 /// The key of one of the OSD's own values.
 pub(crate) fn config_key(key: &[u8]) -> Bytes {
@@ -186,9 +192,22 @@ pub(crate) fn all_config() -> (Bytes, Bytes) {
     prefix_range(&[CONFIG])
 }
 
-/// The range of all segments of one object.
+/// The range of the private segments of one object.
 pub(crate) fn segment_range(number: u64) -> (Bytes, Bytes) {
-    prefix_range(&segment_key(number, 0)[..9])
+    (segment_key(number, 0), segment_key(number, GENERATION_SLOTS))
+}
+
+pub(crate) fn all_link_counts() -> (Bytes, Bytes) {
+    prefix_range(&[LINK_COUNT])
+}
+
+pub(crate) fn link_count_key((number, slot): SegmentKey) -> Bytes {
+    [&[LINK_COUNT][..], &number.to_be_bytes(), &slot.to_be_bytes()].concat().into()
+}
+
+/// The segment whose link count has this key.
+pub(crate) fn decode_link_count_key(key: &[u8]) -> Result<SegmentKey> {
+    decode_segment_key(&[&[SEGMENT], key.strip_prefix(&[LINK_COUNT]).unwrap_or_default()].concat())
 }
 
 /// The key of a segment.

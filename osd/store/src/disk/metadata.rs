@@ -1,11 +1,15 @@
 //! The metadata of a store that nobody changes: the database, with what the journal still has to tell on top of it.
 //!
-//! Owns: one view of the database and the journal's changes. Does not know: what any key means.
+//! Owns: one view of the database and the journal's changes. Does not know: what any value means.
 
 use bytes::Bytes;
 use types::Result;
 
-use super::overlay::{Overlay, Pending};
+use super::{
+    keys::{segment_key, segment_range},
+    links::SegmentKey,
+    overlay::{Overlay, Pending},
+};
 use crate::key_value::{KeyValue, KeyValueView, ReadTier};
 
 /// All keys and values at one moment.
@@ -28,6 +32,20 @@ impl<'a> Metadata<'a> {
             Pending::Absent => Ok(None),
             Pending::Unknown => self.view.get(key, ReadTier::Disk)?.on_disk(),
         }
+    }
+
+    /// Visits the private segments of an object, and then those of its shared segments that exist.
+    pub fn scan_segments(
+        &self,
+        number: u64,
+        links: &[SegmentKey],
+        mut visit: impl FnMut(&[u8], &[u8]) -> Result<()>,
+    ) -> Result<()> {
+        self.scan(&segment_range(number), &mut visit)?;
+        links.iter().try_for_each(|(number, slot)| {
+            let key = segment_key(*number, *slot);
+            self.get(&key)?.map_or(Ok(()), |value| visit(&key, &value))
+        })
     }
 
     /// Visits a range in key order, to its end or to the first error.

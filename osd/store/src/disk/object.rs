@@ -1,14 +1,14 @@
 //! What the key-value half holds of an object: its header, and its segments (places and checksums of units).
 //!
 //! ```text
-//! header   version:1 oldest_reader:1 flags:v number:8 size:v segments:counted [first_segment:counted]
+//! header   version:1 oldest_reader:1 flags:v number:8 size:v segments:counted [first_segment:counted] [links:counted]
 //!          omap_header:counted xattr_count:v (name:counted value:counted)* unknown…
 //! segment  version:1 oldest_reader:1 [pack_count:v pack*] ( gap:v length:v flags:v place:v crc:4*length )*
 //! pack     first:v count:v members:v damaged:v algorithm:v bytes:v ( length:v place:v crc:4*length )*
 //! ```
 //! (`v` is a variable-length integer.) A header's tail that this version does not know survives a rewrite. Only a
 //! segment with packs (compressed data, `pack.rs`) and a header with a copy of a short first segment have the parts in
-//! brackets, and version 2.
+//! brackets, and version 2. A header with links (`links.rs`) has version 3.
 //!
 //! Why segments: an overwrite of 4 KiB rewrites the metadata of 256 KiB (some 300 bytes), not of the whole object.
 //! Why runs: 64 units in one place cost one place and 64 checksums.
@@ -19,8 +19,9 @@ use bytes::Bytes;
 use types::{CompressionAlgorithm, Error, Result};
 
 use super::{
-    codec::{Decoder, encode_counted, encode_varint},
+    codec::{Decoder, encode_counted, encode_counted_with, encode_varint},
     few::Few,
+    links::{Links, SegmentKey},
     pack::{PACK_UNITS_MAX, Pack, StoredUnit},
     staging::UNIT_LENGTH,
     units::{PLACES_END, Unit, Units},
@@ -36,10 +37,13 @@ const OLDEST_READER: u8 = 1;
 const VERSION_PACKED: u8 = 2;
 /// Version, and oldest reader, of a header with a copy: who does not know of it would change the segment alone.
 const VERSION_WITH_COPY: u8 = 2;
+/// Version, and oldest reader, of a header with links.
+const VERSION_WITH_LINKS: u8 = 3;
 /// Bytes of a first segment that its header has a copy of: 64 KiB of data in a row.
-const COPY_BYTES_MAX: usize = 80;
+pub(crate) const COPY_BYTES_MAX: usize = 80;
 const FLAG_OMAP: u64 = 1;
 const FLAG_COPY: u64 = 2;
+const FLAG_LINKS: u64 = 4;
 const FLAG_DAMAGED: u64 = 1;
 const PACKED_LZ4: u64 = 1;
 const PACKED_ZSTD: u64 = 2;
@@ -56,6 +60,8 @@ pub(crate) struct Header {
     /// The bytes of the first one where they are few, so that a small object takes one lookup
     /// (docs/internals/tuning.md#small-objects); else empty. Headers of older programs have none.
     pub first_segment: Few<u8, 16>,
+    /// The stored segments that are shared.
+    pub links: Links,
     /// Whether it ever had an omap entry.
     pub has_omap: bool,
     /// The omap's header.
@@ -73,17 +79,19 @@ pub(crate) struct Outline<'a> {
     size: u64,
     segments: &'a [u8],
     first_segment: &'a [u8],
+    links: Option<&'a [u8]>,
 }
 
 impl<'a> Outline<'a> {
     /// Of an encoded header, with a decoder for the rest of that.
     pub fn decode(bytes: &'a [u8]) -> Result<(Self, Decoder<&'a [u8]>)> {
         let mut decoder = Decoder::new(bytes, "header of an object");
-        check_version(&mut decoder, VERSION_WITH_COPY)?;
+        check_version(&mut decoder, VERSION_WITH_LINKS)?;
         let (flags, number, size) = (decoder.take_varint()?, decoder.take_u64()?, decoder.take_varint()?);
         let segments = decoder.take_counted()?;
         let first_segment = if flags & FLAG_COPY == 0 { &[] } else { decoder.take_counted()? };
-        Ok((Self { flags, number, size, segments, first_segment }, decoder))
+        let links = if flags & FLAG_LINKS == 0 { None } else { Some(decoder.take_counted()?) };
+        Ok((Self { flags, number, size, segments, first_segment, links }, decoder))
     }
 
     /// As [`Header::copy_of`].
@@ -92,15 +100,20 @@ impl<'a> Outline<'a> {
     }
 
     /// A header that has no more than this.
-    fn into_header(self) -> Header {
-        Header {
+    fn into_header(self) -> Result<Header> {
+        let links = match self.links {
+            Some(links) => Links::decode(self.number, links)?,
+            None => Links::default(),
+        };
+        Ok(Header {
+            links,
             number: self.number,
             size: self.size,
             segments: SegmentSet { bits: Few::from_slice(self.segments) },
             first_segment: Few::from_slice(self.first_segment),
             has_omap: self.flags & FLAG_OMAP != 0,
             ..Header::default()
-        }
+        })
     }
 }
 
@@ -112,13 +125,22 @@ impl Header {
     /// Appends its form in the database.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let has_copy = !self.first_segment.is_empty();
-        out.extend_from_slice(&if has_copy { [VERSION_WITH_COPY; 2] } else { [VERSION, OLDEST_READER] });
-        encode_varint(out, if self.has_omap { FLAG_OMAP } else { 0 } | if has_copy { FLAG_COPY } else { 0 });
+        let has_links = !self.links.is_unused();
+        out.extend_from_slice(&match (has_links, has_copy) {
+            (true, _) => [VERSION_WITH_LINKS; 2],
+            (false, true) => [VERSION_WITH_COPY; 2],
+            (false, false) => [VERSION, OLDEST_READER],
+        });
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        encode_varint(out, flag(self.has_omap, FLAG_OMAP) | flag(has_copy, FLAG_COPY) | flag(has_links, FLAG_LINKS));
         out.extend_from_slice(&self.number.to_le_bytes());
         encode_varint(out, self.size);
         encode_counted(out, &self.segments.bits);
         if has_copy {
             encode_counted(out, &self.first_segment);
+        }
+        if has_links {
+            encode_counted_with(out, |out| self.links.encode(self.number, out));
         }
         encode_counted(out, &self.omap_header);
         encode_varint(out, self.xattrs.iter().len() as u64);
@@ -131,7 +153,7 @@ impl Header {
 
     pub fn decode(bytes: &[u8]) -> Result<Self> {
         let (outline, mut decoder) = Outline::decode(bytes)?;
-        let mut header = outline.into_header();
+        let mut header = outline.into_header()?;
         header.omap_header = Bytes::copy_from_slice(decoder.take_counted()?);
         for _ in 0..decoder.take_count()? {
             header.xattrs.set(decoder.take_counted()?, decoder.take_counted()?);
@@ -142,12 +164,17 @@ impl Header {
 
     /// Without attributes and the omap's header, which may be large: enough to find data and omap entries, but never to be stored.
     pub fn decode_outline(bytes: &[u8]) -> Result<Self> {
-        Ok(Outline::decode(bytes)?.0.into_header())
+        Outline::decode(bytes)?.0.into_header()
     }
 
     /// The encoded segment of this index, if the header has a copy of it.
     pub fn copy_of(&self, index: u32) -> Option<&[u8]> {
         copy_of(&self.first_segment, index)
+    }
+
+    /// Where the segment of this index is stored, if it is.
+    pub fn key_of(&self, index: u32) -> SegmentKey {
+        self.links.get(index).unwrap_or((self.number, index))
     }
 
     /// A segment is stored as these bytes from now on, or not at all if they are none. Says whether that changes the header.

@@ -46,7 +46,7 @@ impl State {
 }
 
 /// Takes units. Data stops before the reserve; upkeep (a part of a shared unit zeroed) may use it.
-fn allocate(sources: &mut Sources<'_>, effects: &mut Effects, count: usize) -> Result<Few<Run>, Stop> {
+pub(super) fn allocate(sources: &mut Sources<'_>, effects: &mut Effects, count: usize) -> Result<Few<Run>, Stop> {
     let count = count as u64;
     let state = &mut *sources.state;
     let reserve = if effects.may_use_reserve { 0 } else { state.reserve_units };
@@ -89,10 +89,27 @@ impl Staging {
         if missing.is_empty() { Ok(()) } else { Err(Stop::Missing(missing)) }
     }
 
+    /// Publishes the transaction if its operations have succeeded and it can be finished. Otherwise changes nothing.
+    pub fn conclude(&mut self, applied: Result<(), Stop>, sources: &mut Sources<'_>) -> Result<Record, Stop> {
+        let mut outcome = applied.and_then(|()| self.finish(sources));
+        match &mut outcome {
+            Ok(record) => {
+                self.publish(record, sources.state);
+                sources.state.next_sequence += 1;
+            }
+            Err(_) => std::mem::take(self).abandon(sources.state, sources.lending),
+        }
+        outcome
+    }
+
     /// Makes the record: every object placed, headers and segments among the changes.
-    pub fn finish(&mut self, sources: &mut Sources<'_>) -> Result<Record, Stop> {
+    fn finish(&mut self, sources: &mut Sources<'_>) -> Result<Record, Stop> {
         for index in 0..self.objects.len() {
             self.place(index, sources)?;
+        }
+        let may_share = self.effects.has_cloned && sources.state.shares_segments;
+        if may_share || !self.effects.shared_segments.is_empty() {
+            self.link_equal_segments(may_share);
         }
         let mut changes = std::mem::take(&mut self.effects.changes);
         for object in &mut self.objects {
@@ -108,15 +125,22 @@ impl Staging {
                 }
                 let number = header.number;
                 let key = |out: &mut Vec<u8>| encode_segment_key(number, *index, out);
-                if !staged.mapping.is_empty() {
+                let old_link = header.links.replace(*index, staged.link);
+                object.changed |= old_link != staged.link;
+                if staged.link.is_none() && !staged.mapping.is_empty() {
                     changes.put(key, |out| {
                         let start = out.len();
                         staged.mapping.encode(out);
                         object.changed |= header.note_segment(*index, &out[start..]);
                     });
-                } else if header.note_segment(*index, &[]) {
+                    continue;
+                }
+                if header.note_segment(*index, &[]) && old_link.is_none() {
                     object.changed = true;
                     changes.delete(key);
+                }
+                if staged.link.is_some() {
+                    header.segments.insert(*index);
                 }
             }
             if object.changed {
@@ -142,7 +166,7 @@ impl Staging {
     }
 
     /// Makes a finished staging visible: from here on reads see it.
-    pub fn publish(&mut self, record: &mut Record, state: &mut State) {
+    fn publish(&mut self, record: &mut Record, state: &mut State) {
         let sequence = record.sequence;
         self.effects.packs_made.values().for_each(|(pack, _)| state.packs.add(pack));
         for (place, pack) in &self.effects.packs_left {
@@ -163,6 +187,7 @@ impl Staging {
                 }
             }
         }
+        state.link_changes += u64::from(!self.effects.shared_segments.is_empty());
         state.unlogged.add(record, &self.effects, state.packs);
         // Needed until the record is carried out and trimmed, and by nobody else.
         let outside = record.outside_runs().iter().flat_map(|run| (run.place..).take(run.crcs.len()));
@@ -196,7 +221,7 @@ impl Staging {
     }
 
     /// Undoes what a staging that does not come about has taken.
-    pub fn abandon(self, state: &mut State, lending: Lending) {
+    fn abandon(self, state: &mut State, lending: Lending) {
         for run in self.effects.allocated {
             state.allocator.free(run);
         }
@@ -256,7 +281,7 @@ fn each_unit(row: &mut Row) -> Few<Piece> {
 }
 
 /// Gives the bytes of a row to runs that have as many units.
-fn spread(row: &mut Row, runs: &[Run]) -> impl Iterator<Item = Arc<DirectRun>> {
+pub(super) fn spread(row: &mut Row, runs: &[Run]) -> impl Iterator<Item = Arc<DirectRun>> {
     let mut rest = row.iter_mut().peekable();
     runs.iter().map(move |run| {
         let (mut data, mut first) = (Pieces::default(), run.first);
@@ -374,7 +399,7 @@ fn place_in_journal(
     Ok(())
 }
 
-fn position(unit: u64) -> (u32, usize) {
+pub(super) fn position(unit: u64) -> (u32, usize) {
     let segment = u32::try_from(unit / SEGMENT_UNITS as u64).expect("objects are bounded by OBJECT_BYTES_MAX");
     (segment, length_of(unit % SEGMENT_UNITS as u64))
 }

@@ -10,6 +10,7 @@ use types::{ObjectId, StoreOp, Transaction, limits::OBJECT_BYTES_MAX};
 use super::{
     engine::Engine,
     few::Few,
+    links::index_of_slot,
     sources::{Lending, Loaded, Sources, Stop},
     staging::locate,
     state::State,
@@ -63,6 +64,12 @@ impl Prefetch {
         let wanted = locate(bytes.start).0..=locate(bytes.end - 1).0;
         let mut stored = header.segments.iter().filter(|index| wanted.contains(index));
         stored.try_for_each(|index| sources.segment(&header, index).map(drop))?;
+        for key in header.links.keys().iter().filter(|(_, slot)| wanted.contains(&index_of_slot(*slot))) {
+            // Only the database caches counts, so one load is enough.
+            if !sources.loaded.link_counts.contains_key(key) {
+                sources.link_count(*key)?;
+            }
+        }
         for (index, at, _) in
             self.edges.iter().copied().map(locate).filter(|(index, ..)| header.segments.contains(*index))
         {

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use types::{Cursor, Error, Extent, ObjectId, ObjectMeta, OmapPage, Result, StoreRead, StoreReadResult};
 
 use super::{
+    clone_cache::Reader,
     engine::Engine,
     few::Few,
     fragments::read_fragmented,
@@ -54,6 +55,13 @@ enum Memory {
     Passed,
 }
 
+/// Whether a read uses the clone cache. Large reads of clients do not, and stay free of copies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum CloneBlocks {
+    Cached,
+    Uncached,
+}
+
 /// Where the bytes of a unit asked for come from.
 enum Origin {
     Hole,
@@ -74,9 +82,42 @@ struct FoundData {
     range: Range<u64>,
     origins: Few<Origin>,
     changes: u64,
+    /// Set if the read has used the clone cache, or will fill it.
+    reader: Option<Reader>,
 }
 
 impl FoundData {
+    /// Takes the blocks that an older clone has just read.
+    fn use_clone_cache(&mut self, object: &ObjectId, state: &State) {
+        if !object.is_clone() && state.clone_cache.is_empty() {
+            return;
+        }
+        let reader = Reader { snapshot: object.snapshot, time: crate::clock::now() };
+        let cached = |place, crc| state.clone_cache.get(place, crc, reader);
+        let mut is_used = object.is_clone();
+        let same_pack = |one: &Origin, next: &Origin| matches!((one, next), (Origin::Packed(one, _), Origin::Packed(next, _)) if Arc::ptr_eq(one, next));
+        for origins in self.origins.chunk_by_mut(same_pack) {
+            match &origins[0] {
+                Origin::Device(unit) if !unit.damaged => {
+                    let Some(bytes) = cached(unit.place, unit.crc) else { continue };
+                    origins[0] = Origin::Memory(bytes);
+                }
+                Origin::Packed(found, _) if found.in_memory.is_none() => {
+                    let in_memory = found.pack.stored.iter().map(|unit| cached(unit.place, unit.crc)).collect();
+                    let found = Arc::new(FoundPack { pack: Arc::clone(&found.pack), in_memory });
+                    for origin in origins {
+                        if let Origin::Packed(pack, _) = origin {
+                            *pack = Arc::clone(&found);
+                        }
+                    }
+                }
+                _ => continue,
+            }
+            is_used = true;
+        }
+        self.reader = is_used.then_some(reader);
+    }
+
     /// The units, if all are on the device and follow each other there.
     fn row(&self) -> Option<Few<Unit>> {
         let mut row: Few<Unit> = Few::with_capacity(self.origins.len());
@@ -167,8 +208,14 @@ impl Engine {
     /// Answers each read, in the order of their first blocks on the device. The results are in the order of `reads`.
     pub fn read_in_disk_order(&self, reads: &[StoreRead]) -> Vec<Result<StoreReadResult>> {
         let mut order: Vec<usize> = (0..reads.len()).collect();
-        order.sort_by_cached_key(|index| self.first_place(&reads[*index]));
-        let mut results: Vec<_> = order.into_iter().map(|index| (index, self.read(&reads[index]))).collect();
+        // The objects of a name stay together, oldest first, so that their shared blocks are read once.
+        order.sort_by_key(|index| reads[*index].object());
+        let same_name = |one: &usize, next: &usize| {
+            reads[*one].object().zip(reads[*next].object()).is_some_and(|(one, next)| one.is_of_same_name(next))
+        };
+        let mut names: Vec<&[usize]> = order.chunk_by(same_name).collect();
+        names.sort_by_cached_key(|name| self.first_place(&reads[name[0]]));
+        let mut results: Vec<_> = names.concat().into_iter().map(|index| (index, self.read(&reads[index]))).collect();
         results.sort_unstable_by_key(|(index, _)| *index);
         results.into_iter().map(|(_, result)| result).collect()
     }
@@ -208,10 +255,15 @@ impl Engine {
     fn answer(&self, read: &StoreRead, tier: ReadTier) -> Result<Answer> {
         let found = match read {
             StoreRead::Meta { object } => self.read_meta(object, tier)?.map(StoreReadResult::Meta),
-            StoreRead::Data { object, extent } | StoreRead::Unchecked { object, extent } => {
-                return self.read_data(object, *extent, tier, Memory::Counts);
+            StoreRead::Data { object, extent } => {
+                return self.read_data(object, *extent, tier, Memory::Counts, CloneBlocks::Cached);
             }
-            StoreRead::Stored { object, extent } => return self.read_data(object, *extent, tier, Memory::Passed),
+            StoreRead::Unchecked { object, extent } => {
+                return self.read_data(object, *extent, tier, Memory::Counts, CloneBlocks::Uncached);
+            }
+            StoreRead::Stored { object, extent } => {
+                return self.read_data(object, *extent, tier, Memory::Passed, CloneBlocks::Cached);
+            }
             StoreRead::Extents { object, extent } => {
                 self.read_extents(object, *extent, tier)?.map(StoreReadResult::Extents)
             }
@@ -302,12 +354,18 @@ impl Engine {
         extent: Extent,
         tier: ReadTier,
         memory: Memory,
+        clones: CloneBlocks,
     ) -> Result<Option<FoundData>> {
         self.look_up(object, tier, |sources| {
             let changes = sources.state.changes_of(object);
             let found = units_of(object, extent, sources)?;
             let origins = found.origins(sources.state, memory);
-            Ok(FoundData { range: found.range, origins, changes })
+            let mut found = FoundData { range: found.range, origins, changes, reader: None };
+            let is_remembered = memory == Memory::Counts && found.origins.len() <= REMEMBERED_UNITS_MAX;
+            if clones == CloneBlocks::Cached && !is_remembered {
+                found.use_clone_cache(object, sources.state);
+            }
+            Ok(found)
         })
     }
 
@@ -367,14 +425,21 @@ impl Engine {
         Some(StoreReadResult::Data(bytes.slice(found.wanted())))
     }
 
-    fn read_data(&self, object: &ObjectId, extent: Extent, tier: ReadTier, memory: Memory) -> Result<Answer> {
+    fn read_data(
+        &self,
+        object: &ObjectId,
+        extent: Extent,
+        tier: ReadTier,
+        memory: Memory,
+        clones: CloneBlocks,
+    ) -> Result<Answer> {
         loop {
-            let Some(found) = self.find_data(object, extent, tier, memory)? else { return Ok(Answer::Waits) };
+            let Some(found) = self.find_data(object, extent, tier, memory, clones)? else { return Ok(Answer::Waits) };
             // Decompressing is no work for threads that must not wait, either.
-            let takes_time =
-                found.origins.iter().any(|origin| matches!(origin, Origin::Device(_) | Origin::Packed(..)));
+            let takes_time = found.reader.is_some()
+                || found.origins.iter().any(|origin| matches!(origin, Origin::Device(_) | Origin::Packed(..)));
             if takes_time && tier == ReadTier::Memory {
-                let units = found.row().filter(|_| self.device.reads_alone());
+                let units = found.row().filter(|_| self.device.reads_alone() && found.reader.is_none());
                 return Ok(units.map_or(Answer::Waits, |units| Answer::OnDevice(found, units)));
             }
             match self.fetch(object, &found, memory) {
@@ -388,6 +453,7 @@ impl Engine {
                     let mut state = self.state();
                     // A device that has lost data gets no writes that it does not need.
                     state.defragments = false;
+                    state.clone_cache.clear();
                     let damaged = &mut state.damaged;
                     if damaged.len() < DAMAGED_OBJECTS_MAX && !damaged.contains(object) {
                         damaged.push(object.clone());
@@ -401,7 +467,7 @@ impl Engine {
 
     /// Puts the units together in one buffer, which becomes the answer without a further copy.
     fn fetch(&self, object: &ObjectId, found: &FoundData, memory: Memory) -> Result<Bytes> {
-        let FoundData { range, origins, changes } = found;
+        let FoundData { range, origins, changes, reader } = found;
         if range.is_empty() {
             return Ok(Bytes::new());
         }
@@ -415,6 +481,8 @@ impl Engine {
         let is_read = read_fragmented(&*self.device, origins.iter().map(place), &mut buffer);
         // Of the units from the first on, as long as they come from the device and were compared.
         let mut checksums = Vec::new();
+        let keeper = reader.filter(|_| object.is_clone());
+        let mut verified = Vec::<(u64, Bytes)>::new();
         let mut index = 0;
         while index < origins.len() {
             match &origins[index] {
@@ -430,7 +498,10 @@ impl Engine {
                     let same = |(number, origin): &(usize, &Origin)| matches!(origin, Origin::Packed(other, unit) if Arc::ptr_eq(other, found) && unit == number);
                     let count = (*first..).zip(&origins[index..]).take_while(same).count();
                     let offset = object_start + (index * UNIT_LENGTH) as u64;
-                    let data = self.unpack(object, offset, found)?;
+                    let (stored, data) = self.unpack(object, offset, found)?;
+                    if keeper.is_some() && found.in_memory.is_none() {
+                        verified.extend(found.pack.stored.iter().map(|unit| unit.place).zip(copies_of_units(&stored)));
+                    }
                     buffer[index * UNIT_LENGTH..(index + count) * UNIT_LENGTH]
                         .copy_from_slice(&data[first * UNIT_LENGTH..(first + count) * UNIT_LENGTH]);
                     index += count;
@@ -455,16 +526,26 @@ impl Engine {
                     }
                     if memory == Memory::Counts && origins.len() <= REMEMBERED_UNITS_MAX {
                         self.state().remember(object, *changes, first.place, copies_of_units(target));
+                    } else if keeper.is_some() {
+                        verified.extend((first.place..).zip(copies_of_units(target)));
                     }
                     index += count;
                 }
             }
         }
+        if let Some(reader) = keeper {
+            let verified = verified.into_iter().map(|(place, bytes)| (place, crc32fast::hash(&bytes), bytes)).collect();
+            let mut state = self.state();
+            if state.changes_of(object) == *changes {
+                state.clone_cache.keep(reader, verified);
+                state.fit_caches();
+            }
+        }
         Ok(freeze_checked(buffer, checksums.into_iter()).slice(wanted))
     }
 
-    /// The data of a pack that holds the unit at this offset of an object.
-    fn unpack(&self, object: &ObjectId, offset: u64, found: &FoundPack) -> Result<Bytes> {
+    /// The stored bytes and the data of a pack that holds the unit at this offset of an object.
+    fn unpack(&self, object: &ObjectId, offset: u64, found: &FoundPack) -> Result<(Bytes, Bytes)> {
         let at = |error: Error| Error::damaged(format!("object {object} at offset {offset}: {}", error.message));
         let stored = match &found.in_memory {
             Some(pieces) => Bytes::from(pieces.concat()),
@@ -472,7 +553,7 @@ impl Engine {
         };
         match found.pack.find_damage(&stored) {
             Some((expected, is)) => Err(damaged_error(object, offset, expected, is)),
-            None => found.pack.unpack(&stored).map_err(at),
+            None => found.pack.unpack(&stored).map(|data| (stored, data)).map_err(at),
         }
     }
 

@@ -164,7 +164,8 @@ impl Salvage {
                 incomplete.insert(decode_header_key(key)?);
             }
             for index in header.segments.iter() {
-                let key = &segment_key(header.number, index)[..];
+                let (number, slot) = header.key_of(index);
+                let key = &segment_key(number, slot)[..];
                 if !self.rescue(damaged, key)?
                     && let Some(value) = header.copy_of(index)
                 {

@@ -12,6 +12,7 @@ use types::{Extent, ObjectId};
 use super::{
     few::Few,
     keys::{omap_key, omap_range},
+    links::Links,
     object::{Header, SEGMENT_UNITS, Segment, SegmentSet},
     pieces::Pieces,
     sources::{Need, Sources, Stop},
@@ -70,6 +71,7 @@ impl Staging {
     ) -> Result<Pair<'_>, Stop> {
         let index = self.index_of(source, sources)?;
         self.place(index, sources)?;
+        self.effects.has_cloned = true;
         self.pair(source, target, sources)
     }
 
@@ -91,7 +93,7 @@ impl StagedObject {
         sources: &mut Sources<'_>,
         effects: &mut Effects,
     ) -> Result<(), Stop> {
-        source.stage_segments(0, sources)?;
+        source.stage_segments(0, sources, effects)?;
         let omap = match &source.header {
             Some(header) if header.has_omap => omap_of(header.number, sources, effects)?,
             _ => BTreeMap::new(),
@@ -102,14 +104,19 @@ impl StagedObject {
         for (index, staged) in &source.segments {
             effects.refer_all(&staged.mapping, 1);
             let mapping = Arc::clone(&staged.mapping);
-            self.segments.insert(*index, StagedSegment { mapping, data: Pieces::default(), changed: true });
+            self.segments.insert(*index, StagedSegment { mapping, data: Pieces::default(), link: None, changed: true });
         }
         let prefix = omap_key(header.number, &[]).len();
         for (key, value) in &omap {
             effects.put_omap(number, &key[prefix..], value);
         }
-        self.header =
-            Some(Header { number, segments: SegmentSet::default(), first_segment: Few::new(), ..header.clone() });
+        self.header = Some(Header {
+            number,
+            segments: SegmentSet::default(),
+            first_segment: Few::new(),
+            links: Links::default(),
+            ..header.clone()
+        });
         self.changed = true;
         Ok(())
     }
@@ -129,14 +136,14 @@ impl StagedObject {
             first..if index == end.0 { end.1 } else { SEGMENT_UNITS }
         };
         let indices = (begin.0..=end.0).filter(|index| !units_of(*index).is_empty());
-        source.stage_segments_among(indices.clone(), sources)?;
-        self.stage_segments_among(indices.clone(), sources)?;
+        source.stage_segments_among(indices.clone(), sources, effects)?;
+        self.stage_segments_among(indices.clone(), sources, effects)?;
         for index in indices {
             let shared = source.segments.get(&index).map(|staged| &*staged.mapping);
             if shared.is_none() && !self.may_hold(index) {
                 continue;
             }
-            let staged = self.segment(index, sources)?;
+            let staged = self.segment(index, sources, effects)?;
             for unit in units_of(index) {
                 staged.drop_unit(unit, effects);
                 if let Some(shared) = shared.filter(|shared| !shared.unit(unit).is_hole()) {

@@ -12,10 +12,12 @@ use bytes::Bytes;
 use types::{Compression, Error, ObjectId, Result};
 
 use super::{
-    keys::{encode_header_key, segment_key},
+    keys::{encode_header_key, link_count_key, segment_key},
+    links::SegmentKey,
     object::{Header, Segment},
     overlay::Pending,
     pack::{Pack, Packed},
+    shared_segments::decode_link_count,
     staging::UNIT_LENGTH,
     state::State,
     units::Unit,
@@ -30,6 +32,8 @@ pub(crate) enum Need {
         number: u64,
         index: u32,
     },
+    /// With the value of [`State::link_changes`] at which it was missed.
+    LinkCount(SegmentKey, u64),
     Unit(Unit),
     /// The data of a pack.
     Unpacked(Arc<Pack>),
@@ -75,6 +79,8 @@ pub(crate) struct Loaded {
     /// As they are stored; empty for an object that does not exist.
     pub headers: HashMap<ObjectId, Bytes>,
     pub segments: HashMap<(u64, u32), Arc<Segment>>,
+    /// Other objects change these too, so each is valid only at its value of [`State::link_changes`].
+    pub link_counts: HashMap<SegmentKey, (u64, Option<Bytes>)>,
     /// `None` for a unit whose checksum is wrong.
     pub units: HashMap<u64, Option<Bytes>>,
     /// Data of packs, by place; `None` where a checksum is wrong.
@@ -150,20 +156,31 @@ impl Sources<'_> {
         if let Some(encoded) = header.copy_of(index) {
             return Ok(Arc::new(Segment::decode(encoded)?));
         }
-        if let Some(segment) = self.state.cached.segment(header.number, index) {
+        let (number, slot) = header.key_of(index);
+        if let Some(segment) = self.state.cached.segment(number, slot) {
             return Ok(segment);
         }
-        self.uncached_segment(header.number, index)
+        self.uncached_segment(number, slot)
             .inspect(|segment| self.state.cached.keep_segment(header, index, Arc::clone(segment)))
     }
 
     /// The same for a transaction that may change it, and that gives it to the cache when it ends.
     pub fn lend_segment(&mut self, header: &Header, index: u32) -> Result<Arc<Segment>, Stop> {
-        if self.lending == Lending::Refused || header.copy_of(index).is_some() {
+        if self.lending == Lending::Refused || header.copy_of(index).is_some() || header.links.get(index).is_some() {
             return self.segment(header, index);
         }
         let lent = self.state.cached.lend_segment(header.number, index);
         lent.map_or_else(|| self.uncached_segment(header.number, index), Ok)
+    }
+
+    /// The number of headers that link to a shared segment; `None` if the count is lost.
+    pub fn link_count(&self, key: SegmentKey) -> Result<Option<u32>, Stop> {
+        let changes = self.state.link_changes;
+        let stored = match self.loaded.link_counts.get(&key) {
+            Some((valid_at, stored)) if *valid_at == changes => stored.clone(),
+            _ => self.value(&link_count_key(key))?.ok_or(Need::LinkCount(key, changes))?,
+        };
+        Ok(decode_link_count(stored.as_deref()))
     }
 
     fn uncached_header(&mut self, object: &ObjectId) -> Result<Bytes, Stop> {

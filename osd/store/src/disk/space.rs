@@ -6,7 +6,7 @@ use bytes::Bytes;
 use types::{Cursor, GENERATION_NONE, ObjectId, Result};
 
 use super::{
-    keys::{OMAP_PREFIX_BYTES, cursor_key, decode_header_key, omap_range, segment_range},
+    keys::{OMAP_PREFIX_BYTES, cursor_key, decode_header_key, omap_range, segment_key, segment_range},
     object::{Header, Segment},
 };
 use crate::{
@@ -37,6 +37,7 @@ pub(super) fn measure(view: &dyn KeyValueView, begin: &Cursor, end: &Cursor) -> 
     let (mut sample, mut keys) = (SpaceSample::default(), 0);
     // Only the clones and the head of one name share blocks, and they are adjacent.
     let (mut previous, mut blocks) = (None::<ObjectId>, BTreeSet::new());
+    let mut shared = BTreeSet::new();
     scan(view, (cursor_key(begin), cursor_key(end)), |key, value| {
         let object = decode_header_key(key)?;
         if object.is_pg_meta() || object.generation != GENERATION_NONE {
@@ -48,6 +49,7 @@ pub(super) fn measure(view: &dyn KeyValueView, begin: &Cursor, end: &Cursor) -> 
                 return Ok(false);
             }
             blocks.clear();
+            shared.clear();
         }
         let header = Header::decode_outline(value)?;
         keys += 1;
@@ -63,6 +65,11 @@ pub(super) fn measure(view: &dyn KeyValueView, begin: &Cursor, end: &Cursor) -> 
             (0, _) => {}
             (1, Some(only)) => add_segment(only).map(drop)?,
             _ => scan(view, segment_range(header.number), |_, encoded| add_segment(encoded))?,
+        }
+        for (number, slot) in header.links.keys().iter().filter(|key| shared.insert(**key)) {
+            if let Some(encoded) = view.get(&segment_key(*number, *slot), ReadTier::Disk)?.on_disk()? {
+                add_segment(&encoded)?;
+            }
         }
         if header.has_omap {
             scan(view, omap_range(header.number), |key, value| {

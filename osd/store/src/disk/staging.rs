@@ -18,9 +18,11 @@ use super::{
     few::Few,
     group::{DirectRun, JournaledUnit},
     keys::{config_key, encode_omap_key, encode_segment_key, omap_key, omap_range},
+    links::SegmentKey,
     object::{Header, Left, SEGMENT_UNITS, Segment},
     pack::Pack,
     pieces::{Piece, Pieces},
+    shared_segments::SharedSegment,
     sources::{Sources, Stop},
     units::Unit,
 };
@@ -57,6 +59,9 @@ pub(crate) struct Effects {
     pub packs_made: BTreeMap<u64, (Arc<Pack>, Vec<Bytes>)>,
     /// Packs that segments refer to no longer, by place.
     pub packs_left: BTreeMap<u64, Arc<Pack>>,
+    pub shared_segments: BTreeMap<SegmentKey, SharedSegment>,
+    /// Whether staged objects may have been given equal segments.
+    pub has_cloned: bool,
     created: u64,
 }
 
@@ -128,6 +133,8 @@ pub(crate) struct StagedSegment {
     pub mapping: Arc<Segment>,
     /// New bytes that have no place yet, by their units in the segment.
     pub data: Pieces,
+    /// The shared segment that it came from and, in a finished transaction, the one that stores it.
+    pub link: Option<SegmentKey>,
     pub changed: bool,
 }
 
@@ -249,25 +256,35 @@ impl StagedObject {
         self.header(effects)
     }
 
-    pub fn segment(&mut self, index: u32, sources: &mut Sources<'_>) -> Result<&mut StagedSegment, Stop> {
+    pub fn segment(
+        &mut self,
+        index: u32,
+        sources: &mut Sources<'_>,
+        effects: &mut Effects,
+    ) -> Result<&mut StagedSegment, Stop> {
         use std::collections::btree_map::Entry;
         match self.segments.entry(index) {
             Entry::Occupied(entry) => Ok(entry.into_mut()),
             Entry::Vacant(entry) => {
-                let mapping = match &self.header {
-                    Some(header) if header.segments.contains(index) => sources.lend_segment(header, index)?,
-                    _ => Arc::new(Segment::EMPTY),
+                let (mapping, link) = match &self.header {
+                    Some(header) if header.segments.contains(index) => {
+                        (sources.lend_segment(header, index)?, header.links.get(index))
+                    }
+                    _ => (Arc::new(Segment::EMPTY), None),
                 };
-                Ok(entry.insert(StagedSegment { mapping, data: Pieces::default(), changed: false }))
+                if let Some(key) = link {
+                    effects.unlink(key, &mapping, sources)?;
+                }
+                Ok(entry.insert(StagedSegment { mapping, data: Pieces::default(), link, changed: false }))
             }
         }
     }
 
     /// Stages every stored segment, or names all that must be loaded for it.
-    pub fn stage_segments(&mut self, from: u32, sources: &mut Sources<'_>) -> Result<(), Stop> {
+    pub fn stage_segments(&mut self, from: u32, sources: &mut Sources<'_>, effects: &mut Effects) -> Result<(), Stop> {
         let Some(header) = &self.header else { return Ok(()) };
         let stored: Vec<u32> = header.segments.iter().filter(|index| *index >= from).collect();
-        self.stage_segments_among(stored, sources)
+        self.stage_segments_among(stored, sources, effects)
     }
 
     /// The same for those among these.
@@ -275,13 +292,14 @@ impl StagedObject {
         &mut self,
         indices: impl IntoIterator<Item = u32>,
         sources: &mut Sources<'_>,
+        effects: &mut Effects,
     ) -> Result<(), Stop> {
         let mut missing = Vec::new();
         for index in indices {
             if !self.may_hold(index) {
                 continue;
             }
-            match self.segment(index, sources) {
+            match self.segment(index, sources, effects) {
                 Ok(_) => {}
                 Err(Stop::Missing(needs)) => missing.extend(needs),
                 Err(stop) => return Err(stop),
@@ -301,7 +319,7 @@ impl StagedObject {
         let mut position = 0;
         while position < data.len() {
             let (segment, unit, within) = locate(offset + position as u64);
-            let staged = self.segment(segment, sources)?;
+            let staged = self.segment(segment, sources, effects)?;
             let rest = &data[position..];
             if within == 0 && rest.len() >= UNIT_LENGTH {
                 let length = (rest.len() / UNIT_LENGTH).min(SEGMENT_UNITS - unit) * UNIT_LENGTH;
@@ -332,7 +350,7 @@ impl StagedObject {
             }
             let unit_start = at - at % UNIT_BYTES;
             let until = end.min(unit_start + UNIT_BYTES);
-            let staged = self.segment(index, sources)?;
+            let staged = self.segment(index, sources, effects)?;
             if at == unit_start && until == size.min(unit_start + UNIT_BYTES) {
                 staged.drop_unit(unit, effects);
             } else if staged.holds(unit) {
@@ -348,7 +366,7 @@ impl StagedObject {
         let old_size = self.header(effects)?.size;
         if size < old_size {
             let (first, _, within) = locate(size);
-            self.stage_segments(first, sources)?;
+            self.stage_segments(first, sources, effects)?;
             let kept = size.div_ceil(UNIT_BYTES);
             for (index, staged) in self.segments.range_mut(first..) {
                 for unit in 0..SEGMENT_UNITS {
@@ -359,7 +377,7 @@ impl StagedObject {
             }
             if within != 0 && self.may_hold(first) {
                 let (_, unit, _) = locate(size);
-                let staged = self.segment(first, sources)?;
+                let staged = self.segment(first, sources, effects)?;
                 if staged.holds(unit) {
                     staged.patch(unit, sources, effects, |bytes| bytes[within..].fill(0))?;
                 }
@@ -376,13 +394,13 @@ impl StagedObject {
     }
 
     pub fn remove(&mut self, sources: &mut Sources<'_>, effects: &mut Effects) -> Result<(), Stop> {
-        self.stage_segments(0, sources)?;
+        self.stage_segments(0, sources, effects)?;
         let Some(header) = self.header.take() else { return Ok(()) };
         for (index, staged) in std::mem::take(&mut self.segments) {
             effects.refer_all(&staged.mapping, -1);
             // Whoever needs it again, because this does not come about, finds it in the database.
             sources.state.cached.forget_segment(header.number, index);
-            if header.segments.contains(index) {
+            if header.segments.contains(index) && staged.link.is_none() {
                 effects.changes.delete(|out| encode_segment_key(header.number, index, out));
             }
         }

@@ -20,11 +20,12 @@ use types::{Error, ObjectId, Transaction};
 
 use super::{
     allocation_log::Unlogged,
-    allocator::{Allocator, Run, SharedUnits},
+    allocator::{Allocator, Run},
     budget::CacheBudget,
     cache::Cache,
     cached::MetadataCache,
     changes::Changes,
+    clone_cache::CloneCache,
     few::Few,
     group::{DirectRun, Record},
     growth::Growth,
@@ -32,8 +33,10 @@ use super::{
     pace::Pace,
     pack::Pack,
     prefetch::Prefetch,
+    shared_units::SharedUnits,
     staging::UNIT_LENGTH,
     unwritten::Unwritten,
+    write_back::Sweep,
 };
 use crate::{
     device::AlignedBuffer,
@@ -125,6 +128,10 @@ pub(crate) struct State {
     pub stops_at_refusal: bool,
     /// Whether a read of stored bytes rewrites what it finds fragmented.
     pub defragments: bool,
+    /// Whether the upgrade gate allows new shared segments.
+    pub shares_segments: bool,
+    /// Counts the published records that may have changed a link count.
+    pub link_changes: u64,
 
     pub unprepared: VecDeque<Submission>,
     /// Whether a thread prepares a change right now; changes are prepared one at a time, in order.
@@ -159,6 +166,11 @@ pub(crate) struct State {
     pub is_idle: bool,
     /// Units that rode in the journal to new places since write-back began last.
     pub new_units: usize,
+    pub sweep: Option<Sweep>,
+    /// The moving average of the device's time for a small commit batch.
+    pub small_commit_time: Duration,
+    /// Whether the data device behaves like a hard disk.
+    pub is_slow: bool,
     /// Whether the checkpoint's thread was told of work since it last looked for some.
     pub checkpoint_woken: bool,
     pub apply_queue: Vec<Durable>,
@@ -173,6 +185,7 @@ pub(crate) struct State {
     pub cached: MetadataCache,
     /// Units that were read, by place.
     pub data: Cache<u64, Bytes>,
+    pub clone_cache: CloneCache,
     /// Published changes of the objects that share a number.
     pub changes: Box<[u64; CHANGE_COUNTERS]>,
 
@@ -276,8 +289,11 @@ impl State {
 
     /// Units get new content.
     pub fn forget(&mut self, places: impl Iterator<Item = u64>) {
-        if !self.data.is_empty() {
-            places.for_each(|place| self.data.remove(&place));
+        if !self.data.is_empty() || !self.clone_cache.is_empty() {
+            for place in places {
+                self.data.remove(&place);
+                self.clone_cache.forget(place);
+            }
         }
     }
 

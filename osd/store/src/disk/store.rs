@@ -444,6 +444,12 @@ impl ObjectStore for DiskStore {
 
     fn maintain(&self, release: Release) -> Result<()> {
         self.engine.check_open()?;
+        {
+            let mut state = self.engine.state();
+            state.shares_segments = release >= Release::SIXTH;
+            state.clone_cache.expire(now());
+            state.fit_caches();
+        }
         if release >= Release::SIXTH {
             self.engine.keys.enable_parity();
             self.engine.begin_allocation_log()?;
@@ -580,6 +586,7 @@ fn run_journal(engine: &Engine) {
         is_at_rest = match work {
             JournalWork::Group => {
                 engine.step_journal();
+                engine.pace_commits();
                 false
             }
             JournalWork::Certain => {

@@ -10,6 +10,7 @@ mod alone;
 mod cold;
 mod compressed;
 mod corruption;
+mod cost_laws;
 mod crash;
 mod device_full;
 mod external_journal;
@@ -22,6 +23,7 @@ mod real;
 mod salvage;
 mod scrub;
 mod sharing;
+mod snapshots;
 pub(super) mod workload;
 
 use std::sync::Arc;

@@ -1,5 +1,7 @@
 //! Snapshots in a cluster of real processes: made and read while OSDs die, and their space when they are removed.
 
+mod cost_laws;
+
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};

@@ -9,7 +9,7 @@ use types::{Error, ObjectId};
 pub struct SegmentPlace {
     /// The number of the object that it belongs to.
     pub number: u64,
-    /// Which 256 KiB of the object.
+    /// Which 256 KiB of the object. A shared segment adds 4,096 times its generation.
     pub index: u32,
 }
 
@@ -86,6 +86,15 @@ pub enum Problem {
         /// The object with this number, if there is one; its header does not tell of the segment.
         object: Option<ObjectId>,
     },
+    /// The link count of a shared segment is wrong.
+    LinkCount {
+        /// The segment.
+        segment: SegmentPlace,
+        /// The headers that link to it.
+        links: u32,
+        /// The stored count, unless it is missing or invalid.
+        counted: Option<u32>,
+    },
     /// Omap entries that no read can reach.
     OmapStray {
         /// The number that the entries hang on.
@@ -156,6 +165,7 @@ impl Problem {
             Self::SegmentLost { .. } => "segment_lost",
             Self::SegmentCopy { .. } => "segment_copy",
             Self::SegmentStray { .. } => "segment_stray",
+            Self::LinkCount { .. } => "link_count",
             Self::OmapStray { .. } => "omap_stray",
             Self::UnitPastEnd { .. } => "unit_past_end",
             Self::UnitOutside { .. } => "unit_outside",
@@ -206,6 +216,10 @@ impl fmt::Display for Problem {
             }
             Self::SegmentStray { segment, object: None } => {
                 write!(f, "segment {} belongs to object number {}, which does not exist", segment.index, segment.number)
+            }
+            Self::LinkCount { segment: SegmentPlace { number, index }, links, counted } => {
+                let counted = counted.unwrap_or(0);
+                write!(f, "segment {index} of object number {number} has {links} links, and {counted} are counted")
             }
             Self::OmapStray { number } => {
                 write!(f, "omap entries belong to object number {number}, which has no omap or does not exist")

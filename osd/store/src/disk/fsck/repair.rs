@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | a segment or omap entries that no read can reach | removed, when every key could be read |
 //! | a header's copy of a segment that is wrong, or would be after the repair | removed |
+//! | a wrong link count of a shared segment | corrected, when every key could be read |
 //! | data past an object's end | removed |
 //! | bytes that are not those that were written, or are lost | marked as damaged: reads say so until another copy replaces them |
 //! | one of two superblocks | written anew from the other |
@@ -25,9 +26,11 @@ use crate::{
         allocation::forget_allocation,
         codec::encoded,
         keys::{header_key, omap_range, segment_key},
+        links::index_of_slot,
         metadata::Metadata,
         object::{Header, SEGMENT_UNITS, Segment},
         replay::redo_metadata,
+        shared_segments::plan_link_count,
         units::Unit,
     },
     key_value::{KeyChange, KeyValue},
@@ -102,6 +105,11 @@ impl Plan {
                     plan.deeds.push(format!("removed unreachable metadata ({problem})"));
                     continue;
                 }
+                Problem::LinkCount { segment, links, .. } if found.walk.is_complete => {
+                    plan.changes.push(plan_link_count((segment.number, segment.index), *links));
+                    plan.deeds.push(format!("corrected the count ({problem})"));
+                    continue;
+                }
                 Problem::OmapStray { number } if found.walk.is_complete => {
                     let (begin, end) = omap_range(*number);
                     plan.changes.push(KeyChange::DeleteRange { begin, end });
@@ -136,7 +144,7 @@ impl Plan {
                     let Some(header) = metadata.get(&header_key(object))? else { continue };
                     let size = Header::decode(&header)?.size;
                     plan.deeds.push(format!("marked as damaged ({problem})"));
-                    let first = u64::from(segment.index) * SEGMENT_UNITS as u64;
+                    let first = u64::from(index_of_slot(segment.index)) * SEGMENT_UNITS as u64;
                     let inside = (0..SEGMENT_UNITS).filter(|unit| (first + *unit as u64) * UNIT_BYTES < size);
                     let lost = inside.map(|unit| (unit, Fate::DamagedElsewhere));
                     units.entry(*segment).or_default().extend(lost);

@@ -1,6 +1,6 @@
 //! One way through everything that is stored.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use types::{Error, ObjectId, Result};
 
@@ -13,12 +13,14 @@ use crate::{
     disk::{
         allocation::Allocation,
         keys::{
-            all_config, all_headers, all_omap, all_segments, decode_header_key, decode_omap_number, decode_segment_key,
-            segment_range,
+            all_config, all_headers, all_link_counts, all_omap, all_segments, decode_header_key, decode_link_count_key,
+            decode_omap_number, decode_segment_key,
         },
+        links::{GENERATION_SLOTS, SegmentKey, index_of_slot},
         metadata::Metadata,
         object::{Header, SEGMENT_UNITS, Segment},
         pack::StoredUnit,
+        shared_segments::decode_link_count,
         sources::missing_segment,
         staging::UNIT_LENGTH,
         superblock::Layout,
@@ -63,6 +65,8 @@ pub(super) struct Walk<'a, 'b> {
     hear: &'a mut HearProgress<'b>,
     outcome: WalkOutcome,
     numbers: Vec<Numbered>,
+    /// The links that the headers so far have to each shared segment.
+    links: BTreeMap<SegmentKey, u32>,
 }
 
 impl<'a, 'b> Walk<'a, 'b> {
@@ -75,12 +79,13 @@ impl<'a, 'b> Walk<'a, 'b> {
         hear: &'a mut HearProgress<'b>,
     ) -> Self {
         let outcome = WalkOutcome { allocation: Allocation::empty(layout), is_complete: true };
-        Self { metadata, device, journaled, report, hear, outcome, numbers: Vec::new() }
+        Self { metadata, device, journaled, report, hear, outcome, numbers: Vec::new(), links: BTreeMap::new() }
     }
 
     pub fn run(mut self, depth: FsckDepth) -> Result<WalkOutcome> {
         self.check_objects();
         self.check_orphans();
+        self.check_link_counts();
         let allocator = &self.outcome.allocation.allocator;
         self.report.units_used = allocator.unit_count() - allocator.free_units();
         if depth == FsckDepth::Data {
@@ -128,10 +133,12 @@ impl<'a, 'b> Walk<'a, 'b> {
         let number = header.number;
         self.numbers.push(number | if header.has_omap { HAS_OMAP } else { 0 });
         let metadata = self.metadata;
-        let scanned = metadata.scan(&segment_range(number), |key, value| {
-            let (_, index) = decode_segment_key(key)?;
-            let place = SegmentPlace { number, index };
-            if !header.segments.remove(index) {
+        let links = header.links.keys().to_vec();
+        links.iter().for_each(|key| *self.links.entry(*key).or_default() += 1);
+        let scanned = metadata.scan_segments(number, &links, |key, value| {
+            let (number, slot) = decode_segment_key(key)?;
+            let (place, index) = (SegmentPlace { number, index: slot }, index_of_slot(slot));
+            if header.key_of(index) != (number, slot) || !header.segments.remove(index) {
                 self.report.add(Problem::SegmentStray { segment: place, object: Some(ObjectId::clone(object)) });
                 return Ok(());
             }
@@ -148,7 +155,7 @@ impl<'a, 'b> Walk<'a, 'b> {
             Ok(())
         });
         self.note_range("segments of an object", scanned);
-        for index in header.segments.iter() {
+        for (number, index) in header.segments.iter().map(|index| header.key_of(index)) {
             let segment = SegmentPlace { number, index };
             let error = missing_segment(number, index);
             self.report.add(Problem::SegmentLost { object: ObjectId::clone(object), segment, error });
@@ -174,7 +181,27 @@ impl<'a, 'b> Walk<'a, 'b> {
             }
         }
         self.report.unit_references += inside.stored().count() as u64;
-        allocation.add(&inside);
+        if self.links.get(&(segment.number, segment.index)).is_none_or(|links| *links == 1) {
+            allocation.add(&inside);
+        }
+    }
+
+    fn check_link_counts(&mut self) {
+        let mut found = std::mem::take(&mut self.links);
+        let mut compare = |(number, index), links, counted| {
+            if Some(links) != counted {
+                self.report.add(Problem::LinkCount { segment: SegmentPlace { number, index }, links, counted });
+            }
+        };
+        let scanned = self.metadata.scan(&all_link_counts(), |key, value| {
+            let key = decode_link_count_key(key)?;
+            compare(key, found.remove(&key).unwrap_or(0), decode_link_count(Some(value)));
+            Ok(())
+        });
+        if scanned.is_ok() {
+            found.into_iter().for_each(|(key, links)| compare(key, links, None));
+        }
+        self.note_range("link counts", scanned);
     }
 
     /// Everything that hangs on a number which no object has.
@@ -191,7 +218,12 @@ impl<'a, 'b> Walk<'a, 'b> {
             done += 1;
             self.tell(FsckStage::Orphans, done, None);
             let (number, index) = decode_segment_key(key)?;
-            if self.find(number).is_none() {
+            let is_stray = if index < GENERATION_SLOTS {
+                self.find(number).is_none()
+            } else {
+                !self.links.contains_key(&(number, index))
+            };
+            if is_stray {
                 self.report.add(Problem::SegmentStray { segment: SegmentPlace { number, index }, object: None });
             }
             Ok(())
@@ -231,11 +263,10 @@ impl<'a, 'b> Walk<'a, 'b> {
                 // What does not decode was told in the walk before.
                 let Ok(object) = decode_header_key(key).map(Arc::new) else { return Ok(()) };
                 let Ok(header) = Header::decode(value) else { return Ok(()) };
-                let number = header.number;
-                let told = metadata.scan(&segment_range(number), |key, value| {
-                    let (_, index) = decode_segment_key(key)?;
+                let told = metadata.scan_segments(header.number, header.links.keys(), |key, value| {
+                    let (number, index) = decode_segment_key(key)?;
                     let Ok(content) = Segment::decode(value) else { return Ok(()) };
-                    if !header.segments.contains(index) {
+                    if !header.segments.contains(index_of_slot(index)) {
                         return Ok(());
                     }
                     let segment = SegmentPlace { number, index };
@@ -310,7 +341,7 @@ impl<'a, 'b> Walk<'a, 'b> {
 }
 
 fn offset_of(segment: SegmentPlace, index: usize) -> u64 {
-    (u64::from(segment.index) * SEGMENT_UNITS as u64 + index as u64) * UNIT_BYTES
+    (u64::from(index_of_slot(segment.index)) * SEGMENT_UNITS as u64 + index as u64) * UNIT_BYTES
 }
 
 /// Units of the device that a segment refers to and that are not known to be damaged, each with the first unit of the

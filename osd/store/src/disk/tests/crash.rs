@@ -20,7 +20,7 @@ use types::{
 use super::{
     super::{checkpoint::Scope, engine::Engine, fsck::FsckDepth, state::Change, superblock::SUPERBLOCK_OFFSETS},
     formatted, growing, open, runs,
-    workload::{compare, image_transaction, random_step, scrub_read, settle, transaction},
+    workload::{compare, family_transaction, image_transaction, random_step, scrub_read, settle, transaction},
 };
 use crate::{
     device::MemoryDevice,
@@ -73,6 +73,8 @@ enum Workload {
     Mixed,
     /// Overwrites and snapshots of an image, and scrubs that defragment it.
     Image,
+    /// Clones of one name, which scrubs defragment together.
+    Family,
 }
 
 /// The steps that hold a gate; each may run in the middle of the others, as if on a thread of its own.
@@ -118,7 +120,11 @@ impl Driver {
     fn next_transaction(&self) -> (Transaction, CommitCallback) {
         let mut recorded = self.recorded.lock().expect("not poisoned");
         let number = recorded.models.len() as u64;
-        let draw = if self.workload == Workload::Image { image_transaction } else { transaction };
+        let draw = match self.workload {
+            Workload::Mixed => transaction,
+            Workload::Image => image_transaction,
+            Workload::Family => family_transaction,
+        };
         let transaction = numbered(draw(&mut self.random.lock().expect("not poisoned")), number);
         let model = recorded.models.last().expect("at least the empty one").clone();
         model.apply(&transaction).expect("the model is large enough");
@@ -141,7 +147,7 @@ impl Driver {
         if self.draw(2) == 0 {
             engine.state().allocator.rewind();
         }
-        if self.workload == Workload::Image && running.is_empty() && self.draw(4) == 0 {
+        if self.workload != Workload::Mixed && running.is_empty() && self.draw(4) == 0 {
             let found = engine.read(&scrub_read(0));
             let recorded = self.recorded.lock().expect("not poisoned");
             assert!(found == recorded.models.last().expect("at least the empty one").read(&scrub_read(0)));
@@ -169,6 +175,9 @@ impl Driver {
             Step::Journal if self.draw(4) == 0 => self.submit_turn(engine),
             Step::Journal => _ = engine.step_journal(),
             Step::Apply => _ = engine.step_apply(),
+            Step::Checkpoint if self.workload == Workload::Family && self.draw(4) > 0 => {
+                engine.step_checkpoint(Scope::Slice)
+            }
             Step::Checkpoint if self.draw(2) == 0 => engine.step_checkpoint(Scope::WriteBack),
             Step::Checkpoint => engine.step_checkpoint(Scope::Trim),
         }
@@ -203,7 +212,7 @@ fn record_on((device, keys): (MemoryDevice, MemoryKeyValue), seed: Seed, workloa
     let engine = Arc::new(open(&device, &keys).expect("open"));
     // A device in memory spoils what is discarded.
     engine.state().discards = seed.0.is_multiple_of(2) && !engine.layout.is_growing;
-    engine.state().defragments = workload == Workload::Image;
+    engine.state().defragments = workload != Workload::Mixed;
     let driver = Arc::new(Driver {
         seed,
         workload,
@@ -226,6 +235,7 @@ fn record_on((device, keys): (MemoryDevice, MemoryKeyValue), seed: Seed, workloa
         if seed.0 % 5 < 3 && step == 20 {
             engine.begin_allocation_log().expect("create the allocation log");
         }
+        engine.state().shares_segments = !seed.0.is_multiple_of(4) && step >= 30;
         driver.work(&engine);
     }
     device.set_hook(|| {});
@@ -358,6 +368,21 @@ fn a_crash_while_scrubs_defragment_loses_nothing() {
         for _ in 0..runs(8, 30) {
             let at = runs_at[random.below(runs_at.len() as u64) as usize];
             let end = (at + random.below(8) as usize).min(recorded.tape.length());
+            crash_once(&recorded, end, STYLES[random.below(4) as usize], &mut random, &format!("seed {seed}"));
+        }
+    }
+    assert!(rewrites >= 10, "{rewrites} rewrites");
+}
+
+#[test]
+fn a_crash_loses_nothing_of_clones_that_share_segments_nor_of_a_write_back_in_slices() {
+    let mut rewrites = 0;
+    for seed in 4000..4000 + runs(12, 100) {
+        let mut random = SeededRandom::new(Seed(!seed));
+        let recorded = record_on(formatted(2 * DEVICE_BYTES), Seed(seed), Workload::Family);
+        rewrites += recorded.rewrites;
+        for _ in 0..runs(8, 20) {
+            let end = random.below(recorded.tape.length() as u64 + 1) as usize;
             crash_once(&recorded, end, STYLES[random.below(4) as usize], &mut random, &format!("seed {seed}"));
         }
     }

@@ -16,6 +16,7 @@ use super::{
         pack::{Pack, StoredUnit},
         pieces::Pieces,
         replay::encode_identity,
+        shared_segments::plan_link_count,
         superblock::{Layout, Superblock},
         units::Unit,
     },
@@ -58,6 +59,20 @@ fn keys_and_values_of_the_database() {
         hex(&encoded(|out| header.encode(out))),
         "0202 03 0000010000000000 8827 0101 0153 0168 01 015f0176".replace(' ', "")
     );
+
+    let slots = header.links.begin_generation().unwrap();
+    for (index, key) in [(1, (0x1_0000, slots + 1)), (3, (0xffff, 5 * slots + 3))] {
+        header.segments.insert(index);
+        header.links.replace(index, Some(key));
+    }
+    let linked = encoded(|out| header.encode(out));
+    assert_eq!(
+        hex(&linked),
+        "0303 07 0000010000000000 8827 010b 0153 07 01 010001 010105 0168 01 015f0176".replace(' ', "")
+    );
+    assert_eq!(Header::decode(&linked), Ok(header));
+    let KeyChange::Put { key, value } = plan_link_count((0x1_0000, slots + 1), 2) else { panic!("a count is stored") };
+    assert_eq!([hex(&key), hex(&value)], ["48000000000001000000001001", "02000000"]);
 
     let mut segment = Segment::EMPTY;
     segment.set(2, Unit::plain(300, 0x0403_0201));

@@ -6,13 +6,15 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use types::{Result, Seed, SeededRandom, StoreRead, Transaction};
+use types::{Extent, Result, Seed, SeededRandom, StoreRead, Transaction};
 
 use super::{
     super::{fsck::FsckDepth, state::Change},
     cold::ColdKeys,
     formatted, open, runs,
-    workload::{compare, image_transaction, random_step, read, scrub_read, settle, transaction},
+    workload::{
+        compare, family, family_transaction, image_transaction, random_step, read, scrub_read, settle, transaction,
+    },
 };
 use crate::{
     memory::MemoryStore,
@@ -36,6 +38,18 @@ fn answers_as_the_model_does_while_scrubs_defragment() {
     }
 }
 
+#[test]
+fn answers_as_the_model_does_while_clones_share_segments_and_cached_blocks() {
+    for seed in 0..runs(40, 600) {
+        run(Seed(seed), family_transaction, |random| {
+            let object = family()[random.below(7).min(4) as usize].clone();
+            // The short range fits the clone cache.
+            let extent = Extent { offset: 0, length: if random.chance(1, 2) { 24 << 10 } else { 4 << 20 } };
+            StoreRead::Stored { object, extent }
+        });
+    }
+}
+
 fn run(seed: Seed, transaction: fn(&mut SeededRandom) -> Transaction, read: fn(&mut SeededRandom) -> StoreRead) {
     let mut random = SeededRandom::new(seed);
     let (device, keys) = formatted(24 << 20);
@@ -50,6 +64,8 @@ fn run(seed: Seed, transaction: fn(&mut SeededRandom) -> Transaction, read: fn(&
         if seed.0.is_multiple_of(2) && step % 100 == 30 {
             engine.begin_allocation_log().expect("create the allocation log");
         }
+        // Clones of both forms meet, as they do after an upgrade and after each start.
+        engine.state().shares_segments = !seed.0.is_multiple_of(5) && step % 200 >= 40;
         match random.below(40) {
             0..=11 => {
                 let transaction = transaction(&mut random);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use types::{
-    Compression, CompressionAlgorithm, Cursor, Extent, ObjectId, ObjectName, PoolId, Result, SeededRandom, StoreOp,
-    StoreRead, StoreReadResult, Transaction,
+    Compression, CompressionAlgorithm, Cursor, Extent, ObjectId, ObjectName, PoolId, Result, SeededRandom, SnapshotId,
+    StoreOp, StoreRead, StoreReadResult, Transaction,
 };
 
 use super::super::{checkpoint::Scope, engine::Engine};
@@ -150,6 +150,41 @@ pub fn image_transaction(random: &mut SeededRandom) -> Transaction {
     }])
 }
 
+/// The clones and the head of object 0, oldest first.
+pub fn family() -> [ObjectId; 5] {
+    [SnapshotId(1), SnapshotId(2), SnapshotId(3), SnapshotId(4), SnapshotId::HEAD].map(|id| object(0).at_snapshot(id))
+}
+
+/// Snapshots, trims, rollbacks, overwrites and recovery of an object with three segments.
+pub fn family_transaction(random: &mut SeededRandom) -> Transaction {
+    const UNITS: u64 = 150;
+    let compression = Compression { algorithm: CompressionAlgorithm::Lz4, required_permille: 1000 };
+    let mut transaction = Transaction { ops: Vec::new(), compression: random.chance(1, 8).then_some(compression) };
+    for _ in 0..=random.below(4) {
+        let (head, clone) = (object(0), family()[random.below(4) as usize].clone());
+        // An object of another name, such as a stash, pins its blocks.
+        let any = if random.chance(1, 8) { object(1) } else { family()[random.below(5) as usize].clone() };
+        let offset = random.below(UNITS) * 4096;
+        let extent = Extent { offset: offset >> 18 << 18, length: random.below(UNITS) * 4096 };
+        match random.below(32) {
+            0 => transaction.push(StoreOp::Write { object: head, offset: 0, data: bytes(random, UNITS * 4096 + 100) }),
+            1..=6 => transaction.push(StoreOp::Clone { source: head, target: clone }),
+            7 => transaction.push(StoreOp::Clone { source: clone, target: any }),
+            8 | 9 => transaction.push(StoreOp::CloneRange { source: clone, target: any, extent }),
+            10 | 11 => transaction.push(StoreOp::Remove { object: clone }),
+            12 => transaction.push(StoreOp::Remove { object: any }),
+            13 => transaction.push(StoreOp::Truncate { object: any, size: offset + random.below(2) * 100 }),
+            14 => transaction.push(StoreOp::Zero { object: any, extent }),
+            15 => transaction.rename(clone, any),
+            draw => {
+                let (object, length) = (if draw == 16 { any } else { head }, length(random));
+                transaction.push(StoreOp::Write { object, offset, data: bytes(random, length) });
+            }
+        }
+    }
+    transaction
+}
+
 /// Reads an object as a deep scrub does.
 pub fn scrub_read(number: u64) -> StoreRead {
     StoreRead::Stored { object: object(number), extent: Extent { offset: 0, length: 4 << 20 } }
@@ -164,6 +199,7 @@ pub fn random_step(engine: &Engine, random: &mut SeededRandom) {
         8 => _ = engine.step_certain(),
         9 => engine.step_checkpoint(Scope::WriteBack),
         10 if random.chance(1, 3) => engine.step_checkpoint(Scope::Trim),
+        10 => engine.step_checkpoint(Scope::Slice),
         11 => _ = engine.step_prefetch(),
         _ => {}
     }
