@@ -60,6 +60,19 @@ impl Parity {
         Ok(parity)
     }
 
+    /// Computes the parity, and checks it against a second read after `drop_cache`. Returns `None` if they differ: the
+    /// parity of a wrong read would later overwrite the intact page.
+    pub fn verified(
+        read: ReadAt<'_>,
+        drop_cache: impl FnOnce() -> io::Result<()>,
+        length: usize,
+        run_bytes: usize,
+    ) -> io::Result<Option<Self>> {
+        let first = Self::compute(read, length, run_bytes)?;
+        drop_cache()?;
+        Ok((first == Self::compute(read, length, run_bytes)?).then_some(first))
+    }
+
     fn page_bytes(&self, index: usize) -> usize {
         PAGE_BYTES.min(self.length - index * PAGE_BYTES)
     }
@@ -161,5 +174,20 @@ mod tests {
                 assert_eq!(parity.compare(&reader(b"abd", 0..0)).lost_pages, 1);
             }
         }
+    }
+
+    #[test]
+    fn a_wrong_page_in_the_cache_yields_no_parity() {
+        let cached = std::cell::Cell::new(1);
+        let read = |page: &mut [u8], _| {
+            page.fill(cached.get());
+            Ok(())
+        };
+        let drop_cache = || {
+            cached.set(0);
+            Ok(())
+        };
+        assert_eq!(Parity::verified(&read, drop_cache, 5000, 0).unwrap(), None);
+        assert!(Parity::verified(&read, drop_cache, 5000, 0).unwrap().is_some());
     }
 }

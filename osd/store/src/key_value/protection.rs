@@ -17,6 +17,7 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use platform::durable::Replacement;
 use types::{Error, ErrorKind, Result};
 
@@ -168,7 +169,10 @@ impl Files {
 
     fn with_remedy(&self, error: Error) -> Error {
         let osd = self.directory.parent().unwrap_or(&self.directory).display();
-        Error { message: format!("{}; stop the OSD and run `ika store fsck {osd} --repair`", error.message), ..error }
+        let remedy = format!(
+            "stop the OSD and run `ika store fsck {osd} --repair`, with --accept-loss to give up unreadable data"
+        );
+        Error { message: format!("{}; {remedy}", error.message), ..error }
     }
 
     fn parity_path(&self, name: &str) -> PathBuf {
@@ -308,8 +312,10 @@ impl Files {
         };
         let length = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
         file.sync_data()?;
-        match Parity::compute(&|page, offset| file.read_exact_at(page, offset), length, run_bytes) {
-            Ok(parity) => {
+        let drop_cache = || Ok(posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?);
+        match Parity::verified(&|page, offset| file.read_exact_at(page, offset), drop_cache, length, run_bytes) {
+            Ok(None) => tracing::warn!(name, "two reads of a database file differ; check the memory and the disk"),
+            Ok(Some(parity)) => {
                 let temporary = self.directory.join("parity.new");
                 Replacement::of(&self.parity_path(name)).through(temporary).write(parity.encode())?;
                 self.protected.insert(name.to_owned());
