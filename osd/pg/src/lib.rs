@@ -21,6 +21,7 @@ mod log;
 mod merge;
 mod metadata;
 mod missing;
+pub mod offline;
 mod outbox;
 mod peer;
 mod peering;

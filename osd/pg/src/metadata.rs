@@ -188,13 +188,32 @@ impl Metadata {
 
     /// Records that the log continues in `epoch`.
     pub(crate) fn note_resumption(&mut self, epoch: Epoch) {
-        let head = self.log.head();
-        self.resumptions.retain(|earlier| earlier.head != head);
-        if self.resumptions.len() >= RESUMPTIONS_MAX {
+        self.add_resumption(Resumption { head: self.log.head(), epoch });
+    }
+
+    fn add_resumption(&mut self, new: Resumption) {
+        if self.resumptions.iter().any(|known| known.head == new.head && known.epoch >= new.epoch) {
+            return;
+        }
+        self.resumptions.retain(|known| known.head != new.head);
+        self.resumptions.push(new);
+        self.resumptions.sort_by_key(|known| known.epoch);
+        if self.resumptions.len() > RESUMPTIONS_MAX {
             self.resumptions.remove(0);
         }
-        self.resumptions.push(Resumption { head, epoch });
         self.changes.put_resumptions(&self.resumptions);
+    }
+
+    /// The log after `since` for a peer, with the remembered requests and the resumptions.
+    pub(crate) fn slice_after(&self, since: LogVersion) -> PgLogSlice {
+        let mut requests = self.remembered.to_vec();
+        requests.extend(self.resumptions.iter().map(|resumed| resumed.to_outcome()));
+        self.log.slice_after(since, requests)
+    }
+
+    /// Takes the resumptions of the authoritative log, which the local log now follows.
+    fn adopt_resumptions(&mut self, slice: &PgLogSlice) {
+        slice.requests.iter().filter_map(Resumption::of_outcome).for_each(|resumed| self.add_resumption(resumed));
     }
 
     /// A record must go when the log takes entries from a history that it does not describe.
@@ -261,6 +280,7 @@ impl Metadata {
     pub(crate) fn restart_with_log(&mut self, slice: &PgLogSlice) {
         self.log.replace(slice, &mut self.changes);
         self.restart_backfill();
+        self.adopt_resumptions(slice);
     }
 
     /// No object is known to be right, so none is known to be missing either.
@@ -274,6 +294,7 @@ impl Metadata {
     pub(crate) fn merge_log(&mut self, slice: &PgLogSlice, divergence: Divergence<'_>) -> Result<BTreeSet<ObjectId>> {
         let cursor = &self.info.backfill;
         let remove = missing::merge(&mut self.log, &mut self.missing, cursor, slice, divergence, &mut self.changes)?;
+        self.adopt_resumptions(slice);
         self.retain_resumptions(|resumed| !slice.entries.iter().any(|entry| resumed.excludes(entry.version)));
         self.edit_info().last_update = self.log.head();
         Ok(remove)
@@ -364,7 +385,7 @@ impl Metadata {
     /// Remembers answers, but for those that their clients are known to have.
     pub(crate) fn remember(&mut self, outcomes: &[RequestOutcome], config: &PgConfig) {
         for outcome in outcomes {
-            if !self.remembered.has_answer(outcome.request) {
+            if !self.remembered.has_answer(outcome.request) && Resumption::of_outcome(outcome).is_none() {
                 self.remembered.insert(outcome.clone(), config.requests_remembered_max, &mut self.changes);
             }
         }

@@ -36,6 +36,7 @@ use crate::{
     interval::{Interval, UpThru},
     lease::{Leases, ReadLease},
     metadata::Metadata,
+    offline::CREATION_UNKNOWN,
     outbox::{Outbox, Pending},
     peer::Peers,
     peering::{Peering, PeeringHandler, Stage},
@@ -277,11 +278,11 @@ impl Pg {
     /// Whether an operator recreated the PG after this replica was made. The OSD then removes the replica,
     /// and creates another if the map assigns it one.
     fn is_void(&self) -> bool {
-        self.view
-            .map
-            .renewed_pgs
-            .get(&self.view.pg)
-            .is_some_and(|renewed| self.meta.info().history.epoch_created < *renewed)
+        let created = match self.meta.info().history.epoch_created {
+            CREATION_UNKNOWN => self.meta.epoch_stored(),
+            created => created,
+        };
+        self.view.map.renewed_pgs.get(&self.view.pg).is_some_and(|renewed| created < *renewed)
     }
 
     fn handle_new_map(&mut self, map: Arc<PublishedMap>) {
@@ -431,7 +432,8 @@ impl Pg {
         } else if !self.view.interval.accepts_writes() && self.recovery.backfill_count() == 0 {
             self.peering_handler().request_acting();
         } else if self.availability().cannot_pull() {
-            self.peering_handler().hand_over();
+            let refused = self.availability().first_refused();
+            self.peering_handler().hand_over(refused.as_ref());
         }
         self.run_follow_ups();
         self.progress_scrub();

@@ -28,7 +28,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use types::{Epoch, Error, LogVersion, ObjectId, PgId, RequestId, Result, StoreOp, Transaction};
+use types::{ClientId, Epoch, Error, LogVersion, ObjectId, PgId, RequestId, Result, StoreOp, Transaction};
 use wire::{
     InconsistentObject, LogEntry, LogEntryKind, MissingObject, MissingSet, PastInterval, PgInfo, RequestOutcome,
     ScrubRecord, Undo, decode_inconsistent_object, decode_log_bundle, decode_log_entry, decode_missing_object,
@@ -66,6 +66,25 @@ pub(crate) struct Resumption {
 
 impl Resumption {
     const BYTES: usize = 16;
+    /// A log slice carries a record as a remembered request of this client, which does not exist (decision 0621).
+    const CLIENT: ClientId = ClientId(u64::MAX);
+
+    pub fn to_outcome(self) -> RequestOutcome {
+        RequestOutcome {
+            request: RequestId { client: Self::CLIENT, sequence: self.epoch.0.into() },
+            version: self.head,
+            user_version: 0,
+            failure: None,
+            outputs: Vec::new(),
+            failed_steps: Vec::new(),
+        }
+    }
+
+    /// `None` for the request of a real client.
+    pub fn of_outcome(outcome: &RequestOutcome) -> Option<Self> {
+        let epoch = u32::try_from(outcome.request.sequence).ok().filter(|_| outcome.request.client == Self::CLIENT)?;
+        Some(Self { head: outcome.version, epoch: Epoch(epoch) })
+    }
 
     /// Whether the history has skipped this version.
     pub fn excludes(&self, version: LogVersion) -> bool {

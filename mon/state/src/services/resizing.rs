@@ -15,7 +15,7 @@ use std::{sync::Arc, time::Duration};
 
 use map::{Change, ClusterMap, Merge, Pool, Resizing};
 use types::{
-    Epoch, LogVersion, PgId, PoolId, Result, Time,
+    Epoch, LogVersion, PgId, PoolId, Release, Result, Time,
     simulation::{Bug, planted},
 };
 use wire::{ClusterDigest, PgStateFlags};
@@ -85,11 +85,22 @@ fn take_step(now: Time, settings: &Settings, memory: &mut Memory, draft: &mut Dr
             return Ok(());
         }
     }
-    if wants_merge(next) && may_merge(now, memory, draft, digest, next)? {
+    if wants_merge(next) && may_hide_rollback(draft.map()) {
+        // A returning OSD needs time to announce its replicas.
+        memory.resized.insert(next.id, now + SPLIT_PAUSE);
+    } else if wants_merge(next) && may_merge(now, memory, draft, digest, next)? {
         next.resizing.is_merging = true;
         memory.resized.insert(next.id, now);
     }
     Ok(())
+}
+
+/// Whether an OSD that is down may have writes that another OSD has lost in a restart from an older copy. A merge would
+/// erase the logs that show this (decision 0621).
+fn may_hide_rollback(map: &ClusterMap) -> bool {
+    let last_boot = map.osds.values().map(|osd| osd.up_from).max().unwrap_or(Epoch::ZERO);
+    let mut awaited = map.osds.values().filter(|osd| !osd.up && osd.lost_at < osd.down_at);
+    map.daemons_support(Release::SIXTH) && awaited.any(|osd| osd.up_from.max(osd.up_thru) < last_boot)
 }
 
 /// Targets that are reached are forgotten.

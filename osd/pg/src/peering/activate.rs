@@ -93,11 +93,7 @@ impl PeeringHandler<'_> {
         // Whole even for a copy that is filled from the start: should this history be overruled, the entries tell what to undo,
         // and which answers were never given.
         let since = if backfill == Some(Cursor::Start) { LogVersion::ZERO } else { peer.info.last_update };
-        let log = if since == LogVersion::ZERO {
-            self.meta.log().slice_after(self.meta.log().tail(), self.meta.remembered().to_vec())
-        } else {
-            self.meta.log().slice_after(since, self.meta.remembered().to_vec())
-        };
+        let log = self.meta.slice_after(since);
         let order = ActivatePg {
             info: self.meta.info().clone(),
             log,

@@ -1,6 +1,6 @@
 //! The end of recovery: the up set takes over, the PG becomes clean, and strays are removed.
 
-use types::{OsdId, Release};
+use types::{ObjectId, OsdId, Release};
 use wire::PgBody;
 
 use super::{PeeringHandler, Stage};
@@ -39,8 +39,9 @@ impl PeeringHandler<'_> {
         true
     }
 
-    /// Lets a peer without missing objects be primary, because this primary cannot pull what clients need.
-    pub(crate) fn hand_over(&mut self) {
+    /// Lets a peer without missing objects be primary, because this primary cannot pull what clients need. Without
+    /// such a peer, one that has the `refused` object takes over, and repairs it block by block.
+    pub(crate) fn hand_over(&mut self, refused: Option<&ObjectId>) {
         let view = self.view;
         if self.peering.stage != Stage::Active
             || !view.map.daemons_support(Release::FOURTH)
@@ -55,7 +56,11 @@ impl PeeringHandler<'_> {
         };
         // An OSD with several shards is primary with its first.
         let is_first = |id: &PeerId| view.interval.acting_peers().find(|peer| peer.osd == id.osd) == Some(*id);
-        let Some(next) = view.others_acting().filter(is_first).find(can_serve) else { return };
+        let has_refused = |id: &PeerId| {
+            refused.zip(self.peers.get(id)).is_some_and(|(object, peer)| !peer.missing.contains_key(object))
+        };
+        let complete = view.others_acting().filter(is_first).find(can_serve);
+        let Some(next) = complete.or_else(|| view.others_acting().find(has_refused)) else { return };
         self.request_pg_temp(if view.interval.shards.is_some() {
             // Shards cannot be reordered, so the primary follows the last position.
             let holder = |position| view.interval.acting.get(position).copied().flatten().unwrap_or(map::HOLE);
@@ -89,8 +94,11 @@ impl PeeringHandler<'_> {
         self.meta.tell_scrub_record(self.view, osd, self.out);
     }
 
-    /// Lets the strays remove their replicas.
+    /// Lets the strays remove their replicas, unless one of them may be needed to repair a damaged object.
     fn remove_strays(&mut self) {
+        if self.meta.scrub_record().errors > 0 {
+            return;
+        }
         let is_needless = |peer: &PeerId| {
             !self.view.interval.is_member(*peer) && !self.meta.has_diverged_from(self.view, self.peers, *peer)
         };

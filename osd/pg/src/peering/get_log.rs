@@ -21,7 +21,7 @@ impl PeeringHandler<'_> {
             return;
         }
         let PgBody::Info { info, .. } = self.own_info() else { unreachable!("the PG info is sent as `Info`") };
-        let log = self.meta.log().slice_after(since, self.meta.remembered().to_vec());
+        let log = self.meta.slice_after(since);
         let body = PgBody::Log { info, log, missing: self.meta.missing().objects().clone() };
         self.out.send(self.view, from, body);
     }

@@ -143,7 +143,8 @@ impl Pg {
         let is_at_rest = self.availability().is_clean()
             && self.writes.objects_in_flight().next().is_none()
             && self.writes.committed_to() == head
-            && self.recovery.settling().is_empty();
+            && self.recovery.settling().is_empty()
+            && self.peering.diverged_osds(&self.view, &self.meta, &self.peers).is_empty();
         let ready = Some((self.view.map.epoch(), head));
         if self.merge_ready != ready && (is_at_rest || planted(Bug::MergeWithoutRest)) {
             self.merge_ready = ready;

@@ -64,6 +64,19 @@ impl<'a> Availability<'a> {
             })
     }
 
+    /// The first object that any member lacks, if every replica has failed to supply it to the primary.
+    ///
+    /// All members agree on that object, so handing the PG over to one that has it cannot go in a circle.
+    pub(crate) fn first_refused(&self) -> Option<ObjectId> {
+        let first = self.missing_sets().filter_map(|(_, missing)| missing.keys().next()).min()?;
+        let is_refused = self.view.interval.shards.is_none()
+            && self.meta.missing().contains(first)
+            && self.recovery.failed_sources.contains_key(first)
+            && !self.recovery.is_fetching(first)
+            && !self.is_recoverable(first);
+        is_refused.then(|| first.clone())
+    }
+
     /// Whether some object can be recovered by log.
     pub(super) fn has_recoverable(&self) -> bool {
         self.recoverable().next().is_some() || !self.recovery.pulls.is_empty()

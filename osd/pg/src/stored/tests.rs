@@ -82,3 +82,13 @@ fn a_resumption_keeps_its_bytes() {
     assert_eq!(StoredPg::decode(changes.entries).unwrap().resumptions, resumptions);
     assert!(StoredPg::decode([(key, value.slice(1..))]).is_err());
 }
+
+#[test]
+fn a_resumption_travels_as_a_request_of_a_reserved_client() {
+    let resumed = Resumption { head: LogVersion::new(Epoch(3), 9), epoch: Epoch(7) };
+    let mut outcome = resumed.to_outcome();
+    assert_eq!((outcome.request.client.0, outcome.request.sequence, outcome.version), (u64::MAX, 7, resumed.head));
+    assert_eq!(Resumption::of_outcome(&outcome), Some(resumed));
+    outcome.request.client = ClientId(1);
+    assert_eq!(Resumption::of_outcome(&outcome), None);
+}

@@ -213,3 +213,48 @@ fn a_returning_primary_recovers_an_object_whose_replicas_are_damaged_in_differen
     script.send_to_pg(SubOp::ScrubPg(ScrubOrder::Repair));
     assert_repaired(script);
 }
+
+#[test]
+fn a_stray_stays_until_it_has_repaired_a_damaged_object() {
+    for script in [Script::replicated(2), Script::erasure(2, 1)] {
+        let mut script = damaged(script, &[]);
+        let stray = script.acting()[1];
+        script.kill(stray);
+        script.command(&format!("osd out {stray}"));
+        script.wait_until_healed();
+        (0..2).for_each(|position| script.damage(position, VICTIM, 3 * BLOCK));
+        script.send_to_pg(SubOp::ScrubPg(ScrubOrder::Repair));
+        script.wait_for(PgStateFlags::INCONSISTENT);
+        script.pass(Duration::from_secs(10));
+        script.restart(stray);
+        script.pass(Duration::from_secs(30));
+        script.send_to_pg(SubOp::ScrubPg(ScrubOrder::Repair));
+        script.wait_until(|script| script.stored_shard_info(stray, 1).is_none());
+        assert_repaired(script);
+    }
+}
+
+/// Each OSD lacks one object, whose other two replicas are damaged in different blocks.
+#[test]
+fn objects_are_combined_although_no_osd_has_all_of_them() {
+    let mut script = Script::replicated(3);
+    let acting = script.acting();
+    script.write("other", "data");
+    script.command("osd set norecover");
+    for osd in &acting {
+        script.kill(*osd);
+        script.pass(Duration::from_secs(10));
+        let name = format!("not-on-{osd}");
+        script.write(&name, content());
+        (0..2).for_each(|position| script.damage(position, &name, position as u64 * BLOCK));
+        script.restart(*osd);
+        script.pass(Duration::from_secs(10));
+    }
+    script.command("osd unset norecover");
+    script.pass(Duration::from_secs(60));
+    script.wait_for(PgStateFlags::CLEAN);
+    script.send_to_pg(SubOp::ScrubPg(ScrubOrder::Repair));
+    script.pass(Duration::from_secs(10));
+    assert!(!script.has_damage());
+    assert!(acting.iter().all(|osd| script.read(&format!("not-on-{osd}")) == Ok(content())));
+}

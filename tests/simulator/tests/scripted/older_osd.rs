@@ -233,3 +233,52 @@ fn a_fork_is_found_in_a_copy_that_was_taken_while_degraded() {
     (0..40).for_each(|_| script.write("other", "data"));
     assert_diverged(&mut script, intact);
 }
+
+#[test]
+fn a_fork_is_found_after_a_log_trim_by_a_primary_that_never_saw_it() {
+    let (mut script, restored, intact) = fork(0, (1, 40));
+    script.map().osds.keys().filter(|osd| **osd != intact).for_each(|osd| script.restart(*osd));
+    for osd in [intact, restored] {
+        script.command(&format!("osd out {osd}"));
+        script.wait_until_healed();
+    }
+    assert!(script.stored_info(restored).is_none());
+    assert_diverged(&mut script, intact);
+}
+
+#[test]
+fn a_merge_waits_for_an_osd_that_may_have_newer_writes() {
+    let mut script = Script::replicated(2);
+    let pg_num = |script: &Script| script.map().pools[&types::PoolId(1)].pg_num;
+    script.command("osd pool set p pg_num 2");
+    script.wait_until(|script| pg_num(script) == 2);
+    script.wait_until_healed();
+    let absent = script.acting()[1];
+    script.kill_all();
+    script.command(&format!("osd out {absent}"));
+    script.map().osds.keys().filter(|osd| **osd != absent).for_each(|osd| script.restart(*osd));
+    script.command("osd pool set p pg_num 1");
+    script.pass(Duration::from_secs(120));
+    assert_eq!(pg_num(&script), 2);
+    script.mark_lost(absent);
+    script.wait_until(|script| pg_num(script) == 1);
+}
+
+/// No commit floor covers the write. This order is the remedy in a cluster, and a server chooses it by itself.
+#[test]
+fn the_last_write_survives_a_restored_shard_that_starts_last() {
+    for position in 0..3 {
+        let mut script = Script::erasure(2, 1);
+        let acting = script.acting();
+        script.write("object", "old");
+        let copy = script.copy_osd(acting[position]);
+        script.write("object", "new");
+        script.kill_all();
+        script.restore_osd(acting[position], &copy);
+        acting.iter().filter(|osd| **osd != acting[position]).for_each(|osd| script.restart(*osd));
+        script.wait_for(PgStateFlags::PEERED);
+        script.restart(acting[position]);
+        script.wait_until_healed();
+        assert_eq!(script.read("object"), Ok("new".into()));
+    }
+}
