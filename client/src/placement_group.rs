@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use client_ops::Target;
 use map::PublishedMap;
-use types::{Error, OsdId, PgId, Result, limits};
+use types::{Error, ErrorKind, OsdId, PgId, Release, Result, limits};
 use wire::{InconsistentObject, SubOp, SubOpResult};
 
 use crate::{Cluster, RecoveryRequest, ScrubRequest, UnfoundAction, object::unexpected, submit::Terms};
@@ -108,16 +108,46 @@ impl Cluster {
     }
 
     /// Marks every unfound object in the PG as lost, and returns how many there were.
+    ///
+    /// The removed parts of files and images then fail to read, until `ika affected --forget-lost` accepts the loss.
     pub async fn mark_unfound_lost(&self, pg: PgId, action: UnfoundAction) -> Result<u64> {
+        let is_new_loss = self.record_unfound(pg).await?;
         let mut given_up = 0;
+        let outcome = self.give_up_unfound(pg, action, &mut given_up).await;
+        // After any other error, an object may have been removed.
+        let is_certain =
+            outcome.as_ref().err().is_none_or(|error| matches!(error.kind, ErrorKind::Invalid | ErrorKind::Denied));
+        if is_new_loss && given_up == 0 && is_certain {
+            self.command_line(&["pg", "accept-loss", &pg.to_string(), "--yes-i-really-mean-it"], "").await?;
+        }
+        outcome.map(|()| given_up)
+    }
+
+    /// Records the loss before the first object is removed. Returns whether this has added the PG's first record.
+    async fn record_unfound(&self, pg: PgId) -> Result<bool> {
+        let state: serde_json::Value = serde_json::from_slice(&self.query_pg(pg).await?).map_err(|_| unexpected(pg))?;
+        if state["num_unfound"] == 0 || !self.map().daemons_support(Release::SIXTH) {
+            return Ok(false);
+        }
+        let is_first = self.refresh_map().await?.lost_pgs().all(|lost| lost.pg != pg);
+        match self.command_line(&["pg", "record-loss", &pg.to_string()], "").await {
+            Err(error) if matches!(error.kind, ErrorKind::Denied | ErrorKind::Invalid) => {
+                tracing::warn!(%pg, %error, "cannot record the loss, so the lost objects will read as zeros");
+                Ok(false)
+            }
+            recorded => recorded.map(|_| is_first),
+        }
+    }
+
+    async fn give_up_unfound(&self, pg: PgId, action: UnfoundAction, given_up: &mut u64) -> Result<()> {
         loop {
             let SubOpResult::Data(digits) = self.ask_pg(pg, SubOp::MarkUnfoundLost(action)).await? else {
                 return Err(unexpected(pg));
             };
             let left = std::str::from_utf8(&digits).ok().and_then(|digits| digits.parse::<u64>().ok());
             match left.ok_or_else(|| unexpected(pg))? {
-                0 => return Ok(given_up),
-                _ => given_up += 1,
+                0 => return Ok(()),
+                _ => *given_up += 1,
             }
         }
     }

@@ -154,7 +154,8 @@ impl Causes {
     }
 
     fn named_pgs(&self) -> impl Iterator<Item = (&PgId, &str)> {
-        let recreated = self.recreated.iter().map(|pg| (pg, "recreated"));
+        let state = |pg| if self.map.renewed_pgs.contains_key(pg) { "recreated" } else { "lost objects" };
+        let recreated = self.recreated.iter().map(move |pg| (pg, state(pg)));
         self.pgs.iter().map(|(pg, state)| (pg, state.as_str())).chain(recreated)
     }
 
@@ -222,13 +223,17 @@ async fn lost_keys(cluster: &Cluster) -> Result<Vec<String>> {
 }
 
 pub(super) async fn forget_lost(cluster: &Cluster, is_confirmed: bool) -> Result<()> {
-    for pg in Causes::of_recreated_pgs(cluster.refresh_map().await?).recreated {
+    let (causes, keys) = (Causes::of_recreated_pgs(cluster.refresh_map().await?), lost_keys(cluster).await?);
+    for pg in causes.recreated {
+        // The loss of unfound objects needs no confirmation, because the operator has seen their names.
+        let is_listed = keys.iter().any(|key| key.starts_with(&format!("{LOST_PREFIX}{pg}/")));
+        let is_confirmed = is_confirmed || is_listed && !causes.map.renewed_pgs.contains_key(&pg);
         let pg = pg.to_string();
         let mut words = vec!["pg", "accept-loss", pg.as_str()];
         words.extend(is_confirmed.then_some("--yes-i-really-mean-it"));
         cluster.command_line(&words, "").await?;
     }
-    for key in lost_keys(cluster).await? {
+    for key in keys {
         cluster.command("config-key rm", CommandArguments::from([("key".to_owned(), key)]), "").await?;
     }
     Ok(())

@@ -232,11 +232,16 @@ impl<T: Transport> ExtendedIndex<T> {
     /// every leaf.
     pub async fn counters(&self) -> Result<Counters> {
         let objects = &self.0.objects;
+        let mut absent = None;
         'again: for _ in 0..ATTEMPTS_MAX {
             let retired = objects.extras(objects.root_name()).await?;
             let mut sum = retired.unwrap_or_default().counters;
             for leaf in self.leaves().await? {
                 let Some(Extras { counters, .. }) = objects.extras(objects.leaf_name(leaf)).await? else {
+                    // A leaf loses its route before it is removed.
+                    if absent.replace(leaf) == Some(leaf) {
+                        return Err(Error::damaged(format!("index leaf `{}` is missing", objects.leaf_name(leaf))));
+                    }
                     continue 'again;
                 };
                 sum = [sum[0].wrapping_add(counters[0]), sum[1].wrapping_add(counters[1])];

@@ -32,7 +32,7 @@ pub(crate) fn client_capabilities<'a>(name: &EntityName, stored: &'a str) -> &'a
 /// The capabilities of a daemon's role. Boot messages, beacons and reports need none: each names its sender.
 pub(crate) fn role_capabilities(kind: EntityKind, service: Service) -> &'static str {
     match (kind, service) {
-        (EntityKind::Osd, Service::Mon) => daemon_commands!(),
+        (EntityKind::Osd, Service::Mon) => concat!(daemon_commands!(), r#", allow command "pg record-loss""#),
         // `profile rbd` adds snapshots in the pools that the MDS may write.
         (EntityKind::Mds, Service::Mon) => concat!(daemon_commands!(), ", profile rbd"),
         (EntityKind::Mgr, Service::Mon) => concat!(

@@ -186,7 +186,9 @@ impl Images {
         let order = ORDERS.into_iter().find(|order| 1 << order == object_size).ok_or_else(|| {
             Error::invalid(format!("invalid object size {object_size}: expected a power of two from 4 KiB to 32 MiB"))
         })?;
-        let mut header = Header::new(size, order, wall_clock_milliseconds());
+        // Neither clock alone can make the image look newer than a later loss of a PG.
+        let created_ms = self.pool.cluster().time().await?.now_ms().min(wall_clock_milliseconds());
+        let mut header = Header::new(size, order, created_ms);
         header.check()?;
         if let Some(name) = options.data_pool.as_ref().or(self.defaults()?.data_pool.as_ref()) {
             header.data_pool = Some(self.pool.cluster().pool(name).await?.id()).filter(|id| *id != self.pool.id());

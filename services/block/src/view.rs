@@ -11,7 +11,7 @@ use futures::{FutureExt, future::BoxFuture};
 
 use crate::{
     layout::{Layout, in_memory, intersect},
-    location::{Location, if_exists, loss_of, unexpected_reply},
+    location::{Location, if_exists, unexpected_reply},
     object_map::ObjectMap,
     tasks::for_each,
 };
@@ -30,6 +30,8 @@ pub(crate) struct View {
     pub size: u64,
     pub overlap: u64,
     pub parent: Option<Arc<View>>,
+    /// When the image was created. It has lost nothing before then.
+    created_ms: u64,
 }
 
 impl View {
@@ -50,7 +52,16 @@ impl View {
             _ => header.snapshot(at).map(|snapshot| (snapshot.size, snapshot.overlap))?,
         };
         let layout = Layout { order: header.order };
-        Ok(Self { location: location.clone(), data: data.at(at), at, layout, size, overlap, parent })
+        Ok(Self {
+            location: location.clone(),
+            data: data.at(at),
+            at,
+            layout,
+            size,
+            overlap,
+            parent,
+            created_ms: header.created_ms,
+        })
     }
 
     /// Loads a parent snapshot and its ancestors. `depth` is 1 for a direct parent.
@@ -90,10 +101,11 @@ impl View {
         let object = self.object(index);
         let reply = if_exists(object.operate(read).await)?;
         if reply.is_none()
-            && let Some(loss) = loss_of(&object)
+            && let Some(loss) = self.location.cluster().map().loss_of(self.data.id(), object.name())
+            && self.created_ms <= loss.recreated_ms
             && Box::pin(ObjectMap::read(&self.location.map(), &(index..index + 1))).await?.may_exist(index, self.at)
         {
-            return Err(loss);
+            return Err(loss.error(object.name()));
         }
         Ok(reply)
     }

@@ -279,3 +279,13 @@ fn golden_bytes() {
         assert_eq!(hex::encode(encoded), expected.replace(' ', ""));
     }
 }
+
+#[test]
+fn the_counters_of_an_index_without_a_leaf_fail_at_once() {
+    let store = Direct::default();
+    let index = create(&store);
+    applied(&index, put("key", LIVE));
+    store.0.borrow_mut().objects.retain(|_, object| object.leaf().is_none());
+    let calls = store.count(|| assert_eq!(now(index.counters()).unwrap_err().kind, ErrorKind::Damaged));
+    assert!(calls <= 6, "{calls} calls");
+}

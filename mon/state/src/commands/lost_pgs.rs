@@ -1,4 +1,4 @@
-//! Recreated PGs whose loss the operator has not accepted: their health check, and the acceptance (decision 0630).
+//! PGs whose loss the operator has not accepted: their health check, and the acceptance (decision 0630).
 
 use map::{LostPg, fs::FsMap, views::timestamp};
 use types::{Error, PgId, Release, Result};
@@ -18,6 +18,20 @@ pub(super) fn record(draft: &mut Draft, pg: PgId) -> Result<()> {
     }
     let change = draft.map().record_lost_pg(pg, draft.time.now_ms());
     draft.change(change)
+}
+
+pub(super) fn record_objects(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let pg = arguments.pg("pgid");
+    if draft.map().pools.get(&pg.pool).is_none_or(|pool| pg.seed >= pool.pg_num) {
+        return Err(Error::not_found(format!("pg {pg} does not exist")));
+    }
+    if !draft.map().daemons_support(Release::SIXTH) {
+        return Err(Error::invalid(format!(
+            "cannot record the loss of pg {pg} before the upgrade to release 6 is complete"
+        )));
+    }
+    record(draft, pg)?;
+    Ok(answer_status(format!("recorded that pg {pg} has lost objects")))
 }
 
 pub(super) fn accept(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -44,7 +58,8 @@ pub(super) fn check(view: &View<'_>) -> Option<Check> {
     let describe = |LostPg { pg, recreated_ms, .. }| {
         let user = file_systems.user_of(pg.pool).map(|user| format!(" of file system '{}'", user.name));
         let (pool, user) = (pool_name(map, pg.pool), user.unwrap_or_default());
-        format!("pg {pg} in pool '{pool}'{user} was recreated empty at {}", timestamp(recreated_ms))
+        let event = if map.renewed_pgs.contains_key(&pg) { "was recreated empty" } else { "lost objects" };
+        format!("pg {pg} in pool '{pool}'{user} {event} at {}", timestamp(recreated_ms))
     };
     let detail: Vec<String> = map.lost_pgs().map(describe).collect();
     Some(Check::new("PG_DATA_LOST", Severity::Warning, format!("{} pg(s) lost their data", detail.len()), detail))

@@ -350,6 +350,8 @@ fn manager(rig: &mut Rig, command: &Command) -> String {
     digest.rates.write_ops = 17;
     let epoch = command.optional("in_epoch").map_or(rig.map().epoch, Epoch);
     digest.pgs_not_clean.extend(command.optional("lost").map(|pg| PgStatistics { epoch, ..lost_pg(pg) }));
+    let state = PgStateFlags::INCOMPLETE.with(PgStateFlags::DIVERGED);
+    digest.pgs_not_clean.extend(command.optional("diverged").map(|pg| PgStatistics { epoch, state, ..lost_pg(pg) }));
     digest.rates.recovered_bytes = command.optional("copied_per_second").unwrap_or(0);
     if let Some(left_bytes) = command.optional("left") {
         digest.copying = Some(CopyProgress { left_bytes, copied_bytes: 1 << 20, seconds: 10 });

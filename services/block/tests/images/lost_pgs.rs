@@ -111,3 +111,24 @@ async fn a_repair_brings_back_an_image_without_a_name_and_an_object_map() {
     rig.images.pool().object(format!("rbd_header.{id}")).remove().await.unwrap();
     assert!(rig.images.repair_pool().await.unwrap().failed[0].contains("has no header"));
 }
+
+#[tokio::test]
+async fn a_recorded_loss_affects_only_older_images() {
+    let rig = Rig::with(testing::Settings { osds: 1, pg_num: 1, ..Default::default() }).await;
+    let (older, data) = (half_filled(&rig, "older").await, rig.cluster.pool("data").await.unwrap());
+    rig.command(&format!("pg record-loss {}.0", data.id())).await;
+    let loss = rig.cluster.refresh_map().await.unwrap().lost_pgs().next().unwrap();
+    while rig.cluster.time().await.unwrap().now_ms().min(telemetry::clock::wall_clock_milliseconds())
+        <= loss.recreated_ms
+    {
+        tokio::task::yield_now().await;
+    }
+    let newer = half_filled(&rig, "newer").await;
+    // An object whose first write has failed is likewise marked and absent.
+    for image in rig.images.list().await.unwrap() {
+        data.object(format!("rbd_data.{}.{:016x}", image.id, 0)).remove().await.unwrap();
+    }
+    assert_lost(older.read(0, 1).await);
+    assert_eq!(newer.read(0, 1).await.unwrap(), filled(0, 1));
+    newer.write(1, filled(2, 1)).await.unwrap();
+}

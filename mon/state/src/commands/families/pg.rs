@@ -62,4 +62,12 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "Accept the loss of a recreated PG; its lost parts of files and images then read as zeros",
         lost_pgs::accept,
     ),
+    change(
+        "pg record-loss",
+        &[need("pgid", Pg)],
+        write("osd"),
+        DryRun::No,
+        "Record that a PG has lost objects, so that their parts of files and images fail instead of reading as zeros",
+        lost_pgs::record_objects,
+    ),
 ];

@@ -407,7 +407,7 @@ const EXPLANATIONS: &[Explanation] = &[
     },
     Explanation {
         code: "PG_DATA_LOST",
-        cause: "`ika osd force-create-pg` has recreated a PG without its objects.",
+        cause: "A PG was recreated without its objects, or its unfound or unreadable objects were given up.",
         effect: "access to the lost parts of files, images and buckets fails",
         remedy: "Restore or delete what `ika affected` lists. Then run `ika affected --forget-lost`.",
         next: "ika affected",
