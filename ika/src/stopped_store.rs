@@ -34,6 +34,8 @@ pub enum StoppedStore {
     Export(Export),
     /// Import a placement group from a file
     Import(Import),
+    /// Declare incomplete replicas complete when no other OSD has their data; what they lack is lost
+    MarkComplete(MarkComplete),
 }
 
 /// Which store.
@@ -64,7 +66,7 @@ pub struct Fsck {
     /// Show the repairs without applying them
     #[arg(long, requires = "repair")]
     pub dry_run: bool,
-    /// Salvage a damaged database even if objects or omap entries are lost; use it only for data without other replicas
+    /// Salvage a damaged store even if data is lost; the OSD then recovers what other OSDs have
     #[arg(long, requires = "repair", conflicts_with = "dry_run")]
     pub accept_loss: bool,
 }
@@ -114,6 +116,19 @@ pub struct Import {
     pub any_pool_name: bool,
 }
 
+/// `ika store mark-complete`
+#[derive(Debug, Args)]
+pub struct MarkComplete {
+    #[command(flatten)]
+    pub place: Place,
+    /// The placement group, such as 3.1f, or 3.1fs2 for a shard; repeatable
+    #[arg(long, value_name = "PGID", required = true)]
+    pub pgid: Vec<ShardedPgId>,
+    /// Confirm that no other OSD has a complete replica, which this one could overrule
+    #[arg(long, required = true)]
+    pub yes_i_really_mean_it: bool,
+}
+
 fn parse_cluster(text: &str) -> Result<ClusterId> {
     text.parse::<Uuid>().map(ClusterId)
 }
@@ -126,6 +141,7 @@ pub fn run(command: &StoppedStore) -> ExitCode {
         StoppedStore::Dump(dump) => &dump.place,
         StoppedStore::Export(export) => &export.place,
         StoppedStore::Import(import) => &import.place,
+        StoppedStore::MarkComplete(mark) => &mark.place,
     };
     let console = Console { format: place.format };
     let paths = StorePaths::of(&place.device, place.db.as_deref());
@@ -136,6 +152,7 @@ pub fn run(command: &StoppedStore) -> ExitCode {
         StoppedStore::Dump(dump) => describe(&paths, dump, console),
         StoppedStore::Export(export) => take_out(&paths, export, console),
         StoppedStore::Import(import) => put_in(&paths, import, console),
+        StoppedStore::MarkComplete(mark) => mark_complete(&paths, mark, console),
     };
     outcome.unwrap_or_else(|error| console.fail(&error))
 }
@@ -454,6 +471,17 @@ fn put_in(paths: &StorePaths, command: &Import, console: Console) -> Result<Exit
             ImportOutcome::AlreadyThere(summary) => ("already has", "already_there", summary),
         };
         console.show(|| summary_text(word, subject.pgid, &summary), || summary_json(name, subject.pgid, &summary))
+    })
+}
+
+fn mark_complete(paths: &StorePaths, command: &MarkComplete, console: Console) -> Result<ExitCode> {
+    with_store(paths, |store| {
+        command.pgid.iter().try_for_each(|pg| store.range(*pg).map(drop))?;
+        let mut marked = Vec::new();
+        for pg in &command.pgid {
+            marked.extend(store.mark_complete(*pg)?.then(|| pg.to_string()));
+        }
+        console.show(|| format!("marked {} replicas complete", marked.len()), || json!({ "marked": marked }))
     })
 }
 

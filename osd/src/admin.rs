@@ -202,7 +202,8 @@ fn add_store_figures(figures: &mut Value, counts: &StoreCounts) {
 
 fn pgs(osd: &Osd) -> Value {
     let row = |pg: &osd_pg::Pg| {
-        let statistics = pg.statistics();
+        let (statistics, info) = (pg.statistics(), pg.info());
+        let version = |version: types::LogVersion| json!({ "epoch": version.epoch.0, "number": version.number });
         let numbers = |osds: &[types::OsdId]| osds.iter().map(|osd| osd.0).collect::<Vec<_>>();
         json!({
             "pgid": statistics.pg.to_string(),
@@ -212,6 +213,10 @@ fn pgs(osd: &Osd) -> Value {
             "acting": numbers(&statistics.acting),
             "num_objects": statistics.objects,
             "num_bytes": statistics.bytes,
+            "shard": pg.shard().position(),
+            "last_epoch_started": info.last_epoch_started.0,
+            "log_head": version(info.last_update),
+            "commit_floor": version(info.commit_floor.unwrap_or_default()),
         })
     };
     osd.pgs().map(row).collect()

@@ -13,7 +13,7 @@ const PREFIX: &str = "damaged/";
 /// The count stops here, far above the warning's threshold.
 const OBJECTS_MAX: usize = 1000;
 
-fn commit(store: &dyn ObjectStore, changes: ConfigChanges) -> Result<()> {
+pub(crate) fn commit(store: &dyn ObjectStore, changes: ConfigChanges) -> Result<()> {
     if changes.is_empty() {
         return Ok(());
     }

@@ -7,6 +7,7 @@
 
 mod activity;
 mod admin;
+mod boot_hold;
 mod class_calls;
 mod clock;
 mod cluster_network;

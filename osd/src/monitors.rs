@@ -18,12 +18,14 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use types::{Epoch, ErrorKind, Result};
 use wire::{ControlReply, ControlRequest};
 
-use crate::{clock::Clock, worker::WorkerEvent};
+use crate::{boot_hold::BootHold, clock::Clock, worker::WorkerEvent};
 
 /// Questions to monitors in flight. What finds no place is dropped: the machine asks again for all it still wants.
 const QUESTIONS_MAX: usize = 64;
 /// How long the monitors have for an answer; about two elections.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(5);
+/// How long a boot request waits for the end of a [`BootHold`].
+const HELD_BOOT_MAX: Duration = Duration::from_secs(1);
 /// Between two questions for the keys that open tickets.
 const KEYS_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// How long to wait before subscribing again after a subscription broke.
@@ -53,6 +55,7 @@ impl ReportSequence {
 pub(crate) struct Monitors {
     pub clock: Clock,
     pub reports: Arc<ReportSequence>,
+    hold: BootHold,
     client: ControlClient,
     managers: ControlClient,
     questions: Arc<Semaphore>,
@@ -63,11 +66,12 @@ pub(crate) struct Monitors {
 }
 
 impl Monitors {
-    pub fn new(client: ControlClient, events: mpsc::Sender<WorkerEvent>) -> Self {
+    pub fn new(client: ControlClient, events: mpsc::Sender<WorkerEvent>, hold: BootHold) -> Self {
         let managers = client.for_managers();
         Self {
             clock: Clock::new(client.clone()),
             reports: Arc::default(),
+            hold,
             client,
             managers,
             questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
@@ -107,6 +111,10 @@ impl Monitors {
                 return;
             }
             let is_boot = matches!(request, ControlRequest::Boot(_));
+            // The state machine repeats the request.
+            if is_boot && tokio::time::timeout(HELD_BOOT_MAX, this.hold.wait()).await.is_err() {
+                return;
+            }
             if is_boot && let Err(error) = this.present_map().await {
                 tracing::debug!(%error, "cannot present the newest map; the boot request will be repeated");
                 return;

@@ -1,15 +1,22 @@
 //! Decides whether the salvaged copy of a stopped OSD's database may replace it, and names what is lost (decision 0610).
 
+mod marks;
+pub(crate) mod replicas;
+
+use std::fs::File;
+
 use osd_state::{PG_KEY_PREFIX, StoredOsd, map_key_range};
 use store::{Salvage, StoreOptions};
-use types::{Cursor, Error, ObjectId, PgRange, Result};
+use types::{Cursor, Error, ObjectId, Result};
 
 use crate::StorePaths;
+use marks::{MARK_PREFIX, Mark};
+use replicas::range_of;
 
 /// Losses that a refusal lists. An accepted salvage lists all.
 const LISTED_MAX: usize = 20;
 
-/// Whether a repair may give up objects and omap entries, which clients then cannot tell from deleted ones.
+/// Whether a repair may give up the data whose metadata is unreadable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Losses {
@@ -22,45 +29,83 @@ pub enum Losses {
 /// Repairs the files of a stopped OSD's database, or else salvages it. Returns a line for each repair and each loss.
 pub fn repair_database(paths: &StorePaths, options: &StoreOptions, losses: Losses) -> Result<Vec<String>> {
     let mut repairs = Vec::new();
-    let Some(salvage) = Salvage::begin(&paths.device, &paths.db, options, &mut repairs)? else { return Ok(repairs) };
-    let lost = list_losses(&salvage)?;
-    if losses == Losses::Refused && !lost.is_empty() {
-        let (listed, rest) = lost.split_at(lost.len().min(LISTED_MAX));
-        let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
-        return Err(Error::damaged(format!(
-            "the database has lost {}{more}. If other OSDs have this data, replace this OSD. Otherwise repeat the \
-             command with --accept-loss",
-            listed.join(", ")
-        )));
+    if let Some((size, needed)) = Salvage::find_truncation(&paths.device)? {
+        let device = paths.device.display();
+        repairs.extend(give_up(&[format!("the last {} bytes of {device}", needed - size)], losses)?);
+        // The blocks in the new part fail their checksums.
+        let extend = |file: File| file.set_len(needed).and_then(|()| file.sync_all());
+        let extended = File::options().write(true).open(&paths.device).and_then(extend);
+        extended.map_err(|error| Error::closed(format!("extend {device}: {error}")))?;
     }
-    repairs.extend(lost.iter().map(|loss| format!("gave up {loss}")));
+    let Some(salvage) = Salvage::begin(&paths.device, &paths.db, options, &mut repairs)? else { return Ok(repairs) };
+    let (lost, marks) = list_losses(&salvage)?;
+    repairs.extend(give_up(&lost, losses)?);
+    for (number, mark) in marks.iter().enumerate() {
+        let (key, value) = mark.encode(number);
+        salvage.put_config(&key, &value)?;
+    }
     repairs.extend(salvage.finish()?);
     Ok(repairs)
 }
 
-fn list_losses(salvage: &Salvage) -> Result<Vec<String>> {
-    let maps = StoredOsd::new(salvage.list_config(map_key_range())?, Vec::new())?.maps()?;
-    let mut lost = Vec::new();
-    for (key, _) in salvage.list_config(PG_KEY_PREFIX)? {
-        let pg = StoredOsd::pg_of_key(&key)?;
-        // With a part of its info, log or missing set, a replica could pass for complete, or for empty.
-        if salvage.may_lack(&ObjectId::pg_meta(pg.stored()))? {
-            return Err(Error::damaged(format!(
-                "the database has lost the state of PG {pg}, and cannot be salvaged; replace this OSD"
-            )));
+fn give_up(lost: &[String], losses: Losses) -> Result<Vec<String>> {
+    if losses == Losses::Refused && !lost.is_empty() {
+        let (listed, rest) = lost.split_at(lost.len().min(LISTED_MAX));
+        let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+        return Err(Error::damaged(format!(
+            "the store has lost {}{more}. Repeat the command with --accept-loss; the OSD then recovers what other OSDs \
+             have, and gives up the rest",
+            listed.join(", ")
+        )));
+    }
+    Ok(lost.iter().map(|loss| format!("gave up {loss}")).collect())
+}
+
+/// The losses in words, and the marks that keep their replicas from passing for complete.
+fn list_losses(salvage: &Salvage) -> Result<(Vec<String>, Vec<Mark>)> {
+    let (mut lost, mut marks) = (Vec::new(), Vec::new());
+    // An earlier salvage may have left marks. They are stored again, because their keys have positions.
+    for (key, value) in salvage.list_config(MARK_PREFIX.as_bytes())? {
+        marks.push(Mark::decode(&key, &value)?);
+    }
+    let lacks_names = salvage.may_lack_objects(&Cursor::Start, &Cursor::End);
+    let lacks_maps = [map_key_range(), PG_KEY_PREFIX].iter().any(|prefix| salvage.may_lack_config(prefix));
+    if lacks_maps || marks.contains(&Mark::Maps) {
+        lost.push("the OSD's maps and the logs of all its PGs".to_owned());
+        marks.push(Mark::Maps);
+        if lacks_names {
+            lost.push("unknown objects of any PG".to_owned());
+            marks.push(Mark::AllNames);
         }
-        let Some(pool) = maps.as_ref().and_then(|(_, map)| map.pools.get(&pg.pg.pool)) else { continue };
-        // The source of an unfinished merge lies beyond `pg_num`.
-        let range = PgRange::of(pg.stored(), pool.pg_num.max(pg.pg.seed + 1));
-        if salvage.may_lack_objects(&range.begin(), &range.end()) {
-            lost.push(format!("unknown objects of PG {pg}"));
+    } else {
+        list_pg_losses(salvage, &mut lost, &mut marks)?;
+        if lost.is_empty() && lacks_names {
+            lost.push("unknown objects outside the current PGs".to_owned());
         }
     }
-    if lost.is_empty() && salvage.may_lack_objects(&Cursor::Start, &Cursor::End) {
-        lost.push("unknown objects outside the current PGs".to_owned());
+    for object in salvage.incomplete_omaps() {
+        lost.push(format!("omap entries of object {object}"));
+        marks.push(Mark::Omap(object.clone()));
     }
-    lost.extend(salvage.incomplete_omaps().iter().map(|object| format!("omap entries of object {object}")));
+    lost.extend(salvage.incomplete_data().iter().map(|object| format!("data of object {object}")));
     // The salvage frees the blocks that only these files refer to, although the files may become readable again.
     lost.extend(salvage.unreadable_files().iter().map(|name| format!("entries of the unreadable file {name}")));
-    Ok(lost)
+    Ok((lost, marks))
+}
+
+fn list_pg_losses(salvage: &Salvage, lost: &mut Vec<String>, marks: &mut Vec<Mark>) -> Result<()> {
+    let maps = StoredOsd::new(salvage.list_config(map_key_range())?, Vec::new())?.maps()?;
+    for (key, _) in salvage.list_config(PG_KEY_PREFIX)? {
+        let pg = StoredOsd::pg_of_key(&key)?;
+        if salvage.may_lack(&ObjectId::pg_meta(pg.stored()))? {
+            lost.push(format!("the log of PG {pg}"));
+            marks.push(Mark::State(pg));
+        }
+        let range = maps.as_ref().and_then(|(_, map)| range_of(map, pg));
+        if range.is_some_and(|range| salvage.may_lack_objects(&range.begin(), &range.end())) {
+            lost.push(format!("unknown objects of PG {pg}"));
+            marks.push(Mark::Names(pg));
+        }
+    }
+    Ok(())
 }

@@ -16,12 +16,14 @@ use wire::ControlRequest;
 
 use crate::{
     admin::{self, Window},
+    boot_hold::BootHold,
     cluster_network::ClusterPort,
     file_system::{count_sharers, follow_sharers},
     monitors::Monitors,
     network_stack,
     peers::Peers,
     ports::bind_first_free,
+    salvage::replicas::prepare_start,
     sessions::Sessions,
     settings::{DeviceSettings, FreeSpace, OsdSettings, device_path, metadata_path},
     space::report_space,
@@ -88,8 +90,9 @@ pub async fn run_on_ports(
     }
     store.share_file_system(count_sharers(&device.data));
     let store = Arc::new(store);
+    let hold = BootHold::of(&device.data);
     tokio::select! {
-        ended = serve(settings, credential, store.clone(), found.osd_uuid, ports, serving, shutdown) => ended,
+        ended = serve(settings, credential, (store.clone(), hold), found.osd_uuid, ports, serving, shutdown) => ended,
         never = follow_sharers(device.data, store) => match never {},
     }
 }
@@ -105,14 +108,14 @@ pub async fn run_over(
 ) -> Result<()> {
     let credential = settings.key.clone().into();
     tokio::task::LocalSet::new()
-        .run_until(serve(settings, credential, store, uuid, Vec::new(), serving, shutdown))
+        .run_until(serve(settings, credential, (store, BootHold::default()), uuid, Vec::new(), serving, shutdown))
         .await
 }
 
 async fn serve(
     settings: OsdSettings,
     credential: Credential,
-    store: Arc<dyn ObjectStore>,
+    (store, hold): (Arc<dyn ObjectStore>, BootHold),
     uuid: OsdUuid,
     ports: Vec<u16>,
     serving: impl FnOnce(SocketAddr),
@@ -143,14 +146,15 @@ async fn serve(
         PgConfig { scrub: ScrubConfig { wall_ms_at_zero: wall_ms_at_zero(), ..ScrubConfig::default() }, ..pg },
     );
     config.network_stack = network_stack::own();
+    let control = ControlClient::new(identity.clone(), settings.monitors.clone());
+    prepare_start(store.as_ref(), &control).await?;
     let stored = read_stored(store.as_ref())?;
     let mut actions = Vec::new();
     let machine = Osd::open(config, stored, boot_clock_now(), &mut actions)?;
     tracing::info!(osd = %settings.id, %address, pgs = machine.pgs().count(), "serving");
 
     let (events, inbox) = mpsc::channel(EVENTS_MAX);
-    let control = ControlClient::new(identity.clone(), settings.monitors.clone());
-    let monitors = Monitors::new(control, events.clone());
+    let monitors = Monitors::new(control, events.clone(), hold);
     let sessions = Sessions::new(identity.credential.clone(), tickets.clone(), listener.encryption(), events.clone());
     sessions.activity.declare(&settings.admin);
     let peers = Peers::new(Rc::new(identity.towards_osds(tickets.clone())), sessions.clone());

@@ -22,6 +22,7 @@ use store::{
 use types::{ClusterId, Compression, Epoch, Error, LogVersion, PgId, PgRange, Result, ShardId, ShardedPgId};
 
 use crate::{
+    salvage::replicas,
     settings::{device_path, metadata_path},
     stored::{list_pgs, read_pg},
 };
@@ -129,6 +130,7 @@ impl StoppedOsd {
     /// Opens the store; the device's lock refuses it while the OSD runs.
     pub fn open(paths: &StorePaths, options: &StoreOptions) -> Result<Self> {
         let (store, identity) = DiskStore::open(&paths.device, &paths.db, options)?;
+        replicas::prepare_offline(&store)?;
         let maps = StoredOsd::new(store.list_config(map_key_range())?, Vec::new())?.maps()?;
         Ok(Self { store, identity, maps })
     }
@@ -211,6 +213,15 @@ impl StoppedOsd {
     /// Describes the objects of a placement group one by one, its own account first.
     pub fn describe(&self, pg: ShardedPgId, visit: &mut dyn FnMut(ObjectDescription) -> Result<()>) -> Result<()> {
         store::describe(&self.store, self.range(pg)?, visit)
+    }
+
+    /// Declares an incomplete replica complete, and gives up what it lacks. Returns `false` if it was complete.
+    pub fn mark_complete(&self, pg: ShardedPgId) -> Result<bool> {
+        let range = self.range(pg)?;
+        if read_pg(&self.store, pg)?.info().is_some_and(wire::PgInfo::is_whole) {
+            return Ok(false);
+        }
+        replicas::mark_complete(&self.store, pg, range, true).map(|()| true)
     }
 
     /// Takes a placement group out.

@@ -49,4 +49,4 @@ pub use lineage::present_map;
 pub use osd::Osd;
 pub use pacing::PacingLimits;
 pub use placement::{Placed, PlacementJob};
-pub use stored::{PG_KEY_PREFIX, StoredOsd, is_step, map_key_range, pg_key};
+pub use stored::{PG_KEY_PREFIX, StoredOsd, full_key as full_map_key, is_step, map_key_range, pg_key};

@@ -37,7 +37,8 @@ pub fn is_step(key: &[u8]) -> bool {
     key.starts_with(INCREMENT_PREFIX.as_bytes())
 }
 
-pub(crate) fn full_key(epoch: Epoch) -> Vec<u8> {
+/// The key of the full map of an epoch.
+pub fn full_key(epoch: Epoch) -> Vec<u8> {
     format!("{FULL_PREFIX}{:010}", epoch.0).into_bytes()
 }
 

@@ -24,13 +24,13 @@ use super::{
     external_journal,
     fsck::{self, FsckDepth, RepairMode},
     keys::{
-        APPLIED_THROUGH, IDENTITY, all_config, all_headers, config_key, cursor_key, decode_header_key, header_key,
-        omap_range, prefix_range, segment_key,
+        APPLIED_THROUGH, IDENTITY, all_headers, config_key, cursor_key, decode_header_key, header_key, omap_range,
+        prefix_range, segment_key,
     },
     metadata::Metadata,
     object::Header,
-    replay::{Journal, applied_through, check_halves, redo_metadata},
-    superblock::Superblock,
+    replay::{Journal, applied_through, check_halves, encode_identity, redo_metadata},
+    superblock::{SUPERBLOCK_OFFSETS, Superblock},
 };
 use crate::{
     device::{BlockDevice, open_device},
@@ -89,6 +89,7 @@ pub struct Salvage {
     gaps: Vec<Gap>,
     unreadable_files: Vec<String>,
     incomplete_omaps: BTreeSet<ObjectId>,
+    incomplete_data: BTreeSet<ObjectId>,
 }
 
 fn failed(db: &Path, error: &io::Error) -> Error {
@@ -112,17 +113,38 @@ impl Salvage {
         let copy = RocksKeyValue::create(&scratch.path, memory_bytes)?;
         let gaps = copy_readable(&damaged, &copy)?;
         let unreadable_files = damaged.unreadable_tables()?;
-        let mut salvage = Self { device, db, copy, scratch, gaps, unreadable_files, incomplete_omaps: BTreeSet::new() };
-        let has_identity = salvage.rescue(&damaged, IDENTITY)? && salvage.rescue(&damaged, APPLIED_THROUGH)?;
-        if !has_identity || salvage.meets_gap(&all_config()) {
-            return Err(Error::damaged(format!(
-                "the database {} has lost the OSD's identity or maps, and cannot be salvaged; replace this OSD",
-                salvage.db.display()
-            )));
-        }
+        let (incomplete_omaps, incomplete_data) = Default::default();
+        let mut salvage = Self { device, db, copy, scratch, gaps, unreadable_files, incomplete_omaps, incomplete_data };
+        salvage.provide_identity(&damaged)?;
         salvage.replay_journal()?;
-        salvage.incomplete_omaps = salvage.inspect_objects(&damaged)?;
+        (salvage.incomplete_omaps, salvage.incomplete_data) = salvage.inspect_objects(&damaged)?;
         Ok(Some(salvage))
+    }
+
+    /// Takes a lost identity or sequence from the superblock. Repeating the whole journal has no further effect.
+    fn provide_identity(&self, damaged: &RocksKeyValue) -> Result<()> {
+        let superblock = Superblock::read(&*self.device)?;
+        let identity = encode_identity(&superblock.identity, superblock.generation);
+        let sequence = (superblock.tail_sequence - 1).to_le_bytes();
+        for (key, value) in [(IDENTITY, &identity[..]), (APPLIED_THROUGH, &sequence[..])] {
+            if !self.rescue(damaged, key)? {
+                self.copy.write(&[KeyChange::Put { key, value }])?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The size of a backing file that has lost only a part of its data area, and the size that its store needs.
+    pub fn find_truncation(device: &Path) -> Result<Option<(u64, u64)>> {
+        let opened = open_device(device)?.0;
+        let copies: Vec<_> =
+            SUPERBLOCK_OFFSETS.iter().map(|offset| Superblock::read_copy(&*opened, *offset)).collect::<Result<_>>()?;
+        let newest = copies.into_iter().flatten().max_by_key(|copy| copy.writes);
+        let layout = newest.map(|copy| copy.layout).filter(|layout| device.is_file() && !layout.has_external_journal);
+        let size = opened.size_bytes();
+        Ok(layout
+            .filter(|layout| (layout.data_start..layout.device_bytes).contains(&size))
+            .map(|layout| (size, layout.device_bytes)))
     }
 
     fn meets_gap(&self, (begin, end): &(Bytes, Bytes)) -> bool {
@@ -155,11 +177,12 @@ impl Salvage {
         redo_metadata(&self.copy, &groups, applied)
     }
 
-    /// Restores the segments that are known from elsewhere, and returns the objects that may have lost omap entries.
-    fn inspect_objects(&self, damaged: &RocksKeyValue) -> Result<BTreeSet<ObjectId>> {
-        let mut incomplete = BTreeSet::new();
+    /// Restores the segments that are known from elsewhere. Returns the objects that may have lost omap entries, and
+    /// those that have lost segments.
+    fn inspect_objects(&self, damaged: &RocksKeyValue) -> Result<(BTreeSet<ObjectId>, BTreeSet<ObjectId>)> {
+        let (mut incomplete, mut without_segments) = (BTreeSet::new(), BTreeSet::new());
         Metadata::of(&self.copy).scan(&all_headers(), |key, value| {
-            let header = Header::decode_outline(value)?;
+            let (header, name) = (Header::decode_outline(value)?, key);
             if header.has_omap && self.meets_gap(&omap_range(header.number)) {
                 incomplete.insert(decode_header_key(key)?);
             }
@@ -171,10 +194,13 @@ impl Salvage {
                 {
                     self.copy.write(&[KeyChange::Put { key, value }])?;
                 }
+                if self.is_lost(key)? {
+                    without_segments.insert(decode_header_key(name)?);
+                }
             }
             Ok(())
         })?;
-        Ok(incomplete)
+        Ok((incomplete, without_segments))
     }
 
     /// The files that are missing or return I/O errors. Their entries may still exist.
@@ -187,6 +213,21 @@ impl Salvage {
         &self.incomplete_omaps
     }
 
+    /// The objects that have lost the locations of data. [`Self::finish`] frees those blocks.
+    pub fn incomplete_data(&self) -> &BTreeSet<ObjectId> {
+        &self.incomplete_data
+    }
+
+    /// Whether some of the OSD's own values whose keys begin with `prefix` may be lost.
+    pub fn may_lack_config(&self, prefix: &[u8]) -> bool {
+        self.meets_gap(&prefix_range(&config_key(prefix)))
+    }
+
+    /// Sets one of the OSD's own values in the copy.
+    pub fn put_config(&self, key: &[u8], value: &[u8]) -> Result<()> {
+        self.copy.write(&[KeyChange::Put { key: &config_key(key)[..], value }])
+    }
+
     /// Whether objects in this range may be lost together with their names.
     pub fn may_lack_objects(&self, begin: &Cursor, end: &Cursor) -> bool {
         self.meets_gap(&(cursor_key(begin), cursor_key(end)))
@@ -197,7 +238,7 @@ impl Salvage {
         Ok(self.incomplete_omaps.contains(object) || self.is_lost(&header_key(object))?)
     }
 
-    /// The OSD's own values whose keys begin with `prefix`. They are complete.
+    /// The OSD's own readable values whose keys begin with `prefix`.
     pub fn list_config(&self, prefix: &[u8]) -> Result<Vec<(Vec<u8>, Bytes)>> {
         let mut found = Vec::new();
         Metadata::of(&self.copy).scan(&prefix_range(&config_key(prefix)), |key, value| {

@@ -338,7 +338,8 @@ impl Superblock {
         })?;
         if newest.layout.device_bytes > device.size_bytes() {
             return Err(Error::damaged(format!(
-                "device {} has {} bytes; the store on it was made for {}",
+                "device {} has {} bytes; the store on it was made for {}. For a truncated file, `ika store fsck DIR \
+                 --repair --accept-loss` keeps the remaining data",
                 device.name(),
                 device.size_bytes(),
                 newest.layout.device_bytes

@@ -92,3 +92,43 @@ fn fsck_discards_a_log_that_disagrees_with_the_segments() {
     assert_eq!([RepairMode::Never, RepairMode::Apply].map(problems), [1, 0]);
     assert_eq!(open(&device, &keys).unwrap().usage().unwrap().used_bytes, 0);
 }
+
+/// The counters behind docs/reference/performance.md#start-after-a-crash. Run with `--no-capture` to see them.
+mod cost_laws {
+    use super::*;
+    use crate::{device::BlockDevice, disk::tests::RING_BYTES};
+
+    /// Small overwrites that fill nearly half of the ring, after which a checkpoint is due.
+    const OVERWRITES: u64 = 60;
+
+    #[test]
+    fn a_start_after_a_crash_costs_the_journal_and_the_free_extents() {
+        let [few, many] = [200, 2000].map(|objects| {
+            let (device, keys) = formatted(24 << 20);
+            let (device, keys) = (Arc::new(device), Arc::new(keys));
+            let engine = open(&device, &keys).unwrap();
+            engine.begin_allocation_log().unwrap();
+            (0..objects).for_each(|number| outcome(&engine, write(number, 0, 8192)).unwrap());
+            for number in (1..objects).step_by(2) {
+                outcome(&engine, Transaction::of(vec![StoreOp::Remove { object: object(number) }])).unwrap();
+            }
+            engine.step_checkpoint(Scope::Trim);
+            let flushed = keys.content();
+            let log = flushed.iter().filter(|(key, _)| key.starts_with(BITMAP));
+            let log_bytes = log.map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
+            assert!(log_bytes <= 1024 + 8 * objects / 2, "{log_bytes} bytes for {objects} objects");
+            (0..OVERWRITES).for_each(|number| outcome(&engine, write(2 * number, 0, 4096)).unwrap());
+
+            let before = device.counts();
+            open(&device, &Arc::new(MemoryKeyValue::with_content(flushed))).unwrap();
+            let after = device.counts();
+            let cost =
+                (after.read_bytes - before.read_bytes, after.writes - before.writes, after.flushes - before.flushes);
+            println!("{objects} objects: {log_bytes} bytes of log, {} reads, {cost:?}", after.reads - before.reads);
+            cost
+        });
+        assert_eq!(few, many);
+        let (read_bytes, writes, flushes) = many;
+        assert!(read_bytes <= RING_BYTES * 5 / 4 && writes <= OVERWRITES + 3 && flushes <= 4, "{many:?}");
+    }
+}

@@ -71,6 +71,7 @@ fn a_salvaged_store_returns_the_newest_data_or_an_error_for_all_that_it_has_not_
         let named: Vec<u64> = (0..OBJECTS).filter(|number| salvage.may_lack(&object(*number)).unwrap()).collect();
         outcomes.extend(salvage.may_lack_objects(&Cursor::Start, &Cursor::End).then_some("names"));
         outcomes.extend(salvage.incomplete_omaps().first().map(|_| "omaps"));
+        let without_data = salvage.incomplete_data().clone();
         salvage.finish().unwrap();
         assert!(fs::read(directory.path().join("db.salvage-1").join(table.file_name().unwrap())).unwrap() == bytes);
         assert!(begin().is_none());
@@ -85,7 +86,10 @@ fn a_salvaged_store_returns_the_newest_data_or_an_error_for_all_that_it_has_not_
             for read in data.chain([omap, StoreRead::Meta { object: object(number) }]) {
                 match store.read(&read) {
                     found if found == model.read(&read) => continue,
-                    Err(error) if error.kind == ErrorKind::Damaged => _ = outcomes.insert("data"),
+                    Err(error) if error.kind == ErrorKind::Damaged => {
+                        assert!(without_data.contains(&object(number)), "seed {seed}: {read:?} was not named");
+                        outcomes.insert("data");
+                    }
                     found => {
                         let absent: StoreReadResult = MemoryStore::new().read(&read).unwrap();
                         assert!(named.contains(&number) && found == Ok(absent), "seed {seed}: {read:?}: {found:?}");
