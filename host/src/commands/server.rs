@@ -1,16 +1,20 @@
 //! `ika server`: a managed host that sets itself up and runs its agent in the foreground (decision 0411).
 //!
 //! Invariants
-//! 1. A server changes nothing in a cluster directory before it holds the agent's lock.
+//! 1. A server changes nothing in a cluster directory before it holds the agent's lock. It only restores damaged
+//!    files, if no process has that lock.
 //! 2. A server never creates an OSD in place of one whose directory is missing, unless it starts degraded or the
 //!    operator accepts the loss.
 //! 3. A server uses only the directories that it is given, and never starts beside the server that it is a copy of.
 
+mod boot_order;
 mod conversion;
 mod directories;
 mod listeners;
 mod loss;
+mod monitor_damage;
 mod mounts;
+mod small_files;
 
 use std::{
     collections::BTreeSet,
@@ -140,6 +144,7 @@ impl Server {
     /// Checks and locks the directories.
     pub async fn open(options: ServerOptions) -> Result<Self> {
         directories::check_responding(&options)?;
+        small_files::restore(&options.directories);
         let directories = Directories::inspect(&options)?;
         let main = &directories.main;
         match directories.state {
@@ -210,10 +215,14 @@ impl Server {
         let osds = folder.osd_count();
         start_monitors(&mut folder, &mut launcher, osds).await?;
         if is_alone {
+            monitor_damage::replace_if_damaged(&mut folder, &mut launcher, &self.options).await?;
             launcher.report.check()?;
         }
         loss::restore_keys(&mut folder, &mut launcher).await?;
         let locations = locate_all(&folder, &mut Survey::new(&self.options.program), &[]).await?;
+        if is_alone {
+            Box::pin(boot_order::start_in_order(&mut folder, &mut launcher, &locations, &self.options)).await?;
+        }
         if let Some(cluster) = start_osds(&mut folder, &mut launcher, &locations, Quorum::Unattended).await? {
             loss::warn_of_too_few_osds(&folder, &cluster, &mut launcher);
         }
@@ -353,6 +362,7 @@ impl Server {
         tokio::select! {
             () = self.agent.run_duties(Restarts::On) => {}
             () = loss::retire_lost_osds(&self.agent) => {}
+            () = small_files::keep_copies(&self.agent) => {}
             () = follow_rotations(&self.agent) => {}
             () = listeners::wait_for_other_address(&self.agent) => {}
         }

@@ -253,6 +253,11 @@ pub(crate) fn standard_arguments(folder: &Folder, daemon: &Daemon) -> Vec<OsStri
         for (_, directory) in folder.attached_directories() {
             add(&mut arguments, "--backup-to", directory.join(BACKUPS_DIRECTORY));
         }
+        // The store of a lone monitor would otherwise have the only copy of the newest keys.
+        let is_alone = folder.config().monitors.len() == 1 && folder.attached_directories().next().is_none();
+        if is_alone && folder.managed().is_some() && !uses_systemd(folder) {
+            add(&mut arguments, "--backup-to", folder.data_path(&daemon.name));
+        }
     }
     arguments
 }

@@ -67,8 +67,8 @@ async fn apply_to_buckets(s3: &Administration, settings: &Settings) -> Result<()
             created.and(client.close().await).map(|()| say(&format!("created bucket {bucket}")))
         };
         match create.await {
-            // The operator needs the gateway to free space.
-            Err(error) if error.kind == ErrorKind::Full => {
+            // The operator needs the gateway to free space, and a running server to repair or recreate a lost user.
+            Err(error) if matches!(error.kind, ErrorKind::Full | ErrorKind::Damaged | ErrorKind::NotFound) => {
                 say(&format!("warning: cannot create bucket {bucket}: {error}"))
             }
             outcome => outcome.with_context(|| format!("create bucket {bucket}"))?,
@@ -109,6 +109,12 @@ impl<'a> Pending<'a> {
         self.server.release(HostRole::S3)
     }
 
+    async fn has_lost_data(&self) -> bool {
+        let Ok(admin) = self.server.connect().await else { return false };
+        let map = admin.map();
+        map.lost_pgs().next().is_some() || !map.renewed_pgs.is_empty()
+    }
+
     async fn apply_when_available(&self) -> Result<()> {
         let mut interval = tokio::time::interval(RETRY_INTERVAL);
         loop {
@@ -123,6 +129,13 @@ impl<'a> Pending<'a> {
             };
             let Err(error) = attempt.await else { return Ok(()) };
             let kind = error.downcast_ref::<client::Error>().map(|error| error.kind);
+            // `ika s3 repair` needs the running server.
+            if matches!(kind, Some(ErrorKind::NotFound | ErrorKind::Damaged)) && self.has_lost_data().await {
+                say(&format!(
+                    "cannot store this start's settings: {error:#}; if S3 has lost metadata, run `ika s3 repair`"
+                ));
+                continue;
+            }
             if matches!(kind, Some(ErrorKind::Exists | ErrorKind::Invalid | ErrorKind::Denied | ErrorKind::NotFound)) {
                 return Err(error);
             }

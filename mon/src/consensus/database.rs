@@ -69,6 +69,15 @@ fn open_read_only(path: &Path, recovery: DBRecoveryMode) -> Result<DB> {
     DB::open_cf_for_read_only(&options(recovery), path, families(), false).map_err(|error| not_opened(path, &error))
 }
 
+/// Reads all entries, so that a damaged table fails the start and not a later compaction. Returns the sequence number.
+fn verify(db: &DB, path: &Path) -> Result<u64> {
+    for family in families().into_iter().filter_map(|name| db.cf_handle(name)) {
+        let mut entries = db.iterator_cf(family, IteratorMode::Start);
+        entries.try_for_each(|entry| entry.map(drop)).map_err(|error| not_opened(path, &error))?;
+    }
+    Ok(db.latest_sequence_number())
+}
+
 impl Database {
     /// Creates an empty database.
     pub fn create(path: &Path) -> Result<Self> {
@@ -89,7 +98,7 @@ impl Database {
             Some(_) => DBRecoveryMode::PointInTime,
             None => DBRecoveryMode::TolerateCorruptedTailRecords,
         };
-        let recovered = open_read_only(path, recovery)?.latest_sequence_number();
+        let recovered = verify(&open_read_only(path, recovery)?, path)?;
         if let Some(synced) = synced.filter(|synced| recovered < *synced) {
             return Err(Error::damaged(format!(
                 "the monitor store {} has lost synced writes: it ends at sequence number {recovered}, expected {synced}",

@@ -16,7 +16,7 @@ use client::Cluster;
 use nix::unistd::{AccessFlags, access};
 use types::{OsdId, Uuid};
 
-use super::{ServerOptions, directories::Directories};
+use super::{ServerOptions, directories::Directories, monitor_damage::backups_of_damaged};
 use crate::{
     agent::{cluster_key::fetch_admin_keyring, duties::Agent},
     cluster::{drain::Drain, maintenance::wait_until},
@@ -109,7 +109,7 @@ pub(super) fn note_lost_osds(
 pub(super) async fn rebuild_monitor(folder: &mut Folder, launcher: &mut Launcher<'_>) -> Result<()> {
     let directories = folder.attached_directories().map(|(_, path)| path.as_path()).chain([folder.path()]);
     let backups = directories.map(|path| path.join(BACKUPS_DIRECTORY).join(BACKUP_FILE)).filter(|file| file.exists());
-    let backups: Vec<OsString> = backups.map(OsString::from).collect();
+    let backups: Vec<OsString> = backups.chain(backups_of_damaged(folder)?).map(OsString::from).collect();
     let written = backups.iter().filter_map(|file| fs::metadata(file).and_then(|file| file.modified()).ok()).max();
     let written = written.context("no directory has a backup of the monitor; see `ika help mon rebuild`")?;
     let minutes = written.elapsed().unwrap_or_default().as_secs() / 60;
