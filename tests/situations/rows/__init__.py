@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from ..world import World
 from . import checker, clients, clock, combined, daemons, damage, disaster, gray, guards, identity, network, space
+from .ageing import recreated_pg, returning_osds, rotten_database
 
 # These run on a server with several directories, and all others on a cluster of hosts.
 SERVER_ROWS: dict[str, Callable[[World], None]] = {
@@ -25,6 +26,9 @@ LONG_ONLY: dict[str, Callable[[World], None]] = {
     "clone-host": identity.clone_host,
     "assured-host": identity.assured_host,
     "older-host": identity.older_host,
+    "rotten-database": rotten_database,
+    "returning-osds": returning_osds,
+    "recreated-pg": recreated_pg,
     **GRAY_ROWS,
     "combined": combined.combined,
     **SERVER_ROWS,
@@ -47,6 +51,8 @@ ROWS: dict[str, Callable[[World], None]] = {
     # Last, because its short form leaves a further OSD in the cluster.
     "move": space.move,
 }
+# This row ends half of the workloads, so it moves to the end.
+ROWS["recreated-pg"] = ROWS.pop("recreated-pg")
 # The long form of each group takes about 30 minutes, and is a test in tests/compat/tests/clients/situations.rs.
 GROUPS = ("general", "gray", "identity")
 

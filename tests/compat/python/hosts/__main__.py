@@ -2,7 +2,7 @@
 
 import sys
 
-from . import applications, compose, disks, failover, manual
+from . import applications, compose, damaged_files, disks, failover, lost_data, manual
 from .launch import launch
 
 SCENARIOS = {
@@ -10,6 +10,14 @@ SCENARIOS = {
     "ipv6": failover.ipv6,
     "nfs-restart": failover.nfs_restart,
     "lost-host": failover.lost_host,
+    "damaged-files-sample": damaged_files.sample,
+    "damaged-files": lambda site: damaged_files.run(site, 1),
+    "damaged-files-mirror": lambda site: damaged_files.run(site, 2),
+    "salvaged-disk": lost_data.salvaged_disk,
+    "salvaged-mirror": lost_data.salvaged_mirror,
+    "unfound-object": lost_data.unfound_object,
+    "lost-root-user": lost_data.lost_root_user,
+    "older-disk": lost_data.older_disk,
     "smart": disks.smart,
     "registry": applications.registry,
     "postgresql-nginx": lambda site: applications.postgresql(site, applications.start_nginx),

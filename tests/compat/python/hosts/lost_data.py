@@ -1,0 +1,172 @@
+"""A server whose disks have lost metadata beyond its parity, objects, or their newest writes."""
+
+import random
+import re
+
+from situations.checks import expect, until
+from situations.hosts import frozen
+
+from .single_server import SingleServer, flip
+from .site import say
+
+
+class Content:
+    """Objects with long, random names and a large omap, so that each kind of metadata has blocks of its own."""
+
+    def __init__(self, server):
+        chance, self.server = random.Random(1), server
+        self.names = [chance.randbytes(500).hex() for _ in range(24)]
+        self.values = [chance.randbytes(9000) for _ in range(5)]
+        server.start()
+        server.create_pool("p")
+        self.pg = server.pg_of("p")
+        for name in self.names:
+            server.run(f"object -p p put {name} -", name.encode())
+        for key, value in enumerate(self.values):
+            server.run(f"object -p p setomapval index {key}", value)
+        server.stop()
+        server.save()
+
+    def salvage(self, kind):
+        """Damages one kind of metadata of osd.0, and repairs the store."""
+        say(f"osd.0 loses {kind}")
+        server, name = self.server, self.names[7][400:424].encode()
+        # In a table, a PG's log precedes the names of the objects.
+        find, loss = {
+            "maps": (lambda table: table.find(b"Cmap/"), "the OSD's maps"),
+            "log": (lambda table: table.find(name), f"the log of PG {self.pg}"),
+            "names": (lambda table: table.rfind(name), f"unknown objects of PG {self.pg}"),
+            "omap": (lambda table: table.find(self.values[2][4000:4032]), "omap entries of object"),
+        }[kind]
+        server.restore()
+        store = server.first / "osd.0"
+        for parity in store.glob("db/*.parity"):
+            parity.unlink()
+        for table in store.glob("db/*.sst"):
+            if (offset := find(table.read_bytes())) >= 0:
+                flip(table, offset)
+        refused = server.attempt(f"store fsck {store} --repair")
+        expect(refused.returncode == 8 and b"--accept-loss" in refused.stderr, str(refused))
+        done = server.attempt(f"store fsck {store} --repair --accept-loss")
+        expect(f"gave up {loss}" in done.stdout.decode(), str(done))
+
+    def check(self, lost=None):
+        """Only this kind of metadata may be incomplete."""
+        server = self.server
+        listed = set(server.run("object -p p ls").decode().split()) - {"index"}
+        expect(listed < set(self.names) if lost == "names" else listed == set(self.names), f"{len(listed)} objects")
+        name = min(listed)
+        expect(server.run(f"object -p p get {name} -") == name.encode(), "an object has changed")
+        if lost == "names":
+            expect(f"pg {self.pg} " in str(server.checks().get("PG_DATA_LOST")), "health does not name the PG")
+        elif lost != "log":
+            keys = server.run("object -p p listomapkeys index").split()
+            expect((len(keys) < len(self.values)) == (lost == "omap"), f"the omap has {keys}")
+        server.run(f"object -p p put {name} -", name.encode())
+
+
+def salvaged_disk(site):
+    server = SingleServer(site, 1)
+    content = Content(server)
+    for kind in "maps", "log", "names", "omap":
+        content.salvage(kind)
+        server.start(awaited="starting osd.0")
+        content.check(lost=kind)
+        server.power_off()
+
+
+def salvaged_mirror(site):
+    server = SingleServer(site, 2)
+    content, directories = Content(server), server.directories
+    for kind in "maps", "log", "names", "omap":
+        content.salvage(kind)
+        server.start()
+        server.wait_for_state(content.pg, "clean")
+        content.check()
+        until("the replicas are equal", lambda: server.run("osd verify") or True, interval=2)
+        server.power_off()
+    for kind in "log", "omap":
+        content.salvage(kind)
+        say("the other disk is lost too")
+        server.directories = directories[:1]
+        server.start("--degraded", awaited="waiting for the OSDs")
+        server.run("osd lost 1 --yes-i-really-mean-it")
+        server.wait_for_state(content.pg, "incomplete")
+        server.power_off()
+        server.run(f"store mark-complete {server.first}/osd.0 --pgid {content.pg} --yes-i-really-mean-it")
+        server.start("--degraded", awaited="waiting for the OSDs")
+        content.check(lost=kind)
+        server.power_off()
+        server.directories = directories
+
+
+def unfound_object(site):
+    """An image whose object was given up fails there, and does not read as zeros."""
+    server, marker = SingleServer(site, 2), b"the data of the image "
+    server.start()
+    server.create_pool("p")
+    pg = server.pg_of("p")
+    server.run(f"down --data {server.first} --only osd.1")
+    server.run("image import - p/disk", marker * 10000)
+    server.stop()
+    device = server.first / "osd.0/block"
+    flip(device, device.read_bytes().rfind(marker * 200))
+    server.start()
+    until("the object is unfound", lambda: server.json(f"pg query {pg}")["num_unfound"])
+    expect(server.attempt(f"pg mark_unfound_lost {pg} revert").returncode, "there is no older version")
+    expect("PG_DATA_LOST" not in server.checks(), "a refused command has recorded a loss")
+    server.run(f"pg mark_unfound_lost {pg} delete")
+    export = server.attempt("image export p/disk -")
+    expect(b"was lost with pg" in export.stderr and "PG_DATA_LOST" in server.checks(), str(export.stderr))
+    until("`ika affected` names the image", lambda: b"image p/disk" in server.run("affected"))
+    server.run("affected --forget-lost")
+    expect(not any(server.run("image export p/disk -")), "the accepted loss does not read as zeros")
+
+
+def lost_root_user(site):
+    """The server keeps running for `ika s3 repair`, and then gives the root user its key again."""
+    server = SingleServer(site, 1)
+    server.start()
+    server.s3.request("PUT", "/bucket")
+    server.s3.request("PUT", "/bucket/key", b"data")
+    partitions = [f"users.{number}" for number in range(16)]
+    keys_of = lambda name: server.run(f"object -p .s3.meta listomapkeys {name}")
+    lost = [name for name in partitions if re.search(rb"uroot|coperator", keys_of(name))]
+    expect(lost, "no partition has the root user")
+    for name in lost:
+        say(f"{name} is lost")
+        server.run(f"pg record-loss {server.json(f'osd map .s3.meta {name}')['pgid']}")
+        server.run(f"object -p .s3.meta rm {name}")
+        server.stop()
+        server.start(awaited="`ika s3 repair`")
+        server.run("s3 repair")
+        expect(server.wait_until_it_says("is ready"), server.said())
+        expect(server.s3.request("GET", "/bucket/key") == b"data", "the object has changed")
+
+
+def older_disk(site):
+    """The power fails right after the only write since the copy of a disk, so no commit floor need cover it."""
+    server = SingleServer(site, 3)
+    server.start()
+    server.run("osd erasure-code-profile set code k=2 m=1 crush-failure-domain=osd")
+    server.create_pool("p", "erasure code")
+    for directory in server.directories[1:]:
+        server.run("object -p p put object -", b"old")
+        server.wait_for_state(server.pg_of("p"), "clean")
+        with frozen(server.processes()):
+            server.save([directory])
+        server.run("object -p p put object -", b"new")
+        server.power_off()
+        server.restore([directory])
+        server.start()
+        expect("boot first" in server.said(), server.said())
+        expect(server.run("object -p p get object -") == b"new", f"the last write is lost: {server.said()}")
+
+    say("no OSD boots while another has failed")
+    boots = lambda: [line for line in server.run("log last 1000").splitlines() if re.search(rb"osd\.0 .*boot", line)]
+    before = len(boots())
+    server.power_off()
+    (server.first / "osd.2/block").write_bytes(b"")
+    expect(not server.try_start() and "--degraded" in server.said(), server.said())
+    server.start("--degraded")
+    expect(len(boots()) == before + 1, f"osd.0 had booted {before} times, and now: {boots()}")

@@ -1,0 +1,50 @@
+//! A server whose files are damaged, lost or outdated. `python/hosts` has the scenarios.
+
+use anyhow::Result;
+
+use crate::hosts::run_with;
+
+#[test]
+fn a_server_survives_a_sample_of_damaged_files() -> Result<()> {
+    run_with("damaged-files-sample", &[], &[])
+}
+
+#[test]
+#[ignore = "starts many servers: ./dev test --long"]
+fn a_server_serves_or_names_its_data_after_damage_to_any_file() -> Result<()> {
+    run_with("damaged-files", &[], &[])
+}
+
+#[test]
+#[ignore = "starts many servers: ./dev test --long"]
+fn a_mirrored_server_serves_all_data_after_damage_to_any_file_of_a_disk() -> Result<()> {
+    run_with("damaged-files-mirror", &[], &[])
+}
+
+#[test]
+fn a_salvaged_disk_serves_what_is_left() -> Result<()> {
+    run_with("salvaged-disk", &[], &[])
+}
+
+#[test]
+#[ignore = "starts many servers: ./dev test --long"]
+fn a_salvaged_replica_is_backfilled_or_marked_complete() -> Result<()> {
+    run_with("salvaged-mirror", &[], &[])
+}
+
+#[test]
+fn an_object_that_was_given_up_does_not_read_as_zeros() -> Result<()> {
+    run_with("unfound-object", &[], &[])
+}
+
+#[test]
+#[ignore = "starts many servers: ./dev test --long"]
+fn a_server_without_its_root_user_waits_for_the_repair() -> Result<()> {
+    run_with("lost-root-user", &[], &[])
+}
+
+#[test]
+#[ignore = "starts many servers: ./dev test --long"]
+fn the_last_write_survives_a_disk_from_an_older_copy() -> Result<()> {
+    run_with("older-disk", &[], &[])
+}
