@@ -1,17 +1,18 @@
 //! The REST API as a table of endpoints. The router, the access checks and the OpenAPI description all follow from it.
 
 mod cluster;
+mod gateways;
 mod openapi;
 mod users;
 
-use std::{collections::BTreeMap, fmt, net::IpAddr};
+use std::{collections::BTreeMap, fmt, net::IpAddr, sync::Arc};
 
 use bytes::Bytes;
 use client::{Cluster, Error, Result};
 use futures::{future::BoxFuture, stream::BoxStream};
 use serde_json::Value;
 
-pub(crate) use self::openapi::describe;
+pub(crate) use self::{gateways::LocalGateways, openapi::describe};
 use crate::sign_in::Account;
 
 /// The path under which all endpoints are served.
@@ -19,7 +20,7 @@ pub(crate) const BASE: &str = "/api/v1";
 
 /// The manager's own endpoints, followed by `extra`.
 pub(crate) fn endpoints(extra: &[Endpoint]) -> Vec<Endpoint> {
-    [cluster::ENDPOINTS, users::ENDPOINTS, extra].concat()
+    [cluster::ENDPOINTS, gateways::ENDPOINTS, users::ENDPOINTS, extra].concat()
 }
 
 /// The HTTP method of an endpoint, which also decides where its parameters are.
@@ -132,6 +133,7 @@ pub struct Call {
     pub address: Option<IpAddr>,
     /// Whether the dashboard's URL has the scheme `https`.
     pub is_secure: bool,
+    pub(crate) gateways: Arc<LocalGateways>,
 }
 
 impl Call {

@@ -22,5 +22,5 @@ mod server;
 mod session;
 mod subject;
 
-pub(crate) use routes::{Site, router};
+pub(crate) use routes::{Site, metrics_router, router};
 pub(crate) use server::serve;

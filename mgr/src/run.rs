@@ -26,8 +26,9 @@ use wire::{CommandAnswer, CommandRequest, ControlReply, ControlRequest, MapShare
 
 use crate::{
     Collector, Extensions, ManagerSettings, admin,
+    api::LocalGateways,
     board::{Board, Role},
-    http::{Site, router, serve},
+    http::{Site, metrics_router, router, serve},
     inquiries,
     shared_state::{Manager, lock, ticks},
     tell,
@@ -201,9 +202,21 @@ fn work<'a>(
         let url = dashboard.url.clone().unwrap_or_else(|| format!("{scheme}://{address}/"));
         tracing::info!(url, "serving the dashboard");
         let (clock, key) = (cluster.clock().await?, session_key(&config, &cluster).await?);
-        let site =
-            Arc::new(Site::new(Arc::clone(board), cluster.clone(), clock, &key, url.clone(), extensions.directory));
-        let routes = router(Arc::clone(&site), &extensions.endpoints);
+        let gateways = LocalGateways::new(config.sockets_directory());
+        let site = Arc::new(Site::new(
+            Arc::clone(board),
+            cluster.clone(),
+            clock,
+            &key,
+            url.clone(),
+            extensions.directory,
+            gateways,
+        ));
+        let routes = if extensions.metrics_only {
+            metrics_router(Arc::clone(&site))
+        } else {
+            router(Arc::clone(&site), &extensions.endpoints)
+        };
         tokio::select! {
             never = managing => match never {},
             never = serve(listener, extensions.certificate, routes, board.broken_connections.clone()) => match never {},

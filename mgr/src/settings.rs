@@ -39,6 +39,8 @@ pub struct DashboardSettings {
 pub struct Extensions {
     /// The address of the dashboard, if it differs from the manager's.
     pub dashboard_listen: Option<IpAddr>,
+    /// Whether the dashboard's port serves only `/metrics`.
+    pub metrics_only: bool,
     /// With a certificate, the dashboard's port speaks HTTPS.
     pub certificate: Option<Certificate>,
     /// Further endpoints of the REST API.

@@ -78,8 +78,19 @@ export interface Query<T> {
 const GRACE_MS = 10_000;
 const RETRY_MS = 3000;
 
+/** Loads all parts of a list that is ordered by name. The reply of each part but the last has a message. */
+export async function getAll<Row extends { name: string }>(route: string, query: Values, signal: AbortSignal): Promise<Row[]> {
+  const rows: Row[] = [];
+  for (;;) {
+    const after = rows.at(-1)?.name;
+    const { message, result } = await send<Row[]>("GET", url(route, after === undefined ? query : { ...query, after }), undefined, signal);
+    rows.push(...result);
+    if (message === "" || result.length === 0) return rows;
+  }
+}
+
 /** Loads a route, and again after every change and every `pauseMs`. The last data stays during an outage. */
-export function useQuery<T>(route: string, query: Values = {}, pauseMs = 10_000): Query<T> {
+export function useQuery<T>(route: string, query: Values = {}, pauseMs = 10_000, load: (route: string, query: Values, signal: AbortSignal) => Promise<T> = get): Query<T> {
   const target = url(route, query);
   const [state, setState] = useState<Query<T> & { target?: string }>({});
   const [round, setRound] = useState(0);
@@ -95,9 +106,9 @@ export function useQuery<T>(route: string, query: Values = {}, pauseMs = 10_000)
       setState((last) => ({ ...(isOutage && last.target === target ? last : {}), ...next, target }));
       timer = window.setTimeout(again, isOutage ? Math.min(pauseMs, RETRY_MS) : pauseMs);
     };
-    send<T>("GET", target, undefined, controller.signal).then(
-      (reply) => {
-        settle({ data: reply.result, times: { loaded: Date.now(), stale: Date.now() + pauseMs + GRACE_MS } });
+    load(route, query, controller.signal).then(
+      (data) => {
+        settle({ data, times: { loaded: Date.now(), stale: Date.now() + pauseMs + GRACE_MS } });
       },
       (error: unknown) => {
         settle({ error: messageOf(error) }, error instanceof Unavailable);

@@ -24,6 +24,7 @@ export function count(value, round) {
   return unit ? `${number} ${unit}` : number;
 }
 
+export const whole = (value) => Math.round(value).toLocaleString("en");
 export const plural = (value, noun) => `${value.toLocaleString("en")} ${noun}${value === 1 ? "" : "s"}`;
 
 export const percent = (part, whole) => (whole > 0 ? `${((100 * part) / whole).toFixed(part / whole < 0.1 ? 1 : 0)} %` : "–");

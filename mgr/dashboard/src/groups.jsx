@@ -1,6 +1,7 @@
 // Placement groups: a square each, in the colour of its state.
 import { Card } from "./parts.jsx";
 import { count } from "./format.js";
+import { Table, countColumn } from "./table.tsx";
 
 const WORST_FIRST = ["stuck", "unknown", "degraded", "busy", "clean"];
 
@@ -29,19 +30,13 @@ export function Groups({ snapshot }) {
       {snapshot.unclean.length > 0 && (
         <details class="check">
           <summary>PGs that are not clean: {count(snapshot.unclean_count)}</summary>
-          <div class="scroll">
-            <table>
-              <thead><tr><th>PG</th><th>State</th><th>Acting</th><th class="number">Degraded</th><th class="number">Misplaced</th></tr></thead>
-              <tbody>
-                {snapshot.unclean.map((row) => (
-                  <tr key={row.pg}>
-                    <td>{row.pg}</td><td>{row.state}</td><td>{row.acting.map((osd) => osd ?? "none").join(", ")}</td>
-                    <td class="number">{count(row.degraded)}</td><td class="number">{count(row.misplaced)}</td>
-                  </tr>
-                ))}
-              </tbody>
-            </table>
-          </div>
+          <Table rows={snapshot.unclean} columns={[
+            ["PG", (row) => row.pg],
+            ["State", (row) => row.state],
+            ["Acting", (row) => row.acting.map((osd) => osd ?? "none").join(", ")],
+            countColumn("Degraded", (row) => row.degraded),
+            countColumn("Misplaced", (row) => row.misplaced),
+          ]} />
         </details>
       )}
     </Card>

@@ -11,8 +11,8 @@ interface Finding {
   next: string;
 }
 
-/** The checks whose details name a disk or a link. They are open from the start. */
-const CULPRIT_CHECKS = ["OSD_DOWN", "OSD_SLOW_DEVICE", "OSD_SLOW_PING_TIME_BACK"];
+/** The checks whose details name a disk, a link or a gateway. They are open from the start. */
+const CULPRIT_CHECKS = ["OSD_DOWN", "OSD_SLOW_DEVICE", "OSD_SLOW_PING_TIME_BACK", "OSD_VERY_SLOW", "S3_REQUESTS_FAILING", "NBD_REQUESTS_FAILING"];
 
 /** The slow OSDs that the monitors have stopped using as primaries. */
 function avoided({ code, detail }: Check, { tree }: Snapshot): string[] {

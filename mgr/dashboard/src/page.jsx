@@ -1,13 +1,16 @@
-import { useState } from "preact/hooks";
+import { useContext, useState } from "preact/hooks";
 import { logout } from "./connection.js";
 import { Curves } from "./curves.jsx";
+import { CurrentDeployment } from "./deployment.ts";
+import { GatewayRow, Requests, useGateways } from "./gateways.tsx";
 import { bytes, bytesParts, bytesRate, count, countParts, percent } from "./format.js";
 import { Card, Figure, Meter, Squid } from "./parts.jsx";
 import { Groups } from "./groups.jsx";
 import { Health, Protection } from "./health.tsx";
 import { Sections } from "./sections.tsx";
 import { Stale } from "./stale.tsx";
-import { Buckets, Pools, Tree } from "./tables.jsx";
+import { Pools, Tree } from "./tables.jsx";
+import { UserData } from "./user-data.tsx";
 
 const MOODS = { HEALTH_OK: "clean", HEALTH_WARN: "degraded", HEALTH_ERR: "stuck" };
 
@@ -41,13 +44,17 @@ export function Page(state) {
 }
 
 function Overview({ snapshot, history, isStale }) {
+  const [deployment, gateways] = [useContext(CurrentDeployment), useGateways()];
+  const isServer = deployment?.is_server ?? false;
   return (
     <div class="grid" data-section="overview">
       <Health snapshot={snapshot} isStale={isStale} />
-      <Capacity snapshot={snapshot} />
-      <Daemons snapshot={snapshot} />
+      <Capacity snapshot={snapshot} isServer={isServer} />
+      <Daemons snapshot={snapshot}>{deployment?.has_s3 && <GatewayRow query={gateways} isServer={isServer} />}</Daemons>
+      <UserData snapshot={snapshot} deployment={deployment} />
       <Protection snapshot={snapshot} isStale={isStale} />
-      <Card id="io" title="Client I/O" note="last five minutes" wide>
+      {deployment?.has_s3 && <Requests query={gateways} />}
+      <Card id="io" title="OSD I/O" note="last five minutes" wide>
         <div class="pair">
           <Curves label="Throughput" history={history} format={bytesRate} binary series={[
             { label: "write", field: "write_bytes", colour: "--write" },
@@ -73,7 +80,6 @@ function Overview({ snapshot, history, isStale }) {
       <Tree rows={snapshot.tree} />
       <Groups snapshot={snapshot} />
       <Pools rows={snapshot.pools} />
-      <Buckets rows={snapshot.buckets} total={snapshot.buckets_total} ageMs={snapshot.buckets_age_ms} />
     </div>
   );
 }
@@ -108,22 +114,24 @@ function Top({ snapshot, isLost, isStale, again }) {
   );
 }
 
-function Capacity({ snapshot }) {
+/** A pool packs or splits the user's objects and files, so a server omits the totals of its pools. */
+function Capacity({ snapshot, isServer }) {
   const { total, used, stored, objects } = snapshot.capacity;
   return (
     <Card id="capacity" title="Capacity" note={`${bytes(total)} raw`}>
       <div class="figures">
         <Figure label="used" parts={bytesParts(used)} id="used" />
-        <Figure label="stored" parts={bytesParts(stored)} />
-        <Figure label="objects" parts={countParts(objects)} id="objects" />
+        {isServer && <Figure label="free" parts={bytesParts(Math.max(0, total - used))} />}
+        {!isServer && <Figure label="stored" parts={bytesParts(stored)} />}
+        {!isServer && <Figure label="pool objects" parts={countParts(objects)} id="objects" />}
       </div>
       <Meter part={used} whole={total} label={`${percent(used, total)} used`} />
-      <p class="hint">{percent(used, total)} of raw space in use, {bytes(Math.max(0, total - used))} free</p>
+      <p class="hint">{percent(used, total)} of raw space in use{!isServer && `, ${bytes(Math.max(0, total - used))} free`}</p>
     </Card>
   );
 }
 
-function Daemons({ snapshot }) {
+function Daemons({ snapshot, children }) {
   const osds = snapshot.tree.map((row) => row.osd).filter(Boolean);
   const up = osds.filter((osd) => osd.up).length;
   const inside = osds.filter((osd) => osd.in).length;
@@ -132,6 +140,7 @@ function Daemons({ snapshot }) {
   return (
     <Card id="daemons" title="Daemons">
       <dl class="daemons">
+        {children}
         <dt><i class={`dot ${state(up < osds.length)}`} />OSDs</dt>
         <dd id="osds"><b>{up}</b> of {osds.length} up, {inside} in</dd>
         <dt><i class={`dot ${state(quorum < snapshot.monitors.length)}`} />Monitors</dt>

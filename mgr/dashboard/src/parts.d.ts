@@ -8,3 +8,4 @@ export function Card(props: {
   children: ComponentChildren;
 }): JSX.Element;
 export function Meter(props: { part: number; whole: number; label: string }): JSX.Element;
+export function Figure(props: { label: string; parts: [number: string, unit?: string]; id?: string }): JSX.Element;

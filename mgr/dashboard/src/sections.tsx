@@ -4,6 +4,7 @@ import type { ComponentChildren, FunctionComponent, JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { useQuery } from "./api";
 import { type Change, Dialog, OpenChange } from "./change";
+import { CurrentDeployment, type Deployment } from "./deployment";
 import { Activity } from "./sections/activity";
 import { Configuration } from "./sections/configuration";
 import { FileSystems } from "./sections/file-systems";
@@ -38,14 +39,6 @@ const SECTIONS: Section<SectionProps>[] = [
 ];
 
 const S3_SECTIONS: Section<PageProps>[] = [["s3", "Buckets", S3], ["keys", "Access keys", Keys]];
-
-/** The reply of /deployment. */
-interface Deployment {
-  is_server: boolean;
-  has_s3: boolean;
-  has_images: boolean;
-  has_file_systems: boolean;
-}
 
 /** A server begins with its buckets. The pages of services that it does not run have no tab, but their URLs work. */
 function serverSections({ has_s3: hasS3, has_images: hasImages, has_file_systems: hasFileSystems }: Deployment, session: Session): Section<SectionProps>[] {
@@ -98,7 +91,7 @@ function ClusterPages({ wanted, page, snapshot, isStale, overview }: PagesProps 
     <>
       <Tabs sections={isKnown ? sections : []} current={name} session={page.session} />
       {View && <div class="grid" data-section={name}><View {...page} snapshot={snapshot} /></div>}
-      {name === "overview" && overview}
+      {name === "overview" && <CurrentDeployment.Provider value={data}>{overview}</CurrentDeployment.Provider>}
       {name === undefined && <p class="waiting">Loading …</p>}
     </>
   );

@@ -42,6 +42,17 @@ export interface Check {
   muted: boolean;
 }
 
+/** The optional parts are absent until a gateway has measured the bucket. */
+export interface BucketUsage {
+  objects: number;
+  bytes: number;
+  current_bytes?: number;
+  noncurrent_bytes?: number;
+  uploads?: number;
+  upload_bytes?: number;
+  idle_uploads?: number;
+}
+
 export interface Snapshot {
   health: { status: string | null; checks: Check[] };
   protection: { survives: string; goal_met: boolean } | null;
@@ -49,6 +60,11 @@ export interface Snapshot {
   capacity: { total: number; used: number };
   tree: TreeRow[];
   pools: Pool[];
+  buckets: (BucketUsage & { name: string })[] | null;
+  /** The sums over all buckets, also those beyond `buckets`. */
+  buckets_usage?: (BucketUsage & { unmeasured_buckets?: number }) | null;
+  buckets_total: number | null;
+  buckets_age_ms: number | null;
 }
 
 /** The reply of api/session for a signed-in user. */

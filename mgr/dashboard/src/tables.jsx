@@ -1,7 +1,7 @@
-// Tables: the CRUSH hierarchy with its OSDs, pools, S3 buckets.
+// Tables: the CRUSH hierarchy with its OSDs, and pools.
 import { Card, Meter } from "./parts.jsx";
-import { bytes, bytesRate, count, percent } from "./format.js";
-import { Stale } from "./stale.tsx";
+import { bytes, bytesRate, count, percent, plural } from "./format.js";
+import { Table, bytesColumn, countColumn } from "./table.tsx";
 
 export function Tree({ rows }) {
   return (
@@ -40,62 +40,21 @@ function Osd({ row }) {
 }
 
 export function Pools({ rows }) {
+  const room = (pool) => pool.used + pool.available_raw;
+  const operations = (pool) => pool.rates.write_ops + pool.rates.read_ops;
   return (
     <Card id="pools" title="Pools" note={count(rows.length)} wide>
-      <div class="scroll">
-        <table>
-          <thead>
-            <tr>
-              <th>Name</th><th>Redundancy</th><th class="number">PGs</th><th class="number">Objects</th><th class="number">Stored</th>
-              <th class="fill">Used</th><th class="number">Write</th><th class="number">Read</th><th class="number">Ops</th>
-            </tr>
-          </thead>
-          <tbody>
-            {rows.map((pool) => (
-              <tr key={pool.id}>
-                <td><i class={`dot ${pool.unclean > 0 ? "degraded" : "clean"}`} title={pool.unclean > 0 ? `${pool.unclean} PGs are not clean` : "all PGs are clean"} />{pool.name}</td>
-                <td title={`${bytes(pool.used)} raw`}>{pool.erasure ? `EC ${pool.erasure}` : `${pool.size} replicas`} <em>min {pool.min_size}</em></td>
-                <td class="number">{count(pool.pg_num)}</td>
-                <td class="number">{count(pool.objects)}</td>
-                <td class="number">{bytes(pool.stored)}</td>
-                <td class="fill"><Meter part={pool.used} whole={pool.used + pool.available_raw} label={percent(pool.used, pool.used + pool.available_raw)} /> {percent(pool.used, pool.used + pool.available_raw)}</td>
-                <td class="number">{bytesRate(pool.rates.write_bytes)}</td>
-                <td class="number">{bytesRate(pool.rates.read_bytes)}</td>
-                <td class="number">{count(pool.rates.write_ops + pool.rates.read_ops)}/s</td>
-              </tr>
-            ))}
-          </tbody>
-        </table>
-      </div>
-    </Card>
-  );
-}
-
-/** The manager reads the buckets every 15 s while a page is open. */
-const BUCKETS_AGE_MAX_MS = 60_000;
-
-export function Buckets({ rows, total, ageMs }) {
-  return (
-    <Card id="buckets" title="S3 buckets" note={rows ? count(total) : null} wide>
-      {ageMs > BUCKETS_AGE_MAX_MS && <Stale ageMs={ageMs} cause="The manager is waiting for the list of buckets." />}
-      {rows === null && <p class="hint">Loading …</p>}
-      {rows?.length === 0 && <p class="hint">No buckets.</p>}
-      {total > rows?.length && <p class="hint">This list ends at {count(rows.length)} rows; <code>ika s3 bucket ls</code> shows all.</p>}
-      {rows?.length > 0 && (
-        <div class="scroll">
-          <table>
-            <thead><tr><th>Name</th><th>Owner</th><th class="number">Objects</th><th class="number">Size</th><th>Created</th></tr></thead>
-            <tbody>
-              {rows.map((row) => (
-                <tr key={row.name}>
-                  <td>{row.name}</td><td>{row.owner}</td><td class="number">{count(row.objects)}</td>
-                  <td class="number">{bytes(row.bytes)}</td><td>{new Date(row.created_ms).toISOString().slice(0, 10)}</td>
-                </tr>
-              ))}
-            </tbody>
-          </table>
-        </div>
-      )}
+      <Table rows={rows} columns={[
+        ["Name", (pool) => <><i class={`dot ${pool.unclean > 0 ? "degraded" : "clean"}`} title={pool.unclean > 0 ? `${pool.unclean} PGs are not clean` : "all PGs are clean"} />{pool.name}</>],
+        ["Redundancy", (pool) => <span title={`${bytes(pool.used)} raw`}>{pool.erasure ? `EC ${pool.erasure}` : plural(pool.size, "replica")} <em>min {pool.min_size}</em></span>],
+        countColumn("PGs", (pool) => pool.pg_num),
+        countColumn("Pool objects", (pool) => pool.objects),
+        bytesColumn("Stored", (pool) => pool.stored),
+        ["Used", (pool) => <><Meter part={pool.used} whole={room(pool)} label={percent(pool.used, room(pool))} /> {percent(pool.used, room(pool))}</>, "fill", (pool) => pool.used / room(pool) || 0],
+        ["Write", (pool) => bytesRate(pool.rates.write_bytes), "number", (pool) => pool.rates.write_bytes],
+        ["Read", (pool) => bytesRate(pool.rates.read_bytes), "number", (pool) => pool.rates.read_bytes],
+        ["Ops", (pool) => `${count(operations(pool))}/s`, "number", operations],
+      ]} />
     </Card>
   );
 }

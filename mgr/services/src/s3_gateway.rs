@@ -5,6 +5,7 @@ mod bucket_keys;
 mod keys;
 mod objects;
 mod requester;
+mod safeguards;
 mod settings;
 
 use async_trait::async_trait;
@@ -65,10 +66,22 @@ const BUCKETS: &[Endpoint] = &[
 ];
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    let shared =
-        [BUCKETS, objects::ENDPOINTS, batches::ENDPOINTS, settings::ENDPOINTS, keys::ENDPOINTS, bucket_keys::ENDPOINTS]
-            .concat();
-    USERS.iter().copied().chain(shared.into_iter().map(Endpoint::for_s3_users)).collect()
+    let shared = [
+        BUCKETS,
+        objects::ENDPOINTS,
+        batches::ENDPOINTS,
+        settings::ENDPOINTS,
+        safeguards::ENDPOINTS,
+        keys::ENDPOINTS,
+        bucket_keys::ENDPOINTS,
+    ]
+    .concat();
+    USERS
+        .iter()
+        .chain(safeguards::ADMIN_ENDPOINTS)
+        .copied()
+        .chain(shared.into_iter().map(Endpoint::for_s3_users))
+        .collect()
 }
 
 #[async_trait]

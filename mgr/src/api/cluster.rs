@@ -60,6 +60,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         "fs subvolume create",
         "Create a subvolume",
     ),
+    view("/volumes", &[], "fs status", "Show the volumes of all file systems"),
     view("/log", &["num?"], "log last", "Show the last entries of the cluster log, which includes the audit log"),
     view("/config", &[], "config dump", "List the options that are set"),
     view("/options", &[], "config ls", "List the names of all options"),

@@ -105,7 +105,8 @@ async fn serve(site: &Site, endpoint: &Endpoint, request: Request) -> Result<Res
     }
     let address = head.extensions.get::<SocketAddr>().map(|peer| peer.ip().to_canonical());
     let (cluster, is_secure) = (site.cluster.clone(), site.is_https());
-    let call = Call { cluster, parameters, body, account: account.clone(), address, is_secure };
+    let gateways = Arc::clone(&site.gateways);
+    let call = Call { cluster, parameters, body, account: account.clone(), address, is_secure, gateways };
     let result = within(CALL_TIMEOUT, execute(endpoint.handler, call)).await;
     if let Some(error) = result.as_ref().err().filter(|_| is_audited)
         && let Err(error) = site.audit(&account, &format!("{entry}: failed ({})", error.kind)).await

@@ -27,7 +27,7 @@ use types::Time;
 
 use super::{assets, login, oidc, rest, session::Accounts};
 use crate::{
-    api::{self, Endpoint},
+    api::{self, Endpoint, LocalGateways},
     board::{Board, Role},
     inquiries::within,
     shared_state::{MONITORS_DEADLINE, lock},
@@ -69,6 +69,7 @@ impl S3AuditBudget {
 pub(crate) struct Site {
     pub(super) board: Arc<Board>,
     pub(super) cluster: Cluster,
+    pub(super) gateways: Arc<LocalGateways>,
     pub accounts: Accounts,
     pub(super) uploads: Semaphore,
     pub(super) own_url: String,
@@ -87,11 +88,13 @@ impl Site {
         key: &ClusterKey,
         own_url: String,
         directory: Option<Arc<dyn Directory>>,
+        gateways: LocalGateways,
     ) -> Self {
         Self {
             board,
             accounts: Accounts::new(cluster.clone(), clock, key, own_url.starts_with("https:"), directory),
             cluster,
+            gateways: Arc::new(gateways),
             uploads: Semaphore::new(UPLOADS_MAX),
             own_url,
             pages: Arc::new(Semaphore::new(PAGES_MAX)),
@@ -147,6 +150,13 @@ pub(crate) fn router(site: Arc<Site>, extra: &[Endpoint]) -> Router {
         .nest(api::BASE, rest::routes(extra))
         .layer(map_response(harden))
         .with_state(site)
+}
+
+/// Serves no page, no sign-in and no REST API.
+pub(crate) fn metrics_router(site: Arc<Site>) -> Router {
+    let refuse =
+        || async { say(StatusCode::NOT_FOUND, "the dashboard is off; see `ika config help mgr_metrics_only`") };
+    Router::new().route("/metrics", get(metrics)).fallback(refuse).layer(map_response(harden)).with_state(site)
 }
 
 /// Nothing from elsewhere is loaded, nothing inline is run, nobody frames the page.

@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { path, post, remove, useQuery } from "../api";
 import { Action, Copyable, type Field, type Outcome } from "../change";
 import { Card } from "../parts.jsx";
-import { Loaded, Table, date } from "../table";
+import { Loaded, Table, dateColumn } from "../table";
 import { useEndpoint } from "./endpoint";
 
 interface BucketKey {
@@ -61,8 +61,8 @@ export function BucketKeys({ bucket, prefix }: { bucket?: string; prefix?: strin
           ["Access key", (key) => <><code>{key.access_key}</code> {!key.is_active && <span class="badge small unknown">inactive</span>}</>],
           ["Label", (key) => key.label],
           ["May", (key) => `${key.read_only ? READ_ONLY : READ_WRITE} ${key.bucket}/${key.prefix}*`, "text"],
-          ["Created", (key) => date(key.created_ms)],
-          ["Last used", (key) => (key.last_used_ms === null ? "–" : date(key.last_used_ms))],
+          dateColumn("Created", (key: BucketKey) => key.created_ms),
+          dateColumn("Last used", (key: BucketKey) => key.last_used_ms),
           ["", ({ access_key: key }) => (
             <Action
               label="Revoke"

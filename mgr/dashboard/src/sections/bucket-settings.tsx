@@ -2,17 +2,10 @@
 import type { JSX } from "preact";
 import { path, post, remove, useQuery } from "../api";
 import { Action } from "../change";
-import { bytes } from "../format.js";
 import { Card } from "../parts.jsx";
 import { Loaded, Table } from "../table";
-
-interface Filter {
-  Prefix?: string;
-  Tag?: { Key: string; Value: string }[];
-  ObjectSizeGreaterThan?: string;
-  ObjectSizeLessThan?: string;
-  And?: Filter;
-}
+import { Encryption, Lock, Quota, Replication } from "./bucket-safeguards";
+import { type Filtered, scope } from "./rule-scope";
 
 interface Step {
   Days?: string;
@@ -23,12 +16,9 @@ interface Step {
   ExpiredObjectDeleteMarker?: string;
 }
 
-interface Rule {
+interface Rule extends Filtered {
   ID: string;
   Status: string;
-  Prefix?: string;
-  /** An empty element is an empty text. */
-  Filter?: Filter | "";
   Expiration?: Step;
   Transition?: Step[];
   NoncurrentVersionExpiration?: Step;
@@ -37,17 +27,6 @@ interface Rule {
 }
 
 const days = (count: string): string => `${count} ${count === "1" ? "day" : "days"}`;
-
-function scope({ Prefix: legacy, Filter: outer }: Rule): string {
-  const filter = outer ? outer.And ?? outer : { Prefix: legacy };
-  const conditions = [
-    filter.Prefix && `prefix ${filter.Prefix}`,
-    ...(filter.Tag ?? []).map((tag) => `tag ${tag.Key}=${tag.Value}`),
-    filter.ObjectSizeGreaterThan && `larger than ${bytes(Number(filter.ObjectSizeGreaterThan))}`,
-    filter.ObjectSizeLessThan && `smaller than ${bytes(Number(filter.ObjectSizeLessThan))}`,
-  ];
-  return conditions.filter(Boolean).join(", ") || "all objects";
-}
 
 function when(step: Step): string {
   const age = step.Days ?? step.NoncurrentDays;
@@ -125,7 +104,7 @@ function Versioning({ bucket }: { bucket: string }): JSX.Element {
     ? <Action label="Suspend" title="Suspend versioning" effect={() => loses} apply={() => post(route, { status: "Suspended" })} />
     : <Action label="Enable" title="Enable versioning" effect={() => `${keeps} They use space until you or a rule delete them.`} apply={() => post(route, { status: "Enabled" })} />;
   return (
-    <Card id="s3-versioning" title="Versioning" note={query.data && toggle} wide>
+    <Card id="s3-versioning" title="Versioning" note={query.data && toggle}>
       <Loaded query={query}>{({ status }) => (
         <p>
           <span class={`badge small ${status === "Enabled" ? "clean" : "unknown"}`}>{status?.toLowerCase() ?? "off"}</span>
@@ -179,6 +158,11 @@ function Policy({ bucket }: { bucket: string }): JSX.Element {
   );
 }
 
-export function BucketSettings({ bucket }: { bucket: string }): JSX.Element {
-  return <><Versioning bucket={bucket} /><Lifecycle bucket={bucket} /><Policy bucket={bucket} /></>;
+export function BucketSettings({ bucket, isAdmin }: { bucket: string; isAdmin: boolean }): JSX.Element {
+  return (
+    <>
+      <div class="half"><Quota bucket={bucket} isAdmin={isAdmin} /><Encryption bucket={bucket} /><Versioning bucket={bucket} /><Lock bucket={bucket} /></div>
+      <Replication bucket={bucket} /><Lifecycle bucket={bucket} /><Policy bucket={bucket} />
+    </>
+  );
 }

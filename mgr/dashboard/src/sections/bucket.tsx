@@ -7,7 +7,7 @@ import { Objects, Versions } from "./objects";
 
 const VIEWS: [name: string, title: string][] = [["", "Objects"], ["versions", "Versions"], ["keys", "Keys"], ["settings", "Settings"]];
 
-export function Bucket({ bucket, prefix, view }: { bucket: string; prefix: string; view: string }): JSX.Element {
+export function Bucket({ bucket, prefix, view, isAdmin }: { bucket: string; prefix: string; view: string; isAdmin: boolean }): JSX.Element {
   const parts = prefix.split("/").slice(0, -1);
   const link = (target: string, text: string): JSX.Element => <a href={path`#/s3/${bucket}/${target}/${view === "versions" ? view : ""}`}>{text}</a>;
   return (
@@ -23,7 +23,7 @@ export function Bucket({ bucket, prefix, view }: { bucket: string; prefix: strin
           ))}
         </span>
       </div>
-      {view === "settings" && <BucketSettings bucket={bucket} />}
+      {view === "settings" && <BucketSettings bucket={bucket} isAdmin={isAdmin} />}
       {view === "keys" && <BucketKeys bucket={bucket} prefix={prefix} />}
       {view === "versions" && <Versions bucket={bucket} prefix={prefix} />}
       {view === "" && <Objects bucket={bucket} prefix={prefix} />}

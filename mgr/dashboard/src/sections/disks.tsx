@@ -2,9 +2,8 @@
 import type { JSX } from "preact";
 import { type Values, path, post, remove } from "../api";
 import { Action } from "../change";
-import { bytes } from "../format.js";
 import type { Osd } from "../snapshot";
-import { Table, date } from "../table";
+import { Table, bytesColumn, date } from "../table";
 
 export interface Device {
   path: string;
@@ -117,9 +116,9 @@ export function OtherDisks({ host }: { host: Host }): JSX.Element | null {
     <>
       <h3>Other disks</h3>
       <Table rows={disks} columns={[
-        ["Device", (device) => <DeviceName device={device} />],
+        ["Device", (device) => DeviceName({ device })],
         ["Class", (device) => device.class],
-        ["Size", (device) => bytes(device.size_bytes), "number"],
+        bytesColumn("Size", (device: Device) => device.size_bytes),
         ["Use", (device) => device.in_use ?? "none known"],
         ["", (device) => device.in_use === null && <AddOsd host={host} device={device.path} />, "number"],
       ]} />

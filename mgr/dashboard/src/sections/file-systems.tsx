@@ -2,9 +2,9 @@
 import type { JSX } from "preact";
 import { path, post, useQuery } from "../api";
 import { Action } from "../change";
-import { bytes, count } from "../format.js";
+import { bytes } from "../format.js";
 import { Card } from "../parts.jsx";
-import { Loaded, Table } from "../table";
+import { Loaded, Table, bytesColumn, countColumn } from "../table";
 
 interface FileSystem {
   name: string;
@@ -12,13 +12,15 @@ interface FileSystem {
   data_pools: string[];
 }
 
-interface Volume {
+export interface Volume {
+  fs: string;
+  removed: boolean;
   path: string;
   state: string;
   mds: string | null;
-  bytes_used?: number;
+  bytes_used: number | null;
   bytes_quota?: number;
-  inodes?: number;
+  inodes: number | null;
   clients?: number;
 }
 
@@ -66,9 +68,9 @@ function Volumes({ fs }: { fs: string }): JSX.Element {
           ["Path", (volume) => volume.path],
           ["State", (volume) => <span class={`badge small ${volume.state === "active" ? "clean" : "degraded"}`}>{volume.state}</span>],
           ["Metadata server", (volume) => volume.mds ?? "–"],
-          ["Used", (volume) => bytes(volume.bytes_used ?? 0), "number"],
-          ["Quota", (volume) => (volume.bytes_quota ? bytes(volume.bytes_quota) : "–"), "number"],
-          ["Inodes", (volume) => count(volume.inodes ?? 0), "number"],
+          bytesColumn("Used", (volume: Volume) => volume.bytes_used),
+          ["Quota", (volume) => (volume.bytes_quota ? bytes(volume.bytes_quota) : "–"), "number", (volume) => volume.bytes_quota],
+          countColumn("Inodes", (volume: Volume) => volume.inodes),
           ["Clients", (volume) => volume.clients ?? 0, "number"],
         ]} />
       )}</Loaded>

@@ -2,11 +2,11 @@
 import type { JSX } from "preact";
 import { path, post, remove, useQuery } from "../api";
 import { Action } from "../change";
-import { bytes, percent } from "../format.js";
+import { percent } from "../format.js";
 import { Card, Meter } from "../parts.jsx";
 import type { Osd, SectionProps, TreeRow } from "../snapshot";
 import { Stale } from "../stale";
-import { Table, Trouble } from "../table";
+import { Table, Trouble, bytesColumn } from "../table";
 import { AddOsd, Daemons, DeviceName, type Host, Maintenance, Operations, OtherDisks, RemoveOsd, isSilent } from "./disks";
 import { dryRun } from "./dry-run";
 
@@ -61,8 +61,8 @@ function HostCard({ name, osds, managed }: { name: string; osds: Osd[]; managed:
         ["OSD", (osd) => <>osd.{osd.id} <em>{osd.class}</em></>],
         ["State", (osd) => <span class={`badge small ${osd.up ? (osd.in ? "clean" : "busy") : "stuck"}`}>{osd.up ? "up" : "down"}, {osd.in ? "in" : "out"}</span>],
         [host ? "Device" : " ", (osd) => <DeviceName device={host?.status.devices.find((device) => device.osd === osd.id)} />],
-        ["Usage", (osd) => <><Meter part={osd.used} whole={osd.total} label={percent(osd.used, osd.total)} /> {percent(osd.used, osd.total)}</>, "fill"],
-        ["Size", (osd) => bytes(osd.total), "number"],
+        ["Usage", (osd) => <><Meter part={osd.used} whole={osd.total} label={percent(osd.used, osd.total)} /> {percent(osd.used, osd.total)}</>, "fill", (osd) => osd.used / osd.total || 0],
+        bytesColumn("Size", (osd: Osd) => osd.total),
         ["PGs", (osd) => osd.pgs, "number"],
         ["", changes, "number"],
       ]} />

@@ -5,9 +5,9 @@ import { Action } from "../change";
 import { bytes } from "../format.js";
 import { Card } from "../parts.jsx";
 import type { SectionProps } from "../snapshot";
-import { Loaded, Table, date } from "../table";
+import { Cut, Loaded, Table, bytesColumn, dateColumn } from "../table";
 
-interface Image {
+export interface Image {
   pool: string;
   name: string;
   size: number;
@@ -17,7 +17,15 @@ interface Image {
   created_ms: number;
 }
 
+/** The manager's list ends at this length. */
+const LISTED_MAX = 500;
+
+export function ImagesCut({ images }: { images: Image[] }): JSX.Element | null {
+  return images.length >= LISTED_MAX ? <Cut rows={images.length} command="ika image ls" /> : null;
+}
+
 export function Images({ snapshot }: SectionProps): JSX.Element {
+  const query = useQuery<Image[]>("/images", {}, 30_000);
   const pools = snapshot.pools.map((pool) => pool.name);
   const available = (name: string): string => bytes(snapshot.pools.find((pool) => pool.name === name)?.available ?? 0);
   const create = (
@@ -37,17 +45,18 @@ export function Images({ snapshot }: SectionProps): JSX.Element {
   );
   return (
     <Card id="images" title="Block images" note={create} wide>
-      <Loaded query={useQuery<Image[]>("/images", {}, 30_000)}>{(images) => (
-        <Table rows={images} empty="No images." fullList="ika image ls" columns={[
+      <Loaded query={query}>{(images) => (
+        <Table rows={images} empty="No images." columns={[
           ["Name", (image) => `${image.pool}/${image.name}`],
-          ["Size", (image) => bytes(image.size), "number"],
+          bytesColumn("Size", (image: Image) => image.size),
           ["Snapshots", (image) => image.snapshots, "number"],
           ["Data pool", (image) => image.data_pool ?? "–"],
           ["Parent", (image) => image.parent ?? "–"],
-          ["Created", (image) => date(image.created_ms)],
+          dateColumn("Created", (image: Image) => image.created_ms),
           ["", (image) => <Changes image={image} />, "number"],
         ]} />
       )}</Loaded>
+      <ImagesCut images={query.data ?? []} />
     </Card>
   );
 }

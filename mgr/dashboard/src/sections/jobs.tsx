@@ -39,8 +39,8 @@ export function Jobs(): JSX.Element {
           ["Sources", (job) => job.arguments?.sources?.map((source) => <div key={source}>{source}</div>)],
           ["State", (job) => (job.overdue ? <strong>{job.state}, overdue</strong> : job.state)],
           ["Progress", progress],
-          ["Last success", (job) => time(job.last_success_ms)],
-          ["Next run", (job) => time(job.next_run_ms)],
+          ["Last success", (job) => time(job.last_success_ms), undefined, (job) => job.last_success_ms],
+          ["Next run", (job) => time(job.next_run_ms), undefined, (job) => job.next_run_ms],
           ["Last result", (job) => job.error ?? job.last_result?.message ?? "–", "text"],
           ["", (job) => <Changes job={job} />, "number"],
         ]} />

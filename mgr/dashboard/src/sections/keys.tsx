@@ -4,7 +4,7 @@ import { type Values, path, post, remove, useQuery } from "../api";
 import { Action, Copyable, type Outcome } from "../change";
 import { Card } from "../parts.jsx";
 import type { PageProps } from "../snapshot";
-import { Loaded, Table, date } from "../table";
+import { Loaded, Table, dateColumn } from "../table";
 import { BucketKeys } from "./bucket-keys";
 
 interface Key {
@@ -55,7 +55,7 @@ function UserKeys({ user }: { user?: string }): JSX.Element {
         <Table rows={keys} empty="No keys." columns={[
           ["Access key", (key) => <><code>{key.access_key}</code> {key.is_signed_in && <span class="badge small busy">this session</span>}</>],
           ["State", (key) => <span class={`badge small ${key.is_active ? "clean" : "unknown"}`}>{key.is_active ? "active" : "inactive"}</span>],
-          ["Created", (key) => date(key.created_ms)],
+          dateColumn("Created", (key: Key) => key.created_ms),
           ["", ({ access_key: key, is_signed_in: isSignedIn }) => !isSignedIn && (
             <Action
               label="Remove"

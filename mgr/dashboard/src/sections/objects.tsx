@@ -58,8 +58,8 @@ function commonColumns({ bucket, prefix }: Place, view: string): Column<Entry>[]
   }
   return [
     ["Name", name, "text"],
-    ["Size", ({ size }) => typeof size === "number" && bytes(size), "number"],
-    ["Modified", ({ modified_ms: modified }) => modified !== undefined && date(modified)],
+    ["Size", ({ size }) => typeof size === "number" && bytes(size), "number", ({ size }) => size],
+    ["Modified", ({ modified_ms: modified }) => modified !== undefined && date(modified), undefined, (entry) => entry.modified_ms],
   ];
 }
 
@@ -127,7 +127,7 @@ function ObjectPage({ bucket, prefix, search, endpoint }: Place & { search: stri
       <span class="note selection">{selected.length > 0 && <>{selected.length} selected <Action label="Delete selected" {...deletion(bucket, selected)} /></>}</span>
       <Loaded query={query}>{({ next_token: token }) => (
         <>
-          <Table rows={entries} empty={empty} columns={[boxes, ...commonColumns({ bucket, prefix }, ""), ["", actions, "number"]]} />
+          <Table isPage rows={entries} empty={empty} columns={[boxes, ...commonColumns({ bucket, prefix }, ""), ["", actions, "number"]]} />
           {buttons(token === null ? null : { token })}
         </>
       )}</Loaded>
@@ -194,7 +194,7 @@ export function Versions({ bucket, prefix }: Place): JSX.Element {
     <Card id="s3-versions" title="Versions" note="newest first" wide>
       <Loaded query={query}>{({ versions, prefixes, next }) => (
         <>
-          <Table rows={withPrefixes(prefixes, versions)} empty="No versions." columns={[
+          <Table isPage rows={withPrefixes(prefixes, versions)} empty="No versions." columns={[
             ...commonColumns({ bucket, prefix }, "versions"),
             ["Version", ({ version }) => <code>{version}</code>],
             ["State", state],

@@ -6,7 +6,7 @@ import { Action } from "../change";
 import { age, bytes, percent } from "../format.js";
 import { Card } from "../parts.jsx";
 import type { SectionProps } from "../snapshot";
-import { Loaded, Table } from "../table";
+import { Loaded, Table, bytesColumn } from "../table";
 import { Prediction, type Speed, type WhatIf, speed } from "./prediction";
 
 export function Outlook({ snapshot }: SectionProps): JSX.Element {
@@ -45,8 +45,8 @@ function Durability(): JSX.Element {
             ["Pool", (pool) => pool.name],
             ["OSDs", (pool) => <>{badge(pool.osd_failures)} {pool.recovering && "among "}{pool.osds.map((osd) => `osd.${String(osd)}`).join(", ")}</>],
             ["Hosts", (pool) => <>{badge(pool.hosts.length)} {pool.hosts.join(", ")}</>],
-            ["Repair time", (pool) => age(pool.repair_seconds * 1000), "number"],
-            ["Yearly loss probability", (pool) => pool.annual_loss_probability.toExponential(1), "number"],
+            ["Repair time", (pool) => age(pool.repair_seconds * 1000), "number", (pool) => pool.repair_seconds],
+            ["Yearly loss probability", (pool) => pool.annual_loss_probability.toExponential(1), "number", (pool) => pool.annual_loss_probability],
           ]} />
           <p class="hint">
             For independent disk failures at {percent(report.annual_failure_rate, 1)} a year. Recovery speed: {speed(report.recovery_speed)}.
@@ -72,9 +72,9 @@ function Forecast(): JSX.Element {
       <Loaded query={useQuery<PoolForecast[]>("/forecast")}>{(pools) => (
         <Table rows={pools} columns={[
           ["Pool", (pool) => pool.name],
-          ["Stored", (pool) => bytes(pool.stored), "number"],
-          ["Growth per day", (pool) => growth(pool.growth_per_day), "number"],
-          ["Days until full", (pool) => pool.days_until_full?.toFixed(1) ?? "–", "number"],
+          bytesColumn("Stored", (pool: PoolForecast) => pool.stored),
+          ["Growth per day", (pool) => growth(pool.growth_per_day), "number", (pool) => pool.growth_per_day],
+          ["Days until full", (pool) => pool.days_until_full?.toFixed(1) ?? "–", "number", (pool) => pool.days_until_full],
           ["Limited by", (pool) => pool.limited_by ?? "–"],
         ]} />
       )}</Loaded>
@@ -134,7 +134,7 @@ function Balancer(): JSX.Element {
         <>
           <Table rows={[...osds].sort((one, other) => other.fill - one.fill).slice(0, FULLEST_SHOWN)} columns={[
             ["Fullest OSDs", (osd) => `osd.${String(osd.osd)}`],
-            ["Data", (osd) => bytes(osd.bytes), "number"],
+            bytesColumn("Data", (osd: Evaluation["osds"][number]) => osd.bytes),
             ["Of its share", (osd) => `${(osd.fill * 100).toFixed(1)} %`, "number"],
             ["PGs", (osd) => osd.pgs, "number"],
             ["Primaries", (osd) => osd.primaries, "number"],

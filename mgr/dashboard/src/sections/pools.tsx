@@ -5,7 +5,7 @@ import { Action } from "../change";
 import { bytes, count } from "../format.js";
 import { Card } from "../parts.jsx";
 import type { Pool, SectionProps } from "../snapshot";
-import { Table } from "../table";
+import { Table, bytesColumn, countColumn } from "../table";
 import { dryRun } from "./dry-run";
 
 const REPLICATED = "replicated";
@@ -42,10 +42,10 @@ export function Pools({ snapshot }: SectionProps): JSX.Element {
         ["Rule", (pool) => pool.rule],
         ["Size / min", (pool) => `${String(pool.size)} / ${String(pool.min_size)}`, "number"],
         ["PGs", (pool) => pool.pg_num, "number"],
-        ["Objects", (pool) => count(pool.objects), "number"],
-        ["Stored", (pool) => bytes(pool.stored), "number"],
-        ["Raw used", (pool) => bytes(pool.used), "number"],
-        ["Available", (pool) => bytes(pool.available), "number"],
+        countColumn("Pool objects", (pool: Pool) => pool.objects),
+        bytesColumn("Stored", (pool: Pool) => pool.stored),
+        bytesColumn("Raw used", (pool: Pool) => pool.used),
+        bytesColumn("Available", (pool: Pool) => pool.available),
         ["", (pool) => <Changes pool={pool} />, "number"],
       ]} />
     </Card>

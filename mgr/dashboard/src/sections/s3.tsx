@@ -1,11 +1,11 @@
 // S3 users and buckets.
 import type { JSX, TargetedSubmitEvent } from "preact";
-import { path, post, remove, useQuery } from "../api";
+import { getAll, path, post, remove, useQuery } from "../api";
 import { Action } from "../change";
 import { bytes, count } from "../format.js";
 import { Card } from "../parts.jsx";
-import type { PageProps } from "../snapshot";
-import { type Column, Loaded, Table, date } from "../table";
+import type { BucketUsage, PageProps } from "../snapshot";
+import { type Column, Loaded, Table, bytesColumn, countColumn, dateColumn } from "../table";
 import { Bucket } from "./bucket";
 import { createKey } from "./keys";
 
@@ -17,24 +17,34 @@ interface User {
 }
 
 /** An S3 user gets only the name and the date. */
-interface Usage extends User {
+interface Usage extends User, Partial<BucketUsage> {
   owner?: string;
-  objects?: number;
-  bytes?: number;
 }
 
 export function S3({ session, rest: [bucket, prefix = "", view = ""] }: PageProps): JSX.Element {
-  if (bucket) return <Bucket key={`${bucket}/${prefix}`} bucket={bucket} prefix={prefix} view={view} />;
+  if (bucket) return <Bucket key={`${bucket}/${prefix}`} bucket={bucket} prefix={prefix} view={view} isAdmin={session.role === "admin"} />;
   return session.role === "s3" ? <OwnBuckets /> : <Overview mayBrowse={session.role === "admin"} />;
 }
 
+function unfinished({ uploads, upload_bytes: size = 0, idle_uploads: idle = 0 }: Usage): JSX.Element | string {
+  if (uploads === undefined) return "–";
+  return <>{idle > 0 && <span class="badge small degraded" title="Unchanged for 14 days">{idle} idle</span>}{uploads > 0 && <em>{count(uploads)} with </em>}{bytes(size)}</>;
+}
+
+const PARTS: Column<Usage>[] = [
+  bytesColumn("Current", (bucket: Usage) => bucket.current_bytes),
+  bytesColumn("Old versions", (bucket: Usage) => bucket.noncurrent_bytes),
+  ["Unfinished uploads", unfinished, "number", (bucket) => bucket.upload_bytes],
+];
+
 function BucketTable({ mayBrowse, usage }: { mayBrowse: boolean; usage: Column<Usage>[] }): JSX.Element {
   return (
-    <Loaded query={useQuery<Usage[]>("/s3/buckets", {}, 30_000)}>{(rows) => (
-      <Table rows={rows} empty="No buckets." fullList={usage.length > 0 ? "ika s3 bucket ls" : "aws s3 ls"} columns={[
+    <Loaded query={useQuery<Usage[]>("/s3/buckets", {}, 30_000, getAll)}>{(rows) => (
+      <Table rows={rows} empty="No buckets." columns={[
         ["Name", ({ name }) => (mayBrowse ? <a href={path`#/s3/${name}`}>{name}</a> : name)],
         ...usage,
-        ["Created", (bucket) => date(bucket.created_ms)],
+        ...(rows.some((bucket) => bucket.current_bytes !== undefined) ? PARTS : []),
+        dateColumn("Created", (bucket: Usage) => bucket.created_ms),
         ["", ({ name, objects }) => (
           <Action
             label="Remove"
@@ -102,16 +112,16 @@ function Overview({ mayBrowse }: { mayBrowse: boolean }): JSX.Element {
       <Card id="s3-buckets" title="Buckets" note={createBucket} wide>
         <BucketTable mayBrowse={mayBrowse} usage={[
           ["Owner", (bucket) => bucket.owner],
-          ["Objects", (bucket) => count(bucket.objects ?? 0), "number"],
-          ["Size", (bucket) => bytes(bucket.bytes ?? 0), "number"],
+          countColumn("Objects", (bucket: Usage) => bucket.objects),
+          bytesColumn("Size", (bucket: Usage) => bucket.bytes),
         ]} />
       </Card>
       <Card id="s3-users" title="Users" note={addUser} wide>
         <Loaded query={users}>{(rows) => (
           <Table rows={rows} empty="No users." columns={[
             ["Name", (user) => user.name],
-            ["Created", (user) => date(user.created_ms)],
-            ["Keys", ({ name }) => mayBrowse && <a href={path`#/keys/${name}`}>Access keys</a>],
+            dateColumn("Created", (user: User) => user.created_ms),
+            ["", ({ name }) => mayBrowse && <a href={path`#/keys/${name}`}>Access keys</a>],
             ["", ({ name }) => (
               <Action
                 label="Remove"

@@ -131,7 +131,7 @@ impl Lifecycle {
 }
 
 /// An element as text or as an object. The elements that may be repeated become lists.
-fn to_json(element: &Element) -> Value {
+pub(super) fn to_json(element: &Element) -> Value {
     if element.children.is_empty() {
         return json!(element.text);
     }

@@ -11,6 +11,7 @@ mod rest;
 mod s3_users;
 mod server;
 mod staleness;
+mod user_data;
 
 use std::{
     fs,

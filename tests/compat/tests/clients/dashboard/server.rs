@@ -71,7 +71,7 @@ impl Server {
         self.scratch.join("one")
     }
 
-    fn command(&self) -> Result<Command> {
+    pub fn command(&self) -> Result<Command> {
         let mut command = Command::new(program()?);
         command.env("IKA_CONFIG", self.data().join("ika.toml"));
         Ok(command)
