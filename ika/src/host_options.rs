@@ -116,10 +116,14 @@ pub fn url_scheme(set_up: &hosts::SetUp, role: &str) -> Result<&'static str> {
 
 /// [`url_scheme`] for the host of a cluster directory.
 pub fn scheme_of(directory: &Path, host: &str, role: &str) -> Result<&'static str> {
+    Ok(if has_option(directory, host, role, "--tls-cert")? { "https" } else { "http" })
+}
+
+/// Whether this host's daemon of that role has the extra option `name`.
+pub fn has_option(directory: &Path, host: &str, role: &str, name: &str) -> Result<bool> {
     let all = hosts::daemon_options(directory)?;
     let options = all.get(&format!("{role}.{host}")).or_else(|| all.get(role));
-    let has_certificate = options.into_iter().flatten().any(|word| word.split('=').next() == Some("--tls-cert"));
-    Ok(if has_certificate { "https" } else { "http" })
+    Ok(options.into_iter().flatten().any(|word| word.split('=').next() == Some(name)))
 }
 
 /// Refuses options with which a gateway would not start.

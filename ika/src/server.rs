@@ -2,6 +2,7 @@
 
 mod bucket_directories;
 mod init_process;
+mod minio_variables;
 mod peering;
 mod provisioning;
 mod restore;
@@ -12,7 +13,7 @@ use std::{collections::BTreeSet, ffi::OsString, net::SocketAddr, pin::pin, proce
 
 use anyhow::{Context, Result};
 use client::Cluster;
-use local::hosts::Server;
+use local::hosts::{Server, daemon_options};
 use s3::Administration;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -23,7 +24,7 @@ use crate::{
     arguments::{self, daemon::LogFormat},
     daemon::{current_thread, shutdown_signal, start_log},
     end,
-    host_options::scheme_of,
+    host_options::{has_option, scheme_of},
     local_cluster::{export_line, own_program, print, row, say},
 };
 use provisioning::Pending;
@@ -79,6 +80,10 @@ fn serve(arguments: &arguments::server::Server) -> Result<()> {
 /// Returns when the daemons must move to another address.
 async fn start_and_supervise(server: &Server, settings: &Settings, restore: Option<&Restore>) -> Result<()> {
     server.start_storage(&mut say).await?;
+    if server.is_first_start()? {
+        settings.daemon_options.store(server.directory())?;
+    }
+    settings.daemon_options.warnings(&daemon_options(server.directory())?).iter().for_each(|warning| say(warning));
     let restore = match restore {
         Some(restore) => restore.begin(server).await?.then_some(restore),
         None => None,
@@ -90,10 +95,6 @@ async fn start_and_supervise(server: &Server, settings: &Settings, restore: Opti
         let s3 = Administration::open(admin.clone()).await.context("open the S3 pools")?;
         tag_class_pools(&admin, &s3).await?;
         provisioning::set_up(&admin, &s3, server.directory(), settings).await?;
-        if !settings.gateway_options.is_empty() {
-            // `Settings::new` has checked them.
-            local::hosts::set_daemon_options(server.directory(), "s3", &settings.gateway_options, |_| Ok(()))?;
-        }
         server.enable_services(&admin).await?;
     }
     // A later start may have to wait for other hosts, so the agent runs meanwhile.
@@ -159,7 +160,10 @@ async fn announce(server: &Server, is_quiet: bool) -> Result<()> {
             Some(SocketAddr::V6(address)) if address.ip().is_unspecified() => " (and all other addresses of this host)",
             _ => "",
         };
-        row(&mut text, name, format_args!("{}://{reachable}{note}", scheme_of(directory, &addresses.host, role)?));
+        let is_off = has_option(directory, &addresses.host, role, "--metrics-only")?;
+        let (name, path) = if is_off { ("metrics", "/metrics") } else { (name, "") };
+        let scheme = scheme_of(directory, &addresses.host, role)?;
+        row(&mut text, name, format_args!("{scheme}://{reachable}{path}{note}"));
     }
     row(&mut text, "monitors", addresses.monitors.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
     row(&mut text, "commands", export_line(&directory.join("ika.toml")));
@@ -185,7 +189,7 @@ async fn wait_for_active_manager(address: SocketAddr) {
 async fn wait_for_reply(address: SocketAddr) {
     let probe = async || {
         let mut stream = TcpStream::connect(address).await?;
-        stream.write_all(b"OPTIONS / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await?;
+        stream.write_all(b"GET /-/health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").await?;
         stream.read(&mut [0; 4096]).await
     };
     let mut interval = tokio::time::interval(PROBE_INTERVAL);

@@ -36,6 +36,9 @@ pub struct RunMgr {
     /// Public URL of the dashboard, if it differs from the listening address
     #[arg(long, value_name = "URL", requires = "dashboard_port")]
     pub dashboard_url: Option<String>,
+    /// Turn the dashboard and the REST API off, and serve only /metrics on their port
+    #[arg(long, requires = "dashboard_port")]
+    pub metrics_only: bool,
     /// Serve the dashboard over HTTPS with this PEM certificate chain; it is reloaded when the file changes
     #[arg(long, value_name = "FILE", requires = "dashboard_port")]
     pub tls_cert: Option<PathBuf>,

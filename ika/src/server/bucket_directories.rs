@@ -4,6 +4,7 @@ use std::{fs, path::Path};
 
 use anyhow::{Context, Result};
 use local::hosts::Server;
+use nix::unistd::{AccessFlags, access};
 
 use super::settings::Settings;
 
@@ -30,6 +31,8 @@ pub(super) async fn open_server(settings: &mut Settings) -> Result<Server> {
 
 /// `None` unless the volume holds only empty directories with valid bucket names. The server then checks it as usual.
 fn find(volume: &Path) -> Option<Vec<String>> {
+    // The server's own error names the remedy for a volume of another user.
+    access(volume, AccessFlags::W_OK).ok()?;
     let mut buckets = Vec::new();
     for entry in fs::read_dir(volume).ok()? {
         let name = entry.ok()?.file_name().into_string().ok()?;

@@ -7,10 +7,13 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use local::hosts::{ServerOptions, daemon_options};
+use local::hosts::ServerOptions;
 
-use super::root_user::Credentials;
-use crate::{arguments::server::Server, host_network::resolve_listen, host_options::check_gateway_options};
+use super::{
+    minio_variables::{self, DaemonOptions},
+    root_user::Credentials,
+};
+use crate::{arguments::server::Server, host_network::resolve_listen};
 
 /// The variables of the root user's name and password, in the order of their precedence.
 const ROOT_VARIABLES: [[&str; 2]; 3] = [
@@ -23,40 +26,6 @@ const ROOT_VARIABLES: [[&str; 2]; 3] = [
 const ALIASES_FILE: &str = "minio-aliases";
 /// Where Compose mounts secrets. MinIO looks for a relative path there.
 const SECRETS_DIRECTORY: &str = "/run/secrets";
-/// Prefixes of MinIO's variables, each with ika's way.
-const ADVICE: [(&[&str], &str); 11] = [
-    (&["ROOT_", "ACCESS_KEY", "SECRET_KEY"], "other variables set the root user"),
-    (&["ADDRESS", "CONSOLE_ADDRESS", "DEFAULT_BUCKETS", "API_CORS_"], "an option or IKA_BUCKETS sets this"),
-    (&["DOMAIN"], "give the gateway --domain with `ika host options set s3`"),
-    (&["REGION", "SITE_REGION"], "every region is accepted; `ika host options set s3` can set --region"),
-    (&["SERVER_URL"], "give the gateway --endpoint with `ika host options set s3`"),
-    (&["BROWSER"], "the dashboard always runs; `ika host options set mgr` sets its options"),
-    (&["KMS_"], "uploads are encrypted only on request or by PutBucketEncryption; see `ika s3 kms`"),
-    (&["PROMETHEUS_"], "the dashboard's port serves /metrics"),
-    (&["NOTIFY_"], "use `ika s3 destination allow` and an SNS topic"),
-    (&["IDENTITY_"], "use an OpenID Connect provider of the IAM API"),
-    (&["VOLUMES", "STORAGE_CLASS_"], "name one directory per disk on the command line"),
-];
-
-/// MinIO's variables that the first start stores as options of the gateway.
-const GATEWAY_VARIABLES: [(&str, &str); 2] = [("MINIO_DOMAIN", "--domain"), ("MINIO_SERVER_URL", "--endpoint")];
-
-/// Whether ignoring a variable would leave data unencrypted, or access other than the operator expects.
-fn is_essential(name: &str, value: &str) -> bool {
-    let is_off = ["off", "false", "0"].contains(&value.to_lowercase().as_str());
-    match name {
-        "MINIO_KMS_AUTO_ENCRYPTION" => !is_off,
-        "MINIO_API_ROOT_ACCESS" => is_off,
-        _ => !is_off && ["MINIO_IDENTITY_", "MINIO_POLICY_"].iter().any(|prefix| name.starts_with(prefix)),
-    }
-}
-
-/// ika's way for one of MinIO's variables.
-fn advice(name: &str) -> Option<&'static str> {
-    let rest = name.strip_prefix("MINIO_")?;
-    let found = ADVICE.iter().find(|(prefixes, _)| prefixes.iter().any(|prefix| rest.starts_with(prefix)));
-    Some(found.map_or("ika has no such setting; see `ika help server`", |(_, advice)| advice))
-}
 
 /// The variables that have not been used yet. An empty variable counts as unset.
 struct Variables(BTreeMap<String, String>);
@@ -100,25 +69,6 @@ impl Variables {
         let list = names.iter().find_map(|name| self.0.remove(*name)).unwrap_or_default();
         list.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
     }
-
-    /// The gateway's options. An existing server takes only those that it has `stored`, and warns about the rest.
-    fn take_gateway_options(&mut self, stored: Option<&[String]>) -> Vec<String> {
-        let mut options = Vec::new();
-        for (name, option) in GATEWAY_VARIABLES {
-            let values = self.0.get(name).into_iter().flat_map(|list| list.split(','));
-            let words: Vec<String> = values.map(|value| format!("{option}={}", value.trim())).collect();
-            if stored.is_none_or(|stored| words.iter().all(|word| stored.contains(word))) {
-                self.0.remove(name);
-                options.extend(words);
-            }
-        }
-        options
-    }
-
-    /// The values are left out, because they may be secret.
-    fn warnings(&self) -> Vec<String> {
-        self.0.keys().filter_map(|name| Some(format!("warning: ignoring {name}: {}", advice(name)?))).collect()
-    }
 }
 
 /// MinIO's `[HOST]:PORT`. The host is `None` for all addresses.
@@ -144,8 +94,7 @@ pub(super) struct Settings {
     pub buckets: Vec<String>,
     /// `None` keeps the stored origins.
     pub cors_origins: Option<Vec<String>>,
-    /// Options that the first start gives to the gateway.
-    pub gateway_options: Vec<String>,
+    pub daemon_options: DaemonOptions,
     /// Whether to omit the addresses once the server is ready.
     pub is_quiet: bool,
     /// One for each variable of MinIO that has no effect.
@@ -193,17 +142,16 @@ impl Settings {
         };
         cors_origins.iter().flatten().try_for_each(|origin| s3::check_cors_origin(origin))?;
         let is_new = !has("ika.toml");
-        if let Some((name, _)) = variables.0.iter().find(|(name, value)| is_new && is_essential(name, value)) {
-            bail!("cannot honor {name}: {}; unset it to start without its effect", advice(name).unwrap_or_default());
+        // MinIO prefers this variable to its arguments.
+        let names_directories = |list: &String| list.split_whitespace().map(Path::new).eq(&arguments.directories);
+        variables.0.retain(|name, value| name != "MINIO_VOLUMES" || !names_directories(value));
+        let daemon_options = DaemonOptions::take(&mut variables.0);
+        if is_new {
+            minio_variables::check_unused(&variables.0)?;
+            daemon_options.check()?;
         }
-        let stored = (!is_new || options.restores).then(|| {
-            let all = arguments.directories.iter().find_map(|path| daemon_options(path).ok());
-            all.and_then(|mut all| all.remove("s3")).unwrap_or_default()
-        });
-        let gateway_options = variables.take_gateway_options(stored.as_deref());
-        check_gateway_options(&gateway_options).context("invalid MINIO_DOMAIN or MINIO_SERVER_URL")?;
-        warnings.extend(variables.warnings());
-        Ok(Self { options, credentials, buckets, cors_origins, gateway_options, is_quiet: arguments.quiet, warnings })
+        warnings.extend(variables.0.keys().filter_map(|name| minio_variables::warning(name)));
+        Ok(Self { options, credentials, buckets, cors_origins, daemon_options, is_quiet: arguments.quiet, warnings })
     }
 
     /// Whether the server is started with MinIO's root variables or addresses.
@@ -273,9 +221,12 @@ mod tests {
         let file = [("KEY_FILE".to_owned(), secret.path().display().to_string())];
         assert_eq!(Variables(file.into()).take_secret("KEY").unwrap().as_deref(), Some("a long secret"));
         let root = format!("MINIO_ROOT_USER=admin MINIO_ROOT_PASSWORD_FILE={}", secret.path().display());
-        let found = settings(&format!("{root} MINIO_DEFAULT_BUCKETS=one,two MINIO_KMS_SECRET_KEY=hidden")).unwrap();
+        let found =
+            settings(&format!("{root} MINIO_DEFAULT_BUCKETS=one,two MINIO_NOTIFY_WEBHOOK_AUTH_TOKEN=hidden")).unwrap();
         assert!(found.replaces_minio() && found.buckets == ["one", "two"] && found.cors_origins.is_none());
-        assert!(matches!(&found.warnings[..], [only] if only.contains("ika s3 kms") && !only.contains("hidden")));
+        assert!(
+            matches!(&found.warnings[..], [only] if only.contains("ika s3 destination") && !only.contains("hidden"))
+        );
 
         let found = settings(&format!("{root} IKA_ROOT_USER=other IKA_ROOT_PASSWORD=12345678")).unwrap();
         assert!(!found.replaces_minio() && found.warnings.len() == 2);
@@ -306,6 +257,7 @@ mod tests {
             ("MINIO_KMS_AUTO_ENCRYPTION=on", "cannot honor MINIO_KMS_AUTO_ENCRYPTION"),
             ("MINIO_API_ROOT_ACCESS=OFF", "cannot honor MINIO_API_ROOT_ACCESS"),
             ("MINIO_DOMAIN=s3.test:9000", "invalid MINIO_DOMAIN"),
+            ("MINIO_BROWSER_REDIRECT_URL=console.test", "invalid MINIO_BROWSER_REDIRECT_URL"),
             ("--address 9000", "invalid --address"),
             ("--address :0", "invalid --address"),
             ("IKA_BUCKETS=photos:public", "invalid bucket name"),
@@ -320,12 +272,34 @@ mod tests {
     #[test]
     fn only_a_new_server_takes_or_refuses_the_variables_of_the_gateway() {
         let found = settings("MINIO_DOMAIN=a.test,b.test MINIO_KMS_AUTO_ENCRYPTION=off --quiet").unwrap();
-        assert_eq!(found.gateway_options, ["--domain=a.test", "--domain=b.test"]);
+        assert_eq!(found.daemon_options.words("s3"), ["--domain=a.test", "--domain=b.test"]);
         let directory = tempfile::tempdir().unwrap();
         enable_aliases_if_new(directory.path()).unwrap();
         std::fs::write(directory.path().join("ika.toml"), "").unwrap();
         let line = format!("MINIO_DOMAIN=a.test MINIO_KMS_AUTO_ENCRYPTION=on {}", directory.path().display());
         let found = settings(&line).unwrap();
-        assert!(found.gateway_options.is_empty() && found.warnings.len() == 2);
+        assert!(found.warnings.len() == 1 && found.daemon_options.warnings(&BTreeMap::new()).len() == 1);
+        let stored = [("s3".to_owned(), vec!["--domain".to_owned(), "a.test".to_owned()])];
+        assert!(found.daemon_options.warnings(&stored.into()).is_empty());
+    }
+
+    #[test]
+    fn variables_of_addressing_access_and_encryption_stop_only_a_new_server() {
+        let names = "CONFIG CONFIG_ENV_FILE VOLUMES ARGS ENDPOINTS INTERFACE ETCD_ENDPOINTS PUBLIC_IPS \
+            DNS_WEBHOOK_ENDPOINT CERT_PASSWD KMS_SECRET_KEY KMS_SECRET_KEY_FILE KMS_KES_ENDPOINT KMS_SERVER \
+            IDENTITY_LDAP_SERVER_ADDR IDENTITY_OPENID_CONFIG_URL POLICY_PLUGIN_URL IAM_OPA_URL STS_DURATION WORM \
+            BROWSER_SESSION_DURATION BROWSER_HSTS_SECONDS BROWSER_CONTENT_SECURITY_POLICY PROMETHEUS_AUTH_TYPE";
+        let line = names.split(' ').map(|name| format!("MINIO_{name}=hidden")).collect::<Vec<_>>().join(" ");
+        let error = settings(&line).err().unwrap().to_string();
+        let directory = tempfile::tempdir().unwrap();
+        enable_aliases_if_new(directory.path()).unwrap();
+        std::fs::write(directory.path().join("ika.toml"), "").unwrap();
+        let warnings = settings(&format!("{line} {}", directory.path().display())).unwrap().warnings.concat();
+        for text in [error, warnings] {
+            assert!(names.split(' ').all(|name| text.contains(&format!("MINIO_{name}:"))), "{text}");
+            assert!(!text.contains("hidden"), "{text}");
+        }
+        let same = "MINIO_VOLUMES=data MINIO_PROMETHEUS_AUTH_TYPE=public MINIO_WORM=off MINIO_BROWSER=on";
+        assert!(settings(same).unwrap().daemon_options.words("mgr").is_empty());
     }
 }

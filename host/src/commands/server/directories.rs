@@ -278,7 +278,13 @@ fn check_writable(path: &Path) -> Result<()> {
                 found.uid(),
                 found.gid()
             ),
-            _ => String::new(),
+            Some(found) => format!(
+                "; create {} for that user, or give a Compose service the line `user: \"{}:{}\"`",
+                path.display(),
+                found.uid(),
+                found.gid()
+            ),
+            None => String::new(),
         };
         bail!("{} is not writable by user {user}: {}{advice}", existing.display(), error.desc());
     }

@@ -143,6 +143,41 @@ fn check_ownership(data: &Path, scratch: &Path) -> Result<()> {
 }
 
 #[test]
+fn the_first_start_stores_minios_region_and_turns_the_dashboard_off() -> Result<()> {
+    in_own_network("applications::the_first_start_stores_minios_region_and_turns_the_dashboard_off", async {
+        let directory = temporary_folder()?;
+        let data = directory.path().join("data");
+        let _processes = Processes { folder: data.clone() };
+        let with = |variables: &[(&str, &str)]| -> Result<Command> {
+            let mut command = minio(&data, "a first secret")?;
+            command.envs(variables.iter().copied());
+            Ok(command)
+        };
+        let check = || -> Result<()> {
+            for (path, status) in [("", 404), ("api/session", 404), ("api/v1/status", 404), ("metrics", 200)] {
+                ensure!(curl(ANONYMOUS, "", &[], &format!("http://127.0.0.1:9001/{path}"))?.0 == status, "/{path}");
+            }
+            ensure!(expect(200, ROOT, "GET /photos?location=", &[])?.contains("north"));
+            Ok(())
+        };
+        let key = ("MINIO_KMS_SECRET_KEY", "name:key");
+        refuses(&mut with(&[key])?, "cannot honor MINIO_KMS_SECRET_KEY")?;
+        let first = Running::start(&mut with(&[("MINIO_BROWSER", "off"), ("MINIO_SITE_REGION", "north")])?).await?;
+        ensure!(first.said().matches("ignoring MINIO_").count() == 1, "{}", first.said());
+        check()?;
+        first.stop()?;
+
+        let second =
+            Running::start(&mut with(&[key, ("MINIO_BROWSER", "on"), ("MINIO_SITE_REGION", "south")])?).await?;
+        for name in ["KMS_SECRET_KEY", "BROWSER", "SITE_REGION"] {
+            ensure!(second.said().contains(&format!("ignoring MINIO_{name}")), "{}", second.said());
+        }
+        check()?;
+        second.stop()
+    })
+}
+
+#[test]
 fn a_server_takes_the_place_of_minio() -> Result<()> {
     in_own_network("applications::a_server_takes_the_place_of_minio", async {
         let directory = temporary_folder()?;
