@@ -10,7 +10,7 @@ const HEAD: &str = "\
 # Commands
 
 This page is generated from the command declarations. It omits aliases and the commands that only daemons send. Where
-Ceph has the same command, ika follows its syntax and its JSON keys. Some of Ceph's options and keys are absent.
+Ceph has the same command, ika follows its syntax and its JSON keys. [Some things differ or are absent](ceph.md).
 
 `ika help COMMAND` and `ika man COMMAND` describe the `[options]`, and need no cluster. `ika COMMAND --help` prefers
 the monitors' description, because they may run a newer release. `ika help` lists the global options, such as

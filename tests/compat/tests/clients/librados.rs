@@ -85,6 +85,9 @@ async fn the_ceph_command_operates_the_cluster() -> Result<()> {
     for daemon in ["osd.0", "mon.a"] {
         assert!(ceph(&format!("tell {daemon} version"))?.contains(env!("CARGO_PKG_VERSION")), "{daemon}");
     }
+    assert!(ceph("osd dump")?.contains("\nosd.2 up   in  weight 1 "));
+    assert!(ceph("osd df tree")?.contains("root default"));
+    assert!(ceph("daemon osd.0 log level net=debug")?.contains("net=debug"));
     assert!(ceph("ping mon.a")?.contains("mon_status"));
     assert_eq!(exit_code("tell osd.0 dump pg")?, Some(22));
     rados.finish()

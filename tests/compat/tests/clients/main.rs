@@ -4,6 +4,7 @@ mod affected;
 mod applications;
 mod backups;
 mod block;
+mod ceph_keys;
 mod damaged_server;
 mod dashboard;
 mod fs;

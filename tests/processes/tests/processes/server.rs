@@ -21,6 +21,7 @@ use tests_daemons::{Processes, eventually, program, temporary_folder, test_in_ow
 
 mod applications;
 mod directories;
+mod discovery;
 mod growth;
 mod memory;
 mod restarts;
