@@ -4,7 +4,11 @@ use std::{net::SocketAddr, rc::Rc, sync::Arc};
 
 use anyhow::{Context, Result, anyhow, bail};
 use auth::Service;
-use net::{ClientAccess, Credential, Identity, ServiceTickets, control::ControlClient, data::Listener};
+use net::{
+    ClientAccess, Credential, Identity, ServiceTickets,
+    control::ControlClient,
+    data::{AdmissionLimits, Listener},
+};
 use osd_pg::{PgConfig, ScrubConfig};
 use osd_state::{Osd, OsdConfig};
 use platform::random_number;
@@ -90,9 +94,10 @@ pub async fn run_on_ports(
     }
     store.share_file_system(count_sharers(&device.data));
     let store = Arc::new(store);
+    let admission = AdmissionLimits::within(device.store.memory_bytes / 2);
     let hold = BootHold::of(&device.data);
     tokio::select! {
-        ended = serve(settings, credential, (store.clone(), hold), found.osd_uuid, ports, serving, shutdown) => ended,
+        ended = serve(settings, credential, (store.clone(), hold), found.osd_uuid, (ports, admission), serving, shutdown) => ended,
         never = follow_sharers(device.data, store) => match never {},
     }
 }
@@ -108,7 +113,15 @@ pub async fn run_over(
 ) -> Result<()> {
     let credential = settings.key.clone().into();
     tokio::task::LocalSet::new()
-        .run_until(serve(settings, credential, (store, BootHold::default()), uuid, Vec::new(), serving, shutdown))
+        .run_until(serve(
+            settings,
+            credential,
+            (store, BootHold::default()),
+            uuid,
+            (Vec::new(), AdmissionLimits::default()),
+            serving,
+            shutdown,
+        ))
         .await
 }
 
@@ -117,7 +130,7 @@ async fn serve(
     credential: Credential,
     (store, hold): (Arc<dyn ObjectStore>, BootHold),
     uuid: OsdUuid,
-    ports: Vec<u16>,
+    (ports, admission): (Vec<u16>, AdmissionLimits),
     serving: impl FnOnce(SocketAddr),
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
@@ -125,8 +138,9 @@ async fn serve(
     let identity = Identity { cluster: settings.cluster, entity: EntityName::osd(settings.id), nonce, credential };
     let tickets = ServiceTickets::new(Service::Osd);
     let access = ClientAccess::Tickets(tickets.clone());
-    let mut listener =
-        bind_first_free(settings.listen, &ports, |address| Listener::bind(address, identity.clone(), access.clone()))?;
+    let mut listener = bind_first_free(settings.listen, &ports, |address| {
+        Listener::bind_with(address, identity.clone(), access.clone(), admission)
+    })?;
     if settings.local_socket
         && let Err(error) = listener.listen_beside()
     {

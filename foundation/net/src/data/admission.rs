@@ -8,15 +8,22 @@
 //! On a full cluster, writes that wait for space can hold all of a daemon's permits. Reads and deletions then draw on a
 //! small overflow budget, so that the space can still be freed. Watch pings and notify replies have a budget of their own.
 //!
+//! An operation can be decoded only with its payload, so a large payload first waits in its socket for a
+//! [`ReceivePermit`]. Otherwise every session would hold one whole operation outside of all budgets.
+//!
 //! A client and its children share a session and one sequence of request numbers. Each child's writes have their own
 //! limit, so that one image whose writes wait does not hold up the others.
 
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
+    time::Duration,
 };
 
-use tokio::sync::Notify;
+use tokio::{
+    sync::{Notify, OwnedSemaphorePermit, Semaphore},
+    time::Instant,
+};
 use types::{ClientId, RequestId, limits};
 use wire::{ClientOp, OpFlags, SubOp};
 
@@ -50,6 +57,37 @@ impl Default for AdmissionLimits {
             overflow_bytes: 64 << 20,
         }
     }
+}
+
+impl AdmissionLimits {
+    /// The default limits, reduced to about `bytes` of operations and to no less than 16 MiB.
+    pub fn within(bytes: usize) -> Self {
+        let most = Self::default();
+        let total_bytes = bytes.clamp(16 << 20, most.total_bytes);
+        Self {
+            session_bytes: most.session_bytes.min(total_bytes / 4 * 3),
+            total_ops: most.total_ops.min(total_bytes / (8 << 10)),
+            total_bytes,
+            overflow_bytes: total_bytes / 8,
+            ..most
+        }
+    }
+
+    /// Bytes of the large payloads that all sessions are receiving, or hold without a permit.
+    fn receive_bytes(&self) -> u32 {
+        u32::try_from(self.total_bytes / 2).unwrap_or(u32::MAX)
+    }
+}
+
+/// A slow sender, or a write that waits for space, delays the payloads of other sessions for at most this long.
+const RECEIVE_PERMIT_LIFETIME: Duration = Duration::from_secs(2);
+
+/// The memory for one large payload, until its operation is admitted. Sessions get it in the order of their requests.
+#[derive(Debug)]
+pub(super) struct ReceivePermit {
+    _bytes: OwnedSemaphorePermit,
+    /// When the receiver must drop the permit.
+    pub expires: Instant,
 }
 
 /// What any operation costs besides its data: its frame's body and its bookkeeping.
@@ -136,7 +174,8 @@ struct Budgets([Used; 3]);
 impl Budgets {
     fn take(&mut self, op: &ClientOp, share: Share, bytes: usize, limits: &AdmissionLimits) -> Option<Permit> {
         let with_room = |budget: Budget, ops_max, bytes_max| {
-            self.0[budget as usize].has_room(bytes, ops_max, bytes_max).then_some(budget)
+            // One operation may exceed the budget. Otherwise small operations could starve a large one.
+            self.0[budget as usize].has_room(1, ops_max, bytes_max).then_some(budget)
         };
         let budget = match share {
             Share::Liveness => with_room(Budget::Liveness, usize::MAX, LIVENESS_TOTAL_BYTES),
@@ -183,11 +222,13 @@ pub(super) struct Admission {
     limits: AdmissionLimits,
     total: Mutex<Budgets>,
     freed: Notify,
+    receiving: Arc<Semaphore>,
 }
 
 impl Admission {
     pub(super) fn new(limits: AdmissionLimits) -> Arc<Self> {
-        Arc::new(Self { limits, total: Mutex::default(), freed: Notify::new() })
+        let receiving = Arc::new(Semaphore::new(limits.receive_bytes() as usize));
+        Arc::new(Self { limits, total: Mutex::default(), freed: Notify::new(), receiving })
     }
 }
 
@@ -247,6 +288,16 @@ pub(super) struct SessionPermits {
 impl SessionPermits {
     pub(super) fn new(admission: Arc<Admission>) -> Self {
         Self { admission, held: Mutex::default() }
+    }
+
+    /// Waits until the session may read a large payload of a client's operation.
+    pub(super) async fn permit_payload(&self, bytes: usize) -> ReceivePermit {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.admission.limits.receive_bytes());
+        let permit = Arc::clone(&self.admission.receiving).acquire_many_owned(bytes).await;
+        ReceivePermit {
+            _bytes: permit.expect("the semaphore is never closed"),
+            expires: Instant::now() + RECEIVE_PERMIT_LIFETIME,
+        }
     }
 
     /// Waits until the operation may come in. A repeat of one that is inside takes nothing.
@@ -377,5 +428,26 @@ mod tests {
         assert!(!cleaner.try_admit(&index_update), "the overflow budget is bounded");
         cleaner.release(&[op(1, SubOp::Stat).request]);
         assert!(!writer.try_admit(&write(2)) && cleaner.try_admit(&index_update));
+    }
+
+    #[test]
+    fn a_small_budget_admits_large_operations_and_serves_a_second_session() {
+        assert_eq!(AdmissionLimits::within(512 << 20), AdmissionLimits::default());
+        let admission = Admission::new(AdmissionLimits::within(0));
+        let [first, second, third] = [(); 3].map(|()| SessionPermits::new(admission.clone()));
+        let write = |sequence, bytes| op(sequence, SubOp::Append(vec![0; bytes].into()));
+        assert_eq!((1..).take_while(|sequence| first.try_admit(&write(*sequence, 1 << 20))).count(), 11);
+        assert!(second.try_admit(&write(1, 32 << 20)) && !third.try_admit(&write(1, 1)));
+    }
+
+    #[test]
+    fn the_payloads_in_receipt_do_not_grow_with_the_sessions() {
+        use futures::FutureExt;
+        for sessions in [10, 100] {
+            let admission = Admission::new(AdmissionLimits::within(0));
+            let permit = |_| SessionPermits::new(admission.clone()).permit_payload(1 << 20).now_or_never();
+            assert_eq!((0..sessions).filter_map(permit).collect::<Vec<_>>().len(), 8);
+        }
+        assert_eq!(wire::Message::ClientOp(Box::new(op(1, SubOp::Stat))).kind(), crate::data::receiver::KIND_CLIENT_OP);
     }
 }

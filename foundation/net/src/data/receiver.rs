@@ -14,6 +14,7 @@ use types::{Error, ErrorKind, Result};
 use wire::{ClientOp, Message, decode_message};
 
 use super::{
+    admission::ReceivePermit,
     frame::{FLAG_RECEIPT, HEADER_BYTES, Header, KIND_GOODBYE, KIND_KEEP_ALIVE, KIND_RECEIPT, KIND_SESSION_FIRST},
     payload::IncomingPayload,
     sender::Outgoing,
@@ -25,6 +26,10 @@ use crate::Visitors;
 const DEAD_AFTER: Duration = Duration::from_secs(5);
 /// Bytes that one read may bring.
 const READ_BYTES: usize = 256 << 10;
+/// The size of a new session's buffer. It doubles up to [`READ_BYTES`] whenever a read brings half of it.
+const READ_BYTES_FIRST: usize = 32 << 10;
+/// The frame kind of [`Message::ClientOp`].
+pub(super) const KIND_CLIENT_OP: u16 = 1;
 /// Room below which the buffer is made larger: less would cost a read for few bytes.
 const READ_BYTES_MIN: usize = 16 << 10;
 /// Frames behind a large payload among which another one is expected. Of that no more than [`READ_BYTES_MIN`] come with its header:
@@ -51,6 +56,8 @@ enum Found {
     Goodbye(String),
     /// Not a whole frame; so many bytes are missing at least.
     Missing(usize),
+    /// A client's operation whose payload of so many bytes needs a [`ReceivePermit`].
+    LargePayload(usize),
 }
 
 /// What a frame says whose header and body have been checked.
@@ -81,13 +88,23 @@ fn read_frame(header: &Header, body: &[u8], payload: Bytes) -> Result<Found> {
     Ok(found)
 }
 
+/// Never ends without a permit.
+async fn drop_when_expired(permit: &mut Option<ReceivePermit>) {
+    let Some(held) = permit else { return std::future::pending().await };
+    sleep_until(held.expires).await;
+    *permit = None;
+}
+
 /// The receiving end of a session. Dropping it closes the session.
 #[derive(Debug)]
 pub struct SessionReceiver {
     incoming: Box<dyn ReadStream>,
     outgoing: Arc<Outgoing>,
     buffer: BytesMut,
+    buffer_bytes: usize,
     pending: Option<Pending>,
+    /// For the payload of `pending` or `waiting`.
+    receive_permit: Option<ReceivePermit>,
     /// An operation that waits for its permit.
     waiting: Option<Box<ClientOp>>,
     sequence: u64,
@@ -114,7 +131,9 @@ impl SessionReceiver {
             incoming,
             outgoing,
             buffer: BytesMut::new(),
+            buffer_bytes: READ_BYTES_FIRST,
             pending: None,
+            receive_permit: None,
             waiting: None,
             sequence: 0,
             large_until: 0,
@@ -138,7 +157,9 @@ impl SessionReceiver {
         if self.is_finished {
             return None;
         }
-        match self.receive().await {
+        let received = self.receive().await;
+        self.receive_permit = None;
+        match received {
             Ok(Some(message)) => Some(Ok(message)),
             Ok(None) => {
                 self.is_finished = true;
@@ -166,6 +187,10 @@ impl SessionReceiver {
                     biased;
                     () = self.outgoing.permits.admit(op) => {}
                     () = self.outgoing.closed() => return Ok(None),
+                    () = drop_when_expired(&mut self.receive_permit) => {
+                        self.heard = Instant::now();
+                        continue;
+                    }
                 }
                 // Waiting for permits is this side's doing; the peer's silence counts from now.
                 self.heard = Instant::now();
@@ -180,6 +205,14 @@ impl SessionReceiver {
                 Found::Goodbye(_) if !self.outgoing.is_open() => return Ok(None),
                 Found::Goodbye(reason) => {
                     return Err(Error::closed(format!("the peer closed the session: {reason}")));
+                }
+                Found::LargePayload(bytes) => {
+                    self.receive_permit = tokio::select! {
+                        biased;
+                        permit = self.outgoing.permits.permit_payload(bytes) => Some(permit),
+                        () = self.outgoing.closed() => return Ok(None),
+                    };
+                    self.heard = Instant::now();
                 }
                 Found::Missing(bytes) => {
                     if self.read(bytes).await? == 0 {
@@ -206,6 +239,7 @@ impl SessionReceiver {
                     biased;
                     outcome = self.incoming.read(pending.payload.target()) => Some(outcome),
                     () = &mut self.alarm => None,
+                    () = drop_when_expired(&mut self.receive_permit) => continue,
                 };
                 if let Some(Ok(bytes)) = &outcome {
                     pending.payload.advance(*bytes);
@@ -214,10 +248,10 @@ impl SessionReceiver {
             } else {
                 if self.buffer.is_empty() {
                     // Back to its beginning, which the processor still has, unless payloads lie there.
-                    _ = self.buffer.try_reclaim(READ_BYTES);
+                    _ = self.buffer.try_reclaim(self.buffer_bytes);
                 }
                 if self.buffer.capacity() - self.buffer.len() < missing.max(READ_BYTES_MIN) {
-                    self.buffer.reserve(missing.max(READ_BYTES));
+                    self.buffer.reserve(missing.max(self.buffer_bytes));
                 }
                 let bytes_max = if self.sequence < self.large_until { missing.max(READ_BYTES_MIN) } else { usize::MAX };
                 let mut room = (&mut self.buffer).limit(bytes_max);
@@ -229,6 +263,9 @@ impl SessionReceiver {
             };
             match outcome {
                 Some(Ok(bytes)) => {
+                    if self.pending.is_none() && bytes > self.buffer_bytes / 2 {
+                        self.buffer_bytes = READ_BYTES.min(self.buffer_bytes * 2);
+                    }
                     self.heard = Instant::now();
                     return Ok(bytes);
                 }
@@ -277,6 +314,9 @@ impl SessionReceiver {
         }
         if crc32fast::hash(&self.buffer[4..head_bytes]) != header.crc {
             return Err(Error::invalid("a frame's header or body fails its checksum"));
+        }
+        if has_own_buffer && header.kind == KIND_CLIENT_OP && self.receive_permit.is_none() {
+            return Ok(Found::LargePayload(header.payload_bytes));
         }
         self.sequence += 1;
         if header.sequence != self.sequence {
