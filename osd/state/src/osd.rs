@@ -200,7 +200,7 @@ impl Osd {
                 self.device_work.end_read(now, pg, ticket);
                 let earlier = actions.len();
                 self.deliver(now, pg, PgEvent::ReadDone { ticket, results }, actions);
-                self.pacing.note_read(pg, ticket, &actions[earlier..]);
+                self.pacing.note_read(now, pg, ticket, &actions[earlier..]);
             }
             Event::Called { pg, ticket, results, outcomes } => {
                 self.device_work.end_call(pg, ticket);
@@ -291,7 +291,7 @@ impl Osd {
         &self.answered
     }
 
-    /// The number of client operations that wait for their sessions' earlier large writes.
+    /// The number of client operations that wait for their sessions' windows.
     pub fn paced_operations(&self) -> usize {
         self.pacing.waiting_count()
     }

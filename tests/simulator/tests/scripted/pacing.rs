@@ -45,3 +45,28 @@ fn neither_a_lone_client_nor_blocked_writes_are_paced() {
         assert_eq!(script.primary().unwrap().operations().len(), 20);
     }
 }
+
+#[test]
+fn a_slow_store_holds_one_window_of_a_neighbours_small_operations() {
+    let read = SubOp::Read(types::Extent { offset: 0, length: 4 });
+    for (step, window) in [(read, 16), (SubOp::WriteFull("data".into()), 128)] {
+        let mut script = Script::replicated(2);
+        let names: Vec<_> = (0..2 * window).map(|number| format!("small-{number}")).collect();
+        for name in &names {
+            script.write(name, "data");
+        }
+        script.slow_down(script.acting()[0], Duration::from_secs(5));
+        script.session = 1;
+        script.write("sample", "data");
+        let queue: Vec<_> = names.iter().map(|name| script.send(name, vec![step.clone()])).collect();
+        let overwrite = script.send(&names[2 * window - 1], vec![SubOp::WriteFull(vec![7; 1 << 20].into())]);
+        assert_eq!(script.primary().unwrap().operations().len(), window);
+        for request in queue.into_iter().chain([overwrite]) {
+            script.reply(request).unwrap();
+        }
+        assert!(
+            script.read(&names[2 * window - 1]).unwrap().starts_with(&[7]),
+            "a large write has overtaken a small one"
+        );
+    }
+}
