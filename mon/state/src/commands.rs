@@ -66,6 +66,7 @@ pub(crate) mod system_disk;
 mod table;
 pub(crate) mod time;
 mod vault_token;
+mod very_slow;
 pub(crate) mod view;
 mod why;
 

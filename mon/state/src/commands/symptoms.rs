@@ -54,6 +54,7 @@ pub(crate) struct Symptoms {
     reports: BTreeMap<OsdId, (Time, Arc<FaultReport>)>,
     /// The devices that have worked within [`RECOVERED_AFTER`]. An idle device never stalls, and proves nothing.
     worked_at: BTreeMap<OsdId, Time>,
+    pub(super) very_slow: super::very_slow::VerySlowDevices,
 }
 
 impl Symptoms {
@@ -76,6 +77,7 @@ impl Symptoms {
     pub fn note_work(&mut self, now: Time, digest: &ClusterDigest) {
         self.reports.retain(|_, (at, _)| now.since(*at) < LIFETIME);
         self.worked_at.retain(|_, at| now.since(*at) < RECOVERED_AFTER);
+        self.very_slow.note(now, digest);
         let working = digest.osds.iter().filter(|osd| osd.device_cost_microseconds > 0);
         self.worked_at.extend(working.map(|osd| (osd.osd, now)));
     }

@@ -192,9 +192,16 @@ impl Leader {
             argument: &argument,
             needs: commands::required_permissions(state, &work.asker, spec, &arguments)?,
         };
-        let is_for_every_client =
-            [TimeReading::COMMAND, ANNOUNCE, WATCH, system_disk::REPORT, failing_requests::REPORT, history::PRESENT]
-                .contains(&spec.prefix);
+        let is_for_every_client = [
+            TimeReading::COMMAND,
+            ANNOUNCE,
+            WATCH,
+            system_disk::REPORT,
+            failing_requests::REPORT,
+            failing_requests::NBD_REPORT,
+            history::PRESENT,
+        ]
+        .contains(&spec.prefix);
         if !(is_for_every_client && state.check_map_access(&work.asker).is_ok())
             && let Err(error) = state.check_access(&work.asker, &access)
             && !crate::daemon_keys::is_own_rotation(state, &work.asker, spec.prefix, arguments.given("entity"))
@@ -206,6 +213,9 @@ impl Leader {
             commands::service_map::BEACON => self.memory.service_map.note(now, &work.asker, &arguments)?,
             system_disk::REPORT => self.memory.full_disks.note(now, state, &work.asker, &arguments)?,
             failing_requests::REPORT => self.memory.failing_requests.note(now, state, &work.asker, &arguments)?,
+            failing_requests::NBD_REPORT => {
+                self.memory.failing_requests.note_nbd(now, state, &work.asker, &arguments)?
+            }
             history::PRESENT => {
                 let newest = self.newest_possible_epoch(state);
                 history::note(now, &mut self.memory.lineage, (state, newest), &work.asker, &arguments)?;

@@ -167,6 +167,18 @@ impl Cluster {
 }
 
 #[test]
+fn very_slow_devices_are_named_without_a_faster_one_and_stay_in_use() {
+    let mut cluster = Cluster::new();
+    for (cost, seconds, is_named) in [(149_999, 70, false), (150_000, 59, false), (150_000, 3, true), (100, 16, false)]
+    {
+        cluster.device_cost_microseconds = cost;
+        cluster.pass(seconds);
+        assert_eq!(cluster.ask("health").contains("4 osd(s) have a very slow device"), is_named, "{cost} µs");
+        assert!(cluster.rig.map().osds.values().all(|osd| osd.is_in() && osd.primary_affinity != Weight::ZERO));
+    }
+}
+
+#[test]
 fn one_reporter_suffices_if_the_osd_reports_its_own_hung_device() {
     for is_hung in [false, true] {
         let mut cluster = Cluster::new();

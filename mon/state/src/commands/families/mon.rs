@@ -121,6 +121,13 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         system_disk::noted,
     ),
     query(
+        failing_requests::NBD_REPORT,
+        &[need("pool", TEXT), need("name", TEXT), may("problem", TEXT)],
+        read("mon"),
+        "Report failed or overdue requests (sent by NBD servers)",
+        system_disk::noted,
+    ),
+    query(
         history::PRESENT,
         &[
             need("epoch", Integer { min: 1, max: u32::MAX as u64 }),

@@ -227,6 +227,15 @@ const EXPLANATIONS: &[Explanation] = &[
         guide: "docs/operating/install.md#roles",
     },
     Explanation {
+        code: "NBD_REQUESTS_FAILING",
+        cause: "Within 30 s, a request to an NBD export or a mapped device got an I/O error, or one request has waited \
+                for the cluster all that time.",
+        effect: "block devices return errors or hang",
+        remedy: "Resolve the other health checks, and read the log of the NBD server or of `ika image map`.",
+        next: "ika health detail",
+        guide: "docs/operating/troubleshooting.md#io-is-blocked",
+    },
+    Explanation {
         code: "NFS_EXPORT_DOWN",
         cause: "An NFS server has failed to mount an export in the last 25 s, usually because its directory is gone.",
         effect: "NFS clients cannot mount these exports; see the log of the server",
@@ -379,6 +388,14 @@ const EXPLANATIONS: &[Explanation] = &[
         remedy: "Raise the gate with `ika osd require-osd-release`. That cannot be undone.",
         next: "ika versions",
         guide: "docs/operating/upgrading.md#4-raise-the-gate",
+    },
+    Explanation {
+        code: "OSD_VERY_SLOW",
+        cause: "For a minute, a disk has taken 150 ms or more per operation, which its load does not explain.",
+        effect: "all requests that need the disk are slow",
+        remedy: "Check the disk's SMART data, its cable and controller, and other programs that use it.",
+        next: "ika osd perf",
+        guide: "docs/operating/gray-failures.md#thresholds",
     },
     Explanation {
         code: "PG_AVAILABILITY",
