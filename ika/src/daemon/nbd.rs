@@ -42,7 +42,8 @@ pub fn execute(arguments: &Nbd) -> Result<()> {
             cluster = Cluster::connect(&config) => cluster.context("connect to the monitors")?,
             () = &mut shutdown => return Ok(()),
         };
-        let server = Server::new(cluster, settings);
+        let memory = usize::try_from(super::memory_limit::adopt().bytes() / 16).unwrap_or(usize::MAX);
+        let server = Server::with_memory(cluster, settings, memory);
         server.declare_admin_commands(&admin.desk, uri.clone());
         announce_ready(&format!("nbd.{id} serves on {uri}"));
         server.run(listener, shutdown).await;

@@ -183,6 +183,11 @@ impl Image {
         &self.session.location.image.id
     }
 
+    /// The connection of this handle, for commands. It has the [`Self::client_id`].
+    pub fn cluster(&self) -> &Cluster {
+        self.session.location.cluster()
+    }
+
     /// The client id that this handle watches and locks the image with.
     pub fn client_id(&self) -> ClientId {
         self.session.location.cluster().client_id()

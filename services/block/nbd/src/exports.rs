@@ -10,6 +10,8 @@ use block::{Image, ImageSpec, Images, OpenOptions};
 use client::{Cluster, Error, ErrorKind, Result};
 use tokio::sync::watch;
 
+use crate::request_health::RequestHealth;
+
 /// Time for the unacknowledged writes of clients that have gone to finish. They may be waiting for space.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -17,6 +19,7 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Export {
     pub image: Image,
+    pub health: Arc<RequestHealth>,
 
     /// Held until the image is closed; see [`Exports::wait_until_closed`].
     open_token: watch::Receiver<()>,
@@ -25,7 +28,7 @@ pub(crate) struct Export {
 impl Export {
     /// An export that belongs to no [`Exports`].
     pub fn unshared(image: Image) -> Self {
-        Self { image, open_token: watch::channel(()).1 }
+        Self { health: RequestHealth::start(&image), image, open_token: watch::channel(()).1 }
     }
 }
 
@@ -74,7 +77,7 @@ impl Exports {
             image = Image::open(&self.cluster, &spec, &OpenOptions::read_only()).await?;
         }
         let key = (spec.pool, image.id().to_owned());
-        let export = Export { image, open_token: self.open_tokens.subscribe() };
+        let export = Export { health: RequestHealth::start(&image), image, open_token: self.open_tokens.subscribe() };
         let export = Arc::new(export);
         if export.image.is_read_only() {
             return Ok(export);

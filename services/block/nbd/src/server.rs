@@ -12,6 +12,7 @@ use crate::{
     connection::negotiate,
     exports::Exports,
     listener::{Accepted, Listener},
+    memory::SharedBudget,
     metrics::Metrics,
     tls::Tls,
     transmission,
@@ -38,13 +39,20 @@ pub struct Settings {
 pub struct Server {
     exports: Exports,
     tls: Option<Tls>,
+    budget: SharedBudget,
     metrics: Arc<Metrics>,
 }
 
 impl Server {
     /// Creates a server. Images are opened when clients ask for them.
     pub fn new(cluster: Cluster, settings: Settings) -> Arc<Self> {
+        Self::with_memory(cluster, settings, usize::MAX)
+    }
+
+    /// Creates a server whose requests hold at most `bytes`, besides one request of each connection.
+    pub fn with_memory(cluster: Cluster, settings: Settings, bytes: usize) -> Arc<Self> {
         Arc::new(Self {
+            budget: SharedBudget::new(bytes),
             exports: Exports::new(cluster, settings.read_only),
             tls: settings.tls,
             metrics: Arc::default(),
@@ -120,6 +128,6 @@ impl Server {
         let timed_out = |_| io::Error::other(format!("no export was opened within {NEGOTIATION_TIMEOUT:?}"));
         let Some(connection) = negotiated.map_err(timed_out)?? else { return Ok(()) };
         tracing::info!(peer, image = %connection.export.image.spec(), "a client opened an export");
-        transmission::serve(connection, probe, &self.metrics, stop.changed()).await
+        transmission::serve(connection, probe, &self.budget, &self.metrics, stop.changed()).await
     }
 }

@@ -1,7 +1,5 @@
 //! The transmission phase of one connection: requests run concurrently and are answered as they finish.
 //!
-//! Each connection has its own memory budget, so a client that stops reading or sending holds up only itself.
-//!
 //! When a client goes without `NBD_CMD_DISC`, its requests that have not begun are dropped. Those that have begun keep
 //! the image's lock until they end, and the later changes of other connections wait for them.
 
@@ -12,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use telemetry::clock::boot_clock_now;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, BufWriter},
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    sync::mpsc,
     task::JoinSet,
 };
 
@@ -20,25 +18,23 @@ use crate::{
     connection::Connection,
     exports::Export,
     listener::Probe,
+    memory::{ConnectionBudget, Permit, REQUESTS_MAX, SharedBudget},
     metrics::Metrics,
     reply::{EXTENTS_MAX, Outcome, Reply},
-    request::{Agreement, Command, Failure, PAYLOAD_BYTES_MAX, REQUEST_HEADER_BYTES, Request},
+    request::{Agreement, Command, Failure, REQUEST_HEADER_BYTES, Request},
 };
 
-/// Bytes of the requests of one connection that have been received and not yet answered.
-const BUDGET_BYTES: u32 = PAYLOAD_BYTES_MAX;
-/// Requests of one connection that have been received and not yet answered.
-const REQUESTS_MAX: u32 = 256;
 /// Bytes of the socket buffers, which batch small requests and replies into one system call.
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// A reply, with the part of the budget that is freed once the reply is sent.
-type Pending = (Reply, OwnedSemaphorePermit);
+type Pending = (Reply, Permit);
 
 /// Serves requests until the client disconnects or `stop` completes, then answers the requests in flight.
 pub(crate) async fn serve(
     connection: Connection,
     probe: Probe,
+    budget: &SharedBudget,
     metrics: &Arc<Metrics>,
     stop: impl Future,
 ) -> io::Result<()> {
@@ -47,11 +43,11 @@ pub(crate) async fn serve(
     let (replies, pending) = mpsc::channel(REQUESTS_MAX as usize);
     // This client may replace one whose death has not been noticed yet.
     export.image.order_changes();
-    let mut requests = JoinSet::new();
+    let (budget, mut requests) = (budget.for_connection(), JoinSet::new());
     let receiving = async {
         let replies = replies;
         tokio::select! {
-            received = receive(reader, &export, agreement, metrics, &replies, &mut requests) => received,
+            received = receive(reader, &export, agreement, &budget, metrics, &replies, &mut requests) => received,
             error = probe.broken() => Err(error),
             () = replies.closed() => Err(io::ErrorKind::BrokenPipe.into()),
             _ = stop => Ok(()),
@@ -71,12 +67,12 @@ async fn receive(
     reader: impl AsyncRead + Unpin,
     export: &Arc<Export>,
     agreement: Agreement,
+    budget: &ConnectionBudget,
     metrics: &Arc<Metrics>,
     replies: &mpsc::Sender<Pending>,
     requests: &mut JoinSet<()>,
 ) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
-    let budget = Arc::new(Semaphore::new(BUDGET_BYTES as usize));
     loop {
         let mut header = [0; REQUEST_HEADER_BYTES];
         reader.read_exact(&mut header).await?;
@@ -84,8 +80,7 @@ async fn receive(
         if request.is_disconnect() {
             return Ok(());
         }
-        let cost = request.buffer_bytes().max(BUDGET_BYTES / REQUESTS_MAX);
-        let permit = Arc::clone(&budget).acquire_many_owned(cost).await.expect("the budget is never closed");
+        let permit = budget.acquire(request.buffer_bytes()).await;
         let payload = read_payload(&mut reader, request.payload_bytes() as usize).await?;
         let (export, metrics, replies) = (Arc::clone(export), Arc::clone(metrics), replies.clone());
         while let Some(ended) = requests.try_join_next() {
@@ -135,7 +130,7 @@ async fn execute_counted(
     payload: Bytes,
     metrics: &Metrics,
 ) -> Result<Outcome, Failure> {
-    let begun = boot_clock_now();
+    let (begun, _running) = (boot_clock_now(), export.health.begin());
     let result = execute(export, request, command, payload).await;
     metrics.requests.with(command.name()).increment();
     metrics.latency.observe(boot_clock_now().since(begun).as_secs_f64());
@@ -144,6 +139,7 @@ async fn execute_counted(
         (Ok(_), Command::Write) => metrics.written.add(request.length.into()),
         (Ok(_), _) => {}
         (Err(error), _) => {
+            export.health.note_error(error);
             tracing::warn!(image = %export.image.spec(), offset = request.offset, %error, "{} failed", command.name());
         }
     }

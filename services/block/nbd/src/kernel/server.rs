@@ -18,7 +18,9 @@ use super::{
     mapping::{Description, Mapping, RUN_DIRECTORY, failed},
     netlink::{Driver, Link},
 };
-use crate::{connection::Connection, exports::Export, listener::Probe, request::Agreement, transmission};
+use crate::{
+    connection::Connection, exports::Export, listener::Probe, memory::SharedBudget, request::Agreement, transmission,
+};
 
 /// A killed predecessor releases its lock file and its socket some time after the signal.
 const TAKEOVER_ATTEMPTS: usize = 30;
@@ -96,7 +98,7 @@ impl DeviceServer {
         let connection = Connection { stream, export: Arc::new(Export::unshared(image.clone())), agreement };
         let (stopping, stopped) = tokio::sync::oneshot::channel::<()>();
         let serve_and_close = async {
-            let served = transmission::serve(connection, probe, &Arc::default(), stopped).await;
+            let served = transmission::serve(connection, probe, &SharedBudget::new(0), &Arc::default(), stopped).await;
             image.close().await?;
             match served {
                 // The kernel closes the socket without waiting for replies when the device is unmapped.
