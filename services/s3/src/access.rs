@@ -189,7 +189,7 @@ impl Service {
     }
 
     async fn owner(&self, side: &Side) -> S3Result<Arc<Stored>> {
-        self.gateway.storage.accounts.recent(&side.bucket.owner, CACHE_LIFETIME).await.map_err(of_cluster)
+        self.gateway.storage.accounts.without_users(&side.bucket.owner, CACHE_LIFETIME).await.map_err(of_cluster)
     }
 
     /// `expected` is the name or the number of an account.

@@ -212,7 +212,13 @@ impl Gateway {
         service.describe(&mut context);
         context.add("aws:SourceArn", format!("arn:aws:s3:::{}", source.name));
         context.add("aws:SourceAccount", &source.owner);
-        self.storage.accounts.load(&source.owner).await.map_err(of_cluster)?.account.add_number_to(&mut context);
+        self.storage
+            .accounts
+            .without_users(&source.owner, Duration::ZERO)
+            .await
+            .map_err(of_cluster)?
+            .account
+            .add_number_to(&mut context);
         context.add("aws:SecureTransport", "true");
         let settings = bucket.access_settings()?;
         let decision =

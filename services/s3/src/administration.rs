@@ -4,6 +4,7 @@ mod buckets;
 pub(crate) mod keys;
 pub(crate) mod layout;
 mod storage;
+pub(crate) mod usage;
 
 use std::time::Duration;
 

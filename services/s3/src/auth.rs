@@ -18,7 +18,10 @@ use s3_http::{
     times::seconds,
 };
 use s3_policy::{AccountSettings, CLUSTER_ACCOUNT, Caller, Session, Subject};
-use s3_store::{accounts::Accounts, users::Users};
+use s3_store::{
+    accounts::{Accounts, Stored},
+    users::Users,
+};
 use s3s::{S3ErrorCode, S3Result};
 use telemetry::clock::boot_clock_now;
 use tokio::sync::OnceCell;
@@ -172,13 +175,17 @@ impl Keys {
     /// A session's identity with its current policies, and when its account was created. `None` when the account, the
     /// user or the role no longer exists.
     pub async fn identity(&self, session: &Session) -> client::Result<Option<(Identity, u64)>> {
+        let own = match session.subject {
+            Subject::User(_) => self.accounts.load(&session.account).await?,
+            _ => self.accounts.without_users(&session.account, Duration::ZERO).await?,
+        };
+        self.identity_in(&own, session).await
+    }
+
+    async fn identity_in(&self, own: &Stored, session: &Session) -> client::Result<Option<(Identity, u64)>> {
         let name = &session.account;
-        let (user, state, own, cluster) = tokio::try_join!(
-            self.users.find(name),
-            self.users.state(name),
-            self.accounts.load(name),
-            self.accounts.load(CLUSTER_ACCOUNT)
-        )?;
+        let (user, state, cluster) =
+            tokio::try_join!(self.users.find(name), self.users.state(name), self.accounts.load(CLUSTER_ACCOUNT))?;
         let identity = |mut caller: Caller| {
             caller.incarnation = state.incarnation;
             Identity {
@@ -214,16 +221,16 @@ impl Keys {
     }
 
     async fn permanent(&self, access_key: &str) -> client::Result<Option<Credentials>> {
-        let (session, secret) = if let Some(key) = self.users.key(access_key).await? {
-            (Session::permanent(&key.user, Subject::Root), key.secret)
+        let (found, secret) = if let Some(key) = self.users.key(access_key).await? {
+            (self.identity(&Session::permanent(&key.user, Subject::Root)).await?, key.secret)
         } else {
-            let Some(account) = self.accounts.owner_of_key(access_key).await? else { return Ok(None) };
-            let stored = self.accounts.load(&account).await?;
+            let Some((account, stored)) = self.accounts.holder_of_key(access_key).await? else { return Ok(None) };
             let found = stored.account.keys().find(|(_, key)| key.access == access_key && key.is_active);
             let Some((user, key)) = found else { return Ok(None) };
-            (Session::permanent(&account, Subject::User(user.to_owned())), key.secret.clone())
+            let session = Session::permanent(&account, Subject::User(user.to_owned()));
+            (self.identity_in(&stored, &session).await?, key.secret.clone())
         };
-        Ok(self.identity(&session).await?.map(|(identity, _)| Credentials {
+        Ok(found.map(|(identity, _)| Credentials {
             identity,
             secret,
             issued_ms: 0,

@@ -61,6 +61,7 @@ mod website;
 pub use access::administration::Holder;
 pub use administration::keys::ListedKey;
 pub use administration::layout::StoredVersion;
+pub use administration::usage::{UsageFigures, UsageReport};
 pub use administration::{Administration, BucketUsage, Collection, SharedOptions};
 pub use defaults::check_cors_origin;
 pub use gateway::{REGION_DEFAULT, Settings};

@@ -121,7 +121,7 @@ impl Quotas {
 
     /// Refuses to add to a bucket beyond its quota or that of its owner. `None` if neither has a quota.
     pub async fn reserve(&self, storage: &Storage, bucket: &BucketInfo, added: Usage) -> S3Result<Option<Reservation>> {
-        let owner = storage.accounts.recent(&bucket.owner, CACHE_LIFETIME).await.map_err(of_cluster)?;
+        let owner = storage.accounts.without_users(&bucket.owner, CACHE_LIFETIME).await.map_err(of_cluster)?;
         let mut reservation = None;
         for (holder, quota, name) in [
             ("bucket", bucket.access_settings()?.quota, Some(bucket.name.as_str())),

@@ -88,7 +88,10 @@ impl Service {
     async fn await_space(&self, request: &Request, error: S3Error) -> S3Error {
         let is_full = error.status_code() == Some(StatusCode::INSUFFICIENT_STORAGE);
         // Callers within this process do not retry.
-        if !is_full || request.exchange.address.is_none() || !self.gateway.storage.indexes.expects_space() {
+        if !is_full
+            || request.exchange.address.is_none()
+            || self.gateway.storage.intents.expects_space().await != Ok(true)
+        {
             return error;
         }
         pause(SPACE_WAIT).await;

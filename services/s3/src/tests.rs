@@ -1,6 +1,7 @@
 //! A property of every configuration document: a mistyped copy is refused, or reads back with all that it says.
 
 mod copies;
+mod cost_laws;
 mod inline;
 mod lost_pgs;
 mod served;

@@ -29,7 +29,7 @@ pub use topics::Topic;
 
 /// The name of the cluster-wide account. Its users are the other accounts, and its policies apply to all buckets.
 pub const CLUSTER_ACCOUNT: &str = "";
-/// Entities of one type in an account.
+/// Entities of one type in an account, except users.
 const ENTITIES_MAX: usize = 1000;
 
 /// Limits on stored data. `None` is unlimited.
@@ -90,8 +90,18 @@ struct Execution<'a> {
 }
 
 impl Account {
+    /// IAM users of an account. Each of its 10,000 buckets can have a key.
+    pub const USERS_MAX: usize = 15_000;
+    /// Begins the name of each IAM user's record. All other records sort before these.
+    pub const USER_RECORDS: &str = "user/";
+
     /// Decodes an account from the records of [`Account::records`]. An account without records is empty.
     pub fn from_records<'a>(name: &str, records: impl Iterator<Item = (&'a str, &'a [u8])>) -> Result<Self, String> {
+        Self { name: name.to_owned(), ..Self::default() }.with_records(records)
+    }
+
+    /// Adds further records of [`Account::records`].
+    pub fn with_records<'a>(self, records: impl Iterator<Item = (&'a str, &'a [u8])>) -> Result<Self, String> {
         fn insert<T: DeserializeOwned>(
             map: &mut BTreeMap<String, T>,
             key: &str,
@@ -99,7 +109,7 @@ impl Account {
         ) -> serde_json::Result<()> {
             serde_json::from_slice(json).map(|value| drop(map.insert(key.to_owned(), value)))
         }
-        let mut account = Self { name: name.to_owned(), ..Self::default() };
+        let mut account = self;
         for (record, json) in records {
             let decoded = match record.split_once('/') {
                 Some(("settings", _)) => serde_json::from_slice(json).map(|settings| account.settings = settings),
@@ -191,7 +201,7 @@ impl Account {
             ("Roles", self.all(Kind::Role).len()),
             ("Policies", self.policies.len()),
             ("Providers", self.providers.len()),
-            ("UsersQuota", ENTITIES_MAX),
+            ("UsersQuota", Self::USERS_MAX),
             ("GroupsQuota", ENTITIES_MAX),
             ("RolesQuota", ENTITIES_MAX),
             ("PoliciesQuota", ENTITIES_MAX),

@@ -71,7 +71,7 @@ impl Administration {
 
     async fn user_settings(&self, user: &str) -> Result<AccountSettings> {
         self.users().user(user).await?;
-        Ok(self.gateway.storage.accounts.load(user).await?.account.settings)
+        Ok(self.gateway.storage.accounts.without_users(user, std::time::Duration::ZERO).await?.account.settings)
     }
 
     async fn change_user(&self, user: &str, change: impl Fn(&mut AccountSettings)) -> Result<()> {
@@ -96,7 +96,15 @@ impl Administration {
     /// The 12-digit id in the user's ARNs. `None` for a user from an earlier version, whose ARNs have its name.
     pub fn account_id<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Result<Option<String>>> {
         Box::pin(async move {
-            let number = self.gateway.storage.accounts.load(user).await?.account.number.clone();
+            let number = self
+                .gateway
+                .storage
+                .accounts
+                .without_users(user, std::time::Duration::ZERO)
+                .await?
+                .account
+                .number
+                .clone();
             Ok(number.or_else(|| s3_policy::is_account_number(user).then(|| user.to_owned())))
         })
     }

@@ -91,7 +91,11 @@ impl Administration {
             };
             let add =
                 |account: &mut Account| account.add_bucket_key(&name, format!("AIDA{digits}"), scope, stored.clone());
-            storage.accounts.change(&owner, storage.require_upgrade(), add).await?.map_err(of_fault)?;
+            storage
+                .accounts
+                .change_part(&owner, Some(&name), storage.require_upgrade(), add)
+                .await?
+                .map_err(of_fault)?;
             Ok(key)
         })
     }
@@ -120,9 +124,12 @@ impl Administration {
                 outcome => return outcome,
             };
             let accounts = &self.gateway.storage.accounts;
-            let owner = accounts.owner_of_key(access_key).await?.ok_or(missing)?;
+            let (owner, stored) = accounts.holder_of_key(access_key).await?.ok_or(missing)?;
+            let holder =
+                stored.account.keys_by_user().find(|(_, keys)| keys.iter().any(|key| key.access == access_key));
+            let user = holder.map(|(user, _)| user);
             let remove = |account: &mut Account| account.remove_key(access_key);
-            accounts.change(&owner, async { Ok(()) }, remove).await?.map_err(of_fault)
+            accounts.change_part(&owner, user, async { Ok(()) }, remove).await?.map_err(of_fault)
         })
     }
 }

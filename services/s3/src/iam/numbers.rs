@@ -44,7 +44,10 @@ pub(super) async fn by_number(accounts: &Accounts, result: &str) -> Result<Strin
     for text in references(&mut root) {
         let name = account_in(text);
         if !numbers.contains_key(name) {
-            numbers.insert(name.to_owned(), accounts.load(name).await?.account.number.clone());
+            numbers.insert(
+                name.to_owned(),
+                accounts.without_users(name, std::time::Duration::ZERO).await?.account.number.clone(),
+            );
         }
         if let Some(number) = &numbers[name] {
             *text = with_account(text, number);

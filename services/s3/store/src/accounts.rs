@@ -6,12 +6,15 @@
 //! i<access>              the account that has an IAM user with this access key
 //! n<number>              the account that has this number; only in partitions
 //! ```
+//! Since release 6, the account's [`Size`] follows the revision, and the IAM user's name follows the account of a key.
+//! With these, the use, creation and removal of one key load no other IAM user (decision 0603).
+//!
 //! Released gateways do not read these keys, so they refuse IAM users and session tokens as unknown.
 
 use std::{
     collections::{HashMap, HashSet},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -20,7 +23,7 @@ use std::{
 use bytes::Bytes;
 use client::{
     Error, Result,
-    classes::s3_index::{decode, encode},
+    classes::s3_index::{decode, decode_with_rest, encode},
 };
 use futures::future::BoxFuture;
 use s3_policy::{Account, CLUSTER_ACCOUNT, account_in, is_account_number, with_account};
@@ -29,6 +32,7 @@ use types::Time;
 
 use crate::{
     directory::{ATTEMPTS_MAX, Claim, Directory, contended, record_key},
+    fills::{Fills, Lookup},
     objects::records::random,
     table::{Change, Entries},
     users::{random_bytes, user_key},
@@ -36,8 +40,11 @@ use crate::{
 
 /// The version of an entity's record.
 const RECORD_VERSION: u8 = 1;
-/// Bytes of all records of an account.
-const ACCOUNT_BYTES_MAX: usize = 8 << 20;
+/// Bytes of all records of an account. A restore stores them in one operation.
+const ACCOUNT_BYTES_MAX: usize = 16 << 20;
+const REVISION_BYTES: usize = 16;
+/// For a cached account whose revision the caller compares.
+const ANY_AGE: Duration = Duration::from_secs(86_400);
 const ACCESS_KEY_BYTES_MAX: usize = 128;
 /// Cached accounts. The cache is cleared when it is full.
 const CACHED_MAX: usize = 10_000;
@@ -45,6 +52,31 @@ const CACHED_MAX: usize = 10_000;
 const RESERVE_GROWTH_MAX: usize = 16;
 /// Bytes of a change that uses the reserve.
 const RESERVE_BYTES_MAX: usize = 128 << 10;
+
+/// The number of an account's IAM users, and the bytes of its [`entries`].
+type Size = (usize, usize);
+
+#[derive(Debug, Clone, Copy)]
+enum Part {
+    Whole,
+    WithoutUsers,
+}
+
+#[derive(Debug, Default)]
+struct Cache {
+    /// With the time before the read.
+    entries: Mutex<HashMap<String, (Time, Arc<Stored>)>>,
+    fills: Fills,
+}
+
+impl Cache {
+    fn entries(&self) -> MutexGuard<'_, HashMap<String, (Time, Arc<Stored>)>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The name of an account, and the account.
+pub type Holder = (String, Arc<Stored>);
 
 /// An account at one revision.
 #[derive(Debug)]
@@ -55,6 +87,11 @@ pub struct Stored {
 }
 
 impl Stored {
+    /// The size of the whole account, unless its last change has not recorded that.
+    fn recorded_size(&self) -> Result<Option<Size>> {
+        self.revision.get(REVISION_BYTES..).filter(|rest| !rest.is_empty()).map(decode).transpose()
+    }
+
     /// Adds the account's entries to the `removed` ones, and requires that they are unchanged.
     pub(crate) fn add_to_removal(&self, name: &str, change: Change, removed: &mut Entries) -> Change {
         removed.extend(entries(name, &self.account));
@@ -74,7 +111,7 @@ impl Stored {
         let mut both = own.clone();
         both.extend(exported.clone());
         both.retain(|key, _| key.starts_with(&record_prefix(name)));
-        let mut account = decode_account(name, &both)?;
+        let mut account = decode_into(None, name, &both)?;
         account.settings.is_admin |= self.account.settings.is_admin;
         let mut seen = HashSet::new();
         if let Some((_, key)) = account.keys().find(|(_, key)| !seen.insert(&key.access)) {
@@ -82,6 +119,10 @@ impl Stored {
         }
         old.extend(own);
         new.extend(entries(name, &account));
+        // The exported entries of keys may name their users.
+        for (key, value) in new.iter_mut().filter(|(key, _)| key[0] == b'i') {
+            *value = exported.get(key).filter(|longer| longer.starts_with(value)).unwrap_or(value).clone();
+        }
         new.insert(revision_key(name), new_revision()?);
         Ok(change.if_equal(revision_key(name), self.revision.clone()))
     }
@@ -90,13 +131,25 @@ impl Stored {
 #[derive(Debug)]
 pub struct Accounts {
     directory: Directory,
-    cache: Mutex<HashMap<String, (Time, Arc<Stored>)>>,
+    /// By [`Part`].
+    caches: [Cache; 2],
     /// Counts this gateway's changes, so that caches of derived data can show them at once.
     generation: AtomicU64,
 }
 
 fn record_prefix(account: &str) -> Vec<u8> {
     [b"a", account.as_bytes(), b"\0"].concat()
+}
+
+fn user_record(account: &str, user: &str) -> Vec<u8> {
+    [&record_prefix(account), Account::USER_RECORDS.as_bytes(), user.as_bytes()].concat()
+}
+
+/// Appends the name of its IAM user to the entry of each key.
+fn add_hints(name: &str, account: &Account, entries: &mut Entries) {
+    for (user, keys) in account.keys_by_user() {
+        entries.extend(keys.iter().map(|key| (index_key(&key.access), [encode(&name), encode(&user)].concat().into())));
+    }
 }
 
 fn revision_key(account: &str) -> Vec<u8> {
@@ -119,7 +172,7 @@ fn entries(name: &str, account: &Account) -> Entries {
 }
 
 /// Every key of `entries` begins with the account's [`record_prefix`].
-fn decode_account(name: &str, entries: &Entries) -> Result<Account> {
+fn decode_into(account: Option<Account>, name: &str, entries: &Entries) -> Result<Account> {
     let damaged = |cause: String| Error::damaged(format!("read the IAM account `{name}`: {cause}"));
     let prefix = record_prefix(name);
     let mut records = Vec::new();
@@ -129,7 +182,11 @@ fn decode_account(name: &str, entries: &Entries) -> Result<Account> {
             _ => return Err(damaged("a record has an unknown version".to_owned())),
         }
     }
-    Account::from_records(name, records.into_iter()).map_err(damaged)
+    match account {
+        Some(account) => account.with_records(records.into_iter()),
+        None => Account::from_records(name, records.into_iter()),
+    }
+    .map_err(damaged)
 }
 
 /// A random number without a leading zero. `None` for an account whose name serves as its number.
@@ -152,12 +209,12 @@ fn size_of(entries: &Entries) -> usize {
 }
 
 fn new_revision() -> Result<Bytes> {
-    Ok(Bytes::copy_from_slice(&random_bytes::<16>()?))
+    Ok(Bytes::copy_from_slice(&random_bytes::<REVISION_BYTES>()?))
 }
 
 impl Accounts {
     pub(crate) fn new(directory: Directory) -> Self {
-        Self { directory, cache: Mutex::default(), generation: AtomicU64::new(0) }
+        Self { directory, caches: Default::default(), generation: AtomicU64::new(0) }
     }
 
     pub fn generation(&self) -> u64 {
@@ -199,45 +256,79 @@ impl Accounts {
         })
     }
 
-    /// The account that has an IAM user with this key.
-    pub async fn owner_of_key(&self, access: &str) -> Result<Option<String>> {
-        if access.len() > ACCESS_KEY_BYTES_MAX {
-            return Ok(None);
-        }
-        self.directory
-            .find(Claim::AccessKey(access))
-            .await?
-            .remove(&index_key(access))
-            .as_deref()
-            .map(decode)
-            .transpose()
+    /// The account that has an IAM user with this key, loaded with at least that user.
+    pub fn holder_of_key<'a>(&'a self, access: &'a str) -> BoxFuture<'a, Result<Option<Holder>>> {
+        Box::pin(async move {
+            if access.len() > ACCESS_KEY_BYTES_MAX {
+                return Ok(None);
+            }
+            let found = self.directory.find(Claim::AccessKey(access)).await?.remove(&index_key(access));
+            let Some(entry) = found else { return Ok(None) };
+            let (name, hint) = decode_with_rest::<String>(&entry)?;
+            if !hint.is_empty() {
+                let stored = self.load_with_user(&name, &decode::<String>(hint)?).await?;
+                // An earlier program renames a user without changing the hint.
+                if stored.account.keys().any(|(_, key)| key.access == access) {
+                    return Ok(Some((name, stored)));
+                }
+            }
+            self.load(&name).await.map(|stored| Some((name, stored)))
+        })
     }
 
     /// An account as it is now. One that does not exist is empty.
     pub async fn load(&self, name: &str) -> Result<Arc<Stored>> {
-        self.recent(name, Duration::ZERO).await
+        self.cached(name, Part::Whole, Duration::ZERO).await
     }
 
-    /// An account as it was at most `age` ago.
-    pub async fn recent(&self, name: &str, age: Duration) -> Result<Arc<Stored>> {
+    /// An account without its IAM users, as it was at most `age` ago.
+    pub async fn without_users(&self, name: &str, age: Duration) -> Result<Arc<Stored>> {
+        self.cached(name, Part::WithoutUsers, age).await
+    }
+
+    /// An account as it is now, with no other IAM user than the named one.
+    fn load_with_user<'a>(&'a self, name: &'a str, user: &'a str) -> BoxFuture<'a, Result<Arc<Stored>>> {
+        Box::pin(async move {
+            let keys = vec![revision_key(name), user_record(name, &user.to_ascii_lowercase())];
+            for attempt in 0..ATTEMPTS_MAX {
+                let rest = self.without_users(name, if attempt == 0 { ANY_AGE } else { Duration::ZERO }).await?;
+                let mut found = self.directory.values(name, keys.clone()).await?;
+                let revision = found.remove(&revision_key(name)).unwrap_or_default();
+                if revision == rest.revision {
+                    let account = decode_into(Some(rest.account.clone()), name, &found)?;
+                    return Ok(Arc::new(Stored { revision, account }));
+                }
+            }
+            Err(contended(name))
+        })
+    }
+
+    async fn cached(&self, name: &str, part: Part, age: Duration) -> Result<Arc<Stored>> {
         if name.len() > crate::users::NAME_BYTES_MAX {
             return Err(Error::invalid("invalid account: expected at most 64 characters"));
         }
-        let (now, lock) = (boot_clock_now(), || self.cache.lock().unwrap_or_else(PoisonError::into_inner));
-        let cached = lock().get(name).cloned();
-        let stored = match cached {
-            Some((at, stored)) if now.since(at) < age => return Ok(stored),
-            cached => self.read(name, cached.map(|(_, stored)| stored)).await?,
+        let (now, cache) = (boot_clock_now(), &self.caches[part as usize]);
+        let entry = || cache.entries().get(name).cloned();
+        let _fill = match cache.fills.look_up(name, || entry().filter(|(at, _)| now < *at + age)).await {
+            Lookup::Hit((_, stored)) => return Ok(stored),
+            Lookup::Miss(fill) => fill,
         };
-        let mut cache = lock();
-        if cache.len() >= CACHED_MAX {
-            cache.clear();
+        let began = boot_clock_now();
+        let stored = self.read(name, part, entry().map(|(_, stored)| stored)).await?;
+        let mut entries = cache.entries();
+        if entries.len() >= CACHED_MAX {
+            entries.clear();
         }
-        cache.insert(name.to_owned(), (now, Arc::clone(&stored)));
+        entries.insert(name.to_owned(), (began, Arc::clone(&stored)));
         Ok(stored)
     }
 
-    fn read<'a>(&'a self, name: &'a str, cached: Option<Arc<Stored>>) -> BoxFuture<'a, Result<Arc<Stored>>> {
+    fn read<'a>(
+        &'a self,
+        name: &'a str,
+        part: Part,
+        cached: Option<Arc<Stored>>,
+    ) -> BoxFuture<'a, Result<Arc<Stored>>> {
         Box::pin(async move {
             let mut revision = self.revision(name).await?;
             if let Some(stored) = cached.filter(|stored| stored.revision == revision) {
@@ -246,13 +337,17 @@ impl Accounts {
             for _ in 0..ATTEMPTS_MAX {
                 let mut entries = Entries::new();
                 if !revision.is_empty() {
-                    entries = self.directory.section(b'a', name).await?;
+                    entries = match part {
+                        Part::Whole => self.directory.section(b'a', name),
+                        Part::WithoutUsers => self.directory.range(name, record_prefix(name)..user_record(name, "")),
+                    }
+                    .await?;
                     let before = std::mem::replace(&mut revision, self.revision(name).await?);
                     if before != revision {
                         continue;
                     }
                 }
-                let account = decode_account(name, &entries)?;
+                let account = decode_into(None, name, &entries)?;
                 return Ok(Arc::new(Stored { revision, account }));
             }
             Err(contended(name))
@@ -266,9 +361,20 @@ impl Accounts {
         gate: impl Future<Output = Result<()>>,
         change: impl Fn(&mut Account) -> std::result::Result<T, E>,
     ) -> Result<std::result::Result<T, E>> {
+        self.change_part(name, None, gate, change).await
+    }
+
+    /// Applies a change as [`Self::change`] does. If it concerns only the IAM user `user`, it may see no other user.
+    pub async fn change_part<T, E>(
+        &self,
+        name: &str,
+        user: Option<&str>,
+        gate: impl Future<Output = Result<()>>,
+        change: impl Fn(&mut Account) -> std::result::Result<T, E>,
+    ) -> Result<std::result::Result<T, E>> {
         let mut gate = Some(gate);
         for _ in 0..ATTEMPTS_MAX {
-            let stored = self.load(name).await?;
+            let (stored, size) = self.load_for_change(name, user).await?;
             let mut account = stored.account.clone();
             let outcome = change(&mut account);
             if outcome.is_err() || account == stored.account {
@@ -277,8 +383,10 @@ impl Accounts {
             if let Some(gate) = gate.take() {
                 gate.await?;
             }
-            let committed = self.commit(name, &stored, &account).await;
-            self.cache.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
+            let committed = self.commit(name, &stored, size, &account).await;
+            for cache in &self.caches {
+                cache.entries().remove(name);
+            }
             self.note_change();
             if committed? {
                 return Ok(outcome);
@@ -287,13 +395,34 @@ impl Accounts {
         Err(contended(name))
     }
 
+    /// Also returns the size of the whole account, if only a part was loaded.
+    async fn load_for_change(&self, name: &str, user: Option<&str>) -> Result<(Arc<Stored>, Option<Size>)> {
+        if let Some(user) = user.filter(|user| user.len() <= crate::users::NAME_BYTES_MAX) {
+            let stored = self.load_with_user(name, user).await?;
+            // The whole account refuses a user beyond the limit.
+            if let Some(size) = stored.recorded_size()?.filter(|(users, _)| *users < Account::USERS_MAX) {
+                return Ok((stored, Some(size)));
+            }
+        }
+        Ok((self.load(name).await?, None))
+    }
+
     /// False when the account has changed since `stored`.
-    fn commit<'a>(&'a self, name: &'a str, stored: &'a Stored, account: &'a Account) -> BoxFuture<'a, Result<bool>> {
+    fn commit<'a>(
+        &'a self,
+        name: &'a str,
+        stored: &'a Stored,
+        size: Option<Size>,
+        account: &'a Account,
+    ) -> BoxFuture<'a, Result<bool>> {
         Box::pin(async move {
-            let (old, mut new) = (entries(name, &stored.account), entries(name, account));
-            let (old_size, new_size) = (size_of(&old), size_of(&new));
+            let (mut old, mut new) = (entries(name, &stored.account), entries(name, account));
+            let loaded = (stored.account.keys_by_user().len(), size_of(&old));
+            let (old_users, old_size) = size.unwrap_or(loaded);
+            let new_users = old_users.saturating_sub(loaded.0) + account.keys_by_user().len();
+            let new_size = old_size.saturating_sub(loaded.1) + size_of(&new);
             if new_size > old_size + RESERVE_GROWTH_MAX && new_size > ACCOUNT_BYTES_MAX {
-                return Err(Error::invalid("the IAM entities of an account may have at most 8 MiB"));
+                return Err(Error::invalid("the IAM entities of an account may have at most 16 MiB"));
             }
             let mut change = Change::default().if_equal(revision_key(name), stored.revision.clone());
             if name != CLUSTER_ACCOUNT {
@@ -305,10 +434,21 @@ impl Accounts {
                 || new.keys().all(|key| old.contains_key(key));
             let mut written = new.clone();
             written.retain(|key, value| old.get(key) != Some(value));
-            if (is_remedy || new_size <= old_size + RESERVE_GROWTH_MAX) && size_of(&written) <= RESERVE_BYTES_MAX {
+            let uses_reserve =
+                (is_remedy || new_size <= old_size + RESERVE_GROWTH_MAX) && size_of(&written) <= RESERVE_BYTES_MAX;
+            if uses_reserve {
                 change = change.use_reserve();
             }
-            new.insert(revision_key(name), new_revision()?);
+            let mut revision = new_revision()?;
+            if self.directory.table.single.pool().cluster().map().daemons_support(types::Release::SIXTH) {
+                revision = [revision, encode(&(new_users, new_size))].concat().into();
+                add_hints(name, account, &mut new);
+                // The first change also gives the earlier keys their hints, unless it must fit the reserve.
+                if stored.recorded_size()?.is_some() || uses_reserve {
+                    add_hints(name, &stored.account, &mut old);
+                }
+            }
+            new.insert(revision_key(name), revision);
             let is_committed = self.directory.commit(name, change, &old, &new).await?;
             if !is_committed && name != CLUSTER_ACCOUNT && self.directory.record(b'u', name).await?.is_none() {
                 return Err(Error::not_found(format!("user `{name}` does not exist")));

@@ -34,6 +34,7 @@ use telemetry::clock::boot_clock_now;
 use types::{Release, Time};
 
 use crate::{
+    fills::{Fills, Lookup},
     garbage::{Cleanup, GRACE_MS},
     indexes::{Indexes, unless_missing},
     objects::{
@@ -56,6 +57,9 @@ const NO_REMEDIES: [&str; 5] = ["cors", "logging", "notification", "tags", "webs
 const REMEDY_BYTES_MAX: usize = 64 << 10;
 /// Buckets of one user, as on AWS. They fit in one page of ListBuckets.
 pub const BUCKETS_OF_USER_MAX: usize = 10_000;
+/// After counting an owner's buckets, a gateway may use this fraction of the owner's room without counting again.
+const ALLOWANCE_DIVISOR: usize = 16;
+const ALLOWANCE_LIFETIME: Duration = Duration::from_secs(60);
 /// How long the creation of a bucket may take before its index is removed again.
 const CREATION_TIME_MAX_MS: u64 = 3_600_000;
 pub(crate) const FORMAT_KEY: &[u8] = b"b";
@@ -246,6 +250,8 @@ struct Cache {
     buckets: HashMap<String, (Arc<BucketInfo>, Time)>,
     /// Counts this gateway's changes, so that a read that overlaps one is not cached.
     changes: u64,
+    /// By owner, the buckets that may be created without a count, and until when.
+    allowances: HashMap<String, (usize, Time)>,
 }
 
 #[derive(Debug)]
@@ -254,6 +260,7 @@ pub struct Buckets {
     pub(crate) index_pool: Pool,
     intents: Arc<WriteIntents>,
     cache: Mutex<Cache>,
+    fills: Fills,
     /// Removed buckets and indexes.
     pub cleanup: Queue,
     pub lifecycle: Queue,
@@ -290,7 +297,7 @@ impl Buckets {
         table.refresh().await?;
         let clock = index_pool.cluster().clock().await?;
         let [cleanup, lifecycle] = [b'q', b'y'].map(|prefix| Queue::new(table.clone(), prefix, clock.clone()));
-        Ok(Self { table, index_pool, intents, cache: Mutex::default(), cleanup, lifecycle })
+        Ok(Self { table, index_pool, intents, cache: Mutex::default(), fills: Fills::default(), cleanup, lifecycle })
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
@@ -336,12 +343,16 @@ impl Buckets {
 
     /// A bucket, possibly from the cache.
     pub async fn find(&self, name: &str) -> Result<Option<Arc<BucketInfo>>> {
-        if let Some((bucket, read)) = self.cache().buckets.get(name)
-            && boot_clock_now().since(*read) < CACHE_TIME
-        {
-            return Ok(Some(Arc::clone(bucket)));
+        // Only gateways cache buckets.
+        if !self.intents.is_visible_gateway() {
+            return self.look(name).await;
         }
-        self.look(name).await
+        let now = boot_clock_now();
+        let cached = || self.cache().buckets.get(name).filter(|(_, read)| now < *read + CACHE_TIME).cloned();
+        match self.fills.look_up(name, cached).await {
+            Lookup::Hit((bucket, _)) => Ok(Some(bucket)),
+            Lookup::Miss(_fill) => self.look(name).await,
+        }
     }
 
     /// A bucket as it is stored now.
@@ -471,10 +482,23 @@ impl Buckets {
         if let Some(bucket) = self.look(new.name).await? {
             return Ok(Some(Made::Before(bucket)));
         }
+        let now = boot_clock_now();
+        if let Some((left, _)) =
+            self.cache().allowances.get_mut(new.owner).filter(|(left, end)| *left > 0 && now < *end)
+        {
+            *left -= 1;
+            return Ok(None);
+        }
         let count = match self.format().await? {
             Some(true) => self.names_of_owner(new.owner).await?.len(),
             _ => self.list(Some(new.owner)).await?.len(),
         };
+        let allowance = (BUCKETS_OF_USER_MAX.saturating_sub(count) / ALLOWANCE_DIVISOR).min(count / 2);
+        if allowance > 0 {
+            let allowances = &mut self.cache().allowances;
+            allowances.retain(|_, (_, end)| now < *end);
+            allowances.insert(new.owner.to_owned(), (allowance, now + ALLOWANCE_LIFETIME));
+        }
         Ok((count >= BUCKETS_OF_USER_MAX).then_some(Made::TooMany))
     }
 
@@ -501,7 +525,7 @@ impl Buckets {
             let (partition, destroy) = (SCHEMA.partition_of(new.name), encode(&Cleanup::Destroy(index.clone())));
             let undo = self.cleanup.task(partition, created_ms + CREATION_TIME_MAX_MS, &destroy)?;
             self.table.apply(partition, Change::default().set([(undo.key.clone(), undo.value)])).await?;
-            indexes.create(&index, leaf_keys).await?;
+            let open = indexes.create(&index, leaf_keys).await?;
             let record = Record {
                 id: new.id,
                 owner: new.owner.to_owned(),
@@ -518,6 +542,8 @@ impl Buckets {
             let change = Change::default().if_equal(bucket_key(new.name), None).if_present(undo.key.clone());
             actor.check_waiting()?;
             let is_created = self.apply(new.name, change.remove([undo.key]).set(entries)).await?;
+            open.changes.set_bucket(new.name);
+            open.changes.note();
             if is_created { Ok(Made::Now) } else { self.lost_creation(new.name).await }
         })
     }

@@ -35,6 +35,10 @@ use crate::{
 /// Attempts of a change that meets concurrent changes.
 pub(crate) const ATTEMPTS_MAX: usize = 32;
 
+/// New claims whose records a commit compares, with up to three of its 64 sub-operations each. A restore or migration
+/// with more reads them just before the commit.
+const COMPARED_CLAIMS_MAX: usize = 16;
+
 /// The last two barriers are the cluster-wide account, which a gateway loads for every signed request.
 pub(crate) static SCHEMA: Schema =
     Schema { partitions: 16, letters: b"aikpruvx", place, barriers: &[b"u", b"k", b"v", b"a\0"] };
@@ -157,6 +161,11 @@ impl Directory {
         self.table.scan(SCHEMA.partition_of(user), with_prefix(&pair_key(letter, user, "")), usize::MAX)
     }
 
+    /// The entries of one user within a range.
+    pub fn range(&self, user: &str, keys: std::ops::Range<Vec<u8>>) -> BoxFuture<'_, Result<Entries>> {
+        self.table.scan(SCHEMA.partition_of(user), keys, usize::MAX)
+    }
+
     /// The entries of all users that begin with `prefix`.
     pub fn all(&self, prefix: &[u8]) -> BoxFuture<'_, Result<Entries>> {
         self.table.scan_all(with_prefix(prefix), usize::MAX)
@@ -237,7 +246,14 @@ impl Directory {
                 {
                     return Err(claim.in_use());
                 }
-                change = claim.if_unused(change);
+            }
+            if added.len() <= COMPARED_CLAIMS_MAX {
+                change = added.iter().fold(change, |change, claim| claim.if_unused(change));
+            } else {
+                let records = added.iter().flat_map(|claim| claim.records()).collect();
+                if let Some(claim) = claims(&self.table.values(home, records).await?).into_iter().next() {
+                    return Err(claim.in_use());
+                }
             }
             let [old, new] = records.map(|all| if fence.is_some() { with_indexes(all) } else { Ok(all.clone()) });
             let (old, mut new) = (old?, new?);

@@ -19,9 +19,10 @@ use telemetry::{CounterBy, clock::boot_clock_now};
 use types::Time;
 
 use crate::{
-    freed_space::FreedSpace,
+    fills::{Fills, Lookup},
     outbox::{Outbox, Outboxes},
     pools::loss_of,
+    usage::Changes,
 };
 
 /// How long an index stays open without being used.
@@ -36,11 +37,14 @@ const BACKGROUND_SPLITS_MAX: usize = 8;
 pub struct Calls {
     pool: Pool,
     counts: CounterBy,
+    is_counted: bool,
 }
 
 impl Transport for Calls {
     async fn call(&self, request: Request) -> Result<Bytes> {
-        self.counts.with(request.method).increment();
+        if self.is_counted {
+            self.counts.with(request.method).increment();
+        }
         // Callers take a missing root for a removed bucket. The index itself notices a missing leaf.
         let root = request.object.ends_with(".root").then(|| request.object.clone());
         self.pool.call(request).await.map_err(|error| {
@@ -63,7 +67,7 @@ pub struct OpenIndex {
     splitting: Arc<Mutex<BTreeSet<LeafId>>>,
     pub outbox: Outbox,
     outboxes: Arc<Outboxes>,
-    freed: Arc<Mutex<FreedSpace>>,
+    pub changes: Changes,
     usage: Mutex<Option<(Time, Counters)>>,
     /// PUTs of existing keys since the last PUT of a new key.
     overwrites: AtomicU8,
@@ -99,7 +103,8 @@ impl OpenIndex {
             *usage = [usage[0] + deltas[0], usage[1] + deltas[1]];
         }
         if matches!(updated, Updated::Applied(_)) {
-            self.freed.lock().unwrap_or_else(PoisonError::into_inner).note(boot_clock_now(), deltas[1]);
+            self.outboxes.intents.note_bytes(deltas[1]);
+            self.changes.note();
         }
         if let Some(full) = full.and_then(|full| self.start_split(full)) {
             self.index.split(&full).await;
@@ -162,26 +167,21 @@ pub struct Indexes {
     calls: Calls,
     pub outboxes: Arc<Outboxes>,
     splits_in_background: Arc<AtomicBool>,
-    freed: Arc<Mutex<FreedSpace>>,
+    fills: Fills,
     /// With the time of the last use.
     open: Mutex<HashMap<String, (Arc<OpenIndex>, Time)>>,
 }
 
 impl Indexes {
     pub fn new(pool: Pool, counts: CounterBy, outboxes: Outboxes) -> Self {
-        let (calls, outboxes) = (Calls { pool, counts }, Arc::new(outboxes));
-        Self { calls, outboxes, splits_in_background: Arc::default(), freed: Arc::default(), open: Mutex::default() }
+        let (calls, outboxes) = (Calls { pool, counts, is_counted: true }, Arc::new(outboxes));
+        Self { calls, outboxes, splits_in_background: Arc::default(), fills: Fills::default(), open: Mutex::default() }
     }
 
     /// From now on, a write does not wait for the split of a leaf that it fills. A split that the end of the process
     /// interrupts is finished by a later writer.
     pub fn split_in_background(&self) {
         self.splits_in_background.store(true, Relaxed);
-    }
-
-    /// Whether this process has deleted data whose space is about to return.
-    pub fn expects_space(&self) -> bool {
-        self.freed.lock().unwrap_or_else(PoisonError::into_inner).is_expected(boot_clock_now())
     }
 
     /// The calls so far, by method.
@@ -193,19 +193,27 @@ impl Indexes {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn insert(&self, name: &str, index: Index<Calls>) -> Arc<OpenIndex> {
-        let index = OpenIndex {
+    fn wrap(&self, name: &str, index: Index<Calls>) -> Arc<OpenIndex> {
+        Arc::new(OpenIndex {
             name: name.to_owned(),
             index: Arc::new(ExtendedIndex::new(index)),
             splits_in_background: Arc::clone(&self.splits_in_background),
             splitting: Arc::default(),
             outbox: Outbox::default(),
             outboxes: Arc::clone(&self.outboxes),
-            freed: Arc::clone(&self.freed),
+            changes: Changes::default(),
             usage: Mutex::default(),
             overwrites: AtomicU8::new(0),
-        };
-        Arc::clone(&self.table().entry(name.to_owned()).or_insert((Arc::new(index), boot_clock_now())).0)
+        })
+    }
+
+    /// Opens an index only for reading. It does not stay open, and its calls are not counted with those of requests.
+    pub(crate) async fn open_once(&self, name: &str) -> Result<Arc<OpenIndex>> {
+        Ok(self.wrap(name, Index::open(Calls { is_counted: false, ..self.calls.clone() }, name).await?))
+    }
+
+    fn insert(&self, name: &str, index: Index<Calls>) -> Arc<OpenIndex> {
+        Arc::clone(&self.table().entry(name.to_owned()).or_insert((self.wrap(name, index), boot_clock_now())).0)
     }
 
     /// `name` has never been used.
@@ -216,11 +224,16 @@ impl Indexes {
 
     /// Fails with `NotFound` if the index has been destroyed.
     pub async fn open(&self, name: &str) -> Result<Arc<OpenIndex>> {
-        if let Some((index, used)) = self.table().get_mut(name) {
-            *used = boot_clock_now();
-            return Ok(Arc::clone(index));
+        let cached = || {
+            self.table().get_mut(name).map(|(index, used)| {
+                *used = boot_clock_now();
+                Arc::clone(index)
+            })
+        };
+        match self.fills.look_up(name, cached).await {
+            Lookup::Hit(index) => Ok(index),
+            Lookup::Miss(_fill) => Ok(self.insert(name, Index::open(self.calls.clone(), name).await?)),
         }
-        Ok(self.insert(name, Index::open(self.calls.clone(), name).await?))
     }
 
     pub fn all(&self) -> Vec<Arc<OpenIndex>> {

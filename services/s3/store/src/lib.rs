@@ -28,6 +28,7 @@ pub mod cors;
 mod directory;
 pub mod encryption;
 mod error;
+mod fills;
 mod freed_space;
 pub mod garbage;
 #[cfg(test)]
@@ -52,6 +53,7 @@ pub mod storage;
 pub mod storage_classes;
 mod table;
 pub mod timers;
+pub mod usage;
 mod user_export;
 pub mod users;
 pub mod write_intents;

@@ -9,6 +9,7 @@ mod indexed;
 mod inline;
 mod invariants;
 mod listing;
+mod measurement;
 pub mod migrated;
 mod ranges;
 pub mod records;
@@ -223,7 +224,10 @@ impl Storage {
     async fn backend(&self, bucket: &BucketInfo) -> StoreResult<Backend> {
         let Some(name) = bucket.index_name() else { return Ok(Backend::Sharded(Sharded(self.buckets.shards(bucket)))) };
         match self.indexes.open(&name).await {
-            Ok(index) => Ok(Backend::Indexed(Indexed(index))),
+            Ok(index) => {
+                index.changes.set_bucket(&bucket.name);
+                Ok(Backend::Indexed(Indexed(index)))
+            }
             Err(error) => Err(self.bucket_now(bucket).await.err().unwrap_or_else(|| StoreError::from(error))),
         }
     }

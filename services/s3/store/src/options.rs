@@ -16,6 +16,7 @@ use telemetry::clock::boot_clock_now;
 use types::Time;
 
 use crate::{
+    fills::{Fills, Lookup},
     indexes::unless_missing,
     pools::{loss_of, provide_object},
 };
@@ -49,11 +50,12 @@ pub struct Shared<T> {
     object: Object,
     key: &'static str,
     cached: Mutex<Option<(Arc<T>, Time)>>,
+    fills: Fills,
 }
 
 impl<T: Default + Serialize + DeserializeOwned> Shared<T> {
     pub fn new(object: Object, key: &'static str) -> Self {
-        Self { object, key, cached: Mutex::default() }
+        Self { object, key, cached: Mutex::default(), fills: Fills::default() }
     }
 
     fn cached(&self) -> MutexGuard<'_, Option<(Arc<T>, Time)>> {
@@ -92,10 +94,11 @@ impl<T: Default + Serialize + DeserializeOwned> Shared<T> {
 
     /// The value, which may be up to two seconds old.
     pub async fn recent(&self) -> Result<Arc<T>> {
-        let cached = self.cached().clone().filter(|(_, read)| boot_clock_now().since(*read) < CACHE_TIME);
-        match cached {
-            Some((value, _)) => Ok(value),
-            None => self.read().await,
+        let now = boot_clock_now();
+        match self.fills.look_up(self.key, || self.cached().clone().filter(|(_, read)| now < *read + CACHE_TIME)).await
+        {
+            Lookup::Hit((value, _)) => Ok(value),
+            Lookup::Miss(_fill) => self.read().await,
         }
     }
 

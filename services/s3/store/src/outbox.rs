@@ -110,7 +110,7 @@ impl Outbox {
 pub struct Outboxes {
     /// Has the key `WRITER INDEX` for each announcement.
     object: Object,
-    intents: Arc<WriteIntents>,
+    pub(crate) intents: Arc<WriteIntents>,
     garbage: Queue,
     events: Queue,
     backlogs: Arc<Backlogs>,

@@ -123,8 +123,13 @@ impl Change {
         if !self.removed.is_empty() {
             operation = operation.omap_remove(self.removed.clone());
         }
-        if !self.stored.is_empty() {
-            operation = operation.omap_set(self.stored.clone());
+        let (mut batch, mut bytes) = (Entries::new(), 0);
+        for (at, (key, value)) in self.stored.iter().enumerate() {
+            bytes += key.len() + value.len() + types::limits::OMAP_ENTRY_FRAMING_BYTES;
+            batch.insert(key.clone(), value.clone());
+            if bytes >= types::limits::OMAP_BATCH_BYTES_MAX / 2 || at + 1 == self.stored.len() {
+                (operation, bytes) = (operation.omap_set(std::mem::take(&mut batch)), 0);
+            }
         }
         if self.uses_reserve { operation.use_reserve().full_try() } else { operation.full_try() }
     }

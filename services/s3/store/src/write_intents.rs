@@ -28,6 +28,7 @@ use tokio::sync::Notify;
 use types::{Release, Time};
 
 use crate::{
+    freed_space::FreedSpace,
     pools::all_entries,
     table::{BARRIER, Change, apply_to},
 };
@@ -77,6 +78,8 @@ pub struct Writer {
     pub knows_replication: bool,
     /// Stored after `knows_replication`.
     pub knows_inline: bool,
+    /// Whether its deletions are about to free space. Stored after `knows_inline` while it is true, since release 6.
+    expects_space: bool,
 }
 
 /// The omap key of a gateway's record.
@@ -102,6 +105,10 @@ pub struct WriteIntents {
     is_registered: AtomicBool,
     /// For each tag, the number of its downloads and the start of the first.
     downloads: Mutex<HashMap<Tag, (usize, Time)>>,
+    /// With whether the stored record says that space is expected, or is about to.
+    freed: Mutex<(FreedSpace, bool)>,
+    /// Signals that the record should be written before the next heartbeat.
+    outdated: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -181,6 +188,8 @@ impl WriteIntents {
             last_reply: Mutex::new((boot_clock_now(), true)),
             is_registered: AtomicBool::new(false),
             downloads: Mutex::default(),
+            freed: Mutex::default(),
+            outdated: Notify::new(),
         }
     }
 
@@ -233,6 +242,25 @@ impl WriteIntents {
     /// Removes the record of a dead writer.
     pub async fn forget(&self, writer: u64) -> Result<()> {
         self.object.omap_remove([record_key(writer)]).await
+    }
+
+    fn freed(&self) -> MutexGuard<'_, (FreedSpace, bool)> {
+        self.freed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that the bytes in a bucket have changed by `delta`.
+    pub fn note_bytes(&self, delta: i64) {
+        let (now, mut freed) = (boot_clock_now(), self.freed());
+        freed.0.note(now, delta);
+        if freed.0.is_expected(now) && !std::mem::replace(&mut freed.1, true) {
+            self.outdated.notify_one();
+        }
+    }
+
+    /// Whether any writer has deleted data whose space is about to return.
+    pub async fn expects_space(&self) -> Result<bool> {
+        let is_own = self.freed().0.is_expected(boot_clock_now());
+        Ok(is_own || self.writers().await?.iter().any(|other| other.expects_space && other.writer != self.writer))
     }
 
     fn downloads(&self) -> MutexGuard<'_, HashMap<Tag, (usize, Time)>> {
@@ -289,12 +317,18 @@ impl WriteIntents {
         let now = boot_clock_now();
         let is_long = |(tag, (_, since)): (&Tag, &(usize, Time))| (now.since(*since) >= PIN_AFTER).then_some(*tag);
         let pins = self.downloads().iter().filter_map(is_long).collect();
+        let expects_space = {
+            let mut freed = self.freed();
+            freed.1 = freed.0.is_expected(now);
+            freed.1 && self.object.pool().cluster().map().daemons_support(Release::SIXTH)
+        };
         let value = [
             encode(&record),
             encode(&WriterExtension { release: Release::CURRENT, pins }),
             encode(&true),
             encode(&true),
             encode(&true),
+            if expects_space { encode(&true) } else { Bytes::new() },
         ]
         .concat();
         let entries = BTreeMap::from([(record_key(self.writer), value.into())]);
@@ -328,6 +362,10 @@ impl WriteIntents {
                 _ = beats.tick() => {
                     let mut beat = self.writing.lock().await;
                     self.write(&mut beat, None).await
+                }
+                () = self.outdated.notified() => {
+                    beats.reset_immediately();
+                    Ok(())
                 }
                 () = self.low.notified() => self.extend().await,
             };
@@ -402,8 +440,9 @@ fn decode_record(key: &[u8], value: &Bytes) -> Result<Writer> {
     };
     let (knows_partitions, rest) = if rest.is_empty() { (false, rest) } else { decode_with_rest(rest)? };
     let (knows_replication, rest) = if rest.is_empty() { (false, rest) } else { decode_with_rest(rest)? };
-    let (writer, knows_inline) = (u64::from_be_bytes(writer), !rest.is_empty() && decode(rest)?);
-    Ok(Writer { writer, record, release, pins, knows_partitions, knows_replication, knows_inline })
+    let (knows_inline, rest) = if rest.is_empty() { (false, rest) } else { decode_with_rest(rest)? };
+    let (writer, expects_space) = (u64::from_be_bytes(writer), !rest.is_empty() && decode(rest)?);
+    Ok(Writer { writer, record, release, pins, knows_partitions, knows_replication, knows_inline, expects_space })
 }
 
 #[cfg(test)]
@@ -412,12 +451,13 @@ mod tests {
 
     #[test]
     fn the_later_extensions_announce_partitions_replication_and_inline_data() {
-        let stored = Bytes::from_static(b"\x01\x01n\x00\x03\x00\x01\x04\x00\x01\x01\x01\x01\x01\x01");
+        let stored = Bytes::from_static(b"\x01\x01n\x00\x03\x00\x01\x04\x00\x01\x01\x01\x01\x01\x01\x01\x01");
         let read = |length| decode_record(&record_key(7), &stored.slice(..length)).unwrap();
         let found = [6, 9, 11].map(read).map(|writer| (writer.release, writer.knows_partitions));
         assert_eq!(found, [(Release::FIRST, false), (Release::FOURTH, false), (Release::FOURTH, true)]);
         assert_eq!([11, 13].map(|length| read(length).knows_replication), [false, true]);
         assert_eq!([13, 15].map(|length| read(length).knows_inline), [false, true]);
+        assert_eq!([15, 17].map(|length| read(length).expects_space), [false, true]);
     }
 
     #[test]

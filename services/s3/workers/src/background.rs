@@ -22,6 +22,7 @@ use crate::{
     partitioning::PartitioningWorker,
     queue_worker::{Handler, QueueWorker},
     replication::{ReplicationWorker, Replicator, status::StatusWorker},
+    usage::UsageWorker,
     vault::TokenWorker,
     worker::{Progress, Worker},
 };
@@ -108,6 +109,7 @@ impl Background {
             Box::new(PartitioningWorker::new(Arc::clone(storage))),
             Box::new(GarbageScanWorker(Arc::clone(self))),
             Box::new(EarlyGarbageWorker(Arc::clone(self))),
+            Box::new(UsageWorker::new(Arc::clone(storage))),
             Box::new(TokenWorker(Arc::clone(storage))),
         ]
     }

@@ -84,7 +84,7 @@ pub(crate) async fn deliver(
     let count = |outcome: &str| outcomes.with(outcome).increment();
     let topic = storage.accounts.by_name(&delivery.topic).await?;
     let (_, account, _) = parse_arn(&topic).unwrap_or_default();
-    let stored = storage.accounts.load(account).await?;
+    let stored = storage.accounts.without_users(account, Duration::ZERO).await?;
     let subscriptions = stored.account.topic(&topic).into_iter().flat_map(|topic| &topic.subscriptions);
     let is_wanted = |(id, _): &(&String, &String)| delivery.subscription.as_ref().is_none_or(|wanted| wanted == *id);
     let subscriptions: Vec<_> = subscriptions.filter(is_wanted).collect();

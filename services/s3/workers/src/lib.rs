@@ -19,6 +19,7 @@ mod relocation;
 pub mod replication;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod vault;
 mod worker;
 

@@ -1,10 +1,12 @@
 //! Gateways on a cluster in memory: costs, conversion, bucket removal, and the cleanup after a dead gateway.
 
+mod cost_laws;
 mod inline;
 mod late_changes;
 mod partitions;
 mod ranges;
 mod replication;
+mod usage;
 
 use std::{
     collections::BTreeMap,

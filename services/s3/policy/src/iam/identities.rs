@@ -168,6 +168,11 @@ impl Account {
         self.all(Kind::User).values().flat_map(|user| user.keys.iter().map(|key| (user.id.as_str(), key)))
     }
 
+    /// Each IAM user's keys, with the name that follows [`Self::USER_RECORDS`] in its record's name.
+    pub fn keys_by_user(&self) -> impl ExactSizeIterator<Item = (&str, &[IamKey])> {
+        self.all(Kind::User).iter().map(|(name, user)| (name.as_str(), user.keys.as_slice()))
+    }
+
     /// Makes an existing account a user of the cluster-wide account, so that policies can be attached to it.
     pub fn enroll(&mut self, name: &str, created_ms: u64) {
         let (id, path) = (name.to_owned(), "/".to_owned());
@@ -313,7 +318,8 @@ impl Account {
         if self.find(kind, &identity.name).is_ok() {
             return Err(Fault::exists(format!("{} `{}`", kind.noun(), identity.name)));
         }
-        check_room(self.all(kind).len(), ENTITIES_MAX, &format!("{}s per account", kind.noun()))?;
+        let limit = if kind == Kind::User { Self::USERS_MAX } else { ENTITIES_MAX };
+        check_room(self.all(kind).len(), limit, &format!("{}s per account", kind.noun()))?;
         let key = self.key_of(kind, &identity.name);
         self.identities[kind as usize].insert(key, identity);
         Ok(())

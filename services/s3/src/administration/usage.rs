@@ -1,0 +1,112 @@
+//! The usage of all buckets, as the commands, the REST API and the metrics show it, and the expiry of idle uploads.
+
+use std::collections::BTreeMap;
+
+use client::{Error, Result};
+use futures::future::{BoxFuture, try_join_all};
+use s3_store::{
+    buckets::{Bucket, BucketInfo},
+    usage::Usage,
+};
+use types::Release;
+
+use super::{Administration, BucketUsage};
+
+const READS_AT_ONCE: usize = 32;
+const EXPIRY_DAYS_MAX: u32 = 3650;
+
+/// Numbers by their JSON keys.
+pub type UsageFigures = BTreeMap<&'static str, u64>;
+
+/// A page of the buckets, and the sums over all buckets.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct UsageReport {
+    /// By name. The figures are `current_bytes`, `noncurrent_objects`, `noncurrent_bytes`, `uploads`, `upload_bytes`,
+    /// `idle_uploads` and `idle_upload_bytes`, or none until a gateway has measured the bucket.
+    pub rows: Vec<(BucketUsage, UsageFigures)>,
+    /// Whether buckets follow the page.
+    pub is_cut: bool,
+    /// The number of all buckets.
+    pub buckets: usize,
+    /// The figures of the rows, with `objects`, `bytes` and `unmeasured_buckets`.
+    pub totals: UsageFigures,
+}
+
+/// The counters may be newer than the record.
+fn figures(Usage { noncurrent, uploads, idle_uploads, .. }: Usage, objects: u64, bytes: u64) -> UsageFigures {
+    let noncurrent_bytes = noncurrent.1.min(bytes);
+    let upload_bytes = uploads.1.min(bytes - noncurrent_bytes);
+    UsageFigures::from([
+        ("current_bytes", bytes - noncurrent_bytes - upload_bytes),
+        ("noncurrent_objects", noncurrent.0.min(objects)),
+        ("noncurrent_bytes", noncurrent_bytes),
+        ("uploads", uploads.0),
+        ("upload_bytes", upload_bytes),
+        ("idle_uploads", idle_uploads.0),
+        ("idle_upload_bytes", idle_uploads.1.min(upload_bytes)),
+    ])
+}
+
+impl Administration {
+    /// Lists up to `rows_max` buckets whose names follow `after`. It reads the counters of those buckets and of the
+    /// unmeasured ones, and only the usage records of all others.
+    pub fn usage_report<'a>(&'a self, after: &'a str, rows_max: usize) -> BoxFuture<'a, Result<UsageReport>> {
+        Box::pin(async move {
+            let storage = &self.gateway.storage;
+            let (buckets, records) = (storage.buckets.list_records(None).await?, storage.usage_records().await?);
+            let first = buckets.partition_point(|bucket| bucket.name.as_str() <= after);
+            let next = buckets.get(first.saturating_add(rows_max));
+            let is_row =
+                |bucket: &BucketInfo| bucket.name.as_str() > after && next.is_none_or(|next| bucket.name < next.name);
+            let mut report = UsageReport {
+                is_cut: next.is_some(),
+                totals: figures(Usage::default(), 0, 0),
+                ..UsageReport::default()
+            };
+            report.totals.extend([("objects", 0), ("bytes", 0), ("unmeasured_buckets", 0)]);
+            for buckets in buckets.chunks(READS_AT_ONCE) {
+                let mut reads = Vec::new();
+                for bucket in buckets {
+                    reads.push(match records.get(&bucket.id).filter(|_| !is_row(bucket)) {
+                        None => storage.counters(bucket),
+                        Some(record) => Box::pin(std::future::ready(Ok(Some(record.all)))),
+                    });
+                }
+                for (counters, bucket) in try_join_all(reads).await?.into_iter().zip(buckets) {
+                    let Some((objects, bytes)) = counters else { continue };
+                    let own =
+                        records.get(&bucket.id).map(|record| figures(*record, objects, bytes)).unwrap_or_default();
+                    let counted =
+                        [("objects", objects), ("bytes", bytes), ("unmeasured_buckets", own.is_empty().into())];
+                    for (key, value) in own.clone().into_iter().chain(counted) {
+                        *report.totals.entry(key).or_default() += value;
+                    }
+                    report.buckets += 1;
+                    if is_row(bucket) {
+                        report.rows.push((BucketUsage { bucket: Bucket::clone(bucket), objects, bytes }, own));
+                    }
+                }
+            }
+            Ok(report)
+        })
+    }
+
+    /// The days without a new part after which the gateways abort an upload that no lifecycle rule covers; 0 for never.
+    pub fn upload_expiry_days(&self) -> BoxFuture<'_, Result<u32>> {
+        Box::pin(async move { Ok(*self.gateway.storage.upload_expiry().read().await?) })
+    }
+
+    /// Changes [`Self::upload_expiry_days`].
+    pub fn set_upload_expiry_days(&self, days: u32) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            if days > EXPIRY_DAYS_MAX {
+                return Err(Error::invalid(format!(
+                    "invalid number of days `{days}`: expected 0 to {EXPIRY_DAYS_MAX}"
+                )));
+            }
+            self.gateway.storage.require_release(Release::SIXTH).await?;
+            self.gateway.storage.upload_expiry().change(|stored| Ok(std::mem::replace(stored, days))).await.map(drop)
+        })
+    }
+}
