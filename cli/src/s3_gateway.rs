@@ -222,22 +222,33 @@ async fn key(s3: &Administration, command: S3KeyCommand, console: Console) -> Re
 }
 
 async fn buckets(s3: &Administration, console: Console) -> Result<()> {
-    let buckets = s3.buckets(usize::MAX).await?;
+    let buckets = s3.usage_report("", usize::MAX).await?.rows;
     let plain = || {
-        let line = |usage: &s3::BucketUsage| {
+        let line = |(usage, figures): &(s3::BucketUsage, s3::UsageFigures)| {
             let (name, owner) = (&usage.bucket.name, &usage.bucket.owner);
-            format!("{name}  owner {owner}  {} objects  {} bytes\n", usage.objects, usage.bytes)
+            let mut line = format!("{name}  owner {owner}  {} objects  {} bytes", usage.objects, usage.bytes);
+            for (noun, count, bytes) in [
+                ("noncurrent versions", "noncurrent_objects", "noncurrent_bytes"),
+                ("unfinished uploads", "uploads", "upload_bytes"),
+                ("idle uploads", "idle_uploads", "idle_upload_bytes"),
+            ] {
+                if let (Some(count @ 1..), Some(bytes)) = (figures.get(count), figures.get(bytes)) {
+                    line += &format!("  ({bytes} in {count} {noun})");
+                }
+            }
+            line + "\n"
         };
         buckets.iter().map(line).collect()
     };
     let value = || {
-        let one = |usage: &s3::BucketUsage| {
+        let one = |(usage, figures): &(s3::BucketUsage, s3::UsageFigures)| {
             json!({
                 "bucket": usage.bucket.name,
                 "owner": usage.bucket.owner,
                 "created_ms": usage.bucket.created_ms,
                 "num_shards": usage.bucket.shards,
                 "usage": { "num_objects": usage.objects, "size": usage.bytes },
+                "breakdown": (!figures.is_empty()).then_some(figures),
             })
         };
         buckets.iter().map(one).collect()

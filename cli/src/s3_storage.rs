@@ -51,6 +51,14 @@ pub(crate) async fn run(s3: &Administration, command: S3StorageCommand, console:
         S3StorageCommand::Lifecycle(S3LifecycleCommand::Start) => {
             s3.start_lifecycle().await.inspect(|()| console.remark("the lifecycle rules of all buckets are due now"))
         }
+        S3StorageCommand::Lifecycle(S3LifecycleCommand::UploadExpiry { days }) => {
+            if let Some(days) = days {
+                s3.set_upload_expiry_days(days).await?;
+            }
+            let days = s3.upload_expiry_days().await?;
+            let when = if days == 0 { "only by lifecycle rules".to_owned() } else { format!("after {days} days") };
+            console.show(|| format!("idle uploads are aborted {when}\n"), || json!({ "days": days }))
+        }
         S3StorageCommand::Option(command) => option(s3, command, console).await,
         S3StorageCommand::Repair { owner } => {
             let report = s3.repair(&owner).await?;

@@ -211,12 +211,13 @@ mod tests {
         assert!(!board.needs_buckets());
         assert_eq!(board.bucket_metrics(boot_clock_now()), "");
         assert!(board.needs_buckets());
-        let rows =
-            vec![crate::BucketRow { name: "b".into(), owner: "ada".into(), objects: 2, bytes: 7, created_ms: 0 }];
-        board.set_buckets(BucketList { rows, total: 3 });
+        let row = crate::BucketRow { name: "b".into(), owner: "ada".into(), objects: 2, bytes: 7, created_ms: 0 };
+        board.set_buckets(BucketList::new([(row, [("upload_bytes", 4)].into())], 3, [("bytes", 9)].into()));
         let text = board.bucket_metrics(boot_clock_now());
         assert!(text.contains("ika_s3_buckets 3\n") && text.contains("ika_s3_buckets_omitted 2\n"), "{text}");
         assert!(text.contains("ika_s3_bucket_size_bytes{bucket=\"b\"} 7\n"), "{text}");
+        assert!(text.contains("ika_s3_bucket_upload_bytes{bucket=\"b\"} 4\n"), "{text}");
+        assert!(text.contains("ika_s3_usage_bytes 9\n"), "{text}");
         assert!(text.contains("ika_s3_bucket_objects{bucket=\"b\"} 2\n"), "{text}");
         assert_eq!(board.bucket_metrics(boot_clock_now() + BUCKET_METRICS_LIFETIME), "");
     }

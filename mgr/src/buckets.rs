@@ -1,5 +1,7 @@
 //! S3 buckets as the dashboard shows them. Who knows them is given to the manager: it does not know the gateway.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use client::{Cluster, Result};
 use serde::Serialize;
@@ -19,18 +21,34 @@ pub struct BucketRow {
     pub created_ms: u64,
 }
 
-/// The first buckets by name, and the number of all.
-#[derive(Debug)]
-pub(crate) struct BucketList {
-    pub rows: Vec<BucketRow>,
-    pub total: usize,
+/// A bucket with the figures of its usage record.
+#[derive(Debug, Serialize)]
+pub(crate) struct ListedBucket {
+    #[serde(flatten)]
+    pub row: BucketRow,
+    #[serde(flatten)]
+    pub figures: UsageFigures,
+}
+
+/// Numbers by their JSON keys.
+pub(crate) type UsageFigures = BTreeMap<&'static str, u64>;
+
+/// Some buckets by name, with the number and the usage of all. It serializes as its rows.
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+pub struct BucketList {
+    pub(crate) rows: Vec<ListedBucket>,
+    #[serde(skip)]
+    pub(crate) total: usize,
+    #[serde(skip)]
+    pub(crate) usage: UsageFigures,
 }
 
 impl BucketList {
-    pub async fn read(source: &dyn BucketSource, cluster: &Cluster, rows_max: usize) -> Result<Self> {
-        let rows = source.buckets(cluster, rows_max).await?;
-        let total = if rows.len() < rows_max { rows.len() } else { source.count(cluster).await?.max(rows.len()) };
-        Ok(Self { rows, total })
+    /// `total` and `usage` cover all buckets. A figure that is not known is omitted.
+    pub fn new(rows: impl IntoIterator<Item = (BucketRow, UsageFigures)>, total: usize, usage: UsageFigures) -> Self {
+        let rows: Vec<_> = rows.into_iter().map(|(row, figures)| ListedBucket { row, figures }).collect();
+        Self { total: total.max(rows.len()), rows, usage }
     }
 }
 
@@ -43,5 +61,12 @@ pub trait BucketSource: Send + Sync + std::fmt::Debug {
     /// The number of all buckets. The manager asks only if its list may be cut.
     async fn count(&self, cluster: &Cluster) -> Result<usize> {
         Ok(self.buckets(cluster, usize::MAX).await?.len())
+    }
+
+    /// The first `rows_max` buckets. By default, no usage figures are known.
+    async fn list(&self, cluster: &Cluster, rows_max: usize) -> Result<BucketList> {
+        let rows = self.buckets(cluster, rows_max).await?;
+        let total = if rows.len() < rows_max { rows.len() } else { self.count(cluster).await? };
+        Ok(BucketList::new(rows.into_iter().map(|row| (row, UsageFigures::new())), total, UsageFigures::new()))
     }
 }

@@ -7,7 +7,7 @@ use telemetry::clock::{boot_clock_now, instant_of};
 
 use crate::{
     board::{Board, Role},
-    buckets::{BucketList, BucketSource},
+    buckets::BucketSource,
     shared_state::ticks,
     standing::Standing,
 };
@@ -49,7 +49,7 @@ pub(crate) async fn ask_for_buckets(cluster: &Cluster, board: &Board, source: Op
         if board.role() == Role::Standby || !board.needs_buckets() {
             continue;
         }
-        let list = within(BUCKETS_DEADLINE, BucketList::read(source, cluster, BUCKETS_MAX)).await;
+        let list = within(BUCKETS_DEADLINE, source.list(cluster, BUCKETS_MAX)).await;
         note(list, |list| board.set_buckets(list));
         platform::pause(BUCKETS_INTERVAL).await;
     }

@@ -25,7 +25,7 @@ mod standing;
 mod tell;
 mod top;
 
-pub use buckets::{BucketRow, BucketSource};
+pub use buckets::{BucketList, BucketRow, BucketSource};
 pub use collector::{Collector, Figures, PoolFigures};
 pub use run::{run, run_with};
 pub use settings::{DashboardSettings, Extensions, ManagerSettings};

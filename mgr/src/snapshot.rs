@@ -11,7 +11,7 @@ use types::{OsdId, PoolId, Time};
 use wire::{IoCounters, OsdStatistics, PgStateFlags};
 
 use crate::{
-    buckets::{BucketList, BucketRow},
+    buckets::{BucketList, ListedBucket, UsageFigures},
     collector::{Figures, PoolFigures},
     history::Point,
     standing::{HealthCheck, Standing},
@@ -45,8 +45,9 @@ pub(crate) struct Snapshot<'a> {
     grid: Option<Vec<Vec<usize>>>,
     unclean: Vec<UncleanRow>,
     unclean_count: usize,
-    buckets: Option<&'a [BucketRow]>,
+    buckets: Option<&'a [ListedBucket]>,
     buckets_total: Option<usize>,
+    buckets_usage: Option<&'a UsageFigures>,
     buckets_age_ms: Option<u128>,
 }
 
@@ -234,6 +235,7 @@ impl<'a> Snapshot<'a> {
             unclean_count: digest.pgs_not_clean.iter().filter(|pg| !pg.state.is_healthy()).count(),
             buckets: sources.buckets.map(|(_, list)| list.rows.as_slice()),
             buckets_total: sources.buckets.map(|(_, list)| list.total),
+            buckets_usage: sources.buckets.map(|(_, list)| &list.usage),
             buckets_age_ms: sources.buckets.map(|(at, _)| sources.now.since(at).as_millis()),
         }
     }

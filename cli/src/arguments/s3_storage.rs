@@ -110,6 +110,11 @@ pub(crate) enum S3MasterKeyCommand {
 pub(crate) enum S3LifecycleCommand {
     /// Make the gateways apply the rules of all buckets now
     Start,
+    /// Show or set the days after which an idle multipart upload is aborted
+    UploadExpiry {
+        /// Days without a new part, or 0 for never
+        days: Option<u32>,
+    },
 }
 
 /// `ika s3 option`

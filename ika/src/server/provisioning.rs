@@ -14,6 +14,8 @@ use super::{
 };
 use crate::local_cluster::{print, say};
 
+/// Leaves the operator two weeks in which an idle upload is only reported.
+const UPLOAD_EXPIRY_DAYS: u32 = 30;
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the manager waits for the root user's credentials. After that, the operator needs it to find the cause.
 const MANAGER_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -24,6 +26,9 @@ pub(super) async fn set_up(admin: &Cluster, s3: &Administration, directory: &Pat
     if admin.map().daemons_support(Release::FIFTH) && s3.users().list().await?.is_empty() {
         s3.prepare_unused_tables().await.context("prepare the tables of S3")?;
         s3.let_new_buckets_own_uploads().await?;
+        if admin.map().daemons_support(Release::SIXTH) {
+            s3.set_upload_expiry_days(UPLOAD_EXPIRY_DAYS).await?;
+        }
         if settings.replaces_minio() && settings.cors_origins.is_none() {
             s3.set_default_cors_origins(&["*".to_owned()]).await?;
         }

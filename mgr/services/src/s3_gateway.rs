@@ -11,14 +11,14 @@ mod settings;
 use async_trait::async_trait;
 use client::{Cluster, Error, Result};
 use mgr::{
-    BucketRow, BucketSource,
+    BucketList, BucketRow, BucketSource,
     api::{
         Access::{Audited, View},
         Call, Endpoint, Reply,
         Verb::{Delete, Get, Post},
     },
 };
-use s3::{Administration, RawRequest};
+use s3::{Administration, RawRequest, UsageReport};
 use serde_json::json;
 
 use self::requester::{Requester, administration, on_bucket, own_key, time_ms};
@@ -30,6 +30,7 @@ use crate::{
 const BUCKETS_MAX: usize = 500;
 
 const USERS: &[Endpoint] = &[
+    Endpoint::new((Get, "/s3/usage"), &[], View, "Show the usage of all users' buckets together", function!(usage)),
     Endpoint::new((Get, "/s3/users"), &[], View, "List the S3 users", function!(users)),
     Endpoint::new(
         (Post, "/s3/users"),
@@ -50,9 +51,9 @@ const USERS: &[Endpoint] = &[
 const BUCKETS: &[Endpoint] = &[
     Endpoint::new(
         (Get, "/s3/buckets"),
-        &[],
+        &["after?"],
         View,
-        "List the first 500 buckets; an S3 user gets its own",
+        "List up to 500 buckets by name; an S3 user gets its own",
         function!(buckets),
     ),
     Endpoint::new(
@@ -84,18 +85,31 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         .collect()
 }
 
+async fn usage_report(cluster: &Cluster, after: &str, rows_max: usize) -> Result<UsageReport> {
+    let Some(s3) = Administration::open_existing(cluster.clone()).await? else { return Ok(UsageReport::default()) };
+    s3.usage_report(after, rows_max).await
+}
+
+fn row_of(s3::BucketUsage { bucket, objects, bytes }: s3::BucketUsage) -> BucketRow {
+    BucketRow { name: bucket.name, owner: bucket.owner, objects, bytes, created_ms: bucket.created_ms }
+}
+
+fn list_of(report: UsageReport) -> BucketList {
+    BucketList::new(
+        report.rows.into_iter().map(|(usage, figures)| (row_of(usage), figures)),
+        report.buckets,
+        report.totals,
+    )
+}
+
 #[async_trait]
 impl BucketSource for Services {
     async fn buckets(&self, cluster: &Cluster, count_max: usize) -> Result<Vec<BucketRow>> {
-        let Some(s3) = Administration::open_existing(cluster.clone()).await? else { return Ok(Vec::new()) };
-        let row = |usage: s3::BucketUsage| BucketRow {
-            name: usage.bucket.name,
-            owner: usage.bucket.owner,
-            objects: usage.objects,
-            bytes: usage.bytes,
-            created_ms: usage.bucket.created_ms,
-        };
-        Ok(s3.buckets(count_max).await?.into_iter().map(row).collect())
+        Ok(usage_report(cluster, "", count_max).await?.rows.into_iter().map(|(usage, _)| row_of(usage)).collect())
+    }
+
+    async fn list(&self, cluster: &Cluster, rows_max: usize) -> Result<BucketList> {
+        usage_report(cluster, "", rows_max).await.map(list_of)
     }
 
     async fn count(&self, cluster: &Cluster) -> Result<usize> {
@@ -149,17 +163,28 @@ async fn remove_user(call: Call) -> Result<Reply> {
     done(format!("user {} removed", call.text("name")))
 }
 
+async fn usage(call: Call) -> Result<Reply> {
+    let report = usage_report(&call.cluster, "", 0).await?;
+    let mut totals = json!(report.totals);
+    totals["buckets"] = report.buckets.into();
+    data(totals)
+}
+
 async fn buckets(call: Call) -> Result<Reply> {
-    if own_key(&call).is_none() {
-        return data(json!(Services.buckets(&call.cluster, BUCKETS_MAX).await?));
-    }
-    let list = Requester::open(&call).await?.element(RawRequest { method: "GET", ..RawRequest::default() }).await?;
-    let buckets = list.all("Buckets").flat_map(|buckets| buckets.all("Bucket")).take(BUCKETS_MAX);
-    data(
-        buckets
-            .map(|bucket| json!({ "name": bucket.text("Name"), "created_ms": time_ms(bucket, "CreationDate") }))
-            .collect(),
-    )
+    let after = call.text("after");
+    let (is_cut, rows) = if own_key(&call).is_none() {
+        let report = usage_report(&call.cluster, after, BUCKETS_MAX).await?;
+        (report.is_cut, json!(list_of(report)))
+    } else {
+        let list = Requester::open(&call).await?.element(RawRequest { method: "GET", ..RawRequest::default() }).await?;
+        let mut rows = (list.all("Buckets").flat_map(|buckets| buckets.all("Bucket")))
+            .filter(|bucket| bucket.text("Name") > Some(after))
+            .map(|bucket| json!({ "name": bucket.text("Name"), "created_ms": time_ms(bucket, "CreationDate") }));
+        let page = rows.by_ref().take(BUCKETS_MAX).collect();
+        (rows.next().is_some(), page)
+    };
+    let message = if is_cut { "the list is cut; pass the last name as `after` for more" } else { "" };
+    Ok(Reply::Json(message.to_owned(), rows))
 }
 
 async fn create_bucket(mut call: Call) -> Result<Reply> {
