@@ -5,10 +5,11 @@ use tokio::runtime::Runtime;
 
 use crate::{
     contract::Contract,
-    following, idle, map_changes, monitors,
+    crowd, following, idle, map_changes, monitors,
     options::Options,
     pauses, placement, quality, recovery, scaling,
     suite::{self, Suite},
+    tree,
     workloads::{self as table, CEPH},
 };
 
@@ -66,7 +67,7 @@ impl Command {
 const TIMED: &str = "seconds rounds quick compare";
 
 #[rustfmt::skip]
-static COMMANDS: [Command; 20] = [
+static COMMANDS: [Command; 22] = [
     command("all", "seconds rounds quick compare unencrypted keys files image-mib",
         Run::Suites(&[table::CLUSTER, table::SERVER, table::NETWORK, table::GROWTH]),
         "Run services, network and tenfold (needs root and 40 GiB of disk)").with_libraries(),
@@ -74,6 +75,10 @@ static COMMANDS: [Command; 20] = [
         "Measure erasure coding, images, files and S3 on seven OSDs, and then one server (needs root and 30 GiB)")
         .with_libraries(),
     command("server", TIMED, Run::Suites(&[table::SERVER]), "Measure S3 on `ika server`, beside MinIO on one drive"),
+    command("crowd", "rounds compare", Run::Suites(&[crowd::SUITE]),
+        "Measure uploads of new keys by 16 to 1,000 clients of one server, and a light user beside them").three_rounds(5),
+    command("tree", "compare files", Run::Suites(&[tree::SUITE]),
+        "Copy 100,000 files of /usr to one server and back with s5cmd and rclone, and compare and delete them"),
     command("idle", "seconds compare", Run::Alone(idle::run),
         "Count the wake-ups and the CPU time of `ika server` without requests, beside MinIO").three_rounds(30),
     command("network", TIMED, Run::Suites(&[table::NETWORK]),

@@ -32,6 +32,9 @@ impl Figure {
     /// Memory is that of the largest process.
     pub const MEMORY: Self = Self { name: "memory", title: "OSD memory MiB" };
     pub const PEAK_MEMORY: Self = Self { name: "peak_memory", title: "peak MiB" };
+    /// The peak of the anonymous memory of all daemons together.
+    pub const SERVER_MEMORY: Self = Self { name: "server_memory", title: "server peak MiB" };
+    pub const LIGHT_P99: Self = Self { name: "light_p99", title: "light user's p99 ms" };
     pub const TOTAL_TIME: Self = Self { name: "total_time", title: "CPU ms" };
     pub const FUSE_REQUESTS: Self = Self { name: "fuse_requests", title: "FUSE requests" };
     pub const THREAD_RUNNING: Self = Self { name: "thread_running", title: "thread running, %" };

@@ -9,6 +9,7 @@
 mod ceph_cluster;
 mod commands;
 mod contract;
+mod crowd;
 mod crushtool;
 mod device;
 mod figures;
@@ -38,6 +39,7 @@ mod setups;
 mod suite;
 mod system;
 mod traffic;
+mod tree;
 mod workloads;
 
 use std::process::ExitCode;

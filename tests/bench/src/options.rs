@@ -56,7 +56,7 @@ pub(crate) struct Options {
     /// Put this many keys into the smaller bucket
     #[arg(long, default_value_t = 100_000, value_parser = value_parser!(u32).range(10..=1_000_000))]
     pub keys: u32,
-    /// Put this many files into the smaller directory [default: 30000], or into the tree [default: 1000]
+    /// Put this many files into the smaller directory [default: 30000], or into the tree [default: 1000; 100000 for `tree`]
     #[arg(long, value_parser = value_parser!(u32).range(1..=1_000_000))]
     pub files: Option<u32>,
     /// Give the smaller image this many MiB

@@ -2,7 +2,7 @@
 //!
 //! Requests are presigned with Signature Version 4 and an unsigned payload, so all services verify the same signature.
 
-use std::env;
+use std::{env, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use s3_http::{
     signature::sigv4,
     times::{format_amz_date, seconds},
 };
-use telemetry::clock::wall_clock_milliseconds;
+use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
 use tokio::net::TcpStream;
 
 use crate::{
@@ -23,7 +23,7 @@ use crate::{
     own_cluster::OwnCluster,
 };
 
-const BUCKET: &str = "bench";
+pub(crate) const BUCKET: &str = "bench";
 /// Seconds for which addresses are valid: longer than any measurement.
 const VALID_SECONDS: &str = "86400";
 /// The limit of an error document or a page of a listing. Object data is counted and dropped.
@@ -33,10 +33,10 @@ const TEXT_BYTES_MAX: usize = 4 << 20;
 #[derive(Debug, Clone)]
 pub(crate) struct Service {
     /// `HOST:PORT`.
-    host: String,
-    region: String,
-    access: String,
-    secret: String,
+    pub host: String,
+    pub region: String,
+    pub access: String,
+    pub secret: String,
 }
 
 impl Service {
@@ -142,6 +142,23 @@ impl Objects {
                 Ok(())
             });
             figures.await
+        })
+    }
+
+    /// Reads the first object on one connection until `is_over`, with a pause of 10 ms after each request.
+    pub fn read_lightly(&self, service: &Service, is_over: impl Fn() -> bool) -> Result<Figures> {
+        block_on(async {
+            let (mut connection, mut latencies, begun) =
+                (Connection::open(service).await?, Vec::new(), boot_clock_now());
+            while !is_over() {
+                let sent = boot_clock_now();
+                let reply =
+                    connection.send(&Method::GET, &format!("{}{:08}", self.prefix, 0), &[], Bytes::new()).await?;
+                ensure!(reply.status == 200, "a light user's GET returned {}: {}", reply.status, reply.text);
+                latencies.push(boot_clock_now().since(sent));
+                platform::pause(Duration::from_millis(10)).await;
+            }
+            Ok(Figures::timed(latencies, boot_clock_now().since(begun)))
         })
     }
 

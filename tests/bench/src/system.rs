@@ -2,13 +2,16 @@
 
 use std::{
     cell::{Cell, OnceCell, RefCell},
+    fs,
     path::PathBuf,
     process::Child,
     rc::Rc,
+    sync::mpsc,
+    thread,
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use serde_json::Value;
 use telemetry::{ProcessStatistics, clock::boot_clock_now};
 use tempfile::TempDir;
@@ -233,6 +236,31 @@ impl System {
             .with(Figure::OTHERS_TIME, (server - osd).abs())
             .with(Figure::MEMORY, largest_mib(&osds, |process| process.resident_bytes)?))
     }
+}
+
+/// Adds [`Figure::SERVER_MEMORY`] of these processes during the work, from ten samples a second.
+pub(crate) fn with_peak_memory(processes: &[u32], work: impl FnOnce() -> Result<Figures>) -> Result<Figures> {
+    let kibibytes = |id: &u32| {
+        let status = fs::read_to_string(format!("/proc/{id}/status")).context("a daemon has ended")?;
+        let word = status.split_whitespace().skip_while(|word| *word != "RssAnon:").nth(1);
+        anyhow::Ok(word.context("a daemon has ended")?.parse::<u64>()?)
+    };
+    thread::scope(|scope| {
+        let (running, ended) = mpsc::sync_channel::<()>(0);
+        let sampler = scope.spawn(move || {
+            let mut peak = 0;
+            loop {
+                peak = processes.iter().map(kibibytes).sum::<Result<u64>>()?.max(peak);
+                if ended.recv_timeout(Duration::from_millis(100)) != Err(mpsc::RecvTimeoutError::Timeout) {
+                    return anyhow::Ok(peak);
+                }
+            }
+        });
+        let figures = work()?;
+        drop(running);
+        let peak = sampler.join().map_err(|_| anyhow!("the sampling of memory panicked"))??;
+        Ok(figures.with(Figure::SERVER_MEMORY, number(peak >> 10)))
+    })
 }
 
 /// The most memory that one of the processes has; not a number if there are none.
