@@ -35,13 +35,15 @@ class SingleServer(Cluster):
     def command(self, options: str = "") -> str:
         return f"server {' '.join(map(str, self.directories))} {options}"
 
-    def power_on(self, options: str = "") -> None:
+    def power_on(self, options: str = "", wrapper: tuple[str, ...] = ()) -> None:
         def wait_until_ready(server: subprocess.Popen[bytes]) -> None:
             assert server.stdout
             is_ready = any(b"is ready" in line for line in server.stdout)
             expect(is_ready, f"the server has ended: {(self.logs / 'server.log').read_text()[-600:]}")
 
-        server = self.spawn("server", self.words(self.command(options), self.site))
+        words = self.words(self.command(options), self.site)
+        program = words.index(str(self.program))
+        server = self.spawn("server", [*words[:program], *wrapper, *words[program:]])
         # The server's output has no other reader, and must stay open.
         self._server = server
         in_parallel("start the server", wait_until_ready, [server])

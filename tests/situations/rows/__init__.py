@@ -5,9 +5,11 @@ from collections.abc import Callable
 from ..world import World
 from . import checker, clients, clock, combined, daemons, damage, disaster, gray, guards, identity, network, space
 from .ageing import recreated_pg, returning_osds, rotten_database
+from .crowd import crowd
 
 # These run on a server with several directories, and all others on a cluster of hosts.
 SERVER_ROWS: dict[str, Callable[[World], None]] = {
+    "crowd": crowd,
     "clone-directory": identity.clone_directory,
     "assured-directory": identity.assured_directory,
     "older-monitor": identity.older_monitor,

@@ -14,7 +14,12 @@ def guards(world: World) -> None:
     for service in world.services:
         for pool, user in service.guarded_pools().items():
             purge = f"object purge {pool} --yes-i-really-really-mean-it"
-            for line in f"osd pool mksnap {pool} accident", removal(pool), purge, f"object -p {pool} cleanup --prefix r":
+            for line in (
+                f"osd pool mksnap {pool} accident",
+                removal(pool),
+                purge,
+                f"object -p {pool} cleanup --prefix r",
+            ):
                 message = cluster.refusal(line)
                 # No flag can add a pool snapshot to a pool that has the snapshots of images or files.
                 is_impossible = "mksnap" in line and "self-managed snapshots" in message

@@ -34,6 +34,21 @@ fn every_service_keeps_the_rules_of_copied_and_lost_hosts() -> Result<()> {
     run_harness(Some("identity"))
 }
 
+#[test]
+#[ignore = "takes about an hour: ./dev test --long"]
+fn an_old_server_keeps_its_data_and_its_costs() -> Result<()> {
+    if !can_mount() {
+        return Ok(());
+    }
+    let Some(s5cmd) = Tools::new()?.conda(&["s5cmd"]) else { return Ok(()) };
+    let mut harness = Command::new("/usr/bin/python3");
+    harness.args(["-B", "-m", "situations.old_server", "--program"]).arg(tests_daemons::program()?);
+    harness.current_dir(source("..")).env("PATH", format!("{}/bin:{}", s5cmd.display(), env::var("PATH")?));
+    let status = harness.status().context("start the harness")?;
+    ensure!(status.success(), "the harness failed ({status})");
+    Ok(())
+}
+
 /// Runs the selected rows of `long_group` in the long form, or else all selected rows in the short form.
 fn run_harness(long_group: Option<&str>) -> Result<()> {
     if !can_mount() {
