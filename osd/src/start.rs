@@ -74,7 +74,9 @@ pub async fn run_on_ports(
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
     let path = device_path(&device.data);
-    let (store, found) = DiskStore::open(&path, &metadata_path(&device.data), &device.store)
+    // The database opens files by their paths, and a link to the directory may be on a disk that fails.
+    let resolved = device.data.canonicalize().unwrap_or_else(|_| device.data.clone());
+    let (store, found) = DiskStore::open(&path, &metadata_path(&resolved), &device.store)
         .with_context(|| format!("open {}", path.display()))?;
     if found.osd != settings.id || found.cluster != settings.cluster {
         bail!(

@@ -15,16 +15,19 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
+    time::Duration,
 };
 
 use auth::{Capabilities, EntityKey, Keyring, KeyringEntry};
-use platform::durable::Replacement;
+use platform::{durable::Replacement, hangs::Operation};
 use types::{EntityKind, EntityName, Error, Result};
 
 use crate::{ChangingKeys, ClusterKey, Credential, key_source::KeySource};
 
 /// Bytes of a keyring that are read.
 const FILE_BYTES_MAX: u64 = 16 << 20;
+/// How long a handshake waits for the file. On a disk that hangs, only the first handshake waits.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The key of one entity in a keyring file.
 #[derive(Debug)]
@@ -45,6 +48,12 @@ fn read_keyring(path: &Path) -> Result<Keyring> {
         Err(error) => return Err(Error::invalid(format!("read the keyring {}: {error}", path.display()))),
     }
     types::decode_text(&bytes).and_then(|text| Keyring::parse(&text)).map_err(|error| error.context(path.display()))
+}
+
+fn read_keyring_unless_hung(path: &Path) -> Result<Keyring> {
+    let file = path.to_owned();
+    let read = Operation::begin(path, READ_TIMEOUT, move || read_keyring(&file)).and_then(Operation::finish);
+    read.map_err(|error| Error::retry(format!("read the keyring: {error}")))?
 }
 
 /// Replaces the file, or the target of a link. A new file is private; an existing one keeps its owner and mode.
@@ -98,12 +107,16 @@ impl KeyFile {
 
     /// Reads the file again. The known keys stay if the file is missing or unreadable.
     pub fn reload(&self) -> Result<()> {
+        self.reload_with(read_keyring)
+    }
+
+    fn reload_with(&self, read: fn(&Path) -> Result<Keyring>) -> Result<()> {
         let mut keys = self.lock();
         let is_own = |name: &EntityName| match self.name.kind {
             EntityKind::Mon => name.kind == EntityKind::Mon,
             _ => *name == self.name,
         };
-        let entries = read_keyring(&self.path)?.entities.into_iter();
+        let entries = read(&self.path)?.entities.into_iter();
         let found: Vec<EntityKey> = entries.filter(|(name, _)| is_own(name)).map(|(_, entry)| entry.key).collect();
         if !found.is_empty() {
             *keys = found;
@@ -146,7 +159,7 @@ impl KeyFile {
 #[async_trait::async_trait]
 impl KeySource for KeyFile {
     async fn offer(&self, refused: usize) -> Result<Option<Credential>> {
-        if let Err(error) = self.reload() {
+        if let Err(error) = self.reload_with(read_keyring_unless_hung) {
             tracing::warn!(%error, "cannot read the keyring; using the previous key");
         }
         let keys = self.lock();

@@ -5,9 +5,10 @@
 //! process overrules both ([`choose`]). Without any of them everything from INFO up is (nothing from the consensus library).
 //!
 //! A log file is cut at a bound and its predecessor kept as `NAME.1`, so that logs take at most twice
-//! [`LOG_FILE_BYTES_MAX`]. A line that cannot be written is dropped: a full log disk must not stop a daemon.
+//! [`LOG_FILE_BYTES_MAX`]. A line that cannot be written is dropped: a full or hung log disk must not stop a daemon.
 
 mod format;
+mod relay;
 mod rotate;
 
 use std::{
@@ -23,6 +24,7 @@ use types::{Error, Result};
 
 use crate::crash;
 use format::LineFormat;
+use relay::Relay;
 use rotate::RotatingFile;
 
 /// Bytes after which a log file becomes `NAME.1` and a new one begins: some 400,000 lines, days of a healthy daemon.
@@ -72,7 +74,10 @@ pub fn start(role: &str, name: &str, destination: Destination, kind: LineKind) -
         Destination::File(path) => {
             let file = RotatingFile::open(&path, LOG_FILE_BYTES_MAX)
                 .map_err(|error| Error::invalid(format!("open log file {}: {error}", path.display())))?;
-            registry.with(layer.with_writer(Arc::clone(log_file.insert(Arc::new(file))))).try_init()
+            let file = Arc::clone(log_file.insert(Arc::new(file)));
+            let relay = Relay::start(relay::WAIT_MAX, move |line| io::Write::write_all(&mut &*file, line))
+                .map_err(|error| Error::internal(format!("start the thread of the log: {error}")))?;
+            registry.with(layer.with_writer(Arc::new(relay))).try_init()
         }
     };
     started.map_err(|_| Error::exists("logging has already been started"))?;
