@@ -4,6 +4,7 @@
 //! after a `flush` that was called later has returned; until then it may be lost, may be there in part (each 512
 //! bytes whole or not), and may be there without writes that came before it. Nothing else ever changes.
 
+mod chain;
 mod file;
 mod large_blocks;
 mod memory;
@@ -37,6 +38,7 @@ pub type ReadDone = Box<dyn FnOnce(Result<AlignedBuffer>) + Send>;
 pub(crate) fn open_device(path: &Path) -> Result<(Arc<dyn BlockDevice>, DeviceProfile)> {
     let device = FileDevice::open(path)?;
     let profile = device.profile()?;
+    let device = chain::Chain::open(device, path)?;
     if profile.block_bytes == DEVICE_ALIGNMENT {
         return Ok((Arc::new(device), profile));
     }
@@ -100,6 +102,9 @@ pub trait BlockDevice: Send + Sync {
         Err(Error::invalid(format!("device {} cannot grow", self.name())))
     }
 
+    /// Lets [`Self::reserve`] continue in further files beyond the largest file size. Release 5 cannot open such a device.
+    fn allow_further_files(&self) {}
+
     /// The bytes that [`Self::reserve`] can still allocate.
     fn available_bytes(&self) -> Result<u64> {
         Ok(0)
@@ -112,4 +117,14 @@ pub trait BlockDevice: Send + Sync {
 /// An offset on a device, as a position in the memory that holds this part of it.
 fn position(offset: u64) -> usize {
     usize::try_from(offset).expect("what lies in memory is smaller than memory")
+}
+
+fn sum_of_counts(one: DeviceCounts, other: DeviceCounts) -> DeviceCounts {
+    DeviceCounts {
+        reads: one.reads + other.reads,
+        read_bytes: one.read_bytes + other.read_bytes,
+        writes: one.writes + other.writes,
+        written_bytes: one.written_bytes + other.written_bytes,
+        flushes: one.flushes + other.flushes,
+    }
 }

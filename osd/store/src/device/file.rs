@@ -62,6 +62,8 @@ pub struct FileDevice {
     size_bytes: AtomicU64,
     /// Set once the file system has rejected `fallocate`.
     lacks_fallocate: AtomicBool,
+    /// Whether the last reservation exceeded the largest file size.
+    is_at_size_limit: AtomicBool,
     /// Whether a write may ask to be durable when it returns: the kernel itself sees to it here. Others, such as file systems in
     /// user space, may leave it to somebody who forgets it.
     syncs_writes: bool,
@@ -92,7 +94,16 @@ impl FileDevice {
             .inspect_err(|error| tracing::info!(%error, "io_uring is unavailable; using synchronous reads and writes"))
             .ok();
         let syncs_writes = syncs_writes(&file).map_err(|error| failed("look at", &error))?;
-        Ok(Self { path: path.into(), file, size_bytes, lacks_fallocate, syncs_writes, reads, tally: Tally::default() })
+        Ok(Self {
+            path: path.into(),
+            file,
+            size_bytes,
+            lacks_fallocate,
+            is_at_size_limit: false.into(),
+            syncs_writes,
+            reads,
+            tally: Tally::default(),
+        })
     }
 
     /// Makes a file of this size with all its blocks allocated, for clusters without spare block devices.
@@ -110,6 +121,16 @@ impl FileDevice {
     /// What the system says of it.
     pub(super) fn profile(&self) -> Result<DeviceProfile> {
         DeviceProfile::of(&self.file).map_err(|error| self.failed("look at", &error))
+    }
+
+    pub(super) fn is_at_size_limit(&self) -> bool {
+        self.is_at_size_limit.load(Ordering::Relaxed)
+    }
+
+    /// Cuts off what a failed reservation has added to the file, and makes the length durable.
+    pub(super) fn fix_length(&self) -> Result<()> {
+        let fixed = self.file.set_len(self.size_bytes()).and_then(|()| self.file.sync_all());
+        fixed.map_err(|error| self.failed("set the length of", &error))
     }
 
     fn failed(&self, doing: &str, error: &std::io::Error) -> Error {
@@ -245,6 +266,8 @@ impl BlockDevice for FileDevice {
                 reserved => break reserved.map_err(std::io::Error::from),
             }
         };
+        let is_too_large = reserved.as_ref().is_err_and(|error| error.kind() == ErrorKind::FileTooLarge);
+        self.is_at_size_limit.store(is_too_large, Ordering::Relaxed);
         reserved.map_err(|error| self.failed(&format!("reserve {length} bytes for"), &error))?;
         self.size_bytes.fetch_max(end, Ordering::Relaxed);
         Ok(())
@@ -255,10 +278,16 @@ impl BlockDevice for FileDevice {
         let (space, kind) = (fstatvfs(&self.file).map_err(failed)?, fstatfs(&self.file).map_err(failed)?);
         let is_unreserved =
             COPY_ON_WRITE.contains(&kind.filesystem_type()) || self.lacks_fallocate.load(Ordering::Relaxed);
+        let free = space.blocks_available().saturating_mul(space.fragment_size());
+        if !is_unreserved {
+            return Ok(free);
+        }
         // The margin covers the store's spare, which is at most an eighth of the file.
         let [least, most] = MARGIN_BYTES;
-        let margin = if is_unreserved { (least + self.size_bytes() / 8).min(most) } else { 0 };
-        Ok(space.blocks_available().saturating_mul(space.fragment_size()).saturating_sub(margin))
+        let margin = (least + self.size_bytes() / 8).min(most);
+        // Of each nine bytes beyond it, one will go to the margin.
+        let beyond = free.saturating_sub(margin);
+        Ok(beyond - (beyond / 9).min(most - margin))
     }
 
     fn flush(&self) -> Result<()> {

@@ -103,6 +103,10 @@ impl<D: BlockDevice> BlockDevice for LargeBlocks<D> {
         self.device.reserve(self.down(offset), self.up(offset + length) - self.down(offset))
     }
 
+    fn allow_further_files(&self) {
+        self.device.allow_further_files();
+    }
+
     fn available_bytes(&self) -> Result<u64> {
         self.device.available_bytes()
     }

@@ -75,13 +75,6 @@ impl BlockDevice for SplitDevice {
     }
 
     fn counts(&self) -> DeviceCounts {
-        let (main, second) = (self.main.counts(), self.second.counts());
-        DeviceCounts {
-            reads: main.reads + second.reads,
-            read_bytes: main.read_bytes + second.read_bytes,
-            writes: main.writes + second.writes,
-            written_bytes: main.written_bytes + second.written_bytes,
-            flushes: main.flushes + second.flushes,
-        }
+        super::sum_of_counts(self.main.counts(), self.second.counts())
     }
 }

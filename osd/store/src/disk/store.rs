@@ -451,6 +451,7 @@ impl ObjectStore for DiskStore {
             state.fit_caches();
         }
         if release >= Release::SIXTH {
+            self.engine.device.allow_further_files();
             self.engine.keys.enable_parity();
             self.engine.begin_allocation_log()?;
         }
