@@ -39,6 +39,7 @@ mod pool;
 mod published;
 mod remap;
 mod removed_snapshots;
+mod s3_fallback;
 mod safety;
 mod scrub_window;
 mod stale;

@@ -128,6 +128,28 @@ impl Administration {
         pool: &'a str,
         progress: &'a (dyn Fn(u64, u64) + Sync),
     ) -> BoxFuture<'a, Result<Relocated>> {
+        Box::pin(async move {
+            self.set_storage_class(class, pool).await?;
+            self.gather_storage_class(class, progress).await
+        })
+    }
+
+    /// Whether gateways have stored uploads as replicas, because their erasure-coded pool took no writes.
+    pub fn has_diverted_uploads(&self) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(self.gateway.storage.has_diverted())
+    }
+
+    /// Resets [`Self::has_diverted_uploads`], before a move of the class STANDARD.
+    pub fn forget_diverted_uploads(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(self.gateway.storage.forget_diverted())
+    }
+
+    /// Moves the existing data of a storage class to the pool that the class has now, as [`Self::move_storage_class`] does.
+    pub fn gather_storage_class<'a>(
+        &'a self,
+        class: &'a str,
+        progress: &'a (dyn Fn(u64, u64) + Sync),
+    ) -> BoxFuture<'a, Result<Relocated>> {
         let moving = async move {
             let (storage, mut sum) = (&self.gateway.storage, Relocated::default());
             let target = storage.pool_of(Some(class)).await?;
@@ -144,10 +166,7 @@ impl Administration {
             }
             Ok(sum)
         };
-        Box::pin(async move {
-            self.set_storage_class(class, pool).await?;
-            self.as_writer(Box::pin(moving)).await
-        })
+        Box::pin(self.as_writer(Box::pin(moving)))
     }
 
     /// Removes the pool of a storage class. A class of AWS then follows STANDARD; another class takes no new objects.

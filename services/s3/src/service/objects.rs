@@ -140,10 +140,10 @@ impl Service {
         }
         let owner = target.store.data_owner(&target.key, target.part);
         let inline_bytes_max = if target.part.is_none() { target.store.inline_bytes_max(&target.object) } else { 0 };
-        let written =
-            self.gateway.storage.blobs.write_above(inline_bytes_max, placement.pool, &owner, &mut body).await?;
+        let (written, pool) =
+            self.gateway.storage.write_or_divert(inline_bytes_max, placement.pool, &owner, &mut body).await?;
         let inline = written.inline.clone();
-        placement.pool = placement.pool.filter(|_| inline.is_none());
+        placement.pool = pool.filter(|_| inline.is_none());
         let digests = match body.finish() {
             Ok(digests) => digests,
             Err(refusal) => {

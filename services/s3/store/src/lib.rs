@@ -26,6 +26,7 @@ pub mod buckets;
 pub mod checksum;
 pub mod cors;
 mod directory;
+mod diversion;
 pub mod encryption;
 mod error;
 mod fills;

@@ -65,6 +65,7 @@ pub struct Storage {
     pub(crate) may_replicate: AtomicBool,
     /// How many pools of storage classes were known when the map was last refreshed for their tags.
     pub(crate) tagged_pools: AtomicUsize,
+    pub(crate) diversion: crate::diversion::Diversion,
     pub(crate) key_locks: KeyLocks,
     pub(crate) buckets_converted: Counter,
 }
@@ -111,6 +112,7 @@ impl Storage {
                 inlining: Inlining::new(pools.meta.object("config")),
                 keys: Keys::new(cluster.clone(), pools.meta.object("config"), transit),
                 tagged_pools: AtomicUsize::new(0),
+                diversion: Default::default(),
                 key_locks: KeyLocks::default(),
                 buckets_converted: registry.counter("buckets_converted", "", "Buckets converted to an ordered index."),
                 garbage,
