@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
-use client::{Cluster, Error, ErrorKind, PublishedMap};
-use protection::{Growth, REDUCED_SIZE_KEY};
+use client::{Cluster, Error, ErrorKind};
+use protection::{FULL_SIZE, Growth, REDUCED_SIZE_KEY, SIZE_OPTION, configured_size, reduced_size};
 use replies::osd::StopReport;
 use telemetry::clock::boot_clock_now;
 use types::{OsdId, PgId, PoolId, Release};
@@ -21,27 +21,22 @@ use crate::{
     },
 };
 
-const OPTION: &str = "osd_pool_default_size";
-/// The default value of [`OPTION`].
-pub(crate) const FULL_SIZE: u32 = 3;
 /// The id of the default CRUSH rule, which puts replicas on different hosts.
 pub(crate) const HOST_RULE: u32 = 0;
-
-pub(crate) fn configured_size(map: &PublishedMap) -> Option<u32> {
-    map.configuration.iter().find(|(option, ..)| *option == OPTION).and_then(|(.., value)| value.parse().ok())
-}
 
 /// Lowers the default pool size to the number of OSDs, in a cluster that has no pools yet. The record goes to whatever
 /// raises the size again: the monitors, or the next `ika up`.
 pub(crate) async fn fit_new_cluster(folder: &mut Folder, admin: &Cluster, osds: u32) -> Result<()> {
-    if !(1..FULL_SIZE).contains(&osds) || !admin.map().pools.is_empty() {
+    if reduced_size(osds as usize).is_none() || !admin.map().pools.is_empty() {
         return Ok(());
     }
     match folder.managed() {
         Some(_) => admin.set_key_value(REDUCED_SIZE_KEY, osds.to_string()).await?,
         None => folder.set_reduced_pool_size(Some(osds))?,
     }
-    command(admin, "config set", &[("who", "global"), ("name", OPTION), ("value", &osds.to_string())]).await.map(drop)
+    command(admin, "config set", &[("who", "global"), ("name", SIZE_OPTION), ("value", &osds.to_string())])
+        .await
+        .map(drop)
 }
 
 /// Has the monitors raise the pools that have the lowered size, one replica at a time, as far as the OSDs allow.
@@ -51,6 +46,7 @@ pub(crate) async fn raise(launcher: &mut Launcher<'_>, folder: &mut Folder, clus
         let (map, next) = (cluster.refresh_map().await.context("get the cluster map")?, size + 1);
         let usable = map.osds.iter().filter(|(_, state)| state.up && state.is_in());
         let osds: Vec<OsdId> = usable.map(|(osd, _)| *osd).collect();
+        // Neither case needs a request, which monitors before release 6 would refuse.
         if configured_size(&map) != Some(size) {
             return folder.set_reduced_pool_size(None).map(|()| false);
         }

@@ -1,7 +1,7 @@
 //! The erasure-coded pools that ika creates for S3 data, and how far the data has moved (decision 0550).
 //!
 //! The stage is the value of the key `protection` of the pool's application `rgw`. The monitors begin a move, and
-//! `ika protection set` performs it and records its end.
+//! a job performs it and records its end.
 
 use map::Pool;
 
@@ -24,9 +24,9 @@ pub enum Stage {
 
 impl Stage {
     /// The application whose metadata has the stage.
-    pub const APPLICATION: &str = "rgw";
+    pub const APPLICATION: &str = Pool::S3_STAGE_KEY.0;
     /// The key in that metadata.
-    pub const KEY: &str = "protection";
+    pub const KEY: &str = Pool::S3_STAGE_KEY.1;
 
     /// `None` for every pool other than those that `protection set --erasure` has created.
     pub fn of(pool: &Pool) -> Option<Self> {

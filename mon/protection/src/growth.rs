@@ -1,6 +1,23 @@
 //! What the hosts and the monitors share about clusters that start with fewer than three replicas.
 
+use map::ClusterMap;
 use serde::{Deserialize, Serialize};
+use types::PoolId;
+
+/// The setting with the replica count of new pools.
+pub const SIZE_OPTION: &str = "osd_pool_default_size";
+/// The default value of [`SIZE_OPTION`].
+pub const FULL_SIZE: u32 = 3;
+
+/// The value of [`SIZE_OPTION`], if ika or the operator has set one.
+pub fn configured_size(map: &ClusterMap) -> Option<u32> {
+    map.configuration.iter().find(|(option, ..)| *option == SIZE_OPTION).and_then(|(.., value)| value.parse().ok())
+}
+
+/// The replica count for this many OSDs, if they are too few for [`FULL_SIZE`].
+pub fn reduced_size(osds: usize) -> Option<u32> {
+    u32::try_from(osds).ok().filter(|osds| (1..FULL_SIZE).contains(osds))
+}
 
 /// The config-key with the value to which ika has lowered `osd_pool_default_size` for managed hosts. Any other
 /// configured size is the operator's.
@@ -21,4 +38,23 @@ pub enum Growth {
     Waiting,
     /// The operator must remove this obstacle.
     Blocked(String),
+}
+
+/// The reply to `protection drain`, if the pools lose replicas.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Reduction {
+    /// The default size before the drain.
+    pub former_size: u32,
+    /// The default size after the drain.
+    pub size: u32,
+    /// The pools that get the new size.
+    pub pools: Vec<PoolId>,
+}
+
+impl Reduction {
+    /// Describes a change of these pools from `former_size` to `size` replicas.
+    pub fn new(former_size: u32, size: u32, pools: Vec<PoolId>) -> Self {
+        Self { former_size, size, pools }
+    }
 }

@@ -52,6 +52,14 @@ pub struct PoolSurvival {
     pub pgs_moving: BTreeMap<Level, u64>,
 }
 
+impl PoolSurvival {
+    /// Adapts the findings to a pool whose clients write to another pool while it serves only reads.
+    pub fn allow_blocked_writes(&mut self) {
+        let blocked = self.levels.values_mut().filter(|finding| finding.verdict == Verdict::LosesNothing);
+        blocked.for_each(|finding| *finding = Finding::SAFE);
+    }
+}
+
 impl Service {
     /// What the loss of some places means for the service.
     pub fn finding(&self, is_lost: impl Fn(&Place) -> bool) -> Finding {
@@ -67,7 +75,8 @@ impl Service {
 
     /// The worst that the loss of one failure domain means for the service.
     pub fn worst(&self, level: Level) -> Finding {
-        let domains: BTreeSet<&str> = self.places.iter().map(|place| place.domain(level)).collect();
+        let domains = self.places.iter().map(|place| place.domain(level));
+        let domains: BTreeSet<&str> = domains.filter(|domain| !domain.is_empty()).collect();
         let without = |domain: &str| Finding {
             domain: Some(domain.to_owned()),
             ..self.finding(|place| place.domain(level) == domain)

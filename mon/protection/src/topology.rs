@@ -33,7 +33,7 @@ impl fmt::Display for Level {
 /// The failure domains of a daemon. Their names are unique in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
-    /// `HOST:PATH`, or the daemon's name if its disk is not known.
+    /// `HOST:PATH`, or the daemon's name if its disk is not known. Empty for a daemon that needs no disk.
     pub disk: String,
     /// The host's name, or else its IP address.
     pub host: String,

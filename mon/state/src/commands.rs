@@ -22,7 +22,7 @@ pub(crate) mod df;
 pub(crate) mod dry_run;
 mod enrollment;
 mod erasure_pools;
-mod erasure_profiles;
+pub(crate) mod erasure_profiles;
 mod exceptions;
 mod execute;
 pub(crate) mod failing_requests;

@@ -26,6 +26,8 @@ const QUORUM_HOSTS: usize = 3;
 const REPORT_AGE_MAX_MS: u64 = 180_000;
 /// The name of the service that is the monitors' quorum.
 pub(crate) const MONITORS: &str = "monitors";
+const GATEWAY: &str = "S3 gateway";
+const METADATA_SERVER: &str = "metadata server";
 
 /// The parts of `host/HOST/status` that matter here.
 #[derive(Deserialize)]
@@ -47,7 +49,15 @@ struct Daemon {
 
 impl HostStatus {
     fn may_run_monitor(&self) -> bool {
-        self.has_cluster_key && self.roles.as_ref().is_none_or(|roles| roles.iter().any(|role| role == "mon"))
+        self.has_cluster_key && self.may_run("mon")
+    }
+
+    fn monitors(&self) -> usize {
+        self.daemons.keys().filter(|name| name.starts_with("mon.")).count()
+    }
+
+    fn may_run(&self, role: &str) -> bool {
+        self.roles.as_ref().is_none_or(|roles| roles.iter().any(|own| own == role))
     }
 }
 
@@ -55,6 +65,8 @@ impl HostStatus {
 #[derive(Debug)]
 pub(crate) struct Hardware {
     pub topology: Topology,
+    /// The topology once the monitors and gateways have spread to three hosts, if that is under way.
+    pub expected: Option<Topology>,
     /// The highest goal that the hardware is known to allow.
     pub allowed: Goal,
     /// The disks with an OSD that is in.
@@ -130,7 +142,10 @@ impl<'m> Survey<'m> {
     }
 
     fn host_of(&self, monitor: &MonitorEntry) -> String {
-        let by_name = self.hosts.iter().find(|(_, status)| status.monitor.as_ref() == Some(&monitor.name));
+        let by_name = self.hosts.iter().find(|(_, status)| {
+            status.monitor.as_ref() == Some(&monitor.name)
+                || status.daemons.contains_key(&format!("mon.{}", monitor.name))
+        });
         if let Some((host, _)) =
             by_name.or_else(|| self.hosts.iter().find(|(_, status)| status.address == monitor.address))
         {
@@ -152,12 +167,45 @@ impl<'m> Survey<'m> {
         disks.filter_map(|disk| disk.daemons.iter().find(is_up)).map(|osd| self.place(host, osd)).collect()
     }
 
+    /// The services after the agents have given three hosts a monitor each. `None` if they have, or cannot.
+    fn expected_services(
+        &self,
+        present: &[Service],
+        voters: &[(Place, bool)],
+        silent: &BTreeSet<&str>,
+    ) -> Option<Vec<Service>> {
+        let live = || self.hosts.iter().filter(|(host, _)| !silent.contains(**host));
+        let eligible = live().filter(|(_, status)| status.may_run_monitor());
+        let monitors: Vec<Place> = eligible.map(|(host, _)| self.place(host, &format!("mon.{host}"))).collect();
+        let is_spread = count_domains(voters.iter().map(|(place, _)| place), Level::Host) >= QUORUM_HOSTS
+            && live().all(|(_, status)| status.monitors() <= 1);
+        // With more hosts, it is not known which of them get the monitors.
+        if is_spread || monitors.len() != QUORUM_HOSTS {
+            return None;
+        }
+        let with_role = |role: &str| -> Vec<Place> {
+            let hosts = live().filter(|(_, status)| status.may_run(role));
+            hosts.map(|(host, _)| self.place(host, &format!("{role}.{host}"))).take(2).collect()
+        };
+        let expect = |service: &Service| match service.name.as_str() {
+            GATEWAY => Service { places: with_role("s3"), ..service.clone() },
+            METADATA_SERVER => Service { places: with_role("mds"), ..service.clone() },
+            MONITORS => Service { places: monitors.clone(), needed: QUORUM_HOSTS / 2 + 1, ..service.clone() },
+            _ => Service { places: monitors.clone(), ..service.clone() },
+        };
+        Some(present.iter().map(expect).collect())
+    }
+
     /// The running daemons of one role, if a managed host has that role. The report of a silent host is outdated.
     fn service(&self, prefix: &str, name: &str, silent: &BTreeSet<&str>) -> Option<Service> {
         let mut places = Vec::new();
         for (host, status) in self.hosts.iter().filter(|(host, _)| !silent.contains(**host)) {
             let running = status.daemons.iter().filter(|(name, own)| name.starts_with(prefix) && own.pid.is_some());
-            places.extend(running.map(|(daemon, _)| self.place(host, daemon)));
+            places.extend(running.map(|(daemon, _)| match self.disk(host, daemon) {
+                // The agent of a server with monitors on several disks reports no disk for its services.
+                None if status.monitors() > 1 => Place { disk: String::new(), ..self.place(host, daemon) },
+                _ => self.place(host, daemon),
+            }));
         }
         let exists = self.hosts.values().flat_map(|status| status.daemons.keys()).any(|name| name.starts_with(prefix));
         exists.then(|| Service { name: name.to_owned(), places, needed: 1, holds_data: false })
@@ -242,8 +290,8 @@ pub(crate) fn survey(view: &View<'_>) -> Result<Hardware> {
     }
     let down = list_down(map, &absent, &silent);
     let has_file_systems = FsMap::of(map).is_ok_and(|fs_map| !fs_map.file_systems.is_empty());
-    let gateways = survey.service("s3.", "S3 gateway", &silent);
-    let metadata_servers = survey.service("mds.", "metadata server", &silent).filter(|_| has_file_systems);
+    let gateways = survey.service("s3.", GATEWAY, &silent);
+    let metadata_servers = survey.service("mds.", METADATA_SERVER, &silent).filter(|_| has_file_systems);
 
     let in_use = || osds.iter().filter(|(osd, _)| map.osds[*osd].is_in());
     let known = || in_use().filter(|(osd, _)| !survey.unknown_disks.contains(&format!("osd.{osd}")));
@@ -268,9 +316,12 @@ pub(crate) fn survey(view: &View<'_>) -> Result<Hardware> {
         Service { name: "current copy of the cluster's keys".to_owned(), places: keys, needed: 1, holds_data: true },
         Service { name: MONITORS.to_owned(), places: quorum, needed: voters.len() / 2 + 1, holds_data: false },
     ];
-    let services = monitors.into_iter().chain(gateways).chain(metadata_servers).collect();
+    let services: Vec<Service> = monitors.into_iter().chain(gateways).chain(metadata_servers).collect();
+    let expected = survey.expected_services(&services, &voters, &silent);
+    let topology = Topology { osds, services, unknown_disks: survey.unknown_disks };
     Ok(Hardware {
-        topology: Topology { osds, services, unknown_disks: survey.unknown_disks },
+        expected: expected.map(|services| Topology { services, ..topology.clone() }),
+        topology,
         allowed,
         disks,
         has_shared_disk,

@@ -58,7 +58,7 @@ const INERT_KEYS: [(&str, &[&str]); 7] = [
 /// A profile's settings as text, like Ceph's. Every key of [`KEYS`] is present.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct Profile(BTreeMap<String, String>);
+pub(crate) struct Profile(BTreeMap<String, String>);
 
 impl Profile {
     /// 2+2 across hosts, as in Ceph. A cluster with a single host can only spread shards across OSDs.
@@ -213,7 +213,7 @@ pub(super) fn all(map: &ClusterMap) -> Result<BTreeMap<String, Profile>> {
 }
 
 /// Stores or removes one profile.
-pub(super) fn store(draft: &mut Draft, name: &str, profile: Option<Profile>) -> Result<()> {
+pub(crate) fn store(draft: &mut Draft, name: &str, profile: Option<Profile>) -> Result<()> {
     let mut profiles = stored(draft.map())?;
     if profiles.get(name) == profile.as_ref() {
         return Ok(());

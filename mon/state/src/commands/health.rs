@@ -225,8 +225,10 @@ fn mon_down(view: &View<'_>) -> Option<Check> {
             format!("mon.{} (rank {id}) addr {} is down (out of quorum){cause}", monitor.name, monitor.address)
         })
         .collect();
+    let are_new = monitors.keys().all(|id| quorum.contains(id) || is_new(*id));
+    let state = if are_new { "are new and have yet to join" } else { "down" };
     let summary =
-        format!("{}/{} mons down, quorum {}", detail.len(), monitors.len(), mon::quorum_names(view).join(","));
+        format!("{}/{} mons {state}, quorum {}", detail.len(), monitors.len(), mon::quorum_names(view).join(","));
     Some(Check::new("MON_DOWN", Severity::Warning, summary, detail))
 }
 
@@ -322,7 +324,7 @@ fn pool_low_redundancy(view: &View<'_>) -> Option<Check> {
         return None;
     }
     let has_osds = map.osds.values().filter(|osd| osd.is_in()).count() >= SAFE_SIZE as usize;
-    let is_reduced = super::protection::is_default_size_reduced(view);
+    let is_reduced = crate::services::planner::is_default_size_reduced(view);
     let line = |(name, size): (&str, u32)| {
         let is_planned = is_reduced && size == view.settings.pool_default_size();
         let advice = if let Some(obstacle) = view.memory.planner.obstacle().filter(|_| is_planned) {

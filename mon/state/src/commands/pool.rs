@@ -91,7 +91,7 @@ pub(super) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
 }
 
 /// The next pool of a map, replicated and without options.
-pub(super) fn blank(map: &ClusterMap, name: &str, size: u32, pg_num: u32) -> Pool {
+pub(crate) fn blank(map: &ClusterMap, name: &str, size: u32, pg_num: u32) -> Pool {
     Pool {
         id: map.pool_next,
         name: name.to_owned(),
@@ -150,7 +150,7 @@ pub(super) fn rule_by_name(map: &ClusterMap, name: &str) -> Result<u32> {
 }
 
 /// Ceph: `mon_max_pg_per_osd`, over the OSDs that are in, but as if there were enough for one copy each.
-pub(super) fn check_pgs_per_osd(settings: &Settings, map: &ClusterMap, more: u64) -> Result<()> {
+pub(crate) fn check_pgs_per_osd(settings: &Settings, map: &ClusterMap, more: u64) -> Result<()> {
     let present: u64 = map.pools.values().map(|pool| u64::from(pool.pg_num_target()) * u64::from(pool.size)).sum();
     let osds_in = map.osds.values().filter(|osd| osd.is_in()).count();
     let osds = u64::try_from(osds_in).unwrap_or(u64::MAX).max(u64::from(settings.pool_default_size()));

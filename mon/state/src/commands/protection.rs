@@ -1,32 +1,25 @@
 //! `protection`: what the cluster survives, the goal, and the health check that compares the two.
 
-mod erasure;
-
 use std::collections::BTreeMap;
 
-use map::{ConfigTarget, Pool};
 use protection::{
-    Copies, Goal, Growth, Level, PoolSurvival, REDUCED_SIZE_KEY, Stage, Summary, Survival, Tally, Topology, Verdict,
-    assess, describe, describe_briefly,
+    Copies, Goal, Growth, Level, Stage, Summary, Survival, Tally, Topology, Verdict, assess, describe, describe_briefly,
 };
 use serde::Serialize;
-use types::{Error, Release, Result};
+use types::{Error, PoolId, Release, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, config, dry_run,
+    Arguments, df, dry_run,
     health::{Check, Severity},
-    pool, shared_devices,
     table::DRY_RUN,
     view::{View, answer_status, answer_value, reply, short_list},
 };
 use crate::{
     draft::{Draft, preview},
     services::{
-        choose_tries,
-        failure_domain::{self, rooms},
-        planner::replicas,
-        protection::{Record, pool_shortfalls},
+        planner::{self, is_default_size_reduced},
+        protection::{Record, conclude, pool_shortfalls},
     },
     topology::{Hardware, MONITORS, hardware},
 };
@@ -51,7 +44,7 @@ struct Report<'a> {
 struct PoolReport<'a> {
     /// Whether the goal applies to the pool.
     covered: bool,
-    /// Whether the S3 data has left the pool. It still counts, because late uploads may have reached it.
+    /// Whether the S3 data has left the pool. It counts until it is empty, because late uploads may have reached it.
     #[serde(skip)]
     is_retired: bool,
     /// `None` while the PGs have not reported on their present placement.
@@ -64,12 +57,12 @@ fn shortfalls(view: &View<'_>, record: &Record, hardware: &Hardware) -> Vec<Stri
 }
 
 fn unfinished_move(view: &View<'_>, record: &Record) -> Option<String> {
-    erasure::moving_pools(view.map).next()?;
+    planner::moving_pools(view.map).next()?;
     let goal = if record.stated { record.goal.to_string() } else { "auto".to_owned() };
     let has_target = view.map.pools.values().any(|pool| Stage::of(pool).is_some_and(Stage::is_target));
     let option = if has_target { " --erasure" } else { "" };
     Some(format!(
-        "the S3 data has not finished moving; if that has stopped, repeat `ika protection set {goal}{option}`"
+        "the S3 data has not finished moving; unless `ika job ls` shows that move, repeat `ika protection set {goal}{option}`"
     ))
 }
 
@@ -102,9 +95,20 @@ fn missing_copies(view: &View<'_>, record: &Record, hardware: &Hardware) -> Vec<
     shortfalls
 }
 
+/// Whether the S3 data has left a pool, and current statistics show that nothing remains in it.
+fn is_emptied(view: &View<'_>, id: PoolId) -> bool {
+    view.map.pools.get(&id).is_some_and(|pool| {
+        Stage::of(pool) == Some(Stage::Retired)
+            && view.memory.assessor.has_all_copies(view, pool)
+            && df::pool_sums(view).get(&id).is_none_or(|sums| *sums == (0, 0))
+    })
+}
+
 fn summarize(view: &View<'_>, record: &Record, hardware: &Hardware) -> Summary {
     let topology = &hardware.topology;
-    let levels = assess(view.memory.assessor.pools(view, topology).map(|pools| pools.values().collect()), topology);
+    let assessed = view.memory.assessor.pools(view, topology);
+    let in_use = assessed.map(|pools| pools.iter().filter(|(id, _)| !is_emptied(view, **id)).map(|(_, pool)| pool));
+    let levels = assess(in_use.map(Iterator::collect), topology);
     let goal_met = shortfalls(view, record, hardware).is_empty();
     Summary { survives: describe_briefly(&levels, topology), levels, goal: record.goal, goal_met }
 }
@@ -126,12 +130,6 @@ pub(super) fn check(view: &View<'_>) -> Option<Check> {
     let (summary, detail) =
         find().unwrap_or_else(|error| ("the protection goal cannot be checked".to_owned(), vec![error.message]));
     (!detail.is_empty()).then(|| Check::new("PROTECTION_UNMET", Severity::Warning, summary, detail))
-}
-
-/// Whether ika has lowered the default size for managed hosts. The planner then raises it as disks are added.
-pub(super) fn is_default_size_reduced(view: &View<'_>) -> bool {
-    let size = view.settings.pool_default_size();
-    view.state.keys().get(REDUCED_SIZE_KEY).is_some_and(|stored| *stored == size.to_string())
 }
 
 /// Whether fewer than three replicas are no cause for a warning: the operator wants no protection, or ika has chosen
@@ -160,7 +158,7 @@ impl Report<'_> {
         let is_unknown =
             goal.level().and_then(|level| levels.get(&level)).is_some_and(|at| at.verdict == Verdict::Unknown);
         let state = match goal_met {
-            true if is_unknown => "met at the last assessment",
+            true if is_unknown => "being assessed",
             true => "met",
             false => "NOT MET",
         };
@@ -213,20 +211,22 @@ pub(super) fn topology(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> 
     answer_value(&hardware(view)?.topology)
 }
 
-/// What the cluster will survive once all PGs are where the draft's map puts them, and the S3 data has moved.
-fn outlook(draft: &Draft, topology: &Topology) -> Result<Survival> {
+/// What the cluster will survive once all PGs are where the draft's map puts them, and the S3 data has moved. The second
+/// result counts every pool that blocks writes, as `ok-to-stop` does.
+fn outlook(draft: &Draft, topology: &Topology) -> Result<[Survival; 2]> {
     let map = preview(draft.map())?;
     let mut placer = map.placer();
-    let mut pools: Vec<PoolSurvival> = Vec::new();
+    let (mut for_clients, mut strict) = (Vec::new(), Vec::new());
     let levels = topology.levels();
     for pool in map.pools.values().filter(|pool| Stage::of(pool).is_none_or(Stage::is_target)) {
         let mut tally = Tally::default();
         for planned in pool.pgs().map(|pg| Copies::complete(pool, placer.place(pg).up_osds())) {
             tally.add(&planned, &planned, topology, &levels);
         }
-        pools.push(tally.finish(pool, &levels));
+        for_clients.push(conclude(&map, pool, &tally, &levels));
+        strict.push(tally.finish(pool, &levels));
     }
-    Ok(assess(Some(pools.iter().collect()), topology))
+    Ok([for_clients, strict].map(|pools| assess(Some(pools.iter().collect()), topology)))
 }
 
 fn describe_maintenance(survival: &Survival) -> String {
@@ -235,43 +235,6 @@ fn describe_maintenance(survival: &Survival) -> String {
         Some((level, _)) => format!("maintenance: one {level} at a time can stop while clients continue"),
         None => "maintenance: stopping a disk or a host can interrupt clients".to_owned(),
     }
-}
-
-/// Gives the managed replicated pools the rules and sizes for a goal. Returns one line for each kind of change.
-fn place_replicas(
-    view: &View<'_>,
-    draft: &mut Draft,
-    record: &mut Record,
-    may_share_hosts: bool,
-) -> Result<Vec<String>> {
-    let mut lines = Vec::new();
-    let mut note = |pools: Vec<String>, domain: &str, effect: &str| {
-        lines
-            .extend((!pools.is_empty()).then(|| format!("failure domain {domain} for {}; {effect}", pools.join(", "))));
-    };
-    let same_size = "the replica count and the space in use stay";
-    let layout = (record.goal == Goal::Room).then(|| rooms::Layout::choose(view));
-    match &layout {
-        Some(Ok(layout)) => {
-            note(layout.apply(view, draft)?, "room", &format!("each object has {} replicas", layout.size()))
-        }
-        Some(Err(_)) => {}
-        None => note(rooms::leave(view, draft)?, "host", "each object has 3 replicas"),
-    }
-    if may_share_hosts {
-        note(failure_domain::narrow_managed(view, draft)?, "osd", same_size);
-    } else if record.goal >= Goal::Host {
-        note(failure_domain::widen_now(view, draft)?, "host", same_size);
-    }
-    if let Some(Err(cause)) = layout {
-        record.awaits_rooms = true;
-        lines.push(format!("the pools cannot move to separate rooms yet: {cause}"));
-        lines.push("they move to three rooms as soon as they can; for two rooms, repeat this command then".to_owned());
-    }
-    if record.declines_hosts() && !may_share_hosts {
-        lines.push("the pools keep their failure domains, because some OSDs share a disk".to_owned());
-    }
-    Ok(lines)
 }
 
 pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -289,37 +252,16 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         "room" => Some(Goal::Room),
         other => return Err(Error::internal(format!("the goal `{other}` is declared but not handled"))),
     };
-    let before = Record::of(view.state)?;
-    let mut record = Record { goal: stated.unwrap_or(hardware.allowed), stated: stated.is_some(), ..Record::default() };
-    // With the failure domain `osd`, CRUSH could choose several OSDs of one disk.
-    let needs_hosts =
-        (record.goal == Goal::Disk && hardware.has_shared_disk) || !shared_devices::groups(view)?.is_empty();
-    let may_share_hosts = record.declines_hosts() && !needs_hosts;
-
-    let checkpoint = draft.checkpoint();
-    let mut lines =
-        vec![format!("protection goal: {}{}", record.goal, if record.stated { "" } else { " (automatic)" })];
-    let mut target = None;
-    if arguments.is_confirmed("erasure") {
-        let (pool, cost) = erasure::provide_pool(view, draft, &hardware, stated.unwrap_or(Goal::None))?;
-        target = Some(pool);
-        lines.push(cost);
-    }
-    erasure::release_others(draft, target, may_share_hosts)?;
-    lines.extend(place_replicas(view, draft, &mut record, may_share_hosts)?);
-    choose_tries::plan(draft)?;
-    lines.extend(erasure::review_move(view, draft.map(), target)?);
-    let is_unchanged = draft.changes_since(&checkpoint).is_empty();
-    record.reached = before.reached && is_unchanged && (before.goal, before.stated) == (record.goal, record.stated);
-    record.store(draft);
-
+    let mut lines = planner::set_goal(view, draft, stated, arguments.is_confirmed("erasure"))?;
     // Mapping all PGs takes as long as a dry run, which refuses larger clusters.
     if view.pg_count() <= dry_run::GROUPS_MAX {
-        let survival = outlook(draft, &hardware.topology)?;
-        lines.push(format!("with all data in place, it survives {}", describe(&survival, &hardware.topology)));
-        lines.push(describe_maintenance(&survival));
+        let topology = hardware.expected.as_ref().unwrap_or(&hardware.topology);
+        let [survival, strict] = outlook(draft, topology)?;
+        let daemons = if hardware.expected.is_some() { " and the new hosts' daemons running" } else { "" };
+        lines.push(format!("with all data in place{daemons}, it survives {}", describe(&survival, topology)));
+        lines.push(describe_maintenance(&strict));
     }
-    if !arguments.is_confirmed(DRY_RUN.name) && record.goal > Goal::None {
+    if !arguments.is_confirmed(DRY_RUN.name) && stated.unwrap_or(hardware.allowed) > Goal::None {
         lines.push("`ika protection` shows what is still missing".to_owned());
     }
     Ok(answer_status(lines.join("\n")))
@@ -327,7 +269,7 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
 
 pub(super) fn grow(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let size = arguments.small_integer_if("size").ok_or_else(|| Error::internal("`size` is declared as required"))?;
-    let growth = replicas::grow(view, draft, size - 1)?;
+    let growth = planner::grow(view, draft, size - 1)?;
     let status = match &growth {
         Growth::Raised(_) => format!("raised the default size and its pools to {size} replicas"),
         Growth::Overridden => format!("nothing changed: osd_pool_default_size is not {}", size - 1),
@@ -338,28 +280,24 @@ pub(super) fn grow(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     reply(status, &growth)
 }
 
-/// Changes the pools, the default size and the planner's record together, so that the planner can raise them again.
 pub(super) fn shrink(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
-    const OPTION: &str = "osd_pool_default_size";
     let size = arguments.small_integer_if("size").ok_or_else(|| Error::internal("`size` is declared as required"))?;
-    let record = Record::of(view.state)?;
-    if !record.stated || !matches!((record.goal, size), (Goal::None, _) | (Goal::Disk, 2)) {
-        return Err(Error::invalid(format!("the protection goal does not allow {size} replica(s); lower it first")));
-    }
-    let default = view.settings.pool_default_size();
-    let is_configured = view.map.configuration.iter().any(|(option, ..)| option == OPTION);
-    if is_configured && view.state.keys().get(REDUCED_SIZE_KEY).is_none_or(|stored| *stored != default.to_string()) {
-        return Err(Error::invalid(format!("the operator has set {OPTION}, so ika does not change the size of pools")));
-    }
-    if size >= default {
-        return Ok(answer_status(format!("the managed pools have {default} replica(s) already")));
-    }
-    let pools =
-        draft.map().pools.values().filter(|pool| pool.size == default && failure_domain::is_managed(view, pool));
-    let pools: Vec<Pool> = pools.map(|pool| Pool::clone(pool)).collect();
-    let count = pools.len();
-    pools.into_iter().try_for_each(|managed| pool::resize(view, draft, managed, size))?;
-    config::change(view, draft, None, vec![(OPTION.to_owned(), ConfigTarget::GLOBAL, Some(size.to_string()))])?;
-    draft.set_key(REDUCED_SIZE_KEY.to_owned(), Some(size.to_string().into()));
-    Ok(answer_status(format!("lowered {count} managed pool(s) to {size} replica(s)")))
+    Ok(answer_status(match planner::shrink(view, draft, size)? {
+        Some(reduction) => format!("lowered {} managed pool(s) to {size} replica(s)", reduction.pools.len()),
+        None => format!("the managed pools have {} replica(s) already", view.settings.pool_default_size()),
+    }))
+}
+
+pub(super) fn drain(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let checkpoint = draft.checkpoint();
+    let reduction = planner::drain(view, draft, arguments.osds("ids"))?;
+    let status = match &reduction {
+        Some(reduction) if arguments.is_confirmed("preview") => {
+            draft.roll_back(checkpoint);
+            format!("the managed pools would get {} replica(s)", reduction.size)
+        }
+        Some(reduction) => format!("the OSDs are out, and the managed pools have {} replica(s)", reduction.size),
+        None => "nothing changed: the managed pools keep their size".to_owned(),
+    };
+    reply(status, &reduction)
 }

@@ -26,8 +26,8 @@ use crate::{
     services::{
         autoscale,
         boot::{self, BootOutcome},
-        choose_tries, clients, cluster_network, credentials, drain, failure, failure_domain, health, history, managers,
-        mds, out, placement_requests, protection, quotas, resizing, slow, time,
+        choose_tries, clients, cluster_network, credentials, drain, failure, health, history, managers, mds, out,
+        placement_requests, protection, quotas, resizing, slow, time,
     },
     settings::Settings,
     state::State,
@@ -289,9 +289,6 @@ impl<'a> Round<'a> {
             self.memory.autoscale_next = Some(autoscale::next_look(now));
             self.run_service("autoscale", |memory, draft| {
                 autoscale::plan_autoscaling(&View { now, asker, state, map, memory, settings }, draft)
-            });
-            self.run_service("rooms", |memory, draft| {
-                failure_domain::rooms::plan_awaited_move(&View { now, asker, state, map, memory, settings }, draft)
             });
         }
         if self.memory.health_next.is_none_or(|next| now >= next) {

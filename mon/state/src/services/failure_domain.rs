@@ -1,27 +1,23 @@
 //! What keeps the copies of an object apart, in pools that leave it to the monitors (decision 0127).
 //!
 //! Owns: an operator's wish about it, the two rules that it stands for, the proposal as a pure function of the map and
-//! figures, and when that one is carried out. Does not know: pools with a rule that somebody chose.
+//! figures. Does not know: when the planner carries it out, or pools with a rule that somebody chose.
 //!
 //! On one host copies can only be on different OSDs. When hosts come, they can be on different hosts, and should.
-
-pub(crate) mod rooms;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
-    time::Duration,
 };
 
 use crush::{Mode, Step};
 use map::{Change, ClusterMap, OsdState, Pool, PoolOptions};
-use types::{Error, OsdId, PoolId, Release, Result, StoreUsage, Time};
+use types::{Error, OsdId, PoolId, Release, Result, StoreUsage};
 use wire::PgStateFlags;
 
 use crate::{
     commands::{df, view::View},
     draft::Draft,
-    entry::LogLevel,
     hierarchy::{self, from_crush},
     services::{choose_tries::is_tries, protection::Record},
 };
@@ -95,7 +91,7 @@ pub(crate) fn of_rule<'m>(map: &'m ClusterMap, pool: &Pool) -> Option<&'m str> {
     map.crush.type_name(type_id)
 }
 
-fn hosts(map: &ClusterMap) -> Vec<Vec<OsdId>> {
+pub(super) fn hosts(map: &ClusterMap) -> Vec<Vec<OsdId>> {
     domains(map, "host")
 }
 
@@ -164,7 +160,7 @@ pub(crate) fn provide_named_rule(
 }
 
 /// Whether hosts of these sizes can hold so many copies of the data, each host one copy at most.
-fn can_hold(capacities: &[u64], copies: u32, data: u64) -> bool {
+pub(super) fn can_hold(capacities: &[u64], copies: u32, data: u64) -> bool {
     let held: u128 = capacities.iter().map(|capacity| u128::from(*capacity.min(&data))).sum();
     capacities.len() >= copies as usize && held >= u128::from(data) * u128::from(copies)
 }
@@ -177,7 +173,7 @@ fn waiting(map: &ClusterMap) -> Vec<&Pool> {
 }
 
 /// The usable bytes of each of these failure domains that has some.
-fn capacities(map: &ClusterMap, domains: &[Vec<OsdId>], usages: &BTreeMap<OsdId, StoreUsage>) -> Vec<u64> {
+pub(super) fn capacities(map: &ClusterMap, domains: &[Vec<OsdId>], usages: &BTreeMap<OsdId, StoreUsage>) -> Vec<u64> {
     // Up to where health warns. An OSD of unknown size holds nothing for sure.
     let usable = |osd: &OsdId| {
         let total = usages.get(osd).map_or(0, |usage| usage.total_bytes);
@@ -209,7 +205,7 @@ pub(crate) fn proposals(view: &View<'_>) -> BTreeSet<PoolId> {
 }
 
 /// Whether current statistics show all PGs active, and no replica missing.
-fn is_whole(view: &View<'_>) -> bool {
+pub(super) fn is_whole(view: &View<'_>) -> bool {
     view.fresh_digest().is_some_and(|digest| {
         digest.degraded_copies == 0 && digest.pg_states.iter().all(|(state, _)| state.contains(PgStateFlags::ACTIVE))
     })
@@ -262,60 +258,6 @@ pub(crate) fn is_managed(view: &View<'_>, pool: &Pool) -> bool {
     pool.erasure().is_none()
         && pool.size >= view.settings.pool_default_size()
         && Wish::of(&pool.options).map_or_else(has_default_rule, |wish| wish == Wish::Auto)
-}
-
-/// Gives pools a failure domain that the monitors may change again. Returns the names of those that had another.
-fn assign(draft: &mut Draft, pools: impl IntoIterator<Item = PoolId>, domain: Domain) -> Result<Vec<String>> {
-    let mut names = Vec::new();
-    for id in pools {
-        let rule = provide_rule(draft, domain)?;
-        let Some(pool) = draft.map().pools.get(&id).filter(|pool| pool.crush_rule != rule) else { continue };
-        let mut next = Pool { crush_rule: rule, ..Pool::clone(pool) };
-        next.options.insert(OPTION.to_owned(), Wish::Auto.name().to_owned());
-        names.push(next.name.clone());
-        draft.change(Change::PoolSet(Arc::new(next)))?;
-    }
-    Ok(names)
-}
-
-/// Spreads the waiting pools over hosts without the usual delay, as far as the hosts can hold them.
-pub(crate) fn widen_now(view: &View<'_>, draft: &mut Draft) -> Result<Vec<String>> {
-    // Without statistics, every pool would look empty.
-    let pools = view.fresh_digest().map(|_| propose(draft.map(), &df::pool_sums(view), &df::usages(view)));
-    assign(draft, pools.unwrap_or_default(), Domain::Host)
-}
-
-/// Lets the copies of managed pools share hosts, so that hosts can be removed. A pool whose size the operator has
-/// raised keeps its rule.
-pub(crate) fn narrow_managed(view: &View<'_>, draft: &mut Draft) -> Result<Vec<String>> {
-    let size = view.settings.pool_default_size();
-    let pools = draft.map().pools.values().filter(|pool| size > 1 && pool.size == size && is_managed(view, pool));
-    let pools: Vec<PoolId> = pools.map(|pool| pool.id).collect();
-    assign(draft, pools, Domain::Osd)
-}
-
-/// Since when each pool's copies could be on different hosts.
-pub(crate) type PossibleSince = BTreeMap<PoolId, Time>;
-
-/// Spreads copies over hosts where that was possible for long enough.
-pub(crate) fn plan_widening(now: Time, since: &mut PossibleSince, view: &View<'_>, draft: &mut Draft) -> Result<()> {
-    let possible = proposals(view);
-    since.retain(|pool, _| possible.contains(pool));
-    let wait = view.settings.failure_domain_widens_after();
-    for id in possible {
-        let begun = *since.entry(id).or_insert(now);
-        let Some(pool) = draft.map().pools.get(&id).filter(|_| wait > Duration::ZERO && now.since(begun) >= wait)
-        else {
-            continue;
-        };
-        let mut next = Pool::clone(pool);
-        next.crush_rule = provide_rule(draft, Domain::Host)?;
-        let name = &next.name;
-        let undo = format!("`osd pool set {name} {OPTION} osd` reverts this");
-        draft.log(LogLevel::Info, format!("pool '{name}' now places its replicas on different hosts; {undo}"));
-        draft.change(Change::PoolSet(Arc::new(next)))?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -1,12 +1,20 @@
 //! Adapts the pools' sizes and rules and the OSDs' weights to the goal, the hardware and the stored bytes
-//! (decision 0650).
+//! (decision 0650). Nothing else changes them unless the operator names the pool or the OSD.
+//!
+//! [`Planner::plan`] takes the steps that are due. Commands pass their requests to [`set_goal`], [`grow`], [`shrink`] and
+//! [`drain`], whose step is part of the command's log entry.
 //!
 //! Invariants
-//! 1. The planner acts only in a round that has changed nothing else, so the goal and the map that it reads are current.
+//! 1. A step without a request needs a round that has changed nothing else, so its goal and its map are current.
 //! 2. Each step is one log entry. An election loses only timers.
 //! 3. No new replica or weight is planned that would make an OSD nearly full.
 
-pub(crate) mod replicas;
+mod domains;
+mod erasure;
+mod goal;
+mod reduction;
+mod replicas;
+mod rooms;
 pub(crate) mod weights;
 
 use std::{collections::BTreeMap, time::Duration};
@@ -14,11 +22,15 @@ use std::{collections::BTreeMap, time::Duration};
 use map::{ClusterMap, Mapping, copies_by_osd};
 use types::{OsdId, Result, Time};
 
-use super::failure_domain::{self, PossibleSince};
 use crate::{
     commands::{dry_run, view::View},
     draft::{Draft, preview},
 };
+use domains::PossibleSince;
+pub(crate) use erasure::moving_pools;
+pub(crate) use goal::set_goal;
+pub(crate) use reduction::{drain, is_default_size_reduced, shrink};
+pub(crate) use replicas::grow;
 
 /// The pause between two plans is a second, and this much for each PG that a plan may have to map.
 const PAUSE_PER_PG: Duration = Duration::from_millis(2);
@@ -40,7 +52,7 @@ impl Planner {
     /// Adds the next step to the draft, if one is due.
     pub fn plan(&mut self, view: &View<'_>, draft: &mut Draft) -> Result<()> {
         if draft.is_empty() {
-            failure_domain::plan_widening(view.now, &mut self.wider_since, view, draft)?;
+            domains::plan_widening(view.now, &mut self.wider_since, view, draft)?;
         }
         if !draft.is_empty() || view.now < self.next || view.settled_digest().is_none() {
             return Ok(());
@@ -50,6 +62,9 @@ impl Planner {
         weights::plan(view, draft)?;
         if draft.is_empty() {
             self.obstacle = replicas::plan(view, draft)?;
+        }
+        if draft.is_empty() {
+            rooms::plan_awaited_move(view, draft)?;
         }
         Ok(())
     }

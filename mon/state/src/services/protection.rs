@@ -114,6 +114,15 @@ fn placed_copies(placer: &mut Placer<'_>, pool: &Pool, pg: PgId) -> [Copies; 2] 
     [Copies::complete(pool, placement.acting_osds()), Copies::complete(pool, placement.up_osds())]
 }
 
+/// What the clients of a pool survive.
+pub(crate) fn conclude(map: &PublishedMap, pool: &Pool, tally: &Tally, levels: &[Level]) -> PoolSurvival {
+    let mut survival = tally.finish(pool, levels);
+    if map.has_s3_fallback(pool) {
+        survival.allow_blocked_writes();
+    }
+    survival
+}
+
 /// The leader's memory of this service.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Assessor {
@@ -160,6 +169,12 @@ impl Assessor {
 
     /// Notes each published map.
     pub fn follow(&mut self, now: Time, map: &Arc<PublishedMap>) {
+        let fallbacks =
+            |map: &PublishedMap| map.pools.values().map(|pool| map.has_s3_fallback(pool)).collect::<Vec<_>>();
+        if self.placed.as_ref().is_some_and(|(known, _)| known.epoch != map.epoch && fallbacks(known) != fallbacks(map))
+        {
+            self.assessment = None;
+        }
         let since = self.placed_since(map);
         if since.is_none() {
             self.baseline = None;
@@ -222,7 +237,7 @@ impl Assessor {
                 unlisted -= 1;
             }
             tally.doubt(if unhealthy.is_complete { 0 } else { unlisted });
-            pools.insert(pool.id, tally.finish(pool, &levels));
+            pools.insert(pool.id, conclude(view.map, pool, &tally, &levels));
         }
         self.assessment = Some(Arc::new(Assessment { unhealthy, pools }));
     }

@@ -263,7 +263,7 @@ fn an_erasure_code_follows_from_the_hosts_and_says_what_it_gives_up() {
     let mut fleet = with_s3_data();
     let outlook = fleet.run("protection set host --erasure --dry-run");
     for expected in [
-        "erasure code 2+1 across hosts: the S3 data survives 1 failure instead of 2, and S3 uploads wait",
+        "erasure code 2+1 across hosts: the S3 data survives 1 failure instead of 2, and uploads are stored as",
         "2 GiB of S3 data moves to pool '.s3.data.k2m1', which writes 3 GiB and then frees 6 GiB",
         "block images and file systems stay replicated",
         "maintenance: stopping a disk or a host can interrupt clients",
@@ -280,6 +280,7 @@ fn an_erasure_code_follows_from_the_hosts_and_says_what_it_gives_up() {
     assert!(fleet.missing().contains("repeat `ika protection set host --erasure`"), "{}", fleet.missing());
     fleet.run(&format!("osd pool application set {CODED} rgw protection active"));
     assert_eq!(fleet.missing(), "[]");
+    assert_eq!(fleet.survives(), "any 1 disk or host");
 
     fleet.add_host("d", &[1], 100 * GIB);
     let outlook = fleet.run("protection set host --erasure");
@@ -566,11 +567,16 @@ fn the_list_of_what_is_down_is_bounded() {
 }
 
 #[test]
-fn a_retired_pool_counts_and_is_explained() {
+fn a_retired_pool_counts_until_it_is_empty() {
     let mut fleet = with_s3_data();
     fleet.run("protection set host --erasure");
     fleet.run("protection set host");
     fleet.run(&format!("osd pool application set {CODED} rgw protection retired"));
+    // With another user, the pool's blocked writes count.
+    fleet.run(&format!("osd pool application enable {CODED} test --yes-i-really-mean-it"));
+    fleet.settle();
+    assert_eq!(fleet.survives(), "any 1 disk or host");
+    fleet.filled = PoolId(2);
     fleet.settle();
     assert!(fleet.cause("host").contains(CODED), "{}", fleet.cause("host"));
     let report = fleet.run("protection");

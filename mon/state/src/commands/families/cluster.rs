@@ -4,7 +4,7 @@ use crate::{
     commands::{
         df, general, health, health_mute, progress, protection, releases, status,
         table::{
-            ArgumentKind::{Choice, Confirm, Integer, Phrase},
+            ArgumentKind::{Choice, Confirm, Integer, Osds, Phrase},
             CommandSpec, DryRun, TEXT, change, may, need, query, read, write,
         },
         time, why,
@@ -80,8 +80,17 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         &[need("size", Integer { min: 1, max: 2 })],
         write("osd"),
         DryRun::Placement,
-        "Lower the replica count of managed pools until there are more OSDs; `host drain` runs this",
+        "Lower the replica count of managed pools until there are more OSDs",
         protection::shrink,
+    ),
+    change(
+        "protection drain",
+        &[need("ids", Osds), may("preview", Confirm)],
+        write("osd"),
+        DryRun::Placement,
+        "Drain OSDs and lower the replica count together, if too few OSDs remain and the goal allows it; `host drain` \
+         runs this",
+        protection::drain,
     ),
     query(
         "protection topology",

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use map::{ConfigTarget, Pool};
-use protection::{Goal, Growth, REDUCED_SIZE_KEY};
+use protection::{FULL_SIZE, Goal, Growth, REDUCED_SIZE_KEY, SIZE_OPTION, configured_size};
 use serde_json::Value;
 use types::{Error, OsdId, Result, format_size};
 
@@ -20,17 +20,10 @@ use crate::{
     },
 };
 
-const OPTION: &str = "osd_pool_default_size";
-/// The default value of [`OPTION`].
-const FULL_SIZE: u32 = 3;
 /// An OSD with less than this share of the largest OSD's capacity limits what the pools can take.
 const SMALL_PERMILLE: u32 = 750;
 /// How full a new replica may make such an OSD, unless the operator has set a goal.
 const SMALL_FILL_PERMILLE: u32 = 600;
-
-fn configured_size(draft: &Draft) -> Option<u32> {
-    draft.map().configuration.iter().find(|(option, ..)| *option == OPTION).and_then(|(.., value)| value.parse().ok())
-}
 
 /// Raises the size that is recorded for managed hosts. Returns the obstacle, if the operator must remove one.
 pub(super) fn plan(view: &View<'_>, draft: &mut Draft) -> Result<Option<String>> {
@@ -45,7 +38,7 @@ pub(super) fn plan(view: &View<'_>, draft: &mut Draft) -> Result<Option<String>>
         Growth::Blocked(obstacle) => return Ok(Some(obstacle)),
         Growth::Raised(_) | Growth::Overridden => {
             // An agent of release 5 changes the default size before the record.
-            let next = configured_size(draft).filter(|next| *next == size + 1 && *next < FULL_SIZE);
+            let next = configured_size(draft.map()).filter(|next| *next == size + 1 && *next < FULL_SIZE);
             draft.set_key(REDUCED_SIZE_KEY.to_owned(), next.map(|next| next.to_string().into()));
         }
         _ => {}
@@ -55,7 +48,7 @@ pub(super) fn plan(view: &View<'_>, draft: &mut Draft) -> Result<Option<String>>
 
 /// Adds one replica to the default size and to the pools that have `size` replicas, or changes nothing.
 pub(crate) fn grow(view: &View<'_>, draft: &mut Draft, size: u32) -> Result<Growth> {
-    if configured_size(draft) != Some(size) {
+    if configured_size(draft.map()) != Some(size) {
         return Ok(Growth::Overridden);
     }
     let usable = || draft.map().osds.iter().filter(|(_, state)| state.up && state.is_in());
@@ -86,7 +79,7 @@ pub(crate) fn grow(view: &View<'_>, draft: &mut Draft, size: u32) -> Result<Grow
     ))
 }
 
-/// A drain lowers the size before it marks the host's OSDs out.
+/// A drain records its request before it marks the host's OSDs out.
 fn is_draining(view: &View<'_>, host: &str) -> bool {
     let stored = view.state.keys().get(&format!("host/{host}/request"));
     stored.and_then(|stored| serde_json::from_slice::<Value>(stored).ok()).is_some_and(|it| it["state"] == "draining")
@@ -120,12 +113,12 @@ fn raise(view: &View<'_>, draft: &mut Draft, pools: Vec<Pool>, size: u32, lacks_
     let receivers = Projection::of(view, draft.map())?.receivers(&Projection::of(view, &before)?);
     check_room(view, &receivers, record.stated && record.goal > Goal::None)?;
     let default = (size < FULL_SIZE).then(|| size.to_string());
-    config::change(view, draft, None, vec![(OPTION.to_owned(), ConfigTarget::GLOBAL, default)])?;
+    config::change(view, draft, None, vec![(SIZE_OPTION.to_owned(), ConfigTarget::GLOBAL, default)])?;
     lines.iter().for_each(|line| draft.log(LogLevel::Info, line));
     Ok(lines)
 }
 
-fn check_room(view: &View<'_>, receivers: &[(OsdId, u64)], is_requested: bool) -> Result<()> {
+pub(super) fn check_room(view: &View<'_>, receivers: &[(OsdId, u64)], is_requested: bool) -> Result<()> {
     let usages = df::usages(view);
     let largest = usages.values().map(|usage| usage.total_bytes).max().unwrap_or(0);
     for &(osd, bytes) in receivers {

@@ -76,6 +76,40 @@ fn a_draining_host_gets_no_replica() {
     assert_eq!(fleet.after_two_steps(), "2 1 replicated_rule");
 }
 
+#[test]
+fn a_drain_lowers_the_size_in_one_step_if_the_goal_allows_it_and_the_data_fits() {
+    let mut fleet = three_hosts();
+    let drain = "protection drain 0 1 2 3";
+    for goal in ["host", "disk"] {
+        fleet.run(&format!("protection set {goal}"));
+        assert_eq!(fleet.json(drain), Value::Null, "{goal}");
+    }
+    fleet.run("protection set none");
+    fleet.capacities[4] = 2 * GIB;
+    fleet.send_beacons();
+    assert!(fleet.refusal(drain).contains("osd.4 would hold"));
+    fleet.capacities[4] = 100 * GIB;
+    fleet.send_beacons();
+    let (epoch, expected) = (fleet.rig.map().epoch.0, json!({ "former_size": 3, "size": 1, "pools": [1] }));
+    assert_eq!(fleet.json(&format!("{drain} --preview")), expected);
+    assert_eq!(fleet.json(drain), expected);
+    assert_eq!((fleet.rig.map().epoch.0, fleet.held(OsdId(4))), (epoch + 1, 2 * GIB));
+    assert_eq!(fleet.after_two_steps(), "1 1 replicated_osd");
+}
+
+#[test]
+fn the_forecast_and_health_expect_the_monitors_of_new_hosts() {
+    let mut fleet = Fleet::server(&[1], &[1, 1, 1]);
+    ["b", "c"].into_iter().for_each(|host| fleet.add_host(host, &[1], 100 * GIB));
+    fleet.run("mon add b 192.0.2.2:3300");
+    fleet.run("mon add c 192.0.2.3:3300");
+    fleet.settle();
+    fleet.assert_detail("MON_DOWN", "2/3 mons are new and have yet to join");
+    let outlook = fleet.run("protection set host");
+    assert!(outlook.contains("the new hosts' daemons running, it survives any 1 disk or host"), "{outlook}");
+    assert_eq!(fleet.json("protection")["goal_met"], false);
+}
+
 fn with_a_filled_disk(disks: &[u32]) -> Fleet {
     let mut fleet = Fleet { reports_use: true, ..Fleet::server(&[1], disks) };
     fleet.capacities[1] = fleet.held(OsdId(1));
@@ -141,10 +175,14 @@ fn no_goal_is_undone_every_move_fits_and_the_map_settles() {
         for step in 0..14 {
             let mut pick = |count: usize| usize::try_from(random.below(count as u64)).unwrap();
             let (osd, bytes) = (pick(fleet.capacities.len()), [GIB, 3 * GIB, 50 * GIB, 100 * GIB][pick(4)]);
-            match pick(7) {
+            match pick(8) {
                 0 | 1 => fleet.add_host(&format!("h{step}"), &[1, 1][pick(2)..], bytes),
                 2 => _ = fleet.rig.command(&format!("protection set {}", ["host", "host", "disk", "none"][pick(4)])),
-                3 => _ = ["protection shrink 2", &format!("osd out {osd}")].map(|line| fleet.rig.command(line)),
+                3 => {
+                    check_step(&mut fleet, |fleet| _ = fleet.rig.command(&format!("protection drain {osd}")));
+                    fleet.rig.command(&format!("osd out {osd}"));
+                }
+                5 => _ = fleet.rig.command("protection shrink 2"),
                 4 => fleet.rig.elect(),
                 _ => fleet.capacities[osd] = bytes,
             }
@@ -157,8 +195,12 @@ fn no_goal_is_undone_every_move_fits_and_the_map_settles() {
     });
 }
 
-/// Lets the planner act on the present capacities, and checks what it has changed.
 fn tick_and_check(fleet: &mut Fleet) {
+    check_step(fleet, Fleet::tick);
+}
+
+/// Lets the planner act on the present capacities, and checks what it has changed.
+fn check_step(fleet: &mut Fleet, step: impl FnOnce(&mut Fleet)) {
     let held = |fleet: &Fleet| fleet.rig.map().osds.keys().map(|osd| fleet.held(*osd)).collect::<Vec<_>>();
     let is_spread = |fleet: &Fleet| fleet.rig.map().pools.values().all(|pool| pool.size > 1 && pool.crush_rule == 0);
     let plan = |fleet: &Fleet| {
@@ -167,7 +209,7 @@ fn tick_and_check(fleet: &mut Fleet) {
     };
     fleet.send_beacons();
     let (before, was_spread, planned) = (held(fleet), is_spread(fleet), plan(fleet));
-    fleet.tick();
+    step(fleet);
     assert!(!was_spread || is_spread(fleet) || fleet.json("protection")["goal"] != "host", "the goal is undone");
     if plan(fleet) != planned {
         for ((before, after), capacity) in before.iter().zip(held(fleet)).zip(&fleet.capacities) {

@@ -4,26 +4,26 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crush::{Mode, RuleType, Step};
 use map::{Change, ClusterMap, Pool};
+use protection::FULL_SIZE;
 use types::{OsdId, Result};
 
-use super::{
-    Domain, OPTION, Wish, can_hold, capacities, domains, hosts, is_managed, is_whole, provide_named_rule, provide_rule,
-};
 use crate::{
     commands::{df, pool, view::View},
     draft::Draft,
     entry::LogLevel,
     hierarchy::{self, from_crush},
-    services::protection::Record,
-    state::reserved::PROTECTION_KEY,
+    services::{
+        failure_domain::{
+            Domain, OPTION, Wish, can_hold, capacities, domains, hosts, is_managed, is_whole, provide_named_rule,
+            provide_rule,
+        },
+        protection::Record,
+    },
 };
-
-/// The default replica count that both layouts start from.
-const SIZE: u32 = 3;
 
 /// How replicas are spread over rooms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Layout {
+pub(super) enum Layout {
     /// One replica in each of three rooms.
     Separate,
     /// Two replicas in each of two rooms, so that either room alone has `min_size`.
@@ -46,10 +46,10 @@ impl Layout {
             2 if rooms.iter().all(has_two_hosts) => Self::Stretch,
             _ => return Err("that needs three rooms with OSDs, or two rooms with two hosts each".to_owned()),
         };
-        if view.settings.pool_default_size() != SIZE {
+        if view.settings.pool_default_size() != FULL_SIZE {
             return Err(format!(
-                "that needs osd_pool_default_size {SIZE}, which a cluster that began with fewer OSDs gets once the \
-                 new replicas are complete"
+                "that needs osd_pool_default_size {FULL_SIZE}, which a cluster that began with fewer OSDs gets once \
+                 the new replicas are complete"
             ));
         }
         if view.fresh_digest().is_none() {
@@ -58,7 +58,7 @@ impl Layout {
         let data: u64 = df::pool_sums(view).values().map(|(_, bytes)| *bytes).sum();
         let space = capacities(map, &rooms, &df::usages(view));
         let fits = match layout {
-            Self::Separate => can_hold(&space, SIZE, data),
+            Self::Separate => can_hold(&space, FULL_SIZE, data),
             Self::Stretch => can_hold(&space, 2, data.saturating_mul(2)),
         };
         if fits { Ok(layout) } else { Err("some rooms are down or too small for their share of the data".to_owned()) }
@@ -66,7 +66,7 @@ impl Layout {
 
     pub fn size(self) -> u32 {
         match self {
-            Self::Separate => SIZE,
+            Self::Separate => FULL_SIZE,
             Self::Stretch => 4,
         }
     }
@@ -106,7 +106,7 @@ impl Layout {
         let map = draft.map();
         let is_due = |pool: &&Arc<Pool>| match Self::of(map, pool) {
             Some(layout) => layout != self,
-            None => pool.size == SIZE && is_managed(view, pool),
+            None => pool.size == FULL_SIZE && is_managed(view, pool),
         };
         let pools: Vec<Arc<Pool>> = map.pools.values().filter(is_due).cloned().collect();
         for pool in &pools {
@@ -119,12 +119,10 @@ impl Layout {
 
 /// Makes, once, the move that `protection set room` could not make yet. Only that command changes a replica count,
 /// because two usable rooms may be a passing state of three.
-pub(crate) fn plan_awaited_move(view: &View<'_>, draft: &mut Draft) -> Result<()> {
+pub(super) fn plan_awaited_move(view: &View<'_>, draft: &mut Draft) -> Result<()> {
     let record = Record::of(view.state)?;
     let map = draft.map();
     let is_due = record.awaits_rooms
-        // A command of this round may have set another goal.
-        && !draft.planned_keys().contains_key(PROTECTION_KEY)
         && is_whole(view)
         && Layout::choose(view) == Ok(Layout::Separate)
         && map.pools.values().all(|pool| Layout::of(map, pool) != Some(Layout::Stretch));
@@ -138,12 +136,12 @@ pub(crate) fn plan_awaited_move(view: &View<'_>, draft: &mut Draft) -> Result<()
 }
 
 /// Gives the pools that are spread over rooms three replicas on separate hosts again. Returns their names.
-pub(crate) fn leave(view: &View<'_>, draft: &mut Draft) -> Result<Vec<String>> {
+pub(super) fn leave(view: &View<'_>, draft: &mut Draft) -> Result<Vec<String>> {
     let map = draft.map();
     let pools: Vec<Arc<Pool>> = map.pools.values().filter(|pool| Layout::of(map, pool).is_some()).cloned().collect();
     for pool in &pools {
         let rule = provide_rule(draft, Domain::Host)?;
-        place(view, draft, pool, rule, SIZE)?;
+        place(view, draft, pool, rule, FULL_SIZE)?;
     }
     Ok(pools.iter().map(|pool| pool.name.clone()).collect())
 }

@@ -1,6 +1,6 @@
 //! `protection set --erasure`: chooses the code, and prepares the pools between which the S3 data then moves.
 //!
-//! The monitors move no objects. They record in [`Stage`] where the data belongs, and the command moves it.
+//! The monitors move no objects. They record in [`Stage`] where the data belongs, and a job moves it.
 
 use std::sync::Arc;
 
@@ -115,6 +115,9 @@ pub(super) fn provide_pool(
         return Err(Error::invalid(format!("the cluster cannot place the shards of a {k}+{m} pool: {cause}")));
     }
     let cost = match m {
+        1 if placed.has_s3_fallback(&placed.pools[&pool.id]) => {
+            format!("survives 1 failure instead of 2, and uploads are stored as replicas while a {goal} is down")
+        }
         1 => format!("survives 1 failure instead of 2, and S3 uploads wait while any one {goal} is down"),
         _ => "survives 2 failures, and reads and writes cost more CPU time".to_owned(),
     };
@@ -134,7 +137,7 @@ pub(super) fn release_others(draft: &mut Draft, target: Option<PoolId>, may_shar
 }
 
 /// The pools that give or receive data in an unfinished move.
-pub(super) fn moving_pools(map: &ClusterMap) -> impl Iterator<Item = &Arc<Pool>> {
+pub(crate) fn moving_pools(map: &ClusterMap) -> impl Iterator<Item = &Arc<Pool>> {
     map.pools.values().filter(|pool| Stage::of(pool).is_some_and(Stage::is_moving))
 }
 
