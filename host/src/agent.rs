@@ -6,6 +6,7 @@ pub(crate) mod changes;
 pub(crate) mod client_daemons;
 pub(crate) mod cluster_key;
 pub(crate) mod connection;
+pub(crate) mod disk_monitors;
 pub(crate) mod disk_uses;
 pub(crate) mod duties;
 pub(crate) mod failover;

@@ -2,5 +2,5 @@
 
 pub(crate) mod bootstrap;
 pub(crate) mod join;
-mod monitors;
+pub(crate) mod monitors;
 pub(crate) mod sequence;

@@ -27,7 +27,9 @@ fn key_name(server: &Daemon) -> String {
 
 /// Runs a worker while this host has a monitor and the cluster has jobs.
 pub(crate) async fn apply_job_worker(seen: &Folder, cluster: &Cluster) -> Result<()> {
-    let has_jobs = cluster.map().pools.values().any(|pool| pool.name == JOBS_POOL);
+    let map = cluster.map();
+    // The worker moves the uploads that had to avoid an erasure-coded pool.
+    let has_jobs = map.pools.values().any(|pool| pool.name == JOBS_POOL || map.has_s3_fallback(pool));
     let monitor = seen.monitors().next().filter(|_| has_jobs);
     if monitor.is_some() == managed(seen)?.job_worker {
         return Ok(());

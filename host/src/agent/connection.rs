@@ -112,11 +112,15 @@ pub(super) async fn follow_monitors(agent: &Agent) {
         let once = async {
             let (connection, before) = match last.take() {
                 Some(last) => last,
-                None if has_identity(&Folder::snapshot(agent.directory())?) => {
-                    check_own_address(&Folder::snapshot(agent.directory())?)?;
-                    (AgentConnection::open(agent.directory()).await?, MonitorState::default())
+                None => {
+                    let folder = Folder::snapshot(agent.directory())?;
+                    if !has_identity(&folder) {
+                        return Ok(None);
+                    }
+                    check_own_address(&folder)?;
+                    let cluster = connect_as_host(&folder, REPLY_TIMEOUT).await?;
+                    (AgentConnection::of(&folder, cluster), MonitorState::default())
                 }
-                None => return Ok(None),
             };
             let state = before.fetch_next(&connection).await?;
             if !state.is_unchanged(&before) {

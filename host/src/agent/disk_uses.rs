@@ -49,7 +49,12 @@ pub(crate) fn disk_uses(folder: &Folder) -> Vec<DiskUse> {
         let directory = daemon.osd_id().map_or_else(|| folder.path().to_owned(), |osd| folder.osd_directory(osd));
         match daemon.role {
             Role::Osd => ["block", "db"].iter().for_each(|name| note(&directory, &data.join(name), Some(&daemon.name))),
-            Role::Mon => note(&directory, &data, Some(&daemon.name)),
+            Role::Mon => folder
+                .monitor_directory(&daemon.id)
+                .into_iter()
+                .for_each(|directory| note(directory, &data, Some(&daemon.name))),
+            // A running service needs none of its files.
+            Role::S3 | Role::Mds if folder.all_monitors().count() > 1 => {}
             Role::S3 | Role::Mds => note(&directory, folder.path(), Some(&daemon.name)),
             Role::Mgr | Role::Nbd | Role::Nfs | Role::Job | Role::Agent => {}
         }

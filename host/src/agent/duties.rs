@@ -18,9 +18,10 @@ use super::{
     backups::back_up_monitors,
     changes::{Duty, watch_host},
     connection::{follow_monitors, follow_pending_keys},
+    disk_monitors::keep_disk_monitors,
     failover::hold_floating_address,
     inventory::{Verdicts, follow_smart_data},
-    planner::{Planner, Silences, assign_roles},
+    planner::assign_roles_while_leading,
     roles::synchronize,
     supervisor::{Restarts, supervise},
 };
@@ -156,12 +157,11 @@ impl Agent {
 
     /// The duties that only a managed host has. It never returns.
     async fn manage(&self, failover: &watch::Sender<FailoverStatus>, verdicts: &watch::Sender<Verdicts>) {
-        let silences = Silences::default();
-        let planner = Planner::new(self);
         tokio::select! {
             () = hold_floating_address(self, failover) => {}
             () = follow_smart_data(self, verdicts) => {}
-            () = planner.repeat_while_leading("assign roles", async |cluster| assign_roles(cluster, &silences).await) => {}
+            () = Box::pin(assign_roles_while_leading(self)) => {}
+            () = Box::pin(keep_disk_monitors(self)) => {}
         }
     }
 

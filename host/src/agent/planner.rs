@@ -2,11 +2,7 @@
 //!
 //! Every step is idempotent, so two planners may overlap during an election. The planner acts as its monitor.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Result;
 use client::Cluster;
@@ -42,7 +38,7 @@ const ROUND_GAP_MAX: Duration = FALLBACK_INTERVAL.saturating_mul(2);
 
 /// For how long each host has not reported, on this planner's own clock.
 #[derive(Debug, Default)]
-pub(crate) struct Silences(Mutex<BTreeMap<String, Silence>>);
+struct Silences(BTreeMap<String, Silence>);
 
 #[derive(Debug, Clone, Copy)]
 struct Silence {
@@ -53,8 +49,8 @@ struct Silence {
 
 impl Silences {
     /// Time in which no host could report does not count.
-    fn observe(&self, host: &Host, now: Time) -> Duration {
-        let mut silences = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+    fn observe(&mut self, host: &Host, now: Time) -> Duration {
+        let silences = &mut self.0;
         silences.retain(|_, silence| now.since(silence.observed) <= ROUND_GAP_MAX);
         let reported_ms = host.status.reported_ms;
         let known = silences.get(&host.name).filter(|silence| silence.reported_ms == reported_ms);
@@ -64,60 +60,37 @@ impl Silences {
     }
 }
 
-/// Runs the planner's duties, which share one connection.
-pub(super) struct Planner<'p> {
-    agent: &'p Agent,
-    connection: Mutex<Option<Cluster>>,
-}
-
-impl<'p> Planner<'p> {
-    pub fn new(agent: &'p Agent) -> Self {
-        Self { agent, connection: Mutex::default() }
-    }
-
-    /// Repeats a step after each change, whenever this host's monitor leads. A step may return the time after which it
-    /// is due without a change. It never returns.
-    pub async fn repeat_while_leading(&self, name: &str, step: impl AsyncFn(&Cluster) -> Result<Option<Duration>>) {
-        let mut duty = self.agent.duty(name, SYNC_INTERVAL);
-        loop {
-            duty.tick().await;
-            match duty.finish(self.run_if_leading(&step).await) {
-                Some(Some(patience)) => duty.repeat_within(patience),
-                Some(None) => {}
-                None => *self.connection() = None,
-            }
+/// Assigns the roles after each change, while a monitor of this host leads. It never returns.
+pub(super) async fn assign_roles_while_leading(agent: &Agent) {
+    let mut duty = agent.duty("assign roles", SYNC_INTERVAL);
+    let (mut connection, mut silences) = (None, Silences::default());
+    loop {
+        duty.tick().await;
+        let once = async {
+            let (known, folder) = (connection.take(), Folder::snapshot(agent.directory())?);
+            let Some((monitor, _)) = folder.monitors().next() else { return Ok(None) };
+            let cluster = match known {
+                Some(cluster) => cluster,
+                None => {
+                    check_own_address(&folder)?;
+                    connect(&monitor_config(&folder, monitor), REPLY_TIMEOUT).await?
+                }
+            };
+            let leader = query::<QuorumStatus>(&cluster, "quorum_status", &[]).await?.quorum_leader_name;
+            let leads = folder.all_monitors().any(|(name, _)| leader.as_deref() == Some(name));
+            let patience = if leads { assign_roles(&cluster, &mut silences).await? } else { None };
+            connection = Some(cluster);
+            anyhow::Ok(patience)
+        };
+        let outcome = once.await;
+        if let Some(patience) = duty.finish(outcome).flatten() {
+            duty.repeat_within(patience);
         }
-    }
-
-    async fn run_if_leading(
-        &self,
-        step: &impl AsyncFn(&Cluster) -> Result<Option<Duration>>,
-    ) -> Result<Option<Duration>> {
-        let folder = Folder::snapshot(self.agent.directory())?;
-        let Some((monitor, _)) = folder.monitors().next() else {
-            *self.connection() = None;
-            return Ok(None);
-        };
-        let known = self.connection().clone();
-        let cluster = match known {
-            Some(cluster) => cluster,
-            None => {
-                check_own_address(&folder)?;
-                connect(&monitor_config(&folder, monitor), REPLY_TIMEOUT).await?
-            }
-        };
-        *self.connection() = Some(cluster.clone());
-        let status: QuorumStatus = query(&cluster, "quorum_status", &[]).await?;
-        if status.quorum_leader_name.as_deref() == Some(monitor) { step(&cluster).await } else { Ok(None) }
-    }
-
-    fn connection(&self) -> MutexGuard<'_, Option<Cluster>> {
-        self.connection.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Returns how soon the silence of a host that serves clients must be noticed, if there is such a host.
-pub(crate) async fn assign_roles(cluster: &Cluster, silences: &Silences) -> Result<Option<Duration>> {
+async fn assign_roles(cluster: &Cluster, silences: &mut Silences) -> Result<Option<Duration>> {
     let mut hosts = list_hosts(cluster).await?;
     cluster.refresh_map().await?;
     let stored: Vec<Assignment> = hosts.iter().map(|host| host.assignment.clone()).collect();
@@ -220,8 +193,8 @@ mod tests {
 
     #[test]
     fn a_host_is_lost_after_ten_observed_minutes_without_a_report() {
-        let (silences, mut host) = (Silences::default(), host("a"));
-        let first_lost = |host: &Host, seconds: std::ops::Range<u64>| {
+        let (mut silences, mut host) = (Silences::default(), host("a"));
+        let mut first_lost = |host: &Host, seconds: std::ops::Range<u64>| {
             seconds
                 .step_by(10)
                 .find(|second| silences.observe(host, Time::ZERO + Duration::from_secs(*second)) >= LOST_AFTER)

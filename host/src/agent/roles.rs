@@ -175,7 +175,9 @@ pub(crate) fn add_role(folder: &mut Folder, role: HostRole) -> Result<()> {
 }
 
 async fn apply_monitor_addresses(seen: &Folder, cluster: &Cluster) -> Result<()> {
-    let addresses = monitors_to_store(seen, cluster).await?;
+    let mut addresses = monitors_to_store(seen, cluster).await?;
+    // `ika mon rebuild` names the monitors after their order, and a replaced monitor is last in the map.
+    addresses.sort_by_key(|address| seen.disk_monitor_addresses().position(|(_, own)| own == *address));
     if addresses == seen.config().monitors {
         return Ok(());
     }

@@ -46,11 +46,14 @@ pub(crate) enum Obstacle {
 
 pub(crate) async fn obstacle_to_stopping(
     cluster: &Cluster,
-    monitor: Option<&str>,
+    monitors: &[String],
     osds: &[OsdId],
 ) -> Result<Option<Obstacle>> {
     let ids: Vec<u32> = osds.iter().map(|osd| osd.0).collect();
-    for check in lifecycle::stop::plan_checks(monitor, &ids) {
+    for mut check in lifecycle::stop::plan_checks(monitors.first().map(String::as_str), &ids) {
+        if check[0] == "mon" {
+            check.extend_from_slice(&monitors[1..]);
+        }
         let reply = match cluster.command_line(&check, Vec::new()).await {
             Err(error) if error.kind == ErrorKind::Exists => return Ok(Some(Obstacle::Unsafe(error.message))),
             // The check of a monitor says no with an error, and that of OSDs with a report.

@@ -132,6 +132,14 @@ impl Host {
         cluster.map().osds.iter().filter(|(_, state)| state.host == self.name).map(|(osd, _)| *osd).collect()
     }
 
+    /// The names of all monitors of the host in the cluster map. A server may have one on each of three disks.
+    pub(crate) fn monitors(&self, cluster: &Cluster) -> Vec<String> {
+        let (map, first) = (cluster.map(), self.monitor(cluster));
+        let is_own =
+            |name: &&String| first.as_ref() == Some(*name) || self.status.daemons.contains_key(&format!("mon.{name}"));
+        map.monitors.values().map(|monitor| &monitor.name).filter(is_own).cloned().collect()
+    }
+
     /// The name of the host's monitor in the cluster map.
     pub(crate) fn monitor(&self, cluster: &Cluster) -> Option<String> {
         let is_in_map = |name: &String| cluster.map().monitors.values().any(|monitor| monitor.name == *name);

@@ -5,7 +5,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 use anyhow::{Result, bail};
 use client::{Cluster, Error, ErrorKind};
 use replies::osd::{DestroyReport, OsdDf};
-use types::OsdId;
+use types::{OsdId, Release};
 
 use crate::{
     agent::client_daemons::revoke_keys,
@@ -15,7 +15,7 @@ use crate::{
         maintenance::{Obstacle, obstacle_to_stopping, set_noout, wait_until},
         quorum::quorum_is_in_map,
         records::{Assignment, Host, HostStatus, Record, Request, load_host, send_request},
-        shrinking::Shrink,
+        shrinking,
     },
     daemons::{
         launch::{Launcher, Progress},
@@ -61,7 +61,7 @@ pub async fn enter_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>)
         if host.request.state == HostState::Maintenance {
             return Ok(None);
         }
-        match obstacle_to_stopping(cluster, host.monitor(cluster).as_deref(), &host.osds(cluster)).await? {
+        match obstacle_to_stopping(cluster, &host.monitors(cluster), &host.osds(cluster)).await? {
             Some(Obstacle::Unsafe(cause)) => bail!(Error::exists(format!("host {name} cannot stop: {cause}"))),
             Some(Obstacle::Unknown(cause)) => Ok(Some(cause)),
             None => Ok(None),
@@ -92,11 +92,17 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
     let (osds, subject) = (host.osds(cluster), format!("host {name}"));
     let mut shrink = None;
     if !osds.is_empty() {
-        shrink = Shrink::plan(cluster, &map, &osds).await?;
-        let planned = shrink.as_ref().map_or_else(|| Ok(Arc::clone(&map)), |shrink| shrink.preview(&map))?;
-        let advice = "add a host first, or lower the goal with `ika protection set`";
+        shrink = shrinking::preview(cluster, &osds).await?;
+        let planned =
+            shrink.as_ref().map_or_else(|| Ok(Arc::clone(&map)), |shrink| shrinking::reduced_map(&map, shrink))?;
+        let advice = if map.daemons_support(Release::SIXTH) {
+            "add a host first, or lower the goal with `ika protection set`"
+        } else {
+            "add a host first, or upgrade the monitors and lower the goal with `ika protection set`"
+        };
         check_placement_without(&planned, &osds, &subject, advice)?;
-        check_capacity(cluster, &osds, &subject, shrink.as_ref().map_or(1000, Shrink::remaining_permille)).await?;
+        let kept_permille = shrink.as_ref().map_or(1000, |shrink| shrink.size * 1000 / shrink.former_size);
+        check_capacity(cluster, &osds, &subject, kept_permille.into()).await?;
     }
     let usage: OsdDf = query(cluster, "osd df", &[]).await?;
     let weight = |osd: &OsdId| {
@@ -109,8 +115,10 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
     })
     .await?;
     say(&format!("draining host {name}; `ika host undrain {name}` cancels"));
-    if let Some(shrink) = &shrink {
-        shrink.prepare(cluster, say).await?;
+    if shrink.is_some() {
+        let changed = || Error::retry("the goal or the OSDs have changed meanwhile; repeat the command");
+        let size = shrinking::apply(cluster, &osds).await?.ok_or_else(changed)?.size;
+        say(&format!("lowering the managed pools to {size} replica(s), as the protection goal allows"));
     }
     for osd in &osds {
         let drain = Drain {
@@ -119,9 +127,6 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
             uuid: map.osds.get(osd).map_or_else(|| cluster.map().osds[osd].uuid, |state| state.uuid),
         };
         drain.begin(&mut Launcher::new(Path::new(""), &mut |_| {})).await?;
-    }
-    if let Some(shrink) = &shrink {
-        shrink.finish(cluster, say).await?;
     }
     wait_until(say, async || obstacle_to_removal(cluster, name).await).await
 }
@@ -138,7 +143,7 @@ async fn obstacle_to_removal(cluster: &Cluster, name: &str) -> Result<Option<Str
     let host = load_host(cluster, name).await?;
     check_state(&host, &[HostState::Draining, HostState::Removed])?;
     cluster.refresh_map().await?;
-    if host.monitor(cluster).is_some() || host.assignment.roles.contains(&HostRole::Mgr) {
+    if !host.monitors(cluster).is_empty() || host.assignment.roles.contains(&HostRole::Mgr) {
         return Ok(Some(format!("no other host has replaced the monitor or the manager of host {name}")));
     }
     if !quorum_is_in_map(cluster).await? {

@@ -13,6 +13,7 @@ mod directories;
 mod listeners;
 mod loss;
 mod monitor_damage;
+mod monitors;
 mod mounts;
 mod small_files;
 
@@ -48,7 +49,7 @@ use crate::{
         folder::{DEFAULT_ROLES, Folder, Listeners, Topology, managed},
         mode::{HostRole, HostState, Managed, Mode},
         ownership::{check_address_unserved, check_owner},
-        plan::{Daemon, Role, daemons, is_monitor_created, service, unlisted_agent},
+        plan::{Daemon, Role, daemons, service, unlisted_agent},
     },
     startup::{
         bootstrap::FIRST_MONITOR,
@@ -91,6 +92,8 @@ pub struct ServerOptions {
     pub restores: bool,
     /// Gives a new server MinIO's default ports, 9000 and 9001.
     pub minio_ports: bool,
+    /// Whether the server keeps a monitor on each of three disks, once it has three. A new server does by default.
+    pub disk_monitors: Option<bool>,
 }
 
 impl ServerOptions {
@@ -111,6 +114,7 @@ impl ServerOptions {
             no_create: false,
             restores: false,
             minio_ports: false,
+            disk_monitors: None,
         }
     }
 }
@@ -201,13 +205,8 @@ impl Server {
         // A host of a larger cluster keeps running, so that it can form a quorum with hosts that start later.
         let is_alone = is_only_monitor(&folder);
         if folder.is_founded() {
-            let has_monitor = folder.monitors().all(|(id, _)| is_monitor_created(&folder, &Daemon::new(Role::Mon, id)));
-            if is_alone && !has_monitor {
-                ensure!(
-                    self.options.accept_loss,
-                    "the monitor's directory is missing; --accept-loss recreates it from `backups/monitors`"
-                );
-                loss::rebuild_monitor(&mut folder, &mut launcher).await?;
+            if is_alone {
+                monitors::recover(&mut folder, &self.options, &mut launcher).await?;
             }
         } else {
             folder.set_managed(Managed { services: BTreeSet::new(), ..managed(&folder)? })?;
@@ -216,7 +215,7 @@ impl Server {
         start_monitors(&mut folder, &mut launcher, osds).await?;
         if is_alone {
             monitor_damage::replace_if_damaged(&mut folder, &mut launcher, &self.options).await?;
-            launcher.report.check()?;
+            Box::pin(monitors::complete(&mut folder, &mut launcher)).await?;
         }
         loss::restore_keys(&mut folder, &mut launcher).await?;
         let locations = locate_all(&folder, &mut Survey::new(&self.options.program), &[]).await?;
@@ -270,9 +269,11 @@ impl Server {
         if listeners.monitor.ip() != before {
             launcher.say(&format!("moving the daemons from {before} to {}", listeners.monitor.ip()));
         }
+        monitors::check_ports(&folder, options)?;
         folder.set_listeners(&listeners)?;
         loss::note_lost_osds(&mut folder, &directories, options, launcher)?;
         directories.record(&mut folder, launcher)?;
+        monitors::prepare(&mut folder, options, launcher)?;
         Ok(folder)
     }
 
@@ -293,7 +294,8 @@ impl Server {
         let config = Config::new(cluster, ClusterKey(random_bytes()?), vec![monitor]);
         let mode = Mode::new_managed(&new_host_name(&self.options)?, new_managed(monitor.port(), Vec::new()));
         fs::write(self.directory().join(DEFAULT_ROLES), "").with_context(|| format!("write {DEFAULT_ROLES}"))?;
-        Folder::make_host(self.directory(), config, mode, topology, Some((FIRST_MONITOR, monitor)))
+        let mut folder = Folder::make_host(self.directory(), config, mode, topology, Some((FIRST_MONITOR, monitor)))?;
+        folder.change_disk_monitors(|record| record.wanted = true).map(|()| folder)
     }
 
     /// Whether the server has never started its gateway.
@@ -304,7 +306,7 @@ impl Server {
         Ok(has_gateway && services.is_empty() && state == HostState::Active && is_only_monitor(&folder))
     }
 
-    /// Whether this host runs the cluster's only monitor, so that its start depends on no other host.
+    /// Whether this host runs all monitors of the cluster, so that its start depends on no other host.
     pub fn runs_only_monitor(&self) -> Result<bool> {
         let folder = Folder::snapshot(self.directory())?;
         Ok(is_only_monitor(&folder) && managed(&folder)?.state.runs_daemons())

@@ -106,7 +106,7 @@ async fn obstacle_to_step(cluster: &Cluster, step: &Step, accept_downtime: bool)
             "restarting one of {monitors} monitors interrupts the quorum; add hosts, or pass --accept-downtime"
         )));
     }
-    let obstacle = obstacle_to_stopping(cluster, monitor, &step.osds()).await?;
+    let obstacle = obstacle_to_stopping(cluster, monitor.map(str::to_owned).as_slice(), &step.osds()).await?;
     Ok(obstacle.map(|(Obstacle::Unknown(cause) | Obstacle::Unsafe(cause))| cause))
 }
 

@@ -1,6 +1,7 @@
 //! The cluster directory: its layout, its lock, and the file `ika.toml`.
 
 mod copies;
+mod disk_monitors;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,6 +31,7 @@ use crate::system::{
     process::{RunningProcess, SPARE_PREFIX},
 };
 pub(crate) use copies::{DEFAULT_ROLES, Overwrite, SavedCopy};
+pub(crate) use disk_monitors::DiskMonitors;
 
 /// How many of what a local cluster has. Stands in the cluster's file under `[local]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -99,6 +101,8 @@ struct LocalTable {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     options: BTreeMap<String, Vec<String>>,
     monitor: Vec<MonitorLine>,
+    #[serde(default, skip_serializing_if = "DiskMonitors::is_unused")]
+    disk_monitors: DiskMonitors,
     /// OSDs that came later.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     osd: Vec<AddedOsd>,
@@ -116,6 +120,7 @@ impl LocalTable {
             retired: Vec::new(),
             options: BTreeMap::new(),
             monitor: Vec::new(),
+            disk_monitors: DiskMonitors::default(),
             osd: Vec::new(),
             volumes: BTreeMap::new(),
         }
@@ -272,12 +277,15 @@ impl Folder {
 
     /// Moves all of this host's listeners to `listen`, and replaces the monitor addresses, in one write.
     pub(crate) fn set_addresses(&mut self, listen: IpAddr, monitors: Vec<SocketAddr>) -> Result<()> {
+        self.file.config.monitors = monitors;
+        self.drop_disk_monitor_addresses();
         let LocalTable { topology, monitor, .. } = &mut self.file.local;
         topology.listen = listen;
         let services = [&mut topology.s3, &mut topology.dashboard].into_iter().flatten();
         let services = services.filter(|address| !address.ip().is_unspecified());
         services.chain(monitor.iter_mut().map(|line| &mut line.address)).for_each(|address| address.set_ip(listen));
-        self.file.config.monitors = monitors;
+        self.drop_disk_monitor_addresses();
+        self.add_disk_monitor_addresses();
         self.save()
     }
 
@@ -290,12 +298,15 @@ impl Folder {
         if (&topology, monitor.port()) == (&local.topology, managed.monitor_port) {
             return Ok(());
         }
-        (local.topology, managed.monitor_port) = (topology, monitor.port());
+        managed.monitor_port = monitor.port();
         for line in &mut local.monitor {
             config.monitors.retain(|address| ![line.address, monitor].contains(address));
             config.monitors.push(monitor);
             line.address = monitor;
         }
+        self.drop_disk_monitor_addresses();
+        self.file.local.topology = topology;
+        self.add_disk_monitor_addresses();
         self.save()
     }
 
@@ -419,7 +430,7 @@ impl Folder {
 
     /// The folder of a daemon.
     pub fn data_path(&self, daemon: &str) -> PathBuf {
-        self.path.join(daemon)
+        daemon.strip_prefix("mon.").and_then(|name| self.monitor_directory(name)).unwrap_or(&self.path).join(daemon)
     }
 
     pub(crate) fn osd_path(&self, osd: OsdId) -> PathBuf {
@@ -623,17 +634,7 @@ impl Folder {
     }
 
     pub(crate) fn set_aside_daemon(&self, name: &str) -> Result<Option<PathBuf>> {
-        let (data, removed) = (self.data_path(name), self.path.join("removed"));
-        if fs::symlink_metadata(&data).is_err() {
-            return Ok(None);
-        }
-        let mut names = (1..).map(|number| removed.join(format!("{name}-{number}")));
-        let target = names.find(|path| fs::symlink_metadata(path).is_err()).expect("the names never run out");
-        let moved = fs::create_dir_all(&removed).and_then(|()| fs::rename(&data, &target));
-        moved.with_context(|| {
-            format!("move {} to {}; unmount it if it is a mount point", data.display(), target.display())
-        })?;
-        sync_directory(&removed).map(|()| Some(target))
+        set_aside(&self.data_path(name))
     }
 
     /// The value to which `ika up` lowered the default pool size.
@@ -679,6 +680,19 @@ pub enum Made {
     Before,
     /// It was made by this call.
     Now,
+}
+
+/// Moves a data directory into `removed` beside it, and returns its new path. Returns `None` if there is no directory.
+pub(crate) fn set_aside(data: &Path) -> Result<Option<PathBuf>> {
+    let Some(name) = data.file_name().filter(|_| fs::symlink_metadata(data).is_ok()) else { return Ok(None) };
+    let removed = data.with_file_name("removed");
+    let mut names = (1..).map(|number| removed.join(format!("{}-{number}", name.display())));
+    let target = names.find(|path| fs::symlink_metadata(path).is_err()).expect("the names never run out");
+    let moved = fs::create_dir_all(&removed).and_then(|()| fs::rename(data, &target));
+    moved.with_context(|| {
+        format!("move {} to {}; unmount it if it is a mount point", data.display(), target.display())
+    })?;
+    sync_directory(&removed).map(|()| Some(target))
 }
 
 fn monitor_lines(monitor: Option<(&str, SocketAddr)>) -> Vec<MonitorLine> {

@@ -3,6 +3,7 @@
 //! ```text
 //! DIR/ika-directory.toml   the label: the cluster and the OSD's UUID; written before `ika.toml` records the OSD
 //! DIR/osd-UUID/            the OSD's data directory; `osd.N` in the cluster directory is a link to it
+//! DIR/mon.b/, DIR/mon.c/   a monitor, in two of the directories
 //! DIR/backups/             monitor backups, and a copy of `ika.toml`
 //! ```
 //!

@@ -8,12 +8,12 @@ use std::{
     path::PathBuf,
 };
 
+use platform::hangs::in_directory;
 use types::OsdId;
 
 use super::{
     added_osds::{GROWING, Medium},
     folder::{Folder, listen_default},
-    labels::BACKUPS_DIRECTORY,
     mode::{HostRole, Keys, Mode},
 };
 
@@ -103,7 +103,7 @@ impl Daemon {
 
 /// All daemons of this host.
 pub(crate) fn daemons(folder: &Folder) -> Vec<Daemon> {
-    let mons = folder.monitors().map(|(name, _)| Daemon::new(Role::Mon, name));
+    let mons = folder.all_monitors().map(|(name, _)| Daemon::new(Role::Mon, name));
     let osds = folder.osds().into_iter().map(Daemon::osd);
     match folder.mode() {
         Mode::Simulated(simulated) => {
@@ -149,7 +149,7 @@ pub(crate) fn fixed_address(folder: &Folder, daemon: &Daemon) -> Option<SocketAd
         Some(_) => (Ipv6Addr::UNSPECIFIED, address.port()).into(),
     };
     match daemon.role {
-        Role::Mon => folder.monitors().find(|(name, _)| *name == daemon.id).map(|(_, address)| address),
+        Role::Mon => folder.all_monitors().find(|(name, _)| *name == daemon.id).map(|(_, address)| address),
         Role::Osd | Role::Mds | Role::Nfs | Role::Job | Role::Agent => None,
         Role::Mgr => folder.topology().dashboard.map(widen),
         Role::S3 => folder.topology().s3.map(widen),
@@ -250,8 +250,8 @@ pub(crate) fn standard_arguments(folder: &Folder, daemon: &Daemon) -> Vec<OsStri
         add(&mut arguments, option, value);
     }
     if daemon.role == Role::Mon {
-        for (_, directory) in folder.attached_directories() {
-            add(&mut arguments, "--backup-to", directory.join(BACKUPS_DIRECTORY));
+        for (_, backups) in folder.backup_directories(&daemon.id) {
+            add(&mut arguments, "--backup-to", backups);
         }
         // The store of a lone monitor would otherwise have the only copy of the newest keys.
         let is_alone = folder.config().monitors.len() == 1 && folder.attached_directories().next().is_none();
@@ -322,7 +322,13 @@ pub(crate) fn least_used_host(folder: &Folder) -> Option<String> {
 }
 
 pub(crate) fn is_monitor_created(folder: &Folder, mon: &Daemon) -> bool {
-    folder.data_path(&mon.name).join("monitor.json").exists()
+    let identity = folder.data_path(&mon.name).join("monitor.json");
+    match folder.monitor_directory(&mon.id) {
+        Some(directory) if directory == folder.path() => identity.exists(),
+        // No monitor can start in a directory that hangs.
+        Some(directory) => in_directory(directory, move || identity.exists()).unwrap_or(false),
+        None => false,
+    }
 }
 
 /// A daemon's own options, or else those of its role.

@@ -92,7 +92,7 @@ pub(crate) async fn admit_monitors(
 }
 
 fn monitors(folder: &Folder) -> Vec<Daemon> {
-    folder.monitors().map(|(name, _)| Daemon::new(Role::Mon, name)).collect()
+    folder.all_monitors().map(|(name, _)| Daemon::new(Role::Mon, name)).collect()
 }
 
 /// Whether a monitor has yet to be added to the map. An agent creates a monitor only after the planner has added it. A

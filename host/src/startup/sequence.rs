@@ -2,7 +2,7 @@
 //!
 //! Each step creates what is missing and starts what is not running. A daemon that fails is only in the report.
 
-use std::{fs, time::Duration};
+use std::{fs, net::SocketAddr, time::Duration};
 
 use anyhow::{Context, Result};
 use client::Cluster;
@@ -95,7 +95,7 @@ async fn complete_osds(folder: &mut Folder, launcher: &mut Launcher<'_>, cluster
         complete_keys(folder, launcher, cluster).await?;
         admit_monitors(folder, launcher, cluster, |daemon| daemon.role == Role::Mgr).await;
     }
-    if folder.monitors().next().is_some() && cluster.map().monitors.len() == 1 {
+    if folder.monitors().next().is_some() && (cluster.map().monitors.len() == 1 || is_only_monitor(folder)) {
         wait_for_boots(launcher, folder, cluster).await?;
     }
     start_new(launcher, folder, cluster).await
@@ -125,9 +125,12 @@ pub(crate) async fn start_agent(folder: &Folder, launcher: &mut Launcher<'_>) ->
     Ok(())
 }
 
-/// Whether this host runs the cluster's only monitor, so that its start depends on no other host.
+/// Whether this host runs the cluster's only monitor, apart from those on its further disks, so that its start depends
+/// on no other host.
 pub(crate) fn is_only_monitor(folder: &Folder) -> bool {
-    folder.monitors().next().is_some() && folder.config().monitors.len() == 1
+    let is_on_disk = |address: &SocketAddr| folder.disk_monitor_addresses().any(|(_, own)| own == *address);
+    folder.monitors().next().is_some()
+        && folder.config().monitors.iter().filter(|address| !is_on_disk(address)).count() == 1
 }
 
 /// Whether `ika.toml` decides which monitors and managers exist, instead of the planner. The start then creates them.
@@ -142,7 +145,7 @@ fn has_new_osds(folder: &Folder) -> bool {
 
 /// If half of this host's monitors have failed, only monitors that already run elsewhere can have a quorum.
 fn quorum_timeout(folder: &Folder, report: &Report) -> Duration {
-    let names = || folder.monitors().map(|(id, _)| Daemon::new(Role::Mon, id).name);
+    let names = || folder.all_monitors().map(|(id, _)| Daemon::new(Role::Mon, id).name);
     let failed = names().filter(|name| report.has_failed(name)).count();
     let tried = names().filter(|name| report.has_outcome(name)).count();
     if failed > 0 && 2 * failed >= tried { REPLY_TIMEOUT } else { READY_TIMEOUT }

@@ -29,6 +29,9 @@ pub struct Server {
     /// Name of a new server in the CRUSH hierarchy [default: the hostname at the first start]
     #[arg(long, value_name = "NAME")]
     pub host: Option<String>,
+    /// Run 1 monitor, or 3 once the directories are on three disks [default: 3 for a new server, or as before]
+    #[arg(long, value_name = "COUNT", value_parser = ["1", "3"], hide_possible_values = true)]
+    pub monitors: Option<String>,
     /// Start even if directories are missing or OSDs fail; an empty directory gets a new OSD
     #[arg(long)]
     pub degraded: bool,

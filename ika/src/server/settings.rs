@@ -127,6 +127,7 @@ impl Settings {
         options.degraded = arguments.degraded;
         options.accept_loss = arguments.accept_loss;
         options.convert = arguments.convert;
+        options.disk_monitors = arguments.monitors.as_ref().map(|count| count == "3");
         options.no_create = arguments.no_create;
         options.restores = arguments.restore.is_some();
         options.minio_ports = credentials.as_ref().is_some_and(Credentials::has_minio_names);

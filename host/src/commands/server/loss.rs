@@ -7,9 +7,15 @@
 //! Invariants
 //! 1. A lost OSD is purged only when the monitors report that it is safe to destroy. It is never marked `lost`, which
 //!    could drop acknowledged writes.
-//! 2. A monitor with peers is never rebuilt. It joins them again.
+//! 2. A monitor whose peers may have a quorum is never rebuilt. It joins them again.
 
-use std::{collections::BTreeSet, ffi::OsString, fs, path::Path, time::Duration};
+use std::{
+    collections::BTreeSet,
+    ffi::OsString,
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Context, Result, bail, ensure};
 use client::Cluster;
@@ -105,10 +111,17 @@ pub(super) fn note_lost_osds(
     unnumbered.into_iter().try_for_each(|osd| folder.forget_directory(osd))
 }
 
+/// [`Folder::backup_directories`] of all monitors that the server may have.
+pub(super) fn backup_directories(folder: &Folder) -> Vec<(PathBuf, PathBuf)> {
+    let monitors = folder.monitors().chain(folder.disk_monitor_addresses());
+    monitors.flat_map(|(name, _)| folder.backup_directories(name)).collect()
+}
+
 /// Creates the only monitor from the backups and the stopped OSDs.
 pub(super) async fn rebuild_monitor(folder: &mut Folder, launcher: &mut Launcher<'_>) -> Result<()> {
-    let directories = folder.attached_directories().map(|(_, path)| path.as_path()).chain([folder.path()]);
-    let backups = directories.map(|path| path.join(BACKUPS_DIRECTORY).join(BACKUP_FILE)).filter(|file| file.exists());
+    let directories = backup_directories(folder).into_iter().map(|(_, backups)| backups);
+    let directories = directories.chain([folder.path().join(BACKUPS_DIRECTORY)]);
+    let backups = directories.map(|path| path.join(BACKUP_FILE)).filter(|file| file.exists());
     let backups: Vec<OsString> = backups.chain(backups_of_damaged(folder)?).map(OsString::from).collect();
     let written = backups.iter().filter_map(|file| fs::metadata(file).and_then(|file| file.modified()).ok()).max();
     let written = written.context("no directory has a backup of the monitor; see `ika help mon rebuild`")?;
