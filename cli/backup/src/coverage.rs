@@ -92,30 +92,12 @@ async fn read_backups(call: &Invocation<'_>, schedules: &[Schedule]) -> Result<V
     Ok(backups)
 }
 
-/// Explains why a source is missing although the cluster was restored from a backup of it. Such a backup does not
-/// count, because it lacks later changes, and the source may be a new one with the same name.
-///
-/// `foreign` has other clusters' backups of the missing sources.
-async fn restore_note(
-    cluster: &Cluster,
-    schedules: &[Schedule],
-    foreign: &[(String, Backup)],
-    now_ms: u64,
-) -> Option<String> {
-    if foreign.is_empty() {
-        return None;
-    }
-    // The status is correct without the note.
-    let origins = backup::restored_from(cluster).await.ok()?;
-    let mut earlier = foreign.iter().filter(|(_, backup)| origins.contains(&backup.manifest.hostname));
-    let (remote, schedule) =
-        earlier.find_map(|(remote, backup)| Some((remote, schedules.iter().find(|it| it.covers(&backup.source))?)))?;
+/// Says how the sources in `restored` get a backup of their own. The earlier one lacks later changes, and the source may
+/// be a new one with the same name.
+fn restore_note(schedules: &[Schedule], restored: &BTreeMap<Source, (String, Backup)>, now_ms: u64) -> Option<String> {
+    let schedule = schedules.iter().find(|it| restored.keys().any(|source| it.covers(source)))?;
     let condition = if schedule.job.state(now_ms) == State::Paused { " after `ika backup resume`" } else { "" };
-    Some(format!(
-        "\nThis cluster was restored; only its own backups count. `ika backup ls {remote}` lists the earlier ones.\n\
-         To make new backups now, run `ika job run {}`{condition}.",
-        schedule.name
-    ))
+    Some(format!("\nTo back up the restored sources now, run `ika job run {}`{condition}.", schedule.name))
 }
 
 pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
@@ -145,22 +127,30 @@ pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
     };
     let missing: Vec<String> = sources.iter().filter(|it| !newest.contains_key(it)).map(Source::to_string).collect();
     foreign.retain(|(_, backup)| !newest.contains_key(&backup.source) && sources.contains(&backup.source));
-    let note = Box::pin(restore_note(cluster, &schedules, &foreign, now_ms)).await.unwrap_or_default();
+    let origins = if foreign.is_empty() { Vec::new() } else { backup::restored_from(cluster).await? };
+    foreign.retain(|(_, backup)| origins.contains(&backup.manifest.hostname) && !backup.is_incomplete());
+    let restored: BTreeMap<Source, (String, Backup)> =
+        foreign.into_iter().map(|entry| (entry.1.source.clone(), entry)).collect();
+    let note = restore_note(&schedules, &restored, now_ms).unwrap_or_default();
     let text = || {
         if schedules.is_empty() {
             return "No backup is scheduled; `ika backup schedule nightly REMOTE all` covers everything.".to_owned();
         }
         let source_row = |source: &Source| {
-            let found = newest.get(source);
+            let found = newest.get(source).or(restored.get(source));
             let time = ago(found.map(|(_, backup)| backup.manifest.time.milliseconds()));
             let mark = if found.is_some_and(|(_, backup)| backup.is_incomplete()) { ", incomplete" } else { "" };
+            let mark = if restored.contains_key(source) { ", before the restore" } else { mark };
             let jobs = Some(jobs_of(source).join(",")).filter(|jobs| !jobs.is_empty());
             [source.to_string(), or_dash(time) + mark, or_dash(found.map(|(remote, _)| remote.clone())), or_dash(jobs)]
         };
         let rows = table(["SOURCE", "NEWEST BACKUP", "REMOTE", "SCHEDULE"], sources.iter().map(source_row));
         let is_incomplete = |source: &&Source| newest.get(source).is_some_and(|(_, backup)| backup.is_incomplete());
         let incomplete: Vec<String> = sources.iter().filter(is_incomplete).map(Source::to_string).collect();
-        let gaps = [("incomplete", &incomplete), ("missing", &missing)].into_iter().filter(|gap| !gap.1.is_empty());
+        let earlier: Vec<String> = restored.keys().map(Source::to_string).collect();
+        let missing: Vec<String> = missing.iter().filter(|source| !earlier.contains(source)).cloned().collect();
+        let gaps = [("incomplete", &incomplete), ("only from before the restore", &earlier), ("missing", &missing)];
+        let gaps = gaps.into_iter().filter(|gap| !gap.1.is_empty());
         let lacking = gaps.map(|(label, names)| format!("; {label}: {}", names.join(" "))).collect::<Vec<_>>().concat();
         format!(
             "{jobs}\n{rows}\nSources with a backup: {} of {}{lacking}{note}",
@@ -183,7 +173,7 @@ pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
     let value = || {
         let jobs: Value = schedules.iter().map(job_value).collect();
         let rows: Value = sources.iter().map(source_value).collect();
-        json!({ "schedules": jobs, "sources": rows, "missing": missing })
+        json!({ "schedules": jobs, "sources": rows, "missing": missing, "restored": Vec::from_iter(restored.keys()) })
     };
     call.console.show(text, value)
 }

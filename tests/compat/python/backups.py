@@ -437,7 +437,7 @@ def server():
     assert ask("nfs export info nas /ada") == export
     assert ask("job show nightly")["state"] == "paused" and "RESTORE_PENDING" in ask("health detail")["checks"]
     text = ika("backup status")
-    assert "Sources with a backup: 0 of " in text and "`ika backup ls safe` lists the earlier ones" in text, text
+    assert "; only from before the restore: " in text and "ago, before the restore" in text, text
     assert "run `ika job run nightly` after `ika backup resume`." in text, text
     with mounted("--name client.ada --keyring ada.keyring", "home:/volumes/ada") as volume:
         assert_same(describe_files(volume), files)
