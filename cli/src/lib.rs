@@ -42,6 +42,7 @@ mod protection_goal;
 mod quorum;
 mod run;
 mod s3_gateway;
+mod s3_move;
 mod s3_storage;
 mod verify;
 mod waiting;

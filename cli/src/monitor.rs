@@ -81,6 +81,7 @@ pub(crate) async fn carry_out(
     let sets_goal = words.starts_with(&["protection", "set"]);
     if sets_goal {
         Box::pin(protection_goal::check(cluster, &words)).await?;
+        Box::pin(protection_goal::provide_job_pool(cluster, &words)).await?;
     }
     let reply = match Box::pin(crate::s3_storage::configure(cluster, &words)).await? {
         Some(reply) => Ok(reply),

@@ -45,7 +45,7 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console:
                 removed => removed.map(|()| console.remark(&format!("removed bucket {bucket}"))),
             }
         }
-        S3Command::Storage(command) => crate::s3_storage::run(&s3, command, console).await,
+        S3Command::Storage(command) => crate::s3_storage::run(&s3, &cluster, command, console).await,
         S3Command::Bucket(S3BucketCommand::RmPolicy { bucket }) => {
             s3.remove_bucket_policy(&bucket).await.map(|()| console.remark(&format!("removed the policy of {bucket}")))
         }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use client::{Cluster, CommandArguments, CommandReply, Error, Result};
-use indicatif::{HumanBytes, ProgressBar};
 use map::{ConfigTarget, DeclaredOption};
 use replies::{
     commands::{Syntax, find},
@@ -24,9 +23,14 @@ use crate::{
 
 const BACKUP_ADVICE: &str = "encrypted objects are lost without the master key; save it with `ika mon backup FILE`";
 
-pub(crate) async fn run(s3: &Administration, command: S3StorageCommand, console: Console) -> Result<()> {
+pub(crate) async fn run(
+    s3: &Administration,
+    cluster: &Cluster,
+    command: S3StorageCommand,
+    console: Console,
+) -> Result<()> {
     match command {
-        S3StorageCommand::StorageClass(command) => storage_class(s3, command, console).await,
+        S3StorageCommand::StorageClass(command) => storage_class(s3, cluster, command, console).await,
         S3StorageCommand::Kms(command) => kms(s3, command, console).await,
         S3StorageCommand::MasterKey(command) => {
             let name = match command {
@@ -67,7 +71,12 @@ pub(crate) async fn run(s3: &Administration, command: S3StorageCommand, console:
     }
 }
 
-async fn storage_class(s3: &Administration, command: S3ClassCommand, console: Console) -> Result<()> {
+async fn storage_class(
+    s3: &Administration,
+    cluster: &Cluster,
+    command: S3ClassCommand,
+    console: Console,
+) -> Result<()> {
     match command {
         S3ClassCommand::Ls => {
             let classes = s3.storage_classes().await?;
@@ -79,28 +88,12 @@ async fn storage_class(s3: &Administration, command: S3ClassCommand, console: Co
         }
         S3ClassCommand::Set { class, pool } => (s3.set_storage_class(&class, &pool).await)
             .inspect(|()| console.remark(&format!("new objects of class {class} are stored in pool {pool}"))),
-        S3ClassCommand::Move { class, pool } => move_class(s3, &class, &pool, console).await,
+        S3ClassCommand::Move { class, pool } => {
+            s3.set_storage_class(&class, &pool).await?;
+            Box::pin(crate::s3_move::run(cluster, &backup::MoveSpec::of_class(&class), console)).await
+        }
         S3ClassCommand::Rm { class } => (s3.remove_storage_class(&class).await)
             .inspect(|()| console.remark(&format!("removed the pool of class {class}; existing objects stay in it"))),
-    }
-}
-
-pub(crate) async fn move_class(s3: &Administration, class: &str, pool: &str, console: Console) -> Result<()> {
-    let bar = ProgressBar::new_spinner();
-    let progress = |versions, bytes| bar.set_message(format!("moved {versions} versions ({})", HumanBytes(bytes)));
-    let outcome = s3.move_storage_class(class, pool, &progress).await;
-    bar.finish_and_clear();
-    let s3::Relocated { versions, bytes, changed, failed, first_error, uploads, .. } = outcome?;
-    console.show(
-        || format!("moved {versions} versions ({bytes} bytes) to pool {pool}; their old space returns in five minutes"),
-        || json!({ "versions": versions, "bytes": bytes, "changed": changed, "failed": failed, "uploads": uploads }),
-    )?;
-    match first_error {
-        Some(error) => Err(error.context(format_args!("{failed} versions were not moved"))),
-        None if changed + uploads > 0 => Err(Error::retry(format!(
-            "{changed} changing versions and {uploads} multipart uploads in progress are left; repeat the command later"
-        ))),
-        None => Ok(()),
     }
 }
 

@@ -87,7 +87,9 @@ fn progress_of(job: &Job, now_ms: u64) -> Option<String> {
         (done, 0) => format!("{} ", bytes(done)),
         (done, total) => format!("{} of {} ", bytes(done), bytes(total.max(done))),
     };
-    Some(format!("{amount}on {}", lease.worker))
+    let left = backup::MoveJob::time_left(job, now_ms);
+    let left = left.map(|left| format!(", about {} left", crate::text::age(left.as_secs().saturating_mul(1000))));
+    Some(format!("{amount}on {}{}", lease.worker, left.unwrap_or_default()))
 }
 
 fn next_run_of(job: &Job, now_ms: u64) -> Option<u64> {

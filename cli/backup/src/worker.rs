@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use backup::{BackupJob, MigrationJob, SnapshotJob};
+use backup::{BackupJob, MigrationJob, MoveJob, SnapshotJob};
 use client::{Cluster, CommandArguments, Config, Error, Result};
 use jobs::{Worker, WorkerSettings};
 use platform::Repeating;
@@ -14,6 +14,8 @@ use crate::{WorkerOptions, coverage, mirrors::MIRROR_JOB};
 
 /// The time for the removal of repository locks at the end.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// How soon after an outage the diverted uploads begin to move.
+const COLLECT_INTERVAL: Duration = Duration::from_secs(10);
 /// The monitors list a worker for 25 seconds after its report.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -44,7 +46,13 @@ pub async fn run_worker(
     let worker = Worker::new(
         &cluster,
         settings,
-        vec![Box::new(BackupJob), Box::new(SnapshotJob), Box::new(MIRROR_JOB), Box::new(MigrationJob)],
+        vec![
+            Box::new(BackupJob),
+            Box::new(SnapshotJob),
+            Box::new(MIRROR_JOB),
+            Box::new(MigrationJob),
+            Box::new(MoveJob),
+        ],
     );
     let (metrics, help) = (worker.metrics(), "Show the metrics since the start");
     let question = Question { words: "perf dump", also: &["perf"], argument: "", help };
@@ -57,12 +65,22 @@ pub async fn run_worker(
     let outcome = tokio::select! {
         outcome = Box::pin(worker.run(shutdown)) => outcome,
         never = Box::pin(coverage::keep_publishing(&cluster)) => match never {},
+        never = Box::pin(keep_collecting(&cluster)) => match never {},
         never = Box::pin(keep_reporting(&cluster, id)) => match never {},
     };
     if timeout(PATIENCE, backup_repository::finish_unlocking()).await.is_err() {
         tracing::warn!("a repository stays locked until the lock is stale");
     }
     outcome
+}
+
+/// Has the uploads moved that were stored as replicas during an outage.
+async fn keep_collecting(cluster: &Cluster) -> Infallible {
+    let (mut checks, mut s3) = (Repeating::new("check for uploads outside their pool", COLLECT_INTERVAL), None);
+    loop {
+        checks.tick().await;
+        checks.finish(MoveJob::collect_diverted(cluster, &mut s3).await);
+    }
 }
 
 /// Makes `ika versions` count this worker.
