@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from ..world import World
-from . import checker, clients, clock, combined, daemons, damage, disaster, gray, guards, identity, network, space
+from . import checker, clients, clock, combined, daemons, damage, disaster, disks, gray, guards, identity, network, space
 from .ageing import recreated_pg, returning_osds, rotten_database
 from .crowd import crowd
 
@@ -14,6 +14,8 @@ SERVER_ROWS: dict[str, Callable[[World], None]] = {
     "assured-directory": identity.assured_directory,
     "older-monitor": identity.older_monitor,
     "older-directory": identity.older_directory,
+    "failed-directory": disks.failed_directory,
+    "filled-disk": disks.filled_disk,
 }
 # These also run on one kind of pool alone.
 GRAY_ROWS: dict[str, Callable[[World], None]] = {
@@ -33,6 +35,7 @@ LONG_ONLY: dict[str, Callable[[World], None]] = {
     "recreated-pg": recreated_pg,
     **GRAY_ROWS,
     "combined": combined.combined,
+    "coded-host": disks.coded_host,
     **SERVER_ROWS,
 }
 # Several clusters take these in turn.
@@ -62,4 +65,5 @@ GROUPS = ("general", "gray", "identity")
 def group_of(name: str) -> str:
     if name in GRAY_ROWS:
         return "gray"
-    return "identity" if ROWS[name].__module__ in (identity.__name__, disaster.__name__) else "general"
+    is_identity = ROWS[name].__module__ in (identity.__name__, disaster.__name__, disks.__name__)
+    return "identity" if is_identity else "general"

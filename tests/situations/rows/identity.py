@@ -171,8 +171,6 @@ def server_off(world: World) -> Iterator[None]:
     with world.tolerating(Cause.OTHER, world.workloads):
         single_server(world).power_off()
         yield
-        # The first directory also holds the ceph.conf of the C libraries.
-        world.cluster.run(f"compat env --lib-dir {world.options.libraries}")
         world.expect_progress()
         with world.paused():
             for workload in world.workloads:
@@ -185,7 +183,7 @@ def assured_directory(world: World) -> None:
     server = single_server(world)
     first, *others = server.directories
     for directory in first, world.random.choice(others):
-        wait_for_assurance(world, "disk", "loses_nothing")
+        wait_for_assurance(world, "disk", "keeps_serving")
         # The last change before the loss.
         name = f"client.{directory.parent.name}"
         key = server.run(f"auth get-or-create-key {name} mon 'allow r'")
@@ -201,6 +199,8 @@ def assured_directory(world: World) -> None:
 def check_older_first_directory(world: World, path: Path) -> None:
     server = single_server(world)
     first = server.directories[0]
+    with server_off(world):
+        server.power_on("--monitors 1")
     with copies(world, server.site, [path]) as copied, newer_data(world), server_off(world):
         world.say(f"{path} returns from its copy")
         server.save_logs()
@@ -213,27 +213,26 @@ def check_older_first_directory(world: World, path: Path) -> None:
         # The manual's remedy for a server, which rebuilds the monitor by itself.
         server.power_off()
         server.empty(first)
-        server.power_on("--accept-loss")
+        server.power_on("--accept-loss --monitors 3")
     world.check_aftermath()
 
 
 def older_monitor(world: World) -> None:
-    """Nothing newer is deleted or overwritten. The server stops, and names the cause and the remedy."""
+    """Nothing newer is deleted or overwritten. A server with one monitor stops, and names the cause and remedy."""
     check_older_first_directory(world, next(single_server(world).directories[0].glob("mon.*")))
 
 
 def older_directory(world: World) -> None:
-    """As for the monitor if it is the first directory. ika repairs any other."""
+    """As for the monitor if the directory has the only one. ika repairs any other."""
     server = single_server(world)
-    first, *others = server.directories
-    check_older_first_directory(world, first)
-    with copies(world, server.site, [world.random.choice(others)]) as copied, newer_data(world):
+    check_older_first_directory(world, server.directories[0])
+    with copies(world, server.site, [world.random.choice(server.directories)]) as copied, newer_data(world):
         # A known limit: shards cannot tell a write of the last second that one of them has lost from an unfinished one.
         coded = world.of_kind(is_erasure=True)
         in_parallel("finish the requests in flight", Workload.pause, coded)
         world.wait(COMMIT_FLOOR_SECONDS)
         with server_off(world):
-            world.say("a further directory returns from its copy")
+            world.say("a directory returns from its copy")
             for workload in coded:
                 workload.resume()
             put_back(copied)

@@ -12,7 +12,9 @@ use super::{
 
 mod copies;
 mod erasure;
+mod file_systems;
 mod loss;
+mod monitors;
 
 #[test]
 fn directories_may_move_and_the_first_may_be_lost() -> Result<()> {

@@ -1,7 +1,7 @@
 //! A server becomes a cluster while it serves, and its S3 data then moves to an erasure pool. A cluster shrinks again.
 
 use std::{
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Command,
     sync::{
         Arc,
@@ -49,6 +49,15 @@ async fn join_two_hosts(hosts: &Hosts, data: &[PathBuf; 3]) -> Result<()> {
     wait_for_replicas(&data[0], 3).await
 }
 
+async fn wait_for_moves(data: &Path, count: u64) -> Result<()> {
+    eventually("a worker has finished the move", || {
+        let job = ika(data, "job show s3-move-STANDARD")?;
+        ensure!(job["state"] == "done" && job["successes"].as_u64() >= Some(count), "{job}");
+        Ok(())
+    })
+    .await
+}
+
 #[test]
 fn two_hosts_join_under_load_and_outlive_the_server() -> Result<()> {
     in_own_network("growth::two_hosts_join_under_load_and_outlive_the_server", async {
@@ -86,12 +95,27 @@ fn two_hosts_join_under_load_and_outlive_the_server() -> Result<()> {
 
         wait_for_replicas(&data[1], 3).await?;
         let load = start_load(&s3[1], "moving");
-        ika(&data[1], "protection set host --erasure")?;
+        let mut convert = Command::new(program()?);
+        convert.args(["protection", "set", "host", "--erasure"]).env("IKA_CONFIG", data[1].join("ika.toml"));
+        drop(Running::spawn(&mut convert)?.wait_until_it_says("a worker continues the job").await?);
+        wait_for_moves(&data[1], 1).await?;
         let meanwhile = load.await.context("no write failed during the move")?;
         let moved = ika(&data[1], "object -p .s3.data.k2m1 ls --all")?;
         ensure!(moved.as_array().is_some_and(|objects| objects.len() >= stored.len()), "{moved}");
+
+        local::kill(&data[2]).await?;
+        eventually("the host is down", || {
+            ensure!(ika(&data[1], "osd stat")?["num_up_osds"] == 2);
+            Ok(())
+        })
+        .await?;
+        eventually("2+1 accepts an upload without a host", || s3[1].put("diverted", OBJECT_BYTES)).await?;
+        s3[0].check("afterwards", OBJECT_BYTES)?;
+        stdout(hosts.command(2, &program()?).args(["join", "--data"]).arg(&data[2]).output()?)?;
+        wait_for_moves(&data[1], 2).await?;
         // Only the erasure pool can serve the objects afterwards.
         ika(&data[1], "object purge .s3.data --yes-i-really-really-mean-it --force")?;
+        eventually("the third host serves", || s3[2].check("diverted", OBJECT_BYTES)).await?;
         stored.iter().chain(&meanwhile).try_for_each(|name| s3[2].check(name, OBJECT_BYTES))?;
         server.stop()
     })
