@@ -12,7 +12,7 @@ use client::{
 use futures::{StreamExt, TryStreamExt, stream};
 use index::{Index, Request, Transport};
 use mds_state::{
-    Ino, OBJECT_BYTES, Timestamp,
+    Ino, OBJECT_BYTES, Timestamp, change_log,
     format::{Entries, INDEX_NAME, Key, SALVAGE_NAME, object_name, parse_object_name},
     protocol::CheckReport,
     salvage::Salvage,
@@ -22,6 +22,7 @@ use types::{ClientId, Error, Result};
 
 use crate::{
     journal::Journal,
+    logged_index::read_log,
     snapshot_records,
     storage::{Leaves, PAGE_KEYS, PARALLEL, Pools, create_index, find_damage, preserving, unless_missing, write_back},
 };
@@ -31,6 +32,7 @@ pub(crate) async fn run(Pools { metadata, data }: &Pools, cause: &str, now: Time
     let journal = Journal::read(metadata).await?;
     let mut salvage = Salvage::new(journal.checkpoint().ok().flatten(), &journal.batches());
     salvage.report.add_problem(cause.to_owned());
+    salvage.add_change_log(&read_log(metadata).await?.0);
     let (root, files) = (format!("{INDEX_NAME}.root"), list_files(data).await?);
     let leaves = list_leaves(metadata, &root).await?;
     let mut records = Records::of(metadata, &leaves);
@@ -57,6 +59,9 @@ pub(crate) async fn run(Pools { metadata, data }: &Pools, cause: &str, now: Time
     // An outdated copy goes before the leaf that shows it to be outdated.
     for leaf in &leaves {
         unless_missing(pool.object(&leaf.name).remove().await)?;
+    }
+    for name in change_log::NAMES {
+        unless_missing(pool.object(name).remove().await)?;
     }
     for snapshot in salvage.snapshots().to_vec() {
         if let Some(damage) = find_damage(metadata.at(SnapshotId(snapshot.ids.metadata)))

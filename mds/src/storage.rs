@@ -3,9 +3,11 @@
 //! Every operation here is idempotent, and is repeated until it succeeds or the daemon drops the volume.
 
 use std::{
-    collections::BTreeMap,
     ops::Range,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -14,7 +16,7 @@ use client::{Cluster, OpBuilder, Pool, SnapshotContext, SnapshotId, mds::Volume}
 use futures::{StreamExt, TryStreamExt, stream};
 use index::{BATCH_BYTES_MAX, BATCH_ITEMS_MAX, Batch, Index, Outcome, Request, Settings, Transport};
 use mds_state::{
-    Config, Errno, Ino, Io, IoResult, OBJECT_BYTES, Stored,
+    Config, Errno, Ino, Io, IoResult, OBJECT_BYTES, Stored, change_log,
     format::{
         Change, INDEX_NAME, JOURNAL_NAME, RESIDENT_PREFIX, SALVAGE_NAME, SnapshotIds, object_extents, object_name,
     },
@@ -25,7 +27,10 @@ use platform::random_number;
 use tokio::time::Instant;
 use types::{ClientId, Error, ErrorCode, ErrorKind, Result};
 
-use crate::{daemon::is_fenced, journal::Journal, snapshot_records::SnapshotRecords};
+use crate::{
+    daemon::is_fenced, journal::Journal, logged_index::LoggedIndex, snapshot_indexes::SnapshotIndexes,
+    snapshot_records::SnapshotRecords,
+};
 
 /// Operations that one write-back, probe or trim has in flight.
 pub(crate) const PARALLEL: usize = 8;
@@ -34,8 +39,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const FULL_FOR: Duration = Duration::from_secs(2);
 /// How long an error is shown as the cause of a delay.
 const REFUSAL_FOR: Duration = Duration::from_secs(30);
-/// Snapshots whose index stays open.
-const SNAPSHOT_INDEXES_MAX: usize = 16;
 pub(crate) const PAGE_KEYS: u32 = 1000;
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -119,6 +122,10 @@ impl Leaves {
     pub fn new(pool: Pool) -> Self {
         Self(Arc::new(Mutex::new(pool)))
     }
+
+    pub fn replace(&self, pool: Pool) {
+        *lock(&self.0) = pool;
+    }
 }
 
 impl Transport for Leaves {
@@ -134,9 +141,9 @@ pub(crate) struct Storage {
     pools: Pools,
     journal: Journal,
     snapshot_records: SnapshotRecords,
-    leaves: Leaves,
-    index: Arc<Index<Leaves>>,
-    snapshot_indexes: Mutex<BTreeMap<u64, Arc<Index<Leaves>>>>,
+    index: Arc<LoggedIndex>,
+    log_bytes_max: AtomicU64,
+    snapshot_indexes: SnapshotIndexes,
     full_until: Mutex<Option<Instant>>,
     /// The last error that showed a lost object of the live index.
     damage: Mutex<Option<String>>,
@@ -170,13 +177,14 @@ impl Storage {
             Some(index) => index,
             None => create_index(leaves.clone()).await?,
         };
+        let index = LoggedIndex::new(&pools.metadata, index, leaves).await?;
         let mut stored =
             Stored { checkpoint: checkpoint.unwrap_or(0), batches: journal.batches(), resident: Vec::new() };
         let mut next = Some(Vec::new());
         while let Some(from) = next {
-            let page = index.scan(RESIDENT_PREFIX, &from, PAGE_KEYS).await?;
-            stored.resident.extend(page.entries);
-            next = page.next;
+            let (entries, after) = index.scan(RESIDENT_PREFIX, &from, PAGE_KEYS).await?;
+            stored.resident.extend(entries);
+            next = after;
         }
         if checkpoint.is_none() && stored.resident.is_empty() {
             journal.reset(0).await?;
@@ -188,8 +196,8 @@ impl Storage {
                 pools,
                 journal,
                 snapshot_records,
-                leaves,
                 index: Arc::new(index),
+                log_bytes_max: AtomicU64::new(change_log::BYTES_MAX),
                 snapshot_indexes,
                 full_until,
                 damage,
@@ -197,6 +205,22 @@ impl Storage {
             },
             stored,
         ))
+    }
+
+    /// Sets the snapshot context of the metadata pool, until a checkpoint brings a newer one.
+    pub async fn set_context(&self, context: &Context) -> Result<()> {
+        self.index.set_context(context).await
+    }
+
+    /// Closes unused snapshots, and limits the change log to half of the journal.
+    pub fn tick(&self, config: &Config) {
+        self.snapshot_indexes.trim();
+        self.log_bytes_max.store(config.journal_bytes_max / 2, Ordering::Relaxed);
+    }
+
+    /// The memory of the change log.
+    pub fn memory_bytes(&self) -> u64 {
+        self.index.memory_bytes()
     }
 
     pub fn damage(&self) -> Option<String> {
@@ -211,8 +235,10 @@ impl Storage {
     /// Reads the whole index, and returns the error that shows a lost object.
     pub async fn inspect(&self) -> Result<Option<String>> {
         // An open index would hide the loss of its root from the check of the snapshots.
-        lock(&self.snapshot_indexes).clear();
+        self.snapshot_indexes.clear();
         self.journal.confirm().await?;
+        // The scan finds the lost object that has stopped this.
+        self.index.restore_copies().await.or_else(|error| if is_loss(&error) { Ok(()) } else { Err(error) })?;
         let damage = find_damage(self.pools.metadata.clone()).await?;
         lock(&self.damage).clone_from(&damage);
         Ok(damage)
@@ -248,8 +274,8 @@ impl Storage {
         match io {
             Io::Get { snapshot, key } => return Ok(IoResult::Value(self.index_at(*snapshot).await?.get(key).await?)),
             Io::Scan { snapshot, prefix, from, limit } => {
-                let page = self.index_at(*snapshot).await?.scan(prefix, from, *limit).await?;
-                return Ok(IoResult::Page { entries: page.entries, next: page.next });
+                let (entries, next) = self.index_at(*snapshot).await?.scan(prefix, from, *limit).await?;
+                return Ok(IoResult::Page { entries, next });
             }
             Io::Append { sequence, batch } => self.append(*sequence, batch).await?,
             Io::Checkpoint { through, changes, context } => {
@@ -262,11 +288,10 @@ impl Storage {
             }
             Io::Probe { ino, range } => return self.probe(*ino, range.clone()).await.map(IoResult::DataEnd),
             Io::Trim { ino, ranges, context } => {
-                for range in ranges {
-                    trim(&preserving(data, context)?.using_reserve(), *ino, range.clone()).await?;
-                }
+                trim(&preserving(data, context)?.using_reserve(), *ino, ranges.clone()).await?;
             }
             Io::AllocateSnapshot => {
+                self.index.prepare_snapshot().await?;
                 let data = data.self_managed_snapshots().create().await?.0;
                 return Ok(IoResult::Snapshot(SnapshotIds {
                     metadata: metadata.self_managed_snapshots().create().await?.0,
@@ -276,26 +301,16 @@ impl Storage {
             Io::RemoveSnapshot(ids) => {
                 data.self_managed_snapshots().remove(SnapshotId(ids.data)).await?;
                 metadata.self_managed_snapshots().remove(SnapshotId(ids.metadata)).await?;
-                lock(&self.snapshot_indexes).remove(&ids.metadata);
             }
         }
         Ok(IoResult::Done)
     }
 
-    async fn index_at(&self, snapshot: u64) -> Result<Arc<Index<Leaves>>> {
+    async fn index_at(&self, snapshot: u64) -> Result<Arc<LoggedIndex>> {
         if snapshot == 0 {
             return Ok(Arc::clone(&self.index));
         }
-        if let Some(index) = lock(&self.snapshot_indexes).get(&snapshot) {
-            return Ok(Arc::clone(index));
-        }
-        let index = Arc::new(Index::open(Leaves::new(self.pools.metadata.at(SnapshotId(snapshot))), INDEX_NAME).await?);
-        let mut indexes = lock(&self.snapshot_indexes);
-        if indexes.len() >= SNAPSHOT_INDEXES_MAX {
-            indexes.pop_first();
-        }
-        indexes.insert(snapshot, Arc::clone(&index));
-        Ok(index)
+        self.snapshot_indexes.open(&self.pools.metadata, snapshot).await
     }
 
     /// On a full pool the batch uses the deletion reserve, and the state machine refuses requests that need space.
@@ -310,8 +325,7 @@ impl Storage {
     }
 
     async fn checkpoint(&self, through: u64, changes: &[Change], context: &Context) -> Result<()> {
-        *lock(&self.leaves.0) = preserving(&self.pools.metadata, context)?;
-        write_back(&self.index, changes).await?;
+        self.index.store(changes, context, self.log_bytes_max.load(Ordering::Relaxed)).await?;
         self.journal.trim(through).await
     }
 
@@ -340,9 +354,9 @@ pub(crate) fn is_loss(error: &Error) -> bool {
 /// Reads the whole index in a pool or a snapshot, and returns the error that shows a lost object.
 pub(crate) async fn find_damage(pool: Pool) -> Result<Option<String>> {
     let scan = async {
-        let (index, mut next) = (Index::open(Leaves::new(pool), INDEX_NAME).await?, Some(Vec::new()));
+        let (index, mut next) = (LoggedIndex::open(pool).await?, Some(Vec::new()));
         while let Some(from) = next {
-            next = index.scan(&[], &from, PAGE_KEYS).await?.next;
+            next = index.scan(&[], &from, PAGE_KEYS).await?.1;
         }
         Ok(None)
     };
@@ -388,7 +402,7 @@ async fn apply_in_order(index: &Index<Leaves>, mut batches: Vec<Vec<Change>>) ->
     Ok(())
 }
 
-async fn trim(pool: &Pool, ino: Ino, range: Range<u64>) -> Result<()> {
+async fn trim(pool: &Pool, ino: Ino, ranges: Vec<Range<u64>>) -> Result<()> {
     let cut = |(index, part): (u64, Range<u64>)| async move {
         let operation = if part.start == 0 {
             OpBuilder::new().remove()
@@ -399,6 +413,6 @@ async fn trim(pool: &Pool, ino: Ino, range: Range<u64>) -> Result<()> {
         unless_missing(result.map_err(|failure| failure.error)).map(drop)
     };
     // No removal may be in flight when the file is written again, so a failure does not cancel the others.
-    let results = stream::iter(object_extents(range)).map(cut).buffer_unordered(PARALLEL);
+    let results = stream::iter(ranges.into_iter().flat_map(object_extents)).map(cut).buffer_unordered(PARALLEL);
     results.fold(Ok(()), |all: Result<()>, one| async move { all.and(one) }).await
 }

@@ -238,6 +238,7 @@ impl Task {
         configure(&mut config, &self.assignment.borrow());
         let batches = stored.batches.len();
         let (storage, mut server) = (Arc::new(storage), Server::open(config, stored, now(&self.clock))?);
+        storage.set_context(&server.metadata_context()).await?;
         tracing::info!(volume = %volume.id, path = volume.path(), batches, "replayed the journal of a volume");
         let (mut senders, mut operations, mut actions) =
             (BTreeMap::<_, SessionSender>::new(), JoinSet::new(), Vec::new());
@@ -250,6 +251,8 @@ impl Task {
                     let assignment = self.assignment.borrow();
                     configure(&mut server.config, &assignment);
                     server.config.is_full = storage.is_full();
+                    server.config.cache_bytes -= storage.memory_bytes().min(server.config.cache_bytes / 2);
+                    storage.tick(&server.config);
                     // The check visits every session and grant, which is too much for each event.
                     server.assert_invariants();
                     self.publish(&server, &storage, is_draining);
@@ -318,7 +321,8 @@ impl Task {
     }
 
     fn publish(&self, server: &Server, storage: &Storage, is_draining: bool) {
-        let (statistics, damage) = (server.statistics(), storage.damage());
+        let (mut statistics, damage) = (server.statistics(), storage.damage());
+        statistics.cache_bytes += storage.memory_bytes();
         let state = match statistics.is_reclaiming {
             _ if is_draining => VolumeState::Purging,
             _ if damage.is_some() => VolumeState::Damaged,

@@ -47,7 +47,7 @@ struct Summary {
     usage: (u64, u64),
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Checker {
     /// The seed of the directory hash.
     seed: u64,

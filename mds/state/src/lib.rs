@@ -14,6 +14,8 @@
 //! 7. While the volume is read-only, only a mirror holds a write grant or an exclusive lease, or changes an inode.
 
 mod acl;
+#[doc(hidden)]
+pub mod change_log;
 mod checker;
 #[doc(hidden)]
 pub mod control;

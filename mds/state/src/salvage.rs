@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use crate::{
     FileKind, Holes, Ino, Inode, Lock, OBJECT_BYTES, Timestamp,
+    change_log::{ChangeLog, MARKER_KEY},
     format::{
         self, Change, Entries, Entry, Key, READ_ONLY_KEY, RESIDENT_PREFIX, ReadOnly, Snapshot, SnapshotIds, Volume,
     },
@@ -66,6 +67,18 @@ impl Salvage {
         salvage
     }
 
+    /// Takes in the change log, which the journal overrides. It must precede [`Self::visit`].
+    #[doc(hidden)]
+    pub fn add_change_log(&mut self, log: &ChangeLog) {
+        if log.exists() {
+            self.changes.insert(MARKER_KEY.to_vec(), None);
+        }
+        for (key, value) in log.merged_with(&[]) {
+            self.note_inos(&key, value.as_deref().unwrap_or_default());
+            self.changes.entry(key).or_insert(value);
+        }
+    }
+
     fn note_inos(&mut self, key: &[u8], value: &[u8]) {
         self.highest_ino = self.highest_ino.max(match Key::decode(key) {
             Some(Key::Entry(directory, _)) => {
@@ -89,6 +102,12 @@ impl Salvage {
 
     /// Ends the first pass, and returns the clients to blocklist. `seed` replaces a lost seed of the directory hash.
     pub fn plan(&mut self, seed: u64) -> Vec<u64> {
+        if self.changes.get_mut(MARKER_KEY).and_then(Option::take).is_some() {
+            self.is_journal_lost = true;
+            let problem = "both copies of the change log are lost: names and attributes may be outdated, \
+                           and removed files may be back without their data";
+            self.report.add_problem(problem.to_owned());
+        }
         let (mut clients, mut volume, mut newest) = (Vec::new(), None, (0, SnapshotIds::default()));
         for (key, slot) in self.changes.iter_mut().filter(|(key, _)| key.starts_with(RESIDENT_PREFIX)) {
             let Some(value) = slot else { continue };

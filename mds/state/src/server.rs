@@ -31,6 +31,7 @@ use serde::Serialize;
 use types::{Error, Result, Time};
 
 use self::{
+    check::CheckedSnapshot,
     data::Orphans,
     jobs::{JobId, Jobs, Work},
     requests::Updates,
@@ -127,6 +128,7 @@ pub struct Server {
     /// By inode, `flock` or not, and client.
     locks: BTreeMap<(Ino, bool, u64), Vec<Lock>>,
     snapshots: BTreeMap<u64, Snapshot>,
+    checked_snapshot: Option<CheckedSnapshot>,
     read_only: Option<ReadOnly>,
     jobs: Jobs,
     /// What the reply of the running request carries.
@@ -188,6 +190,7 @@ impl Server {
             orphans: Orphans::new(),
             locks: BTreeMap::new(),
             snapshots: BTreeMap::new(),
+            checked_snapshot: None,
             read_only: None,
             jobs: Jobs::default(),
             updates: Updates::default(),
@@ -287,6 +290,7 @@ impl Server {
             Event::Tick => {
                 self.store.require_all();
                 self.orphans.is_due = true;
+                self.checked_snapshot.take_if(|checked| checked.until <= now.time);
                 self.jobs.tick();
                 self.check_sessions();
                 // A logged change cannot be refused, and would use up the space that is reserved for removals.

@@ -5,7 +5,9 @@
 //!
 //! Each repair is a journal record of its own. A check that is interrupted is simply run again.
 
-use std::{collections::VecDeque, mem};
+use std::{collections::VecDeque, mem, time::Duration};
+
+use types::Time;
 
 use super::{
     Server,
@@ -14,8 +16,9 @@ use super::{
 };
 use crate::{
     Credentials, Errno, FileKind, Ino, Inode, OBJECT_BYTES, ROOT,
+    change_log::SCAN_PREFIX,
     checker::{Checker, Repair, Shape},
-    format::{self, Key},
+    format::{self, Change, Key},
     grants::Ending,
     protocol::{CheckReport, Name, NewInode},
 };
@@ -23,12 +26,28 @@ use crate::{
 /// How much of a file's data is searched when its inode is rebuilt.
 const REBUILD_BYTES: u64 = 4096 * OBJECT_BYTES;
 
+/// How long the keys of a checked snapshot wait for the check of the next one.
+const KEPT_FOR: Duration = Duration::from_secs(10);
+
+/// The keys of the snapshot that was checked last. A later snapshot with the same generation of the change log has the
+/// same leaves, so its check reads only that log.
+#[derive(Debug)]
+pub(super) struct CheckedSnapshot {
+    client: Option<u64>,
+    snapshot: u64,
+    generation: u64,
+    checker: Box<Checker>,
+    pub until: Time,
+}
+
 #[derive(Debug)]
 pub(super) enum Check {
     /// `from` is `None` after the last page.
     Scanning {
         checker: Box<Checker>,
         from: Option<Vec<u8>>,
+        /// The generation of a snapshot's change log.
+        generation: Option<u64>,
     },
     Repairing {
         report: CheckReport,
@@ -38,18 +57,38 @@ pub(super) enum Check {
 
 impl Server {
     pub(super) fn check(&mut self, job: &mut Job, repair: bool) -> Step<CheckReport> {
-        let mut check = job.check.take().unwrap_or_else(|| {
-            Box::new(Check::Scanning { checker: Box::new(Checker::new(self.volume.seed)), from: Some(Vec::new()) })
-        });
+        let mut check = match job.check.take() {
+            Some(check) => check,
+            None => Box::new(self.start_check(job)?),
+        };
         let step = self.advance_check(job, &mut check, repair);
         job.check = Some(check);
         step
     }
 
+    fn start_check(&mut self, job: &mut Job) -> Step<Check> {
+        let (mut checker, mut from, mut generation) =
+            (Box::new(Checker::new(self.volume.seed)), Some(Vec::new()), None);
+        if job.snapshot != 0
+            && let Some((_, described)) = self.scan(job, SCAN_PREFIX, &[], 1)?.0.pop()
+        {
+            let (found, changes): (u64, Vec<Change>) = format::decode(&described).map_err(|_| Errno::EIO)?;
+            let precedes = |last: &CheckedSnapshot| {
+                (last.client, last.generation) == (job.client, found) && last.snapshot < job.snapshot
+            };
+            if let Some(last) = self.checked_snapshot.take().filter(precedes) {
+                (checker, from) = (last.checker, None);
+                changes.iter().for_each(|(key, value)| checker.set(key, value.as_deref()));
+            }
+            generation = Some(found);
+        }
+        Ok(Check::Scanning { checker, from, generation })
+    }
+
     fn advance_check(&mut self, job: &mut Job, check: &mut Check, repair: bool) -> Step<CheckReport> {
         loop {
             match check {
-                Check::Scanning { checker, from } => {
+                Check::Scanning { checker, from, generation } => {
                     let is_live = job.snapshot == 0;
                     if is_live {
                         self.store.follow(job.id).iter().for_each(|(key, value)| checker.set(key, value.as_deref()));
@@ -63,6 +102,11 @@ impl Server {
                         self.freeze(job)?;
                     }
                     self.store.stop_following(job.id);
+                    if let Some(generation) = *generation {
+                        let (client, snapshot, until) = (job.client, job.snapshot, self.now.time + KEPT_FOR);
+                        self.checked_snapshot =
+                            Some(CheckedSnapshot { client, snapshot, generation, checker: checker.clone(), until });
+                    }
                     let (report, repairs) = mem::take(checker).finish(is_live.then_some(&self.volume));
                     if !repair {
                         return Ok(report);

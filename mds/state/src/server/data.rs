@@ -168,9 +168,11 @@ impl Server {
         self.await_quota(job, ino, stored.size, needed)?;
         let end = (needed + stored.data_end.min(GROWTH_BYTES_MAX)).next_multiple_of(OBJECT_BYTES);
         let end = range.as_ref().map_or(end, |range| range.end.min(end));
+        let data_end = stored.data_end.max(self.grants.windows_end(ino));
+        let end = end.min(stored.holes.window_limit(data_end, &(start..needed), self.config.hole_bytes));
         let window = start - start % OBJECT_BYTES..end.min(self.window_limit(ino, stored.size, needed));
         let mut inode = stored.clone();
-        inode.holes.open_window(inode.data_end.max(self.grants.windows_end(ino)), &window, self.config.hole_bytes);
+        inode.holes.open_window(data_end, &window, self.config.hole_bytes);
         // The writer stamps its writes later than the change time.
         if inode.ctime.is_far_ahead_of(self.now.wall) {
             inode.ctime = self.now.wall;

@@ -18,8 +18,8 @@ use crate::{
 
 /// A session with this many leases gets only those that it needs for open files.
 const OPTIONAL_LEASES_MAX: usize = LEASES_MAX / 2;
-/// Leases that no client is asked to go below.
-const SHARE_MIN: u64 = 8192;
+/// Leases that no client is asked to go below: one page of a listing.
+const SHARE_MIN: u64 = 256;
 /// The time in which the requester of a `Resize` returns a recalled lease if it has no dirty pages.
 const RESIZE_PATIENCE: Duration = Duration::from_millis(100);
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Purpose, Server};
+use super::{Purpose, Server, requests::PAGE_ENTRIES};
 use crate::{
     Ino, Io, IoResult,
     format::{INODE_PREFIX, Key},
@@ -14,13 +14,22 @@ const GAP_MAX: Ino = 32;
 /// A scan stays within one aligned range of this many inode numbers.
 const SCAN_INODES_MAX: u32 = 1000;
 
+/// The keys that the scans for a directory of many pages may load for each of its entries.
+const KEYS_PER_ENTRY: u64 = 4;
+/// The cache that such a directory needs for each entry, so that an inode stays until its page is listed.
+const CACHE_BYTES_PER_ENTRY: u64 = 1024;
+
 fn cache_key(snapshot: u64, ino: Ino) -> CacheKey {
     (snapshot, Key::Inode(ino).encode())
 }
 
 impl Server {
     /// Starts to load the inodes that are neither cached nor being loaded. [`Self::get`] waits for these loads.
-    pub(super) fn prefetch(&mut self, snapshot: u64, inos: impl Iterator<Item = Ino>) {
+    /// They are one page of a directory with this many `entries`.
+    pub(super) fn prefetch(&mut self, snapshot: u64, inos: impl Iterator<Item = Ino>, entries: u64) {
+        // Each page is a random sample of the directory, so the inodes in between belong to its other pages.
+        let fits = entries <= self.config.cache_bytes / CACHE_BYTES_PER_ENTRY;
+        let gap = GAP_MAX.max(if fits { KEYS_PER_ENTRY * entries / u64::from(PAGE_ENTRIES) } else { 0 });
         let is_missing = |&ino: &Ino| {
             let key = cache_key(snapshot, ino);
             self.store.get(&key).is_none() && self.jobs.begin_load(key)
@@ -29,7 +38,7 @@ impl Server {
         missing.sort_unstable();
         self.counts.cache_misses += missing.len() as u64;
         let range_of = |ino: Ino| ino / Ino::from(SCAN_INODES_MAX);
-        for run in missing.chunk_by(|&ino, &next| next - ino <= GAP_MAX && range_of(ino) == range_of(next)) {
+        for run in missing.chunk_by(|&ino, &next| next - ino <= gap && range_of(ino) == range_of(next)) {
             self.load_run(snapshot, run.to_vec());
         }
     }

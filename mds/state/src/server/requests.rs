@@ -16,9 +16,9 @@ use crate::{
 };
 
 /// Entries in one reply to `ReadDir`.
-const PAGE_ENTRIES: u32 = 256;
-/// Entries of a directory whose listing carries attributes and leases. A larger one would flush the client's cache.
-const DESCRIBED_ENTRIES_MAX: u64 = 4096;
+pub(super) const PAGE_ENTRIES: u32 = 256;
+/// Holes of all inodes in one reply to `ReadDir`, in about 450 KiB. The client looks up the files that exceed them.
+const PAGE_HOLES_MAX: usize = 32_768;
 
 /// What a reply carries besides its result.
 #[derive(Debug, Default)]
@@ -193,10 +193,8 @@ impl Server {
             job.loading.pop();
         }
         let (page, mut inodes) = (self.read_page(job, directory, position)?, Vec::new());
-        if let Outcome::Entries { entries, .. } = &page
-            && parent.size <= DESCRIBED_ENTRIES_MAX
-        {
-            self.prefetch(job.snapshot, entries.iter().map(|(_, entry)| entry.ino));
+        if let Outcome::Entries { entries, .. } = &page {
+            self.prefetch(job.snapshot, entries.iter().map(|(_, entry)| entry.ino), parent.size);
             for &(_, Entry { ino, .. }) in entries {
                 match self.get::<Inode>(job, &Key::Inode(ino)) {
                     Ok(Some(inode)) if job.snapshot != 0 || !self.grants.contains(ino) => inodes.push((ino, inode)),
@@ -209,6 +207,8 @@ impl Server {
         if !job.loading.is_empty() && !mem::replace(&mut job.has_begun, true) {
             return Err(Stop::Wait);
         }
+        let mut room = PAGE_HOLES_MAX;
+        inodes.retain(|(_, inode)| room.checked_sub(inode.holes.count()).inspect(|&left| room = left).is_some());
         inodes.into_iter().chain([(directory, parent)]).for_each(|(ino, inode)| self.offer(job, ino, inode));
         self.updates.inodes.retain(|update| job.snapshot != 0 || update.lease.is_some());
         Ok(page)

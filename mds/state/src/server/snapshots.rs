@@ -27,6 +27,12 @@ impl Server {
         Context { newest: id(self.volume.newest_ids), snapshots }
     }
 
+    /// The snapshot context of the metadata pool.
+    #[doc(hidden)]
+    pub fn metadata_context(&self) -> Context {
+        self.context(|ids| ids.metadata)
+    }
+
     pub(super) fn list_snapshots(&self) -> Vec<SnapshotInfo> {
         let existing = self.snapshots.iter().filter(|(_, snapshot)| !snapshot.is_removed);
         existing

@@ -189,7 +189,7 @@ fn only_a_client_that_has_requested_the_extensions_is_asked_to_return_leases() {
             .send(1, ClientMessage::Hello(Hello { volume: 1, client: 1, session: Some(session), attempt: 2, claims }));
         volume.server.config.cache_bytes = 1 << 20;
         renew(volume, &[1], 1);
-        for message in [ServerMessage::Extensions, ServerMessage::Shrink(8192)] {
+        for message in [ServerMessage::Extensions, ServerMessage::Shrink(3072)] {
             assert_eq!(volume.sent.contains(&(1, message)), marker.is_some());
         }
     }
