@@ -33,6 +33,14 @@ pub trait Backend: Send + Sync + 'static {
     fn defers_metadata(&self, _volume: u64) -> Result<bool> {
         Ok(false)
     }
+    /// Whether the client verifies the invariants of its recalls after each event, which visits every cached inode.
+    fn checks_invariants(&self) -> bool {
+        false
+    }
+    /// Receives the description of an invariant that does not hold.
+    fn report_violation(&self, violation: String) {
+        tracing::error!(violation, "an invariant of the file system client does not hold");
+    }
     /// Connects to the cluster with a new client id. Fails with `NotFound` if the volume no longer exists.
     fn attach(&self, volume: u64) -> BoxFuture<'_, Result<Arc<dyn Attachment>>>;
 }

@@ -85,6 +85,18 @@ impl SentSize {
     }
 }
 
+/// What the client of one volume holds in memory.
+#[derive(Debug, Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct CacheUsage {
+    /// The inodes that have a lease or an open file.
+    pub inodes: usize,
+    /// The inodes that have a full record of the kernel's caches.
+    pub mirrors: usize,
+    /// The memory of the cached file data.
+    pub data_bytes: u64,
+}
+
 /// How a read or a write relates to the page cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Route {
@@ -113,6 +125,11 @@ impl FileSystem {
             .get(&id.prefix())
             .filter(|_| id.snapshot == InodeId::LIVE && id != SUBVOLUMES)
             .cloned()
+    }
+
+    /// Counts what the client of the mounted volume caches.
+    pub fn cache_usage(&self) -> CacheUsage {
+        self.leasing(self.root()).map(|volume| volume.cache_usage()).unwrap_or_default()
     }
 
     /// Counts one reference of the kernel to an inode.

@@ -62,7 +62,7 @@ pub struct MountOptions {
     /// release 5 also renames and xattrs. Other clients still see them at once. See [`FileSystem::sync_directory`].
     /// Needs release 4.
     pub defers_metadata: bool,
-    /// The memory for the cached metadata of each volume: 1 to 768 MiB, and 128 MiB by default.
+    /// The memory for the cached metadata and data of each volume: 1 to 768 MiB, and 128 MiB by default.
     pub cache_bytes: Option<u64>,
 }
 

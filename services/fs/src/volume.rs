@@ -7,10 +7,12 @@
 //! the metadata of snapshots. `locking` changes the locks that `lock_table` records, and `write_errors` holds unreported
 //! losses. `session_state`, `lease_table` and `write_back` own the parts of the shared state that they name.
 //! `mapped` writes dirty mapped pages back, and `stores` holds them during a recall. `settling` waits for the
-//! kernel's threads, and `kernel_sizes` records the sizes that they may apply.
+//! kernel's threads, and `kernel_sizes` records the sizes that they may apply. `recall` orders the steps of
+//! returning a lease, `mirror_table` holds the mirrors, and `data_cache` keeps data that the kernel drops needlessly.
 
 mod cache;
 mod coherence;
+mod data_cache;
 mod deferring;
 mod io;
 mod kernel_sizes;
@@ -20,7 +22,9 @@ mod locking;
 mod log;
 mod mapped;
 mod mirror;
+mod mirror_table;
 mod preloaded;
+mod recall;
 mod room;
 mod session;
 mod session_state;
@@ -34,7 +38,7 @@ mod write_errors;
 mod writes;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -62,12 +66,14 @@ pub(crate) use self::{
     sizes::Resizing,
 };
 use self::{
-    deferring::Deferring, lease_table::LeaseTable, lock_table::LockTable, log::Log, mirror::Mirror,
-    session_state::Session, snapshots::Snapshots, write_back::WriteBack, write_errors::WriteErrors,
+    data_cache::DataCache, deferring::Deferring, lease_table::LeaseTable, lock_table::LockTable, log::Log,
+    mirror_table::MirrorTable, session_state::Session, snapshots::Snapshots, write_back::WriteBack,
+    write_errors::WriteErrors,
 };
 use crate::{
     InodeId, Result,
     backend::{Attachment, Backend},
+    kernel::CacheUsage,
     mount::FrontEnd,
 };
 
@@ -96,7 +102,8 @@ struct State {
     write_back: WriteBack,
     log: Log,
     deferring: Deferring,
-    mirrors: BTreeMap<Ino, Mirror>,
+    data: DataCache,
+    mirrors: MirrorTable,
     /// The mirrors that hold something that times out.
     expiring: BTreeSet<Ino>,
     /// The files that are open for reading, and may be longer than the kernel knows.
@@ -165,7 +172,22 @@ impl Volume {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.backend.checks_invariants()
+            && let Some(violation) = state.find_violation(self.backend.now())
+        {
+            self.backend.report_violation(violation);
+        }
+        state
+    }
+
+    pub fn cache_usage(&self) -> CacheUsage {
+        let state = self.lock();
+        CacheUsage {
+            inodes: state.leases.iter().count(),
+            mirrors: state.mirrors.iter().count(),
+            data_bytes: state.data.bytes(),
+        }
     }
 
     /// Waits until `probe` returns a value.

@@ -12,7 +12,9 @@ use mds_state::{
     },
 };
 
-use super::{Response, State, Volume, deferring::Logged, is_change, mirror::Mirror};
+use super::{
+    Response, State, Volume, data_cache::DataCache, deferring::Logged, is_change, mirror::Mirror, recall::Event,
+};
 use crate::{Handle, Result, buffer::Buffer};
 
 /// A page of a listing is requested again once it has lost this many inodes. One request brings them all back.
@@ -124,6 +126,8 @@ pub(super) struct Node {
     pub opens: BTreeMap<Handle, Open>,
     /// The kernel may have cached the file's data.
     pub was_opened: bool,
+    /// The file was opened for writing, so the pages that the kernel reads are cached here too.
+    pub was_writable: bool,
     pub last_use: u64,
 }
 
@@ -202,6 +206,17 @@ impl Node {
             && self.grant.is_none()
             && self.lowering_to.is_none()
             && self.logged.entries == 0
+    }
+
+    /// The cached names and pages of a directory.
+    pub fn entry_count(&self) -> usize {
+        self.entries.names.len() + self.entries.pages.len()
+    }
+
+    /// Drops the pages of a listing, and the names whose inodes are not wanted.
+    pub fn retain_names(&mut self, is_wanted: impl Fn(Ino) -> bool) {
+        let names = std::mem::take(&mut self.entries).names;
+        names.into_iter().filter(|&(_, ino)| is_wanted(ino)).for_each(|(name, ino)| self.entries.insert(name, ino));
     }
 
     pub fn forget_entries(&mut self) {
@@ -373,6 +388,7 @@ impl Volume {
                         entries.iter().map(|(_, entry)| (Name { directory, name: entry.name.clone() }, entry.ino)),
                     );
                 }
+                state.snapshots.make_room(self.front_end.cache_bytes());
                 state.snapshots.absorb(request.snapshot, &inodes, names, self.backend.now());
             }
             return Ok(Response { outcome, inodes, lease: None });
@@ -433,7 +449,8 @@ impl Volume {
             (Operation::Delegate { .. }, Outcome::Value(encoded)) => {
                 state.accept_delegation(encoded, self.backend.now())?
             }
-            (Operation::Resize { ino, .. }, _) => {
+            (Operation::Resize { ino, changes, .. }, _) => {
+                state.data.discard(*ino, &(changes.size.unwrap_or(0)..u64::MAX));
                 state.leases.get_mut(*ino).into_iter().for_each(|node| node.resizes = node.resizes.wrapping_add(1));
                 self.changed.notify_waiters();
             }
@@ -468,7 +485,7 @@ impl Volume {
             return state.send_log();
         }
         state.send_log();
-        if let Some(mirror) = state.mirrors.get_mut(&ino).filter(|_| keep < Level::Shared) {
+        if let Some(mirror) = state.mirrors.get_mut(ino).filter(|_| keep < Level::Shared) {
             mirror.note_recall(self.backend.now());
         }
         if state.leases.contains(ino) {
@@ -502,11 +519,16 @@ impl Volume {
     pub(super) fn advance(self: &Arc<Self>, state: &mut State, ino: Ino) {
         let Some(node) = state.leases.get(ino) else { return };
         let Some(keep) = node.lowering_to else { return };
+        // Pages that were written under a range grant are valid only as long as the grant.
+        let keep = if node.has_range_grant() { keep.min(Level::Pin) } else { keep };
+        if keep < Level::Shared {
+            // Other clients may write their mapped stores before this lease ends.
+            state.data.discard_file(ino);
+            state.mirrors.get_mut(ino).into_iter().for_each(|mirror| mirror.recall.handle(Event::Requested));
+        }
         if node.buffer.bytes() > 0 || node.users > 0 || state.kernel(ino, Mirror::awaits_append) {
             return self.start_flush(state, ino);
         }
-        // Pages that were written under a range grant are valid only as long as the grant.
-        let keep = if node.has_range_grant() { keep.min(Level::Pin) } else { keep };
         let must_end_grant = node.needs_other_grant && node.grant.is_some();
         if keep < Level::Shared && self.settle(state, ino) {
             return;
@@ -543,7 +565,7 @@ impl Volume {
             return state.send_log();
         }
         if level < Level::Shared {
-            if let Some(mirror) = state.mirrors.get_mut(&ino) {
+            if let Some(mirror) = state.mirrors.get_mut(ino) {
                 mirror.note_returned_lease(
                     node.inode.as_ref().map(|inode| node.written.map_or(inode.mtime, |written| written.mtime)),
                 );
@@ -554,6 +576,7 @@ impl Volume {
         let release = Release { ino, serial: node.serial, level, flush };
         if level == Level::None && node.is_idle() {
             state.leases.remove(ino);
+            state.mirrors.note_unleased(ino);
         }
         if level < Level::Shared {
             self.note_outdated_size(state, ino);
@@ -575,9 +598,11 @@ impl Volume {
         node.logged.directory = 0;
     }
 
-    /// Keeps the cache within its limits.
+    /// Keeps the cache within its limits. Metadata and data may each use half of it, and what the other leaves.
     pub(super) fn trim(self: &Arc<Self>, state: &mut State) {
-        let budget = self.front_end.cache_bytes();
+        let total = self.front_end.cache_bytes();
+        state.data.shrink_to(total - state.leases.bytes().min(total / 2));
+        let budget = total - state.data.bytes().min(total / 2);
         if let Some(kept) = state.leases.start_trim(budget) {
             self.shrink(state, kept);
             state.leases.finish_trim(budget);
@@ -589,13 +614,15 @@ impl Volume {
         let idle = state.leases.least_used(kept);
         state.with_one_release_message(|state| {
             for ino in idle {
-                state.mirrors.get_mut(&ino).into_iter().for_each(Mirror::unpin);
+                state.mirrors.get_mut(ino).into_iter().for_each(Mirror::unpin);
                 if state.kernel(ino, |mirror| mirror.needs_lease(self.backend.now())) {
                     self.give_up(state, ino, Level::Pin);
                 } else if !state.kernel(ino, Mirror::is_pinned)
                     && let Some(mut node) = state.leases.remove(ino)
                 {
                     self.lose_shared(ino, &mut node);
+                    state.data.discard_file(ino);
+                    state.mirrors.note_unleased(ino);
                     state.send_release(Release { ino, serial: node.serial, level: Level::None, flush: None });
                 }
             }
@@ -606,6 +633,7 @@ impl Volume {
     /// open files, running I/O and the kernel still need.
     pub(super) fn drop_cache(self: &Arc<Self>, state: &mut State) -> Vec<Claim> {
         assert!(!state.session.is_connected(), "the claims replace the releases");
+        state.data = DataCache::default();
         for ino in state.leases.iter().map(|(ino, _)| ino).collect::<Vec<_>>() {
             if state.leases[ino].is_idle() || state.kernel(ino, |mirror| mirror.needs_lease(self.backend.now())) {
                 self.give_up(state, ino, Level::Pin);
@@ -632,6 +660,7 @@ impl Volume {
             }
         }
         state.lose_log();
+        state.data = DataCache::default();
         state.write_back.lose_session(state.leases.iter().map(|(_, node)| node.buffer.bytes()).sum());
         state.leases.retain(|ino, node| {
             self.lose_shared(ino, node);
@@ -641,11 +670,12 @@ impl Volume {
                 assert!(!had_data || open.error.is_some(), "buffered data is dropped silently");
                 open.is_lost |= was_locked || node.logged.is_new || (open.is_writable && (had_data || had_locks));
             }
-            *node = Node { opens, was_opened: true, ..Node::default() };
+            *node = Node { opens, was_opened: true, was_writable: node.was_writable, ..Node::default() };
             !node.opens.is_empty()
         });
-        state.mirrors.values_mut().for_each(Mirror::lose_session);
-        for ino in state.mirrors.keys().copied().collect::<Vec<_>>() {
+        for ino in state.mirrors.iter().map(|(ino, _)| ino).collect::<Vec<_>>() {
+            state.mirrors.get_or_add(ino).lose_session();
+            state.mirrors.note_unleased(ino);
             self.invalidate(state, ino);
             self.note_outdated_size(state, ino);
         }

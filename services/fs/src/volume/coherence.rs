@@ -15,6 +15,7 @@ use types::Time;
 use super::{
     Lease, Response, State, Volume,
     mirror::{CHANGE_VALIDITY, Cached, Mirror, PageUse, REPLY_DELAY, VALIDITY, expiry, late_expiry},
+    recall::Event,
 };
 use crate::{Attr, Result, kernel::KernelCache};
 
@@ -35,7 +36,7 @@ pub(crate) struct PageRequest<'a> {
 impl Drop for PageRequest<'_> {
     fn drop(&mut self) {
         let mut state = self.volume.lock();
-        if state.mirrors.get_mut(&self.ino).is_some_and(|mirror| mirror.remove_request(self.id) && mirror.has_pages()) {
+        if state.mirrors.get_mut(self.ino).is_some_and(|mirror| mirror.remove_request(self.id) && mirror.has_pages()) {
             self.volume.give_up(&mut state, self.ino, Level::Pin);
         }
         // A read beyond the end may be waiting for this request.
@@ -54,7 +55,7 @@ struct Unleased<'a> {
 
 impl<'a> Unleased<'a> {
     fn start(volume: &'a Arc<Volume>, ino: Ino) -> Self {
-        let invalidations = volume.lock().mirrors.get(&ino).map(Mirror::invalidations);
+        let invalidations = volume.lock().mirrors.get(ino).map(Mirror::invalidations);
         Self { request: volume.register(ino, &(0..FILE_BYTES_MAX), PageUse::Changing), invalidations }
     }
 }
@@ -65,7 +66,7 @@ impl Drop for Unleased<'_> {
     fn drop(&mut self) {
         let (volume, ino) = (self.request.volume, self.request.ino);
         let state = &mut *volume.lock();
-        let Some(mirror) = state.mirrors.get_mut(&ino) else { return };
+        let Some(mirror) = state.mirrors.get_mut(ino) else { return };
         mirror.remove_request(self.request.id);
         if state.session.has_extensions() && self.invalidations != Some(mirror.invalidations()) {
             mirror.note_stale_pages();
@@ -77,13 +78,13 @@ impl Drop for Unleased<'_> {
 impl State {
     /// Whether the kernel has the inode, and the condition holds.
     pub(super) fn kernel(&self, ino: Ino, condition: impl FnOnce(&Mirror) -> bool) -> bool {
-        self.mirrors.get(&ino).is_some_and(condition)
+        self.mirrors.get(ino).is_some_and(condition)
     }
 
     /// The mirror of an inode, for recording something that times out.
     pub(super) fn timed_mirror(&mut self, ino: Ino) -> &mut Mirror {
         self.expiring.insert(ino);
-        self.mirrors.entry(ino).or_default()
+        self.mirrors.get_or_add(ino)
     }
 
     /// Whether the lease on the inode is certain to outlast a reply that the kernel caches now.
@@ -92,7 +93,26 @@ impl State {
     }
 
     fn may_cache(&self, ino: Ino, now: Time) -> bool {
-        self.covers_reply(ino, now) && self.mirrors.get(&ino).is_none_or(|mirror| mirror.may_cache(now))
+        self.covers_reply(ino, now) && self.mirrors.get(ino).is_none_or(|mirror| mirror.may_cache(now))
+    }
+
+    /// Describes the first inode whose recall contradicts its lease or the kernel's caches.
+    pub(super) fn find_violation(&self, now: Time) -> Option<String> {
+        self.mirrors.iter().filter(|(_, mirror)| !mirror.is_invalidating()).find_map(|(ino, mirror)| {
+            let node = self.leases.get(ino);
+            let is_shared = node.is_some_and(|node| node.level == Level::Shared);
+            let is_returning = node.is_some_and(|node| node.lowering_to.is_some());
+            let rules = [
+                (!mirror.is_stale(), "stale pages are not being dropped"),
+                (mirror.recall.is_idle() || is_returning, "a recall has outlived its lease"),
+                (mirror.recall.is_idle() || !self.data.has_file(ino), "data is cached during a recall"),
+                (!mirror.is_settling() || is_shared, "reads are served without a shared lease"),
+                (!mirror.needs_lease(now) || is_shared || is_returning, "the kernel caches without a lease"),
+                (is_shared || !self.data.has_file(ino), "data is cached without a lease"),
+            ];
+            let (_, violation) = rules.into_iter().find(|(holds, _)| !holds)?;
+            Some(format!("inode {ino}: {violation}: {mirror:?}"))
+        })
     }
 
     fn has_entry(&self, directory: Ino, name: &[u8], ino: Ino) -> bool {
@@ -131,7 +151,7 @@ impl Volume {
     }
 
     pub fn is_referenced(&self, ino: Ino) -> bool {
-        self.lock().kernel(ino, Mirror::is_referenced)
+        self.lock().mirrors.is_referenced(ino)
     }
 
     pub fn is_changing_elsewhere(&self, ino: Ino) -> bool {
@@ -139,7 +159,7 @@ impl Volume {
     }
 
     pub fn note_wal_index(&self, ino: Ino) {
-        self.lock().mirrors.get_mut(&ino).into_iter().for_each(Mirror::note_wal_index);
+        self.lock().mirrors.get_mut(ino).into_iter().for_each(Mirror::note_wal_index);
     }
 
     pub fn has_cached_pages(&self, ino: Ino) -> bool {
@@ -171,10 +191,10 @@ impl Volume {
 
     pub fn forget(self: &Arc<Self>, ino: Ino, count: u64) {
         let mut state = self.lock();
-        let Some(mirror) = state.mirrors.get_mut(&ino) else { return };
+        let Some(mirror) = state.mirrors.get_mut(ino) else { return };
         mirror.forget(count);
         if !mirror.is_referenced() && !mirror.is_invalidating() {
-            state.mirrors.remove(&ino);
+            state.mirrors.remove(ino);
             self.relax(&mut state, ino);
         }
     }
@@ -185,7 +205,7 @@ impl Volume {
         if !state.may_cache(ino, now) || state.cached(ino).is_none_or(|inode| Attr::of(attr.id, &inode) != *attr) {
             return Duration::ZERO;
         }
-        state.mirrors.entry(ino).or_default().note_attributes(now);
+        state.mirrors.get_or_add(ino).note_attributes(now);
         VALIDITY
     }
 
@@ -199,7 +219,7 @@ impl Volume {
         if !is_unshared || state.cached(ino).is_none_or(|inode| Attr::of(attr.id, &inode) != *attr) {
             return Duration::ZERO;
         }
-        state.mirrors.entry(ino).or_default().note_changed_attributes(now);
+        state.mirrors.get_or_add(ino).note_changed_attributes(now);
         CHANGE_VALIDITY
     }
 
@@ -218,7 +238,7 @@ impl Volume {
         {
             let (mut state, now) = (self.lock(), self.backend.now());
             let moves =
-                [(from, to), (to, from)].map(|(old, new)| Some((old.0, new, state.mirrors.get(&old.0)?.name(old.1)?)));
+                [(from, to), (to, from)].map(|(old, new)| Some((old.0, new, state.mirrors.get(old.0)?.name(old.1)?)));
             for (source, (directory, name), (ino, sent)) in
                 moves.into_iter().take(1 + usize::from(is_exchange)).flatten()
             {
@@ -239,7 +259,7 @@ impl Volume {
     pub async fn await_pages(&self, ino: Ino) {
         let mut started = None;
         self.until(|state| {
-            let Some(mirror) = state.mirrors.get(&ino) else { return Some(()) };
+            let Some(mirror) = state.mirrors.get(ino) else { return Some(()) };
             mirror.has_settled(*started.get_or_insert(mirror.tail_drops_started())).then_some(())
         })
         .await;
@@ -250,7 +270,7 @@ impl Volume {
         state.page_requests += 1;
         let (id, pages) =
             (state.page_requests, bytes.start - bytes.start % page..bytes.end.div_ceil(page).saturating_mul(page));
-        state.mirrors.entry(ino).or_default().add_request(id, pages, usage);
+        state.mirrors.get_or_add(ino).add_request(id, pages, usage);
         if usage != PageUse::Filling && state.kernel(ino, |mirror| mirror.is_settling() || mirror.is_invalidating()) {
             self.changed.notify_waiters();
         }
@@ -284,7 +304,7 @@ impl Volume {
             let mut state = self.lock();
             let is_needed = is_early || state.kernel(ino, Mirror::has_stores);
             state.leases.get_mut(ino).into_iter().for_each(|node| node.needs_other_grant = is_needed);
-            state.mirrors.entry(ino).or_default().note_resize();
+            state.mirrors.get_or_add(ino).note_resize();
             self.advance(&mut state, ino);
         };
         end_grant_early(true);
@@ -299,7 +319,7 @@ impl Volume {
             resized => resized?,
         };
         if let Some(size) = changes.size {
-            self.lock().mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.stores_mut().truncate(size));
+            self.lock().stores_mut(ino).into_iter().for_each(|stores| stores.truncate(size));
         }
         // The `Resize` of release 4 keeps the capabilities.
         if self.peek(ino).await?.has_capabilities() {
@@ -315,7 +335,7 @@ impl Volume {
         let can_prune = self.can_prune();
         let mut pruned = Vec::new();
         for ino in mem::take(&mut state.expiring) {
-            let Some(mirror) = state.mirrors.get_mut(&ino) else { continue };
+            let Some(mirror) = state.mirrors.get_mut(ino) else { continue };
             let before = (mirror.is_pinned(), mirror.awaits_append());
             let is_linked = state.leases.get(ino).is_some_and(|node| node.is_linked());
             if !is_linked && mirror.expire_pin(now, can_prune) && can_prune {
@@ -323,6 +343,7 @@ impl Volume {
             }
             state.expiring.extend((mirror.expire(now) || (!is_linked && mirror.has_timed_pin())).then_some(ino));
             if before != (mirror.is_pinned(), mirror.awaits_append()) {
+                state.mirrors.note_unleased(ino);
                 self.relax(state, ino);
             }
         }
@@ -331,9 +352,20 @@ impl Volume {
         }
     }
 
+    /// Frees the records of the inodes that have left the cache, and asks the kernel to forget those inodes.
+    pub(super) fn compact_mirrors(&self, state: &mut State) {
+        let compacted = state.mirrors.compact(self.backend.now(), |ino| state.leases.contains(ino));
+        for ino in &compacted {
+            state.expiring.remove(ino);
+        }
+        if !compacted.is_empty() && self.can_prune() {
+            self.kernel().prune(compacted.into_iter().map(|ino| self.root.sibling(ino)).collect());
+        }
+    }
+
     /// Starts to drop what the kernel caches of an inode. Returns whether the lease has to wait for that.
     pub(super) fn invalidate(self: &Arc<Self>, state: &mut State, ino: Ino) -> bool {
-        let Some(mirror) = state.mirrors.get_mut(&ino) else { return false };
+        let Some(mirror) = state.mirrors.get_mut(ino) else { return false };
         if let Some(cached) = mirror.start_invalidation(self.backend.now()) {
             self.runtime.spawn(Arc::clone(self).run_invalidation(ino, state.session.generation(), cached));
             self.changed.notify_waiters();
@@ -365,11 +397,13 @@ impl Volume {
         }
         if cached.may_have_fills {
             // The notice finds only the reads that a size has overtaken by then.
-            self.lock().mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.sizes.note_late_sizes());
+            self.lock().mirrors.get_mut(ino).into_iter().for_each(|mirror| mirror.sizes.note_late_sizes());
             self.kernel().await_replies(id).await;
         }
-        if cached.has_pages || cached.may_have_fills {
-            let has_skipped = self.drop_pages(ino, 0..FILE_BYTES_MAX).await;
+        let drops_pages = cached.has_pages || cached.may_have_fills;
+        let has_skipped = drops_pages && self.drop_pages(ino, 0..FILE_BYTES_MAX).await;
+        self.lock().mirrors.get_or_add(ino).recall.handle(Event::PagesDropped);
+        if drops_pages {
             // A reader compares the size with its page only after it has found the page. A notice that has skipped
             // pages may have overtaken a read that has not arrived yet.
             self.await_readers(ino, cached.has_tail || has_skipped).await;
@@ -382,9 +416,9 @@ impl Volume {
             self.kernel().await_requests(id).await;
         }
         let finish = |state: &mut State| {
-            let mirror = state.mirrors.get_mut(&ino).expect("a mirror outlives its invalidation");
+            let mirror = state.mirrors.get_mut(ino).expect("a mirror outlives its invalidation");
             mirror.finished_write_backs()?;
-            mirror.finish_collecting();
+            mirror.recall.handle(Event::ReadersFinished);
             if mirror.has_stores() {
                 // Other clients may write under this lease now, so its modification time would not reveal them.
                 mirror.set_returned_mtime(None);
@@ -394,7 +428,7 @@ impl Volume {
             if mirror.is_stale() {
                 self.invalidate(state, ino);
             } else if !mirror.is_referenced() && mirror.is_empty(self.backend.now()) {
-                state.mirrors.remove(&ino);
+                state.mirrors.remove(ino);
             }
             self.advance(state, ino);
             Some(true)
@@ -417,7 +451,7 @@ impl Volume {
         let page = self.page_bytes();
         self.drop_pages(ino, tail.start - tail.start % page..tail.end.next_multiple_of(page)).await;
         self.await_readers(ino, is_thorough).await;
-        if let Some(mirror) = self.lock().mirrors.get_mut(&ino) {
+        if let Some(mirror) = self.lock().mirrors.get_mut(ino) {
             mirror.finish_tail_drop();
         }
         self.changed.notify_waiters();
@@ -436,7 +470,7 @@ impl Volume {
         tracing::warn!(ino, "the kernel keeps written pages locked; writers will take whole files from now on");
         let mut state = self.lock();
         state.write_back.avoid_ranges();
-        state.mirrors.entry(ino).or_default().note_pages(false);
+        state.mirrors.get_or_add(ino).note_pages(false);
         self.give_up(&mut state, ino, Level::Pin);
     }
 
@@ -460,10 +494,9 @@ impl Volume {
 
     /// Fails with pages that an unfinished request has locked. Such pages have no content that could become stale.
     async fn try_drop_pages(&self, ino: Ino, range: &Range<u64>) -> std::result::Result<(), Range<u64>> {
-        let check = |usage| {
-            self.lock().mirrors.get(&ino).and_then(|mirror| mirror.request_in(range, usage)).map_or(Ok(()), Err)
-        };
-        let progress = || self.lock().mirrors.get(&ino).and_then(Mirror::finished_write_backs);
+        let check =
+            |usage| self.lock().mirrors.get(ino).and_then(|mirror| mirror.request_in(range, usage)).map_or(Ok(()), Err);
+        let progress = || self.lock().mirrors.get(ino).and_then(Mirror::finished_write_backs);
         check(PageUse::Filling)?;
         let (mut before, mut dropping) = (progress(), self.kernel().drop_pages(self.root.sibling(ino), range.clone()));
         while timeout(PATIENCE, &mut dropping).await.is_err() {

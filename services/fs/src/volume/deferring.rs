@@ -21,8 +21,10 @@ use types::{Error, Time};
 use super::{Response, State, Volume, cache::Grant, is_change, log::Log, room::Room};
 use crate::Result;
 
-/// Entries of a directory that is listed, so that its files are leased with it.
+/// Entries of a directory that a change lists beforehand. In a larger one, it uses the names that programs have listed.
 const LISTED_MAX: u64 = 4096;
+/// The inode numbers on each side of a changed file whose files of the same directory are leased with it.
+const NEIGHBOURS: Ino = 4096;
 /// Closed files with buffered data at which `close` waits.
 const CLOSED_MAX: usize = 512;
 /// Supplementary groups of a caller whose changes are deferred.
@@ -421,7 +423,11 @@ impl Volume {
             let directory = if names.is_empty() { hint } else { subject };
             if let Some(node) = state.leases.get(directory).filter(|_| !is_creation) {
                 let is_wanted = |ino: &Ino| state.leases.contains(*ino) && !state.log.is_exclusive(*ino);
-                inos.extend(node.children().zip(0..LISTED_MAX).map(|(ino, _)| ino).filter(is_wanted));
+                let target = inos.last().copied().unwrap_or(subject);
+                let near = state.leases.range(target.saturating_sub(NEIGHBOURS)..target.saturating_add(NEIGHBOURS));
+                let near = near.filter(|(_, other)| other.logged.directory == directory).map(|(ino, _)| ino);
+                let first = node.children().zip(0..LISTED_MAX).map(|(ino, _)| ino);
+                inos.extend(first.chain(near).filter(is_wanted).collect::<BTreeSet<_>>());
             }
             // The MDS remembers one range of numbers, so the request of a dropped call must not be followed by another.
             let is_requested = state.session.operations().any(|sent| matches!(sent, Operation::Delegate { .. }));

@@ -14,6 +14,7 @@ use types::{Error, ErrorCode};
 use super::{
     Lease, State, Volume,
     cache::{Node, Open},
+    data_cache::Fill,
     mirror::{Mirror, PageUse},
     session_state::Access,
     sizes::Lowering,
@@ -99,6 +100,14 @@ struct Started {
     content: Content,
     lease: Lease,
     reaches_end: bool,
+    caching: Caching,
+}
+
+/// How a read uses the data cache.
+enum Caching {
+    Bypass,
+    Hit(Bytes),
+    Miss(Arc<Fill>),
 }
 
 /// The right to request a write grant on a file. A second request of the same client would recall the first one's
@@ -120,6 +129,14 @@ impl State {
         content.buffered = node.buffer.read(&content.range);
         content.stored.end = node.grant.as_ref().map_or(inode.data_end, |grant| grant.stored_end);
         Ok(content)
+    }
+
+    /// Looks up a read that fills pages. The kernel keeps the pages of a file that this mount does not write.
+    fn plan_caching(&mut self, ino: Ino, range: &Range<u64>) -> Caching {
+        if !self.keeps_shared(ino) || !self.leases[ino].was_writable {
+            return Caching::Bypass;
+        }
+        self.data.read(ino, range).map_or_else(|| Caching::Miss(self.data.start_fill(ino, range.clone())), Caching::Hit)
     }
 
     /// The number of finished `Resize` requests for a file, or `None` during one. They do not wait for reads.
@@ -236,6 +253,9 @@ impl Volume {
                 Open { is_readable, is_writable, is_lost: false, error: None, fails_write: false, fails_close: false },
             );
             node.was_opened = true;
+            node.was_writable |= is_writable;
+            // This restores a dormant mirror, which the reads of the file need.
+            state.mirrors.get_mut(ino);
             state.mappable.extend((is_readable && is_writable).then_some(ino));
         };
         if let Some(lease) = created {
@@ -313,7 +333,7 @@ impl Volume {
     async fn read_live(self: &Arc<Self>, ino: Ino, handle: Handle, range: Range<u64>, route: Route) -> Result<Bytes> {
         let fills_pages = route == Route::Cached;
         let on_arrival =
-            self.lock().mirrors.get(&ino).map(|mirror| (mirror.sizes.size_events(), mirror.sizes.unapplied_size()));
+            self.lock().mirrors.get(ino).map(|mirror| (mirror.sizes.size_events(), mirror.sizes.unapplied_size()));
         let is_held_back = |state: &State| fills_pages && state.kernel(ino, Mirror::is_resizing);
         let is_too_early = |state: &State, size: u64| {
             fills_pages && state.kernel(ino, |mirror| mirror.has_lower_short_read(range.start, size))
@@ -330,8 +350,9 @@ impl Volume {
                     return Ok(Some(None));
                 }
                 let mut content = state.content(ino, &inode, &range)?;
+                let mut caching = Caching::Bypass;
                 if let Some(request) = &request {
-                    let mirror = state.mirrors.entry(ino).or_default();
+                    let mirror = state.mirrors.get_or_add(ino);
                     if range.end > inode.size && mirror.sizes.may_exceed(inode.size) {
                         let lowering = lowering.insert(Lowering::start(self, ino, mirror, inode.size));
                         // The kernel would ignore the short reply, and show zeros up to its own size. It repeats a
@@ -342,25 +363,42 @@ impl Volume {
                         lowering.accept(mirror, range.start);
                     }
                     mirror.remove_request(request.id);
-                    content.buffered.extend(mirror.waiting_writes_in(&content.range));
+                    let waiting = mirror.waiting_writes_in(&content.range);
                     mirror.note_filled(&range, inode.size);
+                    if waiting.is_empty() {
+                        caching = state.plan_caching(ino, &content.range);
+                    }
+                    content.buffered.extend(waiting);
                 }
-                Ok(Some(Some(Started { content, lease: self.hold(state, ino), reaches_end: range.end >= inode.size })))
+                Ok(Some(Some(Started {
+                    content,
+                    lease: self.hold(state, ino),
+                    reaches_end: range.end >= inode.size,
+                    caching,
+                })))
             };
             let need = if fills_pages { Need::Fill } else { Need::Read };
             let started = self.with_lease(ino, Some(handle), need, start).await;
             if let Some(lowering) = lowering.take_if(|_| started.is_err()) {
                 lowering.prepare_repetition().await;
             }
-            let Some(Started { content, lease, reaches_end }) = started? else { continue };
+            let Some(Started { content, lease, reaches_end, caching }) = started? else { continue };
             drop(request);
             self.send_size(ino, &lease, fills_pages && reaches_end).await;
-            let data = self.fetch(ino, content).await;
+            let data = match &caching {
+                Caching::Hit(data) => Ok(data.clone()),
+                Caching::Bypass | Caching::Miss(_) => self.fetch(ino, content).await,
+            };
             let is_intact = |state: &mut State| {
                 let is_ignored = lowering.is_some() && is_held_back(state);
                 Ok(state.session.generation() == lease.generation && state.resizes(ino) == Some(resizes) && !is_ignored)
             };
             if self.when_valid(is_intact).await? {
+                if let (Caching::Miss(fill), Ok(data)) = (&caching, &data) {
+                    let mut state = self.lock();
+                    state.data.finish_fill(fill, data);
+                    self.trim(&mut state);
+                }
                 let Some(lowering) = lowering else { return data };
                 return Ok(lowering.finish(range.start, data?, lease));
             }

@@ -27,7 +27,26 @@ pub(super) struct KernelSizes {
     unsent_sizes: Vec<Weak<u64>>,
 }
 
+/// What remains of [`KernelSizes`] while no reply is on its way.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct DormantSizes {
+    size_max: u64,
+    sent_size: u64,
+}
+
+impl From<DormantSizes> for KernelSizes {
+    fn from(DormantSizes { size_max, sent_size }: DormantSizes) -> Self {
+        Self { size_max, sent_size, has_new_size: true, ..Self::default() }
+    }
+}
+
 impl KernelSizes {
+    /// Returns `None` while a reply is unsent, or its thread is awaited.
+    pub fn to_dormant(&self) -> Option<DormantSizes> {
+        let is_quiet = self.unsent_sizes.iter().chain(&self.awaited_sizes).all(|size| size.strong_count() == 0);
+        (is_quiet && !self.has_late_size).then_some(DormantSizes { size_max: self.size_max, sent_size: self.sent_size })
+    }
+
     /// Records that the kernel may take this size.
     pub fn raise_size(&mut self, size: u64) {
         self.size_max = self.size_max.max(size);

@@ -1,6 +1,10 @@
 //! The table of the inodes that the client holds, with its memory budget and the releases on their way. It does no I/O.
 
-use std::{collections::BTreeMap, ops::Index};
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    ops::{Index, Range},
+};
 
 use mds_state::{Ino, protocol::Release};
 
@@ -11,8 +15,8 @@ use crate::buffer::length;
 const NODE_BYTES: u64 = 1536;
 /// Inodes that are added between two trims, at most.
 const NODES_SLACK: usize = 4096;
-/// Directory entries per inode of the budget, after which all cached entries are dropped.
-const ENTRIES_PER_NODE: usize = 3;
+/// Directory entries per inode of the budget that a trim keeps. The next trim is due after one more per inode.
+const ENTRIES_PER_NODE: usize = 2;
 
 #[derive(Default)]
 pub(super) struct LeaseTable {
@@ -78,6 +82,15 @@ impl LeaseTable {
         self.nodes.iter().map(|(&ino, node)| (ino, node.as_ref()))
     }
 
+    pub fn range(&self, inos: Range<Ino>) -> impl Iterator<Item = (Ino, &Node)> {
+        self.nodes.range(inos).map(|(&ino, node)| (ino, node.as_ref()))
+    }
+
+    /// The estimated memory.
+    pub fn bytes(&self) -> u64 {
+        self.nodes.len() as u64 * NODE_BYTES
+    }
+
     pub fn nodes_mut(&mut self) -> impl Iterator<Item = &mut Node> {
         self.nodes.values_mut().map(Box::as_mut)
     }
@@ -87,12 +100,29 @@ impl LeaseTable {
         self.entries_added += 1;
     }
 
-    /// Drops all directory entries if they exceed the budget. Returns the number of idle nodes to keep, if a trim is due.
+    /// Keeps the entries of the most recently used directories that fit into `room`. A larger directory keeps the
+    /// names of its cached inodes.
+    fn trim_entries(&mut self, mut room: usize) {
+        let cached: Vec<Ino> = self.nodes.keys().copied().collect();
+        let mut directories: Vec<_> = self.nodes_mut().filter(|node| node.entry_count() > 0).collect();
+        directories.sort_by_key(|node| Reverse(node.last_use));
+        for node in directories {
+            if node.entry_count() > room {
+                node.retain_names(|ino| cached.binary_search(&ino).is_ok());
+            }
+            match room.checked_sub(node.entry_count()) {
+                Some(left) => room = left,
+                None => node.forget_entries(),
+            }
+        }
+    }
+
+    /// Keeps the directory entries within the budget. Returns the number of idle nodes to keep, if a trim is due.
     pub fn start_trim(&mut self, cache_bytes: u64) -> Option<usize> {
         let (most, slack) = limits(cache_bytes);
-        if self.entries_added > most * ENTRIES_PER_NODE {
+        if self.entries_added > most {
             self.entries_added = 0;
-            self.nodes_mut().for_each(Node::forget_entries);
+            self.trim_entries(most * ENTRIES_PER_NODE);
         }
         self.trim_at = self.trim_at.min(self.nodes.len() + slack);
         (self.nodes.len() >= self.trim_at.max(most)).then_some(most - slack)

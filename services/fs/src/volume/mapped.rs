@@ -16,6 +16,7 @@ use super::{
     State, Volume,
     io::Need,
     mirror::{Mirror, PageUse},
+    stores::Stores,
 };
 use crate::{Handle, Result, buffer::length, kernel::SentSize};
 
@@ -35,7 +36,7 @@ impl State {
 
     /// The files that have collected stores.
     pub(super) fn files_with_stores(&self) -> impl Iterator<Item = Ino> {
-        self.mirrors.iter().filter(|(_, mirror)| mirror.has_stores()).map(|(&ino, _)| ino)
+        self.mirrors.iter().filter(|(_, mirror)| mirror.has_stores()).map(|(ino, _)| ino)
     }
 
     /// The files other than `except` of which the kernel may have dirty pages.
@@ -44,7 +45,12 @@ impl State {
     }
 
     fn has_collected(&self, ino: Ino, range: &Range<u64>) -> bool {
-        self.kernel(ino, |mirror| mirror.stores().has_page_in(range.clone()))
+        self.kernel(ino, |mirror| mirror.recall.stores().is_some_and(|stores| stores.has_page_in(range.clone())))
+    }
+
+    /// Returns `None` outside an invalidation.
+    pub(super) fn stores_mut(&mut self, ino: Ino) -> Option<&mut Stores> {
+        self.mirrors.get_mut(ino)?.recall.stores_mut()
     }
 }
 
@@ -128,7 +134,7 @@ impl Volume {
             }
             let written = self.try_buffer(state, (ino, &inode), intent, inside)?;
             let mtime = state.cached(ino).map(|inode| inode.mtime);
-            state.mirrors.entry(ino).or_default().set_returned_mtime(mtime);
+            state.mirrors.get_or_add(ino).set_returned_mtime(mtime);
             Ok(written)
         };
         let written = tokio::select! {
@@ -157,7 +163,7 @@ impl Volume {
         let before = self.fetch(ino, content).await?;
         self.when_valid(|state| {
             state.session.check_generation(generation)?;
-            state.mirrors.entry(ino).or_default().stores_mut().add(offset, page_bytes, &before, data);
+            state.stores_mut(ino).ok_or(Errno::EIO)?.add(offset, page_bytes, &before, data);
             Ok(())
         })
         .await
@@ -166,7 +172,7 @@ impl Volume {
     /// Buffers the collected stores. The kernel must have no dirty pages left. A failure counts as a failed write.
     pub(super) async fn apply_stores(self: &Arc<Self>, ino: Ino, generation: u64) {
         loop {
-            let run = self.lock().mirrors.get(&ino).and_then(|mirror| mirror.stores().next_run());
+            let run = self.lock().mirrors.get(ino).and_then(|mirror| mirror.recall.stores()?.next_run());
             let Some(run) = run else { break };
             let applied = tokio::select! {
                 biased;
@@ -176,7 +182,7 @@ impl Volume {
             if let Err(errno) = applied {
                 tracing::warn!(volume = self.id, ino, %errno, "cannot write mapped stores");
                 let mut state = self.lock();
-                state.mirrors.entry(ino).or_default().stores_mut().truncate(0);
+                state.stores_mut(ino).into_iter().for_each(|stores| stores.truncate(0));
                 state.fail_writes(ino, errno);
             }
             self.changed.notify_waiters();
@@ -196,7 +202,7 @@ impl Volume {
         let mut current = self.fetch(ino, content).await?.to_vec();
         self.when_valid(|state| {
             state.session.check_generation(generation)?;
-            state.mirrors.entry(ino).or_default().stores_mut().merge(run.clone(), &mut current);
+            state.stores_mut(ino).ok_or(Errno::EIO)?.merge(run.clone(), &mut current);
             if !current.is_empty() {
                 let inode = state.cached(ino).unwrap_or_else(|| inode.clone());
                 let intent = intent_of(&(run.start..run.start + current.len() as u64));
@@ -214,7 +220,7 @@ impl Volume {
         {
             let mut state = self.lock();
             for ino in state.files_with_dirty_pages(locked).collect::<Vec<_>>() {
-                awaited.push((ino, state.mirrors[&ino].invalidations()));
+                awaited.push((ino, state.mirrors.get_or_add(ino).invalidations()));
                 self.give_up(&mut state, ino, Level::Pin);
             }
         }

@@ -6,7 +6,10 @@ use bytes::Bytes;
 use mds_state::{FILE_BYTES_MAX, FileKind, Ino, Timestamp};
 use types::Time;
 
-use super::{kernel_sizes::KernelSizes, stores::Stores};
+use super::{
+    kernel_sizes::{DormantSizes, KernelSizes},
+    recall::{Event, FillSearch, Recall},
+};
 use crate::buffer::{Extents, overlap};
 
 /// How long the kernel may cache a name or attributes.
@@ -61,16 +64,11 @@ pub(super) struct Mirror {
     /// The file was opened for reads through the page cache.
     has_cached_reader: bool,
     pub sizes: KernelSizes,
-    /// The next invalidation has to find the locked pages of the reads that a new size has overtaken.
-    may_have_fills: bool,
-    /// An invalidation has done so, and the lease has not been returned yet.
-    has_sought_fills: bool,
+    pub recall: Recall,
     /// Counts the replies with attributes.
     attribute_replies: u64,
     /// The first replies with attributes whose threads have finished with the pages.
     applied_replies: u64,
-    /// A recall waits for the threads of the other replies.
-    is_settling: bool,
     /// The truncations of this mount whose result the kernel has not applied yet.
     resizes: u32,
     /// The changes of the size that hold back dirty pages and have started, and those that have finished.
@@ -95,15 +93,10 @@ pub(super) struct Mirror {
     zeros_from: Option<u64>,
     /// The pages have outlived their lease.
     is_stale: bool,
-    is_invalidating: bool,
-    /// The running invalidation has not received all dirty pages yet.
-    is_collecting: bool,
     /// Counts the finished invalidations.
     invalidations: u32,
     /// When the last one finished.
     invalidated_at: Option<Time>,
-    /// What the running invalidation has collected.
-    stores: Stores,
     recalled_at: Option<Time>,
     split_append_at: Option<Time>,
     requests: BTreeMap<u64, (Range<u64>, PageUse)>,
@@ -114,6 +107,21 @@ pub(super) struct Mirror {
     tail_drops: (u64, u64),
     /// The end of the data in a tail page whose invalidation has not finished.
     dropped_tail_end: Option<u64>,
+}
+
+/// What remains of a [`Mirror`] while the kernel only references the inode.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Dormant {
+    references: u64,
+    sizes: DormantSizes,
+    invalidated_at: Option<Time>,
+}
+
+impl From<Dormant> for Mirror {
+    /// The next recall also waits for the threads of the replies from before.
+    fn from(Dormant { references, sizes, invalidated_at }: Dormant) -> Self {
+        Self { references, sizes: sizes.into(), invalidated_at, attribute_replies: 1, ..Self::default() }
+    }
 }
 
 /// When the kernel stops using a reply.
@@ -135,9 +143,21 @@ impl Mirror {
     pub fn forget(&mut self, count: u64) {
         self.references = self.references.saturating_sub(count);
         if self.references == 0 {
-            let stores = mem::take(&mut self.stores);
-            *self = Self { is_invalidating: self.is_invalidating, stores, ..Self::default() };
+            self.recall.handle(Event::Forgotten);
+            *self = Self { recall: mem::take(&mut self.recall), ..Self::default() };
         }
+    }
+
+    /// Returns `None` if the kernel may use the inode, or if another client has changed it recently.
+    pub fn to_dormant(&self, now: Time) -> Option<Dormant> {
+        let is_busy = self.is_resizing() || self.is_lowering() || self.dropped_tail_end.is_some();
+        let is_unused = self.is_empty(now) && self.recall.is_idle() && !self.is_pinned() && !is_busy;
+        let sizes = self.sizes.to_dormant().filter(|_| is_unused && self.may_cache(now) && !self.is_wal_index)?;
+        self.is_referenced().then_some(Dormant {
+            references: self.references,
+            sizes,
+            invalidated_at: self.invalidated_at,
+        })
     }
 
     pub fn is_referenced(&self) -> bool {
@@ -189,15 +209,16 @@ impl Mirror {
         self.has_cached_reader || self.has_pages || self.has_request(PageUse::Filling)
     }
 
-    /// Makes the next invalidation find the reads that a new size has overtaken. It does so once for each lease, because
-    /// the replies to this mount's own changes carry sizes too, and would otherwise keep the lease without limit.
+    /// Makes the next invalidation find the reads that a new size has overtaken.
     pub fn expect_fills(&mut self) {
-        self.may_have_fills |= !self.has_sought_fills && self.sizes.take_new_size();
+        if self.recall.fill_search() != FillSearch::Done && self.sizes.take_new_size() {
+            self.recall.handle(Event::SizeSent);
+        }
     }
 
     /// Records the return of the shared lease on a file with this modification time.
     pub fn note_returned_lease(&mut self, mtime: Option<Timestamp>) {
-        self.has_sought_fills = false;
+        self.recall.handle(Event::LeaseEnded);
         if self.has_dropped_pages {
             self.set_returned_mtime(mtime);
         }
@@ -217,11 +238,7 @@ impl Mirror {
     }
 
     pub fn is_settling(&self) -> bool {
-        self.is_settling
-    }
-
-    pub fn set_settling(&mut self, is_settling: bool) {
-        self.is_settling = is_settling;
+        self.recall.is_settling()
     }
 
     /// Limits a size so that it exposes no zeros in a tail page that is still being dropped.
@@ -293,7 +310,7 @@ impl Mirror {
     /// Whether a read from `offset` must fail instead of waiting for the next lease. Its thread may hold an earlier
     /// page with zeros, which it compares with the size only after the reply.
     pub fn aborts_fill(&self, offset: u64) -> bool {
-        self.is_invalidating && self.zeros_from.is_some_and(|zeros| offset > zeros)
+        self.is_invalidating() && self.zeros_from.is_some_and(|zeros| offset > zeros)
     }
 
     /// Whether another client has changed the inode within the last second.
@@ -313,7 +330,7 @@ impl Mirror {
     }
 
     pub fn may_cache(&self, now: Time) -> bool {
-        !self.is_invalidating && self.recalled_at.is_none_or(|at| now.since(at) >= CONTENDED_FOR)
+        !self.is_invalidating() && self.recalled_at.is_none_or(|at| now.since(at) >= CONTENDED_FOR)
     }
 
     pub fn note_attributes(&mut self, now: Time) {
@@ -344,12 +361,12 @@ impl Mirror {
 
     /// Includes the pages that an invalidation has not dropped yet.
     pub fn may_have_pages(&self) -> bool {
-        self.has_pages || self.is_invalidating
+        self.has_pages || self.is_invalidating()
     }
 
     /// Whether a page that the kernel writes back now was filled under the present lease.
     pub fn expects_write_back(&self) -> bool {
-        self.has_pages || self.is_collecting || self.has_request(PageUse::Changing)
+        self.has_pages || self.recall.is_collecting() || self.has_request(PageUse::Changing)
     }
 
     pub fn returned_mtime(&self) -> Option<Timestamp> {
@@ -361,17 +378,16 @@ impl Mirror {
         self.has_dropped_pages = false;
     }
 
-    pub fn finish_collecting(&mut self) {
-        self.is_collecting = false;
-    }
-
     pub fn note_resize(&mut self) {
         self.has_tail = self.has_pages;
     }
 
     /// Whether the kernel may still use anything that needs the lease.
     pub fn needs_lease(&self, now: Time) -> bool {
-        self.may_have_pages() || self.may_have_fills || !self.names.is_empty() || self.attributes_until > Some(now)
+        self.may_have_pages()
+            || self.recall.fill_search() == FillSearch::Due
+            || !self.names.is_empty()
+            || self.attributes_until > Some(now)
     }
 
     pub fn is_empty(&self, now: Time) -> bool {
@@ -379,23 +395,15 @@ impl Mirror {
     }
 
     pub fn is_invalidating(&self) -> bool {
-        self.is_invalidating
+        self.recall.is_invalidating()
     }
 
     pub fn invalidations(&self) -> u32 {
         self.invalidations
     }
 
-    pub fn stores(&self) -> &Stores {
-        &self.stores
-    }
-
-    pub fn stores_mut(&mut self) -> &mut Stores {
-        &mut self.stores
-    }
-
     pub fn has_stores(&self) -> bool {
-        !self.stores.is_empty()
+        self.recall.stores().is_some_and(|stores| !stores.is_empty())
     }
 
     /// Records that the kernel may have pages that no lease covers. Their write-back fails.
@@ -410,22 +418,21 @@ impl Mirror {
     }
 
     pub fn lose_session(&mut self) {
-        self.is_stale = self.has_pages || self.is_invalidating;
+        self.is_stale = self.has_pages || self.is_invalidating();
         self.split_append_at = None;
-        self.has_sought_fills = false;
+        self.recall.handle(Event::LeaseEnded);
         self.set_returned_mtime(None);
     }
 
     /// Returns `None` if an invalidation is running or none is needed.
     pub fn start_invalidation(&mut self, now: Time) -> Option<Cached> {
-        if self.is_invalidating || !self.needs_lease(now) {
+        if self.is_invalidating() || !self.needs_lease(now) {
             return None;
         }
-        self.is_invalidating = true;
-        self.is_collecting = true;
+        let may_have_fills = self.recall.fill_search() == FillSearch::Due;
+        self.recall.handle(Event::InvalidationStarted);
         // The modification time of a later lease says nothing about stale pages.
         self.has_dropped_pages |= self.has_pages && !self.is_stale;
-        self.has_sought_fills |= self.may_have_fills;
         Some(Cached {
             attributes_until: self.attributes_until.take(),
             change_until: self.change_until.take(),
@@ -433,7 +440,7 @@ impl Mirror {
             named_at: self.names.values().map(|&(_, sent)| sent).max(),
             has_pages: mem::take(&mut self.has_pages),
             has_tail: self.has_tail,
-            may_have_fills: mem::take(&mut self.may_have_fills),
+            may_have_fills,
         })
     }
 
@@ -443,8 +450,7 @@ impl Mirror {
     }
 
     pub fn finish_invalidation(&mut self, now: Time) {
-        assert!(mem::take(&mut self.is_invalidating), "one invalidation of an inode runs at a time");
-        assert!(self.stores.is_empty(), "an invalidation ends after its stores are buffered");
+        self.recall.handle(Event::StoresMerged);
         self.invalidations = self.invalidations.wrapping_add(1);
         self.invalidated_at = Some(now);
         self.names.clear();

@@ -247,6 +247,7 @@ impl Volume {
             if state.session.renew(renewed, now) {
                 renewed = now;
             }
+            self.compact_mirrors(&mut state);
             state.log.tick(now);
             state.require_log();
             if now.since(flushed) >= FLUSH_INTERVAL {

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use mds_state::{Ino, Inode, protocol::Level};
 use types::Time;
 
-use super::{Lease, State, Volume, cache::Node, io::Need, mirror::Mirror, sizes::UNSENT_POLL};
+use super::{Lease, State, Volume, cache::Node, io::Need, mirror::Mirror, recall::Event, sizes::UNSENT_POLL};
 use crate::{Result, kernel::SentSize};
 
 pub(super) async fn await_dropped(values: Vec<Weak<u64>>) {
@@ -42,7 +42,7 @@ impl Volume {
 
     async fn lease_for_readers(self: &Arc<Self>, ino: Ino) -> Result<Option<(Inode, Lease)>> {
         let keep = |state: &mut State, inode| {
-            state.mirrors.get_mut(&ino).into_iter().for_each(Mirror::note_attribute_reply);
+            state.mirrors.get_mut(ino).into_iter().for_each(Mirror::note_attribute_reply);
             Ok(Some((inode, self.hold(state, ino))))
         };
         {
@@ -63,17 +63,17 @@ impl Volume {
     }
 
     pub fn note_cached_reader(&self, ino: Ino) {
-        self.lock().mirrors.get_mut(&ino).into_iter().for_each(Mirror::note_cached_reader);
+        self.lock().mirrors.get_mut(ino).into_iter().for_each(Mirror::note_cached_reader);
     }
 
     /// Records a reply without a size, for [`Self::await_unsent`].
     pub fn note_unsent(&self, ino: Ino) -> SentSize {
-        self.lock().mirrors.get_mut(&ino).map(|mirror| mirror.sizes.note_unapplied(0)).unwrap_or_default()
+        self.lock().mirrors.get_mut(ino).map(|mirror| mirror.sizes.note_unapplied(0)).unwrap_or_default()
     }
 
     /// Waits until the front end has sent the replies that it has now. Until then, their threads seem to be idle.
     pub(super) async fn await_unsent(&self, ino: Ino) {
-        let unsent = self.lock().mirrors.get(&ino).map(|mirror| mirror.sizes.unsent_replies()).unwrap_or_default();
+        let unsent = self.lock().mirrors.get(ino).map(|mirror| mirror.sizes.unsent_replies()).unwrap_or_default();
         await_dropped(unsent).await;
     }
 
@@ -83,19 +83,19 @@ impl Volume {
         if is_thorough { self.kernel().await_all_threads(id) } else { self.kernel().await_replies(id) }
     }
 
-    /// The first step of returning a shared lease. Returns whether the invalidation has to wait.
+    /// The second step of returning a shared lease. Returns whether the invalidation has to wait.
     ///
     /// A thread that receives a new size zeroes the rest of the last page, and first waits for that page's lock. The
     /// reads that hold such locks are therefore served under the recalled lease: the next lease may have data there.
     pub(super) fn settle(self: &Arc<Self>, state: &mut State, ino: Ino) -> bool {
         let is_read = state.has_readers(ino) && state.leases[ino].level == Level::Shared;
-        let Some(mirror) = state.mirrors.get_mut(&ino) else { return false };
+        let Some(mirror) = state.mirrors.get_mut(ino) else { return false };
         if mirror.is_settling() || mirror.is_invalidating() || !is_read {
             return mirror.is_settling();
         }
         mirror.expect_fills();
         let Some(replies) = mirror.unapplied_replies() else { return false };
-        mirror.set_settling(true);
+        mirror.recall.handle(Event::SettlingStarted { replies });
         self.runtime.spawn(Arc::clone(self).run_settling(ino, replies));
         self.changed.notify_waiters();
         true
@@ -108,9 +108,9 @@ impl Volume {
             () = self.await_attributes(ino) => {}
         }
         let mut state = self.lock();
-        if let Some(mirror) = state.mirrors.get_mut(&ino) {
+        if let Some(mirror) = state.mirrors.get_mut(ino) {
             mirror.note_applied_replies(replies);
-            mirror.set_settling(false);
+            mirror.recall.handle(Event::Settled { replies });
         }
         self.advance(&mut state, ino);
         self.changed.notify_waiters();
@@ -126,23 +126,23 @@ impl Volume {
     pub(super) async fn settle_for_write(&self, ino: Ino) {
         let replies = {
             let state = self.lock();
-            let mirror = state.mirrors.get(&ino).filter(|mirror| mirror.uses_pages() && state.has_readers(ino));
+            let mirror = state.mirrors.get(ino).filter(|mirror| mirror.uses_pages() && state.has_readers(ino));
             mirror.and_then(Mirror::unapplied_replies)
         };
         if let Some(replies) = replies {
             self.await_attributes(ino).await;
-            self.lock().mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.note_applied_replies(replies));
+            self.lock().mirrors.get_mut(ino).into_iter().for_each(|mirror| mirror.note_applied_replies(replies));
         }
     }
 
     /// Waits for the copies of dirty pages, which the kernel may still be collecting or holding back. The reply to
     /// one write-back can release the next.
     pub(super) async fn await_copied_pages(&self, ino: Ino) {
-        let count = |state: &State, truncations| match state.mirrors.get(&ino) {
+        let count = |state: &State, truncations| match state.mirrors.get(ino) {
             Some(mirror) => mirror.finished_write_backs().filter(|_| !mirror.holds_back_pages(truncations)),
             None => Some(0),
         };
-        let started = || self.lock().mirrors.get(&ino).map_or(0, Mirror::truncations_started);
+        let started = || self.lock().mirrors.get(ino).map_or(0, Mirror::truncations_started);
         let mut truncations = started();
         for round in 0.. {
             let before = self.until(|state| count(state, truncations)).await;

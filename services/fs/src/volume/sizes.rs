@@ -34,14 +34,14 @@ pub(crate) struct Resizing {
 impl Resizing {
     /// Ends when the kernel has applied this reply, which sets its size.
     pub fn finish(self, reply: Bytes, size: u64) -> Bytes {
-        self.volume.lock().mirrors.get_mut(&self.ino).into_iter().for_each(|mirror| mirror.sizes.lower_size(size));
+        self.volume.lock().mirrors.get_mut(self.ino).into_iter().for_each(|mirror| mirror.sizes.lower_size(size));
         Arc::clone(&self.volume).keep_until_applied(self.ino, reply, self)
     }
 }
 
 impl Drop for Resizing {
     fn drop(&mut self) {
-        if let Some(mirror) = self.volume.lock().mirrors.get_mut(&self.ino) {
+        if let Some(mirror) = self.volume.lock().mirrors.get_mut(self.ino) {
             mirror.finish_resize(self.is_truncation);
         }
         self.volume.changed.notify_waiters();
@@ -74,7 +74,7 @@ impl Lowering {
     /// Returns the short reply to a read from `offset`. The lease keeps an invalidation from overtaking it.
     pub fn finish(self, offset: u64, reply: Bytes, lease: Lease) -> Bytes {
         let size = self.size.max(offset);
-        self.volume.lock().mirrors.get_mut(&self.ino).into_iter().for_each(|mirror| mirror.sizes.lower_size(size));
+        self.volume.lock().mirrors.get_mut(self.ino).into_iter().for_each(|mirror| mirror.sizes.lower_size(size));
         Arc::clone(&self.volume).keep_until_applied(self.ino, reply, (self, lease))
     }
 
@@ -95,7 +95,7 @@ impl Lowering {
 
 impl Drop for Lowering {
     fn drop(&mut self) {
-        self.volume.lock().mirrors.get_mut(&self.ino).into_iter().for_each(Mirror::finish_lowering);
+        self.volume.lock().mirrors.get_mut(self.ino).into_iter().for_each(Mirror::finish_lowering);
         self.volume.changed.notify_waiters();
     }
 }
@@ -151,7 +151,7 @@ impl Volume {
     }
 
     pub fn start_resize(self: &Arc<Self>, ino: Ino, is_truncation: bool) -> Resizing {
-        self.lock().mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.start_resize(is_truncation));
+        self.lock().mirrors.get_mut(ino).into_iter().for_each(|mirror| mirror.start_resize(is_truncation));
         self.changed.notify_waiters();
         Resizing { volume: Arc::clone(self), ino, is_truncation }
     }
@@ -162,7 +162,7 @@ impl Volume {
         let mut state = self.lock();
         let size = state.leases.get(ino).and_then(Node::view).map_or(size, |inode| inode.size);
         let is_leased = state.keeps_shared(ino);
-        let Some(mirror) = state.mirrors.get_mut(&ino) else { return (size, SentSize::default()) };
+        let Some(mirror) = state.mirrors.get_mut(ino) else { return (size, SentSize::default()) };
         let size = mirror.limit_size(size);
         // During a recall, `keep_size` counts its reply. The replies to this mount's changes must not prolong that.
         if is_leased {
@@ -173,7 +173,7 @@ impl Volume {
 
     /// Records that the kernel raises its size to `size` when it receives a reply.
     pub fn note_growth(&self, ino: Ino, size: u64) -> SentSize {
-        self.lock().mirrors.get_mut(&ino).map(|mirror| mirror.sizes.note_write(size)).unwrap_or_default()
+        self.lock().mirrors.get_mut(ino).map(|mirror| mirror.sizes.note_write(size)).unwrap_or_default()
     }
 
     /// Records that another client may change the size of a file, or may have changed it.
@@ -185,7 +185,7 @@ impl Volume {
         let is_returned = !state.keeps_shared(ino);
         let has_missed =
             |mirror: &mut Mirror| mirror.sizes.take_late_size() | (is_returned && mirror.sizes.take_new_size());
-        let is_thorough = state.has_readers(ino) && state.mirrors.get_mut(&ino).is_some_and(has_missed);
+        let is_thorough = state.has_readers(ino) && state.mirrors.get_mut(ino).is_some_and(has_missed);
         if let Some(applied) = self.await_sent_sizes(state, ino, is_thorough) {
             self.runtime.spawn(applied);
         }
@@ -199,7 +199,7 @@ impl Volume {
         ino: Ino,
         is_thorough: bool,
     ) -> Option<impl Future<Output = ()> + use<>> {
-        let mirror = state.mirrors.get_mut(&ino).filter(|mirror| mirror.sizes.unapplied_size() > 0)?;
+        let mirror = state.mirrors.get_mut(ino).filter(|mirror| mirror.sizes.unapplied_size() > 0)?;
         self.front_end.kernel.get()?;
         // A reply that counts as sent has its thread in the kernel's list by now.
         let awaited = mirror.sizes.start_awaiting_sizes();
@@ -222,7 +222,7 @@ impl Volume {
         let (size, kept) = {
             let mut state = self.lock();
             let Some(size) = state.settled_size(ino) else { return };
-            let sent = state.mirrors.get_mut(&ino).filter(|_| size > 0).map(|mirror| mirror.sizes.note_sent_size(size));
+            let sent = state.mirrors.get_mut(ino).filter(|_| size > 0).map(|mirror| mirror.sizes.note_sent_size(size));
             (size, (sent, self.hold(&mut state, ino)))
         };
         let mut is_raised = false;
@@ -245,7 +245,7 @@ impl Volume {
         if state.session.generation() == lease.generation {
             state.outdated_sizes.remove(&ino);
             if is_raised && state.settled_size(ino) == Some(size) {
-                state.mirrors.get_mut(&ino).into_iter().for_each(|mirror| mirror.sizes.note_raised_size(size));
+                state.mirrors.get_mut(ino).into_iter().for_each(|mirror| mirror.sizes.note_raised_size(size));
             }
         }
     }
@@ -253,7 +253,7 @@ impl Volume {
     /// Sends the size if the kernel's may be too small, and recalls the writers for that.
     pub async fn update_size(self: &Arc<Self>, ino: Ino) -> Result<()> {
         // A recall does not wait for the threads that have received the size of a closed file.
-        let awaited = self.lock().mirrors.get(&ino).map(|mirror| mirror.sizes.awaited_sizes()).unwrap_or_default();
+        let awaited = self.lock().mirrors.get(ino).map(|mirror| mirror.sizes.awaited_sizes()).unwrap_or_default();
         await_dropped(awaited).await;
         if self.lock().outdated_sizes.contains(&ino) {
             self.await_pages(ino).await;

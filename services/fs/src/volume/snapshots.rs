@@ -10,8 +10,10 @@ use types::Time;
 
 use super::{VALIDITY, preloaded::Preloaded};
 
-/// Cached inodes and names of all snapshots, at which all are dropped. They take about 10 MiB.
-const RECORDS_MAX: usize = 32_768;
+/// Bytes of the cache size for each cached inode or name of a snapshot. They add about a twelfth to the cache.
+const CACHE_BYTES_PER_RECORD: u64 = 4096;
+/// Records that any cache holds: four pages of a listing.
+const RECORDS_MIN: u64 = 2048;
 
 /// What replies have shown of one snapshot.
 #[derive(Default)]
@@ -40,11 +42,16 @@ impl Snapshots {
         self.preloaded.insert(snapshot, Arc::downgrade(tables));
     }
 
-    /// Takes in a reply about a snapshot.
-    pub fn absorb(&mut self, snapshot: u64, inodes: &[(Ino, Inode)], names: Vec<(Name, Ino)>, now: Time) {
-        if self.seen.values().map(|seen| 1 + seen.inodes.len() + seen.names.len()).sum::<usize>() >= RECORDS_MAX {
+    /// Drops all cached inodes and names if they have reached their share of the cache size.
+    pub fn make_room(&mut self, cache_bytes: u64) {
+        let records: usize = self.seen.values().map(|seen| 1 + seen.inodes.len() + seen.names.len()).sum();
+        if records as u64 >= RECORDS_MIN.max(cache_bytes / CACHE_BYTES_PER_RECORD) {
             self.seen.clear();
         }
+    }
+
+    /// Takes in a reply about a snapshot.
+    pub fn absorb(&mut self, snapshot: u64, inodes: &[(Ino, Inode)], names: Vec<(Name, Ino)>, now: Time) {
         let seen = self.seen.entry(snapshot).or_default();
         seen.confirmed_at = Some(now);
         seen.inodes.extend(inodes.iter().cloned());

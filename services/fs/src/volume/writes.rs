@@ -108,7 +108,7 @@ impl Volume {
         };
         grant.created = inode.btime;
         // The first part of a split append has paid for the second.
-        let is_paid = state.mirrors.get(&ino).is_some_and(Mirror::awaits_append);
+        let is_paid = state.mirrors.get(ino).is_some_and(Mirror::awaits_append);
         if grant.id == FIRST_GRANT && !is_paid && !state.log.spend(reserved.saturating_sub(inode.size)) {
             return Ok(None);
         }
@@ -116,6 +116,7 @@ impl Volume {
         node.written =
             Some(Written { data_end: inode.data_end.max(end), mtime: self.backend.wall().after(inode.ctime) });
         node.buffer.write(start, data);
+        state.data.write(ino, start, data);
         node.assert_invariants();
         state.write_back.note_buffer(before, node.buffer.bytes());
         if node.buffer.dirty_bytes() >= FLUSH_BYTES {
@@ -151,7 +152,7 @@ impl Volume {
             Route::Direct => None,
         };
         if let Some(request) = request.as_ref().filter(|_| !appends) {
-            self.lock().mirrors.entry(ino).or_default().add_waiting_write(request.id, offset, data.clone());
+            self.lock().mirrors.get_or_add(ino).add_waiting_write(request.id, offset, data.clone());
         }
         prepare.await?;
         // A request holds a limited number of pages, so a long append from an unaligned buffer arrives in two parts.
@@ -176,7 +177,7 @@ impl Volume {
             }
             let fills_pages = route == Route::Cached && length >= page;
             let lease = (fills_pages && state.leases[ino].has_range_grant()).then(|| self.hold(state, ino));
-            let mirror = state.mirrors.entry(ino).or_default();
+            let mirror = state.mirrors.get_or_add(ino);
             request.iter().for_each(|request| mirror.note_buffered(request.id));
             if fills_pages && lease.is_none() {
                 mirror.note_pages(false);
@@ -206,7 +207,7 @@ impl Volume {
     }
 
     fn end_split_append(self: &Arc<Self>, state: &mut State, ino: Ino) {
-        if let Some(mirror) = state.mirrors.get_mut(&ino).filter(|mirror| mirror.awaits_append()) {
+        if let Some(mirror) = state.mirrors.get_mut(ino).filter(|mirror| mirror.awaits_append()) {
             mirror.set_split_append(None);
             self.advance(state, ino);
         }
@@ -233,6 +234,7 @@ impl Volume {
                 let operations = object_extents(range).map(zero);
                 result = result.and(change_objects(&access, ino, &StoredData::default(), operations, drop).await);
             }
+            volume.lock().data.discard(ino, &range);
             drop(lease);
             result.map_err(|error| volume.errno_of(access.generation, ino, &error))
         };

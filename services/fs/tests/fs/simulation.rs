@@ -6,7 +6,9 @@
 
 mod actor;
 mod control;
+mod cost_laws;
 mod costs;
+mod data_cache;
 mod deferred;
 mod faults;
 mod kernel;

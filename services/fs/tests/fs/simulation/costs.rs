@@ -58,8 +58,7 @@ fn a_walk_costs_a_few_requests_and_reads_per_directory_with_cold_and_small_cache
             let fs = FileSystem::mount_on(Host::new(world, 1), None, options).await.unwrap();
             for pass in 0..3 {
                 let (requests, reads) = walk(world, &fs).await;
-                // Once in three times its capacity, the client drops all names, also those of the newest listing.
-                assert!(requests <= 2 * (directories + 1) + FILES, "pass {pass}: {requests} requests");
+                assert!(requests <= 2 * (directories + 1), "pass {pass}: {requests} requests");
                 assert!(reads <= 5 * (directories + 1), "pass {pass}: {reads} reads");
             }
             Ok(())

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use filesystem::backend::DataOperation;
 use mds_state::{
     Config, Ino, IoResult, OBJECT_BYTES, Stored, Timestamp,
-    format::{Change, Entries, Key, RESIDENT_PREFIX},
+    change_log::SCAN_PREFIX,
+    format::{self, Change, Entries, Key, RESIDENT_PREFIX},
     protocol::Context,
     salvage::Salvage,
     startup::Found,
@@ -16,6 +17,8 @@ use types::{Result, SeededRandom};
 
 /// How long an OSD that no request forces to a newer map may take to get it.
 const MAP_LAG: Duration = Duration::from_secs(15);
+/// The changes at which the change log starts a new generation.
+const LOGGED_MAX: usize = 300;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Name {
@@ -59,6 +62,8 @@ pub struct Objects {
     pub journal: BTreeMap<u64, Vec<u8>>,
     pub checkpoint: u64,
     index: Versions<BTreeMap<Vec<u8>, Vec<u8>>>,
+    /// The generation and the content of the change log. `index` has these changes too.
+    log: Versions<(u64, Vec<Change>)>,
     data: BTreeMap<(Ino, u64), Versions<Data>>,
     pub newest_snapshot: u64,
     has_journal: bool,
@@ -137,6 +142,12 @@ impl Objects {
     }
 
     pub fn scan(&self, snapshot: u64, prefix: &[u8], from: &[u8], limit: usize) -> IoResult {
+        if prefix == SCAN_PREFIX {
+            return IoResult::Page {
+                entries: vec![(prefix.to_vec(), format::encode(self.log.at(snapshot)))],
+                next: None,
+            };
+        }
         let following = self.index.at(snapshot).range(from.max(prefix).to_vec()..);
         let mut found = following.take_while(|(key, _)| key.starts_with(prefix));
         let entries: Vec<_> = found.by_ref().take(limit).map(|(key, value)| (key.clone(), value.clone())).collect();
@@ -145,6 +156,12 @@ impl Objects {
     }
 
     pub fn write_back(&mut self, changes: &[Change], context: &Context) {
+        let (generation, log) = self.log.change(context);
+        log.extend_from_slice(changes);
+        if context.snapshots.is_empty() || log.len() > LOGGED_MAX {
+            *generation += 1;
+            log.clear();
+        }
         let index = self.index.change(context);
         for (key, value) in changes.iter().cloned() {
             match value {

@@ -15,6 +15,11 @@ struct Kernel {
     can_prune: bool,
 }
 
+/// Gives a mount a kernel that uses no file.
+pub fn attach_kernel(fs: &FileSystem, can_prune: bool) {
+    fs.attach_kernel(Arc::new(Kernel { fs: fs.clone(), used: fs.root(), can_prune })).unwrap();
+}
+
 impl KernelCache for Kernel {
     fn page_bytes(&self) -> u64 {
         4096

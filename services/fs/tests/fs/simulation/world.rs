@@ -6,7 +6,7 @@ use std::{
     panic::AssertUnwindSafe,
     sync::{
         Arc, Mutex, MutexGuard,
-        atomic::{AtomicU32, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
 };
@@ -75,6 +75,9 @@ pub struct State {
     pub statistics: Statistics,
     pub overdue: Option<String>,
     pub index_reads: u64,
+    /// The bytes that clients have read from the OSDs, and the objects that truncations and purges have visited.
+    pub read_bytes: u64,
+    pub trimmed_objects: u64,
     /// The most keys that one scan returns.
     pub page_keys: u32,
     /// Overrides the random cache size for each new MDS.
@@ -107,6 +110,8 @@ pub struct World {
     config: Config,
     /// A single seed is being replayed.
     is_traced: bool,
+    /// The clients verify their invariants after each event.
+    pub checks_invariants: AtomicBool,
 }
 
 impl World {
@@ -131,6 +136,8 @@ impl World {
             statistics: Statistics::default(),
             overdue: None,
             index_reads: 0,
+            read_bytes: 0,
+            trimmed_objects: 0,
             page_keys: 7,
             cache_bytes: None,
             space: (0, u64::MAX),
@@ -143,6 +150,7 @@ impl World {
             state: Mutex::new(state),
             start: Instant::now(),
             config,
+            checks_invariants: AtomicBool::new(true),
             is_traced: std::env::var_os("IKA_SEED").is_some(),
         })
     }
@@ -314,6 +322,7 @@ impl Shell {
                 let delay = self.world.lock().random.below(1000);
                 pause(delay).await;
                 for extent in ranges.into_iter().flat_map(object_extents).collect::<Vec<_>>() {
+                    self.world.lock().trimmed_objects += 1;
                     self.access(Name::Data(ino, extent.0), |objects| objects.trim(ino, extent, &context)).await;
                 }
             }
@@ -408,6 +417,14 @@ impl Backend for Host {
         self.world.now().wall
     }
 
+    fn checks_invariants(&self) -> bool {
+        self.world.checks_invariants.load(Ordering::Relaxed)
+    }
+
+    fn report_violation(&self, violation: String) {
+        self.world.lock().failure.get_or_insert(violation);
+    }
+
     fn root_volume(&self) -> u64 {
         1
     }
@@ -437,14 +454,16 @@ impl Attachment for Host {
         async move {
             let was_alive = self.is_alive();
             self.world.travel(Path::HostToOsds(self.host)).await;
-            let State { objects, is_full, .. } = &mut *self.world.lock();
+            let State { objects, is_full, read_bytes, .. } = &mut *self.world.lock();
             if !was_alive || !objects.admits(self.client, barrier, Name::Data(ino, index)) {
                 return Err(Error::coded(ErrorCode::Blocklisted, "the client is fenced"));
             }
             if *is_full && matches!(operation, DataOperation::Write(..)) {
                 return Err(Error::full("an OSD is full"));
             }
-            Ok(objects.data(ino, index, operation))
+            let data = objects.data(ino, index, operation);
+            *read_bytes += data.len() as u64;
+            Ok(data)
         }
         .boxed()
     }
