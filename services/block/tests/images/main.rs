@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed step of a test fails the test")]
 
 mod catalog;
+mod cost_laws;
 mod formats;
 mod groups;
 mod interrupted;

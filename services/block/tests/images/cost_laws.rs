@@ -1,0 +1,44 @@
+//! The cost laws of images: OSD operations at n and 10 n.
+
+use block::Image;
+
+use crate::rig::{OBJECT, QUIET, Rig, extents, filled};
+
+/// The operations of a snapshot, a first and a second write, a read, a diff, a rollback, and a discard of everything.
+async fn costs(image: &Image) -> Vec<u64> {
+    let mut counts = vec![image.operation_count()];
+    let mut count = || counts.push(image.operation_count());
+    image.snapshot_create("base").await.unwrap();
+    count();
+    for byte in [2, 3] {
+        image.write(0, filled(byte, 512)).await.unwrap();
+        count();
+    }
+    image.read(0, 512).await.unwrap();
+    count();
+    assert_eq!(extents(image, Some("base"), true).await, [(0, OBJECT, true)]);
+    count();
+    image.snapshot_rollback("base", QUIET).await.unwrap();
+    count();
+    image.discard(0, image.size()).await.unwrap();
+    count();
+    counts.windows(2).map(|pair| pair[1] - pair[0]).collect()
+}
+
+#[tokio::test]
+async fn operations_cost_the_same_at_any_size_and_with_many_snapshots() {
+    let (rig, mut all) = (Rig::start().await, Vec::new());
+    for (objects, snapshots) in [(100_000, 4), (1_000_000, 4), (100_000, 40)] {
+        let image = rig.create(&format!("disk{}", all.len()), objects).await;
+        for number in 0..snapshots {
+            image.snapshot_create(&format!("s{number}")).await.unwrap();
+            for offset in [0, image.size() - 512] {
+                image.write(offset, filled(1, 512)).await.unwrap();
+            }
+        }
+        all.push(costs(&image).await);
+    }
+    // A step may include the refresh that follows the announcement of an earlier one.
+    let is_constant = |costs: &Vec<u64>| costs.iter().zip(&all[0]).all(|(cost, small)| *cost <= small * 3 / 2 + 2);
+    assert!(all.iter().all(is_constant), "{all:?}");
+}
