@@ -116,6 +116,12 @@ pub(crate) async fn complete(
     reply: CommandReply,
     console: Console,
 ) -> Result<CommandReply> {
+    // The monitors do not know that a server adds this role by itself.
+    if let (Some((created, _)), Some(host)) = (reply.status.split_once("; no metadata server runs yet"), host)
+        && host.starts_mds(&config_of(&command.global)?.folder)
+    {
+        return Ok(CommandReply { status: created.to_owned(), ..reply });
+    }
     let mut more: Vec<Value> = Vec::new();
     if command.words == ["config", "ls"] {
         more.extend(HostOption::all(host).iter().map(|option| json!(option.name)));

@@ -1,6 +1,7 @@
 //! Layer 7: one module for each command of the operator.
 
 pub(crate) mod addresses;
+pub(crate) mod default_roles;
 pub(crate) mod disks;
 pub(crate) mod operations;
 pub(crate) mod options;

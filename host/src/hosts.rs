@@ -31,6 +31,7 @@ pub use crate::{
     },
     commands::{
         addresses::set_address,
+        default_roles::{add_default_role, has_default_roles},
         operations::{
             drain_and_remove_host, drain_host, enter_maintenance, exit_maintenance, remove_host, undrain_host,
         },

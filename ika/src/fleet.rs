@@ -209,7 +209,7 @@ pub fn upgrade(arguments: &Upgrade) -> ExitCode {
 }
 
 /// Runs `work` on a connection.
-fn connected(
+pub fn connected(
     options: &Connection,
     data: Option<&Path>,
     work: impl AsyncFnOnce(&Cluster, Console, Progress<'_>) -> Result<()>,

@@ -60,6 +60,10 @@ impl HostSettings for Settings {
         declarations
     }
 
+    fn starts_mds(&self, directory: &Path) -> bool {
+        hosts::has_default_roles(directory)
+    }
+
     fn load(&self, directory: &Path) -> types::Result<Option<BTreeMap<String, Vec<String>>>> {
         // The directory of `--config ika.toml` is the empty path.
         let directory = directory.join(".");

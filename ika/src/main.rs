@@ -19,6 +19,7 @@ mod host_options;
 mod host_setup;
 mod local_cluster;
 mod manual;
+mod nfs_share;
 mod server;
 mod simulator;
 mod stopped_store;
@@ -90,7 +91,10 @@ fn main() -> ExitCode {
         Own::Mgr(options) => daemon::mgr::execute(&options),
         Own::Mds(options) => daemon::mds::execute(&options),
         Own::Mount(options) => daemon::mount::execute(options),
-        Own::Nfs(options) => daemon::nfs::execute(&options),
+        Own::Nfs(options) => match &options.verb {
+            arguments::nfs::NfsVerb::Run(run) => daemon::nfs::execute(run),
+            arguments::nfs::NfsVerb::Share(share) => return nfs_share::run(share),
+        },
         Own::Nbd(options) => daemon::nbd::execute(&options),
         Own::Csi(options) => daemon::csi::execute(&options),
         Own::S3(options) => daemon::s3::execute(&options),

@@ -32,6 +32,11 @@ pub trait HostSettings {
     /// # Errors
     /// `Invalid` for options with which the daemon would not start.
     fn store(&self, directory: &Path, target: &str, options: &[String]) -> Result<Vec<String>>;
+
+    /// Whether the directory is that of a server that starts a metadata server for its first file system.
+    fn starts_mds(&self, _directory: &Path) -> bool {
+        false
+    }
 }
 
 /// One option of one role.

@@ -1,10 +1,11 @@
-//! Arguments of `ika nfs run`.
+//! Arguments of `ika nfs run` and `ika nfs share`.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use nix::unistd::User;
 
-use super::daemon::LogFormat;
+use super::{daemon::LogFormat, fleet::Connection};
 
 /// `ika nfs`
 #[derive(Debug, Args)]
@@ -19,6 +20,42 @@ pub struct Nfs {
 pub enum NfsVerb {
     /// Serve the exports of a cluster id with nfs-ganesha, on all addresses of this host, until SIGTERM or SIGINT
     Run(RunNfs),
+    /// Export a directory to the given clients, give it to its owner, and start this server's NFS service
+    Share(ShareNfs),
+}
+
+/// `ika nfs share`
+#[derive(Debug, Args)]
+pub struct ShareNfs {
+    /// The file system, and optionally a directory or subvolume in it
+    #[arg(value_name = "NAME[:PATH]")]
+    pub source: String,
+    /// Admit these IP addresses or networks, separated by commas
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', required = true, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub clients: Vec<String>,
+    /// Give the directory to this user of the clients: UID:GID, a UID that is also the GID, or a name on this host
+    #[arg(long, value_name = "USER", value_parser = parse_owner)]
+    pub owner: (u32, u32),
+    /// Set the path that clients mount [default: `/` and the last name of the source]
+    #[arg(long, value_name = "PATH")]
+    pub pseudo_path: Option<String>,
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+fn parse_owner(text: &str) -> Result<(u32, u32), String> {
+    let (uid, gid) = text.split_once(':').unwrap_or((text, text));
+    let owner = match uid.parse().ok().zip(gid.parse().ok()) {
+        Some(numbers) => Some(numbers),
+        None => User::from_name(text)
+            .map_err(|errno| format!("cannot look up the user: {errno}"))?
+            .map(|user| (user.uid.as_raw(), user.gid.as_raw())),
+    };
+    match owner {
+        Some((0, _)) => Err("expected a user other than root, because the share squashes root".to_owned()),
+        None | Some((u32::MAX, _) | (_, u32::MAX)) => Err("expected UID:GID, a UID or a user of this host".to_owned()),
+        Some(owner) => Ok(owner),
+    }
 }
 
 /// `ika nfs run`

@@ -20,7 +20,7 @@ use crate::{
         daemon::LogFormat,
         mount::{DETACHED_VARIABLE, Mount},
     },
-    local_cluster::own_program,
+    local_cluster::{own_program, say},
 };
 
 /// Mounts a file system. Without `--foreground`, returns as soon as the mount serves.
@@ -155,6 +155,26 @@ const FAILED: &str = "failed: ";
 /// Begins the line by which the background process reports a mount that serves, with a warning.
 const WARNING: &str = "warning: ";
 
+/// Begins a line by which the background process says what it waits for. Another line follows.
+const WAITING: &str = "waiting for ";
+/// How long the command waits before it says for what.
+const SILENT_MAX: Duration = Duration::from_secs(5);
+
+/// Says what `work` waits for if it takes long.
+async fn explaining<T>(arguments: &Mount, what: &str, work: impl Future<Output = T>) -> T {
+    let mut work = Box::pin(work);
+    if let Ok(value) = tokio::time::timeout(SILENT_MAX, &mut work).await {
+        return value;
+    }
+    let line = format!("{WAITING}{what}");
+    if arguments.detached {
+        announce_ready(&line)
+    } else {
+        say(&line)
+    }
+    work.await
+}
+
 /// Also returns the name of the sessions, by which a standby ends them.
 async fn connect(config: &Config, arguments: &Mount, is_read_only: bool) -> Result<(FileSystem, String)> {
     let (name, path) = arguments.source.split_once(':').unwrap_or((&arguments.source, "/"));
@@ -163,15 +183,18 @@ async fn connect(config: &Config, arguments: &Mount, is_read_only: bool) -> Resu
     (options.defers_metadata, options.cache_bytes) = (arguments.defers_metadata, arguments.cache_bytes);
     let late = |what: &str| anyhow!("{what} after {:?}; see `ika fs status`", arguments.timeout);
     let deadline = tokio::time::Instant::now() + arguments.timeout;
-    let cluster = tokio::time::timeout_at(deadline, Cluster::connect(config)).await;
+    let connecting = explaining(arguments, "a monitor; check that the cluster runs", Cluster::connect(config));
+    let cluster = tokio::time::timeout_at(deadline, connecting).await;
     let cluster = cluster.map_err(|_| late("no monitor has replied"))??;
     let session = arguments.session.clone().unwrap_or_else(|| format!("mount-{}", cluster.client_id().0));
     (options.session_name, options.predecessor) = (session.clone(), session.clone());
-    let fs = tokio::time::timeout_at(deadline, FileSystem::mount(&cluster, name, options)).await;
+    let what = format!("a metadata server of `{name}`; see `ika fs status`");
+    let mounting = explaining(arguments, &what, FileSystem::mount(&cluster, name, options));
+    let fs = tokio::time::timeout_at(deadline, mounting).await;
     Ok((fs.map_err(|_| late("no metadata server has replied"))??, session))
 }
 
-/// Runs this command again in the background, and waits for its first line.
+/// Runs this command again in the background, and waits for the line with its result.
 fn detach() -> Result<()> {
     let mut words = env::args_os();
     let mut command = Command::new(own_program()?);
@@ -179,7 +202,10 @@ fn detach() -> Result<()> {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().context("start the background process")?;
     let mut line = String::new();
-    BufReader::new(child.stdout.take().context("standard output is a pipe")?).read_line(&mut line)?;
+    let mut output = BufReader::new(child.stdout.take().context("standard output is a pipe")?);
+    while output.read_line(&mut line)? > 0 && line.starts_with(WAITING) {
+        say(std::mem::take(&mut line).trim_end());
+    }
     if line.starts_with(WARNING) {
         eprint!("ika: {line}");
     }

@@ -7,17 +7,13 @@ use client::{Cluster, Config};
 use nfs::{Server, Settings};
 
 use super::{Admin, announce_ready, current_thread, load_config, shutdown_signal, start_log};
-use crate::{
-    arguments::nfs::{Nfs, NfsVerb},
-    local_cluster::installed_file,
-};
+use crate::{arguments::nfs::RunNfs, local_cluster::installed_file};
 
 /// Ganesha exits if it cannot register NFS 3 here.
 const RPCBIND_SOCKET: &str = "/run/rpcbind.sock";
 
 /// Runs an NFS server.
-pub fn execute(arguments: &Nfs) -> Result<()> {
-    let NfsVerb::Run(options) = &arguments.verb;
+pub fn execute(options: &RunNfs) -> Result<()> {
     let id = options.id.as_ref().unwrap_or(&options.cluster_id);
     for (what, name) in [("cluster id", &options.cluster_id), ("--id", id)] {
         ensure!(!name.is_empty() && !name.contains('/'), "invalid {what} `{name}`: expected a name without `/`");

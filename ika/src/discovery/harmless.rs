@@ -5,8 +5,8 @@ use clap::Command;
 /// The last words of the names of harmless commands.
 const VERBS: &str = "affected blocked-by cephfs children create df diff du dump durability env export export-diff \
     files find forecast fsid get getpath health info last list ls lspools lssnap metadata mount perf progress \
-    protection query quorum_status report services show stat stats status top trace tree url version versions watch \
-    what-if why";
+    protection query quorum_status report services share show stat stats status top trace tree url version versions \
+    watch what-if why";
 
 /// Options with a value that may precede the end of a command's name.
 const LEADING_OPTIONS: [&str; 12] =

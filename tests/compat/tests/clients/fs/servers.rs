@@ -142,6 +142,14 @@ async fn libnfs_reads_and_writes_exports() -> Result<()> {
     site.finish()
 }
 
+#[test]
+fn a_new_server_shares_a_volume_with_two_commands() -> Result<()> {
+    if enter_namespace(Unpacked::nfs)? {
+        run(python("nfs_share.py").env("IKA", tests_daemons::program()?))?;
+    }
+    Ok(())
+}
+
 #[tokio::test]
 #[ignore = "boots an emulated machine"]
 async fn the_kernel_mounts_an_export_and_survives_a_restart() -> Result<()> {
