@@ -11,6 +11,7 @@
 mod conversion;
 mod copies;
 mod growth;
+pub mod records;
 mod summary;
 mod survival;
 mod topology;

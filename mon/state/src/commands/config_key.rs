@@ -30,6 +30,7 @@ pub(crate) fn required_permissions(
     let is_secret = match path[..] {
         ["mgr", "dashboard", "url"] => false,
         ["mgr", "dashboard", ..] | ["host", _, "dm-crypt" | "nbd-key" | "nfs-key", ..] | ["remote", ..] => true,
+        ["mgr", "alerts", "destination", ..] => true,
         // Keys that were made by hand for gateways have never needed `x`.
         ["s3", ..] => !pool_users::is_gateway(state, sender)?,
         _ => false,

@@ -64,6 +64,8 @@ impl Check {
 
 /// The codes of all checks.
 pub(crate) const CODES: &[&str] = &[
+    "ALERT_DELIVERY_FAILING",
+    "BACKUP_DAMAGED",
     "BACKUP_MISSING",
     "DAEMON_OLD_VERSION",
     "DEVICE_HEALTH",
@@ -151,6 +153,8 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
         super::pool_users::inline_limit(view),
         super::jobs::overdue(view),
         super::jobs::backup_missing(view),
+        super::jobs::backup_damaged(view),
+        super::jobs::alerts_failing(view),
         super::jobs::restore_pending(view),
         super::jobs::replication_behind(view),
         super::failing_requests::check(view),

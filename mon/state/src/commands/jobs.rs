@@ -1,40 +1,18 @@
-//! The health checks of jobs and of bucket replication. Their records are in pools; the monitors only compare published
-//! deadlines with the cluster time, so the check of jobs also works when no worker runs (decision 0421).
+//! The health checks of jobs, backups, alerts and bucket replication. The monitors only read published records, and
+//! compare their deadlines with the cluster time, so the check of jobs also works when no worker runs (decision 0421).
 
-use serde::Deserialize;
+use protection::records::{
+    DAMAGED_PREFIX, DEADLINES_KEY, DELIVERY_PREFIX, DESTINATION_PREFIX, DamagedBackups, Deadline, Delivery, Findings,
+    MISSING_KEY, RESTORE_KEY, RestoreProgress, RestoreStage,
+};
 
 use super::{
     health::{Check, Severity},
     view::View,
 };
 
-/// Workers and commands write this key.
-const DEADLINES_KEY: &str = "jobs/deadlines";
-/// S3 gateways write this key, in the same format.
+/// S3 gateways write this key, in the format of [`DEADLINES_KEY`].
 const REPLICATION_KEY: &str = "s3/replication-problems";
-/// Workers and commands write this key while a cluster with a backup schedule has sources outside all schedules.
-const MISSING_KEY: &str = "backup/missing";
-/// A restore of all sources writes this key.
-const RESTORE_KEY: &str = "backup/restore";
-
-#[derive(Deserialize)]
-struct Findings {
-    count: u64,
-    first: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct Restore {
-    stage: String,
-    problems: Findings,
-}
-
-#[derive(Deserialize)]
-struct Deadline {
-    job: String,
-    overdue_ms: u64,
-    cause: String,
-}
 
 /// One line for each `thing` whose deadline under `key` has passed.
 fn missed(view: &View<'_>, key: &str, thing: &str) -> Option<Vec<String>> {
@@ -64,10 +42,11 @@ fn unreadable(code: &'static str, key: &str, error: &serde_json::Error) -> Check
 }
 
 pub(super) fn backup_missing(view: &View<'_>) -> Option<Check> {
-    let Findings { count, first } = match serde_json::from_slice(view.state.keys().get(MISSING_KEY)?) {
+    let findings: Findings = match serde_json::from_slice(view.state.keys().get(MISSING_KEY)?) {
         Ok(findings) => findings,
         Err(error) => return Some(unreadable("BACKUP_MISSING", MISSING_KEY, &error)),
     };
+    let (count, first) = (findings.count(), findings.named());
     let summary = match count {
         1 => "1 source is in no backup schedule".to_owned(),
         count => format!("{count} sources are in no backup schedule"),
@@ -76,21 +55,66 @@ pub(super) fn backup_missing(view: &View<'_>) -> Option<Check> {
     Some(Check { count, ..Check::new("BACKUP_MISSING", Severity::Warning, summary, detail.collect()) })
 }
 
+/// The keys that begin with `prefix`, and their values.
+fn below<'a>(view: &'a View<'_>, prefix: &'a str) -> impl Iterator<Item = (&'a String, &'a bytes::Bytes)> {
+    view.state.keys().range(prefix.to_owned()..).take_while(move |(key, _)| key.starts_with(prefix))
+}
+
+pub(super) fn backup_damaged(view: &View<'_>) -> Option<Check> {
+    let (mut count, mut detail) = (0_u64, Vec::new());
+    for (key, value) in below(view, DAMAGED_PREFIX) {
+        let DamagedBackups { backups, .. } = match serde_json::from_slice(value) {
+            Ok(damaged) => damaged,
+            Err(error) => return Some(unreadable("BACKUP_DAMAGED", key, &error)),
+        };
+        count = count.saturating_add(backups.count());
+        detail.extend(backups.named().iter().map(|line| line.replace(char::is_control, " ")));
+    }
+    let summary = match count {
+        0 => return None,
+        1 => "1 backup is damaged".to_owned(),
+        count => format!("{count} backups are damaged"),
+    };
+    Some(Check { count, ..Check::new("BACKUP_DAMAGED", Severity::Warning, summary, detail) })
+}
+
+pub(super) fn alerts_failing(view: &View<'_>) -> Option<Check> {
+    let mut detail = Vec::new();
+    for (key, _) in below(view, DESTINATION_PREFIX) {
+        let name = &key[DESTINATION_PREFIX.len()..];
+        let key = format!("{DELIVERY_PREFIX}{name}");
+        let Some(value) = view.state.keys().get(&key) else { continue };
+        let Delivery { error, .. } = match serde_json::from_slice(value) {
+            Ok(delivery) => delivery,
+            Err(error) => return Some(unreadable("ALERT_DELIVERY_FAILING", &key, &error)),
+        };
+        detail.extend(error.map(|error| format!("destination {name}: {error}").replace(char::is_control, " ")));
+    }
+    let summary = match detail.len() {
+        0 => return None,
+        1 => "1 destination of alerts fails".to_owned(),
+        count => format!("{count} destinations of alerts fail"),
+    };
+    Some(Check::new("ALERT_DELIVERY_FAILING", Severity::Warning, summary, detail))
+}
+
 pub(super) fn restore_pending(view: &View<'_>) -> Option<Check> {
-    let Restore { stage, problems } = match serde_json::from_slice(view.state.keys().get(RESTORE_KEY)?) {
+    let RestoreProgress { stage, problems, .. } = match serde_json::from_slice(view.state.keys().get(RESTORE_KEY)?) {
         Ok(restore) => restore,
         Err(error) => return Some(unreadable("RESTORE_PENDING", RESTORE_KEY, &error)),
     };
-    let state = match stage.as_str() {
-        "restoring" => "a restore of all sources is unfinished; if it has stopped, repeat its command",
-        "paused" => "jobs, lifecycle rules, notifications and access logs are paused until `ika backup resume`",
+    let state = match stage {
+        RestoreStage::Restoring => "a restore of all sources is unfinished; if it has stopped, repeat its command",
+        RestoreStage::Paused => {
+            "jobs, lifecycle rules, notifications and access logs are paused until `ika backup resume`"
+        }
         _ => return None,
     };
-    let summary = match problems.count {
+    let summary = match problems.count() {
         0 => state.to_owned(),
         count => format!("{state}; problems of the restore: {count}"),
     };
-    let detail = problems.first.iter().map(|problem| problem.replace(char::is_control, " "));
+    let detail = problems.named().iter().map(|problem| problem.replace(char::is_control, " "));
     Some(Check::new(
         "RESTORE_PENDING",
         Severity::Warning,

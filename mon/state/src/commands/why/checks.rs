@@ -24,6 +24,22 @@ pub(super) fn find(code: &str) -> Option<&'static Explanation> {
 /// Every check of the monitors and the managers, in the order of the codes.
 const EXPLANATIONS: &[Explanation] = &[
     Explanation {
+        code: "ALERT_DELIVERY_FAILING",
+        cause: "The manager cannot deliver alerts or pings to a destination.",
+        effect: "these destinations are not told about failures",
+        remedy: "Repair the destination, or correct it with `ika alert add --replace`. Then run `ika alert test`.",
+        next: "ika alert ls",
+        guide: "docs/operating/alerts.md",
+    },
+    Explanation {
+        code: "BACKUP_DAMAGED",
+        cause: "`ika backup verify` has found backups whose data is damaged or missing.",
+        effect: "these backups cannot be restored completely",
+        remedy: "Back up again, remove the backups that stay damaged, and run `ika backup verify REMOTE`.",
+        next: "ika health detail",
+        guide: "docs/operating/backups.md#verifying-and-pruning",
+    },
+    Explanation {
         code: "BACKUP_MISSING",
         cause: "The cluster has a backup schedule, and some buckets, images or volumes are in none.",
         effect: "no schedule backs up these sources; the source `all` covers everything",
@@ -203,8 +219,8 @@ const EXPLANATIONS: &[Explanation] = &[
     },
     Explanation {
         code: "MON_NO_QUORUM",
-        cause: "A manager has had no reply from a monitor quorum for 15 s. Only its dashboard and its metrics show \
-                this check.",
+        cause: "A manager has had no reply from a monitor quorum for 15 s. Only its dashboard, its metrics and \
+                its alerts show this check.",
         effect: "new clients wait, and the dashboard and the metrics show an outdated state",
         remedy: "Start the missing monitors, and check the network between them and the manager.",
         next: "ika daemon mon.NAME status",

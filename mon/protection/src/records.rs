@@ -1,0 +1,138 @@
+//! The JSON values that jobs, backups and alerts store under config-keys, and from which the monitors raise health
+//! checks. A new field needs a default.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A list of [`Deadline`].
+pub const DEADLINES_KEY: &str = "jobs/deadlines";
+/// [`Findings`]: the sources outside all schedules, while the cluster has a backup schedule.
+pub const MISSING_KEY: &str = "backup/missing";
+/// A record with the fields of [`RestoreProgress`].
+pub const RESTORE_KEY: &str = "backup/restore";
+/// With a repository's id: [`DamagedBackups`]. Since release 6.
+pub const DAMAGED_PREFIX: &str = "backup/damaged/";
+/// With a name: a destination of alerts, with its secrets. Since release 6.
+pub const DESTINATION_PREFIX: &str = "mgr/alerts/destination/";
+/// With a destination's name: a record with the fields of [`Delivery`]. Since release 6.
+pub const DELIVERY_PREFIX: &str = "mgr/alerts/delivery/";
+
+/// Further findings are only counted.
+const NAMED_MAX: usize = 100;
+
+/// When a job becomes overdue.
+#[derive(Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Deadline {
+    /// The job's name.
+    pub job: String,
+    /// In cluster time.
+    pub overdue_ms: u64,
+    /// A clause that follows the name.
+    pub cause: String,
+}
+
+impl Deadline {
+    /// Takes the fields in their order.
+    pub fn new(job: String, overdue_ms: u64, cause: String) -> Self {
+        Self { job, overdue_ms, cause }
+    }
+}
+
+/// How far a restore of all sources has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RestoreStage {
+    /// Some data is not restored yet.
+    Restoring,
+    /// The cluster deletes and sends nothing by itself.
+    Paused,
+    /// The operator has run `ika backup resume`.
+    Resumed,
+}
+
+/// What the monitors and the managers read of a restore's record.
+#[derive(Debug, Deserialize)]
+#[non_exhaustive]
+pub struct RestoreProgress {
+    /// Only advances.
+    pub stage: RestoreStage,
+    /// What could not be restored.
+    pub problems: Findings,
+}
+
+/// What a verification has found in one repository.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DamagedBackups {
+    /// A sentence for each backup.
+    pub backups: Findings,
+    /// Whether the repository lacks a record of the damage, so that only a read of all data shows its end.
+    pub is_unrecorded: bool,
+}
+
+/// Whether a destination receives its alerts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Delivery {
+    /// Why it does not. The text has no secrets.
+    pub error: Option<String>,
+}
+
+/// A bounded list of problems.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Findings {
+    count: u64,
+    first: Vec<String>,
+}
+
+impl Findings {
+    /// Counts a finding, and names it if there is room.
+    pub fn add(&mut self, finding: impl fmt::Display) {
+        self.count += 1;
+        if self.first.len() < NAMED_MAX {
+            self.first.push(finding.to_string());
+        }
+    }
+
+    /// The findings that are only counted stay.
+    pub fn retain(&mut self, is_kept: impl Fn(&String) -> bool) {
+        let before = self.first.len();
+        self.first.retain(is_kept);
+        self.count = self.count.saturating_sub((before - self.first.len()) as u64);
+    }
+
+    /// The number of all findings.
+    pub fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// The first findings.
+    pub fn named(&self) -> &[String] {
+        &self.first
+    }
+
+    /// Names at most `named_max` findings, and still counts the others.
+    pub fn shorten(&mut self, named_max: usize) {
+        self.first.truncate(named_max);
+    }
+
+    /// Whether nothing was found.
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// The named findings, and the number of the others.
+    pub fn lines(&self) -> Vec<String> {
+        let others = self.count.saturating_sub(self.first.len() as u64);
+        self.first.iter().cloned().chain((others > 0).then(|| format!("{others} more are not listed"))).collect()
+    }
+}
+
+impl fmt::Display for Findings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.lines().join("; "))
+    }
+}
