@@ -13,7 +13,7 @@ const SOURCES_HELP: &str = "image:POOL/[NAMESPACE/]IMAGE, volume:FS[/SUBVOLUME],
                             the objects written with librados, cluster for the monitors' store and the S3 users, or \
                             all for everything that exists at each run";
 
-const RESOURCE_HELP: &str = "pool:POOL, image:POOL/[NAMESPACE/]IMAGE or volume:FS[/SUBVOLUME]";
+const RESOURCE_HELP: &str = "pool:POOL, image:POOL/[NAMESPACE/]IMAGE, fs:FS or volume:FS[/SUBVOLUME]";
 
 /// The families of commands.
 #[derive(Debug, Subcommand)]
@@ -293,7 +293,7 @@ pub enum ScheduleVerb {
 
 #[derive(Debug, Args)]
 pub struct Enable {
-    /// pool:POOL or volume:FS[/SUBVOLUME]
+    /// pool:POOL, fs:FS for a file system with all its subvolumes, or volume:FS[/SUBVOLUME]
     #[allow(rustdoc::broken_intra_doc_links, reason = "this is help text")]
     pub resource: Resource,
     /// The name of a remote that is an ika cluster

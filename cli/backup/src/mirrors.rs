@@ -41,6 +41,7 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &MirrorVerb) -> Result<()> 
 fn counted(resource: &Resource, count: usize) -> String {
     match resource {
         Resource::Pool(_) => format!("{resource} (images: {count})"),
+        Resource::FileSystem(_) => format!("{resource} (volumes: {count})"),
         _ => resource.to_string(),
     }
 }
@@ -59,6 +60,11 @@ async fn enable(call: &Invocation<'_>, cluster: &Cluster, options: &Enable) -> R
     // A mirror has two sides, and a job mirrors one resource.
     if let Some(other) = mirrors.iter().find(|other| (other.name == name) != (other.spec.source == *resource)) {
         return Err(Error::exists(format!("the job {} already mirrors {}", other.name, other.spec.source)));
+    }
+    let overlaps = |other: &Resource| other != resource && (other.contains(resource) || resource.contains(other));
+    if let Some(Mirror { name, spec, .. }) = mirrors.iter().find(|other| overlaps(&other.spec.source)) {
+        let remedy = format!("after `ika job cancel {name}`, a new job continues from its copies");
+        return Err(Error::exists(format!("the job {name} already mirrors {}; {remedy}", spec.source)));
     }
     mirror::subvolume_warning(cluster, resource).await?.inspect(|warning| remark(call, warning));
     let timing = Timing { every: *every, at: None, replace: *replace };

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use types::{ClusterId, Release};
 
 use crate::{
-    Resource,
+    Resource, file_system,
     pool::{PoolSync, all_members},
     subvolume_warning, volume,
 };
@@ -59,7 +59,9 @@ pub struct MirrorSpec {
 }
 
 fn wrong_kinds() -> Error {
-    Error::invalid("invalid mirror: expected two pools or two volumes; for one image, see `ika image mirror run`")
+    Error::invalid(
+        "invalid mirror: expected two pools, file systems or volumes; for one image, see `ika image mirror run`",
+    )
 }
 
 impl MirrorSpec {
@@ -74,6 +76,14 @@ impl MirrorSpec {
         let in_remote = |error: Error| error.context(format!("remote `{}`", self.remote));
         match (&self.source, &self.destination) {
             (Resource::Pool(_), Resource::Pool(_)) => self.destination.check_exists(peer).await.map_err(in_remote)?,
+            (Resource::FileSystem(_), _) if !cluster.map().daemons_support(Release::SIXTH) => {
+                return Err(Error::invalid(
+                    "a mirror of `fs:` needs `require_osd_release` 6; finish the upgrade first",
+                ));
+            }
+            (Resource::FileSystem(_), Resource::FileSystem(_)) => {
+                self.destination.check_exists(peer).await.map_err(in_remote)?
+            }
             (Resource::Volume(..), Resource::Volume(_, None)) if self.data_pool.is_some() => {
                 return Err(Error::invalid("a data pool applies only to a pool or a subvolume"));
             }
@@ -175,7 +185,7 @@ impl Mirror {
         let failure = self.job.last_outcome().filter(|last| !last.is_success)?;
         let Checkpoint { mut errors, .. } = Checkpoint::deserialize(self.job.checkpoint()).unwrap_or_default();
         let has_all_errors = (1..ERRORS_MAX).contains(&errors.len());
-        let is_spared = has_all_errors && matches!(resource, Resource::Image(_));
+        let is_spared = has_all_errors && *resource != self.spec.source;
         errors.remove(&resource.to_string()).or((!is_spared).then(|| failure.message.clone()))
     }
 }
@@ -242,7 +252,10 @@ impl Kind for MirrorJob {
         .await?;
         let (synced, count) = (outcome?, failures.len());
         match failures.into_iter().next() {
-            Some((image, error)) => Err(error.context(format!("images that failed: {count}; {image}"))),
+            Some((first, error)) => {
+                let kind = if matches!(first, Resource::Volume(..)) { "volumes" } else { "images" };
+                Err(error.context(format!("{kind} that failed: {count}; {first}")))
+            }
             None => {
                 let warning = subvolume_warning(run.cluster(), &spec.source).await?.map(|text| format!("; {text}"));
                 Ok(format!("synced: {synced}; sent {} bytes{}", run.meter().transferred(), warning.unwrap_or_default()))
@@ -263,6 +276,9 @@ async fn sync(
         (Resource::Pool(pool), Resource::Pool(peer_pool)) => {
             PoolSync::open((cluster, pool), (peer, peer_pool), data_pool, meter).await?.run(failures).await
         }
+        (Resource::FileSystem(name), Resource::FileSystem(peer_name)) => {
+            file_system::sync((cluster, name), (peer, peer_name), (data_pool, meter), failures).await
+        }
         (Resource::Volume(file_system, name), Resource::Volume(peer_file_system, peer_name)) => {
             let source = volume::Record::find(cluster, file_system, name.as_deref()).await?;
             let destination = (peer, peer_file_system.as_str(), peer_name.as_deref());
@@ -281,6 +297,13 @@ pub(crate) async fn find_splits(cluster: &Cluster, peer: &Cluster, spec: &Mirror
             }
             Resource::Volume(file_system, name) => {
                 vec![volume::Record::find(cluster, file_system, name.as_deref()).await?.replica().await]
+            }
+            Resource::FileSystem(name) => {
+                let mut replicas = Vec::new();
+                for record in file_system::volumes(cluster, name).await? {
+                    replicas.push(record.replica().await);
+                }
+                replicas
             }
             Resource::Image(_) => return Err(wrong_kinds()),
         };

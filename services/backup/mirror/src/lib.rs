@@ -1,7 +1,7 @@
 //! Mirrors pools of images and file volumes to a second cluster (decision 0440).
 //!
-//! A [`MirrorJob`] sends the local primaries of one pool or volume to a remote. The other direction is another job, in
-//! the other cluster. [`change_role`] and [`status`] use only the local cluster.
+//! A [`MirrorJob`] sends the local primaries of one pool, file system or volume to a remote. The other direction is
+//! another job, in the other cluster. [`change_role`] and [`status`] use only the local cluster.
 //!
 //! Owns: which images belong together, the state of a mirrored volume, and how its files are copied. Does not know: when
 //! a role may change, which `mirror_state` decides, or how images are copied.
@@ -14,6 +14,7 @@
 //! A crash leaves an unfinished copy, which the next run continues and a forced promotion undoes.
 
 mod attributes;
+mod file_system;
 mod job;
 mod pool;
 mod resource;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::volume::Record;
 
-/// `pool:POOL`, `image:POOL/[NAMESPACE/]IMAGE` or `volume:FS[/SUBVOLUME]`.
+/// `pool:POOL`, `image:POOL/[NAMESPACE/]IMAGE`, `fs:FS` or `volume:FS[/SUBVOLUME]`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 #[non_exhaustive]
@@ -19,18 +19,25 @@ pub enum Resource {
     Image(ImageSpec),
     /// A file system, and one of its subvolumes or else its root volume.
     Volume(String, Option<String>),
+    /// The root volume and all subvolumes of a file system. Since release 6.
+    FileSystem(String),
 }
 
 impl Resource {
-    /// Whether `other` is this resource, or an image of this pool.
+    /// Whether `other` is this resource, an image of this pool, or a volume of this file system.
     pub fn contains(&self, other: &Self) -> bool {
-        self == other || matches!((self, other), (Self::Pool(pool), Self::Image(image)) if image.pool == *pool)
+        match (self, other) {
+            (Self::Pool(pool), Self::Image(image)) => image.pool == *pool,
+            (Self::FileSystem(name), Self::Volume(file_system, _)) => name == file_system,
+            _ => self == other,
+        }
     }
 
     /// Fails with `NotFound` unless the cluster has the pool of the resource, or its volume.
     pub(crate) async fn check_exists(&self, cluster: &Cluster) -> Result<()> {
         match self {
             Self::Pool(pool) | Self::Image(ImageSpec { pool, .. }) => cluster.pool(pool).await.map(drop),
+            Self::FileSystem(name) => Record::find(cluster, name, None).await.map(drop),
             Self::Volume(file_system, name) => Record::find(cluster, file_system, name.as_deref()).await.map(drop),
         }
     }
@@ -42,7 +49,7 @@ impl FromStr for Resource {
     fn from_str(text: &str) -> Result<Self> {
         let invalid = || {
             Error::invalid(format!(
-                "invalid resource `{text}`: expected pool:POOL, image:POOL/IMAGE or volume:FS[/SUBVOLUME]"
+                "invalid resource `{text}`: expected pool:POOL, image:POOL/IMAGE, fs:FS or volume:FS[/SUBVOLUME]"
             ))
         };
         let (kind, name) = text.split_once(':').ok_or_else(invalid)?;
@@ -50,6 +57,7 @@ impl FromStr for Resource {
             (_, parts) if parts.contains(&"") => Err(invalid()),
             ("pool", [_]) => Ok(Self::Pool(name.to_owned())),
             ("image", _) if !name.contains('@') => name.parse().map(Self::Image),
+            ("fs", [_]) => Ok(Self::FileSystem(name.to_owned())),
             ("volume", [_]) => Ok(Self::Volume(name.to_owned(), None)),
             ("volume", [file_system, name]) => Ok(Self::Volume((*file_system).to_owned(), Some((*name).to_owned()))),
             _ => Err(invalid()),
@@ -61,6 +69,7 @@ impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Pool(name) => write!(f, "pool:{name}"),
+            Self::FileSystem(name) => write!(f, "fs:{name}"),
             Self::Image(spec) => write!(f, "image:{spec}"),
             Self::Volume(file_system, None) => write!(f, "volume:{file_system}"),
             Self::Volume(file_system, Some(name)) => write!(f, "volume:{file_system}/{name}"),

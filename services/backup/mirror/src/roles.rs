@@ -10,7 +10,7 @@ use mirror_state::{Machine, Operation, Replica, key};
 use tokio::time::Instant;
 
 use crate::{
-    Mirror, Resource,
+    Mirror, Resource, file_system,
     job::poll_pause,
     pool::{all_members, with_image},
     volume::{self, Record},
@@ -21,7 +21,8 @@ const LOCK_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Applies an operation other than a sync, and returns the number of images or volumes that it concerns.
 ///
-/// If an image of a pool refuses it, none is changed, unless the operation is forced. Disabling removes the job.
+/// If an image of a pool or a volume of a file system refuses it, none is changed, unless the operation is forced.
+/// Disabling removes the job.
 pub async fn change_role(cluster: &Cluster, resource: &Resource, operation: Operation) -> Result<usize> {
     let job = Mirror::of(cluster, resource).await?;
     let cancelled = job.as_ref().filter(|_| matches!(operation, Operation::Disable { .. }));
@@ -48,6 +49,25 @@ pub async fn change_role(cluster: &Cluster, resource: &Resource, operation: Oper
             }
             Box::pin(volume::change_role(record, operation)).await.map(|()| 1)
         }
+        Resource::FileSystem(name) => {
+            let is_part = |other: &Mirror| other.spec.source != *resource && resource.contains(&other.spec.source);
+            if matches!(operation, Operation::Demote | Operation::Disable { .. })
+                && let Some(Mirror { name, spec, .. }) = Mirror::list(cluster).await?.into_iter().find(is_part)
+            {
+                return Err(Error::exists(format!("the job {name} mirrors only {}; name that volume", spec.source)));
+            }
+            let records = file_system::select(cluster, name, operation).await?;
+            if records.is_empty() && cancelled.is_none() {
+                return Err(Error::not_found(format!("{resource} has no mirrored volume to which this applies")));
+            }
+            cancel_job().await?;
+            let (count, mut failures) = (records.len(), Vec::new());
+            for record in records {
+                failures.extend(Box::pin(volume::change_role(record, operation)).await.err());
+            }
+            let summary = format!("{} of {count} volumes failed", failures.len());
+            failures.into_iter().next().map_or(Ok(count), |error| Err(error.context(summary)))
+        }
         Resource::Pool(pool) => {
             let images = select_images(cluster, pool, operation, job.is_some()).await?;
             let concerns_job = job.is_some() && matches!(operation, Operation::Demote | Operation::Disable { .. });
@@ -65,7 +85,7 @@ pub async fn change_role(cluster: &Cluster, resource: &Resource, operation: Oper
     }
 }
 
-fn is_forced(operation: Operation) -> bool {
+pub(crate) fn is_forced(operation: Operation) -> bool {
     matches!(operation, Operation::Promote { force: true } | Operation::Disable { force: true })
 }
 

@@ -23,6 +23,7 @@ pub(crate) async fn omitted(cluster: &Cluster, resource: &Resource) -> Result<Ve
 /// A warning if `resource` is a root volume whose file system has subvolumes without a mirror.
 pub async fn subvolume_warning(cluster: &Cluster, resource: &Resource) -> Result<Option<String>> {
     let names: Vec<String> = omitted(cluster, resource).await?.into_iter().map(String::from).collect();
-    Ok((!names.is_empty())
-        .then(|| format!("{resource} does not include its subvolumes; also mirror {}", names.join(" "))))
+    Ok((!names.is_empty()).then(|| {
+        format!("{resource} does not include its subvolumes; also mirror {}, or fs:FS instead", names.join(" "))
+    }))
 }

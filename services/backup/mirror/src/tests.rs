@@ -13,7 +13,7 @@ fn small_cluster() -> testing::Settings {
 
 #[test]
 fn the_stored_names_are_fixed() {
-    for text in ["pool:a", "image:a/b", "image:a/b/c", "volume:a", "volume:a/b"] {
+    for text in ["pool:a", "image:a/b", "image:a/b/c", "fs:a", "volume:a", "volume:a/b"] {
         assert_eq!(text.parse::<Resource>().unwrap().to_string(), text);
     }
     for text in ["", "a", "pool:", "pool:a/b", "image:a/b@c", "volume:a/", "volume:a/b/c", "bucket:a"] {

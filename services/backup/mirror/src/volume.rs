@@ -87,14 +87,25 @@ async fn pair(source: &Volume, target: &Volume) -> Result<()> {
     target.record.become_secondary(&id).await
 }
 
+/// Whether the operation changes the volume. Fails if the volume refuses it.
+async fn is_due(volume: &Volume, operation: Operation) -> Result<bool> {
+    let replica = volume.replica().await?;
+    let is_due = Machine::check(operation, &replica, None)?;
+    if is_due && operation == Operation::Demote && replica.is_writable {
+        volume.check_unmounted().await?;
+    }
+    Ok(is_due)
+}
+
+/// Fails if the volume refuses the operation now. Changes nothing.
+pub(crate) async fn check_role(record: Record, operation: Operation) -> Result<()> {
+    Volume::with(record, async |volume| is_due(volume, operation).await.map(drop)).await
+}
+
 pub(crate) async fn change_role(record: Record, operation: Operation) -> Result<()> {
     Volume::with(record, async |volume| {
-        let replica = volume.replica().await?;
-        if !Machine::check(operation, &replica, None)? {
+        if !is_due(volume, operation).await? {
             return Ok(());
-        }
-        if operation == Operation::Demote && replica.is_writable {
-            volume.check_unmounted().await?;
         }
         volume.lock(true).await?;
         run(operation, volume, None, &Meter::new(None)).await

@@ -354,3 +354,33 @@ async fn the_mirror_of_a_root_volume_names_the_subvolumes_that_it_omits() -> Res
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn a_file_system_is_mirrored_and_fails_over_with_all_its_subvolumes() -> Result<()> {
+    let (own, peer) = (Rig::start().await?, Rig::start().await?);
+    let whole: crate::Resource = "fs:home".parse()?;
+    let sync = async || {
+        let (mut failures, meter) = (Vec::new(), jobs::Meter::new(None));
+        let work =
+            crate::file_system::sync((&own.cluster, "home"), (&peer.cluster, "home"), (None, &meter), &mut failures);
+        Box::pin(work).await.map(|synced| (synced, failures))
+    };
+    let change = async |rig: &Rig, operation| Box::pin(change_role(&rig.cluster, &whole, operation)).await;
+    assert_eq!(sync().await?, (2, vec![]));
+    own.cluster.command_line(&["fs", "subvolume", "create", "home", "later"], "").await?;
+    assert!(change(&own, Operation::Demote).await.unwrap_err().message.contains("would lack"));
+    assert_eq!(sync().await?, (3, vec![]));
+    for name in ["east", "later"] {
+        own.mounted(name, async |mount| Ok(write(mount, mount.root(), b"file", 0, name.as_bytes()).await?)).await?;
+    }
+    change(&peer, Operation::Promote { force: false }).await.unwrap_err();
+    assert_eq!(change(&own, Operation::Demote).await?, 3);
+    assert_eq!(sync().await?, (3, vec![]));
+    assert_eq!(change(&peer, Operation::Promote { force: false }).await?, 3);
+    let rows = status(&peer.cluster, std::slice::from_ref(&whole)).await?;
+    assert_eq!(rows.iter().map(|row| row.role).collect::<Vec<_>>(), [Some(crate::Role::Primary); 3]);
+    for name in ["east", "later"] {
+        assert_eq!(own.content(name).await?, peer.content(name).await?);
+    }
+    Ok(())
+}
