@@ -2,7 +2,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use backup::{Backup, BackupJob, BackupSpec, Catalog, Remote, Remotes, RestoreOptions, Session, Source};
+use backup::{Backup, BackupJob, BackupSpec, Catalog, DamageReport, Remote, Remotes, RestoreOptions, Session, Source};
 use backup_repository::{Id, LockKind, Repository};
 use client::{Error, ErrorKind, Result};
 use jobs::{Kind, Meter, Retention};
@@ -54,7 +54,7 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &BackupVerb) -> Result<()> 
         BackupVerb::Resume => restore_all::resume(call).await,
         BackupVerb::Verify { place, backups, quick } => {
             let repository = place.open(call).await?;
-            reading(call, &repository, verify(call, &repository, backups, !quick)).await
+            reading(call, &repository, verify(call, place, &repository, backups, !quick)).await
         }
         BackupVerb::Restore(arguments) => {
             let remote = arguments.place.find(call).await?;
@@ -69,17 +69,36 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &BackupVerb) -> Result<()> 
                 repository.remove_manifest(*id).await?;
             }
             coverage::follow_backups(call, place, &repository).await;
+            review_damage(call, place, &repository).await;
             let text = || ids.iter().map(|id| format!("Removed the backup {}.\n", id.short())).collect();
             call.console.show(text, || json!({ "removed": ids }))
         }
         BackupVerb::Prune { place, sources, keep, dry_run } => {
-            prune(call, &place.open(call).await?, sources, keep.as_ref(), *dry_run).await
+            let repository = place.open(call).await?;
+            let outcome = prune(call, &repository, sources, keep.as_ref(), *dry_run).await;
+            if !dry_run {
+                review_damage(call, place, &repository).await;
+            }
+            outcome
         }
         BackupVerb::Unlock { place } => {
             let count = place.open(call).await?.break_locks().await?;
             call.console.show(|| format!("Locks removed: {count}."), || json!({ "removed": count }))
         }
     }
+}
+
+/// A location may belong to no cluster.
+async fn update_health(call: &Invocation<'_>, place: &Place, update: impl AsyncFnOnce(DamageReport<'_>) -> Result<()>) {
+    if !place.is_location()
+        && let Err(error) = Box::pin(async { update(DamageReport(call.cluster().await?)).await }).await
+    {
+        remark(call, &format!("cannot update the health check BACKUP_DAMAGED: {error}"));
+    }
+}
+
+async fn review_damage(call: &Invocation<'_>, place: &Place, repository: &Arc<Repository>) {
+    update_health(call, place, async |health| health.review(repository).await).await;
 }
 
 fn is_among(backup: &Backup, sources: &[Source]) -> bool {
@@ -128,6 +147,7 @@ async fn create(call: &Invocation<'_>, place: &Place, sources: &[Source], rate: 
     let remote = place.find(call).await?;
     let repository = remote.open().await?;
     backup::own_gateway_warning(cluster, &repository).await.inspect(|warning| remark(call, warning));
+    DamageReport(cluster).choose_cache(&repository).await?;
     let session = Session::begin(&repository).await?;
     let mut made = Vec::new();
     let mut failure = None::<Error>;
@@ -157,6 +177,7 @@ async fn create(call: &Invocation<'_>, place: &Place, sources: &[Source], rate: 
     let outcome = session.end(failure.map_or(locked, Err)).await;
     if !made.is_empty() {
         coverage::follow_backups(call, place, &repository).await;
+        review_damage(call, place, &repository).await;
         show(call, &made.iter().collect::<Vec<_>>())?;
     }
     outcome
@@ -214,7 +235,13 @@ pub(crate) fn remark(call: &Invocation<'_>, text: &str) {
     call.console.remark(&line);
 }
 
-async fn verify(call: &Invocation<'_>, repository: &Arc<Repository>, names: &[String], reads_data: bool) -> Result<()> {
+async fn verify(
+    call: &Invocation<'_>,
+    place: &Place,
+    repository: &Arc<Repository>,
+    names: &[String],
+    reads_data: bool,
+) -> Result<()> {
     let (catalog, meter) = (Catalog::read(repository).await?, Meter::new(None));
     let (selected, unreadable): (Vec<&Backup>, &[_]) = match names {
         [] => (catalog.backups.iter().collect(), &catalog.damaged),
@@ -242,6 +269,11 @@ async fn verify(call: &Invocation<'_>, repository: &Arc<Repository>, names: &[St
             Ok(()) => rewritten.extend(backup.is_rewritten().then_some(backup.id)),
         }
     }
+    if !report.problems.is_empty() || !report.damaged_backups.is_empty() {
+        repository.discard_cache().await?;
+    }
+    let is_whole = reads_data && names.is_empty();
+    update_health(call, place, async |health| health.note(repository, &report, is_whole).await).await;
     let (count, damaged) = (selected.len() + unreadable.len(), &report.damaged_backups);
     let text = || {
         let backups = damaged.iter().map(|(id, cause)| format!("backup {} is damaged: {cause}", id.short()));
@@ -265,6 +297,9 @@ async fn verify(call: &Invocation<'_>, repository: &Arc<Repository>, names: &[St
     call.console.show(text, value)?;
     let remedy = match &report.unrecorded {
         Some(error) => format!("backups reuse the damaged data until a verification can record it: {error}"),
+        None if report.problems.iter().any(|problem| problem.contains("`index/")) => {
+            "run `restic rebuild-index`, and verify again".to_owned()
+        }
         None => "back up again, remove the backups that stay damaged, and prune".to_owned(),
     };
     match damaged.first().map(|(_, cause)| cause).or(report.problems.first()) {

@@ -32,14 +32,15 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &JobVerb) -> Result<()> {
         JobVerb::Run(Named { job }) => (job, jobs.control(job, Event::Trigger).await?),
         JobVerb::Worker(_) => return Err(Error::internal("the worker runs as a daemon")),
     };
-    show_state(call, name, &job, jobs.now_ms().await?)
+    show_state(call, name, &job, jobs.now_ms().await?).await
 }
 
-fn show_state(call: &Invocation<'_>, name: &str, job: &Job, now_ms: u64) -> Result<()> {
+async fn show_state(call: &Invocation<'_>, name: &str, job: &Job, now_ms: u64) -> Result<()> {
+    let has_worker = Jobs::new(call.cluster().await?).has_worker().await;
     let text = || match (job.state(now_ms), job.next_run_ms()) {
         (State::Scheduled | State::Failed | State::Waiting, Some(next_ms)) => {
             let when = if next_ms > now_ms { format!("at {}", time(next_ms)) } else { "now".to_owned() };
-            cli_text::job::due(name, &when)
+            cli_text::job::due_for(name, &when, has_worker)
         }
         (state, _) => format!("The job {name} is {}.", state.name()),
     };
@@ -73,7 +74,7 @@ pub(crate) async fn create_job(
         definition.start_ms += at.map_or(0, |at_ms| (at_ms + DAY_MS - now_ms % DAY_MS) % DAY_MS);
     }
     let job = jobs.create(name, definition, timing.is_some_and(|timing| timing.replace)).await?;
-    show_state(call, name, &job, now_ms)
+    show_state(call, name, &job, now_ms).await
 }
 
 fn state_of(job: &Job, now_ms: u64) -> String {

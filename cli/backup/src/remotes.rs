@@ -103,10 +103,13 @@ async fn describe_bucket(call: &Invocation<'_>, remote: &Remote) -> Result<()> {
     Ok(())
 }
 
-/// Removes the snapshots for the repositories that the remotes had `before`, and no longer have.
+/// Removes the snapshots and health checks of the repositories that the remotes had `before`, and no longer have.
 async fn release_snapshots(call: &Invocation<'_>, before: &BTreeSet<Id>) -> Result<()> {
     let cluster = call.cluster().await?;
     let former = before - &Remotes(cluster).repositories().await?;
+    for id in &former {
+        backup::DamageReport(cluster).forget(*id).await?;
+    }
     if let Err(error) = Box::pin(backup::remove_base_snapshots(cluster, &former)).await {
         let names: Vec<String> = former.iter().map(|id| format!("ika-backup-{}-*", id.short())).collect();
         remark(call, &format!("remove the remaining snapshots {} yourself: {error}", names.join(" ")));

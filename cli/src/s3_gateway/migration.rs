@@ -58,7 +58,8 @@ pub(super) async fn migrate(
         let timing = (arguments.every, arguments.limit);
         let job =
             Box::pin(MigrationJob::create((cluster, s3), name, (&source, &options), timing, arguments.replace)).await?;
-        let text = || cli_text::job::due(name, "now");
+        let has_worker = jobs::Jobs::new(cluster).has_worker().await;
+        let text = || cli_text::job::due_for(name, "now", has_worker);
         return console.show(text, || job.describe(name, job.definition().start_ms));
     }
     options.throttle = Some(migration_throttle(&Meter::new(arguments.limit)));

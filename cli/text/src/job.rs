@@ -5,6 +5,11 @@ pub fn due(name: &str, when: &str) -> String {
     format!("The job {name} is due {when}. `ika server` and `ika init` run it; `ika up` needs `ika job worker`.")
 }
 
+/// Says that a job is due. Names the commands that run a worker only if the cluster has none.
+pub fn due_for(name: &str, when: &str, has_worker: bool) -> String {
+    if has_worker { format!("The job {name} is due {when}.") } else { due(name, when) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

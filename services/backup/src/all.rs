@@ -14,6 +14,7 @@ mod erasure;
 mod held;
 mod plan;
 mod rebuild;
+mod redundancy;
 mod restore;
 mod save;
 mod setup;
@@ -25,6 +26,7 @@ use client::{Cluster, Error, Result};
 pub(crate) use held::Held;
 pub use held::resume;
 pub use plan::Plan;
+use protection::records::{RESTORE_KEY, RestoreStage as Stage};
 pub use restore::{Restored, has_mds, is_restored, restore_all, restored_from};
 pub use save::Saved;
 use serde::{Deserialize, Serialize};
@@ -35,8 +37,6 @@ pub(crate) use survey::{impatient, is_internal};
 use crate::{Source, findings::Findings, saver::to_json};
 
 const INVENTORY: &str = "all.json";
-/// The monitors raise `RESTORE_PENDING` from this key.
-const RESTORE_KEY: &str = "backup/restore";
 
 /// The ids of the clusters that a cluster was restored from, directly or not, each with the time of that restore.
 type Origins = BTreeMap<String, u64>;
@@ -49,14 +49,6 @@ struct Inventory {
     sources: Vec<Source>,
     origins: Origins,
     setup: Setup,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Stage {
-    Restoring,
-    Paused,
-    Resumed,
 }
 
 /// The value of [`RESTORE_KEY`].
@@ -109,7 +101,8 @@ mod tests {
             .replace(r#""inline_pool_bytes":null"#, r#""inline_pool_bytes":null,"replication_users":[["r","u"]]"#);
         let with_code =
             inventory.replace(r#""pg_num":32"#, r#""pg_num":32,"erasure":{"k":4,"m":2,"stripe_unit":4096}"#);
-        for inventory in [inventory, &with_exports, &with_code] {
+        let with_goal = inventory.replace("false}}", r#"false}},"redundancy":{"goal":"disk","replicas":{"vms":2}}"#);
+        for inventory in [inventory, &with_exports, &with_code, &with_goal] {
             assert_eq!(to_json(&serde_json::from_str::<Inventory>(inventory).unwrap()), inventory.as_bytes());
         }
         let record = format!(r#"{{"stage":"paused","backup":"{}","origins":{{"a":5}},"#, "ab".repeat(32))

@@ -9,7 +9,7 @@ use jobs::{Job, Kind, Retention, Run};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Backup, Catalog, Remotes, Session, Source, omitted_subvolumes, own_gateway_warning,
+    Backup, Catalog, DamageReport, Remotes, Session, Source, omitted_subvolumes, own_gateway_warning,
     sandbox::with_remedy,
     status::record_catalog,
     verification::{PASS_MS_DEFAULT, Verification},
@@ -196,6 +196,7 @@ impl Kind for BackupJob {
         let explain = |error| with_remedy(error, remote.location());
         let repository = remote.open().await.map_err(explain)?;
         checkpoint.turn_to(repository.id(), &remote.repositories());
+        DamageReport(cluster).choose_cache(&repository).await?;
         let session = Session::begin(&repository).await.map_err(explain)?;
         let mut made = Vec::<Id>::new();
         let mut failure = None;
@@ -254,6 +255,13 @@ impl Kind for BackupJob {
             let Some(keep) = spec.keep.as_ref().filter(|_| !checkpoint.has_damage) else { return Ok(()) };
             let catalog = catalog.updated(&repository).await?;
             let expired = catalog.expired(keep, |backup| is_of_job(backup, run));
+            // Without a new complete backup, the last one that stays is known only from the cache.
+            if !expired.is_empty() && (failure.is_some() || checkpoint.incomplete.is_some()) {
+                repository.disable_cache();
+                if let Some((_, error)) = Catalog::read(&repository).await?.damaged.pop() {
+                    return Err(error);
+                }
+            }
             checkpoint.upkeep.runs_since_prune += 1;
             // Only a run that still has its lease removes anything.
             run.save_checkpoint(&checkpoint).await?;
@@ -279,7 +287,8 @@ impl Kind for BackupJob {
         });
         let record = async {
             let counted = if own_gateway.is_some() { Vec::new() } else { catalog.updated(&repository).await?.backups };
-            record_catalog(cluster, &repository, counted).await
+            record_catalog(cluster, &repository, counted).await?;
+            DamageReport(cluster).review(&repository).await
         };
         let expired = expired.and(Box::pin(record).await);
         failure.or(checkpoint.incomplete.map(Error::damaged)).map_or(expired, Err).map(|()| summary)

@@ -2,6 +2,7 @@
 
 use client::{Cluster, Result};
 use jobs::{Job, Jobs, Kind};
+use protection::records::{Findings, MISSING_KEY};
 use serde::Deserialize;
 use serde_json::json;
 use types::Release;
@@ -13,8 +14,6 @@ use crate::{
     status::{Published, STATUS_KEY},
 };
 
-/// The monitors raise `BACKUP_MISSING` from this key.
-const MISSING_KEY: &str = "backup/missing";
 /// Keeps the monitors' value small.
 const NAMED_MAX: usize = 50;
 
@@ -64,9 +63,10 @@ pub async fn publish_coverage(cluster: &Cluster) -> Result<()> {
     let Survey { mut sources, unlisted } = Survey::take(cluster).await?;
     sources.push(Source::Cluster);
     if unlisted.is_empty() || is_covered(&Source::All) {
-        let missing: Vec<&Source> = sources.iter().filter(|source| !is_covered(source)).collect();
-        let named = &missing[..missing.len().min(NAMED_MAX)];
-        let value = (!missing.is_empty()).then(|| json!({ "count": missing.len(), "first": named }).to_string());
+        let mut missing = Findings::default();
+        sources.iter().filter(|source| !is_covered(source)).for_each(|source| missing.add(source));
+        missing.shorten(NAMED_MAX);
+        let value = (!missing.is_empty()).then(|| json!(missing).to_string());
         publish(cluster, MISSING_KEY, value).await?;
     }
     if cluster.map().daemons_support(Release::FIFTH) {
@@ -78,7 +78,7 @@ pub async fn publish_coverage(cluster: &Cluster) -> Result<()> {
     unlisted.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
 }
 
-async fn publish(cluster: &Cluster, key: &str, value: Option<String>) -> Result<()> {
+pub(crate) async fn publish(cluster: &Cluster, key: &str, value: Option<String>) -> Result<()> {
     if cluster.key_value(key).await? == value {
         return Ok(());
     }

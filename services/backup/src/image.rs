@@ -3,11 +3,12 @@
 //! A backup keeps its snapshot, so that the next one can ask which extents have changed. A mirror's secondary
 //! cannot get a snapshot, so its backup reads the newest snapshot of the mirror.
 
+mod leftover;
+
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use backup_repository::{Node, NodeKind};
 use block::{CreateOptions, DiffOptions, Image, ImageSpec, OpenOptions, SnapshotKind, is_state_key, nonzero_runs};
-use block_transfer::StagedImage;
 use client::{Cluster, Error, ErrorKind, Result};
 use futures::{TryStreamExt, future::try_join_all};
 use serde::{Deserialize, Serialize};
@@ -152,8 +153,12 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, spec: &I
     }
     let name = if replaces { format!("{}.restored", spec.image) } else { spec.image.clone() };
     let options = CreateOptions { object_size: Some(properties.object_size), data_pool };
-    let staged = StagedImage::create(&images, &name, data.size, &options).await?;
-    if let Err(error) = fill(restorer, staged.image(), data, &properties).await {
+    let (staged, offset) = Box::pin(leftover::stage(&images, &name, data, &options)).await?;
+    if let Err(error) = fill(restorer, staged.image(), (data, offset), &properties).await {
+        if error.kind == ErrorKind::Retry {
+            let error = error.context(format!("`{}` stays, and the next restore continues it", staged.image().spec()));
+            return staged.image().close().await.map_err(|failure| failure.context(&error)).and(Err(error));
+        }
         return staged.abort().await.map_err(|failure| failure.context(&error)).and(Err(error));
     }
     staged.commit().await?;
@@ -168,7 +173,12 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, spec: &I
     swap.await.map_err(|error| error.context(format!("the restored image is `{name}`, and cannot replace the old one")))
 }
 
-async fn fill(restorer: &Restorer<'_>, image: &Image, data: &Node, properties: &Properties) -> Result<()> {
+async fn fill(
+    restorer: &Restorer<'_>,
+    image: &Image,
+    (data, from): (&Node, u64),
+    properties: &Properties,
+) -> Result<()> {
     let (meter, done) = (restorer.meter, restorer.meter.progress().done);
     let write = async |(offset, chunk): (u64, bytes::Bytes)| {
         meter.transfer(chunk.len() as u64).await;
@@ -178,7 +188,7 @@ async fn fill(restorer: &Restorer<'_>, image: &Image, data: &Node, properties: &
         meter.advance((done + offset + chunk.len() as u64).saturating_sub(meter.progress().done));
         Ok(())
     };
-    restorer.repository.content(data, true).await?.try_for_each_concurrent(WRITES_AT_ONCE, write).await?;
+    restorer.repository.sole_content(data, from).await?.try_for_each_concurrent(WRITES_AT_ONCE, write).await?;
     let has_now = image.features();
     let wanted = |name: &str| properties.features.iter().any(|feature| feature == name);
     for enabled in [false, true] {

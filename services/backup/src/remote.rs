@@ -46,6 +46,9 @@ pub struct Remote {
     /// The repositories that were accepted at this location before, newest first. Since release 6.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     earlier: Vec<Id>,
+    /// Whether the remote's cluster may have workers of release 5.
+    #[serde(skip)]
+    withholds_damage: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -80,6 +83,7 @@ impl Remote {
             cluster,
             is_locked: false,
             earlier: Vec::new(),
+            withholds_damage: false,
         }
     }
 
@@ -180,6 +184,9 @@ impl Remote {
                 "{location} now has another repository; `ika remote add --replace` accepts it"
             )));
         }
+        if self.withholds_damage {
+            repository.withhold_damage_records();
+        }
         Ok(repository)
     }
 
@@ -266,7 +273,8 @@ impl Remotes<'_> {
             text.ok_or_else(|| Error::not_found(format!("remote `{name}` does not exist; see `ika remote ls`")))?;
         // The parser's message could quote a secret.
         let remote = serde_json::from_str::<Remote>(&text).ok().filter(|remote| remote.version == VERSION);
-        remote.ok_or_else(|| {
+        let withholds_damage = !self.0.map().daemons_support(Release::SIXTH);
+        remote.map(|remote| Remote { withholds_damage, ..remote }).ok_or_else(|| {
             Error::damaged(format!("the record of the remote `{name}` is invalid, or of a later release"))
         })
     }

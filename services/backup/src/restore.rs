@@ -79,7 +79,10 @@ pub async fn restore(
         let mut contents = Contents::open(repository, backup).await?;
         match &options.path {
             Some(path) => contents.narrow_to(path, kind == "volume"),
-            None => meter.expect(backup.summary.size),
+            None => {
+                meter.expect(backup.summary.size);
+                repository.expect_reads(backup.summary.size);
+            }
         }
         let contents = &contents;
         let restorer = Restorer { repository, options, meter, contents };

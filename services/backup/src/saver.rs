@@ -15,7 +15,7 @@ use client::{Cluster, Error, ErrorKind, Result};
 use futures::{StreamExt, stream};
 use jobs::Meter;
 use serde::Serialize;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use types::Release;
 
 use crate::{
@@ -24,11 +24,16 @@ use crate::{
     cluster_state,
     contents::{DOCUMENT_VERSION, LISTING, Listing},
     findings::Findings,
-    image, objects, volume,
+    image, objects,
+    streaming::check_length,
+    volume,
 };
 
 /// The chunks of files and objects, unless they are very large.
 pub(crate) const FILE_CHUNK_BYTES: u64 = 1 << 20;
+/// Ends the origin of a volume's backup that may have content-defined chunks. Earlier programs compute the offset of a
+/// chunk from its number, so they must not find such a backup as their base.
+pub(crate) const VARIABLE_SUFFIX: &str = ", variable chunks";
 /// Chunks double in size until there are at most this many, or until they reach restic's limit.
 const CHUNKS_WANTED: u64 = 1 << 18;
 /// A file or image that grows keeps the size of its chunks up to this many. Each backup stores all their ids.
@@ -71,7 +76,7 @@ impl Layout {
     }
 
     /// The layout of a stored file. `None` if the number of its chunks fits none.
-    fn of(node: &Node, chunk_bytes_min: u64) -> Option<Self> {
+    pub fn of(node: &Node, chunk_bytes_min: u64) -> Option<Self> {
         let count = node.blobs().len();
         let chunk_bytes = node.size.div_ceil(count.max(1) as u64).checked_next_power_of_two()?.max(chunk_bytes_min);
         Some(Self { size: node.size, chunk_bytes }).filter(|it| chunk_bytes <= CHUNK_BYTES_MAX && it.count() == count)
@@ -159,6 +164,8 @@ impl Session {
         let mut writer = Writer::new(&self.lock);
         if cluster.map().daemons_support(Release::SIXTH) {
             writer.announce(cluster.map().cluster.to_string(), manifest_path(source), time);
+        } else {
+            self.repository.withhold_damage_records();
         }
         Ok(Saver {
             cluster,
@@ -218,16 +225,20 @@ impl Session {
         Box::pin(extend).await.map_err(|error| error.context("extend the object lock of reused data"))
     }
 
-    /// Releases the lock, and returns `outcome`.
+    /// Releases the lock, retires the damaged packs that the backups have healed, and returns `outcome`.
     pub async fn end<T>(self, outcome: Result<T>) -> Result<T> {
-        self.lock.release_after(outcome).await
+        let outcome = self.lock.release_after(outcome).await;
+        if let Err(error) = Box::pin(self.repository.retire_healed_packs()).await {
+            tracing::warn!(%error, "a healed pack stays in the index; run `ika backup prune` before restic prunes");
+        }
+        outcome
     }
 }
 
 /// The backup of one source, while it is made.
 pub(crate) struct Saver<'a> {
     pub cluster: &'a Cluster,
-    pub repository: &'a Repository,
+    pub repository: &'a Arc<Repository>,
     pub writer: Writer<'a>,
     pub meter: &'a Meter,
     pub time: Timestamp,
@@ -274,7 +285,9 @@ impl Saver<'_> {
     /// The entry `name` in the root of this cluster's last backup of `origin`, and the id of that backup's snapshot.
     pub async fn previous(&self, origin: &str, name: &str) -> Result<Option<(Node, u64)>> {
         let cluster = self.cluster.map().cluster.to_string();
-        let is_earlier = |backup: &&Backup| backup.manifest.hostname == cluster && backup.summary.origin == origin;
+        let is_earlier = |backup: &&Backup| {
+            backup.manifest.hostname == cluster && backup.summary.origin.trim_end_matches(VARIABLE_SUFFIX) == origin
+        };
         let Some(last) = self.catalog.backups.iter().filter(is_earlier).max_by_key(|backup| backup.summary.snapshot)
         else {
             return Ok(None);
@@ -335,21 +348,13 @@ impl Saver<'_> {
         }
         let save = async |run: Range<usize>| {
             let Range { start, end } = layout.bytes(run.clone());
-            let kibibytes = u32::try_from((end - start).div_ceil(1024)).expect("a read has at most 8 MiB");
-            let _buffer = self.buffer.acquire_many(kibibytes).await.expect("the semaphore is never closed");
+            let _buffer = self.reserve(end - start).await;
             self.meter.transfer(end - start).await;
-            let data = read(start, length(end - start)).await?;
-            if data.len() != length(end - start) {
-                return Err(Error::damaged(format!(
-                    "the read at {start} returned {} of {} bytes",
-                    data.len(),
-                    end - start
-                )));
-            }
+            let data = check_length(read(start, length(end - start)).await?, start, length(end - start))?;
             Ok((run, self.save_data(&data, layout.chunk_bytes).await?))
         };
         // The runs in flight end after a failure, because the writer cannot commit once a call has been dropped.
-        let failure = RefCell::new(None);
+        let failure = RefCell::new(None::<Error>);
         let runs = runs.into_iter().take_while(|_| failure.borrow().is_none());
         let mut saved = stream::iter(runs).map(save).buffer_unordered(READS_OF_FILE);
         while let Some(outcome) = saved.next().await {
@@ -363,15 +368,22 @@ impl Saver<'_> {
         Ok(plan.into_iter().map(known).collect())
     }
 
+    /// Waits until this many bytes of reads may be in memory.
+    pub async fn reserve(&self, bytes: u64) -> SemaphorePermit<'_> {
+        let kibibytes = u32::try_from(bytes.div_ceil(1024)).expect("a reservation is smaller than the buffer");
+        self.buffer.acquire_many(kibibytes).await.expect("the semaphore is never closed")
+    }
+
     /// Cuts `data` into chunks and stores them.
-    pub async fn save_data(&self, data: &Bytes, chunk_bytes: u64) -> Result<Vec<Id>> {
+    async fn save_data(&self, data: &Bytes, chunk_bytes: u64) -> Result<Vec<Id>> {
         let chunks = data.chunks(length(chunk_bytes)).map(|chunk| data.slice_ref(chunk)).collect();
         let ids = self.writer.save(BlobKind::Data, chunks).await?;
         self.meter.advance(data.len() as u64);
         Ok(ids)
     }
 
-    async fn hole(&self, bytes: u64) -> Result<Id> {
+    /// Stores a chunk of zeroes.
+    pub async fn hole(&self, bytes: u64) -> Result<Id> {
         let known = self.holes.borrow().get(&bytes).copied();
         let Some(id) = known else {
             let id = self.writer.save(BlobKind::Data, vec![vec![0; length(bytes)].into()]).await?[0];

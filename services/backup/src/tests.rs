@@ -3,10 +3,13 @@
 mod accounts;
 mod all;
 mod buckets;
+mod continuing;
+mod cost_laws;
 mod memory;
 mod migration;
 mod objects;
 mod parts;
+mod redundancy;
 mod remotes;
 mod rewritten;
 mod s3_site;

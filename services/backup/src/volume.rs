@@ -1,5 +1,6 @@
 //! A file volume is the directory `files`, with all attributes of its entries.
 
+mod chunks;
 mod links;
 mod restore;
 mod save;

@@ -409,7 +409,7 @@ def server():
     refused("backup create safe all cluster", 2, "must be the only one")
     assert "backup" not in ask("status")
     export = ask("nfs export info nas /ada")
-    ika("backup schedule nightly safe all --verify-within 1d")
+    assert "worker" not in ika("backup schedule nightly safe all --verify-within 1d")
     job_until("nightly", "has run", lambda job: job["successes"])
     status = ask("backup status")
     assert len(status["sources"]) == 5 and not status["missing"] and status["schedules"][0]["verified_ms"], status
@@ -629,7 +629,13 @@ def failures():
         refused("backup verify local", 8, pack.name)
         refused("backup restore local image:demo/small --to image:demo/copy", 8, pack.name)
         assert not [name for name in ask("image ls demo") if name.startswith("copy")]
+        assert pack.name in json.dumps(ask("health detail")["checks"]["BACKUP_DAMAGED"])
         ika("backup create local image:demo/small")
+        assert "BACKUP_DAMAGED" not in ask("health detail")["checks"]
+        # restic does not know which copy is damaged.
+        shutil.copytree("repository", "pruned-by-restic")
+        run(os.environ["RESTIC"], "--no-cache", "--repo", "pruned-by-restic", "prune")
+        assert_restores("./pruned-by-restic --passphrase-file passphrase", content)
         ika("backup prune local")
         assert "no errors" in run(os.environ["RESTIC"], "--no-cache", "--repo", "repository", "check", "--read-data")
         ika("backup verify local")
@@ -684,7 +690,7 @@ def versions():
         added = subprocess.run([IKA, *words], capture_output=True, text=True, check=True, env=os.environ | own)
         assert "is a bucket of this cluster" in added.stderr, added
         import_image("disk", 1)
-        ika("backup schedule nightly own image:demo/disk")
+        assert "needs `ika job worker`" in ika("backup schedule nightly own image:demo/disk")
         process = worker("only")
         assert "do not count" in job_until("nightly", "has run", lambda job: job["successes"])["last_result"]["message"]
         until("status shows the run", lambda: "image:demo/disk" in ask("status")["backup"]["missing"])

@@ -5,13 +5,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use client::{ClientId, Cluster, Comparison, Error, ErrorKind, Object, Result};
+use client::{ClientId, Cluster, CommandArguments, Comparison, Error, ErrorKind, Object, Result};
+use protection::records::{DEADLINES_KEY, Deadline};
 use serde_json::{Value, json};
 use types::{JOBS_POOL, Release};
 
 use crate::{Definition, Event, Job};
 
-const DEADLINES_KEY: &str = "jobs/deadlines";
 /// Every worker reads all records at each poll.
 const JOBS_MAX: usize = 1000;
 /// The bytes of a job's arguments, and of its checkpoint.
@@ -67,6 +67,14 @@ impl Jobs {
     /// The time to which all records refer.
     pub async fn now_ms(&self) -> Result<u64> {
         Ok(self.cluster.time().await?.confirmed_ms())
+    }
+
+    /// Whether a worker is known to run, or the cluster has managed hosts, which start one.
+    pub async fn has_worker(&self) -> bool {
+        let versions = self.cluster.command_as::<Value>("versions", CommandArguments::new()).await;
+        let keys = self.cluster.command_as::<Vec<String>>("config-key ls", CommandArguments::new()).await;
+        versions.is_ok_and(|versions| versions.get("job").is_some())
+            || keys.is_ok_and(|keys| keys.iter().any(|key| key.starts_with("host/") && key.ends_with("/status")))
     }
 
     /// Fails with `NotFound` before the first job.
@@ -240,7 +248,7 @@ impl Jobs {
         };
         let mut deadlines: Vec<_> = jobs.into_iter().filter_map(deadline).collect();
         deadlines.sort();
-        let entry = |(overdue_ms, job, cause)| json!({ "job": job, "overdue_ms": overdue_ms, "cause": cause });
+        let entry = |(overdue_ms, job, cause)| json!(Deadline::new(job, overdue_ms, cause));
         let text = deadlines.into_iter().take(DEADLINES_MAX).map(entry).collect::<Value>().to_string();
         if self.cluster.key_value(DEADLINES_KEY).await?.as_deref().unwrap_or("[]") != text {
             self.cluster.command_line(&["config-key", "set", DEADLINES_KEY], text).await?;

@@ -6,8 +6,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem::take,
+    sync::atomic::Ordering,
 };
 
+use backup_cipher::Cipher;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -15,7 +17,6 @@ use types::{Error, ErrorKind, Result};
 
 use crate::{
     Id, Repository,
-    cipher::Cipher,
     pack::{Blob, decode_header, header_range},
     reader::in_pack,
     repository::{DAMAGE, SMALL_REQUESTS_AT_ONCE, blocking, check_id, guard},
@@ -61,6 +62,11 @@ impl Repository {
         !guard(&self.damage).is_empty()
     }
 
+    /// Records no new damage, for a cluster whose workers may be of a release that does not read the records.
+    pub fn withhold_damage_records(&self) {
+        self.withholds_damage.store(true, Ordering::Relaxed);
+    }
+
     /// Examines the packs in which reads have met damage, and records that damage for later backups.
     pub async fn record_damage(&self) -> Result<()> {
         // A pack stays suspect until it is marked, so a concurrent call cannot return before that.
@@ -68,7 +74,12 @@ impl Repository {
         let suspects = guard(&self.suspects).clone();
         for pack in suspects {
             let damage = self.examine(pack).await?;
-            self.store_verdict(pack, damage.as_ref()).await?;
+            if let Err(error) = self.store_verdict(pack, damage.as_ref()).await {
+                // No backup may store a second copy that no record tells from the damaged one.
+                let recorded = guard(&self.damage).get(&pack).cloned();
+                self.index_mut().mark(pack, recorded.as_ref().map(|recorded| &recorded.intact));
+                return Err(error);
+            }
             guard(&self.suspects).remove(&pack);
         }
         Ok(())
@@ -118,16 +129,20 @@ impl Repository {
             bytes => self.examine_bytes(pack, bytes?).await?,
         };
         if damage.is_some() || guard(&self.damage).contains_key(&pack) {
-            self.index_mut().mark(pack, |offset| damage.as_ref().is_none_or(|it| it.intact.contains(&offset)));
+            self.index_mut().mark(pack, damage.as_ref().map(|damage| &damage.intact));
         }
         Ok(damage)
+    }
+
+    fn indexed_blobs(&self, pack: Id) -> Result<Vec<Blob>> {
+        Ok(self.index().entries_of(pack)?.into_iter().map(|entry| entry.blob).collect())
     }
 
     async fn examine_bytes(&self, pack: Id, bytes: Bytes) -> Result<Option<Damage>> {
         let cipher = self.cipher.clone();
         let (mut blobs, failure) = match read_header(&cipher, &bytes) {
             Ok(blobs) => (blobs, None),
-            Err(error) => (self.index().blobs_of(pack), Some(error)),
+            Err(error) => (self.indexed_blobs(pack)?, Some(error)),
         };
         blocking(move || {
             let mut failure = check_id(pack, &bytes).err().or(failure);
@@ -140,7 +155,7 @@ impl Repository {
 
     /// A bad sector fails the read of the whole pack, but costs only the blobs that it touches.
     async fn examine_unreadable(&self, pack: Id, cause: Error) -> Result<Damage> {
-        let blobs = if self.has_lost(pack).await? { Vec::new() } else { self.index().blobs_of(pack) };
+        let blobs = if self.has_lost(pack).await? { Vec::new() } else { self.indexed_blobs(pack)? };
         let mut intact = BTreeSet::new();
         for blob in blobs {
             match self.read_sealed(pack, blob).await {
@@ -154,7 +169,7 @@ impl Repository {
     /// Records new damage, or removes the records of a pack that is intact again. Returns whether damage is new.
     pub(crate) async fn store_verdict(&self, pack: Id, damage: Option<&Damage>) -> Result<bool> {
         let recorded = guard(&self.damage).get(&pack).cloned();
-        let Some(Damage { intact, .. }) = damage else {
+        let Some(Damage { intact, cause }) = damage else {
             for file in recorded.into_iter().flat_map(|recorded| recorded.files) {
                 match self.remove_file(DAMAGE, file).await {
                     // With a key that cannot delete, the next backup stores the blobs again.
@@ -167,6 +182,9 @@ impl Repository {
         };
         if recorded.is_some_and(|recorded| recorded.intact.is_subset(intact)) {
             return Ok(false);
+        }
+        if self.withholds_damage.load(Ordering::Relaxed) {
+            return Err(cause.clone().context("healing needs `require_osd_release` 6; finish the upgrade first"));
         }
         let file = DamageFile { pack, intact: intact.clone() };
         let id = self.write_file(DAMAGE, &file).await?;

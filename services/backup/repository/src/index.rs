@@ -1,17 +1,22 @@
-//! The index in memory: which pack has which blob.
+//! The loaded index: which pack has which blob (decision 0641).
 
-use std::{
-    collections::{HashMap, HashSet},
-    hash::{BuildHasher, RandomState},
-};
+mod log;
+mod table;
+
+use std::collections::{BTreeSet, HashMap};
 
 use serde::{Deserialize, Serialize};
 use types::{Error, Result};
 
+use self::{
+    log::{Log, PAGE_ENTRIES},
+    table::Table,
+};
 use crate::{
     BlobKind, Id,
     pack::{Blob, Pack},
     reader::{in_pack, missing},
+    repository::from_json,
     unfinished::Label,
 };
 
@@ -27,121 +32,112 @@ pub(crate) struct IndexFile {
 }
 
 impl IndexFile {
+    /// It is not inlined, so that it is compiled with this crate's optimization and not with its caller's.
+    #[inline(never)]
+    pub fn decode(json: &[u8]) -> Result<Self> {
+        from_json(json)
+    }
+
     pub fn is_full(&self) -> bool {
         self.packs.iter().map(|pack| pack.blobs.len()).sum::<usize>() >= FILE_BLOBS
     }
 }
 
-struct Position {
-    id: Id,
-    kind: BlobKind,
-    /// An index into `Index::packs`.
-    pack: u32,
-    offset: u32,
-    length: u32,
-    uncompressed_length: u32,
-    is_intact: bool,
+/// One copy of a blob.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Entry {
+    /// Below [`Index::entry_count`].
+    pub number: usize,
+    /// The position in [`Index::packs`].
+    pub pack_number: usize,
+    pub pack: Id,
+    pub pack_bytes: u64,
+    pub blob: Blob,
+    pub is_intact: bool,
 }
 
-impl Position {
-    fn blob(&self) -> Blob {
-        let Self { id, kind, offset, length, uncompressed_length, .. } = *self;
-        Blob { id, kind, offset, length, uncompressed_length }
-    }
-}
-
-/// Takes about 65 bytes for each blob. Of several copies of a blob, it knows the first intact one.
-///
-/// One hash table would take up to 180 bytes for each blob while it grows.
+/// Takes less than five bytes of memory for each blob. Its methods fail only if its temporary file does.
 #[derive(Default)]
 pub(crate) struct Index {
     packs: Vec<Id>,
-    /// Each shard is sorted.
-    shards: HashMap<u16, Vec<Position>>,
-    /// Keyed, so that no choice of files fills one shard.
-    hasher: RandomState,
-    /// Pairs of indexes into `packs`: a pack with a spare copy of a blob, and the pack from which that blob is read.
-    spares: HashSet<(u32, u32)>,
+    /// For each pack, the number of its first entry and its size.
+    extents: Vec<(usize, u64)>,
+    log: Log,
+    table: Table,
+    /// For each damaged pack, the offsets of its intact blobs.
+    damaged: HashMap<Id, BTreeSet<u32>>,
 }
 
 impl Index {
     pub fn add(&mut self, pack: &Pack) {
-        self.add_checked(pack, |_| true);
+        self.packs.push(pack.id);
+        self.extents.push((self.log.count(), pack.size()));
+        for blob in &pack.blobs {
+            self.table.insert(blob.id, self.log.count() / PAGE_ENTRIES);
+            self.log.push(blob);
+        }
     }
 
-    /// Adds a pack whose blob at an offset is damaged unless `is_intact` accepts that offset.
-    pub fn add_checked(&mut self, pack: &Pack, is_intact: impl Fn(u32) -> bool) {
-        let number = u32::try_from(self.packs.len()).expect("memory holds fewer than 2^32 packs");
-        self.packs.push(pack.id);
-        for &Blob { id, kind, offset, length, uncompressed_length } in &pack.blobs {
-            let is_intact = is_intact(offset);
-            let position = Position { id, kind, pack: number, offset, length, uncompressed_length, is_intact };
-            let shard = self.shards.entry(shard_of(&self.hasher, id)).or_default();
-            match search(shard, kind, id) {
-                Ok(at) if shard[at].is_intact => self.spares.extend(is_intact.then_some((number, shard[at].pack))),
-                Ok(at) => shard[at] = position,
-                Err(at) => {
-                    if shard.len() == shard.capacity() {
-                        shard.reserve_exact(shard.len() / 8 + 1);
-                    }
-                    shard.insert(at, position);
+    /// Sets the offsets of a pack's intact blobs. `None` stands for all.
+    pub fn mark(&mut self, pack: Id, intact: Option<&BTreeSet<u32>>) {
+        match intact {
+            Some(intact) => self.damaged.insert(pack, intact.clone()),
+            None => self.damaged.remove(&pack),
+        };
+    }
+
+    fn entry(&self, (number, blob): (usize, Blob)) -> Entry {
+        let pack_number = self.extents.partition_point(|(first, _)| *first <= number) - 1;
+        let (pack, (_, pack_bytes)) = (self.packs[pack_number], self.extents[pack_number]);
+        let is_intact = self.damaged.get(&pack).is_none_or(|intact| intact.contains(&blob.offset));
+        Entry { number, pack_number, pack, pack_bytes, blob, is_intact }
+    }
+
+    /// The blobs of the pack with this number.
+    pub fn entries_at(&self, pack_number: usize) -> Result<Vec<Entry>> {
+        let end = self.extents.get(pack_number + 1).map_or(self.log.count(), |(first, _)| *first);
+        Ok(self.log.read(self.extents[pack_number].0..end)?.into_iter().map(|it| self.entry(it)).collect())
+    }
+
+    /// The blobs of a pack, if it is indexed. Passes over all packs.
+    pub fn entries_of(&self, pack: Id) -> Result<Vec<Entry>> {
+        self.packs.iter().position(|id| *id == pack).map_or(Ok(Vec::new()), |number| self.entries_at(number))
+    }
+
+    /// The first intact copy of a blob, or else a damaged one. The operator may have repaired its pack.
+    pub fn find(&self, kind: BlobKind, id: Id) -> Result<Option<Entry>> {
+        let mut damaged = None;
+        for page in self.table.pages(id) {
+            for found in self.log.search(page, id)?.into_iter().filter(|(_, blob)| blob.kind == kind) {
+                let entry = self.entry(found);
+                if entry.is_intact {
+                    return Ok(Some(entry));
                 }
+                damaged = Some(entry);
             }
         }
+        Ok(damaged)
     }
 
-    /// Changes which blobs of a pack count as intact. Passes over the whole index.
-    pub fn mark(&mut self, pack: Id, is_intact: impl Fn(u32) -> bool) {
-        for position in self.shards.values_mut().flatten().filter(|it| self.packs[it.pack as usize] == pack) {
-            position.is_intact = is_intact(position.offset);
+    /// Whether the blob has an intact copy.
+    pub fn has(&self, kind: BlobKind, id: Id) -> Result<bool> {
+        Ok(self.find(kind, id)?.is_some_and(|entry| entry.is_intact))
+    }
+
+    /// The first intact copy, or an error that names the damaged pack or the missing blob.
+    pub fn require(&self, kind: BlobKind, id: Id) -> Result<Entry> {
+        let entry = self.find(kind, id)?.ok_or_else(|| missing(id))?;
+        if !entry.is_intact {
+            return Err(in_pack(entry.pack, Error::damaged(format!("the blob {} has no intact copy", id.short()))));
         }
-    }
-
-    /// The blobs that are read from this pack. Passes over the whole index.
-    pub fn blobs_of(&self, pack: Id) -> Vec<Blob> {
-        self.shards.values().flatten().filter(|it| self.packs[it.pack as usize] == pack).map(Position::blob).collect()
-    }
-
-    /// The packs with a blob that has a spare copy in one of `others`.
-    pub fn packs_with_spares_in(&self, others: &[Id]) -> HashSet<Id> {
-        let others: HashSet<Id> = others.iter().copied().collect();
-        let pairs = self.spares.iter().filter(|pair| others.contains(&self.packs[pair.0 as usize]));
-        pairs.map(|pair| self.packs[pair.1 as usize]).collect()
-    }
-
-    fn position(&self, kind: BlobKind, id: Id) -> Option<&Position> {
-        let shard = self.shards.get(&shard_of(&self.hasher, id))?;
-        Some(&shard[search(shard, kind, id).ok()?])
-    }
-
-    /// The blob and the id of its pack, unless the blob is known to be damaged.
-    pub fn find(&self, kind: BlobKind, id: Id) -> Option<(Id, Blob)> {
-        self.position(kind, id).filter(|it| it.is_intact).map(|it| (self.packs[it.pack as usize], it.blob()))
-    }
-
-    /// The blob and the id of its pack, also if the blob is damaged. The operator may have repaired the pack.
-    pub fn find_any(&self, kind: BlobKind, id: Id) -> Option<(Id, Blob)> {
-        self.position(kind, id).map(|it| (self.packs[it.pack as usize], it.blob()))
-    }
-
-    /// The result of [`Self::find`], or an error that names the damaged pack or the missing blob.
-    pub fn require(&self, kind: BlobKind, id: Id) -> Result<(Id, Blob)> {
-        self.find(kind, id).ok_or_else(|| match self.find_any(kind, id) {
-            Some((pack, _)) => in_pack(pack, Error::damaged(format!("the blob {} has no intact copy", id.short()))),
-            None => missing(id),
-        })
+        Ok(entry)
     }
 
     pub fn packs(&self) -> &[Id] {
         &self.packs
     }
-}
 
-fn shard_of(hasher: &RandomState, id: Id) -> u16 {
-    let [one, other, ..] = hasher.hash_one(id).to_le_bytes();
-    u16::from_le_bytes([one, other])
-}
-
-fn search(shard: &[Position], kind: BlobKind, id: Id) -> Result<usize, usize> {
-    shard.binary_search_by_key(&(id, kind == BlobKind::Tree), |found| (found.id, found.kind == BlobKind::Tree))
+    pub fn entry_count(&self) -> usize {
+        self.log.count()
+    }
 }

@@ -1,12 +1,12 @@
 //! Key files, which hold the master key under a passphrase, and the repository's `config`.
 
+use backup_cipher::Cipher;
 use platform::random_bytes;
 use serde::{Deserialize, Serialize};
 use types::{Error, Result};
 
 use crate::{
     Id, Timestamp,
-    cipher::Cipher,
     repository::{from_json, to_json},
     tree::Base64,
 };

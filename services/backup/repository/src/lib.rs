@@ -22,8 +22,12 @@
 //! A crash leaves a lock, and packs or indexes that no backup needs. A later prune removes them.
 
 mod backend;
-mod cipher;
+mod cache;
+mod chunker;
 mod damage;
+#[doc(hidden)]
+pub mod generated;
+mod healed;
 mod id;
 mod index;
 mod keys;
@@ -36,6 +40,7 @@ mod read_ahead;
 mod reader;
 mod repository;
 mod retention;
+mod scratch;
 #[cfg(test)]
 mod tests;
 mod timestamp;
@@ -47,6 +52,7 @@ mod verify;
 mod writer;
 
 pub use backend::{Backend, Directory, S3, S3Settings};
+pub use chunker::Chunker;
 pub use id::Id;
 pub use large_tree::{PagedTree, TreeBuilder};
 pub use lock::{Lock, LockKind, finish_unlocking};

@@ -8,7 +8,7 @@ use types::{Error, ErrorKind, Result};
 
 use crate::{
     Id, Repository, Timestamp,
-    repository::{SMALL_REQUESTS_AT_ONCE, SNAPSHOTS},
+    repository::{SMALL_REQUESTS_AT_ONCE, SNAPSHOTS, from_json},
 };
 
 /// One backup.
@@ -50,9 +50,9 @@ impl Repository {
 
     /// Lists all manifests, and reads those that are not `known`. A manifest never changes.
     pub async fn manifests_reusing(&self, mut known: HashMap<Id, Manifest>) -> Result<Manifests> {
-        let mut listed = self.list(SNAPSHOTS).await?;
+        let mut listed = self.list_for_cache(SNAPSHOTS).await?;
         known.retain(|id, _| listed.remove(id).is_some());
-        let read = |(id, _)| async move { (id, self.read_file::<Manifest>(SNAPSHOTS, id).await) };
+        let read = |(id, _)| async move { (id, self.read_cached((SNAPSHOTS, id), false, from_json::<Manifest>).await) };
         let mut files = stream::iter(listed).map(read).buffered(SMALL_REQUESTS_AT_ONCE);
         let mut manifests = Manifests { readable: known.into_iter().collect(), damaged: Vec::new() };
         let mut absent = Vec::new();
@@ -73,6 +73,22 @@ impl Repository {
         }
         manifests.readable.sort_by_key(|(id, manifest)| (manifest.time, *id));
         Ok(manifests)
+    }
+
+    /// Reads these manifests from the remote, and returns the damaged ones with the cause.
+    pub(crate) async fn verify_manifests(&self, ids: Vec<Id>) -> Result<Vec<(Id, String)>> {
+        let read = |id| async move { (id, self.read_cached((SNAPSHOTS, id), true, from_json::<Manifest>).await) };
+        let mut files = stream::iter(ids).map(read).buffered(SMALL_REQUESTS_AT_ONCE);
+        let mut damaged = Vec::new();
+        while let Some((id, outcome)) = files.next().await {
+            match outcome {
+                Err(error) if error.kind == ErrorKind::Damaged => damaged.push((id, error.message)),
+                // The backup was removed meanwhile.
+                Err(error) if error.kind == ErrorKind::NotFound && !self.list(SNAPSHOTS).await?.contains_key(&id) => {}
+                outcome => drop(outcome?),
+            }
+        }
+        Ok(damaged)
     }
 
     /// Removes a backup. A prune then frees the data that no other backup has.

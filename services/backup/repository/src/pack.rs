@@ -12,14 +12,12 @@ use std::{
     ops::Range,
 };
 
+use backup_cipher::{Cipher, OVERHEAD};
 use ring::digest;
 use serde::{Deserialize, Serialize};
 use types::{Error, Result};
 
-use crate::{
-    Id,
-    cipher::{Cipher, OVERHEAD},
-};
+use crate::Id;
 
 /// The bytes of a blob or of a decompressed file. The tree of a very large directory or file is the largest.
 pub(crate) const PLAIN_BYTES_MAX: usize = 1 << 30;

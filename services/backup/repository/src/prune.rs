@@ -3,16 +3,17 @@
 //! One run takes packs out of the index, and a later run deletes them. A deletion that arrives late, after the lock has
 //! passed to a backup, therefore never hits a pack that the backup could have found in the index.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 
+use futures::{StreamExt, TryStreamExt, stream};
 use types::{Error, ErrorKind, Result};
 
 use crate::{
-    BlobKind, Id, Lock, LockKind, Manifests, Repository, Writer,
-    index::IndexFile,
+    Id, Lock, LockKind, Manifests, Repository, Writer,
+    index::{Entry, Index, IndexFile},
     pack::Blob,
     reader::AtDamage,
-    repository::{DAMAGE, DATA, INDEX, Inventory},
+    repository::{DAMAGE, DATA, INDEX, Inventory, SMALL_REQUESTS_AT_ONCE},
     unfinished::unfinished,
 };
 
@@ -31,6 +32,39 @@ pub struct Pruned {
     pub repacked_bytes: u64,
     /// Whether it left such packs alone, because the remote is full.
     pub is_short_of_space: bool,
+}
+
+/// The entries of the index that backups need.
+struct Used {
+    /// One bit for each entry.
+    bits: Vec<u64>,
+    /// For each pack, with its header.
+    bytes: Vec<u64>,
+}
+
+impl Used {
+    fn contains(&self, entry: &Entry) -> bool {
+        self.bits[entry.number / 64] & (1 << (entry.number % 64)) != 0
+    }
+
+    fn insert(&mut self, entry: &Entry) {
+        if !self.contains(entry) {
+            self.bits[entry.number / 64] |= 1 << (entry.number % 64);
+            self.bytes[entry.pack_number] += u64::from(entry.blob.length) + 41;
+        }
+    }
+
+    /// The numbers of the packs with a used blob that has a spare copy in one of the packs `others`.
+    fn packs_with_spares_in(&self, index: &Index, others: &[(usize, Id)]) -> Result<BTreeSet<usize>> {
+        let mut packs = BTreeSet::new();
+        for (other, _) in others {
+            for spare in index.entries_at(*other)?.iter().filter(|entry| entry.is_intact && !self.contains(entry)) {
+                let preferred = index.require(spare.blob.kind, spare.blob.id)?;
+                packs.extend(self.contains(&preferred).then_some(preferred.pack_number));
+            }
+        }
+        Ok(packs)
+    }
 }
 
 impl Lock {
@@ -55,7 +89,7 @@ impl Lock {
     async fn remove_unused(&self, sparing_at_ms: Option<u64>) -> Result<Pruned> {
         assert_eq!(self.kind(), LockKind::Exclusive, "a prune needs the exclusive lock");
         let repository = self.repository();
-        let (manifests, mut inventory) = (repository.manifests().await?, repository.take_inventory().await?);
+        let (manifests, mut inventory) = (repository.manifests().await?, repository.take_inventory(&|_| false).await?);
         let used = repository.find_used(&manifests, &inventory).await.map_err(|error| match error.kind {
             ErrorKind::Damaged => error.context("nothing was pruned, because `ika backup verify` would fail"),
             _ => error,
@@ -64,12 +98,11 @@ impl Lock {
         let mut pruned = Pruned::default();
 
         self.check().await?;
-        for (id, size) in &inventory.packs {
-            if !indexed.contains(id) && !inventory.lost_packs.contains(id) {
-                repository.remove_file(DATA, *id).await?;
-                pruned.deleted_bytes += size;
-            }
-        }
+        let is_unindexed = |id: &Id| !indexed.contains(id) && !inventory.lost_packs.contains(id);
+        let unindexed: Vec<Id> = inventory.packs.keys().copied().filter(is_unindexed).collect();
+        pruned.deleted_bytes = unindexed.iter().map(|id| inventory.packs[id]).sum();
+        let removals = stream::iter(unindexed).map(|id| repository.remove_file(DATA, id));
+        removals.buffer_unordered(SMALL_REQUESTS_AT_ONCE).try_collect::<()>().await?;
         repository.backend.remove_unfinished().await?;
         for (pack, recorded) in &inventory.damage {
             if !indexed.contains(pack) && !inventory.lost_packs.contains(pack) {
@@ -88,44 +121,52 @@ impl Lock {
         inventory.files.retain(|id| !spared.contains(id));
         indexed.retain(|id| !spared.contains(id));
 
-        let used_bytes =
-            |id: &Id| used.get(id).into_iter().flatten().map(|blob| u64::from(blob.length) + 41).sum::<u64>();
-        let mut retired: Vec<Id> =
-            indexed.iter().copied().filter(|id| is_damaged(id) || used_bytes(id) * 2 < inventory.packs[id]).collect();
+        let is_retired = |(number, id): &(usize, Id)| {
+            indexed.contains(id) && (is_damaged(id) || used.bytes[*number] * 2 < inventory.packs[id])
+        };
+        let mut retired: Vec<_> = repository.index().packs().iter().copied().enumerate().filter(is_retired).collect();
         // A spare copy may be the only intact one.
-        let preferred = repository.index().packs_with_spares_in(&retired);
-        for id in preferred {
-            let Some(blobs) = used.get(&id) else { continue };
-            repository.copy_blobs(id, blobs).await.map_err(|error| repository.blame(id, error))?;
+        let preferred = used.packs_with_spares_in(&repository.index(), &retired)?;
+        for number in preferred {
+            repository.copy_used(number, &used).await?;
         }
         match self.repack(&retired, &used).await {
             Err(error) if error.kind == ErrorKind::Full => {
-                retired.retain(|id| !used.contains_key(id));
+                retired.retain(|(number, _)| used.bytes[*number] == 0);
                 pruned.is_short_of_space = true;
             }
             outcome => outcome?,
         }
-        for id in &retired {
+        for (number, id) in &retired {
             indexed.remove(id);
             pruned.retired_bytes += inventory.packs[id];
-            pruned.repacked_bytes += used_bytes(id);
+            pruned.repacked_bytes += used.bytes[*number];
         }
         let is_untidy = inventory.has_duplicates
             || !inventory.lost_packs.is_empty()
-            || inventory.files.len() > INDEX_FILES_MAX + indexed.len() / 100;
+            || inventory.files.len() - inventory.compact_files.len() > INDEX_FILES_MAX + indexed.len() / 100;
         if is_untidy || !retired.is_empty() {
+            let mut unchanged = HashSet::new();
+            for (file, numbers) in &inventory.compact_files {
+                let packs = repository.index().packs()[numbers.clone()].to_vec();
+                if packs.iter().all(|id| indexed.contains(id)) {
+                    packs.iter().for_each(|id| _ = indexed.remove(id));
+                    unchanged.insert(*file);
+                }
+            }
+            inventory.files.retain(|id| !unchanged.contains(id));
             self.replace_index(&inventory.files, indexed).await?;
         }
         Ok(pruned)
     }
 
     /// Copies the used blobs of `packs` into new packs, and indexes those.
-    async fn repack(&self, packs: &[Id], used: &HashMap<Id, Vec<Blob>>) -> Result<()> {
+    async fn repack(&self, packs: &[(usize, Id)], used: &Used) -> Result<()> {
         let (repository, writer) = (self.repository(), Writer::new(self));
-        for id in packs {
-            let Some(blobs) = used.get(id) else { continue };
-            let copies = repository.copy_blobs(*id, blobs).await;
-            writer.append(copies.map_err(|error| repository.blame(*id, error))?).await?;
+        for (number, _) in packs {
+            if used.bytes[*number] > 0 {
+                writer.append(repository.copy_used(*number, used).await?).await?;
+            }
         }
         writer.flush().await
     }
@@ -134,7 +175,7 @@ impl Lock {
     async fn replace_index(&self, old: &[Id], mut kept: HashSet<Id>) -> Result<()> {
         let (repository, mut new) = (self.repository(), IndexFile::default());
         for id in old {
-            for pack in repository.read_file::<IndexFile>(INDEX, *id).await?.packs {
+            for pack in repository.read_cached((INDEX, *id), false, IndexFile::decode).await?.packs {
                 new.packs.extend(kept.remove(&pack.id).then_some(pack));
                 if new.is_full() {
                     repository.write_file(INDEX, &std::mem::take(&mut new)).await?;
@@ -153,8 +194,17 @@ impl Lock {
 }
 
 impl Repository {
+    /// Reads and checks the used blobs of the pack with this number.
+    async fn copy_used(&self, number: usize, used: &Used) -> Result<Vec<(Blob, Vec<u8>)>> {
+        let pack = self.index().packs()[number];
+        let entries = self.index().entries_at(number)?;
+        let mut blobs: Vec<Blob> = entries.iter().filter(|entry| used.contains(entry)).map(|it| it.blob).collect();
+        blobs.sort_unstable_by_key(|blob| blob.offset);
+        self.copy_blobs(pack, &blobs).await.map_err(|error| self.blame(pack, error))
+    }
+
     /// Reads and checks some blobs of a pack, as they are stored.
-    async fn copy_blobs(&self, pack: Id, blobs: &[Blob]) -> Result<Vec<(Blob, Vec<u8>)>> {
+    pub(crate) async fn copy_blobs(&self, pack: Id, blobs: &[Blob]) -> Result<Vec<(Blob, Vec<u8>)>> {
         let whole = match self.read_pack(pack, None).await {
             // The bad sector may be in an unused blob.
             Err(error) if error.kind == ErrorKind::Damaged => None,
@@ -171,24 +221,17 @@ impl Repository {
         Ok(copies)
     }
 
-    /// The blobs that backups need, by pack and in the order of their offsets.
-    async fn find_used(&self, manifests: &Manifests, inventory: &Inventory) -> Result<HashMap<Id, Vec<Blob>>> {
+    async fn find_used(&self, manifests: &Manifests, inventory: &Inventory) -> Result<Used> {
         if let Some(error) = manifests.damaged.iter().map(|(_, error)| error).chain(&inventory.damaged_files).next() {
             return Err(error.clone());
         }
-        let (mut trees, mut data, mut used) = (HashSet::new(), HashSet::new(), HashMap::<Id, Vec<Blob>>::new());
+        let bits = vec![0; self.index().entry_count().div_ceil(64)];
+        let (mut trees, mut used) = (HashSet::new(), Used { bits, bytes: vec![0; self.index().packs().len()] });
         for (backup, manifest) in &manifests.readable {
-            let mut visit = |kind, id| {
-                if kind == BlobKind::Tree || data.insert(id) {
-                    let (pack, blob) = self.index().require(kind, id)?;
-                    used.entry(pack).or_default().push(blob);
-                }
-                Ok(())
-            };
+            let mut visit = |kind, id| self.index().require(kind, id).map(|entry| used.insert(&entry));
             let in_backup = |error: Error| error.context(format!("backup {}", backup.short()));
             self.walk(manifest.tree, &mut trees, AtDamage::Stop, &mut visit).await.map_err(in_backup)?;
         }
-        used.values_mut().for_each(|blobs| blobs.sort_unstable_by_key(|blob| blob.offset));
         Ok(used)
     }
 }

@@ -3,6 +3,9 @@
 //! A backup stores small files and trees in about the order in which later reads need them. The first reads of a block
 //! fetch only their own bytes, so scattered reads transfer nothing extra.
 //!
+//! A restore reads whole packs for as long as it has used most of the earlier ones. Each byte that it needs earns credit
+//! for 1.25 bytes, and each byte that it fetches spends one.
+//!
 //! The blocks stay encrypted, and are dropped whenever the index is loaded. A verification begins with that, so it sees
 //! only what the remote has returned since.
 
@@ -22,6 +25,11 @@ const SINGLE_READS: u32 = 2;
 const COUNTED_MAX: usize = 1024;
 const KEPT_MAX: usize = 24;
 
+/// The whole packs that are kept, and the size of each.
+const PACKS_MAX: usize = 6;
+const PACK_BYTES_MAX: u64 = 25 << 20;
+const CREDIT_BYTES_MAX: u64 = 64 << 20;
+
 /// A part of a pack. The first reader fetches it.
 pub(crate) struct Block {
     pub range: Range<u64>,
@@ -38,11 +46,14 @@ impl Block {
     }
 }
 
-/// Both lists have the most recently used block first, by its pack and its offset.
+/// The lists have the most recently used block first, by its pack and its offset.
 #[derive(Default)]
 pub(crate) struct ReadAhead {
     counted: VecDeque<((Id, u64), u32)>,
     kept: VecDeque<((Id, u64), Arc<Block>)>,
+    packs: VecDeque<((Id, u64), Arc<Block>)>,
+    /// `None` outside a restore.
+    credit: Option<u64>,
 }
 
 fn remove<T>(list: &mut VecDeque<((Id, u64), T)>, key: (Id, u64)) -> Option<T> {
@@ -50,8 +61,36 @@ fn remove<T>(list: &mut VecDeque<((Id, u64), T)>, key: (Id, u64)) -> Option<T> {
 }
 
 impl ReadAhead {
+    pub fn expect_reads(&mut self, bytes: u64) {
+        self.packs.clear();
+        self.credit = Some(bytes.saturating_add(BLOCK_BYTES));
+    }
+
     /// The block that serves this read. `None` if the read should fetch its own bytes.
-    pub fn plan_read(&mut self, pack: Id, range: &Range<u64>) -> Option<Arc<Block>> {
+    pub fn plan(&mut self, pack: Id, pack_bytes: u64, range: &Range<u64>) -> Option<Arc<Block>> {
+        self.plan_pack(pack, pack_bytes, range.end - range.start).or_else(|| self.plan_read(pack, range))
+    }
+
+    fn plan_pack(&mut self, pack: Id, pack_bytes: u64, needed: u64) -> Option<Arc<Block>> {
+        let credit = self.credit.as_mut()?;
+        *credit = CREDIT_BYTES_MAX.min(*credit) + needed + needed / 4;
+        let block = match remove(&mut self.packs, (pack, 0)) {
+            Some(block) => block,
+            None if pack_bytes <= PACK_BYTES_MAX.min(*credit) => {
+                *credit -= pack_bytes;
+                Arc::new(Block { range: 0..pack_bytes, bytes: OnceCell::new() })
+            }
+            None => {
+                *credit -= needed;
+                return None;
+            }
+        };
+        self.packs.push_front(((pack, 0), Arc::clone(&block)));
+        self.packs.truncate(PACKS_MAX);
+        Some(block)
+    }
+
+    fn plan_read(&mut self, pack: Id, range: &Range<u64>) -> Option<Arc<Block>> {
         if range.end - range.start > READ_BYTES_MAX {
             return None;
         }
@@ -89,5 +128,20 @@ mod tests {
             assert!(ahead.plan_read(pack, &(start + BLOCK_BYTES..start + BLOCK_BYTES + 1)).is_none());
         }
         assert_eq!((ahead.counted.len(), ahead.kept.len()), (COUNTED_MAX, KEPT_MAX));
+    }
+
+    #[test]
+    fn a_restore_reads_whole_packs_only_while_it_needs_most_of_each() {
+        const MIB: u64 = 1 << 20;
+        for (needed, expected) in [(16, 200..201), (1, 4..9)] {
+            let mut ahead = ReadAhead::default();
+            ahead.expect_reads(u64::MAX);
+            let is_read_whole = |number: &u8| {
+                let plan = |at| ahead.plan(Id::of(&[*number]), 16 * MIB, &(at * MIB..(at + 1) * MIB));
+                (0..needed).filter_map(plan).count() as u64 == needed
+            };
+            assert!(expected.contains(&(0..200).filter(is_read_whole).count()));
+            assert_eq!(ahead.packs.len(), PACKS_MAX);
+        }
     }
 }

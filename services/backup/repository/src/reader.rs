@@ -15,7 +15,7 @@ use types::{Error, ErrorKind, Result};
 
 use crate::{
     BlobKind, Id, Node, PagedTree, Repository, Tree, TreeBuilder,
-    index::Index,
+    index::{Entry, Index},
     large_tree::decode_entries,
     pack::{Blob, Pack, decode_header, header_range},
     repository::{CONFIG, DATA, REQUESTS_AT_ONCE, blocking, guard, path_of},
@@ -23,12 +23,15 @@ use crate::{
 
 /// Adjacent blobs are fetched with one request, up to this many plain bytes.
 const REQUEST_BYTES: u64 = 4 << 20;
+/// The requests in flight for a file that is read alone. They span several packs.
+const SOLE_REQUESTS_AT_ONCE: usize = 12;
 /// A chunk that stands for a hole has a power of two in this range as its length.
 const HOLE_BYTES: std::ops::RangeInclusive<u64> = 64 << 10..=8 << 20;
 
 /// Blobs that are adjacent in a pack, each with its offset in the file.
 struct Request {
     pack: Id,
+    pack_bytes: u64,
     blobs: Vec<(u64, Blob)>,
 }
 
@@ -41,7 +44,8 @@ struct References {
 
 impl References {
     fn add(&mut self, node: Node) -> Result<()> {
-        self.data.extend(node.blobs());
+        // The holes of an image are long runs of one id.
+        self.data.extend(node.blobs().chunk_by(Id::eq).map(|run| run[0]));
         self.subtrees.extend(node.subtree);
         Ok(())
     }
@@ -70,8 +74,8 @@ pub(crate) fn in_pack(id: Id, error: Error) -> Error {
 impl Repository {
     /// Reads a tree.
     pub async fn tree(&self, id: Id) -> Result<Tree> {
-        let (pack, blob) = self.locate(BlobKind::Tree, id).await?;
-        Tree::decode(&self.fetch(Request { pack, blobs: vec![(0, blob)] }).await?[0].1)
+        let Entry { pack, pack_bytes, blob, .. } = self.locate(BlobKind::Tree, id).await?;
+        Tree::decode(&self.fetch(Request { pack, pack_bytes, blobs: vec![(0, blob)] }).await?[0].1)
     }
 
     /// Reads a tree for lookups, in a fraction of the memory that a large [`Tree`] takes.
@@ -82,7 +86,7 @@ impl Repository {
 
     /// Passes each entry of a tree to `add`. A large tree is never in memory as a whole.
     async fn fold_tree<T: Default + Send + 'static>(&self, id: Id, add: fn(&mut T, Node) -> Result<()>) -> Result<T> {
-        let (pack, blob) = self.locate(BlobKind::Tree, id).await?;
+        let Entry { pack, blob, .. } = self.locate(BlobKind::Tree, id).await?;
         let mut state = T::default();
         if !blob.is_large() {
             self.tree(id).await?.into_nodes().into_iter().try_for_each(|node| add(&mut state, node))?;
@@ -104,15 +108,40 @@ impl Repository {
         node: &Node,
         skips_holes: bool,
     ) -> Result<BoxStream<'static, Result<(u64, Bytes)>>> {
+        self.stream(node, 0, skips_holes, REQUESTS_AT_ONCE).await
+    }
+
+    /// Acts as [`Self::content`] without holes, for the chunks that begin at `from` or later. It reads further ahead, so
+    /// only one large file should be read at a time.
+    pub async fn sole_content(
+        self: &Arc<Self>,
+        node: &Node,
+        from: u64,
+    ) -> Result<BoxStream<'static, Result<(u64, Bytes)>>> {
+        self.stream(node, from, true, SOLE_REQUESTS_AT_ONCE).await
+    }
+
+    /// Announces that about `bytes` of one backup's files will be read, which pays for reads of whole packs.
+    pub fn expect_reads(&self, bytes: u64) {
+        guard(&self.read_ahead).expect_reads(bytes);
+    }
+
+    async fn stream(
+        self: &Arc<Self>,
+        node: &Node,
+        from: u64,
+        skips_holes: bool,
+        requests_at_once: usize,
+    ) -> Result<BoxStream<'static, Result<(u64, Bytes)>>> {
         let (mut requests, mut offset, mut zeroes) = (Vec::<Request>::new(), 0, HashMap::new());
         for &id in node.blobs() {
-            let (pack, blob) = self.locate(BlobKind::Data, id).await?;
+            let Entry { pack, pack_bytes, blob, .. } = self.locate(BlobKind::Data, id).await?;
             let (start, length) = (offset, blob.plain_length());
             offset += length;
             // Zeroes compress to almost nothing, so other chunks cost no hash here.
             let may_be_hole = HOLE_BYTES.contains(&length) && length.is_power_of_two() && blob.length < 4096;
             let hash_zeroes = || Id::of(&vec![0; blob.uncompressed_length as usize]);
-            if skips_holes && may_be_hole && *zeroes.entry(length).or_insert_with(hash_zeroes) == id {
+            if start < from || (skips_holes && may_be_hole && *zeroes.entry(length).or_insert_with(hash_zeroes) == id) {
                 continue;
             }
             let continues = |last: &&mut Request| {
@@ -121,7 +150,7 @@ impl Repository {
             };
             match requests.last_mut().filter(continues) {
                 Some(last) => last.blobs.push((start, blob)),
-                None => requests.push(Request { pack, blobs: vec![(start, blob)] }),
+                None => requests.push(Request { pack, pack_bytes, blobs: vec![(start, blob)] }),
             }
         }
         if offset != node.size {
@@ -134,7 +163,7 @@ impl Repository {
             let task = tokio::spawn(async move { repository.fetch(request).await });
             async move { task.await.map_err(|error| Error::internal(format!("read a pack: {error}")))? }
         };
-        let batches = stream::iter(requests).map(fetch).buffered(REQUESTS_AT_ONCE);
+        let batches = stream::iter(requests).map(fetch).buffered(requests_at_once);
         Ok(batches.map_ok(|chunks| stream::iter(chunks).map(Ok)).try_flatten().boxed())
     }
 
@@ -174,7 +203,7 @@ impl Repository {
         first_damage.map_or(Ok(()), Err)
     }
 
-    async fn fetch(&self, Request { pack, blobs }: Request) -> Result<Vec<(u64, Bytes)>> {
+    async fn fetch(&self, Request { pack, pack_bytes, blobs }: Request) -> Result<Vec<(u64, Bytes)>> {
         let (first, last) = (blobs[0].1, blobs[blobs.len() - 1].1);
         let range = first.range().start..last.range().end;
         let open = |bytes: Result<Bytes>| {
@@ -184,7 +213,7 @@ impl Repository {
                 blobs.into_iter().map(|(at, blob)| Ok((at, blob.open(&cipher, &bytes, first.offset)?.into()))).collect()
             })
         };
-        match open(self.read_with_neighbours(pack, range.clone()).await).await {
+        match open(self.read_with_neighbours(pack, pack_bytes, range.clone()).await).await {
             // The transfer may have spoiled the bytes, so only a second read shows damage.
             Err(error) if error.kind == ErrorKind::Damaged => {
                 open(self.read_pack(pack, Some(range)).await).await.map_err(|error| self.blame(pack, error))
@@ -193,8 +222,8 @@ impl Repository {
         }
     }
 
-    async fn read_with_neighbours(&self, pack: Id, range: Range<u64>) -> Result<Bytes> {
-        let block = guard(&self.read_ahead).plan_read(pack, &range);
+    async fn read_with_neighbours(&self, pack: Id, pack_bytes: u64, range: Range<u64>) -> Result<Bytes> {
+        let block = guard(&self.read_ahead).plan(pack, pack_bytes, &range);
         if let Some(block) = block {
             let fetch = || async {
                 match self.read_pack(pack, Some(block.range.clone())).await {
@@ -236,11 +265,11 @@ impl Repository {
         blocking(move || Blob { offset: 0, ..blob }.check(&cipher, &bytes).map(|()| bytes)).await
     }
 
-    async fn locate(&self, kind: BlobKind, id: Id) -> Result<(Id, Blob)> {
-        let found = self.index().find_any(kind, id);
+    async fn locate(&self, kind: BlobKind, id: Id) -> Result<Entry> {
+        let found = self.index().find(kind, id)?;
         match found {
             Some(found) => Ok(found),
-            None => self.unindexed.get_or_try_init(|| self.scan()).await?.find(kind, id).ok_or_else(|| missing(id)),
+            None => self.unindexed.get_or_try_init(|| self.scan()).await?.find(kind, id)?.ok_or_else(|| missing(id)),
         }
     }
 

@@ -3,12 +3,15 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashSet},
     fmt,
+    ops::Range,
+    path::PathBuf,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
+use backup_cipher::Cipher;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use platform::random_bytes;
@@ -19,7 +22,6 @@ use types::{Error, ErrorCode, ErrorKind, Result};
 
 use crate::{
     Backend, BlobKind, Id, Timestamp,
-    cipher::Cipher,
     damage::Records,
     index::{Index, IndexFile},
     keys::{Config, KeyFile},
@@ -82,6 +84,8 @@ async fn list(backend: &dyn Backend, directory: &str) -> Result<BTreeMap<Id, u64
 pub(crate) struct Inventory {
     /// The readable index files.
     pub files: Vec<Id>,
+    /// Those among them that a rewrite would not improve, with the numbers of their packs.
+    pub compact_files: Vec<(Id, Range<usize>)>,
     pub damaged_files: Vec<Error>,
     /// The sizes of the pack files, indexed or not.
     pub packs: BTreeMap<Id, u64>,
@@ -111,6 +115,10 @@ pub struct Repository {
     pub(crate) suspects: Mutex<BTreeSet<Id>>,
     pub(crate) examining: tokio::sync::Mutex<()>,
     pub(crate) read_ahead: Mutex<ReadAhead>,
+    /// The directory of the cache, while it is used.
+    pub(crate) cache: Mutex<Option<PathBuf>>,
+    pub(crate) has_used_cache: AtomicBool,
+    pub(crate) withholds_damage: AtomicBool,
 }
 
 impl fmt::Debug for Repository {
@@ -143,11 +151,12 @@ impl Repository {
 
     /// Fails with `NotFound` if the location has no repository, and with `WrongPassphrase` if no key opens.
     pub async fn open(backend: Arc<dyn Backend>, passphrase: &str) -> Result<Arc<Self>> {
-        let config = backend.get(CONFIG, None).await.map_err(|error| match error.kind {
+        let (config, keys) = futures::join!(backend.get(CONFIG, None), list(&*backend, KEYS));
+        let config = config.map_err(|error| match error.kind {
             ErrorKind::NotFound => error.context(format!("{backend} has no backup repository")),
             _ => error,
         })?;
-        let keys = list(&*backend, KEYS).await?;
+        let keys = keys?;
         let mut failure = match keys.len() {
             0 => Error::damaged(format!("{backend} has no key file")),
             1..=KEYS_MAX => {
@@ -180,6 +189,9 @@ impl Repository {
                         suspects,
                         examining,
                         read_ahead,
+                        cache: Mutex::default(),
+                        has_used_cache: AtomicBool::new(false),
+                        withholds_damage: AtomicBool::new(false),
                     }));
                 }
                 Ok(Some((_, Config { version, .. }))) => {
@@ -214,22 +226,30 @@ impl Repository {
 
     /// Loads the index. It omits lost packs, damaged blobs and damaged index files, so a backup stores those again.
     pub async fn load_index(&self) -> Result<()> {
-        self.take_inventory().await?.damaged_files.iter().for_each(|error| tracing::warn!(%error, "skipped an index"));
+        let inventory = self.take_inventory(&|_| false).await?;
+        inventory.damaged_files.iter().for_each(|error| tracing::warn!(%error, "skipped an index"));
         Ok(())
     }
 
-    /// Whether the index has all these blobs.
+    /// Whether the index has all these blobs. In doubt it has not, so that a backup stores them.
     pub fn has_all(&self, kind: BlobKind, ids: &[Id]) -> bool {
         let index = self.index();
-        ids.iter().all(|id| index.find(kind, *id).is_some())
+        ids.iter().all(|id| index.has(kind, *id) == Ok(true))
     }
 
-    pub(crate) async fn take_inventory(&self) -> Result<Inventory> {
+    /// The lengths of these chunks of a file, also of damaged ones. `None` if the index lacks one.
+    pub fn chunk_lengths(&self, ids: &[Id]) -> Result<Option<Vec<u64>>> {
+        let index = self.index();
+        ids.iter().map(|id| Ok(index.find(BlobKind::Data, *id)?.map(|entry| entry.blob.plain_length()))).collect()
+    }
+
+    /// The index files that `verifies` selects never come from the cache.
+    pub(crate) async fn take_inventory(&self, verifies: &(dyn Fn(&Id) -> bool + Sync)) -> Result<Inventory> {
         // In this order, the listing has every pack that the index files name.
-        let files = self.list(INDEX).await?;
+        let files = self.list_for_cache(INDEX).await?;
+        *self.index_mut() = Index::default();
         let (packs, damage) = futures::try_join!(self.list(DATA), self.read_damage())?;
         let mut found = Inventory { packs, damage, ..Inventory::default() };
-        *self.index_mut() = Index::default();
         *guard(&self.read_ahead) = ReadAhead::default();
         guard(&self.damage).clear();
         let read = |(id, size): (Id, u64)| async move {
@@ -237,7 +257,7 @@ impl Repository {
                 let path = path_of(INDEX, id);
                 return (id, Err(Error::damaged(format!("`{path}` has {size} bytes; the limit is {FILE_BYTES_MAX}"))));
             }
-            (id, self.read_file::<IndexFile>(INDEX, id).await)
+            (id, self.read_cached((INDEX, id), verifies(&id), IndexFile::decode).await)
         };
         let (mut files, mut seen) = (stream::iter(files).map(read).buffered(REQUESTS_AT_ONCE), HashSet::new());
         while let Some((id, outcome)) = files.next().await {
@@ -249,6 +269,7 @@ impl Repository {
                 outcome => outcome?,
             };
             found.files.push(id);
+            let (first, is_compact) = (self.index().packs().len(), file.is_full() && file.ika.is_none());
             let packs = || file.packs.iter().map(|pack| pack.id).collect();
             found.uploads.extend(file.ika.map(|label| Upload { file: id, label, packs: packs() }));
             for pack in &file.packs {
@@ -256,12 +277,15 @@ impl Repository {
                     found.has_duplicates = true;
                 } else if found.packs.get(&pack.id) == Some(&pack.size()) {
                     let damage = found.damage.get(&pack.id);
-                    self.index_mut().add_checked(pack, |offset| damage.is_none_or(|it| it.intact.contains(&offset)));
+                    self.index_mut().add(pack);
+                    self.index_mut().mark(pack.id, damage.map(|recorded| &recorded.intact));
                     guard(&self.damage).extend(damage.map(|recorded| (pack.id, recorded.clone())));
                 } else {
                     found.lost_packs.insert(pack.id);
                 }
             }
+            let added = first..self.index().packs().len();
+            found.compact_files.extend((is_compact && added.len() == file.packs.len()).then_some((id, added)));
         }
         Ok(found)
     }
@@ -293,20 +317,32 @@ impl Repository {
     }
 
     pub(crate) async fn read_file<T: DeserializeOwned>(&self, directory: &str, id: Id) -> Result<T> {
+        self.decode_file((directory, id), &self.fetch_file(directory, id).await?, from_json)
+    }
+
+    /// The bytes of a file from the remote, after a check of their hash.
+    pub(crate) async fn fetch_file(&self, directory: &str, id: Id) -> Result<Bytes> {
         let path = path_of(directory, id);
         let mut sealed = self.backend.get(&path, None).await?;
         if Id::of(&sealed) != id {
             // The transfer may have spoiled the bytes, so only a second read shows damage.
             sealed = self.backend.get(&path, None).await?;
+            check_id(id, &sealed).map_err(|error| error.context(format!("`{path}` is damaged")))?;
         }
-        let decode = || {
-            check_id(id, &sealed)?;
-            match &self.cipher.open(&sealed)?[..] {
-                [COMPRESSED, compressed @ ..] => from_json(&decompress(compressed, FILE_BYTES_MAX)?),
-                json => from_json(json),
-            }
-        };
-        decode().map_err(|error| error.context(format!("`{path}` is damaged")))
+        Ok(sealed)
+    }
+
+    pub(crate) fn decode_file<T>(
+        &self,
+        (directory, id): (&str, Id),
+        sealed: &[u8],
+        decode: fn(&[u8]) -> Result<T>,
+    ) -> Result<T> {
+        let value = self.cipher.open(sealed).and_then(|plain| match &plain[..] {
+            [COMPRESSED, compressed @ ..] => decode(&decompress(compressed, FILE_BYTES_MAX)?),
+            json => decode(json),
+        });
+        value.map_err(|error| error.context(format!("`{}` is damaged", path_of(directory, id))))
     }
 
     pub(crate) async fn remove_file(&self, directory: &str, id: Id) -> Result<()> {

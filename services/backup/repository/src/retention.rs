@@ -41,7 +41,7 @@ impl Repository {
         let mut seen = HashSet::new();
         for root in roots {
             let mut visit = |kind, id| {
-                packs.insert(self.index().require(kind, id)?.0);
+                packs.insert(self.index().require(kind, id)?.pack);
                 Ok(())
             };
             self.walk(*root, &mut seen, AtDamage::Stop, &mut visit).await?;

@@ -1,5 +1,8 @@
 //! A repository in memory whose requests can fail, and backups of seeded files.
 
+mod caching;
+mod chunking;
+mod cost_laws;
 mod costs;
 mod failures;
 mod formats;
@@ -35,6 +38,9 @@ struct Contents {
     /// Reads that touch this byte of this file fail.
     bad_sector: Option<(String, u64)>,
     reads: usize,
+    /// Of all kinds, and the bytes of the files that they have carried.
+    requests: usize,
+    bytes: usize,
     pack_bytes_read: usize,
 }
 
@@ -51,6 +57,8 @@ impl Memory {
             if let Some(left) = &mut contents.changes_left {
                 *left = left.checked_sub(1).ok_or_else(|| Error::closed("killed"))?;
             }
+            contents.requests += 1;
+            contents.bytes += bytes.as_ref().map_or(0, Bytes::len);
             match bytes {
                 Some(_) if contents.is_full && path.starts_with("data/") => return Err(Error::full("no space")),
                 Some(bytes) => contents.files.insert(path.to_owned(), bytes),
@@ -108,6 +116,8 @@ impl Backend for Memory {
         let bytes = bytes.slice(clip(range.start)..clip(range.end));
         self.with(|contents| {
             contents.reads += 1;
+            contents.requests += 1;
+            contents.bytes += bytes.len();
             contents.pack_bytes_read += if path.starts_with("data/") { bytes.len() } else { 0 };
             match &contents.bad_sector {
                 Some((file, at)) if file == path && range.contains(at) => Err(Error::damaged("I/O error")),
@@ -117,9 +127,12 @@ impl Backend for Memory {
     }
 
     async fn list(&self, directory: &str) -> Result<Vec<(String, u64)>> {
-        let sizes =
-            self.with(|contents| contents.files.clone()).into_iter().map(|(path, bytes)| (path, bytes.len() as u64));
-        Ok(sizes.filter(|(path, _)| path.starts_with(&format!("{directory}/"))).collect())
+        let prefix = format!("{directory}/");
+        self.with(|contents| {
+            contents.requests += 1;
+            let files = contents.files.range(prefix.clone()..).take_while(|(path, _)| path.starts_with(&prefix));
+            Ok(files.map(|(path, bytes)| (path.clone(), bytes.len() as u64)).collect())
+        })
     }
 
     async fn remove(&self, path: &str) -> Result<()> {

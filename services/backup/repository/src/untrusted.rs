@@ -2,7 +2,6 @@
 
 use crate::{
     Manifest, Tree,
-    cipher::Cipher,
     damage::DamageFile,
     index::{Index, IndexFile},
     keys::{Config, KeyFile},
@@ -10,6 +9,7 @@ use crate::{
     pack::{decode_header, encode_header, header_range},
     repository::from_json,
 };
+use backup_cipher::Cipher;
 
 /// Runs every decoder on `bytes`, and panics if a decoded value does not survive being encoded again.
 pub fn decode(bytes: &[u8]) {
@@ -27,7 +27,7 @@ pub fn decode(bytes: &[u8]) {
     for pack in from_json::<IndexFile>(bytes).unwrap_or_default().packs {
         index.add(&pack);
         for blob in &pack.blobs {
-            assert!(index.find(blob.kind, blob.id).is_some() && pack.size() > blob.length.into());
+            assert!(index.has(blob.kind, blob.id) == Ok(true) && pack.size() > blob.length.into());
             assert!(blob.open(&cipher, bytes, 0).is_err());
         }
     }

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeSet, HashSet},
     ops::RangeInclusive,
+    sync::atomic::Ordering,
 };
 
 use futures::{StreamExt, stream};
@@ -41,7 +42,8 @@ pub struct Routine {
     /// The shares of the packs to read, as for [`Repository::verify_shares`].
     pub shares: Option<RangeInclusive<u16>>,
     /// From the previous verification. If the repository has lost no file since, only the trees of the `fresh` backups
-    /// and of the backups in the shares are read. The shares then include the packs of all backups.
+    /// and of the backups in the shares are read. The shares then include the packs of all backups. With a baseline,
+    /// only the manifests and index files in the shares are verified, and the others may come from the cache.
     pub baseline: Option<Id>,
     /// The backups that the previous verification has not seen.
     pub fresh: HashSet<Id>,
@@ -84,7 +86,12 @@ impl Repository {
         records: bool,
         progress: &(dyn Fn(u64, u64) + Sync),
     ) -> Result<Verified> {
-        let inventory = self.take_inventory().await?;
+        // The caller may have taken the manifests from the cache.
+        let is_cached = self.has_used_cache.load(Ordering::Relaxed);
+        let verifies = |id: &Id| routine.baseline.is_none() || routine.selects(id);
+        let doubted = backups.iter().map(|(id, _)| *id).filter(|id| is_cached && verifies(id));
+        let mut unreadable = self.verify_manifests(doubted.collect()).await?;
+        let inventory = self.take_inventory(&verifies).await?;
         let lost = |id: &Id| format!("the pack `{}` is missing or has the wrong size", path_of(DATA, *id));
         let problems =
             inventory.damaged_files.iter().map(Error::to_string).chain(inventory.lost_packs.iter().map(lost));
@@ -112,6 +119,8 @@ impl Repository {
         if is_suspect {
             report.damaged_backups = self.find_damaged(backups).await?;
         }
+        unreadable.retain(|(id, _)| report.damaged_backups.iter().all(|(other, _)| other != id));
+        report.damaged_backups.append(&mut unreadable);
         report.baseline = report.damaged_backups.is_empty().then_some(baseline);
         Ok(report)
     }
@@ -140,8 +149,11 @@ impl Repository {
         let mut needed_damaged = BTreeSet::new();
         let mut visit = |kind, id| {
             let index = self.index();
-            let note = |_: &Error| needed_damaged.extend(index.find_any(kind, id).map(|(pack, _)| pack));
-            packs.insert(index.require(kind, id).inspect_err(note)?.0);
+            let required = index.require(kind, id);
+            if required.is_err() {
+                needed_damaged.extend(index.find(kind, id)?.map(|entry| entry.pack));
+            }
+            packs.insert(required?.pack);
             Ok(())
         };
         let (mut seen, mut is_suspect) = (HashSet::new(), false);

@@ -81,7 +81,7 @@ impl<'a> Writer<'a> {
             for chunk in chunks {
                 let id = Id::of(&chunk);
                 let mut claimed = guard(&claimed);
-                let is_new = repository.index().find(kind, id).is_none() && claimed.insert((kind, id));
+                let is_new = !repository.index().has(kind, id)? && claimed.insert((kind, id));
                 drop(claimed);
                 if is_new {
                     sealed.push(Blob::seal(&repository.cipher, kind, id, &chunk)?);
@@ -110,7 +110,7 @@ impl<'a> Writer<'a> {
             blocking(move || Blob::seal_stream(&cipher, BlobKind::Tree, |write| entries.encode(write))).await?;
         let is_new = {
             let mut claimed = guard(&self.claimed);
-            repository.index().find(blob.kind, blob.id).is_none() && claimed.insert((blob.kind, blob.id))
+            !repository.index().has(blob.kind, blob.id)? && claimed.insert((blob.kind, blob.id))
         };
         self.append(Vec::from_iter(is_new.then_some((blob, sealed)))).await.map(|()| blob.id)
     }

@@ -35,22 +35,23 @@ impl Code {
     }
 }
 
-async fn topology(cluster: &Cluster) -> Result<Topology> {
+pub(super) async fn topology(cluster: &Cluster) -> Result<Topology> {
     cluster.command_as("protection topology", CommandArguments::new()).await
 }
 
 impl Plan {
-    /// If the run has erasure-coded pools, waits until the agent of a new server has reported which OSDs share a disk.
-    /// Without a report, each OSD is assumed to have its own.
+    /// If the run has erasure-coded pools, a goal or replica counts, waits until the agent of a new server has reported
+    /// which OSDs share a disk. Without a report, each OSD is assumed to have its own.
     pub async fn wait_for_disk_report(&self, cluster: &Cluster) -> Result<()> {
         let setup = &self.inventory.setup;
         let mut classes = setup.s3.iter().flat_map(|s3| &s3.storage_classes);
-        let has_codes = classes.any(|(_, pool)| Code::of_s3_pool(pool).is_some())
+        let needs_disks = !setup.redundancy.is_automatic()
+            || classes.any(|(_, pool)| Code::of_s3_pool(pool).is_some())
             || setup.pools.values().any(|pool| pool.erasure.is_some());
         let mut polls = tokio::time::interval(Duration::from_secs(1));
         for _ in 0..REPORT_POLLS_MAX {
             // Without a report, a disk has the name of its daemon.
-            if !has_codes || topology(cluster).await?.osds.values().any(|place| place.disk.contains(':')) {
+            if !needs_disks || topology(cluster).await?.osds.values().any(|place| place.disk.contains(':')) {
                 break;
             }
             polls.tick().await;
@@ -75,7 +76,7 @@ impl Rebuild<'_> {
         self.command("osd pool application set", &[tag, stage].concat()).await?;
         self.cluster.refresh_map().await?;
         self.log
-            .note("the S3 data is erasure-coded again; state the goal later with `ika protection set GOAL --erasure`");
+            .note("the S3 data is erasure-coded again; a later `ika protection set` keeps that only with --erasure");
         s3.set_storage_class(&class, &name).await
     }
 

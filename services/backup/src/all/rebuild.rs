@@ -53,6 +53,7 @@ impl Rebuild<'_> {
         for (key, value) in &self.setup.keys {
             self.log.check(&format!("the config-key {key}"), self.set_key(key, value, source).await)?;
         }
+        Box::pin(self.restore_goal()).await?;
         for (name, pool) in &self.setup.pools {
             self.log.check(&format!("the pool `{name}`"), Box::pin(self.create_pool(name, pool)).await)?;
         }
@@ -121,7 +122,11 @@ impl Rebuild<'_> {
         if let Some(code) = saved.erasure {
             self.create_erasure_pool(&|_| name.to_owned(), code, &pg_num).await?;
         }
+        let is_new = self.cluster.refresh_map().await?.pools.values().all(|existing| existing.name != name);
         self.command("osd pool create", &[pool, ("pg_num", &pg_num)]).await?;
+        if is_new {
+            Box::pin(self.restore_replicas(name)).await?;
+        }
         self.cluster.refresh_map().await?;
         for (option, value) in &saved.options {
             self.command("osd pool set", &[pool, ("var", option), ("val", value)]).await?;
@@ -223,6 +228,9 @@ impl Rebuild<'_> {
     async fn prepare_s3(&self, saved: &S3Setup) -> Result<()> {
         let s3 = Administration::open(self.cluster.clone()).await?;
         s3.prepare_unused_tables().await?;
+        for pool in self.cluster.refresh_map().await?.pools.values().filter(|pool| pool.name.starts_with(".s3.")) {
+            Box::pin(self.restore_replicas(&pool.name)).await?;
+        }
         if let Some((_, pool)) = saved.storage_classes.first() {
             self.log.check("the erasure code of S3", Box::pin(self.restore_s3_erasure(&s3, pool)).await)?;
         }

@@ -3,7 +3,7 @@
 use std::{cell::RefCell, sync::Arc, time::Duration};
 
 use backup_repository::{Id, Repository};
-use block::ImageSpec;
+use block::{ImageSpec, OpenOptions};
 use client::{Cluster, CommandArguments, Error, ErrorCode, ErrorKind, Result, mds::FsMap};
 use jobs::Meter;
 use replies::{fs::MdsStat, pool::Df};
@@ -11,7 +11,11 @@ use s3::Administration;
 use tokio::time::interval;
 use types::Release;
 
-use super::{Held, Plan, RestoreRecord, Stage, Survey, rebuild::Rebuild, survey::STAGED_SUFFIX};
+use super::{
+    Held, Plan, RestoreRecord, Stage, Survey,
+    rebuild::Rebuild,
+    survey::{STAGED_SUFFIX, is_staged},
+};
 use crate::{
     Backup, Catalog, Remote, RestoreOptions, Source,
     findings::{Findings, concerns_one_item},
@@ -223,7 +227,7 @@ impl Restore<'_> {
         // An image gets its name only when it is complete.
         if was_interrupted && let Source::Image(spec) = &backup.source {
             match backup.source.check_exists(self.cluster).await {
-                Err(error) if error.kind == ErrorKind::NotFound => remove_staged(self.cluster, spec).await?,
+                Err(error) if error.kind == ErrorKind::NotFound => release_staged(self.cluster, spec).await?,
                 found => {
                     return found.map(|()| self.log.note(&format!("{} exists, and stays as it is", backup.source)));
                 }
@@ -255,14 +259,31 @@ impl Restore<'_> {
     }
 }
 
-/// Removes what an interrupted restore has left of an image, at any stage of its creation.
-async fn remove_staged(cluster: &Cluster, spec: &ImageSpec) -> Result<()> {
+/// Waits until an interrupted restore no longer holds its staged image. Removes an image whose creation was cut short.
+async fn release_staged(cluster: &Cluster, spec: &ImageSpec) -> Result<()> {
     let name = format!("{}{STAGED_SUFFIX}", spec.image);
     let mut attempts = interval(Duration::from_secs(1));
     let mut remaining = REMOVAL_ATTEMPTS_MAX;
+    let release = async || {
+        let images = images_of(cluster, spec).await?;
+        match is_staged(&images, &name).await {
+            Err(error) if !concerns_one_item(&error) => Err(error),
+            Ok(true) => {
+                let image = images.open(&name, &OpenOptions::read_only()).await?;
+                let is_held = image.watchers().await.map(|watchers| !watchers.is_empty());
+                image.close().await?;
+                if is_held? {
+                    Err(Error::coded(ErrorCode::Busy, format!("a client has `{name}` open")))
+                } else {
+                    Ok(())
+                }
+            }
+            _ => images.remove(&name, &|_, _| {}).await,
+        }
+    };
     loop {
         attempts.tick().await;
-        match async { images_of(cluster, spec).await?.remove(&name, &|_, _| {}).await }.await {
+        match release().await {
             Err(error) if error.kind == ErrorKind::NotFound => return Ok(()),
             Err(error) if error.code() == Some(ErrorCode::Busy) && remaining > 0 => remaining -= 1,
             outcome => return outcome,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use client::{Cluster, CommandArguments, Error, ErrorKind, Object, Result, mds::FsMap};
 use jobs::{Definition, Jobs, State};
+use protection::records::DESTINATION_PREFIX;
 use replies::{auth::Entities, config::Setting, fs::NfsExport};
 use s3::{Administration, Destination};
 use serde::{Deserialize, Serialize};
@@ -11,13 +12,21 @@ use types::Release;
 
 use super::{
     erasure::Code,
+    redundancy::Redundancy,
     survey::{impatient, is_internal, may_hold_images, namespaces},
 };
 use crate::Source;
 
 /// The beginnings of the saved keys of the monitors' key-value store.
-const KEY_PREFIXES: [&str; 6] =
-    ["remote/", "server/", "mgr/dashboard/password", "mgr/dashboard/role/", "mgr/dashboard/oidc", "mgr/balancer/"];
+const KEY_PREFIXES: [&str; 7] = [
+    "remote/",
+    "server/",
+    "mgr/dashboard/password",
+    "mgr/dashboard/role/",
+    "mgr/dashboard/oidc",
+    "mgr/balancer/",
+    DESTINATION_PREFIX,
+];
 /// The beginnings of the entities that belong to hosts, their daemons and NFS exports.
 const HOST_ENTITIES: [&str; 7] =
     ["client.host.", "client.s3.", "client.job.", "client.nbd.", "client.nfs.", "client.nfs-export.", "client.join-"];
@@ -40,6 +49,9 @@ pub(super) struct Setup {
     pub jobs: BTreeMap<String, JobSetup>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nfs_exports: Vec<ExportSetup>,
+    /// Since release 6.
+    #[serde(default, skip_serializing_if = "Redundancy::is_automatic")]
+    pub redundancy: Redundancy,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -124,6 +136,7 @@ impl Setup {
             keys: keys(cluster).await?,
             clients: clients(cluster).await?,
             nfs_exports: nfs_exports(cluster).await?,
+            redundancy: Redundancy::read(cluster).await?,
             ..Self::default()
         };
         let map = cluster.refresh_map().await?;

@@ -135,7 +135,7 @@ async fn images(cluster: &Cluster, pool: &str) -> Result<Vec<Source>> {
     Ok(sources)
 }
 
-async fn is_staged(images: &Images, name: &str) -> Result<bool> {
+pub(super) async fn is_staged(images: &Images, name: &str) -> Result<bool> {
     if !name.ends_with(STAGED_SUFFIX) {
         return Ok(false);
     }

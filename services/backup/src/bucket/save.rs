@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use backup_repository::{BlobKind, Id, Node, NodeKind, Timestamp};
-use bytes::BytesMut;
 use client::{Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt, stream};
 use s3::{
@@ -23,7 +22,7 @@ use crate::{
     contents::DOCUMENT_VERSION_2,
     findings::concerns_one_item,
     lines::LineWriter,
-    saver::{FILE_CHUNK_BYTES, READ_BYTES, Saver, length, to_json},
+    saver::{Saver, to_json},
 };
 
 /// The subresources that decide who may read the objects.
@@ -167,35 +166,19 @@ impl Pass<'_> {
             self.saver.meter.advance(node.size);
             return Ok(Ok((record, Some(node))));
         }
-        Ok(self.save_bytes(listed, node.size).await?.map(|content| {
+        Ok(self.save_bytes(listed, node.size, old).await?.map(|content| {
             node.content = Some(content);
             (record, Some(node))
         }))
     }
 
     /// The errors are as in [`Self::attempt`].
-    async fn save_bytes(&self, listed: &Listed, size: u64) -> Result<Result<Vec<Id>>> {
-        let mut body = match self.versions.read(listed).await {
-            Ok(body) => body,
-            Err(error) => return Ok(Err(error)),
-        };
-        let mut buffer = BytesMut::new();
-        let mut content = Vec::new();
-        let mut remaining = size;
-        while remaining > 0 {
-            let wanted = remaining.min(READ_BYTES);
-            while buffer.len() < length(wanted) {
-                match body.try_next().await {
-                    Ok(Some(bytes)) => buffer.extend_from_slice(&bytes),
-                    Ok(None) => return Ok(Err(Error::damaged(format!("it has fewer than its {size} bytes")))),
-                    Err(error) => return Ok(Err(error)),
-                }
-            }
-            self.saver.meter.transfer(wanted).await;
-            content.extend(self.saver.save_data(&buffer.split_to(length(wanted)).freeze(), FILE_CHUNK_BYTES).await?);
-            remaining -= wanted;
+    async fn save_bytes(&self, listed: &Listed, size: u64, old: Option<&Node>) -> Result<Result<Vec<Id>>> {
+        let chunker = self.saver.chunker(old, size)?;
+        match self.versions.read(listed).await {
+            Ok(body) => self.saver.save_stream(chunker, (body.boxed_local(), size), 1).await,
+            Err(error) => Ok(Err(error)),
         }
-        Ok(Ok(content))
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) async fn command(cluster: &Cluster, line: &str) -> Value {
     serde_json::from_slice(&reply.output).unwrap_or_default()
 }
 
-async fn health(cluster: &Cluster, code: &str) -> Value {
+pub(super) async fn health(cluster: &Cluster, code: &str) -> Value {
     command(cluster, "health detail").await["checks"][code]["detail"][0]["message"].clone()
 }
 

@@ -11,7 +11,7 @@ const FILES: u64 = 1_000_000;
 /// Of 512 MiB, a mount may take 192 for the preloaded metadata and 32 for its cache, and the reads in flight 48.
 const BYTES_MAX: u64 = (512 - 192 - 32 - 48) << 20;
 
-fn peak_bytes() -> u64 {
+pub(super) fn peak_bytes() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
     line.trim_end_matches("kB").trim().parse::<u64>().unwrap() << 10

@@ -3,6 +3,7 @@
 use std::{
     fmt,
     ops::Range,
+    path::PathBuf,
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering::SeqCst},
@@ -24,19 +25,27 @@ use super::{
 use crate::own_gateway_warning;
 
 /// A directory that has the location of a bucket. No request leaves the process.
-struct Service {
+pub(super) struct Service {
     directory: Directory,
     /// Also stores each new file in the bucket `backups`.
     gateway: Option<User>,
     /// The number of the read of a pack that fails, and how.
     refusal: Mutex<Option<(u64, ErrorKind)>>,
     pack_reads: AtomicU64,
+    /// Every read of this pack fails.
+    pub refused_pack: Mutex<Option<PathBuf>>,
 }
 
 impl Service {
-    fn new(directory: &tempfile::TempDir, gateway: Option<User>) -> Arc<Self> {
+    pub fn new(directory: &tempfile::TempDir, gateway: Option<User>) -> Arc<Self> {
         let directory = Directory::new(directory.path());
-        Arc::new(Self { directory, gateway, refusal: Mutex::default(), pack_reads: AtomicU64::new(0) })
+        Arc::new(Self {
+            directory,
+            gateway,
+            refusal: Mutex::default(),
+            pack_reads: AtomicU64::new(0),
+            refused_pack: Mutex::default(),
+        })
     }
 }
 
@@ -64,10 +73,17 @@ impl Backend for Service {
     }
 
     async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes> {
+        if self.refused_pack.lock().unwrap().as_ref().is_some_and(|pack| pack.ends_with(path)) {
+            return Err(Error::denied("the cap is exceeded"));
+        }
         let number = path.starts_with("data/").then(|| self.pack_reads.fetch_add(1, SeqCst));
         let refusal = self.refusal.lock().unwrap().filter(|(refused, _)| Some(*refused) == number);
         match refusal {
             Some((_, kind)) => Err(Error { kind, message: "the cap is exceeded".to_owned() }),
+            // A whole pack has a bad sector, so each file needs reads of its own.
+            None if range.as_ref().is_some_and(|range| range.end - range.start > 4_200_000) => {
+                Err(Error::damaged("I/O error"))
+            }
             None => self.directory.get(path, range).await,
         }
     }

@@ -70,8 +70,11 @@ async fn a_schedule_heals_the_damage_that_it_finds_at_its_next_attempt() {
     let retried = next_attempt(&site).await;
     assert!(retried.is_success, "{retried:?}");
     let backups = Catalog::read(&site.repository).await.unwrap().backups;
-    assert_eq!(backups[2].summary.bytes_sent / MIB, 1);
     site.repository.load_index().await.unwrap();
+    let objects = site.repository.tree(backups[0].manifest.tree).await.unwrap().find(b"objects").unwrap().subtree;
+    let file = site.repository.tree(objects.unwrap()).await.unwrap().into_nodes().remove(0);
+    let damaged = site.repository.chunk_lengths(file.blobs()).unwrap().unwrap()[0];
+    assert!((damaged..damaged + MIB / 10).contains(&backups[2].summary.bytes_sent));
     site.restore(&backups[0], "bucket:copy", false).await.unwrap();
     assert!(site.ada.get("copy/a").await.unwrap() == noise(1, 3 * MIB));
 }

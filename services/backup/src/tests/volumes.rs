@@ -10,7 +10,7 @@ use crate::{remove_base_snapshots, volume::Volume};
 
 const FILE_BYTES: u64 = 100_000;
 
-async fn mount(site: &S3Site, path: &str) -> Result<FileSystem> {
+pub(super) async fn mount(site: &S3Site, path: &str) -> Result<FileSystem> {
     let mut options = MountOptions::default();
     path.clone_into(&mut options.path);
     FileSystem::mount(&site.cluster, "home", options).await

@@ -337,7 +337,7 @@ impl Files<'_> {
     }
 
     async fn create_file(&self, parent: InodeId, node: &Node) -> Result<InodeId> {
-        let mut content = self.restorer.repository.content(node, true).await?;
+        let mut content = self.restorer.repository.sole_content(node, 0).await?;
         let (attr, handle) =
             self.mount.create(parent, &node.name.0, UNFINISHED_MODE, 0, O_WRONLY | O_EXCL, &self.root).await?;
         let write = async {

@@ -14,6 +14,7 @@ use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
 
 use super::{
     FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume,
+    chunks::Changed,
     links::Links,
     list,
     sizes::{self, SIZES},
@@ -23,7 +24,7 @@ use crate::{
     Backup,
     contents::{DOCUMENT_VERSION, DOCUMENT_VERSION_2},
     lines::LineWriter,
-    saver::{Chunk, FILE_CHUNK_BYTES, Layout, Saver, note_cleanup, snapshot_removed, to_json},
+    saver::{FILE_CHUNK_BYTES, Saver, VARIABLE_SUFFIX, note_cleanup, snapshot_removed, to_json},
 };
 
 /// Sibling directories are saved at once, up to this many and until they have this many entries.
@@ -91,7 +92,8 @@ async fn save_snapshot(
     let version = if saver.has_omissions() { DOCUMENT_VERSION_2 } else { DOCUMENT_VERSION };
     let properties = to_json(&Properties { version, quota_bytes: volume.0.quota_bytes });
     let root = vec![files, sizes.finish().await?, saver.save_file(PROPERTIES, properties).await?];
-    saver.commit(root, origin, snapshot.number).await
+    let suffix = if saver.may_cut_by_content(u64::MAX) { VARIABLE_SUFFIX } else { "" };
+    saver.commit(root, origin + suffix, snapshot.number).await
 }
 
 struct Scan<'a> {
@@ -204,8 +206,10 @@ impl Scan<'_> {
         (node.uid, node.gid, node.inode, node.device) = (attr.uid, attr.gid, attr.id.ino, attr.rdev);
         node.links = if kind == NodeKind::Dir { 0 } else { attr.nlink.into() };
         node.size = if kind == NodeKind::File { attr.size } else { 0 };
-        let old = old.filter(|old| old.inode == node.inode && old.kind() == kind);
-        let unchanged = old.filter(|old| (old.ctime, old.mtime, old.size) == (node.ctime, node.mtime, node.size));
+        let old = old.filter(|old| old.kind() == kind);
+        let unchanged = old.filter(|old| {
+            (old.inode, old.ctime, old.mtime, old.size) == (node.inode, node.ctime, node.mtime, node.size)
+        });
         if let Some(old) = unchanged.filter(|old| self.saver.repository.has_all(BlobKind::Data, old.blobs())) {
             (node.content, node.extended_attributes) = (old.content.clone(), old.extended_attributes.clone());
             node.set_link_target(old.link_target());
@@ -235,27 +239,28 @@ impl Scan<'_> {
     }
 
     async fn content(&self, attr: &Attr, old: Option<&Node>) -> Result<Vec<backup_repository::Id>> {
-        let layout = Layout::following(old, attr.size, FILE_CHUNK_BYTES)?;
-        let mut plan = vec![if layout.count() == 1 { Chunk::Read } else { Chunk::Hole }; layout.count()];
-        let mut offset = if layout.count() == 1 { attr.size } else { 0 };
+        let mut file = Changed { size: attr.size, data: Vec::new(), old, unchanged: Vec::new() };
+        let mut offset = 0;
+        if attr.size <= FILE_CHUNK_BYTES {
+            offset = attr.size;
+            file.data.push(0..attr.size);
+        }
         while offset < attr.size
             && let Some(data) = self.mount.next_data(attr.id, offset).await?
         {
             offset = data.end;
-            plan[layout.chunks(data)].fill(Chunk::Read);
-        }
-        if let Some(old) =
-            old.filter(|old| old.size.min(attr.size) > OBJECT_BYTES && layout.chunk_bytes <= OBJECT_BYTES)
-        {
-            for start in self.unchanged_objects(attr.id).await? {
-                for at in layout.chunks(start..start + OBJECT_BYTES) {
-                    plan[at] = self.saver.old_chunk(old, FILE_CHUNK_BYTES, layout, at).map_or(plan[at], Chunk::Known);
-                }
+            match file.data.last_mut() {
+                // A hole that is shorter than a chunk saves no read.
+                Some(last) if data.start < last.end + FILE_CHUNK_BYTES => last.end = data.end,
+                _ => file.data.push(data),
             }
+        }
+        if old.is_some_and(|old| old.inode == attr.id.ino && old.size.min(attr.size) > OBJECT_BYTES) {
+            file.unchanged = self.unchanged_objects(attr.id).await?;
         }
         let handle = self.mount.open(attr.id, nix::libc::O_RDONLY, &self.root).await?;
         let read = async |offset, length| Ok(self.mount.read(handle, offset, length).await?);
-        let content = self.saver.save_chunks(layout, plan, read).await;
+        let content = file.save(self.saver, read).await;
         let closed = self.mount.close(handle).await;
         content.and_then(|content| Ok(closed.map(|()| content)?))
     }

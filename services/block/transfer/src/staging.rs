@@ -30,7 +30,7 @@ impl StagedImage {
             return Err(Error::exists(format!("image `{}` already exists", image.spec())));
         }
         if let Some(leftover) = open_if_exists(images, &staged_name, &OpenOptions::default()).await? {
-            if leftover.metadata_get(MARK_KEY).await?.is_none() || !leftover.watchers().await?.is_empty() {
+            if !is_leftover(&leftover).await? {
                 leftover.close().await?;
                 let spec = leftover.spec();
                 return Err(Error::exists(format!("image `{spec}` is in use or does not belong to a transfer")));
@@ -43,6 +43,19 @@ impl StagedImage {
         let image = images.open(&staged_name, &options).await?;
         image.metadata_set(MARK_KEY, name).await?;
         Ok(Self { images: images.clone(), name: name.to_owned(), image })
+    }
+
+    /// The staged image that an interrupted transfer to `name` has left, unless it is in use. Its content is unknown.
+    ///
+    /// # Errors
+    /// When the cluster refuses to open the image.
+    pub async fn reopen(images: &Images, name: &str) -> Result<Option<Self>> {
+        let opened = open_if_exists(images, &format!("{name}{SUFFIX}"), &OpenOptions::default()).await?;
+        let Some(image) = opened else { return Ok(None) };
+        if !is_leftover(&image).await? {
+            return image.close().await.map(|()| None);
+        }
+        Ok(Some(Self { images: images.clone(), name: name.to_owned(), image }))
     }
 
     /// The image to fill.
@@ -67,6 +80,10 @@ impl StagedImage {
     pub async fn abort(self) -> Result<()> {
         remove(&self.images, &self.image).await
     }
+}
+
+async fn is_leftover(image: &Image) -> Result<bool> {
+    Ok(image.metadata_get(MARK_KEY).await?.is_some() && image.watchers().await?.is_empty())
 }
 
 pub(crate) async fn open_if_exists(images: &Images, name: &str, options: &OpenOptions) -> Result<Option<Image>> {

@@ -13,6 +13,10 @@ use crate::{
 
 /// Runs one scenario of `backups.py`, which starts its own clusters.
 fn scenario(name: &str) -> Result<()> {
+    script("backups.py", &[name])
+}
+
+fn script(file: &str, arguments: &[&str]) -> Result<()> {
     let tools = Tools::new()?;
     let (Some(python), Some(restic), Some(minio), true) =
         (tools.find(Tool::Boto3), tools.find(Tool::Restic), tools.conda(&["minio-server", "restic"]), can_mount())
@@ -24,9 +28,11 @@ fn scenario(name: &str) -> Result<()> {
     let _clusters = ["a", "b"].map(|name| Processes { folder: at(name) });
     let _mounts = ["mount", "tiny"].map(|name| MountPoint(at(name)));
     let mut command = Command::new(python);
-    command.arg("-B").arg(source("python").join("backups.py")).arg(name).current_dir(scratch.path());
+    command.arg("-B").arg(source("python").join(file)).args(arguments).current_dir(scratch.path());
     command.env("NEW_RESTIC", minio.join("bin/restic")).env("FILES", "1000000");
-    run(command.env("IKA", program()?).env("RESTIC", restic).env("MINIO", minio.join("bin/minio"))).map(drop)
+    let output = run(command.env("IKA", program()?).env("RESTIC", restic).env("MINIO", minio.join("bin/minio")))?;
+    print!("{}", String::from_utf8_lossy(&output.stdout));
+    Ok(())
 }
 
 /// Runs one scenario of `remotes.py`. Each program is a variable and a file of the conda package.
@@ -111,4 +117,10 @@ fn after_restics_repair_only_whole_files_are_restored_and_the_others_are_named()
 #[ignore = "takes minutes"]
 fn earlier_backups_survive_failures_of_the_remote_and_kills() -> Result<()> {
     scenario("failures")
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn backups_take_at_most_twice_the_requests_and_bytes_of_restic() -> Result<()> {
+    script("backup_costs.py", &[])
 }

@@ -360,7 +360,7 @@ async fn a_file_system_is_mirrored_and_fails_over_with_all_its_subvolumes() -> R
     let (own, peer) = (Rig::start().await?, Rig::start().await?);
     let whole: crate::Resource = "fs:home".parse()?;
     let sync = async || {
-        let (mut failures, meter) = (Vec::new(), jobs::Meter::new(None));
+        let (mut failures, meter) = (Vec::new(), Meter::new(None));
         let work =
             crate::file_system::sync((&own.cluster, "home"), (&peer.cluster, "home"), (None, &meter), &mut failures);
         Box::pin(work).await.map(|synced| (synced, failures))

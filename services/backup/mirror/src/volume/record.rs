@@ -21,7 +21,7 @@ const KEYS_MAX: u32 = 64;
 
 /// A volume as the file system map describes it, and its mirror keys.
 pub(crate) struct Record {
-    pub(super) entry: Volume,
+    pub entry: Volume,
     object: Object,
 }
 

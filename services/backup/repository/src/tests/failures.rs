@@ -91,7 +91,7 @@ async fn a_damaged_pack_is_named_and_the_next_backup_replaces_it_once_it_is_remo
     let (memory, repository) = create().await;
     let (first, second) = (chunks(0..20), chunks(20..40));
     let (intact, hit) = (back_up(&repository, &first).await.unwrap(), back_up(&repository, &second).await.unwrap());
-    let pack = path_of("data", repository.index().find(BlobKind::Data, Id::of(&second[0])).unwrap().0);
+    let pack = path_of("data", repository.index().require(BlobKind::Data, Id::of(&second[0])).unwrap().pack);
     flip_a_bit(&memory, &pack);
     let error = restore(&repository, hit).await.unwrap_err();
     assert!(error.kind == ErrorKind::Damaged && error.message.contains(&pack), "{error}");

@@ -12,7 +12,7 @@ use crate::{
 };
 
 fn pack_of(repository: &Repository, chunk: &Bytes) -> String {
-    path_of("data", repository.index().find(BlobKind::Data, Id::of(chunk)).unwrap().0)
+    path_of("data", repository.index().require(BlobKind::Data, Id::of(chunk)).unwrap().pack)
 }
 
 #[test]
@@ -113,4 +113,43 @@ async fn a_prune_never_drops_the_only_intact_copy_of_a_blob_without_a_record() {
         assert_eq!(restore(&repository, id).await.unwrap(), data.concat());
     }
     assert_eq!(refusals, 1);
+}
+
+#[tokio::test]
+async fn a_healed_pack_leaves_the_index_and_a_kill_meanwhile_loses_nothing() {
+    let (base, repository) = create().await;
+    let data = chunks(0..12);
+    let id = back_up(&repository, &data).await.unwrap();
+    let pack = pack_of(&repository, &data[0]);
+    flip_a_bit(&base, &pack);
+    verify(&repository).await;
+    repository.retire_healed_packs().await.unwrap();
+    assert_eq!(verify(&repository).await, (vec![id], 1), "the pack stays until it is healed");
+    back_up(&repository, &data).await.unwrap();
+    for changes in 0.. {
+        let memory = base.after_restart();
+        memory.with(|contents| contents.changes_left = Some(changes));
+        let repository = memory.open().await;
+        repository.load_index().await.unwrap();
+        let is_done = repository.retire_healed_packs().await.is_ok();
+        assert_eq!(restore(&repository, id).await.unwrap(), data.concat());
+        if is_done {
+            assert!(changes > 4 && repository.index().packs().iter().all(|id| path_of("data", *id) != pack));
+            assert_eq!(verify(&repository).await, (vec![], 0));
+            break;
+        }
+    }
+}
+
+#[tokio::test]
+async fn before_release_6_damage_is_reported_but_neither_recorded_nor_stored_twice() {
+    let (memory, repository) = create().await;
+    let data = chunks([0]);
+    let id = back_up(&repository, &data).await.unwrap();
+    flip_a_bit(&memory, &pack_of(&repository, &data[0]));
+    repository.withhold_damage_records();
+    assert_eq!(verify(&repository).await, (vec![id], 1));
+    restore(&repository, id).await.unwrap_err();
+    assert!(repository.record_damage().await.unwrap_err().message.contains("finish the upgrade"));
+    assert!(memory.paths("damage/").is_empty() && repository.has_all(BlobKind::Data, &[Id::of(&data[0])]));
 }

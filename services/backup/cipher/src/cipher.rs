@@ -15,16 +15,21 @@ use poly1305::Poly1305;
 use types::{Error, Result};
 
 /// The bytes that encryption adds.
-pub(crate) const OVERHEAD: usize = 32;
+pub const OVERHEAD: usize = 32;
 
+/// The keys of a repository, or of one of its key files.
 #[derive(Clone)]
-pub(crate) struct Cipher {
+pub struct Cipher {
+    /// For AES-256.
     pub encrypt: [u8; 32],
+    /// For the AES-128 of the MAC.
     pub mac_k: [u8; 16],
+    /// For Poly1305.
     pub mac_r: [u8; 16],
 }
 
 impl Cipher {
+    /// `key` has the three keys in the order of the fields.
     pub fn new(key: &[u8; 64]) -> Self {
         Self {
             encrypt: std::array::from_fn(|at| key[at]),
@@ -33,6 +38,7 @@ impl Cipher {
         }
     }
 
+    /// Encrypts with a random nonce.
     pub fn seal(&self, plaintext: &[u8]) -> Result<Vec<u8>> {
         let nonce = random_bytes()?;
         let mut sealed = Vec::with_capacity(plaintext.len() + OVERHEAD);
@@ -44,6 +50,7 @@ impl Cipher {
         Ok(sealed)
     }
 
+    /// Decrypts. Fails with `Damaged` if the MAC is wrong.
     pub fn open(&self, sealed: &[u8]) -> Result<Vec<u8>> {
         let parts = sealed.split_first_chunk().and_then(|(nonce, rest)| Some((*nonce, rest.split_last_chunk()?)));
         let (nonce, (ciphertext, mac)) = parts.ok_or_else(|| Error::damaged("the encrypted data is too short"))?;

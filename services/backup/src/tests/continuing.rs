@@ -1,0 +1,98 @@
+//! A restore of an image continues where it stopped, and health follows the damage that a verification has found.
+
+use backup_repository::Repository;
+use block::OpenOptions;
+use client::{ErrorKind, Result};
+use jobs::Meter;
+use serde_json::Value;
+
+use super::{MIB, Site, all::health, content, flip_a_bit, noise, packs, remotes::Service, s3_site::S3Site};
+use crate::{Backup, DamageReport, RestoreOptions, restore};
+
+/// Returns the bytes that the restore has written.
+async fn restore_copy(site: &Site, backup: &Backup) -> Result<u64> {
+    let options = RestoreOptions { target: Some("image:demo/copy".parse()?), ..RestoreOptions::default() };
+    let meter = Meter::new(None);
+    Box::pin(restore(&site.cluster, &site.repository, backup, &options, &meter)).await.map(|_| meter.transferred())
+}
+
+#[test]
+fn the_next_restore_of_an_image_keeps_exactly_the_chunks_that_are_right() {
+    testing::run(async |pool| {
+        let mut site = Site::new(pool.cluster()).await?;
+        let image = site.create("disk", 12 * MIB + 5).await?;
+        site.write(&image, MIB, 4 * MIB).await?;
+        site.back_up("disk").await?;
+        let earlier = packs(site.directory.path());
+        site.write(&image, 6 * MIB, MIB).await?;
+        let backup = site.back_up("disk").await?;
+        let last = packs(site.directory.path()).into_iter().rfind(|pack| !earlier.contains(pack)).unwrap();
+        let service = Service::new(&site.directory, None);
+        site.repository = Repository::open(service.clone(), "secret").await?;
+        for (scribble, expected) in [(9 * MIB, MIB..2 * MIB + 6), (2 * MIB, 4 * MIB..4 * MIB + 6)] {
+            site.repository.load_index().await?;
+            *service.refused_pack.lock().unwrap() = Some(last.clone());
+            assert_eq!(restore_copy(&site, &backup).await.unwrap_err().kind, ErrorKind::Retry);
+            let staged = site.images.open("copy.incomplete", &OpenOptions::default()).await?;
+            staged.write(scribble, "a client's bytes".into()).await?;
+            staged.close().await?;
+            *service.refused_pack.lock().unwrap() = None;
+            let written = restore_copy(&site, &backup).await?;
+            assert!(expected.contains(&written), "{written}");
+            let copy = site.images.open("copy", &OpenOptions::read_only()).await?;
+            assert!(content(&copy).await? == content(&image).await?);
+            copy.close().await?;
+            site.images.remove("copy", &|_, _| {}).await?;
+        }
+        image.close().await
+    });
+}
+
+#[tokio::test]
+async fn health_names_a_damaged_backup_until_it_is_healed_or_removed() -> Result<()> {
+    let site = S3Site::start().await;
+    site.ada.0.create_bucket("photos").await?;
+    let report = DamageReport(&site.cluster);
+    for (size, is_in_source) in [(100_000, true), (200_000, false)] {
+        site.ada.put("photos/a", &[], noise(size, size)).await;
+        let backup = site.back_up("bucket:photos").await;
+        flip_a_bit(packs(site.directory.path()).last().unwrap(), 50_000);
+        let verified = site.repository.verify(&[(backup.id, backup.manifest)], true, &|_, _| {}).await?;
+        report.note(&site.repository, &verified, false).await?;
+        let stored = site.cluster.key_value(&format!("backup/damaged/{}", site.repository.id())).await?.unwrap();
+        assert!(
+            stored.starts_with(r#"{"backups":{"count":1,"first":[""#)
+                && stored.ends_with(r#"]},"is_unrecorded":false}"#)
+        );
+        report.review(&site.repository).await?;
+        assert!(health(&site.cluster, "BACKUP_DAMAGED").await.to_string().contains(&backup.id.short()));
+        match is_in_source {
+            true => drop(site.back_up("bucket:photos").await),
+            false => site.repository.remove_manifest(backup.id).await?,
+        }
+        report.review(&site.repository).await?;
+        assert_eq!(health(&site.cluster, "BACKUP_DAMAGED").await, Value::Null);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn no_cache_hides_a_damaged_index_file_that_another_host_has_found() -> Result<()> {
+    let site = S3Site::start().await;
+    site.ada.0.create_bucket("photos").await?;
+    site.ada.put("photos/a", &[], noise(1, 100_000)).await;
+    let report = DamageReport(&site.cluster);
+    report.choose_cache(&site.repository).await?;
+    let first = site.back_up("bucket:photos").await;
+    site.repository.load_index().await?;
+    for file in std::fs::read_dir(site.directory.path().join("index")).unwrap() {
+        flip_a_bit(&file.unwrap().path(), 40);
+    }
+    let other = Repository::open(Service::new(&site.directory, None), "secret").await?;
+    let verified = other.verify(&[(first.id, first.manifest)], false, &|_, _| {}).await?;
+    report.note(&other, &verified, false).await?;
+    report.choose_cache(&site.repository).await?;
+    let second = site.back_up("bucket:photos").await;
+    assert!(other.verify(&[(second.id, second.manifest)], true, &|_, _| {}).await?.damaged_backups.is_empty());
+    Ok(())
+}
