@@ -67,6 +67,8 @@ pub enum Own {
     Backup(cli_backup::Command),
     /// Mirror pools of images and file volumes to a second cluster, fail over, and show the lag
     Mirror(cli_backup::MirrorCommand),
+    /// Report health checks by webhook or mail, and ping an outside monitor
+    Alert(cli_backup::AlertCommand),
     /// Inspect or repair the store of a stopped OSD, or benchmark a store
     Store(store::Store),
     /// Set up programs that were built for Ceph

@@ -85,6 +85,7 @@ fn main() -> ExitCode {
         Own::Down(options) => local_cluster::down(&options),
         Own::Disk(options) => return disks::run(&options),
         Own::Backup(command) => return daemon::backup::execute(&command),
+        Own::Alert(command) => return daemon::backup::execute_alert(&command),
         Own::Mirror(command) => return daemon::backup::execute_mirror(&command),
         Own::Mon(options) => daemon::mon::execute(&options),
         Own::Osd(options) => daemon::osd::execute(&options),

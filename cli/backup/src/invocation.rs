@@ -10,7 +10,10 @@ use tokio::{
     time::{interval, timeout},
 };
 
-use crate::{Command, Connection, MirrorCommand, arguments::Family, backups, job_commands, mirrors, remotes};
+use crate::{
+    AlertCommand, Command, Connection, MirrorCommand, alerts, arguments::Family, backups, job_commands, mirrors,
+    remotes,
+};
 
 /// How long an interrupted command tries to remove its lock from a repository.
 const UNLOCK_MAX: Duration = Duration::from_secs(10);
@@ -71,6 +74,11 @@ pub async fn run(command: &Command, interrupted: impl Future<Output = ()>) -> Ex
 /// Runs `ika mirror`. It ends early when `interrupted` completes.
 pub async fn run_mirror(command: &MirrorCommand, interrupted: impl Future<Output = ()>) -> ExitCode {
     invoke(&command.connection, async |call| Box::pin(mirrors::run(call, &command.verb)).await, interrupted).await
+}
+
+/// Runs `ika alert`. It ends early when `interrupted` completes.
+pub async fn run_alert(command: &AlertCommand, interrupted: impl Future<Output = ()>) -> ExitCode {
+    invoke(&command.connection, async |call| Box::pin(alerts::run(call, &command.verb)).await, interrupted).await
 }
 
 async fn invoke(

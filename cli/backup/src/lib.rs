@@ -1,7 +1,8 @@
-//! The commands `ika remote`, `ika backup`, `ika schedule`, `ika job` and `ika mirror`: their arguments and their output.
+//! The commands `ika remote`, `ika backup`, `ika schedule`, `ika job`, `ika mirror` and `ika alert`.
 //!
 //! Exit codes and the JSON form of errors are those of the `cli` crate.
 
+mod alerts;
 mod arguments;
 mod backups;
 mod coverage;
@@ -14,7 +15,8 @@ mod restore_all;
 mod text;
 mod worker;
 
+pub use alerts::AlertCommand;
 pub use arguments::{Command, Connection, MirrorCommand, WorkerOptions};
-pub use invocation::{run, run_mirror};
+pub use invocation::{run, run_alert, run_mirror};
 pub use restore_all::ServerRestore;
 pub use worker::run_worker;

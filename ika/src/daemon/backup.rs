@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
-use cli_backup::{Command, Connection, MirrorCommand, WorkerOptions};
+use cli_backup::{AlertCommand, Command, Connection, MirrorCommand, WorkerOptions};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{Admin, announce_ready, multi_thread, shutdown_signal, start_log, this_host};
@@ -24,6 +24,11 @@ pub fn execute(command: &Command) -> ExitCode {
 /// Runs `ika mirror`.
 pub fn execute_mirror(command: &MirrorCommand) -> ExitCode {
     block_on("mirror", async { Ok(cli_backup::run_mirror(command, shutdown_signal()?).await) })
+}
+
+/// Runs `ika alert`.
+pub fn execute_alert(command: &AlertCommand) -> ExitCode {
+    block_on("alert", async { Ok(cli_backup::run_alert(command, shutdown_signal()?).await) })
 }
 
 fn block_on(name: &'static str, command: impl Future<Output = Result<ExitCode>>) -> ExitCode {

@@ -6,7 +6,7 @@ use anyhow::Result;
 use mgr::{Certificate, DashboardSettings, Extensions, ManagerSettings};
 use mgr_services::Services;
 
-use super::{announce_ready, begin, crash_directory, current_thread, shutdown_signal};
+use super::{announce_ready, begin, crash_directory, current_thread, shutdown_signal, this_host};
 use crate::{
     arguments::mgr::{Mgr, MgrVerb},
     crash_reports,
@@ -42,6 +42,11 @@ pub fn execute(arguments: &Mgr) -> Result<()> {
     let name = format!("mgr.{}", daemon.id);
     current_thread()?.block_on(async {
         let running = mgr::run_with(settings, extensions, serving, shutdown_signal()?);
-        crash_reports::beside(running, config, &name, &crash_directory(daemon)).await
+        let (alerts, crashes) =
+            (mgr_alerts::run(&config, &daemon.id, &this_host()?, &daemon.data), crash_directory(daemon));
+        tokio::select! {
+            ended = crash_reports::beside(running, config, &name, &crashes) => ended,
+            never = alerts => match never {},
+        }
     })
 }

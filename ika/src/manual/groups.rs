@@ -7,7 +7,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Start a cluster", &["server", "up", "init", "join", "down"]),
     ("Store data", &["s3", "image", "fs", "mount", "nfs", "nbd", "csi", "object", "compat"]),
     ("Protect data", &["protection", "backup", "mirror", "remote", "job", "schedule"]),
-    ("Watch the cluster", &["status", "health", "watch", "df", "progress", "top", "log", "dashboard"]),
+    ("Watch the cluster", &["status", "health", "alert", "watch", "df", "progress", "top", "log", "dashboard"]),
     ("Diagnose problems", &["why", "affected", "crash", "tell", "daemon", "report", "store", "time-sync-status"]),
     ("Manage hosts and disks", &["host", "node", "disk", "device", "upgrade", "version", "versions", "features"]),
     ("Manage pools and daemons", &["osd", "pg", "mon", "mgr", "mds", "service", "quorum_status", "fsid"]),

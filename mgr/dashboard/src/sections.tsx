@@ -6,6 +6,7 @@ import { useQuery } from "./api";
 import { type Change, Dialog, OpenChange } from "./change";
 import { CurrentDeployment, type Deployment } from "./deployment";
 import { Activity } from "./sections/activity";
+import { Alerts } from "./sections/alerts";
 import { Configuration } from "./sections/configuration";
 import { FileSystems } from "./sections/file-systems";
 import { Hosts } from "./sections/hosts";
@@ -32,6 +33,7 @@ const SECTIONS: Section<SectionProps>[] = [
   ["files", "File systems", FileSystems],
   ["s3", "S3", S3],
   ["jobs", "Jobs", Jobs],
+  ["alerts", "Alerts", Alerts],
   ["log", "Log", Log],
   ["configuration", "Configuration", Configuration],
   ["users", "Users", Users],

@@ -1,6 +1,7 @@
 //! What the manager knows about block images, S3, jobs and managed hosts: their REST endpoints, the names behind their
 //! objects, and sign-in with S3 keys and OpenID Connect.
 
+mod alerts;
 mod api;
 mod deployment;
 mod directory;

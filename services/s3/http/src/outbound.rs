@@ -111,6 +111,11 @@ impl Trust {
         Self::of(roots)
     }
 
+    /// The TLS settings, for a protocol other than HTTP.
+    pub fn into_config(self) -> Arc<ClientConfig> {
+        self.0
+    }
+
     /// Trusts no server.
     pub(crate) fn none() -> Result<Self> {
         Self::of(RootCertStore::empty())

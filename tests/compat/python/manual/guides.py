@@ -27,7 +27,7 @@ LONG = [
     "docs/operating/two-rooms.md",
     "docs/using/block.md",
     "docs/using/nfs.md",
-    *SCENES,
+    *(page for page in SCENES if page != tutorial.PAGE),
 ]
 
 NOT_RUN = {

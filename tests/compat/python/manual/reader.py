@@ -12,7 +12,7 @@ from .page import Command, PowerOff, Section
 from .terminal import HOME, Job, Terminal
 
 # The commands that keep their terminal, with what they print when they are ready.
-JOBS = {"server": "is ready", "nbd run": "serves on", "job worker": "\n"}
+JOBS = {"server": "is ready", "nbd run": "serves on", "job worker": "runs the jobs"}
 JOB = re.compile(rf"(?:\w+=(?:'[^']*'|\S*) )*ika ({'|'.join(JOBS)})\b")
 # These commands change nothing. The reader repeats them until they print what the page shows.
 QUERY = re.compile(

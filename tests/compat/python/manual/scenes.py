@@ -55,8 +55,12 @@ QEMU = (
 )
 # hosts/manual.py runs the `sh` blocks of these pages.
 ONLY_CONSOLE = {"```sh": "```text"}
+RECEIVER = f"{sys.executable} {Path(__file__).with_name('receiver.py')} >/dev/null 2>&1"
+TO_RECEIVER = dict.fromkeys(["https://ntfy.sh", "https://hc-ping.com"], "http://127.0.0.1:8099")
 
 SCENES = {
+    "docs/tutorial.md": Scene([], TO_RECEIVER, {"ika alert add": f"setup: {RECEIVER}"}),
+    "docs/operating/alerts.md": Scene([RECEIVER, *server("photos")], TO_RECEIVER),
     "docs/operating/backups.md": Scene(
         [
             OTHER_SERVICE,

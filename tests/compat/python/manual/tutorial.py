@@ -26,6 +26,7 @@ COMMANDS_MAX = {
     "7. Use less space": 1,
     "8. Shrink to one host": 3,
     "9. Lose everything": 1,
+    "10. Be told about failures": 2,
 }
 # These commands only spare the reader the wait for a nightly backup.
 NIGHT = ("ika job run nightly", "ika backup create safe all")

@@ -1,6 +1,7 @@
 //! The manager's pages as a browser and Prometheus see them.
 
 mod accounts;
+mod alerts;
 mod changes;
 mod gray_failures;
 mod hosts;

@@ -1,6 +1,7 @@
 //! The gateway and the dashboard as their users see them, on real processes.
 
 mod affected;
+mod alerts;
 mod applications;
 mod backups;
 mod block;

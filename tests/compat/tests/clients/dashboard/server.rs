@@ -116,7 +116,7 @@ async fn a_server_opens_on_its_buckets_and_makes_limited_keys() -> Result<()> {
     let tabs = "[...document.querySelectorAll('.tabs a')].map((tab) => tab.textContent).join()";
     let shown = browser.value(tabs).await?;
     ensure!(
-        shown == "Buckets,Access keys,Overview,Outlook,Activity,Hosts,Pools,Jobs,Log,Configuration,Users",
+        shown == "Buckets,Access keys,Overview,Outlook,Activity,Hosts,Pools,Jobs,Alerts,Log,Configuration,Users",
         "{shown}"
     );
 
@@ -130,6 +130,7 @@ async fn a_server_opens_on_its_buckets_and_makes_limited_keys() -> Result<()> {
     browser.wait_until(&format!("{tabs}.includes('Pools,Images,Jobs')")).await?;
     take_pictures(&browser, "server-buckets").await?;
 
+    super::alerts::check(&browser, &server).await?;
     check_protection(&browser, &server).await?;
     let foreign = check_limited_key(&browser, &server, &curl).await?;
     let text = |name: &str| ada[name].as_str().unwrap_or_default();

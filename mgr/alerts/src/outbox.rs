@@ -1,0 +1,168 @@
+//! What one manager has to send to one destination, and when it tries again. It is a pure state machine.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use client::Result;
+use types::{Backoff, Time};
+
+use crate::{
+    Destination, Kind,
+    store::Progress,
+    tracker::{Checks, Event, Tracker},
+};
+
+const RETRIES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_mins(5));
+/// The failures in a row that raise the health check.
+const FAILURES_REPORTED: u32 = 3;
+const ERROR_CHARACTERS_MAX: usize = 300;
+
+/// The part that only the active manager has.
+struct Active {
+    health: Tracker,
+    progress: Progress,
+    /// The request for a test, until it is served.
+    test: Option<String>,
+}
+
+pub(crate) struct Outbox {
+    destination: Destination,
+    active: Option<Active>,
+    /// Every manager reports a lost quorum, because none can become active without one.
+    quorum: Tracker,
+    has_quorum: bool,
+    failures: u32,
+    /// The time of the next retry or ping.
+    next: Time,
+}
+
+impl Outbox {
+    pub fn new(destination: Destination, now: Time) -> Self {
+        let quorum = Tracker::new(destination.report_delay(), now, &BTreeMap::new());
+        Self { destination, active: None, quorum, has_quorum: false, failures: 0, next: now }
+    }
+
+    pub fn destination(&self) -> &Destination {
+        &self.destination
+    }
+
+    /// The monitors have not replied. `checks` says so once that has lasted.
+    pub fn handle_silence(&mut self, now: Time, checks: &Checks) {
+        self.has_quorum = false;
+        self.quorum.handle_checks(now, checks);
+    }
+
+    /// The monitors have replied. Only the active manager gets `checks`.
+    pub fn handle_poll(
+        &mut self,
+        now: Time,
+        checks: Option<&Checks>,
+        stored: Option<&Progress>,
+        test: Option<&String>,
+    ) {
+        self.has_quorum = true;
+        self.quorum.handle_checks(now, &Checks::new());
+        let Some(checks) = checks else {
+            self.active = None;
+            return;
+        };
+        let active = self.active.get_or_insert_with(|| {
+            let id = self.destination.id;
+            let mut progress = Progress { id, ..stored.filter(|stored| stored.id == id).cloned().unwrap_or_default() };
+            if let Some(replaced) = stored.filter(|stored| Some(stored.id) == self.destination.follows) {
+                progress.told.clone_from(&replaced.told);
+            }
+            Active { health: Tracker::new(self.destination.report_delay(), now, &progress.told), progress, test: None }
+        });
+        active.test = test.filter(|test| active.progress.tested.as_ref() != Some(test)).cloned();
+        if self.destination.kind != Kind::Ping {
+            active.health.handle_checks(now, checks);
+        }
+    }
+
+    /// The events of the message that is due. A test and a ping have none.
+    pub fn plan_message(&self, now: Time) -> Option<Vec<Event>> {
+        match &self.active {
+            Some(Active { test: Some(_), .. }) => Some(Vec::new()),
+            _ if now < self.next => None,
+            active if self.destination.kind == Kind::Ping => (active.is_some() && self.has_quorum).then(Vec::new),
+            active => {
+                let mut events = self.quorum.due();
+                events.extend(active.iter().flat_map(|active| active.health.due()));
+                Some(events).filter(|events| !events.is_empty())
+            }
+        }
+    }
+
+    /// Takes the outcome of the message that [`Self::plan_message`] has just returned for the time `now`. A success may
+    /// name refused recipients. That raises the health check, but the others do not get the message again.
+    pub fn handle_outcome(&mut self, now: Time, outcome: &Result<Option<String>>) {
+        let interval = (self.destination.kind == Kind::Ping).then(|| self.destination.ping_interval());
+        let retry = outcome.is_err().then(|| RETRIES.pause(self.failures));
+        self.next = now + interval.into_iter().chain(retry).min().unwrap_or_default();
+        self.failures = if outcome.is_ok() { 0 } else { self.failures.saturating_add(1) };
+        let test = self.active.as_mut().and_then(|active| active.test.take());
+        if outcome.is_ok() && test.is_none() {
+            self.quorum.handle_delivery();
+            self.active.iter_mut().for_each(|active| active.health.handle_delivery());
+        }
+        let Some(Active { health, progress, .. }) = &mut self.active else { return };
+        if outcome.is_ok() || test.is_some() || self.failures >= FAILURES_REPORTED {
+            let cause: Option<String> = outcome.clone().unwrap_or_else(|error| Some(error.message));
+            progress.delivery.error =
+                cause.map(|cause| format!("{:.ERROR_CHARACTERS_MAX$}", cause.replace(char::is_control, " ")));
+        }
+        progress.has_delivered |= outcome.is_ok();
+        progress.tested = test.or(progress.tested.take());
+        progress.told = health.told();
+    }
+
+    /// What the monitors should have. `None` in a standby.
+    pub fn progress(&self) -> Option<&Progress> {
+        self.active.as_ref().map(|active| &active.progress)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tracker::Check;
+
+    fn outbox(kind: Kind) -> Outbox {
+        Outbox::new(Destination::new("http://a.test", Some(kind)), Time::ZERO)
+    }
+
+    /// The seconds of an hour in which the outbox sends.
+    fn attempts(
+        outbox: &mut Outbox,
+        outcome: &Result<Option<String>>,
+        observe: impl Fn(&mut Outbox, Time, &Checks),
+    ) -> Vec<u64> {
+        let checks = Checks::from([("A".to_owned(), Check::default())]);
+        let sends = |second: &u64| {
+            let now = Time::from_milliseconds(second * 1000);
+            observe(outbox, now, &checks);
+            outbox.plan_message(now).inspect(|_| outbox.handle_outcome(now, outcome)).is_some()
+        };
+        (0..3600).filter(sends).collect()
+    }
+
+    #[test]
+    fn a_standby_reports_only_a_lost_quorum_and_pings_need_an_active_manager_with_one() {
+        for (kind, expected) in [(Kind::Webhook, [1, 0, 1]), (Kind::Ping, [60, 0, 0])] {
+            let sent = [
+                attempts(&mut outbox(kind), &Ok(None), |it, now, checks| it.handle_poll(now, Some(checks), None, None)),
+                attempts(&mut outbox(kind), &Ok(None), |it, now, _| it.handle_poll(now, None, None, None)),
+                attempts(&mut outbox(kind), &Ok(None), Outbox::handle_silence),
+            ];
+            assert_eq!(sent.map(|seconds| seconds.len()), expected);
+        }
+    }
+
+    #[test]
+    fn retries_back_off_and_never_end() {
+        let (mut outbox, refusal) = (outbox(Kind::Webhook), Err(client::Error::retry("refused")));
+        let seconds = attempts(&mut outbox, &refusal, |it, now, checks| it.handle_poll(now, Some(checks), None, None));
+        assert!(seconds.starts_with(&[30, 32, 36, 44]) && seconds.ends_with(&[3240, 3540]), "{seconds:?}");
+        assert_eq!(outbox.progress().unwrap().delivery.error.as_deref(), Some("refused"));
+    }
+}
