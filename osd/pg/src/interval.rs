@@ -64,6 +64,30 @@ pub fn peers_of(set: &[Option<OsdId>], sharded: bool) -> impl Iterator<Item = Pe
     })
 }
 
+/// Whether two maps certainly give a PG the same interval, as after a snapshot. This spares CRUSH, which exhausts its
+/// retries for every map while too few OSDs are in.
+pub(crate) fn is_placed_alike(one: &ClusterMap, other: &ClusterMap, pg: PgId) -> bool {
+    /// Comparing more OSDs costs more than CRUSH usually does.
+    const OSDS_MAX: usize = 64;
+    let [before, after] = [one, other].map(|map| {
+        let pool = map.pools.get(&pg.pool).map(|pool| {
+            (
+                &pool.kind,
+                pool.size,
+                pool.min_size,
+                pool.crush_rule,
+                pool.pg_num,
+                pool.pgp_num,
+                pool.flags,
+                &pool.options,
+            )
+        });
+        let upmaps = (map.pg_upmap.get(&pg), map.pg_upmap_items.get(&pg), map.pg_upmap_primary.get(&pg));
+        (pool, upmaps, map.pg_temp.get(&pg), map.primary_temp.get(&pg), map.require_osd_release, &map.osds)
+    });
+    one.osds.len() <= OSDS_MAX && std::sync::Arc::ptr_eq(&one.crush, &other.crush) && before == after
+}
+
 impl Interval {
     /// The interval that begins with this map; `None` when the map has no such PG.
     pub fn of(map: &PublishedMap, pg: PgId) -> Option<Self> {

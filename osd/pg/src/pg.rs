@@ -33,7 +33,7 @@ use crate::{
     Action, Checks, Event, Fullness, PeerId, PgConfig, SessionId, StoredPg, WorkClass,
     backend::Backend,
     erasure::{Erasure, ErasureHandler, UndoLog},
-    interval::{Interval, UpThru},
+    interval::{Interval, UpThru, is_placed_alike},
     lease::{Leases, ReadLease},
     metadata::Metadata,
     offline::CREATION_UNKNOWN,
@@ -290,8 +290,15 @@ impl Pg {
         if self.removal.is_some() {
             return;
         }
-        let next = Interval::of(&self.view.map, self.view.pg).filter(|_| !self.is_void());
-        let Some(next) = next else {
+        let next = if is_placed_alike(&last, &self.view.map, self.view.pg) {
+            Some(Interval { since: self.view.map.epoch(), ..self.view.interval.clone() })
+        } else {
+            Interval::of(&self.view.map, self.view.pg)
+        };
+        if self.view.config.checks == Checks::EveryEvent {
+            assert!(next == Interval::of(&self.view.map, self.view.pg), "interval.placed: the map has moved the PG");
+        }
+        let Some(next) = next.filter(|_| !self.is_void()) else {
             self.begin_removal(Transaction::new());
             return;
         };
