@@ -3,15 +3,20 @@
 mod marks;
 pub(crate) mod replicas;
 
-use std::fs::File;
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io,
+    path::Path,
+};
 
 use osd_state::{PG_KEY_PREFIX, StoredOsd, map_key_range};
 use store::{Salvage, StoreOptions};
 use types::{Cursor, Error, ObjectId, Result};
 
-use crate::StorePaths;
+use crate::{StorePaths, stored::BARRIER_KEY};
 use marks::{MARK_PREFIX, Mark};
-use replicas::range_of;
+use replicas::StoredMaps;
 
 /// Losses that a refusal lists. An accepted salvage lists all.
 const LISTED_MAX: usize = 20;
@@ -31,11 +36,8 @@ pub fn repair_database(paths: &StorePaths, options: &StoreOptions, losses: Losse
     let mut repairs = Vec::new();
     if let Some((size, needed)) = Salvage::find_truncation(&paths.device)? {
         let device = paths.device.display();
-        repairs.extend(give_up(&[format!("the last {} bytes of {device}", needed - size)], losses)?);
-        // The blocks in the new part fail their checksums.
-        let extend = |file: File| file.set_len(needed).and_then(|()| file.sync_all());
-        let extended = File::options().write(true).open(&paths.device).and_then(extend);
-        extended.map_err(|error| Error::closed(format!("extend {device}: {error}")))?;
+        repairs.extend(give_up(&[format!("up to {} bytes at the end of {device}", needed - size)], losses)?);
+        extend_files(&paths.device, needed).map_err(|error| Error::closed(format!("extend {device}: {error}")))?;
     }
     let Some(salvage) = Salvage::begin(&paths.device, &paths.db, options, &mut repairs)? else { return Ok(repairs) };
     let (lost, marks) = list_losses(&salvage)?;
@@ -44,8 +46,31 @@ pub fn repair_database(paths: &StorePaths, options: &StoreOptions, losses: Losse
         let (key, value) = mark.encode(number);
         salvage.put_config(&key, &value)?;
     }
+    if !marks.is_empty() {
+        salvage.put_config(BARRIER_KEY, &[])?;
+    }
     repairs.extend(salvage.finish()?);
     Ok(repairs)
+}
+
+/// Extends each file of a device to the start of the next (decision 0653), and the last to the device's size. The blocks
+/// in the new parts fail their checksums.
+fn extend_files(device: &Path, size: u64) -> io::Result<()> {
+    let first = device.canonicalize()?;
+    let mut files = BTreeMap::from([(0, first.clone())]);
+    for entry in fs::read_dir(first.parent().unwrap_or(&first))? {
+        let path = entry?.path();
+        let start = path.extension().and_then(|digits| digits.to_str()?.parse::<u64>().ok());
+        // Other numbered files may be copies that an operator has made.
+        let is_successor = |start: &u64| (1 << 20..size).contains(start) && path.with_extension("") == first;
+        files.extend(start.filter(is_successor).map(|start| (start, path.clone())));
+    }
+    for ((start, path), end) in files.iter().zip(files.keys().skip(1).chain([&size])) {
+        let file = File::options().write(true).open(path)?;
+        file.set_len(file.metadata()?.len().max(end - start))?;
+        file.sync_all()?;
+    }
+    Ok(())
 }
 
 fn give_up(lost: &[String], losses: Losses) -> Result<Vec<String>> {
@@ -69,7 +94,8 @@ fn list_losses(salvage: &Salvage) -> Result<(Vec<String>, Vec<Mark>)> {
         marks.push(Mark::decode(&key, &value)?);
     }
     let lacks_names = salvage.may_lack_objects(&Cursor::Start, &Cursor::End);
-    let lacks_maps = [map_key_range(), PG_KEY_PREFIX].iter().any(|prefix| salvage.may_lack_config(prefix));
+    let lacks_maps =
+        [map_key_range(), PG_KEY_PREFIX, MARK_PREFIX.as_bytes()].iter().any(|prefix| salvage.may_lack_config(prefix));
     if lacks_maps || marks.contains(&Mark::Maps) {
         lost.push("the OSD's maps and the logs of all its PGs".to_owned());
         marks.push(Mark::Maps);
@@ -94,18 +120,30 @@ fn list_losses(salvage: &Salvage) -> Result<(Vec<String>, Vec<Mark>)> {
 }
 
 fn list_pg_losses(salvage: &Salvage, lost: &mut Vec<String>, marks: &mut Vec<Mark>) -> Result<()> {
-    let maps = StoredOsd::new(salvage.list_config(map_key_range())?, Vec::new())?.maps()?;
-    for (key, _) in salvage.list_config(PG_KEY_PREFIX)? {
+    let maps = StoredMaps::decode(salvage.list_config(map_key_range())?)?;
+    for (key, _) in salvage.list_config(PG_KEY_PREFIX)?.into_iter().filter(|(key, _)| key != BARRIER_KEY) {
         let pg = StoredOsd::pg_of_key(&key)?;
         if salvage.may_lack(&ObjectId::pg_meta(pg.stored()))? {
             lost.push(format!("the log of PG {pg}"));
             marks.push(Mark::State(pg));
         }
-        let range = maps.as_ref().and_then(|(_, map)| range_of(map, pg));
+        let range = maps.as_ref().and_then(|maps| maps.range_of(pg));
         if range.is_some_and(|range| salvage.may_lack_objects(&range.begin(), &range.end())) {
             lost.push(format!("unknown objects of PG {pg}"));
             marks.push(Mark::Names(pg));
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+#[test]
+fn each_file_of_a_device_is_extended_to_its_successor() {
+    let directory = std::env::temp_dir().join(format!("ika-extend-{}", std::process::id()));
+    fs::create_dir(&directory).unwrap();
+    let paths = ["block", "block.2097152", "block.1"].map(|name| directory.join(name));
+    paths.iter().for_each(|path| fs::write(path, "data").unwrap());
+    extend_files(&paths[0], 3 << 20).unwrap();
+    assert_eq!(paths.map(|path| path.metadata().unwrap().len()), [2 << 20, 1 << 20, 4]);
+    fs::remove_dir_all(directory).unwrap();
 }

@@ -5,6 +5,9 @@ use osd_state::{PG_KEY_PREFIX, StoredOsd, map_key_range};
 use store::ObjectStore;
 use types::{Error, ObjectId, Result, ShardedPgId, StoreRead, StoreReadResult, limits};
 
+/// Present while a salvage has marks to apply. It names no PG, so programs that would ignore the marks refuse the store.
+pub(crate) const BARRIER_KEY: &[u8] = b"pg/salvaged";
+
 /// Everything that the machine must know of the store before it starts.
 pub(crate) fn read_stored(store: &dyn ObjectStore) -> Result<StoredOsd> {
     let maps = store.list_config(map_key_range())?;
@@ -17,7 +20,12 @@ pub(crate) fn read_stored(store: &dyn ObjectStore) -> Result<StoredOsd> {
 
 /// The placement groups that may have a copy here.
 pub(crate) fn list_pgs(store: &dyn ObjectStore) -> Result<Vec<ShardedPgId>> {
-    store.list_config(PG_KEY_PREFIX)?.iter().map(|(key, _)| StoredOsd::pg_of_key(key)).collect()
+    store
+        .list_config(PG_KEY_PREFIX)?
+        .iter()
+        .filter(|(key, _)| key != BARRIER_KEY)
+        .map(|(key, _)| StoredOsd::pg_of_key(key))
+        .collect()
 }
 
 /// What a placement group keeps of itself.

@@ -24,16 +24,35 @@ use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
 use super::marks::{MARK_PREFIX, Mark};
 use crate::{
     damage::commit as commit_config,
-    stored::{list_pgs, read_pg},
+    stored::{BARRIER_KEY, list_pgs, read_pg},
 };
 
 const UNREPORTED_PREFIX: &str = "unreported/";
 /// How long a start waits for the monitors before it fails.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The objects of a replica, unless its pool is gone. The source of an unfinished merge lies beyond `pg_num`.
-pub(super) fn range_of(map: &PublishedMap, pg: ShardedPgId) -> Option<PgRange> {
-    map.pools.get(&pg.pg.pool).map(|pool| PgRange::of(pg.stored(), pool.pg_num.max(pg.pg.seed + 1)))
+/// The first and the last of an OSD's maps. A replica may be at any epoch between them.
+pub(super) struct StoredMaps {
+    oldest: Arc<PublishedMap>,
+    newest: Arc<PublishedMap>,
+}
+
+impl StoredMaps {
+    /// From the values under [`map_key_range`], of which the first is the oldest full map.
+    pub fn decode<Value: Into<Vec<u8>>>(entries: Vec<(Vec<u8>, Value)>) -> Result<Option<Self>> {
+        let entries: Vec<(Vec<u8>, Vec<u8>)> = entries.into_iter().map(|(key, value)| (key, value.into())).collect();
+        let Some((_, first)) = entries.first() else { return Ok(None) };
+        let oldest = PublishedMap::new(decode_map(first)?)?;
+        let stored = StoredOsd::new(entries.into_iter().map(|(key, value)| (key, value.into())).collect(), Vec::new())?;
+        Ok(stored.maps()?.map(|(_, newest)| Self { oldest, newest }))
+    }
+
+    /// The objects that a replica may hold, also before a pending split or merge. `None` if its pool is gone.
+    pub fn range_of(&self, pg: ShardedPgId) -> Option<PgRange> {
+        let newest = self.newest.pools.get(&pg.pg.pool)?.pg_num;
+        let fewest = self.oldest.pools.get(&pg.pg.pool).map_or(newest, |pool| pool.pg_num.min(newest));
+        Some(PgRange::of(pg.stored(), fewest.max(pg.pg.seed + 1)))
+    }
 }
 
 fn commit(store: &dyn ObjectStore, transaction: Transaction) -> Result<()> {
@@ -125,7 +144,9 @@ fn replace_maps(store: &dyn ObjectStore, map: &PublishedMap) -> Result<()> {
             }
         }
     }
-    commit_config(store, [removals(store, map_key_range())?, removals(store, PG_KEY_PREFIX)?].concat())?;
+    let mut outdated = [removals(store, map_key_range())?, removals(store, PG_KEY_PREFIX)?].concat();
+    outdated.retain(|(key, _)| key != BARRIER_KEY);
+    commit_config(store, outdated)?;
     commit_config(store, changes)
 }
 
@@ -141,24 +162,25 @@ fn apply(store: &dyn ObjectStore, marks: &[Mark]) -> Result<()> {
             partial.insert(object);
         }
     }
-    if let Some((_, map)) = StoredOsd::new(store.list_config(map_key_range())?, Vec::new())?.maps()? {
-        list_pgs(store)?.into_iter().try_for_each(|pg| apply_to_replica(store, &map, pg, marks, &partial))?;
+    if let Some(maps) = StoredMaps::decode(store.list_config(map_key_range())?)? {
+        list_pgs(store)?.into_iter().try_for_each(|pg| apply_to_replica(store, &maps, pg, marks, &partial))?;
     }
-    commit_config(store, removals(store, MARK_PREFIX.as_bytes())?)
+    commit_config(store, [removals(store, MARK_PREFIX.as_bytes())?, vec![(BARRIER_KEY.to_vec(), None)]].concat())
 }
 
 fn apply_to_replica(
     store: &dyn ObjectStore,
-    map: &PublishedMap,
+    maps: &StoredMaps,
     pg: ShardedPgId,
     marks: &[Mark],
     partial: &BTreeSet<&ObjectId>,
 ) -> Result<()> {
+    let map = &maps.newest;
     let lacks_state = marks.contains(&Mark::Maps) || marks.contains(&Mark::State(pg));
     if lacks_state {
         commit(store, plan_lost_state(pg, map.epoch()))?;
     }
-    let Some(range) = range_of(map, pg) else { return Ok(()) };
+    let Some(range) = maps.range_of(pg) else { return Ok(()) };
     let lacks_names = marks.contains(&Mark::AllNames) || marks.contains(&Mark::Names(pg));
     if !lacks_state && !lacks_names && !partial.iter().any(|object| range.contains(object)) {
         return Ok(());
@@ -166,9 +188,11 @@ fn apply_to_replica(
     let stored = read_pg(store, pg)?;
     let Some(info) = stored.info() else { return Ok(()) };
     // Without its state, a replica of a pool of size 1 may be an outdated stray.
-    let is_only_replica = map.osds.len() == 1 || map.pools[&pg.pg.pool].size == 1 && info.is_whole();
+    let (is_only_osd, has_size_one) = (map.osds.len() == 1, map.pools[&pg.pg.pool].size == 1);
+    let is_only_replica = if lacks_state { is_only_osd } else { info.is_whole() && (is_only_osd || has_size_one) };
     if is_only_replica && pg.shard == ShardId::WHOLE {
-        return mark_complete(store, pg, range, lacks_names);
+        // In a larger pool, the lost state may have been that of a backfill from an OSD that is gone.
+        return mark_complete(store, pg, range, lacks_names || lacks_state && !has_size_one);
     }
     tracing::warn!(%pg, "the replica has lost metadata, and waits for a backfill or `ika store mark-complete`");
     commit(store, plan_incomplete(pg.stored(), &stored))
