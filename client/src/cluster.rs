@@ -218,7 +218,7 @@ impl Cluster {
 
     /// How long the connection's oldest operation on an object has waited, and for what: "PG 1.3 of pool a on osd.2".
     pub fn longest_wait(&self) -> Option<(Duration, String)> {
-        self.shared.driver.longest_wait()
+        self.submitter().driver.longest_wait()
     }
 
     /// The latest cluster map that this client has received.

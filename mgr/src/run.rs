@@ -36,7 +36,7 @@ use crate::{
 
 /// How often the monitors hear that this manager lives, and what it knows.
 const BEACON_INTERVAL: Duration = Duration::from_secs(1);
-/// Limits the traffic of space reports in a large cluster to about 100 kB/s.
+/// Limits the traffic of space reports in a large cluster to about 200 kB/s.
 const REPORTED_PGS_PER_SECOND: u64 = 4000;
 /// How long the monitors have for an answer.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(5);

@@ -161,8 +161,7 @@ fn shown(output: &Output) -> String {
         text.push('\n');
     }
     // Whether a command reports a wait depends on the speed of the machine.
-    for line in String::from_utf8_lossy(&output.stderr).lines().filter(|line| !line.starts_with("ika: waiting for PG"))
-    {
+    for line in String::from_utf8_lossy(&output.stderr).lines().filter(|line| !line.starts_with("ika: waiting for ")) {
         text += &format!("! {line}\n");
     }
     if let Some(code) = output.status.code().filter(|code| *code != 0) {
