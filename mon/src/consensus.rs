@@ -14,6 +14,7 @@ mod log_store;
 mod network;
 mod raft;
 mod replicator;
+mod stall;
 mod state_machine;
 mod sync_mark;
 mod wal_check;

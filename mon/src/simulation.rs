@@ -358,6 +358,23 @@ fn a_follower_that_misses_heartbeats_does_not_depose_the_leader() {
 }
 
 #[test]
+fn a_follower_whose_disk_hangs_sends_its_clients_away_and_leaves_the_quorum() {
+    for seed in 0..count(2, 50) {
+        world::play(Seed(seed), 3, async |world| {
+            let mut operator = operator_of_settled(world).await?;
+            let (leader, _) = leadership(world)?;
+            let hung = (leader + 1) % 3;
+            world.places[hung].disk.delay(600_000);
+            check_leader_stays(world, longest_command(&mut operator, Duration::from_secs(30))).await?;
+            match [leader, hung].map(|index| world.places[index].counted_members()) {
+                [Some(2), None] => Ok(()),
+                counts => Err(format!("the leader and the follower count {counts:?} members")),
+            }
+        });
+    }
+}
+
+#[test]
 fn a_leader_whose_disk_hangs_is_replaced() {
     for seed in 0..count(4, 100) {
         world::play(Seed(seed), 3, async |world| {

@@ -42,6 +42,7 @@ use super::{
         APPEND, Addressee, Connection, Contacts, DISMISSED, HOST, HostReport, LOST, Network, PROSPECT, SNAPSHOT,
         SnapshotReply, VOTE,
     },
+    stall::Stall,
     state_machine::{SharedState, StateMachine},
 };
 use crate::{calls::Calls, data_folder::Seat, host::Host, settings::Timing};
@@ -124,6 +125,7 @@ pub(crate) struct RaftConsensus {
     handover: JoinHandle<()>,
     elections: JoinHandle<()>,
     sync_times: Arc<SyncTimes>,
+    stall: Arc<Stall>,
     first_election: Arc<FirstElection>,
     lost_entries: Notify,
 }
@@ -177,7 +179,14 @@ impl RaftConsensus {
                 .map_err(|error| Error::internal(format!("cannot bootstrap the monitor cluster: {error}")))?;
         }
         let standing = watch::Sender::new(Standing::default());
-        let watcher = tokio::spawn(watch_standing(id, raft.metrics(), Arc::clone(&contacts), standing.clone()));
+        let stall = Arc::new(Stall::default());
+        let watcher = tokio::spawn(watch_standing(
+            id,
+            raft.metrics(),
+            Arc::clone(&contacts),
+            Arc::clone(&stall),
+            standing.clone(),
+        ));
         let abstains = watch::Sender::new(false);
         let elections = Elections {
             id,
@@ -209,6 +218,7 @@ impl RaftConsensus {
             handover: tokio::spawn(handover.run()),
             elections: tokio::spawn(elections.run()),
             sync_times,
+            stall,
             first_election,
             lost_entries: Notify::new(),
         };
@@ -261,7 +271,7 @@ impl RaftConsensus {
     /// A leader spoke to this monitor. Whoever waits for one hears of it at once.
     fn note_leader(&self) {
         self.contacts.note_leader();
-        if self.standing.borrow().leader.is_none() {
+        if self.standing.borrow().leader.is_none() && !self.stall.is_stalled(time::Instant::now()) {
             let next = standing_of(self.id, &self.raft.metrics().borrow(), &self.contacts);
             tell_standing(&self.standing, next);
         }
@@ -382,12 +392,15 @@ async fn watch_standing(
     id: MonId,
     mut metrics: watch::Receiver<RaftMetrics<u64, BasicNode>>,
     contacts: Arc<Contacts>,
+    stall: Arc<Stall>,
     standing: watch::Sender<Standing>,
 ) {
     let mut ticks = time::interval(STANDING_INTERVAL);
     ticks.set_missed_tick_behavior(time::MissedTickBehavior::Skip);
     loop {
-        let next = standing_of(id, &metrics.borrow_and_update(), &contacts);
+        let mut next = standing_of(id, &metrics.borrow_and_update(), &contacts);
+        // Without a leader, this monitor sends its clients and subscribers to the others.
+        next.leader.take_if(|leader| *leader != id && stall.is_stalled(time::Instant::now()));
         tell_standing(&standing, next);
         let is_settled = next.leader == Some(id) && leads_alone(&metrics.borrow());
         tokio::select! {
@@ -542,6 +555,10 @@ impl Consensus for RaftConsensus {
         let refused =
             |error: &dyn std::fmt::Display| Error::retry(format!("this monitor cannot handle the call: {error}"));
         let reply = match method {
+            // A reply would make the leader count this monitor in the quorum.
+            KEEPALIVE | HOST if self.stall.is_hung(time::Instant::now()) => {
+                return Err(refused(&"its disk does not respond"));
+            }
             APPEND => {
                 let request: AppendEntriesRequest<Types> = self.own.open(&body, "append call")?;
                 self.first_election.end();
@@ -549,7 +566,9 @@ impl Consensus for RaftConsensus {
                 if request.vote == self.raft.metrics().borrow().vote {
                     self.note_leader();
                 }
+                self.stall.begin_append(time::Instant::now(), self.raft.metrics().borrow().last_log_index);
                 let response = self.raft.append_entries(request).await.map_err(|error| refused(&error))?;
+                self.stall.end_append();
                 if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
                     self.note_leader();
                 }

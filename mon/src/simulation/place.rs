@@ -126,6 +126,15 @@ impl Place {
         self.leads_in().is_some()
     }
 
+    /// The number of members that this monitor counts in its quorum, if it knows a leader.
+    pub fn counted_members(&self) -> Option<usize> {
+        self.with(|state| {
+            let (consensus, _) = state.process.as_ref()?.taking_part.as_ref()?;
+            let leader = consensus.standing().borrow().leader;
+            leader.map(|_| consensus.members().answering.len())
+        })
+    }
+
     /// Starts a process on the folder, unless one runs.
     pub fn start(self: &Arc<Self>, world: &Arc<World>) {
         self.with(|state| {
