@@ -89,6 +89,7 @@ impl Metadata {
         this.scrub_record = std::mem::take(&mut stored.scrub);
         this.inconsistent = std::mem::take(&mut stored.inconsistent);
         this.is_rescan_due = stored.rescan;
+        this.epoch_stored = stored.epoch.unwrap_or(Epoch::ZERO);
         this.resumptions = std::mem::take(&mut stored.resumptions);
         if this.log.head() != this.info.last_update {
             return Err(Error::damaged(format!(
