@@ -3,7 +3,21 @@
 from collections.abc import Callable
 
 from ..world import World
-from . import checker, clients, clock, combined, daemons, damage, disaster, disks, gray, guards, identity, network, space
+from . import (
+    checker,
+    clients,
+    clock,
+    combined,
+    daemons,
+    damage,
+    disaster,
+    disks,
+    gray,
+    guards,
+    identity,
+    network,
+    space,
+)
 from .ageing import recreated_pg, returning_osds, rotten_database
 from .crowd import crowd
 

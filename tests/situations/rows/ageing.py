@@ -118,7 +118,9 @@ def recreated_pg(world: World) -> None:
     in_parallel("finish the requests in flight", Workload.pause, ended)
     in_parallel("close the volumes", Workload.disconnect, ended + spares)
     world.workloads[:] = world.of_kind(is_erasure=False)
-    pgs = [pg["pgid"] for spare in spares for pg in cluster.json(f"pg ls-by-pool {spare.service.pool(True)}")["pg_stats"]]
+    pgs = [
+        pg["pgid"] for spare in spares for pg in cluster.json(f"pg ls-by-pool {spare.service.pool(True)}")["pg_stats"]
+    ]
     with world.paused(), cluster.stopped("osd", cluster.osd_hosts):
         for osd in cluster.osds():
             confirm(world, f"osd lost {osd}")

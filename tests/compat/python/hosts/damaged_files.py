@@ -103,7 +103,9 @@ def start_as_advised(server, is_redundant):
     option = next((option for option in ("--accept-loss", "--degraded") if option in error), None)
     expect(option, f"no remedy is named in: {error}")
     # Without its only OSD, a server names the PGs, and cannot start its gateway.
-    server.start(option, "is ready" if is_redundant or option != "--degraded" else "some data is not available yet: pg ")
+    server.start(
+        option, "is ready" if is_redundant or option != "--degraded" else "some data is not available yet: pg "
+    )
     return option
 
 
@@ -128,7 +130,9 @@ def check(server, contents, may_lose):
         return "the PGs are named"
     failed = unreadable_keys(server, contents)
     expect(may_lose or not failed, f"{failed} cannot be read")
-    named = lambda: {key["key"] for key in json.loads(server.attempt("affected -f json").stdout or "{}").get("keys", [])}
+    named = lambda: {
+        key["key"] for key in json.loads(server.attempt("affected -f json").stdout or "{}").get("keys", [])
+    }
     until(f"`ika affected` names {failed}", lambda: not failed or failed <= named())
     server.s3.request("PUT", "/bucket/new", b"new")
     return f"{len(failed)} keys are named" if failed else "all data is served"
