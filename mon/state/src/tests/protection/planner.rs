@@ -110,6 +110,19 @@ fn the_forecast_and_health_expect_the_monitors_of_new_hosts() {
     assert_eq!(fleet.json("protection")["goal_met"], false);
 }
 
+#[test]
+fn what_df_promises_fits_on_unequal_disks() {
+    let mut fleet = Fleet::server(&[1], &[1, 1, 1]);
+    fleet.add_host("b", &[1, 1], 30 * GIB);
+    fleet.settle();
+    let promised = u128::from(fleet.json("df")["pools"][0]["stats"]["max_avail"].as_u64().unwrap());
+    let percent = |(osd, capacity): (u32, &u64)| {
+        100 * promised * u128::from(fleet.held(OsdId(osd))) / u128::from(2 * GIB) / u128::from(*capacity)
+    };
+    let fullest = (0..).zip(&fleet.capacities).map(percent).max().unwrap();
+    assert!((94..=95).contains(&fullest), "{fullest} %");
+}
+
 fn with_a_filled_disk(disks: &[u32]) -> Fleet {
     let mut fleet = Fleet { reports_use: true, ..Fleet::server(&[1], disks) };
     fleet.capacities[1] = fleet.held(OsdId(1));
