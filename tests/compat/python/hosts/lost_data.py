@@ -1,5 +1,6 @@
 """A server whose disks have lost metadata beyond its parity, objects, or their newest writes."""
 
+import base64
 import random
 import re
 
@@ -15,7 +16,7 @@ class Content:
 
     def __init__(self, server):
         chance, self.server = random.Random(1), server
-        self.names = [chance.randbytes(500).hex() for _ in range(24)]
+        self.names = [base64.b64encode(chance.randbytes(750), b"._").decode() for _ in range(24)]
         self.values = [chance.randbytes(9000) for _ in range(5)]
         server.start()
         server.create_pool("p")
@@ -163,10 +164,11 @@ def older_disk(site):
         expect(server.run("object -p p get object -") == b"new", f"the last write is lost: {server.said()}")
 
     say("no OSD boots while another has failed")
-    boots = lambda: [line for line in server.run("log last 1000").splitlines() if re.search(rb"osd\.0 .*boot", line)]
+    # The addresses tell the processes apart.
+    boots = lambda: re.findall(rb"osd\.0 (\S+) on .* boot", server.run("log last 1000"))
     before = len(boots())
     server.power_off()
     (server.first / "osd.2/block").write_bytes(b"")
     expect(not server.try_start() and "--degraded" in server.said(), server.said())
     server.start("--degraded")
-    expect(len(boots()) == before + 1, f"osd.0 had booted {before} times, and now: {boots()}")
+    expect(len(set(boots()[before:])) == 1, server.run("log last 12").decode() + server.said())
