@@ -1,5 +1,6 @@
-"""Damages, cuts or removes each kind of file of a server in turn. `IKA_SEED` repeats a run.
+"""Damages, cuts or removes each kind of file of a server in turn.
 
+`IKA_SEED` repeats a run, and `IKA_TRIALS` selects trials by a regular expression.
 After at most one command, which its error names, the server must serve the right bytes or name what is lost.
 """
 
@@ -49,6 +50,11 @@ def cut(path, chance):
     if before.st_size:
         os.truncate(path, chance.randrange(before.st_size))
         os.utime(path, ns=(before.st_atime_ns, before.st_mtime_ns))
+
+
+def truncate_data(path, _):
+    """A random cut of a small device mostly hits its journal."""
+    os.truncate(path, path.read_bytes().rfind(MARKER))
 
 
 def remove(path, _):
@@ -147,6 +153,9 @@ def run(site, directories, trials_max=None):
     files = files_by_kind(server.directories[-1])
     expect(directories > 1 or set(files) == set(KINDS), f"the server has no {set(KINDS) - set(files)}")
     trials = [(kind, fault) for kind in KINDS if kind in files for fault in (damage, cut, remove)]
+    trials.append(("device", truncate_data))
+    selected = re.compile(os.environ.get("IKA_TRIALS", ""))
+    trials = [(kind, fault) for kind, fault in trials if selected.search(f"{fault.__name__}: {kind}")]
     for kind, fault in chance.sample(trials, trials_max) if trials_max else trials:
         say(f"{fault.__name__}: {kind}")
         server.restore()
