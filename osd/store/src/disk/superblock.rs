@@ -337,9 +337,13 @@ impl Superblock {
             Error::not_found(format!("device {} holds no ika store: neither superblock is valid", device.name()))
         })?;
         if newest.layout.device_bytes > device.size_bytes() {
+            let remedy = if device.size_bytes() < newest.layout.data_start || newest.layout.has_external_journal {
+                "Restore the device, or replace the OSD"
+            } else {
+                "For a truncated file, `ika store fsck DIR --repair --accept-loss` keeps the remaining data"
+            };
             return Err(Error::damaged(format!(
-                "device {} has {} bytes; the store on it was made for {}. For a truncated file, `ika store fsck DIR \
-                 --repair --accept-loss` keeps the remaining data",
+                "device {} has {} bytes; the store on it was made for {}. {remedy}",
                 device.name(),
                 device.size_bytes(),
                 newest.layout.device_bytes
