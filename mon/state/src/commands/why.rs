@@ -173,7 +173,11 @@ const STATES: [(PgStateFlags, &str, &str); 13] = [
     (PgStateFlags::INCONSISTENT, "the replicas of some objects differ", "ika object list-inconsistent-obj {}"),
     (PgStateFlags::UNDERSIZED, "the PG has fewer acting OSDs than the pool size", "ika osd tree"),
     (PgStateFlags::BACKFILL_TOOFULL, "a backfill target is too full", "ika osd df"),
-    (PgStateFlags::BACKFILL_WAIT, "the PG is waiting for a backfill reservation", "ika pg force-backfill {}"),
+    (
+        PgStateFlags::BACKFILL_WAIT,
+        "the PG is waiting for a backfill reservation, or for `nobackfill` and `norebalance` to be unset",
+        "ika pg force-backfill {}",
+    ),
     (PgStateFlags::RECOVERY_WAIT, "the PG is waiting for a recovery reservation", "ika pg force-recovery {}"),
     (PgStateFlags::BACKFILLING, "a replica is being backfilled", "ika progress"),
     (PgStateFlags::RECOVERING, "outdated replicas are being recovered", "ika progress"),

@@ -145,7 +145,8 @@ impl<'a> Availability<'a> {
                 set(PgStateFlags::RECOVERY_UNFOUND, self.recovery.backfills.is_empty());
                 set(PgStateFlags::BACKFILL_UNFOUND, !self.recovery.backfills.is_empty());
             }
-            None => {}
+            // Ceph: a PG that `nobackfill` or `norebalance` holds back still shows its backfill. Upmap tools search for it.
+            None => set(PgStateFlags::BACKFILL_WAIT, !self.receivers(PushSource::Backfill).is_empty()),
         }
         if self.is_too_full() {
             set(PgStateFlags::RECOVERY_WAIT, running.is_none());

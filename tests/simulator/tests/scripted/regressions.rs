@@ -99,6 +99,7 @@ fn a_backfill_target_is_complete_only_with_the_log_entries_of_what_it_received()
         map_to(&mut script, &up);
         script.wait_until(|script| script.acting() != up && script.state().contains(PgStateFlags::ACTIVE));
         script.pass(Duration::from_secs(1));
+        assert!(script.state().contains(PgStateFlags::BACKFILL_WAIT));
         let before = script.stored_shard_info(target, position).unwrap();
         assert!(!before.is_whole() && script.used_bytes(target) == 0);
 
