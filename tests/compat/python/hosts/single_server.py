@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 
 from situations.checks import PATIENCE, expect, until
-from situations.hosts import descendants, kill, system
+from situations.hosts import descendants, frozen, kill, system
 from situations.services.s3 import Gateway
 
 USER, PASSWORD = "operator", "a first secret"
@@ -62,8 +62,13 @@ class SingleServer:
         return [self._process.pid, *descendants(self._process.pid)]
 
     def power_off(self):
-        kill(self.processes())
+        # A running server could start a daemon after the listing.
+        with frozen([self._process.pid]):
+            pids = self.processes()
+            kill(pids)
         self._process.wait()
+        # A process keeps its ports until its last thread has ended.
+        until("the daemons are gone", lambda: not any(Path(f"/proc/{pid}").exists() for pid in pids), interval=0.05)
 
     def save(self, directories=None):
         for directory in directories or self.directories:
