@@ -52,7 +52,7 @@ pub(crate) struct LoggedIndex {
     writer: tokio::sync::Mutex<Writer>,
 }
 
-/// Returns a readable copy of the log, and whether the other equals it. This fences both objects.
+/// Returns the newest readable copy of the log, and whether the other equals it. This fences both objects.
 pub(crate) async fn read_log(pool: &Pool) -> Result<(ChangeLog, bool)> {
     let mut copies = Vec::new();
     for name in NAMES {
@@ -61,13 +61,10 @@ pub(crate) async fn read_log(pool: &Pool) -> Result<(ChangeLog, bool)> {
             bytes => copies.push(bytes?),
         }
     }
-    // An OSD may have reverted a copy. Within a generation the longer one is newer, and a merge leaves the shorter one.
-    copies.sort_by_key(Bytes::len);
-    if matches!(&copies[..], [shorter, longer] if longer.starts_with(shorter)) {
-        copies.reverse();
-    }
     let warn = |error: &Error| tracing::warn!(%error, "ignoring a damaged copy of the change log");
-    let log = copies.iter().find_map(|bytes| ChangeLog::decode(bytes).inspect_err(warn).ok());
+    let readable = copies.iter().filter_map(|bytes| ChangeLog::decode(bytes).inspect_err(warn).ok());
+    // A PG may have continued from an outdated replica.
+    let log = readable.max_by_key(|log| (log.generation(), log.bytes()));
     Ok((log.unwrap_or_default(), matches!(&copies[..], [one, other] if one == other)))
 }
 
@@ -166,7 +163,8 @@ impl LoggedIndex {
 
     /// Empties the log. The index must have all its changes.
     async fn start_generation(&self, pool: &Pool) -> Result<()> {
-        let empty = ChangeLog::encode_empty(random_number()?);
+        let previous = self.log().generation().unwrap_or(random_number()? >> 1);
+        let empty = ChangeLog::encode_empty(previous.saturating_add(1));
         write_copies(pool, |write| write.write_full(empty.clone())).await?;
         *lock(&self.log) = Arc::new(ChangeLog::decode(&empty)?);
         Ok(())

@@ -33,7 +33,7 @@ const PAGE_BYTES: usize = 1 << 20;
 /// The newest change of each key in a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChangeLog {
-    /// A random number that changes whenever the log is emptied; `None` if there is no log.
+    /// Starts at a random number, and increases whenever the log is emptied; `None` if there is no log.
     generation: Option<u64>,
     changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
     bytes: u64,
@@ -92,6 +92,11 @@ impl ChangeLog {
     /// Whether the log was read from an object.
     pub fn exists(&self) -> bool {
         self.generation.is_some()
+    }
+
+    /// The number that orders the logs of one index.
+    pub fn generation(&self) -> Option<u64> {
+        self.generation
     }
 
     /// Whether the log has no changes.

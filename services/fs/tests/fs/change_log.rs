@@ -26,7 +26,7 @@ async fn stop_mds(harness: &mut Harness) {
 }
 
 #[tokio::test]
-async fn snapshots_survive_merges_failovers_and_a_torn_copy() {
+async fn snapshots_survive_merges_failovers_and_a_torn_or_outdated_copy() {
     let mut harness = Harness::without_mds(testing::Settings { osds: 1, pg_num: 1, ..Default::default() }).await;
     // The log holds 128 KiB.
     harness.cache_bytes = 1 << 20;
@@ -34,6 +34,7 @@ async fn snapshots_survive_merges_failovers_and_a_torn_copy() {
     let (fs, metadata) = (harness.mount().await, harness.pools(&harness.admin, "/").await.0);
     let (mut random, mut model) = (SeededRandom::new(Seed(1)), Model::new());
     let (mut snapshots, mut sizes) = (Vec::<(String, Model)>::new(), Vec::new());
+    let mut outdated: Option<bytes::Bytes> = None;
     for round in 0..24u8 {
         for name in [(); 4].map(|()| random.below(12).to_string()) {
             let path = format!("/{name}");
@@ -49,7 +50,11 @@ async fn snapshots_survive_merges_failovers_and_a_torn_copy() {
         if round % 8 == 7 {
             stop_mds(&mut harness).await;
             let copy = metadata.object(NAMES[usize::from(round / 8 % 2)]);
-            copy.operate(OpBuilder::new().truncate(5)).await.unwrap();
+            let damage = match outdated.take_if(|_| round == 15) {
+                Some(bytes) => OpBuilder::new().write_full(bytes),
+                None => OpBuilder::new().truncate(5),
+            };
+            copy.operate(damage).await.unwrap();
             harness.start_mds(&format!("m{round}"));
         }
         if round == 12 {
@@ -59,6 +64,9 @@ async fn snapshots_survive_merges_failovers_and_a_torn_copy() {
             }
         }
         mkdir(&fs, &format!("/.snap/{round}")).await.unwrap();
+        if round == 1 {
+            outdated = Some(metadata.object(NAMES[1]).read(0..1 << 20).await.unwrap());
+        }
         snapshots.push((round.to_string(), model.clone()));
         sizes.push(metadata.object(NAMES[0]).stat().await.unwrap().size);
     }
