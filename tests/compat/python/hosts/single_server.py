@@ -64,11 +64,8 @@ class SingleServer:
     def power_off(self):
         # A running server could start a daemon after the listing.
         with frozen([self._process.pid]):
-            pids = self.processes()
-            kill(pids)
+            kill(self.processes())
         self._process.wait()
-        # A process keeps its ports until its last thread has ended.
-        until("the daemons are gone", lambda: not any(Path(f"/proc/{pid}").exists() for pid in pids), interval=0.05)
 
     def save(self, directories=None):
         for directory in directories or self.directories:
