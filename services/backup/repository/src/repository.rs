@@ -106,6 +106,8 @@ pub struct Repository {
     /// The key file that the passphrase has opened.
     key: Id,
     index: RwLock<Index>,
+    /// The blobs of the lost packs. With their lengths, a backup cuts the same chunks again.
+    lost: Mutex<Index>,
     /// The blobs of the packs that no index names. Only a reader that misses a blob loads them.
     pub(crate) unindexed: OnceCell<Index>,
     sent: AtomicU64,
@@ -190,6 +192,7 @@ impl Repository {
                         examining,
                         read_ahead,
                         cache: Mutex::default(),
+                        lost: Mutex::default(),
                         has_used_cache: AtomicBool::new(false),
                         withholds_damage: AtomicBool::new(false),
                     }));
@@ -237,10 +240,17 @@ impl Repository {
         ids.iter().all(|id| index.has(kind, *id) == Ok(true))
     }
 
-    /// The lengths of these chunks of a file, also of damaged ones. `None` if the index lacks one.
+    /// The lengths of these chunks of a file, also of damaged and lost ones. `None` if the index lacks one.
     pub fn chunk_lengths(&self, ids: &[Id]) -> Result<Option<Vec<u64>>> {
         let index = self.index();
-        ids.iter().map(|id| Ok(index.find(BlobKind::Data, *id)?.map(|entry| entry.blob.plain_length()))).collect()
+        let length = |id: &Id| -> Result<Option<u64>> {
+            let found = match index.find(BlobKind::Data, *id)? {
+                None => guard(&self.lost).find(BlobKind::Data, *id)?,
+                found => found,
+            };
+            Ok(found.map(|entry| entry.blob.plain_length()))
+        };
+        ids.iter().map(length).collect()
     }
 
     /// The index files that `verifies` selects never come from the cache.
@@ -252,6 +262,7 @@ impl Repository {
         let mut found = Inventory { packs, damage, ..Inventory::default() };
         *guard(&self.read_ahead) = ReadAhead::default();
         guard(&self.damage).clear();
+        *guard(&self.lost) = Index::default();
         let read = |(id, size): (Id, u64)| async move {
             if size > FILE_BYTES_MAX as u64 {
                 let path = path_of(INDEX, id);
@@ -282,6 +293,7 @@ impl Repository {
                     guard(&self.damage).extend(damage.map(|recorded| (pack.id, recorded.clone())));
                 } else {
                     found.lost_packs.insert(pack.id);
+                    guard(&self.lost).add(pack);
                 }
             }
             let added = first..self.index().packs().len();

@@ -14,7 +14,7 @@ use filesystem::Credentials;
 use mds::MdsSettings;
 use nix::libc::O_WRONLY;
 
-use super::{MIB, all::command, memory::peak_bytes, noise, s3_site::S3Site, volumes::mount};
+use super::{MIB, all::command, memory::peak_bytes, noise, packs, s3_site::S3Site, volumes::mount};
 use crate::Backup;
 
 /// Two chunks of the largest size, and the trees.
@@ -67,6 +67,17 @@ async fn a_file_costs_its_change_after_an_insertion_a_write_in_place_and_a_hole(
         assert!(summary.size == expected.len() as u64 && summary.origin.ends_with(", variable chunks"), "{summary:?}");
         assert!(saved_dump(&site, &backup, b"files").await? == expected, "{offset}");
     }
+    // The last new chunk may end where a kept one begins. The next backup must repeat that cut after its loss.
+    let (earlier, patch) = (packs(site.directory.path()), noise(2, 4 * MIB));
+    let (_, handle) = files.create(files.root(), b"dump", 0o644, 0, O_WRONLY, root).await?;
+    files.write_at(handle, 4 * MIB, &patch).await?;
+    files.close(handle).await?;
+    expected[4 << 20..8 << 20].copy_from_slice(&patch);
+    let hit = site.back_up("volume:home").await;
+    std::fs::remove_file(packs(site.directory.path()).into_iter().rfind(|pack| !earlier.contains(pack)).unwrap())
+        .unwrap();
+    site.back_up("volume:home").await;
+    assert!(saved_dump(&site, &hit, b"files").await? == expected);
     Ok(files.unmount().await?)
 }
 

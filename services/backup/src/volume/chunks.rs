@@ -7,7 +7,10 @@ use bytes::Bytes;
 use client::Result;
 use filesystem::OBJECT_BYTES;
 
-use crate::saver::{Chunk, FILE_CHUNK_BYTES, Layout, Saver};
+use crate::{
+    saver::{Chunk, FILE_CHUNK_BYTES, Layout, Saver, length},
+    streaming::check_length,
+};
 
 /// A new file up to this size gets fixed chunks, with which a write in place costs less.
 const SMALL_BYTES_MAX: u64 = 4 * OBJECT_BYTES;
@@ -27,7 +30,7 @@ impl Changed<'_> {
     /// Returns the ids of the file's chunks.
     pub async fn save(&self, saver: &Saver<'_>, read: impl AsyncFn(u64, usize) -> Result<Bytes>) -> Result<Vec<Id>> {
         let ids = self.old.map_or(&[][..], Node::blobs);
-        // Without the length of a lost chunk, the offsets of the others are unknown.
+        // If the index lacks a chunk, the offsets of the others are unknown.
         let lengths = saver.repository.chunk_lengths(ids)?.unwrap_or_default();
         let was_fixed = lengths.split_last().is_none_or(|(last, others)| {
             others.iter().all(|it| *it == others[0] && it.is_power_of_two() && it >= last.max(&FILE_CHUNK_BYTES))
@@ -35,7 +38,7 @@ impl Changed<'_> {
         let layout = Layout::following(self.old.filter(|_| was_fixed), self.size, FILE_CHUNK_BYTES)?;
         let mut plan = vec![Chunk::Hole; layout.count()];
         self.data.iter().for_each(|range| plan[layout.chunks(range.clone())].fill(Chunk::Read));
-        let kept = self.kept(saver, ids, &lengths);
+        let kept = self.kept(ids, &lengths);
         let is_read_whole = kept.is_empty() && !plan.contains(&Chunk::Hole) && layout.chunk_bytes == FILE_CHUNK_BYTES;
         let may_shift = is_read_whole && (self.old.is_some() || self.size > SMALL_BYTES_MAX);
         if saver.may_cut_by_content(self.size) && (may_shift || !was_fixed) {
@@ -44,23 +47,23 @@ impl Changed<'_> {
         }
         for (range, id) in kept {
             let chunks = layout.chunks(range.clone());
-            if chunks.len() == 1 && layout.bytes(chunks.clone()) == range {
+            if chunks.len() == 1
+                && layout.bytes(chunks.clone()) == range
+                && saver.repository.has_all(BlobKind::Data, &[id])
+            {
                 plan[chunks.start] = Chunk::Known(id);
             }
         }
         saver.save_chunks(layout, plan, read).await
     }
 
-    /// The intact chunks of the previous backup that lie in unchanged objects.
-    fn kept(&self, saver: &Saver<'_>, ids: &[Id], lengths: &[u64]) -> Vec<(Range<u64>, Id)> {
+    /// The chunks of the previous backup that lie in unchanged objects, also damaged and lost ones.
+    fn kept(&self, ids: &[Id], lengths: &[u64]) -> Vec<(Range<u64>, Id)> {
         let (mut kept, mut start) = (Vec::new(), 0);
         for (id, length) in ids.iter().zip(lengths) {
             let end = start + length;
             let is_unchanged = |object: u64| self.unchanged.binary_search(&(object * OBJECT_BYTES)).is_ok();
-            if end <= self.size
-                && (start / OBJECT_BYTES..end.div_ceil(OBJECT_BYTES)).all(is_unchanged)
-                && saver.repository.has_all(BlobKind::Data, &[*id])
-            {
+            if end <= self.size && (start / OBJECT_BYTES..end.div_ceil(OBJECT_BYTES)).all(is_unchanged) {
                 kept.push((start..end, *id));
             }
             start = end;
@@ -76,6 +79,16 @@ impl Changed<'_> {
         holes: impl Iterator<Item = Range<u64>>,
         read: impl AsyncFn(u64, usize) -> Result<Bytes>,
     ) -> Result<Vec<Id>> {
+        // The earlier backups heal only if a chunk is cut exactly as before.
+        for (range, id) in &mut known {
+            if !saver.repository.has_all(BlobKind::Data, &[*id]) {
+                let bytes = range.end - range.start;
+                let _buffer = saver.reserve(bytes).await;
+                saver.meter.transfer(bytes).await;
+                let data = check_length(read(range.start, length(bytes)).await?, range.start, length(bytes))?;
+                *id = saver.writer.save(BlobKind::Data, vec![data]).await?[0];
+            }
+        }
         for hole in holes {
             let id = saver.hole(hole.end - hole.start).await?;
             known.push((hole, id));
