@@ -33,9 +33,18 @@ pub(super) async fn set_up(admin: &Cluster, s3: &Administration, directory: &Pat
             s3.set_default_cors_origins(&["*".to_owned()]).await?;
         }
     }
-    match &settings.credentials {
-        Some(credentials) => apply_credentials(admin, s3, directory, credentials).await?,
-        None => print(&root_user::generate(admin, s3, directory).await?)?,
+    let create_root = async || match &settings.credentials {
+        Some(credentials) => apply_credentials(admin, s3, directory, credentials).await,
+        None => print(&root_user::generate(admin, s3, directory).await?),
+    };
+    match create_root().await {
+        // The record of an older gateway that was killed blocks the upgrade of S3, and no gateway runs yet to remove it.
+        Err(error) if error.downcast_ref::<client::Error>().is_some_and(|error| error.kind == ErrorKind::Invalid) => {
+            say("cleaning up after earlier gateways, which can take a minute");
+            s3.collect(s3::Collection::GarbageAndHalfWritten).await.context("clean up after earlier gateways")?;
+            create_root().await?;
+        }
+        outcome => outcome?,
     }
     apply_to_buckets(s3, settings).await
 }
