@@ -83,7 +83,7 @@ pub(crate) fn is_placed_alike(one: &ClusterMap, other: &ClusterMap, pg: PgId) ->
             )
         });
         let upmaps = (map.pg_upmap.get(&pg), map.pg_upmap_items.get(&pg), map.pg_upmap_primary.get(&pg));
-        (pool, upmaps, map.pg_temp.get(&pg), map.primary_temp.get(&pg), map.require_osd_release, &map.osds)
+        (pool, upmaps, map.pg_temp_of(pg), map.primary_temp.get(&pg), map.require_osd_release, &map.osds)
     });
     one.osds.len() <= OSDS_MAX && std::sync::Arc::ptr_eq(&one.crush, &other.crush) && before == after
 }
