@@ -38,6 +38,7 @@ pub(crate) struct Links {
 
 impl Links {
     /// Whether the header needs no such part.
+    #[inline]
     pub fn is_unused(&self) -> bool {
         self.generation == 0 && self.keys.is_empty()
     }
@@ -50,7 +51,11 @@ impl Links {
         self.keys.binary_search_by_key(&index, |(_, slot)| index_of_slot(*slot))
     }
 
+    #[inline]
     pub fn get(&self, index: u32) -> Option<SegmentKey> {
+        if self.keys.is_empty() {
+            return None;
+        }
         self.position(index).ok().map(|at| self.keys[at])
     }
 

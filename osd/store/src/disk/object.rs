@@ -100,6 +100,7 @@ impl<'a> Outline<'a> {
     }
 
     /// A header that has no more than this.
+    #[inline]
     fn into_header(self) -> Result<Header> {
         let links = match self.links {
             Some(links) => Links::decode(self.number, links)?,
@@ -112,7 +113,9 @@ impl<'a> Outline<'a> {
             segments: SegmentSet { bits: Few::from_slice(self.segments) },
             first_segment: Few::from_slice(self.first_segment),
             has_omap: self.flags & FLAG_OMAP != 0,
-            ..Header::default()
+            omap_header: Bytes::new(),
+            xattrs: Xattrs::default(),
+            unknown: Bytes::new(),
         })
     }
 }

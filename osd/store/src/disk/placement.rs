@@ -125,8 +125,11 @@ impl Staging {
                 }
                 let number = header.number;
                 let key = |out: &mut Vec<u8>| encode_segment_key(number, *index, out);
-                let old_link = header.links.replace(*index, staged.link);
-                object.changed |= old_link != staged.link;
+                let old_link = header.links.get(*index);
+                if old_link != staged.link {
+                    header.links.replace(*index, staged.link);
+                    object.changed = true;
+                }
                 if staged.link.is_none() && !staged.mapping.is_empty() {
                     changes.put(key, |out| {
                         let start = out.len();
@@ -386,7 +389,7 @@ fn place_in_journal(
     let mut places = runs.iter().flat_map(|run| run.first..run.end());
     for Piece { first: unit, bytes } in data {
         let old = mapped(object, *unit);
-        let is_new = !keeps_place(old, sources.state, effects);
+        let is_new = moving > 0 && !keeps_place(old, sources.state, effects);
         let place = if is_new {
             places.next().expect("as many were allocated as units move, and references change below only for others")
         } else {

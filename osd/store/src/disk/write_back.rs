@@ -90,7 +90,7 @@ impl Engine {
         while let Some(from) = next {
             next = self.state().unwritten.gather(from, target, &mut blocks);
         }
-        blocks.sort_unstable_by_key(|(place, _)| std::cmp::Reverse(*place));
+        blocks.sort_unstable_by_key(|(place, _)| u64::MAX - *place);
         assert!(blocks.is_sorted_by(|one, next| one.0 > next.0), "what is applied has one version of a block");
         let mut state = self.state();
         state.sweep = Some(Sweep { target, total: blocks.len() as u64, blocks, first_pressure: self.pressure(&state) });
