@@ -129,6 +129,7 @@ mod cost_laws {
         });
         assert_eq!(few, many);
         let (read_bytes, writes, flushes) = many;
-        assert!(read_bytes <= RING_BYTES * 5 / 4 && writes <= OVERWRITES + 3 && flushes <= 4, "{many:?}");
+        let superblocks = 2 * 4096;
+        assert!(read_bytes <= superblocks + RING_BYTES * 5 / 4 && writes <= OVERWRITES + 3 && flushes <= 4, "{many:?}");
     }
 }
