@@ -54,6 +54,11 @@ fn what_rots_is_found_and_repaired() {
 }
 
 #[test]
+fn a_change_of_only_the_repeated_positions_of_pg_temp_starts_an_interval() {
+    must_hold(Seed(731_000), Profile::named("rot-and-crashes").expect("there is such a profile"));
+}
+
+#[test]
 fn sparse_objects_keep_their_holes_on_osds_that_fill_and_fail() {
     let thin = Profile::named("thin").expect("there is such a profile");
     for_each_seed_in_parallel(0..count(8, 300), |seed| must_hold(seed, thin));
