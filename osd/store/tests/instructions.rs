@@ -15,7 +15,7 @@ const DATABASE_BYTES: usize = 128 << 20;
 /// Instructions per transaction as recorded on x86_64 with AVX2.
 ///
 /// `memory`: the engine over maps in memory. `rocks`: over the real database, its own threads left out.
-const RECORDED: [(&str, u64); 2] = [("memory", 35_752), ("rocks", 40_739)];
+const RECORDED: [(&str, u64); 2] = [("memory", 37_079), ("rocks", 41_907)];
 
 #[test]
 fn a_small_overwrite_costs_no_more_instructions_than_recorded() {

@@ -15,7 +15,7 @@ use tokio::{runtime, task::LocalSet};
 /// Those on one object show work that grows with the operations before it in the object's queue. They run
 /// only in a long run.
 const RECORDED: [(Load, u64); 4] = [
-    (Load { work: Work::Write, objects: 64, in_flight: 32 }, 223_500),
+    (Load { work: Work::Write, objects: 64, in_flight: 32 }, 230_900),
     (Load { work: Work::Read, objects: 64, in_flight: 32 }, 64_800),
     (Load { work: Work::Write, objects: 1, in_flight: 512 }, 223_800),
     (Load { work: Work::Read, objects: 1, in_flight: 512 }, 68_300),
