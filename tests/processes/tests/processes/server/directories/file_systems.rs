@@ -58,12 +58,21 @@ fn promised_bytes(data: &Path) -> Result<u64> {
     pool.and_then(|pool| pool["stats"]["max_avail"].as_u64()).context("`df` lacks the data pool")
 }
 
+/// Returns the first reply other than SlowDown. S3 clients repeat a request after that refusal, and after no other.
+async fn past_slow_down<T>(request: impl Fn() -> Result<T>) -> Result<Result<T>> {
+    let attempt = || match request() {
+        Err(error) if error.to_string().contains("SlowDown") => Err(error),
+        outcome => Ok(outcome),
+    };
+    eventually("the full server stops asking for patience", attempt).await
+}
+
 /// Uploads until the server is full, and compares that with `ika df`. Returns the objects.
-fn fill(data: &Path, s3: &S3) -> Result<Vec<String>> {
+async fn fill(data: &Path, s3: &S3) -> Result<Vec<String>> {
     let (promised, mut names) = (promised_bytes(data)?, Vec::new());
     let refusal = loop {
         let name = format!("fill{:04}", names.len());
-        match s3.put(&name, OBJECT_BYTES) {
+        match past_slow_down(|| s3.put(&name, OBJECT_BYTES)).await? {
             Ok(()) => names.push(name),
             Err(refusal) => break refusal,
         }
@@ -117,15 +126,10 @@ fn check(test: &str, mounts: &str, names: &[&str], [snapshot, release]: [&str; 2
         let at_first = promised_bytes(data)?;
         for _ in 0..2 {
             machine.shell(snapshot)?;
-            let names = fill(data, &s3)?;
+            let names = fill(data, &s3).await?;
             names.iter().rev().step_by(8).try_for_each(|name| s3.check(name, OBJECT_BYTES))?;
             for name in &names {
-                // S3 clients repeat a request after SlowDown, and after no other refusal.
-                let delete = || match s3.request(&["-X", "DELETE"], &format!("bucket/{name}")) {
-                    Err(error) if error.to_string().contains("SlowDown") => Err(error),
-                    outcome => Ok(outcome),
-                };
-                eventually("the full server deletes", delete).await??;
+                past_slow_down(|| s3.request(&["-X", "DELETE"], &format!("bucket/{name}"))).await??;
             }
             machine.shell(release)?;
             eventually("the space has returned", || {
