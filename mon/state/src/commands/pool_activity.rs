@@ -22,7 +22,7 @@ pub(super) fn totals(view: &View<'_>, pool: PoolId) -> Value {
 }
 
 /// The count, the total and the ratio of each kind of object, such as `degraded`. Ceph omits a count of zero.
-pub(super) fn recovery(kinds: &[(&str, u64, u64)]) -> Value {
+fn recovery(kinds: &[(&str, u64, u64)]) -> Value {
     let keys = kinds.iter().filter(|(_, count, _)| *count > 0).flat_map(|(kind, count, total)| {
         [("objects", json!(count)), ("total", json!(total)), ("ratio", json!(Decimal::ratio(*count, *total)))]
             .map(|(suffix, value)| (format!("{kind}_{suffix}"), value))

@@ -48,22 +48,26 @@ pub(crate) struct Patience {
     since: Time,
 }
 
+fn current_patience(now: Time, memory: &Memory, osd: OsdId) -> Option<&Patience> {
+    memory.patience.get(&osd).filter(|patience| now.since(patience.since) < PATIENCE_ENDS_AFTER)
+}
+
 /// Notes that an OSD came back by itself.
 pub(crate) fn note_return(now: Time, memory: &mut Memory, osd: OsdId) {
-    let before = memory.patience.get(&osd).filter(|patience| now.since(patience.since) < PATIENCE_ENDS_AFTER);
+    let before = current_patience(now, memory, osd);
     let part = before.map_or(PATIENCE_FIRST, |patience| (patience.part / 2).max(PATIENCE_LAST));
     memory.patience.insert(osd, Patience { part, since: now });
 }
 
 /// The share of the longest extra grace that an OSD has, from 0 to 1. Ceph's `laggy_probability` has this role.
 pub(crate) fn lagginess(now: Time, memory: &Memory, osd: OsdId) -> Decimal {
-    let patience = memory.patience.get(&osd).filter(|patience| now.since(patience.since) < PATIENCE_ENDS_AFTER);
+    let patience = current_patience(now, memory, osd);
     patience.map(|patience| Decimal::ratio(PATIENCE_LAST.into(), patience.part.into())).unwrap_or_default()
 }
 
 /// How long an OSD must have been silent for a report to count.
 fn silence_min(now: Time, settings: &Settings, memory: &Memory, osd: OsdId) -> Duration {
-    let patience = memory.patience.get(&osd).filter(|patience| now.since(patience.since) < PATIENCE_ENDS_AFTER);
+    let patience = current_patience(now, memory, osd);
     let grace = settings.osd_heartbeat_grace();
     patience.map_or(Duration::ZERO, |patience| grace + grace / patience.part)
 }

@@ -168,8 +168,8 @@ fn describe(overview: &Overview<'_>, entry: &FileSystemEntry) -> Result<Value> {
     let (view, ranks) = (overview.view, overview.ranks(&entry.name));
     let up = ranks.iter().enumerate().map(|(rank, (daemon, _))| (format!("mds_{rank}"), daemon.client.0));
     let root = overview.fs_map.resolve(&entry.name, "/")?.0;
-    let info = overview.ranks(&entry.name).into_iter().enumerate().map(|(rank, (daemon, volumes))| {
-        let state = format!("up:{}", overview.rank_state(&volumes));
+    let info = ranks.iter().enumerate().map(|(rank, (daemon, volumes))| {
+        let state = format!("up:{}", overview.rank_state(volumes));
         let info =
             json!({ "gid": daemon.client, "name": daemon.name, "rank": rank, "state": state, "addr": daemon.address });
         (format!("gid_{}", daemon.client), info)
