@@ -3,7 +3,10 @@
 use std::{fs, path::Path};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use time::{PrimitiveDateTime, macros::format_description};
+use x509_cert::{
+    certificate::{CertificateInner, Raw},
+    der::{DateTime, Decode},
+};
 
 use crate::directory::{
     folder::Folder,
@@ -13,10 +16,6 @@ use crate::directory::{
 const OPTION: &str = "--tls-cert";
 /// Seconds before its end at which a certificate is reported. A short-lived one is reported for its last sixth.
 const NOTICE_SECONDS_MAX: i64 = 14 * 86_400;
-
-const SEQUENCE: u8 = 0x30;
-const VERSION: u8 = 0xa0;
-const UTC_TIME: u8 = 0x17;
 
 /// One line for each daemon whose certificate is invalid at this cluster time, or soon will be.
 pub(crate) fn certificate_problems(folder: &Folder, now_ms: u64) -> Vec<String> {
@@ -46,8 +45,8 @@ fn certificate_path(options: &[String]) -> Option<&Path> {
 /// What is wrong with the first certificate of a PEM file, which is the server's own. `now` is in seconds since 1970.
 fn problem_of(pem: &str, now: i64) -> Option<String> {
     let Some(period) = validity(pem) else { return Some("is not an X.509 certificate in PEM format".to_owned()) };
-    let [start, end] = period.map(|time| time.assume_utc().unix_timestamp());
-    let [first_day, last_day] = period.map(PrimitiveDateTime::date);
+    let [start, end] = period.map(|time| time.unix_duration().as_secs().cast_signed());
+    let [first_day, last_day] = period.map(|time| format!("{}-{:02}-{:02}", time.year(), time.month(), time.day()));
     if now > end {
         Some(format!("expired on {last_day}"))
     } else if now < start {
@@ -58,43 +57,13 @@ fn problem_of(pem: &str, now: i64) -> Option<String> {
 }
 
 /// `notBefore` and `notAfter` (RFC 5280, section 4.1).
-fn validity(pem: &str) -> Option<[PrimitiveDateTime; 2]> {
+fn validity(pem: &str) -> Option<[DateTime; 2]> {
     let (_, rest) = pem.split_once("-----BEGIN CERTIFICATE-----")?;
     let der = STANDARD.decode(rest.split('-').next()?.split_whitespace().collect::<String>()).ok()?;
-    let (_, certificate) = elements(&der).next().filter(|(tag, _)| *tag == SEQUENCE)?;
-    let (_, signed) = elements(certificate).next()?;
-    // The serial number, the signature algorithm and the issuer come first.
-    let (_, period) = elements(signed).filter(|(tag, _)| *tag != VERSION).nth(3)?;
-    let mut times = elements(period).map(parse_time);
-    Some([times.next()??, times.next()??])
-}
-
-fn parse_time((tag, content): (u8, &[u8])) -> Option<PrimitiveDateTime> {
-    let text = std::str::from_utf8(content).ok()?;
-    let century = match tag {
-        UTC_TIME if text < "50" => "20",
-        UTC_TIME => "19",
-        _ => "",
-    };
-    let format = format_description!("[year][month][day][hour][minute][second]Z");
-    PrimitiveDateTime::parse(&format!("{century}{text}"), format).ok()
-}
-
-/// The tags and contents of consecutive DER elements, up to the first that is incomplete.
-fn elements(mut der: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
-    std::iter::from_fn(move || {
-        let (&[tag, first], rest) = der.split_first_chunk()?;
-        let (length, rest) = if first < 0x80 {
-            (usize::from(first), rest)
-        } else {
-            let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-            let push = |length: usize, digit: &u8| Some(length.checked_mul(256)? | usize::from(*digit));
-            (digits.iter().try_fold(0, push)?, rest)
-        };
-        let content;
-        (content, der) = rest.split_at_checked(length)?;
-        Some((tag, content))
-    })
+    // `Raw` accepts the long serial numbers that TLS clients accept.
+    let certificate = CertificateInner::<Raw>::from_der(&der).ok()?;
+    let period = certificate.tbs_certificate().validity();
+    Some([period.not_before.to_date_time(), period.not_after.to_date_time()])
 }
 
 #[cfg(test)]
@@ -125,7 +94,20 @@ kLghJbnq7B19lsMCVbk5Dg==
         ] {
             assert_eq!(problem_of(CERTIFICATE, now.unix_timestamp()).as_deref(), expected, "{now}");
         }
-        assert_eq!(parse_time((0x18, b"21000101000000Z")), Some(datetime!(2100-01-01 0:00)));
+    }
+
+    #[test]
+    fn a_long_serial_number_and_an_end_after_2049_are_accepted() {
+        let certificate = "-----BEGIN CERTIFICATE-----
+MIIBMjCB5aADAgECAhh6enp6enp6enp6enp6enp6enp6enp6enowBQYDK2VwMAwx
+CjAIBgNVBAMMAWEwIBcNMjcwMTAyMDk1NTA5WhgPMjEwMDEyMDUwOTU1MDlaMAwx
+CjAIBgNVBAMMAWEwKjAFBgMrZXADIQBMfZ/MG5SYhfaIYByoE0Nt4tjCVI/9pA4Z
+dLU07pvi+6NTMFEwHQYDVR0OBBYEFC+JpJ0/oNS2sPOQMv3uiEQ1MSn8MB8GA1Ud
+IwQYMBaAFC+JpJ0/oNS2sPOQMv3uiEQ1MSn8MA8GA1UdEwEB/wQFMAMBAf8wBQYD
+K2VwA0EAIuRLgpn6xbONVEA89xld02suhTZg+RPRAIQxKVzvRVQWR1YKOuY0zx/k
+0lS+pd0s3f9bJtrWLsmCAiuqOhFmAA==
+-----END CERTIFICATE-----";
+        assert_eq!(validity(certificate).unwrap().map(|time| time.year()), [2027, 2100]);
     }
 
     #[test]
