@@ -18,7 +18,7 @@ use crate::steps;
 /// The simulation of one service.
 #[derive(Clone, Copy, ValueEnum)]
 enum World {
-    /// Clients that compete for an image's lock
+    /// Clients that compete for an image's lock, and the write cache
     Block,
     /// Clients of an index whose leaves split
     Index,
@@ -30,7 +30,7 @@ impl World {
     /// Runs the tests that take their seeds from `variable`.
     fn run_seeds(self, root: &Path, variable: &str, seeds: &str) -> Result<()> {
         let filters: &[&str] = match self {
-            Self::Block => &["a_former_owners_write_never_lands"],
+            Self::Block => &["a_former_owners_write_never_lands", "no_flushed_write_is_lost"],
             Self::Index => &["simulation::concurrent_clients"],
             Self::Fs => &["simulation::clients_and_servers", "simulation::warm_kernel_caches"],
         };

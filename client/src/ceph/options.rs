@@ -48,6 +48,7 @@ const OPTIONS: &[(&str, Kind, &str)] = &[
     ("ms_async_op_threads", Kind::Threads, "2"),
     ("ms_client_mode", Kind::Text, "crc secure"),
     ("err_to_stderr", Kind::Switch, "true"),
+    ("rbd_cache", Kind::Switch, "false"),
     ("rbd_default_data_pool", Kind::Text, ""),
     ("rbd_default_features", Kind::Features, "61"),
     ("rbd_default_format", Kind::Size, "2"),
@@ -65,7 +66,6 @@ const OPTIONS: &[(&str, Kind, &str)] = &[
     ("log_to_stderr", Kind::Switch, "false"),
     ("mon_config", Kind::Switch, "true"),
     ("public_network", Kind::Text, ""),
-    ("rbd_cache", Kind::Switch, "false"),
     ("rbd_skip_partial_discard", Kind::Switch, "false"),
     ("run_dir", Kind::Text, "/var/run/ceph"),
 ];

@@ -7,10 +7,11 @@ use client::{
 };
 
 use crate::{
-    FEATURES, OBJECT_SIZE_DEFAULT, features::disabled_at_creation, options::PREFIX, pool_settings, throttle::Limits,
+    FEATURES, OBJECT_SIZE_DEFAULT, cache_options, features::disabled_at_creation, options::PREFIX, pool_settings,
+    throttle::Limits,
 };
 
-/// The values of Ceph's options `rbd_default_*` and `rbd_qos_*`.
+/// The values of Ceph's options `rbd_default_*`, `rbd_cache*` and `rbd_qos_*`.
 #[derive(Debug, Clone)]
 pub struct Defaults {
     pub(crate) data_pool: Option<String>,
@@ -19,6 +20,8 @@ pub struct Defaults {
     /// Whether the caller chose the features, which then override the pool's.
     has_chosen_features: bool,
     pub(crate) limits: Limits,
+    /// The requested size of the write cache. `None` leaves the request to the stored options.
+    pub(crate) cache_bytes: Option<u64>,
     /// Why no image can be created with this configuration.
     pub(crate) refusal: Option<Error>,
 }
@@ -32,6 +35,7 @@ impl Default for Defaults {
             features,
             has_chosen_features: false,
             limits: Limits::default(),
+            cache_bytes: None,
             refusal: None,
         }
     }
@@ -59,6 +63,7 @@ impl Defaults {
             features: ceph::feature_names(number("features")?)?.into_iter().map(str::to_owned).collect(),
             has_chosen_features: false,
             limits,
+            cache_bytes: Some(cache_options::requested(settings)?),
             refusal: (!is_possible).then(|| Error::coded(ErrorCode::Unsupported, refusal)),
         })
     }

@@ -4,19 +4,24 @@ mod administration;
 mod locks;
 mod snapshots;
 
-use std::{fmt, ops::Range, sync::Arc, time::Duration};
+use std::{
+    fmt,
+    ops::Range,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use client::{Cluster, Error, ErrorCode, ErrorKind, Result, SnapshotId, classes::rbd::Snapshot};
 use types::ClientId;
 
 use crate::{
-    DiffExtent, DiffOptions, ImageSpec, Images,
+    Defaults, DiffExtent, DiffOptions, ImageSpec, Images,
     layout::intersect,
     location::Location,
     session::Session,
     tasks::Uncancellable,
-    throttle::{Direction, Limits},
+    throttle::Direction,
     writer::{Content, Writer},
 };
 
@@ -95,6 +100,8 @@ struct Opened {
 #[derive(Clone, Copy)]
 enum Cost {
     Bytes(u64),
+    /// The cache orders the change behind earlier cached writes.
+    Cached(u64),
     /// The change also needs the exclusive lock on a shared image.
     Exclusive(u64),
 }
@@ -120,13 +127,13 @@ impl Image {
         location: &Location,
         spec: ImageSpec,
         options: &OpenOptions,
-        limits: &Limits,
+        defaults: &Defaults,
     ) -> Result<Self> {
-        let (location, session_options, limits) = (location.clone(), options.clone(), limits.clone());
+        let (location, session_options, defaults) = (location.clone(), options.clone(), defaults.clone());
         // If the caller gives up, the image is opened and closed in the background, so that no watch stays behind.
         let open = async move {
             let (session, read_only) = (
-                Session::open(&location, &spec.to_string(), &session_options, &limits).await?,
+                Session::open(&location, &spec.to_string(), &session_options, &defaults).await?,
                 session_options.read_only,
             );
             let opened = Opened { spec, at: SnapshotId::HEAD, snapshot_size: None, read_only, is_view: false };
@@ -219,6 +226,7 @@ impl Image {
         let length = request_length(length)?;
         self.check_range(offset, length).await?;
         self.throttle(Direction::Read, length).await?;
+        self.session.drain_cache(offset..offset + length).await?;
         let read = || {
             self.session.with_view(self.opened.at, |view| async move {
                 view.read(range_within(offset, length, view.size)?).await
@@ -240,6 +248,20 @@ impl Image {
         let length = request_length(data.len())?;
         let write = |writer: Writer, range| async move { writer.write(range, Content::Data(data)).await };
         self.change(offset, length, Cost::Bytes(length), write).await
+    }
+
+    /// Writes `data`, which may be durable only after the next [`flush`](Self::flush). Reads of this handle see it.
+    ///
+    /// This is [`write`](Self::write) unless the pool has `rbd_allow_cache`, `rbd_cache` is set, and the handle has been
+    /// flushed once. If a cached write fails, every later call fails and the image must be opened again.
+    pub async fn write_cached(&self, offset: u64, data: Bytes) -> Result<()> {
+        let length = request_length(data.len())?;
+        let is_cached =
+            self.session.has_flushed.load(Ordering::Relaxed) && length < self.session.states.borrow().cache_bytes_max;
+        if !is_cached {
+            return self.write(offset, data).await;
+        }
+        self.change(offset, length, Cost::Cached(length), |writer, range| writer.write_cached(range, data)).await
     }
 
     /// Frees a range. Every byte of the range then reads as zero.
@@ -271,10 +293,17 @@ impl Image {
         self.change(offset, length, Cost::Exclusive(length), write).await
     }
 
-    /// Waits for the changes that began before this call, including dropped ones.
+    /// Waits for the changes that began before this call, including dropped and cached ones.
     pub async fn flush(&self) -> Result<()> {
         self.session.flush().await;
+        self.session.has_flushed.store(true, Ordering::Relaxed);
         self.session.check_open()
+    }
+
+    /// A [`flush`](Self::flush) that waits only until the acknowledged writes are durable.
+    pub async fn flush_cache(&self) -> Result<()> {
+        self.session.has_flushed.store(true, Ordering::Relaxed);
+        self.session.drain_cache(0..u64::MAX).await
     }
 
     /// Makes the changes that begin after this call wait for those that began before it, including dropped ones.
@@ -285,6 +314,7 @@ impl Image {
     /// Skips the part of the image from `offset` on in which no diff can report anything, and returns its end.
     pub async fn skip_unwritten(&self, offset: u64) -> Result<u64> {
         self.session.check_open()?;
+        self.session.drain_cache(offset..u64::MAX).await?;
         self.session.with_view(self.opened.at, |view| async move { view.next_written(offset).await }).await
     }
 
@@ -312,6 +342,7 @@ impl Image {
         options: &DiffOptions,
     ) -> Result<Vec<DiffExtent>> {
         self.session.check_open()?;
+        self.session.drain_cache(range.clone()).await?;
         let (range, at) = (&range, self.opened.at);
         let from = match base.map(SnapshotId) {
             Some(from) => {
@@ -435,15 +466,17 @@ impl Image {
         if let Some(barrier) = in_flight.barrier {
             Box::pin(self.session.flush_below(barrier)).await;
         }
+        if !matches!(cost, Cost::Cached(_)) {
+            self.session.drain_cache(offset..offset + length).await?;
+        }
         // The permit comes before the throttle, so that a delayed write cannot follow those of the next lock owner.
         let (permit, bytes) = match cost {
-            Cost::Bytes(bytes) => (self.session.write_permit().await?, bytes),
+            Cost::Bytes(bytes) | Cost::Cached(bytes) => (self.session.write_permit().await?, bytes),
             Cost::Exclusive(bytes) => (self.session.permit().await?, bytes),
         };
         self.throttle(Direction::Write, bytes).await?;
         let change = async move {
-            let _in_flight = in_flight;
-            let writer = Writer::shared(permit).await?;
+            let writer = Writer::shared(permit).await?.for_change(in_flight);
             writer.state.header.check_protection(writer.session().overrides_protection)?;
             let range = range_within(offset, length, writer.state.header.size)?;
             work(writer, range).await

@@ -176,7 +176,7 @@ impl Images {
 
     async fn open_entry(&self, entry: Entry, options: &OpenOptions) -> Result<Image> {
         let (location, spec) = (self.location(&entry.id), self.spec(&entry.name));
-        let opened = Box::pin(Image::open_at(&location, spec.clone(), options, &self.defaults.limits)).await;
+        let opened = Box::pin(Image::open_at(&location, spec.clone(), options, &self.defaults)).await;
         opened.map_err(|error| error.context(format!("open `{spec}`")))
     }
 

@@ -19,11 +19,13 @@
 //! described in `docs/internals/block.md`.
 //!
 //! Invariants
-//! 1. A change is acknowledged only when the cluster has stored it durably.
+//! 1. A change is acknowledged only when the cluster has stored it durably, except by [`Image::write_cached`].
 //! 2. Only the owner of the exclusive lock, or else the holders of the shared lock, change data objects and the map.
 //! 3. The object map may claim that an absent object exists or that an unchanged object changed, never the opposite.
 //! 4. A lock permit is held until every operation that was sent under it has been answered.
 
+mod cache;
+mod cache_options;
 mod defaults;
 mod diff;
 mod directory;
@@ -49,6 +51,7 @@ mod spec;
 mod tasks;
 mod throttle;
 mod view;
+mod write_back;
 mod writer;
 
 pub use defaults::Defaults;

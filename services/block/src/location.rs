@@ -17,7 +17,9 @@ use types::{
     limits,
 };
 
-use crate::{features::Disabled, object_map, peers::Message, throttle::QOS_PREFIX};
+use crate::{
+    cache_options::CACHE, features::Disabled, object_map, options::PREFIX, peers::Message, throttle::QOS_PREFIX,
+};
 
 /// How long a notification waits for a watcher that does not reply.
 pub(crate) const NOTIFY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -26,8 +28,8 @@ const _: () = assert!(PAGE_KEYS as usize <= limits::PAGE_KEYS_MAX);
 
 /// What is read from the header's omap together with the header.
 pub(crate) struct StoredSettings {
-    /// The metadata entries that set I/O limits.
-    pub limits: Vec<(String, String)>,
+    /// The metadata entries that set I/O limits and cache options.
+    pub options: Vec<(String, String)>,
     pub disabled_features: Disabled,
 }
 
@@ -87,23 +89,30 @@ impl Location {
         let read = OpBuilder::new()
             .read(0..rbd::HEADER_BYTES_MAX)
             .omap_get("", prefix, PAGE_KEYS)
+            .omap_get("", format!("{}{PREFIX}{CACHE}", rbd::METADATA_PREFIX), PAGE_KEYS)
             .omap_get_keys([rbd::DISABLED_FEATURES_KEY]);
         let Some(reply) = if_exists(self.header().operate(read).await)? else { return Ok(None) };
-        let [SubOpResult::Data(bytes), SubOpResult::Omap(limits), SubOpResult::Omap(features)] = &reply.results[..]
+        let [
+            SubOpResult::Data(bytes),
+            SubOpResult::Omap(limits),
+            SubOpResult::Omap(cache),
+            SubOpResult::Omap(features),
+        ] = &reply.results[..]
         else {
             return Err(unexpected_reply());
         };
         let header = Header::decode(bytes)?;
         self.cluster().set_epoch_barrier(header.barrier).await?;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let limits = limits
+        let options = limits
             .entries
             .iter()
+            .chain(&cache.entries)
             .map(|(key, value)| (text(key.get(rbd::METADATA_PREFIX.len()..).unwrap_or_default()), text(value)))
             .collect();
         let disabled_features =
             features.entries.first().map(|(_, list)| decode_json(list)).transpose()?.unwrap_or_default();
-        Ok(Some((header, StoredSettings { limits, disabled_features })))
+        Ok(Some((header, StoredSettings { options, disabled_features })))
     }
 
     pub async fn read(&self) -> Result<(Header, StoredSettings)> {

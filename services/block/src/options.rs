@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use client::{Pool, Result, ceph::check_ignorable_image_option};
+use client::{Error, ErrorCode, Pool, Result, ceph::check_ignorable_image_option};
 
 use crate::{
-    Image, ImageOption, OptionSource, pool_settings,
+    Image, ImageOption, OptionSource, cache_options, pool_settings,
     throttle::{Limits, QOS_PREFIX},
 };
 
@@ -16,6 +16,8 @@ pub(crate) fn check(name: &str, value: &str) -> Result<()> {
     let key = format!("{PREFIX}{name}");
     if key.starts_with(QOS_PREFIX) {
         Limits::default().set(&key, value)
+    } else if name == cache_options::ALLOW {
+        Err(Error::coded(ErrorCode::Unsupported, format!("`{name}` is an option of pools, not of images")))
     } else {
         check_ignorable_image_option(name, value)
     }
@@ -46,10 +48,10 @@ pub(crate) fn merge(configured: &Limits, pool: &Pool, image_metadata: BTreeMap<S
 impl Image {
     /// Lists the I/O limits and the options that the image or its pool stores, by name.
     pub async fn options(&self) -> Result<Vec<ImageOption>> {
-        Ok(merge(&self.session.default_limits, &self.session.location.pool, self.metadata_list().await?))
+        Ok(merge(&self.session.defaults.limits, &self.session.location.pool, self.metadata_list().await?))
     }
 
-    /// Stores an I/O limit, or an option that only tunes Ceph's librbd. Other options fail as unsupported.
+    /// Stores an I/O limit, a cache option, or one that only tunes Ceph's librbd. Others fail as unsupported.
     pub async fn option_set(&self, name: &str, value: &str) -> Result<()> {
         check(name, value)?;
         self.metadata_set(&format!("{PREFIX}{name}"), value).await

@@ -11,7 +11,7 @@ use client::{
 };
 
 use crate::{
-    Defaults, ImageOption, Images,
+    Defaults, ImageOption, Images, cache_options,
     features::require_fourth_release,
     location::{list_omap, reserved},
     options::{self, PREFIX},
@@ -40,11 +40,13 @@ impl Images {
 
     /// Sets an option for the images in all namespaces of the pool. This needs the permission to change pools.
     ///
-    /// A pool takes the options of an image, `rbd_default_data_pool`, `rbd_default_order` and `rbd_default_features`.
-    /// Open images apply a changed limit within their watch timeout.
+    /// A pool takes the options of an image, `rbd_allow_cache`, `rbd_default_data_pool`, `rbd_default_order` and
+    /// `rbd_default_features`. Open images apply a changed limit within their watch timeout.
     pub async fn pool_option_set(&self, name: &str, value: &str) -> Result<()> {
         let (cluster, mut defaults) = (self.pool.cluster(), Defaults::default());
-        if !defaults.set(name, value)? {
+        if name == cache_options::ALLOW {
+            cache_options::parse_switch(name, value)?;
+        } else if !defaults.set(name, value)? {
             options::check(name, value)?;
         }
         if let Some(data_pool) = &defaults.data_pool {

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -17,7 +17,9 @@ use tokio::{
 };
 
 use crate::{
-    OpenOptions,
+    Defaults, OpenOptions,
+    cache::WriteCache,
+    cache_options,
     features::Disabled,
     location::{Location, check_not_lost},
     lock::Event,
@@ -28,8 +30,9 @@ use crate::{
     pool_settings,
     presence::presence_timeout,
     tasks::locked,
-    throttle::{Limits, Throttle},
+    throttle::Throttle,
     view::View,
+    writer::Writer,
 };
 
 /// Attempts to load a chain of parents that concurrent flattens keep shortening.
@@ -45,6 +48,8 @@ pub(crate) struct State {
     pub head: Arc<View>,
     pub throttle: Arc<Throttle>,
     pub disabled_features: Disabled,
+    /// Zero if writes are not cached.
+    pub cache_bytes_max: u64,
 }
 
 #[derive(Debug)]
@@ -58,8 +63,8 @@ pub(crate) struct Session {
     pub watch_timeout: Duration,
     /// The timeout of the watch on the header.
     pub header_timeout: Duration,
-    /// The limits that apply where neither the image nor its pool sets one.
-    pub default_limits: Limits,
+    /// The client's configuration.
+    pub defaults: Defaults,
     /// Keeps the monitors from deleting the pools of the image and its ancestors.
     pub announcement: Announcement,
     pub runtime: Handle,
@@ -73,6 +78,9 @@ pub(crate) struct Session {
     /// Shared by data changes, and held exclusively by changes of the size, the snapshot context or the parent.
     pub quiesce: Arc<RwLock<()>>,
     pub delegated: Mutex<Delegated>,
+    pub cache: watch::Sender<WriteCache<Arc<Writer>>>,
+    /// Whether the client has shown that it sends flushes.
+    pub has_flushed: AtomicBool,
     in_flight: watch::Sender<Changes>,
     /// Serializes refreshes, so that the cached revision never decreases.
     refreshing: tokio::sync::Mutex<()>,
@@ -106,14 +114,17 @@ impl Drop for InFlight {
 impl State {
     async fn load(
         location: &Location,
-        defaults: &Limits,
+        defaults: &Defaults,
         previous: Option<&Self>,
         reuse_parents: bool,
     ) -> Result<Self> {
         let mut attempts = 0;
         loop {
             let (header, stored) = location.read().await?;
-            let limits = defaults.overridden_by(&pool_settings::options(&location.pool)).overridden_by(&stored.limits);
+            let pool_options = pool_settings::options(&location.pool);
+            let limits = defaults.limits.overridden_by(&pool_options).overridden_by(&stored.options);
+            // The other writers of a shared image must see a write as soon as it is acknowledged.
+            let requested = if header.is_shared() { Some(0) } else { defaults.cache_bytes };
             header.check_ready()?;
             let known = previous.and_then(|previous| previous.head.parent.clone()).filter(|_| reuse_parents);
             let parent = match header.live_parent() {
@@ -142,6 +153,7 @@ impl State {
                 head,
                 throttle,
                 disabled_features: stored.disabled_features,
+                cache_bytes_max: cache_options::limit(requested, &pool_options, &stored.options),
             });
         }
     }
@@ -158,12 +170,7 @@ impl State {
 
 impl Session {
     /// Opens an image with a new client id.
-    pub async fn open(
-        image: &Location,
-        name: &str,
-        options: &OpenOptions,
-        default_limits: &Limits,
-    ) -> Result<Arc<Self>> {
+    pub async fn open(image: &Location, name: &str, options: &OpenOptions, defaults: &Defaults) -> Result<Arc<Self>> {
         let location = Location::find(&image.cluster().child().await?, &image.image).await?;
         let (is_read_only, long_timeout) =
             (options.read_only || options.snapshot.is_some(), presence_timeout(options.watch_timeout));
@@ -175,7 +182,7 @@ impl Session {
             Err(error) => return Err(error),
         };
         let load = async {
-            let state = State::load(&location, default_limits, None, false).await?;
+            let state = State::load(&location, defaults, None, false).await?;
             if !is_read_only {
                 check_not_lost(&location.map()).await?;
             }
@@ -194,7 +201,9 @@ impl Session {
             announcement: location.cluster().announce_image(name, state.head.pools()),
             location,
             watch_timeout: options.watch_timeout,
-            default_limits: default_limits.clone(),
+            defaults: defaults.clone(),
+            cache: watch::Sender::new(WriteCache::new(state.head.layout)),
+            has_flushed: AtomicBool::new(false),
             is_read_only,
             header_timeout,
             overrides_protection: options.override_write_protection,
@@ -240,8 +249,7 @@ impl Session {
 
     async fn reload(&self, reuse_parents: bool) -> Result<Arc<State>> {
         let _refreshing = self.refreshing.lock().await;
-        let state =
-            Arc::new(State::load(&self.location, &self.default_limits, Some(&self.state()), reuse_parents).await?);
+        let state = Arc::new(State::load(&self.location, &self.defaults, Some(&self.state()), reuse_parents).await?);
         // The fence normally reports this first, but an operator can remove a blocklist entry.
         if state.header.owner() != Some(self.location.cluster().client_id())
             && locked(&self.ownership).is_exclusive_owner()

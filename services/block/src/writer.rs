@@ -5,7 +5,7 @@
 //! None of these futures may be dropped, because the permit must outlive every operation in flight. Callers run them
 //! in a task of their own or as an [`Uncancellable`](crate::tasks::Uncancellable).
 
-use std::{collections::BTreeSet, ops::Range, sync::Arc};
+use std::{collections::BTreeSet, fmt, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use client::{
@@ -20,7 +20,7 @@ use crate::{
     location::{call, if_exists},
     object_map::ObjectMap,
     ownership::Permit,
-    session::{Session, State},
+    session::{InFlight, Session, State},
     tasks::{Reporter, for_each, locked},
 };
 
@@ -35,6 +35,14 @@ pub(crate) struct Writer {
     _shared: Option<OwnedRwLockReadGuard<()>>,
     _exclusive: Option<OwnedRwLockWriteGuard<()>>,
     permit: Permit,
+    /// Makes a flush wait for this writer.
+    _in_flight: Option<InFlight>,
+}
+
+impl fmt::Debug for Writer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Writer").finish_non_exhaustive()
+    }
 }
 
 /// The new content of a range.
@@ -49,7 +57,7 @@ impl Writer {
         let guard = Arc::clone(&permit.session().quiesce).read_owned().await;
         let state = permit.session().state();
         if state.header.pending.is_none() {
-            return Ok(Self { state, _shared: Some(guard), _exclusive: None, permit });
+            return Ok(Self { state, _shared: Some(guard), _exclusive: None, permit, _in_flight: None });
         }
         drop(guard);
         Box::pin(Self::exclusive(permit, &Reporter::SILENT)).await
@@ -60,9 +68,13 @@ impl Writer {
     pub async fn exclusive(permit: Permit, reporter: &Reporter) -> Result<Self> {
         let guard = Arc::clone(&permit.session().quiesce).write_owned().await;
         let state = permit.session().refresh().await?;
-        let mut writer = Self { state, _shared: None, _exclusive: Some(guard), permit };
+        let mut writer = Self { state, _shared: None, _exclusive: Some(guard), permit, _in_flight: None };
         writer.finish_pending(reporter).await?;
         Ok(writer)
+    }
+
+    pub fn for_change(self, in_flight: InFlight) -> Self {
+        Self { _in_flight: Some(in_flight), ..self }
     }
 
     pub fn session(&self) -> &Arc<Session> {

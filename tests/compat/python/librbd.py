@@ -85,6 +85,22 @@ class Images(unittest.TestCase):
         self.assertEqual(image.features(), 133)
         self.assertIn({"name": "rbd_qos_iops_limit", "value": "70", "source": 0}, list(image.config_list()))
 
+    def test_cached_writes_merge_and_are_durable_after_a_flush(self) -> None:
+        self.api.pool_init(self.io, True)
+        self.api.config_set(self.io, "rbd_allow_cache", "true")
+        self.addCleanup(self.api.config_remove, self.io, "rbd_allow_cache")
+        fua = 1 << 7
+        for byte, (rbd_cache, hints) in enumerate([("false", 0), ("true", fua), ("true", 0)], 1):
+            self.connect(rbd_cache=rbd_cache)
+            image, versions = self.open("a"), []
+            for count in 1, 256:
+                for offset in range(count):
+                    image.write(bytes([byte]), offset, hints)
+                image.aio_flush(lambda _: None).wait_for_complete_and_cb()
+                self.assertEqual(self.io.read(f"{image.block_name_prefix()}.{0:016x}", count), bytes([byte]) * count)
+                versions.append(self.io.get_last_version())
+            self.assertEqual(versions[1] - versions[0] < 256, byte == 3, (rbd_cache, hints, versions))
+
     def test_a_throttled_image_blocks_neither_its_caller_nor_another_image(self):
         self.connect(objecter_inflight_ops="4")
         self.api.create(self.io, "b", MIB)

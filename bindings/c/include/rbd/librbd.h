@@ -496,10 +496,10 @@ ssize_t rbd_read(rbd_image_t image, uint64_t offset, size_t length, char *buffer
 /* `rbd_read` with hints, which are ignored. */
 ssize_t rbd_read2(rbd_image_t image, uint64_t offset, size_t length, char *buffer, int hints);
 
-/* Writes up to 1 GiB, and returns the number of bytes. The data is durable when the call returns. */
+/* Writes up to 1 GiB, and returns the number of bytes. Without `rbd_cache`, the data is then durable. */
 ssize_t rbd_write(rbd_image_t image, uint64_t offset, size_t length, const char *data);
 
-/* `rbd_write` with hints, which are ignored. */
+/* `rbd_write` with hints. `LIBRADOS_OP_FLAG_FADVISE_FUA` bypasses the cache, and the others are ignored. */
 ssize_t rbd_write2(rbd_image_t image, uint64_t offset, size_t length, const char *data, int hints);
 
 /* Frees up to INT_MAX bytes, which then read as zeroes, and returns their number. */
@@ -517,10 +517,10 @@ ssize_t rbd_write_zeroes(rbd_image_t image, uint64_t offset, size_t length, int 
 ssize_t rbd_compare_and_write(rbd_image_t image, uint64_t offset, size_t length, const char *expected,
     const char *data, uint64_t *mismatch, int hints);
 
-/* Waits for the requests in flight. The result of each is in its own completion. */
+/* Waits for the requests in flight, which have their own results, and makes cached writes durable. */
 int rbd_flush(rbd_image_t image);
 
-/* The same as `rbd_flush`, because the library caches no data. */
+/* The same as `rbd_flush`, because the library caches no reads. */
 int rbd_invalidate_cache(rbd_image_t image);
 
 /* Passes a range to `callback` in parts, with offsets from the start of the range, and returns its length. The data
@@ -615,7 +615,7 @@ ssize_t rbd_aio_compare_and_writev(rbd_image_t image, uint64_t offset, const str
     int expected_count, const struct iovec *data, int data_count, rbd_completion_t completion, uint64_t *mismatch,
     int hints);
 
-/* Completes `completion` when the earlier asynchronous requests are complete. */
+/* Completes `completion` when the earlier requests are complete and durable. */
 int rbd_aio_flush(rbd_image_t image, rbd_completion_t completion);
 
 /* ---- Snapshots ---- */

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     callbacks::lock,
-    completion::{Callback, Completion, Outcome, State},
+    completion::{Callback, Completion, State},
     errno::{Errno, fit},
     executor::Admission,
     export::explain,
@@ -158,17 +158,17 @@ export!(
 
     /// Starts `rbd_write`. Like every asynchronous call, it copies its input before it returns.
     fn rbd_aio_write(image: Rbd, offset: u64, length: usize, data: Input, completion: RbdAio) -> c_int {
-        image.start(completion, Request::write(offset, &Buffers::one(data, length)?)?)
+        image.start(completion, Request::write(offset, &Buffers::one(data, length)?, 0)?)
     }
 
     /// Starts `rbd_write2`.
-    fn rbd_aio_write2(image: Rbd, offset: u64, length: usize, data: Input, completion: RbdAio, _hints: c_int) -> c_int {
-        image.start(completion, Request::write(offset, &Buffers::one(data, length)?)?)
+    fn rbd_aio_write2(image: Rbd, offset: u64, length: usize, data: Input, completion: RbdAio, hints: c_int) -> c_int {
+        image.start(completion, Request::write(offset, &Buffers::one(data, length)?, hints)?)
     }
 
     /// Starts a write from several buffers.
     fn rbd_aio_writev(image: Rbd, buffers: Array<iovec>, count: c_int, offset: u64, completion: RbdAio) -> c_int {
-        image.start(completion, Request::write(offset, &Buffers::vector(buffers, count)?)?)
+        image.start(completion, Request::write(offset, &Buffers::vector(buffers, count)?, 0)?)
     }
 
     /// Starts `rbd_discard`, with any length.
@@ -232,14 +232,14 @@ export!(
         fit(image.start(completion, Request::compare_and_write(offset, &expected, &data, mismatch)?)?)
     }
 
-    /// Completes `completion` when the earlier asynchronous requests are complete.
+    /// Completes `completion` when the earlier requests are complete and durable.
     fn rbd_aio_flush(image: Rbd, completion: RbdAio) -> c_int {
         let (image, completion) = (image.get()?, completion.get()?);
-        let flushed = image.connection.executor.flush(image.number);
+        let (flushed, live) = (image.connection.executor.flush(image.number), image.live.clone());
         image.announce(&completion);
         image.connection.start(Some(completion), Admission::default(), async move {
             flushed.await;
-            Outcome::default()
+            live.flush_cache().await.map(|()| 0).map_err(Errno::from).into()
         })
     }
 );

@@ -89,14 +89,14 @@ export!(
         image.execute(Request::read(offset, Buffers::one(buffer, length)?))
     }
 
-    /// Writes up to 1 GiB, and returns the number of bytes. The data is durable when the call returns.
+    /// Writes up to 1 GiB, and returns the number of bytes. Without `rbd_cache`, the data is then durable.
     fn rbd_write(image: Rbd, offset: u64, length: usize, data: Input) -> isize {
-        image.execute(Request::write(offset, &Buffers::one(data, length)?)?)
+        image.execute(Request::write(offset, &Buffers::one(data, length)?, 0)?)
     }
 
-    /// `rbd_write` with hints, which are ignored.
-    fn rbd_write2(image: Rbd, offset: u64, length: usize, data: Input, _hints: c_int) -> isize {
-        image.execute(Request::write(offset, &Buffers::one(data, length)?)?)
+    /// `rbd_write` with hints. `LIBRADOS_OP_FLAG_FADVISE_FUA` bypasses the cache, and the others are ignored.
+    fn rbd_write2(image: Rbd, offset: u64, length: usize, data: Input, hints: c_int) -> isize {
+        image.execute(Request::write(offset, &Buffers::one(data, length)?, hints)?)
     }
 
     /// Frees up to INT_MAX bytes, which then read as zeroes, and returns their number.
@@ -137,12 +137,12 @@ export!(
         image.execute(Request::compare_and_write(offset, &expected, &data, mismatch)?)
     }
 
-    /// Waits for the requests in flight. The result of each is in its own completion.
+    /// Waits for the requests in flight, which have their own results, and makes cached writes durable.
     fn rbd_flush(image: Rbd) -> c_int {
         flush(image)
     }
 
-    /// The same as `rbd_flush`, because the library caches no data.
+    /// The same as `rbd_flush`, because the library caches no reads.
     fn rbd_invalidate_cache(image: Rbd) -> c_int {
         flush(image)
     }

@@ -16,6 +16,8 @@ use crate::{
 
 /// `RBD_WRITE_ZEROES_FLAG_THICK_PROVISION`.
 const THICK_PROVISION: c_int = 1;
+/// `LIBRADOS_OP_FLAG_FADVISE_FUA`.
+const FORCE_UNIT_ACCESS: c_int = 1 << 7;
 /// A repeated pattern is written in parts of about this many bytes.
 const PATTERN_BYTES: usize = 4 << 20;
 
@@ -64,7 +66,7 @@ impl Buffers {
 
 enum Kind {
     Read(Buffers),
-    Write(Bytes),
+    Write { data: Bytes, is_durable: bool },
     WriteSame(Bytes),
     Zero { deallocate: bool },
     CompareAndWrite { expected: Bytes, data: Bytes, mismatch: Out<u64> },
@@ -82,8 +84,9 @@ impl Request {
         Self { offset, length: buffers.length() as u64, kind: Kind::Read(buffers) }
     }
 
-    pub fn write(offset: u64, buffers: &Buffers) -> Result<Self> {
-        Ok(Self { offset, length: buffers.length() as u64, kind: Kind::Write(buffers.gather()?) })
+    pub fn write(offset: u64, buffers: &Buffers, hints: c_int) -> Result<Self> {
+        let kind = Kind::Write { data: buffers.gather()?, is_durable: hints & FORCE_UNIT_ACCESS != 0 };
+        Ok(Self { offset, length: buffers.length() as u64, kind })
     }
 
     pub fn write_same(offset: u64, length: usize, pattern: Input, pattern_length: usize) -> Result<Self> {
@@ -122,7 +125,12 @@ impl Request {
         match kind {
             _ if length == 0 => {}
             Kind::Read(buffers) => buffers.scatter(&image.read(offset, fit(length)?).await.map_err(errno)?)?,
-            Kind::Write(data) => image.write(offset, data.slice(..fit::<usize>(length)?)).await.map_err(errno)?,
+            Kind::Write { data, is_durable } => {
+                let data = data.slice(..fit::<usize>(length)?);
+                let written =
+                    if is_durable { image.write(offset, data).await } else { image.write_cached(offset, data).await };
+                written.map_err(errno)?;
+            }
             Kind::WriteSame(pattern) => write_same(&image, offset, length, &pattern).await?,
             Kind::Zero { deallocate } => image.write_zeroes(offset, length, deallocate).await.map_err(errno)?,
             Kind::CompareAndWrite { expected, data, mismatch } => {

@@ -1,6 +1,6 @@
 //! A Network Block Device (NBD) server that exports block images as `POOL/[NAMESPACE/]IMAGE[@SNAPSHOT]`.
 //!
-//! The server has no cache: it acknowledges a write when the cluster has it durable. All connections to one image
+//! A write is acknowledged when it is durable, unless the image has a write cache. All connections to one image
 //! share one open image, so they see each other's writes and hold one exclusive lock. The manual is
 //! docs/using/block.md.
 

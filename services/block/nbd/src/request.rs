@@ -142,6 +142,19 @@ impl Request {
         if matches!(self.kind, CMD_READ | CMD_WRITE) { self.length.min(PAYLOAD_BYTES_MAX) } else { 0 }
     }
 
+    pub(crate) fn is_flush(&self) -> bool {
+        self.kind == CMD_FLUSH
+    }
+
+    /// Requires the request's data to be durable before the reply.
+    pub(crate) fn force_unit_access(&mut self) {
+        self.flags |= FLAG_FUA;
+    }
+
+    pub(crate) fn forces_unit_access(&self) -> bool {
+        self.flags & FLAG_FUA != 0
+    }
+
     pub(crate) fn is_disconnect(&self) -> bool {
         self.kind == CMD_DISCONNECT
     }

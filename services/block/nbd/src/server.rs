@@ -98,7 +98,7 @@ impl Server {
             self.exports.wait_until_closed().await;
         };
         if timeout(SHUTDOWN_TIMEOUT, drained).await.is_err() {
-            tracing::warn!("shutting down with requests in flight; they were not acknowledged");
+            tracing::warn!("shutting down with requests in flight; they were not acknowledged, or not flushed");
         }
     }
 

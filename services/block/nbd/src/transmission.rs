@@ -73,12 +73,18 @@ async fn receive(
     requests: &mut JoinSet<()>,
 ) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
+    let mut has_flushed = false;
     loop {
         let mut header = [0; REQUEST_HEADER_BYTES];
         reader.read_exact(&mut header).await?;
-        let request = Request::decode(&header).map_err(io::Error::other)?;
+        let mut request = Request::decode(&header).map_err(io::Error::other)?;
         if request.is_disconnect() {
             return Ok(());
+        }
+        // Connections share the open image, and this one's client may never flush.
+        has_flushed |= request.is_flush();
+        if !has_flushed && request.payload_bytes() > 0 {
+            request.force_unit_access();
         }
         let permit = budget.acquire(request.buffer_bytes()).await;
         let payload = read_payload(&mut reader, request.payload_bytes() as usize).await?;
@@ -157,7 +163,8 @@ async fn execute(export: &Export, request: &Request, command: Command, payload: 
             let extents_max = if only_first { 1 } else { EXTENTS_MAX };
             return Ok(Outcome::block_status(offset..offset + length, allocated, extents_max));
         }
-        Command::Write => image.write(offset, payload).await?,
+        Command::Write if request.forces_unit_access() => image.write(offset, payload).await?,
+        Command::Write => image.write_cached(offset, payload).await?,
         Command::Flush => image.flush().await?,
         Command::Trim => image.discard(offset, length).await?,
         Command::WriteZeroes { keeps_allocation } => image.write_zeroes(offset, length, !keeps_allocation).await?,

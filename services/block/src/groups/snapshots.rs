@@ -14,11 +14,10 @@ use platform::random_number;
 
 use super::{Group, GroupSnapshot, record::Record};
 use crate::{
-    Image, OpenOptions, Progress,
+    Defaults, Image, OpenOptions, Progress,
     location::{ignore_not_found, unless_pool_is_gone},
     maintenance::Task,
     tasks::{Reporter, Uncancellable},
-    throttle::Limits,
 };
 
 /// Snapshots of one group. They are all in one record.
@@ -125,7 +124,7 @@ impl Group {
         for member in members {
             if let Some((location, spec)) = self.locate(member).await? {
                 images.push(
-                    Box::pin(Image::open_at(&location, spec, &OpenOptions::default(), &Limits::default())).await?,
+                    Box::pin(Image::open_at(&location, spec, &OpenOptions::default(), &Defaults::default())).await?,
                 );
             }
         }

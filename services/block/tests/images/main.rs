@@ -18,3 +18,4 @@ mod rig;
 mod shared_disks;
 mod sharing;
 mod transfer;
+mod write_cache;

@@ -45,6 +45,13 @@ impl Rig {
         image
     }
 
+    pub async fn enable_cache(&self) {
+        self.images.init().await.unwrap();
+        for name in ["rbd_allow_cache", "rbd_cache"] {
+            self.images.pool_option_set(name, "true").await.unwrap();
+        }
+    }
+
     pub async fn clone_of(&self, parent: &str, name: &str) -> Image {
         self.images.create_clone(&parent.parse().unwrap(), name, &CreateOptions::default()).await.unwrap();
         self.open(name).await

@@ -7,7 +7,9 @@ use std::{
 
 pub const READ: u16 = 0;
 pub const WRITE: u16 = 1;
+const FLUSH: u16 = 3;
 pub const TRIM: u16 = 4;
+pub const FUA: u8 = 1;
 
 pub struct NbdClient {
     pub stream: TcpStream,
@@ -28,10 +30,21 @@ impl NbdClient {
     }
 
     pub fn send(&mut self, command: u16, offset: usize, length: usize, payload: &[u8]) -> io::Result<()> {
+        self.send_with_flags(0, command, offset, length, payload)
+    }
+
+    pub fn send_with_flags(
+        &mut self,
+        flags: u8,
+        command: u16,
+        offset: usize,
+        length: usize,
+        payload: &[u8],
+    ) -> io::Result<()> {
         let length = u32::try_from(length).map_err(io::Error::other)?.to_be_bytes();
         let offset = (offset as u64).to_be_bytes();
-        let fields: [&[u8]; 6] =
-            [b"\x25\x60\x95\x13\0\0", &command.to_be_bytes(), b"a cookie", &offset, &length, payload];
+        let fields: [&[u8]; 7] =
+            [b"\x25\x60\x95\x13\0", &[flags], &command.to_be_bytes(), b"a cookie", &offset, &length, payload];
         self.stream.write_all(&fields.concat())
     }
 
@@ -46,6 +59,10 @@ impl NbdClient {
 
     pub fn write(&mut self, offset: usize, data: &[u8]) -> io::Result<()> {
         succeeded(self.call(WRITE, offset, data.len(), data)?)
+    }
+
+    pub fn flush(&mut self) -> io::Result<()> {
+        succeeded(self.call(FLUSH, 0, 0, &[])?)
     }
 
     pub fn trim(&mut self, offset: usize, length: usize) -> io::Result<()> {
