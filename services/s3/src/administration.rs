@@ -87,6 +87,7 @@ impl Administration {
                 return Ok(None);
             }
             // This host may be unable to reach the endpoints. A heartbeat also proves that a gateway runs.
+            self.request_heartbeats().await?;
             pause(BEAT_INTERVAL + PROBE_TIMEOUT).await;
             let mut gateways = intents.gateways().await?;
             gateways.retain(|now| {
@@ -102,12 +103,13 @@ impl Administration {
         Box::pin(async move {
             let intents = &self.gateway.storage.intents;
             let recorded = intents.gateways().await?;
-            let deadline = boot_clock_now() + BEAT_INTERVAL + PROBE_TIMEOUT;
             if let Some(newest) = recorded.last()
                 && matches!(within(PROBE_TIMEOUT, probe(&newest.record.endpoint)).await, Some(Ok(true)))
             {
                 return Ok(());
             }
+            self.request_heartbeats().await?;
+            let deadline = boot_clock_now() + BEAT_INTERVAL + PROBE_TIMEOUT;
             while !recorded.is_empty() && boot_clock_now() < deadline {
                 pause(BEAT_POLL_INTERVAL).await;
                 for now in intents.gateways().await? {
@@ -118,6 +120,14 @@ impl Administration {
             }
             Err(Error::retry("no S3 gateway is running"))
         })
+    }
+
+    /// A key that may only read sees the heartbeats of busy gateways alone.
+    async fn request_heartbeats(&self) -> Result<()> {
+        match self.gateway.storage.intents.request_heartbeats().await {
+            Err(error) if error.kind == client::ErrorKind::Denied => Ok(()),
+            outcome => outcome,
+        }
     }
 
     /// Brings the tables of a cluster without users into their current format. Otherwise a gateway converts them within

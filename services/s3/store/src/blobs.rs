@@ -5,7 +5,7 @@
 //! <tag>.<n>    the n-th piece, from 1 on
 //! ```
 //! The first write of a blob is durable before any other is sent. Writes are sent in order, with at most
-//! [`PIECES_IN_FLIGHT`] outstanding. So a partly written blob has no piece after that many missing ones.
+//! [`PIECES_IN_FLIGHT_MAX`] outstanding. So a partly written blob has no piece after that many missing ones.
 //!
 //! [Inline data](crate::inline) passes through the same calls, which neither write nor remove anything for it.
 
@@ -27,6 +27,7 @@ use futures::{
 };
 use serde::{Deserialize, Serialize};
 use telemetry::MetricRegistry;
+use types::Release;
 
 use crate::{
     StoreError, StoreResult,
@@ -47,6 +48,8 @@ use download::{Memory, Span};
 pub(crate) const PIECE_BYTES: u32 = 4 << 20;
 /// Pieces of one blob that are written at once: enough to keep three OSDs busy.
 pub(crate) const PIECES_IN_FLIGHT: usize = 4;
+/// The limit while the budget has room: two commit batches of a hard disk. Only a client that outruns the disks reaches it.
+const PIECES_IN_FLIGHT_MAX: usize = 16;
 /// Pieces removed at once.
 const REMOVALS_AT_ONCE: usize = 8;
 /// The attribute of a first piece that says who owns it.
@@ -219,6 +222,12 @@ impl Blobs {
         }
     }
 
+    /// The writes that one upload may have in flight now. Earlier releases search only for the orphans of the smaller window.
+    fn window(&self) -> usize {
+        let is_wide = self.write_memory.is_within(2) && self.pool.cluster().map().daemons_support(Release::SIXTH);
+        if is_wide { PIECES_IN_FLIGHT_MAX } else { PIECES_IN_FLIGHT }
+    }
+
     /// Returns the size of the blob. No write is outstanding on return, so a removal cannot overtake one.
     async fn write_extents(
         &self,
@@ -234,9 +243,9 @@ impl Blobs {
             let mut next = Some(first);
             while let Some(extent) = next {
                 let is_first = size == 0;
-                assert!(in_flight.len() < PIECES_IN_FLIGHT, "an orphan scan searches only so far beyond a gap");
+                assert!(in_flight.len() < PIECES_IN_FLIGHT_MAX, "an orphan scan searches only so far beyond a gap");
                 // An upload has one private buffer, which must be written before the next is filled.
-                let limit = if extent.share.is_some() { PIECES_IN_FLIGHT - 1 } else { 0 };
+                let limit = if extent.share.is_some() { self.window() - 1 } else { 0 };
                 let offset = size;
                 size += extent.bytes.len() as u64;
                 let permit = beside_writes(&mut in_flight, ticket.permit_data(extent.bytes.len())).await?;
@@ -330,7 +339,7 @@ impl Blobs {
     pub async fn remove_half(&self, pool: Option<u64>, tag: Tag) -> Result<()> {
         let Some(pool) = self.pool(pool).await? else { return Ok(()) };
         let (mut number, mut missing) = (1, 0);
-        while missing <= PIECES_IN_FLIGHT {
+        while missing <= PIECES_IN_FLIGHT_MAX {
             let was_there = remove_piece(piece(&pool, tag, number)).await?;
             missing = if was_there { 0 } else { missing + 1 };
             number += 1;

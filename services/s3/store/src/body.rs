@@ -125,7 +125,7 @@ impl Body {
     }
 
     /// The next bytes, at most `limit`, or `None` at the end. An extent is shorter than `limit` at the end of the body,
-    /// when `budget` is exhausted, and when the client is slow.
+    /// when `budget` is exhausted, and when the client stalls or is slow beside many others.
     pub async fn extent(&mut self, limit: usize, budget: &Budget) -> StoreResult<Option<Extent>> {
         let stored = |rest: u64| self.encryptor.as_ref().map_or(rest, |encryptor| encryptor.output_for(rest));
         let remaining = self.length.and_then(|length| usize::try_from(stored(length - self.received)).ok());
@@ -141,7 +141,13 @@ impl Body {
             let mut buffer = AlignedBuffer::recycled(expected);
             let mut unfilled = &mut buffer[..expected];
             unfilled.put_slice(&bytes);
-            within(HOLD_MAX, self.fill(&mut unfilled)).await.transpose()?;
+            loop {
+                let before = self.received;
+                let is_filled = within(HOLD_MAX, self.fill(&mut unfilled)).await.transpose()?.is_some();
+                if is_filled || self.received == before || !budget.is_within(1) {
+                    break;
+                }
+            }
             // The rest of a recycled buffer has the data of other requests.
             let filled = expected - unfilled.len();
             bytes = buffer.freeze().slice(..filled);
@@ -234,6 +240,19 @@ mod tests {
         }
         assert_eq!(digests[0].md5, <[u8; 16]>::from(Md5::digest(vec![7; LIMIT + 5])));
         assert!(digests.iter().all(|other| *other == digests[0]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_client_keeps_its_buffer_only_while_it_sends_and_the_budget_has_room() {
+        let (slow, stalling) = (HOLD_MAX * 3 / 4, HOLD_MAX * 2);
+        for (budget, gap, extents) in [(4 * LIMIT, slow, 2), (3 * LIMIT, slow, 4), (4 * LIMIT, stalling, 8)] {
+            let source = chunks(&[PRIVATE_BYTES; 8]).then(move |chunk| async move {
+                crate::timers::pause(gap).await;
+                chunk
+            });
+            let mut body = Body::of_object(source.boxed(), 2 * LIMIT as u64, None);
+            assert_eq!(extent_sizes(&mut body, &Budget::new(budget)).await.unwrap().len(), extents, "{budget} {gap:?}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

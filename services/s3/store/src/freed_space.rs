@@ -1,6 +1,6 @@
-//! Whether this gateway's recent deletions are about to free space. A full cluster is then a temporary condition.
+//! Whether the gateways' recent deletions are about to free space. A full cluster is then a temporary condition.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use types::Time;
 
@@ -39,6 +39,32 @@ impl FreedSpace {
 
     pub fn is_expected(&self, now: Time) -> bool {
         self.expected.1 > 0 && now.since(self.expected.0) < FREEING_TIME
+    }
+}
+
+/// The records of other writers that expect space. A dead writer cannot withdraw its notice, so notices expire.
+#[derive(Debug, Default)]
+pub(crate) struct Notices {
+    /// By writer and heartbeat.
+    first_seen: BTreeMap<(u64, u64), Time>,
+}
+
+impl Notices {
+    /// `stored` has the writer and the heartbeat of each record with a notice.
+    pub fn has_current(&mut self, now: Time, stored: impl IntoIterator<Item = (u64, u64)>) -> bool {
+        let dated = |notice: (u64, u64)| (notice, self.first_seen.get(&notice).copied().unwrap_or(now));
+        self.first_seen = stored.into_iter().map(dated).collect();
+        self.first_seen.values().any(|seen| now.since(*seen) < FREEING_TIME)
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_notice_expires_unless_its_writer_renews_it() {
+    let mut notices = Notices::default();
+    for (second, beat, is_current) in [(0, 1, true), (59, 1, true), (60, 1, false), (999, 1, false), (999, 2, true)] {
+        let now = Time::ZERO + Duration::from_secs(second);
+        assert_eq!(notices.has_current(now, [(7, beat)]), is_current, "after {second} s");
     }
 }
 

@@ -4,7 +4,8 @@
 //! only make a transfer faster. Two rules keep slow clients from affecting others:
 //!
 //! 1. No request waits for a budget. A transfer that gets no share continues in private buffers.
-//! 2. A transfer returns its share after [`HOLD_MAX`] of waiting for its client.
+//! 2. A transfer returns its share after [`HOLD_MAX`] of waiting for its client. An upload that still receives data
+//!    keeps it while at most a quarter of the budget is in use, because each partial write costs disk flushes.
 
 use std::{
     sync::{
@@ -65,6 +66,11 @@ impl Budget {
     /// A handle that leaves half, for buffers that a stalled client can hold beyond [`HOLD_MAX`].
     pub(crate) fn for_references(&self) -> Self {
         Self { quarters: 2, ..self.clone() }
+    }
+
+    /// Whether at most so many quarters of the whole budget are in use.
+    pub(crate) fn is_within(&self, quarters: usize) -> bool {
+        self.level.used.load(Relaxed) <= self.level.capacity.load(Relaxed) / 4 * quarters
     }
 
     /// `None` when the budget does not have that many bytes now.

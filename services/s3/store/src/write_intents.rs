@@ -2,17 +2,20 @@
 //!
 //! A gateway records a range of tags before it uses the first of them, so one write covers many objects. A tag is
 //! *settled* when its data is referenced by a bucket index or has been removed. The record is also the gateway's
-//! heartbeat, and lists the data that its long downloads need.
+//! heartbeat, and lists the data that its long downloads need. An idle gateway with the only record stops writing, so
+//! that the disks can sleep.
 //!
 //! Invariants
 //! 1. A tag is issued only while its range is in the stored record.
 //! 2. A range leaves the record only when each of its tags is settled or will never be issued.
+//! 3. A gateway writes its record at every heartbeat while another record exists, and once after any other write to
+//!    the object.
 
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -28,7 +31,7 @@ use tokio::sync::Notify;
 use types::{Release, Time};
 
 use crate::{
-    freed_space::FreedSpace,
+    freed_space::{FreedSpace, Notices},
     pools::all_entries,
     table::{BARRIER, Change, apply_to},
 };
@@ -107,8 +110,13 @@ pub struct WriteIntents {
     downloads: Mutex<HashMap<Tag, (usize, Time)>>,
     /// With whether the stored record says that space is expected, or is about to.
     freed: Mutex<(FreedSpace, bool)>,
+    notices: Mutex<Notices>,
     /// Signals that the record should be written before the next heartbeat.
     outdated: Notify,
+    /// Whether this writer has changed a bucket since its last heartbeat.
+    is_active: AtomicBool,
+    /// The object's version after the last write. Zero if that write failed, or stored what must be withdrawn later.
+    idle_version: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -189,7 +197,10 @@ impl WriteIntents {
             is_registered: AtomicBool::new(false),
             downloads: Mutex::default(),
             freed: Mutex::default(),
+            notices: Mutex::default(),
             outdated: Notify::new(),
+            is_active: AtomicBool::new(false),
+            idle_version: AtomicU64::new(0),
         }
     }
 
@@ -239,6 +250,12 @@ impl WriteIntents {
         self.write(&mut *self.writing.lock().await, None).await
     }
 
+    /// Makes an idle gateway write its record within [`BEAT_INTERVAL`]. Call it after reading the records.
+    pub async fn request_heartbeats(&self) -> Result<()> {
+        let touch = OpBuilder::new().set_xattr("probe", Bytes::from(self.writer.to_string()));
+        self.object.operate(touch.use_reserve().full_try()).await.map(drop).map_err(Error::from)
+    }
+
     /// Removes the record of a dead writer.
     pub async fn forget(&self, writer: u64) -> Result<()> {
         self.object.omap_remove([record_key(writer)]).await
@@ -250,6 +267,7 @@ impl WriteIntents {
 
     /// Notes that the bytes in a bucket have changed by `delta`.
     pub fn note_bytes(&self, delta: i64) {
+        self.is_active.store(true, Ordering::Relaxed);
         let (now, mut freed) = (boot_clock_now(), self.freed());
         freed.0.note(now, delta);
         if freed.0.is_expected(now) && !std::mem::replace(&mut freed.1, true) {
@@ -259,8 +277,13 @@ impl WriteIntents {
 
     /// Whether any writer has deleted data whose space is about to return.
     pub async fn expects_space(&self) -> Result<bool> {
-        let is_own = self.freed().0.is_expected(boot_clock_now());
-        Ok(is_own || self.writers().await?.iter().any(|other| other.expects_space && other.writer != self.writer))
+        if self.freed().0.is_expected(boot_clock_now()) {
+            return Ok(true);
+        }
+        let writers = self.writers().await?;
+        let others = writers.iter().filter(|other| other.expects_space && other.writer != self.writer);
+        let stored = others.map(|other| (other.writer, other.record.beat));
+        Ok(self.notices.lock().unwrap_or_else(PoisonError::into_inner).has_current(boot_clock_now(), stored))
     }
 
     fn downloads(&self) -> MutexGuard<'_, HashMap<Tag, (usize, Time)>> {
@@ -275,6 +298,7 @@ impl WriteIntents {
 
     /// A unique tag. Waits for the record only when tags are used faster than it is written.
     pub async fn take(self: &Arc<Self>) -> Result<Lease> {
+        self.is_active.store(true, Ordering::Relaxed);
         loop {
             {
                 let mut state = self.state();
@@ -316,12 +340,13 @@ impl WriteIntents {
         let record = WriterRecord { name: self.name.clone(), endpoint: self.endpoint.clone(), beat: *beat, ranges };
         let now = boot_clock_now();
         let is_long = |(tag, (_, since)): (&Tag, &(usize, Time))| (now.since(*since) >= PIN_AFTER).then_some(*tag);
-        let pins = self.downloads().iter().filter_map(is_long).collect();
+        let pins: Vec<_> = self.downloads().iter().filter_map(is_long).collect();
         let expects_space = {
             let mut freed = self.freed();
             freed.1 = freed.0.is_expected(now);
             freed.1 && self.object.pool().cluster().map().daemons_support(Release::SIXTH)
         };
+        let is_lasting = pins.is_empty() && !expects_space;
         let value = [
             encode(&record),
             encode(&WriterExtension { release: Release::CURRENT, pins }),
@@ -334,12 +359,32 @@ impl WriteIntents {
         let entries = BTreeMap::from([(record_key(self.writer), value.into())]);
         // A gateway must stay alive on a full cluster, and removing a bucket needs a tag.
         let written = self.object.operate(OpBuilder::new().omap_set(entries).use_reserve().full_try()).await;
+        let version = written.as_ref().ok().filter(|_| is_lasting).map_or(0, |success| success.user_version);
+        self.idle_version.store(version, Ordering::Relaxed);
         let written = written.map(drop).map_err(Error::from);
         self.is_registered.fetch_or(written.is_ok(), Ordering::Release);
         if written.as_ref().err().is_none_or(|error| error.kind == ErrorKind::Full) {
             *self.last_reply.lock().unwrap_or_else(PoisonError::into_inner) = (boot_clock_now(), written.is_ok());
         }
         written
+    }
+
+    /// Writes the record, unless nothing has happened and no other writer exists.
+    pub async fn heartbeat(&self) -> Result<()> {
+        let is_idle = !self.is_active.swap(false, Ordering::Relaxed)
+            && self.downloads().is_empty()
+            && self.object.pool().cluster().map().daemons_support(Release::SIXTH);
+        // After a failed read, the write reports what is wrong.
+        if is_idle && self.is_unobserved().await == Ok(true) {
+            *self.last_reply.lock().unwrap_or_else(PoisonError::into_inner) = (boot_clock_now(), true);
+            return Ok(());
+        }
+        self.write(&mut *self.writing.lock().await, None).await
+    }
+
+    async fn is_unobserved(&self) -> Result<bool> {
+        let version = self.idle_version.load(Ordering::Relaxed);
+        Ok(version != 0 && self.object.stat().await?.user_version == version && self.writers().await?.len() == 1)
     }
 
     /// Whether the cluster has recently replied to this gateway.
@@ -359,10 +404,7 @@ impl WriteIntents {
         beats.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let written = tokio::select! {
-                _ = beats.tick() => {
-                    let mut beat = self.writing.lock().await;
-                    self.write(&mut beat, None).await
-                }
+                _ = beats.tick() => self.heartbeat().await,
                 () = self.outdated.notified() => {
                     beats.reset_immediately();
                     Ok(())

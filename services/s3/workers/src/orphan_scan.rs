@@ -71,6 +71,10 @@ impl OrphanScan {
                 alive.insert(other.writer);
             }
         }
+        // An idle gateway does not know of a scanner without a record.
+        if !intents.is_visible_gateway() && !self.seen.is_empty() {
+            intents.request_heartbeats().await?;
+        }
         indexes.outboxes.take_over(indexes, announced, &alive).await?;
         Ok(report)
     }
