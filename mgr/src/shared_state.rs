@@ -51,7 +51,7 @@ pub(crate) struct Manager {
     pub collector: Arc<Mutex<Collector>>,
     pub board: Arc<Board>,
     pub balancer: Balancer,
-    pub tells: Exchange,
+    pub tells: Arc<Exchange>,
     pub owners: Option<Arc<dyn Owners>>,
     /// The history, and the seconds for which this manager has added to it. `None` on a standby.
     pub history: Mutex<Option<(History, u64)>>,
@@ -174,10 +174,13 @@ impl Manager {
         };
         let map = self.cluster.map();
         history.observe(&lock(&self.collector).observation(wall_clock_milliseconds(), &map, recovered_bytes));
-        let stored = seconds.is_multiple_of(HISTORY_STORED_EVERY).then(|| history.encode());
+        let stored = seconds.is_multiple_of(HISTORY_STORED_EVERY).then(|| history.clone());
         *lock(&self.history) = Some((history, seconds));
         let Some(stored) = stored else { return Ok(()) };
-        within(MONITORS_DEADLINE, self.cluster.set_key_value(HISTORY_KEY, stored)).await
+        if stored.is_idle_since(&self.load_history().await?) {
+            return Ok(());
+        }
+        within(MONITORS_DEADLINE, self.cluster.set_key_value(HISTORY_KEY, stored.encode())).await
     }
 
     async fn load_history(&self) -> Result<History> {

@@ -186,7 +186,8 @@ async fn keep_current(target: Arc<Target>, shared: Arc<SharedState>) {
             let state = shared.read();
             let version = Version::of(&state);
             let is_current = |(last, at): (Version, Instant)| {
-                (last.epoch, last.keys) == (version.epoch, version.keys) && at.elapsed() < REFRESH_INTERVAL
+                (last.epoch, last.keys) == (version.epoch, version.keys)
+                    && (at.elapsed() < REFRESH_INTERVAL || last == version)
             };
             if version.epoch == Epoch::ZERO {
                 continue;

@@ -69,9 +69,13 @@ pub(super) async fn back_up_monitors(agent: &Agent) {
 }
 
 fn store(directory: &Path, backup: &[u8], cluster_file: &[u8]) -> Result<()> {
-    let backups = provide_backups_directory(directory)?;
-    write_private(&backups, BACKUP_FILE, backup)?;
-    write_private(&backups, "ika.toml", cluster_file)?;
+    let backups = directory.join(BACKUPS_DIRECTORY);
+    for (name, bytes) in [(BACKUP_FILE, backup), ("ika.toml", cluster_file)] {
+        // An idle server's disk can sleep.
+        if !fs::read(backups.join(name)).is_ok_and(|stored| stored == bytes) {
+            write_private(&provide_backups_directory(directory)?, name, bytes)?;
+        }
+    }
     keep_daily(&backups)
 }
 
@@ -96,8 +100,14 @@ fn repair_copies(seen: &Folder) -> Result<()> {
 fn keep_daily_in(directory: &Path, osd: Uuid) -> Result<()> {
     let path = directory.to_owned();
     // A directory that is not mounted must not get the files, which have all keys.
-    let keep = move || if holds_osd(&path, osd) { keep_daily(&provide_backups_directory(&path)?) } else { Ok(()) };
+    let keep = move || if holds_osd(&path, osd) { keep_daily(&existing_backups(&path)?) } else { Ok(()) };
     in_directory(directory, keep)?
+}
+
+/// Flushes the disk only if the directory of the backups is missing.
+fn existing_backups(directory: &Path) -> Result<PathBuf> {
+    let backups = directory.join(BACKUPS_DIRECTORY);
+    if backups.is_dir() { Ok(backups) } else { provide_backups_directory(directory) }
 }
 
 fn keep_daily(backups: &Path) -> Result<()> {

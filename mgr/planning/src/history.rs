@@ -125,6 +125,14 @@ impl History {
         RecoverySpeed { bytes_per_osd_second, measured }
     }
 
+    /// Whether only time has passed since `earlier`. One observation then makes up for all that it lacks.
+    pub fn is_idle_since(&self, earlier: &Self) -> bool {
+        let size = |(pool, growth): (&u64, &Growth)| (*pool, growth.stored);
+        // JSON may round the last digit.
+        (self.recovery.seconds - earlier.recovery.seconds).abs() < 1e-3
+            && self.pools.iter().map(size).eq(earlier.pools.iter().map(size))
+    }
+
     /// The stored form.
     pub fn encode(&self) -> String {
         let mut pools: Vec<_> = self.pools.clone().into_iter().collect();

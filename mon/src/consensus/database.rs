@@ -45,6 +45,9 @@ fn options(recovery: DBRecoveryMode) -> Options {
     // Both families are flushed together, so the recovered sequence number speaks for both.
     options.set_atomic_flush(true);
     options.set_write_buffer_size(WRITE_BUFFER_BYTES);
+    // The periodic statistics would wake an idle disk.
+    options.set_stats_dump_period_sec(0);
+    options.set_stats_persist_period_sec(0);
     options.set_keep_log_file_num(2);
     options.set_max_total_wal_size(4 * WRITE_BUFFER_BYTES as u64);
     options.set_max_background_jobs(1);

@@ -24,10 +24,12 @@ const NAMED_MAX: usize = 8;
 
 /// Whether the leader needs a current census of the monitors to execute this command.
 pub fn needs_census(request: &CommandRequest) -> bool {
-    parse(request).is_ok_and(|(spec, _)| {
-        spec.prefix == "auth commit-cluster-key"
-            || super::families::releases::COMMANDS.iter().any(|own| own.prefix == spec.prefix)
-    })
+    let prefixes =
+        || super::families::releases::COMMANDS.iter().map(|own| own.prefix).chain(["auth commit-cluster-key"]);
+    // Parsing a manager's command would search all commands for a similar name.
+    let first = request.prefix.split_whitespace().next().unwrap_or_default();
+    prefixes().any(|prefix| prefix.starts_with(first))
+        && parse(request).is_ok_and(|(spec, _)| prefixes().any(|prefix| prefix == spec.prefix))
 }
 
 fn version_name(release: Option<Release>) -> String {

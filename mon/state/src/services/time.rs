@@ -10,11 +10,14 @@ use crate::{
     credentials::{encode_end, entity_end_key},
     draft::Draft,
     entry::encode_json,
+    memory::Memory,
     state::{State, reserved::TIME_KEY},
 };
 
-/// How often an idle cluster stores its time.
+/// How often the time is stored if no other entry carries it.
 const STORE_INTERVAL_MS: u64 = 60_000;
+/// The interval of a single host without writes, whose disks can then sleep. No stored data has a stamp from that time.
+const IDLE_STORE_INTERVAL_MS: u64 = 3_600_000;
 /// Smaller differences are jitter.
 pub(crate) const STEP_MS_MIN: u64 = 1000;
 
@@ -47,12 +50,21 @@ pub(crate) fn plan_deadlines(now: Time, clock: &Clock, state: &State, draft: &mu
     Ok(())
 }
 
+fn is_idle_host(now: Time, memory: &Memory, map: &ClusterMap) -> bool {
+    let hosts = || map.monitors.values().map(|monitor| monitor.address.ip());
+    let recent = memory.digest.as_ref().filter(|(at, _)| now.since(*at).as_millis() < u128::from(STORE_INTERVAL_MS));
+    hosts().min() == hosts().max()
+        && recent.is_some_and(|(_, digest)| digest.rates.write_ops == 0 && digest.rates.write_bytes == 0)
+}
+
 /// Adds the time to every entry, and causes an entry after a step or an idle interval. Runs last in a round.
-pub(crate) fn plan_record(now: Time, clock: &Clock, draft: &mut Draft) {
+pub(crate) fn plan_record(now: Time, memory: &Memory, draft: &mut Draft) {
+    let interval_ms = if is_idle_host(now, memory, draft.map()) { IDLE_STORE_INTERVAL_MS } else { STORE_INTERVAL_MS };
     let time = draft.time;
     let step_ms = |time: ClusterTime| i128::from(time.wall_ms()) - i128::from(time.confirmed_ms());
-    let is_due = clock.stored(now).is_none_or(|(stored, _)| {
-        stored.confirmed_ms().abs_diff(time.confirmed_ms()) >= STORE_INTERVAL_MS
+    let is_due = memory.clock.stored(now).is_none_or(|(stored, expected)| {
+        stored.confirmed_ms().abs_diff(time.confirmed_ms()) >= interval_ms
+            || expected.confirmed_ms().abs_diff(time.confirmed_ms()) >= STORE_INTERVAL_MS
             || step_ms(stored).abs_diff(step_ms(time)) >= u128::from(STEP_MS_MIN)
     });
     if (is_due || !draft.is_empty())

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::Value;
-use types::{ClusterTime, MonId};
-use wire::ControlReply;
+use types::{BootNonce, ClusterTime, EntityKind, EntityName, MonId};
+use wire::{ClusterDigest, ControlReply, ControlRequest};
 
 use super::rig::{Rig, founding, quorum, secrets};
 use crate::{Checks, Event, Leader, Vitals, credentials::RotatingKeys, state::reserved::TIME_KEY};
@@ -179,4 +179,24 @@ fn frequent_events_do_not_slow_the_confirmed_time() {
 fn the_stored_time_keeps_its_bytes_and_waits_for_the_gate() {
     assert_eq!(Rig::new().states[0].keys()[TIME_KEY], r#"{"confirmed_ms":1000000,"wall_ms":1000000}"#);
     assert!(!Rig::of_first_release().states[0].keys().contains_key(TIME_KEY));
+}
+
+#[test]
+fn only_a_single_host_without_writes_stops_storing_its_time() {
+    for (count, write_bytes, entries) in [(1, 0, 0), (1, 9, 2), (3, 0, 2)] {
+        let mut hosts = Hosts::new(count);
+        let mut run = |seconds| {
+            for _ in 0..seconds {
+                let mut digest = ClusterDigest::default();
+                digest.rates.write_bytes = write_bytes;
+                let (address, digest) = (([192, 0, 2, 1], 7000).into(), Some(Box::new(digest)));
+                let beacon = ControlRequest::ManagerBeacon { name: "x".into(), address, nonce: BootNonce(1), digest };
+                hosts.rig.ask(EntityName::new(EntityKind::Mgr, "x"), beacon);
+                hosts.set(&[0, 0, 0]);
+            }
+            hosts.rig.states[0].sequence()
+        };
+        let settled = run(150);
+        assert_eq!(run(120) - settled, entries, "{count} hosts, {write_bytes} bytes");
+    }
 }
