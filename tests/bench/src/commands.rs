@@ -5,12 +5,12 @@ use tokio::runtime::Runtime;
 
 use crate::{
     contract::Contract,
-    crowd, following, idle, map_changes, monitors,
+    crowd, disk, following, idle, map_changes, monitors, old_server,
     options::Options,
     pauses, placement, quality, recovery, scaling,
     suite::{self, Suite},
     tree,
-    workloads::{self as table, CEPH},
+    workloads::{self as table, CEPH, DISKS},
 };
 
 pub(crate) struct Command {
@@ -58,6 +58,11 @@ impl Command {
         Self { needs: Some("libraries"), ..self }
     }
 
+    /// The command runs the clients that are installed with the peers.
+    const fn with_tools(self) -> Self {
+        Self { needs: Some("peers"), ..self }
+    }
+
     pub fn options(&self) -> Vec<&'static str> {
         let common = if matches!(self.run, Run::Alone(_)) { "" } else { "only json plot" };
         self.options.split_whitespace().chain(common.split_whitespace()).collect()
@@ -65,28 +70,40 @@ impl Command {
 }
 
 const TIMED: &str = "seconds rounds quick compare";
+const SUSTAINED: &str = "seconds rounds quick compare sustained-mib";
 
 #[rustfmt::skip]
-static COMMANDS: [Command; 22] = [
-    command("all", "seconds rounds quick compare unencrypted keys files image-mib",
-        Run::Suites(&[table::CLUSTER, table::SERVER, table::NETWORK, table::GROWTH]),
-        "Run services, network and tenfold (needs root and 40 GiB of disk)").with_libraries(),
-    command("services", "seconds rounds quick compare unencrypted", Run::Suites(&[table::CLUSTER, table::SERVER]),
+static COMMANDS: [Command; 25] = [
+    command("all", "seconds rounds quick compare unencrypted keys files image-mib sustained-mib",
+        Run::Suites(&[
+            table::CLUSTER, table::SERVER, table::NETWORK, table::GROWTH, DISKS[0], DISKS[1], DISKS[2], DISKS[3],
+        ]),
+        "Run services, network, tenfold and disks (needs root and 40 GiB of disk)").with_libraries(),
+    command("services", "seconds rounds quick compare unencrypted sustained-mib",
+        Run::Suites(&[table::CLUSTER, table::SERVER]),
         "Measure erasure coding, images, files and S3 on seven OSDs, and then one server (needs root and 30 GiB)")
         .with_libraries(),
-    command("server", TIMED, Run::Suites(&[table::SERVER]), "Measure S3 on `ika server`, beside MinIO on one drive"),
+    command("server", SUSTAINED, Run::Suites(&[table::SERVER]), "Measure S3 on `ika server`, beside MinIO on one drive"),
+    command("disks", SUSTAINED, Run::Suites(&DISKS),
+        "Measure one server and an image on models of a hard disk and a consumer SSD (needs root)")
+        .three_rounds(5).with_libraries(),
+    command("disk-model", "", Run::Alone(|options| disk::serve(options.parse_arguments()?)),
+        "Mount a disk model until the input ends, and print its counters for each line (needs root)").with("hdd|ssd"),
+    command("old-server", "", Run::Alone(|options| old_server::run(options.parse_arguments()?)),
+        "Age a server with real tools, and compare its rates with those of the new server (needs root and 25 GiB)")
+        .with("[SCALE]").with_tools(),
     command("crowd", "rounds compare", Run::Suites(&[crowd::SUITE]),
         "Measure uploads of new keys by 16 to 1,000 clients of one server, and a light user beside them").three_rounds(5),
     command("tree", "compare files", Run::Suites(&[tree::SUITE]),
         "Copy 100,000 files of /usr to one server and back with s5cmd and rclone, and compare and delete them"),
     command("idle", "seconds compare", Run::Alone(idle::run),
-        "Count the wake-ups and the CPU time of `ika server` without requests, beside MinIO").three_rounds(30),
+        "Count the wake-ups, the CPU time and the writes of `ika server` without requests, beside MinIO").three_rounds(30),
     command("network", TIMED, Run::Suites(&[table::NETWORK]),
         "Measure S3 on one server from another network namespace, with a round trip of 1 ms (needs root)"),
     command("s3", TIMED, Run::Suites(&[table::GATEWAY]),
         "Measure S3 on three OSDs, beside PEER_ENDPOINT_URL, PEER_ACCESS_KEY_ID, PEER_SECRET_ACCESS_KEY, PEER_NAME \
          and PEER_PROCESSES"),
-    command("images", TIMED, Run::Suites(&[table::IMAGES]), "Measure a block image on three OSDs").with_libraries(),
+    command("images", SUSTAINED, Run::Suites(&[table::IMAGES]), "Measure a block image on three OSDs").with_libraries(),
     command("tenfold", "rounds unencrypted keys files image-mib", Run::Suites(&[table::GROWTH]),
         "Measure S3, files and an image at one and at ten times the size, from cold caches (needs root and 40 GiB)")
         .three_rounds(5),

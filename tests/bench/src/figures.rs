@@ -40,6 +40,12 @@ impl Figure {
     pub const THREAD_RUNNING: Self = Self { name: "thread_running", title: "thread running, %" };
     pub const THREAD_WAITING: Self = Self { name: "thread_waiting", title: "thread waiting for a CPU, %" };
     pub const THREAD_TIME: Self = Self { name: "thread_time", title: "thread CPU µs" };
+    /// The largest CPU time of one thread of the daemons, which limits the rate on a machine with many cores.
+    pub const BUSIEST_THREAD: Self = Self { name: "busiest_thread", title: "busiest thread µs" };
+    pub const SLOWEST: Self = Self { name: "slowest", title: "slowest 5 s, ops/s" };
+    pub const FLUSHES: Self = Self { name: "flushes", title: "flushes" };
+    pub const SEEKS: Self = Self { name: "seeks", title: "seeks" };
+    pub const DISK_TIME: Self = Self { name: "disk_time", title: "disk ms" };
     pub const DEVICE_READS: Self = Self { name: "device_reads", title: "device reads per read" };
     pub const DEVICE_KIB: Self = Self { name: "device_kib", title: "KiB per read" };
 

@@ -46,9 +46,11 @@ impl Fio {
             let path = self.variables.get("CEPH_CONF").context("`ika compat env` did not print CEPH_CONF")?;
             command.arg(format!("--conf={path}"));
         }
-        for name in ["LD_LIBRARY_PATH", "CEPH_ARGS", "CEPH_KEYRING"] {
+        for name in ["LD_LIBRARY_PATH", "CEPH_KEYRING"] {
             command.env_remove(name);
         }
+        // This is Ceph's default. The images turn it off, except in the rows with a cache.
+        command.env("CEPH_ARGS", "--rbd_cache=true");
         output_of(command.envs(&self.variables))?;
         let report: Value = serde_json::from_slice(&fs::read(&self.report)?).context("read fio's report")?;
         ensure!(report["jobs"][0]["error"] == 0, "fio failed: {report}");

@@ -1,11 +1,11 @@
-//! `ika-bench idle`: the wake-ups and the CPU time of a server without requests.
+//! `ika-bench idle`: the wake-ups, the CPU time and the writes of a server without requests.
 
 use std::{collections::BTreeMap, fs, path::Path, thread, time::Duration};
 
 use anyhow::{Context, Result};
 use telemetry::clock::boot_clock_now;
 
-use crate::{options::Options, setups};
+use crate::{device::written_bytes, options::Options, setups};
 
 /// A new server creates its pools and scans them first.
 const SETTLING_TIME: Duration = Duration::from_secs(15);
@@ -45,6 +45,26 @@ fn sample(process: u32) -> Result<BTreeMap<String, Usage>> {
     Ok(threads)
 }
 
+/// Starts a measurement. The result returns the most CPU time that one thread of the processes has used since.
+pub(crate) fn busiest_thread(processes: &[u32]) -> Result<impl FnOnce() -> Result<Duration>> {
+    let sample_all = move || -> Result<BTreeMap<String, Usage>> {
+        Ok(processes
+            .iter()
+            .map(|process| sample(*process))
+            .collect::<Result<Vec<_>>>()?
+            .into_iter()
+            .flatten()
+            .collect())
+    };
+    let before = sample_all()?;
+    Ok(move || {
+        let used = |(id, last): (String, Usage)| {
+            last.cpu_time.saturating_sub(before.get(&id).copied().unwrap_or_default().cpu_time)
+        };
+        Ok(sample_all()?.into_iter().map(used).max().unwrap_or_default())
+    })
+}
+
 /// The subcommand that a process runs, such as `mon`.
 fn role(process: u32) -> Result<String> {
     let path = format!("/proc/{process}/cmdline");
@@ -56,25 +76,27 @@ fn role(process: u32) -> Result<String> {
 pub(crate) fn run(options: &Options) -> Result<()> {
     let systems = setups::server(options, None)?;
     thread::sleep(SETTLING_TIME);
-    println!("| System | Process | Wake-ups per s | % of a core |\n| --- | --- | --- | --- |");
+    println!("| System | Process | Wake-ups per s | % of a core | KiB written |\n| --- | --- | --- | --- | --- |");
     for system in &systems {
         let processes = system.processes("")?;
         let sample_all = || processes.iter().map(|process| sample(*process)).collect::<Result<Vec<_>>>();
-        let before = sample_all()?;
+        let written_by_each = || processes.iter().map(|process| written_bytes(&[*process])).collect::<Result<Vec<_>>>();
+        let (before, written) = (sample_all()?, written_by_each()?);
         let begun = boot_clock_now();
         thread::sleep(options.time());
         let after = sample_all()?;
+        let written: Vec<u64> = written_by_each()?.iter().zip(written).map(|(last, first)| last - first).collect();
         let seconds = boot_clock_now().since(begun).as_secs_f64();
-        let print = |name: &str, used: Usage| {
+        let print = |name: &str, used: Usage, written: u64| {
             let wake_ups = used.wake_ups as f64 / seconds;
             let percent = used.cpu_time.as_secs_f64() / seconds * 100.0;
-            println!("| {} | {name} | {wake_ups:.1} | {percent:.2} |", system.name);
+            println!("| {} | {name} | {wake_ups:.1} | {percent:.2} | {} |", system.name, written >> 10);
         };
-        for ((process, before), after) in processes.iter().zip(&before).zip(&after) {
-            print(&role(*process)?, used_between(before, after));
+        for (index, process) in processes.iter().enumerate() {
+            print(&role(*process)?, used_between(&before[index], &after[index]), written[index]);
         }
         let merged = |samples: Vec<BTreeMap<String, Usage>>| samples.into_iter().flatten().collect();
-        print("all", used_between(&merged(before), &merged(after)));
+        print("all", used_between(&merged(before), &merged(after)), written.iter().sum());
     }
     Ok(())
 }

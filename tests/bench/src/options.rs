@@ -25,7 +25,10 @@ pub(crate) struct Options {
     /// Repeat all measurements this many times [default: 5 or 3]
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     rounds: Option<u32>,
-    /// Default to one round of two seconds
+    /// Write this many MiB in each sustained row [default: what turns every journal three times]
+    #[arg(long, value_parser = value_parser!(u32).range(1..=100_000))]
+    sustained_mib: Option<u32>,
+    /// Default to one round of two seconds, and to sustained rows of 4 MiB
     #[arg(long)]
     quick: bool,
     /// Also measure Ceph and MinIO, or for `s3` the service that the PEER_* variables describe
@@ -139,6 +142,11 @@ impl Options {
 
     pub fn rounds(&self) -> u32 {
         self.rounds.unwrap_or(if self.quick { 1 } else { self.command().rounds })
+    }
+
+    /// `turn_mib` is the data that fills each journal once.
+    pub fn sustained_mib(&self, turn_mib: u32) -> u32 {
+        self.sustained_mib.unwrap_or(if self.quick { 4 } else { 3 * turn_mib })
     }
 
     pub fn prints_json(&self) -> bool {

@@ -13,6 +13,7 @@ use nix::sys::signal::Signal;
 
 use crate::{
     ceph_cluster::{CephCluster, Daemon, free_port, new_uuid, wait_until},
+    disk::{Disk, Medium},
     files::{self, Mount},
     link::Link,
     objects,
@@ -21,7 +22,7 @@ use crate::{
     program::Packaged,
     s3::Service,
     system::{Kind, System},
-    workloads::{IKA, MINIO, SMALLER},
+    workloads::{CEPH, IKA, MINIO, SMALLER},
 };
 
 pub(crate) const MINIO_PROGRAM: Packaged = Packaged { program: "minio", package: "minio-server (from conda-forge)" };
@@ -88,20 +89,50 @@ pub(crate) fn cluster(options: &Options) -> Result<Vec<System>> {
 /// `ika server` on one directory, with its defaults, and MinIO on one drive.
 pub(crate) fn server(options: &Options, link: Option<Link>) -> Result<Vec<System>> {
     let scratch = Rc::new(tempfile::Builder::new().prefix("bench-").tempdir_in(program_directory()?)?);
-    let (mut command, address) = command_at(link.as_ref(), &measured_program()?);
-    let (port, secret, directory) = (free_port()?, new_uuid()?, scratch.path().join("ika"));
-    command.arg("server").arg(&directory).arg(format!("--listen={address}"));
-    command.args([format!("--s3-port={port}"), format!("--dashboard-port={}", free_port()?)]);
-    command.env("IKA_ROOT_USER", USER).env("IKA_ROOT_PASSWORD", &secret);
-    let daemon = Some(Daemon::spawn_stopped_by(Signal::SIGTERM, "ika server", &mut command)?);
-    let own = System { daemon, ..System::new(IKA, Kind::Server, directory) };
-    let mut systems = vec![serving(own, &format!("{address}:{port}"), &secret)?];
+    let mut systems = vec![own_server(scratch.path(), link.as_ref())?];
     if options.compare {
         systems.push(minio(scratch.path(), "1", link.as_ref())?);
     }
     let link = link.map(Rc::new);
     let housed = |system| System { scratch: Some(Rc::clone(&scratch)), link: link.clone(), ..system };
     Ok(systems.into_iter().map(housed).collect())
+}
+
+fn own_server(parent: &Path, link: Option<&Link>) -> Result<System> {
+    let (mut command, address) = command_at(link, &measured_program()?);
+    let (port, secret, directory) = (free_port()?, new_uuid()?, parent.join("ika"));
+    command.arg("server").arg(&directory).arg(format!("--listen={address}"));
+    command.args([format!("--s3-port={port}"), format!("--dashboard-port={}", free_port()?)]);
+    command.env("IKA_ROOT_USER", USER).env("IKA_ROOT_PASSWORD", &secret);
+    let daemon = Some(Daemon::spawn_stopped_by(Signal::SIGTERM, "ika server", &mut command)?);
+    let own = System { daemon, ..System::new(IKA, Kind::Server, directory) };
+    serving(own, &format!("{address}:{port}"), &secret)
+}
+
+fn on_disk(medium: Medium, start: impl FnOnce(&Path) -> Result<System>) -> Result<System> {
+    let disk = Disk::start(medium)?;
+    let system = start(&disk.directory)?;
+    Ok(System { disk: Some(disk), ..system })
+}
+
+/// `ika server` and MinIO, each on a disk model of its own.
+pub(crate) fn server_on(options: &Options, medium: Medium) -> Result<Vec<System>> {
+    let own = on_disk(medium, |parent| own_server(parent, None))?;
+    let peer = options.compare.then(|| on_disk(medium, |parent| minio(parent, "1", None))).transpose()?;
+    Ok([own].into_iter().chain(peer).collect())
+}
+
+/// As [`three_osds`]. The OSDs of each system share one disk model.
+pub(crate) fn three_osds_on(options: &Options, medium: Medium) -> Result<Vec<System>> {
+    let devices = Devices { count: 3, gib: 2 };
+    let own = |parent: &Path| {
+        Ok(System::of(IKA, &Rc::new(OwnCluster::start_in(parent, devices, Transport::Tcp, &ALONE)?), 1))
+    };
+    let ceph = |parent: &Path| {
+        let directory = parent.join("ceph");
+        Ok(System::new(CEPH, Kind::Ceph(CephCluster::create(&directory, devices)?.into()), directory))
+    };
+    Ok([on_disk(medium, own)?].into_iter().chain(options.compare.then(|| on_disk(medium, ceph)).transpose()?).collect())
 }
 
 pub(crate) fn gateway(options: &Options) -> Result<Vec<System>> {

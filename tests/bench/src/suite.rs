@@ -14,6 +14,7 @@ use crate::{
 };
 
 /// Workloads, and the systems that they compare.
+#[derive(Clone, Copy)]
 pub(crate) struct Suite {
     pub setup: fn(&Options) -> Result<Vec<System>>,
     pub groups: fn(&Options) -> Vec<Group>,
@@ -198,7 +199,10 @@ mod tests {
         assert_eq!(names(&workloads::GATEWAY, "s3", "HEAD"), "");
         assert_eq!(names(&workloads::IMAGES, "images", "4 KiB random reads, depth 1"), "Block: 4 KiB read, depth 1");
         assert_eq!(names(&workloads::IMAGES, "images", "sequential writes"), "Block: 4 MiB write, depth 4");
-        assert_eq!(names(&workloads::CLUSTER, "all", "untar"), "EC: rebuild one OSD, MiB/s; File: untar, entries");
+        assert_eq!(
+            names(&workloads::CLUSTER, "all", "File: untar"),
+            "EC: rebuild one OSD, MiB/s; File: untar, entries"
+        );
         let store = names(&workloads::LADDER, "--layers store", "read 4 MiB");
         assert_eq!(store, "read 4 MiB, 16 in flight, store");
     }

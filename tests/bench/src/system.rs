@@ -19,9 +19,11 @@ use tempfile::TempDir;
 use crate::{
     ceph_cluster::{CephCluster, Daemon, wait_until},
     device::{SETTLING_MAX, settle, written_bytes},
+    disk::Disk,
     figures::{Figure, Figures, number, number_at},
     files::Mount,
     fio::Fio,
+    idle::busiest_thread,
     link::Link,
     own_cluster::{OwnCluster, processes_in},
     processor_time,
@@ -58,6 +60,8 @@ pub(crate) struct System {
     pub scratch: Option<Rc<TempDir>>,
     #[expect(dead_code, reason = "it exists until it is dropped")]
     pub link: Option<Rc<Link>>,
+    /// The model that holds `directory`.
+    pub disk: Option<Disk>,
 }
 
 impl System {
@@ -74,6 +78,7 @@ impl System {
             host: None,
             scratch: None,
             link: None,
+            disk: None,
         }
     }
 
@@ -187,6 +192,8 @@ impl System {
             let direction = if is_write { "write" } else { "read" };
             let number = |path: &str| number_at(&report, &format!("/jobs/0/{direction}/{path}"));
             let figures = Figures::counted(number("total_ios")?, number("iops")?);
+            let has_windows = job.contains("--iopsavgtime") && number("iops_samples")? > 0.0;
+            let figures = figures.with(Figure::SLOWEST, if has_windows { number("iops_min")? } else { f64::NAN });
             Ok(figures.with(Figure::P99, number("clat_ns/percentile/99.000000")? / 1e6))
         })
     }
@@ -217,6 +224,8 @@ impl System {
         let (osds_before, daemons_before) =
             (processor_time::of_processes(&osds)?, processor_time::of_processes(&daemons)?);
         let (written_before, client_before) = (written_bytes(&osds)?, client()?);
+        let counters = || self.disk.as_ref().map(Disk::counters).transpose();
+        let (busiest, counters_before) = (busiest_thread(&daemons)?, counters()?);
         let mut figures = work()?;
         let operations = figures.operations;
         let each = |after: Duration, before| after.saturating_sub(before).as_secs_f64() * 1e6 / operations;
@@ -226,6 +235,15 @@ impl System {
             let written = number(written_bytes(&osds)?.saturating_sub(written_before));
             let share = if osds.is_empty() { f64::NAN } else { written / operations / number(bytes) };
             figures = figures.with(Figure::WRITTEN, share);
+        }
+        if let Some((first, last)) = counters_before.zip(counters()?) {
+            figures = figures
+                .with(Figure::FLUSHES, number(last.flushes - first.flushes) / operations)
+                .with(Figure::SEEKS, number(last.seeks - first.seeks) / operations)
+                .with(Figure::DISK_TIME, (last.busy_seconds - first.busy_seconds) * 1e3 / operations);
+        }
+        if !daemons.is_empty() {
+            figures = figures.with(Figure::BUSIEST_THREAD, each(busiest()?, Duration::ZERO));
         }
         let server =
             if daemons.is_empty() { f64::NAN } else { each(processor_time::of_processes(&daemons)?, daemons_before) };

@@ -4,6 +4,7 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
     thread,
+    time::Duration,
 };
 
 use anyhow::{Result, anyhow};
@@ -13,6 +14,7 @@ use types::{Seed, SeededRandom};
 use crate::{
     ceph_cluster::{self, FILE_SYSTEM, RBD},
     device,
+    disk::Medium,
     figures::{Figure, Figures, number_at},
     files,
     fio::FIO,
@@ -35,7 +37,17 @@ pub(crate) const CEPH: &str = "Ceph";
 pub(crate) const MINIO: &str = "MinIO";
 pub(crate) const SMALLER: &str = "ika, a tenth";
 
-const COMPARED: &[Figure] = &[Figure::RATE, Figure::P99, Figure::SERVER_TIME, Figure::PEAK_MEMORY];
+const COMPARED: &[Figure] = &[
+    Figure::RATE,
+    Figure::P99,
+    Figure::SLOWEST,
+    Figure::SERVER_TIME,
+    Figure::BUSIEST_THREAD,
+    Figure::FLUSHES,
+    Figure::SEEKS,
+    Figure::DISK_TIME,
+    Figure::PEAK_MEMORY,
+];
 
 const fn suite(setup: fn(&Options) -> Result<Vec<System>>, groups: fn(&Options) -> Vec<Group>) -> Suite {
     Suite { setup, groups, columns: COMPARED, needs: |_| Vec::new(), changes_network: false }
@@ -66,13 +78,10 @@ pub(crate) const CLUSTER: Suite = Suite {
 pub(crate) const IMAGES: Suite = Suite {
     needs: |options| with_ceph(options, &[FIO], &[RBD]),
     ..suite(setups::three_osds, |options| {
-        let restart = options.compare.then(|| step(|system| setups::restart(system).map(drop)));
-        let create =
-            step(|system| create_pools(system).and_then(|()| create_image(system, "replicated", "--size 512M")));
-        [group(restart.into_iter().chain([create])).always()]
-            .into_iter()
-            .chain(block().map(|row| group([row])))
-            .collect()
+        let mut groups = vec![prepare_image(options, "--size 512M")];
+        groups.extend(block().map(|row| group([row])));
+        groups.extend([unflushed_writes("Block"), sustained_writes("Block", REPLICATED, 256)]);
+        groups
     })
 };
 
@@ -81,15 +90,104 @@ pub(crate) const SERVER: Suite = Suite {
     ..suite(
         |options| setups::server(options, None),
         |_| {
-            s3("One server", |size, verb, row| match (size, verb) {
+            let mut groups = s3("One server", |size, verb, row| match (size, verb) {
                 ("4 MiB", "PUT") => row.target(MINIO, 1.4),
                 ("4 MiB", "GET") => row.target(MINIO, 1.5),
                 ("4 MiB", "cold GET") => row.target(MINIO, 1.1),
                 _ => row.target(MINIO, 1.0),
-            })
+            });
+            groups.extend([single_stream("One server", 32), sustained_puts("One server", 128)]);
+            groups
         },
     )
 };
+
+pub(crate) const DISKS: [Suite; 4] = [
+    Suite { setup: |options| setups::server_on(options, Medium::Hdd), groups: |_| server_on("HDD server"), ..SERVER },
+    Suite { setup: |options| setups::server_on(options, Medium::Ssd), groups: |_| server_on("SSD server"), ..SERVER },
+    Suite {
+        setup: |options| setups::three_osds_on(options, Medium::Hdd),
+        groups: |options| image_on(options, "HDD image"),
+        ..IMAGES
+    },
+    Suite {
+        setup: |options| setups::three_osds_on(options, Medium::Ssd),
+        groups: |options| image_on(options, "SSD image"),
+        ..IMAGES
+    },
+];
+
+fn server_on(prefix: &str) -> Vec<Group> {
+    let pair = |size, bytes, keys| Requests { prefix, size, objects: objects_of(bytes, 16), keys }.put_and_get_cold();
+    vec![
+        pair("16 KiB", 16 << 10, 200),
+        pair("4 MiB", 4 << 20, 48),
+        single_stream(prefix, 128),
+        sustained_puts(prefix, 128),
+    ]
+}
+
+fn image_on(options: &Options, prefix: &str) -> Vec<Group> {
+    vec![prepare_image(options, "--size 256M"), unflushed_writes(prefix), sustained_writes(prefix, REPLICATED, 128)]
+}
+
+fn prepare_image(options: &Options, size: &'static str) -> Group {
+    let restart = options.compare.then(|| step(|system| setups::restart(system).map(drop)));
+    let create = step(move |system| create_pools(system).and_then(|()| create_image(system, "replicated", size)));
+    group(restart.into_iter().chain([create])).always()
+}
+
+/// Writes at depth 1 with a flush after every 64th: without a client cache, and with Ceph's default one.
+fn unflushed_writes(prefix: &str) -> Group {
+    let rows = |cache: &'static str| {
+        let set =
+            step(move |system| system.run(&format!("rbd config image set rbd/replicated rbd_cache {cache}")).map(drop));
+        let row = |what, job| {
+            fio(&format!("{prefix}: unflushed {what}, rbd_cache={cache}"), REPLICATED, job).target(CEPH, 1.0)
+        };
+        [
+            set,
+            row("4 KiB at random", "--rw=randwrite --bs=4k --fsync=64 --end_fsync=1"),
+            row("64 KiB in sequence", "--rw=write --bs=64k --fsync=64 --end_fsync=1"),
+        ]
+    };
+    group(["true", "false"].into_iter().flat_map(rows))
+}
+
+/// The amount of a sustained row follows from ika's journal, and would take a slow peer hours.
+fn sustained_time(system: &System) -> Duration {
+    Duration::from_secs(if system.name == IKA { 86_400 } else { 120 })
+}
+
+fn sustained_writes(prefix: &str, engine: &'static str, turn_mib: u32) -> Group {
+    let job = move |system: &System, round: &Round<'_>| {
+        let (mib, seconds) = (round.options.sustained_mib(turn_mib), sustained_time(system).as_secs());
+        system.fio(&format!(
+            "{engine} {SMALL_WRITES} --norandommap --io_size={mib}m --runtime={seconds} --iopsavgtime=5000"
+        ))
+    };
+    group([row(format!("{prefix}: sustained 4 KiB write, depth 32"), job)]).once()
+}
+
+fn sustained_puts(prefix: &str, turn_mib: u32) -> Group {
+    let job = move |system: &System, round: &Round<'_>| {
+        let limit = Limit { count: round.options.sustained_mib(turn_mib) * 256, time: sustained_time(system) };
+        let (service, objects) = (system.s3()?, Objects { prefix: "sustained/".to_owned(), ..keys_of(16) });
+        system.with_costs(true, 0, || objects.send(service, &Method::PUT, limit, |key| key))
+    };
+    group([row(format!("{prefix}: sustained 4 KiB PUT"), job)]).once()
+}
+
+/// 256 MiB on one connection.
+fn single_stream(prefix: &str, mib: u32) -> Group {
+    let size = &format!("one stream, {mib} MiB");
+    Requests { prefix, size, objects: objects_of((mib as usize) << 20, 1), keys: 256 / mib }.put_and_get_cold()
+}
+
+/// The gateway would keep overwritten data for minutes.
+fn collect_garbage() -> Workload {
+    step(|system| if matches!(system.kind, Kind::Cluster(_)) { system.run("s3 gc").map(drop) } else { Ok(()) })
+}
 
 /// wirefilter copies every frame through three processes, so large objects would measure only the link.
 pub(crate) const NETWORK: Suite = Suite {
@@ -147,26 +245,24 @@ fn cluster(_: &Options) -> Vec<Group> {
     let objects = fio("Objects: 4 KiB write, depth 32", RADOS, SMALL_WRITES);
     groups.extend(erasure.into_iter().chain(block()).chain([objects]).map(|row| group([row])));
     groups.extend([
-        group([
-            small_files("File: create, 4 KiB", |path| fs::write(path, [7; 4096])).needed(),
-            small_files("File: stat", |path| fs::metadata(path).map(drop)),
-            small_files("File: unlink", fs::remove_file).needed(),
-        ]),
-        group([
-            row("File: untar, entries", |system, _| files::mounted(system, "wsync", files::untar)).target(CEPH, 5.0)
-        ]),
-        group([
-            large_file("File: sequential write, 1 MiB", "--rw=write --end_fsync=1").needed(),
-            large_file("File: sequential read, 1 MiB", "--rw=read"),
-        ]),
+        unflushed_writes("Block"),
+        sustained_writes("Block", REPLICATED, 256),
+        sustained_writes("EC", ERASURE, 256),
     ]);
+    groups.extend(small_files("File", "wsync"));
+    groups.extend(small_files("File, nowsync", "nowsync"));
+    groups.extend([group([
+        large_file("File: sequential write, 1 MiB", "--rw=write --end_fsync=1").needed(),
+        large_file("File: sequential read, 1 MiB", "--rw=read"),
+    ])]);
     let targeted = s3("S3", |size, verb, row| match (size, verb) {
         ("4 KiB", "PUT") => row.target(CEPH, 10.0).target(MINIO, 3.0),
         ("4 KiB", "GET") => row.target(CEPH, 6.0).target(MINIO, 3.0),
         ("4 MiB", "PUT" | "GET") => row.target(CEPH, 2.0).target(MINIO, 1.2),
         _ => row,
     });
-    groups.into_iter().map(|group| group.on(System::is_cluster)).chain(targeted).collect()
+    let last = [single_stream("S3", 32), sustained_puts("S3", 256)];
+    groups.into_iter().map(|group| group.on(System::is_cluster)).chain(targeted).chain(last).collect()
 }
 
 /// `aim` gives the `PUT`, the hot `GET` and the `cold GET` of a size their targets.
@@ -183,13 +279,10 @@ fn s3(prefix: &str, aim: fn(&str, &str, Workload) -> Workload) -> Vec<Group> {
     let mix = medium.row("16 KiB mixed", true, |objects, system, round, keys| {
         objects.mix(system.s3()?, Limit::time(round.options.time()), keys)
     });
-    // The gateway would keep the overwritten data for minutes.
-    let collect =
-        step(|system| if matches!(system.kind, Kind::Cluster(_)) { system.run("s3 gc").map(drop) } else { Ok(()) });
     vec![
         group([put(&small), hot(&small), list]),
         group([put(&medium), hot(&medium), mix]),
-        group([put(&large), aim(large.size, "cold GET", large.get_cold()), hot(&large), collect]),
+        group([put(&large), aim(large.size, "cold GET", large.get_cold()), hot(&large), collect_garbage()]),
     ]
 }
 
@@ -234,6 +327,10 @@ impl Requests<'_> {
         })
     }
 
+    fn put_and_get_cold(&self) -> Group {
+        group([self.put().target(MINIO, 1.1).needed(), self.get_cold().target(MINIO, 1.1), collect_garbage()])
+    }
+
     /// The first read of each object since it was written, after the system's files have left the page cache.
     fn get_cold(&self) -> Workload {
         self.job(&format!("{} GET, cold", self.size), |objects, system, _, keys| {
@@ -261,9 +358,23 @@ fn fio(name: &str, engine: &'static str, job: &'static str) -> Workload {
     })
 }
 
-fn small_files(name: &str, work: fn(PathBuf) -> io::Result<()>) -> Workload {
-    row(name, move |system, _| files::mounted(system, "wsync", |root| files::for_each(root, 0..1000, work)))
+/// `wsync` is ika's default, and `nowsync` has the guarantee of ceph-fuse.
+fn small_files(prefix: &str, mount: &'static str) -> [Group; 2] {
+    let each = |name: &str, work: fn(PathBuf) -> io::Result<()>| {
+        row(format!("{prefix}: {name}"), move |system, _| {
+            files::mounted(system, mount, |root| files::for_each(root, 0..1000, work))
+        })
         .target(CEPH, 5.0)
+    };
+    let untar = row(format!("{prefix}: untar, entries"), move |system, _| files::mounted(system, mount, files::untar));
+    [
+        group([
+            each("create, 4 KiB", |path| fs::write(path, [7; 4096])).needed(),
+            each("stat", |path| fs::metadata(path).map(drop)),
+            each("unlink", fs::remove_file).needed(),
+        ]),
+        group([untar.target(CEPH, 5.0)]),
+    ]
 }
 
 fn large_file(name: &str, job: &'static str) -> Workload {
@@ -278,13 +389,16 @@ fn create_pools(system: &System) -> Result<()> {
         system.run(&format!("ceph osd pool create {pool} 32 32"))?;
         system.run(&format!("rbd pool init {pool}"))?;
     }
+    if !system.is_ceph() {
+        system.run("rbd config pool set rbd rbd_allow_cache true")?;
+    }
     Ok(())
 }
 
 fn create_image(system: &System, name: &str, options: &str) -> Result<()> {
     system.run(&format!("rbd create rbd/{name} {options}"))?;
-    // With its cache, Ceph acknowledges writes that are not durable.
-    system.adapt_ceph(&format!("rbd config image set rbd/{name} rbd_cache false"))?;
+    // With a cache, both systems acknowledge writes that are not durable.
+    system.run(&format!("rbd config image set rbd/{name} rbd_cache false"))?;
     system.fio(&format!("--ioengine=rbd --pool=rbd --rbdname={name} {LARGE_WRITES}")).map(drop)
 }
 
