@@ -85,7 +85,8 @@ pub(super) fn check(member: &Member, source: &Source, findings: &mut Findings) {
     if is_library_file(&source.path) {
         check_library_file(source, &code, findings);
     }
-    if matches!(member.layer(), "foundation" | "pure") && !is_test_file(member, source) {
+    let is_build_script = source.path == format!("{}/build.rs", member.path);
+    if matches!(member.layer(), "foundation" | "pure") && !is_test_file(member, source) && !is_build_script {
         check_purity(member, source, &without_tests(&code), findings);
     }
     let is_test = source.path.starts_with("tests/") || is_test_file(member, source);

@@ -40,6 +40,7 @@ const REPORTED: [(&str, &str); 13] = [
 
 pub(super) fn report(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let mut report = serde_json::Map::new();
+    report.insert("build".to_owned(), env!("IKA_BUILD").into());
     for (name, prefix) in REPORTED {
         let spec = all().find(|spec| spec.prefix == prefix);
         let Some(super::Handler::Query(query)) = spec.map(|spec| spec.handler) else {
