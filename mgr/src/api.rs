@@ -12,7 +12,7 @@ use client::{Cluster, Error, Result};
 use futures::{future::BoxFuture, stream::BoxStream};
 use serde_json::Value;
 
-pub(crate) use self::{gateways::LocalGateways, openapi::describe};
+pub(crate) use self::{gateways::Gateways, openapi::describe};
 use crate::sign_in::Account;
 
 /// The path under which all endpoints are served.
@@ -133,7 +133,7 @@ pub struct Call {
     pub address: Option<IpAddr>,
     /// Whether the dashboard's URL has the scheme `https`.
     pub is_secure: bool,
-    pub(crate) gateways: Arc<LocalGateways>,
+    pub(crate) gateways: Arc<Gateways>,
 }
 
 impl Call {

@@ -26,7 +26,7 @@ use wire::{CommandAnswer, CommandRequest, ControlReply, ControlRequest, MapShare
 
 use crate::{
     Collector, Extensions, ManagerSettings, admin,
-    api::LocalGateways,
+    api::Gateways,
     board::{Board, Role},
     http::{Site, metrics_router, router, serve},
     inquiries,
@@ -202,7 +202,7 @@ fn work<'a>(
         let url = dashboard.url.clone().unwrap_or_else(|| format!("{scheme}://{address}/"));
         tracing::info!(url, "serving the dashboard");
         let (clock, key) = (cluster.clock().await?, session_key(&config, &cluster).await?);
-        let gateways = LocalGateways::new(config.sockets_directory());
+        let gateways = Gateways::new(config.sockets_directory(), Arc::clone(&manager.tells));
         let site = Arc::new(Site::new(
             Arc::clone(board),
             cluster.clone(),

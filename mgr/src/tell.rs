@@ -22,7 +22,7 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,
 };
-use types::{EntityName, Time};
+use types::{EntityKind, EntityName, Time};
 use wire::CommandAnswer;
 
 pub use self::agent::serve_tells;
@@ -30,6 +30,8 @@ use crate::{commands::reply, shared_state::lock};
 
 /// The command with which daemons poll.
 pub(crate) const POLL: &str = "tell poll";
+/// The gateway `s3.ID` has the entity `client.s3.ID`.
+pub(crate) const GATEWAY_PREFIX: &str = "s3.";
 /// How long a poll stays open without a command. A daemon notices a new active manager within this time.
 const POLL_LENGTH: Duration = Duration::from_secs(5);
 /// How long a daemon has to reply. Clients wait five seconds for a monitor before they try another.
@@ -55,8 +57,10 @@ struct Completion {
 
 type Waiting = oneshot::Sender<Result<Value, String>>;
 
+#[derive(Debug)]
 struct Mailbox {
-    used_at: Time,
+    /// The start of the last poll, or else the creation of the mailbox.
+    polled_at: Time,
     sender: mpsc::Sender<(String, Waiting)>,
     receiver: Arc<tokio::sync::Mutex<mpsc::Receiver<(String, Waiting)>>>,
     /// The task that the daemon is executing.
@@ -64,7 +68,7 @@ struct Mailbox {
 }
 
 /// The mailboxes of all daemons, by name.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Exchange {
     mailboxes: Mutex<BTreeMap<String, Mailbox>>,
 }
@@ -74,17 +78,20 @@ impl Exchange {
         let (mut mailboxes, now) = (lock(&self.mailboxes), boot_clock_now());
         let mailbox = mailboxes.entry(daemon.to_owned()).or_insert_with(|| {
             let (sender, receiver) = mpsc::channel(QUEUED_MAX);
-            Mailbox { used_at: now, sender, receiver: Arc::new(receiver.into()), running: None }
+            Mailbox { polled_at: now, sender, receiver: Arc::new(receiver.into()), running: None }
         });
-        mailbox.used_at = now;
         work(mailbox)
     }
 
     /// Takes a daemon's last result, if any, and waits for its next task. The reply is empty if there is none.
     pub async fn poll(&self, daemon: &EntityName, input: &Bytes) -> Result<CommandAnswer> {
-        let (daemon, completion) = (daemon.to_string(), serde_json::from_slice::<Completion>(input).ok());
-        let (running, receiver) =
-            self.with_mailbox(&daemon, |mailbox| (mailbox.running.take(), Arc::clone(&mailbox.receiver)));
+        let is_gateway = daemon.kind == EntityKind::Client && daemon.id.starts_with(GATEWAY_PREFIX);
+        let daemon = if is_gateway { daemon.id.clone() } else { daemon.to_string() };
+        let completion = serde_json::from_slice::<Completion>(input).ok();
+        let (running, receiver) = self.with_mailbox(&daemon, |mailbox| {
+            mailbox.polled_at = boot_clock_now();
+            (mailbox.running.take(), Arc::clone(&mailbox.receiver))
+        });
         if let Some(((_, waiting), done)) = running.zip(completion).filter(|((id, _), done)| *id == done.id) {
             // The command may have timed out meanwhile.
             drop(waiting.send(done.result));
@@ -107,7 +114,7 @@ impl Exchange {
     /// The daemons that are in the map or poll, and that `target` names: one daemon, or `TYPE.*`.
     fn resolve(&self, map: &ClusterMap, target: &str) -> BTreeSet<String> {
         let (mut mailboxes, now) = (lock(&self.mailboxes), boot_clock_now());
-        mailboxes.retain(|_, mailbox| now.since(mailbox.used_at) < SILENCE_MAX);
+        mailboxes.retain(|_, mailbox| now.since(mailbox.polled_at) < SILENCE_MAX);
         let managers = map.managers.active.iter().chain(map.managers.standbys.values());
         let others =
             mailboxes.keys().filter(|name| !["osd.", "mon.", "mgr."].iter().any(|kind| name.starts_with(kind)));
@@ -119,7 +126,14 @@ impl Exchange {
         names.filter(|name| kind.map_or(name == target, |kind| name.starts_with(kind))).collect()
     }
 
-    async fn run_on(&self, daemon: &str, line: &str) -> Result<Value> {
+    /// The S3 gateways that have missed no poll.
+    pub fn gateways(&self) -> Vec<String> {
+        let (mailboxes, now) = (lock(&self.mailboxes), boot_clock_now());
+        let polling = mailboxes.iter().filter(|(_, mailbox)| now.since(mailbox.polled_at) < 2 * POLL_LENGTH);
+        polling.map(|(name, _)| name).filter(|name| name.starts_with(GATEWAY_PREFIX)).cloned().collect()
+    }
+
+    pub async fn run_on(&self, daemon: &str, line: &str) -> Result<Value> {
         let (waiting, result) = oneshot::channel();
         let queued = self.with_mailbox(daemon, |mailbox| mailbox.sender.try_send((line.to_owned(), waiting)).is_ok());
         match timeout(REPLY_TIMEOUT, result).await {

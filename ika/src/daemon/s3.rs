@@ -3,7 +3,7 @@
 use anyhow::{Context, Result};
 use client::Cluster;
 
-use super::{Admin, announce_ready, follow_pending_keys, load_config, shutdown_signal, start_log};
+use super::{Admin, announce_ready, load_config, serve_tells, shutdown_signal, start_log};
 use crate::arguments::s3::{S3, S3Verb};
 
 /// Runs an S3 gateway.
@@ -28,9 +28,9 @@ pub fn execute(arguments: &S3) -> Result<()> {
     let scheme = if http.certificate.is_some() { "https" } else { "http" };
     let admin = Admin::begin(&config, &format!("s3.{}", options.id));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
-    // Other programs may share any other key, so the gateway must not retire it.
+    // Other programs may share any other key, so the gateway must neither retire it nor reply in its name.
     if config.name.id == format!("s3.{}", options.id) {
-        runtime.spawn(follow_pending_keys(config.clone()));
+        serve_tells(&config, &config.name.to_string(), admin.desk.clone())?;
     }
     runtime.block_on(async {
         let shutdown = shutdown_signal()?;

@@ -1,4 +1,4 @@
-// The requests and errors of the S3 gateways on the manager's host.
+// The requests and errors of the S3 gateways.
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { type Query, useQuery } from "./api";
@@ -56,13 +56,13 @@ function useRates({ data, times }: Gateways): Point[] {
   return history;
 }
 
-/** The row of the card of daemons. The gateways of a larger cluster may all be on other hosts. */
+/** The row of the card of daemons. */
 export function GatewayRow({ query: { data }, isServer }: { query: Gateways; isServer: boolean }): JSX.Element | null {
   if (!data || (data.length === 0 && !isServer)) return null;
   const isWell = data.length > 0 && data.every(({ counters }) => counters);
   return (
     <>
-      <dt><i class={`dot ${isWell ? "clean" : "degraded"}`} />{isServer ? "S3 gateway" : "Local S3 gateways"}</dt>
+      <dt><i class={`dot ${isWell ? "clean" : "degraded"}`} />{data.length > 1 ? "S3 gateways" : "S3 gateway"}</dt>
       <dd id="gateways">
         {data.length === 0 && "not running"}
         {data.map(({ name, error }) => <span key={name} class={error ? "chip off" : "chip"} title={error ?? undefined}>{name}</span>)}
@@ -75,7 +75,7 @@ function Replying({ query, children }: { query: Gateways; children: (gateways: G
   return (
     <Loaded query={query}>{(gateways) => (
       <>
-        {gateways.length === 0 && <p class="hint">No gateway runs on the manager's host.</p>}
+        {gateways.length === 0 && <p class="hint">The manager reaches no gateway.</p>}
         {gateways.map(({ name, error }) => error && <p key={name} class="refusal">{name} is not counted: {error}</p>)}
         {countersOf(gateways).length > 0 && children(gateways)}
       </>

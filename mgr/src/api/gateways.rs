@@ -1,9 +1,10 @@
-//! The request counters of the S3 gateways on the manager's host.
+//! The request counters of the S3 gateways.
 //!
-//! The counters come from the admin sockets, so they cost nothing while no page is open, and need no OSD.
+//! The counters come from an admin command, so they cost nothing while no page is open, and need no OSD. A gateway on
+//! the manager's host is read through its socket, because only a gateway with its own key can poll for `ika tell`.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
@@ -17,16 +18,21 @@ use telemetry::admin::{SOCKET_SUFFIX, ask};
 use tokio::sync::oneshot;
 
 use super::{Access::View, Call, Endpoint, Handler, Reply, Verb::Get};
-use crate::{inquiries::within, shared_state::lock};
+use crate::{
+    inquiries::within,
+    shared_state::lock,
+    tell::{Exchange, GATEWAY_PREFIX},
+};
 
 /// Shorter than the time after which a page marks its data as stale.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+const COMMAND: &str = "perf dump";
 
 pub(super) const ENDPOINTS: &[Endpoint] = &[Endpoint::new(
     (Get, "/s3/gateways"),
     &[],
     View,
-    "List the gateways on the manager's host, with their requests and errors since their start",
+    "List the gateways, with their requests and errors since their start",
     Handler::Function(|call| Box::pin(list(call))),
 )];
 
@@ -35,29 +41,36 @@ async fn list(call: Call) -> Result<Reply> {
 }
 
 #[derive(Debug)]
-pub(crate) struct LocalGateways {
+pub(crate) struct Gateways {
     sockets: PathBuf,
+    tells: Arc<Exchange>,
     /// One lock per gateway, so that a frozen gateway blocks at most one thread.
     readers: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
 
-impl LocalGateways {
-    pub fn new(sockets: PathBuf) -> Self {
-        Self { sockets, readers: Mutex::default() }
+impl Gateways {
+    pub fn new(sockets: PathBuf, tells: Arc<Exchange>) -> Self {
+        Self { sockets, tells, readers: Mutex::default() }
     }
 
     async fn list(&self) -> Result<Vec<Value>> {
-        let names = match names_in(&self.sockets) {
+        let local = match names_in(&self.sockets) {
             Ok(names) => names,
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(Error::internal(format!("list {}: {error}", self.sockets.display()))),
         };
-        lock(&self.readers).retain(|name, _| names.contains(name));
-        Ok(join_all(names.into_iter().map(|name| self.describe(name))).await)
+        lock(&self.readers).retain(|name, _| local.contains(name));
+        let names: BTreeSet<String> = local.iter().cloned().chain(self.tells.gateways()).collect();
+        Ok(join_all(names.iter().map(|name| self.describe(name, local.contains(name)))).await)
     }
 
-    async fn describe(&self, name: String) -> Value {
-        match within(REPLY_TIMEOUT, self.read(&name)).await {
+    async fn describe(&self, name: &str, is_local: bool) -> Value {
+        let dump = if is_local {
+            within(REPLY_TIMEOUT, self.read(name)).await
+        } else {
+            self.tells.run_on(name, COMMAND).await
+        };
+        match dump {
             Ok(dump) => json!({ "name": name, "counters": counters(&dump["s3"]), "error": null }),
             Err(error) => json!({ "name": name, "counters": null, "error": error.message }),
         }
@@ -70,7 +83,7 @@ impl LocalGateways {
         // A blocking task of the runtime would delay the manager's shutdown.
         let started = std::thread::Builder::new().name("gateway".to_owned()).spawn(move || {
             // The request may have timed out meanwhile.
-            drop(sender.send(ask(&path, "perf dump")));
+            drop(sender.send(ask(&path, COMMAND)));
             drop(guard);
         });
         started.map_err(|error| Error::internal(format!("start a thread: {error}")))?;
@@ -83,9 +96,8 @@ fn names_in(sockets: &Path) -> io::Result<Vec<String>> {
     for entry in fs::read_dir(sockets)? {
         let file = entry?.file_name();
         let name = file.to_str().and_then(|file| file.strip_suffix(&suffix));
-        names.extend(name.filter(|name| name.starts_with("s3.")).map(str::to_owned));
+        names.extend(name.filter(|name| name.starts_with(GATEWAY_PREFIX)).map(str::to_owned));
     }
-    names.sort();
     Ok(names)
 }
 

@@ -27,7 +27,7 @@ use types::Time;
 
 use super::{assets, login, oidc, rest, session::Accounts};
 use crate::{
-    api::{self, Endpoint, LocalGateways},
+    api::{self, Endpoint, Gateways},
     board::{Board, Role},
     inquiries::within,
     shared_state::{MONITORS_DEADLINE, lock},
@@ -69,7 +69,7 @@ impl S3AuditBudget {
 pub(crate) struct Site {
     pub(super) board: Arc<Board>,
     pub(super) cluster: Cluster,
-    pub(super) gateways: Arc<LocalGateways>,
+    pub(super) gateways: Arc<Gateways>,
     pub accounts: Accounts,
     pub(super) uploads: Semaphore,
     pub(super) own_url: String,
@@ -88,7 +88,7 @@ impl Site {
         key: &ClusterKey,
         own_url: String,
         directory: Option<Arc<dyn Directory>>,
-        gateways: LocalGateways,
+        gateways: Gateways,
     ) -> Self {
         Self {
             board,

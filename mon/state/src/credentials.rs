@@ -18,6 +18,7 @@ use types::{EntityKind, EntityName, Error, Result};
 use wire::{ControlReply, Secret};
 
 use crate::{
+    commands::pool_users::is_gateway_daemon,
     daemon_keys::{client_capabilities, role_capabilities},
     entry::{decode_versioned, encode_versioned},
     settings::Settings,
@@ -220,7 +221,7 @@ pub(crate) fn ticket(
 ) -> Result<ControlReply> {
     let client = claim.map(|claim| secrets.verify_claim(state, asker, claim)).transpose()?;
     let secrets = &mut secrets.source;
-    if service == Service::Mgr && asker.kind == EntityKind::Client {
+    if service == Service::Mgr && asker.kind == EntityKind::Client && !is_gateway_daemon(state, asker)? {
         return Err(Error::denied(format!("{asker} is not a daemon")));
     }
     // An entity that can write the metadata pools directly gains nothing from an MDS.

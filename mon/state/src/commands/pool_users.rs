@@ -125,6 +125,11 @@ pub(super) fn is_gateway(state: &State, entity: &EntityName) -> Result<bool> {
     Ok(on_osds.in_pool(&pool.name, &pool.applications).may(b"", b"", Permissions::WRITE).is_ok())
 }
 
+/// Whether an entity is the own key of one gateway. Such a gateway polls the manager for `ika tell`.
+pub(crate) fn is_gateway_daemon(state: &State, entity: &EntityName) -> Result<bool> {
+    Ok(entity.id.starts_with("s3.") && is_gateway(state, entity)?)
+}
+
 /// The pools that any gateway has announced, as far as they exist.
 fn s3_pools(view: &View<'_>) -> Result<BTreeSet<PoolId>> {
     let stored = view.state.keys().get(S3_POOLS_KEY).map(|stored| serde_json::from_slice(stored)).transpose();

@@ -205,6 +205,7 @@ impl Leader {
         if !(is_for_every_client && state.check_map_access(&work.asker).is_ok())
             && let Err(error) = state.check_access(&work.asker, &access)
             && !crate::daemon_keys::is_own_rotation(state, &work.asker, spec.prefix, arguments.given("entity"))
+            && !(spec.prefix == "mgr dump" && commands::pool_users::is_gateway_daemon(state, &work.asker)?)
         {
             return Ok(Verdict::IfLeading(ControlReply::Failed(error)));
         }

@@ -52,6 +52,13 @@ async fn a_server_shows_its_users_data_and_requests() -> Result<()> {
     has_text(&browser, "#s3-errors", "NoSuchKey1").await?;
     has_text(&browser, "#s3-bucket_requests tbody tr", "photos").await?;
 
+    // Without its socket, the gateway is like one on another host.
+    let sockets = client::Config::load(&server.data().join("ika.toml"))?.sockets_directory();
+    std::fs::remove_file(sockets.join("s3.one.asok"))?;
+    root.send("s3", "photos/1", &["-I"])?;
+    has_text(&browser, "#s3-operations", "HeadObject1").await?;
+    ensure!(server.json(&["tell", "s3.*", "status"])?["s3.one"]["name"] == "s3.one");
+
     check_tables(&browser).await?;
     check_safeguards(&browser, &server, &root).await?;
     run(std::process::Command::new(program()?).args(["down", "--only", "s3.one", "--data"]).arg(server.data()))?;
