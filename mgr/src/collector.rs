@@ -166,7 +166,7 @@ impl Collector {
         digest.copying = self.copy_progress(now, left_bytes);
         digest.pg_states = states.into_iter().collect();
         digest.pools = pools.iter().map(|(pool, figures)| (*pool, figures.objects, figures.bytes)).collect();
-        Figures { digest, pools, stores: self.stores.clone(), space: self.space_report(map) }
+        Figures { digest, pools, stores: self.stores.clone(), space: self.space_report(map, &rates) }
     }
 
     pub(crate) fn served(&self) -> &BTreeMap<OsdId, IoCounters> {

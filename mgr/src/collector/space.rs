@@ -1,8 +1,10 @@
 //! Combines the OSDs' measurements into the allocated space of each PG (decision 0350).
 
+use std::collections::BTreeMap;
+
 use map::{ClusterMap, HOLE};
-use types::{OsdId, PgId, Release, ShardId, ShardedPgId};
-use wire::{PgSpace, SpaceReport};
+use types::{OsdId, PgId, PoolId, Release, ShardId, ShardedPgId};
+use wire::{IoCounters, PgSpace, SpaceReport};
 
 use super::Collector;
 
@@ -31,7 +33,7 @@ impl Collector {
     }
 
     /// The report for the monitors.
-    pub(super) fn space_report(&self, map: &ClusterMap) -> SpaceReport {
+    pub(super) fn space_report(&self, map: &ClusterMap, rates: &BTreeMap<PoolId, IoCounters>) -> SpaceReport {
         let mut report = SpaceReport::default();
         for (mut space, count) in map.pgs().filter_map(|pg| self.mean_space(map, pg)) {
             (space.data_bytes, space.omap_bytes) =
@@ -43,13 +45,12 @@ impl Collector {
             .damaged_databases
             .extend(self.space.values().filter_map(|report| report.damaged_databases.first().cloned()));
         if map.daemons_support(Release::SIXTH) {
-            self.add_activity(map, &mut report);
+            self.add_activity(map, rates, &mut report);
         }
         report
     }
 
-    fn add_activity(&self, map: &ClusterMap, report: &mut SpaceReport) {
-        let rates = self.rates();
+    fn add_activity(&self, map: &ClusterMap, rates: &BTreeMap<PoolId, IoCounters>, report: &mut SpaceReport) {
         for pool in map.pools.keys() {
             let activity = report.pools.entry(*pool).or_default();
             activity.totals = self.done.get(pool).copied().unwrap_or_default();

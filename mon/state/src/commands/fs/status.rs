@@ -63,7 +63,10 @@ impl<'v> Overview<'v> {
 
 /// The `fsmap` of `status`.
 pub(crate) fn summary(view: &View<'_>) -> Result<FsSummary> {
-    let overview = Overview::of(view)?;
+    Ok(summarize(&Overview::of(view)?))
+}
+
+fn summarize(overview: &Overview<'_>) -> FsSummary {
     let mut by_rank = Vec::new();
     for entry in overview.fs_map.file_systems.values() {
         for (rank, (daemon, volumes)) in overview.ranks(&entry.name).into_iter().enumerate() {
@@ -77,32 +80,33 @@ pub(crate) fn summary(view: &View<'_>) -> Result<FsSummary> {
         }
     }
     let volumes: Vec<&Volume> = overview.fs_map.volumes.values().filter(|volume| !volume.is_removed).collect();
-    let epoch = if volumes.is_empty() { 0 } else { view.map.epoch().0 };
+    let epoch = if volumes.is_empty() { 0 } else { overview.view.map.epoch().0 };
     let active = volumes.iter().filter(|volume| overview.state(volume) == "active").count();
     let (num_volumes, num_active_volumes) = (!volumes.is_empty()).then_some((volumes.len(), active)).unzip();
-    Ok(FsSummary { epoch, by_rank, standbys: overview.standbys.len(), num_volumes, num_active_volumes })
+    FsSummary { epoch, by_rank, standbys: overview.standbys.len(), num_volumes, num_active_volumes }
 }
 
 pub(crate) fn mds_stat(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    let mut reply = json!(MdsStat { fsmap: summary(view)? });
-    add_keys(&mut reply["fsmap"], daemons(view)?);
+    let overview = Overview::of(view)?;
+    let mut reply = json!(MdsStat { fsmap: summarize(&overview) });
+    add_keys(&mut reply["fsmap"], daemons(&overview)?);
     Ok(answer_json(&reply))
 }
 
 pub(crate) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    let mut reply = daemons(view)?;
+    let mut reply = daemons(&Overview::of(view)?)?;
     reply["epoch"] = json!(view.map.epoch());
     Ok(answer_json(&reply))
 }
 
 /// The standbys, and each file system with its active MDS.
-fn daemons(view: &View<'_>) -> Result<Value> {
-    let overview = Overview::of(view)?;
+fn daemons(overview: &Overview<'_>) -> Result<Value> {
+    let view = overview.view;
     let alive = view.memory.mds.alive(view.now, view.map.map());
     let standbys = alive.filter(|beacon| overview.standbys.contains(&beacon.name.as_str())).map(|beacon| {
         json!({ "gid": beacon.client, "name": beacon.name, "rank": -1, "state": "up:standby", "addr": beacon.address })
     });
-    let file_systems = overview.fs_map.file_systems.values().map(|entry| describe(&overview, entry));
+    let file_systems = overview.fs_map.file_systems.values().map(|entry| describe(overview, entry));
     Ok(json!({ "standbys": standbys.collect::<Value>(), "filesystems": file_systems.collect::<Result<Value>>()? }))
 }
 
