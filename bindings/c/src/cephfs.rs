@@ -15,4 +15,5 @@ mod names;
 mod session;
 mod unsupported;
 mod values;
+mod virtual_xattrs;
 mod xattrs;

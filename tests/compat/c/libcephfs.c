@@ -100,6 +100,11 @@ int main(void) {
     OK(ceph_release(mount));
 
     mount = mount_home();
+    EXPECT(-EISCONN, ceph_mount_perms_set(mount, other));
+    OK(ceph_unmount(mount));
+    OK(ceph_mount_perms_set(mount, other));
+    OK(ceph_mount(mount, "/"));
+    EXPECT(-EACCES, ceph_mkdir(mount, "denied", 0755));
     OK(ceph_abort_conn(mount));
     OK(ceph_release(mount));
     ceph_userperm_destroy(root);

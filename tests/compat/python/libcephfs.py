@@ -1,11 +1,13 @@
 """Ceph's Python binding on our libcephfs. The cluster has the file system `home`."""
 
 import fcntl
+import json
 import os
 import stat
 import unittest
 
 import cephfs
+import rados
 
 
 def mount(root=None):
@@ -73,6 +75,29 @@ class Binding(unittest.TestCase):
         fs.removexattr(".", "user.key")
         self.assertRaises(cephfs.NoData, fs.getxattr, ".", "user.key")
         self.assertGreater(fs.statfs("/")["f_blocks"], 0)
+
+    def test_totals_of_a_tree(self) -> None:
+        fs = self.fs
+        fs.mkdirs("a/b", 0o755)
+        for path, size in [("one", 3), ("a/b/two", 40)]:
+            fs.mknod(path, stat.S_IFREG | 0o600)
+            fs.truncate(path, size)
+        fs.link("a/b/two", "a/again")
+        totals = [int(fs.getxattr(".", f"ceph.dir.r{name}")) for name in ("bytes", "files", "subdirs", "entries")]
+        self.assertEqual((totals, fs.getxattr("a", "ceph.dir.rbytes")), ([43, 2, 3, 5], b"40"))
+        self.assertRaises(cephfs.NoData, fs.getxattr, "one", "ceph.dir.rbytes")
+
+    def test_quota_of_a_subvolume(self) -> None:
+        command = {"prefix": "fs subvolume create", "vol_name": "home", "sub_name": "limited", "size": 1 << 30}
+        with rados.Rados(conffile="") as cluster:
+            self.assertEqual(cluster.mon_command(json.dumps(command), b"")[0], 0)
+        fs, name = mount(b"/volumes/limited"), "ceph.quota.max_bytes"
+        self.addCleanup(fs.shutdown)
+        fs.mkdir("below", 0o755)
+        self.assertEqual(int(fs.getxattr("/", name)), 1 << 30)
+        self.assertRaises(cephfs.NoData, fs.getxattr, "below", name)
+        self.assertRaises(cephfs.NoData, self.fs.getxattr, "/", name)
+        self.assertRaises(cephfs.OperationNotSupported, fs.setxattr, "/", name, b"1", 0)
 
     def test_another_mount(self):
         other = mount(b"/test_another_mount")

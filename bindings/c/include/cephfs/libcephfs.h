@@ -467,6 +467,9 @@ UserPerm * ceph_userperm_new(uint32_t uid, uint32_t gid, int group_count, const 
 /* Releases the result of `ceph_userperm_new`. */
 void ceph_userperm_destroy(UserPerm * user);
 
+/* Makes the functions that take no user act as this one, which is copied. Returns -EISCONN while mounted. */
+int ceph_mount_perms_set(struct ceph_mount_info * mount, UserPerm * user);
+
 /* Returns a reference to the root of the mount. Every reference is released with `ceph_ll_put`. */
 int ceph_ll_lookup_root(struct ceph_mount_info * mount, Inode * *inode);
 

@@ -3,7 +3,7 @@
 use std::ffi::c_int;
 
 use client::mds::{FsMap, VolumeId};
-use filesystem::OBJECT_BYTES;
+use filesystem::{InodeId, OBJECT_BYTES};
 use types::PoolId;
 
 use super::{attributes::Target, mount::CephMount, session::Session, xattrs::give_sized};
@@ -15,13 +15,21 @@ use crate::{
 /// An inode number holds the id of its subvolume above this many bits, or zero for the root volume.
 const VOLUME_SHIFT: u32 = 40;
 
+pub(super) fn is_volume_root(id: InodeId) -> bool {
+    id.ino % (1 << VOLUME_SHIFT) == 1 && id.snapshot == InodeId::LIVE
+}
+
 impl Session {
+    pub(super) fn volume_of(&self, id: InodeId) -> VolumeId {
+        match id.ino >> VOLUME_SHIFT {
+            0 => VolumeId(self.file_system_id),
+            subvolume => VolumeId(subvolume),
+        }
+    }
+
     fn data_pool(&self, target: Target) -> Result<PoolId> {
-        let volume = match target.inode(self)?.ino >> VOLUME_SHIFT {
-            0 => self.file_system_id,
-            subvolume => subvolume,
-        };
-        self.connection.find(|map| Some(FsMap::of(map).ok()?.volumes.get(&VolumeId(volume))?.data_pool))
+        let volume = self.volume_of(target.inode(self)?);
+        self.connection.find(|map| Some(FsMap::of(map).ok()?.volumes.get(&volume)?.data_pool))
     }
 
     fn replicas(&self, pool: PoolId) -> Result<c_int> {

@@ -75,6 +75,15 @@ export!(
         user.release().map(drop)
     }
 
+    /// Makes the functions that take no user act as this one, which is copied. Returns -EISCONN while mounted.
+    fn ceph_mount_perms_set(mount: CephMount, user: UserPerm) -> c_int {
+        if mount.session().is_ok() {
+            return Err(Errno(libc::EISCONN));
+        }
+        *lock(&mount.get()?.default_user) = Some(Credentials::clone(&*user.get()?));
+        Ok(0)
+    }
+
     /// Returns a reference to the root of the mount. Every reference is released with `ceph_ll_put`.
     fn ceph_ll_lookup_root(mount: CephMount, inode: Out<InodeHandle>) -> c_int {
         let session = mount.session()?;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use client::{Error, ceph::Source, mds::FsMap};
-use filesystem::{FileSystem, MountOptions};
+use filesystem::{Credentials, FileSystem, MountOptions};
 use types::Release;
 
 use super::session::Session;
@@ -61,6 +61,7 @@ impl Umask {
 pub(super) struct Mount {
     client: Arc<Client>,
     umask: Arc<Umask>,
+    pub default_user: Mutex<Option<Credentials>>,
     session: Mutex<Option<Arc<Session>>>,
     /// The session name and the predecessor of the next mount. Held while mounting.
     mounting: Mutex<MountOptions>,
@@ -79,8 +80,8 @@ impl CephMount {
 
 impl Mount {
     fn create(out: Out<CephMount>, client: Client) -> Result<c_int> {
-        let (umask, session, mounting) = Default::default();
-        out.required()?.store(Handle::new(Self { client: Arc::new(client), umask, session, mounting }))
+        let (umask, default_user, session, mounting) = Default::default();
+        out.required()?.store(Handle::new(Self { client: Arc::new(client), umask, default_user, session, mounting }))
     }
 
     fn connect(&self) -> Result<c_int> {
@@ -116,6 +117,7 @@ impl Mount {
         let session = connection.block_on(crate::connection::within(timeout, mounting))?;
         let mut session = self.client.configure(|_| session)?;
         session.checks_permissions = option("client_permissions").is_none_or(|value| value == "true");
+        session.default_user.clone_from(&lock(&self.default_user));
         next.predecessor.clear();
         *lock(&self.session) = Some(Arc::new(session));
         Ok(0)

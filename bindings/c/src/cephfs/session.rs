@@ -61,6 +61,8 @@ pub(super) struct Session {
     pub umask: Arc<Umask>,
     /// The option `client_permissions`.
     pub checks_permissions: bool,
+    /// Replaces the identity of the calling thread.
+    pub default_user: Option<Credentials>,
     descriptors: Mutex<Descriptors>,
 }
 
@@ -76,6 +78,7 @@ impl Session {
             inodes,
             umask,
             checks_permissions: true,
+            default_user: None,
             descriptors,
         }
     }
@@ -91,6 +94,9 @@ impl Session {
 
     /// The calling thread's present identity. Samba changes it between calls.
     pub fn process_user(&self) -> Credentials {
+        if let Some(user) = &self.default_user {
+            return self.acting_as(user);
+        }
         let groups = getgroups().unwrap_or_default().into_iter().map(Into::into).collect();
         self.acting_as(&Credentials::new(geteuid().into(), getegid().into(), groups))
     }

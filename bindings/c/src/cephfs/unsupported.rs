@@ -83,7 +83,7 @@ export!(
 
 // Their arguments have types that only these features use, so our header does not declare them.
 stubs! { UNDECLARED, c_int, -libc::EOPNOTSUPP;
-    ceph_close_snapdiff, ceph_mds_command2, ceph_mount_perms_set, ceph_open_snapdiff, ceph_readdir_snapdiff
+    ceph_close_snapdiff, ceph_mds_command2, ceph_open_snapdiff, ceph_readdir_snapdiff
 }
 
 #[test]

@@ -8,6 +8,13 @@ use tests_compat::{Tool, Tools, run};
 
 use crate::libraries::{Libraries, check_against_header, directory, example, exported_functions, output, source};
 
+/// What the Python bindings of Ceph 18 and 20 import beyond Debian 12's headers. They do not load without one of these.
+const NEWER_IMPORTS: &str = "\
+    ceph_close_snapdiff ceph_mds_command2 ceph_open_snapdiff ceph_readdir_snapdiff rbd_clone4 rbd_diff_iterate3 \
+    rbd_encryption_load2 rbd_group_get_id rbd_group_snap_get_info rbd_group_snap_get_info_cleanup \
+    rbd_group_snap_list2 rbd_group_snap_list2_cleanup rbd_mirror_remote_namespace_get \
+    rbd_mirror_remote_namespace_set rbd_snap_get_trash_namespace2 rbd_snap_trash_namespace_cleanup";
+
 #[tokio::test]
 async fn the_c_api_is_clean_under_valgrind() -> Result<()> {
     Libraries::check_under_valgrind("c/librados.c", "rados").await
@@ -20,6 +27,9 @@ fn the_library_exports_cephs_functions_with_cephs_types_and_nothing_else() -> Re
     let exported = exported_functions()?;
     let is_cephs = |name: &String| ["rados_", "rbd_", "ceph_"].iter().any(|prefix| name.starts_with(prefix));
     assert!(exported.iter().all(is_cephs), "{exported:?}");
+    for name in NEWER_IMPORTS.split_whitespace() {
+        assert!(exported.iter().any(|other| other == name), "{name} is missing");
+    }
     let dynamic = output(Command::new("readelf").arg("--dynamic").arg(directory()?.join("librados.so.2")))?;
     assert!(!dynamic.contains("rocksdb") && !dynamic.contains("stdc++"), "{dynamic}");
     for library in ["librados.so.2", "librbd.so.1", "libcephfs.so.2"] {
