@@ -232,7 +232,7 @@ fn cluster_summary(started: &Launched) -> String {
         format!("{program} image create {DEMO_POOL}/disk --size 1G; qemu-img info nbd://{address}/{DEMO_POOL}/disk")
     }));
     if folder.mds_count().is_some_and(|count| count > 0) {
-        examples.push(format!("{program} fs volume create home; mkdir mnt; {program} mount home mnt"));
+        examples.push(format!("{program} fs volume create home --uid $(id -u); mkdir mnt; {program} mount home mnt"));
     }
     format!("{text}\nTo try:\n  {}\n", examples.join("\n  "))
 }

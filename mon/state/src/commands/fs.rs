@@ -116,7 +116,13 @@ fn add_volume<'m>(fs_map: &'m mut FsMap, file_system: &str, created_ms: u64) -> 
     Ok(fs_map.volumes.entry(id).or_insert(volume))
 }
 
-fn add_file_system(draft: &mut Draft, name: &str, [metadata, data]: [&str; 2], arguments: &Arguments) -> Result<()> {
+fn add_file_system(
+    draft: &mut Draft,
+    name: &str,
+    [metadata, data]: [&str; 2],
+    owner: (u32, u32),
+    arguments: &Arguments,
+) -> Result<()> {
     let mut fs_map = FsMap::of(draft.map())?;
     if fs_map.file_systems.len() >= FILE_SYSTEMS_MAX {
         return Err(Error::full(format!("the limit of {FILE_SYSTEMS_MAX} file systems is reached")));
@@ -136,7 +142,8 @@ fn add_file_system(draft: &mut Draft, name: &str, [metadata, data]: [&str; 2], a
         created_ms: draft.time.now_ms(),
     };
     fs_map.file_systems.insert(name.to_owned(), entry);
-    add_volume(&mut fs_map, name, draft.time.now_ms())?;
+    let root = add_volume(&mut fs_map, name, draft.time.now_ms())?;
+    (root.uid, root.gid) = owner;
     mds::store(fs_map, draft)
 }
 
@@ -150,7 +157,16 @@ pub(super) fn volume_create(view: &View<'_>, draft: &mut Draft, arguments: &Argu
     let name = arguments.text("name");
     check_gate(draft.map())?;
     check_name("file system", name)?;
-    if FsMap::of(draft.map())?.file_systems.contains_key(name) {
+    let [uid, gid]: [Option<u32>; 2] = ["uid", "gid"].map(|name| arguments.small_integer_if(name));
+    let fs_map = FsMap::of(draft.map())?;
+    if fs_map.file_systems.contains_key(name) {
+        let root = fs_map.resolve(name, "/")?.0;
+        if uid.is_some_and(|uid| uid != root.uid) || gid.is_some_and(|gid| gid != root.gid) {
+            return Err(Error::exists(format!(
+                "file system '{name}' was created for the owner {}:{}; change the owner with chown on a mount",
+                root.uid, root.gid
+            )));
+        }
         return Ok(answer_status(format!("file system '{name}' already exists")));
     }
     let mut pool_for = |argument: &str, suffix: &str, pg_num: u32| -> Result<String> {
@@ -163,7 +179,7 @@ pub(super) fn volume_create(view: &View<'_>, draft: &mut Draft, arguments: &Argu
     let default = view.settings.pool_default_pg_num();
     let metadata = pool_for("meta_pool", "meta", METADATA_PG_NUM.min(default))?;
     let data = pool_for("data_pool", "data", default)?;
-    add_file_system(draft, name, [&metadata, &data], arguments)?;
+    add_file_system(draft, name, [&metadata, &data], (uid.unwrap_or(0), gid.unwrap_or(0)), arguments)?;
     let has_server = view.memory.mds.alive(view.now, view.map.map()).next().is_some();
     let advice = if has_server {
         ""
@@ -184,7 +200,7 @@ pub(super) fn new(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Res
         }
         Some(_) => Err(Error::exists(format!("file system '{name}' already exists with other pools"))),
         None => {
-            add_file_system(draft, name, [metadata, data], arguments)?;
+            add_file_system(draft, name, [metadata, data], (0, 0), arguments)?;
             Ok(answer_status(format!("new fs with metadata pool {} and data pool {}", pools.0, pools.1)))
         }
     }

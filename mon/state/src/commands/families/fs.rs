@@ -20,10 +20,10 @@ const ID: ArgumentKind = Integer { min: 0, max: u32::MAX as u64 - 1 };
 pub(super) const COMMANDS: &[CommandSpec] = &[
     change(
         "fs volume create",
-        &[need("name", TEXT), may("meta_pool", Pool), may("data_pool", Pool), FORCE],
+        &[need("name", TEXT), may("meta_pool", Pool), may("data_pool", Pool), may("uid", ID), may("gid", ID), FORCE],
         write("fs"),
         DryRun::No,
-        "Create a file system, with new pools unless existing ones are given",
+        "Create a file system, with new pools unless existing ones are given; --uid and --gid own its root",
         fs::volume_create,
     ),
     query("fs volume ls", &[], read("fs"), "List the file systems", fs::volume_ls),
