@@ -3,6 +3,8 @@
 //! The export squashes root, and the directory keeps its mode. Repeating an interrupted command completes it.
 
 use std::{
+    fs::File,
+    io::{self, Read, Seek, SeekFrom},
     path::{Path, PathBuf},
     pin::pin,
     process::ExitCode,
@@ -14,7 +16,7 @@ use client::{Cluster, Config};
 use filesystem::{Credentials, FileSystem, MountOptions, SetAttr};
 use local::{
     Progress,
-    hosts::{self, HostRole},
+    hosts::{self, Host, HostRole},
 };
 use serde_json::json;
 use tokio::time::timeout;
@@ -36,7 +38,10 @@ pub fn run(share: &ShareNfs) -> ExitCode {
         let (name, path) = share.source.split_once(':').unwrap_or((&share.source, "/"));
         let last = path.rsplit('/').find(|part| !part.is_empty()).unwrap_or(name);
         let pseudo = share.pseudo_path.clone().unwrap_or_else(|| format!("/{last}"));
-        let server = server_to_start(cluster, share.connection.config.as_deref()).await?;
+        // The directory of `--config ika.toml` is the empty path.
+        let data = Config::load(&cli::find_config(share.connection.config.as_deref())?)?.folder.join(".");
+        let all = hosts::list_hosts(cluster).await?;
+        let needs_role = needs_role(&all, &data)?;
 
         let mut options = MountOptions::default();
         path.clone_into(&mut options.path);
@@ -46,11 +51,13 @@ pub fn run(share: &ShareNfs) -> ExitCode {
         let unmounted = fs.unmount().await.context("end the session");
         exported.and(unmounted)?;
 
-        if let Some(data) = server {
+        // With several hosts, another one may take over from a server that fails.
+        let log = if let [only] = &all[..] { ServerLog::at_end(&data, &only.name) } else { None };
+        if needs_role {
             ensure!(hosts::add_default_role(&data, HostRole::Nfs)?, no_server());
         }
         let what = "the NFS server; see `ika health detail` and log/nfs.HOST.log";
-        let host = wait(what, progress, active_host(cluster)).await??;
+        let host = wait(what, progress, active_host(cluster, log)).await??;
         let ((uid, gid), clients) = (share.owner, share.clients.join(", "));
         let text = format!(
             "shared {name}:{path} with {clients}, for user {uid}\non a client: mount -t nfs -o vers=4.1 {host}:{pseudo} /mnt\n"
@@ -67,21 +74,18 @@ fn no_server() -> Error {
     )
 }
 
-/// The directory of the server that needs the role `nfs`, or `None` if a host has that role.
-async fn server_to_start(cluster: &Cluster, config: Option<&Path>) -> Result<Option<PathBuf>> {
-    let all = hosts::list_hosts(cluster).await?;
+/// Whether no host has the role `nfs`. Fails if the server in `data` cannot take it then.
+fn needs_role(all: &[Host], data: &Path) -> Result<bool> {
     if all.iter().filter_map(|host| host.status.roles.as_ref()).any(|roles| roles.contains(&HostRole::Nfs)) {
-        return Ok(None);
+        return Ok(false);
     }
-    // The directory of `--config ika.toml` is the empty path.
-    let data = Config::load(&cli::find_config(config)?)?.folder.join(".");
-    if !hosts::has_default_roles(&data) {
+    if !hosts::has_default_roles(data) {
         bail!(no_server());
     }
     nfs::find_program()?;
     let library = installed_file("lib")?.join("libcephfs.so.2");
     ensure!(library.exists(), "{} is missing; install the package ika-libs, or run `./dev libs`", library.display());
-    Ok(Some(data))
+    Ok(true)
 }
 
 /// Creates the export, and then gives the mounted directory to its owner.
@@ -99,10 +103,49 @@ async fn export(cluster: &Cluster, fs: &FileSystem, share: &ShareNfs, [pseudo, n
     fs.setattr(fs.root(), &owner, None, &Credentials::root()).await.map(drop).context("set the owner of the directory")
 }
 
-async fn active_host(cluster: &Cluster) -> Result<String> {
+/// What this host's NFS server logs from now on. The agent reports only that a daemon is down, and not why.
+struct ServerLog {
+    path: PathBuf,
+    start: u64,
+}
+
+impl ServerLog {
+    /// `None` if this user cannot read the log.
+    fn at_end(data: &Path, host: &str) -> Option<Self> {
+        let path = data.join(format!("log/nfs.{host}.log"));
+        let start = match File::open(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
+            file => file.ok()?.metadata().ok()?.len(),
+        };
+        Some(Self { path, start })
+    }
+
+    /// The error with which the server has exited.
+    fn failure(&self) -> io::Result<Option<String>> {
+        let mut file = match File::open(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            file => file?,
+        };
+        let mut bytes = Vec::new();
+        file.seek(SeekFrom::Start(self.start))?;
+        file.read_to_end(&mut bytes)?;
+        let text = String::from_utf8_lossy(&bytes);
+        Ok(text
+            .split_inclusive('\n')
+            .find_map(|line| line.strip_prefix("ika: ")?.strip_suffix('\n'))
+            .map(str::to_owned))
+    }
+}
+
+async fn active_host(cluster: &Cluster, log: Option<ServerLog>) -> Result<String> {
     loop {
         if let Some(host) = hosts::list_hosts(cluster).await?.into_iter().find(|host| host.status.failover.serves_nfs) {
             return Ok(host.name);
+        }
+        if let Some(log) = &log
+            && let Some(cause) = log.failure().with_context(|| format!("read {}", log.path.display()))?
+        {
+            bail!("the export is stored, but the NFS server cannot start yet: {cause}");
         }
         platform::pause(POLL_INTERVAL).await;
     }

@@ -54,11 +54,18 @@ def check():
     refused("nfs share home --clients everyone --owner 7", "invalid client address")
     assert json.loads(ika("nfs export ls main --format json")) == [] and not listens(2049)
 
+    with socket.create_server(("", 2049)):
+        refused(SHARE, "systemctl disable --now nfs-ganesha")
+    wait_until("the agent has restarted the NFS server", lambda: listens(2049))
     assert "mount -t nfs -o vers=4.1 one:/home" in ika(SHARE)
     copies = [copy_as(uid) for uid in (1000, 1001, 0)]
     assert [copy.returncode == 0 for copy in copies] == [True, False, False], copies
     assert json.loads(ika(f"{SHARE} --format json"))["bind"] == "/home"
     refused("nfs share home --clients 127.0.0.1 --owner 1001", "belongs to user 1000")
+    ika("fs volume create own --uid 1002")
+    assert "already exists" in ika("fs volume create own --uid 1002")
+    refused("fs volume create own --uid 7", "was created for the owner 1002:0")
+    refused("nfs share own --clients 127.0.0.1 --owner 1001", "belongs to user 1002")
 
     ika("join --data data --role mon,mgr,s3,mds")
     wait_until("the NFS server has stopped", lambda: "nfs.one" not in ika("host ls"))

@@ -3,6 +3,7 @@
 use std::{
     fs::{self, DirBuilder, File},
     io,
+    net::{Ipv4Addr, TcpListener},
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     pin::{Pin, pin},
@@ -51,7 +52,13 @@ pub struct Server {
     _lock: File,
 }
 
-fn failed_to_start(status: ExitStatus) -> anyhow::Error {
+fn failed_to_start(status: ExitStatus, port: u16) -> anyhow::Error {
+    if TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
+        return anyhow!(
+            "another process uses port {port}; if that is the package's own service, run \
+             `systemctl disable --now nfs-ganesha`"
+        );
+    }
     anyhow!("Ganesha exited while starting ({status}); its messages are in the log")
 }
 
@@ -130,7 +137,7 @@ impl Server {
             let run = self.run_ganesha(cluster, &identity, None, &mut configuration, ready, shutdown.as_mut());
             let Some(status) = run.await? else { return Ok(()) };
             if serving.is_some() {
-                return Err(failed_to_start(status));
+                return Err(failed_to_start(status, self.settings.port));
             }
             tracing::warn!(%status, "Ganesha exited; restarting it");
             identity.previous_suffix.clone_from(&identity.suffix);
@@ -209,7 +216,7 @@ impl Server {
             let was_active = self.is_active.swap(false, Ordering::Relaxed);
             match exit? {
                 _ if is_stopping.into_inner() => return Ok(()),
-                Some(status) if !was_active => return Err(failed_to_start(status)),
+                Some(status) if !was_active => return Err(failed_to_start(status, self.settings.port)),
                 Some(status) => tracing::warn!(%status, "Ganesha exited; restarting it"),
                 None => tracing::warn!("this server could not renew its lease, and has killed Ganesha"),
             }
