@@ -173,7 +173,7 @@ def postgresql(site, start_proxy):
     }
     variables = {f"PGBACKREST_{name.upper().replace('-', '_')}": str(value) for name, value in options.items()}
     variables |= {"PGDATA": f"{home}/data", "PGHOST": str(home), "PGDATABASE": "postgres", "HOME": str(home)}
-    variables |= {"PATH": "/usr/lib/postgresql/15/bin:/usr/bin", "LC_ALL": "C"}
+    variables |= {"PATH": "/usr/lib/postgresql/15/bin:/usr/lib/postgresql/17/bin:/usr/bin", "LC_ALL": "C"}
 
     def run(script):
         become = "setpriv --reuid nobody --regid nogroup --clear-groups"
