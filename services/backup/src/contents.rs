@@ -4,9 +4,14 @@
 //! not know. The result is consistent in itself. So a backup records in ordinary files what it should have:
 //! `contents.json` for the files of its root, `sizes.jsonl` for a volume and `records.jsonl` for a bucket.
 
-use std::{cell::RefCell, collections::BTreeMap, fmt, sync::Arc};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, VecDeque},
+    fmt,
+    sync::Arc,
+};
 
-use backup_repository::{Node, Repository, Tree};
+use backup_repository::{BlobKind, Node, Repository, Tree};
 use client::{Error, ErrorKind, Result};
 use futures::{
     StreamExt, TryStreamExt,
@@ -143,6 +148,7 @@ impl<'a> Contents<'a> {
     }
 
     /// The remaining values of a file of lines, chunk by chunk. A file that has been cut counts as a loss.
+    /// The stream continues after an error of the kind `Damaged`, which stands for one chunk.
     pub async fn lines<T: DeserializeOwned + 'static>(
         &self,
         name: &'static str,
@@ -151,8 +157,25 @@ impl<'a> Contents<'a> {
             self.note_loss(error.context("the backup no longer describes all of its files or objects"));
         }
         let Some(node) = self.find(name) else { return Ok(stream::empty().boxed_local()) };
-        let chunks = self.repository.content(node, false).await?;
-        Ok(chunks.and_then(move |(_, chunk)| std::future::ready(decode_lines(name, &chunk))).boxed_local())
+        let ahead = match self.repository.content(node, false).await {
+            Err(error) if error.kind == ErrorKind::Damaged => stream::empty().boxed(),
+            ahead => ahead?,
+        };
+        let state = (Arc::clone(self.repository), VecDeque::from(node.blobs().to_vec()), ahead);
+        let chunks = stream::unfold(state, |(repository, mut ids, mut ahead)| async move {
+            let id = ids.pop_front()?;
+            let chunk = match ahead.next().await {
+                Some(Ok((_, chunk))) => Ok(chunk),
+                Some(Err(error)) if error.kind != ErrorKind::Damaged => Err(error),
+                // One damaged chunk fails a read of several, so the remaining chunks are read one by one.
+                _ => {
+                    ahead = stream::empty().boxed();
+                    repository.blob(BlobKind::Data, id).await
+                }
+            };
+            Some((chunk, (repository, ids, ahead)))
+        });
+        Ok(chunks.and_then(move |chunk| std::future::ready(decode_lines(name, &chunk))).boxed_local())
     }
 
     /// Records something that the backup once had, and that cannot be restored.

@@ -74,8 +74,13 @@ pub(crate) fn in_pack(id: Id, error: Error) -> Error {
 impl Repository {
     /// Reads a tree.
     pub async fn tree(&self, id: Id) -> Result<Tree> {
-        let Entry { pack, pack_bytes, blob, .. } = self.locate(BlobKind::Tree, id).await?;
-        Tree::decode(&self.fetch(Request { pack, pack_bytes, blobs: vec![(0, blob)] }).await?[0].1)
+        Tree::decode(&self.blob(BlobKind::Tree, id).await?)
+    }
+
+    /// Reads and verifies one blob.
+    pub async fn blob(&self, kind: BlobKind, id: Id) -> Result<Bytes> {
+        let Entry { pack, pack_bytes, blob, .. } = self.locate(kind, id).await?;
+        Ok(self.fetch(Request { pack, pack_bytes, blobs: vec![(0, blob)] }).await?.swap_remove(0).1)
     }
 
     /// Reads a tree for lookups, in a fraction of the memory that a large [`Tree`] takes.

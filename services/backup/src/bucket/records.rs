@@ -2,8 +2,8 @@
 //! key and version id, and the file's inode number is a hash of what identifies its bytes.
 
 use backup_repository::{Id, Node, PagedTree};
-use client::{Error, Result};
-use futures::{TryStreamExt, stream::LocalBoxStream};
+use client::{Error, ErrorKind, Result};
+use futures::{StreamExt, stream::LocalBoxStream};
 use s3::archive::Record;
 use s3_http::head::encode_component;
 
@@ -78,7 +78,14 @@ impl<'a> WholeVersions<'a> {
 
     /// Some wanted records, each with its file. That of a delete marker is empty. `None` at the end.
     pub async fn next(&mut self, is_wanted: &dyn Fn(&Record) -> bool) -> Result<Option<Vec<(Record, Node)>>> {
-        let Some(records) = self.records.try_next().await? else { return Ok(None) };
+        let records = match self.records.next().await {
+            None => return Ok(None),
+            Some(Err(error)) if error.kind == ErrorKind::Damaged => {
+                self.contents.note_loss(error.context(format!("the versions in one chunk of `{RECORDS}`")));
+                Vec::new()
+            }
+            Some(records) => records?,
+        };
         let mut whole = Vec::new();
         for record in records.into_iter().filter(is_wanted) {
             match self.file_of(&record).await {

@@ -63,7 +63,13 @@ async fn for_each_whole_file(contents: &Contents<'_>, visit: impl AsyncFn(&Node,
     };
     let mut found = 0;
     for directory in contents.repository.tree(subtree(contents.entry(DIRECTORY)?)?).await?.into_nodes() {
-        let files = contents.repository.tree(subtree(&directory)?).await?.into_nodes();
+        let files = match contents.repository.tree(subtree(&directory)?).await {
+            Err(error) if error.kind == ErrorKind::Damaged => {
+                contents.note_loss(error.context(format!("the objects in `{DIRECTORY}/{}`", directory.name)));
+                continue;
+            }
+            tree => tree?.into_nodes(),
+        };
         found += files.len() as u64;
         stream::iter(files).map(&visit_whole).buffer_unordered(OBJECTS_AT_ONCE).try_collect::<()>().await?;
     }

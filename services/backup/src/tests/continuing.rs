@@ -3,11 +3,15 @@
 use backup_repository::Repository;
 use block::OpenOptions;
 use client::{ErrorKind, Result};
+use futures::StreamExt;
 use jobs::Meter;
 use serde_json::Value;
 
 use super::{MIB, Site, all::health, content, flip_a_bit, noise, packs, remotes::Service, s3_site::S3Site};
-use crate::{Backup, DamageReport, RestoreOptions, restore};
+use crate::{
+    Backup, DamageReport, RestoreOptions, Session, Source, contents::Contents, lines::LineWriter, restore,
+    saver::Labels,
+};
 
 /// Returns the bytes that the restore has written.
 async fn restore_copy(site: &Site, backup: &Backup) -> Result<u64> {
@@ -95,4 +99,37 @@ async fn no_cache_hides_a_damaged_index_file_that_another_host_has_found() -> Re
     let second = site.back_up("bucket:photos").await;
     assert!(other.verify(&[(second.id, second.manifest)], true, &|_, _| {}).await?.damaged_backups.is_empty());
     Ok(())
+}
+
+#[test]
+fn a_damaged_or_lost_chunk_of_records_costs_only_its_own_lines() {
+    testing::run(async |pool| {
+        let (site, meter) = (Site::new(pool.cluster()).await?, Meter::new(None));
+        let (session, source) = (Session::begin(&site.repository).await?, Source::Cluster);
+        let saver = session.saver(&site.cluster, &source, Labels { job: None, run: None }, &meter).await?;
+        // Each line fills a chunk, and the first two share the largest pack.
+        let (mut file, lines) = (LineWriter::new(&saver, "lines"), [1, 2, 3].map(|seed| noise(seed, 24_000)));
+        for pack in lines.chunks(2) {
+            for line in pack {
+                file.add(line).await?;
+            }
+            saver.writer.flush().await?;
+        }
+        let backup = saver.commit(vec![file.finish().await?], String::new(), 0).await?;
+        let pack = packs(site.directory.path()).pop().unwrap();
+        for lost in [1, 2] {
+            if lost == 1 {
+                flip_a_bit(&pack, 20)
+            } else {
+                std::fs::remove_file(&pack).unwrap()
+            }
+            site.repository.load_index().await?;
+            let chunks = Contents::open(&site.repository, &backup).await?.lines::<Vec<u8>>("lines").await?;
+            let read: Vec<_> = chunks.map(|chunk| chunk.map(|it| it.concat()).map_err(|it| it.kind)).collect().await;
+            let mut expected = lines.clone().map(Ok);
+            expected[..lost].fill(Err(ErrorKind::Damaged));
+            assert!(read == expected, "{lost}");
+        }
+        Ok(())
+    });
 }

@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 
 use super::{
     all::{back_up_all, command, create_image, restore, sources},
+    flip_a_bit, noise, packs,
     rewritten::{cut, rewrite},
     s3_site::S3Site,
 };
@@ -186,4 +187,18 @@ async fn an_object_that_changes_during_the_backup_is_saved_as_one_version() {
     site.restore(&backup, "objects:copy", false).await.unwrap();
     let (data, xattrs, ..) = describe(&copy.object("busy")).await;
     assert_eq!([&data[..8], &data[data.len() - 8..]], [&xattrs[&b"number"[..]][..]; 2]);
+}
+
+#[tokio::test]
+async fn a_damaged_directory_of_the_backup_costs_only_its_own_objects() {
+    let site = S3Site::start().await;
+    let (pool, copy) = (new_pool(&site, "own").await, new_pool(&site, "copy").await);
+    for name in ["a", "b", "c"] {
+        pool.object(name).write_full(noise(1, 100_000)).await.unwrap();
+    }
+    let backup = site.back_up("objects:own").await;
+    flip_a_bit(&packs(site.directory.path())[0], 20);
+    let error = site.restore(&backup, "objects:copy", false).await.unwrap_err();
+    assert!(error.kind == ErrorKind::Damaged && error.message.contains("2 of its 3 objects"), "{error}");
+    assert_eq!(describe_all(&copy).await.len(), 2);
 }
