@@ -215,6 +215,9 @@ pub enum BackupVerb {
         /// Remove the backups of each source that rules such as "7d 4w 12M" do not keep [default: remove none]
         #[arg(long, value_name = "RULES")]
         keep: Option<Retention>,
+        /// Keep the recent uploads of failed backups for their next attempts, as a schedule does
+        #[arg(long)]
+        keep_unfinished: bool,
         /// List the backups that would be removed, and change nothing
         #[arg(long, requires = "keep")]
         dry_run: bool,
@@ -263,6 +266,9 @@ pub struct Restore {
     /// S3 users get the keys and IAM entities of the backup
     #[arg(long)]
     pub force: bool,
+    /// Keep the data of a volume's files that have the saved size and modification time, to continue a restore
+    #[arg(long, requires = "force")]
+    pub skip_unchanged: bool,
     /// Give a bucket to this S3 user [default: its original owner]
     #[arg(long, value_name = "USER")]
     pub owner: Option<String>,

@@ -7,6 +7,7 @@ use backup_repository::{Id, LockKind, Repository};
 use client::{Error, ErrorKind, Result};
 use jobs::{Kind, Meter, Retention};
 use serde_json::{Value, json};
+use telemetry::clock::wall_clock_milliseconds;
 use types::Release;
 
 use crate::{
@@ -73,9 +74,10 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &BackupVerb) -> Result<()> 
             let text = || ids.iter().map(|id| format!("Removed the backup {}.\n", id.short())).collect();
             call.console.show(text, || json!({ "removed": ids }))
         }
-        BackupVerb::Prune { place, sources, keep, dry_run } => {
+        BackupVerb::Prune { place, sources, keep, keep_unfinished, dry_run } => {
             let repository = place.open(call).await?;
-            let outcome = prune(call, &repository, sources, keep.as_ref(), *dry_run).await;
+            let sparing_at_ms = keep_unfinished.then(wall_clock_milliseconds);
+            let outcome = prune(call, &repository, sources, keep.as_ref(), sparing_at_ms, *dry_run).await;
             if !dry_run {
                 review_damage(call, place, &repository).await;
             }
@@ -171,8 +173,8 @@ async fn create(call: &Invocation<'_>, place: &Place, sources: &[Source], rate: 
         }
     };
     with_progress(&meter, back_up_all).await;
-    let locked = session.extend_object_lock(|backup| made.iter().any(|new| new.id == backup.id)).await;
-    let checked = remote.check_object_lock(&repository).await;
+    let extend = session.extend_object_lock(|backup| made.iter().any(|new| new.id == backup.id));
+    let (locked, checked) = tokio::join!(extend, remote.check_object_lock(&repository));
     let locked = locked.and(checked).map(|warning| warning.iter().for_each(|text| remark(call, text)));
     let outcome = session.end(failure.map_or(locked, Err)).await;
     if !made.is_empty() {
@@ -343,6 +345,7 @@ async fn restore(
         options.target = to.as_deref().map(str::parse).transpose()?;
         (options.force, options.owner, options.data_pool) = (*force, owner.clone(), data_pool.clone());
         options.path.clone_from(path);
+        options.skips_unchanged = arguments.skip_unchanged;
         let work = backup::restore(call.cluster().await?, repository, backup, &options, &meter);
         (options.target.as_ref().unwrap_or(&backup.source).to_string(), with_progress(&meter, work).await?)
     };
@@ -360,6 +363,7 @@ async fn prune(
     repository: &Arc<Repository>,
     sources: &[Source],
     keep: Option<&Retention>,
+    sparing_at_ms: Option<u64>,
     is_dry_run: bool,
 ) -> Result<()> {
     let lock = if is_dry_run { None } else { Some(repository.lock(LockKind::Exclusive).await?) };
@@ -368,13 +372,8 @@ async fn prune(
         |backup: &Backup| is_among(backup, sources) || (backup.run().is_some() && sources.contains(&Source::All));
     let expired = keep.map(|keep| catalog.expired(keep, is_selected)).unwrap_or_default();
     let Some(lock) = lock else { return show(call, &expired) };
-    for backup in &expired {
-        repository.remove_manifest(backup.id).await?;
-    }
-    let outcome = lock.prune().await.map_err(|error| match expired.len() {
-        0 => error,
-        count => error.context(format!("removed {count} expired backups")),
-    });
+    let expired: Vec<Id> = expired.iter().map(|backup| backup.id).collect();
+    let outcome = lock.expire_and_prune(&expired, sparing_at_ms).await;
     let pruned = lock.release_after(outcome).await?;
     if pruned.is_short_of_space {
         remark(call, "the remote is full, so partly used packs were not rewritten; prune again");
@@ -385,7 +384,7 @@ async fn prune(
     };
     let value = || {
         json!({
-            "removed": expired.iter().map(|backup| backup.id).collect::<Vec<_>>(), "deleted_bytes": pruned.deleted_bytes,
+            "removed": expired, "deleted_bytes": pruned.deleted_bytes,
             "retired_bytes": pruned.retired_bytes, "repacked_bytes": pruned.repacked_bytes,
         })
     };

@@ -164,13 +164,13 @@ async fn verify_share(
 }
 
 /// Returns `false` if another program uses the repository. A later run then prunes.
-async fn prune(run: &Run<'_>, repository: &Arc<Repository>) -> Result<bool> {
+async fn prune(run: &Run<'_>, repository: &Arc<Repository>, expired: &[Id]) -> Result<bool> {
     let now_ms = run.cluster().time().await?.earliest_ms();
     let lock = match repository.lock(LockKind::Exclusive).await {
         Err(error) if error.kind == ErrorKind::Exists => return Ok(false),
         lock => lock?,
     };
-    let pruned = lock.prune_sparing_unfinished(now_ms).await;
+    let pruned = lock.expire_and_prune(expired, Some(now_ms)).await;
     lock.release_after(pruned).await.map(|_| true)
 }
 
@@ -255,24 +255,24 @@ impl Kind for BackupJob {
             let Some(keep) = spec.keep.as_ref().filter(|_| !checkpoint.has_damage) else { return Ok(()) };
             let catalog = catalog.updated(&repository).await?;
             let expired = catalog.expired(keep, |backup| is_of_job(backup, run));
-            // Without a new complete backup, the last one that stays is known only from the cache.
-            if !expired.is_empty() && (failure.is_some() || checkpoint.incomplete.is_some()) {
-                repository.disable_cache();
-                if let Some((_, error)) = Catalog::read(&repository).await?.damaged.pop() {
-                    return Err(error);
-                }
-            }
+            let mut going: Vec<Id> = expired.iter().map(|backup| backup.id).filter(|id| !made.contains(id)).collect();
             checkpoint.upkeep.runs_since_prune += 1;
             // Only a run that still has its lease removes anything.
             run.save_checkpoint(&checkpoint).await?;
-            for backup in expired.iter().filter(|backup| !made.contains(&backup.id)) {
-                repository.remove_manifest(backup.id).await?;
+            // Without a new complete backup, the prune first checks on the remote that the remaining ones are whole.
+            if failure.is_none() && checkpoint.incomplete.is_none() {
+                for id in take(&mut going) {
+                    repository.remove_manifest(id).await?;
+                }
+            } else if !going.is_empty() {
+                repository.disable_cache();
             }
             let kept = catalog.series(|backup| expired.iter().all(|gone| gone.id != backup.id));
             let is_due =
                 kept.iter().all(|series| series.len() <= checkpoint.upkeep.runs_since_prune * PRUNED_BACKUPS_PER_RUN);
             // Providers report a lack of space in many ways.
-            if (is_due || failure.is_some() || repository.has_recorded_damage()) && prune(run, &repository).await? {
+            let is_urgent = failure.is_some() || !going.is_empty() || repository.has_recorded_damage();
+            if (is_due || is_urgent) && prune(run, &repository, &going).await? {
                 checkpoint.upkeep.runs_since_prune = 0;
                 run.save_checkpoint(&checkpoint).await?;
             }

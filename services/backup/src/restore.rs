@@ -25,6 +25,8 @@ pub struct RestoreOptions {
     pub data_pool: Option<String>,
     /// Restores only this file or directory of a volume, or this key or prefix of a bucket. A prefix ends with `/`.
     pub path: Option<String>,
+    /// Keeps the data of a volume's files that have the saved size and modification time.
+    pub skips_unchanged: bool,
     pub(crate) is_part_of_all: bool,
 }
 
@@ -74,6 +76,9 @@ pub async fn restore(
     }
     if options.path.is_some() && !matches!(kind, "bucket" | "volume") {
         return Err(Error::invalid("--path applies only to a bucket or a volume"));
+    }
+    if options.skips_unchanged && kind != "volume" {
+        return Err(Error::invalid("--skip-unchanged applies only to a volume"));
     }
     let work = async {
         let mut contents = Contents::open(repository, backup).await?;

@@ -132,8 +132,9 @@ impl Session {
     /// Locks the repository and loads its index.
     pub async fn begin(repository: &Arc<Repository>) -> Result<Self> {
         let lock = repository.lock(LockKind::Shared).await?;
-        let catalog = Catalog::read(repository).await?;
-        repository.load_index().await.map(|()| Self { repository: Arc::clone(repository), lock, catalog })
+        // The index need not cover a manifest that arrives meanwhile: a backup reuses only what the index has.
+        let (catalog, ()) = futures::try_join!(Box::pin(Catalog::read(repository)), repository.load_index())?;
+        Ok(Self { repository: Arc::clone(repository), lock, catalog })
     }
 
     /// Backs up one source. `job` names the job that does so. The backup omits files and objects that cannot be read;

@@ -20,6 +20,9 @@ pub(crate) const FILES: &str = "files";
 const PROPERTIES: &str = "volume.json";
 /// The files of one directory that are processed at once.
 const FILES_AT_ONCE: usize = 32;
+/// Sibling directories are processed at once, up to this many and until they have this many entries.
+const DIRECTORIES_AT_ONCE: usize = 16;
+const ENTRIES_AT_ONCE: u64 = 4096;
 
 const KINDS: [(FileKind, NodeKind); 7] = [
     (FileKind::File, NodeKind::File),

@@ -601,7 +601,9 @@ def failures():
             ika("backup verify local")
         ika("backup create local image:demo/small")
         assert len(ask("backup prune local --keep 1n --dry-run")) == len(ask("backup prune local --keep 1n")["removed"]) == 1
-        ika("backup prune local")
+        # Without its manifest, a backup has left what a failed one leaves.
+        ika(f"backup rm local {ask('backup create local cluster')[0]['id']}")
+        assert [ask(f"backup prune local {flag}")["retired_bytes"] > 0 for flag in ["--keep-unfinished", ""]] == [False, True]
         assert sum(path.stat().st_size for path in packs("repository")) < 3 * MIB
         assert "no errors" in run(os.environ["RESTIC"], "--no-cache", "--repo", "repository", "check", "--read-data")
 
@@ -622,6 +624,9 @@ def failures():
             (mount / "file").unlink()
             (mount / "file/inner").mkdir(parents=True)
             ika("backup restore files volume:home --force")
+            inode = (mount / "file").stat().st_ino
+            ika("backup restore files volume:home --force --skip-unchanged")
+            assert (mount / "file").stat().st_ino == inode
             assert (mount / "file").read_bytes() == b"newer"
             assert [path.name for path in mount.glob("before-restore-*/*")] == ["inner"]
 

@@ -70,30 +70,37 @@ impl Used {
 impl Lock {
     /// Prunes the repository. The lock must be exclusive. Removes nothing if any backup is incomplete.
     pub async fn prune(&self) -> Result<Pruned> {
-        self.prune_and_record(None).await
+        self.expire_and_prune(&[], None).await
     }
 
     /// Prunes, but keeps the recent uploads of backups that have failed, for their next attempts.
     pub async fn prune_sparing_unfinished(&self, now_ms: u64) -> Result<Pruned> {
-        self.prune_and_record(Some(now_ms)).await
+        self.expire_and_prune(&[], Some(now_ms)).await
     }
 
-    async fn prune_and_record(&self, sparing_at_ms: Option<u64>) -> Result<Pruned> {
-        let outcome = self.remove_unused(sparing_at_ms).await;
+    /// Removes the backups `expired` in order, and prunes. If any other backup lacks data, they all stay, because one
+    /// may be the last intact backup. With a time, it acts as [`Self::prune_sparing_unfinished`].
+    pub async fn expire_and_prune(&self, expired: &[Id], sparing_at_ms: Option<u64>) -> Result<Pruned> {
+        let outcome = self.remove_unused(expired, sparing_at_ms).await;
         if let Err(error) = &outcome {
             self.repository().record_damage().await.map_err(|failure| failure.context(error))?;
         }
         outcome
     }
 
-    async fn remove_unused(&self, sparing_at_ms: Option<u64>) -> Result<Pruned> {
+    async fn remove_unused(&self, expired: &[Id], sparing_at_ms: Option<u64>) -> Result<Pruned> {
         assert_eq!(self.kind(), LockKind::Exclusive, "a prune needs the exclusive lock");
         let repository = self.repository();
-        let (manifests, mut inventory) = (repository.manifests().await?, repository.take_inventory(&|_| false).await?);
+        let mut manifests = repository.manifests().await?;
+        manifests.readable.retain(|(id, _)| !expired.contains(id));
+        let mut inventory = repository.take_inventory(&|_| false).await?;
         let used = repository.find_used(&manifests, &inventory).await.map_err(|error| match error.kind {
             ErrorKind::Damaged => error.context("nothing was pruned, because `ika backup verify` would fail"),
             _ => error,
         })?;
+        for id in expired {
+            repository.remove_manifest(*id).await?;
+        }
         let mut indexed: HashSet<Id> = repository.index().packs().iter().copied().collect();
         let mut pruned = Pruned::default();
 

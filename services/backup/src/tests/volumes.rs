@@ -2,11 +2,12 @@
 
 use client::{ErrorKind, Result};
 use filesystem::{Credentials, FileSystem, MountOptions};
+use jobs::Meter;
 use mds::MdsSettings;
 use nix::libc::O_WRONLY;
 
 use super::{all::command, flip_a_bit, noise, packs, s3_site::S3Site};
-use crate::{remove_base_snapshots, volume::Volume};
+use crate::{RestoreOptions, remove_base_snapshots, restore, volume::Volume};
 
 const FILE_BYTES: u64 = 100_000;
 
@@ -49,6 +50,12 @@ async fn hard_links_are_read_once_and_damage_costs_one_file_until_the_next_backu
     flip_a_bit(trees, 20);
     site.back_up("volume:home").await;
     site.restore(&first, "volume:home/whole", false).await?;
+    for (skips_unchanged, fetched) in [(true, 1), (true, 0), (false, 3)] {
+        let (target, meter) = (Some("volume:home/part".parse()?), Meter::new(None));
+        let options = RestoreOptions { target, force: true, skips_unchanged, ..RestoreOptions::default() };
+        Box::pin(restore(&site.cluster, &site.repository, &first, &options, &meter)).await?;
+        assert_eq!((meter.transferred(), meter.progress().done), (fetched * FILE_BYTES, 9 * FILE_BYTES));
+    }
 
     remove_base_snapshots(&site.cluster, &[site.repository.id()].into()).await?;
     let admin = Volume::find(&site.cluster, "home", None).await?.admin(&site.cluster).await?;

@@ -3,16 +3,20 @@
 use std::{
     cell::{Cell, RefCell},
     collections::{HashMap, HashSet},
+    rc::Rc,
 };
 
 use backup_repository::{Node, NodeKind, Timestamp};
 use block::nonzero_runs;
 use client::{Cluster, Error, ErrorKind, Result};
-use filesystem::{Credentials, Errno, FileKind, FileSystem, InodeId, SetAttr, SetTime};
+use filesystem::{Attr, Credentials, Errno, FileKind, FileSystem, InodeId, SetAttr, SetTime};
 use futures::{StreamExt, TryStreamExt, stream};
 use nix::libc::{O_EXCL, O_WRONLY};
 
-use super::{FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume, find_cut_files, stored_time};
+use super::{
+    DIRECTORIES_AT_ONCE, ENTRIES_AT_ONCE, FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume, find_cut_files,
+    stored_time,
+};
 use crate::{
     listing::nodes_along,
     restore::{HOLE_BYTES, Restorer, already_exists, subtree},
@@ -116,6 +120,15 @@ enum Step {
     Finish(InodeId, Node, String, u64),
 }
 
+fn at(path: &str, name: &dyn std::fmt::Display, error: Error) -> Error {
+    error.context(format!("`{path}/{name}`"))
+}
+
+/// A restore sets the time of a file after its data.
+fn is_unchanged(found: &Attr, file: &Node) -> bool {
+    (found.kind, found.size, stored_time(found.mtime)) == (FileKind::File, file.size, file.mtime)
+}
+
 impl Files<'_> {
     /// Creates one entry with its missing parents, and returns the steps that remain. Existing parents stay as they are.
     async fn begin_part(&self, parents: &[Node], last: &Node) -> Result<Vec<Step>> {
@@ -151,45 +164,70 @@ impl Files<'_> {
         Ok(steps)
     }
 
-    /// Takes the steps from the end.
+    /// Takes the steps from the end. Sibling directories are filled together, as the backup has stored them.
     async fn run(&self, mut steps: Vec<Step>) -> Result<()> {
+        // `finish_directory` then needs the entries that were created below each single directory.
+        let is_counted = self.replaces && self.restorer.options.is_part_of_all;
         let mut linked = HashMap::new();
-        while let Some(step) = steps.pop() {
-            let at = |path: &str, name: &dyn std::fmt::Display, error: Error| error.context(format!("`{path}/{name}`"));
-            let (directory, node, path) = match step {
-                Step::Fill(directory, node, path) => (directory, node, path),
-                Step::Finish(id, node, path, before) => {
-                    let has_grown = self.created.get() > before;
-                    self.finish_directory(id, &node, &path, has_grown).await.map_err(|error| at(&path, &"", error))?;
-                    continue;
-                }
-            };
-            let tree = self.restorer.repository.tree(subtree(&node)?).await.map_err(|error| at(&path, &"", error));
-            let entries = self.unless_lost(tree)?.unwrap_or_default().into_nodes();
-            steps.push(Step::Finish(directory, node, path.clone(), self.created.get()));
-            let mut small = Vec::new();
-            for entry in entries.into_iter().filter(|entry| !self.cut.contains(&entry.inode)) {
-                let in_entry = |error| at(&path, &entry.name, error);
-                if entry.kind() == NodeKind::Dir {
-                    let id = self.create(directory, &entry).await.map_err(in_entry)?;
-                    steps.push(Step::Fill(id, entry.clone(), format!("{path}/{}", entry.name)));
-                } else if let Some(id) = linked.get(&entry.inode) {
-                    self.link(*id, directory, &entry).await.map_err(in_entry)?;
-                } else if entry.links > 1 || entry.size > READ_BYTES {
-                    // A large file has many requests in flight by itself.
-                    let id = self.unless_lost(self.create(directory, &entry).await.map_err(in_entry))?;
-                    linked.extend(id.filter(|_| entry.links > 1).map(|id| (entry.inode, id)));
-                } else {
-                    small.push(entry);
-                }
+        while !steps.is_empty() {
+            let (mut later, mut files) = (Vec::new(), Vec::new());
+            for _ in 0..if is_counted { 1 } else { DIRECTORIES_AT_ONCE } {
+                let has_room = ((later.len() + files.len()) as u64) < ENTRIES_AT_ONCE;
+                let next = steps.pop_if(|step| has_room && matches!(step, Step::Fill(..)));
+                let Some(Step::Fill(directory, node, path)) = next else { break };
+                let tree = self.restorer.repository.tree(subtree(&node)?).await.map_err(|error| at(&path, &"", error));
+                let entries = self.unless_lost(tree)?.unwrap_or_default().into_nodes();
+                later.push(Step::Finish(directory, node, path.clone(), self.created.get()));
+                let small = Box::pin(self.begin_directory(directory, &path, entries, &mut linked, &mut later)).await?;
+                let path = Rc::<str>::from(path);
+                files.extend(small.into_iter().map(|entry| (directory, Rc::clone(&path), entry)));
             }
-            let create = async |entry: Node| {
+            let create = async |(directory, path, entry): (InodeId, Rc<str>, Node)| {
                 let created = Box::pin(self.create(directory, &entry)).await;
                 self.unless_lost(created.map_err(|error| at(&path, &entry.name, error))).map(drop)
             };
-            stream::iter(small).map(create).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
+            stream::iter(files).map(create).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
+            steps.append(&mut later);
+            while let Some(Step::Finish(id, node, path, before)) = steps.pop_if(|it| matches!(it, Step::Finish(..))) {
+                let has_grown = self.created.get() > before;
+                self.finish_directory(id, &node, &path, has_grown).await.map_err(|error| at(&path, &"", error))?;
+            }
         }
         Ok(())
+    }
+
+    /// Creates the large files, the hard links and the subdirectories, and adds a step for each subdirectory. Returns
+    /// the other entries. `linked` has the restored files with several names, by the backup's inode number.
+    async fn begin_directory(
+        &self,
+        directory: InodeId,
+        path: &str,
+        entries: Vec<Node>,
+        linked: &mut HashMap<u64, InodeId>,
+        steps: &mut Vec<Step>,
+    ) -> Result<Vec<Node>> {
+        let (mut small, mut children) = (Vec::new(), Vec::new());
+        for entry in entries.into_iter().filter(|entry| !self.cut.contains(&entry.inode)) {
+            let in_entry = |error| at(path, &entry.name, error);
+            if entry.kind() == NodeKind::Dir {
+                children.push(entry);
+            } else if let Some(id) = linked.get(&entry.inode) {
+                self.link(*id, directory, &entry).await.map_err(in_entry)?;
+            } else if entry.links > 1 || entry.size > READ_BYTES {
+                // A large file has many requests in flight by itself.
+                let id = self.unless_lost(self.create(directory, &entry).await.map_err(in_entry))?;
+                linked.extend(id.filter(|_| entry.links > 1).map(|id| (entry.inode, id)));
+            } else {
+                small.push(entry);
+            }
+        }
+        let create = async |entry: Node| {
+            let id = Box::pin(self.create(directory, &entry)).await.map_err(|error| at(path, &entry.name, error))?;
+            let path = format!("{path}/{}", entry.name);
+            Ok::<_, Error>(Step::Fill(id, entry, path))
+        };
+        steps.extend(stream::iter(children).map(create).buffered(FILES_AT_ONCE).try_collect::<Vec<_>>().await?);
+        Ok(small)
     }
 
     /// Damage costs only the file or directory that it touches.
@@ -264,7 +302,7 @@ impl Files<'_> {
         };
         let is_own = match found.kind {
             kind if !KINDS.contains(&(kind, node.kind())) => false,
-            FileKind::File if (found.size, stored_time(found.mtime)) == (node.size, node.mtime) => {
+            FileKind::File if is_unchanged(&found, node) => {
                 self.restorer.meter.advance(node.size);
                 return Ok(Some(found.id));
             }
@@ -319,6 +357,17 @@ impl Files<'_> {
 
     /// The old file stays until the new one is complete.
     async fn replace_file(&self, parent: InodeId, node: &Node) -> Result<InodeId> {
+        if self.restorer.options.skips_unchanged {
+            match self.mount.lookup(parent, &node.name.0, &self.root).await {
+                // A name that a client has added must not get these attributes.
+                Ok(found) if is_unchanged(&found, node) && u64::from(found.nlink) <= node.links => {
+                    self.restorer.meter.advance(node.size);
+                    return self.set_attributes(found.id, node).await.map(|()| found.id);
+                }
+                Ok(_) | Err(Errno::ENOENT) => {}
+                Err(errno) => return Err(errno.into()),
+            }
+        }
         let mut staged = node.clone();
         staged.name.0 = format!(".ika-restore-{:x}", node.inode).into();
         self.make_room(parent, &staged).await?;

@@ -13,7 +13,7 @@ use filesystem::{
 use futures::{StreamExt, TryStreamExt, future::try_join_all, stream};
 
 use super::{
-    FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume,
+    DIRECTORIES_AT_ONCE, ENTRIES_AT_ONCE, FILES, FILES_AT_ONCE, KINDS, PROPERTIES, Properties, Volume,
     chunks::Changed,
     links::Links,
     list,
@@ -26,10 +26,6 @@ use crate::{
     lines::LineWriter,
     saver::{FILE_CHUNK_BYTES, Saver, VARIABLE_SUFFIX, note_cleanup, snapshot_removed, to_json},
 };
-
-/// Sibling directories are saved at once, up to this many and until they have this many entries.
-const DIRECTORIES_AT_ONCE: usize = 16;
-const ENTRIES_AT_ONCE: u64 = 4096;
 
 pub(crate) async fn save(saver: &Saver<'_>, file_system: &str, subvolume: Option<&str>) -> Result<Backup> {
     let volume = Volume::find(saver.cluster, file_system, subvolume).await?;

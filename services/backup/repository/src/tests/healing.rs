@@ -5,7 +5,7 @@ use types::ErrorKind;
 
 use super::{back_up, chunks, create, failures::flip_a_bit, prune, restore, verify};
 use crate::{
-    BlobKind, Id, Repository,
+    BlobKind, Id, LockKind, Repository,
     damage::DamageFile,
     index::IndexFile,
     repository::{from_json, path_of, to_json},
@@ -152,4 +152,18 @@ async fn before_release_6_damage_is_reported_but_neither_recorded_nor_stored_twi
     restore(&repository, id).await.unwrap_err();
     assert!(repository.record_damage().await.unwrap_err().message.contains("finish the upgrade"));
     assert!(memory.paths("damage/").is_empty() && repository.has_all(BlobKind::Data, &[Id::of(&data[0])]));
+}
+
+#[tokio::test]
+async fn no_backup_expires_while_one_that_stays_is_damaged() {
+    let (memory, repository) = create().await;
+    let (old, new) = (chunks(0..3), chunks(3..6));
+    let (intact, hit) = (back_up(&repository, &old).await.unwrap(), back_up(&repository, &new).await.unwrap());
+    flip_a_bit(&memory, &pack_of(&repository, &new[0]));
+    assert_eq!(verify(&repository).await.0, [hit]);
+    let lock = repository.lock(LockKind::Exclusive).await.unwrap();
+    assert_eq!(lock.expire_and_prune(&[intact], None).await.unwrap_err().kind, ErrorKind::Damaged);
+    assert!(lock.expire_and_prune(&[hit], None).await.unwrap().retired_bytes > 0);
+    assert_eq!(memory.paths("snapshots/"), [path_of("snapshots", intact)]);
+    assert_eq!(restore(&repository, intact).await.unwrap(), old.concat());
 }
