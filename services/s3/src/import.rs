@@ -37,7 +37,7 @@ const SOURCE_ETAG: &str = "x-amz-meta-ika-source-etag";
 const PART_BYTES: u64 = 1 << 30;
 const PARTS_MAX: u64 = 10_000;
 const ATTEMPTS_MAX: u32 = 5;
-pub(crate) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_millis(3200));
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_millis(3200));
 
 /// The bucket to copy from.
 #[derive(Clone, Default)]

@@ -19,6 +19,7 @@ use crate::user_client::Listing;
 /// How long the server may be silent.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 const DOCUMENT_BYTES_MAX: usize = 8 << 20;
+pub(crate) const SOURCE_CHANGED: &str = "the source object changed while it was copied";
 
 pub(crate) struct Remote {
     client: S3Client,
@@ -81,7 +82,7 @@ impl Remote {
 
     fn refusal(&self, status: StatusCode, document: &[u8]) -> Error {
         match error_of(status, document) {
-            error if error.kind == ErrorKind::Exists => Error::retry("the source object changed while it was copied"),
+            error if error.kind == ErrorKind::Exists => Error::retry(SOURCE_CHANGED),
             error => error.context(format!("read from {}", self.client.url.origin())),
         }
     }

@@ -1,18 +1,33 @@
 //! Reads the bytes of one version from the source, and verifies them.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use client::{Error, ErrorKind, Result};
 use futures::{StreamExt, TryStreamExt, stream::BoxStream};
 use md5::{Digest, Md5};
 use s3_store::timers::pause;
+use types::Backoff;
 
 use super::{MigrationThrottle, listing::Listed};
-use crate::import::source::Remote;
+use crate::import::source::{Remote, SOURCE_CHANGED};
 
-/// Failures in a row after which a download ends.
+/// Failures in a row after which a download ends: about six seconds of pauses.
 const FAILURES_MAX: u32 = 5;
+/// A download that has this many bytes to lose pauses for about five minutes, which outlasts a restart of the source.
+const PATIENT_BYTES: u64 = 16 << 20;
+const PATIENT_FAILURES_MAX: u32 = 16;
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
+
+/// The pause before the next attempt of a download that has reached `offset`. `None` ends the download.
+fn pause_after(error: &Error, failures: u32, offset: u64) -> Option<Duration> {
+    let is_patient = offset >= PATIENT_BYTES && error.message != SOURCE_CHANGED;
+    let failures_max = if is_patient { PATIENT_FAILURES_MAX } else { FAILURES_MAX };
+    (error.kind == ErrorKind::Retry && failures < failures_max).then(|| BACKOFF.pause(failures))
+}
 
 pub(super) type ByteStream = BoxStream<'static, Result<Bytes>>;
 
@@ -48,12 +63,10 @@ impl Download {
         let mut failures = 0;
         while self.offset < self.listed.size {
             match self.attempt().await {
-                Err(error) if error.kind == ErrorKind::Retry && failures < FAILURES_MAX => {
-                    pause(crate::import::BACKOFF.pause(failures)).await;
-                    failures += 1;
-                }
-                bytes => return Ok(Some((bytes?, self))),
+                Ok(bytes) => return Ok(Some((bytes, self))),
+                Err(error) => pause(pause_after(&error, failures, self.offset).ok_or(error)?).await,
             }
+            failures += 1;
         }
         Ok(None)
     }
@@ -129,6 +142,19 @@ impl PartSums {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_download_that_has_much_to_lose_and_can_continue_waits_for_minutes() {
+        for (error, offset, seconds) in [
+            (Error::retry("refused"), PATIENT_BYTES - 1, 6),
+            (Error::retry("refused"), PATIENT_BYTES, 291),
+            (Error::retry(SOURCE_CHANGED), PATIENT_BYTES, 6),
+            (Error::not_found("deleted"), PATIENT_BYTES, 0),
+        ] {
+            let pauses = (0..100).map_while(|failures| pause_after(&error, failures, offset));
+            assert_eq!(pauses.sum::<Duration>().as_secs(), seconds, "{error} at {offset}");
+        }
+    }
 
     #[tokio::test]
     async fn part_sums_do_not_depend_on_the_chunks() {
