@@ -312,9 +312,9 @@ fn placement_groups(text: &mut Exposition, figures: &Figures) {
     }
 }
 
-fn pools(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
+fn pools(text: &mut Exposition, map: &PublishedMap, figures: &Figures) {
     let usage = figures.digest.osds.iter().map(|osd| (osd.osd, osd.usage)).collect();
-    let free = |pool: &map::Pool| pool.raw_bytes(map::available_bytes(map, pool, &usage));
+    let free = |pool: &map::Pool| pool.raw_bytes(map.available_bytes(pool, &usage));
     let mut family = text.family("ceph_pool_metadata", Kind::Gauge, "Pools");
     for pool in map.pools.values() {
         let (kind, description) = match &pool.kind {
@@ -345,7 +345,7 @@ fn pools(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
             "max_avail",
             Kind::Gauge,
             "Bytes of user data that can still be stored before an OSD of the pool is full",
-            &|pool, _| map::available_bytes(map, pool, &usage),
+            &|pool, _| map.available_bytes(pool, &usage),
         ),
         ("avail_raw", Kind::Gauge, "Raw bytes available, for all replicas", &|pool, _| free(pool)),
         ("quota_bytes", Kind::Gauge, "Quota in bytes; 0 means no quota", &|pool, _| pool.quota_bytes),

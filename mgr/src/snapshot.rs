@@ -308,7 +308,7 @@ fn pools<'a>(map: &'a PublishedMap, figures: &Figures) -> Vec<PoolRow<'a>> {
     let nothing = PoolFigures::default();
     let row = |(id, pool): (&PoolId, &'a std::sync::Arc<map::Pool>)| {
         let own = figures.pools.get(id).unwrap_or(&nothing);
-        let available = map::available_bytes(map, pool, &usage);
+        let available = map.available_bytes(pool, &usage);
         PoolRow {
             id: id.0,
             name: &pool.name,

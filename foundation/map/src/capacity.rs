@@ -3,24 +3,68 @@
 use std::{cmp::Reverse, collections::BTreeMap};
 
 use crush::Step;
-use types::{OsdId, StoreUsage};
+use types::{OsdId, PoolId, StoreUsage};
 
-use crate::{ClusterMap, Pool, rule_weights};
+use crate::{ClusterMap, Pool, PublishedMap, rule_weights};
 
 /// One replica or shard, in the fixed-point unit of shares.
 const SHARD: u128 = 1 << 32;
 
-/// The bytes of user data that the pool can take before the first of its OSDs reaches the full ratio.
+/// The most PGs that are mapped for one epoch, which takes about a quarter of a second.
+const MAPPED_PGS_MAX: u64 = 1 << 15;
+
+/// For each mapped pool, the share of each OSD by the PGs that it has.
+pub(crate) type PlacedShares = BTreeMap<PoolId, Vec<(OsdId, u128)>>;
+
+impl PublishedMap {
+    /// The bytes of user data that a pool can take before the first of its OSDs reaches the full ratio.
+    ///
+    /// This is [`available_bytes`], limited by where the PGs are: an OSD can have a fifth more than its weight's share.
+    /// The first call maps the PGs of the smallest pools, up to 32,768 in all. Any other pool counts by weight.
+    pub fn available_bytes(&self, pool: &Pool, usage: &BTreeMap<OsdId, StoreUsage>) -> u64 {
+        let placed = self.placed_shares.get_or_init(|| placed_shares(self)).get(&pool.id);
+        room(self, pool, usage, shares(self, pool).into_iter().chain(placed.into_iter().flatten().copied()))
+    }
+}
+
+fn placed_shares(map: &PublishedMap) -> PlacedShares {
+    let mut pools: Vec<_> = map.pools.values().collect();
+    pools.sort_by_key(|pool| pool.pg_num);
+    let (mut placer, mut mapped, mut all) = (map.placer(), 0, PlacedShares::new());
+    for pool in pools {
+        mapped += u64::from(pool.pg_num);
+        if mapped > MAPPED_PGS_MAX {
+            break;
+        }
+        let mut shards = BTreeMap::<OsdId, u128>::new();
+        for pg in pool.pgs() {
+            placer.place(pg).up_osds().for_each(|osd| *shards.entry(osd).or_default() += SHARD);
+        }
+        all.insert(pool.id, shards.into_iter().map(|(osd, sum)| (osd, sum / u128::from(pool.pg_num))).collect());
+    }
+    all
+}
+
+/// Estimates [`PublishedMap::available_bytes`] without mapping any PG.
 ///
 /// New data spreads by CRUSH weight, but no failure domain gets more of an object than the rule allows. OSDs that are
 /// missing from `usage` set no limit.
 pub fn available_bytes(map: &ClusterMap, pool: &Pool, usage: &BTreeMap<OsdId, StoreUsage>) -> u64 {
+    room(map, pool, usage, shares(map, pool).into_iter())
+}
+
+fn room(
+    map: &ClusterMap,
+    pool: &Pool,
+    usage: &BTreeMap<OsdId, StoreUsage>,
+    shares: impl Iterator<Item = (OsdId, u128)>,
+) -> u64 {
     let limit = |(osd, share): (OsdId, u128)| {
         let usage = usage.get(&osd).filter(|usage| usage.total_bytes > 0)?;
         let full = u128::from(usage.total_bytes) * u128::from(map.full_ratios.full_permille) / 1000;
         (full.saturating_sub(usage.used_bytes.into()) * u128::from(pool.data_shards()) * SHARD).checked_div(share)
     };
-    shares(map, pool).into_iter().filter_map(limit).min().map_or(0, |bytes| u64::try_from(bytes).unwrap_or(u64::MAX))
+    shares.filter_map(limit).min().map_or(0, |bytes| u64::try_from(bytes).unwrap_or(u64::MAX))
 }
 
 /// How much of a replica or shard of the average object each OSD receives.

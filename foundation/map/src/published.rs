@@ -8,7 +8,10 @@
 //! 2. `place` is a pure function of the map.
 //! 3. Only a check of the whole map refuses an increment; the check of its footprint can only accept it (decision 0275).
 
-use std::{ops::Deref, sync::Arc};
+use std::{
+    ops::Deref,
+    sync::{Arc, OnceLock},
+};
 
 use crush::{CompiledMap, CrushMap, ITEM_NONE, Workspace};
 use types::{Epoch, Error, ObjectName, OsdId, PgId, PoolId, Result, limits::CONTROL_MESSAGE_BYTES_MAX};
@@ -16,6 +19,7 @@ use types::{Epoch, Error, ObjectName, OsdId, PgId, PoolId, Result, limits::CONTR
 use crate::{
     ClusterMap, Increment, OsdState, Placement, Pool,
     apply::compare_checksums,
+    capacity::PlacedShares,
     check::{check, is_still_valid},
     conversion::from_crush,
     encoding::Checksums,
@@ -39,6 +43,8 @@ pub struct PublishedMap {
     /// In/out weights by OSD number; those that do not exist are out.
     weights: Vec<u32>,
     archives: Arc<Archives>,
+    /// Computed on first use, from the map alone.
+    pub(crate) placed_shares: OnceLock<PlacedShares>,
 }
 
 impl PublishedMap {
@@ -52,7 +58,7 @@ impl PublishedMap {
         let archives = Arc::new(map.decode_archives()?);
         check(&map)?;
         let weights = updated_weights(Vec::new(), &map, map.osds.iter());
-        Ok(Arc::new(Self { map, checksums, hierarchy, weights, archives }))
+        Ok(Arc::new(Self { map, checksums, hierarchy, weights, archives, placed_shares: OnceLock::new() }))
     }
 
     /// The map of the next epoch. This copies the map; a [`MapFollower`](crate::MapFollower) avoids the copy.
@@ -79,7 +85,7 @@ impl PublishedMap {
             if Arc::ptr_eq(&map.crush, &self.map.crush) { Arc::clone(&self.hierarchy) } else { compile(&map.crush)? };
         let is_archive_unchanged = map.extensions == self.map.extensions;
         let archives = if is_archive_unchanged { Arc::clone(&self.archives) } else { Arc::new(map.decode_archives()?) };
-        Ok(Arc::new(Self { map, checksums, hierarchy, weights, archives }))
+        Ok(Arc::new(Self { map, checksums, hierarchy, weights, archives, placed_shares: OnceLock::new() }))
     }
 
     /// Verifies the next map by the entries that the increment changed. `None`: the whole map must be verified.

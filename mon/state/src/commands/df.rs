@@ -87,28 +87,7 @@ pub(super) fn pool_space(
     let allocated = usages.values().map(|usage| usage.used_bytes + usage.metadata_bytes).sum();
     let used =
         view.memory.space.pool_bytes(pool.id, pool.pg_num).unwrap_or_else(|| pool.raw_bytes(stored).min(allocated));
-    let by_weight = map::available_bytes(view.map, pool, usages);
-    (used, available_as_placed(view, pool, usages).map_or(by_weight, |placed| placed.min(by_weight)))
-}
-
-/// What the pool can take with its PGs where they are. With few PGs, an OSD can have a fifth more than its weight's
-/// share. `None` in a cluster with too many PGs to map for each command.
-fn available_as_placed(view: &View<'_>, pool: &map::Pool, usages: &BTreeMap<OsdId, StoreUsage>) -> Option<u64> {
-    const MAPPED_PGS_MAX: u64 = 1024;
-    if view.pg_count() > MAPPED_PGS_MAX {
-        return None;
-    }
-    let (mut placer, mut pgs) = (view.map.placer(), BTreeMap::<OsdId, u128>::new());
-    for pg in pool.pgs() {
-        placer.place(pg).up_osds().for_each(|osd| *pgs.entry(osd).or_default() += 1);
-    }
-    let limit = |(osd, count): (OsdId, u128)| {
-        let usage = usages.get(&osd).filter(|usage| usage.total_bytes > 0)?;
-        let full = u128::from(usage.total_bytes) * u128::from(view.map.full_ratios.full_permille) / 1000;
-        let room = full.saturating_sub(usage.used_bytes.into());
-        u64::try_from(room * u128::from(pool.data_shards()) * u128::from(pool.pg_num) / count).ok()
-    };
-    pgs.into_iter().filter_map(limit).min()
+    (used, view.map.available_bytes(pool, usages))
 }
 
 /// Each pool's objects and allocated bytes, without redundancy. Until a pool is measured, its logical size stands in.

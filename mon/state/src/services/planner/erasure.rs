@@ -159,7 +159,7 @@ pub(super) fn review_move(view: &View<'_>, map: &ClusterMap, target: Option<Pool
         stored = stored.saturating_add(bytes);
         freed = freed.saturating_add(pool.raw_bytes(bytes));
     }
-    let room = map::available_bytes(map, &target, &df::usages(view)).saturating_add(target.stored_bytes(freed));
+    let room = preview(map)?.available_bytes(&target, &df::usages(view)).saturating_add(target.stored_bytes(freed));
     let name = &target.name;
     if stored > room {
         return Err(Error::full(format!(
