@@ -18,7 +18,7 @@ use super::{
 use crate::{
     draft::{Draft, preview},
     services::{
-        planner::{self, is_default_size_reduced},
+        planner::{self, Request, is_default_size_reduced},
         protection::{Record, conclude, pool_shortfalls},
     },
     topology::{Hardware, MONITORS, hardware},
@@ -252,7 +252,8 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         "room" => Some(Goal::Room),
         other => return Err(Error::internal(format!("the goal `{other}` is declared but not handled"))),
     };
-    let mut lines = planner::set_goal(view, draft, stated, arguments.is_confirmed("erasure"))?;
+    let request = Request::Goal { stated, is_erasure: arguments.is_confirmed("erasure") };
+    let mut lines = planner::plan(view, draft, request)?.lines;
     // Mapping all PGs takes as long as a dry run, which refuses larger clusters.
     if view.pg_count() <= dry_run::GROUPS_MAX {
         let topology = hardware.expected.as_ref().unwrap_or(&hardware.topology);
@@ -269,7 +270,7 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
 
 pub(super) fn grow(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let size = arguments.small_integer_if("size").ok_or_else(|| Error::internal("`size` is declared as required"))?;
-    let growth = planner::grow(view, draft, size - 1)?;
+    let growth = planner::plan(view, draft, Request::Grow { size: size - 1 })?.growth.unwrap_or(Growth::Waiting);
     let status = match &growth {
         Growth::Raised(_) => format!("raised the default size and its pools to {size} replicas"),
         Growth::Overridden => format!("nothing changed: osd_pool_default_size is not {}", size - 1),
@@ -282,7 +283,7 @@ pub(super) fn grow(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
 
 pub(super) fn shrink(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let size = arguments.small_integer_if("size").ok_or_else(|| Error::internal("`size` is declared as required"))?;
-    Ok(answer_status(match planner::shrink(view, draft, size)? {
+    Ok(answer_status(match planner::plan(view, draft, Request::Shrink { size })?.reduction {
         Some(reduction) => format!("lowered {} managed pool(s) to {size} replica(s)", reduction.pools.len()),
         None => format!("the managed pools have {} replica(s) already", view.settings.pool_default_size()),
     }))
@@ -290,7 +291,7 @@ pub(super) fn shrink(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
 
 pub(super) fn drain(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let checkpoint = draft.checkpoint();
-    let reduction = planner::drain(view, draft, arguments.osds("ids"))?;
+    let reduction = planner::plan(view, draft, Request::Drain(arguments.osds("ids")))?.reduction;
     let status = match &reduction {
         Some(reduction) if arguments.is_confirmed("preview") => {
             draft.roll_back(checkpoint);

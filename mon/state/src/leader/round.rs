@@ -27,7 +27,7 @@ use crate::{
         autoscale,
         boot::{self, BootOutcome},
         choose_tries, clients, cluster_network, credentials, drain, failure, health, history, managers, mds, out,
-        placement_requests, protection, quotas, resizing, slow, time,
+        placement_requests, planner, protection, quotas, resizing, slow, time,
     },
     settings::Settings,
     state::State,
@@ -142,7 +142,7 @@ impl<'a> Round<'a> {
         if behind.is_none() {
             self.run_services();
             history::plan_forget(self.input.state, &self.memory, &mut self.draft);
-            time::plan_record(now, &self.memory.clock, &mut self.draft);
+            time::plan_record(now, &self.memory, &mut self.draft);
         }
         if self.draft.confirms_time {
             // The next round moves the deadlines and stores the result, as it does after any other step.
@@ -272,10 +272,11 @@ impl<'a> Round<'a> {
         });
         self.memory.assessor.follow(now, map);
         self.run_service("planner", |memory, draft| {
-            let mut planner = std::mem::take(&mut memory.planner);
-            let planned = planner.plan(&View { now, asker, state, map, memory, settings }, draft);
-            memory.planner = planner;
-            planned
+            let mut timers = std::mem::take(&mut memory.planner);
+            let view = View { now, asker, state, map, memory, settings };
+            let planned = planner::plan(&view, draft, planner::Request::Round(&mut timers));
+            memory.planner = timers;
+            planned.map(drop)
         });
         self.run_service("protection", |memory, draft| {
             let mut assessor = std::mem::take(&mut memory.assessor);

@@ -13,7 +13,7 @@ use std::{
 };
 
 use map::{Change, ClusterMap, Pool, PoolOptions};
-use protection::{S3_DATA_POOL, Stage};
+use protection::{FULL_SIZE, S3_DATA_POOL, Stage};
 use types::{Error, OsdId, PoolId, Release, Result, StoreUsage, Time, limits};
 use wire::PgStateFlags;
 
@@ -21,6 +21,7 @@ use crate::{
     commands::{df, pool, view::View},
     draft::Draft,
     entry::LogLevel,
+    services::planner::is_default_size_reduced,
 };
 
 /// Who acts on proposals.
@@ -199,13 +200,14 @@ pub(crate) struct Proposal {
 }
 
 /// A proposal for every pool whose devices' size is known. `stored` is what pools hold, one copy counted; `wanted` how many copies of
-/// groups an OSD should hold.
+/// groups an OSD should hold. A managed pool counts with at least `managed_size` copies.
 pub(crate) fn propose(
     map: &ClusterMap,
     stored: &BTreeMap<PoolId, (u64, u64)>,
     usages: &BTreeMap<OsdId, StoreUsage>,
     wanted: u32,
     pg_num_default: u32,
+    managed_size: u32,
 ) -> Vec<Proposal> {
     let mut sizes = BTreeMap::new();
     let mut proposals: Vec<Proposal> = map
@@ -241,8 +243,8 @@ pub(crate) fn propose(
         let managed = managed_share(pool).filter(|_| proposal.wishes.mode == Mode::Auto);
         let share = managed.unwrap_or(proposal.taken.max(target));
         let copies = u128::from(proposal.osds) * u128::from(wanted) * u128::from(share);
-        let groups = copies * u128::from(proposal.wishes.bias_permille)
-            / (u128::from(WHOLE) * 1000 * u128::from(pool.size.max(1)));
+        let size = pool.size.max(if managed.is_some() { managed_size } else { 1 });
+        let groups = copies * u128::from(proposal.wishes.bias_permille) / (u128::from(WHOLE) * 1000 * u128::from(size));
         proposal.target = target;
         proposal.ideal = u64::try_from(groups).unwrap_or(u64::MAX);
         proposal.pg_num = match managed {
@@ -320,7 +322,9 @@ pub(crate) fn proposals(view: &View<'_>) -> Option<Vec<Proposal>> {
     let digest = view.fresh_digest()?;
     let is_whole = digest.pg_states.iter().all(|(state, _)| state.contains(PgStateFlags::ACTIVE));
     let (wanted, least) = (view.settings.pgs_per_osd_wanted(), view.settings.pool_default_pg_num());
-    is_whole.then(|| propose(view.map.map(), &df::allocated_sums(view), &df::usages(view), wanted, least))
+    // Managed pools never lose PGs, so a size that the planner will raise must not split them.
+    let size = if is_default_size_reduced(view) { FULL_SIZE } else { 1 };
+    is_whole.then(|| propose(view.map.map(), &df::allocated_sums(view), &df::usages(view), wanted, least, size))
 }
 
 /// Whether the monitors carry out the proposals of a pool in this mode.

@@ -1,13 +1,13 @@
 //! Adapts the pools' sizes and rules and the OSDs' weights to the goal, the hardware and the stored bytes
 //! (decision 0650). Nothing else changes them unless the operator names the pool or the OSD.
 //!
-//! [`Planner::plan`] takes the steps that are due. Commands pass their requests to [`set_goal`], [`grow`], [`shrink`] and
-//! [`drain`], whose step is part of the command's log entry.
+//! [`plan`] is the only entry point. The leader calls it in each round, and commands pass their [`Request`] to it.
 //!
 //! Invariants
-//! 1. A step without a request needs a round that has changed nothing else, so its goal and its map are current.
+//! 1. Each step sees the current goal and sizes. A step without a command needs a round that has changed nothing else.
 //! 2. Each step is one log entry. An election loses only timers.
 //! 3. No new replica or weight is planned that would make an OSD nearly full.
+//! 4. The balancer and a change of `pg_num` delay no replica and no weight.
 
 mod domains;
 mod erasure;
@@ -20,20 +20,58 @@ pub(crate) mod weights;
 use std::{collections::BTreeMap, time::Duration};
 
 use map::{ClusterMap, Mapping, copies_by_osd};
-use types::{OsdId, Result, Time};
+use protection::{Goal, Growth, REDUCED_SIZE_KEY, Reduction};
+use types::{Error, OsdId, Result, Time};
 
 use crate::{
     commands::{dry_run, view::View},
     draft::{Draft, preview},
+    state::reserved::PROTECTION_KEY,
 };
 use domains::PossibleSince;
 pub(crate) use erasure::moving_pools;
-pub(crate) use goal::set_goal;
-pub(crate) use reduction::{drain, is_default_size_reduced, shrink};
-pub(crate) use replicas::grow;
+pub(crate) use reduction::is_default_size_reduced;
 
 /// The pause between two plans is a second, and this much for each PG that a plan may have to map.
 const PAUSE_PER_PG: Duration = Duration::from_millis(2);
+
+/// What the planner is asked for.
+pub(crate) enum Request<'r> {
+    /// The step that is due by the leader's timers, if there is one.
+    Round(&'r mut Planner),
+    /// A new goal. Without `stated`, the goal follows the hardware.
+    Goal { stated: Option<Goal>, is_erasure: bool },
+    /// One more replica for the pools that have `size`.
+    Grow { size: u32 },
+    /// At most `size` replicas.
+    Shrink { size: u32 },
+    /// No more replicas than the OSDs that remain without these.
+    Drain(&'r [OsdId]),
+}
+
+/// Describes a step for the reply to a command.
+#[derive(Default)]
+pub(crate) struct Step {
+    pub lines: Vec<String>,
+    pub growth: Option<Growth>,
+    pub reduction: Option<Reduction>,
+}
+
+/// Adds the next change of sizes, rules or weights to the draft. The caller must discard it after an error.
+pub(crate) fn plan(view: &View<'_>, draft: &mut Draft, request: Request<'_>) -> Result<Step> {
+    let is_outdated = [PROTECTION_KEY, REDUCED_SIZE_KEY].iter().any(|key| draft.planned_keys().contains_key(*key));
+    let mut step = Step::default();
+    match request {
+        Request::Round(planner) if draft.is_empty() => planner.take_due_step(view, draft)?,
+        Request::Round(_) => {}
+        _ if is_outdated => return Err(Error::retry("the protection is being changed; repeat the command")),
+        Request::Goal { stated, is_erasure } => step.lines = goal::set_goal(view, draft, stated, is_erasure)?,
+        Request::Grow { size } => step.growth = Some(replicas::grow(view, draft, size)?),
+        Request::Shrink { size } => step.reduction = reduction::shrink(view, draft, size)?,
+        Request::Drain(osds) => step.reduction = reduction::drain(view, draft, osds)?,
+    }
+    Ok(step)
+}
 
 /// The leader's memory of this service.
 #[derive(Debug, Clone, Default)]
@@ -49,12 +87,9 @@ impl Planner {
         self.obstacle.as_deref()
     }
 
-    /// Adds the next step to the draft, if one is due.
-    pub fn plan(&mut self, view: &View<'_>, draft: &mut Draft) -> Result<()> {
-        if draft.is_empty() {
-            domains::plan_widening(view.now, &mut self.wider_since, view, draft)?;
-        }
-        if !draft.is_empty() || view.now < self.next || view.settled_digest().is_none() {
+    fn take_due_step(&mut self, view: &View<'_>, draft: &mut Draft) -> Result<()> {
+        domains::plan_widening(view.now, &mut self.wider_since, view, draft)?;
+        if !draft.is_empty() || view.now < self.next || view.memory.assessor.digest_of_layout(view).is_none() {
             return Ok(());
         }
         let pgs = u32::try_from(view.pg_count()).unwrap_or(u32::MAX);

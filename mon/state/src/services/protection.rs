@@ -128,6 +128,8 @@ pub(crate) fn conclude(map: &PublishedMap, pool: &Pool, tally: &Tally, levels: &
 pub(crate) struct Assessor {
     /// The newest map, and since when its placement holds.
     placed: Option<(Arc<PublishedMap>, Time)>,
+    /// Since when that map's layout holds.
+    layout_since: Time,
     /// The last survey, with the state's sequence number and the quorum that it describes.
     surveyed: Option<(u64, BTreeSet<MonId>, Arc<Hardware>)>,
     baseline: Option<Arc<Baseline>>,
@@ -157,10 +159,20 @@ impl Assessor {
         Some(&self.assessment.as_ref().filter(|_| is_current && view.fresh_digest().is_some())?.pools)
     }
 
+    /// The newest digest, if all of it describes the present layout. Single PGs may have been remapped since, which takes
+    /// no complete copy away.
+    pub fn digest_of_layout<'v>(&self, view: &'v View<'_>) -> Option<&'v ClusterDigest> {
+        view.digest_settled_since(self.layout_since).filter(|_| self.knows_layout(view.map))
+    }
+
+    fn knows_layout(&self, map: &ClusterMap) -> bool {
+        self.placed.as_ref().is_some_and(|(known, _)| has_same_layout(known, map))
+    }
+
     /// Whether current statistics show that no PG of the pool lacks a replica or an object.
     pub fn has_all_copies(&self, view: &View<'_>, pool: &Pool) -> bool {
-        let is_current = self.placed_since(view.map).is_some() && view.fresh_digest().is_some();
-        self.assessment.as_deref().filter(|_| is_current).is_some_and(|Assessment { unhealthy, .. }| {
+        self.digest_of_layout(view).is_some_and(|digest| {
+            let unhealthy = Unhealthy::of(view, digest);
             let mut own = unhealthy.pgs.iter().filter(|(pg, _)| pg.pool == pool.id).map(|(_, copies)| copies.as_ref());
             unhealthy.is_complete
                 && own.all(|pg| pg.is_some_and(|copies| copies.complete_count() >= pool.size as usize))
@@ -174,6 +186,9 @@ impl Assessor {
         if self.placed.as_ref().is_some_and(|(known, _)| known.epoch != map.epoch && fallbacks(known) != fallbacks(map))
         {
             self.assessment = None;
+        }
+        if !self.knows_layout(map) {
+            self.layout_since = now;
         }
         let since = self.placed_since(map);
         if since.is_none() {
@@ -268,15 +283,23 @@ fn remove_retired_pools(assessor: &mut Assessor, view: &View<'_>, draft: &mut Dr
     Ok(())
 }
 
-/// Whether two maps give every PG the same OSDs and `min_size`, and no OSD has restarted in between.
-fn has_same_placement(old: &ClusterMap, new: &ClusterMap) -> bool {
+/// Whether two maps have the same OSDs, weights, rules and pool sizes, and no OSD has restarted in between.
+fn has_same_layout(old: &ClusterMap, new: &ClusterMap) -> bool {
     let osd = |(id, state): (&OsdId, &OsdState)| (*id, state.up, state.up_from, state.weight);
-    let pool =
-        |pool: &Arc<Pool>| (pool.id, [pool.size, pool.write_min_size(), pool.pg_num, pool.pgp_num, pool.crush_rule]);
+    let pool = |pool: &Arc<Pool>| (pool.id, [pool.size, pool.write_min_size(), pool.crush_rule]);
     old.epoch == new.epoch
         || (old.osds.iter().map(osd).eq(new.osds.iter().map(osd))
             && old.pools.values().map(pool).eq(new.pools.values().map(pool))
-            && (&old.crush, &old.pg_temp) == (&new.crush, &new.pg_temp)
+            && old.crush == new.crush)
+}
+
+/// Whether two maps have the same layout, and give every PG the same OSDs.
+fn has_same_placement(old: &ClusterMap, new: &ClusterMap) -> bool {
+    let pgs = |pool: &Arc<Pool>| [pool.pg_num, pool.pgp_num];
+    old.epoch == new.epoch
+        || (has_same_layout(old, new)
+            && old.pools.values().map(pgs).eq(new.pools.values().map(pgs))
+            && old.pg_temp == new.pg_temp
             && (&old.pg_upmap, &old.pg_upmap_items) == (&new.pg_upmap, &new.pg_upmap_items))
 }
 

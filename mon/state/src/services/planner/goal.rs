@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Without `stated`, the goal follows the hardware. Returns the lines that describe the changes.
-pub(crate) fn set_goal(
+pub(super) fn set_goal(
     view: &View<'_>,
     draft: &mut Draft,
     stated: Option<Goal>,

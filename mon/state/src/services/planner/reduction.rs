@@ -12,15 +12,11 @@ use crate::{
     draft::Draft,
     hierarchy::{self, from_crush},
     services::{choose_tries, failure_domain, protection::Record},
-    state::reserved::PROTECTION_KEY,
     topology::hardware,
 };
 
 /// Why the pools may not get this few replicas.
-fn obstacle(view: &View<'_>, draft: &Draft, size: u32) -> Result<Option<String>> {
-    if [PROTECTION_KEY, REDUCED_SIZE_KEY].iter().any(|key| draft.planned_keys().contains_key(*key)) {
-        return Err(Error::retry("the protection is being changed; repeat the command"));
-    }
+fn obstacle(view: &View<'_>, size: u32) -> Result<Option<String>> {
     let record = Record::of(view.state)?;
     if !record.stated || !matches!((record.goal, size), (Goal::None, _) | (Goal::Disk, 2)) {
         return Ok(Some(format!("the protection goal does not allow {size} replica(s); lower it first")));
@@ -37,8 +33,8 @@ pub(crate) fn is_default_size_reduced(view: &View<'_>) -> bool {
 
 /// Changes the pools, the default size and the record together, so that the planner can raise them again. `None` if the
 /// default size is not larger.
-pub(crate) fn shrink(view: &View<'_>, draft: &mut Draft, size: u32) -> Result<Option<Reduction>> {
-    if let Some(obstacle) = obstacle(view, draft, size)? {
+pub(super) fn shrink(view: &View<'_>, draft: &mut Draft, size: u32) -> Result<Option<Reduction>> {
+    if let Some(obstacle) = obstacle(view, size)? {
         return Err(Error::invalid(obstacle));
     }
     let former = view.settings.pool_default_size();
@@ -56,7 +52,7 @@ pub(crate) fn shrink(view: &View<'_>, draft: &mut Draft, size: u32) -> Result<Op
 
 /// Lowers the size and takes the weight off `drained` together, so that only their replicas are dropped. Changes nothing
 /// if enough OSDs remain, or if the size may not be lowered.
-pub(crate) fn drain(view: &View<'_>, draft: &mut Draft, drained: &[OsdId]) -> Result<Option<Reduction>> {
+pub(super) fn drain(view: &View<'_>, draft: &mut Draft, drained: &[OsdId]) -> Result<Option<Reduction>> {
     let (before, hardware) = (draft.map().clone(), hardware(view)?);
     if let Some(osd) = drained.iter().find(|osd| !before.osds.contains_key(osd)) {
         return Err(Error::not_found(format!("osd.{osd} does not exist")));
@@ -65,7 +61,7 @@ pub(crate) fn drain(view: &View<'_>, draft: &mut Draft, drained: &[OsdId]) -> Re
     let remaining = || before.osds.iter().filter(|(osd, state)| state.is_in() && !drained.contains(osd));
     let disks: BTreeSet<_> = remaining().map(|(osd, _)| hardware.topology.disk_of(*osd)).collect();
     let Some((size, disks)) = reduced_size(remaining().count()).zip(reduced_size(disks.len())) else { return Ok(None) };
-    if obstacle(view, draft, disks)?.is_some() {
+    if obstacle(view, disks)?.is_some() {
         return Ok(None);
     }
     let Some(reduction) = shrink(view, draft, size)? else { return Ok(None) };

@@ -47,7 +47,7 @@ pub(super) fn plan(view: &View<'_>, draft: &mut Draft) -> Result<Option<String>>
 }
 
 /// Adds one replica to the default size and to the pools that have `size` replicas, or changes nothing.
-pub(crate) fn grow(view: &View<'_>, draft: &mut Draft, size: u32) -> Result<Growth> {
+pub(super) fn grow(view: &View<'_>, draft: &mut Draft, size: u32) -> Result<Growth> {
     if configured_size(draft.map()) != Some(size) {
         return Ok(Growth::Overridden);
     }

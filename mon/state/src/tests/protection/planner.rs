@@ -44,6 +44,30 @@ fn the_third_replica_waits_until_the_second_is_complete() {
 }
 
 #[test]
+fn replicas_that_are_still_to_come_split_no_pg() {
+    let mut fleet = Fleet::server(&[1], &[1]);
+    fleet.run("osd pool create .s3.data 32");
+    fleet.add_host("b", &[1, 1, 1], 100 * GIB);
+    assert_eq!(fleet.after_two_steps(), "3 2 replicated_osd");
+    assert_eq!(fleet.rig.map().pools[&PoolId(2)].pg_num_target(), 32);
+}
+
+#[test]
+fn pgs_that_keep_moving_delay_no_replica() {
+    let mut fleet = Fleet::server(&[1], &[1]);
+    fleet.add_host("b", &[1, 1, 1], 100 * GIB);
+    for step in 0..8 {
+        let pg = PgId { pool: PoolId(1), seed: step };
+        let up: Vec<OsdId> = fleet.rig.states[0].map().unwrap().place(pg).up_osds().collect();
+        let other = (0..4).map(OsdId).find(|osd| !up.contains(osd)).unwrap();
+        let from = up.iter().max().unwrap();
+        fleet.run(&format!("osd pg-upmap-items {pg} {from} {other}"));
+        (0..5).for_each(|_| fleet.tick());
+    }
+    assert_eq!(fleet.layout("p"), "3 2 replicated_osd");
+}
+
+#[test]
 fn a_further_replica_does_not_undo_the_goal_host() {
     let mut fleet = Fleet::server(&[1], &[1]);
     fleet.run("protection set host");
@@ -114,6 +138,8 @@ fn the_forecast_and_health_expect_the_monitors_of_new_hosts() {
 fn what_df_promises_fits_on_unequal_disks() {
     let mut fleet = Fleet::server(&[1], &[1, 1, 1]);
     fleet.add_host("b", &[1, 1], 30 * GIB);
+    fleet.run("config set global mon_max_pg_per_osd 1000");
+    fleet.run("osd pool create many 1024");
     fleet.settle();
     let promised = u128::from(fleet.json("df")["pools"][0]["stats"]["max_avail"].as_u64().unwrap());
     let percent = |(osd, capacity): (u32, &u64)| {
