@@ -566,9 +566,9 @@ impl Consensus for RaftConsensus {
                 if request.vote == self.raft.metrics().borrow().vote {
                     self.note_leader();
                 }
-                self.stall.begin_append(time::Instant::now(), self.raft.metrics().borrow().last_log_index);
-                let response = self.raft.append_entries(request).await.map_err(|error| refused(&error))?;
-                self.stall.end_append();
+                let raft = self.raft.clone();
+                let appended = self.stall.watch(async move { raft.append_entries(request).await }).await;
+                let response = appended.map_err(|error| refused(&error))?.map_err(|error| refused(&error))?;
                 if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
                     self.note_leader();
                 }
