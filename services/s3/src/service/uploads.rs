@@ -201,6 +201,7 @@ impl Service {
             let completion = Some(Completion { upload: &upload, unused: &unused });
             let cause: (&dyn Actor, _) = (request, "ObjectCreated:CompleteMultipartUpload");
             if let Some(version) = store.put(key, version, &condition, completion, cause).await.map_err(of_store)? {
+                self.gateway.storage.note_completed(&upload, &parts).await;
                 return completed(request, &store, &input, &version);
             }
         }

@@ -1,7 +1,8 @@
 //! Stores new data in the replicated data pool while its erasure-coded pool takes no writes (decision 0652).
 //!
 //! The empty object `diverted` in the meta pool exists while such data waits for a move. A gateway creates it once for
-//! each map epoch in which it finishes such a write, so also for an upload that outlasts the outage.
+//! each map epoch in which it finishes such a write, so also for an upload that outlasts the outage. A move skips
+//! the parts of unfinished uploads, so the completion of such an upload creates the object again.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -9,7 +10,13 @@ use bytes::Bytes;
 use client::{Object, Result};
 use types::{Epoch, PoolId};
 
-use crate::{Storage, StoreResult, blobs::Written, body::Body, indexes::unless_missing};
+use crate::{
+    Storage, StoreResult,
+    blobs::Written,
+    body::Body,
+    indexes::unless_missing,
+    objects::{Part, Upload},
+};
 
 /// What a gateway has found out about one map.
 #[derive(Debug, Default)]
@@ -57,6 +64,17 @@ impl Storage {
             tracing::warn!(%error, "cannot record that an upload must move to the erasure-coded pool later");
         }
         Ok((written, chosen))
+    }
+
+    /// Makes a move due if an upload that has just been completed has diverted parts.
+    pub async fn note_completed(&self, upload: &Upload, parts: &[Part]) {
+        if upload.object.placement.pool.is_none() || parts.iter().all(|part| part.placement.pool.is_some()) {
+            return;
+        }
+        self.known_diversion().marked = None;
+        if let Err(error) = Box::pin(self.mark_diverted()).await {
+            tracing::warn!(%error, "cannot record that the parts of an upload must move to the erasure-coded pool");
+        }
     }
 
     async fn mark_diverted(&self) -> Result<()> {

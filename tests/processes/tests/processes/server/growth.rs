@@ -58,6 +58,24 @@ async fn wait_for_moves(data: &Path, count: u64) -> Result<()> {
     .await
 }
 
+/// Returns the request that completes the multipart upload.
+fn upload_one_part(s3: &S3, name: &str) -> Result<impl FnOnce() -> Result<Vec<u8>>> {
+    let element = |reply: Vec<u8>, tag: &str| {
+        let reply = String::from_utf8(reply)?;
+        let text = reply.split_once(&format!("<{tag}>")).and_then(|(_, rest)| rest.split('<').next());
+        text.map(str::to_owned).with_context(|| format!("no {tag} in {reply}"))
+    };
+    let id = element(s3.request(&["-X", "POST"], &format!("bucket/{name}?uploads="))?, "UploadId")?;
+    let file = tempfile::NamedTempFile::new()?;
+    std::fs::write(file.path(), S3::content(name, OBJECT_BYTES))?;
+    s3.request(&["-T", &file.path().to_string_lossy()], &format!("bucket/{name}?partNumber=1&uploadId={id}"))?;
+    let upload = format!("bucket/{name}?uploadId={id}");
+    let etag = element(s3.request(&[], &upload)?, "ETag")?;
+    let part = format!("<Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part>");
+    let body = format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>");
+    Ok(move || s3.request(&["-H", "Content-Type: application/xml", "--data-binary", &body], &upload))
+}
+
 #[test]
 fn two_hosts_join_under_load_and_outlive_the_server() -> Result<()> {
     in_own_network("growth::two_hosts_join_under_load_and_outlive_the_server", async {
@@ -111,11 +129,15 @@ fn two_hosts_join_under_load_and_outlive_the_server() -> Result<()> {
         .await?;
         eventually("2+1 accepts an upload without a host", || s3[1].put("diverted", OBJECT_BYTES)).await?;
         s3[0].check("afterwards", OBJECT_BYTES)?;
+        let complete = upload_one_part(&s3[1], "in-parts")?;
         stdout(hosts.command(2, &program()?).args(["join", "--data"]).arg(&data[2]).output()?)?;
         wait_for_moves(&data[1], 2).await?;
+        complete()?;
+        wait_for_moves(&data[1], 3).await?;
         // Only the erasure pool can serve the objects afterwards.
         ika(&data[1], "object purge .s3.data --yes-i-really-really-mean-it --force")?;
         eventually("the third host serves", || s3[2].check("diverted", OBJECT_BYTES)).await?;
+        s3[2].check("in-parts", OBJECT_BYTES)?;
         stored.iter().chain(&meanwhile).try_for_each(|name| s3[2].check(name, OBJECT_BYTES))?;
         server.stop()
     })

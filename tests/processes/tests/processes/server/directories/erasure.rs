@@ -1,9 +1,9 @@
-//! A server with five disks stores its S3 data with the erasure code 3+2.
+//! A server with five disks stores its S3 data with the erasure code 3+2. It is killed during the conversion.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
 use anyhow::{Result, ensure};
-use tests_daemons::{Processes, temporary_folder};
+use tests_daemons::{Processes, program, temporary_folder};
 
 use crate::server::{MIB, Mount, Running, S3, eventually, ika, in_own_network, server};
 
@@ -31,7 +31,12 @@ fn five_disks_convert_to_three_plus_two_and_lose_two() -> Result<()> {
         s3.create_bucket()?;
         s3.put("before", 5 * MIB)?;
         wait_for_goal(paths[0]).await?;
-        ika(paths[0], "protection set disk --erasure")?;
+        let mut convert = Command::new(program()?);
+        convert.args(["protection", "set", "disk", "--erasure"]).env("IKA_CONFIG", paths[0].join("ika.toml"));
+        drop(Running::spawn(&mut convert)?.wait_until_it_says("a worker continues the job").await?);
+        drop(running);
+        local::kill(paths[0]).await?;
+        let running = Running::start(&mut server(&paths)?).await?;
         ensure!(ika(paths[0], "osd pool get .s3.data.k3m2 size")?["size"] == 5);
         wait_for_goal(paths[0]).await?;
         s3.put("after", 5 * MIB)?;
