@@ -1,16 +1,16 @@
-//! The cluster directory: its layout, its lock, and the file `ika.toml`.
+//! The cluster directory: its layout and the file `ika.toml`.
 
 mod copies;
+mod directories;
 mod disk_monitors;
+mod locking;
+mod osds;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-    fs::{self, File, OpenOptions},
+    collections::BTreeMap,
+    fs::{self, File},
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
-    sync::mpsc::sync_channel,
-    time::Duration,
 };
 
 use anyhow::{Context, Result, bail};
@@ -20,10 +20,10 @@ use serde::{Deserialize, Serialize};
 use types::{ClusterId, OsdId, Uuid};
 
 use super::{
-    added_osds::{AddedOsd, Medium, Volumes},
-    mode::{Attached, Keys, Managed, Mode, Simulated},
+    added_osds::{AddedOsd, Volumes},
+    mode::{Keys, Managed, Mode, Simulated},
     ownership::check_owner,
-    plan::{Daemon, simulated_host, unlisted_agent},
+    plan::{Daemon, unlisted_agent},
 };
 use crate::system::{
     files::{sync_directory, write_private},
@@ -32,6 +32,8 @@ use crate::system::{
 };
 pub(crate) use copies::{DEFAULT_ROLES, Overwrite, SavedCopy};
 pub(crate) use disk_monitors::DiskMonitors;
+use locking::lock;
+pub(crate) use locking::{LOCK_WAIT_MAX, Locked, is_locked};
 
 /// How many of what a local cluster has. Stands in the cluster's file under `[local]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,18 +129,6 @@ impl LocalTable {
     }
 }
 
-/// The error of opening a cluster directory that another process has locked.
-#[derive(Debug)]
-pub(crate) struct Locked(PathBuf);
-
-impl fmt::Display for Locked {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} is being started or stopped by another process; try again when it has finished", self.0.display())
-    }
-}
-
-impl std::error::Error for Locked {}
-
 /// The cluster's file.
 const CLUSTER_FILE: &str = "ika.toml";
 
@@ -147,9 +137,6 @@ pub(crate) const ADMIN_KEYRING: &str = "client.admin.keyring";
 
 /// Holds the process record of an agent that restarts no daemons.
 pub(crate) const AGENT_DIRECTORY: &str = "agent";
-
-/// How long the lock of a folder is waited for: longer than a killed process takes to end, shorter than patience.
-pub(crate) const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// A cluster's folder, locked against others who would start or stop it.
 #[derive(Debug)]
@@ -327,71 +314,6 @@ impl Folder {
         self.save()
     }
 
-    /// The further directories of a server, by the UUID of their OSD.
-    pub(crate) fn directories(&self) -> &BTreeMap<Uuid, PathBuf> {
-        &self.mode().further().paths
-    }
-
-    /// Those of [`Self::directories`] that this cluster directory may read and write.
-    pub(crate) fn attached_directories(&self) -> impl Iterator<Item = (&Uuid, &PathBuf)> {
-        let attached = self.mode().further().attached.as_ref();
-        let is_attached =
-            move |osd: &Uuid| attached.is_none_or(|attached| attached.to == self.path && attached.osds.contains(osd));
-        self.directories().iter().filter(move |(osd, _)| is_attached(osd))
-    }
-
-    /// The directory of an OSD, if it has one that must not be used.
-    pub(crate) fn detached_directory(&self, osd: OsdId) -> Option<&PathBuf> {
-        let uuid = &self.added_osd(osd)?.uuid;
-        self.directories().get(uuid).filter(|_| !self.attached_directories().any(|(attached, _)| attached == uuid))
-    }
-
-    /// Allows the directories of exactly these OSDs to be used.
-    pub(crate) fn attach_directories(&mut self, osds: BTreeSet<Uuid>) -> Result<()> {
-        let attached = Some(Attached { to: self.path.clone(), osds });
-        if self.directories().is_empty() || self.mode().further().attached == attached {
-            return Ok(());
-        }
-        self.file.local.mode.further_mut()?.attached = attached;
-        self.save()
-    }
-
-    /// Records the directory of an OSD, and the OSD itself if it is new.
-    pub(crate) fn put_directory(&mut self, osd: AddedOsd, directory: &Path) -> Result<()> {
-        let local = &mut self.file.local;
-        match local.mode.further_mut()?.paths.insert(osd.uuid, directory.to_owned()) {
-            Some(before) if before == directory => return Ok(()),
-            Some(_) => {}
-            None => local.osd.push(osd),
-        }
-        self.save()
-    }
-
-    /// Drops the record of a further directory, and that of its OSD unless the OSD has an id.
-    pub(crate) fn forget_directory(&mut self, osd: Uuid) -> Result<()> {
-        let local = &mut self.file.local;
-        local.mode.further_mut()?.paths.remove(&osd);
-        local.osd.retain(|record| record.uuid != osd || record.id.is_some());
-        self.save()
-    }
-
-    /// Grows with each change of the file of a server with several directories.
-    pub(crate) fn revision(&self) -> Option<u64> {
-        self.mode().further().revision
-    }
-
-    /// The OSDs whose loss the operator has accepted. They are never started.
-    pub(crate) fn lost_osds(&self) -> &BTreeSet<OsdId> {
-        &self.mode().further().lost
-    }
-
-    /// Replaces [`Self::lost_osds`], atomically with the record of a new OSD.
-    pub(crate) fn set_lost_osds(&mut self, lost: BTreeSet<OsdId>, replacement: Option<AddedOsd>) -> Result<()> {
-        self.file.local.mode.further_mut()?.lost = lost;
-        self.file.local.osd.extend(replacement);
-        self.save()
-    }
-
     pub(crate) fn options(&self) -> &BTreeMap<String, Vec<String>> {
         &self.file.local.options
     }
@@ -515,119 +437,6 @@ impl Folder {
         }
     }
 
-    /// The ids of this host's OSDs. An OSD without an id yet is omitted, and so is one that was accepted as lost.
-    pub fn osds(&self) -> Vec<OsdId> {
-        let recorded = self.first_osds().chain(self.file.local.osd.iter().filter_map(|osd| osd.id));
-        recorded.filter(|osd| !self.lost_osds().contains(osd)).collect()
-    }
-
-    fn first_osds(&self) -> impl Iterator<Item = OsdId> {
-        (0..self.file.local.topology.osds).map(OsdId).filter(|osd| !self.file.local.retired.contains(osd))
-    }
-
-    /// The number of OSDs, including those without an id. An OSD and its replacement count as one.
-    pub(crate) fn osd_count(&self) -> u32 {
-        let added = self.file.local.osd.iter().filter(|osd| osd.replaces.is_none());
-        u32::try_from(self.first_osds().count() + added.count()).expect("a host has few OSDs")
-    }
-
-    /// The records of the OSDs that were added after the cluster was created.
-    pub(crate) fn added_osds(&self) -> &[AddedOsd] {
-        &self.file.local.osd
-    }
-
-    pub(crate) fn added_osd(&self, osd: OsdId) -> Option<&AddedOsd> {
-        self.file.local.osd.iter().find(|record| record.id == Some(osd))
-    }
-
-    pub(crate) fn medium(&self, osd: OsdId) -> Medium {
-        let first = Medium::SizeBytes(self.file.local.topology.osd_size_bytes);
-        self.added_osd(osd).map_or(first, |record| record.medium.clone())
-    }
-
-    /// Records OSDs that are still to be created.
-    pub(crate) fn add_osds(&mut self, osds: Vec<AddedOsd>) -> Result<()> {
-        // A restart then writes nothing, so it also works on a full file system.
-        if osds.is_empty() {
-            return Ok(());
-        }
-        self.file.local.osd.extend(osds);
-        self.save()
-    }
-
-    /// Adds or replaces the record of an OSD, atomically with that of its volumes.
-    pub(crate) fn put_osd(&mut self, record: AddedOsd, volumes: Option<Volumes>) -> Result<()> {
-        self.put_osds(vec![(record, volumes)])
-    }
-
-    /// Stores all records or none, so that a crash cannot leave a disk with only some of its OSDs.
-    pub(crate) fn put_osds(&mut self, osds: Vec<(AddedOsd, Option<Volumes>)>) -> Result<()> {
-        let local = &mut self.file.local;
-        for (record, volumes) in osds {
-            local.volumes.remove(&record.uuid);
-            local.volumes.extend(volumes.map(|volumes| (record.uuid, volumes)));
-            match local.osd.iter_mut().find(|known| known.uuid == record.uuid) {
-                Some(known) => *known = record,
-                None => local.osd.push(record),
-            }
-        }
-        self.save()
-    }
-
-    /// The UUID under which the monitors know the disk of an OSD, if it was planned with several OSDs.
-    pub(crate) fn shared_device(&self, osd: Uuid) -> Option<Uuid> {
-        Some(self.volumes_by_uuid(osd)?.share?.device)
-    }
-
-    /// The other OSDs that were planned for the disk of an OSD.
-    pub(crate) fn sharing_osds(&self, osd: Uuid) -> Vec<Uuid> {
-        let (device, others) = (self.shared_device(osd), self.added_osds().iter().map(|other| other.uuid));
-        others.filter(|other| *other != osd && device.is_some() && self.shared_device(*other) == device).collect()
-    }
-
-    /// The UUID and the volumes of a partitioned OSD.
-    pub(crate) fn volumes(&self, osd: OsdId) -> Option<(Uuid, &Volumes)> {
-        let uuid = self.added_osd(osd)?.uuid;
-        Some((uuid, self.volumes_by_uuid(uuid)?))
-    }
-
-    pub(crate) fn volumes_by_uuid(&self, uuid: Uuid) -> Option<&Volumes> {
-        self.file.local.volumes.get(&uuid)
-    }
-
-    /// Records that a partitioned OSD has its store. Other OSDs have no such record.
-    pub(crate) fn set_created(&mut self, osd: OsdId) -> Result<()> {
-        let Some((record, (_, volumes))) = self.added_osd(osd).zip(self.volumes(osd)) else { return Ok(()) };
-        self.put_osd(record.clone(), Some(Volumes { created: true, ..volumes.clone() }))
-    }
-
-    pub(crate) fn change_osd(&mut self, uuid: Uuid, change: impl FnOnce(&mut AddedOsd)) -> Result<()> {
-        let record = self.file.local.osd.iter_mut().find(|record| record.uuid == uuid);
-        change(record.with_context(|| format!("{CLUSTER_FILE} has no OSD with UUID {uuid}"))?);
-        self.save()
-    }
-
-    /// Removes the record of an OSD. Its data directory must have been set aside.
-    pub(crate) fn remove_osd(&mut self, osd: OsdId) -> Result<()> {
-        // A simulated host that is not recorded follows from the position in the list, which is about to change.
-        let host = |record: &AddedOsd| record.id.map_or(record.host.clone(), |id| simulated_host(self, id));
-        let hosts: Vec<Option<String>> = self.file.local.osd.iter().map(host).collect();
-        let is_first = self.first_osds().any(|first| first == osd);
-        let local = &mut self.file.local;
-        for (record, host) in local.osd.iter_mut().zip(hosts) {
-            record.host = host;
-            record.replaces = record.replaces.filter(|replaced| *replaced != osd);
-        }
-        local.osd.retain(|record| record.id != Some(osd));
-        local.volumes.retain(|uuid, _| local.osd.iter().any(|record| record.uuid == *uuid));
-        local.retired.extend(is_first.then_some(osd));
-        if let Mode::Managed { further, .. } = &mut local.mode {
-            further.paths.retain(|uuid, _| local.osd.iter().any(|record| record.uuid == *uuid));
-            further.lost.remove(&osd);
-        }
-        self.save()
-    }
-
     /// Moves an OSD's data directory into `removed`, and returns its new path. Returns `None` if there is no directory.
     pub(crate) fn set_aside(&self, osd: OsdId) -> Result<Option<PathBuf>> {
         self.set_aside_daemon(&Daemon::osd(osd).name)
@@ -711,27 +520,6 @@ fn prepare(path: &Path) -> Result<(PathBuf, File)> {
     Ok((path, lock))
 }
 
-/// Waits for the lock a little: a process that was killed may still be ending, and so may a child that it was starting.
-fn lock(path: &Path) -> Result<File> {
-    let name = path.join("lock");
-    let file = OpenOptions::new().create(true).truncate(false).write(true).open(&name);
-    let file = file.with_context(|| format!("open {}; is the directory writable?", name.display()))?;
-    let (locked, waiting) = sync_channel(1);
-    std::thread::spawn(move || {
-        // A failed send is a waiter that has given up; the file is dropped, and with it the lock.
-        drop(locked.send(file.lock().map(|()| file)));
-    });
-    match waiting.recv_timeout(LOCK_WAIT_MAX) {
-        Ok(file) => file.with_context(|| format!("lock {}", name.display())),
-        Err(_) => bail!(Locked(path.to_owned())),
-    }
-}
-
-/// Whether a command is changing the cluster directory. It does not wait, and causes no event for the agent.
-pub(crate) fn is_locked(path: &Path) -> bool {
-    File::open(path.join("lock")).is_ok_and(|file| matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
-}
-
 fn read_file(path: &Path) -> Result<Option<ClusterFile>> {
     let name = path.join(CLUSTER_FILE);
     match client::read_text_file(&name) {
@@ -800,102 +588,4 @@ pub(crate) fn managed(folder: &Folder) -> Result<Managed> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const TOPOLOGY: Topology = Topology {
-        mons: 3,
-        osds: 3,
-        hosts: 3,
-        osd_size_bytes: 1 << 30,
-        listen: IpAddr::V4(Ipv4Addr::LOCALHOST),
-        s3: None,
-        nbd: None,
-        dashboard: None,
-    };
-
-    #[test]
-    fn a_directory_with_only_the_records_of_stopped_daemons_is_empty() -> Result<()> {
-        let place = tempfile::tempdir()?;
-        fs::write(place.path().join(".run.osd.0"), "")?;
-        assert_eq!(find_foreign_entry(place.path())?, None);
-        fs::write(place.path().join(".profile"), "")?;
-        assert_eq!(find_foreign_entry(place.path())?.as_deref(), Some(".profile"));
-        Ok(())
-    }
-
-    #[test]
-    fn a_folder_is_made_once_and_found_again() {
-        let place = tempfile::tempdir().expect("a temporary folder");
-        let path = place.path().join("cluster");
-        let (folder, made) = Folder::open_or_make(&path, &TOPOLOGY).expect("make");
-        assert_eq!((made, folder.topology()), (Made::Now, TOPOLOGY));
-        let monitors: Vec<_> = folder.monitors().map(|(name, address)| (name.to_owned(), address)).collect();
-        assert_eq!(monitors.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), ["a", "b", "c"]);
-        drop(folder);
-        let other = Topology { osds: 5, ..TOPOLOGY };
-        let (folder, made) = Folder::open_or_make(&path, &other).expect("open");
-        assert_eq!((made, folder.topology()), (Made::Before, TOPOLOGY));
-        assert_eq!(folder.monitors().map(|(name, address)| (name.to_owned(), address)).collect::<Vec<_>>(), monitors);
-    }
-
-    #[test]
-    fn a_folder_in_use_and_a_folder_of_others_are_refused() {
-        let place = tempfile::tempdir().expect("a temporary folder");
-        let path = place.path().join("cluster");
-        let held = Folder::open_or_make(&path, &TOPOLOGY).expect("make");
-        let error = Folder::open(&path).expect_err("locked");
-        assert!(error.to_string().contains("being started or stopped"), "{error:#}");
-        drop(held);
-        let strange = place.path().join("strange");
-        fs::create_dir(&strange).expect("make");
-        fs::write(strange.join("thesis.txt"), "years of work").expect("write");
-        let error = Folder::open_or_make(&strange, &TOPOLOGY).expect_err("not ours");
-        assert!(error.to_string().contains("thesis.txt"), "{error:#}");
-        let error = Folder::open(&strange).expect_err("no cluster");
-        assert!(error.to_string().contains("holds no cluster"), "{error:#}");
-    }
-
-    #[test]
-    fn removing_an_osd_keeps_its_data_and_the_hosts_of_the_others() {
-        let directory = tempfile::tempdir().unwrap();
-        let (mut folder, _) = Folder::open_or_make(directory.path(), &TOPOLOGY).unwrap();
-        let added = |id| AddedOsd { id: Some(OsdId(id)), ..AddedOsd::new(Medium::SizeBytes(1)).unwrap() };
-        folder.add_osds(vec![added(3), added(7)]).unwrap();
-        let host = simulated_host(&folder, OsdId(7));
-        fs::create_dir(folder.osd_path(OsdId(1))).unwrap();
-        fs::write(folder.block_path(OsdId(1)), "data").unwrap();
-        let kept = folder.set_aside(OsdId(1)).unwrap().unwrap();
-        assert_eq!(fs::read(kept.join("block")).unwrap(), b"data");
-        assert_eq!(folder.set_aside(OsdId(3)).unwrap(), None);
-        folder.remove_osd(OsdId(1)).unwrap();
-        folder.remove_osd(OsdId(3)).unwrap();
-        assert_eq!(crate::directory::plan::least_used_host(&folder).as_deref(), Some("host0"));
-        folder.add_osds(vec![added(1)]).unwrap();
-        drop(folder);
-
-        let mut folder = Folder::open(directory.path()).unwrap();
-        assert_eq!((folder.osds(), folder.osd_count()), ([0, 2, 7, 1].map(OsdId).to_vec(), 4));
-        assert_eq!(simulated_host(&folder, OsdId(7)), host);
-        folder.remove_osd(OsdId(1)).unwrap();
-        assert_eq!((folder.osds(), folder.osd_count()), ([0, 2, 7].map(OsdId).to_vec(), 3));
-    }
-
-    #[test]
-    fn the_cluster_file_is_read_as_an_editor_saved_it() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = Folder::open_or_make(directory.path(), &TOPOLOGY).unwrap().0.config_path();
-        let text = format!("\u{feff}{}", fs::read_to_string(&path).unwrap().replace('\n', "\r\n"));
-        fs::write(&path, text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>()).unwrap();
-        assert_eq!(Folder::open(directory.path()).unwrap().topology(), TOPOLOGY);
-    }
-
-    #[test]
-    fn an_interrupted_making_is_completed() {
-        let place = tempfile::tempdir().expect("a temporary folder");
-        fs::create_dir(place.path().join("run")).expect("make");
-        fs::write(place.path().join("ika.toml.new"), "cluster = \"half a fi").expect("write");
-        let (_, made) = Folder::open_or_make(place.path(), &TOPOLOGY).expect("make");
-        assert_eq!(made, Made::Now);
-    }
-}
+mod tests;
