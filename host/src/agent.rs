@@ -13,4 +13,5 @@ pub(crate) mod failover;
 pub(crate) mod inventory;
 pub(crate) mod planner;
 pub(crate) mod roles;
+pub(crate) mod standby;
 pub(crate) mod supervisor;

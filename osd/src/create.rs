@@ -8,7 +8,10 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use nix::fcntl::{FallocateFlags, fallocate};
-use platform::random_bytes;
+use platform::{
+    durable::{Replacement, sync_directory},
+    random_bytes,
+};
 use store::{DiskStore, Identity, StoreOptions};
 use types::{OsdUuid, StoreUuid, Uuid};
 
@@ -37,6 +40,32 @@ pub fn create_with_external_journal(settings: &CreateSettings) -> Result<()> {
 
 /// Makes an OSD whose backing file grows and shrinks with the data. `settings.size` must be `None`.
 pub fn create_growing(settings: &CreateSettings) -> Result<()> {
+    create_growing_with(settings, DiskStore::format_growing)
+}
+
+/// Makes a growing OSD whose journal and metadata are in `directory/db-UUID`. Its data directory gets a link to them.
+pub fn create_growing_with_db_directory(settings: &CreateSettings, directory: &Path) -> Result<()> {
+    create_growing_with(settings, |file, link, identity, options| {
+        let db = directory.join(format!("db-{}", identity.osd_uuid.0));
+        let prepare = || {
+            // An interrupted creation has left it.
+            if db.exists() {
+                fs::remove_dir_all(&db)?;
+            }
+            fs::create_dir_all(&db)?;
+            let db = db.canonicalize()?;
+            db.ancestors().skip(1).take(2).try_for_each(sync_directory)?;
+            Replacement::of(link).link(&db)
+        };
+        prepare().map_err(|error| types::Error::closed(format!("create {}: {error}", db.display())))?;
+        DiskStore::format_growing_with_external_journal(file, &db, identity, options)
+    })
+}
+
+fn create_growing_with(
+    settings: &CreateSettings,
+    format_store: impl FnOnce(&Path, &Path, Identity, &StoreOptions) -> types::Result<()>,
+) -> Result<()> {
     // Enough to detect the file system's block size.
     const FIRST_BYTES: u64 = 1 << 20;
     let device = device_path(&settings.data);
@@ -44,7 +73,7 @@ pub fn create_growing(settings: &CreateSettings) -> Result<()> {
         bail!("{} cannot grow: expected neither a size nor a link to a device", device.display());
     }
     create_with(&CreateSettings { size: Some(FIRST_BYTES), ..settings.clone() }, |file, db, identity, options| {
-        DiskStore::format_growing(file, db, identity, options)?;
+        format_store(file, db, identity, options)?;
         let mark = settings.data.join(GROWING_MARK);
         fs::write(&mark, "").map_err(|error| types::Error::closed(format!("write {}: {error}", mark.display())))
     })

@@ -5,7 +5,8 @@
 //! process overrules both ([`choose`]). Without any of them everything from INFO up is (nothing from the consensus library).
 //!
 //! A log file is cut at a bound and its predecessor kept as `NAME.1`, so that logs take at most twice
-//! [`LOG_FILE_BYTES_MAX`]. A line that cannot be written is dropped: a full or hung log disk must not stop a daemon.
+//! [`LOG_FILE_BYTES_MAX`]. A line that cannot be written goes to the file that `IKA_SPARE_LOG` names, or is dropped: a full
+//! or hung log disk must not stop a daemon.
 
 mod format;
 mod relay;
@@ -40,6 +41,9 @@ const FILTER_ALWAYS: &str = "openraft=off";
 
 /// The variable that chooses what is logged.
 pub const FILTER_VARIABLE: &str = "IKA_LOG";
+
+/// The variable that names a file on another disk, for the lines that the log file refuses or delays.
+pub const SPARE_VARIABLE: &str = "IKA_SPARE_LOG";
 
 /// Where the lines go.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,6 +80,7 @@ pub fn start(role: &str, name: &str, destination: Destination, kind: LineKind) -
                 .map_err(|error| Error::invalid(format!("open log file {}: {error}", path.display())))?;
             let file = Arc::clone(log_file.insert(Arc::new(file)));
             let relay = Relay::start(relay::WAIT_MAX, move |line| io::Write::write_all(&mut &*file, line))
+                .and_then(|relay| Ok(relay.with_spare(start_spare()?)))
                 .map_err(|error| Error::internal(format!("start the thread of the log: {error}")))?;
             registry.with(layer.with_writer(Arc::new(relay))).try_init()
         }
@@ -85,6 +90,13 @@ pub fn start(role: &str, name: &str, destination: Destination, kind: LineKind) -
     drop(CONTROL.set(Control { handle, file: log_file, chosen: Mutex::default() }));
     log_panics();
     Ok(())
+}
+
+/// The spare log's file is created with its first line.
+fn start_spare() -> io::Result<Option<Relay>> {
+    let Some(path) = env::var_os(SPARE_VARIABLE).map(PathBuf::from) else { return Ok(None) };
+    let write = move |line: &[u8]| io::Write::write_all(&mut &RotatingFile::open(&path, LOG_FILE_BYTES_MAX)?, line);
+    Relay::start(relay::WAIT_MAX / 10, write).map(Some)
 }
 
 /// Reopens the log file by its path, for external log rotation. Does nothing if the process does not log to a file.

@@ -28,14 +28,14 @@ const DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// The last start of a daemon, and the number of quick restarts in a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct LastStart {
+pub(super) struct LastStart {
     started: Time,
     restarts: u32,
 }
 
 impl LastStart {
     /// The state after a start at `now`, or `None` if that is too early.
-    fn try_start(last: Option<Self>, now: Time) -> Option<Self> {
+    pub fn try_start(last: Option<Self>, now: Time) -> Option<Self> {
         let restarts = match last {
             Some(last) if now.since(last.started) < BACKOFF.pause(last.restarts) => return None,
             Some(last) if now.since(last.started) < 2 * DELAY_MAX => last.restarts.saturating_add(1),
@@ -104,7 +104,7 @@ async fn restart_ended(data: &Path, program: &Path, starts: &mut BTreeMap<String
     Ok(next)
 }
 
-fn should_start(folder: &Folder, daemon: &Daemon) -> Result<bool> {
+pub(super) fn should_start(folder: &Folder, daemon: &Daemon) -> Result<bool> {
     let exists = match daemon.role {
         Role::Agent => false,
         Role::Mon => is_monitor_created(folder, daemon),
@@ -135,8 +135,12 @@ async fn start(seen: &Folder, program: &Path, daemon: &Daemon) -> Result<()> {
         }
         _ => {}
     }
+    spawn_detached(&folder, program, daemon).await
+}
+
+pub(super) async fn spawn_detached(folder: &Folder, program: &Path, daemon: &Daemon) -> Result<()> {
     let mut log = |line: &str| tracing::info!("{line}");
-    match Launcher::new(program, &mut log).spawn_unless_running(&folder, daemon).await? {
+    match Launcher::new(program, &mut log).spawn_unless_running(folder, daemon).await? {
         Spawned::Child(child) => child.detach(daemon.name.clone()),
         Spawned::Before | Spawned::Unit => Ok(()),
     }

@@ -9,6 +9,7 @@
 
 mod boot_order;
 mod conversion;
+mod db_directories;
 mod directories;
 mod listeners;
 mod loss;
@@ -27,7 +28,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use client::{Cluster, ClusterKey, Config};
 use nix::sys::signal::Signal;
-use platform::random_bytes;
+use platform::{hangs::in_directory, random_bytes};
 use types::{ClusterId, Uuid};
 
 use super::{addresses::check_not_a_clone, setup::check_host_name};
@@ -36,6 +37,7 @@ use crate::{
         cluster_key::follow_rotations,
         duties::{Agent, lock_agent},
         roles::{add_role, apply_services},
+        standby::stand_by,
         supervisor::Restarts,
     },
     daemons::{
@@ -94,6 +96,8 @@ pub struct ServerOptions {
     pub minio_ports: bool,
     /// Whether the server keeps a monitor on each of three disks, once it has three. A new server does by default.
     pub disk_monitors: Option<bool>,
+    /// Directories on faster disks, for the journals and the metadata of new OSDs. Later starts need them too.
+    pub db_directories: Vec<PathBuf>,
 }
 
 impl ServerOptions {
@@ -115,6 +119,7 @@ impl ServerOptions {
             restores: false,
             minio_ports: false,
             disk_monitors: None,
+            db_directories: Vec::new(),
         }
     }
 }
@@ -150,6 +155,7 @@ impl Server {
         directories::check_responding(&options)?;
         small_files::restore(&options.directories);
         let directories = Directories::inspect(&options)?;
+        db_directories::check(&directories, &options)?;
         let main = &directories.main;
         match directories.state {
             MainState::New => check_new(&directories, &options)?,
@@ -215,6 +221,9 @@ impl Server {
         start_monitors(&mut folder, &mut launcher, osds).await?;
         if is_alone {
             monitor_damage::replace_if_damaged(&mut folder, &mut launcher, &self.options).await?;
+        }
+        Box::pin(db_directories::assign_new_osds(&mut folder, &self.options, &mut launcher)).await?;
+        if is_alone {
             Box::pin(monitors::complete(&mut folder, &mut launcher)).await?;
         }
         loss::restore_keys(&mut folder, &mut launcher).await?;
@@ -273,6 +282,7 @@ impl Server {
         folder.set_listeners(&listeners)?;
         loss::note_lost_osds(&mut folder, &directories, options, launcher)?;
         directories.record(&mut folder, launcher)?;
+        db_directories::attach(&folder, options, launcher)?;
         monitors::prepare(&mut folder, options, launcher)?;
         Ok(folder)
     }
@@ -365,6 +375,7 @@ impl Server {
             () = self.agent.run_duties(Restarts::On) => {}
             () = loss::retire_lost_osds(&self.agent) => {}
             () = small_files::keep_copies(&self.agent) => {}
+            () = stand_by(&self.agent) => {}
             () = follow_rotations(&self.agent) => {}
             () = listeners::wait_for_other_address(&self.agent) => {}
         }
@@ -446,7 +457,16 @@ async fn check_original_stopped(folder: &Folder, wanted: SocketAddr) -> Result<(
 
 /// Returns the daemons that are stuck in I/O.
 async fn stop_daemons(folder: &Folder) -> Result<Vec<(Daemon, RunningProcess)>> {
-    stop_or_kill(folder, |name| name != Daemon::agent().name).await
+    // Such daemons remain if the cluster directory has been out of service.
+    let has_daemons = |standby: &Folder| {
+        let path = standby.path().to_owned();
+        in_directory(standby.path(), move || !running_daemons(&path).is_empty()).unwrap_or(false)
+    };
+    let mut stuck = Vec::new();
+    for folder in folder.standby().filter(has_daemons).iter().chain([folder]) {
+        stuck.extend(stop_or_kill(folder, |name| name != Daemon::agent().name).await?);
+    }
+    Ok(stuck)
 }
 
 /// Stops the daemons that a previous server has left. Returns those that are stuck in I/O, and refuses a stuck OSD whose

@@ -37,16 +37,19 @@ pub(crate) fn daemon_user(folder: &Folder) -> Result<Option<User>> {
     uses_systemd(folder).then(service_user).transpose()
 }
 
-pub(super) fn keyring_path(folder: &Folder, daemon: &Daemon) -> Result<PathBuf> {
+pub(crate) fn keyring_path(folder: &Folder, daemon: &Daemon) -> Result<PathBuf> {
     Ok(daemon_directory(folder, daemon).join(format!("{}.keyring", entity(daemon)?)))
 }
 
 /// Stores a daemon's key next to the configuration file that the daemon uses.
 pub(crate) fn store_key(folder: &Folder, daemon: &Daemon, key: &str) -> Result<()> {
+    store_keyring(folder, daemon, format!("[{}]\n\tkey = {key}\n", entity(daemon)?).as_bytes())
+}
+
+pub(crate) fn store_keyring(folder: &Folder, daemon: &Daemon, keyring: &[u8]) -> Result<()> {
     let (entity, directory, owner) = (entity(daemon)?, daemon_directory(folder, daemon), daemon_user(folder)?);
     provide_directory(&directory, owner.as_ref())?;
-    let keyring = format!("[{entity}]\n\tkey = {key}\n");
-    write_owned(&directory, &format!("{entity}.keyring"), keyring.as_bytes(), owner.as_ref())
+    write_owned(&directory, &format!("{entity}.keyring"), keyring, owner.as_ref())
 }
 
 /// Writes a daemon's own configuration, and gives the daemon access to its files and device.

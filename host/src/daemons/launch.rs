@@ -1,10 +1,17 @@
 //! Starts daemons and records the outcome for each, so that one failure does not affect the others.
 
-use std::{ffi::OsString, fmt, path::Path, process::Stdio, time::Duration};
+use std::{
+    collections::BTreeMap,
+    ffi::OsString,
+    fmt,
+    path::{Path, PathBuf},
+    process::Stdio,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, bail};
-use telemetry::clock::boot_clock_now;
-use types::limits::MONITOR_FREE_BYTES_MIN;
+use telemetry::{clock::boot_clock_now, logging::SPARE_VARIABLE};
+use types::{Uuid, limits::MONITOR_FREE_BYTES_MIN};
 
 use super::{
     confinement::prepare_daemon, opening::Deadline, stop::clear_stopped, systemd::start_unit, volumes::activate,
@@ -109,12 +116,14 @@ impl Creation {
 pub(crate) struct Launcher<'l> {
     pub program: &'l Path,
     pub report: Report,
+    /// Where the new OSDs of a server get their journal and metadata, if not beside their data.
+    pub db_directories: BTreeMap<Uuid, PathBuf>,
     progress: Progress<'l>,
 }
 
 impl<'l> Launcher<'l> {
     pub fn new(program: &'l Path, progress: Progress<'l>) -> Self {
-        Self { program, report: Report::default(), progress }
+        Self { program, report: Report::default(), db_directories: BTreeMap::new(), progress }
     }
 
     pub fn say(&mut self, line: &str) {
@@ -199,7 +208,10 @@ impl<'l> Launcher<'l> {
 
 fn spawn(folder: &Folder, program: &Path, daemon: &Daemon) -> Result<Starting> {
     let name = &daemon.name;
-    Starting::spawn(program, run_arguments(folder, daemon), &folder.run_path(name), &folder.log_path(name))
+    let mut command = std::process::Command::new(program);
+    let standby = folder.standby().filter(|standby| standby.path() != folder.path());
+    command.envs(standby.map(|standby| (SPARE_VARIABLE, standby.log_path(name))));
+    Starting::spawn(command.args(run_arguments(folder, daemon)), &folder.run_path(name), &folder.log_path(name))
 }
 
 /// Starts one daemon of an existing cluster directory, and blocks until the daemon is ready.

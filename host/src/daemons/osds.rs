@@ -380,7 +380,11 @@ async fn begin_creation(
     if needs_key(folder, cluster, osd).await? {
         enroll(folder, cluster, &daemon).await?;
     }
-    launcher.begin_creation(&daemon, create_osd_arguments(folder, osd, &medium)).map(Some)
+    let mut arguments = create_osd_arguments(folder, osd, &medium);
+    if let Some(directory) = folder.added_osd(osd).and_then(|record| launcher.db_directories.get(&record.uuid)) {
+        arguments.extend(["--db-dir".into(), directory.into()]);
+    }
+    launcher.begin_creation(&daemon, arguments).map(Some)
 }
 
 async fn needs_key(folder: &Folder, cluster: &Cluster, osd: OsdId) -> Result<bool> {

@@ -5,6 +5,7 @@
 //! DIR/osd-UUID/            the OSD's data directory; `osd.N` in the cluster directory is a link to it
 //! DIR/mon.b/, DIR/mon.c/   a monitor, in two of the directories
 //! DIR/backups/             monitor backups, and a copy of `ika.toml`
+//! DIR/standby/             logs, and the files of restarted daemons, while the cluster directory is out of service
 //! ```
 //!
 //! Labels identify the directories, so their order and their mount points may change.
@@ -25,6 +26,7 @@ use crate::system::files::sync_directory;
 
 pub(crate) const LABEL_FILE: &str = "ika-directory.toml";
 pub(crate) const BACKUPS_DIRECTORY: &str = "backups";
+pub(crate) const STANDBY_DIRECTORY: &str = "standby";
 pub(crate) const BACKUP_FILE: &str = "monitors";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

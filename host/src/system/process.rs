@@ -1,7 +1,6 @@
 //! Daemon processes: started so that they outlive their starter, found again, and stopped by id and start time.
 
 use std::{
-    ffi::OsString,
     fs::{self, File, OpenOptions},
     io::{BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom, Write},
     os::{
@@ -235,19 +234,18 @@ pub(crate) struct Starting {
 
 impl Starting {
     /// Spawns a daemon and records its process. It gets its own process group, so that Ctrl-C does not reach it.
-    pub fn spawn(program: &Path, arguments: Vec<OsString>, run_path: &Path, log_path: &Path) -> Result<Self> {
+    pub fn spawn(command: &mut Command, run_path: &Path, log_path: &Path) -> Result<Self> {
         keep_files_from_children();
         let log = OpenOptions::new().create(true).append(true).open(log_path);
         let log = log.with_context(|| format!("open {}", log_path.display()))?;
         let log_start = log.metadata().map_or(0, |file| file.len());
-        let mut child = Command::new(program)
-            .args(arguments)
+        let mut child = command
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(log)
             .process_group(0)
             .spawn()
-            .with_context(|| format!("run {}", program.display()))?;
+            .with_context(|| format!("run {}", command.get_program().display()))?;
         let pid = i32::try_from(child.id()).context("a process id fits 31 bits")?;
         if let Err(error) = RunningProcess::record(pid, run_path) {
             // `ika down` could never stop a process without a record.
@@ -392,8 +390,8 @@ mod tests {
     fn the_log_of_a_killed_daemon_is_not_quoted() {
         let directory = tempfile::tempdir().unwrap();
         let [run, log] = ["run", "log"].map(|name| directory.path().join(name));
-        let arguments = ["-c", "echo unrelated >&2; kill -9 $$"].map(OsString::from).into();
-        let mut daemon = Starting::spawn(Path::new("sh"), arguments, &run, &log).unwrap();
+        let arguments = ["-c", "echo unrelated >&2; kill -9 $$"];
+        let mut daemon = Starting::spawn(Command::new("sh").args(arguments), &run, &log).unwrap();
         let error = daemon.ready_blocking(boot_clock_now() + STOP_DEADLINE).unwrap_err().to_string();
         assert!(error.contains("it was killed") && !error.contains("unrelated"), "{error}");
     }

@@ -27,7 +27,7 @@ pub(crate) fn free_bytes(directory: &Path) -> Result<u64> {
 }
 
 /// The directory itself if it exists.
-fn existing_ancestor(directory: &Path) -> Result<PathBuf> {
+pub(crate) fn existing_ancestor(directory: &Path) -> Result<PathBuf> {
     let directory = std::path::absolute(directory).with_context(|| format!("resolve {}", directory.display()))?;
     directory.ancestors().find(|path| path.exists()).map(Path::to_owned).context("a file system has a root")
 }

@@ -82,6 +82,9 @@ pub struct CreateOsd {
     /// Keep the journal in the data directory instead of on `block`, for a hard disk whose directory is on an SSD
     #[arg(long)]
     pub external_journal: bool,
+    /// Keep the journal and the metadata of a growing OSD in DIR/db-UUID; only release 6 and later can open it
+    #[arg(long, value_name = "DIR", requires = "growing")]
+    pub db_dir: Option<PathBuf>,
 }
 
 /// `ika osd prepare`

@@ -14,6 +14,9 @@ pub struct Server {
     /// Directories for the data, one per disk; each must be new, empty or one of this server
     #[arg(value_name = "DIR", required = true)]
     pub directories: Vec<PathBuf>,
+    /// Keep the journals and metadata of new OSDs in this directory on an SSD; repeat it for each SSD, and at each start
+    #[arg(long, value_name = "DIR")]
+    pub db_dir: Vec<PathBuf>,
     /// Port of S3 [default: 7480, or as before]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     pub s3_port: Option<u16>,
@@ -72,4 +75,7 @@ pub struct Server {
     /// Omit the addresses from the message that the server is ready
     #[arg(long)]
     pub quiet: bool,
+    /// Start as root, give the empty directories to this user, and run as that user: UID:GID, a UID or a name
+    #[arg(long, env = "IKA_RUN_AS", value_name = "USER", value_parser = super::nfs::parse_user)]
+    pub run_as: Option<(u32, u32)>,
 }

@@ -32,19 +32,20 @@ pub fn execute(arguments: &Osd) -> Result<()> {
 
 fn create_osd(arguments: &CreateOsd) -> Result<()> {
     let config = Config::load(&arguments.daemon.config)?;
-    let create = match (arguments.growing, arguments.external_journal) {
-        (true, _) => osd::create_growing,
-        (false, true) => osd::create_with_external_journal,
-        (false, false) => osd::create,
-    };
-    create(&CreateSettings {
+    let settings = CreateSettings {
         cluster: config.cluster,
         id: osd_id(&arguments.daemon)?,
         uuid: arguments.uuid.map(OsdUuid),
         data: arguments.daemon.data.clone(),
         size: arguments.size,
         store: StoreOptions::default(),
-    })?;
+    };
+    match &arguments.db_dir {
+        Some(directory) => osd::create_growing_with_db_directory(&settings, directory)?,
+        None if arguments.growing => osd::create_growing(&settings)?,
+        None if arguments.external_journal => osd::create_with_external_journal(&settings)?,
+        None => osd::create(&settings)?,
+    }
     print(&format!("created osd.{} in {}\n", arguments.daemon.id, arguments.daemon.data.display()))
 }
 

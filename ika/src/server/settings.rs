@@ -81,7 +81,7 @@ fn parse_address(option: &str, text: &str) -> Result<(Option<IpAddr>, u16)> {
 }
 
 /// Refuses MinIO's patterns and URLs, which would become directories with those names.
-fn check_directory(path: &Path) -> Result<()> {
+pub(super) fn check_directory(path: &Path) -> Result<()> {
     let text = path.to_string_lossy();
     let is_pattern = (text.contains('{') && text.contains("...")) || text.contains("://");
     ensure!(!is_pattern || path.exists(), "invalid directory `{text}`: expected each local directory by its own name");
@@ -120,6 +120,7 @@ impl Settings {
         arguments.directories.iter().try_for_each(|path| check_directory(path))?;
         let mut options = ServerOptions::new(arguments.directories.clone(), program);
         options.listen = arguments.listen.as_deref().map(resolve_listen).transpose()?;
+        options.db_directories.clone_from(&arguments.db_dir);
         options.host.clone_from(&arguments.host);
         options.monitor_port = arguments.mon_port;
         options.s3_port = arguments.s3_port;

@@ -20,6 +20,8 @@ const QUEUED_LINES_MAX: usize = 4096;
 pub(super) struct Relay {
     wait_max: Duration,
     queue: Mutex<Queue>,
+    /// Gets each line that has not been written in time.
+    spare: Option<Box<Relay>>,
 }
 
 struct Queue {
@@ -38,12 +40,15 @@ impl Relay {
         let (done, outcomes) = sync_channel(QUEUED_LINES_MAX);
         let run = move || queued.iter().try_for_each(|line| done.send(write(&line)));
         std::thread::Builder::new().name("log".to_owned()).spawn(run)?;
-        Ok(Self { wait_max, queue: Mutex::new(Queue { lines, outcomes, pending: 0 }) })
+        Ok(Self { wait_max, queue: Mutex::new(Queue { lines, outcomes, pending: 0 }), spare: None })
     }
-}
 
-impl Write for &Relay {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+    pub fn with_spare(self, spare: Option<Self>) -> Self {
+        Self { spare: spare.map(Box::new), ..self }
+    }
+
+    /// Returns false if the line is still queued.
+    fn send(&self, line: &[u8]) -> io::Result<bool> {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         queue.pending -= queue.outcomes.try_iter().count();
         if queue.pending == QUEUED_LINES_MAX || queue.lines.try_send(line.to_vec()).is_err() {
@@ -52,10 +57,20 @@ impl Write for &Relay {
         if queue.pending == 0
             && let Ok(outcome) = queue.outcomes.recv_timeout(self.wait_max)
         {
-            return outcome.map(|()| line.len());
+            return outcome.map(|()| true);
         }
         queue.pending += 1;
-        Ok(line.len())
+        Ok(false)
+    }
+}
+
+impl Write for &Relay {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let sent = match (self.send(line), &self.spare) {
+            (Ok(false) | Err(_), Some(spare)) => spare.send(line),
+            (sent, _) => sent,
+        };
+        sent.map(|_| line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -66,6 +81,23 @@ impl Write for &Relay {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_spare_gets_only_the_lines_that_fail_or_wait() {
+        let (other_disk, written) = sync_channel(4);
+        let spare = || {
+            let disk = other_disk.clone();
+            Relay::start(Duration::MAX, move |line| disk.send(line.to_vec()).map_err(io::Error::other)).ok()
+        };
+        let fail = |line: &[u8]| if line == b"failed" { Err(io::Error::other("EIO")) } else { Ok(()) };
+        let failing = Relay::start(Duration::MAX, fail).unwrap().with_spare(spare());
+        (&failing).write_all(b"written").unwrap();
+        (&failing).write_all(b"failed").unwrap();
+        let (_release, released) = sync_channel(0);
+        let hung = Relay::start(Duration::ZERO, move |_| released.recv().map_err(io::Error::other)).unwrap();
+        (&hung.with_spare(spare())).write_all(b"queued").unwrap();
+        assert_eq!(written.try_iter().collect::<Vec<_>>(), [b"failed", b"queued"]);
+    }
 
     #[test]
     fn a_disk_that_hangs_blocks_no_caller_and_gets_the_queued_lines_later() {

@@ -235,7 +235,8 @@ pub(super) fn check_responding(options: &ServerOptions) -> Result<()> {
         let directory = path.clone();
         Operation::begin(path, PROBE_TIMEOUT, move || sync_directory(&directory))
     };
-    let flushes: Vec<_> = options.directories.iter().take(OSDS_MAX as usize).map(begin).collect::<Result<_, _>>()?;
+    let paths = options.directories.iter().chain(&options.db_directories);
+    let flushes: Vec<_> = paths.take(2 * OSDS_MAX as usize).map(begin).collect::<Result<_, _>>()?;
     for flush in flushes {
         match flush.finish() {
             Ok(Ok(())) => {}
@@ -259,7 +260,7 @@ fn advise_on_two(first: &Path, second: &Path) -> Option<String> {
 }
 
 /// Resolves a directory that need not exist yet.
-fn resolve(path: &Path) -> Result<PathBuf> {
+pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
     let absolute = std::path::absolute(path).with_context(|| format!("invalid directory `{}`", path.display()))?;
     let existing = absolute.ancestors().find(|ancestor| ancestor.exists()).context("a file system has a root")?;
     ensure!(existing.is_dir(), "invalid directory {}: {} is a file", path.display(), existing.display());
@@ -268,22 +269,21 @@ fn resolve(path: &Path) -> Result<PathBuf> {
 }
 
 /// Checks that this user can write to a directory, or create it.
-fn check_writable(path: &Path) -> Result<()> {
+pub(super) fn check_writable(path: &Path) -> Result<()> {
     let existing = path.ancestors().find(|ancestor| ancestor.exists()).context("a file system has a root")?;
     if let Err(error) = access(existing, AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK) {
         let user = Uid::effective();
         let advice = match fs::metadata(existing).ok().filter(|found| found.uid() != user.as_raw()) {
-            Some(found) if existing == path => format!(
-                "; run `chown {user}` on it, or give a Compose service the line `user: \"{}:{}\"`",
-                found.uid(),
-                found.gid()
-            ),
-            Some(found) => format!(
-                "; create {} for that user, or give a Compose service the line `user: \"{}:{}\"`",
-                path.display(),
-                found.uid(),
-                found.gid()
-            ),
+            Some(found) => {
+                let remedy = if existing == path {
+                    format!("run `chown {user}` on it")
+                } else {
+                    format!("create {} for that user", path.display())
+                };
+                let line = format!("the line `user: \"{}:{}\"`", found.uid(), found.gid());
+                let variable = format!(" and the variable `IKA_RUN_AS={user}`, with which no daemon runs as root");
+                format!("; {remedy}, or give a Compose service {line}{}", if found.uid() == 0 { &variable } else { "" })
+            }
             None => String::new(),
         };
         bail!("{} is not writable by user {user}: {}{advice}", existing.display(), error.desc());

@@ -19,7 +19,7 @@ use crate::{
     },
     directory::{
         folder::{DiskMonitors, Folder, managed},
-        labels::provide_backups_directory,
+        labels::{STANDBY_DIRECTORY, provide_backups_directory},
         plan::{Daemon, Role, is_monitor_created},
     },
     startup::monitors::create_monitor,
@@ -34,7 +34,8 @@ use crate::{
 /// How long a start waits for changes of the monitors. The agent continues them.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Applies `--monitors`. With three disks, it chooses the ports and creates the directories for the backups.
+/// Applies `--monitors`. With three disks, it chooses the ports and creates the directories for the backups and
+/// the spare logs.
 pub(super) fn prepare(folder: &mut Folder, options: &ServerOptions, launcher: &mut Launcher<'_>) -> Result<()> {
     let wanted = options.disk_monitors.unwrap_or(folder.disk_monitors().wanted);
     let mut ports = folder.disk_monitors().ports.clone();
@@ -71,6 +72,13 @@ pub(super) fn prepare(folder: &mut Folder, options: &ServerOptions, launcher: &m
             sync_directory(&private)
         };
         in_directory(&directory, create)??;
+    }
+    for (_, directory) in folder.attached_directories() {
+        let logs = directory.join(STANDBY_DIRECTORY).join("log");
+        // A full disk must not prevent the start.
+        if let Err(error) = in_directory(directory, move || fs::create_dir_all(logs)).flatten() {
+            launcher.say(&format!("warning: {} cannot take spare logs: {error}", directory.display()));
+        }
     }
     Ok(())
 }

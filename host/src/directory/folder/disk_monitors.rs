@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use types::Uuid;
 
 use super::Folder;
-use crate::directory::labels::BACKUPS_DIRECTORY;
+use crate::directory::labels::{BACKUPS_DIRECTORY, STANDBY_DIRECTORY};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -91,6 +91,19 @@ impl Folder {
             // Also for a further directory that has become the cluster directory.
             None => Some(&self.path),
         }
+    }
+
+    /// This cluster directory at a path on another disk, if the server has three disks. It has no `ika.toml`, and must
+    /// not be changed.
+    pub(crate) fn standby(&self) -> Option<Self> {
+        let DiskMonitors { ports, directories, .. } = self.disk_monitors();
+        let attached = self.attached_directories().filter(|_| !ports.is_empty());
+        // A directory with a monitor is known to be on another disk.
+        let (_, directory) =
+            attached.min_by_key(|(osd, path)| (!directories.values().any(|own| own == *osd), *path))?;
+        let (path, mut file) = (directory.join(STANDBY_DIRECTORY), self.file.clone());
+        file.local.mode.further_mut().ok()?.attached.as_mut()?.to.clone_from(&path);
+        Some(Self { path, file, _lock: None })
     }
 
     /// The server's directories, each with the subdirectory in which a monitor keeps a current backup. Any monitor may

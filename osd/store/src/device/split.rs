@@ -74,6 +74,18 @@ impl BlockDevice for SplitDevice {
         self.route(offset, length).discard(offset, length)
     }
 
+    fn reserve(&self, offset: u64, length: u64) -> Result<()> {
+        self.route(offset, length).reserve(offset, length)
+    }
+
+    fn allow_further_files(&self) {
+        self.main.allow_further_files();
+    }
+
+    fn available_bytes(&self) -> Result<u64> {
+        self.main.available_bytes()
+    }
+
     fn counts(&self) -> DeviceCounts {
         super::sum_of_counts(self.main.counts(), self.second.counts())
     }

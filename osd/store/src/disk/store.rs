@@ -159,6 +159,19 @@ impl DiskStore {
         replay::format_growing(&*device, &keys, identity, options.journal_bytes)
     }
 
+    /// Makes an empty growing store whose journal is a file in `db`. Releases before 6 cannot use it.
+    pub fn format_growing_with_external_journal(
+        file: &Path,
+        db: &Path,
+        identity: Identity,
+        options: &StoreOptions,
+    ) -> Result<()> {
+        let (device, keys) = Self::open_unformatted(file, db, options)?;
+        let layout = Layout::plan_growing(options.journal_bytes)?;
+        device.reserve(0, layout.device_bytes)?;
+        external_journal::format(&*device, &*external_journal::create_file(db, &layout)?, &keys, identity, layout)
+    }
+
     fn open_unformatted(
         device: &Path,
         db: &Path,

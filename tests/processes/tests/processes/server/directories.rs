@@ -11,6 +11,7 @@ use super::{
 };
 
 mod copies;
+mod db_directories;
 mod erasure;
 mod file_systems;
 mod loss;

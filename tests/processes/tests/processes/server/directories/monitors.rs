@@ -3,6 +3,7 @@
 use std::{fs, path::Path};
 
 use anyhow::{Result, ensure};
+use nix::sys::signal::Signal;
 use tests_daemons::{Processes, temporary_folder};
 
 use crate::server::{
@@ -88,6 +89,44 @@ fn the_monitors_follow_the_option_the_address_and_the_lost_disks() -> Result<()>
         fs::remove_dir_all(paths[0])?;
         let running = start(&paths[1..], "--accept-loss", 1).await?;
         s3.check("before", MIB)?;
+        running.stop()
+    })
+}
+
+#[test]
+#[ignore = "takes minutes: ./dev test --long"]
+fn daemons_are_restarted_while_the_first_directory_is_out_of_service() -> Result<()> {
+    in_own_network("directories::monitors::daemons_are_restarted_while_the_first_directory_is_out_of_service", async {
+        let (directory, s3) = (temporary_folder()?, S3::local());
+        let disks = three_disks(directory.path())?;
+        let paths = [0, 1, 2].map(|index| disks[index].0.join("ika"));
+        let paths = paths.each_ref().map(|path| path.as_path());
+        let _processes = Processes { folder: paths[0].to_owned() };
+        let running = Running::start(server(&paths)?.args(["--bucket", "bucket"])).await?;
+        s3.put("before", MIB)?;
+        eventually("the server keeps serving without any disk", || {
+            ensure!(ika(paths[0], "protection")?["levels"]["disk"]["verdict"] == "keeps_serving");
+            Ok(())
+        })
+        .await?;
+
+        let mut daemons = local::running_daemons(paths[0]);
+        daemons.remove("host.agent");
+        run(&format!("mount -t tmpfs -o ro tmpfs '{}'", disks[0].0.display()))?;
+        let cover = Mount(disks[0].0.clone());
+        daemons.values().try_for_each(|process| process.signal(Signal::SIGKILL))?;
+        eventually("the restarted daemons serve", || s3.put("meanwhile", MIB)).await?;
+        s3.check("before", MIB)?;
+        let standby = paths[1].join("standby");
+        ensure!(fs::metadata(standby.join("log/osd.1.log"))?.len() > 0);
+
+        drop(cover);
+        eventually("the agent has taken the daemons over", || {
+            ensure!(local::running_daemons(&standby).is_empty());
+            expect_monitors(paths[0], 3)?;
+            s3.check("meanwhile", MIB)
+        })
+        .await?;
         running.stop()
     })
 }
