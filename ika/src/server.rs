@@ -7,6 +7,7 @@ mod peering;
 mod provisioning;
 mod restore;
 mod root_user;
+mod run_as;
 mod settings;
 
 use std::{collections::BTreeSet, ffi::OsString, net::SocketAddr, pin::pin, process::ExitCode, time::Duration};
@@ -39,6 +40,9 @@ const ACTIVATION_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Runs the server until SIGTERM or SIGINT.
 pub fn run(arguments: &arguments::server::Server) -> ExitCode {
+    if let Err(error) = run_as::switch_user(arguments) {
+        return end(Err(error));
+    }
     if std::process::id() == 1 {
         return init_process::run().unwrap_or_else(|error| end(Err(error)));
     }
@@ -114,6 +118,9 @@ async fn start_and_supervise(server: &Server, settings: &Settings, restore: Opti
             Ok(())
         };
         tokio::try_join!(provisioned, peered)?;
+        if is_first_start || restore.is_some() {
+            peering::wait_for_reports(server).await;
+        }
         announce(server, settings.is_quiet).await?;
         std::future::pending().await
     };

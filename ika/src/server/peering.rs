@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use cli::PgQuery;
-use client::{Cluster, PgId};
+use client::{Cluster, CommandArguments, PgId};
 use local::hosts::Server;
 use tokio::time::timeout;
 
@@ -16,6 +16,8 @@ use crate::local_cluster::say;
 
 /// After this time, the server names the PG that waits, and serves the others.
 const WAIT_MAX: Duration = Duration::from_secs(20);
+/// Several report intervals of the OSDs.
+const REPORTS_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Returns when all PGs are active, or after a warning.
 pub(super) async fn wait(server: &Server, accepts_loss: bool) {
@@ -49,6 +51,23 @@ pub(super) async fn wait(server: &Server, accepts_loss: bool) {
                      `ika osd lost ID --yes-i-really-mean-it` gives those up");
             }
         }
+    }
+}
+
+/// Waits until the PGs of a new server have reported, so that the operator's first `ika status` does not call them unknown.
+pub(super) async fn wait_for_reports(server: &Server) {
+    let reported = async {
+        let cluster = server.connect().await?;
+        loop {
+            let health: serde_json::Value = cluster.command_as("health", CommandArguments::new()).await?;
+            if ["PG_AVAILABILITY", "MGR_DIGEST_STALE"].iter().all(|code| health["checks"][code].is_null()) {
+                return anyhow::Ok(());
+            }
+            platform::pause(4 * PROBE_INTERVAL).await;
+        }
+    };
+    if let Err(error) = timeout(REPORTS_WAIT_MAX, reported).await.unwrap_or_else(|late| Err(late.into())) {
+        tracing::debug!("the server is announced without PG statistics: {error:#}");
     }
 }
 
