@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -130,6 +131,9 @@ def recreated_pg(world: World) -> None:
     world.health.wait_for("PG_DATA_LOST", *pgs)
     cluster.wait_until_clean()
     world.expect_progress()
+    # Any pool of images may have had a directory of its own.
+    for remedy in re.findall(r"run `ika (image pool repair [^`]+)`", cluster.attempt("affected --format json").stdout):
+        cluster.run(remedy)
     report = json.loads(cluster.run("affected --format json"))
     named = json.dumps([report[kind] for kind in ("keys", "images", "files")])
     for spare, failed in zip(spares, in_parallel("read the volumes", unreadable_slots, spares)):
