@@ -226,6 +226,35 @@ fn a_late_split_leaves_the_full_leaf_of_ascending_writes_alone() {
 }
 
 #[test]
+fn a_split_that_ascending_writes_have_overtaken_moves_only_those_writes() {
+    for settings in
+        [Settings { leaf_keys: 64, ..Settings::default() }, Settings { leaf_bytes: 1000, ..Settings::default() }]
+    {
+        let store = Direct::default();
+        let index = ExtendedIndex::new(store.create(settings));
+        let submit = |number| now(index.submit(put(&format!("{number:03}"), LIVE), None)).unwrap().1;
+        let full: Vec<_> = (0..1000).filter_map(submit).take(21).collect();
+        now(index.split(&full[0]));
+        assert_eq!(store.0.borrow().leaves()[1].usage.keys, 20);
+    }
+}
+
+#[test]
+fn writers_that_outrun_a_copy_wait_for_it() {
+    let store = Direct::default();
+    let index = ExtendedIndex::new(store.create(Settings { leaf_keys: 500, ..Settings::default() }));
+    let submit = |number| now(index.submit(put(&format!("{number:03}"), LIVE), None)).unwrap().1;
+    let full = (0..500).find_map(submit).unwrap();
+    // The calls up to the beginning of the copy.
+    let crashing = now(Index::open(Crashing(store.clone(), Rc::new(Cell::new(5))), "i")).unwrap();
+    now(ExtendedIndex::new(crashing).split(&full));
+    for (numbers, expected) in [(500..628, [628, 0]), (628..629, [500, 129])] {
+        assert_eq!(numbers.filter_map(submit).count(), 0);
+        assert_eq!(store.0.borrow().leaves().iter().map(|leaf| leaf.usage.keys).collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
 fn a_blocked_writer_finishes_a_split_and_does_not_begin_another() {
     let store = Direct::default();
     let index = ExtendedIndex::new(store.create(Settings { leaf_keys: 64, ..Settings::default() }));

@@ -4,6 +4,7 @@
 //! followed by postcard, so the order of fields and variants is part of the format.
 
 mod attachments;
+mod byte_strings;
 mod extended;
 mod format;
 mod invariants;

@@ -244,7 +244,7 @@ pub(super) fn apply(call: &mut Call<'_, '_>, mut leaf: Leaf, batch: &Batch, kind
         }
     }
     if let State::Copying(split) = &leaf.state
-        && split.rounds >= ROUNDS_BEFORE_BLOCKING
+        && (split.rounds >= ROUNDS_BEFORE_BLOCKING || (grows && !batch.use_reserve && split::is_outrun(&leaf)))
         && highest >= split.at.as_slice()
         && !batch.is_deletion()
     {

@@ -91,6 +91,7 @@ pub struct Transfer {
     /// The target's size once it has every record of this version.
     pub usage: Usage,
     /// Omap keys with their values; `None` for a deleted record.
+    #[serde(with = "super::byte_strings")]
     pub records: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     /// Where the first pass continues after these records; `None` when it is complete.
     pub cursor: Option<Vec<u8>>,

@@ -18,8 +18,11 @@ use super::{
 };
 use crate::Call;
 
-/// A split is a tail split if at most this fraction of the leaf lies above the key that filled it.
+/// A split is a tail split if at most this fraction of the leaf lies above the key that filled it, besides the keys
+/// that concurrent writers have added since.
 const TAIL_DIVISOR: u64 = 32;
+/// The least number of keys by which a leaf may exceed its limits before writers wait for its split.
+const EXCESS_KEYS_MIN: u64 = 128;
 
 /// Whether the leaf has a key at which it can split.
 pub(super) fn has_two_groups(call: &Call<'_, '_>, leaf: &Leaf) -> Result<bool> {
@@ -55,6 +58,17 @@ pub(super) fn begin(
     save(call, leaf)
 }
 
+/// The keys of average size by which a leaf exceeds its limits.
+fn excess_keys(Leaf { usage, settings, .. }: &Leaf) -> u64 {
+    let by_bytes = usage.bytes.saturating_sub(settings.leaf_bytes).saturating_mul(usage.keys) / usage.bytes.max(1);
+    usage.keys.saturating_sub(settings.leaf_keys).max(by_bytes)
+}
+
+/// Whether writers add keys so fast that the copy would chase them, and transfer each new record twice.
+pub(super) fn is_outrun(leaf: &Leaf) -> bool {
+    excess_keys(leaf) > (leaf.usage.keys / TAIL_DIVISOR).max(EXCESS_KEYS_MIN)
+}
+
 /// The split key just above `hint` and the size above it, if keys seem to arrive in ascending order.
 fn tail(call: &Call<'_, '_>, leaf: &Leaf, hint: &[u8]) -> Result<Option<(Vec<u8>, Usage)>> {
     check_key(hint)?;
@@ -63,7 +77,7 @@ fn tail(call: &Call<'_, '_>, leaf: &Leaf, hint: &[u8]) -> Result<Option<(Vec<u8>
     if call.omap_value(&prefixed(ENTRY, hint))?.is_none() {
         return Ok(None);
     }
-    let most = leaf.usage.keys / TAIL_DIVISOR;
+    let most = leaf.usage.keys / TAIL_DIVISOR + excess_keys(leaf);
     let page = page_from(call, &prefixed(ENTRY, &at), &[ENTRY], usize::try_from(most).unwrap_or(usize::MAX))?;
     if page.more || page.entries.len() as u64 > most {
         return Ok(None);
