@@ -8,8 +8,9 @@
 //! On a full cluster, writes that wait for space can hold all of a daemon's permits. Reads and deletions then draw on a
 //! small overflow budget, so that the space can still be freed. Watch pings and notify replies have a budget of their own.
 //!
-//! An operation can be decoded only with its payload, so a large payload first waits in its socket for a
-//! [`ReceivePermit`]. Otherwise every session would hold one whole operation outside of all budgets.
+//! A large payload first waits in its socket for a [`ReceivePermit`], and its operation is admitted after it has arrived.
+//! A slow sender thus holds no operation's permit. During a [`Stall`], the order is reversed: otherwise every session
+//! would come to hold one whole operation outside of all budgets.
 //!
 //! A client and its children share a session and one sequence of request numbers. Each child's writes have their own
 //! limit, so that one image whose writes wait does not hold up the others.
@@ -88,6 +89,12 @@ pub(super) struct ReceivePermit {
     _bytes: OwnedSemaphorePermit,
     /// When the receiver must drop the permit.
     pub expires: Instant,
+}
+
+/// Exists while an operation waits for its admission with a payload whose [`ReceivePermit`] has expired.
+#[derive(Debug)]
+pub(super) struct Stall {
+    _count: Arc<()>,
 }
 
 /// What any operation costs besides its data: its frame's body and its bookkeeping.
@@ -223,12 +230,14 @@ pub(super) struct Admission {
     total: Mutex<Budgets>,
     freed: Notify,
     receiving: Arc<Semaphore>,
+    /// Each [`Stall`] holds a clone.
+    stalls: Arc<()>,
 }
 
 impl Admission {
     pub(super) fn new(limits: AdmissionLimits) -> Arc<Self> {
         let receiving = Arc::new(Semaphore::new(limits.receive_bytes() as usize));
-        Arc::new(Self { limits, total: Mutex::default(), freed: Notify::new(), receiving })
+        Arc::new(Self { limits, total: Mutex::default(), freed: Notify::new(), receiving, stalls: Arc::default() })
     }
 }
 
@@ -290,8 +299,29 @@ impl SessionPermits {
         Self { admission, held: Mutex::default() }
     }
 
-    /// Waits until the session may read a large payload of a client's operation.
-    pub(super) async fn permit_payload(&self, bytes: usize) -> ReceivePermit {
+    pub(super) fn begin_stall(&self) -> Stall {
+        Stall { _count: Arc::clone(&self.admission.stalls) }
+    }
+
+    /// Waits until the session may read a large payload. `preview` decodes the operation without that payload.
+    pub(super) async fn permit_payload(
+        &self,
+        bytes: usize,
+        preview: impl FnOnce() -> Option<Box<ClientOp>>,
+    ) -> ReceivePermit {
+        let permit = self.receive_permit(bytes).await;
+        if Arc::strong_count(&self.admission.stalls) > 1
+            && let Some(op) = preview()
+            && !self.try_admit(&op)
+        {
+            drop(permit);
+            self.admit(&op).await;
+            return self.receive_permit(bytes).await;
+        }
+        permit
+    }
+
+    async fn receive_permit(&self, bytes: usize) -> ReceivePermit {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.admission.limits.receive_bytes());
         let permit = Arc::clone(&self.admission.receiving).acquire_many_owned(bytes).await;
         ReceivePermit {
@@ -375,6 +405,7 @@ impl Drop for SessionPermits {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
     use types::{ClientId, Epoch, PgId, PoolId, SnapshotId};
 
     use super::*;
@@ -441,11 +472,34 @@ mod tests {
     }
 
     #[test]
+    fn during_a_stall_only_admitted_operations_get_their_payload_read() {
+        let admission = Admission::new(AdmissionLimits { total_ops: 1, ..AdmissionLimits::default() });
+        let [first, second] = [(); 2].map(|()| SessionPermits::new(admission.clone()));
+        let is_read = |session: &SessionPermits, op: &ClientOp| {
+            let encoded = wire::encode_message(&wire::Message::ClientOp(Box::new(op.clone())));
+            let bytes = encoded.payload_bytes();
+            let preview = || crate::data::receiver::preview(&encoded.body, bytes);
+            session.permit_payload(bytes, preview).now_or_never().is_some()
+        };
+        let target = wire::OpTarget::Object { name: types::ObjectName::new("name").into(), hash: 0 };
+        let write =
+            |sequence| ClientOp { target: target.clone(), ..op(sequence, SubOp::Append(vec![7; 1 << 20].into())) };
+        assert!(first.try_admit(&write(1)) && is_read(&second, &write(1)));
+        let stall = first.begin_stall();
+        assert!(!is_read(&second, &write(1)));
+        assert!(is_read(&first, &write(1)), "a resent operation has its permit");
+        assert!(is_read(&second, &ClientOp { flags: OpFlags::FULL_TRY, ..write(2) }));
+        first.release(&[write(1).request]);
+        assert!(is_read(&second, &write(3)) && second.try_admit(&write(3)) && !is_read(&first, &write(2)));
+        drop(stall);
+        assert!(is_read(&first, &write(2)));
+    }
+
+    #[test]
     fn the_payloads_in_receipt_do_not_grow_with_the_sessions() {
-        use futures::FutureExt;
         for sessions in [10, 100] {
             let admission = Admission::new(AdmissionLimits::within(0));
-            let permit = |_| SessionPermits::new(admission.clone()).permit_payload(1 << 20).now_or_never();
+            let permit = |_| SessionPermits::new(admission.clone()).permit_payload(1 << 20, || None).now_or_never();
             assert_eq!((0..sessions).filter_map(permit).collect::<Vec<_>>().len(), 8);
         }
         assert_eq!(wire::Message::ClientOp(Box::new(op(1, SubOp::Stat))).kind(), crate::data::receiver::KIND_CLIENT_OP);

@@ -3,18 +3,23 @@
 //! Small frames are cut out of one large buffer; a large payload is read straight into a buffer of its own. All
 //! state is in the receiver, so a dropped `next` loses nothing.
 
-use std::{io, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    io,
+    pin::Pin,
+    sync::{Arc, LazyLock},
+    time::Duration,
+};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::{
     io::AsyncReadExt,
     time::{Instant, Sleep, sleep_until},
 };
-use types::{Error, ErrorKind, Result};
+use types::{Error, ErrorKind, Result, limits};
 use wire::{ClientOp, Message, decode_message};
 
 use super::{
-    admission::ReceivePermit,
+    admission::{ReceivePermit, Stall},
     frame::{FLAG_RECEIPT, HEADER_BYTES, Header, KIND_GOODBYE, KIND_KEEP_ALIVE, KIND_RECEIPT, KIND_SESSION_FIRST},
     payload::IncomingPayload,
     sender::Outgoing,
@@ -56,8 +61,8 @@ enum Found {
     Goodbye(String),
     /// Not a whole frame; so many bytes are missing at least.
     Missing(usize),
-    /// A client's operation whose payload of so many bytes needs a [`ReceivePermit`].
-    LargePayload(usize),
+    /// A client's operation whose payload needs a [`ReceivePermit`]. Its header and body are still in the buffer.
+    LargePayload(Header),
 }
 
 /// What a frame says whose header and body have been checked.
@@ -88,6 +93,17 @@ fn read_frame(header: &Header, body: &[u8], payload: Bytes) -> Result<Found> {
     Ok(found)
 }
 
+/// A client's operation with zeros for its payload. `None` if its fields are in the payload, or if it is invalid, which
+/// the decoding of the whole frame reports.
+pub(super) fn preview(body: &[u8], payload_bytes: usize) -> Option<Box<ClientOp>> {
+    /// Never written, so it takes only address space.
+    static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; limits::FRAME_PAYLOAD_BYTES_MAX]);
+    match decode_message(KIND_CLIENT_OP, body, Bytes::from_static(ZEROS.get(..payload_bytes)?)) {
+        Ok(Message::ClientOp(op)) => Some(op),
+        _ => None,
+    }
+}
+
 /// Never ends without a permit.
 async fn drop_when_expired(permit: &mut Option<ReceivePermit>) {
     let Some(held) = permit else { return std::future::pending().await };
@@ -105,6 +121,7 @@ pub struct SessionReceiver {
     pending: Option<Pending>,
     /// For the payload of `pending` or `waiting`.
     receive_permit: Option<ReceivePermit>,
+    stall: Option<Stall>,
     /// An operation that waits for its permit.
     waiting: Option<Box<ClientOp>>,
     sequence: u64,
@@ -134,6 +151,7 @@ impl SessionReceiver {
             buffer_bytes: READ_BYTES_FIRST,
             pending: None,
             receive_permit: None,
+            stall: None,
             waiting: None,
             sequence: 0,
             large_until: 0,
@@ -158,7 +176,7 @@ impl SessionReceiver {
             return None;
         }
         let received = self.receive().await;
-        self.receive_permit = None;
+        (self.receive_permit, self.stall) = (None, None);
         match received {
             Ok(Some(message)) => Some(Ok(message)),
             Ok(None) => {
@@ -188,6 +206,7 @@ impl SessionReceiver {
                     () = self.outgoing.permits.admit(op) => {}
                     () = self.outgoing.closed() => return Ok(None),
                     () = drop_when_expired(&mut self.receive_permit) => {
+                        self.stall = Some(self.outgoing.permits.begin_stall());
                         self.heard = Instant::now();
                         continue;
                     }
@@ -206,10 +225,11 @@ impl SessionReceiver {
                 Found::Goodbye(reason) => {
                     return Err(Error::closed(format!("the peer closed the session: {reason}")));
                 }
-                Found::LargePayload(bytes) => {
+                Found::LargePayload(header) => {
+                    let (body, bytes) = (&self.buffer[HEADER_BYTES..][..header.body_bytes], header.payload_bytes);
                     self.receive_permit = tokio::select! {
                         biased;
-                        permit = self.outgoing.permits.permit_payload(bytes) => Some(permit),
+                        permit = self.outgoing.permits.permit_payload(bytes, || preview(body, bytes)) => Some(permit),
                         () = self.outgoing.closed() => return Ok(None),
                     };
                     self.heard = Instant::now();
@@ -316,7 +336,7 @@ impl SessionReceiver {
             return Err(Error::invalid("a frame's header or body fails its checksum"));
         }
         if has_own_buffer && header.kind == KIND_CLIENT_OP && self.receive_permit.is_none() {
-            return Ok(Found::LargePayload(header.payload_bytes));
+            return Ok(Found::LargePayload(header));
         }
         self.sequence += 1;
         if header.sequence != self.sequence {
