@@ -196,7 +196,9 @@ impl Pipeline {
         let headers = response.headers_mut();
         headers.extend(cors);
         headers.insert("x-amz-request-id", id.try_into().expect("hexadecimal digits are a valid header value"));
-        if skips_continue || connection.unread.load(Ordering::Relaxed) {
+        // Busy connections would otherwise keep their slots, and further clients would never be accepted.
+        let is_slot_needed = connection.slot.semaphore().available_permits() == 0;
+        if skips_continue || is_slot_needed || connection.unread.load(Ordering::Relaxed) {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response

@@ -65,6 +65,8 @@ def check_idle_timeout(bucket):
     stalled = [start_download(f"/{bucket}/large"), socket.create_connection((ADDRESS.hostname, ADDRESS.port))]
     signed("GET", f"/{bucket}/k").expect(404, "NoSuchKey")
     assert stalled[1].recv(1) == b""
+    # A busy client gives up the only connection too.
+    assert send("GET", "/-/health").headers["connection"] == "close"
 
 
 def check_before_full(_):

@@ -5,7 +5,10 @@ use s3_http::{
     errors::{invalid_argument, refuse},
     times::milliseconds,
 };
-use s3_store::objects::{Deletion, Precondition, Store};
+use s3_store::{
+    admission::Ticket,
+    objects::{Deletion, Precondition, Store},
+};
 use s3s::{
     S3ErrorCode, S3Result,
     dto::{
@@ -59,7 +62,7 @@ async fn delete_listed(
     let ObjectIdentifier { key, version_id, e_tag, last_modified_time, size } = object;
     let condition = condition(e_tag.as_ref().map(|etag| index_etag(etag.value())), size, last_modified_time);
     let outcome = match request.permit_deletion(&key, version_id.as_deref()) {
-        Ok(()) => delete(request, store, &key, version_id.as_deref(), condition).await,
+        Ok(()) => Ticket::current().run_step(delete(request, store, &key, version_id.as_deref(), condition)).await,
         Err(refusal) => Err(refusal),
     };
     let key = Some(key);

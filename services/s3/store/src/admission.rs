@@ -28,7 +28,7 @@ use crate::{
     memory::{Budget, PRIVATE_BYTES},
     timers::within,
 };
-use fair_queue::{FairQueue, FlowId, Permit};
+use fair_queue::{FairQueue, FlowId, Permit, Stage};
 
 /// Enough for the shared buffers and for a transfer on each of 2,048 connections.
 pub const MEMORY_BYTES_DEFAULT: usize = 1536 << 20;
@@ -95,7 +95,8 @@ impl Admission {
     /// Waits for the key's turn. Fails with `Overloaded` after [`WAIT_MAX`].
     pub async fn admit(self: &Arc<Self>, key: Arc<str>) -> StoreResult<Ticket> {
         let flow = FlowId { key, is_bulk: false };
-        let permit = Mutex::new(Some(self.in_time("window", self.window.acquire(flow.clone(), REQUEST_BYTES)).await?));
+        let granted = self.in_time("window", self.window.acquire(flow.clone(), Stage::New, REQUEST_BYTES)).await?;
+        let permit = Mutex::new(Some(granted));
         Ok(Ticket(Some(Arc::new(Admitted { admission: Arc::clone(self), flow, permit, slot: OnceLock::new() }))))
     }
 
@@ -131,6 +132,10 @@ struct Admitted {
 }
 
 impl Admitted {
+    async fn acquire(&self, is_bulk: bool, bytes: usize) -> Permit {
+        self.admission.window.acquire(FlowId { is_bulk, ..self.flow.clone() }, Stage::Admitted, bytes).await
+    }
+
     fn permit(&self) -> MutexGuard<'_, Option<Permit>> {
         self.permit.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -162,7 +167,7 @@ impl Ticket {
 
     pub(crate) async fn enter_window(&self) {
         if let Some(admitted) = self.0.as_ref().filter(|admitted| admitted.permit().is_none()) {
-            let permit = admitted.admission.window.acquire(admitted.flow.clone(), REQUEST_BYTES).await;
+            let permit = admitted.acquire(false, REQUEST_BYTES).await;
             *admitted.permit() = Some(permit);
         }
     }
@@ -175,10 +180,20 @@ impl Ticket {
             && slot.get().is_none()
         {
             self.leave_window();
-            let granted = admission.in_time("memory", admission.transfers.acquire(flow.clone(), 1)).await?;
+            let granted = admission.in_time("memory", admission.transfers.acquire(flow.clone(), Stage::New, 1)).await?;
             slot.get_or_init(|| granted);
         }
         Ok(())
+    }
+
+    /// Runs one of the many concurrent steps of a request, such as a key of DeleteObjects, with a permit of its own.
+    pub async fn run_step<T>(&self, step: impl Future<Output = T>) -> T {
+        self.leave_window();
+        let _permit = match self.0.as_deref() {
+            Some(admitted) => Some(admitted.acquire(true, REQUEST_BYTES).await),
+            None => None,
+        };
+        step.await
     }
 
     /// Waits for the turn of one read or write of data. Keep the result until that operation has ended.
@@ -189,12 +204,6 @@ impl Ticket {
             return None;
         }
         self.leave_window();
-        Some(
-            admitted
-                .admission
-                .window
-                .acquire(FlowId { is_bulk, ..admitted.flow.clone() }, bytes.max(REQUEST_BYTES))
-                .await,
-        )
+        Some(admitted.acquire(is_bulk, bytes.max(REQUEST_BYTES)).await)
     }
 }

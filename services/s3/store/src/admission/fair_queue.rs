@@ -1,7 +1,8 @@
 //! A semaphore that divides its capacity evenly among flows.
 //!
 //! Invariants
-//! 1. The waiting flow that holds the least is served first. Equal flows take turns, and each flow keeps its order.
+//! 1. The waiting flow that holds the least is served first. Equal flows take turns. A flow is served by [`Stage`], and
+//!    then in order.
 //! 2. A permit is granted only while less than the limit is in use, or, for a light flow, less than 5/4 of it.
 
 use std::{
@@ -26,13 +27,20 @@ pub(super) struct FlowId {
     pub is_bulk: bool,
 }
 
+/// Admitted requests go first, because they hold their bodies in memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    Admitted,
+    New,
+}
+
 #[derive(Debug, Default)]
 struct Flow {
     used: usize,
     /// The sequence number of the flow's last grant, or of its first request.
     served: u64,
-    /// The costs of the waiting permits, by sequence number.
-    waiting: BTreeMap<u64, (usize, oneshot::Sender<()>)>,
+    /// The costs of the waiting permits, by stage and sequence number.
+    waiting: BTreeMap<(Stage, u64), (usize, oneshot::Sender<()>)>,
     /// The costs of the granted permits, which are zero after their expiry.
     granted: BTreeMap<u64, (usize, Instant)>,
 }
@@ -55,7 +63,7 @@ impl State {
                 return;
             }
             // Dropping the sender wakes the task.
-            let (number, (cost, _sender)) = flow.waiting.pop_first().expect("the flow has a waiting permit");
+            let ((_, number), (cost, _sender)) = flow.waiting.pop_first().expect("the flow has a waiting permit");
             flow.granted.insert(number, (cost, now));
             self.sequence += 1;
             (self.used, flow.used, flow.served) = (self.used + cost, flow.used + cost, self.sequence);
@@ -71,9 +79,9 @@ impl State {
         self.grant(now);
     }
 
-    fn release(&mut self, now: Instant, id: &FlowId, number: u64) {
+    fn release(&mut self, now: Instant, id: &FlowId, stage: Stage, number: u64) {
         let flow = self.flows.get_mut(id).expect("a flow exists while it has a permit");
-        flow.waiting.remove(&number);
+        flow.waiting.remove(&(stage, number));
         if let Some((cost, _)) = flow.granted.remove(&number) {
             (self.used, flow.used) = (self.used - cost, flow.used - cost);
         }
@@ -96,12 +104,13 @@ pub(super) struct FairQueue {
 pub struct Permit {
     queue: FairQueue,
     flow: FlowId,
+    stage: Stage,
     number: u64,
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.queue.state().release(Instant::now(), &self.flow, self.number);
+        self.queue.state().release(Instant::now(), &self.flow, self.stage, self.number);
     }
 }
 
@@ -122,16 +131,16 @@ impl FairQueue {
     }
 
     /// Dropping the future leaves the queue.
-    pub async fn acquire(&self, flow: FlowId, cost: usize) -> Permit {
+    pub async fn acquire(&self, flow: FlowId, stage: Stage, cost: usize) -> Permit {
         let (sender, mut granted) = oneshot::channel();
         let permit = {
             let mut state = self.state();
             state.sequence += 1;
             let number = state.sequence;
             let own = state.flows.entry(flow.clone()).or_insert_with(|| Flow { served: number, ..Flow::default() });
-            own.waiting.insert(number, (cost, sender));
+            own.waiting.insert((stage, number), (cost, sender));
             state.grant(Instant::now());
-            Permit { queue: self.clone(), flow, number }
+            Permit { queue: self.clone(), flow, stage, number }
         };
         while within(EXPIRY_INTERVAL, &mut granted).await.is_none() {
             self.state().expire(Instant::now(), self.lifetime);

@@ -45,6 +45,20 @@ async fn the_wait_of_a_light_key_does_not_grow_with_the_crowd() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_small_bodies_in_memory_do_not_grow_with_the_crowd() {
+    let (admission, bodies) = (smallest(), Cell::new(0));
+    let upload = async || {
+        let ticket = admission.admit("a".into()).await.unwrap();
+        ticket.leave_window();
+        assert!(bodies.replace(bodies.get() + 1) <= 2 * WINDOW);
+        ticket.enter_window().await;
+        pause(Duration::from_millis(2)).await;
+        bodies.set(bodies.get() - 1);
+    };
+    join_all((0..1000).map(|_| upload())).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn stalled_transfers_are_limited_and_block_neither_small_requests_nor_other_keys() {
     let admission = smallest();
     let transfer = async |key: &str, length| {
@@ -69,6 +83,19 @@ async fn bulk_data_leaves_room_for_small_requests_of_the_same_key() {
     let writes: Vec<_> = (0..9).filter_map(|_| upload.permit_data(4 << 20).now_or_never()).collect();
     assert_eq!((writes.len(), admission.waiting()), (4, 0));
     assert!(admission.admit("a".into()).now_or_never().is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_steps_of_a_long_request_stay_within_the_window_and_are_not_overdue() {
+    let admission = smallest();
+    let ticket = admission.admit("a".into()).await.unwrap();
+    let step = async || {
+        pause(Duration::from_secs(1)).await;
+        assert!(admission.window.held_for(Duration::ZERO) <= WINDOW && admission.overdue() == 0);
+    };
+    let began = tokio::time::Instant::now();
+    join_all((0..40 * WINDOW).map(|_| ticket.run_step(step()))).await;
+    assert!(began.elapsed() > OVERDUE_AFTER);
 }
 
 #[tokio::test(start_paused = true)]
