@@ -24,6 +24,13 @@ struct Active {
     test: Option<String>,
 }
 
+/// A message that has no outcome yet.
+struct Attempt {
+    began: Time,
+    /// The request for a test that it serves.
+    test: Option<String>,
+}
+
 pub(crate) struct Outbox {
     destination: Destination,
     active: Option<Active>,
@@ -33,12 +40,13 @@ pub(crate) struct Outbox {
     failures: u32,
     /// The time of the next retry or ping.
     next: Time,
+    attempt: Option<Attempt>,
 }
 
 impl Outbox {
     pub fn new(destination: Destination, now: Time) -> Self {
         let quorum = Tracker::new(destination.report_delay(), now, &BTreeMap::new());
-        Self { destination, active: None, quorum, has_quorum: false, failures: 0, next: now }
+        Self { destination, active: None, quorum, has_quorum: false, failures: 0, next: now, attempt: None }
     }
 
     pub fn destination(&self) -> &Destination {
@@ -79,33 +87,40 @@ impl Outbox {
         }
     }
 
-    /// The events of the message that is due. A test and a ping have none.
-    pub fn plan_message(&self, now: Time) -> Option<Vec<Event>> {
-        match &self.active {
-            Some(Active { test: Some(_), .. }) => Some(Vec::new()),
+    /// Begins the message that is due, unless one is on its way, and returns its events. A test and a ping have none.
+    pub fn begin_message(&mut self, now: Time) -> Option<Vec<Event>> {
+        let test = self.active.as_ref().and_then(|active| active.test.clone());
+        let events = match &mut self.active {
+            _ if self.attempt.is_some() => None,
+            _ if test.is_some() => Some(Vec::new()),
             _ if now < self.next => None,
             active if self.destination.kind == Kind::Ping => (active.is_some() && self.has_quorum).then(Vec::new),
             active => {
-                let mut events = self.quorum.due();
-                events.extend(active.iter().flat_map(|active| active.health.due()));
+                let mut events = self.quorum.begin_delivery();
+                events.extend(active.iter_mut().flat_map(|active| active.health.begin_delivery()));
                 Some(events).filter(|events| !events.is_empty())
             }
-        }
+        }?;
+        self.attempt = Some(Attempt { began: now, test });
+        Some(events)
     }
 
-    /// Takes the outcome of the message that [`Self::plan_message`] has just returned for the time `now`. A success may
-    /// name refused recipients. That raises the health check, but the others do not get the message again.
-    pub fn handle_outcome(&mut self, now: Time, outcome: &Result<Option<String>>) {
+    /// Takes the outcome of the message that is on its way. A success may name refused recipients. That raises the
+    /// health check, but the others do not get the message again.
+    pub fn handle_outcome(&mut self, outcome: &Result<Option<String>>) {
+        let Some(Attempt { began, test }) = self.attempt.take() else { return };
         let interval = (self.destination.kind == Kind::Ping).then(|| self.destination.ping_interval());
         let retry = outcome.is_err().then(|| RETRIES.pause(self.failures));
-        self.next = now + interval.into_iter().chain(retry).min().unwrap_or_default();
+        self.next = began + interval.into_iter().chain(retry).min().unwrap_or_default();
         self.failures = if outcome.is_ok() { 0 } else { self.failures.saturating_add(1) };
-        let test = self.active.as_mut().and_then(|active| active.test.take());
         if outcome.is_ok() && test.is_none() {
             self.quorum.handle_delivery();
             self.active.iter_mut().for_each(|active| active.health.handle_delivery());
         }
-        let Some(Active { health, progress, .. }) = &mut self.active else { return };
+        let Some(Active { health, progress, test: requested }) = &mut self.active else { return };
+        if *requested == test {
+            *requested = None;
+        }
         if outcome.is_ok() || test.is_some() || self.failures >= FAILURES_REPORTED {
             let cause: Option<String> = outcome.clone().unwrap_or_else(|error| Some(error.message));
             progress.delivery.error =
@@ -141,7 +156,7 @@ mod tests {
         let sends = |second: &u64| {
             let now = Time::from_milliseconds(second * 1000);
             observe(outbox, now, &checks);
-            outbox.plan_message(now).inspect(|_| outbox.handle_outcome(now, outcome)).is_some()
+            outbox.begin_message(now).inspect(|_| outbox.handle_outcome(outcome)).is_some()
         };
         (0..3600).filter(sends).collect()
     }
@@ -155,6 +170,24 @@ mod tests {
                 attempts(&mut outbox(kind), &Ok(None), Outbox::handle_silence),
             ];
             assert_eq!(sent.map(|seconds| seconds.len()), expected);
+        }
+    }
+
+    #[test]
+    fn a_change_and_a_test_during_a_slow_delivery_get_their_own_messages() {
+        let (mut outbox, test) = (outbox(Kind::Webhook), "1".to_owned());
+        let step = |outbox: &mut Outbox, minute: u64, codes: &str, test| {
+            let now = Time::from_milliseconds(minute * 60_000);
+            let checks = codes.chars().map(|code| (code.to_string(), Check::default())).collect();
+            outbox.handle_poll(now, Some(&checks), None, test);
+            outbox.begin_message(now).map(|events| events.into_iter().map(|event| event.code).collect::<String>())
+        };
+        assert_eq!(step(&mut outbox, 0, "A", None), None);
+        assert_eq!(step(&mut outbox, 1, "AB", None).as_deref(), Some("A"));
+        assert_eq!(step(&mut outbox, 2, "AB", Some(&test)), None);
+        for (minute, expected) in [(3, Some("")), (4, Some("B")), (5, None)] {
+            outbox.handle_outcome(&Ok(None));
+            assert_eq!(step(&mut outbox, minute, "AB", Some(&test)).as_deref(), expected);
         }
     }
 

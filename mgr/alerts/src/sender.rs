@@ -6,7 +6,7 @@ use client::{Cluster, Config, Error, Result};
 use futures::future::{LocalBoxFuture, join_all};
 use platform::Repeating;
 use telemetry::clock::boot_clock_now;
-use tokio::time::timeout;
+use tokio::{task::JoinSet, time::timeout};
 use types::{EntityKind, EntityName, Time};
 
 use crate::{
@@ -28,6 +28,8 @@ const MONITOR_TIMEOUT: Duration = Duration::from_secs(8);
 /// Several times the duration of an election.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);
+/// A delivery that takes longer continues beside the next polls.
+const OUTCOME_WAIT: Duration = Duration::from_secs(1);
 
 /// One reading of the monitors.
 #[derive(Default)]
@@ -38,6 +40,31 @@ struct Poll {
     checks: Option<Checks>,
 }
 
+/// An outbox, and the task that delivers its current message. Dropping it ends the task.
+struct Channel {
+    outbox: Outbox,
+    delivery: JoinSet<Result<Option<String>>>,
+}
+
+impl Channel {
+    fn new(destination: Destination, now: Time) -> Self {
+        Self { outbox: Outbox::new(destination, now), delivery: JoinSet::new() }
+    }
+
+    async fn serve(&mut self, name: &str, origin: &Origin) {
+        if let Some(events) = self.outbox.begin_message(boot_clock_now()) {
+            let (destination, origin) = (self.outbox.destination().clone(), origin.clone());
+            self.delivery.spawn(async move { deliver(&destination, &Message::new(&origin, events)).await });
+        }
+        let Ok(Some(joined)) = timeout(OUTCOME_WAIT, self.delivery.join_next()).await else { return };
+        let outcome = joined.unwrap_or_else(|error| Err(Error::internal(format!("deliver a message: {error}"))));
+        if let Err(error) = &outcome {
+            tracing::warn!(destination = name, %error, "cannot deliver an alert or a ping");
+        }
+        self.outbox.handle_outcome(&outcome);
+    }
+}
+
 struct Sender {
     config: Config,
     origin: Origin,
@@ -45,7 +72,7 @@ struct Sender {
     explanations: Explanations,
     /// When the first of the polls began that have all failed.
     silent_since: Option<Time>,
-    outboxes: BTreeMap<String, Outbox>,
+    channels: BTreeMap<String, Channel>,
     copy: LocalCopy,
 }
 
@@ -54,8 +81,8 @@ pub fn run(config: &Config, name: &str, host: &str, directory: &Path) -> LocalBo
     let origin = Origin { cluster: config.cluster.to_string(), host: host.to_owned() };
     let config = Config { name: EntityName::new(EntityKind::Mgr, name), ..config.clone() };
     let copy = LocalCopy::new(directory, &origin.cluster);
-    let (cluster, explanations, silent_since, outboxes) = Default::default();
-    Box::pin(Sender { config, origin, cluster, explanations, silent_since, outboxes, copy }.run())
+    let (cluster, explanations, silent_since, channels) = Default::default();
+    Box::pin(Sender { config, origin, cluster, explanations, silent_since, channels, copy }.run())
 }
 
 async fn within<T>(limit: Duration, server: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
@@ -75,7 +102,7 @@ impl Sender {
     async fn run(mut self) -> Infallible {
         let mut ticks = Repeating::new("keep the state of alerts", POLL_INTERVAL);
         for (name, destination) in ticks.finish(self.copy.load().await).unwrap_or_default() {
-            self.outboxes.insert(name, Outbox::new(destination, boot_clock_now()));
+            self.channels.insert(name, Channel::new(destination, boot_clock_now()));
         }
         loop {
             ticks.tick().await;
@@ -85,13 +112,14 @@ impl Sender {
                 Ok(poll) => self.handle_poll(poll),
                 Err(error) => self.handle_silence(began, error),
             }
-            self.deliver_all().await;
+            join_all(self.channels.iter_mut().map(|(name, channel)| channel.serve(name, &self.origin))).await;
             if let Ok(poll) = &poll {
                 let published = within(MONITOR_TIMEOUT, "the monitors", self.publish(poll)).await;
-                let destinations = self.outboxes.iter().map(|(name, it)| (name.clone(), it.destination().clone()));
+                let destinations =
+                    self.channels.iter().map(|(name, it)| (name.clone(), it.outbox.destination().clone()));
                 ticks.finish(self.copy.store(destinations.collect()).await.and(published));
             }
-            if self.outboxes.is_empty() {
+            if self.channels.is_empty() {
                 ticks.reschedule(IDLE_POLL_INTERVAL);
             }
         }
@@ -114,14 +142,14 @@ impl Sender {
     }
 
     fn handle_poll(&mut self, Poll { records, checks }: &Poll) {
-        let (now, mut before) = (boot_clock_now(), std::mem::take(&mut self.outboxes));
+        let (now, mut before) = (boot_clock_now(), std::mem::take(&mut self.channels));
         self.silent_since = None;
         for (name, Records { destination, progress, test }) in records {
             let Ok(destination) = destination else { continue };
-            let known = before.remove(name).filter(|outbox| outbox.destination() == destination);
-            let mut outbox = known.unwrap_or_else(|| Outbox::new(destination.clone(), now));
-            outbox.handle_poll(now, checks.as_ref(), progress.as_ref(), test.as_ref());
-            self.outboxes.insert(name.clone(), outbox);
+            let known = before.remove(name).filter(|channel| channel.outbox.destination() == destination);
+            let mut channel = known.unwrap_or_else(|| Channel::new(destination.clone(), now));
+            channel.outbox.handle_poll(now, checks.as_ref(), progress.as_ref(), test.as_ref());
+            self.channels.insert(name.clone(), channel);
         }
     }
 
@@ -132,20 +160,7 @@ impl Sender {
         let has_lasted = now.since(*self.silent_since.get_or_insert(began)) >= SILENCE_MAX;
         let checks =
             if has_lasted { health::no_quorum(format!("{}: {error}", self.config.name)) } else { Checks::new() };
-        self.outboxes.values_mut().for_each(|outbox| outbox.handle_silence(now, &checks));
-    }
-
-    async fn deliver_all(&mut self) {
-        let (now, origin) = (boot_clock_now(), &self.origin);
-        let serve = async |(name, outbox): (&String, &mut Outbox)| {
-            let Some(events) = outbox.plan_message(now) else { return };
-            let outcome = deliver(outbox.destination(), &Message::new(origin, events)).await;
-            if let Err(error) = &outcome {
-                tracing::warn!(destination = name, %error, "cannot deliver an alert or a ping");
-            }
-            outbox.handle_outcome(now, &outcome);
-        };
-        join_all(self.outboxes.iter_mut().map(serve)).await;
+        self.channels.values_mut().for_each(|channel| channel.outbox.handle_silence(now, &checks));
     }
 
     /// The active manager stores the progress that has changed.
@@ -153,7 +168,7 @@ impl Sender {
         let Some(cluster) = self.cluster.as_ref().filter(|_| poll.checks.is_some()) else { return Ok(()) };
         for (name, records) in &poll.records {
             let mut progress: Progress =
-                self.outboxes.get(name).and_then(Outbox::progress).cloned().unwrap_or_default();
+                self.channels.get(name).and_then(|it| it.outbox.progress()).cloned().unwrap_or_default();
             if let Err(error) = &records.destination {
                 progress.delivery.error = Some(error.message.clone());
             }

@@ -41,7 +41,7 @@ pub(crate) struct Progress {
 /// The records with one name.
 pub(crate) struct Records {
     pub destination: Result<Destination>,
-    /// `None` if it is missing or invalid. The manager then begins anew.
+    /// `None` if it is missing or invalid. The manager then reports all checks again.
     pub progress: Option<Progress>,
     pub test: Option<String>,
 }
@@ -77,6 +77,10 @@ fn decode_destination(text: &str) -> Result<Destination> {
 impl Alerts<'_> {
     /// Stores a destination. It then receives the checks that are raised already.
     pub async fn add(self, name: &str, destination: Destination, replaces: bool) -> Result<()> {
+        // The error for an invalid name would quote the secret of a URL.
+        if name.contains("://") {
+            return Err(Error::invalid("the destination's name is a URL: expected the name first, and then the URL"));
+        }
         check_name("destination", name)?;
         destination.check()?;
         // Older monitors would show the secrets to every client that may read their store.

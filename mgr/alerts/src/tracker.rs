@@ -52,7 +52,7 @@ pub(crate) enum Change {
     Cleared,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Event {
     pub code: String,
     pub change: Change,
@@ -84,6 +84,8 @@ pub(crate) struct Tracker {
     /// Of the last observation. While the checks are unknown, no time passes.
     now: Time,
     entries: BTreeMap<String, Entry>,
+    /// The events of the last message that has begun.
+    sent: Vec<Event>,
 }
 
 impl Tracker {
@@ -93,7 +95,8 @@ impl Tracker {
             let (check, told) = (Check { level, ..Check::default() }, Some((level, now)));
             Entry { check, is_present: true, since: now, appearances: 1, is_open: true, told, ..Entry::default() }
         };
-        Self { delay, now, entries: told.iter().map(|(code, level)| (code.clone(), entry(*level))).collect() }
+        let entries = told.iter().map(|(code, level)| (code.clone(), entry(*level))).collect();
+        Self { delay, now, entries, sent: Vec::new() }
     }
 
     /// The checks that the destination takes to be raised.
@@ -153,19 +156,20 @@ impl Tracker {
         }
     }
 
-    /// The events that the destination has not received.
-    pub fn due(&self) -> Vec<Event> {
+    /// Returns the events that the destination has not received.
+    pub fn begin_delivery(&mut self) -> Vec<Event> {
         let event = |(code, entry): (&String, &Entry)| {
             let change = self.change_of(entry)?;
             Some(Event { code: code.clone(), change, check: entry.check.clone(), appearances: entry.appearances })
         };
-        self.entries.iter().filter_map(event).collect()
+        self.sent = self.entries.iter().filter_map(event).collect();
+        self.sent.clone()
     }
 
-    /// Records that the destination has received all events of [`Self::due`].
+    /// Records that the destination has received the events of [`Self::begin_delivery`]. Later changes stay due.
     pub fn handle_delivery(&mut self) {
-        for Event { code, change, check, .. } in self.due() {
-            let entry = self.entries.get_mut(&code).expect("each event has an entry");
+        for Event { code, change, check, .. } in std::mem::take(&mut self.sent) {
+            let entry = self.entries.entry(code).or_default();
             entry.is_open = change != Change::Cleared;
             entry.told = entry.is_open.then_some((check.level, self.now));
             entry.growth_reports = if change == Change::Worsened { entry.growth_reports + 1 } else { 0 };

@@ -10,6 +10,8 @@ import http.server
 import json
 import os
 import pathlib
+import select
+import socket
 import ssl
 import threading
 from types import SimpleNamespace
@@ -109,6 +111,7 @@ def add_destinations(web, starttls, smtps, plain):
         ika(f"alert add {line} --delay 0")
     run(IKA, *"alert add ping - --kind ping --every 2s".split(), input=f"{web}/ping/{SECRET}\n")
     refused(f"alert add hook {web}", 4, "--replace")
+    refused(f"alert add {web}/{SECRET} swapped", 2, "expected the name first")
     refused("alert test none", 3, "does not exist")
     ika("alert test hook")
     [test] = received("hook", '"test":true')
@@ -119,6 +122,20 @@ def add_destinations(web, starttls, smtps, plain):
         assert f"destination {name}: " in ika("health detail")
         ika(f"alert rm {name}")
     assert any(mail.to == ["other@a.test"] for mail in MAILS)
+
+
+def pass_a_hung_destination():
+    """The others get their pings while one attempt waits for its reply."""
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        silent.settimeout(120)
+        ika(f"alert add hung http://127.0.0.1:{silent.getsockname()[1]}/ --kind ping")
+        with silent.accept()[0] as connection, connection.makefile("rb") as request:
+            while request.readline().strip():
+                pass
+            before = len(received("ping"))
+            until("two more pings arrive", lambda: len(received("ping")) >= before + 2)
+            assert not select.select([connection], [], [], 0)[0], "the attempt has ended"
+            ika("alert rm hung")
 
 
 def report_changes():
@@ -187,6 +204,7 @@ def main():
     ika("remote add safe repository --passphrase-file passphrase")
     standby = start(IKA, *"mgr run --config a/ika.toml --id standby --data standby --listen 127.0.0.1 --log standby.log".split())
     add_destinations(web, *mail_ports)
+    pass_a_hung_destination()
     report_changes()
     # The same receiver does not get the open alerts again, but still their end.
     ika(f"alert add hook {web}/hook/{SECRET}?a=b --delay 0 --replace")

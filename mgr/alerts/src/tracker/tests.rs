@@ -21,7 +21,7 @@ fn day(works_from: u64, restart_at: Option<u64>, check_at: impl Fn(u64) -> Optio
         }
         tracker.handle_checks(now, &check_at(second).map(|check| ("A".to_owned(), check)).into_iter().collect());
         if second >= works_from {
-            delivered.extend(tracker.due().iter().map(|event| (second, event.change)));
+            delivered.extend(tracker.begin_delivery().iter().map(|event| (second, event.change)));
             tracker.handle_delivery();
         }
     }
