@@ -63,7 +63,10 @@ impl Engine {
             None
         } else if (state.is_slow || state.sweep.is_some()) && !state.is_idle && !state.wants_release(false) {
             self.wants_slice(state).then_some(Scope::Slice)
-        } else if state.ring_used() > self.layout.ring_bytes / 2 || state.wants_release(state.is_idle) {
+        } else if state.ring_used() > self.layout.ring_bytes / 2
+            || state.wants_release(state.is_idle)
+            || (state.is_idle && state.has_long_replay())
+        {
             Some(Scope::Trim)
         } else if state.is_idle
             || state.new_units > NEW_UNITS_MAX
@@ -130,6 +133,7 @@ impl Engine {
         superblock.write(&*self.device)?;
         self.device.flush()?;
         let mut state = self.state();
+        state.untrimmed_extents = 0;
         state.superblock_writes = superblock.writes;
         state.tail_position = superblock.tail_position;
         state.tail_sequence = superblock.tail_sequence;

@@ -565,6 +565,7 @@ impl Beginning {
             is_idle: false,
             new_units: 0,
             sweep: None,
+            untrimmed_extents: 0,
             small_commit_time: std::time::Duration::ZERO,
             is_slow: false,
             checkpoint_woken: false,

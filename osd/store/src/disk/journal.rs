@@ -126,6 +126,7 @@ impl Engine {
             || state.sweep.is_some()
             || state.wants_release(true)
             || state.awaits_apply()
+            || state.has_long_replay()
         {
             state.is_idle = true;
             self.wake_checkpoint(&mut state);

@@ -167,6 +167,8 @@ pub(crate) struct State {
     /// Units that rode in the journal to new places since write-back began last.
     pub new_units: usize,
     pub sweep: Option<Sweep>,
+    /// The separate extents written back since the last trim. A replay would write them again.
+    pub untrimmed_extents: usize,
     /// The moving average of the device's time for a small commit batch.
     pub small_commit_time: Duration,
     /// Whether the data device behaves like a hard disk.

@@ -30,6 +30,8 @@ const SLICE_UNITS: usize = 16;
 const OVERDUE_UNITS_MAX: usize = 256;
 /// A device is slow if a small commit takes this long on average. A hard disk needs 4 ms or more.
 const SLOW_COMMIT: Duration = Duration::from_millis(2);
+/// The scattered writes that the journal of an idle, slow device may keep. A hard disk replays them in about 6 s.
+const IDLE_EXTENTS_MAX: usize = 512;
 
 /// The write-back of the records up to `target`.
 #[derive(Debug)]
@@ -39,6 +41,13 @@ pub(crate) struct Sweep {
     blocks: Vec<(u64, Bytes)>,
     total: u64,
     first_pressure: u64,
+}
+
+impl State {
+    /// Whether a trim would shorten the start after a crash by seconds.
+    pub fn has_long_replay(&self) -> bool {
+        self.is_slow && self.untrimmed_extents > IDLE_EXTENTS_MAX
+    }
 }
 
 impl Engine {
@@ -92,7 +101,9 @@ impl Engine {
         }
         blocks.sort_unstable_by_key(|(place, _)| u64::MAX - *place);
         assert!(blocks.is_sorted_by(|one, next| one.0 > next.0), "what is applied has one version of a block");
+        let extents = blocks.chunk_by(|one, next| one.0 == next.0 + 1).count();
         let mut state = self.state();
+        state.untrimmed_extents += extents;
         state.sweep = Some(Sweep { target, total: blocks.len() as u64, blocks, first_pressure: self.pressure(&state) });
     }
 

@@ -289,3 +289,18 @@ fn a_slow_device_commits_large_writes_in_larger_batches_unless_a_small_write_wai
         assert_eq!(engine.counts().device.flushes - before, flushes);
     }
 }
+
+#[test]
+fn an_idle_slow_device_keeps_few_scattered_writes_for_a_replay() {
+    for (milliseconds, overwrites, is_trimmed) in [(4, 512, false), (4, 513, true), (4, 5120, true), (0, 513, false)] {
+        let engine = engine_after(Duration::from_millis(milliseconds), 64 * MIB, 1 << 30);
+        (0..10).for_each(|number| submit(&engine, write(number, 0, vec![1; 4 << 20].into())));
+        engine.settle().unwrap();
+        (0..overwrites).for_each(|at| submit(&engine, write(at / 512, at % 512 * 8192, vec![2; 4096].into())));
+        settle(&engine);
+        while !engine.step_rest() {
+            run_checkpoints(&engine);
+        }
+        assert_eq!(engine.state().ring_used() == 0, is_trimmed, "{overwrites} overwrites");
+    }
+}
