@@ -93,10 +93,14 @@ fn list_losses(salvage: &Salvage) -> Result<(Vec<String>, Vec<Mark>)> {
     for (key, value) in salvage.list_config(MARK_PREFIX.as_bytes())? {
         marks.push(Mark::decode(&key, &value)?);
     }
-    let lacks_names = salvage.may_lack_objects(&Cursor::Start, &Cursor::End);
+    lost.extend(salvage.lacks_records().then(|| "the newest writes in its journal".to_owned()));
+    lost.extend(salvage.lacks_manifest().then(|| "the MANIFEST".to_owned()));
+    // An outdated log must not count as evidence, and any object may be absent.
+    let may_be_outdated = salvage.lacks_records() || salvage.lacks_manifest();
+    let lacks_names = may_be_outdated || salvage.may_lack_objects(&Cursor::Start, &Cursor::End);
     let lacks_maps =
         [map_key_range(), PG_KEY_PREFIX, MARK_PREFIX.as_bytes()].iter().any(|prefix| salvage.may_lack_config(prefix));
-    if lacks_maps || marks.contains(&Mark::Maps) {
+    if may_be_outdated || lacks_maps || marks.contains(&Mark::Maps) {
         lost.push("the OSD's maps and the logs of all its PGs".to_owned());
         marks.push(Mark::Maps);
         if lacks_names {

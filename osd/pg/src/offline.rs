@@ -84,7 +84,9 @@ impl Completion {
         let restarts_in = stored.epoch().filter(|_| info.history.epoch_created == CREATION_UNKNOWN);
         if restarts_in.is_some() && pg.shard.position().is_some() {
             return Err(Error::invalid(format!(
-                "shard {pg} has lost its log, and cannot be matched with other shards"
+                "shard {pg} has lost its log, and cannot be matched with other shards; if too few of those are \
+                 left, give the PG up with `ika osd force-create-pg {}`",
+                pg.pg
             )));
         }
         info.backfill = Cursor::End;

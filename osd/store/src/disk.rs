@@ -28,6 +28,7 @@ mod growth;
 mod journal;
 pub(crate) mod keys;
 mod links;
+mod lost_journal;
 mod metadata;
 mod object;
 mod overlay;

@@ -13,6 +13,7 @@ use std::{fs::File, path::Path, sync::Arc};
 use types::{Error, Result};
 
 use super::{
+    lost_journal::REMEDY,
     replay,
     superblock::{Identity, Layout, SUPERBLOCK_OFFSETS, Superblock},
 };
@@ -51,7 +52,12 @@ pub(super) fn attach_file(device: Arc<dyn BlockDevice>, db: &Path) -> Result<Arc
     if !Superblock::read(&*device)?.layout.has_external_journal {
         return Ok(device);
     }
-    attach(device, open_device(&db.join(FILE_NAME))?.0)
+    let path = db.join(FILE_NAME);
+    // Without the database's other files, its file system is probably not mounted.
+    if db.join("CURRENT").exists() && path.try_exists().is_ok_and(|exists| !exists) {
+        return Err(Error::damaged(format!("the journal {} is missing; {REMEDY}", path.display())));
+    }
+    attach(device, open_device(&path)?.0)
 }
 
 /// Refuses a journal that is blank, truncated or of another store: replay would take it for an empty one.
@@ -63,7 +69,7 @@ pub(super) fn attach(device: Arc<dyn BlockDevice>, journal: Arc<dyn BlockDevice>
     }
     if !is_own || journal.size_bytes() < layout.data_start {
         return Err(Error::damaged(format!(
-            "invalid journal {}: expected {} bytes with the identity of osd.{} (store uuid {})",
+            "invalid journal {}: expected {} bytes with the identity of osd.{} (store uuid {}); {REMEDY}",
             journal.name(),
             layout.data_start,
             identity.osd,

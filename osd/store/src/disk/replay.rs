@@ -16,6 +16,7 @@
 
 use std::{
     collections::{HashMap, HashSet},
+    ops::Range,
     sync::{Arc, Mutex},
 };
 
@@ -28,6 +29,7 @@ use super::{
     engine::{Beginning, Engine, JournalScratch, Signals},
     group::{GROUP_HEADER_BYTES, GroupHeader, Record, decode_group, encode_group},
     keys::{APPLIED_THROUGH, HEADER, IDENTITY, all_segments, decode_segment_key},
+    lost_journal::REMEDY,
     object::Segment,
     placement::direct_units_min,
     staging::UNIT_LENGTH,
@@ -116,14 +118,7 @@ pub(super) fn format_layout(
     identity: Identity,
     layout: Layout,
 ) -> Result<()> {
-    let zeroes = AlignedBuffer::zeroed(SEARCH_BYTES);
-    let mut at = 0;
-    while at < layout.data_start {
-        let length = (layout.data_start - at).min(SEARCH_BYTES as u64);
-        device.write(at, &zeroes[..usize::try_from(length).expect("at most SEARCH_BYTES")])?;
-        at += length;
-    }
-    device.flush()?;
+    erase(device, 0..layout.data_start)?;
     keys.write(&[
         KeyChange::Put { key: IDENTITY, value: &encode_identity(&identity, 1) },
         KeyChange::Put { key: APPLIED_THROUGH, value: &0u64.to_le_bytes() },
@@ -139,6 +134,16 @@ pub(super) fn format_layout(
         flushed_through: 0,
     };
     write_both(device, superblock)
+}
+
+/// Writes zeroes to a range of bytes, durably.
+pub(super) fn erase(device: &dyn BlockDevice, range: Range<u64>) -> Result<()> {
+    let zeroes = AlignedBuffer::zeroed(SEARCH_BYTES);
+    for at in range.clone().step_by(SEARCH_BYTES) {
+        let length = (range.end - at).min(SEARCH_BYTES as u64);
+        device.write(at, &zeroes[..usize::try_from(length).expect("at most SEARCH_BYTES")])?;
+    }
+    device.flush()
 }
 
 /// Writes both copies, one after the other.
@@ -316,7 +321,7 @@ pub(crate) fn applied_through(keys: &dyn KeyValue, superblock: &Superblock, last
     if applied > last_sequence {
         return Err(Error::damaged(format!(
             "the database is at sequence {applied}, but the journal ends at {last_sequence}: the device lost \
-             flushed writes, or is an old copy"
+             flushed writes, or is an old copy; without a newer copy, {REMEDY}"
         )));
     }
     Ok(applied)
@@ -337,7 +342,11 @@ pub(crate) fn redo_metadata(keys: &dyn KeyValue, groups: &[FoundGroup], applied:
 }
 
 /// Finds out which units are used and shared, and which journaled units the metadata still maps.
-fn walk_metadata(keys: &dyn KeyValue, layout: &Layout, journaled: &mut HashMap<u64, Journaled>) -> Result<Allocation> {
+pub(super) fn walk_metadata(
+    keys: &dyn KeyValue,
+    layout: &Layout,
+    journaled: &mut HashMap<u64, Journaled>,
+) -> Result<Allocation> {
     let mut allocation = Allocation::empty(layout);
     let mut outcome = Ok(());
     let (begin, end) = all_segments();
@@ -416,27 +425,35 @@ impl Journal<'_> {
         Ok(decode_group(&header, &meta.freeze()).map(|records| FoundGroup { header, records }))
     }
 
-    /// All groups from the tail to the end of the journal, and where that is.
-    pub fn find_groups(&self) -> Result<(Vec<FoundGroup>, u64)> {
+    /// The commit batches from the tail to the first invalid one, and the position of that one.
+    pub fn valid_groups(&self) -> Result<(Vec<FoundGroup>, u64)> {
         let mut groups: Vec<FoundGroup> = Vec::new();
         let mut position = self.superblock.tail_position;
         let mut sequence = self.superblock.tail_sequence;
-        let mut flushed_through = self.superblock.flushed_through;
         let ring_end = self.superblock.tail_position + self.layout.ring_bytes;
         while position < ring_end
             && let Some(group) = self.group_at(position, sequence)?
         {
-            flushed_through = flushed_through.max(group.header.flushed_through);
             position += group.header.group_bytes() as u64;
             sequence = group.header.sequence_last() + 1;
             groups.push(group);
         }
+        Ok((groups, position))
+    }
+
+    /// All groups from the tail to the end of the journal, and where that is.
+    pub fn find_groups(&self) -> Result<(Vec<FoundGroup>, u64)> {
+        let (mut groups, mut position) = self.valid_groups()?;
+        let sequence = groups.last().map_or(self.superblock.tail_sequence, |group| group.header.sequence_last() + 1);
+        let ring_end = self.superblock.tail_position + self.layout.ring_bytes;
+        let known =
+            groups.iter().map(|group| group.header.flushed_through).fold(self.superblock.flushed_through, u64::max);
         // What was read so far ends here; a later group that is whole tells whether the journal does, too.
-        flushed_through = flushed_through.max(self.flushed_through_behind(position, ring_end)?);
+        let flushed_through = known.max(self.flushed_through_behind(position, ring_end)?);
         if flushed_through >= sequence {
             return Err(Error::damaged(format!(
                 "the journal is damaged at record {sequence} (ring position {position}), although records up to \
-                 {flushed_through} were flushed; this store must be recovered from the other replicas"
+                 {flushed_through} were flushed; {REMEDY}"
             )));
         }
         while let Some(group) = groups.last()
@@ -457,10 +474,7 @@ impl Journal<'_> {
         for record in records.filter(|record| record.sequence > applied) {
             let Some(outside) = record.outside else { continue };
             let damaged = |why: &str| {
-                Error::damaged(format!(
-                    "the journal is damaged at record {}: {why}; this store must be recovered from the other replicas",
-                    record.sequence
-                ))
+                Error::damaged(format!("the journal is damaged at record {}: {why}; {REMEDY}", record.sequence))
             };
             let mut bytes = BytesMut::new();
             let mut unit_bytes = AlignedBuffer::zeroed(UNIT_LENGTH);
@@ -552,7 +566,7 @@ impl Journal<'_> {
 
     /// Writes those that are still mapped to their places. A unit whose journaled bytes are damaged is left as it is:
     /// unless it was written back before, reads will find its checksum wrong and say so.
-    fn write_back(&self, journaled: &HashMap<u64, Journaled>) -> Result<()> {
+    pub fn write_back(&self, journaled: &HashMap<u64, Journaled>) -> Result<()> {
         let mut places: Vec<(&u64, &Journaled)> = journaled.iter().filter(|(_, unit)| unit.mapped).collect();
         places.sort_unstable_by_key(|(_, unit)| unit.position);
         for some in places.chunks(WRITE_BACK_UNITS) {

@@ -1,4 +1,4 @@
-//! Replaces a database that has unreadable blocks by a copy of its readable entries (decision 0610).
+//! Replaces a database that has lost blocks, its MANIFEST or its journal by a copy of its readable entries (decision 0610).
 //!
 //! Owns: the copy, and what each gap means for the objects. Does not know: which losses the OSD or the operator accepts.
 //!
@@ -10,7 +10,6 @@ use std::{
     fs, io,
     os::unix::fs::{MetadataExt, chown},
     path::{Path, PathBuf},
-    sync::Arc,
 };
 
 use bytes::Bytes;
@@ -27,9 +26,10 @@ use super::{
         APPLIED_THROUGH, IDENTITY, all_headers, config_key, cursor_key, decode_header_key, header_key, omap_range,
         prefix_range, segment_key,
     },
+    lost_journal::{SalvagedJournal, unless_damaged},
     metadata::Metadata,
     object::Header,
-    replay::{Journal, applied_through, check_halves, encode_identity, redo_metadata},
+    replay::{check_halves, encode_identity},
     superblock::{SUPERBLOCK_OFFSETS, Superblock},
 };
 use crate::{
@@ -53,13 +53,10 @@ impl Scratch {
         fs::create_dir(&path).map(|()| Self { path, is_kept: false })
     }
 
-    fn exchange_with(&mut self, db: &Path) -> io::Result<()> {
-        let (original, journal) = (fs::metadata(db)?, db.join(external_journal::FILE_NAME));
-        fs::set_permissions(&self.path, original.permissions())?;
-        let give = |path: &Path| chown(path, Some(original.uid()), Some(original.gid()));
-        give(&self.path)?;
-        fs::read_dir(&self.path)?.try_for_each(|entry| give(&entry?.path()))?;
-        if journal.exists() {
+    fn exchange_with(&mut self, db: &Path, keeps_journal: bool) -> io::Result<()> {
+        let journal = db.join(external_journal::FILE_NAME);
+        copy_ownership(db, &self.path)?;
+        if keeps_journal && journal.exists() {
             fs::hard_link(journal, self.path.join(external_journal::FILE_NAME))?;
         }
         sync_directory(&self.path)?;
@@ -67,6 +64,15 @@ impl Scratch {
         self.is_kept = true;
         sync_directory(&db.with_file_name("."))
     }
+}
+
+/// Gives a directory and its files the owner of `original`.
+fn copy_ownership(original: &Path, directory: &Path) -> io::Result<()> {
+    let original = fs::metadata(original)?;
+    fs::set_permissions(directory, original.permissions())?;
+    let give = |path: &Path| chown(path, Some(original.uid()), Some(original.gid()));
+    give(directory)?;
+    fs::read_dir(directory)?.try_for_each(|entry| give(&entry?.path()))
 }
 
 impl Drop for Scratch {
@@ -81,12 +87,15 @@ impl Drop for Scratch {
 
 /// A copy of a damaged database that has not replaced it yet. It keeps the device locked.
 pub struct Salvage {
-    device: Arc<dyn BlockDevice>,
+    journal: SalvagedJournal,
     db: PathBuf,
+    memory_bytes: usize,
     copy: RocksKeyValue,
     /// Declared after the copy, which is closed first.
     scratch: Scratch,
     gaps: Vec<Gap>,
+    lacks_manifest: bool,
+    lacks_records: bool,
     unreadable_files: Vec<String>,
     incomplete_omaps: BTreeSet<ObjectId>,
     incomplete_data: BTreeSet<ObjectId>,
@@ -98,32 +107,61 @@ fn failed(db: &Path, error: &io::Error) -> Error {
 
 impl Salvage {
     /// Repairs the database's files from their parity, and adds a line for each to `repairs`. If entries are still
-    /// unreadable, it copies the others.
+    /// unreadable, or the MANIFEST or records of the journal are lost, it copies the readable entries.
     pub fn begin(device: &Path, db: &Path, options: &StoreOptions, repairs: &mut Vec<String>) -> Result<Option<Self>> {
         let memory_bytes = options.checked()?.database_memory_bytes();
-        let device = external_journal::attach_file(open_device(device)?.0, db)?;
-        let repaired = RocksKeyValue::repair_files(db, memory_bytes)?;
-        repairs.extend(repaired.iter().map(|name| format!("restored the database file {name}")));
-        let damaged = RocksKeyValue::open_damaged(db, memory_bytes)?;
-        if scan_readable(&*damaged.view(), |_, _| Ok(()))?.is_empty() {
+        let journal = SalvagedJournal::open(open_device(device)?.0, db)?;
+        let repaired = unless_damaged(RocksKeyValue::repair_files(db, memory_bytes))?;
+        repairs.extend(repaired.iter().flatten().map(|name| format!("restored the database file {name}")));
+        let db = db.canonicalize().map_err(|error| failed(db, &error))?;
+        let new_scratch = || Scratch::beside(&db).map_err(|error| failed(&db, &error));
+        let lacks_manifest = repaired.is_none();
+        let links = lacks_manifest.then(new_scratch).transpose()?;
+        let damaged = match &links {
+            Some(links) => RocksKeyValue::open_without_manifest(&db, &links.path, memory_bytes)?,
+            None => RocksKeyValue::open_damaged(&db, memory_bytes)?,
+        };
+        // The check that follows reports a database that does not belong to the device, or is an old copy.
+        if !lacks_manifest
+            && scan_readable(&*damaged.view(), |_, _| Ok(()))?.is_empty()
+            && (check_halves(&journal.superblock, &damaged).is_err() || journal.is_complete(&damaged) != Ok(false))
+        {
             return Ok(None);
         }
-        let db = db.canonicalize().map_err(|error| failed(db, &error))?;
-        let scratch = Scratch::beside(&db).map_err(|error| failed(&db, &error))?;
+        let scratch = new_scratch()?;
         let copy = RocksKeyValue::create(&scratch.path, memory_bytes)?;
         let gaps = copy_readable(&damaged, &copy)?;
+        // Only a scan finds the newest value without the levels of the tables, and a gap would need lookups.
+        if lacks_manifest && !gaps.is_empty() {
+            return Err(Error::damaged(
+                "the database has lost its MANIFEST and blocks of its tables; replace this OSD",
+            ));
+        }
         let unreadable_files = damaged.unreadable_tables()?;
         let (incomplete_omaps, incomplete_data) = Default::default();
-        let mut salvage = Self { device, db, copy, scratch, gaps, unreadable_files, incomplete_omaps, incomplete_data };
+        let mut salvage = Self {
+            journal,
+            db,
+            memory_bytes,
+            copy,
+            scratch,
+            gaps,
+            lacks_manifest,
+            lacks_records: false,
+            unreadable_files,
+            incomplete_omaps,
+            incomplete_data,
+        };
         salvage.provide_identity(&damaged)?;
-        salvage.replay_journal()?;
+        check_halves(&salvage.journal.superblock, &salvage.copy)?;
+        salvage.lacks_records = !salvage.journal.replay(&salvage.copy)?;
         (salvage.incomplete_omaps, salvage.incomplete_data) = salvage.inspect_objects(&damaged)?;
         Ok(Some(salvage))
     }
 
     /// Takes a lost identity or sequence from the superblock. Repeating the whole journal has no further effect.
     fn provide_identity(&self, damaged: &RocksKeyValue) -> Result<()> {
-        let superblock = Superblock::read(&*self.device)?;
+        let superblock = &self.journal.superblock;
         let identity = encode_identity(&superblock.identity, superblock.generation);
         let sequence = (superblock.tail_sequence - 1).to_le_bytes();
         for (key, value) in [(IDENTITY, &identity[..]), (APPLIED_THROUGH, &sequence[..])] {
@@ -166,17 +204,6 @@ impl Salvage {
         self.copy.write(&[KeyChange::Put { key, value: &value }]).map(|()| true)
     }
 
-    fn replay_journal(&self) -> Result<()> {
-        let superblock = Superblock::read(&*self.device)?;
-        check_halves(&superblock, &self.copy)?;
-        let journal = Journal { device: &*self.device, layout: superblock.layout, superblock: &superblock };
-        let (mut groups, _) = journal.find_groups()?;
-        let last = groups.last().map_or(superblock.tail_sequence - 1, |group| group.header.sequence_last());
-        let applied = applied_through(&self.copy, &superblock, last)?;
-        journal.fetch_outside(&mut groups, applied)?;
-        redo_metadata(&self.copy, &groups, applied)
-    }
-
     /// Restores the segments that are known from elsewhere. Returns the objects that may have lost omap entries, and
     /// those that have lost segments.
     fn inspect_objects(&self, damaged: &RocksKeyValue) -> Result<(BTreeSet<ObjectId>, BTreeSet<ObjectId>)> {
@@ -201,6 +228,16 @@ impl Salvage {
             Ok(())
         })?;
         Ok((incomplete, without_segments))
+    }
+
+    /// Whether the newest transactions may be lost. The copy then has an earlier state of all objects.
+    pub fn lacks_records(&self) -> bool {
+        self.lacks_records
+    }
+
+    /// Whether the copy is from the tables alone. A table that is gone together with its parity is then not noticed.
+    pub fn lacks_manifest(&self) -> bool {
+        self.lacks_manifest
     }
 
     /// The files that are missing or return I/O errors. Their entries may still exist.
@@ -251,13 +288,27 @@ impl Salvage {
     /// Marks the data of lost segments as damaged, and puts the copy in place. Lost objects and omap entries are absent from
     /// then on. Returns a line for each repair.
     pub fn finish(mut self) -> Result<Vec<String>> {
-        let report = fsck::repair(&*self.device, &self.copy, FsckDepth::Metadata, RepairMode::Apply, &mut |_| {})?;
+        let repair = |device: &dyn BlockDevice, keys: &RocksKeyValue| {
+            fsck::repair(device, keys, FsckDepth::Metadata, RepairMode::Apply, &mut |_| {}).map(|report| report.repairs)
+        };
+        // A repair needs a valid journal.
+        let mut repairs = if self.lacks_records { Vec::new() } else { repair(&*self.journal.device, &self.copy)? };
         self.copy.flush()?;
         drop(self.copy);
-        self.scratch.exchange_with(&self.db).map_err(|error| failed(&self.db, &error))?;
+        self.scratch.exchange_with(&self.db, !self.journal.lacks_file).map_err(|error| failed(&self.db, &error))?;
+        if self.lacks_records {
+            // Each opening creates files, also if its work fails.
+            let open = || RocksKeyValue::open(&self.db, self.memory_bytes);
+            let restore_owner =
+                || copy_ownership(&self.scratch.path, &self.db).map_err(|error| failed(&self.db, &error));
+            let device = open().and_then(|keys| self.journal.restart(&keys, &self.db));
+            let device = restore_owner().and(device)?;
+            let repaired = open().and_then(|keys| repair(&*device, &keys));
+            repairs = restore_owner().and(repaired)?;
+        }
         let kept = self.scratch.path.display();
         let replaced = format!("copied the readable metadata into a new database; the damaged one is now {kept}");
-        Ok([replaced].into_iter().chain(report.repairs).collect())
+        Ok([replaced].into_iter().chain(repairs).collect())
     }
 }
 

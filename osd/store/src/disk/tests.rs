@@ -18,6 +18,7 @@ mod golden;
 mod growing;
 mod halves;
 mod held;
+mod lost_files;
 mod model;
 mod real;
 mod salvage;

@@ -80,13 +80,28 @@ impl Protection {
         let mut files = protection.files();
         let found = if directory.is_dir() { files.discover() } else { Ok(Condition::Unknown) };
         if found.map_err(|error| files.failed(&error))? == Condition::Damaged {
-            return Err(Error::damaged(format!(
-                "the MANIFEST in {} is damaged beyond repair; replace this OSD",
-                directory.display()
-            )));
+            let message = format!("the MANIFEST in {} is missing, or damaged beyond its parity", directory.display());
+            return Err(files.with_remedy(Error::damaged(message)));
         }
         drop(files);
         Ok(protection)
+    }
+
+    /// Repairs and returns the live tables of a database without a MANIFEST. By invariant 1, those are known if the
+    /// tables and the parity files match. An obsolete table would bring back replaced entries.
+    pub fn live_tables(directory: &Path) -> Result<Vec<String>> {
+        let protection = Self::read_only(directory);
+        let mut files = protection.files();
+        let tables = files.discover().and_then(|_| files.known_tables()).map_err(|error| files.failed(&error))?;
+        for name in &tables {
+            if files.repair(name).map_err(|error| files.failed(&error))? != Condition::Intact {
+                return Err(Error::damaged(format!(
+                    "cannot rebuild the MANIFEST in {}: table {name} is damaged or has no parity; replace this OSD",
+                    directory.display()
+                )));
+            }
+        }
+        Ok(tables.into_iter().collect())
     }
 
     fn files(&self) -> MutexGuard<'_, Files> {
@@ -208,7 +223,19 @@ impl Files {
             Replacement::of(&self.directory.join("CURRENT")).write(format!("{only}\n"))?;
             self.note_repaired("CURRENT");
         }
-        self.manifest().map_or(Ok(Condition::Unknown), |name| self.repair(&name))
+        let condition = self.manifest().map_or(Ok(Condition::Unknown), |name| self.repair(&name))?;
+        let is_gone = condition == Condition::Unknown && manifests.is_empty() && !self.protected.is_empty();
+        Ok(if is_gone { Condition::Damaged } else { condition })
+    }
+
+    /// The tables that exist or have parity.
+    fn known_tables(&self) -> io::Result<BTreeSet<String>> {
+        let mut names = self.protected.clone();
+        for entry in fs::read_dir(&self.directory)? {
+            names.insert(entry?.file_name().to_string_lossy().into_owned());
+        }
+        names.retain(|name| name.ends_with(TABLE_SUFFIX));
+        Ok(names)
     }
 
     fn note_repaired(&mut self, name: &str) {

@@ -6,7 +6,7 @@
 mod upkeep;
 
 use std::{
-    fs::File,
+    fs::{self, File},
     io,
     ops::ControlFlow,
     path::Path,
@@ -96,6 +96,23 @@ impl RocksKeyValue {
         let mut options = Self::options(memory_bytes, Existing::Required);
         options.set_paranoid_checks(false);
         Self::inspect(folder, options)
+    }
+
+    /// Opens the tables of `directory` read-only, through links and a new MANIFEST in the empty directory `scratch`.
+    pub(crate) fn open_without_manifest(directory: &Path, scratch: &Path, memory_bytes: usize) -> Result<Self> {
+        let tables = Protection::live_tables(directory)?;
+        for name in &tables {
+            fs::hard_link(directory.join(name), scratch.join(name))
+                .map_err(|error| Error::closed(format!("link {name} into {}: {error}", scratch.display())))?;
+        }
+        DB::repair(&Self::options(memory_bytes, Existing::Required), scratch)
+            .map_err(|error| failed("rebuild the MANIFEST", &error))?;
+        let keys = Self::open_read_only(scratch, memory_bytes)?;
+        // RocksDB omits a table that it cannot read.
+        if keys.tables()?.len() != tables.len() {
+            return Err(Error::damaged("cannot rebuild the MANIFEST: a table is unreadable; replace this OSD"));
+        }
+        Ok(keys)
     }
 
     /// Repairs the files of a closed database from their parity, and returns the names of those that needed it.

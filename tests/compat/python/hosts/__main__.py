@@ -14,6 +14,8 @@ SCENARIOS = {
     "damaged-files": lambda site: damaged_files.run(site, 1),
     "damaged-files-mirror": lambda site: damaged_files.run(site, 2),
     "salvaged-disk": lost_data.salvaged_disk,
+    "lost-store-files": lost_data.lost_store_files,
+    "shard-without-log": lost_data.shard_without_log,
     "salvaged-mirror": lost_data.salvaged_mirror,
     "unfound-object": lost_data.unfound_object,
     "lost-root-user": lost_data.lost_root_user,

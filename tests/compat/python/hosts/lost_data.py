@@ -3,23 +3,26 @@
 import base64
 import random
 import re
+import shutil
 
 from situations.checks import expect, until
 from situations.hosts import frozen
 
 from .single_server import SingleServer, flip
-from .site import say
+from .site import Site, say
 
 
 class Content:
     """Objects with long, random names and a large omap, so that each kind of metadata has blocks of its own."""
 
-    def __init__(self, server):
+    def __init__(self, server, is_erasure: bool = False):
         chance, self.server = random.Random(1), server
         self.names = [base64.b64encode(chance.randbytes(750), b"._").decode() for _ in range(24)]
         self.values = [chance.randbytes(9000) for _ in range(5)]
         server.start()
-        server.create_pool("p")
+        if is_erasure:
+            server.run("osd erasure-code-profile set code k=2 m=1 crush-failure-domain=osd")
+        server.create_pool("p", "erasure code" if is_erasure else "replicated")
         self.pg = server.pg_of("p")
         for name in self.names:
             server.run(f"object -p p put {name} -", name.encode())
@@ -99,6 +102,67 @@ def salvaged_mirror(site):
         content.check(lost=kind)
         server.power_off()
         server.directories = directories
+
+
+def lost_store_files(site: Site) -> None:
+    """A damaged journal record costs a single disk the writes from there on, and a mirror nothing."""
+    for count in 1, 2:
+        server = SingleServer(site, count)
+        store = server.first / "osd.0"
+        server.start()
+        server.create_pool("p")
+        server.s3.request("PUT", "/bucket")
+        server.s3.request("PUT", "/bucket/key", b"data")
+        names = ["before", "damaged-record", "later"]
+        for name in names:
+            server.run(f"object -p p put {name} -", b"data")
+        server.power_off()
+        flip(store / "block", (store / "block").read_bytes().index(b"damaged-record"))
+        for loss in "the newest writes", "the MANIFEST":
+            say(f"one disk of {count} loses {loss}")
+            expect(not server.try_start() and "`ika store fsck" in server.said(), server.said())
+            refused = server.attempt(f"store fsck {store} --repair")
+            expect(refused.returncode == 8 and loss in refused.stderr.decode(), str(refused))
+            server.run(f"store fsck {store} --repair --accept-loss")
+            server.start()
+            server.wait_for_state(server.pg_of("p"), "clean")
+            expect(server.s3.request("GET", "/bucket/key") == b"data", "the S3 object has changed")
+            listed = sorted(server.run("object -p p ls").decode().split())
+            expect(listed == (names if count > 1 else names[:1]), f"the pool has {listed}")
+            expect(("PG_DATA_LOST" in server.checks()) == (count == 1), str(server.checks()))
+            server.run("affected --forget-lost --yes-i-really-mean-it")
+            until("the replicas are equal", lambda: server.run("osd verify") or True, interval=2)
+            until("the database has parity", lambda: any(store.glob("db/*.parity")))
+            server.stop()
+            for path in store.glob("db/MANIFEST*"):
+                path.unlink()
+
+
+def shard_without_log(site: Site) -> None:
+    """The other shards rebuild it. With too few of them, health names the PG, and the operator can recreate it."""
+    server = SingleServer(site, 3)
+    content = Content(server, is_erasure=True)
+    content.salvage("log")
+    server.start()
+    server.wait_for_state(content.pg, "clean")
+    content.check()
+    position = server.json("osd map p any")["acting"].index(0)
+    server.power_off()
+
+    content.salvage("log")
+    say("another disk is lost too")
+    shard = f"{server.first}/osd.0 --pgid {content.pg}s{position}"
+    refused = server.attempt(f"store mark-complete {shard} --yes-i-really-mean-it")
+    expect(b"force-create-pg" in refused.stderr, str(refused))
+    shutil.rmtree(server.directories[2])
+    server.start("--accept-loss", awaited="waiting for the OSDs")
+    until("health names the PG", lambda: f"pg {content.pg} " in str(server.checks().get("PG_AVAILABILITY")))
+    recreate = f"osd force-create-pg {content.pg} --yes-i-really-mean-it"
+    until("the PG is recreated", lambda: server.run(recreate) or True, interval=2)
+    server.wait_for_state(content.pg, "clean")
+    server.run("object -p p put new -", b"data")
+    expect(server.run("object -p p ls").split() == [b"new"], "a part of an old object is served")
+    expect(f"pg {content.pg} " in str(server.checks().get("PG_DATA_LOST")), "health does not name the loss")
 
 
 def unfound_object(site):

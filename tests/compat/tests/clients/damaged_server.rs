@@ -33,6 +33,18 @@ fn a_salvaged_replica_is_backfilled_or_marked_complete() -> Result<()> {
 }
 
 #[test]
+#[ignore = "starts many servers: ./dev test --long"]
+fn a_store_is_salvaged_without_its_journal_or_manifest() -> Result<()> {
+    run_with("lost-store-files", &[], &[])
+}
+
+#[test]
+#[ignore = "starts many servers: ./dev test --long"]
+fn a_shard_without_its_log_is_backfilled_or_its_pg_is_given_up() -> Result<()> {
+    run_with("shard-without-log", &[], &[])
+}
+
+#[test]
 fn an_object_that_was_given_up_does_not_read_as_zeros() -> Result<()> {
     run_with("unfound-object", &[], &[])
 }
