@@ -389,7 +389,8 @@ impl Script {
         ObjectId { pool: PG.pool.of_shard(self.shard_at(position)), ..self.object(name) }
     }
 
-    fn object(&self, name: &str) -> ObjectId {
+    /// The id of an object of the pool.
+    pub fn object(&self, name: &str) -> ObjectId {
         let name = ObjectName::new(name);
         ObjectId::head(PG.pool, self.map().object_pg(PG.pool, &name).expect("the pool exists").1, name)
     }

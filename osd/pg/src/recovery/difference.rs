@@ -5,10 +5,15 @@
 
 use bytes::{Bytes, BytesMut};
 use types::{Error, Extent, LogVersion, ObjectId, Result, StoreRead, StoreReadResult, limits};
-use wire::{ChangedPart, LogEntryKind, PushChunk, PushSource};
+use wire::{ChangedPart, LogEntry, LogEntryKind, PushChunk, PushSource};
 
 use super::Position;
-use crate::{log::PgLog, metadata::Metadata, write::ObjectState};
+use crate::{
+    blocks::{BLOCK_BYTES, span},
+    log::PgLog,
+    metadata::Metadata,
+    write::ObjectState,
+};
 
 /// What changed, from one version to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +41,29 @@ impl Difference {
         if base == LogVersion::ZERO || log.newest_of(object)?.version != to {
             return None;
         }
+        Some(Self { base, to, extents: union(Self::changes(log, object, base, to)?) })
+    }
+
+    /// How an unchanged clone differs from version `base` of its head, if that fits into one part of `bytes_max`. The
+    /// receiver may recover its head between two parts.
+    pub fn of_clone(log: &PgLog, clone: &ObjectId, base: LogVersion, bytes_max: u64) -> Option<Self> {
+        let is_creation =
+            |entry: &&LogEntry| entry.kind == LogEntryKind::Modify && entry.prior_version == LogVersion::ZERO;
+        if base == LogVersion::ZERO || !clone.is_clone() {
+            return None;
+        }
+        let (to, head) = (log.newest_of(clone).filter(is_creation)?.version, clone.head_of_name());
+        // The next entry is the write before which the head was cloned.
+        let write = log.entry(to.next_in(to.epoch)).filter(|entry| entry.object == head)?;
+        // The receiver can share only whole blocks with other clones.
+        let aligned = Self::changes(log, &head, base, write.prior_version)?
+            .into_iter()
+            .map(|extent| span(extent.offset / BLOCK_BYTES * BLOCK_BYTES, extent.end().next_multiple_of(BLOCK_BYTES)));
+        let difference = Self { base, to, extents: union(aligned.collect()) };
+        difference.part(&Position::default(), bytes_max).last.then_some(difference)
+    }
+
+    fn changes(log: &PgLog, object: &ObjectId, base: LogVersion, to: LogVersion) -> Option<Vec<Extent>> {
         let mut extents = Vec::new();
         let mut version = to;
         while version > base {
@@ -46,7 +74,7 @@ impl Difference {
             extents.extend(entry.changed.as_ref()?.iter().filter(|extent| extent.length > 0).copied());
             version = entry.prior_version;
         }
-        (version == base).then(|| Self { base, to, extents: union(extents) })
+        (version == base).then_some(extents)
     }
 
     /// What follows a position, up to so many bytes.

@@ -45,7 +45,8 @@ impl RecoveryHandler<'_> {
         else {
             return;
         };
-        let (version, have) = (missing.need, missing.have.filter(|_| self.backend.recovers_changes()));
+        let base = missing.have.or_else(|| self.meta.missing().get(&object.head_of_name())?.have);
+        let (version, have) = (missing.need, base.filter(|_| self.backend.recovers_changes()));
         let pull = Pull { from, version, have, position: Position::default(), asked_at: self.out.now };
         self.recovery.pulls.insert(object.clone(), pull);
         self.ask_part(object);
@@ -87,8 +88,12 @@ impl RecoveryHandler<'_> {
     ) {
         // An object that is marked as missing is served too. Its version and its checksums decide.
         let position = Position { data_offset, omap_after };
-        let difference = have.and_then(|base| Difference::of(self.meta.log(), &object, base, version));
-        let changes = difference.map(|difference| difference.part(&position, self.view.config.recovery_chunk_bytes));
+        let (log, bytes_max) = (self.meta.log(), self.view.config.recovery_chunk_bytes);
+        let difference = have.and_then(|base| {
+            Difference::of(log, &object, base, version)
+                .or_else(|| Difference::of_clone(log, &object, base, bytes_max).filter(|found| found.to == version))
+        });
+        let changes = difference.map(|difference| difference.part(&position, bytes_max));
         if changes.is_none() && have.is_some() && position != Position::default() {
             // The log was trimmed between two parts: what was begun cannot be gone on with.
             self.out.send(self.view, from, PgBody::PullFailed { object, version });

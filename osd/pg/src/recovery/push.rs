@@ -3,7 +3,7 @@
 use types::{Error, Extent, LogVersion, ObjectId, Result, StoreRead, StoreReadResult, XattrMap, limits};
 use wire::{PgBody, PushChunk, PushSource};
 
-use super::{Position, Push, Recovery, RecoveryHandler, is_damaged, sharing::push_body};
+use super::{Difference, Position, Push, Recovery, RecoveryHandler, is_damaged, sharing::push_body};
 use crate::{PeerId, outbox::FollowUp, write::ObjectState};
 
 /// Omap keys asked for one part; a part carries as many of them as fit `OMAP_BATCH_BYTES_MAX`.
@@ -30,9 +30,15 @@ impl RecoveryHandler<'_> {
         source: PushSource,
         removes: Option<LogVersion>,
     ) {
-        let lacking = self.peers.get(&target).and_then(|peer| peer.missing.get(object));
-        let base = lacking.and_then(|missing| missing.have).filter(|_| source == PushSource::Recovery);
-        let difference = base.filter(|_| removes.is_none()).and_then(|base| self.meta.difference(object, base));
+        let may_send_changes = source == PushSource::Recovery && removes.is_none() && self.backend.recovers_changes();
+        let peer = self.peers.get(&target).filter(|_| may_send_changes);
+        let have = |object: &ObjectId| peer?.missing.get(object)?.have;
+        let difference = match have(object) {
+            Some(base) => self.meta.difference(object, base),
+            None => have(&object.head_of_name()).and_then(|base| {
+                Difference::of_clone(self.meta.log(), object, base, self.view.config.recovery_chunk_bytes)
+            }),
+        };
         let push =
             Push { source, removes, difference, position: Position::default(), loading: None, sent_at: self.out.now };
         self.recovery.pushes.insert((object.clone(), target), push);

@@ -116,15 +116,28 @@ impl RecoveryHandler<'_> {
             && chunk.info.is_some()
     }
 
+    /// The local object that has the version on which these changes build. For a clone, that can be its outdated head.
+    fn base_object(&self, arrival: &Arrival) -> Option<ObjectId> {
+        let (base, chunk, missing) = (arrival.base()?, &arrival.chunk, self.meta.missing());
+        if missing.get(&chunk.object).filter(|here| here.need == chunk.version)?.have == Some(base) {
+            return Some(chunk.object.clone());
+        }
+        let (head, is_only_part) =
+            (chunk.object.head_of_name(), chunk.last && arrival.position() == Position::default());
+        (is_only_part && missing.get(&head)?.have == Some(base)).then_some(head)
+    }
+
     fn receive_pulled(&mut self, from: PeerId, arrival: &Arrival) {
         let chunk = &arrival.chunk;
         let object = chunk.object.clone();
         if !self.awaits_part(from, chunk) {
             return;
         }
+        let has_base = self.base_object(arrival).is_some();
         let Some(pull) = self.recovery.pulls.get_mut(&object) else { return };
         match arrival.base() {
             Some(base) if pull.have != Some(base) => return,
+            Some(_) if !has_base => return self.handle_pull_failed(from, &object, chunk.version),
             Some(_) => {}
             // The source sends the whole object.
             None => pull.have = None,
@@ -160,13 +173,7 @@ impl RecoveryHandler<'_> {
             }
             Welcome::Needed => {}
         }
-        if let Some(base) = arrival.base()
-            && self
-                .meta
-                .missing()
-                .get(&chunk.object)
-                .is_none_or(|here| here.have != Some(base) || here.need != chunk.version)
-        {
+        if arrival.base().is_some() && self.base_object(arrival).is_none() {
             let (object, version) = (chunk.object.clone(), chunk.version);
             self.out.send(self.view, from, PgBody::ChangesUnusable { object, version });
             return;
@@ -229,10 +236,10 @@ impl RecoveryHandler<'_> {
             self.meta.changes().remove_temporary(object, old.version);
         }
         if is_first {
-            match (builds_on, gathers) {
-                (true, true) => transaction.push(StoreOp::Clone { source: object.clone(), target: place.clone() }),
-                (true, false) => {}
-                (false, _) => transaction.push(StoreOp::Remove { object: place.clone() }),
+            match self.base_object(arrival) {
+                Some(source) if source != place => transaction.push(StoreOp::Clone { source, target: place.clone() }),
+                Some(_) => {}
+                None => transaction.push(StoreOp::Remove { object: place.clone() }),
             }
         }
         let Some(info) = &chunk.info else { return };

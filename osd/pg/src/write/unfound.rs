@@ -77,7 +77,9 @@ impl WriteHandler<'_> {
         }
         if fate == UnfoundFate::Revert && !self.meta.missing().contains(&object) {
             let error = Error::invalid(format!(
-                "cannot revert {object}: it is damaged, not missing; save its intact ranges and delete it"
+                "cannot revert {object}: it is damaged, not missing; save its intact ranges and delete it. If another \
+                 OSD has an older version, stop osd.{}, mark it lost and repeat the command",
+                self.view.me.osd
             ));
             return self.out.reply(self.view, open, Err(OpFailure { error, step: None }));
         }

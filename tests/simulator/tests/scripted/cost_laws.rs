@@ -1,13 +1,17 @@
-//! How a PG's requests to its store grow with its history.
+//! How a PG's store requests, recovery traffic and stored maps grow with its history.
 
-use std::time::Duration;
+use std::{cell::Cell, rc::Rc, time::Duration};
 
 use osd_pg::Checks;
 use store::ObjectStore;
+use tests_machines::Script;
 use types::{Cursor, Extent, Seed, SeededRandom, SnapshotId, StoreRead, StoreReadResult};
-use wire::{SnapshotContext, SubOp};
+use wire::{PgBody, SnapshotContext, SubOp};
 
-use super::single::Single;
+use super::{
+    recovery_space::{BLOCK, blocks},
+    single::Single,
+};
 
 fn write(single: &mut Single, client: u64) {
     single.one(client, SubOp::WriteFull("data".into())).expect("the write succeeds");
@@ -90,4 +94,47 @@ fn removals_that_interrupt_a_walk_are_all_trimmed() {
         single.take_map();
         assert_eq!(clones(&single), kept, "seed {seed}");
     }
+}
+
+/// Position 0 returns as the primary and pulls, and position 1 gets pushes.
+#[test]
+fn log_based_recovery_of_clones_sends_the_same_bytes_at_any_object_size() {
+    for (position, size) in [(0, 20), (0, 200), (1, 20), (1, 200)] {
+        let mut script = Script::replicated(2);
+        script.write("image", blocks(99, size));
+        let acting = script.acting();
+        script.kill(acting[position]);
+        for snapshot in 0..3 {
+            script.command(&format!("osd pool mksnap p s{snapshot}"));
+            script.run("image", SubOp::Write { offset: 0, data: blocks(snapshot, 1) }).unwrap();
+        }
+        let sent = Rc::new(Cell::new(0));
+        let counter = Rc::clone(&sent);
+        script.drop_messages(move |_, body| {
+            match body {
+                PgBody::Push(part) => counter.update(|sum| sum + part.data.len()),
+                PgBody::PushChanges(changed) => counter.update(|sum| sum + changed.part.data.len()),
+                _ => {}
+            }
+            false
+        });
+        script.restart(acting[position]);
+        script.wait_until_healed();
+        assert_eq!(sent.get() as u64, 3 * BLOCK, "position {position}, {size} blocks");
+        assert_eq!(script.used_bytes(acting[0]), script.used_bytes(acting[1]));
+    }
+}
+
+#[test]
+fn the_maps_that_an_osd_stores_do_not_grow_with_the_epoch() {
+    let mut script = Script::replicated(2).keeping_maps(10, 40);
+    // The peak of each period, because the OSD trims in steps.
+    let [young, old] = [10, 90].map(|steps| {
+        let stored = (0..steps).map(|_| {
+            script.publish_maps(10);
+            script.copy_osd(script.acting()[0]).list_config(osd_state::map_key_range()).unwrap().len()
+        });
+        stored.max().unwrap()
+    });
+    assert!(old <= young * 3 / 2, "{young} maps became {old}");
 }

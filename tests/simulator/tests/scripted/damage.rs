@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tests_machines::Script;
-use types::{ErrorKind, Extent};
-use wire::{PgStateFlags, ScrubOrder, SubOp, SubOpResult, UnfoundFate};
+use types::{ErrorKind, Extent, StoreOp, Transaction};
+use wire::{PgBody, PgStateFlags, ScrubOrder, SubOp, SubOpResult, UnfoundFate};
 
 use super::{
     recovery::give_up,
@@ -257,4 +257,65 @@ fn objects_are_combined_although_no_osd_has_all_of_them() {
     script.pass(Duration::from_secs(10));
     assert!(!script.has_damage());
     assert!(acting.iter().all(|osd| script.read(&format!("not-on-{osd}")) == Ok(content())));
+}
+
+fn wait_for_check(script: &mut Script, check: &str) {
+    script.pass(Duration::from_secs(30));
+    let health = script.output("health detail");
+    assert!(health.contains(check), "{health}");
+}
+
+#[test]
+fn a_corrupt_unacknowledged_write_is_reported_and_can_be_reverted() {
+    let mut script = damaged(Script::replicated(2), &[]);
+    let [holder, other] = script.acting()[..] else { panic!("the pool has two replicas") };
+    script.drop_messages(|_, body| matches!(body, PgBody::Replicate(_)));
+    let write = script.send(VICTIM, vec![SubOp::WriteFull(blocks(2, 8))]);
+    script.pass(Duration::from_secs(1));
+    assert!(!script.has_reply(write));
+    script.damage(0, VICTIM, 3 * BLOCK);
+    script.kill_all();
+    script.drop_messages(|_, _| false);
+    [holder, other].into_iter().for_each(|osd| script.restart(osd));
+    wait_for_check(&mut script, "OBJECT_UNFOUND");
+    let refusal = give_up(&mut script, UnfoundFate::Revert).unwrap_err();
+    assert!(refusal.message.contains(&format!("stop osd.{holder}")), "{refusal}");
+
+    script.kill(holder);
+    script.mark_lost(holder);
+    script.wait_for(PgStateFlags::ACTIVE.with(PgStateFlags::RECOVERY_UNFOUND));
+    give_up(&mut script, UnfoundFate::Revert).unwrap();
+    script.restart(holder);
+    script.wait_for(PgStateFlags::CLEAN);
+    script.send_to_pg(SubOp::ScrubPg(ScrubOrder::DeepScrub));
+    assert_repaired(script);
+}
+
+#[test]
+fn intact_replicas_that_differ_are_reported_until_the_operator_chooses() {
+    for rewrites in [true, false] {
+        let mut script = damaged(Script::replicated(2), &[]);
+        let wrong = script.acting()[0];
+        script.kill(wrong);
+        let store = script.copy_osd(wrong);
+        let change = StoreOp::Write { object: script.object(VICTIM), offset: 0, data: "wrong".into() };
+        store.apply(&Transaction::of(vec![change])).unwrap();
+        script.restore_osd(wrong, &store);
+        script.restart(wrong);
+        script.wait_for(PgStateFlags::CLEAN);
+        script.send_to_pg(SubOp::ScrubPg(ScrubOrder::Repair));
+        wait_for_check(&mut script, "PG_DAMAGED");
+
+        script.kill(wrong);
+        if rewrites {
+            let trusted = script.read(VICTIM).unwrap();
+            script.write(VICTIM, trusted);
+            script.restart(wrong);
+        } else {
+            script.command(&format!("osd out {wrong}"));
+        }
+        script.wait_for(PgStateFlags::CLEAN);
+        script.send_to_pg(SubOp::ScrubPg(ScrubOrder::DeepScrub));
+        assert_repaired(script);
+    }
 }
