@@ -2,6 +2,8 @@
 //!
 //! No repair discards file data: an inode without a name goes to `/lost+found`, and a lost inode is rebuilt.
 
+mod incremental;
+
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 
 use crate::{

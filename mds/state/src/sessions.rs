@@ -52,6 +52,8 @@ pub(crate) struct Session {
     pub requests: BTreeMap<u8, u64>,
     /// The client has requested the protocol extensions.
     pub has_extensions: bool,
+    /// The requests for attributes since the client began to list a directory that exceeds the cache.
+    pub attribute_requests: u64,
     stored: format::Session,
     /// `None` for a client that uses only the protocol of release 3.
     profile: Option<Profile>,
@@ -147,6 +149,7 @@ impl Sessions {
     pub fn insert(&mut self, client: u64, stored: format::Session, now: Time, has_reclaimed: bool) {
         let session = Session {
             completed: BTreeMap::new(),
+            attribute_requests: 0,
             requests: BTreeMap::new(),
             has_extensions: false,
             stored,

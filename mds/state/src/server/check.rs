@@ -30,13 +30,14 @@ const REBUILD_BYTES: u64 = 4096 * OBJECT_BYTES;
 const KEPT_FOR: Duration = Duration::from_secs(10);
 
 /// The keys of the snapshot that was checked last. A later snapshot with the same generation of the change log has the
-/// same leaves, so its check reads only that log.
+/// same leaves, so its check reads only that log. While no snapshot has problems, it also examines only those keys.
 #[derive(Debug)]
 pub(super) struct CheckedSnapshot {
     client: Option<u64>,
     snapshot: u64,
     generation: u64,
     checker: Box<Checker>,
+    has_problems: bool,
     pub until: Time,
 }
 
@@ -76,9 +77,13 @@ impl Server {
             let precedes = |last: &CheckedSnapshot| {
                 (last.client, last.generation) == (job.client, found) && last.snapshot < job.snapshot
             };
-            if let Some(last) = self.checked_snapshot.take().filter(precedes) {
+            if let Some(mut last) = self.checked_snapshot.take().filter(precedes) {
+                if let Some(report) = last.checker.update(&changes).filter(|_| !last.has_problems) {
+                    let (snapshot, until) = (job.snapshot, self.now.time + KEPT_FOR);
+                    self.checked_snapshot = Some(CheckedSnapshot { snapshot, until, ..last });
+                    return Ok(Check::Repairing { report, repairs: VecDeque::new() });
+                }
                 (checker, from) = (last.checker, None);
-                changes.iter().for_each(|(key, value)| checker.set(key, value.as_deref()));
             }
             generation = Some(found);
         }
@@ -102,12 +107,14 @@ impl Server {
                         self.freeze(job)?;
                     }
                     self.store.stop_following(job.id);
-                    if let Some(generation) = *generation {
+                    let kept = generation.map(|generation| (generation, checker.clone()));
+                    let (report, repairs) = mem::take(checker).finish(is_live.then_some(&self.volume));
+                    if let Some((generation, checker)) = kept {
+                        let has_problems = report.problem_count > 0;
                         let (client, snapshot, until) = (job.client, job.snapshot, self.now.time + KEPT_FOR);
                         self.checked_snapshot =
-                            Some(CheckedSnapshot { client, snapshot, generation, checker: checker.clone(), until });
+                            Some(CheckedSnapshot { client, snapshot, generation, checker, has_problems, until });
                     }
-                    let (report, repairs) = mem::take(checker).finish(is_live.then_some(&self.volume));
                     if !repair {
                         return Ok(report);
                     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Purpose, Server, requests::PAGE_ENTRIES};
 use crate::{
     Ino, Io, IoResult,
-    format::{INODE_PREFIX, Key},
+    format::{INODE_PREFIX, Key, POSITION_MIN},
     store::CacheKey,
 };
 
@@ -19,16 +19,36 @@ const KEYS_PER_ENTRY: u64 = 4;
 /// The cache that such a directory needs for each entry, so that an inode stays until its page is listed.
 const CACHE_BYTES_PER_ENTRY: u64 = 1024;
 
+/// The requests for single attributes after which a listing that exceeds the cache carries them.
+const ATTRIBUTE_REQUESTS_MIN: u64 = 16;
+
 fn cache_key(snapshot: u64, ino: Ino) -> CacheKey {
     (snapshot, Key::Inode(ino).encode())
 }
 
 impl Server {
+    fn fits_cache(&self, entries: u64) -> bool {
+        entries <= self.config.cache_bytes / CACHE_BYTES_PER_ENTRY
+    }
+
+    /// Whether a page of a directory with this many `entries` carries attributes. Beyond the cache each costs a read, so
+    /// only a client that uses them gets them.
+    pub(super) fn lists_attributes(&mut self, client: u64, entries: u64, position: u64) -> bool {
+        if entries <= u64::from(PAGE_ENTRIES) || self.fits_cache(entries) {
+            return true;
+        }
+        let requests = &mut self.session(client).attribute_requests;
+        if position <= POSITION_MIN {
+            *requests = 0;
+        }
+        *requests >= ATTRIBUTE_REQUESTS_MIN
+    }
+
     /// Starts to load the inodes that are neither cached nor being loaded. [`Self::get`] waits for these loads.
     /// They are one page of a directory with this many `entries`.
     pub(super) fn prefetch(&mut self, snapshot: u64, inos: impl Iterator<Item = Ino>, entries: u64) {
         // Each page is a random sample of the directory, so the inodes in between belong to its other pages.
-        let fits = entries <= self.config.cache_bytes / CACHE_BYTES_PER_ENTRY;
+        let fits = self.fits_cache(entries);
         let gap = GAP_MAX.max(if fits { KEYS_PER_ENTRY * entries / u64::from(PAGE_ENTRIES) } else { 0 });
         let is_missing = |&ino: &Ino| {
             let key = cache_key(snapshot, ino);

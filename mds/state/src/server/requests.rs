@@ -58,6 +58,9 @@ impl Server {
             let snapshot = self.snapshots.get(&request.snapshot).filter(|snapshot| !snapshot.is_removed);
             job.snapshot = snapshot.ok_or(Errno::ESTALE)?.ids.metadata;
         }
+        if matches!(request.operation, Operation::Lookup(_) | Operation::GetAttr(_)) {
+            self.session(client).attribute_requests += 1;
+        }
         let done = |()| Outcome::Done(0);
         match &request.operation {
             Operation::Lookup(name) => self.lookup(job, name).map(Outcome::Done),
@@ -193,7 +196,9 @@ impl Server {
             job.loading.pop();
         }
         let (page, mut inodes) = (self.read_page(job, directory, position)?, Vec::new());
-        if let Outcome::Entries { entries, .. } = &page {
+        if let Outcome::Entries { entries, .. } = &page
+            && self.lists_attributes(client, parent.size, position)
+        {
             self.prefetch(job.snapshot, entries.iter().map(|(_, entry)| entry.ino), parent.size);
             for &(_, Entry { ino, .. }) in entries {
                 match self.get::<Inode>(job, &Key::Inode(ino)) {

@@ -1,7 +1,7 @@
 //! The journal writes and index reads that requests cost.
 
 use mds_state::{
-    FileKind, Ino, ROOT, Timestamp,
+    FileKind, Ino, Lock, LockKind, ROOT, Timestamp,
     memory::{MemoryVolume, Objects},
     protocol::{ClientMessage, Flush, Level, Operation, Release, ServerMessage, Written},
 };
@@ -93,4 +93,21 @@ fn a_listing_leases_its_inodes_even_if_they_are_not_cached() {
     identify(&mut volume, 3, "");
     volume.call(3, 0, Operation::ReadDir { directory: ROOT, position: 0 }).unwrap().unwrap();
     assert_eq!(volume.server.statistics().leases, 1 + files.len() as u64);
+}
+
+#[test]
+fn a_lock_costs_the_same_beside_any_number_of_locked_files() {
+    let [few, many] = [100, 1000].map(|files| {
+        let (mut volume, mut bytes) = (connected(), 0);
+        for number in 0..files {
+            let ino = done(&mut volume, 1, create(ROOT, &number.to_string(), FileKind::File, false));
+            let lock = Lock { kind: LockKind::Write, start: 0, end: 0, owner: 1, pid: 0 };
+            let before = (journal_writes(&volume), volume.server.statistics().journal_bytes);
+            done(&mut volume, 1, Operation::SetLock { ino, lock, is_flock: false });
+            assert_eq!(journal_writes(&volume), before.0 + 1);
+            bytes = bytes.max(volume.server.statistics().journal_bytes.saturating_sub(before.1));
+        }
+        bytes
+    });
+    assert!(few > 0 && many <= few * 3 / 2, "{few} bytes became {many}");
 }

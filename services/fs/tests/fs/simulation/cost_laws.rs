@@ -239,3 +239,18 @@ fn a_check_reads_the_leaves_once_for_all_snapshots_that_share_them() {
         Ok(())
     });
 }
+
+#[test]
+fn a_directory_beyond_the_cache_loads_inodes_only_for_a_client_that_uses_them() {
+    at_both_sizes(500, async |world, files| {
+        world.lock().cache_bytes = Some(4 * MIB);
+        fill(world, files).await?;
+        let (fs, pages) = (small_mount(world).await, files.div_ceil(PAGE));
+        attach_kernel(&fs, false);
+        let (_, reads) = cost(world, async { list(&fs, "/d").await.map(drop) }).await?;
+        assert!(reads <= pages + 12, "{files} names took {reads} reads");
+        let (requests, _) = cost(world, list_long(&fs, "/d")).await?;
+        assert!(requests <= PAGE + 2 * pages + 8, "{files} attributes took {requests} requests");
+        Ok(())
+    });
+}
