@@ -253,7 +253,16 @@ async fn buckets(s3: &Administration, console: Console) -> Result<()> {
         };
         buckets.iter().map(one).collect()
     };
-    console.show(plain, value)
+    console.show(plain, value)?;
+    let damaged = buckets.iter().filter(|(_, figures)| figures.contains_key("damaged_indexes"));
+    let names: Vec<&str> = damaged.map(|(usage, _)| usage.bucket.name.as_str()).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(Error::damaged(format!(
+        "these buckets have a damaged index, so their usage may be outdated: {}; run `ika s3 repair`",
+        names.join(", ")
+    )))
 }
 
 async fn check(s3: &Administration, bucket: &str, repairs: Repairs, console: Console) -> Result<()> {

@@ -4,7 +4,7 @@ use super::exposition::{Exposition, Kind};
 use crate::buckets::BucketList;
 
 /// The keys of the usage figures, which end the names of their metrics, with the help texts.
-const FIGURES: [(&str, &str); 10] = [
+const FIGURES: [(&str, &str); 11] = [
     ("objects", "Object versions"),
     ("bytes", "Bytes of versions and uploaded parts"),
     ("current_bytes", "Bytes of current versions"),
@@ -15,6 +15,7 @@ const FIGURES: [(&str, &str); 10] = [
     ("idle_uploads", "Uploads without a new part for 14 days"),
     ("idle_upload_bytes", "Bytes of uploads without a new part for 14 days"),
     ("unmeasured_buckets", "Buckets without a usage record"),
+    ("damaged_indexes", "Damaged indexes among the listed and the unmeasured buckets"),
 ];
 
 pub(crate) fn text(BucketList { rows: buckets, total, usage }: &BucketList) -> String {

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use client::ErrorKind;
 use futures::future::try_join_all;
 use hyper::StatusCode;
 use s3_http::errors::custom;
@@ -24,6 +25,11 @@ const READS_AT_ONCE: usize = 16;
 /// How often a write waits for earlier reservations. One that has just been stored counts twice for a moment.
 const WAITS_MAX: u32 = 5;
 const WAIT: Duration = Duration::from_millis(50);
+/// The buckets of an account up to which each write adds up their usage. A larger account gets an [`Allowance`].
+const SUMMED_BUCKETS_MAX: usize = 100;
+/// An allowance is the unused quota divided by this. A gateway can exceed the quota by its allowance.
+const ALLOWANCE_DIVISOR: u64 = 100;
+const ALLOWANCE_LIFETIME: Duration = Duration::from_secs(600);
 
 /// Objects and bytes.
 type Usage = (u64, u64);
@@ -32,8 +38,43 @@ fn plus(one: Usage, other: Usage) -> Usage {
     (one.0.saturating_add(other.0), one.1.saturating_add(other.1))
 }
 
+/// What this gateway may add to an account before it reads the usage of all buckets again.
+struct Allowance {
+    quota: Quota,
+    left: Usage,
+    until: Time,
+}
+
+impl Allowance {
+    fn new(quota: Quota, used: Usage) -> Self {
+        let share = |limit: Option<u64>, used| limit.unwrap_or(u64::MAX).saturating_sub(used) / ALLOWANCE_DIVISOR;
+        let left = (share(quota.objects, used.0), share(quota.bytes, used.1));
+        Self { quota, left, until: boot_clock_now() + ALLOWANCE_LIFETIME }
+    }
+
+    /// The rest, if the allowance covers a write.
+    fn minus(self, quota: Quota, added: Usage) -> Option<Self> {
+        let left = (self.left.0.checked_sub(added.0)?, self.left.1.checked_sub(added.1)?);
+        (self.quota == quota && boot_clock_now() < self.until).then_some(Self { left, ..self })
+    }
+}
+
+/// `None` for a bucket that is removed or damaged. Damage must not stop the writes to its owner's other buckets.
+async fn countable_usage(storage: &Storage, bucket: &BucketInfo, age_max: Duration) -> client::Result<Option<Usage>> {
+    match storage.recent_usage(bucket, age_max).await {
+        Err(error) if error.kind == ErrorKind::Damaged => {
+            if age_max.is_zero() {
+                tracing::warn!(bucket = bucket.name, %error, "a damaged bucket does not count toward its owner's quota");
+            }
+            Ok(None)
+        }
+        usage => unless_missing(usage),
+    }
+}
+
 #[derive(Default)]
 struct Account {
+    allowance: Mutex<Option<Allowance>>,
     /// The writes in progress, in the order of their arrival, with the names of their buckets.
     reserved: Mutex<BTreeMap<u64, (String, Usage)>>,
     /// With the time at which the reading of their counters ended. The writes that waited for it share its result.
@@ -45,26 +86,39 @@ impl Account {
         self.reserved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns whether the allowance covers a write. Otherwise the allowance ends.
+    fn spend(&self, quota: Quota, added: Usage) -> bool {
+        let mut allowance = self.allowance.lock().unwrap_or_else(PoisonError::into_inner);
+        *allowance = allowance.take().and_then(|allowance| allowance.minus(quota, added));
+        allowance.is_some()
+    }
+
+    async fn renew_allowance(&self, quota: Quota, used: Usage) {
+        if self.buckets.lock().await.as_ref().is_some_and(|(_, buckets)| buckets.len() > SUMMED_BUCKETS_MAX) {
+            *self.allowance.lock().unwrap_or_else(PoisonError::into_inner) = Some(Allowance::new(quota, used));
+        }
+    }
+
     /// The usage of all buckets of the owner of `target`. It includes all changes that this gateway has made.
     async fn usage(&self, storage: &Storage, target: &BucketInfo) -> client::Result<Usage> {
         let mut cached = self.buckets.lock().await;
         let is_current = |(at, buckets): &(Time, Vec<BucketInfo>)| {
             boot_clock_now().since(*at) < CACHE_LIFETIME && buckets.iter().any(|bucket| bucket.id == target.id)
         };
-        let (read, buckets, age_max) = match cached.take().filter(is_current) {
+        let (read, mut buckets, age_max) = match cached.take().filter(is_current) {
             Some((read, buckets)) => (Some(read), buckets, Duration::MAX),
             None => (None, storage.buckets.list_records(Some(&target.owner)).await?, Duration::ZERO),
         };
-        let mut sum = (0, 0);
+        let mut usages = Vec::with_capacity(buckets.len());
         for buckets in buckets.chunks(READS_AT_ONCE) {
-            let reads: Vec<_> = buckets
-                .iter()
-                .map(|bucket| async move { unless_missing(storage.recent_usage(bucket, age_max).await) })
-                .collect();
-            sum = try_join_all(reads).await?.into_iter().flatten().fold(sum, plus);
+            let reads: Vec<_> = buckets.iter().map(|bucket| countable_usage(storage, bucket, age_max)).collect();
+            usages.extend(try_join_all(reads).await?);
         }
+        // A bucket that does not count is not read again until the next listing.
+        let mut is_counted = usages.iter().map(Option::is_some);
+        buckets.retain(|bucket| is_counted.next() == Some(true) || bucket.id == target.id);
         *cached = Some((read.unwrap_or_else(boot_clock_now), buckets));
-        Ok(sum)
+        Ok(usages.into_iter().flatten().fold((0, 0), plus))
     }
 }
 
@@ -72,7 +126,7 @@ impl Account {
 pub(crate) struct Reservation {
     account: Arc<Account>,
     number: u64,
-    /// Bytes that the quotas had left before this write.
+    /// An upper bound of the bytes that the quotas had left before this write.
     pub room: u64,
 }
 
@@ -131,6 +185,10 @@ impl Quotas {
                 continue;
             }
             let reservation = reservation.get_or_insert_with(|| self.enter(bucket, added));
+            if name.is_none() && reservation.account.spend(quota, added) {
+                reservation.room = reservation.room.min(quota.bytes.unwrap_or(u64::MAX));
+                continue;
+            }
             for waits in 0..=WAITS_MAX {
                 // Before the usage, so that a write that ends in between is not missed.
                 let ahead = reservation.ahead(name);
@@ -145,7 +203,11 @@ impl Quotas {
                 check(quota, holder, used, added)?;
                 reservation.room = reservation.room.min(quota.bytes.unwrap_or(u64::MAX).saturating_sub(used.1));
                 match check(quota, holder, plus(used, ahead), added) {
-                    Ok(()) => break,
+                    Ok(()) if name.is_some() => break,
+                    Ok(()) => {
+                        reservation.account.renew_allowance(quota, plus(plus(used, ahead), added)).await;
+                        break;
+                    }
                     Err(refusal) if waits == WAITS_MAX => return Err(refusal),
                     Err(_) => pause(WAIT).await,
                 }

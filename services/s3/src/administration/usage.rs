@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use client::{Error, Result};
-use futures::future::{BoxFuture, try_join_all};
+use client::{Error, ErrorKind, Result};
+use futures::future::{BoxFuture, join_all};
 use s3_store::{
     buckets::{Bucket, BucketInfo},
     usage::Usage,
@@ -23,13 +23,15 @@ pub type UsageFigures = BTreeMap<&'static str, u64>;
 #[non_exhaustive]
 pub struct UsageReport {
     /// By name. The figures are `current_bytes`, `noncurrent_objects`, `noncurrent_bytes`, `uploads`, `upload_bytes`,
-    /// `idle_uploads` and `idle_upload_bytes`, or none until a gateway has measured the bucket.
+    /// `idle_uploads` and `idle_upload_bytes`, or none until a gateway has measured the bucket. A bucket whose
+    /// index is damaged has `damaged_indexes`, and the numbers of its last measurement.
     pub rows: Vec<(BucketUsage, UsageFigures)>,
     /// Whether buckets follow the page.
     pub is_cut: bool,
     /// The number of all buckets.
     pub buckets: usize,
-    /// The figures of the rows, with `objects`, `bytes` and `unmeasured_buckets`.
+    /// The figures of the rows, with `objects`, `bytes` and `unmeasured_buckets`. `damaged_indexes` covers only the
+    /// rows and the unmeasured buckets.
     pub totals: UsageFigures,
 }
 
@@ -64,7 +66,7 @@ impl Administration {
                 totals: figures(Usage::default(), 0, 0),
                 ..UsageReport::default()
             };
-            report.totals.extend([("objects", 0), ("bytes", 0), ("unmeasured_buckets", 0)]);
+            report.totals.extend([("objects", 0), ("bytes", 0), ("unmeasured_buckets", 0), ("damaged_indexes", 0)]);
             for buckets in buckets.chunks(READS_AT_ONCE) {
                 let mut reads = Vec::new();
                 for bucket in buckets {
@@ -73,12 +75,16 @@ impl Administration {
                         Some(record) => Box::pin(std::future::ready(Ok(Some(record.all)))),
                     });
                 }
-                for (counters, bucket) in try_join_all(reads).await?.into_iter().zip(buckets) {
+                for (counters, bucket) in join_all(reads).await.into_iter().zip(buckets) {
+                    let record = records.get(&bucket.id);
+                    let is_damaged = counters.as_ref().is_err_and(|error| error.kind == ErrorKind::Damaged);
+                    let counters =
+                        if is_damaged { Some(record.map_or((0, 0), |record| record.all)) } else { counters? };
                     let Some((objects, bytes)) = counters else { continue };
-                    let own =
-                        records.get(&bucket.id).map(|record| figures(*record, objects, bytes)).unwrap_or_default();
+                    let mut own = record.map(|record| figures(*record, objects, bytes)).unwrap_or_default();
+                    own.extend(is_damaged.then_some(("damaged_indexes", 1)));
                     let counted =
-                        [("objects", objects), ("bytes", bytes), ("unmeasured_buckets", own.is_empty().into())];
+                        [("objects", objects), ("bytes", bytes), ("unmeasured_buckets", record.is_none().into())];
                     for (key, value) in own.clone().into_iter().chain(counted) {
                         *report.totals.entry(key).or_default() += value;
                     }

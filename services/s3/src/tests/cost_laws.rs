@@ -1,8 +1,9 @@
 //! The cluster operations that an operator's requests cost at n and at 10 n.
 
+use s3_policy::Quota;
 use s3_store::usage::Usage;
 
-use crate::{Administration, GivenKey, KeyScope};
+use crate::{Administration, GivenKey, Holder, KeyScope, quotas::Quotas};
 
 #[tokio::test]
 async fn each_bucket_has_a_key_and_the_totals_read_no_index_beyond_the_page() {
@@ -44,4 +45,33 @@ async fn each_bucket_has_a_key_and_the_totals_read_no_index_beyond_the_page() {
     }
     // One read returns 1,000 records.
     assert!(costs[1] <= costs[0] + tests_kit::count(0, 10), "{costs:?}");
+}
+
+/// A write to a new bucket would read the usage of all buckets again.
+#[tokio::test]
+async fn a_write_within_the_quota_of_a_large_account_reads_no_other_bucket() {
+    let cluster = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
+    let s3 = Administration::open(cluster.connect().await.unwrap()).await.unwrap();
+    s3.prepare_unused_tables().await.unwrap();
+    s3.provide_user("ada").await.unwrap();
+    s3.set_quota(Holder::User("ada"), Quota { bytes: Some(1_000_000), objects: None }).await.unwrap();
+    let (client, storage, quotas) = (s3.as_user("ada").await.unwrap(), &s3.gateway.storage, Quotas::default());
+    let last = tests_kit::count(110, 1000);
+    for count in 1..=last {
+        let name = format!("bucket{count}");
+        client.create_bucket(&name).await.unwrap();
+        if count < 100 {
+            continue;
+        }
+        let bucket = storage.buckets.look(&name).await.unwrap().unwrap();
+        let before = storage.cluster.operation_count();
+        assert!(quotas.reserve(storage, &bucket, (1, 10)).await.is_ok());
+        let cost = storage.cluster.operation_count() - before;
+        assert!(if count <= 101 { cost >= count } else { cost <= 4 }, "{cost} operations with {count} buckets");
+        if count == last {
+            let _held = quotas.reserve(storage, &bucket, (1, 999_999)).await.unwrap();
+            assert!(quotas.reserve(storage, &bucket, (1, 2)).await.is_err());
+            assert!(quotas.reserve(storage, &bucket, (1, 1)).await.is_ok());
+        }
+    }
 }

@@ -8,9 +8,10 @@ use client::{
 };
 use futures::TryStreamExt;
 use index::{Request, Transport};
+use s3_policy::Quota;
 use s3_store::options::Options;
 
-use crate::{Administration, UserClient};
+use crate::{Administration, Holder, UserClient, quotas::Quotas};
 
 async fn open(cluster: &testing::Cluster) -> Administration {
     Administration::open(cluster.connect().await.unwrap()).await.unwrap()
@@ -189,5 +190,28 @@ async fn a_repair_ends_a_split_that_has_lost_its_root_or_its_target() {
         let is_complete = contents(&s3, &client, &bucket).await.len() == 8;
         assert_eq!(is_complete, !is_committed || loses_root, "{report}");
         assert_eq!(fill(&client, &bucket, 20).await, contents(&s3, &client, &bucket).await);
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_index_leaves_the_usage_and_the_quota_of_other_buckets_working() {
+    let (cluster, s3, client) = start().await;
+    for bucket in ["damaged", "intact"] {
+        client.create_bucket(bucket).await.unwrap();
+        fill(&client, bucket, 2).await;
+    }
+    s3.set_quota(Holder::User("ada"), Quota { bytes: Some(20), objects: None }).await.unwrap();
+    let index = s3.gateway.storage.indexes.open(&index_of(&s3, "damaged").await).await.unwrap();
+    let leaf = index.leaf_object(index.leaves().await.unwrap()[0]);
+    s3.gateway.storage.pools.index.object(leaf).remove().await.unwrap();
+
+    let s3 = open(&cluster).await;
+    let report = s3.usage_report("", 2).await.unwrap();
+    let rows = report.rows.iter().map(|(usage, figures)| (usage.bytes, figures.contains_key("damaged_indexes")));
+    assert!(rows.eq([(0, true), (6, false)]) && report.totals["damaged_indexes"] == 1, "{report:?}");
+    let storage = &s3.gateway.storage;
+    let intact = storage.buckets.look("intact").await.unwrap().unwrap();
+    for (bytes, fits) in [(14, true), (15, false)] {
+        assert_eq!(Quotas::default().reserve(storage, &intact, (1, bytes)).await.is_ok(), fits);
     }
 }
