@@ -42,3 +42,23 @@ async fn operations_cost_the_same_at_any_size_and_with_many_snapshots() {
     let is_constant = |costs: &Vec<u64>| costs.iter().zip(&all[0]).all(|(cost, small)| *cost <= small * 3 / 2 + 2);
     assert!(all.iter().all(is_constant), "{all:?}");
 }
+
+#[tokio::test]
+async fn only_inherited_data_costs_more_with_the_depth_of_a_clone() {
+    let rig = Rig::start().await;
+    let mut image = rig.create("disk0", 32).await;
+    image.write(0, filled(1, 512)).await.unwrap();
+    for depth in 1..=20 {
+        image.snapshot_create("base").await.unwrap();
+        image.close().await.unwrap();
+        image = rig.clone_of(&format!("disk{}@base", depth - 1), &format!("disk{depth}")).await;
+        image.write(depth * OBJECT, filled(2, 512)).await.unwrap();
+        for (offset, operations_max) in [(depth * OBJECT, 1), (0, depth + 1)] {
+            let before = image.operation_count();
+            image.read(offset, 512).await.unwrap();
+            let operations = image.operation_count() - before;
+            // A read may include a refresh of the header.
+            assert!(operations <= operations_max + 2, "{operations} operations at depth {depth}, offset {offset}");
+        }
+    }
+}
