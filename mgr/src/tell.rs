@@ -126,11 +126,12 @@ impl Exchange {
         names.filter(|name| kind.map_or(name == target, |kind| name.starts_with(kind))).collect()
     }
 
-    /// The S3 gateways that have missed no poll.
-    pub fn gateways(&self) -> Vec<String> {
+    /// The S3 gateways that have polled within [`SILENCE_MAX`]. The value is true for one that has missed a poll since.
+    pub fn gateways(&self) -> BTreeMap<String, bool> {
         let (mailboxes, now) = (lock(&self.mailboxes), boot_clock_now());
-        let polling = mailboxes.iter().filter(|(_, mailbox)| now.since(mailbox.polled_at) < 2 * POLL_LENGTH);
-        polling.map(|(name, _)| name).filter(|name| name.starts_with(GATEWAY_PREFIX)).cloned().collect()
+        let silences = mailboxes.iter().map(|(name, mailbox)| (name, now.since(mailbox.polled_at)));
+        let recent = silences.filter(|(name, silence)| name.starts_with(GATEWAY_PREFIX) && *silence < SILENCE_MAX);
+        recent.map(|(name, silence)| (name.clone(), silence > 2 * POLL_LENGTH)).collect()
     }
 
     pub async fn run_on(&self, daemon: &str, line: &str) -> Result<Value> {

@@ -60,20 +60,20 @@ impl Gateways {
             Err(error) => return Err(Error::internal(format!("list {}: {error}", self.sockets.display()))),
         };
         lock(&self.readers).retain(|name, _| local.contains(name));
-        let names: BTreeSet<String> = local.iter().cloned().chain(self.tells.gateways()).collect();
-        Ok(join_all(names.iter().map(|name| self.describe(name, local.contains(name)))).await)
-    }
-
-    async fn describe(&self, name: &str, is_local: bool) -> Value {
-        let dump = if is_local {
-            within(REPLY_TIMEOUT, self.read(name)).await
-        } else {
-            self.tells.run_on(name, COMMAND).await
+        let (local, polling) = (&local, &self.tells.gateways());
+        let names: BTreeSet<String> = local.iter().chain(polling.keys()).cloned().collect();
+        let describe = |name: String| async move {
+            let dump = match polling.get(&name) {
+                _ if local.contains(&name) => within(REPLY_TIMEOUT, self.read(&name)).await,
+                Some(true) => Err(Error::retry("it has stopped, or cannot reach the manager")),
+                _ => self.tells.run_on(&name, COMMAND).await,
+            };
+            match dump {
+                Ok(dump) => json!({ "name": name, "counters": counters(&dump["s3"]), "error": null }),
+                Err(error) => json!({ "name": name, "counters": null, "error": error.message }),
+            }
         };
-        match dump {
-            Ok(dump) => json!({ "name": name, "counters": counters(&dump["s3"]), "error": null }),
-            Err(error) => json!({ "name": name, "counters": null, "error": error.message }),
-        }
+        Ok(join_all(names.into_iter().map(describe)).await)
     }
 
     async fn read(&self, name: &str) -> Result<Value> {

@@ -63,6 +63,7 @@ async fn a_server_shows_its_users_data_and_requests() -> Result<()> {
     check_safeguards(&browser, &server, &root).await?;
     run(std::process::Command::new(program()?).args(["down", "--only", "s3.one", "--data"]).arg(server.data()))?;
     go(&browser, "overview").await?;
+    has_text(&browser, "#s3-requests", "s3.one is not counted").await?;
     has_text(&browser, "#gateways", "not running").await?;
     check_other_user(&browser, &server).await
 }
