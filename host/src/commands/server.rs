@@ -150,6 +150,11 @@ pub struct Server {
 }
 
 impl Server {
+    /// Refuses a directory on a file system of `/etc/fstab` that is not mounted. Creating the directory would hide that.
+    pub fn check_mounted(directory: &Path) -> Result<()> {
+        mounts::check_mounted(&directories::resolve(directory)?)
+    }
+
     /// Checks and locks the directories.
     pub async fn open(options: ServerOptions) -> Result<Self> {
         directories::check_responding(&options)?;

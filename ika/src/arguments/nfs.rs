@@ -44,6 +44,13 @@ pub struct ShareNfs {
 }
 
 fn parse_owner(text: &str) -> Result<(u32, u32), String> {
+    match parse_user(text)? {
+        (0, _) => Err("expected a user other than root, because the share squashes root".to_owned()),
+        owner => Ok(owner),
+    }
+}
+
+pub(super) fn parse_user(text: &str) -> Result<(u32, u32), String> {
     let (uid, gid) = text.split_once(':').unwrap_or((text, text));
     let owner = match uid.parse().ok().zip(gid.parse().ok()) {
         Some(numbers) => Some(numbers),
@@ -52,7 +59,6 @@ fn parse_owner(text: &str) -> Result<(u32, u32), String> {
             .map(|user| (user.uid.as_raw(), user.gid.as_raw())),
     };
     match owner {
-        Some((0, _)) => Err("expected a user other than root, because the share squashes root".to_owned()),
         None | Some((u32::MAX, _) | (_, u32::MAX)) => Err("expected UID:GID, a UID or a user of this host".to_owned()),
         Some(owner) => Ok(owner),
     }

@@ -56,7 +56,11 @@ const RULES: &[(&[&str], Refused, &str)] = &[
     (&["PROMETHEUS_"], Refused::Never, "the dashboard's port serves /metrics"),
     (&["NOTIFY_"], Refused::Never, "use `ika s3 destination allow` and an SNS topic"),
     (&["AUDIT_"], Refused::Never, "use bucket access logs or `ika s3 trace`"),
-    (&["UID", "GID", "USERNAME", "GROUPNAME"], Refused::Never, "set the container's user, in Compose with `user:`"),
+    (
+        &["UID", "GID", "USERNAME", "GROUPNAME"],
+        Refused::Never,
+        "set the container's user with `user:`, or use --run-as",
+    ),
     (&[""], Refused::Never, "ika has no such setting; see `ika help server`"),
 ];
 

@@ -36,6 +36,7 @@ pub(super) fn switch_user(arguments: &Server) -> Result<()> {
     for path in paths() {
         super::settings::check_directory(path)?;
         if may_create {
+            local::hosts::Server::check_mounted(path)?;
             fs::create_dir_all(path).with_context(|| format!("create {}", path.display()))?;
         }
         if belongs_to_root(path) {

@@ -227,3 +227,49 @@ fn a_server_takes_the_place_of_minio() -> Result<()> {
         refuses(minio(&data, "a third secret")?.env("MINIO_ROOT_USER", access), "has that access key")
     })
 }
+
+#[test]
+fn a_server_in_a_mount_of_root_runs_as_another_user() -> Result<()> {
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
+    if !nix::unistd::geteuid().is_root() {
+        tests_kit::skip("only root can change its user");
+        return Ok(());
+    }
+    in_own_network("applications::a_server_in_a_mount_of_root_runs_as_another_user", async {
+        let directory = temporary_folder()?;
+        let data = directory.path().join("data");
+        let _processes = Processes { folder: data.clone() };
+        fs::create_dir_all(data.join("photos"))?;
+        fs::set_permissions(&data, fs::Permissions::from_mode(0o755))?;
+        let server_of = |user: &str| {
+            // The program and its libraries may be in root's home.
+            let mut command = Command::new("setpriv");
+            command.args(["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]);
+            command.args(["--securebits=+no_setuid_fixup", "--reuid", user]).arg(program()?).arg("server").arg(&data);
+            command.env("MINIO_ROOT_USER", "admin").env("MINIO_ROOT_PASSWORD", "a first secret");
+            anyhow::Ok(command)
+        };
+        refuses(&mut server_of("65532")?, "`user: \"0:0\"` and the variable `IKA_RUN_AS=65532`")?;
+        refuses(server_of("1000")?.env("IKA_RUN_AS", "65532"), "expected a start as root")?;
+        fs::write(data.join("photos/old"), "")?;
+        refuses(server_of("0")?.env("IKA_RUN_AS", "65532"), "expected a directory without files")?;
+        ensure!(data.metadata()?.uid() == 0);
+        fs::remove_file(data.join("photos/old"))?;
+
+        let [disk, fstab] = ["disk", "fstab"].map(|name| directory.path().join(name));
+        fs::write(&fstab, format!("UUID=1 {} xfs nofail\n", disk.display()))?;
+        stdout(Command::new("mount").arg("--bind").arg(&fstab).arg("/etc/fstab").output()?)?;
+        refuses(super::server(&[&disk.join("ika")])?.env("IKA_RUN_AS", "65532"), "is not mounted")?;
+        ensure!(!disk.exists());
+
+        for request in ["PUT /photos/new", "GET /photos/new"] {
+            let running = Running::start(server_of("0")?.env("IKA_RUN_AS", "65532")).await?;
+            expect(200, ROOT, request, &["-d", ""])?;
+            running.stop()?;
+        }
+        let others = stdout(Command::new("find").arg(&data).args(["!", "-uid", "65532"]).output()?)?;
+        ensure!(others.is_empty(), "{}", String::from_utf8_lossy(&others));
+        Ok(())
+    })
+}
