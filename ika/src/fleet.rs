@@ -123,9 +123,9 @@ fn run_agent(data: &Path) -> Result<()> {
 
 fn host_row(host: &Host) -> [String; 6] {
     let status = &host.status;
-    let silence = status.silence_ms(telemetry::clock::wall_clock_milliseconds()) / 1000;
-    let note =
-        if silence > SILENT_AFTER_SECONDS { format!(" (no report for {} min)", silence / 60) } else { String::new() };
+    let silence = telemetry::clock::wall_clock_milliseconds().saturating_sub(status.reported_ms) / 1000;
+    let limit = SILENT_AFTER_SECONDS + if status.reports_hourly { 3600 } else { 0 };
+    let note = if silence > limit { format!(" (no report for {} min)", silence / 60) } else { String::new() };
     let daemons = status.daemons.iter().map(|(name, daemon)| match (daemon.pid, daemon.outdated) {
         (None, _) => format!("{name} (stopped)"),
         (Some(_), true) => format!("{name} (outdated)"),

@@ -54,7 +54,7 @@ impl Silences {
         silences.retain(|_, silence| now.since(silence.observed) <= ROUND_GAP_MAX);
         let reported_ms = host.status.reported_ms;
         let known = silences.get(&host.name).filter(|silence| silence.reported_ms == reported_ms);
-        let since = known.filter(|_| !host.status.reports_only_changes).map_or(now, |silence| silence.since);
+        let since = known.filter(|_| !host.status.reports_hourly).map_or(now, |silence| silence.since);
         silences.insert(host.name.clone(), Silence { reported_ms, since, observed: now });
         now.since(since)
     }

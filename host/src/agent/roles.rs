@@ -106,11 +106,12 @@ pub(super) async fn synchronize(
             let now_ms = clock.now().now_ms();
             let status =
                 status(&folder, agent.program(), request.number, &failover.borrow(), &verdicts.borrow(), now_ms)?;
-            let reports_only_changes = !status.failover.is_serving() && is_whole_cluster(&folder, &cluster);
-            let status = HostStatus { reports_only_changes, ..status };
+            let reports_hourly = !status.failover.is_serving() && is_whole_cluster(&folder, &cluster);
+            let status = HostStatus { reports_hourly, ..status };
             if reported.as_ref().is_none_or(|(last, due)| *last != status || boot_clock_now() >= *due) {
-                report(&cluster, host, &status).await?;
+                HostStatus { reported_ms: wall_clock_milliseconds(), ..status.clone() }.store(&cluster, host).await?;
                 let interval = if status.failover.is_serving() { SERVING_REPORT_INTERVAL } else { REPORT_INTERVAL };
+                let interval = if reports_hourly { Duration::from_hours(1) } else { interval };
                 reported = Some((status, boot_clock_now() + interval));
             }
             let due = applied.and(reported.as_ref()).map(|(_, due)| due.since(boot_clock_now()));
@@ -125,19 +126,10 @@ pub(super) async fn synchronize(
 
 fn is_whole_cluster(folder: &Folder, cluster: &Cluster) -> bool {
     let map = cluster.map();
-    map.daemons_support(types::Release::SIXTH)
+    // Earlier clients would call the host silent.
+    map.clients_support(types::Release::SIXTH)
         && map.monitors.len() == folder.all_monitors().count()
         && map.osds.values().all(|osd| osd.host == folder.host_name())
-}
-
-async fn report(cluster: &Cluster, host: &str, status: &HostStatus) -> Result<()> {
-    if status.reports_only_changes
-        && let Ok(Some(stored)) = HostStatus::load(cluster, host).await
-        && (HostStatus { reported_ms: 0, ..stored }) == *status
-    {
-        return Ok(());
-    }
-    HostStatus { reported_ms: wall_clock_milliseconds(), ..status.clone() }.store(cluster, host).await
 }
 
 /// Records changes in `ika.toml` and stops daemons; the supervisor starts them. `seen` is not locked, because the lock
@@ -277,7 +269,7 @@ fn status(
         state: managed.state,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         reported_ms: 0,
-        reports_only_changes: false,
+        reports_hourly: false,
         request,
         daemons: daemons.map(daemon_status).collect::<Result<_>>()?,
         devices: inventory::devices(folder, verdicts),

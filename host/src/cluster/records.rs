@@ -83,16 +83,9 @@ pub struct HostStatus {
     /// The memory that the daemons divide, in bytes. Agents before release 6 do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_bytes: Option<u64>,
-    /// Whether the host has all monitors and OSDs. Its agent then reports only changes, so that its disks can sleep.
+    /// Whether the host has all monitors and OSDs. Its agent then repeats a report only hourly, so that disks can sleep.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub reports_only_changes: bool,
-}
-
-impl HostStatus {
-    /// For how long the status may have been outdated: the report's age, or zero if no periodic report is due.
-    pub fn silence_ms(&self, now_ms: u64) -> u64 {
-        if self.reports_only_changes { 0 } else { now_ms.saturating_sub(self.reported_ms) }
-    }
+    pub reports_hourly: bool,
 }
 
 /// What the operator's commands request from a host.

@@ -88,7 +88,7 @@ async fn list(call: Call) -> Result<Reply> {
     let (now_ms, mut rows) = (call.cluster.time().await?.now_ms(), Vec::new());
     for host in hosts::list_hosts(&call.cluster).await.map_err(error_of)? {
         let mut row = json!(host);
-        row["report_age_ms"] = json!(host.status.silence_ms(now_ms));
+        row["report_age_ms"] = json!(now_ms.saturating_sub(host.status.reported_ms));
         let operations = Operation::load_all(&call.cluster, &host.name).await?;
         row["operations"] = json!(operations.iter().filter(|operation| !operation.is_dry_run).collect::<Vec<_>>());
         rows.push(row);

@@ -87,12 +87,15 @@ impl Administration {
                 return Ok(None);
             }
             // This host may be unable to reach the endpoints. A heartbeat also proves that a gateway runs.
-            self.request_heartbeats().await?;
+            let requested = intents.request_heartbeats().await;
             pause(BEAT_INTERVAL + PROBE_TIMEOUT).await;
             let mut gateways = intents.gateways().await?;
             gateways.retain(|now| {
                 !recorded.iter().any(|then| (then.writer, then.record.beat) == (now.writer, now.record.beat))
             });
+            if gateways.is_empty() {
+                requested?;
+            }
             Ok(gateways.pop().map(|gateway| gateway.record.endpoint))
         })
     }
@@ -108,7 +111,8 @@ impl Administration {
             {
                 return Ok(());
             }
-            self.request_heartbeats().await?;
+            // A key that may only read still sees the heartbeats of a busy gateway.
+            let requested = intents.request_heartbeats().await;
             let deadline = boot_clock_now() + BEAT_INTERVAL + PROBE_TIMEOUT;
             while !recorded.is_empty() && boot_clock_now() < deadline {
                 pause(BEAT_POLL_INTERVAL).await;
@@ -118,16 +122,8 @@ impl Administration {
                     }
                 }
             }
-            Err(Error::retry("no S3 gateway is running"))
+            requested.and(Err(Error::retry("no S3 gateway is running")))
         })
-    }
-
-    /// A key that may only read sees the heartbeats of busy gateways alone.
-    async fn request_heartbeats(&self) -> Result<()> {
-        match self.gateway.storage.intents.request_heartbeats().await {
-            Err(error) if error.kind == client::ErrorKind::Denied => Ok(()),
-            outcome => outcome,
-        }
     }
 
     /// Brings the tables of a cluster without users into their current format. Otherwise a gateway converts them within

@@ -25,14 +25,14 @@ interface Operation {
 
 export interface Host {
   name: string;
-  status: { address: string; has_cluster_key: boolean; daemons: Record<string, { pid: number | null }>; devices: Device[] };
+  status: { address: string; has_cluster_key: boolean; reports_hourly?: boolean; daemons: Record<string, { pid: number | null }>; devices: Device[] };
   request: { state: string };
   report_age_ms: number;
   operations: Operation[];
 }
 
-/** An agent reports at least once a minute. */
-export const isSilent = (host: Host): boolean => host.report_age_ms > 150_000;
+/** An agent reports at least once a minute, or once an hour on a single host. */
+export const isSilent = (host: Host): boolean => host.report_age_ms > (host.status.reports_hourly === true ? 3_750_000 : 150_000);
 
 const MOODS = { running: "busy", done: "clean", failed: "stuck", interrupted: "degraded" };
 

@@ -38,10 +38,6 @@ impl Drop for Export {
         // There is no runtime only while the process exits; the lock then expires with its watch.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         runtime.spawn(async move {
-            // Cached writes were acknowledged, so they get unlimited time.
-            if let Err(error) = image.flush_cache().await {
-                tracing::warn!(image = %image.spec(), %error, "cannot write back the cache");
-            }
             let is_stuck = tokio::time::timeout(ORPHAN_TIMEOUT, image.flush()).await.is_err();
             if let Err(error) = if is_stuck { image.abort().await } else { image.close().await } {
                 tracing::warn!(image = %image.spec(), %error, "failed to close the image");

@@ -59,6 +59,8 @@ pub(crate) async fn serve(
     };
     let (received, sent) = tokio::join!(receiving, send(writer, pending));
     requests.detach_all();
+    // The export stays shared meanwhile, so that the reads and flushes of a new connection cover the cached writes.
+    export.image.flush_cache().await.map_err(io::Error::other)?;
     sent.and(received)
 }
 

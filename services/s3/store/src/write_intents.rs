@@ -250,10 +250,19 @@ impl WriteIntents {
         self.write(&mut *self.writing.lock().await, None).await
     }
 
+    /// The orphan scan of an earlier release requests no heartbeats, and would fence a silent gateway.
+    fn may_be_silent(&self) -> bool {
+        self.object.pool().cluster().map().clients_support(Release::SIXTH)
+    }
+
     /// Makes an idle gateway write its record within [`BEAT_INTERVAL`]. Call it after reading the records.
     pub async fn request_heartbeats(&self) -> Result<()> {
+        if !self.may_be_silent() {
+            return Ok(());
+        }
         let touch = OpBuilder::new().set_xattr("probe", Bytes::from(self.writer.to_string()));
-        self.object.operate(touch.use_reserve().full_try()).await.map(drop).map_err(Error::from)
+        let touched = self.object.operate(touch.use_reserve().full_try()).await;
+        touched.map(drop).map_err(|failure| failure.error.context("request a heartbeat of an idle gateway"))
     }
 
     /// Removes the record of a dead writer.
@@ -267,9 +276,9 @@ impl WriteIntents {
 
     /// Notes that the bytes in a bucket have changed by `delta`.
     pub fn note_bytes(&self, delta: i64) {
-        self.is_active.store(true, Ordering::Relaxed);
         let (now, mut freed) = (boot_clock_now(), self.freed());
         freed.0.note(now, delta);
+        self.is_active.store(true, Ordering::Relaxed);
         if freed.0.is_expected(now) && !std::mem::replace(&mut freed.1, true) {
             self.outdated.notify_one();
         }
@@ -371,9 +380,8 @@ impl WriteIntents {
 
     /// Writes the record, unless nothing has happened and no other writer exists.
     pub async fn heartbeat(&self) -> Result<()> {
-        let is_idle = !self.is_active.swap(false, Ordering::Relaxed)
-            && self.downloads().is_empty()
-            && self.object.pool().cluster().map().daemons_support(Release::SIXTH);
+        let is_idle =
+            !self.is_active.swap(false, Ordering::Relaxed) && self.downloads().is_empty() && self.may_be_silent();
         // After a failed read, the write reports what is wrong.
         if is_idle && self.is_unobserved().await == Ok(true) {
             *self.last_reply.lock().unwrap_or_else(PoisonError::into_inner) = (boot_clock_now(), true);

@@ -17,6 +17,11 @@ async fn an_idle_gateway_writes_only_while_it_is_observed() {
     let rig = Rig::start().await;
     let (idle, other) = (rig.gateway("a").await, rig.gateway("b").await);
     idle.intents.register().await.unwrap();
+    assert_eq!(writes(&idle).await, 3);
+    idle.cluster.command_line(&["osd", "set-require-min-compat-client", "6"], "").await.unwrap();
+    for storage in [&idle, &other] {
+        storage.cluster.refresh_map().await.unwrap();
+    }
     assert_eq!(writes(&idle).await, 0);
     let tag = idle.unique_id().await.unwrap();
     assert_eq!(writes(&idle).await, 1);
