@@ -158,7 +158,10 @@ impl<'a> Contents<'a> {
         }
         let Some(node) = self.find(name) else { return Ok(stream::empty().boxed_local()) };
         let ahead = match self.repository.content(node, false).await {
-            Err(error) if error.kind == ErrorKind::Damaged => stream::empty().boxed(),
+            Err(error) if error.kind == ErrorKind::Damaged => {
+                self.note_loss(error.context(format!("`{name}` is incomplete")));
+                stream::empty().boxed()
+            }
             ahead => ahead?,
         };
         let state = (Arc::clone(self.repository), VecDeque::from(node.blobs().to_vec()), ahead);

@@ -3,7 +3,7 @@
 
 use backup_repository::{Id, Node, PagedTree};
 use client::{Error, ErrorKind, Result};
-use futures::{StreamExt, stream::LocalBoxStream};
+use futures::{TryStreamExt, stream::LocalBoxStream};
 use s3::archive::Record;
 use s3_http::head::encode_component;
 
@@ -67,25 +67,20 @@ pub(super) struct WholeVersions<'a> {
     contents: &'a Contents<'a>,
     records: LocalBoxStream<'static, Result<Vec<Record>>>,
     files: Files,
+    /// Of the last intact chunk, quoted for a message.
+    last_key: Option<String>,
 }
 
 impl<'a> WholeVersions<'a> {
     pub async fn open(contents: &'a Contents<'a>) -> Result<Self> {
         let directory = |name| read_tree(contents, contents.find(name).and_then(|node| node.subtree));
         let files = Files::new(directory(OBJECTS).await?, directory(VERSIONS).await?);
-        Ok(Self { contents, records: contents.lines(RECORDS).await?, files })
+        Ok(Self { contents, records: contents.lines(RECORDS).await?, files, last_key: None })
     }
 
     /// Some wanted records, each with its file. That of a delete marker is empty. `None` at the end.
     pub async fn next(&mut self, is_wanted: &dyn Fn(&Record) -> bool) -> Result<Option<Vec<(Record, Node)>>> {
-        let records = match self.records.next().await {
-            None => return Ok(None),
-            Some(Err(error)) if error.kind == ErrorKind::Damaged => {
-                self.contents.note_loss(error.context(format!("the versions in one chunk of `{RECORDS}`")));
-                Vec::new()
-            }
-            Some(records) => records?,
-        };
+        let Some(records) = self.next_records().await? else { return Ok(None) };
         let mut whole = Vec::new();
         for record in records.into_iter().filter(is_wanted) {
             match self.file_of(&record).await {
@@ -97,6 +92,25 @@ impl<'a> WholeVersions<'a> {
             }
         }
         Ok(Some(whole))
+    }
+
+    /// The next intact chunk. The keys on both sides of a damaged one may have lost versions too.
+    async fn next_records(&mut self) -> Result<Option<Vec<Record>>> {
+        let mut damage = None;
+        let records = loop {
+            match self.records.try_next().await {
+                Err(error) if error.kind == ErrorKind::Damaged => damage = Some(error),
+                records => break records?,
+            }
+        };
+        let mut keys = records.iter().flatten().map(|record| format!("`{}`", record.key().escape_debug()));
+        if let Some(error) = damage {
+            let first = self.last_key.as_deref().unwrap_or("the first");
+            let last = keys.clone().next().unwrap_or_else(|| "the last".to_owned());
+            self.contents.note_loss(error.context(format!("the keys from {first} to {last} may lack versions")));
+        }
+        self.last_key = keys.next_back();
+        Ok(records)
     }
 
     async fn file_of(&mut self, record: &Record) -> Result<Node> {

@@ -133,3 +133,24 @@ fn a_damaged_or_lost_chunk_of_records_costs_only_its_own_lines() {
         Ok(())
     });
 }
+
+#[tokio::test]
+async fn the_restore_of_a_bucket_names_the_keys_whose_records_are_damaged() -> Result<()> {
+    let site = S3Site::start().await;
+    site.ada.0.create_bucket("photos").await?;
+    site.ada.put("photos/empty", &[], "").await;
+    let backup = site.back_up("bucket:photos").await;
+    let root = site.repository.tree(backup.manifest.tree).await?;
+    // The records are the first chunk in the pack of data.
+    for pack in packs(site.directory.path()) {
+        flip_a_bit(&pack, 20);
+        site.repository.load_index().await?;
+        if site.repository.read_all(root.find(b"records.jsonl").unwrap()).await.is_err() {
+            break;
+        }
+        flip_a_bit(&pack, 20);
+    }
+    let error = site.restore(&backup, "bucket:copy", false).await.unwrap_err();
+    assert!(error.kind == ErrorKind::Damaged && error.message.contains("keys from the first to the last"), "{error}");
+    Ok(())
+}
