@@ -8,7 +8,7 @@ use replies::{
     osd::{OsdDf, OsdUsage},
 };
 use serde_json::{Value, json};
-use types::{OsdId, Result};
+use types::{OsdId, Result, StoreUsage};
 use wire::CommandAnswer;
 
 use super::{
@@ -35,13 +35,13 @@ pub(super) fn osd_df(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
     let mut reply = json!(usage);
     add_keys(&mut reply["summary"], spread(view, &usage));
     if arguments.text_if("output_method") == Some("tree") {
-        let tree = views::osd_tree(view.map.map());
+        let (tree, stores) = (views::osd_tree(view.map.map()), df::usages(view));
         let osds: BTreeMap<OsdId, &OsdUsage> = usage.nodes.iter().map(|row| (OsdId(row.id), row)).collect();
         let row = |node: &views::TreeNode| match hierarchy::osd_of(node.id) {
             Some(osd) => osds.get(&osd).map(|row| json!(row)),
             None => {
                 let below = hierarchy::osds_below(&view.map.crush, node.id);
-                let below: Vec<&OsdUsage> = below.iter().filter_map(|osd| osds.get(osd).copied()).collect();
+                let below: Vec<StoreUsage> = below.iter().filter_map(|osd| stores.get(osd).copied()).collect();
                 Some(bucket(node, &below, &usage))
             }
         };
@@ -51,17 +51,18 @@ pub(super) fn osd_df(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
     Ok(answer_json(&reply))
 }
 
-fn bucket(node: &views::TreeNode, osds: &[&OsdUsage], all: &OsdDf) -> Value {
-    let sum = |of: fn(&OsdUsage) -> u64| osds.iter().copied().map(of).sum::<u64>();
-    let (used, total) = (sum(|osd| osd.kb_used), sum(|osd| osd.kb));
+fn bucket(node: &views::TreeNode, osds: &[StoreUsage], all: &OsdDf) -> Value {
+    // Rounded after the sum, as in the summary.
+    let sum = |of: fn(&StoreUsage) -> u64| osds.iter().map(of).sum::<u64>() / 1024;
+    let (used, total) = (sum(|osd| osd.used_bytes), sum(|osd| osd.total_bytes));
     // Ceph: a bucket has the override weight -1, and no PGs.
     let mut row = json!({
         "reweight": -1,
         "pgs": 0,
         "kb": total,
         "kb_used": used,
-        "kb_used_meta": sum(|osd| osd.kb_used_meta),
-        "kb_avail": sum(|osd| osd.kb_avail),
+        "kb_used_meta": sum(|osd| osd.metadata_bytes),
+        "kb_avail": sum(|osd| osd.total_bytes.saturating_sub(osd.used_bytes)),
         "utilization": Decimal::ratio(used.saturating_mul(100), total),
         "var": variation((used, total), (all.summary.total_kb_used, all.summary.total_kb)),
     });
