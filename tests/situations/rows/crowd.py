@@ -4,6 +4,8 @@ import contextlib
 import os
 import re
 import time
+import uuid
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -30,10 +32,36 @@ FRONT_END_BYTES = 384 * MIB
 
 
 def showing_limit(limit: int) -> tuple[str, ...]:
-    """Shows a command a cgroup's memory limit. A real cgroup would also count the disks that are in memory."""
+    """Shows a command a cgroup's memory limit, which nothing enforces."""
     script = "mount -t tmpfs none /sys/fs/cgroup && mkdir /sys/fs/cgroup/memory && "
     script += f'echo {limit} | tee /sys/fs/cgroup/memory.max >/sys/fs/cgroup/memory/memory.limit_in_bytes && exec "$@"'
     return "unshare", "--mount", "sh", "-c", script, "sh"
+
+
+@contextlib.contextmanager
+def memory_limit(world: World, limit: int) -> Iterator[tuple[str, ...]]:
+    """Yields the words that run a command under the limit, in a child of this process's cgroup.
+
+    Only cgroup v1 can enforce it. In v2, a cgroup that has processes cannot limit a child."""
+    own = re.search(r":memory:/(.*)", Path("/proc/self/cgroup").read_text())
+    parent = Path("/sys/fs/cgroup/memory", own[1]) if own else None
+    if not (parent and os.access(parent, os.W_OK)):
+        world.say("the memory limit is measured and not enforced: there is no writable memory cgroup of version 1")
+        yield showing_limit(limit)
+        return
+    cgroup = parent / f"ika-{uuid.uuid4().hex}"
+    cgroup.mkdir()
+    try:
+        (cgroup / "memory.limit_in_bytes").write_text(str(limit))
+        (cgroup / "memory.swappiness").write_text("0")
+        world.say(f"the kernel enforces a memory limit of {limit // MIB} MiB")
+        yield "sh", "-c", 'echo $$ >"$0" && exec "$@"', str(cgroup / "cgroup.procs")
+        expect("oom_kill 0" in (cgroup / "memory.oom_control").read_text(), "the kernel killed a process for memory")
+    finally:
+        while pids := (cgroup / "cgroup.procs").read_text().split():
+            with contextlib.suppress(ProcessLookupError):
+                (parent / "cgroup.procs").write_text(pids[0])
+        cgroup.rmdir()
 
 
 def anonymous_bytes(pids: list[int]) -> int:
@@ -59,9 +87,15 @@ def connect(spare: Workload) -> Connection:
 
 def crowd(world: World) -> None:
     """Requests wait or are told to slow down, memory stays in its budget, and the usual workloads are still served."""
-    cluster = world.cluster
     cpus = ",".join(map(str, sorted(os.sched_getaffinity(0))[:2]))
-    restart(world, ("taskset", "--cpu-list", cpus, *showing_limit(SERVER_BYTES)))
+    with memory_limit(world, SERVER_BYTES) as limited:
+        restart(world, ("taskset", "--cpu-list", cpus, *limited))
+        serve_crowd(world)
+    restart(world)
+
+
+def serve_crowd(world: World) -> None:
+    cluster = world.cluster
     spares = world.create_spares(is_erasure=False)
     crowded = [spare for spare in spares if spare.service.name in CROWDS]
     connections = dict(zip(crowded, in_parallel("connect the crowd", connect, crowded)))
@@ -91,4 +125,3 @@ def crowd(world: World) -> None:
     world.expect_progress(seconds=world.deadline(10))
     expect((cluster.boots(), cluster.daemons(cluster.site)) == before, "a daemon went down under the crowd")
     in_parallel("remove the crowd's volumes", Workload.destroy, spares)
-    restart(world)
