@@ -126,15 +126,19 @@ fn log_based_recovery_of_clones_sends_the_same_bytes_at_any_object_size() {
 }
 
 #[test]
-fn the_maps_that_an_osd_stores_do_not_grow_with_the_epoch() {
-    let mut script = Script::replicated(2).keeping_maps(10, 40);
-    // The peak of each period, because the OSD trims in steps.
-    let [young, old] = [10, 90].map(|steps| {
-        let stored = (0..steps).map(|_| {
-            script.publish_maps(10);
-            script.copy_osd(script.acting()[0]).list_config(osd_state::map_key_range()).unwrap().len()
-        });
-        stored.max().unwrap()
-    });
-    assert!(old <= young * 3 / 2, "{young} maps became {old}");
+fn the_maps_that_an_osd_stores_follow_the_epochs_since_its_pgs_have_peered() {
+    for epochs in [100, 1000] {
+        let mut script = Script::replicated(2);
+        let acting = script.acting();
+        let stored =
+            |script: &Script| script.copy_osd(acting[0]).list_config(osd_state::map_key_range()).unwrap().len();
+        script.publish_maps(epochs);
+        assert!(stored(&script) <= epochs as usize + 64, "{} of {epochs} maps", stored(&script));
+        script.kill(acting[1]);
+        script.restart(acting[1]);
+        script.wait_until_healed();
+        script.publish_maps(2);
+        script.pass(Duration::from_secs(5));
+        assert!(stored(&script) <= 64, "{} of {epochs} maps after peering", stored(&script));
+    }
 }

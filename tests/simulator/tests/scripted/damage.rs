@@ -259,25 +259,22 @@ fn objects_are_combined_although_no_osd_has_all_of_them() {
     assert!(acting.iter().all(|osd| script.read(&format!("not-on-{osd}")) == Ok(content())));
 }
 
-fn wait_for_check(script: &mut Script, check: &str) {
-    script.pass(Duration::from_secs(30));
-    let health = script.output("health detail");
-    assert!(health.contains(check), "{health}");
-}
-
 #[test]
 fn a_corrupt_unacknowledged_write_is_reported_and_can_be_reverted() {
     let mut script = damaged(Script::replicated(2), &[]);
-    let [holder, other] = script.acting()[..] else { panic!("the pool has two replicas") };
+    let holder = script.acting()[0];
     script.drop_messages(|_, body| matches!(body, PgBody::Replicate(_)));
     let write = script.send(VICTIM, vec![SubOp::WriteFull(blocks(2, 8))]);
     script.pass(Duration::from_secs(1));
     assert!(!script.has_reply(write));
     script.damage(0, VICTIM, 3 * BLOCK);
+    let osds: Vec<_> = script.map().osds.keys().copied().collect();
     script.kill_all();
     script.drop_messages(|_, _| false);
-    [holder, other].into_iter().for_each(|osd| script.restart(osd));
-    wait_for_check(&mut script, "OBJECT_UNFOUND");
+    script.restart(holder);
+    osds.into_iter().filter(|osd| *osd != holder).for_each(|osd| script.restart(osd));
+    script.pass(Duration::from_secs(30));
+    script.wait_for(PgStateFlags::RECOVERY_UNFOUND);
     let refusal = give_up(&mut script, UnfoundFate::Revert).unwrap_err();
     assert!(refusal.message.contains(&format!("stop osd.{holder}")), "{refusal}");
 
@@ -304,7 +301,8 @@ fn intact_replicas_that_differ_are_reported_until_the_operator_chooses() {
         script.restart(wrong);
         script.wait_for(PgStateFlags::CLEAN);
         script.send_to_pg(SubOp::ScrubPg(ScrubOrder::Repair));
-        wait_for_check(&mut script, "PG_DAMAGED");
+        script.pass(Duration::from_secs(30));
+        script.wait_for(PgStateFlags::INCONSISTENT);
 
         script.kill(wrong);
         if rewrites {

@@ -86,14 +86,18 @@ fn a_damaged_journal_costs_only_the_writes_from_the_damaged_record_on() {
         let files = Files::new(has_journal_file);
         let store = files.open();
         (0..4).for_each(|number| write(&store, number, 1));
-        store.settle().unwrap();
-        let flushed: Vec<_> = files.in_database("MANIFEST").into_iter().map(|path| (fs::read(&path), path)).collect();
+        store.close().unwrap();
+        drop(store);
+        // RocksDB flushes when it is dropped, unlike in a crash. It compacts while it is open, so the copy is made now.
+        let database = || files.in_database("").into_iter().filter(|path| !path.ends_with("journal"));
+        let flushed: Vec<_> = database().map(|path| (fs::read(&path).unwrap(), path)).collect();
+        let store = files.open();
         (1..4).for_each(|number| write(&store, number, 10 + number as u8));
         drop(store);
+        database().for_each(|path| fs::remove_file(path).unwrap());
+        flushed.into_iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
         if is_applied {
             apply_journal(&files);
-        } else {
-            flushed.into_iter().for_each(|(bytes, path)| fs::write(path, bytes.unwrap()).unwrap());
         }
 
         let path = if has_journal_file { files.db.join("journal") } else { files.device.clone() };
