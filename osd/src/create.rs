@@ -45,12 +45,16 @@ pub fn create_growing(settings: &CreateSettings) -> Result<()> {
 
 /// Makes a growing OSD whose journal and metadata are in `directory/db-UUID`. Its data directory gets a link to them.
 pub fn create_growing_with_db_directory(settings: &CreateSettings, directory: &Path) -> Result<()> {
+    let linked = metadata_path(&settings.data).canonicalize().ok();
     create_growing_with(settings, |file, link, identity, options| {
         let db = directory.join(format!("db-{}", identity.osd_uuid.0));
         let prepare = || {
-            // An interrupted creation has left it.
-            if db.exists() {
-                fs::remove_dir_all(&db)?;
+            match db.canonicalize().ok() {
+                None => {}
+                // An interrupted creation has left it, because the link precedes any content.
+                found if found == linked => fs::remove_dir_all(&db)?,
+                // This refuses the database of an OSD whose data directory is not mounted.
+                Some(_) => fs::remove_dir(&db)?,
             }
             fs::create_dir_all(&db)?;
             let db = db.canonicalize()?;
@@ -136,4 +140,33 @@ fn allocate(device: &Path, size: u64) -> Result<()> {
 /// A uuid from the kernel's random source.
 pub(crate) fn random_uuid() -> Result<Uuid> {
     Ok(Uuid::from_random(random_bytes()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{ClusterId, OsdId};
+
+    use super::*;
+
+    #[test]
+    fn only_the_db_of_an_interrupted_creation_is_replaced() {
+        let parent = tempfile::tempdir().unwrap();
+        let create = |data: &str| {
+            let settings = CreateSettings {
+                cluster: ClusterId(Uuid([1; 16])),
+                id: OsdId(0),
+                uuid: Some(OsdUuid(Uuid([2; 16]))),
+                data: parent.path().join(data),
+                size: None,
+                store: StoreOptions::default(),
+            };
+            create_growing_with_db_directory(&settings, &parent.path().join("ssd"))
+        };
+        create("disk").unwrap();
+        assert!(create("unmounted").is_err());
+        assert!(create("unmounted").is_err(), "a refusal leaves no link");
+        assert!(parent.path().join("disk/db/journal").exists());
+        fs::remove_file(parent.path().join("disk").join(CREATED_MARK)).unwrap();
+        create("disk").unwrap();
+    }
 }

@@ -231,12 +231,17 @@ async fn tolerated_osds(folder: &Folder, cluster: &Cluster, layout: &Layout) -> 
     let elsewhere = map.osds.values().filter(|osd| osd.up && osd.host != folder.host_name()).count();
     let osds = u32::try_from(layout.existing.len() + layout.new.len() + elsewhere)?;
     let present = configured_size(&map).unwrap_or(FULL_SIZE);
-    let planned = if cluster.key_value(REDUCED_SIZE_KEY).await?.is_some() { FULL_SIZE } else { present };
+    let planned = counted_replicas(present, cluster.key_value(REDUCED_SIZE_KEY).await?.is_some());
     let spare_copies = map.pools.values().map(|pool| {
         let size = if pool.size == present && pool.erasure().is_none() { planned } else { pool.size };
         size.min(osds).saturating_sub(pool.data_shards())
     });
     Ok(spare_copies.min().unwrap_or(planned.min(osds) - 1).max(1) as usize)
+}
+
+/// A further replica may not fit, so it counts only for data that has no protection to lose.
+fn counted_replicas(present: u32, will_grow: bool) -> u32 {
+    if will_grow && present == 1 { FULL_SIZE } else { present }
 }
 
 #[cfg(test)]
@@ -253,6 +258,11 @@ mod tests {
         let directories: Vec<_> = fast.chars().map(|name| (PathBuf::from(name.to_string()), disk(name))).collect();
         let chosen = Layout { existing, new: new.chars().map(disk).collect() }.assign(&directories, tolerated).ok()?;
         Some(chosen.iter().map(|path| path.display().to_string()).collect())
+    }
+
+    #[test]
+    fn two_replicas_do_not_rely_on_a_third_that_is_still_to_come() {
+        assert_eq!([counted_replicas(1, true), counted_replicas(2, true), counted_replicas(1, false)], [3, 2, 1]);
     }
 
     #[test]
