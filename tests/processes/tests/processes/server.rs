@@ -23,6 +23,7 @@ mod applications;
 mod directories;
 mod discovery;
 mod growth;
+mod idle;
 mod memory;
 mod restarts;
 
