@@ -9,7 +9,7 @@ impl Fleet {
     /// The bytes that the map puts on an OSD.
     pub(super) fn held(&self, osd: OsdId) -> u64 {
         let map = self.rig.states[0].map().unwrap();
-        let pgs = map.pgs().filter(|pg| map.place(*pg).up_osds().any(|other| other == osd)).count();
+        let pgs = map.pools[&PoolId(1)].pgs().filter(|pg| map.place(*pg).up_osds().any(|other| other == osd)).count();
         pgs as u64 * 2 * GIB / u64::from(map.pools[&PoolId(1)].pg_num)
     }
 

@@ -35,7 +35,7 @@ fn collect_codes(path: &Path, codes: &mut BTreeSet<String>) {
         text.contains('_')
             && text.starts_with(|c: char| c.is_ascii_uppercase())
             && text.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')
-            && !["HEALTH_", "CARGO_"].iter().any(|prefix| text.starts_with(prefix))
+            && !["HEALTH_", "CARGO_", "IKA_"].iter().any(|prefix| text.starts_with(prefix))
     };
     codes.extend(fs::read_to_string(path).unwrap().split('"').filter(is_code).map(str::to_owned));
 }
