@@ -25,6 +25,8 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// While the cluster has no destination.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(6);
 const MONITOR_TIMEOUT: Duration = Duration::from_secs(8);
+/// For the records of all destinations, which take up to 50 requests. Slow monitors must not count as a lost quorum.
+const RECORDS_TIMEOUT: Duration = Duration::from_secs(60);
 /// Several times the duration of an election.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -107,7 +109,7 @@ impl Sender {
         loop {
             ticks.tick().await;
             let began = boot_clock_now();
-            let poll = within(MONITOR_TIMEOUT, "the monitors", self.poll()).await;
+            let poll = self.poll().await;
             match &poll {
                 Ok(poll) => self.handle_poll(poll),
                 Err(error) => self.handle_silence(began, error),
@@ -128,15 +130,18 @@ impl Sender {
     async fn poll(&mut self) -> Result<Poll> {
         let cluster = match &self.cluster {
             Some(cluster) => cluster,
-            None => self.cluster.insert(Cluster::connect(&self.config).await?),
+            None => self.cluster.insert(within(MONITOR_TIMEOUT, "the monitors", Cluster::connect(&self.config)).await?),
         };
+        // A standby reads the checks too, because only that proves a quorum. They come first, so that its loss shows soon.
+        let mut read_checks =
+            async || within(MONITOR_TIMEOUT, "the monitors", health::read(cluster, &mut self.explanations)).await;
+        let checks = if self.channels.is_empty() { None } else { Some(read_checks().await?) };
         // A restore writes its record before the destinations, so they are read in the other order.
-        let records = Alerts(cluster).read().await?;
-        if records.is_empty() || Alerts(cluster).is_paused().await? {
+        let records = within(RECORDS_TIMEOUT, "the monitors", Alerts(cluster).read()).await?;
+        if records.is_empty() || within(MONITOR_TIMEOUT, "the monitors", Alerts(cluster).is_paused()).await? {
             return Ok(Poll::default());
         }
-        // A standby reads the checks too, because only that proves a quorum.
-        let checks = health::read(cluster, &mut self.explanations).await?;
+        let checks = if let Some(checks) = checks { checks } else { read_checks().await? };
         let is_active = cluster.map().managers.active.as_ref().is_some_and(|active| active.name == self.config.name.id);
         Ok(Poll { records, checks: is_active.then_some(checks) })
     }
