@@ -49,6 +49,15 @@ impl Outbox {
         Self { destination, active: None, quorum, has_quorum: false, failures: 0, next: now, attempt: None }
     }
 
+    /// The outbox of a destination that has replaced this one. The same receiver still learns that the quorum is back.
+    pub fn replace(self, destination: Destination, now: Time) -> Self {
+        let mut next = Self::new(destination, now);
+        if next.destination.follows == Some(self.destination.id) {
+            next.quorum = self.quorum.with_delay(next.destination.report_delay());
+        }
+        next
+    }
+
     pub fn destination(&self) -> &Destination {
         &self.destination
     }
@@ -140,7 +149,7 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tracker::Check;
+    use crate::tracker::{Change, Check};
 
     fn outbox(kind: Kind) -> Outbox {
         Outbox::new(Destination::new("http://a.test", Some(kind)), Time::ZERO)
@@ -188,6 +197,21 @@ mod tests {
         for (minute, expected) in [(3, Some("")), (4, Some("B")), (5, None)] {
             outbox.handle_outcome(&Ok(None));
             assert_eq!(step(&mut outbox, minute, "AB", Some(&test)).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn the_return_of_the_quorum_is_reported_to_a_replacement_with_the_same_receiver() {
+        for (is_same, expected) in [(true, Some(Change::Cleared)), (false, None)] {
+            let mut old = outbox(Kind::Webhook);
+            assert_eq!(attempts(&mut old, &Ok(None), Outbox::handle_silence).len(), 1);
+            let mut destination = old.destination().clone();
+            destination.follows = is_same.then_some(destination.id);
+            let [back, later] = [60, 61].map(|minute| Time::from_milliseconds(minute * 60_000));
+            let mut new = old.replace(destination, back);
+            new.handle_poll(back, None, None, None);
+            new.handle_poll(later, None, None, None);
+            assert_eq!(new.begin_message(later).map(|events| events[0].change), expected);
         }
     }
 

@@ -49,8 +49,8 @@ struct Channel {
 }
 
 impl Channel {
-    fn new(destination: Destination, now: Time) -> Self {
-        Self { outbox: Outbox::new(destination, now), delivery: JoinSet::new() }
+    fn new(outbox: Outbox) -> Self {
+        Self { outbox, delivery: JoinSet::new() }
     }
 
     async fn serve(&mut self, name: &str, origin: &Origin) {
@@ -104,7 +104,7 @@ impl Sender {
     async fn run(mut self) -> Infallible {
         let mut ticks = Repeating::new("keep the state of alerts", POLL_INTERVAL);
         for (name, destination) in ticks.finish(self.copy.load().await).unwrap_or_default() {
-            self.channels.insert(name, Channel::new(destination, boot_clock_now()));
+            self.channels.insert(name, Channel::new(Outbox::new(destination, boot_clock_now())));
         }
         loop {
             ticks.tick().await;
@@ -151,8 +151,11 @@ impl Sender {
         self.silent_since = None;
         for (name, Records { destination, progress, test }) in records {
             let Ok(destination) = destination else { continue };
-            let known = before.remove(name).filter(|channel| channel.outbox.destination() == destination);
-            let mut channel = known.unwrap_or_else(|| Channel::new(destination.clone(), now));
+            let mut channel = match before.remove(name) {
+                Some(known) if known.outbox.destination() == destination => known,
+                Some(replaced) => Channel::new(replaced.outbox.replace(destination.clone(), now)),
+                None => Channel::new(Outbox::new(destination.clone(), now)),
+            };
             channel.outbox.handle_poll(now, checks.as_ref(), progress.as_ref(), test.as_ref());
             self.channels.insert(name.clone(), channel);
         }

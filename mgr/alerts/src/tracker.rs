@@ -99,6 +99,10 @@ impl Tracker {
         Self { delay, now, entries, sent: Vec::new() }
     }
 
+    pub fn with_delay(self, delay: Duration) -> Self {
+        Self { delay, sent: Vec::new(), ..self }
+    }
+
     /// The checks that the destination takes to be raised.
     pub fn told(&self) -> BTreeMap<String, Level> {
         self.entries.iter().filter_map(|(code, entry)| Some((code.clone(), entry.told?.0))).collect()
