@@ -103,7 +103,7 @@ pub(crate) fn is_mounted([device, _]: &Descriptors) -> bool {
 struct Keeper {
     /// By `MAJOR:MINOR`.
     kept: HashMap<String, (Label, Descriptors)>,
-    is_stopping: bool,
+    stop: CancellationToken,
     /// The mounts that a running worker has deposited since the keeper began to stop.
     handed_over: HashSet<String>,
 }
@@ -119,7 +119,7 @@ impl Keeper {
     async fn reply(&mut self, stream: UnixStream) -> io::Result<()> {
         let (request, stream) = spawn_blocking(move || (receive(&stream), stream)).await?;
         let (label, descriptors) = request?;
-        let is_handover = self.is_stopping && descriptors.is_some();
+        let is_handover = self.stop.is_cancelled() && descriptors.is_some();
         if let Some(descriptors) = descriptors.filter(is_mounted) {
             self.kept.insert(label.mount.clone(), (label.clone(), descriptors));
         }
@@ -141,11 +141,10 @@ impl Keeper {
 /// Serves until `stop` is cancelled, and then until workers hold all mounts or [`HANDOVER_TIMEOUT`] has passed.
 pub(crate) async fn serve(socket: Socket, stop: &CancellationToken) {
     let accept = async || next_connection(|| socket.0.accept()).await.0;
-    let mut keeper = Keeper::default();
+    let mut keeper = Keeper { stop: stop.clone(), ..Keeper::default() };
     while let Some(accepted) = stop.run_until_cancelled(accept()).await {
         keeper.handle(accepted).await;
     }
-    keeper.is_stopping = true;
     let deadline = Instant::now() + HANDOVER_TIMEOUT;
     while let mounts @ 1.. = keeper.count_at_risk() {
         if Instant::now() > deadline {

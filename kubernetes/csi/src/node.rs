@@ -129,6 +129,8 @@ impl Node {
             return socket.serve(Arc::new(self), shutdown).await;
         }
         let (keeper, stopped) = (Socket::bind(&self.keeper.to_string_lossy())?, CancellationToken::new());
+        // The keeper must not confirm a deposit while the last requests drain: its worker would then exit.
+        let shutdown = shutdown.inspect(|()| stopped.cancel());
         let served = socket.serve(Arc::new(self), shutdown).inspect(|_| stopped.cancel());
         tokio::join!(served, keeper::serve(keeper, &stopped)).0
     }
