@@ -310,6 +310,8 @@ impl BlockDevice for FileDevice {
                 }
                 // The kernel may write less than asked; then all of it goes again, the plain way.
                 Ok(_) | Err(Errno::EINTR) => {}
+                // An emulator or a sandbox may lack the call or its flag. Nothing has been written then.
+                Err(Errno::EOPNOTSUPP | Errno::ENOSYS) => {}
                 Err(errno) => return Err(self.failed(&format!("write at {offset} to"), &errno.into())),
             }
         }
