@@ -75,7 +75,7 @@ spec:
                       maxItems: 16
                       items: *monitor
                     acceptUnconfirmedMap:
-                      description: Use a map that no OSD confirms. OSDs delete the pools that the map lacks.
+                      description: Use a map that no OSD confirms. An OSD refuses a map that lacks its pools.
                       type: boolean
                 tolerations:
                   description: The tolerations of all daemons.
