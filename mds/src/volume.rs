@@ -253,6 +253,9 @@ impl Task {
                     server.config.is_full = storage.is_full();
                     server.config.cache_bytes -= storage.memory_bytes().min(server.config.cache_bytes / 2);
                     storage.tick(&server.config);
+                    if self.cluster.map().daemons_support(Release::SIXTH) {
+                        server.allow_packed_holes();
+                    }
                     // The check visits every session and grant, which is too much for each event.
                     server.assert_invariants();
                     self.publish(&server, &storage, is_draining);

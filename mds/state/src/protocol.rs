@@ -108,6 +108,8 @@ impl Claim {
     /// Requests a second [`ServerMessage::Extensions`], which says that the MDS applies deferred renames and xattrs.
     /// Since release 5.
     pub const MORE_CHANGES: Self = Self { ino: 0, level: Level::None, grant: None };
+    /// Says that the client decodes packed [`Holes`](crate::Holes). Since release 6.
+    pub const PACKED_HOLES: Self = Self { ino: Ino::MAX, level: Level::None, grant: None };
 
     /// Keeps an exclusive lease, unless the MDS has already applied the log entry with this number.
     pub fn exclusive(ino: Ino, entry: u64) -> Self {

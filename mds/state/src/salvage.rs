@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use crate::{
-    FileKind, Holes, Ino, Inode, Lock, OBJECT_BYTES, Timestamp,
+    FileKind, Ino, Inode, Lock, OBJECT_BYTES, Timestamp,
     change_log::{ChangeLog, MARKER_KEY},
     format::{
         self, Change, Entries, Entry, Key, READ_ONLY_KEY, RESIDENT_PREFIX, ReadOnly, Snapshot, SnapshotIds, Volume,
@@ -205,8 +205,10 @@ impl Salvage {
         }
         let mut inode = stored.clone().unwrap_or_else(|| Inode::rebuilt(FileKind::File, 0o600, now));
         (inode.data_end, inode.size) = (inode.data_end.max(end), inode.size.max(end));
-        if objects.iter().any(|index| inode.holes.overlap(&(index * OBJECT_BYTES..(index + 1) * OBJECT_BYTES))) {
-            inode.holes = Holes::default();
+        for object in objects.iter().map(|index| index * OBJECT_BYTES..(index + 1) * OBJECT_BYTES) {
+            if inode.holes.overlap(&object) {
+                inode.holes.open_window(inode.data_end, &object, OBJECT_BYTES, inode.holes.is_packed());
+            }
         }
         // A lost change may have given an unnamed file its name.
         inode.nlink = inode.nlink.max(self.is_journal_lost.into());

@@ -136,6 +136,7 @@ pub struct Server {
     /// The snapshot, pause or repair for which all other changes wait.
     frozen_by: Option<JobId>,
     is_draining: bool,
+    may_pack_holes: bool,
     ios: BTreeMap<IoId, Purpose>,
     next_io: IoId,
     /// Actions with the batch that must be durable before they leave.
@@ -196,6 +197,7 @@ impl Server {
             updates: Updates::default(),
             frozen_by: None,
             is_draining: false,
+            may_pack_holes: false,
             ios: BTreeMap::new(),
             next_io: 0,
             held_back: VecDeque::new(),
@@ -274,6 +276,11 @@ impl Server {
         if self.sessions.get(client).is_none_or(|session| session.phase() != Phase::Open) {
             self.end_grant(ino, client, Ending::Probe);
         }
+    }
+
+    /// Lets files record more than 2,048 holes. Call this once the release gate is 6.
+    pub fn allow_packed_holes(&mut self) {
+        self.may_pack_holes = true;
     }
 
     /// Handles one event and appends the resulting actions.

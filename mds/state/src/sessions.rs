@@ -52,6 +52,7 @@ pub(crate) struct Session {
     pub requests: BTreeMap<u8, u64>,
     /// The client has requested the protocol extensions.
     pub has_extensions: bool,
+    pub reads_packed_holes: bool,
     /// The requests for attributes since the client began to list a directory that exceeds the cache.
     pub attribute_requests: u64,
     stored: format::Session,
@@ -152,6 +153,7 @@ impl Sessions {
             attribute_requests: 0,
             requests: BTreeMap::new(),
             has_extensions: false,
+            reads_packed_holes: false,
             stored,
             profile: None,
             access: Access::default(),

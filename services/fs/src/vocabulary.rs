@@ -79,8 +79,7 @@ impl Attr {
     pub(crate) fn of(id: InodeId, inode: &Inode) -> Self {
         let &Inode { kind, mode, nlink, uid, gid, rdev, size, atime, mtime, ctime, btime, .. } = inode;
         let version = ctime.seconds.cast_unsigned().wrapping_mul(1_000_000_000).wrapping_add(ctime.nanoseconds.into());
-        let blocks =
-            inode.holes.outside(0..inode.data_end).iter().map(|part| (part.end - part.start).div_ceil(512)).sum();
+        let blocks = inode.holes.data_bytes(inode.data_end).div_ceil(512);
         Self { id, kind, mode, nlink, uid, gid, rdev, size, blocks, atime, mtime, ctime, btime, version }
     }
 }

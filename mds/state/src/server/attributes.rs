@@ -181,7 +181,8 @@ impl Server {
             (inode.size, inode.data_end, inode.mtime) = (size, stored.data_end.min(size), now);
         }
         apply_set_attr(inode, changes, caller, now);
-        let cut = stored.holes.outside(inode.data_end..stored.data_end);
+        let removed = inode.data_end..stored.data_end;
+        let cut = stored.holes.outside(removed.clone());
         if job.keeps_lease && stored.has_capabilities() {
             inode.xattrs.retain(|name| name != CAPABILITIES_XATTR);
             edit.set_xattr(ino, CAPABILITIES_XATTR, None);
@@ -191,7 +192,8 @@ impl Server {
             self.leases.note_cut(ino, job.client);
         }
         if !cut.is_empty() {
-            self.put(&Key::Trim(ino), &cut);
+            // The record has no packed form, so a new MDS also removes the absent objects of small holes.
+            self.put(&Key::Trim(ino), &stored.holes.largest().outside(removed));
             self.trims.insert(ino, cut);
             self.jobs.spawn(Work::Trim(ino));
         }

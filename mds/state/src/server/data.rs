@@ -172,7 +172,11 @@ impl Server {
         let end = end.min(stored.holes.window_limit(data_end, &(start..needed), self.config.hole_bytes));
         let window = start - start % OBJECT_BYTES..end.min(self.window_limit(ino, stored.size, needed));
         let mut inode = stored.clone();
-        inode.holes.open_window(data_end, &window, self.config.hole_bytes);
+        // An older client would write into a packed hole without a grant.
+        let unpacks = |writer: u64| self.sessions.get(writer).is_some_and(|session| session.reads_packed_holes);
+        let may_pack = (self.may_pack_holes || stored.holes.is_packed())
+            && self.grants.writers(ino).into_iter().chain([client]).all(unpacks);
+        inode.holes.open_window(data_end, &window, self.config.hole_bytes, may_pack);
         // The writer stamps its writes later than the change time.
         if inode.ctime.is_far_ahead_of(self.now.wall) {
             inode.ctime = self.now.wall;

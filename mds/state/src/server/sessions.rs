@@ -57,6 +57,7 @@ impl Server {
         self.session(client).renew(now);
         let &format::Session { number, timeout_ms, .. } = self.session(client).stored();
         self.session(client).has_extensions = hello.claims.contains(&Claim::EXTENSIONS);
+        self.session(client).reads_packed_holes = hello.claims.contains(&Claim::PACKED_HOLES);
         for request in [Claim::EXTENSIONS, Claim::MORE_CHANGES] {
             if hello.claims.contains(&request) {
                 self.send(client, ServerMessage::Extensions);

@@ -275,6 +275,7 @@ fn the_protocol_extensions_keep_their_bytes() {
         value("more-changes", &Claim::MORE_CHANGES),
         value("rename", &ChangeKind::Rename { from: name(7, "n"), to: name(8, "o"), flags: 1, replaced: 9 }),
         value("set-xattr", &ChangeKind::SetXattr { name: vec![7], value: Some(vec![8]), flags: 1 }),
+        value("packed-holes", &Claim::PACKED_HOLES),
     ];
     assert_golden("extensions.txt", &lines);
 }

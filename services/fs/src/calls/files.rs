@@ -217,7 +217,7 @@ impl FileSystem {
             return Err(Errno::ENXIO);
         }
         let end = inode.data_end.next_multiple_of(BLOCK_BYTES).min(inode.size);
-        Ok(inode.holes.outside(offset..end).into_iter().next())
+        Ok(inode.holes.first_outside(offset..end))
     }
 
     /// Writes at an offset, or at the end of the file if the handle has `O_APPEND`. A write is atomic with respect to

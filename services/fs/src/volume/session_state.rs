@@ -163,6 +163,7 @@ impl Session {
         hello.claims.extend(self.has_release_4().then_some(Claim::EXTENSIONS));
         let has_release_5 = self.attachment.as_ref().is_some_and(|attachment| attachment.has_release_5());
         hello.claims.extend((self.has_release_4() && has_release_5).then_some(Claim::MORE_CHANGES));
+        hello.claims.extend(has_release_5.then_some(Claim::PACKED_HOLES));
         self.send(&ClientMessage::Hello(hello));
         self.is_identified |= !self.has_begun() && self.has_release_4();
         if self.is_identified {

@@ -167,7 +167,7 @@ fn after_a_small_write_only_what_exceeds_the_cache_is_read_again() {
 
 #[test]
 fn a_sparse_file_counts_and_removes_only_its_objects() {
-    at_both_sizes(20, async |world, blocks| {
+    at_both_sizes(250, async |world, blocks| {
         let fs = mount(world, 0, false).await;
         let file = create(&fs, "/disk", 0).await?;
         // As `mkfs` does, this writes the end first.

@@ -242,6 +242,7 @@ impl Shell {
             server => server?,
         };
         server.config.cache_bytes = self.world.lock().cache_bytes.unwrap_or(server.config.cache_bytes);
+        server.allow_packed_holes();
         let (mut ticks, mut actions) = (interval(Duration::from_millis(100)), Vec::new());
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         // A replaced MDS runs on for a while before it learns of its replacement.
