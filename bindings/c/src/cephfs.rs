@@ -6,6 +6,7 @@
 mod attributes;
 mod directories;
 mod files;
+mod freeze;
 #[cfg(test)]
 pub(crate) mod header;
 mod layout;

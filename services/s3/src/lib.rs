@@ -30,6 +30,7 @@ mod defaults;
 mod encryption;
 mod errors;
 mod form;
+mod freezes;
 mod gateway;
 mod iam;
 mod import;

@@ -41,6 +41,7 @@ use s3s::{
 };
 use telemetry::clock::boot_clock_now;
 use tokio::sync::OwnedSemaphorePermit;
+use types::Time;
 
 use crate::{
     access::{encode_copy_source, settings::AccessSettings},
@@ -48,6 +49,7 @@ use crate::{
     body::request_body,
     checksum::Claim,
     cors,
+    freezes::Freezes,
     errors::{of_cluster, of_store},
     form::{self, Form},
     gateway::Gateway,
@@ -76,6 +78,7 @@ pub(crate) struct Connection {
     pub slot: Arc<OwnedSemaphorePermit>,
     /// Whether the client may still be sending the body of the current request.
     pub unread: Arc<AtomicBool>,
+    pub accepted: Time,
     pub peer: Option<IpAddr>,
     /// `None` without TLS.
     pub tls_version: Option<&'static str>,
@@ -83,6 +86,7 @@ pub(crate) struct Connection {
 
 pub(crate) struct Pipeline {
     pub gateway: Arc<Gateway>,
+    pub freezes: Freezes,
     operations: S3Service,
     /// Including the website domains.
     domains: Vec<String>,
@@ -104,6 +108,7 @@ impl Pipeline {
             behind_proxy: options.behind_proxy,
             idle_timeout: options.idle_timeout,
             requests: AtomicU64::new(1),
+            freezes: Freezes::default(),
             gateway,
         }
     }
@@ -153,9 +158,16 @@ impl Pipeline {
         let raw = raw.inspect_ok(move |bytes| _ = counter.fetch_add(bytes.len() as u64, Ordering::Relaxed)).boxed();
         let (method, uri, request_headers) = (parts.method.clone(), parts.uri.clone(), parts.headers.clone());
         let mut cors = HeaderMap::new();
+        let is_late = !method.is_safe() && self.freezes.is_late(connection.accepted);
+        let handling = Box::pin(async {
+            if is_late {
+                self.check_only_gateway().await?;
+            }
+            self.handle(parts, raw, &exchange, &mut cors).await
+        });
         let outcome = tokio::select! {
             biased;
-            outcome = while_client_waits(&exchange, Box::pin(self.handle(parts, raw, &exchange, &mut cors))) => outcome,
+            outcome = while_client_waits(&exchange, handling) => outcome,
             error = self.stalled(&received) => Err(error),
         };
         let mut response = outcome.unwrap_or_else(error_response);
@@ -198,10 +210,21 @@ impl Pipeline {
         headers.insert("x-amz-request-id", id.try_into().expect("hexadecimal digits are a valid header value"));
         // Busy connections would otherwise keep their slots, and further clients would never be accepted.
         let is_slot_needed = connection.slot.semaphore().available_permits() == 0;
-        if skips_continue || is_slot_needed || connection.unread.load(Ordering::Relaxed) {
+        if skips_continue || is_late || is_slot_needed || connection.unread.load(Ordering::Relaxed) {
             headers.insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response
+    }
+
+    /// Refuses a change that has waited through a freeze, unless no other gateway can have made a later one.
+    async fn check_only_gateway(&self) -> S3Result<()> {
+        let intents = &self.gateway.storage.intents;
+        match intents.gateways().await {
+            Ok(gateways) if gateways.iter().all(|gateway| gateway.writer == intents.writer()) => return Ok(()),
+            Ok(_) => {}
+            Err(error) => tracing::warn!(%error, "cannot list the gateways after a freeze"),
+        }
+        Err(refuse(S3ErrorCode::SlowDown, "The gateway was frozen, so the request may be outdated. Try again."))
     }
 
     /// Returns when a request has received nothing for [`STALL_MAX`] and the cluster has an outage. A cluster that is

@@ -164,6 +164,7 @@ impl Server {
                 background.spawn(certificate.reload_on_change());
             }
             background.spawn(Arc::clone(&self.gateway).send_traces());
+            background.spawn(pipeline.freezes.clone().tick());
             self.gateway.storage.blobs.set_cache_bytes(self.options.cache_bytes);
             self.gateway.storage.admission.set_memory(self.options.memory_bytes);
             self.gateway.storage.indexes.split_in_background();
@@ -200,7 +201,8 @@ impl Server {
     async fn serve(self, stream: TcpStream, slot: OwnedSemaphorePermit, pipeline: Arc<Pipeline>, watcher: Watcher) {
         self.gateway.note_connection(1);
         let peer = stream.peer_addr().ok().map(|address| address.ip());
-        let connection = Connection { slot: Arc::new(slot), unread: Arc::default(), peer, tls_version: None };
+        let (slot, accepted) = (Arc::new(slot), boot_clock_now());
+        let connection = Connection { slot, unread: Arc::default(), accepted, peer, tls_version: None };
         let timeout = self.options.idle_timeout;
         let socket = Socket::new(stream, timeout, Arc::clone(&connection.unread));
         let outcome = match &self.options.certificate {

@@ -41,6 +41,7 @@ GRAY_ROWS: dict[str, Callable[[World], None]] = {
     "overload": gray.overload,
 }
 LONG_ONLY: dict[str, Callable[[World], None]] = {
+    "frozen-server": clients.frozen_server,
     "clone-host": identity.clone_host,
     "assured-host": identity.assured_host,
     "older-host": identity.older_host,

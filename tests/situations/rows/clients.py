@@ -1,4 +1,4 @@
-"""Clients that die or freeze with a write queued."""
+"""Clients and servers that die or freeze with a write queued."""
 
 import contextlib
 import time
@@ -13,6 +13,8 @@ from ..workload import Workload
 from ..world import World
 
 SLOT = 0
+# Every server detects a freeze of this length.
+FREEZE_SECONDS = 21
 
 
 def server_processes(world: World, server: Server) -> list[int]:
@@ -52,6 +54,47 @@ def check_successors_write_stands(workload: Workload) -> None:
     workload.model.check(SLOT, None, workload.connection.call("read", SLOT, None))
 
 
+def move(workload: Workload) -> Connection:
+    workload.disconnect()
+    return workload.connect(Server.OTHER)
+
+
+def finish(victim: Connection) -> None:
+    # The write is concurrent with the successor's, so it may also succeed, if it took effect before that.
+    with contextlib.suppress(Failure):
+        victim.receive()
+    with contextlib.suppress(Failure):
+        victim.close()
+
+
+def await_other_server(workload: Workload) -> None:
+    """An NFS server restarts after a freeze."""
+
+    def serves() -> bool:
+        workload.service.connect(workload.volume, Server.OTHER).close()
+        return True
+
+    until(f"the other server of {workload} serves", serves)
+
+
+def frozen_server(world: World) -> None:
+    """A request that a frozen server has not read takes no effect after a write through another server."""
+    workloads = [workload for workload in world.workloads if workload.service.name in ("s3", "nbd", "nfs")]
+    with world.paused(workloads):
+        victims = dict(zip(workloads, in_parallel("move to the other server", move, workloads)))
+        # The NFS clients open their file. The NBD server must stay without the image's lock.
+        in_parallel("write", lambda each: each.write(SLOT), [each for each in workloads if each.service.name == "nfs"])
+        with frozen(list({pid for workload in workloads for pid in workload.service.server_processes(Server.OTHER)})):
+            for workload, victim in victims.items():
+                victim.send("write", SLOT, content(workload.volume.name, SLOT, workload.model.begin(SLOT)))
+            world.wait(FREEZE_SECONDS)
+            in_parallel("take over", succeed, workloads)
+        world.say("the servers have resumed")
+        in_parallel("end the old writes", finish, victims.values())
+        in_parallel("keep the successor's write", check_successors_write_stands, workloads)
+        in_parallel("serve again", await_other_server, workloads)
+
+
 def client(world: World) -> None:
     """None takes effect after its successor's. Only users of the files, directories and images that it held wait."""
     for is_erasure in (True, False) if world.is_long else (world.random.random() < 0.5,):
@@ -61,18 +104,6 @@ def client(world: World) -> None:
 
 def freeze(world: World, workloads: list[Workload], bystanders: list[Workload]) -> None:
     """The victims freeze together with their servers, as on a host that hangs. Their successors use other servers."""
-
-    def move(workload: Workload) -> Connection:
-        workload.disconnect()
-        return workload.connect(Server.OTHER)
-
-    def finish(victim: Connection) -> None:
-        # The write is concurrent with the successor's, so it may also succeed, if it took effect before that.
-        with contextlib.suppress(Failure):
-            victim.receive()
-        with contextlib.suppress(Failure):
-            victim.close()
-
     # The other servers have read the bystanders' files. From now on, the bystanders write only files that they hold.
     with world.keeping_size(bystanders), world.paused(workloads):
         victims = dict(zip(workloads, in_parallel("move to the other server", move, workloads)))
@@ -86,6 +117,7 @@ def freeze(world: World, workloads: list[Workload], bystanders: list[Workload]) 
             world.say("their successors have written")
         in_parallel("end the old writes", finish, victims.values())
         in_parallel("keep the successor's write", check_successors_write_stands, workloads)
+        in_parallel("serve again", await_other_server, workloads)
 
 
 def die(world: World, workloads: list[Workload]) -> None:

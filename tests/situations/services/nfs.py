@@ -28,7 +28,7 @@ SERVER_SCRIPT = """
     mount --bind /run/passwd /etc/passwd
     rpcbind -f &
     until rpcinfo 127.0.0.1 >/dev/null 2>&1; do sleep 0.1; done
-    exec "$@"
+    IKA_EXIT_AFTER_FREEZE=1 exec "$@"
 """
 MOUNT_PORT, NFS_PORT = 20048, 2049
 MOUNT_PROGRAM, NFS_PROGRAM = 100005, 100003

@@ -10,7 +10,7 @@ use client::{Error, ceph::Source, mds::FsMap};
 use filesystem::{Credentials, FileSystem, MountOptions};
 use types::Release;
 
-use super::session::Session;
+use super::{freeze, session::Session};
 use crate::{
     callbacks::lock,
     errno::{Errno, Result, fit},
@@ -70,6 +70,7 @@ pub(super) struct Mount {
 impl CephMount {
     /// Fails with `ENOTCONN` unless the file system is mounted.
     pub(super) fn session(self) -> Result<Arc<Session>> {
+        freeze::check();
         lock(&self.get()?.session).clone().ok_or(Errno::NOT_CONNECTED)
     }
 
@@ -101,6 +102,7 @@ impl Mount {
         let option = |name: &str| settings.get(name).ok().filter(|value| !value.is_empty());
         let fs_map = FsMap::of(&*connection.latest_map()?)?;
         let mut options = next.clone();
+        options.admission = freeze::watch()?;
         options.lock_retention = options.lock_retention.max(RETENTION_MIN);
         options.path = root.map(str::to_owned).or_else(|| option("client_mountpoint")).unwrap_or_default();
         let timeout = settings.timeout("client_mount_timeout")?;

@@ -10,7 +10,10 @@ use block::{Image, ImageSpec, Images, OpenOptions};
 use client::{Cluster, Error, ErrorKind, Result};
 use tokio::sync::watch;
 
-use crate::request_health::RequestHealth;
+use crate::{
+    freeze::{FREEZE_MAX, FreezeGuard},
+    request_health::RequestHealth,
+};
 
 /// Time for the unacknowledged writes of clients that have gone to finish. They may be waiting for space.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -20,6 +23,7 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Export {
     pub image: Image,
     pub health: Arc<RequestHealth>,
+    pub guard: FreezeGuard,
 
     /// Held until the image is closed; see [`Exports::wait_until_closed`].
     open_token: watch::Receiver<()>,
@@ -28,7 +32,9 @@ pub(crate) struct Export {
 impl Export {
     /// An export that belongs to no [`Exports`].
     pub fn unshared(image: Image) -> Self {
-        Self { health: RequestHealth::start(&image), image, open_token: watch::channel(()).1 }
+        // The kernel never repeats a request of a mapped device through another server while this one lives.
+        let guard = FreezeGuard::new(&image, Duration::MAX);
+        Self { health: RequestHealth::start(&image), guard, image, open_token: watch::channel(()).1 }
     }
 }
 
@@ -77,7 +83,8 @@ impl Exports {
             image = Image::open(&self.cluster, &spec, &OpenOptions::read_only()).await?;
         }
         let key = (spec.pool, image.id().to_owned());
-        let export = Export { health: RequestHealth::start(&image), image, open_token: self.open_tokens.subscribe() };
+        let (health, guard) = (RequestHealth::start(&image), FreezeGuard::new(&image, FREEZE_MAX));
+        let export = Export { health, guard, image, open_token: self.open_tokens.subscribe() };
         let export = Arc::new(export);
         if export.image.is_read_only() {
             return Ok(export);

@@ -3,14 +3,14 @@
 //! When a client goes without `NBD_CMD_DISC`, its requests that have not begun are dropped. Those that have begun keep
 //! the image's lock until they end, and the later changes of other connections wait for them.
 
-use std::{io, sync::Arc};
+use std::{io, pin::pin, sync::Arc};
 
 use block::DiffOptions;
 use bytes::{BufMut, Bytes, BytesMut};
 use telemetry::clock::boot_clock_now;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, BufWriter},
-    sync::mpsc,
+    sync::{Notify, mpsc},
     task::JoinSet,
 };
 
@@ -44,10 +44,12 @@ pub(crate) async fn serve(
     // This client may replace one whose death has not been noticed yet.
     export.image.order_changes();
     let (budget, mut requests) = (budget.for_connection(), JoinSet::new());
+    let outdated = Arc::new(Notify::new());
     let receiving = async {
         let replies = replies;
         tokio::select! {
-            received = receive(reader, &export, agreement, &budget, metrics, &replies, &mut requests) => received,
+            end = receive(reader, &export, agreement, &budget, metrics, (&replies, &outdated), &mut requests) => end,
+            () = outdated.notified() => Err(io::Error::other("the image was used while this server was frozen")),
             error = probe.broken() => Err(error),
             () = replies.closed() => Err(io::ErrorKind::BrokenPipe.into()),
             _ = stop => Ok(()),
@@ -57,7 +59,10 @@ pub(crate) async fn serve(
             export.image.order_changes();
         })
     };
-    let (received, sent) = tokio::join!(receiving, send(writer, pending));
+    let (received, sent) = tokio::select! {
+        ended = async { tokio::join!(receiving, send(writer, pending)) } => ended,
+        never = export.guard.tick() => match never {},
+    };
     requests.detach_all();
     // The export stays shared meanwhile, so that the reads and flushes of a new connection cover the cached writes.
     export.image.flush_cache().await.map_err(io::Error::other)?;
@@ -71,11 +76,11 @@ async fn receive(
     agreement: Agreement,
     budget: &ConnectionBudget,
     metrics: &Arc<Metrics>,
-    replies: &mpsc::Sender<Pending>,
+    (replies, outdated): (&mpsc::Sender<Pending>, &Arc<Notify>),
     requests: &mut JoinSet<()>,
 ) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
-    let mut has_flushed = false;
+    let (opened, mut has_flushed) = (export.guard.now(), false);
     loop {
         let mut header = [0; REQUEST_HEADER_BYTES];
         reader.read_exact(&mut header).await?;
@@ -94,9 +99,18 @@ async fn receive(
         while let Some(ended) = requests.try_join_next() {
             ended.map_err(io::Error::other)?;
         }
+        let outdated = Arc::clone(outdated);
         requests.spawn(async move {
             let result = match request.command(&agreement) {
-                Ok(command) => execute_counted(&export, &request, command, payload, &metrics).await,
+                Ok(command) => {
+                    let work = pin!(execute_counted(&export, &request, command, payload, &metrics));
+                    if matches!(command, Command::Write | Command::Trim | Command::WriteZeroes { .. }) {
+                        let Some(result) = export.guard.run(opened, work).await else { return outdated.notify_one() };
+                        result
+                    } else {
+                        work.await
+                    }
+                }
                 Err(failure) => Err(failure),
             };
             if result.is_err() {

@@ -77,6 +77,8 @@ impl Ganesha {
         command.arg("-f").arg(settings.data.join("ganesha.conf")).arg("-p").arg(settings.data.join("ganesha.pid"));
         if let Some(node) = node.map(|node| node.to_string()) {
             command.args(["-I", &node, "-E", &node]);
+            // After a freeze, Ganesha could serve requests before this process notices that its lease has expired.
+            command.env("IKA_EXIT_AFTER_FREEZE", "1");
         }
         command.env("LD_LIBRARY_PATH", &settings.libraries).env_remove("CEPH_ARGS").process_group(0);
         command.env("IKA_SESSION_SUFFIX", suffix).env("IKA_PREDECESSOR_SUFFIX", previous_suffix);

@@ -1,13 +1,14 @@
 //! kill -9 of the NBD server and of OSDs under writes loses no acknowledged write, or with a cache no flushed one.
 
-use std::{sync::mpsc::sync_channel, thread};
+use std::{io::Read, sync::mpsc::sync_channel, thread, time::Duration};
 
 use anyhow::{Result, ensure};
-use tests_daemons::TestCluster;
+use nix::sys::signal::Signal;
+use tests_daemons::{TestCluster, wait_until};
 
 use super::{
-    fixture::{Site, noise},
-    nbd_client::{FUA, NbdClient, WRITE},
+    fixture::{Site, noise, signal},
+    nbd_client::{FUA, NbdClient, READ, WRITE},
 };
 
 const WRITERS: usize = 4;
@@ -74,6 +75,62 @@ async fn only_plain_writes_of_a_connection_that_has_flushed_are_cached() -> Resu
     server.stop()?;
     ensure!(site.image("export disk -")?.starts_with(b"cuf."), "a server that stopped has lost a write");
     Ok(())
+}
+
+/// A data pool at its quota keeps the writes in the cache, and still serves the older data.
+#[tokio::test]
+async fn a_new_connection_sees_the_cached_writes_of_an_open_and_of_a_closed_one() -> Result<()> {
+    let site = site_with_cache().await?;
+    let ika = |line: &str| tests_compat::run(&mut site.command(line));
+    ika("osd pool create data 1")?;
+    let (server, mut writers) = (site.nbd("--port 0")?, Vec::new());
+    let open = |name: &str| NbdClient::open(server.address(), &format!("test/{name}"));
+    for name in ["open", "closed"] {
+        site.image(&format!("create {name} --size 1M --data-pool data"))?;
+        let mut writer = open(name)?;
+        writer.write(0, b"old")?;
+        writer.flush()?;
+        writers.push(writer);
+    }
+    ika("osd pool set-quota data max_objects 1")?;
+    site.cluster.flush_pg_stats().await?;
+    let is_full = || Ok(String::from_utf8(ika("osd pool ls detail")?.stdout)?.contains("full"));
+    wait_until("the data pool is full", is_full).await?;
+    writers.iter_mut().try_for_each(|writer| writer.write(0, b"new"))?;
+    writers.truncate(1);
+    let mut readers = [open("open")?, open("closed")?];
+    readers.iter_mut().try_for_each(|reader| reader.send(READ, 0, 3, &[]))?;
+    ika("osd pool set-quota data max_objects 0")?;
+    for mut reader in readers {
+        let mut reply = [0; 19];
+        reader.stream.read_exact(&mut reply)?;
+        ensure!(reply.ends_with(b"new"), "a new connection has received `{}`", reply.escape_ascii());
+    }
+    server.stop()
+}
+
+#[tokio::test]
+#[ignore = "waits for the time limit of a freeze"]
+async fn a_resumed_server_refuses_writes_only_to_an_image_that_another_has_used() -> Result<()> {
+    let site = Site::start().await?;
+    let (frozen, other) = (site.nbd("--port 0")?, site.nbd("--port 0")?);
+    let create = |name: &str| {
+        site.image(&format!("create {name} --size 1M"))?;
+        anyhow::Ok(NbdClient::open(frozen.address(), &format!("test/{name}"))?)
+    };
+    let (mut owned, mut unused, mut moved) = (create("owned")?, create("unused")?, create("moved")?);
+    owned.write(0, b"one")?;
+    moved.read(0, 3)?;
+    signal(&frozen.child, Signal::SIGSTOP)?;
+    tokio::time::sleep_until(tokio::time::Instant::now() + Duration::from_secs(16)).await;
+    moved.send(WRITE, 0, 3, b"old")?;
+    NbdClient::open(other.address(), "test/moved")?.write(0, b"new")?;
+    signal(&frozen.child, Signal::SIGCONT)?;
+    ensure!(moved.stream.read_exact(&mut [0; 16]).is_err(), "the outdated write has a reply");
+    let mut again = NbdClient::open(frozen.address(), "test/moved")?;
+    ensure!(again.read(0, 3)? == b"new");
+    [&mut owned, &mut unused, &mut again].into_iter().try_for_each(|client| client.write(0, b"two"))?;
+    frozen.stop()
 }
 
 async fn survive_crashes(site: Site, writes_per_flush: Option<usize>) -> Result<()> {

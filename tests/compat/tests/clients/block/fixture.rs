@@ -109,7 +109,7 @@ impl Site {
 
 /// A running `ika nbd run`; dropping it is a kill -9.
 pub struct NbdServer {
-    child: Child,
+    pub child: Child,
     pub uri: String,
 }
 
