@@ -3,7 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use backup::{Backup, BackupJob, BackupSpec, Catalog, DamageReport, Remote, Remotes, RestoreOptions, Session, Source};
-use backup_repository::{Id, LockKind, Repository};
+use backup_repository::{Id, LockKind, PruneSettings, Repository};
 use client::{Error, ErrorKind, Result};
 use jobs::{Kind, Meter, Retention};
 use serde_json::{Value, json};
@@ -373,7 +373,7 @@ async fn prune(
     let expired = keep.map(|keep| catalog.expired(keep, is_selected)).unwrap_or_default();
     let Some(lock) = lock else { return show(call, &expired) };
     let expired: Vec<Id> = expired.iter().map(|backup| backup.id).collect();
-    let outcome = lock.expire_and_prune(&expired, sparing_at_ms).await;
+    let outcome = lock.prune_with(&PruneSettings::default().expiring(&expired).sparing_unfinished(sparing_at_ms)).await;
     let pruned = lock.release_after(outcome).await?;
     if pruned.is_short_of_space {
         remark(call, "the remote is full, so partly used packs were not rewritten; prune again");

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, mem::take, sync::Arc};
 
 use async_trait::async_trait;
-use backup_repository::{Id, LockKind, Repository, Routine};
+use backup_repository::{Id, LockKind, PruneSettings, Repository, Routine};
 use client::{Error, ErrorKind, Result};
 use jobs::{Job, Kind, Retention, Run};
 use serde::{Deserialize, Serialize};
@@ -170,7 +170,7 @@ async fn prune(run: &Run<'_>, repository: &Arc<Repository>, expired: &[Id]) -> R
         Err(error) if error.kind == ErrorKind::Exists => return Ok(false),
         lock => lock?,
     };
-    let pruned = lock.expire_and_prune(expired, Some(now_ms)).await;
+    let pruned = lock.prune_with(&PruneSettings::default().expiring(expired).sparing_unfinished(Some(now_ms))).await;
     lock.release_after(pruned).await.map(|_| true)
 }
 

@@ -58,7 +58,7 @@ pub use large_tree::{PagedTree, TreeBuilder};
 pub use lock::{Lock, LockKind, finish_unlocking};
 pub use manifest::{Manifest, Manifests};
 pub use pack::BlobKind;
-pub use prune::Pruned;
+pub use prune::{PruneSettings, Pruned};
 pub use repository::Repository;
 pub use retention::ObjectLock;
 pub use timestamp::Timestamp;

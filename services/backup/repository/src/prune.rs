@@ -67,21 +67,42 @@ impl Used {
     }
 }
 
+/// What a prune does besides removing unused data. By default, nothing.
+#[derive(Debug, Clone, Default)]
+pub struct PruneSettings {
+    expired: Vec<Id>,
+    sparing_at_ms: Option<u64>,
+}
+
+impl PruneSettings {
+    /// Removes these backups in order. If any other backup lacks data, they all stay, because one of them may be the
+    /// last intact backup.
+    #[must_use]
+    pub fn expiring(self, backups: &[Id]) -> Self {
+        Self { expired: backups.to_vec(), ..self }
+    }
+
+    /// Given the time, keeps the recent uploads of backups that have failed, for their next attempts.
+    #[must_use]
+    pub fn sparing_unfinished(self, now_ms: Option<u64>) -> Self {
+        Self { sparing_at_ms: now_ms, ..self }
+    }
+}
+
 impl Lock {
-    /// Prunes the repository. The lock must be exclusive. Removes nothing if any backup is incomplete.
+    /// [`Self::prune_with`] the default settings.
     pub async fn prune(&self) -> Result<Pruned> {
-        self.expire_and_prune(&[], None).await
+        self.prune_with(&PruneSettings::default()).await
     }
 
-    /// Prunes, but keeps the recent uploads of backups that have failed, for their next attempts.
+    /// [`Self::prune_with`] only [`PruneSettings::sparing_unfinished`].
     pub async fn prune_sparing_unfinished(&self, now_ms: u64) -> Result<Pruned> {
-        self.expire_and_prune(&[], Some(now_ms)).await
+        self.prune_with(&PruneSettings::default().sparing_unfinished(Some(now_ms))).await
     }
 
-    /// Removes the backups `expired` in order, and prunes. If any other backup lacks data, they all stay, because one
-    /// may be the last intact backup. With a time, it acts as [`Self::prune_sparing_unfinished`].
-    pub async fn expire_and_prune(&self, expired: &[Id], sparing_at_ms: Option<u64>) -> Result<Pruned> {
-        let outcome = self.remove_unused(expired, sparing_at_ms).await;
+    /// Prunes the repository. The lock must be exclusive. Removes nothing if any backup is incomplete.
+    pub async fn prune_with(&self, settings: &PruneSettings) -> Result<Pruned> {
+        let outcome = self.remove_unused(&settings.expired, settings.sparing_at_ms).await;
         if let Err(error) = &outcome {
             self.repository().record_damage().await.map_err(|failure| failure.context(error))?;
         }

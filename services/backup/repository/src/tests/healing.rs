@@ -162,8 +162,9 @@ async fn no_backup_expires_while_one_that_stays_is_damaged() {
     flip_a_bit(&memory, &pack_of(&repository, &new[0]));
     assert_eq!(verify(&repository).await.0, [hit]);
     let lock = repository.lock(LockKind::Exclusive).await.unwrap();
-    assert_eq!(lock.expire_and_prune(&[intact], None).await.unwrap_err().kind, ErrorKind::Damaged);
-    assert!(lock.expire_and_prune(&[hit], None).await.unwrap().retired_bytes > 0);
+    let expiring = |backup| crate::PruneSettings::default().expiring(&[backup]);
+    assert_eq!(lock.prune_with(&expiring(intact)).await.unwrap_err().kind, ErrorKind::Damaged);
+    assert!(lock.prune_with(&expiring(hit)).await.unwrap().retired_bytes > 0);
     assert_eq!(memory.paths("snapshots/"), [path_of("snapshots", intact)]);
     assert_eq!(restore(&repository, intact).await.unwrap(), old.concat());
 }
