@@ -16,6 +16,9 @@ use crate::{
     outbox::Pending, peering::Stage,
 };
 
+/// The most maps that a clean PG keeps. The import of an exported replica needs all maps since the export.
+const CLEAN_EPOCHS_KEPT: u32 = 500;
+
 impl Pg {
     /// Whether this member is the primary in the newest map.
     pub fn is_primary(&self) -> bool {
@@ -125,7 +128,12 @@ impl Pg {
     /// The oldest map that this member may need after a restart, or that a peer may need for its history.
     pub fn lowest_needed_epoch(&self) -> Epoch {
         let history = &self.meta.info().history;
-        self.meta.epoch_stored().min(history.last_epoch_clean.max(history.epoch_created))
+        let mut clean = history.last_epoch_clean.max(history.epoch_created);
+        // The history records only the epoch in which the interval became clean.
+        if history.last_epoch_clean >= self.view.interval.since {
+            clean = clean.max(Epoch(self.view.map.epoch().0.saturating_sub(CLEAN_EPOCHS_KEPT)));
+        }
+        self.meta.epoch_stored().min(clean)
     }
 
     /// Whether this primary has finished peering without knowing the past intervals.
