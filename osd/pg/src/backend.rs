@@ -127,8 +127,14 @@ impl Backend {
     }
 
     /// Reads a part of an object as the target must store it.
-    pub fn load_part(&mut self, object: &ObjectId, target: PeerId, reads: Vec<StoreRead>, out: &mut Outbox) {
-        let pending = Pending::PushLoad(object.clone(), target);
+    pub fn load_part(
+        &mut self,
+        object: &ObjectId,
+        target: PeerId,
+        reads: Vec<StoreRead>,
+        pending: Pending,
+        out: &mut Outbox,
+    ) {
         match self.erasure_mut().zip(target.shard.position()) {
             // A push can be cancelled, and its object written, while the store still reads.
             None => out.read_unchanged(reads, pending),

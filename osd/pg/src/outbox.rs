@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use types::{
     Epoch, Error, Extent, LogVersion, ObjectId, Result, ShardId, StoreRead, StoreReadResult, Time, Transaction,
 };
-use wire::{ClientOp, ClientReply, OpFailure, OpSuccess, PgBody, PushChunk, ShardRead, ShardReply};
+use wire::{ChangedPart, ClientOp, ClientReply, OpFailure, OpSuccess, PgBody, PushChunk, ShardRead, ShardReply};
 
 use crate::{
     Action, AfterCommit, CallOutcomes, ClassCalls, OpenOp, PeerId, SessionId, Ticket,
@@ -37,8 +37,10 @@ pub(crate) enum Pending {
     ReadLoad(u64),
     /// A page of a listing, by the operation's arrival.
     ListLoad(u64),
-    /// A part of an object to push.
-    PushLoad(ObjectId, PeerId),
+    /// A part of an object to push, by the read's number.
+    PushLoad(ObjectId, PeerId, u64),
+    /// The clone that overlaps a part that the primary must decode.
+    PulledBase(PeerId, Box<PushChunk>),
     /// A part of an object that the primary pulls.
     PullLoad(Box<PullRequest>),
     /// The objects with the same name as a part that a peer sent.
@@ -122,9 +124,9 @@ pub(crate) enum FollowUp {
     /// The PG has become clean.
     Clean,
     /// The primary pulled the metadata of a part, and must decode the data of its own shard.
-    Decode(PeerId, Box<PushChunk>),
+    Decode(PeerId, Box<ChangedPart>),
     /// The result of [`Self::Decode`].
-    Decoded(PeerId, Box<PushChunk>),
+    Decoded(PeerId, Box<ChangedPart>),
     /// Reads from shards have completed.
     ShardsRead(Pending, Vec<Result<StoreReadResult>>, CallOutcomes),
     /// The old content that a write needs has been read from shards.

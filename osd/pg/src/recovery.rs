@@ -7,6 +7,7 @@
 //! missing on the primary:  Pull -> Push, one part each, from any member that has the version; then the object is there
 //! missing on a member:     Push -> Pushed, part by part, from the primary
 //! an earlier version there: PushChanges instead of Push, only the bytes that the log says have changed since
+//! the previous clone there: PushChanges too, only the blocks outside the overlap with that clone
 //! behind a target's cursor: both sides list a page of versions; what differs is pushed, what is too much is removed
 //! ```
 //! Invariants
@@ -21,6 +22,7 @@ mod damage;
 mod difference;
 mod gate;
 mod left;
+mod overlap;
 mod pull;
 mod push;
 mod receive;
@@ -38,14 +40,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::{Cursor, LogVersion, ObjectId, StoreOp, Time, Transaction};
 use wire::{IoCounters, PushSource};
 
-use self::{damage::Damage, salvage::Salvages, unreadable::Unreadable};
+use self::{damage::Damage, push::PushPlan, salvage::Salvages, unreadable::Unreadable};
 use crate::{
     Action, PeerId, RecoverySide, backend::Backend, metadata::Metadata, outbox::Outbox, peer::Peers, peering::Peering,
     stored::Changes, view::View, write::Writes,
 };
 pub use backfill::Backfill;
 pub(crate) use damage::is_damaged;
-pub use difference::{Difference, PlannedPart, union};
+pub use difference::{Difference, PlannedPart, joined, union};
 pub(crate) use gate::RecoveryGate;
 pub use receive::Arrival;
 pub use reserve::{Forced, Given, Reservation};
@@ -86,12 +88,11 @@ pub struct Push {
     source: PushSource,
     /// Whether the member shall remove it.
     removes: Option<LogVersion>,
-    /// What the member gets instead of the whole object, when it has something to build upon.
-    difference: Option<Difference>,
+    plan: PushPlan,
     /// The part that was sent last, or is being read.
     position: Position,
-    /// The part that the store is being asked for, if it is.
-    loading: Option<Position>,
+    /// The number and the position of the read in progress.
+    loading: Option<(u64, Position)>,
     /// When it was sent.
     sent_at: Time,
 }
@@ -129,6 +130,8 @@ pub struct Recovery {
     pulls: BTreeMap<ObjectId, Pull>,
     /// From the primary.
     pushes: BTreeMap<(ObjectId, PeerId), Push>,
+    /// The number of the last read for a push. A read can outlast its push.
+    push_reads: u64,
     /// Put in their place here by commits that are under way.
     settling: BTreeSet<ObjectId>,
     /// Gathering here.

@@ -10,7 +10,7 @@ use types::{
     Epoch, Error, Extent, LogVersion, ObjectId, Result, StoreRead, StoreReadResult, Time,
     simulation::{Bug, planted},
 };
-use wire::{ClientOp, MissingObject, PgBody, PushChunk, ShardReply};
+use wire::{ChangedPart, ClientOp, MissingObject, PgBody, ShardReply};
 
 use super::{
     Erasure, ErasureHandler,
@@ -21,6 +21,7 @@ use crate::{
     CallOutcomes, ClassCalls, PeerId,
     outbox::{FollowUp, Outbox, Pending},
     ranges::RangeServer,
+    recovery::joined,
     snapshots::is_trim,
     write::{Loaded, Numbers, ObjectState, plan},
 };
@@ -54,7 +55,7 @@ enum Purpose {
     /// The old content that a write needs.
     Write(Box<Loaded>, Needs),
     /// The primary's own data for a part that it pulled.
-    Pull(PeerId, Box<PushChunk>, ShardExtent),
+    Pull(PeerId, Box<ChangedPart>, Vec<ShardExtent>),
 }
 
 /// The work that waits for a load.
@@ -248,21 +249,19 @@ impl Erasure {
 
 impl ErasureHandler<'_> {
     /// Decodes the primary's data for a part whose metadata and omap another shard sent.
-    pub(crate) fn decode_pulled(&mut self, from: PeerId, chunk: PushChunk) {
+    pub(crate) fn decode_pulled(&mut self, from: PeerId, chunk: ChangedPart) {
         let is_same =
             |load: &Load| matches!(&load.purpose, Purpose::Pull(source, open, _) if *source == from && **open == chunk);
-        let (Some(info), Some(shard)) = (&chunk.info, self.view.me.shard.position()) else { return };
+        let (Some(info), Some(shard)) = (&chunk.part.info, self.view.me.shard.position()) else { return };
         if self.erasure.loads.open.values().any(is_same) {
             return;
         }
-        // The sender adds omap, or ends the object, once it counts the data as complete.
-        let is_rest = chunk.last || !chunk.omap.is_empty();
-        let length = if is_rest { info.size } else { self.view.config.recovery_chunk_bytes };
-        let range = ShardExtent { shard, extent: Extent { offset: chunk.data_offset, length } };
-        let of = Version { object: chunk.object.clone(), version: chunk.version, size: info.size };
-        let number = self.erasure.loads.add(&of.object, Purpose::Pull(from, Box::new(chunk), range));
+        let extents = chunk.extents.iter().filter(|extent| extent.length > 0);
+        let ranges: Vec<ShardExtent> = extents.map(|&extent| ShardExtent { shard, extent }).collect();
+        let of = Version { object: chunk.part.object.clone(), version: chunk.part.version, size: info.size };
+        let number = self.erasure.loads.add(&of.object, Purpose::Pull(from, Box::new(chunk), ranges.clone()));
         let mut gather = Gather::new(self.erasure.layout, of, number << REQUEST_BITS);
-        gather.want_shard(range);
+        ranges.into_iter().for_each(|range| gather.want_shard(range));
         self.begin_gather(number, gather);
     }
 
@@ -408,11 +407,11 @@ impl ErasureHandler<'_> {
                 }
                 self.out.follow_up(FollowUp::OldContentRead(object, outcome.map(|()| loaded)));
             }
-            Purpose::Pull(from, mut chunk, range) => {
+            Purpose::Pull(from, mut chunk, ranges) => {
                 let Some(gather) = gather else { return };
-                match gather.shard_bytes(range) {
+                match ranges.into_iter().map(|range| gather.shard_bytes(range)).collect::<Result<_>>() {
                     Ok(data) => {
-                        chunk.data = data;
+                        chunk.part.data = joined(data);
                         self.out.follow_up(FollowUp::Decoded(from, chunk));
                     }
                     // The pull is repeated later.
@@ -432,7 +431,7 @@ impl ErasureHandler<'_> {
         let waiter = match purpose {
             Purpose::Reads(reads) => match reads.pending {
                 Pending::ReadLoad(arrival) => Waiter::Read(arrival),
-                Pending::PushLoad(_, target) => Waiter::Push(target),
+                Pending::PushLoad(_, target, _) => Waiter::Push(target),
                 Pending::ScrubProbe(number) => Waiter::Probe(number),
                 _ => Waiter::Write(head.clone()),
             },

@@ -73,7 +73,7 @@ impl Pg {
                 }
                 FollowUp::Clean => self.recovery.clear_forced(),
                 FollowUp::Decode(from, chunk) => self.with_erasure(|erasure| erasure.decode_pulled(from, *chunk)),
-                FollowUp::Decoded(from, chunk) => self.recovery_handler().receive(from, Arrival::whole(*chunk)),
+                FollowUp::Decoded(from, chunk) => self.recovery_handler().receive(from, Arrival::changes(*chunk)),
                 FollowUp::ShardsRead(pending, results, outcomes) => self.continue_pending(pending, results, outcomes),
                 FollowUp::OldContentRead(object, loaded) => {
                     self.write_handler().resume_write(&object, loaded.map(|loaded| *loaded))
@@ -346,6 +346,7 @@ impl Pg {
             | Pending::ReadLoad(_)
             | Pending::ListLoad(_)
             | Pending::PushLoad(..)
+            | Pending::PulledBase(..)
             | Pending::PullLoad(_)
             | Pending::Load(_)
             | Pending::ShardVersion(..)
@@ -386,7 +387,10 @@ impl Pg {
             Pending::WriteLoad(object) => self.write_handler().continue_write(&object, results, outcomes),
             Pending::ReadLoad(arrival) => self.write_handler().continue_read(arrival, results, outcomes),
             Pending::ListLoad(arrival) => self.write_handler().continue_list(arrival, results),
-            Pending::PushLoad(object, target) => self.recovery_handler().continue_push(&object, target, results),
+            Pending::PushLoad(object, target, number) => {
+                self.recovery_handler().continue_push(&object, target, number, results)
+            }
+            Pending::PulledBase(from, part) => self.recovery_handler().request_decode(from, *part, &results),
             Pending::PullLoad(request) => self.recovery_handler().answer_pull(*request, results),
             Pending::Load(number) => self.with_erasure(|erasure| erasure.continue_load(number, results, outcomes)),
             Pending::ShardVersion(to, read) => self.range_server().check_shard_version(to, *read, results),

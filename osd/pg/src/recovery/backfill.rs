@@ -48,6 +48,8 @@ pub struct Backfill {
     /// What was written while the page here was being listed.
     own_listing: Option<BTreeMap<ObjectId, Option<LogVersion>>>,
     asked: Option<(Cursor, Time)>,
+    /// The last clone that the scan has compared.
+    last_clone: Option<ObjectId>,
     /// On their way.
     pub in_flight: BTreeSet<ObjectId>,
     /// Passed, but not sent yet: unavailable here, or without space on the target.
@@ -68,6 +70,7 @@ impl Backfill {
             own_listing_void: false,
             own_listing: None,
             asked: None,
+            last_clone: None,
             in_flight: BTreeSet::new(),
             held: BTreeSet::new(),
         }
@@ -83,6 +86,11 @@ impl Backfill {
     /// the log entries for the whole name.
     pub fn holds_name(&self, object: &ObjectId) -> bool {
         self.held.iter().any(|held| held.is_of_same_name(object))
+    }
+
+    /// Whether the scan is at a name that has clones.
+    pub fn has_met_clone_of(&self, object: &ObjectId) -> bool {
+        self.last_clone.as_ref().is_some_and(|clone| clone.is_of_same_name(object))
     }
 
     /// Up to where the target's copy is good.
@@ -333,6 +341,9 @@ impl RecoveryHandler<'_> {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         backfill.passed = Cursor::after(object);
         backfill.since_told += 1;
+        if object.is_clone() {
+            backfill.last_clone = Some(object.clone());
+        }
         if self.meta.missing().contains(object)
             || self.recovery.unreadable.contains(object)
             || own == theirs

@@ -8,12 +8,7 @@ use types::{Error, Extent, LogVersion, ObjectId, Result, StoreRead, StoreReadRes
 use wire::{ChangedPart, LogEntry, LogEntryKind, PushChunk, PushSource};
 
 use super::Position;
-use crate::{
-    blocks::{BLOCK_BYTES, span},
-    log::PgLog,
-    metadata::Metadata,
-    write::ObjectState,
-};
+use crate::{blocks::covering, log::PgLog, metadata::Metadata, write::ObjectState};
 
 /// What changed, from one version to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,9 +51,7 @@ impl Difference {
         // The next entry is the write before which the head was cloned.
         let write = log.entry(to.next_in(to.epoch)).filter(|entry| entry.object == head)?;
         // The receiver can share only whole blocks with other clones.
-        let aligned = Self::changes(log, &head, base, write.prior_version)?
-            .into_iter()
-            .map(|extent| span(extent.offset / BLOCK_BYTES * BLOCK_BYTES, extent.end().next_multiple_of(BLOCK_BYTES)));
+        let aligned = Self::changes(log, &head, base, write.prior_version)?.into_iter().map(covering);
         let difference = Self { base, to, extents: union(aligned.collect()) };
         difference.part(&Position::default(), bytes_max).last.then_some(difference)
     }
@@ -167,7 +160,7 @@ impl PlannedPart {
     }
 }
 
-fn joined(pieces: Vec<Bytes>) -> Bytes {
+pub fn joined(pieces: Vec<Bytes>) -> Bytes {
     if let [one] = &pieces[..] {
         return one.clone();
     }

@@ -1,13 +1,44 @@
 //! The primary pushes missing objects to its peers, and reads each part from the store when it is due.
 
-use types::{Error, Extent, LogVersion, ObjectId, Result, StoreRead, StoreReadResult, XattrMap, limits};
-use wire::{PgBody, PushChunk, PushSource};
+use types::{Error, Extent, LogVersion, ObjectId, Release, Result, StoreRead, StoreReadResult, XattrMap, limits};
+use wire::{ObjectInfo, PgBody, PushChunk, PushSource};
 
-use super::{Difference, Position, Push, Recovery, RecoveryHandler, is_damaged, sharing::push_body};
-use crate::{PeerId, outbox::FollowUp, write::ObjectState};
+use super::{
+    Difference, Position, Push, Recovery, RecoveryHandler, is_damaged,
+    overlap::{info_reads, info_without_omap},
+    sharing::{drop_zeroes, push_body},
+};
+use crate::{
+    PeerId,
+    outbox::{FollowUp, Pending},
+    write::ObjectState,
+};
 
 /// Omap keys asked for one part; a part carries as many of them as fit `OMAP_BATCH_BYTES_MAX`.
 const PART_KEYS: usize = 256;
+
+/// What a push sends, or reads in order to decide that.
+#[derive(Debug, Clone)]
+pub(super) enum PushPlan {
+    Whole,
+    /// The bytes that have changed since the version that the peer has.
+    Changes(Difference),
+    /// The object's info is read for its overlap.
+    ReadInfo,
+    /// The version of this overlapping clone is read.
+    ReadClone(ObjectId, Box<ObjectInfo>),
+    /// The blocks outside the overlap.
+    Overlap(Difference),
+}
+
+impl PushPlan {
+    fn difference(&self) -> Option<&Difference> {
+        match self {
+            Self::Changes(difference) | Self::Overlap(difference) => Some(difference),
+            Self::Whole | Self::ReadInfo | Self::ReadClone(..) => None,
+        }
+    }
+}
 
 impl Recovery {
     /// Ends a push that cannot continue; a backfill holds the object. Returns whether there was a push.
@@ -39,8 +70,14 @@ impl RecoveryHandler<'_> {
                 Difference::of_clone(self.meta.log(), object, base, self.view.config.recovery_chunk_bytes)
             }),
         };
-        let push =
-            Push { source, removes, difference, position: Position::default(), loading: None, sent_at: self.out.now };
+        let may_have_clones = source == PushSource::Recovery
+            || self.recovery.backfills.get(&target).is_some_and(|backfill| backfill.has_met_clone_of(object));
+        let plan = match difference {
+            Some(difference) => PushPlan::Changes(difference),
+            None if may_have_clones && self.view.map.daemons_support(Release::SIXTH) => PushPlan::ReadInfo,
+            None => PushPlan::Whole,
+        };
+        let push = Push { source, removes, plan, position: Position::default(), loading: None, sent_at: self.out.now };
         self.recovery.pushes.insert((object.clone(), target), push);
         self.send_part(object, target);
     }
@@ -54,40 +91,76 @@ impl RecoveryHandler<'_> {
             self.out.send(self.view, target, PgBody::Push(Box::new(chunk)));
         } else if push.loading.is_none() {
             let position = push.position.clone();
-            push.loading = Some(position.clone());
-            let bytes_max = self.view.config.recovery_chunk_bytes;
-            let reads = match &push.difference {
-                Some(difference) => difference.part(&position, bytes_max).reads(object),
-                None => self.part_reads(object, &position, true),
+            self.recovery.push_reads += 1;
+            push.loading = Some((self.recovery.push_reads, position.clone()));
+            let pending = Pending::PushLoad(object.clone(), target, self.recovery.push_reads);
+            let reads = match &push.plan {
+                PushPlan::ReadInfo => return self.out.read(info_reads(object), pending),
+                PushPlan::ReadClone(clone, _) => {
+                    return self.out.read(vec![StoreRead::Meta { object: clone.clone() }], pending);
+                }
+                PushPlan::Changes(difference) | PushPlan::Overlap(difference) => {
+                    difference.part(&position, self.view.config.recovery_chunk_bytes).reads(object)
+                }
+                PushPlan::Whole => self.part_reads(object, &position, true),
             };
-            self.backend.load_part(object, target, reads, self.out);
+            self.backend.load_part(object, target, reads, pending, self.out);
         }
     }
 
+    /// The next plan of a push that has read metadata; `None` if it has read a part. After a failed read, the push of
+    /// the whole object handles the error.
+    fn next_plan(&self, object: &ObjectId, target: PeerId, results: &[Result<StoreReadResult>]) -> Option<PushPlan> {
+        let next = match &self.recovery.pushes.get(&(object.clone(), target))?.plan {
+            PushPlan::ReadInfo => info_without_omap(results).and_then(|info| {
+                Some(PushPlan::ReadClone(self.overlapping_clone(object, &info, target.shard)?, Box::new(info)))
+            }),
+            PushPlan::ReadClone(_, info) => results
+                .first()
+                .and_then(|clone| self.difference_to_clone(info, clone, target.shard))
+                .map(PushPlan::Overlap),
+            PushPlan::Whole | PushPlan::Changes(_) | PushPlan::Overlap(_) => return None,
+        };
+        Some(next.unwrap_or(PushPlan::Whole))
+    }
+
     /// The store has answered.
-    pub(crate) fn continue_push(&mut self, object: &ObjectId, target: PeerId, results: Vec<Result<StoreReadResult>>) {
+    pub(crate) fn continue_push(
+        &mut self,
+        object: &ObjectId,
+        target: PeerId,
+        number: u64,
+        results: Vec<Result<StoreReadResult>>,
+    ) {
         let key = (object.clone(), target);
         let Some(push) = self.recovery.pushes.get_mut(&key) else { return };
+        let Some((_, loaded)) = push.loading.take_if(|(awaited, _)| *awaited == number) else { return };
         // A late or doubled answer may have moved the push while the store was asked for another part.
-        if push.loading.take().as_ref() != Some(&push.position) {
+        if loaded != push.position {
             self.send_part(object, target);
             return;
         }
         push.sent_at = self.out.now;
+        if let Some(plan) = self.next_plan(object, target, &results) {
+            return self.restart_push(object, target, plan);
+        }
         if is_damaged(&results) && (self.fetch_instead(object, &results) || self.hold_lost(object, target, &results)) {
             return;
         }
         let Some(push) = self.recovery.pushes.get_mut(&key) else { return };
-        if let Some(difference) = &push.difference {
+        if let Some(difference) = push.plan.difference() {
             let part = difference.part(&push.position, self.view.config.recovery_chunk_bytes);
             match part.fill(object, &push.position, push.source, results) {
-                Ok(changed) => {
+                Ok(mut changed) => {
+                    if matches!(push.plan, PushPlan::Overlap(_)) {
+                        drop_zeroes(&mut changed);
+                    }
                     self.recovery.recovered_bytes += changed.part.data.len() as u64;
                     self.out.send(self.view, target, PgBody::PushChanges(Box::new(changed)));
                 }
                 Err(error) => {
                     tracing::info!(pg = %self.view.pg, %object, %error, "cannot push only the changes; pushing the whole object");
-                    self.push_whole(object, target);
+                    self.restart_push(object, target, PushPlan::Whole);
                 }
             }
             return;
@@ -114,10 +187,9 @@ impl RecoveryHandler<'_> {
         }
     }
 
-    /// Restarts the push with the whole object.
-    fn push_whole(&mut self, object: &ObjectId, target: PeerId) {
+    fn restart_push(&mut self, object: &ObjectId, target: PeerId, plan: PushPlan) {
         if let Some(push) = self.recovery.pushes.get_mut(&(object.clone(), target)) {
-            push.difference = None;
+            push.plan = plan;
             push.position = Position::default();
             push.loading = None;
             self.send_part(object, target);
@@ -127,8 +199,8 @@ impl RecoveryHandler<'_> {
     /// The member has not what the changes build upon.
     pub(crate) fn handle_changes_unusable(&mut self, from: PeerId, object: &ObjectId, version: LogVersion) {
         let push = self.recovery.pushes.get(&(object.clone(), from));
-        if push.and_then(|push| push.difference.as_ref()).is_some_and(|difference| difference.to == version) {
-            self.push_whole(object, from);
+        if push.and_then(|push| push.plan.difference()).is_some_and(|difference| difference.to == version) {
+            self.restart_push(object, from, PushPlan::Whole);
         }
     }
 

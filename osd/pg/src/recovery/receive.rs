@@ -26,23 +26,33 @@ use crate::{
 pub struct Arrival {
     pub(super) chunk: PushChunk,
     pub(super) shared: Shared,
+    /// The overlapping clone, once the receiver has verified that it is the base.
+    pub(super) base_clone: Option<ObjectId>,
     changes: Option<(LogVersion, Vec<Extent>)>,
 }
 
 impl Arrival {
     /// Of a whole object.
     pub fn whole(chunk: PushChunk) -> Self {
-        Self { chunk, changes: None, shared: Shared::new() }
+        Self { chunk, changes: None, shared: Shared::new(), base_clone: None }
     }
 
     /// Of what changed.
     pub fn changes(changed: ChangedPart) -> Self {
-        Self { chunk: changed.part, changes: Some((changed.base, changed.extents)), shared: Shared::new() }
+        Self {
+            chunk: changed.part,
+            changes: Some((changed.base, changed.extents)),
+            shared: Shared::new(),
+            base_clone: None,
+        }
     }
 
-    /// The version that it builds upon.
-    fn base(&self) -> Option<LogVersion> {
-        self.changes.as_ref().map(|(base, _)| *base).filter(|base| *base != LogVersion::ZERO)
+    /// The version of the outdated object that it builds upon.
+    pub(super) fn base(&self) -> Option<LogVersion> {
+        self.changes
+            .as_ref()
+            .map(|(base, _)| *base)
+            .filter(|base| *base != LogVersion::ZERO && self.base_clone.is_none())
     }
 
     fn position(&self) -> Position {
@@ -50,7 +60,7 @@ impl Arrival {
     }
 
     /// Where the next part begins.
-    fn position_after(&self) -> Position {
+    pub(super) fn position_after(&self) -> Position {
         let chunk = &self.chunk;
         let data_end = match &self.changes {
             Some((_, extents)) => extents.last().map_or(chunk.data_offset, Extent::end),
@@ -66,14 +76,17 @@ impl Arrival {
         let Some((_, extents)) = &self.changes else {
             return if data.is_empty() { Vec::new() } else { vec![(self.chunk.data_offset, data.clone())] };
         };
-        let mut rest = data.clone();
-        let mut writes = Vec::with_capacity(extents.len());
-        for extent in extents {
-            let length = usize::try_from(extent.length).unwrap_or(usize::MAX).min(rest.len());
-            writes.push((extent.offset, rest.split_to(length)));
-        }
-        writes
+        split_by(extents, data.clone())
     }
+}
+
+/// Cuts the concatenated bytes of these extents apart, and gives the offset of each.
+pub(super) fn split_by(extents: &[Extent], mut data: bytes::Bytes) -> Vec<(u64, bytes::Bytes)> {
+    let take = |extent: &Extent| {
+        let length = usize::try_from(extent.length).unwrap_or(usize::MAX).min(data.len());
+        (extent.offset, data.split_to(length))
+    };
+    extents.iter().map(take).collect()
 }
 
 /// What a member thinks of a part before it looks at its position.
@@ -107,7 +120,7 @@ impl RecoveryHandler<'_> {
     }
 
     /// Whether the primary has asked this peer for exactly this part.
-    fn awaits_part(&self, from: PeerId, chunk: &PushChunk) -> bool {
+    pub(super) fn awaits_part(&self, from: PeerId, chunk: &PushChunk) -> bool {
         let is_asked = |pull: &super::Pull| {
             pull.from == from && pull.version == chunk.version && pull.position == position_of(chunk)
         };
@@ -117,7 +130,7 @@ impl RecoveryHandler<'_> {
     }
 
     /// The local object that has the version on which these changes build. For a clone, that can be its outdated head.
-    fn base_object(&self, arrival: &Arrival) -> Option<ObjectId> {
+    pub(super) fn base_object(&self, arrival: &Arrival) -> Option<ObjectId> {
         let (base, chunk, missing) = (arrival.base()?, &arrival.chunk, self.meta.missing());
         if missing.get(&chunk.object).filter(|here| here.need == chunk.version)?.have == Some(base) {
             return Some(chunk.object.clone());
@@ -255,6 +268,7 @@ impl RecoveryHandler<'_> {
                 transaction.push(StoreOp::OmapSetHeader { object: place.clone(), header });
             }
         }
+        transaction.ops.extend(self.plan_overlap(arrival, &place));
         for (offset, data) in arrival.writes() {
             let changes = plan_store(&place, offset, &data, &arrival.shared).into_iter();
             // A new object is all holes already.
@@ -287,8 +301,8 @@ impl RecoveryHandler<'_> {
     fn complete_pulled(&mut self, from: PeerId, arrival: Arrival) {
         if self.backend.shard(self.view.me.shard).is_none() {
             self.receive(from, arrival);
-        } else if self.awaits_part(from, &arrival.chunk) {
-            self.out.follow_up(FollowUp::Decode(from, Box::new(arrival.chunk)));
+        } else {
+            self.begin_decode(from, arrival.chunk);
         }
     }
 }

@@ -14,7 +14,7 @@ use types::{
 };
 use wire::{ChangedPart, PgBody, PushChunk};
 
-use super::{Arrival, RecoveryHandler, union};
+use super::{Arrival, RecoveryHandler, overlap::base_reads, receive::split_by, union};
 use crate::{
     PeerId,
     blocks::{BLOCK_BYTES, span},
@@ -40,11 +40,13 @@ pub struct Relatives {
     neighbours: Vec<ObjectId>,
     /// The clones that become neighbours if a sample of the remaining blocks matches.
     distant: Vec<ObjectId>,
+    /// The clone that the part may have as its base. Its metadata is read together with the neighbours.
+    base: Option<ObjectId>,
 }
 
 impl Relatives {
     /// Chooses among `listed`, the sorted objects with the name of the part.
-    fn of(part: &PushChunk, listed: &[ObjectId]) -> Self {
+    fn of(part: &PushChunk, listed: &[ObjectId], base: Option<ObjectId>) -> Self {
         let complete = || listed.iter().filter(|listed| listed.generation == GENERATION_NONE);
         let mut older: Vec<&ObjectId> = complete().filter(|listed| **listed < part.object).collect();
         let mut newer = complete().filter(|listed| **listed > part.object);
@@ -52,14 +54,15 @@ impl Relatives {
         let neighbours = previous.into_iter().chain(newer.next()).cloned().collect();
         // A rollback clears the overlap, so an object that overlaps the previous clone descends from it.
         let overlap = part.info.as_ref().and_then(|info| info.overlap.as_ref());
-        if overlap.zip(previous).is_some_and(|(overlap, previous)| overlap.clone == previous.snapshot) {
-            return Self { neighbours, distant: Vec::new() };
+        if base.is_some() || overlap.zip(previous).is_some_and(|(overlap, previous)| overlap.clone == previous.snapshot)
+        {
+            return Self { neighbours, distant: Vec::new(), base };
         }
         if older.len() > SAMPLE_READS_MAX {
             older.drain(SAMPLE_READS_MAX / 2..older.len() - SAMPLE_READS_MAX / 2);
         }
         let distant = older.into_iter().rev().chain(newer).take(SAMPLE_READS_MAX).cloned().collect();
-        Self { neighbours, distant }
+        Self { neighbours, distant, base }
     }
 }
 
@@ -122,26 +125,46 @@ pub(super) fn plan_store(target: &ObjectId, offset: u64, data: &Bytes, shared: &
     runs.into_iter().map(change).collect()
 }
 
+/// Removes the blocks of zeroes from a part whose receiver starts with holes. Returns whether it did. The last byte is
+/// always sent, because it tells where the next part begins.
+pub(super) fn drop_zeroes(changed: &mut ChangedPart) -> bool {
+    let (Some(end), data) = (changed.extents.last().map(Extent::end), &changed.part.data) else { return false };
+    let writes = split_by(&changed.extents, data.clone());
+    let mut kept: Vec<(u64, &[u8])> = Vec::new();
+    for (offset, data) in &writes {
+        kept.extend(blocks_of(*offset, data.len()).map(|(at, range)| (at, &data[range])));
+    }
+    let last = kept.pop();
+    kept.retain(|(_, block)| !is_zero(block));
+    kept.extend(last.map(|(at, block)| if is_zero(block) { (end - 1, &block[..1]) } else { (at, block) }));
+    let extents = union(kept.iter().map(|(at, block)| span(*at, at + block.len() as u64)).collect());
+    let has_holes = kept.iter().map(|(_, block)| block.len()).sum::<usize>() < data.len();
+    if !has_holes
+        || extents.len() > limits::CHANGED_EXTENTS_PER_PART_MAX
+        || SituationBug::RecoveryFillsHoles.is_planted()
+    {
+        return false;
+    }
+    changed.part.data = kept.into_iter().map(|(_, block)| block).collect::<Vec<_>>().concat().into();
+    changed.extents = extents;
+    true
+}
+
 /// The message for a part of a whole object. From release 4 on, a part with holes travels as the changes to an empty
-/// object, whose version is zero. Its last byte is always sent, because it tells where the next part begins.
-pub(super) fn push_body(view: &View, mut part: PushChunk) -> PgBody {
-    let (offset, length) = (part.data_offset, part.data.len());
-    let filled = blocks_of(offset, length).map(|(_, range)| range).filter(|range| !is_zero(&part.data[range.clone()]));
-    let mut ranges: Vec<Range<usize>> = filled.collect();
-    if ranges.last().map_or(0, |last| last.end) < length {
-        ranges.push(length - 1..length);
+/// object, whose version is zero.
+pub(super) fn push_body(view: &View, part: PushChunk) -> PgBody {
+    let extents = vec![Extent { offset: part.data_offset, length: part.data.len() as u64 }];
+    let mut changed = ChangedPart { base: LogVersion::ZERO, extents, part };
+    if changed.part.omap.is_empty() && view.map.daemons_support(Release::FOURTH) && drop_zeroes(&mut changed) {
+        PgBody::PushChanges(Box::new(changed))
+    } else {
+        PgBody::Push(Box::new(changed.part))
     }
-    let extents =
-        union(ranges.iter().map(|range| span(offset + range.start as u64, offset + range.end as u64)).collect());
-    let has_holes = ranges.iter().map(Range::len).sum::<usize>() < length;
-    let fits = !SituationBug::RecoveryFillsHoles.is_planted()
-        && part.omap.is_empty()
-        && extents.len() <= limits::CHANGED_EXTENTS_PER_PART_MAX;
-    if !has_holes || !fits || !view.map.daemons_support(Release::FOURTH) {
-        return PgBody::Push(Box::new(part));
-    }
-    part.data = ranges.into_iter().map(|range| &part.data[range]).collect::<Vec<_>>().concat().into();
-    PgBody::PushChanges(Box::new(ChangedPart { base: LogVersion::ZERO, extents, part }))
+}
+
+/// The writes of a part that are long enough to share a block.
+fn comparable(arrival: &Arrival) -> Vec<(u64, Bytes)> {
+    arrival.writes().into_iter().filter(|(_, data)| data.len() as u64 >= BLOCK_BYTES).collect()
 }
 
 impl RecoveryHandler<'_> {
@@ -152,7 +175,7 @@ impl RecoveryHandler<'_> {
         if has_snapshots && data.len() as u64 >= BLOCK_BYTES {
             self.list_neighbours(from, before_name(object), Box::new(arrival));
         } else {
-            self.store_part(from, &arrival);
+            self.read_relatives(from, Box::new(arrival), &[]);
         }
     }
 
@@ -171,7 +194,7 @@ impl RecoveryHandler<'_> {
         let object = &arrival.chunk.object;
         let Some(Ok(StoreReadResult::List { objects, .. })) = results.into_iter().next() else {
             tracing::warn!(pg = %self.view.pg, %object, "cannot list the clones of a recovered object");
-            return self.store_part(from, &arrival);
+            return self.read_relatives(from, arrival, &[]);
         };
         let last = objects.iter().rfind(|listed| listed.generation == GENERATION_NONE);
         let older = objects.iter().rfind(|listed| listed.generation == GENERATION_NONE && *listed < object);
@@ -182,17 +205,24 @@ impl RecoveryHandler<'_> {
         {
             return self.list_neighbours(from, Cursor::Before(older.clone()), arrival);
         }
-        let relatives = Relatives::of(&arrival.chunk, &objects);
+        self.read_relatives(from, arrival, &objects);
+    }
+
+    fn read_relatives(&mut self, from: PeerId, arrival: Box<Arrival>, listed: &[ObjectId]) {
+        let relatives = Relatives::of(&arrival.chunk, listed, self.candidate_clone(&arrival));
         self.read_neighbour_data(from, arrival, relatives);
     }
 
     fn read_neighbour_data(&mut self, from: PeerId, arrival: Box<Arrival>, relatives: Relatives) {
-        if relatives.neighbours.is_empty() {
-            return self.store_part(from, &arrival);
-        }
         let mut reads = Vec::new();
-        for (offset, data) in arrival.writes() {
+        for (offset, data) in comparable(&arrival) {
             reads.extend(relatives.neighbours.iter().map(|object| read_like(object, offset, &data)));
+        }
+        if let Some(clone) = &relatives.base {
+            reads.extend(base_reads(clone.clone(), &arrival.chunk.object));
+        }
+        if reads.is_empty() {
+            return self.store_part(from, &arrival);
         }
         self.out.read_unchanged(reads, Pending::NeighbourData(from, arrival, relatives));
     }
@@ -204,9 +234,9 @@ impl RecoveryHandler<'_> {
         relatives: Relatives,
         results: &[Result<StoreReadResult>],
     ) {
-        let neighbours = &relatives.neighbours;
-        for ((offset, data), results) in arrival.writes().into_iter().zip(results.chunks(neighbours.len())) {
-            for (neighbour, result) in neighbours.iter().zip(results) {
+        let mut results = results.iter();
+        for (offset, data) in comparable(&arrival) {
+            for (neighbour, result) in relatives.neighbours.iter().zip(&mut results) {
                 // A neighbour that is damaged or has changed shares nothing.
                 let Ok(StoreReadResult::Data(theirs)) = result else { continue };
                 for (at, range) in blocks_of(offset, data.len()) {
@@ -215,6 +245,9 @@ impl RecoveryHandler<'_> {
                     }
                 }
             }
+        }
+        if self.local_base(&arrival.chunk, results.as_slice()).is_some_and(|base| arrival.base() == Some(base)) {
+            arrival.base_clone.clone_from(&relatives.base);
         }
         if relatives.distant.is_empty() {
             return self.store_part(from, &arrival);
@@ -234,7 +267,7 @@ impl RecoveryHandler<'_> {
         &mut self,
         from: PeerId,
         mut arrival: Box<Arrival>,
-        Relatives { mut neighbours, distant }: Relatives,
+        Relatives { mut neighbours, distant, base }: Relatives,
         results: &[Result<StoreReadResult>],
     ) {
         // The neighbours may have changed while the samples were read. Those that shared nothing are not read again.
@@ -250,7 +283,7 @@ impl RecoveryHandler<'_> {
             }
         }
         arrival.shared.clear();
-        self.read_neighbour_data(from, arrival, Relatives { neighbours, distant: Vec::new() });
+        self.read_neighbour_data(from, arrival, Relatives { neighbours, distant: Vec::new(), base });
     }
 }
 

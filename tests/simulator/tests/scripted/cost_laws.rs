@@ -6,7 +6,7 @@ use osd_pg::Checks;
 use store::ObjectStore;
 use tests_machines::Script;
 use types::{Cursor, Extent, Seed, SeededRandom, SnapshotId, StoreRead, StoreReadResult};
-use wire::{PgBody, SnapshotContext, SubOp};
+use wire::{PgBody, ShardReply, SnapshotContext, SubOp};
 
 use super::{
     recovery_space::{BLOCK, blocks},
@@ -96,6 +96,52 @@ fn removals_that_interrupt_a_walk_are_all_trimmed() {
     }
 }
 
+fn count_sent_bytes(script: &mut Script) -> Rc<Cell<usize>> {
+    let sent = Rc::new(Cell::new(0));
+    let counter = Rc::clone(&sent);
+    script.drop_messages(move |_, body| {
+        match body {
+            PgBody::Push(part) => counter.update(|sum| sum + part.data.len()),
+            PgBody::PushChanges(changed) => counter.update(|sum| sum + changed.part.data.len()),
+            PgBody::ShardReply { reply: ShardReply::Data(data), .. } => counter.update(|sum| sum + data.len()),
+            _ => {}
+        }
+        false
+    });
+    sent
+}
+
+/// A shard is decoded from two others, so twice its bytes cross the network. Position 0 pulls, and 3 has parity.
+#[test]
+fn backfill_and_shard_recovery_send_shared_blocks_once() {
+    for (shards, position, is_backfill) in [(1, 1, true), (2, 1, true), (2, 3, true), (2, 0, false), (2, 3, false)] {
+        // The log reaches over ten snapshots.
+        for snapshots in [2, if is_backfill { 24 } else { 10 }] {
+            let mut script = if shards == 1 { Script::replicated(2) } else { Script::erasure(2, 2) };
+            script.command("osd set noscrub");
+            script.write("image", blocks(99, 64));
+            let absent = script.acting()[position];
+            let spare = *script.map().osds.keys().find(|osd| !script.acting().contains(osd)).unwrap();
+            script.kill(absent);
+            for snapshot in 0..snapshots {
+                script.command(&format!("osd pool mksnap p s{snapshot}"));
+                let offset = snapshot * 7 % 64 * BLOCK;
+                script.run("image", SubOp::Write { offset, data: blocks(snapshot, 1) }).unwrap();
+            }
+            let sent = count_sent_bytes(&mut script);
+            if is_backfill {
+                script.command(&format!("osd pg-upmap-items 1.0 {absent} {spare}"))
+            } else {
+                script.restart(absent)
+            }
+            script.wait_until_healed();
+            let (sent, used) = (sent.get() as u64, script.used_bytes(script.acting()[position]));
+            assert!(used <= (64 / shards + snapshots) * BLOCK, "position {position} uses {used} bytes");
+            assert!(sent <= shards * used, "position {position}, {snapshots} snapshots: {sent} bytes for {used}");
+        }
+    }
+}
+
 /// Position 0 returns as the primary and pulls, and position 1 gets pushes.
 #[test]
 fn log_based_recovery_of_clones_sends_the_same_bytes_at_any_object_size() {
@@ -108,16 +154,7 @@ fn log_based_recovery_of_clones_sends_the_same_bytes_at_any_object_size() {
             script.command(&format!("osd pool mksnap p s{snapshot}"));
             script.run("image", SubOp::Write { offset: 0, data: blocks(snapshot, 1) }).unwrap();
         }
-        let sent = Rc::new(Cell::new(0));
-        let counter = Rc::clone(&sent);
-        script.drop_messages(move |_, body| {
-            match body {
-                PgBody::Push(part) => counter.update(|sum| sum + part.data.len()),
-                PgBody::PushChanges(changed) => counter.update(|sum| sum + changed.part.data.len()),
-                _ => {}
-            }
-            false
-        });
+        let sent = count_sent_bytes(&mut script);
         script.restart(acting[position]);
         script.wait_until_healed();
         assert_eq!(sent.get() as u64, 3 * BLOCK, "position {position}, {size} blocks");
@@ -125,20 +162,25 @@ fn log_based_recovery_of_clones_sends_the_same_bytes_at_any_object_size() {
     }
 }
 
+/// A clean PG keeps 500 maps, and an OSD trims at a full map, which every 32nd epoch has.
 #[test]
-fn the_maps_that_an_osd_stores_follow_the_epochs_since_its_pgs_have_peered() {
-    for epochs in [100, 1000] {
-        let mut script = Script::replicated(2);
-        let acting = script.acting();
-        let stored =
-            |script: &Script| script.copy_osd(acting[0]).list_config(osd_state::map_key_range()).unwrap().len();
+fn the_maps_that_an_osd_stores_do_not_grow_with_the_epochs() {
+    let mut script = Script::replicated(2).keeping_maps(4, 5000);
+    script.write("object", "data");
+    let acting = script.acting();
+    let stored = |script: &Script, osd| script.copy_osd(osd).list_config(osd_state::map_key_range()).unwrap().len();
+    for epochs in [600, 400] {
         script.publish_maps(epochs);
-        assert!(stored(&script) <= epochs as usize + 64, "{} of {epochs} maps", stored(&script));
-        script.kill(acting[1]);
-        script.restart(acting[1]);
-        script.wait_until_healed();
-        script.publish_maps(2);
-        script.pass(Duration::from_secs(5));
-        assert!(stored(&script) <= 64, "{} of {epochs} maps after peering", stored(&script));
+        for osd in &acting {
+            assert!((500..=555).contains(&stored(&script, *osd)), "{} maps", stored(&script, *osd));
+        }
     }
+    // The simulator fails if the monitors have trimmed a map that a returning OSD needs.
+    script.kill_all();
+    acting.iter().for_each(|osd| script.command(&format!("osd out {osd}")));
+    script.map().osds.keys().filter(|osd| !acting.contains(osd)).for_each(|osd| script.restart(*osd));
+    script.publish_maps(600);
+    acting.iter().for_each(|osd| script.restart(*osd));
+    script.wait_until_healed();
+    assert_eq!(script.read("object"), Ok("data".into()));
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tests_machines::Script;
-use types::{ErrorKind, OsdId, SnapshotId};
+use types::{ErrorKind, Extent, OsdId, Seed, SeededRandom, SnapshotId};
 use wire::{PgStateFlags, ScrubOrder, SubOp};
 
 pub const BLOCK: u64 = 4096;
@@ -115,6 +115,56 @@ fn repair_keeps_holes_and_shared_blocks() {
     script.wait_until(|script| !script.has_damage());
     script.wait_until_healed();
     assert_eq!(used(&script), before);
+}
+
+/// Healing compares the replicas, and the parity with the data.
+#[test]
+fn clones_are_recovered_exactly_after_any_change_between_them() {
+    for seed in 0..24 {
+        let mut random = SeededRandom::new(Seed(seed));
+        let mut script = if seed % 3 == 0 { Script::replicated(2) } else { Script::erasure(3, 2) };
+        script.write("image", blocks(99, 40));
+        let acting = script.acting();
+        let absent = acting[usize::try_from(seed / 2).unwrap() % acting.len()];
+        for snapshot in 0..10 {
+            if snapshot == 3 {
+                script.kill(absent);
+            }
+            script.command(&format!("osd pool mksnap p s{snapshot}"));
+            let offset = random.below(48) * BLOCK + random.below(2) * random.below(BLOCK);
+            let change = match random.below(12) {
+                0..3 => SubOp::Truncate(offset),
+                3..5 => SubOp::Zero(Extent { offset, length: random.below(20 * BLOCK) }),
+                5 => SubOp::Rollback(SnapshotId(1)),
+                6 => SubOp::OmapSet([(b"key".to_vec(), "value".into())].into()),
+                _ => SubOp::Write { offset, data: blocks(snapshot, 1 + random.below(16)) },
+            };
+            script.run("image", change).unwrap();
+        }
+        script.command(&format!("osd pool rmsnap p s{}", random.below(10)));
+        script.restart(absent);
+        script.wait_until_healed();
+        script.command(&format!("osd out {absent}"));
+        script.wait_until_healed();
+    }
+}
+
+/// The receiver refuses the parts that build on a clone, as an older OSD does, and gets the whole object.
+#[test]
+fn a_repair_does_not_share_the_damaged_block_of_a_clone() {
+    for position in [0, 1] {
+        for mut script in pools() {
+            script.write("image", blocks(99, 40));
+            script.damage(position, "image", 10 * BLOCK);
+            for snapshot in 0..3 {
+                script.command(&format!("osd pool mksnap p s{snapshot}"));
+                script.run("image", SubOp::Write { offset: 0, data: blocks(snapshot, 2) }).unwrap();
+            }
+            script.send_to_pg(SubOp::ScrubPg(ScrubOrder::Repair));
+            script.wait_until(|script| !script.has_damage());
+            script.wait_until_healed();
+        }
+    }
 }
 
 /// Gives a stopped OSD a small device. Without `noout`, the monitors would move its PG to a spare OSD.
