@@ -56,6 +56,7 @@ pub(crate) mod pool_users;
 mod progress;
 mod protection;
 mod releases;
+pub(crate) mod rollbacks;
 pub(crate) mod service_map;
 pub(crate) mod shared_devices;
 mod snapshot_times;

@@ -20,8 +20,8 @@ use wire::{ClusterDigest, FailureEvidence};
 use crate::{
     clock::Clock,
     commands::{
-        failing_requests::FailingRequests, pool_users::Announcements, service_map::ServiceMap, symptoms::Symptoms,
-        system_disk::FullDisks, time::WrongClocks,
+        failing_requests::FailingRequests, pool_users::Announcements, rollbacks::Rollbacks, service_map::ServiceMap,
+        symptoms::Symptoms, system_disk::FullDisks, time::WrongClocks,
     },
     lineage::Lineage,
     releases::Releases,
@@ -121,6 +121,7 @@ pub(crate) struct Memory {
     pub patience: BTreeMap<OsdId, Patience>,
     pub flapping: Flapping,
     pub symptoms: Symptoms,
+    pub rollbacks: Rollbacks,
     /// When OSDs that had been down booted, if that was recently.
     pub rejoined: BTreeMap<OsdId, Time>,
     /// Since when an OSD is seen down and in.

@@ -151,6 +151,9 @@ pub fn merge(
     })?;
     log.extend_back(slice, changes);
     let divergent = log.cut(common, changes);
+    for entry in divergent.iter().filter(|entry| entry.kind.changes_object()) {
+        tracing::info!(object = %entry.object, version = %entry.version, "discarding a divergent write");
+    }
     let new: Vec<&Arc<LogEntry>> = slice.entries.iter().filter(|entry| entry.version > common).collect();
     let mut remove = BTreeSet::new();
     // Content that is neither of the authoritative log nor of the version before: no part of it may be built upon.

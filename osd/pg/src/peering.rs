@@ -23,6 +23,7 @@ mod proof;
 mod replica;
 mod resend;
 mod rollback;
+mod rollback_evidence;
 mod shards;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,6 +41,7 @@ use crate::{
 };
 pub use authority::{Choice, choose as choose_among_replicas};
 pub(crate) use get_info::absent_info;
+pub(crate) use rollback_evidence::RollbackEvidence;
 pub use shards::choose as choose_among_shards;
 
 /// Where a member stands in the present interval.
@@ -246,6 +248,7 @@ impl Peering {
 /// Peering, with the context that it needs.
 pub(crate) struct PeeringHandler<'a> {
     pub peering: &'a mut Peering,
+    pub evidence: &'a mut RollbackEvidence,
     pub view: &'a View,
     pub leases: &'a Leases,
     pub has_waiting_clients: bool,

@@ -39,7 +39,7 @@ use crate::{
     offline::CREATION_UNKNOWN,
     outbox::{Outbox, Pending},
     peer::Peers,
-    peering::{Peering, PeeringHandler, Stage},
+    peering::{Peering, PeeringHandler, RollbackEvidence, Stage},
     recovery::{Availability, Recovery, RecoveryHandler},
     rescan::{Rescan, RescanHandler},
     scrub::{Scrub, ScrubHandler},
@@ -65,6 +65,7 @@ pub struct Pg {
     out: Outbox,
     // The parts.
     peering: Peering,
+    rollback_evidence: RollbackEvidence,
     leases: Leases,
     writes: Writes,
     watches: Watches,
@@ -199,6 +200,7 @@ impl Pg {
             backend: Backend::of(&map, pg.pool),
             out: Outbox::new(id.shard, first_epoch, now),
             peering: Peering::default(),
+            rollback_evidence: RollbackEvidence::default(),
             leases: Leases::new(grants_end),
             writes: Writes::default(),
             watches: Watches::default(),
@@ -570,6 +572,7 @@ impl Pg {
     fn peering_handler(&mut self) -> PeeringHandler<'_> {
         PeeringHandler {
             peering: &mut self.peering,
+            evidence: &mut self.rollback_evidence,
             view: &self.view,
             leases: &self.leases,
             has_waiting_clients: self.writes.has_waiting(),

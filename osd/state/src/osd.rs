@@ -393,6 +393,7 @@ impl Osd {
             let busy = self.device_work.busy_time(now);
             self.device_cost = self.starvation.vet_cost(self.device_work.take_cost(now), busy);
             self.report_faults(now, actions);
+            self.report_rollbacks(now, actions);
             self.answered.forget_old(now);
             self.pacing.expire_charges(now);
             self.slow_operations = self.count_slow_operations(now);

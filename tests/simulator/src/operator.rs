@@ -37,7 +37,7 @@ struct Command {
 #[derive(Debug, Default)]
 pub(crate) struct Operator {
     queue: VecDeque<Command>,
-    sequence: u64,
+    pub sequence: u64,
     asked: bool,
     /// The output of the last command that succeeded.
     pub output: Bytes,

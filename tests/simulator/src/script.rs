@@ -1,6 +1,6 @@
 //! The simulated cluster under a test's control: the test chooses each operation, command and fault.
 //!
-//! The monitors, the OSDs and the checks of `promises.rs` are those of a random run. The pool has one PG.
+//! The monitors, the OSDs and the checks of `promises.rs` are those of a random run. The pool starts with one PG.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -178,6 +178,12 @@ impl Script {
     pub fn command(&mut self, line: &str) {
         self.world.operator.require(&mut self.world.stage, line);
         self.wait_until(|script| script.world.operator.is_idle());
+    }
+
+    /// Runs a command under the id of the last one, as after a lost reply.
+    pub fn repeat_command(&mut self, line: &str) {
+        self.world.operator.sequence -= 1;
+        self.command(line);
     }
 
     /// Runs a monitor command, which must succeed, and returns its output.
@@ -395,6 +401,30 @@ impl Script {
         ObjectId::head(PG.pool, self.map().object_pg(PG.pool, &name).expect("the pool exists").1, name)
     }
 
+    /// For each PG of a pool of two, the name of an object.
+    pub fn names_in_two_pgs(&self) -> [String; 2] {
+        [0, 1].map(|seed| {
+            let range = types::PgRange::of(PgId { seed, ..PG }, 2);
+            let mut names = (0..100).map(|number| format!("object-{number}"));
+            names.find(|name| range.contains(&self.object(name))).expect("the names spread over both PGs")
+        })
+    }
+
+    /// Splits or merges, and waits until the map has this many PGs.
+    pub fn resize(&mut self, pg_num: u32) {
+        self.command(&format!("osd pool set p pg_num {pg_num}"));
+        self.wait_until(|script| script.map().pools[&PG.pool].pg_num == pg_num);
+    }
+
+    /// Marks the OSDs outside the acting set out, so that all PGs stay on the same OSDs.
+    pub fn without_spares(mut self) -> Self {
+        let acting = self.acting();
+        for osd in self.world.osds.ids().into_iter().filter(|osd| !acting.contains(osd)) {
+            self.command(&format!("osd out {osd}"));
+        }
+        self
+    }
+
     /// Sends an operation on an object once, and returns its number.
     pub fn send(&mut self, name: &str, ops: Vec<SubOp>) -> u64 {
         self.send_with(name, ops, OpFlags::default())
@@ -415,11 +445,15 @@ impl Script {
         self.wait_until(|script| script.primary().is_some());
         self.sequence += 1;
         let map = self.client_map.clone().unwrap_or_else(|| self.map());
+        let pg = match &target {
+            OpTarget::Object { name, .. } => map.object_pg(PG.pool, name).expect("the pool exists").0,
+            OpTarget::Pg => PG,
+        };
         let op = ClientOp {
             request: RequestId { client: ClientId(1), sequence: self.sequence },
             lowest_open: self.lowest_open,
             epoch: map.epoch(),
-            pg: PG,
+            pg,
             target,
             snapshot: SnapshotId::HEAD,
             snapshot_context: SnapshotContext::default(),
@@ -428,7 +462,7 @@ impl Script {
             modified_ms: self.sequence,
             ops,
         };
-        let placement = map.place(PG);
+        let placement = map.place(pg);
         let shard = flags.shard().and_then(|position| *placement.acting.get(position)?);
         let to = shard.or(placement.acting_primary).expect("the PG has a primary");
         let letter = Letter::Data { nonce: None, message: Message::ClientOp(Box::new(op)) };

@@ -105,6 +105,7 @@ pub(crate) const CODES: &[&str] = &[
     "OSD_METADATA_DAMAGED",
     "OSD_NEARFULL",
     "OSD_OTHER_HISTORY",
+    "OSD_ROLLED_BACK",
     "OSD_SCRUB_ERRORS",
     "OSD_SLOW_DEVICE",
     "OSD_SLOW_PING_TIME_BACK",
@@ -202,6 +203,7 @@ pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
     .chain(super::time::checks(view))
     .flatten()
     .chain(super::lost_pgs::check(view))
+    .chain(super::rollbacks::check(view))
     .chain(super::fs::health::checks(view))
     .chain(super::hosts::checks(view))
     .collect();

@@ -74,6 +74,10 @@ impl Leader {
                 memory.symptoms.note(now, map.map(), &work.asker, &command.input)?;
                 Ok(Verdict::Now(ControlReply::Done))
             }
+            ControlRequest::Command(command) if command.prefix == commands::rollbacks::REPORT => {
+                memory.rollbacks.note(map.map(), &work.asker, &command.input)?;
+                Ok(Verdict::Now(ControlReply::Done))
+            }
             ControlRequest::Command(command) => self.judge_command(now, state, work, command),
             ControlRequest::NewClient(_) => {
                 state.check_map_access(&work.asker)?;

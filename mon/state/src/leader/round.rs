@@ -248,6 +248,7 @@ impl<'a> Round<'a> {
         let state = self.input.state;
         self.run_service("credentials", |_, draft| credentials::plan_credentials(settings, state, draft));
         self.run_service("ends", |_, draft| credentials::plan_ends(state, draft));
+        self.run_service("rollbacks", |memory, draft| memory.rollbacks.plan(state, draft));
         self.run_service("blocklist", |_, draft| clients::plan_blocklist(draft));
         let (state, map) = (self.input.state, self.map);
         let asker = &EntityName::new(EntityKind::Mon, "");

@@ -469,3 +469,32 @@ fn health_says_why_a_running_osd_stays_down() {
     let reply = cluster.rig.ask(admin(), report.to_request());
     assert!(matches!(reply, ControlReply::Failed(error) if error.kind == ErrorKind::Denied));
 }
+
+#[test]
+fn a_rollback_is_reported_once_a_pg_has_followed_the_older_disk() {
+    let mut cluster = Cluster::new();
+    let request = |lines: &'static str| {
+        let ControlRequest::Command(command) = FaultReport::default().to_request() else { unreachable!() };
+        let prefix = crate::commands::rollbacks::REPORT.to_owned();
+        ControlRequest::Command(wire::CommandRequest { prefix, input: lines.into(), ..command })
+    };
+    let is_raised = |cluster: &mut Cluster, lines| {
+        assert_eq!(cluster.rig.ask(EntityName::osd(OsdId(0)), request(lines)), ControlReply::Done);
+        cluster.pass(2);
+        cluster.ask("health").contains("OSD_ROLLED_BACK")
+    };
+    assert!(!is_raised(
+        &mut cluster,
+        "3 0 1 1.0 discarded\n3 1 2 1.1 rolled-back\n2 1 2 1.0 discarded\n3 2 3 1.3 discarded\n"
+    ));
+    assert!(is_raised(&mut cluster, "3 1 2 1.2 discarded\n"));
+    let stored = cluster.ask("config-key get health/rollback/3");
+    assert!(stored.contains(r#"{"boot":2,"reported":["1.2"],"unaccepted":["1.2"]}"#), "{stored}");
+    cluster.ask("osd accept-rollback 3");
+    assert!(!is_raised(&mut cluster, "3 1 2 1.2 discarded\n"));
+    assert!(is_raised(&mut cluster, "3 1 3 1.4 discarded\n"));
+    for (sender, kind) in [(admin(), ErrorKind::Denied), (EntityName::osd(OsdId(0)), ErrorKind::Invalid)] {
+        let reply = cluster.rig.ask(sender, request("3 1 2 1.2 lost\n"));
+        assert!(matches!(reply, ControlReply::Failed(error) if error.kind == kind));
+    }
+}

@@ -228,6 +228,7 @@ impl PeeringHandler<'_> {
             self.peering.stage = Stage::GetLog;
             return;
         }
+        self.collect_rollback_evidence(None);
         self.begin_proof();
     }
 

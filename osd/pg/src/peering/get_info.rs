@@ -78,6 +78,9 @@ impl PeeringHandler<'_> {
         self.peering.queried.remove(&from);
         // This peer may have unfound objects.
         self.out.follow_up(FollowUp::PeerChanged(from));
+        if self.peering.stage >= Stage::WaitProof {
+            self.collect_rollback_evidence(None);
+        }
         self.rewind_stray(from);
     }
 

@@ -29,7 +29,11 @@ impl PeeringHandler<'_> {
     /// The authoritative log has come.
     pub(crate) fn handle_log(&mut self, from: PeerId, info: PgInfo, slice: &PgLogSlice, missing: MissingSet) {
         let awaited = self.peering.stage == Stage::GetLog && self.peering.log_from.is_some_and(|(osd, _)| osd == from);
-        if !awaited || self.stop_if_diverged_from(slice) {
+        if !awaited {
+            return;
+        }
+        self.collect_rollback_evidence(Some(slice));
+        if self.stop_if_diverged_from(slice) {
             return;
         }
         if self.backfill_if_given_up(slice) {

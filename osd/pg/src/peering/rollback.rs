@@ -17,12 +17,12 @@ use super::{Choice, PeeringHandler, Stage};
 use crate::{Fullness, PeerId, metadata::Metadata, missing::newest_common, outbox::Pending, peer::Peers, view::View};
 
 /// Whether the operator has marked the OSD lost since this replica was last activated.
-fn is_given_up(view: &View, osd: OsdId, info: &PgInfo) -> bool {
+pub(super) fn is_given_up(view: &View, osd: OsdId, info: &PgInfo) -> bool {
     view.map.osds.get(&osd).is_some_and(|state| state.lost_at > info.last_epoch_started)
 }
 
 /// The entry of this replica that the authoritative history must contain.
-fn protected_floor(view: &View, osd: OsdId, info: &PgInfo) -> Option<LogVersion> {
+pub(super) fn protected_floor(view: &View, osd: OsdId, info: &PgInfo) -> Option<LogVersion> {
     info.commit_floor.filter(|_| {
         info.is_whole()
             && !is_given_up(view, osd, info)
@@ -35,10 +35,13 @@ impl Metadata {
     /// Whether a peer has acknowledged writes that this history lacks.
     pub(crate) fn has_diverged_from(&self, view: &View, peers: &Peers, peer: PeerId) -> bool {
         let floor = peers.get(&peer).and_then(|known| protected_floor(view, peer.osd, &known.info));
-        floor.is_some_and(|floor| {
-            floor > self.log().tail() && !self.log().knows(floor)
-                || self.resumptions().iter().any(|resumed| resumed.excludes(floor))
-        })
+        floor.is_some_and(|floor| self.has_skipped(floor))
+    }
+
+    /// Whether this history is known to lack a version.
+    pub(super) fn has_skipped(&self, version: LogVersion) -> bool {
+        version > self.log().tail() && !self.log().knows(version)
+            || self.resumptions().iter().any(|resumed| resumed.excludes(version))
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use serde_json::{Value, json};
-use types::{Cursor, Error, OsdId, Result};
+use types::{Cursor, Error, OsdId, Result, Time};
 use wire::{PgInfo, PgStateFlags, PgStatistics, ScrubDepth, ScrubOrder};
 
 use crate::{Pg, peering::Stage};
@@ -13,6 +13,11 @@ impl Pg {
     /// Bytes brought to other members or fetched from them, since the process started.
     pub fn recovered_bytes(&self) -> u64 {
         self.recovery.counters(self.writes.counters()).recovered_bytes
+    }
+
+    /// The lines that this PG adds to the OSD's report about rolled-back disks.
+    pub fn rollback_evidence(&self, now: Time) -> impl Iterator<Item = String> {
+        self.rollback_evidence.lines(self.view.pg, now)
     }
 
     /// State flags and counts, as the primary sees them.

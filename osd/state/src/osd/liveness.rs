@@ -1,10 +1,10 @@
 //! Heartbeats, failure reports, and what an OSD reports about its own device and links.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use osd_pg::{Pg, SessionId};
 use types::{BootNonce, OsdId, Time, simulation::SituationBug};
-use wire::{ControlRequest, FailureEvidence, FaultReport, Message, OsdFailure, Ping, Pong};
+use wire::{CommandId, CommandRequest, ControlRequest, FailureEvidence, FaultReport, Message, OsdFailure, Ping, Pong};
 
 use crate::{
     Action, Osd,
@@ -94,6 +94,21 @@ impl Osd {
         let is_supported = self.gate.newest().is_some_and(|map| map.daemons_support(types::Release::FIFTH));
         if is_supported && !self.lineage.is_in_doubt() && report != FaultReport::default() {
             actions.push(Action::AskMonitors(Box::new(report.to_request())));
+        }
+    }
+
+    /// Sends the monitors what peering has found out about rolled-back disks.
+    pub(super) fn report_rollbacks(&self, now: Time, actions: &mut Vec<Action>) {
+        let lines: String = self.pgs().flat_map(|pg| pg.rollback_evidence(now)).collect();
+        let is_supported = self.gate.newest().is_some_and(|map| map.daemons_support(types::Release::SIXTH));
+        if is_supported && !self.lineage.is_in_doubt() && !lines.is_empty() {
+            actions.push(Action::AskMonitors(Box::new(ControlRequest::Command(CommandRequest {
+                // The monitors do not record the id of a report.
+                id: CommandId { asker: 0, sequence: u64::MAX },
+                prefix: "osd report-rollbacks".to_owned(),
+                arguments: BTreeMap::new(),
+                input: lines.into(),
+            }))));
         }
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tests_machines::Script;
 use types::{ErrorKind, OsdId};
-use wire::PgStateFlags;
+use wire::{PgBody, PgStateFlags, SubOp};
 
 use super::peering::query;
 
@@ -280,5 +280,55 @@ fn the_last_write_survives_a_restored_shard_that_starts_last() {
         script.restart(acting[position]);
         script.wait_until_healed();
         assert_eq!(script.read("object"), Ok("new".into()));
+    }
+}
+
+/// One PG proves the rollback. The other has only a write that no commit floor covers, and serves without it. After a
+/// mere power loss, that PG discards a write too.
+#[test]
+fn health_names_the_pg_whose_last_write_a_restored_osd_has_cost() {
+    for (position, is_restored) in [(0, true), (1, true), (1, false)] {
+        for script in [Script::replicated(2), Script::erasure(2, 1)] {
+            let mut script = script.without_spares();
+            script.resize(2);
+            script.pass(Duration::from_secs(20));
+            script.wait_until_healed();
+            let ([last, earlier], mut others) = (script.names_in_two_pgs(), script.acting());
+            let first = others.remove(position);
+            script.write(&last, "old");
+            let copy = script.copy_osd(first);
+            script.write(&earlier, "new");
+            script.pass(Duration::from_secs(3));
+            if is_restored {
+                script.write(&last, "new");
+            } else {
+                script.drop_messages(move |to, body| to == first && matches!(body, PgBody::Replicate(_)));
+                script.send(&last, vec![SubOp::WriteFull("new".into())]);
+                script.pass(Duration::from_secs(1));
+            }
+            script.kill_all();
+            script.drop_messages(|_, _| false);
+            script.forget_writes();
+            if is_restored {
+                script.restore_osd(first, &copy);
+            }
+            [first].iter().chain(&others[1..]).for_each(|osd| script.restart(*osd));
+            script.pass(Duration::from_secs(15));
+            assert_eq!(script.read(&last), Ok("old".into()));
+            script.restart(others[0]);
+            script.wait_until_healed();
+            script.pass(Duration::from_secs(10));
+            assert_eq!(script.read(&earlier), Ok("new".into()));
+
+            let health = script.output("health detail");
+            assert_eq!(health.contains("OSD_ROLLED_BACK"), is_restored, "{health}");
+            if is_restored {
+                assert!(health.contains(&format!("of pg 1.0 were discarded because osd.{first} ")), "{health}");
+                script.write(&last, "new");
+                script.command(&format!("osd accept-rollback {first}"));
+                script.pass(Duration::from_secs(10));
+                assert!(!script.output("health").contains("OSD_ROLLED_BACK"));
+            }
+        }
     }
 }

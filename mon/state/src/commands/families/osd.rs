@@ -3,7 +3,7 @@
 use map::ClusterFlags;
 
 use crate::commands::{
-    osd_df, osd_flags, osd_look, osd_new, osd_state, pg, pg_dump, shared_devices,
+    osd_df, osd_flags, osd_look, osd_new, osd_state, pg, pg_dump, rollbacks, shared_devices,
     table::{
         ArgumentKind::{Choice, Decimal, Flag, Osd, Osds, Pg, Pool, Words},
         ArgumentSpec, CONFIRM, CommandSpec, DryRun, FORCE, TEXT, change, may, need, query, read, write,
@@ -137,6 +137,14 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::No,
         "Mark an OSD as permanently lost; data that only this OSD stores is given up",
         osd_state::lost,
+    ),
+    change(
+        "osd accept-rollback",
+        &[need("id", Osd)],
+        write("osd"),
+        DryRun::No,
+        "Accept the loss of the writes that an OSD lacked after it returned from an older copy",
+        rollbacks::accept,
     ),
     change(
         "osd force-create-pg",

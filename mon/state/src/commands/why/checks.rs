@@ -366,6 +366,14 @@ const EXPLANATIONS: &[Explanation] = &[
         guide: "docs/operating/monitors.md#a-monitor-from-an-older-copy",
     },
     Explanation {
+        code: "OSD_ROLLED_BACK",
+        cause: "A disk has returned from an older copy, and PGs have followed its log.",
+        effect: "these PGs may have lost the writes of the last second before their OSDs stopped",
+        remedy: "Check or repeat those writes. Then run `ika osd accept-rollback ID`.",
+        next: "ika health detail",
+        guide: "docs/operating/damage.md#a-disk-from-an-older-copy",
+    },
+    Explanation {
         code: "OSD_SCRUB_ERRORS",
         cause: "A scrub has found objects whose replicas differ or cannot be read, and has not repaired them.",
         effect: "the replicas of some objects differ",
