@@ -103,7 +103,8 @@ impl VolumeHandle {
         let status = Status { state: VolumeState::Replay, statistics: Statistics::default(), message: String::new() };
         let (reported, status) = watch::channel(status);
         let clock = ClusterClock::local();
-        let task = tasks.spawn(Task { cluster, clock, assignment: assigned, status: reported, news }.run(received));
+        let task = Task { cluster, clock, assignment: assigned, status: reported, news, is_salvaged: false };
+        let task = tasks.spawn(task.run(received));
         Self { assignment, inputs, status, task }
     }
 
@@ -156,6 +157,8 @@ struct Task {
     assignment: watch::Receiver<Assignment>,
     status: watch::Sender<Status>,
     news: Arc<Notify>,
+    /// The last damage ended with a complete salvage.
+    is_salvaged: bool,
 }
 
 fn now(clock: &ClusterClock) -> Now {
@@ -188,6 +191,7 @@ impl Task {
             && !self.status.is_closed()
         {
             self.report_damage(&volume, &error);
+            self.is_salvaged = false;
             self.await_repair(&pools, &error, &mut inputs).await;
         }
         drop(inputs);
@@ -213,6 +217,7 @@ impl Task {
                 Input::Salvage(request) => {
                     let outcome = salvage::run(pools, &damage.message, now(&self.clock).wall).await;
                     tracing::warn!(?outcome, "the salvage of a volume has ended");
+                    self.is_salvaged = outcome.is_ok();
                     return drop(request.reply.send(outcome));
                 }
             }
@@ -238,6 +243,9 @@ impl Task {
         configure(&mut config, &self.assignment.borrow());
         let batches = stored.batches.len();
         let (storage, mut server) = (Arc::new(storage), Server::open(config, stored, now(&self.clock))?);
+        if self.is_salvaged {
+            server.note_salvaged();
+        }
         storage.set_context(&server.metadata_context()).await?;
         tracing::info!(volume = %volume.id, path = volume.path(), batches, "replayed the journal of a volume");
         let (mut senders, mut operations, mut actions) =

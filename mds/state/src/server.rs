@@ -137,6 +137,8 @@ pub struct Server {
     frozen_by: Option<JobId>,
     is_draining: bool,
     may_pack_holes: bool,
+    /// A salvage has given an inode to each file with data, and no repair has finished since.
+    is_salvaged: bool,
     ios: BTreeMap<IoId, Purpose>,
     next_io: IoId,
     /// Actions with the batch that must be durable before they leave.
@@ -198,6 +200,7 @@ impl Server {
             frozen_by: None,
             is_draining: false,
             may_pack_holes: false,
+            is_salvaged: false,
             ios: BTreeMap::new(),
             next_io: 0,
             held_back: VecDeque::new(),
@@ -281,6 +284,11 @@ impl Server {
     /// Lets files record more than 2,048 holes. Call this once the release gate is 6.
     pub fn allow_packed_holes(&mut self) {
         self.may_pack_holes = true;
+    }
+
+    /// Records that a salvage has just listed the data pool, so the next repair need not search it for each lost inode.
+    pub fn note_salvaged(&mut self) {
+        self.is_salvaged = true;
     }
 
     /// Handles one event and appends the resulting actions.

@@ -124,6 +124,7 @@ impl Server {
                 }
                 Check::Repairing { report, repairs } => {
                     let Some(next) = repairs.front() else {
+                        self.is_salvaged &= !repair;
                         return Ok(CheckReport { is_repaired: report.problem_count > 0, ..mem::take(report) });
                     };
                     self.await_journal(job)?;
@@ -157,7 +158,7 @@ impl Server {
                 self.exclude(job, &[ino], None)?;
                 let mode = if kind == FileKind::Directory { 0o700 } else { 0o600 };
                 self.put_inode(ino, None, &Inode::rebuilt(kind, mode, self.now.wall));
-                if kind == FileKind::File && !self.trims.contains_key(&ino) {
+                if kind == FileKind::File && !self.is_salvaged && !self.trims.contains_key(&ino) {
                     // No session has client id zero, so a new MDS also finishes the probe.
                     let stored = format::Writer { client: 0, grant: 0, window: 0..REBUILD_BYTES };
                     self.put_grant(ino, stored, None, 0);

@@ -74,3 +74,25 @@ fn one_repair_fixes_any_damage() {
         assert!(survivors.iter().all(|key| volume.objects.index.contains_key(key)), "seed {seed}");
     }
 }
+
+#[test]
+fn a_repair_probes_for_the_data_of_a_lost_inode_unless_a_salvage_has_listed_the_pool() {
+    let mut volume = open(Objects::default());
+    volume.connect(1);
+    let ino = done(&mut volume, 1, create(ROOT, "empty", FileKind::File, false));
+    volume.send(1, ClientMessage::Goodbye);
+    volume.wait(3);
+    volume.objects.index.remove(&Key::Inode(ino).encode());
+    for is_salvaged in [false, true] {
+        let mut volume = open(volume.objects.clone());
+        if is_salvaged {
+            volume.server.note_salvaged();
+        }
+        volume.connect(2);
+        assert!(check(&mut volume, 2, true).is_repaired);
+        volume.wait(3);
+        // A probe ends like a write, with a new modification time.
+        let inode: Inode = format::decode(&volume.objects.index[&Key::Inode(ino).encode()]).unwrap();
+        assert_eq!(inode.mtime == inode.atime, is_salvaged);
+    }
+}
