@@ -3,13 +3,17 @@
 use std::fmt;
 
 use client::{Error, Result};
-use filesystem::{Credentials, Errno, FileKind, FileSystem, InodeId, MountOptions, OBJECT_BYTES};
+use filesystem::{Credentials, Errno, FileKind, FileSystem, InodeId, MountOptions, OBJECT_BYTES, PreloadedSnapshot};
 use futures::{StreamExt, stream};
 use map::fs::{FsMap, Volume};
 use serde::Serialize;
+use tracing::{Dispatch, instrument::WithSubscriber};
 use types::ObjectName;
 
 use super::{Damage, REQUESTS_AT_ONCE, Search};
+
+/// The time for preloading a snapshot, as a multiple of the timeout of one request.
+const PRELOAD_TIMEOUTS: u32 = 6;
 
 /// A file, or the root of a volume whose metadata may be affected.
 #[derive(Debug, Serialize)]
@@ -75,7 +79,13 @@ async fn walk(search: &Search, volume: &Volume, mount: &FileSystem) -> Vec<Affec
     // Directories, each with the position at which its listing continues.
     let mut open = vec![(format!("{root}/.snap"), snapshots, 0), (root, mount.root(), 0)];
     let mut found = Vec::new();
+    let mut preloaded = Vec::new();
     while let Some((directory, id, position)) = open.pop() {
+        // The walk finishes one snapshot before it enters the next.
+        if id.ino == snapshots.ino && position == 0 && id != snapshots && id != mount.root() {
+            preloaded.clear();
+            preloaded.extend(preload(search, mount, id).await);
+        }
         let list = async { unless_removed(mount.read_dir(id, position, &caller).await) };
         let entries =
             search.attempt(format!("directory {}:{directory}/", volume.file_system), list).await.unwrap_or_default();
@@ -88,15 +98,21 @@ async fn walk(search: &Search, volume: &Volume, mount: &FileSystem) -> Vec<Affec
             let path = format!("{directory}/{}", String::from_utf8_lossy(&entry.name));
             match entry.kind {
                 FileKind::Directory => open.push((path, entry.id, 0)),
-                FileKind::File => files.push(examine(search, volume, mount, path, entry.id)),
+                FileKind::File => files.push((path, entry.id)),
                 _ => {}
             }
         }
-        found.extend(
-            stream::iter(files).buffer_unordered(REQUESTS_AT_ONCE).collect::<Vec<_>>().await.into_iter().flatten(),
-        );
+        let examined = stream::iter(files).map(|(path, id)| examine(search, volume, mount, path, id));
+        found.extend(examined.buffer_unordered(REQUESTS_AT_ONCE).collect::<Vec<_>>().await.into_iter().flatten());
     }
     found
+}
+
+/// Saves the requests for each file of a snapshot. After a failure, the walk names the parts that it cannot read.
+async fn preload(search: &Search, mount: &FileSystem, root: InodeId) -> Option<PreloadedSnapshot> {
+    let loading = tokio::time::timeout(search.timeout.saturating_mul(PRELOAD_TIMEOUTS), mount.preload(root));
+    let loaded = loading.await.unwrap_or(Err(Errno::ETIMEDOUT));
+    loaded.inspect_err(|errno| tracing::debug!(%errno, root.snapshot, "cannot preload a snapshot")).ok()
 }
 
 async fn examine(
@@ -125,7 +141,8 @@ async fn examine(
 
 async fn is_unreadable(mount: &FileSystem, id: InodeId, offset: u64) -> filesystem::Result<bool> {
     let file = mount.open(id, 0, &Credentials::root()).await?;
-    let read = mount.read(file, offset, 1).await;
+    // The library would log each lost object, with the advice to run this command.
+    let read = mount.read(file, offset, 1).with_subscriber(Dispatch::none()).await;
     mount.close(file).await?;
     if read == Err(Errno::EIO) { Ok(true) } else { read.map(|_| false) }
 }

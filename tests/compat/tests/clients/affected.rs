@@ -34,7 +34,7 @@ async fn an_object_or_pg_is_traced_to_keys_images_and_files() -> Result<()> {
         }
         s3 bucket -X PUT; mkdir mount/d
         for name in large small; do s3 bucket/$name -T $name; $IKA image import $name test/$name; cp $name mount/d; done
-        cp large mount/volumes/ada; sync mount/d/*; mkdir mount/.snap/s
+        cp large mount/volumes/ada; sync mount/d/*; touch mount/empty{1..100}; mkdir mount/.snap/s
         $IKA image snap create test/large@s; $IKA image snap protect test/large@s
         for name in clone flat; do $IKA image clone test/large@s test/$name; done
         $IKA image flatten test/flat"#,
@@ -66,7 +66,11 @@ async fn an_object_or_pg_is_traced_to_keys_images_and_files() -> Result<()> {
     );
 
     let pool = cluster.connect().await?.pool("cephfs.home.data").await?.id();
+    let requests = || site.json("daemon mds.a perf dump")?["home:/"]["requests"].as_u64().context("no counter");
+    let before = requests()?;
     let found = affected(&format!("--pg {pool}.0 --pg {pool}.1 --pg {pool}.2 --pg {pool}.3"))?;
+    let cost = requests()? - before;
+    ensure!(cost < 100, "the search of 100 files and their snapshot took {cost} MDS requests");
     assert_eq!(
         pick(&found["files"], &["path"]),
         json!([["/.snap/s/d/large"], ["/.snap/s/d/small"], ["/d/large"], ["/d/small"], ["/volumes/ada/large"]])
@@ -125,6 +129,7 @@ async fn the_data_of_a_recreated_pg_is_named_until_it_is_replaced_or_its_loss_is
     let output = site.command("affected --timeout 120").output()?;
     let is_named = String::from_utf8_lossy(&output.stdout).contains("run `ika image pool repair blocks`");
     ensure!(is_named && output.status.code() == Some(1), "{output:?}");
+    ensure!(!String::from_utf8_lossy(&output.stderr).contains("cannot access file data"), "{output:?}");
     site.ika("image pool repair blocks")?;
     let found = eventually("only the recreated PGs are causes", || {
         let found = site.json("affected --timeout 120")?;
