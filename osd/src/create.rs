@@ -2,8 +2,9 @@
 
 use std::{
     fs::{self, File, OpenOptions},
+    io,
     os::fd::AsRawFd,
-    path::Path,
+    path::{Path, PathBuf},
 };
 
 use anyhow::{Context, Result, bail};
@@ -12,7 +13,7 @@ use platform::{
     durable::{Replacement, sync_directory},
     random_bytes,
 };
-use store::{DiskStore, Identity, StoreOptions};
+use store::{DiskStore, Identity, StoreKind};
 use types::{OsdUuid, StoreUuid, Uuid};
 
 use crate::{
@@ -28,65 +29,64 @@ pub fn is_created(data: &Path) -> bool {
     data.join(CREATED_MARK).exists()
 }
 
-/// Makes an OSD in its folder. A folder in which making was interrupted is made anew: it never held anything.
+/// How a new OSD keeps its store.
+#[derive(Debug, Clone, Default)]
+pub struct StoreLayout {
+    kind: StoreKind,
+    db_directory: Option<PathBuf>,
+}
+
+impl StoreLayout {
+    /// The database is in the OSD's data directory. A growing store takes no size.
+    pub fn new(kind: StoreKind) -> Self {
+        Self { kind, db_directory: None }
+    }
+
+    /// Puts the database and an external journal into `directory/db-UUID`. The data directory gets a link to them.
+    #[must_use]
+    pub fn db_directory(self, directory: Option<PathBuf>) -> Self {
+        Self { db_directory: directory, ..self }
+    }
+}
+
+/// Calls [`create_as`] with the default layout.
 pub fn create(settings: &CreateSettings) -> Result<()> {
-    create_with(settings, DiskStore::format)
+    create_as(settings, &StoreLayout::default())
 }
 
 /// Makes an OSD whose journal is in its data directory, for a directory on a faster device than the OSD's own.
 pub fn create_with_external_journal(settings: &CreateSettings) -> Result<()> {
-    create_with(settings, DiskStore::format_with_external_journal)
+    create_as(settings, &StoreLayout::new(StoreKind::default().external_journal(true)))
 }
 
 /// Makes an OSD whose backing file grows and shrinks with the data. `settings.size` must be `None`.
 pub fn create_growing(settings: &CreateSettings) -> Result<()> {
-    create_growing_with(settings, DiskStore::format_growing)
+    create_as(settings, &StoreLayout::new(StoreKind::default().growing(true)))
 }
 
-/// Makes a growing OSD whose journal and metadata are in `directory/db-UUID`. Its data directory gets a link to them.
-pub fn create_growing_with_db_directory(settings: &CreateSettings, directory: &Path) -> Result<()> {
-    let linked = metadata_path(&settings.data).canonicalize().ok();
-    create_growing_with(settings, |file, link, identity, options| {
-        let db = directory.join(format!("db-{}", identity.osd_uuid.0));
-        let prepare = || {
-            match db.canonicalize().ok() {
-                None => {}
-                // An interrupted creation has left it, because the link precedes any content.
-                found if found == linked => fs::remove_dir_all(&db)?,
-                // This refuses the database of an OSD whose data directory is not mounted.
-                Some(_) => fs::remove_dir(&db)?,
-            }
-            fs::create_dir_all(&db)?;
-            let db = db.canonicalize()?;
-            db.ancestors().skip(1).take(2).try_for_each(sync_directory)?;
-            Replacement::of(link).link(&db)
-        };
-        prepare().map_err(|error| types::Error::closed(format!("create {}: {error}", db.display())))?;
-        DiskStore::format_growing_with_external_journal(file, &db, identity, options)
-    })
+/// Creates the empty directory `db`, and a link to it. `linked` is the earlier target of that link.
+fn link_db(link: &Path, db: &Path, linked: Option<&Path>) -> io::Result<()> {
+    match db.canonicalize().ok().as_deref() {
+        None => {}
+        // An interrupted creation has left it, because the link precedes any content.
+        found if found == linked => fs::remove_dir_all(db)?,
+        // This refuses the database of an OSD whose data directory is not mounted.
+        Some(_) => fs::remove_dir(db)?,
+    }
+    fs::create_dir_all(db)?;
+    let db = db.canonicalize()?;
+    db.ancestors().skip(1).take(2).try_for_each(sync_directory)?;
+    Replacement::of(link).link(&db)
 }
 
-fn create_growing_with(
-    settings: &CreateSettings,
-    format_store: impl FnOnce(&Path, &Path, Identity, &StoreOptions) -> types::Result<()>,
-) -> Result<()> {
-    // Enough to detect the file system's block size.
+/// Makes an OSD in its data directory. It repeats an interrupted creation, which never held any data.
+pub fn create_as(settings: &CreateSettings, layout: &StoreLayout) -> Result<()> {
+    /// The first size of a growing file: enough to detect the file system's block size.
     const FIRST_BYTES: u64 = 1 << 20;
-    let device = device_path(&settings.data);
-    if settings.size.is_some() || device.is_symlink() {
+    let (device, is_growing) = (device_path(&settings.data), layout.kind.is_growing());
+    if is_growing && (settings.size.is_some() || device.is_symlink()) {
         bail!("{} cannot grow: expected neither a size nor a link to a device", device.display());
     }
-    create_with(&CreateSettings { size: Some(FIRST_BYTES), ..settings.clone() }, |file, db, identity, options| {
-        format_store(file, db, identity, options)?;
-        let mark = settings.data.join(GROWING_MARK);
-        fs::write(&mark, "").map_err(|error| types::Error::closed(format!("write {}: {error}", mark.display())))
-    })
-}
-
-fn create_with(
-    settings: &CreateSettings,
-    format_store: impl FnOnce(&Path, &Path, Identity, &StoreOptions) -> types::Result<()>,
-) -> Result<()> {
     if is_created(&settings.data) {
         bail!("{} already holds an OSD", settings.data.display());
     }
@@ -98,11 +98,11 @@ fn create_with(
     if is_created(data) {
         return Ok(());
     }
-    let device = device_path(data);
-    if let Some(size) = settings.size {
+    if let Some(size) = settings.size.or(is_growing.then_some(FIRST_BYTES)) {
         allocate(&device, size)?;
     }
     let metadata = metadata_path(data);
+    let linked = metadata.canonicalize().ok();
     if metadata.exists() {
         fs::remove_dir_all(&metadata).with_context(|| format!("remove the unfinished {}", metadata.display()))?;
     }
@@ -112,8 +112,16 @@ fn create_with(
         osd_uuid: settings.uuid.map_or_else(|| random_uuid().map(OsdUuid), Ok)?,
         store_uuid: StoreUuid(random_uuid()?),
     };
-    format_store(&device, &metadata, identity, &settings.store)
+    let db = layout.db_directory.as_ref().map(|directory| directory.join(format!("db-{}", identity.osd_uuid.0)));
+    if let Some(db) = &db {
+        link_db(&metadata, db, linked.as_deref()).with_context(|| format!("create {}", db.display()))?;
+    }
+    DiskStore::format_as(&device, &db.unwrap_or(metadata), identity, &settings.store, layout.kind)
         .with_context(|| format!("format {}", device.display()))?;
+    if is_growing {
+        let mark = data.join(GROWING_MARK);
+        fs::write(&mark, "").with_context(|| format!("write {}", mark.display()))?;
+    }
     let mark =
         File::create(data.join(CREATED_MARK)).with_context(|| format!("mark {} as initialized", data.display()))?;
     mark.sync_all().context("flush the mark")?;
@@ -158,9 +166,10 @@ mod tests {
                 uuid: Some(OsdUuid(Uuid([2; 16]))),
                 data: parent.path().join(data),
                 size: None,
-                store: StoreOptions::default(),
+                store: store::StoreOptions::default(),
             };
-            create_growing_with_db_directory(&settings, &parent.path().join("ssd"))
+            let layout = StoreLayout::new(StoreKind::default().growing(true).external_journal(true));
+            create_as(&settings, &layout.db_directory(Some(parent.path().join("ssd"))))
         };
         create("disk").unwrap();
         assert!(create("unmounted").is_err());

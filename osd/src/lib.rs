@@ -34,7 +34,7 @@ mod stored;
 mod system_disk;
 mod worker;
 
-pub use create::{create, create_growing, create_growing_with_db_directory, create_with_external_journal, is_created};
+pub use create::{StoreLayout, create, create_as, create_growing, create_with_external_journal, is_created};
 pub use salvage::{Losses, repair_database};
 pub use settings::{CreateSettings, DeviceSettings, FreeSpace, OsdSettings};
 pub use start::{draw_nonce, run, run_on_ports, run_over, run_with_credential};

@@ -90,7 +90,7 @@ pub async fn run_on_ports(
     }
     // Each transaction of a placement group builds on the one before: one that were left out would leave a hole.
     store.stop_at_refusal();
-    store.defragment_on_scrub();
+    store.defragment_on_read();
     if device.free_space == FreeSpace::Discarded {
         store.discard_free_space();
     }

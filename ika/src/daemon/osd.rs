@@ -40,12 +40,9 @@ fn create_osd(arguments: &CreateOsd) -> Result<()> {
         size: arguments.size,
         store: StoreOptions::default(),
     };
-    match &arguments.db_dir {
-        Some(directory) => osd::create_growing_with_db_directory(&settings, directory)?,
-        None if arguments.growing => osd::create_growing(&settings)?,
-        None if arguments.external_journal => osd::create_with_external_journal(&settings)?,
-        None => osd::create(&settings)?,
-    }
+    let has_external_journal = arguments.external_journal || arguments.db_dir.is_some();
+    let kind = store::StoreKind::default().growing(arguments.growing).external_journal(has_external_journal);
+    osd::create_as(&settings, &osd::StoreLayout::new(kind).db_directory(arguments.db_dir.clone()))?;
     print(&format!("created osd.{} in {}\n", arguments.daemon.id, arguments.daemon.data.display()))
 }
 

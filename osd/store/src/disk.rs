@@ -8,6 +8,7 @@
 mod allocation;
 mod allocation_log;
 mod allocator;
+mod backlog;
 mod bitmap;
 mod budget;
 mod cache;
@@ -38,8 +39,10 @@ mod pieces;
 mod placement;
 mod prefetch;
 mod read;
+mod record_summary;
 mod references;
 mod replay;
+mod ring_reader;
 mod salvage;
 mod shared_segments;
 mod shared_units;
@@ -64,7 +67,7 @@ pub use fsck::{
 };
 pub use salvage::Salvage;
 pub(crate) use stepped::SteppedStore;
-pub use store::{DiskStore, StoreInfo, StoreOptions};
+pub use store::{DiskStore, StoreInfo, StoreKind, StoreOptions};
 pub use superblock::Identity;
 pub(crate) use {
     group::{GroupHeader, decode_group},

@@ -35,7 +35,7 @@ pub use device::{
 };
 pub use disk::{
     DiskStore, FoundBytes, FsckDepth, FsckProgress, FsckReport, FsckStage, HearProgress, Identity, Problem, RepairMode,
-    Salvage, SegmentPlace, StoreInfo, StoreOptions, UnitPlace,
+    Salvage, SegmentPlace, StoreInfo, StoreKind, StoreOptions, UnitPlace,
 };
 pub use faulty::FaultyStore;
 pub use key_value::{

@@ -323,3 +323,45 @@ impl BlockDevice for FileDevice {
         self.tally.counts()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use nix::libc::{self, BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, sock_filter, sock_fprog};
+
+    use super::*;
+
+    /// Makes `pwritev2` fail on this thread.
+    fn fail_pwritev2(errno: Errno) -> nix::Result<()> {
+        let instruction = |code: u32, jf, k| sock_filter { code: code.try_into().unwrap(), jt: 0, jf, k };
+        let mut filter = [
+            instruction(BPF_LD | BPF_ABS, 0, 0),
+            instruction(BPF_JMP | BPF_JEQ, 1, libc::SYS_pwritev2.try_into().unwrap()),
+            instruction(BPF_RET, 0, libc::SECCOMP_RET_ERRNO | errno as u32),
+            instruction(BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
+        ];
+        let program = sock_fprog { len: 4, filter: filter.as_mut_ptr() };
+        let mode = libc::c_ulong::from(libc::SECCOMP_MODE_FILTER);
+        nix::sys::prctl::set_no_new_privs()?;
+        // SAFETY: the kernel copies the program and its four instructions, which live until the call returns.
+        Errno::result(unsafe { libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program) }).map(drop)
+    }
+
+    #[test]
+    fn a_durable_write_needs_no_pwritev2_but_reports_its_io_errors() {
+        for (errno, is_written) in [(Errno::ENOSYS, true), (Errno::EOPNOTSUPP, true), (Errno::EIO, false)] {
+            let check = move || {
+                let file = tempfile::NamedTempFile::new().unwrap();
+                std::fs::write(&file, [1; 4096]).unwrap();
+                let mut device = FileDevice::open(file.path()).unwrap();
+                device.syncs_writes = true;
+                if let Err(error) = fail_pwritev2(errno) {
+                    return tests_kit::skip(format!("cannot install a seccomp filter: {error}"));
+                }
+                assert_eq!(device.write_durably(0, &AlignedBuffer::zeroed(4096)).is_ok(), is_written);
+                assert_eq!(std::fs::read(&file).unwrap() == [0; 4096], is_written);
+                assert_eq!(device.counts().flushes, u64::from(is_written));
+            };
+            std::thread::spawn(check).join().unwrap();
+        }
+    }
+}

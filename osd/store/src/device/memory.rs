@@ -19,6 +19,8 @@ struct State {
     operations_until_failure: Option<u64>,
     counts: DeviceCounts,
     hook: Option<Hook>,
+    /// The offsets of bad sectors.
+    unreadable: Vec<u64>,
 }
 
 /// A device in memory.
@@ -35,7 +37,13 @@ impl MemoryDevice {
 
     /// A device with this content.
     pub fn with_content(content: Vec<u8>) -> Self {
-        let state = State { content, operations_until_failure: None, counts: DeviceCounts::default(), hook: None };
+        let state = State {
+            content,
+            operations_until_failure: None,
+            counts: DeviceCounts::default(),
+            hook: None,
+            unreadable: Vec::new(),
+        };
         Self { state: Mutex::new(state), tape: None }
     }
 
@@ -52,6 +60,12 @@ impl MemoryDevice {
     /// Flips one bit, as rot would.
     pub fn flip_bit(&self, offset: usize, bit: u8) {
         self.state().content[offset] ^= 1 << (bit % 8);
+    }
+
+    /// Fails the reads of the block at this offset until it is written again.
+    #[cfg(test)]
+    pub(crate) fn make_unreadable(&self, offset: u64) {
+        self.state().unreadable.push(offset);
     }
 
     /// After so many further writes and flushes, each of them fails.
@@ -98,6 +112,9 @@ impl BlockDevice for MemoryDevice {
         assert_aligned(offset, buffer);
         let first = position(offset);
         let mut state = self.state();
+        if state.unreadable.iter().any(|bad| (offset..offset + buffer.len() as u64).contains(bad)) {
+            return Err(Error::closed(format!("read at {offset} from device {}: injected failure", self.name())));
+        }
         buffer.copy_from_slice(&state.content[first..first + buffer.len()]);
         state.counts.reads += 1;
         state.counts.read_bytes += buffer.len() as u64;
@@ -109,6 +126,7 @@ impl BlockDevice for MemoryDevice {
         let mut state = self.begin_change("write to")?;
         let first = position(offset);
         state.content[first..first + buffer.len()].copy_from_slice(buffer);
+        state.unreadable.retain(|bad| !(offset..offset + buffer.len() as u64).contains(bad));
         state.counts.writes += 1;
         state.counts.written_bytes += buffer.len() as u64;
         if let Some(tape) = &self.tape {

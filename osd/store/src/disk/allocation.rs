@@ -91,6 +91,24 @@ impl Allocation {
         true
     }
 
+    /// Adds `change` references to each block of a run. Returns `false` if a block or its new count is impossible.
+    pub fn change_references(&mut self, run: Run, change: i64) -> bool {
+        (run.first..run.end()).all(|unit| {
+            if !self.allocator.contains(unit) {
+                return false;
+            }
+            let old = i64::from(self.allocator.is_used(unit)) + i64::from(self.shared.further(unit));
+            let Ok(count) = u32::try_from(old + change) else { return false };
+            self.shared.set_further(unit, count.saturating_sub(1));
+            if count > 0 {
+                self.allocator.set_used(unit);
+            } else if old > 0 {
+                self.allocator.free(Run { first: unit, count: 1 });
+            }
+            true
+        })
+    }
+
     /// Sets the references to a free run. Returns `false` if the run or the count is impossible.
     pub fn set_references(&mut self, run: Run, count: i64) -> bool {
         let Ok(further) = u32::try_from(count - 1) else { return false };

@@ -26,9 +26,11 @@ use super::{
     allocator::Run,
     engine::Engine,
     group::Record,
-    keys::{BITMAP, SHARED, all_segments, meets_headers_or_segments, prefix_range, segment_key, segment_of_key},
+    keys::{BITMAP, SHARED, all_segments, prefix_range, segment_key, segment_of_key},
+    links::SegmentKey,
     metadata::Metadata,
     object::Segment,
+    record_summary::{find_summary, read_summary},
     references::{References, RunChange, add_to_checksum, encode_runs},
     replay::FoundGroup,
     staging::{Effects, maker_of},
@@ -59,18 +61,9 @@ pub(crate) struct Unlogged {
 impl Unlogged {
     /// Records a published transaction. `packs` includes it.
     pub fn add(&mut self, record: &Record, effects: &Effects, packs: PackTotals) {
-        let mut add =
-            |first, count, change| self.references.push_back((record.sequence, (Run { first, count }, change)));
-        effects.allocated.iter().for_each(|run| add(run.first, run.count, 1));
-        record.outside_runs().iter().for_each(|run| add(run.place, run.crcs.len() as u64, -1));
-        if !effects.references.is_empty() {
-            let mut changed: Vec<(u64, i64)> =
-                effects.references.iter().map(|(place, change)| (*place, *change)).collect();
-            changed.sort_unstable_by_key(|(place, _)| *place);
-            for run in changed.chunk_by(|one, next| (one.0 + 1, one.1) == *next) {
-                add(run[0].0, run.len() as u64, run[0].1);
-            }
-        }
+        let mut add = |run, change| self.references.push_back((record.sequence, (run, change)));
+        effects.visit_references(&mut add);
+        record.outside_runs().iter().for_each(|run| add(Run { first: run.place, count: run.crcs.len() as u64 }, -1));
         if !effects.packs_made.is_empty() || !effects.packs_left.is_empty() {
             self.packs.push_back((record.sequence, packs));
         }
@@ -234,43 +227,75 @@ pub(crate) fn recover(
     mut visit: impl FnMut(&Segment),
 ) -> Result<Option<Recovered>> {
     let Some((mut log, mut allocation)) = AllocationLog::load(keys, layout, applied)? else { return Ok(None) };
-    let mut newest = BTreeMap::new();
-    for record in groups.iter().flat_map(|group| &group.records) {
-        // This record's changes were not fetched, so its segments are unknown.
-        if record.outside.is_some() && record.changes.count() == 0 {
-            return Ok(None);
-        }
-        log.sequence = log.sequence.max(record.sequence);
-        for change in record.changes.iter() {
-            let (key, value) = match change {
-                KeyChange::Put { key, value } => (key, Some(value)),
-                KeyChange::Delete { key } => (key, None),
-                KeyChange::DeleteRange { begin, end } if meets_headers_or_segments(begin, end) => return Ok(None),
-                KeyChange::DeleteRange { .. } => continue,
-            };
-            newest.extend(segment_of_key(key).map(|segment| (segment, (record.sequence, value))));
-        }
+    let records: Vec<&Record> = groups.iter().flat_map(|group| &group.records).collect();
+    // The changes of such a record were not fetched, so its segments are unknown.
+    if records.iter().any(|record| record.outside.is_some() && record.changes.count() == 0) {
+        return Ok(None);
     }
+    let (older, lacking) = records.split_at(records.partition_point(|record| record.sequence <= applied));
     let decode = |value: Option<&[u8]>| value.map_or(Ok(Segment::EMPTY), Segment::decode);
-    let mut references = References::default();
-    for ((number, index), (sequence, value)) in newest {
-        let new = decode(value)?;
-        visit(&new);
-        if sequence <= applied {
+    let has_summary = |record: &Record| find_summary(&record.changes).is_some();
+    let (mut references, mut replayed) = (References::default(), Segments::new());
+    for some in lacking.chunk_by(|one, next| has_summary(one) == has_summary(next)) {
+        let changed = final_segments(some);
+        if has_summary(some[0]) {
+            add_summaries(some, &mut allocation, &mut references)?;
+            replayed.extend(changed);
             continue;
         }
-        let old = match maker_of(number) > applied {
-            true => Segment::EMPTY,
-            false => decode(keys.get(&segment_key(number, index), ReadTier::Disk)?.on_disk()?.as_deref())?,
-        };
-        if !allocation.replace(&old, &new) {
-            return Err(mismatch());
+        for ((number, index), value) in changed {
+            let old = match replayed.insert((number, index), value) {
+                Some(earlier) => decode(earlier)?,
+                None if maker_of(number) > applied => Segment::EMPTY,
+                None => decode(keys.get(&segment_key(number, index), ReadTier::Disk)?.on_disk()?.as_deref())?,
+            };
+            let new = decode(value)?;
+            if !allocation.replace(&old, &new) {
+                return Err(mismatch());
+            }
+            references.add_segment(&old, -1);
+            references.add_segment(&new, 1);
         }
-        references.add_segment(&old, -1);
-        references.add_segment(&new, 1);
     }
+    let mut newest = final_segments(older);
+    newest.append(&mut replayed);
+    for value in newest.into_values() {
+        visit(&decode(value)?);
+    }
+    log.sequence = lacking.last().map_or(applied, |record| record.sequence);
     log.packs = allocation.packs;
     Ok(Some(Recovered { changes: log.plan(references), allocation, log }))
+}
+
+/// Encoded segments, or `None` for removed ones.
+type Segments<'a> = BTreeMap<SegmentKey, Option<&'a [u8]>>;
+
+fn final_segments<'a>(records: &[&'a Record]) -> Segments<'a> {
+    let mut segments = Segments::new();
+    for change in records.iter().flat_map(|record| record.changes.iter()) {
+        let (key, value) = match change {
+            KeyChange::Put { key, value } => (key, Some(value)),
+            KeyChange::Delete { key } => (key, None),
+            // No valid record removes segments by a range.
+            KeyChange::DeleteRange { .. } => continue,
+        };
+        segments.extend(segment_of_key(key).map(|segment| (segment, value)));
+    }
+    segments
+}
+
+fn add_summaries(records: &[&Record], allocation: &mut Allocation, references: &mut References) -> Result<()> {
+    let mut added = References::default();
+    for summary in records.iter().filter_map(|record| find_summary(&record.changes)) {
+        allocation.packs = read_summary(summary, &mut added)?;
+    }
+    for (run, change) in added.sum() {
+        if !allocation.change_references(run, change) {
+            return Err(mismatch());
+        }
+        references.add(run, change);
+    }
+    Ok(())
 }
 
 impl Engine {

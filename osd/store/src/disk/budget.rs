@@ -23,14 +23,19 @@ impl CacheBudget {
 }
 
 impl State {
-    /// Resizes the caches. Returns the bytes by which the allocation map exceeds the budget nevertheless.
-    pub fn fit_caches(&mut self) -> usize {
+    /// Resizes the caches. Logs once if the allocation map exceeds the budget nevertheless.
+    pub fn fit_caches(&mut self) {
         let (left, excess) = self.cache_budget.without(self.allocator.memory_bytes() + self.shared.memory_bytes());
         // The read cache lends at most half of its configured size.
         self.clone_cache.set_bytes_max(left.data_bytes.min(self.cache_budget.data_bytes / 2));
         self.data.set_bytes_max(left.data_bytes - self.clone_cache.bytes());
         self.cached.set_bytes_max(left.metadata_bytes);
-        excess
+        if excess > 0 && !std::mem::replace(&mut self.has_reported_excess, true) {
+            tracing::warn!(
+                excess_bytes = excess,
+                "the allocation map does not fit the memory budget; raise osd_memory"
+            );
+        }
     }
 }
 

@@ -1,13 +1,15 @@
 //! Bringing carried-out records to their end: units to their places, metadata to files, the journal's tail forward.
 //!
 //! The order is docs/internals/invariants.md#journal-trim: write back what the records up to the target put into the
-//! journal, flush the device, flush the key-value half, and only then move the tail, in a superblock that is flushed in
+//! journal, flush the device, flush the key-value half, and only then move the tail, in both superblocks, flushed in
 //! turn. Freed units can be taken again after that, not before: until then a replay could begin with a record that
 //! writes to them. In between, where that is wanted, the device is told that nobody needs them.
 
 use types::Result;
 
-use super::{allocator::Run, engine::Engine, staging::UNIT_LENGTH, state::State, superblock::Superblock};
+use super::{
+    allocator::Run, engine::Engine, replay::write_both, staging::UNIT_LENGTH, state::State, superblock::Superblock,
+};
 use crate::{key_value::KeyValueUsage, object_store::UNIT_BYTES};
 
 /// Bytes that must be free on the database's file system for data to be taken. Compactions need space before they
@@ -34,7 +36,7 @@ pub(crate) const NEW_UNITS_MAX: usize = 1024;
 /// How far a checkpoint goes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
-    /// The blocks of a sweep that are due (`write_back.rs`). The last slice trims a ring that is half full.
+    /// The blocks of a sweep that are due (`write_back.rs`). The last slice trims a long journal.
     Slice,
     /// Units to their places, so that their memory is free.
     WriteBack,
@@ -95,11 +97,15 @@ impl Engine {
             self.continue_sweep(scope)?;
         }
         if self.state().sweep.is_none() {
-            self.begin_sweep();
+            self.begin_sweep(0);
         }
         let Some(target) = self.continue_sweep(scope)? else { return Ok(()) };
         let trims = match scope {
-            Scope::Slice => self.state().ring_used() > self.layout.ring_bytes / 2,
+            Scope::Slice => {
+                let state = self.state();
+                // After a crash, the journal's scattered blocks must fit the memory (`backlog.rs`).
+                state.ring_used() > self.layout.ring_bytes / 2 || (state.has_long_replay() && !state.database_full)
+            }
             Scope::WriteBack => false,
             Scope::Trim => true,
         };
@@ -124,17 +130,17 @@ impl Engine {
                 identity: self.identity,
                 layout: self.current_layout(&state),
                 generation: self.generation,
-                writes: state.superblock_writes + 1,
+                writes: state.superblock_writes,
                 tail_position: last.map_or(state.tail_position, |group| group.end_position),
                 tail_sequence: last.map_or(state.tail_sequence, |group| group.sequence_last + 1),
                 flushed_through: state.durable_through,
             }
         };
-        superblock.write(&*self.device)?;
-        self.device.flush()?;
+        // Either copy must find the journal after the freed part of the ring is overwritten.
+        write_both(&*self.device, superblock.clone())?;
         let mut state = self.state();
         state.untrimmed_extents = 0;
-        state.superblock_writes = superblock.writes;
+        state.superblock_writes += 2;
         state.tail_position = superblock.tail_position;
         state.tail_sequence = superblock.tail_sequence;
         state.certain_through = state.certain_through.max(superblock.flushed_through);

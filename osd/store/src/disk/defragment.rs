@@ -1,8 +1,8 @@
-//! Rewrites fragmented ranges that a deep scrub has just read and verified.
+//! Rewrites fragmented ranges that a deep scrub or a client has just read.
 //!
 //! An overwrite of shared data moves single blocks away. A rewrite gives the head's blocks one run again, and the clones that
 //! share them follow (decision 0614). It is one journal record, so a crash leaves either the old blocks or the new ones. It
-//! is optional: whatever is in its way cancels it, and the next scrub tries again.
+//! is optional: whatever is in its way cancels it, and the next read tries again.
 //!
 //! Invariants
 //! 1. The object has not changed between the read and the rewrite, and each block keeps its checksum.
@@ -37,6 +37,12 @@ const SCATTERED_READS_MIN: usize = 4;
 const RUNS_MIN: usize = 3;
 /// 512 KiB, so that 4 MiB take at most eight device reads.
 const RUN_UNITS_GOOD: usize = 128;
+/// The device reads that a client's read may take on a slow device. A rewrite of 4 MiB costs about as much as four.
+const SLOW_CLIENT_READS_MAX: usize = 8;
+/// The limit on flash, whose reads run concurrently and whose writes wear it.
+const CLIENT_READS_MAX: usize = 32;
+/// While space or shared blocks prevent rewrites, only one of this many fragmented reads of clients attempts one.
+const PAUSE_READS: u32 = 16;
 /// Nothing is rewritten while this many direct runs or rewrites wait for the device. Each rewrite holds the buffer of its read.
 const PENDING_MAX: usize = 16;
 /// The blocks of all objects that one transaction remaps, which bounds its hold of the state's lock.
@@ -168,6 +174,19 @@ impl Staging {
 }
 
 impl Engine {
+    /// Whether a client's read of blocks at these locations should rewrite them.
+    pub fn is_worth_rewriting(&self, object: &ObjectId, places: impl ExactSizeIterator<Item = Option<u64>>) -> bool {
+        if object.is_clone() || places.len() < RANGE_UNITS_MIN {
+            return false;
+        }
+        let (reads, mut state) = (count_reads(places), self.state());
+        if reads <= if state.is_slow { SLOW_CLIENT_READS_MAX } else { CLIENT_READS_MAX } {
+            return false;
+        }
+        state.defragment_pause = state.defragment_pause.saturating_sub(1);
+        state.defragments_for_clients && state.defragment_pause == 0
+    }
+
     /// `data` are the verified bytes at `offset`, from a read that found the object's change counter at `changes`.
     pub fn defragment(&self, object: &ObjectId, changes: u64, offset: u64, data: &Bytes) {
         let unit_count = data.len() / UNIT_LENGTH;
@@ -206,10 +225,12 @@ impl Engine {
                 staging.stage_family(&family, &window, &mut sources)?;
                 let applied = staging.rewrite(&window, &mut sources);
                 if staging.effects.allocated.is_empty() {
+                    sources.state.defragment_pause = PAUSE_READS;
                     return applied;
                 }
                 let record = staging.conclude(applied, &mut sources)?;
                 sources.state.journal_queue.push_back(record);
+                sources.state.defragment_pause = 0;
                 changes = sources.state.changes_of(object);
                 Ok(())
             })?;

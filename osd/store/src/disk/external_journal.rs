@@ -15,7 +15,7 @@ use types::{Error, Result};
 use super::{
     lost_journal::REMEDY,
     replay,
-    superblock::{Identity, Layout, SUPERBLOCK_OFFSETS, Superblock},
+    superblock::{Identity, Layout, Superblock},
 };
 use crate::{
     device::{BLOCK_BYTES_MAX, BlockDevice, FileDevice, SplitDevice, open_device},
@@ -63,10 +63,7 @@ pub(super) fn attach_file(device: Arc<dyn BlockDevice>, db: &Path) -> Result<Arc
 /// Refuses a journal that is blank, truncated or of another store: replay would take it for an empty one.
 pub(super) fn attach(device: Arc<dyn BlockDevice>, journal: Arc<dyn BlockDevice>) -> Result<Arc<dyn BlockDevice>> {
     let Superblock { identity, layout, .. } = Superblock::read(&*device)?;
-    let mut is_own = false;
-    for offset in SUPERBLOCK_OFFSETS {
-        is_own |= Superblock::read_copy(&*journal, offset)?.is_some_and(|copy| copy.identity == identity);
-    }
+    let is_own = Superblock::read_copies(&*journal)?.iter().flatten().any(|copy| copy.identity == identity);
     if !is_own || journal.size_bytes() < layout.data_start {
         return Err(Error::damaged(format!(
             "invalid journal {}: expected {} bytes with the identity of osd.{} (store uuid {}); {REMEDY}",

@@ -172,8 +172,9 @@ pub(crate) fn check(
 
 /// The newest superblock; a spoiled copy is a problem, two spoiled copies are no store.
 fn check_superblocks(device: &dyn BlockDevice, report: &mut FsckReport) -> Result<Superblock> {
-    for (copy, offset) in ["A", "B"].into_iter().zip(SUPERBLOCK_OFFSETS) {
-        if Superblock::read_copy(device, offset)?.is_none() {
+    for ((copy, offset), found) in ["A", "B"].into_iter().zip(SUPERBLOCK_OFFSETS).zip(Superblock::read_copies(device)?)
+    {
+        if found.is_none() {
             report.add(Problem::Superblock { copy, offset });
         }
     }

@@ -1,16 +1,17 @@
-//! Gives up the records of a journal from its first damaged one (decision 0610).
+//! Gives up the records of a journal from its first damaged or unreadable one (decision 0610).
 //!
 //! The store returns to the state after an earlier record. Blocks that lost records have overwritten fail their
 //! checksums. No other block has changed, because a freed block is reused only after a trim.
 //!
 //! Invariant: the ring is erased only after the database has recorded the loss. A crash in between leaves the journal
-//! damaged, and the salvage is repeated.
+//! damaged, and the salvage is repeated. The erasure also makes a disk replace its bad sectors.
 
 use std::{path::Path, slice, sync::Arc};
 
 use types::{ErrorKind, Result};
 
 use super::{
+    backlog::{Unreadable, mapped_blocks},
     external_journal,
     replay::{Journal, applied_through, erase, redo_metadata, walk_metadata, write_both},
     superblock::Superblock,
@@ -51,18 +52,25 @@ impl SalvagedJournal {
         applied_through(keys, &self.superblock, u64::MAX)
     }
 
-    /// Whether the journal has all flushed records. It changes nothing.
+    /// Whether the journal has all flushed records, and their blocks are readable. It changes nothing.
     pub fn is_complete(&self, keys: &dyn KeyValue) -> Result<bool> {
         let (ring, applied) = (self.ring(), self.applied(keys)?);
         let Some((mut groups, _)) = unless_damaged(ring.find_groups())? else { return Ok(false) };
         let last = groups.last().map_or(self.superblock.tail_sequence - 1, |group| group.header.sequence_last());
-        Ok(!self.lacks_file && applied <= last && unless_damaged(ring.fetch_outside(&mut groups, applied))?.is_some())
+        let is_readable = ring.are_readable(&ring.newest_units(&groups));
+        Ok(is_readable
+            && !self.lacks_file
+            && applied <= last
+            && unless_damaged(ring.fetch_outside(&mut groups, applied))?.is_some())
     }
 
     /// Applies the metadata of the records before the first damaged one. Returns whether those are all records.
     pub fn replay(&self, keys: &dyn KeyValue) -> Result<bool> {
         let (ring, applied, is_complete) = (self.ring(), self.applied(keys)?, self.is_complete(keys)?);
-        let (groups, _) = if is_complete { ring.find_groups()? } else { ring.valid_groups()? };
+        let groups = match ring.find_groups() {
+            Err(error) if error.kind == ErrorKind::Damaged && !is_complete => ring.valid_groups(),
+            found => found?.0,
+        };
         for mut group in groups {
             match ring.fetch_outside(slice::from_mut(&mut group), applied) {
                 Err(error) if error.kind == ErrorKind::Damaged && !is_complete => break,
@@ -76,11 +84,11 @@ impl SalvagedJournal {
     /// Writes back the data of the replayed records, and begins an empty journal after them. Returns the device with it.
     pub fn restart(self, keys: &dyn KeyValue, db: &Path) -> Result<Arc<dyn BlockDevice>> {
         let (ring, applied, layout) = (self.ring(), self.applied(keys)?, self.superblock.layout);
-        let (mut groups, _) = ring.valid_groups()?;
+        let mut groups = ring.valid_groups();
         groups.retain(|group| group.header.sequence_last() <= applied);
         let mut journaled = ring.newest_units(&groups);
         walk_metadata(keys, &layout, &mut journaled)?;
-        ring.write_back(&journaled)?;
+        ring.write_back(&mapped_blocks(&journaled), Unreadable::GivenUp)?;
         self.device.flush()?;
         erase(&*self.device, layout.ring_start..layout.data_start)?;
         let superblock = Superblock { tail_sequence: applied + 1, flushed_through: applied, ..self.superblock };

@@ -17,6 +17,7 @@ use super::{
     object::SEGMENT_UNITS,
     pack::{PACK_UNITS_MAX, Pack, Packed, StoredUnit},
     pieces::{Piece, Pieces},
+    record_summary::write_summary,
     sources::{Lending, Need, Sources, Stop},
     staging::{Effects, Staging, UNIT_LENGTH, length_of},
     state::State,
@@ -152,6 +153,10 @@ impl Staging {
             }
         }
         let effects = &mut self.effects;
+        // The same upgrade gate allows summaries. A fast device needs none.
+        if sources.state.is_slow && sources.state.shares_segments {
+            write_summary(effects, effects.pack_totals(sources.state), &mut changes);
+        }
         let mut record = Record {
             sequence: effects.sequence,
             changes: changes.finish(&mut sources.state.changes_memory),
@@ -171,13 +176,7 @@ impl Staging {
     /// Makes a finished staging visible: from here on reads see it.
     fn publish(&mut self, record: &mut Record, state: &mut State) {
         let sequence = record.sequence;
-        self.effects.packs_made.values().for_each(|(pack, _)| state.packs.add(pack));
-        for (place, pack) in &self.effects.packs_left {
-            let change = self.effects.references.get(place).copied().unwrap_or(0);
-            if 1 + i64::from(state.shared.further(*place)) + change == 0 {
-                state.packs.remove(pack);
-            }
-        }
+        state.packs = self.effects.pack_totals(state);
         for (place, change) in &self.effects.references {
             let references = 1 + i64::from(state.shared.further(*place)) + change;
             assert!(references >= 0, "unit {place} has more references dropped than it had");

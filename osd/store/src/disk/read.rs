@@ -130,6 +130,11 @@ impl FoundData {
         (!row.is_empty()).then_some(row)
     }
 
+    /// The location of each block that comes from the device.
+    fn places(&self) -> impl ExactSizeIterator<Item = Option<u64>> {
+        self.origins.iter().map(|origin| if let Origin::Device(unit) = origin { Some(unit.place) } else { None })
+    }
+
     fn wanted(&self) -> Range<usize> {
         wanted_of(&self.range)
     }
@@ -444,7 +449,7 @@ impl Engine {
             }
             match self.fetch(object, &found, memory) {
                 Ok(bytes) => {
-                    if takes_time && memory == Memory::Passed {
+                    if takes_time && (memory == Memory::Passed || self.is_worth_rewriting(object, found.places())) {
                         self.defragment(object, found.changes, found.range.start, &bytes);
                     }
                     return Ok(Answer::Found(StoreReadResult::Data(bytes)));
@@ -477,8 +482,7 @@ impl Engine {
         }
         let object_start = range.start - range.start % UNIT_BYTES;
         let mut buffer = AlignedBuffer::recycled(origins.len() * UNIT_LENGTH);
-        let place = |origin: &Origin| if let Origin::Device(unit) = origin { Some(unit.place) } else { None };
-        let is_read = read_fragmented(&*self.device, origins.iter().map(place), &mut buffer);
+        let is_read = read_fragmented(&*self.device, found.places(), &mut buffer);
         // Of the units from the first on, as long as they come from the device and were compared.
         let mut checksums = Vec::new();
         let keeper = reader.filter(|_| object.is_clone());

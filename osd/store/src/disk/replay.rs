@@ -10,8 +10,9 @@
 //!    mapped with the journal's checksum. Those, and no others, are written back
 //!    (docs/internals/invariants.md#journal-replay). The allocation log and the journal's own segments make the walk
 //!    unnecessary (`allocation_log.rs`), and so does an orderly end (`allocation.rs`).
-//! 5. Everything is flushed, and new superblocks begin behind the old journal, with the next generation.
-//! 6. An empty group at the beginning makes what was found certain, and overwrites a torn group: it must not come
+//! 5. Everything is flushed, and new superblocks begin behind the old journal, with the next generation. A long
+//!    write-back is left to the running store instead, and the tail stays (`backlog.rs`).
+//! 6. An empty group at the end makes what was found certain, and overwrites a torn group: it must not come
 //!    back to life when its payload is by chance written again.
 
 use std::{
@@ -26,12 +27,14 @@ use types::{Error, Result};
 use super::{
     allocation::{Allocation, Moment},
     allocation_log::{self, AllocationLog, Recovered},
+    backlog::{Unreadable, mapped_blocks},
     engine::{Beginning, Engine, JournalScratch, Signals},
-    group::{GROUP_HEADER_BYTES, GroupHeader, Record, decode_group, encode_group},
+    group::{GroupHeader, Record, decode_group, encode_group},
     keys::{APPLIED_THROUGH, HEADER, IDENTITY, all_segments, decode_segment_key},
     lost_journal::REMEDY,
     object::Segment,
     placement::direct_units_min,
+    ring_reader::{RingReader, unreadable},
     staging::UNIT_LENGTH,
     superblock::{Identity, Layout, Superblock},
 };
@@ -41,10 +44,10 @@ use crate::{
     object_store::UNIT_BYTES,
 };
 
-/// Bytes read at once while the ring is searched.
-const SEARCH_BYTES: usize = 1 << 20;
-/// Units that a replay reads from the ring before it writes them back, so that a disk does not seek between the two.
-const WRITE_BACK_UNITS: usize = 4096;
+/// Bytes of one request that erases the ring or checks a direct run.
+const REQUEST_BYTES: usize = 1 << 20;
+/// The unreadable blocks that an opening skips behind the journal's end. More could hide a part of the journal.
+const SKIPPED_BLOCKS_MAX: usize = 16;
 /// One unit of this many is kept back, so that removals and repairs work on a full device.
 const RESERVE_SHARE: u64 = 256;
 /// Version of the database's identity value.
@@ -60,7 +63,7 @@ pub(crate) struct FoundGroup {
 pub(crate) struct Journaled {
     pub position: u64,
     pub crc: u32,
-    mapped: bool,
+    pub mapped: bool,
 }
 
 /// The value under [`IDENTITY`]: version, oldest reader, identity, generation.
@@ -99,16 +102,10 @@ pub(crate) fn format(
     format_layout(device, keys, identity, Layout::plan(device.size_bytes(), ring_bytes)?)
 }
 
-/// Writes an empty store whose file grows with the data.
-pub(crate) fn format_growing(
-    device: &dyn BlockDevice,
-    keys: &dyn KeyValue,
-    identity: Identity,
-    ring_bytes: Option<u64>,
-) -> Result<()> {
+/// Plans a store whose file grows with the data, and reserves the space before its data area.
+pub(super) fn reserve_growing(device: &dyn BlockDevice, ring_bytes: Option<u64>) -> Result<Layout> {
     let layout = Layout::plan_growing(ring_bytes)?;
-    device.reserve(0, layout.device_bytes)?;
-    format_layout(device, keys, identity, layout)
+    device.reserve(0, layout.device_bytes).map(|()| layout)
 }
 
 /// Writes an empty ring, the database's identity and the superblocks. It does not touch the data area.
@@ -138,10 +135,10 @@ pub(super) fn format_layout(
 
 /// Writes zeroes to a range of bytes, durably.
 pub(super) fn erase(device: &dyn BlockDevice, range: Range<u64>) -> Result<()> {
-    let zeroes = AlignedBuffer::zeroed(SEARCH_BYTES);
-    for at in range.clone().step_by(SEARCH_BYTES) {
-        let length = (range.end - at).min(SEARCH_BYTES as u64);
-        device.write(at, &zeroes[..usize::try_from(length).expect("at most SEARCH_BYTES")])?;
+    let zeroes = AlignedBuffer::zeroed(REQUEST_BYTES);
+    for at in range.clone().step_by(REQUEST_BYTES) {
+        let length = (range.end - at).min(REQUEST_BYTES as u64);
+        device.write(at, &zeroes[..usize::try_from(length).expect("at most REQUEST_BYTES")])?;
     }
     device.flush()
 }
@@ -169,6 +166,8 @@ pub(crate) struct EngineMemory {
     pub write_back_bytes: usize,
     /// Of metadata changes that wait for others to be carried out with them.
     pub apply_batch_bytes: usize,
+    /// With more journaled blocks than this, an opening keeps them in memory instead of writing them back.
+    pub replay_units_max: usize,
 }
 
 /// Opens a store on its two halves.
@@ -190,6 +189,8 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
     let recovered =
         allocation_log::recover(&*keys, &layout, &groups, applied, |segment| note_mapped(segment, &mut journaled));
     redo_metadata(&*keys, &groups, applied)?;
+    // Without the log, the upgrade gate may be closed, or an offline repair may have changed the journal's segments.
+    let may_defer = matches!(recovered, Ok(Some(_)));
     let (allocation, log) = match recovered {
         Ok(Some(Recovered { allocation, log, changes })) => {
             if last_sequence > applied {
@@ -211,7 +212,10 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
             (allocation, log)
         }
     };
-    journal.write_back(&journaled)?;
+    let backlog = match may_defer {
+        true => journal.defer_write_back(&groups, &journaled, memory)?,
+        false => journal.write_back(&mapped_blocks(&journaled), Unreadable::Refused).map(|()| None)?,
+    };
     device.flush()?;
     keys.flush()?;
 
@@ -219,8 +223,8 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
         // The device is never more than one opening ahead, however often an opening is cut short.
         generation: database_generation + 1,
         layout,
-        tail_position: end_position,
-        tail_sequence: last_sequence + 1,
+        tail_position: if backlog.is_some() { superblock.tail_position } else { end_position },
+        tail_sequence: if backlog.is_some() { superblock.tail_sequence } else { last_sequence + 1 },
         flushed_through: last_sequence,
         ..superblock.clone()
     };
@@ -246,10 +250,7 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
         data_bytes: memory.data_bytes,
     };
     let mut state = beginning.state(allocation);
-    let excess_bytes = state.fit_caches();
-    if excess_bytes > 0 {
-        tracing::warn!(excess_bytes, "the allocation map does not fit the memory budget; raise osd_memory");
-    }
+    state.fit_caches();
     state.head_position = end_position + group.buffer.len() as u64;
     state.groups.push_back(super::state::GroupMark { sequence_last: last_sequence, end_position: state.head_position });
     let engine = Engine {
@@ -270,6 +271,9 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
         checkpoint_gate: Mutex::new(()),
         allocation_log: Mutex::new(log),
     };
+    if let Some(backlog) = backlog {
+        engine.adopt(backlog, &superblock);
+    }
     if layout.is_growing {
         engine.begin_growth()?;
     }
@@ -304,6 +308,14 @@ pub(crate) fn check_halves(superblock: &Superblock, keys: &dyn KeyValue) -> Resu
         )));
     }
     Ok(generation)
+}
+
+/// Whether the database lacks an opening or records that the journal cannot repeat. Fails if its keys are unreadable.
+pub(super) fn is_outdated(superblock: &Superblock, keys: &dyn KeyValue) -> Result<bool> {
+    let (Some(identity), Some(_)) = (get(keys, IDENTITY)?, get(keys, APPLIED_THROUGH)?) else { return Ok(true) };
+    let (identity, generation) = decode_identity(&identity)?;
+    let is_behind = generation + 1 < superblock.generation || applied_through(keys, superblock, u64::MAX).is_err();
+    Ok(identity == superblock.identity && is_behind)
 }
 
 /// How far the database has come; refuses one that does not fit a journal which ends at `last_sequence`.
@@ -389,6 +401,10 @@ pub(crate) struct Journal<'a> {
 }
 
 impl Journal<'_> {
+    fn ring_end(&self) -> u64 {
+        self.superblock.tail_position + self.layout.ring_bytes
+    }
+
     /// Reads from a position on.
     pub fn read(&self, position: u64, buffer: &mut [u8]) -> Result<()> {
         let offset = position % self.layout.ring_bytes;
@@ -404,52 +420,65 @@ impl Journal<'_> {
     /// The header at a position, if it is one of this store and says that it belongs there.
     fn header_of(&self, position: u64, bytes: &[u8]) -> Option<GroupHeader> {
         let header = GroupHeader::decode(bytes)?;
-        let room = self.superblock.tail_position + self.layout.ring_bytes - position;
+        let room = self.ring_end() - position;
         let fits = header.position == position
             && header.store_uuid == self.superblock.identity.store_uuid
-            && header.meta_bytes <= SEARCH_BYTES.max(usize::try_from(self.layout.ring_bytes).ok()?)
+            && header.meta_bytes <= REQUEST_BYTES.max(usize::try_from(self.layout.ring_bytes).ok()?)
             && header.payload_units as u64 <= room / UNIT_BYTES
             && header.group_bytes() as u64 <= room;
         fits.then_some(header)
     }
 
     /// The whole group at a position, if there is one with the sequence expected.
-    fn group_at(&self, position: u64, sequence: u64) -> Result<Option<FoundGroup>> {
-        let mut block = AlignedBuffer::zeroed(DEVICE_ALIGNMENT);
-        self.read(position, &mut block)?;
-        let Some(header) = self.header_of(position, &block).filter(|header| header.sequence_first == sequence) else {
+    fn group_at(
+        &self,
+        reader: &mut RingReader<'_>,
+        position: u64,
+        sequence: Option<u64>,
+    ) -> Result<Option<FoundGroup>> {
+        let is_expected = |header: &GroupHeader| sequence.is_none_or(|sequence| header.sequence_first == sequence);
+        let Some(header) = self.header_of(position, reader.block(position)?).filter(is_expected) else {
             return Ok(None);
         };
-        let mut meta = AlignedBuffer::zeroed(header.payload_offset());
-        self.read(position, &mut meta)?;
+        let mut meta = BytesMut::with_capacity(header.payload_offset());
+        for at in (position..position + header.payload_offset() as u64).step_by(DEVICE_ALIGNMENT) {
+            meta.extend_from_slice(reader.block(at)?);
+        }
         Ok(decode_group(&header, &meta.freeze()).map(|records| FoundGroup { header, records }))
     }
 
-    /// The commit batches from the tail to the first invalid one, and the position of that one.
-    pub fn valid_groups(&self) -> Result<(Vec<FoundGroup>, u64)> {
+    /// The commit batches from the tail to the first invalid or unreadable one.
+    pub fn valid_groups(&self) -> Vec<FoundGroup> {
+        self.scan(&mut RingReader::new(self, self.ring_end())).0
+    }
+
+    /// The valid commit batches, and the position behind them or the error of its read.
+    fn scan(&self, reader: &mut RingReader<'_>) -> (Vec<FoundGroup>, Result<u64>) {
         let mut groups: Vec<FoundGroup> = Vec::new();
         let mut position = self.superblock.tail_position;
         let mut sequence = self.superblock.tail_sequence;
-        let ring_end = self.superblock.tail_position + self.layout.ring_bytes;
-        while position < ring_end
-            && let Some(group) = self.group_at(position, sequence)?
-        {
+        while position < self.ring_end() {
+            let group = match self.group_at(reader, position, Some(sequence)) {
+                Ok(Some(group)) => group,
+                ended => return (groups, ended.map(|_| position)),
+            };
             position += group.header.group_bytes() as u64;
             sequence = group.header.sequence_last() + 1;
             groups.push(group);
         }
-        Ok((groups, position))
+        (groups, Ok(position))
     }
 
     /// All groups from the tail to the end of the journal, and where that is.
     pub fn find_groups(&self) -> Result<(Vec<FoundGroup>, u64)> {
-        let (mut groups, mut position) = self.valid_groups()?;
+        let reader = &mut RingReader::new(self, self.ring_end());
+        let (mut groups, end) = self.scan(reader);
+        let mut position = end?;
         let sequence = groups.last().map_or(self.superblock.tail_sequence, |group| group.header.sequence_last() + 1);
-        let ring_end = self.superblock.tail_position + self.layout.ring_bytes;
         let known =
             groups.iter().map(|group| group.header.flushed_through).fold(self.superblock.flushed_through, u64::max);
         // What was read so far ends here; a later group that is whole tells whether the journal does, too.
-        let flushed_through = known.max(self.flushed_through_behind(position, ring_end)?);
+        let flushed_through = known.max(self.flushed_through_behind(reader, position)?);
         if flushed_through >= sequence {
             return Err(Error::damaged(format!(
                 "the journal is damaged at record {sequence} (ring position {position}), although records up to \
@@ -459,7 +488,7 @@ impl Journal<'_> {
         while let Some(group) = groups.last()
             && group.header.record_count > 0
             && group.header.sequence_last() > flushed_through
-            && !self.has_whole_payload(group)?
+            && !self.has_whole_payload(reader, group)?
         {
             position = group.header.position;
             groups.pop();
@@ -480,7 +509,7 @@ impl Journal<'_> {
             let mut unit_bytes = AlignedBuffer::zeroed(UNIT_LENGTH);
             for run in record.outside_runs() {
                 for (place, crc) in (run.place..).zip(&run.crcs) {
-                    self.device.read(place * UNIT_BYTES, &mut unit_bytes)?;
+                    self.device.read(place * UNIT_BYTES, &mut unit_bytes).map_err(unreadable)?;
                     if crc32fast::hash(&unit_bytes) != *crc {
                         return Err(damaged(&format!(
                             "block {place} does not hold the changes that were written to it"
@@ -497,23 +526,21 @@ impl Journal<'_> {
     }
 
     /// The highest `flushed_through` of the whole groups behind a position, in this lap.
-    fn flushed_through_behind(&self, position: u64, ring_end: u64) -> Result<u64> {
-        let mut highest = 0;
-        let mut buffer = AlignedBuffer::zeroed(SEARCH_BYTES);
-        let mut at = position;
-        while at < ring_end {
-            let length = usize::try_from(ring_end - at).unwrap_or(usize::MAX).min(SEARCH_BYTES);
-            self.read(at, &mut buffer[..length])?;
-            for (index, block) in buffer[..length].chunks_exact(DEVICE_ALIGNMENT).enumerate() {
-                let place = at + (index * DEVICE_ALIGNMENT) as u64;
-                if place > position
-                    && let Some(header) = self.header_of(place, &block[..GROUP_HEADER_BYTES])
-                    && self.group_at(place, header.sequence_first)?.is_some()
-                {
-                    highest = highest.max(header.flushed_through);
-                }
+    fn flushed_through_behind(&self, reader: &mut RingReader<'_>, position: u64) -> Result<u64> {
+        let (mut highest, mut skipped) = (0, 0);
+        for at in (position + UNIT_BYTES..self.ring_end()).step_by(DEVICE_ALIGNMENT) {
+            match self.group_at(reader, at, None) {
+                Ok(found) => highest = highest.max(found.map_or(0, |group| group.header.flushed_through)),
+                Err(error) if skipped == SKIPPED_BLOCKS_MAX => return Err(error),
+                Err(_) => skipped += 1,
             }
-            at += length as u64;
+        }
+        if skipped > 0 {
+            tracing::warn!(
+                device = self.device.name(),
+                blocks = skipped,
+                "unused blocks of the journal are unreadable"
+            );
         }
         Ok(highest)
     }
@@ -522,28 +549,26 @@ impl Journal<'_> {
     ///
     /// A unit written straight to its place and then again, through the journal, by a later record of the same group
     /// may have been written back already; its bytes in the ring count.
-    fn has_whole_payload(&self, group: &FoundGroup) -> Result<bool> {
+    fn has_whole_payload(&self, reader: &mut RingReader<'_>, group: &FoundGroup) -> Result<bool> {
         let journaled: HashSet<u64> =
             group.records.iter().flat_map(|record| &record.units).map(|unit| unit.place).collect();
         let mut position = group.header.position + group.header.payload_offset() as u64;
-        let mut unit_bytes = AlignedBuffer::zeroed(UNIT_LENGTH);
         for unit in group.records.iter().flat_map(|record| &record.units) {
-            self.read(position, &mut unit_bytes)?;
-            if crc32fast::hash(&unit_bytes) != unit.crc {
+            if crc32fast::hash(reader.block(position)?) != unit.crc {
                 return Ok(false);
             }
             position += UNIT_BYTES;
         }
         for run in group.records.iter().flat_map(|record| &record.runs) {
-            for (place, crc) in (run.place..).zip(&run.crcs) {
-                if journaled.contains(&place) {
-                    continue;
-                }
-                if (place + 1) * UNIT_BYTES > self.layout.device_bytes {
+            let units_max = REQUEST_BYTES / UNIT_LENGTH;
+            for (first, crcs) in (run.place..).step_by(units_max).zip(run.crcs.chunks(units_max)) {
+                if (first + crcs.len() as u64) * UNIT_BYTES > self.layout.device_bytes {
                     return Ok(false);
                 }
-                self.device.read(place * UNIT_BYTES, &mut unit_bytes)?;
-                if crc32fast::hash(&unit_bytes) != *crc {
+                let mut buffer = AlignedBuffer::zeroed(crcs.len() * UNIT_LENGTH);
+                self.device.read(first * UNIT_BYTES, &mut buffer).map_err(unreadable)?;
+                let mut units = (first..).zip(crcs).zip(buffer.chunks_exact(UNIT_LENGTH));
+                if !units.all(|((place, crc), bytes)| journaled.contains(&place) || crc32fast::hash(bytes) == *crc) {
                     return Ok(false);
                 }
             }
@@ -562,26 +587,5 @@ impl Journal<'_> {
             }
         }
         newest
-    }
-
-    /// Writes those that are still mapped to their places. A unit whose journaled bytes are damaged is left as it is:
-    /// unless it was written back before, reads will find its checksum wrong and say so.
-    pub fn write_back(&self, journaled: &HashMap<u64, Journaled>) -> Result<()> {
-        let mut places: Vec<(&u64, &Journaled)> = journaled.iter().filter(|(_, unit)| unit.mapped).collect();
-        places.sort_unstable_by_key(|(_, unit)| unit.position);
-        for some in places.chunks(WRITE_BACK_UNITS) {
-            let (mut buffer, mut writes) = (AlignedBuffer::zeroed(some.len() * UNIT_LENGTH), Vec::new());
-            for ((place, unit), bytes) in some.iter().zip(buffer.chunks_exact_mut(UNIT_LENGTH)) {
-                self.read(unit.position, bytes)?;
-                if crc32fast::hash(bytes) == unit.crc {
-                    writes.push((*place * UNIT_BYTES, &*bytes));
-                } else {
-                    tracing::warn!(device = self.device.name(), place, "a block in the journal is damaged");
-                }
-            }
-            writes.sort_unstable_by_key(|(offset, _)| *offset);
-            writes.chunks(super::checkpoint::UNITS_MAX).try_for_each(|some| self.device.write_many(some))?;
-        }
-        Ok(())
     }
 }

@@ -10,6 +10,7 @@ use std::{
     fs, io,
     os::unix::fs::{MetadataExt, chown},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use bytes::Bytes;
@@ -29,8 +30,8 @@ use super::{
     lost_journal::{SalvagedJournal, unless_damaged},
     metadata::Metadata,
     object::Header,
-    replay::{check_halves, encode_identity},
-    superblock::{SUPERBLOCK_OFFSETS, Superblock},
+    replay::{check_halves, encode_identity, is_outdated},
+    superblock::Superblock,
 };
 use crate::{
     device::{BlockDevice, open_device},
@@ -110,12 +111,24 @@ impl Salvage {
     /// unreadable, or the MANIFEST or records of the journal are lost, it copies the readable entries.
     pub fn begin(device: &Path, db: &Path, options: &StoreOptions, repairs: &mut Vec<String>) -> Result<Option<Self>> {
         let memory_bytes = options.checked()?.database_memory_bytes();
-        let journal = SalvagedJournal::open(open_device(device)?.0, db)?;
+        Self::begin_on(open_device(device)?.0, db, memory_bytes, repairs)
+    }
+
+    pub(super) fn begin_on(
+        device: Arc<dyn BlockDevice>,
+        db: &Path,
+        memory_bytes: usize,
+        repairs: &mut Vec<String>,
+    ) -> Result<Option<Self>> {
+        let journal = SalvagedJournal::open(device, db)?;
         let repaired = unless_damaged(RocksKeyValue::repair_files(db, memory_bytes))?;
         repairs.extend(repaired.iter().flatten().map(|name| format!("restored the database file {name}")));
         let db = db.canonicalize().map_err(|error| failed(db, &error))?;
         let new_scratch = || Scratch::beside(&db).map_err(|error| failed(&db, &error));
-        let lacks_manifest = repaired.is_none();
+        // Unreadable keys are a gap, and say nothing about the MANIFEST.
+        let is_behind = |keys: &dyn KeyValue| Ok(unless_damaged(is_outdated(&journal.superblock, keys))? == Some(true));
+        let lacks_manifest =
+            repaired.is_none() || RocksKeyValue::open_damaged(&db, memory_bytes)?.is_manifest_cut(&is_behind)?;
         let links = lacks_manifest.then(new_scratch).transpose()?;
         let damaged = match &links {
             Some(links) => RocksKeyValue::open_without_manifest(&db, &links.path, memory_bytes)?,
@@ -175,9 +188,7 @@ impl Salvage {
     /// The size of a backing file that has lost only a part of its data area, and the size that its store needs.
     pub fn find_truncation(device: &Path) -> Result<Option<(u64, u64)>> {
         let opened = open_device(device)?.0;
-        let copies: Vec<_> =
-            SUPERBLOCK_OFFSETS.iter().map(|offset| Superblock::read_copy(&*opened, *offset)).collect::<Result<_>>()?;
-        let newest = copies.into_iter().flatten().max_by_key(|copy| copy.writes);
+        let newest = Superblock::read_copies(&*opened)?.into_iter().flatten().max_by_key(|copy| copy.writes);
         let layout = newest.map(|copy| copy.layout).filter(|layout| device.is_file() && !layout.has_external_journal);
         let size = opened.size_bytes();
         Ok(layout

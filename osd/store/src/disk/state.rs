@@ -128,6 +128,10 @@ pub(crate) struct State {
     pub stops_at_refusal: bool,
     /// Whether a read of stored bytes rewrites what it finds fragmented.
     pub defragments: bool,
+    /// Whether other reads do so too.
+    pub defragments_for_clients: bool,
+    /// The fragmented reads of clients that are still to be skipped after a rewrite that could move nothing.
+    pub defragment_pause: u32,
     /// Whether the upgrade gate allows new shared segments.
     pub shares_segments: bool,
     /// Counts the published records that may have changed a link count.
@@ -184,6 +188,8 @@ pub(crate) struct State {
     pub key_scratch: Vec<u8>,
     pub overlay: Overlay,
     pub cache_budget: CacheBudget,
+    /// Whether the log has reported that the allocation map exceeds the budget.
+    pub has_reported_excess: bool,
     pub cached: MetadataCache,
     /// Units that were read, by place.
     pub data: Cache<u64, Bytes>,

@@ -17,6 +17,7 @@ use types::{
 };
 
 use super::{
+    backlog::REPLAY_UNITS_MAX,
     checkpoint::Scope,
     engine::Engine,
     external_journal,
@@ -100,7 +101,34 @@ impl StoreOptions {
             data_bytes: self.memory_bytes / 8,
             write_back_bytes: self.memory_bytes / 4,
             apply_batch_bytes: self.memory_bytes / 128,
+            replay_units_max: REPLAY_UNITS_MAX,
         }
+    }
+}
+
+/// The choices that are fixed when a store is formatted. By default, it takes its whole device and has its journal there.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct StoreKind {
+    is_growing: bool,
+    has_external_journal: bool,
+}
+
+impl StoreKind {
+    /// Lets an existing file grow and shrink with the data. The journal then has 128 MiB by default.
+    #[must_use]
+    pub fn growing(self, is_growing: bool) -> Self {
+        Self { is_growing, ..self }
+    }
+
+    /// Keeps the journal beside the database, on a faster device than the data. A growing store needs release 6 for that.
+    #[must_use]
+    pub fn external_journal(self, has_external_journal: bool) -> Self {
+        Self { has_external_journal, ..self }
+    }
+
+    /// Whether the store's file grows.
+    pub fn is_growing(self) -> bool {
+        self.is_growing
     }
 }
 
@@ -130,46 +158,46 @@ pub struct DiskStore {
 }
 
 impl DiskStore {
-    /// Makes an empty store. Refuses a device that holds one, and a folder that holds a database.
-    pub fn format(device: &Path, db: &Path, identity: Identity, options: &StoreOptions) -> Result<()> {
+    /// Makes an empty store. Refuses a device that holds one, and a directory that holds a database.
+    pub fn format_as(
+        device: &Path,
+        db: &Path,
+        identity: Identity,
+        options: &StoreOptions,
+        kind: StoreKind,
+    ) -> Result<()> {
+        if kind.is_growing && !device.is_file() {
+            return Err(Error::invalid(format!("invalid device {}: expected a regular file", device.display())));
+        }
         let (device, keys) = Self::open_unformatted(device, db, options)?;
-        replay::format(&*device, &keys, identity, options.journal_bytes)
+        let layout = match kind.is_growing {
+            true => replay::reserve_growing(&*device, options.journal_bytes)?,
+            false => Layout::plan(device.size_bytes(), options.journal_bytes)?,
+        };
+        if !kind.has_external_journal {
+            return replay::format_layout(&*device, &keys, identity, layout);
+        }
+        external_journal::format(&*device, &*external_journal::create_file(db, &layout)?, &keys, identity, layout)
     }
 
-    /// Makes an empty store whose journal is a file in `db`, for a database on a faster device than the data. Refuses a
-    /// device that holds a store, and a directory that holds a database.
+    /// Calls [`Self::format_as`] with the default kind.
+    pub fn format(device: &Path, db: &Path, identity: Identity, options: &StoreOptions) -> Result<()> {
+        Self::format_as(device, db, identity, options, StoreKind::default())
+    }
+
+    /// Calls [`Self::format_as`] with [`StoreKind::external_journal`].
     pub fn format_with_external_journal(
         device: &Path,
         db: &Path,
         identity: Identity,
         options: &StoreOptions,
     ) -> Result<()> {
-        let (device, keys) = Self::open_unformatted(device, db, options)?;
-        let layout = Layout::plan(device.size_bytes(), options.journal_bytes)?;
-        external_journal::format(&*device, &*external_journal::create_file(db, &layout)?, &keys, identity, layout)
+        Self::format_as(device, db, identity, options, StoreKind::default().external_journal(true))
     }
 
-    /// Makes an empty store in an existing file, which then grows and shrinks with the data. The journal has 128 MiB
-    /// by default. Refuses a file that holds a store, and a directory that holds a database.
+    /// Calls [`Self::format_as`] with [`StoreKind::growing`].
     pub fn format_growing(file: &Path, db: &Path, identity: Identity, options: &StoreOptions) -> Result<()> {
-        if !file.is_file() {
-            return Err(Error::invalid(format!("invalid device {}: expected a regular file", file.display())));
-        }
-        let (device, keys) = Self::open_unformatted(file, db, options)?;
-        replay::format_growing(&*device, &keys, identity, options.journal_bytes)
-    }
-
-    /// Makes an empty growing store whose journal is a file in `db`. Releases before 6 cannot use it.
-    pub fn format_growing_with_external_journal(
-        file: &Path,
-        db: &Path,
-        identity: Identity,
-        options: &StoreOptions,
-    ) -> Result<()> {
-        let (device, keys) = Self::open_unformatted(file, db, options)?;
-        let layout = Layout::plan_growing(options.journal_bytes)?;
-        device.reserve(0, layout.device_bytes)?;
-        external_journal::format(&*device, &*external_journal::create_file(db, &layout)?, &keys, identity, layout)
+        Self::format_as(file, db, identity, options, StoreKind::default().growing(true))
     }
 
     fn open_unformatted(
@@ -256,14 +284,14 @@ impl DiskStore {
         // The device first: it says in words what is wrong when the two do not belong together.
         let device = external_journal::attach_file(device, db)?;
         buffers::keep_unused_for(PAYLOAD_MEMORY_KEPT_FOR);
-        let open_keys = || RocksKeyValue::open(db, options.database_memory_bytes()).map(Arc::new);
+        let open_keys = || open_database(&*device, db, &options).map(Arc::new);
         let keys = open_keys()?;
         match Self::start(Arc::clone(&device), Arc::clone(&keys) as _, &options) {
             // A compaction that meets damage during the replay fails the database until it is reopened.
             Err(error) if !keys.take_damage().repaired.is_empty() => {
                 tracing::warn!(%error, "opening the repaired database again");
                 drop(keys);
-                Self::start(device, open_keys()?, &options)
+                Self::start(Arc::clone(&device), open_keys()?, &options)
             }
             started => started,
         }
@@ -330,6 +358,12 @@ impl DiskStore {
         self.engine.state().defragments = true;
     }
 
+    /// Enables [`Self::defragment_on_scrub`], and extends it to each read of a head object that takes many device reads.
+    pub fn defragment_on_read(&self) {
+        self.defragment_on_scrub();
+        self.engine.state().defragments_for_clients = true;
+    }
+
     /// Makes a growing store count only its share of the file system's free space as capacity. `stores` includes it.
     pub fn share_file_system(&self, stores: NonZeroU32) {
         if let Some(growth) = &mut self.engine.state().growth {
@@ -355,7 +389,7 @@ impl DiskStore {
         let (device, _) = open_device(device)?;
         let device = external_journal::attach_file(device, db)?;
         let keys = match mode {
-            RepairMode::Apply => RocksKeyValue::open(db, options.database_memory_bytes())?,
+            RepairMode::Apply => open_database(&*device, db, &options)?,
             RepairMode::Never | RepairMode::DryRun => {
                 RocksKeyValue::open_read_only(db, options.database_memory_bytes())?
             }
@@ -401,6 +435,11 @@ impl DiskStore {
             }
         }
     }
+}
+
+fn open_database(device: &dyn BlockDevice, db: &Path, options: &StoreOptions) -> Result<RocksKeyValue> {
+    let superblock = Superblock::read(device)?;
+    RocksKeyValue::open_checked(db, options.database_memory_bytes(), &|keys| replay::is_outdated(&superblock, keys))
 }
 
 impl Drop for DiskStore {

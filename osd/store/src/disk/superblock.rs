@@ -25,7 +25,7 @@
 //! durable. 64 KiB apart, so that no device's physical block holds both.
 
 use bytes::Bytes;
-use types::{ClusterId, Error, OsdId, OsdUuid, Result, StoreUuid, Uuid};
+use types::{ClusterId, Error, ErrorKind, OsdId, OsdUuid, Result, StoreUuid, Uuid};
 
 use super::{allocator::GRANULE_UNITS, codec::Decoder};
 use crate::{
@@ -317,22 +317,23 @@ impl Superblock {
         Self::decode(&buffer)
     }
 
+    /// Both copies. An unreadable one counts as damaged if the other is valid.
+    pub fn read_copies(device: &dyn BlockDevice) -> Result<[Option<Self>; 2]> {
+        let copies = SUPERBLOCK_OFFSETS.map(|offset| Self::read_copy(device, offset));
+        let has_valid = copies.iter().any(|copy| matches!(copy, Ok(Some(_))));
+        let [first, second] = copies.map(|copy| match copy {
+            Err(error) if has_valid && error.kind == ErrorKind::Closed => {
+                tracing::warn!(%error, "a superblock is unreadable; using its copy");
+                Ok(None)
+            }
+            copy => copy,
+        });
+        Ok([first?, second?])
+    }
+
     /// The newer of the two copies on a device.
     pub fn read(device: &dyn BlockDevice) -> Result<Self> {
-        let mut newest: Option<Self> = None;
-        let mut refusal = None;
-        for offset in SUPERBLOCK_OFFSETS {
-            match Self::read_copy(device, offset) {
-                Ok(Some(found)) if newest.as_ref().is_none_or(|known| known.writes < found.writes) => {
-                    newest = Some(found);
-                }
-                Ok(_) => {}
-                Err(error) => refusal = Some(error),
-            }
-        }
-        if let Some(refusal) = refusal {
-            return Err(refusal);
-        }
+        let newest = Self::read_copies(device)?.into_iter().flatten().max_by_key(|copy| copy.writes);
         let newest = newest.ok_or_else(|| {
             Error::not_found(format!("device {} holds no ika store: neither superblock is valid", device.name()))
         })?;
@@ -384,7 +385,7 @@ mod tests {
     #[test]
     fn the_newer_copy_counts_and_a_spoiled_one_leaves_the_other() {
         let device = MemoryDevice::new(4 << 20);
-        assert_eq!(Superblock::read(&device).expect_err("empty").kind, types::ErrorKind::NotFound);
+        assert_eq!(Superblock::read(&device).expect_err("empty").kind, ErrorKind::NotFound);
         superblock(4).write(&device).expect("write");
         superblock(5).write(&device).expect("write");
         assert_eq!(Superblock::read(&device), Ok(superblock(5)));
@@ -402,7 +403,7 @@ mod tests {
             bytes[8..CRC_END].copy_from_slice(&crc.to_le_bytes());
             device.write(0, &bytes).expect("write");
             let error = Superblock::read(&device).expect_err("too new");
-            assert!(error.kind == types::ErrorKind::Invalid && error.message.contains(word), "{error}");
+            assert!(error.kind == ErrorKind::Invalid && error.message.contains(word), "{error}");
         }
     }
 

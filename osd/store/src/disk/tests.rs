@@ -7,6 +7,8 @@
 
 mod allocation_log;
 mod alone;
+mod backlog;
+mod bad_sectors;
 mod cold;
 mod compressed;
 mod corruption;
@@ -61,6 +63,7 @@ fn small_memory() -> EngineMemory {
         data_bytes: 64 << 10,
         write_back_bytes: 128 << 10,
         apply_batch_bytes: 8 << 10,
+        replay_units_max: 2,
     }
 }
 

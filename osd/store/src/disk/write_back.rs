@@ -17,6 +17,7 @@ use types::Result;
 use super::{
     checkpoint::{Scope, UNITS_MAX, WAITING_UNIT_BYTES},
     engine::Engine,
+    staging::UNIT_LENGTH,
     state::State,
 };
 use crate::object_store::UNIT_BYTES;
@@ -30,8 +31,8 @@ const SLICE_UNITS: usize = 16;
 const OVERDUE_UNITS_MAX: usize = 256;
 /// A device is slow if a small commit takes this long on average. A hard disk needs 4 ms or more.
 const SLOW_COMMIT: Duration = Duration::from_millis(2);
-/// The scattered writes that the journal of an idle, slow device may keep. A hard disk replays them in about 6 s.
-const IDLE_EXTENTS_MAX: usize = 512;
+/// The scattered writes that the journal of a slow device keeps after their write-back.
+const UNTRIMMED_EXTENTS_MAX: usize = 512;
 
 /// The write-back of the records up to `target`.
 #[derive(Debug)]
@@ -41,26 +42,35 @@ pub(crate) struct Sweep {
     blocks: Vec<(u64, Bytes)>,
     total: u64,
     first_pressure: u64,
+    /// The blocks from a replay. They are in no commit batch, so each takes only its own bytes.
+    replayed: usize,
 }
 
 impl State {
-    /// Whether a trim would shorten the start after a crash by seconds.
+    /// Whether a trim would save seconds of write-back after a crash.
     pub fn has_long_replay(&self) -> bool {
-        self.is_slow && self.untrimmed_extents > IDLE_EXTENTS_MAX
+        self.is_slow && self.untrimmed_extents > UNTRIMMED_EXTENTS_MAX
     }
 }
 
 impl Engine {
     fn pressure(&self, state: &State) -> u64 {
-        let waiting_bytes = (state.unwritten.version_count() * WAITING_UNIT_BYTES) as u64;
+        let count = state.unwritten.version_count();
+        let replayed = state.sweep.as_ref().map_or(0, |sweep| sweep.replayed.min(count));
+        let waiting_bytes = ((count - replayed) * WAITING_UNIT_BYTES + replayed * UNIT_LENGTH) as u64;
         let memory = waiting_bytes * PRESSURE_FULL / self.write_back_bytes.max(1) as u64;
         memory.max(state.ring_used() * PRESSURE_FULL / self.layout.ring_bytes)
     }
 
     fn due_units(&self, state: &State) -> usize {
         let Some(sweep) = &state.sweep else { return 0 };
-        let room = PRESSURE_END.saturating_sub(self.pressure(state));
-        let later = (sweep.total * room).checked_div(PRESSURE_END.saturating_sub(sweep.first_pressure)).unwrap_or(0);
+        // A crash can leave the ring near the usual end, with all blocks still to be written.
+        let end = match sweep.replayed {
+            0 => PRESSURE_END,
+            _ => PRESSURE_END.max(sweep.first_pressure.midpoint(PRESSURE_FULL)),
+        };
+        let room = end.saturating_sub(self.pressure(state));
+        let later = (sweep.total * room).checked_div(end.saturating_sub(sweep.first_pressure)).unwrap_or(0);
         sweep.blocks.len().saturating_sub(usize::try_from(later).unwrap_or(usize::MAX))
     }
 
@@ -88,7 +98,7 @@ impl Engine {
     }
 
     /// Begins a sweep over all that is applied. The state is held for some of the blocks at a time.
-    pub(super) fn begin_sweep(&self) {
+    pub(super) fn begin_sweep(&self, replayed: usize) {
         let target = {
             let mut state = self.state();
             state.is_idle = false;
@@ -104,7 +114,9 @@ impl Engine {
         let extents = blocks.chunk_by(|one, next| one.0 == next.0 + 1).count();
         let mut state = self.state();
         state.untrimmed_extents += extents;
-        state.sweep = Some(Sweep { target, total: blocks.len() as u64, blocks, first_pressure: self.pressure(&state) });
+        state.sweep = Some(Sweep { target, total: blocks.len() as u64, blocks, first_pressure: 0, replayed });
+        let pressure = self.pressure(&state);
+        state.sweep.iter_mut().for_each(|sweep| sweep.first_pressure = pressure);
     }
 
     /// Writes the blocks that are due, or all of them unless the scope is a slice. If that ends the sweep, returns the

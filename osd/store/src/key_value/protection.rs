@@ -108,6 +108,21 @@ impl Protection {
         self.files.lock().expect("no holder of this lock panics")
     }
 
+    /// The tables that exist or have parity.
+    pub fn known_tables(&self) -> Result<BTreeSet<String>> {
+        let files = self.files();
+        files.known_tables().map_err(|error| files.failed(&error))
+    }
+
+    pub fn has_parity(&self, name: &str) -> bool {
+        self.files().parity_path(name).exists()
+    }
+
+    /// Adds the command that salvages the database.
+    pub fn with_remedy(&self, error: Error) -> Error {
+        self.files().with_remedy(error)
+    }
+
     /// Whether any file has parity.
     pub fn is_in_use(&self) -> bool {
         !self.files().protected.is_empty()
@@ -228,11 +243,10 @@ impl Files {
         Ok(if is_gone { Condition::Damaged } else { condition })
     }
 
-    /// The tables that exist or have parity.
     fn known_tables(&self) -> io::Result<BTreeSet<String>> {
-        let mut names = self.protected.clone();
+        let mut names = BTreeSet::new();
         for entry in fs::read_dir(&self.directory)? {
-            names.insert(entry?.file_name().to_string_lossy().into_owned());
+            names.insert(entry?.file_name().to_string_lossy().trim_end_matches(PARITY_SUFFIX).to_owned());
         }
         names.retain(|name| name.ends_with(TABLE_SUFFIX));
         Ok(names)

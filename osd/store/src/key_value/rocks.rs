@@ -3,6 +3,7 @@
 //! It runs without its own log (the store's journal is its log) and with one column family, so that one flush puts
 //! a prefix of all batches into files named by a synced MANIFEST: the contract of [`super::KeyValue`].
 
+mod cut_manifest;
 mod upkeep;
 
 use std::{
@@ -78,24 +79,24 @@ enum Existing {
 impl RocksKeyValue {
     /// Makes a new database; the folder must not hold one.
     pub fn create(folder: &Path, memory_bytes: usize) -> Result<Self> {
-        Self::open_with(folder, memory_bytes, Existing::Refused)
+        Self::open_with(folder, memory_bytes, Existing::Refused, Protection::open(folder)?)
     }
 
     /// Opens the database in the folder.
     pub fn open(folder: &Path, memory_bytes: usize) -> Result<Self> {
-        Self::open_with(folder, memory_bytes, Existing::Required)
+        Self::open_checked(folder, memory_bytes, &|_| Ok(false))
     }
 
     /// Opens the database in the folder to look at it: no content changes, and writes are refused.
     pub fn open_read_only(folder: &Path, memory_bytes: usize) -> Result<Self> {
-        Self::inspect(folder, Self::options(memory_bytes, Existing::Required))
+        Self::inspect(folder, Self::options(memory_bytes, Existing::Required), Protection::read_only(folder))
     }
 
     /// Opens the database read-only even if tables are missing or unreadable. Reads of their ranges then fail.
     pub(crate) fn open_damaged(folder: &Path, memory_bytes: usize) -> Result<Self> {
         let mut options = Self::options(memory_bytes, Existing::Required);
         options.set_paranoid_checks(false);
-        Self::inspect(folder, options)
+        Self::inspect(folder, options, Protection::read_only(folder))
     }
 
     /// Opens the tables of `directory` read-only, through links and a new MANIFEST in the empty directory `scratch`.
@@ -131,8 +132,7 @@ impl RocksKeyValue {
         Ok(names)
     }
 
-    fn inspect(folder: &Path, options: Options) -> Result<Self> {
-        let protection = Protection::read_only(folder);
+    fn inspect(folder: &Path, options: Options, protection: Protection) -> Result<Self> {
         let db = protection.with_repair(|| {
             check_logs(folder)?;
             DB::open_for_read_only(&options, folder, false)
@@ -141,9 +141,7 @@ impl RocksKeyValue {
         Ok(Self::of(db, folder, options, protection))
     }
 
-    fn open_with(folder: &Path, memory_bytes: usize, existing: Existing) -> Result<Self> {
-        let protection = Protection::open(folder)?;
-        check_logs(folder)?;
+    fn open_with(folder: &Path, memory_bytes: usize, existing: Existing, protection: Protection) -> Result<Self> {
         let options = Self::options(memory_bytes, existing);
         let open = || DB::open(&options, folder).map_err(|error| failed(&format!("open {}", folder.display()), &error));
         let keys = Self::of(protection.with_repair(open)?, folder, options, protection);

@@ -137,6 +137,18 @@ def lost_store_files(site: Site) -> None:
             for path in store.glob("db/MANIFEST*"):
                 path.unlink()
 
+    say("a table's parity is lost too, so the OSD is replaced")
+    next(store.glob("db/*.sst.parity")).unlink()
+    refused = server.attempt(f"store fsck {store} --repair --accept-loss")
+    expect(b"replace this OSD" in refused.stderr, str(refused))
+    server.start("--degraded")
+    until("health names the OSD", lambda: "osd.0" in str(server.checks().get("OSD_DOWN")))
+    server.stop()
+    shutil.rmtree(store)
+    server.start("--accept-loss")
+    server.wait_for_state(server.pg_of("p"), "clean")
+    expect(sorted(server.run("object -p p ls").decode().split()) == names, "objects are missing")
+
 
 def shard_without_log(site: Site) -> None:
     """The other shards rebuild it. With too few of them, health names the PG, and the operator can recreate it."""
@@ -157,6 +169,7 @@ def shard_without_log(site: Site) -> None:
     shutil.rmtree(server.directories[2])
     server.start("--accept-loss", awaited="waiting for the OSDs")
     until("health names the PG", lambda: f"pg {content.pg} " in str(server.checks().get("PG_AVAILABILITY")))
+    until("osd.2 is marked lost", lambda: server.run("osd lost 2 --yes-i-really-mean-it") or True, interval=2)
     recreate = f"osd force-create-pg {content.pg} --yes-i-really-mean-it"
     until("the PG is recreated", lambda: server.run(recreate) or True, interval=2)
     server.wait_for_state(content.pg, "clean")

@@ -1,6 +1,6 @@
 //! The start after a crash. `model.rs` and `crash.rs` also run with the allocation log.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
 use types::{Seed, SeededRandom, StoreOp, Transaction};
@@ -12,9 +12,10 @@ use super::{
         keys::{BITMAP, header_key, segment_key},
         state::Change,
     },
+    cold::ColdKeys,
     device_full::{outcome, write},
     formatted, open, runs,
-    workload::{compare, object, random_step, settle, transaction},
+    workload::{compare, family_transaction, object, random_step, settle, transaction},
 };
 use crate::{
     key_value::{KeyChange, MemoryKeyValue},
@@ -31,7 +32,11 @@ fn a_start_after_a_crash_reads_only_the_segments_of_the_journal() {
         for round in 0..6 {
             let mut flushed = keys.content();
             for step in 0..30 {
-                let transaction = transaction(&mut random);
+                // In every third round, all records have summaries. The other rounds have some or none.
+                engine.state().shares_segments = true;
+                engine.state().is_slow = random.chance(round % 3, 2);
+                let transaction =
+                    if seed % 3 == 2 { family_transaction(&mut random) } else { transaction(&mut random) };
                 model.apply(&transaction).unwrap();
                 let tail = engine.state().tail_sequence;
                 engine.submit(Change::Objects(transaction), Box::new(|result| assert_eq!(result, Ok(()))));
@@ -52,7 +57,10 @@ fn a_start_after_a_crash_reads_only_the_segments_of_the_journal() {
             let key = segment_key(1 << 40, 0);
             keys = Arc::new(MemoryKeyValue::with_content(flushed));
             keys.apply(&[KeyChange::Put { key: key.clone(), value: Bytes::from_static(b"nonsense") }]);
-            engine = open(&device, &keys).unwrap_or_else(|error| panic!("seed {seed}, round {round}: {error}"));
+            let counted = Arc::new(ColdKeys::on(Arc::clone(&keys)));
+            engine = open(&device, &counted).unwrap_or_else(|error| panic!("seed {seed}, round {round}: {error}"));
+            // The identity, the applied sequence and the log's header.
+            assert!(round % 3 < 2 || counted.lookups.load(Ordering::Relaxed) == 3, "seed {seed}, round {round}");
             keys.apply(&[KeyChange::Delete { key }]);
             compare(&|read| engine.read(read), &model, &format!("seed {seed}, round {round}"));
             assert_eq!(engine.fsck(FsckDepth::Data).unwrap().problems, [], "seed {seed}, round {round}");
@@ -125,11 +133,14 @@ mod cost_laws {
             let cost =
                 (after.read_bytes - before.read_bytes, after.writes - before.writes, after.flushes - before.flushes);
             println!("{objects} objects: {log_bytes} bytes of log, {} reads, {cost:?}", after.reads - before.reads);
+            // Four reads of superblocks, and three windows that may each wrap around the ring.
+            assert!(after.reads - before.reads <= 10);
             cost
         });
         assert_eq!(few, many);
         let (read_bytes, writes, flushes) = many;
+        // One pass finds the records, and another loads their blocks.
         let superblocks = 2 * 4096;
-        assert!(read_bytes <= superblocks + RING_BYTES * 5 / 4 && writes <= OVERWRITES + 3 && flushes <= 4, "{many:?}");
+        assert!(read_bytes <= superblocks + RING_BYTES * 3 / 2 && writes <= OVERWRITES + 3 && flushes <= 4, "{many:?}");
     }
 }

@@ -4,7 +4,7 @@ use std::{
     collections::VecDeque,
     sync::{
         Arc, Barrier, Mutex,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
         mpsc::sync_channel,
     },
     time::Duration,
@@ -29,7 +29,9 @@ type Around = Box<dyn FnOnce(&dyn Fn() -> Result<Lookup>) -> Result<Lookup> + Se
 
 /// A key-value half that may have no single key in memory.
 pub(super) struct ColdKeys {
-    keys: MemoryKeyValue,
+    keys: Arc<MemoryKeyValue>,
+    /// Counts the lookups on the disk.
+    pub lookups: AtomicU64,
     pub is_cold: AtomicBool,
     /// For the next lookups on the disk.
     around: Mutex<VecDeque<Around>>,
@@ -37,7 +39,11 @@ pub(super) struct ColdKeys {
 
 impl ColdKeys {
     pub fn new(keys: MemoryKeyValue) -> Self {
-        Self { keys, is_cold: AtomicBool::new(true), around: Mutex::default() }
+        Self::on(Arc::new(keys))
+    }
+
+    pub fn on(keys: Arc<MemoryKeyValue>) -> Self {
+        Self { keys, lookups: AtomicU64::new(0), is_cold: AtomicBool::new(true), around: Mutex::default() }
     }
 
     fn around_next(&self, around: Around) {
@@ -51,6 +57,7 @@ impl KeyValue for ColdKeys {
         if tier == ReadTier::Memory {
             return if self.is_cold.load(Ordering::Relaxed) { Ok(Lookup::NotInMemory) } else { get() };
         }
+        self.lookups.fetch_add(1, Ordering::Relaxed);
         let around = self.around.lock().expect("no panic").pop_front();
         around.map_or_else(get, |around| around(&get))
     }

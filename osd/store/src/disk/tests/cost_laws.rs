@@ -10,7 +10,7 @@ use types::{
 
 use super::{
     super::{
-        StoreOptions,
+        FsckDepth, StoreOptions,
         allocator::{Allocator, Run},
         engine::Engine,
         replay,
@@ -122,27 +122,51 @@ fn a_snapshot_costs_the_metadata_of_its_changed_segments() {
     }
 }
 
+/// An object of 4 MiB with 20 overwrites after each hourly snapshot.
+fn aged_image(hours: u64, kept: u64) -> Store {
+    let (store, mut random) = (Store::new(128 << 20), SeededRandom::new(Seed(hours)));
+    store.commit(vec![write(0, 0, noise(0, OBJECT_BYTES))]);
+    for hour in 1..=hours {
+        let expired = StoreOp::Remove { object: clone_of(0, hour.saturating_sub(kept)) };
+        store.commit(vec![StoreOp::Clone { source: object(0), target: clone_of(0, hour) }, expired]);
+        for _ in 0..20 {
+            let overwrite = write(0, random.below(256) << 14, noise(random.draw(), 16 << 10));
+            store.commit(vec![overwrite, write(1, 0, vec![1; 68 << 10].into())]);
+        }
+    }
+    store
+}
+
+/// The device reads that a client causes, and the data.
+fn read_image(store: &Store) -> (u64, Bytes) {
+    store.engine.settle().unwrap();
+    store.engine.state().clone_cache.clear();
+    let before = store.engine.counts().device.reads;
+    let data = store.data(&whole(0)).unwrap();
+    (store.engine.counts().device.reads - before, data)
+}
+
+#[test]
+fn a_fragmented_read_makes_the_next_one_sequential() {
+    for (hours, is_slow, is_rewritten) in [(1, false, false), (1, true, true), (20, false, true), (20, true, true)] {
+        let store = aged_image(hours, 2);
+        store.engine.state().defragments_for_clients = true;
+        store.engine.state().is_slow = is_slow;
+        let (used, records) = (store.used_bytes(), store.engine.counts().records);
+        let [(first, data), (second, same), _] = [(); 3].map(|()| read_image(&store));
+        println!("{hours} hours: {first} reads, and then {second}");
+        assert!(first > 8 && (second <= 8) == is_rewritten && data == same);
+        assert_eq!((store.used_bytes(), store.problems()), (used, Vec::new()));
+        assert_eq!(store.engine.counts().records - records, u64::from(is_rewritten));
+    }
+}
+
 /// With 40 kept snapshots, a rewrite takes several transactions.
 #[test]
 fn a_scrub_makes_an_image_sequential_at_any_age_of_its_snapshot_schedule() {
     for (hours, kept) in [(2, 2), (20, 2), (40, 40)] {
-        let (store, mut random) = (Store::new(128 << 20), SeededRandom::new(Seed(hours)));
-        store.commit(vec![write(0, 0, noise(0, OBJECT_BYTES))]);
-        for hour in 1..=hours {
-            let expired = StoreOp::Remove { object: clone_of(0, hour.saturating_sub(kept)) };
-            store.commit(vec![StoreOp::Clone { source: object(0), target: clone_of(0, hour) }, expired]);
-            for _ in 0..20 {
-                let overwrite = write(0, random.below(256) << 14, noise(random.draw(), 16 << 10));
-                store.commit(vec![overwrite, write(1, 0, vec![1; 68 << 10].into())]);
-            }
-        }
-        let reads = || {
-            store.engine.settle().unwrap();
-            store.engine.state().clone_cache.clear();
-            let before = store.engine.counts().device.reads;
-            store.data(&whole(0)).unwrap();
-            store.engine.counts().device.reads - before
-        };
+        let store = aged_image(hours, kept);
+        let reads = || read_image(&store).0;
         let scrub = || -> Vec<u32> {
             let digest = |object| {
                 settle(&store.engine);
@@ -272,6 +296,47 @@ fn commits_wait_in_small_steps_for_a_write_back_that_lags() {
         }
     });
     assert!(writes.iter().all(|writes| *writes < 320), "{writes:?}");
+}
+
+/// The crash comes when the ring is fullest. The memory of the last case is full before its ring.
+#[test]
+fn a_start_under_continuous_scattered_writes_leaves_the_write_back_to_later_commits() {
+    for (ring_bytes, memory_bytes) in [(4 * MIB, 1 << 30), (40 * MIB, 1 << 30), (40 * MIB, 64 << 20)] {
+        let mut random = SeededRandom::new(Seed(1));
+        // Returns the device writes.
+        let mut commit = |engine: &Engine| {
+            let before = engine.counts().device.writes;
+            for number in 0..16 {
+                submit(engine, write(number, random.below(1024) * 4096, noise(random.draw(), 4096)));
+            }
+            settle(engine);
+            run_checkpoints(engine);
+            engine.counts().device.writes - before
+        };
+        let engine = engine_after(Duration::from_millis(4), ring_bytes, memory_bytes);
+        engine.begin_allocation_log().unwrap();
+        (0..16).for_each(|number| submit(&engine, write(number, 0, vec![1; 4 << 20].into())));
+        engine.settle().unwrap();
+        let mut fullest = 0;
+        while engine.state().head_position < ring_bytes {
+            commit(&engine);
+            fullest = fullest.max(engine.state().ring_used());
+        }
+        while engine.state().ring_used() < fullest / 20 * 19 {
+            commit(&engine);
+        }
+
+        let (before, memory) =
+            (engine.counts().device, StoreOptions { memory_bytes, journal_bytes: None }.engine_memory());
+        let engine = replay::open(engine.device, engine.keys, memory).unwrap();
+        let (after, waiting) = (engine.counts().device, engine.state().unwritten.version_count());
+        let (reads, writes) = (after.reads - before.reads, after.writes - before.writes);
+        let is_behind = || engine.state().sweep.is_some();
+        let later = std::iter::from_fn(|| is_behind().then(|| commit(&engine))).max().unwrap();
+        println!("{waiting} blocks: {reads} reads, {writes} writes, and up to {later} behind a commit");
+        assert!(waiting > 512 && writes == 3 && reads <= 2 * ring_bytes / MIB + 6 && later <= 16 * 16);
+        assert_eq!(engine.fsck(FsckDepth::Data).unwrap().problems, []);
+    }
 }
 
 #[test]

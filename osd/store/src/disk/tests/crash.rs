@@ -205,11 +205,23 @@ fn record(seed: Seed) -> Recorded {
     record_on(formatted(DEVICE_BYTES), seed, Workload::Mixed)
 }
 
-fn record_on((device, keys): (MemoryDevice, MemoryKeyValue), seed: Seed, workload: Workload) -> Recorded {
+fn record_on(halves: (MemoryDevice, MemoryKeyValue), seed: Seed, workload: Workload) -> Recorded {
+    record_after(&[MemoryStore::new()], halves, seed, workload)
+}
+
+/// Continues with halves that hold one of the `earlier` models.
+fn record_after(
+    earlier: &[MemoryStore],
+    (device, keys): (MemoryDevice, MemoryKeyValue),
+    seed: Seed,
+    workload: Workload,
+) -> Recorded {
     let tape = Tape::new(device.content(), keys.content());
     let device = Arc::new(MemoryDevice::recorded(device.content(), Arc::clone(&tape)));
     let keys = Arc::new(MemoryKeyValue::recorded(keys.content(), Arc::clone(&tape)));
     let engine = Arc::new(open(&device, &keys).expect("open"));
+    let held = number_in(engine.read(&StoreRead::Meta { object: counter() }));
+    tape.record(TapeEvent::Mark(held));
     // A device in memory spoils what is discarded.
     engine.state().discards = seed.0.is_multiple_of(2) && !engine.layout.is_growing;
     engine.state().defragments = workload != Workload::Mixed;
@@ -220,8 +232,8 @@ fn record_on((device, keys): (MemoryDevice, MemoryKeyValue), seed: Seed, workloa
         random: Mutex::new(SeededRandom::new(seed)),
         recorded: Mutex::new(Recorded {
             tape,
-            models: vec![MemoryStore::new()],
-            submitted_at: Vec::new(),
+            models: earlier[..=held as usize].to_vec(),
+            submitted_at: vec![0; held as usize],
             rewrites: 0,
         }),
         running: Mutex::new(Vec::new()),
@@ -236,6 +248,7 @@ fn record_on((device, keys): (MemoryDevice, MemoryKeyValue), seed: Seed, workloa
             engine.begin_allocation_log().expect("create the allocation log");
         }
         engine.state().shares_segments = !seed.0.is_multiple_of(4) && step >= 30;
+        engine.state().is_slow = step % 50 >= 15;
         driver.work(&engine);
     }
     device.set_hook(|| {});
@@ -249,8 +262,12 @@ fn record_on((device, keys): (MemoryDevice, MemoryKeyValue), seed: Seed, workloa
         tape: Arc::clone(&recorded.tape),
         models: recorded.models.clone(),
         submitted_at: recorded.submitted_at.clone(),
-        rewrites: engine.counts().records - recorded.submitted_at.len() as u64,
+        rewrites: engine.counts().records + held - recorded.submitted_at.len() as u64,
     }
+}
+
+fn is_superblock_write(event: &TapeEvent) -> bool {
+    matches!(event, TapeEvent::DeviceWrite { offset, .. } if SUPERBLOCK_OFFSETS.contains(offset))
 }
 
 /// Opens an image and checks all that is promised of it; returns the number of transactions it holds.
@@ -310,9 +327,7 @@ fn a_crash_leaves_a_prefix_with_everything_acknowledged() {
         let recorded = record(Seed(seed));
         let length = recorded.tape.length();
         let flushes = recorded.tape.positions(|event| matches!(event, TapeEvent::DeviceFlush));
-        let superblocks = recorded.tape.positions(
-            |event| matches!(event, TapeEvent::DeviceWrite { offset, .. } if SUPERBLOCK_OFFSETS.contains(offset)),
-        );
+        let superblocks = recorded.tape.positions(is_superblock_write);
         for _ in 0..images {
             // Most of them where most may be lost or torn: just before a flush, and around a new tail.
             let among =
@@ -387,6 +402,41 @@ fn a_crash_loses_nothing_of_clones_that_share_segments_nor_of_a_write_back_in_sl
         }
     }
     assert!(rewrites >= 10, "{rewrites} rewrites");
+}
+
+/// An early crash after which the opening defers the write-back.
+fn image_with_backlog(recorded: &Recorded, random: &mut SeededRandom) -> (MemoryDevice, MemoryKeyValue) {
+    let commits = recorded.tape.positions(|event| matches!(event, TapeEvent::Mark(_)));
+    let image_at = |end| recorded.tape.crash_image(end, STYLES[random.below(4) as usize], random);
+    let found = commits.into_iter().skip(2).step_by(3).map(image_at).find(|(device, keys)| {
+        let (device, keys) =
+            (MemoryDevice::with_content(device.content()), MemoryKeyValue::with_content(keys.content()));
+        let engine = open(&Arc::new(device), &Arc::new(keys)).expect("open");
+        engine.state().sweep.is_some()
+    });
+    found.expect("the run has journaled blocks")
+}
+
+#[test]
+fn further_crashes_before_the_write_back_of_a_replay_lose_nothing() {
+    // These seeds have an allocation log, and frequent checkpoints that flush it.
+    for seed in (1000..1000 + runs(3, 40)).map(|number| number * 15 + 1) {
+        let mut random = SeededRandom::new(Seed(!seed));
+        let format = if random.chance(1, 3) { growing::formatted } else { formatted };
+        let workload = if random.chance(1, 3) { Workload::Family } else { Workload::Mixed };
+        let mut recorded = record_on(format(2 * DEVICE_BYTES), Seed(seed), workload);
+        for round in 1..=3 {
+            let halves = image_with_backlog(&recorded, &mut random);
+            recorded = record_after(&recorded.models, halves, Seed(random.draw()), workload);
+            let commits = recorded.tape.positions(|event| matches!(event, TapeEvent::Mark(_)));
+            for _ in 0..runs(2, 4) {
+                let at = commits[random.below(commits.len().min(16) as u64) as usize];
+                let end = (at + random.below(8) as usize).min(recorded.tape.length());
+                let context = format!("seed {seed} round {round}");
+                crash_once(&recorded, end, STYLES[random.below(4) as usize], &mut random, &context);
+            }
+        }
+    }
 }
 
 /// Between two flushes a device may lose any part of what was written: here each prefix of it is what is left, and once

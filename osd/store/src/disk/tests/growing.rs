@@ -127,7 +127,9 @@ impl BlockDevice for SparseFile {
 /// A disk of this size with a growing store in a [`SparseFile`].
 pub(super) fn formatted(disk_bytes: usize) -> (MemoryDevice, MemoryKeyValue) {
     let (disk, keys) = (Arc::new(MemoryDevice::new(disk_bytes)), MemoryKeyValue::new());
-    replay::format_growing(&SparseFile::on(&disk), &keys, identity(), Some(RING_BYTES)).expect("format");
+    let file = SparseFile::on(&disk);
+    let layout = replay::reserve_growing(&file, Some(RING_BYTES)).expect("reserve");
+    replay::format_layout(&file, &keys, identity(), layout).expect("format");
     (MemoryDevice::with_content(disk.content()), keys)
 }
 

@@ -3,7 +3,7 @@
 use std::{fs, os::unix::fs::FileExt, path::PathBuf, sync::mpsc::sync_channel};
 
 use tempfile::TempDir;
-use types::{ErrorKind, Extent, Result, StoreOp, StoreRead, StoreReadResult, Transaction};
+use types::{ErrorKind, Extent, Release, Result, StoreOp, StoreRead, StoreReadResult, Transaction};
 
 use super::{
     super::{DiskStore, Salvage, StoreOptions, lost_journal::SalvagedJournal},
@@ -159,5 +159,37 @@ fn a_manifest_is_rebuilt_only_from_tables_that_are_known_to_be_live() {
         fs::remove_file(obsolete).unwrap();
         let store = files.salvage(Salvage::lacks_manifest);
         assert_eq!([0, 1].map(|number| read(&store, number)), [Ok(Some(12)), Ok(None)]);
+    }
+}
+
+/// The remaining part describes a state that is only outdated, or one whose tables a compaction has replaced.
+#[test]
+fn a_cut_manifest_without_its_parity_costs_no_table() {
+    for is_compacted in [false, true] {
+        let files = Files::new(false);
+        let store = files.open();
+        (0..2).for_each(|number| write(&store, number, 1));
+        store.settle().unwrap();
+        let manifest = files.db.join(fs::read_to_string(files.db.join("CURRENT")).unwrap().trim_end());
+        let length = manifest.metadata().unwrap().len();
+        write(&store, 0, 2);
+        commit(&store, StoreOp::Remove { object: object(1) });
+        store.settle().unwrap();
+        if is_compacted {
+            let listed = files.in_database(".sst");
+            assert_eq!(store.compact(&[]), Ok(None));
+            assert_ne!(files.in_database(".sst"), listed);
+        }
+        store.maintain(Release::SIXTH).unwrap();
+        store.close().unwrap();
+        drop(store);
+        fs::remove_file(manifest.with_added_extension("parity")).unwrap();
+        fs::File::options().write(true).open(manifest).unwrap().set_len(length + 10).unwrap();
+
+        let tables = files.in_database(".sst");
+        assert!(DiskStore::open(&files.device, &files.db, &OPTIONS).is_err());
+        assert!(tables.iter().all(|path| path.exists()));
+        let store = files.salvage(Salvage::lacks_manifest);
+        assert_eq!([0, 1].map(|number| read(&store, number)), [Ok(Some(2)), Ok(None)]);
     }
 }

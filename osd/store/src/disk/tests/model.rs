@@ -45,7 +45,7 @@ fn answers_as_the_model_does_while_clones_share_segments_and_cached_blocks() {
             let object = family()[random.below(7).min(4) as usize].clone();
             // The short range fits the clone cache.
             let extent = Extent { offset: 0, length: if random.chance(1, 2) { 24 << 10 } else { 4 << 20 } };
-            StoreRead::Stored { object, extent }
+            if random.chance(1, 4) { StoreRead::Data { object, extent } } else { StoreRead::Stored { object, extent } }
         });
     }
 }
@@ -66,6 +66,7 @@ fn run(seed: Seed, transaction: fn(&mut SeededRandom) -> Transaction, read: fn(&
         }
         // Clones of both forms meet, as they do after an upgrade and after each start.
         engine.state().shares_segments = !seed.0.is_multiple_of(5) && step % 200 >= 40;
+        engine.state().is_slow = step % 70 >= 20;
         match random.below(40) {
             0..=11 => {
                 let transaction = transaction(&mut random);
@@ -90,6 +91,7 @@ fn run(seed: Seed, transaction: fn(&mut SeededRandom) -> Transaction, read: fn(&
             }
             13..=18 => {
                 engine.state().defragments = true;
+                engine.state().defragments_for_clients = true;
                 let read = read(&mut random);
                 let expected = model.read(&read);
                 if let TryRead::Answer(found) = engine.try_read(&read) {

@@ -255,3 +255,14 @@ fn a_device_that_has_lost_data_is_not_defragmented() {
     store.commit(StoreOp::Remove { object: object(2) });
     assert_eq!(store.scrub(), 0);
 }
+
+#[test]
+fn few_reads_of_clients_attempt_a_rewrite_that_has_no_room() {
+    let store = Store::new(12 << 20);
+    store.write_image(60, FAR_BYTES);
+    store.engine.state().defragments_for_clients = true;
+    for pause in (1..=16).rev().chain([16]) {
+        assert_eq!(store.image().1, 61);
+        assert_eq!(store.engine.state().defragment_pause, pause);
+    }
+}

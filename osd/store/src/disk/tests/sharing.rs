@@ -40,7 +40,7 @@ fn a_cloned_range_takes_no_space_and_keeps_its_units_until_it_goes() {
     let used = || engine.usage().expect("usage").used_bytes;
     let extent = Extent { offset: MIB / 8, length: MIB / 2 };
     let clone = StoreOp::CloneRange { source: object(0), target: object(1), extent };
-    assert_eq!(written_units(&engine, Transaction::of(vec![clone.clone(), clone])), 2, "a group and a superblock");
+    assert_eq!(written_units(&engine, Transaction::of(vec![clone.clone(), clone])), 3, "a group and both superblocks");
     assert_eq!(used(), MIB);
     for (removed, left) in [(0, extent.length), (1, 0)] {
         written_units(&engine, Transaction::of(vec![StoreOp::Remove { object: object(removed) }]));
@@ -54,7 +54,7 @@ fn a_rename_writes_neither_data_nor_omap() {
     let engine = store();
     let mut rename = Transaction::new();
     rename.rename(object(0), object(1));
-    assert_eq!(written_units(&engine, rename), 2, "a group and a superblock");
+    assert_eq!(written_units(&engine, rename), 3, "a group and both superblocks");
     let keys = |number| {
         let read = StoreRead::Omap { object: object(number), after: Vec::new(), prefix: Vec::new(), keys_max: 2000 };
         let Ok(StoreReadResult::Omap(page)) = engine.read(&read) else { panic!("a page") };
