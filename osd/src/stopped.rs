@@ -2,8 +2,8 @@
 //! them in.
 //!
 //! A placement group that is put in must mean here what it meant where it came from: the same cluster, the same pool
-//! with as many placement groups, and a past that this OSD's maps reach back to. Without the last, the copy could not
-//! tell who may have written after it, and might be believed although it is old.
+//! with as many placement groups, and an epoch that this OSD has reached. A replica that is older than the OSD's maps
+//! peers as across any gap in the maps (decision 0620).
 
 use std::{
     io::{Read, Seek, Write},
@@ -123,7 +123,7 @@ pub struct ImportRequest {
 pub struct StoppedOsd {
     store: DiskStore,
     identity: Identity,
-    maps: Option<(Epoch, Arc<PublishedMap>)>,
+    map: Option<Arc<PublishedMap>>,
 }
 
 impl StoppedOsd {
@@ -131,8 +131,8 @@ impl StoppedOsd {
     pub fn open(paths: &StorePaths, options: &StoreOptions) -> Result<Self> {
         let (store, identity) = DiskStore::open(&paths.device, &paths.db, options)?;
         replicas::prepare_offline(&store)?;
-        let maps = StoredOsd::new(store.list_config(map_key_range())?, Vec::new())?.maps()?;
-        Ok(Self { store, identity, maps })
+        let map = StoredOsd::new(store.list_config(map_key_range())?, Vec::new())?.maps()?.map(|(_, newest)| newest);
+        Ok(Self { store, identity, map })
     }
 
     /// Ends in order.
@@ -142,12 +142,12 @@ impl StoppedOsd {
 
     /// The epoch of the newest map.
     pub fn newest_epoch(&self) -> Option<Epoch> {
-        self.maps.as_ref().map(|(_, newest)| newest.epoch())
+        self.map.as_ref().map(|newest| newest.epoch())
     }
 
     /// The newest map, and the steps that led to it as far back as the OSD keeps them.
     pub fn map_history(&self) -> Result<Option<MapHistory>> {
-        let Some((_, newest)) = &self.maps else { return Ok(None) };
+        let Some(newest) = &self.map else { return Ok(None) };
         let stored = StoredOsd::new(self.store.list_config(map_key_range())?, Vec::new())?;
         Ok(Some(MapHistory { newest: Arc::clone(newest), increments: stored.into_increments() }))
     }
@@ -173,15 +173,15 @@ impl StoppedOsd {
         list_pgs(&self.store)?.into_iter().map(look).collect()
     }
 
-    fn newest_map(&self) -> Result<&(Epoch, Arc<PublishedMap>)> {
+    fn newest_map(&self) -> Result<&Arc<PublishedMap>> {
         let none = || Error::invalid("the OSD has seen no map yet; let it join its cluster first");
-        self.maps.as_ref().ok_or_else(none)
+        self.map.as_ref().ok_or_else(none)
     }
 
     /// The objects of a placement group, by the newest map that the OSD has seen.
     pub fn range(&self, id: ShardedPgId) -> Result<PgRange> {
         let ShardedPgId { pg, shard } = id;
-        let (_, map) = self.newest_map()?;
+        let map = self.newest_map()?;
         let pool = map.pools.get(&pg.pool);
         let pool =
             pool.ok_or_else(|| Error::not_found(format!("there is no pool {} in epoch {}", pg.pool, map.epoch())))?;
@@ -232,7 +232,7 @@ impl StoppedOsd {
         hear: &mut dyn FnMut(&ArchiveSummary),
     ) -> Result<ArchiveSummary> {
         let range = self.range(pg)?;
-        let (_, map) = self.newest_map()?;
+        let map = self.newest_map()?;
         let stored = read_pg(&self.store, pg)?;
         let epoch = stored.epoch().filter(|_| stored.info().is_some());
         let epoch = epoch.ok_or_else(|| Error::not_found(format!("the store has no complete replica of {pg}")))?;
@@ -267,7 +267,7 @@ impl StoppedOsd {
 
     /// How the pool of a placement group compresses what nobody says anything of.
     fn compression(&self, pg: PgId) -> Result<Option<Compression>> {
-        let (_, map) = self.newest_map()?;
+        let map = self.newest_map()?;
         Ok(PoolCompression::of(&map.pools[&pg.pool].options).of_object(0))
     }
 
@@ -277,7 +277,7 @@ impl StoppedOsd {
             return Err(Error::invalid(format!("the archive holds placement group {pg}, not {wanted}")));
         }
         let range = self.range(pg)?;
-        let (oldest, map) = self.newest_map()?;
+        let map = self.newest_map()?;
         let pool = &map.pools[&pg.pg.pool];
         if pool.name != subject.pool && request.pool == PoolCheck::SameName {
             return Err(Error::invalid(format!(
@@ -292,10 +292,10 @@ impl StoppedOsd {
                 pool.name, pool.pg_num, subject.pg_num
             )));
         }
-        if subject.epoch < *oldest || subject.epoch > map.epoch() {
+        if subject.epoch > map.epoch() {
             return Err(Error::invalid(format!(
-                "the archived replica is at epoch {}, but this OSD has only the maps {oldest} to {}, so its \
-                 history cannot be reconstructed",
+                "the archived replica is at epoch {}, but the newest map of this OSD is {}; run the OSD until it is \
+                 up, and repeat the import",
                 subject.epoch,
                 map.epoch()
             )));

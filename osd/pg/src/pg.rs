@@ -112,7 +112,7 @@ impl Pg {
     }
 
     /// A member after a restart, as its store left it. `map` is the map of the epoch in `stored`; every later map
-    /// follows in order as [`Event::NewMap`].
+    /// follows in order as [`Event::NewMap`]. With a newer `map`, the PG peers as across any gap in the maps.
     pub fn open(
         config: PgConfig,
         id: ShardedPgId,
@@ -140,7 +140,9 @@ impl Pg {
             Some(mut interval) => {
                 // The interval may have begun before the map that is given, never after what was stored of it.
                 let since = this.meta.info().history.same_interval_since;
-                if since > Epoch::ZERO && since <= interval.since {
+                if this.meta.epoch_stored() < map.epoch() {
+                    this.meta.clear_past();
+                } else if since > Epoch::ZERO && since <= interval.since {
                     interval.since = since;
                 }
                 this.begin_interval(interval, Transaction::new());

@@ -151,12 +151,12 @@ impl Osd {
         maps: &[Arc<PublishedMap>],
         actions: &mut Vec<Action>,
     ) -> Result<()> {
-        let Some(oldest) = maps.first() else { return Ok(()) };
+        let Some(newest) = maps.last() else { return Ok(()) };
         for (pg, stored_pg) in std::mem::take(&mut stored.pgs) {
             // A group that was registered but never committed anything has nothing to say: it is made anew below.
             let Some(seen) = stored_pg.epoch() else { continue };
-            let at = maps.iter().rposition(|map| map.epoch() <= seen).unwrap_or(0);
-            let map = maps.get(at).unwrap_or(oldest).clone();
+            // An imported replica can be older than all maps. Its range was checked against the newest.
+            let map = maps.iter().rfind(|map| map.epoch() <= seen).unwrap_or(newest).clone();
             let mut wanted = Vec::new();
             let group = Pg::open(self.config.pg.clone(), pg, stored_pg, map, now, &mut wanted)
                 .map_err(|error| error.context(format!("open placement group {pg}")))?;
@@ -168,9 +168,7 @@ impl Osd {
             self.merge_groups(now, map, actions);
             self.tell_groups(now, map, actions);
         }
-        if let Some(newest) = maps.last() {
-            self.advance_groups_made_since(now, newest, actions);
-        }
+        self.advance_groups_made_since(now, newest, actions);
         Ok(())
     }
 
