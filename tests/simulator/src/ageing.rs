@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use store::MemoryStore;
 use types::{ObjectId, OsdId, ShardId, Time};
+use wire::ControlRequest;
 
 use crate::{
     Crossing,
@@ -23,6 +24,8 @@ const BOOT_TIME: Duration = Duration::from_secs(3);
 #[derive(Default)]
 pub(crate) struct Rollback {
     copy: Option<(OsdId, MemoryStore)>,
+    /// Whether any disk has returned from a copy.
+    pub has_happened: bool,
     /// When all OSDs have returned from the last rollback.
     pub ends_at: Time,
 }
@@ -72,7 +75,20 @@ impl World {
             self.kill_for(Node::Osd(osd), if osd == restored { Duration::from_secs(1) } else { HEAD_START });
         }
         self.osds.restore(&mut self.stage, restored, &copy);
+        self.rollback.has_happened = true;
         self.stage.count(Crossing::DiskRolledBack);
+    }
+
+    /// No other fault may look like a rollback to a primary.
+    pub(crate) fn check_rollback_report(&self, request: &ControlRequest) -> Result<(), String> {
+        let ControlRequest::Command(command) = request else { return Ok(()) };
+        let input = String::from_utf8_lossy(&command.input);
+        match input.lines().find(|line| line.ends_with(" rolled-back")) {
+            Some(line) if !self.rollback.has_happened => {
+                Err(format!("no disk was rolled back, but an OSD reports `{line}`"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Corrupts blocks of archived objects, whatever else has failed.

@@ -15,16 +15,16 @@ use std::{
 use tests_machines::{ERASURE_SEEDS_FROM, Profile, directed, run_script, run_silently};
 use types::{
     Seed,
-    simulation::{self, SituationBug},
+    simulation::{self, Bug as ProtocolBug, SituationBug},
 };
 
 /// Up to which seed every bug is tried before any is tried further.
-const ROUNDS: [u64; 4] = [50, 250, 1_000, u64::MAX];
+const ROUNDS: [u64; 6] = [3, 12, 50, 250, 1_000, u64::MAX];
 
 /// A bug of either registry.
 #[derive(Clone, Copy)]
 pub(crate) enum Bug {
-    Protocol(simulation::Bug),
+    Protocol(ProtocolBug),
     Situation(SituationBug),
 }
 
@@ -39,7 +39,7 @@ impl fmt::Debug for Bug {
 
 impl Bug {
     pub fn all() -> impl Iterator<Item = Self> {
-        simulation::Bug::ALL
+        ProtocolBug::ALL
             .iter()
             .copied()
             .map(Self::Protocol)
@@ -67,28 +67,116 @@ impl Bug {
         }
     }
 
-    /// The script that replaces the search for this bug.
+    /// The script that runs before the first seed.
     fn script(self) -> Option<fn()> {
         Some(match self {
-            Self::Protocol(simulation::Bug::OldTargetAccepted) => {
+            Self::Protocol(ProtocolBug::OldTargetAccepted) => {
                 directed::a_request_of_an_earlier_interval_does_not_overtake_a_refused_one
             }
-            Self::Protocol(simulation::Bug::WrongBytesTaken) => {
+            Self::Protocol(ProtocolBug::WrongBytesTaken) => {
                 directed::a_client_rejects_corrupt_bytes_that_it_has_offered_to_check
             }
+            Self::Protocol(ProtocolBug::AnyVersionGiven) => directed::an_outdated_replica_is_no_source_for_a_pull,
+            Self::Protocol(
+                ProtocolBug::LeaseIgnored
+                | ProtocolBug::LeaseCountedFromReceipt
+                | ProtocolBug::LeaseForgottenAtStart
+                | ProtocolBug::PriorLeaseIgnored
+                | ProtocolBug::DeathAssumed,
+            ) => directed::the_lease_of_a_frozen_primary_ends_before_its_successor_writes,
+            Self::Protocol(
+                ProtocolBug::TrimmedAnswersForgotten
+                | ProtocolBug::AnswersForgottenAtStart
+                | ProtocolBug::RememberedAnswersNotCopied
+                | ProtocolBug::SplitForgetsAnswers
+                | ProtocolBug::MergeForgetsAnswers,
+            ) => directed::a_request_is_remembered_beyond_the_log,
+            Self::Protocol(
+                ProtocolBug::DivergentEntriesKept | ProtocolBug::UndoneObjectKept | ProtocolBug::CutEntriesStayStored,
+            ) => directed::a_divergent_write_stays_undone,
+            Self::Protocol(ProtocolBug::SplitForgetsMissing) => {
+                directed::both_halves_of_a_split_recover_their_missing_objects
+            }
+            Self::Protocol(ProtocolBug::MergeGuesses) => directed::a_merge_with_an_incomplete_half_is_backfilled,
+            Self::Protocol(
+                ProtocolBug::OldRestCounts | ProtocolBug::MergeWithoutRest | ProtocolBug::MergingGroupWritten,
+            ) => directed::a_merge_needs_both_halves_at_rest_in_one_epoch,
+            Self::Protocol(ProtocolBug::MergeForgetsLeases) => directed::a_merged_pg_honours_the_leases_of_both_halves,
+            Self::Protocol(ProtocolBug::ProofAskedTooEarly) => {
+                directed::an_osd_requests_up_thru_only_with_all_its_new_pgs_on_disk
+            }
+            Self::Protocol(ProtocolBug::CommandsRepeated) => directed::a_repeated_command_gets_its_first_reply,
+            Self::Protocol(
+                ProtocolBug::DownMembersIgnored | ProtocolBug::PartialCopyRules | ProtocolBug::UpThruForgotten,
+            ) => directed::an_outdated_or_incomplete_replica_does_not_serve_alone,
+            Self::Protocol(
+                ProtocolBug::MissingObjectRead
+                | ProtocolBug::DeletedObjectKept
+                | ProtocolBug::ScanKeepsRemoved
+                | ProtocolBug::OldCursorKept,
+            ) => directed::a_returning_primary_serves_and_keeps_nothing_outdated,
+            Self::Protocol(
+                ProtocolBug::NewestShardRules
+                | ProtocolBug::WriteHoleLeftOpen
+                | ProtocolBug::UndoDroppedEarly
+                | ProtocolBug::RollbackSkipsData,
+            ) => directed::a_write_that_reached_one_shard_is_rolled_back,
+            Self::Protocol(ProtocolBug::NewerEpochNotAwaited) => directed::a_write_waits_for_the_map_of_its_client,
+            Self::Protocol(ProtocolBug::ShardVersionIgnored) => directed::an_outdated_shard_is_not_read,
             Self::Situation(SituationBug::MapsOfOutOsdTrimmed) => {
                 directed::the_monitors_keep_the_maps_of_osds_that_are_out
             }
             Self::Situation(SituationBug::CommitFloorIgnored) => {
                 directed::a_commit_floor_overrules_the_activation_of_a_rolled_back_disk
             }
+            Self::Situation(SituationBug::HeartbeatsNotPadded) => {
+                directed::an_osd_stays_down_while_it_loses_large_packets
+            }
+            Self::Situation(SituationBug::ChangedShardRead) => {
+                directed::a_shard_refuses_a_read_that_a_write_has_overtaken
+            }
             _ => return None,
         })
+    }
+
+    /// The reason for which `run` fails with this bug, if it passes without it.
+    fn failure_of(self, run: impl Fn() -> Result<(), String>) -> Option<String> {
+        self.set_planted(true);
+        let outcome = run();
+        self.set_planted(false);
+        let reason = outcome.err().filter(|_| run().is_ok())?;
+        Some(reason.lines().next().unwrap_or_default().chars().take(100).collect::<String>().replace('|', "/"))
     }
 
     /// The profile in which this seed searches for the bug.
     fn profile(self, seed: u64) -> &'static Profile {
         let name = match self {
+            Self::Protocol(
+                ProtocolBug::RepeatedWriteAnsweredAtOnce
+                | ProtocolBug::GapTaken
+                | ProtocolBug::FailedWritesForgotten
+                | ProtocolBug::MissingObjectWritten
+                | ProtocolBug::CopiedObjectWritten
+                | ProtocolBug::MissingForgottenAtStart
+                | ProtocolBug::RepeatAnsweredByLog
+                | ProtocolBug::MinSizeIgnored
+                | ProtocolBug::OldMessagesHeard
+                | ProtocolBug::RepeatAlone
+                | ProtocolBug::ActivationAnsweredBeforeCommit,
+            ) => "hasty",
+            Self::Protocol(ProtocolBug::PastNotAdopted | ProtocolBug::SplitForgetsPast | ProtocolBug::MapsJumped) => {
+                "absences"
+            }
+            Self::Protocol(ProtocolBug::PriorLeaseIgnored | ProtocolBug::DeathAssumed) => "partitions",
+            Self::Protocol(
+                ProtocolBug::BackfillTargetForgotten
+                | ProtocolBug::ScanIgnoresWrites
+                | ProtocolBug::FirstPartSuffices
+                | ProtocolBug::LastPartMisplaced
+                | ProtocolBug::PgTempDropped
+                | ProtocolBug::TemporarySetsStay,
+            ) => "churn",
+            Self::Protocol(ProtocolBug::LaneOvertaken) => "direct-reads",
             Self::Situation(SituationBug::RecoveryFillsHoles) => "thin",
             Self::Situation(SituationBug::RecoveryIgnoresSpace) => "small-devices",
             Self::Situation(SituationBug::CutOffOsdBoots) => "two-rooms",
@@ -176,21 +264,15 @@ impl Plan {
 
     fn try_seeds(&self, bug: Bug, seeds: std::ops::Range<u64>) -> Trial {
         let end = seeds.end;
-        let script = bug.script().filter(|_| self.profile.is_none());
-        for number in seeds.take(if script.is_some() { 1 } else { usize::MAX }) {
+        let script = bug.script().filter(|_| self.profile.is_none() && seeds.start == 0);
+        if let Some(reason) = script.and_then(|script| bug.failure_of(|| run_script(script))) {
+            return Trial { seeds: 1, found: Some(("a script".to_owned(), reason)) };
+        }
+        for number in seeds {
             let seed = first_seed(bug) + number;
             let profile = self.profile.unwrap_or_else(|| bug.profile(seed));
-            let name = if script.is_some() { "a script" } else { profile.name };
-            let run = || script.map_or_else(|| run_silently(Seed(seed), profile).map(drop), run_script);
-            bug.set_planted(true);
-            let outcome = run();
-            bug.set_planted(false);
-            // What fails without the bug, too, was not found by looking for it.
-            if let Err(reason) = outcome
-                && run().is_ok()
-            {
-                let sentence: String = reason.lines().next().unwrap_or_default().chars().take(100).collect();
-                return Trial { seeds: number + 1, found: Some((name.to_owned(), sentence.replace('|', "/"))) };
+            if let Some(reason) = bug.failure_of(|| run_silently(Seed(seed), profile).map(drop)) {
+                return Trial { seeds: number + 1, found: Some((profile.name.to_owned(), reason)) };
             }
         }
         Trial { seeds: end, found: None }

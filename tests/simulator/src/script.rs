@@ -348,6 +348,7 @@ impl Script {
 
     /// Replaces the store of a stopped OSD with a copy. The checkers still expect every acknowledged write.
     pub fn restore_osd(&mut self, osd: OsdId, copy: &MemoryStore) {
+        self.world.rollback.has_happened = true;
         self.world.osds.restore(&mut self.world.stage, osd, copy);
     }
 
@@ -442,7 +443,7 @@ impl Script {
     }
 
     fn send_to(&mut self, target: OpTarget, ops: Vec<SubOp>, flags: OpFlags) -> u64 {
-        self.wait_until(|script| script.primary().is_some());
+        self.wait_until(|script| script.client_map.is_some() || script.primary().is_some());
         self.sequence += 1;
         let map = self.client_map.clone().unwrap_or_else(|| self.map());
         let pg = match &target {

@@ -455,6 +455,9 @@ impl World {
 
     fn arrive(&mut self, arrival: Arrival<Node, Letter>) -> Result<(), String> {
         let Arrival { from, to, content } = arrival;
+        if let Content::Message(Letter::Ask { request, .. }) = &content {
+            self.check_rollback_report(request)?;
+        }
         match (to, content) {
             (Node::Mon(index), Content::Message(letter)) => self.monitors.receive(&mut self.stage, index, from, letter),
             (Node::Mon(index), Content::SessionReset) => self.monitors.forget(index, from),
