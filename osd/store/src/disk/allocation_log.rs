@@ -335,7 +335,9 @@ impl Engine {
         });
         counted
             .and_then(|()| self.extend_allocation_log(references, Phase::Complete))
-            .inspect_err(|_| self.allocation_log().phase = Phase::Abandoned)
+            .inspect_err(|_| self.allocation_log().phase = Phase::Abandoned)?;
+        // The journal cannot restore the log, so a crash before the next trim would cost another scan.
+        self.keys.flush()
     }
 
     fn extend_allocation_log(&self, references: References, phase: Phase) -> Result<()> {
