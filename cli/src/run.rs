@@ -23,6 +23,8 @@ const USAGE: u8 = 2;
 
 /// How long a command that this program does not know waits for monitors that might know it.
 const UNKNOWN_COMMAND_WAIT: Duration = Duration::from_secs(3);
+/// How much longer `--help` waits for the monitors before it prints this program's own text.
+const HELP_WAIT: Duration = Duration::from_secs(5);
 
 /// Carries out an operator's command; `arguments` begins with the program's name.
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
@@ -152,22 +154,25 @@ async fn run_monitor_command(
     console: Console,
 ) -> Result<ExitCode> {
     let check = || commands.filter(|_| !command.help).map_or(Ok(()), |all| offline::check(&all(), &command.words));
+    let own_help = commands.filter(|_| command.help && !console.format.is_json());
     let mut connecting = pin!(load_and_connect(&command.global));
     let connected = match tokio::time::timeout(UNKNOWN_COMMAND_WAIT, &mut connecting).await {
         Ok(connected) => connected,
+        Err(_) if own_help.is_some() => {
+            let connected = tokio::time::timeout(HELP_WAIT, connecting).await;
+            connected.unwrap_or_else(|_| Err(Error::retry("the monitors have not replied")))
+        }
         Err(_) => {
             check()?;
             connecting.await
         }
     };
-    match (connected, commands) {
+    match (connected, own_help) {
         (Ok((config, cluster)), _) => {
             let work = until_interrupted(monitor::carry_out(&cluster, command, commands, host, console));
             unless_quorum_is_lost(&config, command.global.timeout, work).await
         }
-        (Err(_), Some(all)) if command.help && !console.format.is_json() => {
-            console.data(&offline::help(&all(), &command.words)?).map(|()| ExitCode::SUCCESS)
-        }
+        (Err(_), Some(all)) => console.data(&offline::help(&all(), &command.words)?).map(|()| ExitCode::SUCCESS),
         (Err(error), _) if command.help => Err(error),
         (Err(error), _) => check().and(offline::check_arguments(argument_check, &command.words)).and(Err(error)),
     }
