@@ -165,6 +165,8 @@ impl Salvage {
             incomplete_omaps,
             incomplete_data,
         };
+        salvage.rescue_from_other_tables(&damaged)?;
+        salvage.copy.write(&[forget_allocation()])?;
         salvage.provide_identity(&damaged)?;
         check_halves(&salvage.journal.superblock, &salvage.copy)?;
         salvage.lacks_records = !salvage.journal.replay(&salvage.copy)?;
@@ -213,6 +215,20 @@ impl Salvage {
         }
         let Ok(Lookup::Found(value)) = damaged.get(key, ReadTier::Disk) else { return Ok(false) };
         self.copy.write(&[KeyChange::Put { key, value: &value }]).map(|()| true)
+    }
+
+    /// A lost table stops the scan of its whole key range, in which the other tables may have newer entries. They supply
+    /// only the keys: the lookup decides whether an entry is current.
+    fn rescue_from_other_tables(&self, damaged: &RocksKeyValue) -> Result<()> {
+        if self.gaps.is_empty() {
+            return Ok(());
+        }
+        let links = Scratch::beside(&self.db).map_err(|error| failed(&self.db, &error))?;
+        let Some(others) = unless_damaged(damaged.open_readable_tables(&links.path, self.memory_bytes))? else {
+            return Ok(());
+        };
+        scan_readable(&*others.view(), |key, _| self.rescue(damaged, key).map(drop))?;
+        Ok(())
     }
 
     /// Restores the segments that are known from elsewhere. Returns the objects that may have lost omap entries, and
@@ -334,6 +350,5 @@ fn copy_readable(damaged: &RocksKeyValue, copy: &RocksKeyValue) -> Result<Vec<Ga
         }
         Ok(())
     })?;
-    batch.push(forget_allocation().copied());
     copy.write(&batch_of(&batch)).map(|()| gaps)
 }

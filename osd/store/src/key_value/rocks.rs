@@ -102,18 +102,29 @@ impl RocksKeyValue {
     /// Opens the tables of `directory` read-only, through links and a new MANIFEST in the empty directory `scratch`.
     pub(crate) fn open_without_manifest(directory: &Path, scratch: &Path, memory_bytes: usize) -> Result<Self> {
         let tables = Protection::live_tables(directory)?;
-        for name in &tables {
+        let keys = Self::open_tables(directory, &tables, scratch, memory_bytes)?;
+        if keys.tables()?.len() != tables.len() {
+            return Err(Error::damaged("cannot rebuild the MANIFEST: a table is unreadable; replace this OSD"));
+        }
+        Ok(keys)
+    }
+
+    /// Opens the readable tables alone, through the empty directory `scratch`. Their entries may be outdated.
+    pub(crate) fn open_readable_tables(&self, scratch: &Path, memory_bytes: usize) -> Result<Self> {
+        let (mut tables, unreadable) = (names_of(&self.tables()?), self.unreadable_tables()?);
+        tables.retain(|name| !unreadable.contains(name));
+        Self::open_tables(&self.folder, &tables, scratch, memory_bytes)
+    }
+
+    /// RocksDB omits a table that it cannot read.
+    fn open_tables(directory: &Path, tables: &[String], scratch: &Path, memory_bytes: usize) -> Result<Self> {
+        for name in tables {
             fs::hard_link(directory.join(name), scratch.join(name))
                 .map_err(|error| Error::closed(format!("link {name} into {}: {error}", scratch.display())))?;
         }
         DB::repair(&Self::options(memory_bytes, Existing::Required), scratch)
             .map_err(|error| failed("rebuild the MANIFEST", &error))?;
-        let keys = Self::open_read_only(scratch, memory_bytes)?;
-        // RocksDB omits a table that it cannot read.
-        if keys.tables()?.len() != tables.len() {
-            return Err(Error::damaged("cannot rebuild the MANIFEST: a table is unreadable; replace this OSD"));
-        }
-        Ok(keys)
+        Self::open_read_only(scratch, memory_bytes)
     }
 
     /// Repairs the files of a closed database from their parity, and returns the names of those that needed it.

@@ -32,7 +32,7 @@ fn change(number: u64, random: &mut SeededRandom) -> Vec<StoreOp> {
 fn a_salvaged_store_returns_the_newest_data_or_an_error_for_all_that_it_has_not_named() {
     let options = StoreOptions { memory_bytes: 64 << 20, journal_bytes: Some(16 << 20) };
     let mut outcomes = BTreeSet::new();
-    for seed in 0..runs(8, 160) {
+    for seed in 0..runs(10, 200) {
         let (mut random, model) = (SeededRandom::new(Seed(seed)), MemoryStore::new());
         let directory = tempfile::tempdir().unwrap();
         let (device, db) = (directory.path().join("block"), directory.path().join("db"));
@@ -59,11 +59,22 @@ fn a_salvaged_store_returns_the_newest_data_or_an_error_for_all_that_it_has_not_
 
         let files = fs::read_dir(&db).unwrap().map(|entry| entry.unwrap().path());
         let tables = files.filter(|path| path.extension().is_some_and(|extension| extension == "sst"));
-        let table = tables.max_by_key(|path| path.metadata().unwrap().len()).unwrap();
-        let mut bytes = fs::read(&table).unwrap();
+        let mut tables: Vec<_> = tables.collect();
+        tables.sort_by_key(|path| std::cmp::Reverse(path.metadata().unwrap().len()));
+        // The largest table has replaced all entries of the second.
+        let (table, is_cut, lost_max) = match seed % 10 {
+            8 => (&tables[1], true, 0),
+            9 => (&tables[0], true, OBJECTS),
+            _ => (&tables[0], false, OBJECTS / 3),
+        };
+        let mut bytes = fs::read(table).unwrap();
         let at = bytes.len() * (12 + seed as usize % 8 * 11) / 100;
-        bytes[at] ^= 1;
-        fs::write(&table, &bytes).unwrap();
+        if is_cut {
+            bytes.truncate(at);
+        } else {
+            bytes[at] ^= 1;
+        }
+        fs::write(table, &bytes).unwrap();
 
         let begin = || Salvage::begin(&device, &db, &options, &mut Vec::new()).unwrap();
         drop(begin());
@@ -98,7 +109,7 @@ fn a_salvaged_store_returns_the_newest_data_or_an_error_for_all_that_it_has_not_
                 lost.insert(number);
             }
         }
-        assert!(lost.len() as u64 <= OBJECTS / 3, "seed {seed}: {} objects are lost", lost.len());
+        assert!(lost.len() as u64 <= lost_max, "seed {seed}: {} objects are lost", lost.len());
         store.close().unwrap();
     }
     assert_eq!(outcomes, ["data", "names", "omaps"].into());
