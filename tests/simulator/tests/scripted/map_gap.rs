@@ -50,7 +50,7 @@ fn a_stale_replica_waits_for_the_osds_that_have_served_in_the_gap() {
 /// Leaves a stopped OSD as an import does: its replica is older than all its maps.
 fn keep_only_the_newest_map(script: &mut Script, osd: OsdId) {
     let (store, map) = (script.copy_osd(osd), script.map());
-    let stored = store.list_config(osd_state::map_key_range()).unwrap();
+    let stored = store.list_config(osd_state::map_key_range()).expect("the store lists its maps");
     let mut changes: Vec<_> = stored.into_iter().map(|(key, _)| (key, None)).collect();
     changes.push((osd_state::full_map_key(map.epoch()), Some(map::encode_map(map.map()))));
     store.apply_config(&changes);
