@@ -14,6 +14,7 @@ use futures::{
 };
 use nix::unistd::gettid;
 use tokio::{
+    sync::Semaphore,
     task::spawn_blocking,
     time::{Instant, timeout},
 };
@@ -36,14 +37,17 @@ const PRUNE: i32 = 9;
 const EXPIRE_ONLY: u32 = 1;
 /// The offset -1.
 const NO_PAGES: u64 = u64::MAX;
-/// How often an unfinished notice of a size is checked for having blocked.
+/// How often an unfinished notice is checked for having blocked.
 const BLOCKED_POLL: Duration = Duration::from_millis(10);
+/// The notices of attributes that start at once. A trim of the cache sends thousands, and each thread costs memory.
+const ATTRIBUTE_NOTICES_AT_ONCE: usize = 2;
 
 pub(crate) struct Notices {
     device: Arc<Device>,
     nodes: Arc<Nodes>,
     page_bytes: u64,
     can_prune: bool,
+    attribute_turns: Arc<Semaphore>,
     pub wakeups: Wakeups,
     runnable: Runnable,
     pub queue: Arc<Queue>,
@@ -58,13 +62,26 @@ impl Notices {
     pub fn new(device: Arc<Device>, nodes: Arc<Nodes>, page_bytes: u64) -> Self {
         let queue = Arc::new(Queue::new(Arc::clone(&device)));
         let can_prune = device.accepts_notice(PRUNE, prune_notice(&[]));
-        Self { device, nodes, page_bytes, can_prune, wakeups: Wakeups::default(), runnable: Runnable::default(), queue }
+        let attribute_turns = Arc::new(Semaphore::new(ATTRIBUTE_NOTICES_AT_ONCE));
+        let (wakeups, runnable) = Default::default();
+        Self { device, nodes, page_bytes, can_prune, attribute_turns, wakeups, runnable, queue }
     }
 
-    fn invalidate(&self, id: InodeId, offset: u64, length: u64) -> BoxFuture<'static, bool> {
+    fn invalidation(&self, id: InodeId, offset: u64, length: u64) -> impl FnOnce() -> bool + Send + use<> {
         let (device, body) = (Arc::clone(&self.device), Body::default().u64s(&[self.nodes.live(id), offset, length]));
-        self.wakeups.spawn(id, move || device.notify(INVAL_INODE, body)).map(|found| found.unwrap_or(false)).boxed()
+        move || device.notify(INVAL_INODE, body)
     }
+}
+
+/// Starts a notice when a turn is free. One that blocks returns its turn, so that it cannot stop the others.
+async fn in_turn<F: Future + Unpin>(turns: Arc<Semaphore>, start: impl FnOnce() -> F) -> F::Output {
+    let turn = turns.acquire().await.expect("the semaphore is never closed");
+    let mut notice = start();
+    if let Ok(output) = timeout(BLOCKED_POLL, &mut notice).await {
+        return output;
+    }
+    drop(turn);
+    notice.await
 }
 
 impl KernelCache for Notices {
@@ -73,11 +90,13 @@ impl KernelCache for Notices {
     }
 
     fn drop_attributes(&self, id: InodeId) -> BoxFuture<'static, bool> {
-        self.invalidate(id, NO_PAGES, 0)
+        let (wakeups, notify) = (self.wakeups.clone(), self.invalidation(id, NO_PAGES, 0));
+        let notice = in_turn(Arc::clone(&self.attribute_turns), move || wakeups.spawn(id, notify));
+        notice.map(|found| found.unwrap_or(false)).boxed()
     }
 
     fn drop_pages(&self, id: InodeId, range: Range<u64>) -> BoxFuture<'static, ()> {
-        self.invalidate(id, range.start, range.end - range.start).map(drop).boxed()
+        self.wakeups.spawn(id, self.invalidation(id, range.start, range.end - range.start)).map(drop).boxed()
     }
 
     /// Only a store of at least one byte raises the size. A real byte could overwrite a mapped store, so the notice
@@ -153,4 +172,13 @@ impl KernelCache for Notices {
         let device = Arc::clone(&self.device);
         spawn_blocking(move || device.notify(PRUNE, prune_notice(&nodes)));
     }
+}
+
+#[cfg(test)]
+#[tokio::test(start_paused = true)]
+async fn notices_take_turns_and_blocked_ones_stop_no_other() {
+    let (turns, began) = (Arc::new(Semaphore::new(2)), Instant::now());
+    let notice = |ms| in_turn(Arc::clone(&turns), move || Box::pin(platform::pause(Duration::from_millis(ms))));
+    let ends = join_all([5, 5, 900, 900, 5].map(|ms| notice(ms).map(|()| began.elapsed().as_millis()))).await;
+    assert_eq!(ends, [5, 5, 905, 905, 20]);
 }
