@@ -20,6 +20,11 @@ class Content:
         self.names = [base64.b64encode(chance.randbytes(750), b"._").decode() for _ in range(24)]
         self.values = [chance.randbytes(9000) for _ in range(5)]
         server.start()
+        # A new store flushes once before it writes parity. All that follows is then in one table.
+        until("the database has parity", lambda: list(server.first.glob("osd.0/db/*.sst.parity")))
+        # This omap separates the maps from the log of the next pool's PG.
+        server.create_pool("filler")
+        server.run("object -p filler setomapval filler key", chance.randbytes(9000))
         if is_erasure:
             server.run("osd erasure-code-profile set code k=2 m=1 crush-failure-domain=osd")
         server.create_pool("p", "erasure code" if is_erasure else "replicated")
