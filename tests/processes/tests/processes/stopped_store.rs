@@ -27,6 +27,8 @@ fn expect(cluster: &TestCluster, code: i32, arguments: &[&str]) -> Result<Value>
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopped_osds_store_is_checked_and_its_placement_groups_go_out_and_in() -> Result<()> {
     let cluster = TestCluster::start(1, 3).await?;
+    // A new store flushes once before it writes parity. Later writes are only in the journal.
+    wait_until("the database has parity", || Ok(!database_files(&cluster, 1, "parity")?.is_empty())).await?;
     let pool = cluster.connect().await?.pool("test").await?;
     for number in 0..OBJECTS {
         pool.object(format!("object-{number}")).write_full(vec![7; 5000 + number * 900]).await?;
@@ -89,9 +91,9 @@ async fn a_stopped_osds_store_is_checked_and_its_placement_groups_go_out_and_in(
     Ok(())
 }
 
-/// The files of the first OSD's database that have this extension.
-fn database_files(cluster: &TestCluster, extension: &str) -> Result<Vec<PathBuf>> {
-    let entries = fs::read_dir(cluster.path().join("osd.0/db"))?.collect::<std::io::Result<Vec<_>>>()?;
+/// The files of an OSD's database that have this extension.
+fn database_files(cluster: &TestCluster, osd: u32, extension: &str) -> Result<Vec<PathBuf>> {
+    let entries = fs::read_dir(cluster.path().join(format!("osd.{osd}/db")))?.collect::<std::io::Result<Vec<_>>>()?;
     let paths = entries.iter().map(fs::DirEntry::path);
     Ok(paths.filter(|path| path.extension().is_some_and(|found| found == extension)).collect())
 }
@@ -99,7 +101,7 @@ fn database_files(cluster: &TestCluster, extension: &str) -> Result<Vec<PathBuf>
 /// Flips a bit wherever a table has this value.
 fn flip_value(cluster: &TestCluster, value: &[u8]) -> Result<()> {
     let mut count = 0;
-    for table in database_files(cluster, "sst")? {
+    for table in database_files(cluster, 0, "sst")? {
         let mut bytes = fs::read(&table)?;
         if let Some(at) = bytes.windows(32).position(|found| *found == value[100..132]) {
             bytes[at] ^= 1;
@@ -121,7 +123,7 @@ async fn damaged_metadata_heals_from_its_parity_and_is_otherwise_reported_and_sa
     let entries = (0_u8..).zip(&values).map(|(key, value)| (vec![key], value.clone().into()));
     pool.object("index").omap_set(entries.collect()).await?;
     pool.object("other").write_full(vec![7; 5000]).await?;
-    wait_until("the database has parity", || Ok(!database_files(&cluster, "parity")?.is_empty())).await?;
+    wait_until("the database has parity", || Ok(!database_files(&cluster, 0, "parity")?.is_empty())).await?;
     let is_index_readable =
         || cluster.ika(&["object", "-p", "test", "listomapkeys", "index"]).map(|output| output.status.success());
 
@@ -132,7 +134,7 @@ async fn damaged_metadata_heals_from_its_parity_and_is_otherwise_reported_and_sa
 
     cluster.stop("osd.0").await?;
     flip_value(&cluster, &values[30])?;
-    database_files(&cluster, "parity")?.iter().try_for_each(fs::remove_file)?;
+    database_files(&cluster, 0, "parity")?.iter().try_for_each(fs::remove_file)?;
     cluster.up().await?;
     ensure!(!is_index_readable()?);
     let is_reported = |health: &Value| health["checks"].get("OSD_METADATA_DAMAGED").is_some();

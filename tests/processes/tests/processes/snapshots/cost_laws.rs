@@ -1,7 +1,7 @@
 //! What the devices read when objects with many small snapshots are scrubbed and rebuilt.
 
 use anyhow::{Context, Result, ensure};
-use tests_daemons::{TestCluster, wait_until};
+use tests_daemons::{TestCluster, eventually, wait_until};
 use types::{Seed, SeededRandom};
 
 const OBJECT_BYTES: u64 = 4 << 20;
@@ -62,8 +62,11 @@ async fn scrub_and_backfill_read_shared_blocks_once_in_both_kinds_of_pool() -> R
         let spare = (0..4).find(|osd| !acting.contains(osd)).context("one OSD lacks the PG")?;
         let moved = async {
             run(&cluster, &format!("osd pg-upmap-items {pg} {} {spare}", acting[1]))?;
-            wait_until("the PG has moved", || {
-                row().map(|row| row["acting"][1] == spare && row["state"] == "active+clean")
+            // The monitors list the new placement beside the last reported state, so only the primary knows.
+            eventually("the PG has moved", || {
+                let known = cluster.ika_json(&["pg", "query", &pg])?;
+                ensure!(known["acting"][1] == spare && known["state"] == "active+clean", "{known}");
+                Ok(())
             })
             .await
         };
