@@ -2,6 +2,6 @@ apiVersion: v2
 name: ika
 description: The operator and the CSI driver of ika, a distributed storage system
 type: application
-version: 0.1.5
-appVersion: 0.1.5
+version: 0.1.6
+appVersion: 0.1.6
 kubeVersion: ">=1.33.0-0"
