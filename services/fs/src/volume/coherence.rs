@@ -202,7 +202,9 @@ impl Volume {
     pub fn cache_attributes(&self, attr: &Attr) -> Duration {
         let (mut state, now, ino) = (self.lock(), self.backend.now(), attr.id.number());
         state.note_replied_size(ino, attr.size);
-        if !state.may_cache(ino, now) || state.cached(ino).is_none_or(|inode| Attr::of(attr.id, &inode) != *attr) {
+        // A walk can outrun the notices that evict its inodes. Attributes that the kernel does not cache need none.
+        let may_cache = state.may_cache(ino, now) && !state.leases.has_backlog(self.front_end.cache_bytes());
+        if !may_cache || state.cached(ino).is_none_or(|inode| Attr::of(attr.id, &inode) != *attr) {
             return Duration::ZERO;
         }
         state.mirrors.get_or_add(ino).note_attributes(now);
@@ -367,6 +369,7 @@ impl Volume {
     pub(super) fn invalidate(self: &Arc<Self>, state: &mut State, ino: Ino) -> bool {
         let Some(mirror) = state.mirrors.get_mut(ino) else { return false };
         if let Some(cached) = mirror.start_invalidation(self.backend.now()) {
+            state.leases.start_invalidation();
             self.runtime.spawn(Arc::clone(self).run_invalidation(ino, state.session.generation(), cached));
             self.changed.notify_waiters();
         }
@@ -425,6 +428,7 @@ impl Volume {
                 return Some(false);
             }
             mirror.finish_invalidation(self.backend.now());
+            state.leases.finish_invalidation();
             if mirror.is_stale() {
                 self.invalidate(state, ino);
             } else if !mirror.is_referenced() && mirror.is_empty(self.backend.now()) {

@@ -17,6 +17,8 @@ const NODE_BYTES: u64 = 1536;
 const NODES_SLACK: usize = 4096;
 /// Directory entries per inode of the budget that a trim keeps. The next trim is due after one more per inode.
 const ENTRIES_PER_NODE: usize = 2;
+/// Running invalidations that are no backlog, whatever the budget.
+const BACKLOG_MIN: usize = 256;
 
 #[derive(Default)]
 pub(super) struct LeaseTable {
@@ -26,6 +28,8 @@ pub(super) struct LeaseTable {
     /// The number of nodes at which the cache is trimmed next.
     trim_at: usize,
     entries_added: usize,
+    /// The running invalidations of the kernel's caches. Each keeps its node in the table.
+    invalidations: usize,
     uses: u64,
 }
 
@@ -130,6 +134,19 @@ impl LeaseTable {
 
     pub fn finish_trim(&mut self, cache_bytes: u64) {
         self.trim_at = self.nodes.len() + limits(cache_bytes).1;
+    }
+
+    pub fn start_invalidation(&mut self) {
+        self.invalidations += 1;
+    }
+
+    pub fn finish_invalidation(&mut self) {
+        self.invalidations -= 1;
+    }
+
+    /// Whether more nodes wait for the kernel than two trims evict.
+    pub fn has_backlog(&self, cache_bytes: u64) -> bool {
+        self.invalidations > BACKLOG_MIN.max(2 * limits(cache_bytes).1)
     }
 
     /// All idle nodes but the `kept` most recently used ones, the oldest first.

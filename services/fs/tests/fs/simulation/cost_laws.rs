@@ -8,7 +8,7 @@ use types::Seed;
 
 use super::{
     mount,
-    pins::attach_kernel,
+    pins::{attach_kernel, attach_slow_kernel},
     run,
     world::{Host, World, pause},
 };
@@ -72,7 +72,7 @@ async fn list_long(fs: &FileSystem, path: &str) -> Result<()> {
         let Some(last) = page.last() else { return Ok(()) };
         position = last.next;
         for entry in page {
-            fs.lookup_for_kernel(directory, &entry.name, ROOT).await?;
+            fs.cache_attributes(&fs.lookup_for_kernel(directory, &entry.name, ROOT).await?);
         }
     }
 }
@@ -119,6 +119,21 @@ fn the_records_of_a_mount_stay_within_its_cache() {
             fs.forget(first, 1);
             assert!(!fs.is_referenced(first));
         }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_walk_cannot_outrun_the_eviction_of_its_inodes() {
+    at_both_sizes(500, async |world, files| {
+        fill(world, files).await?;
+        let fs = small_mount(world).await;
+        attach_slow_kernel(&fs, 10_000);
+        list_long(&fs, "/d").await?;
+        let usage = fs.cache_usage();
+        assert!(usage.inodes <= 3 * 682, "{files} files: {usage:?}");
+        pause(11_000).await;
+        assert!(!fs.cache_attributes(&stat(&fs, "/d/0").await?).is_zero());
         Ok(())
     });
 }

@@ -3,7 +3,10 @@
 use std::{num::NonZeroU64, ops::Range, sync::Arc};
 
 use filesystem::{Errno, FileSystem, InodeId, kernel::KernelCache};
-use futures::{FutureExt, future::BoxFuture};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, OptionFuture},
+};
 
 use super::{scripted::script, world::pause};
 use crate::harness::{READ_ONLY, ROOT, list, mkdir, put, stat, unlink};
@@ -13,11 +16,18 @@ struct Kernel {
     fs: FileSystem,
     used: InodeId,
     can_prune: bool,
+    /// How long a notice of attributes takes.
+    notice_ms: Option<u64>,
 }
 
 /// Gives a mount a kernel that uses no file.
 pub fn attach_kernel(fs: &FileSystem, can_prune: bool) {
-    fs.attach_kernel(Arc::new(Kernel { fs: fs.clone(), used: fs.root(), can_prune })).unwrap();
+    fs.attach_kernel(Arc::new(Kernel { fs: fs.clone(), used: fs.root(), can_prune, notice_ms: None })).unwrap();
+}
+
+pub fn attach_slow_kernel(fs: &FileSystem, notice_ms: u64) {
+    let kernel = Kernel { fs: fs.clone(), used: fs.root(), can_prune: true, notice_ms: Some(notice_ms) };
+    fs.attach_kernel(Arc::new(kernel)).unwrap();
 }
 
 impl KernelCache for Kernel {
@@ -26,7 +36,7 @@ impl KernelCache for Kernel {
     }
 
     fn drop_attributes(&self, _: InodeId) -> BoxFuture<'static, bool> {
-        async { true }.boxed()
+        OptionFuture::from(self.notice_ms.map(pause)).map(|_| true).boxed()
     }
 
     fn drop_pages(&self, _: InodeId, _: Range<u64>) -> BoxFuture<'static, ()> {
@@ -61,7 +71,7 @@ fn a_removed_file_lives_as_long_as_the_kernel_uses_it() {
                 put(&other, &format!("/{name}"), name).await?;
                 ids.push(one.lookup_for_kernel(one.root(), name.as_bytes(), ROOT).await?.id);
             }
-            one.attach_kernel(Arc::new(Kernel { fs: one.clone(), used: ids[0], can_prune }))?;
+            one.attach_kernel(Arc::new(Kernel { fs: one.clone(), used: ids[0], can_prune, notice_ms: None }))?;
             pause(20_000).await;
             unlink(if is_removed_here { &one } else { &other }, "/used").await?;
             unlink(&other, "/unused").await?;
@@ -83,7 +93,7 @@ fn a_removed_file_lives_as_long_as_the_kernel_uses_it() {
 #[test]
 fn the_files_of_a_snapshot_cost_less_than_one_request_each_until_it_is_removed() {
     script(false, async |world, one, other| {
-        one.attach_kernel(Arc::new(Kernel { fs: one.clone(), used: one.root(), can_prune: false }))?;
+        one.attach_kernel(Arc::new(Kernel { fs: one.clone(), used: one.root(), can_prune: false, notice_ms: None }))?;
         for number in 0..40 {
             put(&other, &format!("/{number}"), number.to_string()).await?;
         }
