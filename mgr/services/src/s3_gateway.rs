@@ -85,9 +85,9 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         .collect()
 }
 
-async fn usage_report(cluster: &Cluster, after: &str, rows_max: usize) -> Result<UsageReport> {
+async fn usage_report(cluster: &Cluster, rows_max: usize) -> Result<UsageReport> {
     let Some(s3) = Administration::open_existing(cluster.clone()).await? else { return Ok(UsageReport::default()) };
-    s3.usage_report(after, rows_max).await
+    s3.usage_report("", rows_max).await
 }
 
 fn row_of(s3::BucketUsage { bucket, objects, bytes }: s3::BucketUsage) -> BucketRow {
@@ -105,11 +105,11 @@ fn list_of(report: UsageReport) -> BucketList {
 #[async_trait]
 impl BucketSource for Services {
     async fn buckets(&self, cluster: &Cluster, count_max: usize) -> Result<Vec<BucketRow>> {
-        Ok(usage_report(cluster, "", count_max).await?.rows.into_iter().map(|(usage, _)| row_of(usage)).collect())
+        Ok(usage_report(cluster, count_max).await?.rows.into_iter().map(|(usage, _)| row_of(usage)).collect())
     }
 
     async fn list(&self, cluster: &Cluster, rows_max: usize) -> Result<BucketList> {
-        usage_report(cluster, "", rows_max).await.map(list_of)
+        usage_report(cluster, rows_max).await.map(list_of)
     }
 
     async fn count(&self, cluster: &Cluster) -> Result<usize> {
@@ -164,7 +164,7 @@ async fn remove_user(call: Call) -> Result<Reply> {
 }
 
 async fn usage(call: Call) -> Result<Reply> {
-    let report = usage_report(&call.cluster, "", 0).await?;
+    let report = usage_report(&call.cluster, 0).await?;
     let mut totals = json!(report.totals);
     totals["buckets"] = report.buckets.into();
     data(totals)
@@ -173,7 +173,8 @@ async fn usage(call: Call) -> Result<Reply> {
 async fn buckets(call: Call) -> Result<Reply> {
     let after = call.text("after");
     let (is_cut, rows) = if own_key(&call).is_none() {
-        let report = usage_report(&call.cluster, after, BUCKETS_MAX).await?;
+        let Some(s3) = Administration::open_existing(call.cluster.clone()).await? else { return data(json!([])) };
+        let report = s3.usage_page(after, BUCKETS_MAX).await?;
         (report.is_cut, json!(list_of(report)))
     } else {
         let list = Requester::open(&call).await?.element(RawRequest { method: "GET", ..RawRequest::default() }).await?;

@@ -99,7 +99,8 @@ async fn create(call: Call) -> Result<Reply> {
 async fn revoke(call: Call) -> Result<Reply> {
     let s3 = administration(&call).await?;
     let access = call.text("access_key");
-    if manageable(&call, &s3).await?.iter().all(|key| key.access_key != access) {
+    let (own, holder) = (own_account(&call, &s3).await?, s3.account_of_bucket_key(access).await?);
+    if holder.is_none() || (own.is_some() && own != holder) {
         return Err(Error::not_found(format!("limited key `{access}` does not exist")));
     }
     s3.remove_access_key(access).await?;

@@ -113,6 +113,17 @@ impl Administration {
         })
     }
 
+    /// The account that has this key. `None` unless the key exists and is limited to a bucket.
+    pub fn account_of_bucket_key<'a>(&'a self, access_key: &'a str) -> BoxFuture<'a, Result<Option<String>>> {
+        Box::pin(async move {
+            let holder = self.gateway.storage.accounts.holder_of_key(access_key).await?;
+            let Some((owner, stored)) = holder else { return Ok(None) };
+            let is_limited =
+                stored.account.keys_with_scopes().any(|(_, key, scope)| key.access == access_key && scope.is_some());
+            Ok(is_limited.then_some(owner))
+        })
+    }
+
     /// Removes a key of an account or of an IAM user. Gateways refuse it within 5 seconds.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::{Error, ErrorKind, Result};
+use client::{Error, ErrorKind, Result, classes::s3_index::Tag};
 use futures::future::{BoxFuture, join_all};
 use s3_store::{
     buckets::{Bucket, BucketInfo},
@@ -57,6 +57,31 @@ impl Administration {
         Box::pin(async move {
             let storage = &self.gateway.storage;
             let (buckets, records) = (storage.buckets.list_records(None).await?, storage.usage_records().await?);
+            self.report_of(buckets, records, after, rows_max).await
+        })
+    }
+
+    /// As [`Self::usage_report`], but the totals cover only the page, and the cost does not grow with other buckets.
+    pub fn usage_page<'a>(&'a self, after: &'a str, rows_max: usize) -> BoxFuture<'a, Result<UsageReport>> {
+        Box::pin(async move {
+            let storage = &self.gateway.storage;
+            let mut buckets = storage.buckets.records_after(after, rows_max.saturating_add(1)).await?;
+            let is_cut = buckets.len() > rows_max;
+            buckets.truncate(rows_max);
+            let records = storage.usage_records_of(&buckets).await?;
+            Ok(UsageReport { is_cut, ..self.report_of(buckets, records, after, rows_max).await? })
+        })
+    }
+
+    fn report_of<'a>(
+        &'a self,
+        buckets: Vec<BucketInfo>,
+        records: BTreeMap<Tag, Usage>,
+        after: &'a str,
+        rows_max: usize,
+    ) -> BoxFuture<'a, Result<UsageReport>> {
+        Box::pin(async move {
+            let storage = &self.gateway.storage;
             let first = buckets.partition_point(|bucket| bucket.name.as_str() <= after);
             let next = buckets.get(first.saturating_add(rows_max));
             let is_row =

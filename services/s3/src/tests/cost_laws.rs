@@ -7,7 +7,7 @@ use crate::{Administration, GivenKey, Holder, KeyScope, quotas::Quotas};
 
 #[tokio::test]
 async fn each_bucket_has_a_key_and_the_totals_read_no_index_beyond_the_page() {
-    let mut costs = Vec::new();
+    let (mut costs, mut page_costs) = (Vec::new(), Vec::new());
     for count in [4, tests_kit::count(40, 10_000)] {
         let cluster = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
         let s3 = Administration::open(cluster.connect().await.unwrap()).await.unwrap();
@@ -21,6 +21,7 @@ async fn each_bucket_has_a_key_and_the_totals_read_no_index_beyond_the_page() {
             scope.bucket = name;
             let key = s3.create_bucket_key(&scope, None, GivenKey::default()).await.unwrap();
             assert_eq!(client.gateway().access.keys.credentials(&key.access, None).await.unwrap().secret, key.secret);
+            assert_eq!(s3.account_of_bucket_key(&key.access).await.unwrap().unwrap(), "ada");
         }
         assert!(count < 10_000 || client.create_bucket("one-too-many").await.is_err());
         client.close().await.unwrap();
@@ -28,6 +29,10 @@ async fn each_bucket_has_a_key_and_the_totals_read_no_index_beyond_the_page() {
         assert!(!all.is_cut && all.rows.iter().all(|(_, figures)| figures.is_empty()));
         let totals = s3.usage_report("", 0).await.unwrap().totals;
         assert_eq!([totals["bytes"], totals["unmeasured_buckets"]], [5 * count, count]);
+        let before = storage.cluster.operation_count();
+        let page = s3.usage_page("bucket0000", 2).await.unwrap();
+        page_costs.push(storage.cluster.operation_count() - before);
+        assert!(page.is_cut && page.rows.iter().map(|(usage, _)| &usage.bucket.name).eq(["bucket0001", "bucket0002"]));
 
         let record = Usage { all: (1, 5), uploads: (1, 2), ..Usage::default() };
         for rows in all.rows.chunks(1000) {
@@ -42,7 +47,10 @@ async fn each_bucket_has_a_key_and_the_totals_read_no_index_beyond_the_page() {
         assert!(page.is_cut && page.rows.iter().map(|(usage, _)| &usage.bucket.name).eq(["bucket0001", "bucket0002"]));
         let totals = ["objects", "bytes", "current_bytes", "unmeasured_buckets"].map(|key| page.totals[key]);
         assert_eq!((page.buckets as u64, totals), (count, [count, 5 * count, 3 * count, 0]));
+        let last = s3.usage_page(&format!("bucket{:04}", count - 3), 2).await.unwrap();
+        assert_eq!((last.is_cut, last.totals["current_bytes"]), (false, 6));
     }
+    assert_eq!(page_costs[0], page_costs[1]);
     // One read returns 1,000 records.
     assert!(costs[1] <= costs[0] + tests_kit::count(0, 10), "{costs:?}");
 }

@@ -458,7 +458,13 @@ impl Buckets {
 
     /// The first `limit` buckets, by name and without their settings.
     pub async fn first_records(&self, limit: usize) -> Result<Vec<BucketInfo>> {
-        let entries = self.table.scan_all(successor(FORMAT_KEY)..with_prefix(b"b").end, limit).await?;
+        self.records_after("", limit).await
+    }
+
+    /// The first `limit` buckets whose names follow `after`, without their settings.
+    pub async fn records_after(&self, after: &str, limit: usize) -> Result<Vec<BucketInfo>> {
+        // `FORMAT_KEY` is the key of the empty name.
+        let entries = self.table.scan_all(successor(&bucket_key(after))..with_prefix(b"b").end, limit).await?;
         entries.iter().map(|(key, value)| BucketInfo::of_record(&text(&key[1..])?, value, BTreeMap::new())).collect()
     }
 

@@ -170,12 +170,21 @@ pub struct Indexes {
     fills: Fills,
     /// With the time of the last use.
     open: Mutex<HashMap<String, (Arc<OpenIndex>, Time)>>,
+    /// The changed buckets whose indexes were closed before their measurement.
+    closed_changes: Mutex<HashSet<String>>,
 }
 
 impl Indexes {
     pub fn new(pool: Pool, counts: CounterBy, outboxes: Outboxes) -> Self {
         let (calls, outboxes) = (Calls { pool, counts, is_counted: true }, Arc::new(outboxes));
-        Self { calls, outboxes, splits_in_background: Arc::default(), fills: Fills::default(), open: Mutex::default() }
+        Self {
+            calls,
+            outboxes,
+            splits_in_background: Arc::default(),
+            fills: Fills::default(),
+            open: Mutex::default(),
+            closed_changes: Mutex::default(),
+        }
     }
 
     /// From now on, a write does not wait for the split of a leaf that it fills. A split that the end of the process

@@ -83,6 +83,20 @@ impl Storage {
         })
     }
 
+    /// The records of these buckets, by bucket id.
+    pub fn usage_records_of<'a>(&'a self, buckets: &'a [BucketInfo]) -> BoxFuture<'a, Result<BTreeMap<Tag, Usage>>> {
+        Box::pin(async move {
+            let mut records = BTreeMap::new();
+            for buckets in buckets.chunks(types::limits::PAGE_KEYS_MAX) {
+                let ids: Vec<_> = buckets.iter().map(|bucket| bucket.id.to_bytes().to_vec()).collect();
+                for (key, value) in unless_missing(self.usage_object().omap_values(ids).await)?.unwrap_or_default() {
+                    records.insert(tag_of(&key)?, decode(&value)?);
+                }
+            }
+            Ok(records)
+        })
+    }
+
     /// Works on a full cluster, whose operator needs the records most.
     pub async fn store_usage(&self, records: &[(Tag, Usage)]) -> Result<()> {
         let entries = records.iter().map(|(id, usage)| (id.to_bytes().to_vec(), encode(usage))).collect();
