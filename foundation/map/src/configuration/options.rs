@@ -258,7 +258,7 @@ options! {
         "osd_recovery_max_active",
         Unit::Count { min: 1, max: 256 },
         8,
-        "Maximum number of objects that a PG recovers at once",
+        "Maximum number of objects, or batches of small objects, that a PG recovers at once",
     );
     /// What people call slow begins beyond it, and disks with a usual load stay below.
     RecoveryClientP99 = live(
