@@ -210,6 +210,8 @@ impl Collector {
         let from_primary = placement.acting_primary == Some(*reporter);
         if !from_primary || now.since(report.at) > REPORT_AGE_MAX {
             statistics.state = PgStateFlags::STALE.with(without_service(statistics.state));
+        } else if statistics.epoch < map.epoch() && has_moved(&statistics, &placement) {
+            statistics.state = statistics.state.without(PgStateFlags::CLEAN);
         }
         statistics
     }
@@ -250,6 +252,13 @@ fn without_service(state: PgStateFlags) -> PgStateFlags {
 fn figures(counters: &mut IoCounters) -> [&mut u64; 6] {
     let IoCounters { read_ops, read_bytes, write_ops, write_bytes, recovered_objects, recovered_bytes } = counters;
     [read_ops, read_bytes, write_ops, write_bytes, recovered_objects, recovered_bytes]
+}
+
+fn has_moved(report: &PgStatistics, placement: &map::Placement) -> bool {
+    let differs = |reported: &[OsdId], placed: &[Option<OsdId>]| {
+        reported.iter().filter(|osd| **osd != map::HOLE).ne(placed.iter().flatten())
+    };
+    differs(&report.up, &placement.up) || differs(&report.acting, &placement.acting)
 }
 
 fn add(sum: &mut IoCounters, other: &IoCounters) {
@@ -297,6 +306,20 @@ mod tests {
     fn a_stale_group_is_not_called_clean() {
         let clean = PgStateFlags::ACTIVE.with(PgStateFlags::CLEAN);
         assert_eq!(without_service(clean), PgStateFlags::ACTIVE);
+    }
+
+    #[test]
+    fn a_report_about_an_earlier_placement_is_not_clean() {
+        let (map, at) = (sample::map(), Time::from_milliseconds(1000));
+        let pg = map.pgs().next().unwrap();
+        let placed: Vec<OsdId> = map.place(pg).acting_osds().collect();
+        for (osds, state) in [(placed.clone(), "active+clean"), (vec![placed[0], OsdId(2)], "active")] {
+            let mut report = sample::report(placed[0], &sample::map_with_all_up(), 0);
+            (report.pgs[0].up, report.pgs[0].acting) = (osds.clone(), osds);
+            let mut collector = Collector::default();
+            collector.note(at, report);
+            assert_eq!(collector.state_of(at, &map, pg).state.to_string(), state);
+        }
     }
 
     #[test]

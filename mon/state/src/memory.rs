@@ -132,6 +132,8 @@ pub(crate) struct Memory {
     pub mds: Beacons,
     pub cluster_network: ClusterNetwork,
     pub digest: Option<(Time, Arc<ClusterDigest>)>,
+    /// The map that was published when the digest arrived.
+    pub digest_map: Option<Arc<map::PublishedMap>>,
     /// The active manager's last report of allocated space.
     pub space: Arc<wire::SpaceReport>,
     pub clients: ClientBlock,

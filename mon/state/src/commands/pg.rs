@@ -199,11 +199,11 @@ pub(super) fn stat(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     Ok(answer)
 }
 
-fn describe(pg: PgId, place: &Placement, reported: Option<&PgStatistics>, otherwise: &str) -> Pg {
+fn describe(pg: PgId, place: &Placement, reported: Option<&PgStatistics>, state: PgStateFlags) -> Pg {
     let scrub = reported.and_then(|reported| reported.scrub.as_ref());
     Pg {
         pgid: pg.to_string(),
-        state: reported.map_or_else(|| otherwise.to_owned(), |reported| reported.state.to_string()),
+        state: state.to_string(),
         up: set(&place.up),
         up_primary: primary(place.up_primary),
         acting: set(&place.acting),
@@ -279,14 +279,24 @@ pub(super) fn conditions(view: &View<'_>) -> BTreeMap<PgId, PgCondition> {
 }
 
 fn rows<'m>(view: &View<'_>, pools: impl Iterator<Item = &'m Pool>) -> Vec<Pg> {
-    let otherwise = if lists_all_unclean(view) { "active+clean" } else { "unknown" };
+    let otherwise =
+        if lists_all_unclean(view) { PgStateFlags::ACTIVE.with(PgStateFlags::CLEAN) } else { PgStateFlags::default() };
     let reported = reported(view);
     let mut placer = view.map.placer();
+    let earlier = view.memory.digest_map.as_deref().filter(|earlier| earlier.epoch() != view.map.epoch());
+    let mut earlier = earlier.map(map::PublishedMap::placer);
     let mut rows = Vec::new();
     for pool in pools {
         for seed in 0..pool.pg_num.min(limits::POOL_PG_NUM_MAX) {
             let pg = PgId { pool: pool.id, seed };
-            let mut row = describe(pg, &placer.place(pg), reported.get(&pg).copied(), otherwise);
+            let (place, report) = (placer.place(pg), reported.get(&pg).copied());
+            let mut state = report.map_or(otherwise, |report| report.state);
+            let before = earlier.as_mut().map(|earlier| earlier.place(pg));
+            // The digest cannot know whether a later placement is clean.
+            if before.is_some_and(|before| before.up != place.up || before.acting != place.acting) {
+                state = state.without(PgStateFlags::CLEAN);
+            }
+            let mut row = describe(pg, &place, report, state);
             if let Some(space) = view.fresh_digest().and(view.memory.space.get(pg.into())) {
                 let zero = row.has_state("clean").then_some(0);
                 let measured = PgSums {

@@ -47,6 +47,18 @@ struct Findings {
     discarded: BTreeMap<PgId, Window>,
 }
 
+impl Findings {
+    /// Beyond [`PGS_MAX`], the oldest finding is dropped, so that harmless ones cannot hide a later rollback.
+    fn note_discarded(&mut self, pg: PgId, window: Window) {
+        self.discarded.entry(pg).and_modify(|known| *known = window.max(*known)).or_insert(window);
+        if self.discarded.len() > PGS_MAX
+            && let Some((_, oldest)) = self.discarded.iter().map(|(pg, window)| (*window, *pg)).min()
+        {
+            self.discarded.remove(&oldest);
+        }
+    }
+}
+
 /// The stored record of one OSD.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Record {
@@ -91,8 +103,8 @@ impl Rollbacks {
             let findings = Arc::make_mut(&mut self.0).entry(osd).or_default();
             if is_proof {
                 findings.rolled_back = findings.rolled_back.max(Some(window));
-            } else if findings.discarded.len() < PGS_MAX || findings.discarded.contains_key(&pg) {
-                findings.discarded.entry(pg).and_modify(|known| *known = window.max(*known)).or_insert(window);
+            } else {
+                findings.note_discarded(pg, window);
             }
         }
         Ok(())
@@ -145,8 +157,13 @@ pub(super) fn check(view: &View<'_>) -> Option<Check> {
             Ok(record) if record.unaccepted.is_empty() => {}
             Ok(record) => {
                 let pgs: Vec<String> = record.unaccepted.iter().map(PgId::to_string).collect();
+                let note = if record.reported.len().max(pgs.len()) < PGS_MAX {
+                    String::new()
+                } else {
+                    format!("; only {PGS_MAX} PGs are recorded, so check all PGs of that OSD")
+                };
                 detail.push(format!(
-                    "the last writes of pg {} were discarded because osd.{osd} lacked them",
+                    "the last writes of pg {} were discarded because osd.{osd} lacked them{note}",
                     pgs.join(", ")
                 ));
             }

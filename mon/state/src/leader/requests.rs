@@ -121,6 +121,7 @@ impl Leader {
                 managers::note_beacon(now, memory, active, (name.clone(), *address, *nonce), digest.clone())?;
                 if let Some(digest) = digest {
                     memory.symptoms.note_work(now, digest);
+                    memory.digest_map = state.map().cloned();
                 }
                 memory.releases.note_manager(name, *nonce, work.release, |name| memory.managers.contains_key(name));
                 let heard = memory.managers.get(name).map(|heard| &heard.entry);
@@ -209,7 +210,8 @@ impl Leader {
         if !(is_for_every_client && state.check_map_access(&work.asker).is_ok())
             && let Err(error) = state.check_access(&work.asker, &access)
             && !crate::daemon_keys::is_own_rotation(state, &work.asker, spec.prefix, arguments.given("entity"))
-            && !(spec.prefix == "mgr dump" && commands::pool_users::is_gateway_daemon(state, &work.asker)?)
+            && !(matches!(spec.prefix, "mgr dump" | "features")
+                && commands::pool_users::is_gateway_daemon(state, &work.asker)?)
         {
             return Ok(Verdict::IfLeading(ControlReply::Failed(error)));
         }

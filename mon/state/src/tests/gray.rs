@@ -470,19 +470,22 @@ fn health_says_why_a_running_osd_stays_down() {
     assert!(matches!(reply, ControlReply::Failed(error) if error.kind == ErrorKind::Denied));
 }
 
+fn findings(lines: &str) -> ControlRequest {
+    let ControlRequest::Command(command) = FaultReport::default().to_request() else { unreachable!() };
+    let prefix = crate::commands::rollbacks::REPORT.to_owned();
+    ControlRequest::Command(wire::CommandRequest { prefix, input: lines.to_owned().into(), ..command })
+}
+
+/// Whether health reports a rollback after these findings.
+fn is_raised(cluster: &mut Cluster, lines: &str) -> bool {
+    assert_eq!(cluster.rig.ask(EntityName::osd(OsdId(0)), findings(lines)), ControlReply::Done);
+    cluster.pass(2);
+    cluster.ask("health").contains("OSD_ROLLED_BACK")
+}
+
 #[test]
 fn a_rollback_is_reported_once_a_pg_has_followed_the_older_disk() {
     let mut cluster = Cluster::new();
-    let request = |lines: &'static str| {
-        let ControlRequest::Command(command) = FaultReport::default().to_request() else { unreachable!() };
-        let prefix = crate::commands::rollbacks::REPORT.to_owned();
-        ControlRequest::Command(wire::CommandRequest { prefix, input: lines.into(), ..command })
-    };
-    let is_raised = |cluster: &mut Cluster, lines| {
-        assert_eq!(cluster.rig.ask(EntityName::osd(OsdId(0)), request(lines)), ControlReply::Done);
-        cluster.pass(2);
-        cluster.ask("health").contains("OSD_ROLLED_BACK")
-    };
     assert!(!is_raised(
         &mut cluster,
         "3 0 1 1.0 discarded\n3 1 2 1.1 rolled-back\n2 1 2 1.0 discarded\n3 2 3 1.3 discarded\n"
@@ -494,7 +497,31 @@ fn a_rollback_is_reported_once_a_pg_has_followed_the_older_disk() {
     assert!(!is_raised(&mut cluster, "3 1 2 1.2 discarded\n"));
     assert!(is_raised(&mut cluster, "3 1 3 1.4 discarded\n"));
     for (sender, kind) in [(admin(), ErrorKind::Denied), (EntityName::osd(OsdId(0)), ErrorKind::Invalid)] {
-        let reply = cluster.rig.ask(sender, request("3 1 2 1.2 lost\n"));
+        let reply = cluster.rig.ask(sender, findings("3 1 2 1.2 lost\n"));
         assert!(matches!(reply, ControlReply::Failed(error) if error.kind == kind));
     }
+}
+
+#[test]
+fn a_full_list_of_findings_hides_no_rollback_and_says_that_it_is_cut() {
+    let mut cluster = Cluster::new();
+    let many = |start: &str| (0..1001).map(|seed| format!("{start}.{seed:x} discarded\n")).collect::<Vec<_>>().concat();
+    let is_cut = |cluster: &mut Cluster| cluster.ask("health detail").contains("only 1000 PGs are recorded");
+    assert!(!is_raised(&mut cluster, &many("3 0 1 2")));
+    assert!(is_raised(&mut cluster, "3 1 2 1.1 rolled-back\n3 1 2 1.2 discarded\n") && !is_cut(&mut cluster));
+    assert!(is_raised(&mut cluster, &many("3 1 2 1")) && is_cut(&mut cluster));
+}
+
+#[test]
+fn a_pg_that_has_moved_since_the_digest_is_not_listed_as_clean() {
+    let mut cluster = Cluster::new();
+    cluster.pg_state = Some(PgStateFlags::ACTIVE.with(PgStateFlags::CLEAN));
+    cluster.pass(1);
+    let count = |cluster: &mut Cluster, line: &str| cluster.ask(line).matches("pgid").count();
+    let moved = count(&mut cluster, "pg ls-by-osd 3");
+    assert!(moved > 0);
+    cluster.ask("osd out 3");
+    assert_eq!([count(&mut cluster, "pg ls clean"), count(&mut cluster, "pg ls active")], [8 - moved, 8]);
+    cluster.pass(1);
+    assert_eq!(count(&mut cluster, "pg ls clean"), 8);
 }
