@@ -40,6 +40,7 @@ impl Description {
         let (scope, readers) = match option.scope {
             OptionScope::Daemon(option) => ("daemon", option.readers().iter().map(|kind| kind.name()).collect()),
             OptionScope::Gateways => ("s3", vec!["s3"]),
+            _ if option.name == map::IDLE_DISK_SLEEP => ("cluster", vec!["s3", "agent"]),
             _ => ("cluster", vec!["osd"]),
         };
         let help = OptionHelp {

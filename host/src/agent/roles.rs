@@ -126,8 +126,8 @@ pub(super) async fn synchronize(
 
 fn is_whole_cluster(folder: &Folder, cluster: &Cluster) -> bool {
     let map = cluster.map();
-    // Earlier clients would call the host silent.
-    map.clients_support(types::Release::SIXTH)
+    // `host ls` of an earlier release notes the age of an hourly report.
+    (map.lets_idle_disks_sleep() || map.clients_support(types::Release::SIXTH))
         && map.monitors.len() == folder.all_monitors().count()
         && map.osds.values().all(|osd| osd.host == folder.host_name())
 }

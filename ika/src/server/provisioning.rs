@@ -28,6 +28,7 @@ pub(super) async fn set_up(admin: &Cluster, s3: &Administration, directory: &Pat
         s3.let_new_buckets_own_uploads().await?;
         if admin.map().daemons_support(Release::SIXTH) {
             s3.set_upload_expiry_days(UPLOAD_EXPIRY_DAYS).await?;
+            admin.command_line(&["config", "set", "global", map::IDLE_DISK_SLEEP, "true"], "").await?;
         }
         if settings.replaces_minio() && settings.cors_origins.is_none() {
             s3.set_default_cors_origins(&["*".to_owned()]).await?;

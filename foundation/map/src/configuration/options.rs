@@ -8,7 +8,7 @@
 use types::{EntityKind, Error, Release, Result, limits, parse_size};
 
 use super::{ConfigTarget, Unit};
-use crate::{CLUSTER_NETWORK, Subnets, scrub_window};
+use crate::{CLUSTER_NETWORK, IDLE_DISK_SLEEP, Subnets, scrub_window};
 
 /// When a new value counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -435,6 +435,13 @@ const GLOBAL_OPTIONS: &[DeclaredOption] = &[
     scrub_bound(scrub_window::HOURS[1], 23, "Hour (UTC) from which no scheduled scrub starts; equal hours allow all"),
     scrub_bound(scrub_window::WEEKDAYS[0], 6, "First weekday on which scheduled scrubs start; Sunday is 0"),
     scrub_bound(scrub_window::WEEKDAYS[1], 6, "Weekday from which no scheduled scrub starts; equal days allow all"),
+    // Off, because a stopped agent is then noticed later. A new `ika server` turns it on.
+    global(
+        IDLE_DISK_SLEEP,
+        OptionScope::Cluster(Release::SIXTH),
+        Values::Number { unit: Unit::Switch, default: 0 },
+        "Whether a sole gateway and a sole host agent stop their periodic writes while idle",
+    ),
     global(
         "s3_index_leaf_keys",
         OptionScope::Gateways,

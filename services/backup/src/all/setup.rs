@@ -31,7 +31,8 @@ const KEY_PREFIXES: [&str; 7] = [
 const HOST_ENTITIES: [&str; 7] =
     ["client.host.", "client.s3.", "client.job.", "client.nbd.", "client.nfs.", "client.nfs-export.", "client.join-"];
 /// The options that follow from the hardware.
-const HARDWARE_OPTIONS: [&str; 3] = ["cluster_network", "osd_pool_default_size", "osd_pool_default_pg_num"];
+const HARDWARE_OPTIONS: [&str; 4] =
+    ["cluster_network", "idle_disk_sleep", "osd_pool_default_size", "osd_pool_default_pg_num"];
 /// Ceph's bit of a pool that must not be removed.
 const NO_DELETE: u64 = 1 << 4;
 pub(super) const BUCKET_DEFAULTS: &str = "bucket-defaults";

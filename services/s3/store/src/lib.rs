@@ -43,6 +43,7 @@ pub mod lifecycle;
 pub mod lock;
 pub mod memory;
 pub mod objects;
+mod observers;
 pub mod options;
 pub mod outbox;
 mod partitioning;

@@ -32,6 +32,7 @@ use types::{Release, Time};
 
 use crate::{
     freed_space::{FreedSpace, Notices},
+    observers::Observers,
     pools::all_entries,
     table::{BARRIER, Change, apply_to},
 };
@@ -117,6 +118,7 @@ pub struct WriteIntents {
     is_active: AtomicBool,
     /// The object's version after the last write. Zero if that write failed, or stored what must be withdrawn later.
     idle_version: AtomicU64,
+    observers: tokio::sync::Mutex<Observers>,
 }
 
 #[derive(Debug, Default)]
@@ -201,6 +203,7 @@ impl WriteIntents {
             outdated: Notify::new(),
             is_active: AtomicBool::new(false),
             idle_version: AtomicU64::new(0),
+            observers: tokio::sync::Mutex::default(),
         }
     }
 
@@ -250,9 +253,9 @@ impl WriteIntents {
         self.write(&mut *self.writing.lock().await, None).await
     }
 
-    /// The orphan scan of an earlier release requests no heartbeats, and would fence a silent gateway.
     fn may_be_silent(&self) -> bool {
-        self.object.pool().cluster().map().clients_support(Release::SIXTH)
+        let map = self.object.pool().cluster().map();
+        map.lets_idle_disks_sleep() || map.clients_support(Release::SIXTH)
     }
 
     /// Makes an idle gateway write its record within [`BEAT_INTERVAL`]. Call it after reading the records.
@@ -378,12 +381,16 @@ impl WriteIntents {
         written
     }
 
-    /// Writes the record, unless nothing has happened and no other writer exists.
+    /// Writes the record, unless nothing has happened and no other client may wait for it.
     pub async fn heartbeat(&self) -> Result<()> {
         let is_idle =
             !self.is_active.swap(false, Ordering::Relaxed) && self.downloads().is_empty() && self.may_be_silent();
         // After a failed read, the write reports what is wrong.
-        if is_idle && self.is_unobserved().await == Ok(true) {
+        let is_unchanged = is_idle && self.is_unobserved().await == Ok(true);
+        let (cluster, mut observers) = (self.object.pool().cluster(), self.observers.lock().await);
+        if !is_unchanged {
+            *observers = Observers::default();
+        } else if cluster.map().clients_support(Release::SIXTH) || observers.are_absent(cluster).await {
             *self.last_reply.lock().unwrap_or_else(PoisonError::into_inner) = (boot_clock_now(), true);
             return Ok(());
         }

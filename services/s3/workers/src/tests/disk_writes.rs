@@ -42,6 +42,18 @@ async fn an_idle_gateway_writes_only_while_it_is_observed() {
 }
 
 #[tokio::test]
+async fn an_idle_gateway_writes_for_a_new_client_that_requests_nothing() {
+    let rig = Rig::start().await;
+    let idle = rig.gateway("a").await;
+    idle.intents.register().await.unwrap();
+    idle.cluster.command_line(&["config", "set", "global", "idle_disk_sleep", "true"], "").await.unwrap();
+    idle.cluster.refresh_map().await.unwrap();
+    while writes(&idle).await > 0 {}
+    let _scanner = rig.gateway("b").await;
+    assert_eq!(writes(&idle).await, 3);
+}
+
+#[tokio::test]
 async fn an_upload_fills_its_window_and_an_orphan_is_found_beyond_it() {
     const STRIPE: usize = 4 << 20;
     let rig = Rig::start().await;

@@ -5,7 +5,7 @@ use std::{path::Path, process::Command, time::Duration};
 use anyhow::{Result, ensure};
 use tests_daemons::{Processes, temporary_folder};
 
-use super::{MIB, Running, S3, ika, in_own_network, server, stdout};
+use super::{MIB, Running, S3, in_own_network, server, stdout};
 
 /// The manager stores the pools' new sizes within ten minutes, and the monitors' backup follows within another ten.
 const MINUTES_MAX: u32 = 40;
@@ -25,7 +25,6 @@ fn an_idle_server_writes_nothing_for_ten_minutes() -> Result<()> {
         let paths = ["a", "b"].map(|name| directory.path().join(name));
         let _processes = Processes { folder: paths[0].clone() };
         let running = Running::start(&mut server(&[&paths[0], &paths[1]])?).await?;
-        ika(&paths[0], "osd set-require-min-compat-client 6")?;
         s3.create_bucket()?;
         s3.put("before", MIB)?;
         let mut minutes = tokio::time::interval(Duration::from_secs(60));
