@@ -32,6 +32,7 @@ mod start;
 mod stopped;
 mod stored;
 mod system_disk;
+mod transfer_threads;
 mod worker;
 
 pub use create::{StoreLayout, create, create_as, create_growing, create_with_external_journal, is_created};

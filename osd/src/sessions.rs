@@ -4,7 +4,7 @@ use std::{cell::Cell, rc::Rc};
 
 use net::{
     Credential, ServiceTickets,
-    data::{ConnectError, EncryptionRules, Listener, Session, SessionSender},
+    data::{ConnectError, EncryptionRules, Listener, Offload, Session, SessionSender},
 };
 use osd_pg::SessionId;
 use osd_state::{Event, Peer};
@@ -48,6 +48,7 @@ pub(crate) struct Sessions {
     encryption: EncryptionRules,
     events: mpsc::Sender<WorkerEvent>,
     count: Rc<Cell<u64>>,
+    offload: Option<Offload>,
     pub activity: Activity,
 }
 
@@ -58,7 +59,12 @@ impl Sessions {
         encryption: EncryptionRules,
         events: mpsc::Sender<WorkerEvent>,
     ) -> Self {
-        Self { own, tickets, encryption, events, count: Rc::default(), activity: Activity::default() }
+        Self { own, tickets, encryption, events, count: Rc::default(), offload: None, activity: Activity::default() }
+    }
+
+    /// Without an `offload`, the worker's thread transfers large frames too.
+    pub fn with_offload(self, offload: Option<Offload>) -> Self {
+        Self { offload, ..self }
     }
 
     /// The way to the worker.
@@ -84,6 +90,9 @@ impl Sessions {
 
     /// Begins to hear a session, and says under which number.
     pub fn serve(&self, session: Session, opener: Opener) -> SessionId {
+        if let Some(offload) = &self.offload {
+            session.offload_to(offload);
+        }
         self.count.update(|count| count + 1);
         let id = SessionId(self.count.get());
         tokio::task::spawn_local(self.clone().hear(id, session, opener));

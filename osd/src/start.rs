@@ -7,7 +7,7 @@ use auth::Service;
 use net::{
     ClientAccess, Credential, Identity, ServiceTickets,
     control::ControlClient,
-    data::{AdmissionLimits, Listener},
+    data::{AdmissionLimits, Listener, Offload},
 };
 use osd_pg::{PgConfig, ScrubConfig};
 use osd_state::{Osd, OsdConfig};
@@ -32,6 +32,7 @@ use crate::{
     settings::{DeviceSettings, FreeSpace, OsdSettings, device_path, metadata_path},
     space::report_space,
     stored::read_stored,
+    transfer_threads::TransferThreads,
     worker::{Door, EVENTS_MAX, Worker, WorkerEvent},
 };
 
@@ -98,8 +99,10 @@ pub async fn run_on_ports(
     let store = Arc::new(store);
     let admission = AdmissionLimits::within(device.store.memory_bytes / 2);
     let hold = BootHold::of(&device.data);
+    let threads = TransferThreads::start()?;
+    let network = NetworkOptions { ports, admission, offload: threads.offload() };
     tokio::select! {
-        ended = serve(settings, credential, (store.clone(), hold), found.osd_uuid, (ports, admission), serving, shutdown) => ended,
+        ended = serve(settings, credential, (store.clone(), hold), found.osd_uuid, network, serving, shutdown) => ended,
         never = follow_sharers(device.data, store) => match never {},
     }
 }
@@ -120,11 +123,18 @@ pub async fn run_over(
             credential,
             (store, BootHold::default()),
             uuid,
-            (Vec::new(), AdmissionLimits::default()),
+            NetworkOptions::default(),
             serving,
             shutdown,
         ))
         .await
+}
+
+#[derive(Default)]
+struct NetworkOptions {
+    ports: Vec<u16>,
+    admission: AdmissionLimits,
+    offload: Option<Offload>,
 }
 
 async fn serve(
@@ -132,7 +142,7 @@ async fn serve(
     credential: Credential,
     (store, hold): (Arc<dyn ObjectStore>, BootHold),
     uuid: OsdUuid,
-    (ports, admission): (Vec<u16>, AdmissionLimits),
+    NetworkOptions { ports, admission, offload }: NetworkOptions,
     serving: impl FnOnce(SocketAddr),
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
@@ -171,7 +181,8 @@ async fn serve(
 
     let (events, inbox) = mpsc::channel(EVENTS_MAX);
     let monitors = Monitors::new(control, events.clone(), hold);
-    let sessions = Sessions::new(identity.credential.clone(), tickets.clone(), listener.encryption(), events.clone());
+    let sessions = Sessions::new(identity.credential.clone(), tickets.clone(), listener.encryption(), events.clone())
+        .with_offload(offload);
     sessions.activity.declare(&settings.admin);
     let peers = Peers::new(Rc::new(identity.towards_osds(tickets.clone())), sessions.clone());
     let cluster_port = ClusterPort::new(listener.template(), ports, sessions.clone());

@@ -79,7 +79,12 @@ fn watch(stream: Arc<UnixStream>, interest: Interest) -> io::Result<AsyncFd<Arc<
 #[derive(Debug)]
 pub(super) struct LocalReader(AsyncFd<Arc<UnixStream>>);
 
-impl ReadStream for LocalReader {}
+impl ReadStream for LocalReader {
+    fn follow_runtime(&mut self) -> io::Result<()> {
+        self.0 = watch(Arc::clone(self.0.get_ref()), Interest::READABLE)?;
+        Ok(())
+    }
+}
 
 impl AsyncRead for LocalReader {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {

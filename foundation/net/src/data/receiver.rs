@@ -13,7 +13,7 @@ use std::{
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::{
     io::AsyncReadExt,
-    time::{Instant, Sleep, sleep_until},
+    time::{Instant, Sleep, sleep_until, timeout},
 };
 use types::{Error, ErrorKind, Result, limits};
 use wire::{ClientOp, Message, decode_message};
@@ -21,6 +21,7 @@ use wire::{ClientOp, Message, decode_message};
 use super::{
     admission::{ReceivePermit, Stall},
     frame::{FLAG_RECEIPT, HEADER_BYTES, Header, KIND_GOODBYE, KIND_KEEP_ALIVE, KIND_RECEIPT, KIND_SESSION_FIRST},
+    offload::Job,
     payload::IncomingPayload,
     sender::Outgoing,
     stream::ReadStream,
@@ -29,6 +30,8 @@ use crate::Visitors;
 
 /// Silence after which a peer counts as gone.
 const DEAD_AFTER: Duration = Duration::from_secs(5);
+/// Silence after which another thread returns an incomplete payload, so that only the receiver detects a dead peer.
+const OFFLOAD_SILENCE_MAX: Duration = Duration::from_millis(500);
 /// Bytes that one read may bring.
 const READ_BYTES: usize = 256 << 10;
 /// The size of a new session's buffer. It doubles up to [`READ_BYTES`] whenever a read brings half of it.
@@ -51,6 +54,37 @@ struct Pending {
     payload: IncomingPayload,
 }
 
+/// What another thread owns while it reads a payload.
+#[derive(Debug)]
+struct Offloaded {
+    incoming: Box<dyn ReadStream>,
+    pending: Pending,
+}
+
+impl Offloaded {
+    /// Reads until the payload is complete, the stream ends, or the peer pauses.
+    async fn read(mut self) -> io::Result<Self> {
+        self.incoming.follow_runtime()?;
+        let payload = &mut self.pending.payload;
+        while !payload.is_whole() {
+            match timeout(OFFLOAD_SILENCE_MAX, self.incoming.read(payload.target())).await {
+                Ok(Ok(0)) | Err(_) => break,
+                Ok(bytes) => payload.advance(bytes?),
+            }
+        }
+        Ok(self)
+    }
+}
+
+fn read_error(error: &io::Error) -> Error {
+    if error.kind() == io::ErrorKind::InvalidData {
+        // An encrypted stream was changed in transit.
+        Error::invalid(format!("cannot decrypt received data: {error}"))
+    } else {
+        Error::closed(format!("the connection broke: {error}"))
+    }
+}
+
 /// What has been found in the bytes read so far.
 enum Found {
     Message(Message),
@@ -63,6 +97,8 @@ enum Found {
     Missing(usize),
     /// A client's operation whose payload needs a [`ReceivePermit`]. Its header and body are still in the buffer.
     LargePayload(Header),
+    /// Another thread is reading a payload.
+    Offloaded,
 }
 
 /// What a frame says whose header and body have been checked.
@@ -119,7 +155,9 @@ pub struct SessionReceiver {
     buffer: BytesMut,
     buffer_bytes: usize,
     pending: Option<Pending>,
-    /// For the payload of `pending` or `waiting`.
+    /// Owns the values of `incoming` and `pending` while it runs.
+    job: Option<Job<io::Result<Offloaded>>>,
+    /// For the payload of `pending`, `job` or `waiting`.
     receive_permit: Option<ReceivePermit>,
     stall: Option<Stall>,
     /// An operation that waits for its permit.
@@ -150,6 +188,7 @@ impl SessionReceiver {
             buffer: BytesMut::new(),
             buffer_bytes: READ_BYTES_FIRST,
             pending: None,
+            job: None,
             receive_permit: None,
             stall: None,
             waiting: None,
@@ -234,6 +273,11 @@ impl SessionReceiver {
                     };
                     self.heard = Instant::now();
                 }
+                Found::Offloaded => match self.finish_job().await {
+                    Ok(()) => {}
+                    Err(_) if !self.outgoing.is_open() => return Ok(None),
+                    Err(error) => return Err(read_error(&error)),
+                },
                 Found::Missing(bytes) => {
                     if self.read(bytes).await? == 0 {
                         return self.end();
@@ -241,6 +285,21 @@ impl SessionReceiver {
                 }
             }
         }
+    }
+
+    /// Takes the stream and the payload back from the other thread.
+    async fn finish_job(&mut self) -> io::Result<()> {
+        while let Some(job) = &mut self.job {
+            let ended = tokio::select! {
+                biased;
+                ended = job => ended,
+                () = drop_when_expired(&mut self.receive_permit) => continue,
+            };
+            self.job = None;
+            let Offloaded { incoming, pending } = ended??;
+            (self.incoming, self.pending, self.heard) = (incoming, Some(pending), Instant::now());
+        }
+        self.incoming.follow_runtime()
     }
 
     /// The stream ended: properly between two frames, or by this side.
@@ -290,11 +349,7 @@ impl SessionReceiver {
                     return Ok(bytes);
                 }
                 Some(Err(_)) if !self.outgoing.is_open() => return Ok(0),
-                // Of an encrypted one: somebody changed what was sent.
-                Some(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                    return Err(Error::invalid(format!("cannot decrypt received data: {error}")));
-                }
-                Some(Err(error)) => return Err(Error::closed(format!("the connection broke: {error}"))),
+                Some(Err(error)) => return Err(read_error(&error)),
                 None => {
                     let deadline = self.heard + DEAD_AFTER;
                     if Instant::now() >= deadline {
@@ -315,6 +370,9 @@ impl SessionReceiver {
     }
 
     fn find_frame(&mut self) -> Result<Found> {
+        if self.job.is_some() {
+            return Ok(Found::Offloaded);
+        }
         if let Some(pending) = self.pending.take_if(|pending| pending.payload.is_whole()) {
             self.note_read(&pending.header);
             return read_frame(&pending.header, &pending.body, pending.payload.freeze());
@@ -349,7 +407,13 @@ impl SessionReceiver {
             let mut payload = IncomingPayload::new(header.payload_bytes);
             let taken = payload.fill_from(&self.buffer);
             self.buffer.advance(taken);
-            self.pending = Some(Pending { header, body, payload });
+            let pending = Pending { header, body, payload };
+            if let Some(offload) = self.outgoing.offload_for(header.payload_bytes) {
+                let incoming = std::mem::replace(&mut self.incoming, Box::new(tokio::io::empty()));
+                self.job = Some(offload.start(Offloaded { incoming, pending }.read()));
+            } else {
+                self.pending = Some(pending);
+            }
             return self.find_frame();
         }
         self.note_read(&header);

@@ -10,7 +10,7 @@ use std::{
     collections::VecDeque,
     fmt,
     io::IoSlice,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -29,6 +29,7 @@ use super::{
     admission::SessionPermits,
     frame::{FLAG_RECEIPT, HEADER_BYTES, KIND_GOODBYE, KIND_KEEP_ALIVE, KIND_RECEIPT, put_frame},
     lending::{Loans, lend},
+    offload::Offload,
     stream::WriteStream,
 };
 
@@ -166,11 +167,24 @@ pub(super) struct Outgoing {
     room: Notify,
     loans: Mutex<Loans>,
     pub(super) permits: SessionPermits,
+    pub(super) offload: OnceLock<Offload>,
 }
 
 impl Outgoing {
     pub(super) fn new(permits: SessionPermits) -> Self {
-        Self { queue: Mutex::default(), ready: Notify::new(), room: Notify::new(), loans: Mutex::default(), permits }
+        Self {
+            queue: Mutex::default(),
+            ready: Notify::new(),
+            room: Notify::new(),
+            loans: Mutex::default(),
+            permits,
+            offload: OnceLock::new(),
+        }
+    }
+
+    /// Where a transfer of this size runs, unless the session's own task performs it.
+    pub(super) fn offload_for(&self, bytes: usize) -> Option<&Offload> {
+        self.offload.get().filter(|offload| offload.takes(bytes))
     }
 
     fn queue(&self) -> MutexGuard<'_, Queue> {
@@ -255,7 +269,7 @@ impl Outgoing {
 /// The sending end of a session; clones share its queue.
 #[derive(Debug, Clone)]
 pub struct SessionSender {
-    outgoing: Arc<Outgoing>,
+    pub(super) outgoing: Arc<Outgoing>,
 }
 
 impl SessionSender {
@@ -425,6 +439,8 @@ struct Writer {
 /// What the writer does next.
 enum Step {
     Write,
+    /// The messages in `taken` are large, and not yet in the batch.
+    Offload(Offload),
     Wait,
     Close(String),
     Stop,
@@ -473,6 +489,14 @@ impl Writer {
         if let Some(sequence) = receipt {
             self.put(KIND_RECEIPT, &sequence.to_le_bytes(), Vec::new());
         }
+        if let Some(offload) = self.outgoing.offload_for(bytes) {
+            return Step::Offload(offload.clone());
+        }
+        self.put_taken();
+        Step::Write
+    }
+
+    fn put_taken(&mut self) {
         let mut taken = std::mem::take(&mut self.taken);
         for Queued { message: EncodedMessage { kind, body, payload }, class, bytes, answers } in taken.drain(..) {
             self.put(kind, &body, payload);
@@ -480,7 +504,6 @@ impl Writer {
             self.batch.answered.extend(answers);
         }
         self.taken = taken;
-        Step::Write
     }
 
     async fn write(&mut self) -> std::io::Result<()> {
@@ -535,12 +558,14 @@ impl Writer {
         Ok(())
     }
 
-    async fn run(&mut self) -> std::io::Result<()> {
+    /// Writes until the session ends, or until a batch must be written elsewhere.
+    async fn run(&mut self) -> std::io::Result<Option<Offload>> {
         // Rings at `KEEP_ALIVE` after some write, not always the last: setting it anew for each would cost more than that.
         let mut alarm = std::pin::pin!(sleep_until(self.written_at + KEEP_ALIVE));
         loop {
             match self.next_step() {
                 Step::Write => self.write_or_give_up().await?,
+                Step::Offload(offload) => return Ok(Some(offload)),
                 Step::Wait => {
                     let is_ready = tokio::select! {
                         biased;
@@ -556,8 +581,8 @@ impl Writer {
                         alarm.as_mut().reset(self.written_at + KEEP_ALIVE);
                     }
                 }
-                Step::Close(reason) => return self.write_own(KIND_GOODBYE, reason.as_bytes()).await,
-                Step::Stop => return Ok(()),
+                Step::Close(reason) => return self.write_own(KIND_GOODBYE, reason.as_bytes()).await.map(|()| None),
+                Step::Stop => return Ok(None),
             }
         }
     }
@@ -571,11 +596,24 @@ impl Writer {
 
 /// Writes what is queued until the session ends.
 pub(super) async fn write_frames(outgoing: Arc<Outgoing>, stream: Box<dyn WriteStream>, may_lend: bool) {
-    let mut writer = Writer::new(outgoing, stream, may_lend);
-    if let Err(error) = writer.run().await {
+    let mut writer = Writer::new(Arc::clone(&outgoing), stream, may_lend);
+    let mut outcome = writer.run().await;
+    while let Ok(Some(offload)) = outcome {
+        let job = offload.start(async move {
+            writer.put_taken();
+            (writer.write_or_give_up().await, writer)
+        });
+        let Ok((written, returned)) = job.await else { return outgoing.break_off() };
+        writer = returned;
+        outcome = match written {
+            Ok(()) => writer.run().await,
+            Err(error) => Err(error),
+        };
+    }
+    if let Err(error) = outcome {
         tracing::debug!(%error, "a session's connection broke while writing");
     }
-    writer.outgoing.break_off();
+    outgoing.break_off();
     // Both directions, so that the receiver wakes too.
     if let Err(error) = writer.stream.end() {
         tracing::debug!(%error, "the connection was closed already");

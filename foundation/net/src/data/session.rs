@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{
     admission::{Admission, SessionPermits},
     handshake::Proved,
+    offload::Offload,
     receiver::SessionReceiver,
     sender::{Outgoing, SessionSender, write_frames},
     stream::Stream,
@@ -55,6 +56,11 @@ impl Session {
             sender: SessionSender::new(outgoing.clone()),
             receiver: SessionReceiver::new(incoming, outgoing, visitors, is_local),
         }
+    }
+
+    /// Transfers large frames in both directions on other threads from now on. Only the first call has an effect.
+    pub fn offload_to(&self, offload: &Offload) {
+        self.sender.outgoing.offload.get_or_init(|| offload.clone());
     }
 
     /// Whether the session satisfies a requirement of encryption: it is encrypted, or it never leaves the kernel.

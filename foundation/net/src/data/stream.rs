@@ -23,7 +23,15 @@ use tokio::{
 use super::local;
 
 /// Where bytes come from.
-pub(super) trait ReadStream: AsyncRead + fmt::Debug + Send + Unpin {}
+pub(super) trait ReadStream: AsyncRead + fmt::Debug + Send + Unpin {
+    /// The reader has moved to another runtime. A socket that can follow it stops waking the previous one.
+    fn follow_runtime(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Stands in for a stream that another thread owns.
+impl ReadStream for tokio::io::Empty {}
 
 /// Where bytes go.
 pub(super) trait WriteStream: AsyncWrite + fmt::Debug + Send + Unpin {

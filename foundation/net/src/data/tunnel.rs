@@ -126,7 +126,11 @@ impl fmt::Debug for Reader {
     }
 }
 
-impl ReadStream for Reader {}
+impl ReadStream for Reader {
+    fn follow_runtime(&mut self) -> io::Result<()> {
+        self.records.stream.follow_runtime()
+    }
+}
 
 impl AsyncRead for Reader {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {

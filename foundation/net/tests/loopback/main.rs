@@ -7,6 +7,7 @@ mod handshake;
 mod lending;
 mod limits;
 mod liveness;
+mod offload;
 mod sessions;
 
 use std::{net::SocketAddr, time::Duration};

@@ -126,7 +126,7 @@ fn payloads_of_all_sizes_travel_unchanged() {
     });
 }
 
-async fn travel_unchanged((client, mut server): (Session, Session)) {
+pub async fn travel_unchanged((client, mut server): (Session, Session)) {
     let seed = Seed(11);
     println!("seed {seed}");
     let mut random = SeededRandom::new(seed);
