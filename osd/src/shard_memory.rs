@@ -15,7 +15,8 @@ pub(crate) const POOLED: ShardMemory = ShardMemory {
         }
         let mut buffers: Vec<_> = (0..count).map(|_| AlignedBuffer::zeroed(length)).collect();
         fill(&mut buffers.iter_mut().map(|buffer| &mut buffer[..length]).collect::<Vec<_>>());
-        buffers.into_iter().map(|buffer| buffer.freeze().slice(..length)).collect()
+        // Unlike `freeze`, this allows zero-copy send. The sender or the store computes the checksums.
+        buffers.into_iter().map(|buffer| buffer.freeze_with(Vec::new()).slice(..length)).collect()
     },
 };
 
