@@ -1,7 +1,7 @@
 //! The ordered indexes that this gateway has open.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap, HashSet},
     ops::Deref,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -249,11 +249,25 @@ impl Indexes {
         self.table().values().map(|(index, _)| Arc::clone(index)).collect()
     }
 
+    fn closed_changes(&self) -> MutexGuard<'_, HashSet<String>> {
+        self.closed_changes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The buckets that this process has changed since the last call.
+    pub fn take_changes(&self) -> Vec<String> {
+        let open = self.all();
+        self.closed_changes().drain().chain(open.iter().filter_map(|index| index.changes.take())).collect()
+    }
+
     /// Closes the indexes that are not in use and have nothing to forward.
     pub fn close_idle(&self) {
         let now = boot_clock_now();
         self.table().retain(|_, (index, used)| {
-            now.since(*used) < IDLE_TIME || Arc::strong_count(index) > 1 || index.outbox.is_announced()
+            let is_kept = now.since(*used) < IDLE_TIME || Arc::strong_count(index) > 1 || index.outbox.is_announced();
+            if !is_kept {
+                self.closed_changes().extend(index.changes.take());
+            }
+            is_kept
         });
     }
 }

@@ -40,8 +40,7 @@ impl UsageWorker {
 
     /// Measures one batch. Returns whether the round has more.
     pub async fn step(&mut self, now: Time, clock: Clock) -> Result<bool> {
-        let changed = self.storage.indexes.all().into_iter().filter_map(|index| index.changes.take());
-        self.waiting.extend(changed.map(|name| (name, None)));
+        self.waiting.extend(self.storage.indexes.take_changes().into_iter().map(|name| (name, None)));
         if self.round.is_empty() {
             if self.compared.is_none_or(|at| now.since(at) >= Duration::from_millis(clock.day_ms / 24)) {
                 self.add_all_buckets(clock).await?;
