@@ -94,6 +94,7 @@ pub struct Salvage {
     copy: RocksKeyValue,
     /// Declared after the copy, which is closed first.
     scratch: Scratch,
+    /// In key order.
     gaps: Vec<Gap>,
     lacks_manifest: bool,
     lacks_records: bool,
@@ -190,7 +191,7 @@ impl Salvage {
     /// The size of a backing file that has lost only a part of its data area, and the size that its store needs.
     pub fn find_truncation(device: &Path) -> Result<Option<(u64, u64)>> {
         let opened = open_device(device)?.0;
-        let newest = Superblock::read_copies(&*opened)?.into_iter().flatten().max_by_key(|copy| copy.writes);
+        let newest = Superblock::read_newest(&*opened)?;
         let layout = newest.map(|copy| copy.layout).filter(|layout| device.is_file() && !layout.has_external_journal);
         let size = opened.size_bytes();
         Ok(layout
@@ -198,12 +199,17 @@ impl Salvage {
             .map(|layout| (size, layout.device_bytes)))
     }
 
+    /// The gap that contains the key, or else the next one.
+    fn gap_from(&self, key: &[u8]) -> Option<&Gap> {
+        self.gaps.get(self.gaps.partition_point(|gap| gap.end[..] <= *key))
+    }
+
     fn meets_gap(&self, (begin, end): &(Bytes, Bytes)) -> bool {
-        self.gaps.iter().any(|gap| gap.start[..] < end[..] && begin[..] < gap.end[..])
+        self.gap_from(begin).is_some_and(|gap| gap.start[..] < end[..])
     }
 
     fn is_lost(&self, key: &[u8]) -> Result<bool> {
-        let is_in_gap = self.gaps.iter().any(|gap| (&gap.start[..]..&gap.end[..]).contains(&key));
+        let is_in_gap = self.gap_from(key).is_some_and(|gap| gap.start[..] <= *key);
         Ok(is_in_gap && self.copy.get(key, ReadTier::Disk)? == Lookup::Absent)
     }
 
@@ -224,7 +230,8 @@ impl Salvage {
             return Ok(());
         }
         let links = Scratch::beside(&self.db).map_err(|error| failed(&self.db, &error))?;
-        let Some(others) = unless_damaged(damaged.open_readable_tables(&links.path, self.memory_bytes))? else {
+        let others = damaged.open_readable_tables(&self.unreadable_files, &links.path, self.memory_bytes);
+        let Some(others) = unless_damaged(others)? else {
             return Ok(());
         };
         scan_readable(&*others.view(), |key, _| self.rescue(damaged, key).map(drop))?;

@@ -331,10 +331,14 @@ impl Superblock {
         Ok([first?, second?])
     }
 
+    /// The newer valid copy, even if the device is too short for its layout.
+    pub fn read_newest(device: &dyn BlockDevice) -> Result<Option<Self>> {
+        Ok(Self::read_copies(device)?.into_iter().flatten().max_by_key(|copy| copy.writes))
+    }
+
     /// The newer of the two copies on a device.
     pub fn read(device: &dyn BlockDevice) -> Result<Self> {
-        let newest = Self::read_copies(device)?.into_iter().flatten().max_by_key(|copy| copy.writes);
-        let newest = newest.ok_or_else(|| {
+        let newest = Self::read_newest(device)?.ok_or_else(|| {
             Error::not_found(format!("device {} holds no ika store: neither superblock is valid", device.name()))
         })?;
         if newest.layout.device_bytes > device.size_bytes() {

@@ -110,8 +110,13 @@ impl RocksKeyValue {
     }
 
     /// Opens the readable tables alone, through the empty directory `scratch`. Their entries may be outdated.
-    pub(crate) fn open_readable_tables(&self, scratch: &Path, memory_bytes: usize) -> Result<Self> {
-        let (mut tables, unreadable) = (names_of(&self.tables()?), self.unreadable_tables()?);
+    pub(crate) fn open_readable_tables(
+        &self,
+        unreadable: &[String],
+        scratch: &Path,
+        memory_bytes: usize,
+    ) -> Result<Self> {
+        let mut tables = names_of(&self.tables()?);
         tables.retain(|name| !unreadable.contains(name));
         Self::open_tables(&self.folder, &tables, scratch, memory_bytes)
     }

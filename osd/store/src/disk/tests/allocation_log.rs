@@ -20,7 +20,23 @@ use super::{
 use crate::{
     key_value::{KeyChange, MemoryKeyValue},
     memory::MemoryStore,
+    tape::{CrashStyle, Tape},
 };
+
+#[test]
+fn a_new_allocation_log_survives_a_crash_before_the_next_trim() {
+    let (device, keys) = formatted(4 << 20);
+    let tape = Tape::new(device.content(), keys.content());
+    let keys = Arc::new(MemoryKeyValue::recorded(keys.content(), Arc::clone(&tape)));
+    let engine = open(&Arc::new(device), &keys).unwrap();
+    outcome(&engine, write(0, 0, 8192)).unwrap();
+    engine.settle().unwrap();
+    let without_log = keys.content();
+    engine.begin_allocation_log().unwrap();
+    let (_, crashed) = tape.crash_image(tape.length(), CrashStyle::LoseUnflushed, &mut SeededRandom::new(Seed(1)));
+    assert_ne!(crashed.content(), without_log);
+    assert_eq!(crashed.content(), keys.content());
+}
 
 #[test]
 fn a_start_after_a_crash_reads_only_the_segments_of_the_journal() {
