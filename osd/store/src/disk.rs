@@ -18,6 +18,7 @@ mod checkpoint;
 mod clone_cache;
 pub(crate) mod codec;
 mod defragment;
+mod disk_order;
 mod engine;
 mod external_journal;
 mod few;

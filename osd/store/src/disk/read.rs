@@ -8,7 +8,7 @@
 
 use std::{
     ops::Range,
-    sync::{Arc, MutexGuard},
+    sync::{Arc, MutexGuard, mpsc::sync_channel},
 };
 
 use bytes::Bytes;
@@ -210,23 +210,18 @@ impl Engine {
         }
     }
 
-    /// Answers each read, in the order of their first blocks on the device. The results are in the order of `reads`.
-    pub fn read_in_disk_order(&self, reads: &[StoreRead]) -> Vec<Result<StoreReadResult>> {
-        let mut order: Vec<usize> = (0..reads.len()).collect();
-        // The objects of a name stay together, oldest first, so that their shared blocks are read once.
-        order.sort_by_key(|index| reads[*index].object());
-        let same_name = |one: &usize, next: &usize| {
-            reads[*one].object().zip(reads[*next].object()).is_some_and(|(one, next)| one.is_of_same_name(next))
-        };
-        let mut names: Vec<&[usize]> = order.chunk_by(same_name).collect();
-        names.sort_by_cached_key(|name| self.first_place(&reads[name[0]]));
-        let mut results: Vec<_> = names.concat().into_iter().map(|index| (index, self.read(&reads[index]))).collect();
-        results.sort_unstable_by_key(|(index, _)| *index);
-        results.into_iter().map(|(_, result)| result).collect()
+    /// Starts a read if it is a single request to the device. The returned function waits for the verified bytes, and gives
+    /// `None` if they are unreadable or wrong.
+    pub(super) fn queue_read(&self, read: &StoreRead) -> Option<impl FnOnce() -> Option<StoreReadResult>> {
+        let Ok(Answer::OnDevice(found, units)) = self.answer(read, ReadTier::Memory) else { return None };
+        let (done, filled) = sync_channel(1);
+        let buffer = AlignedBuffer::recycled(units.len() * UNIT_LENGTH);
+        self.device.begin_read(units[0].place * UNIT_BYTES, buffer, None, Box::new(move |read| drop(done.send(read))));
+        Some(move || self.pass_checked(read, &found, &units, filled.recv().ok()?.ok()?))
     }
 
     /// Where a read of stored bytes begins on the device. The read itself reports an error of this lookup.
-    fn first_place(&self, read: &StoreRead) -> Option<u64> {
+    pub(super) fn first_place(&self, read: &StoreRead) -> Option<u64> {
         let StoreRead::Stored { object, extent } = read else { return None };
         let found = self.look_up(object, ReadTier::Disk, |sources| units_of(object, *extent, sources)).ok()??;
         found.units.iter().find(|unit| !unit.is_hole()).map(|unit| unit.place)

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     BlockDevice, MemoryDevice,
+    device::{AlignedBuffer, ReadDone, ReadQueue},
     key_value::MemoryKeyValue,
     tape::{CrashStyle, Tape},
 };
@@ -19,11 +20,16 @@ use crate::{
 const IMAGE_BYTES: usize = 4 << 20;
 /// A gap on the device that no read spans.
 const FAR_BYTES: usize = 68 << 10;
+const QUEUE_DEPTH: usize = 32;
+
+type QueuedRead = (u64, AlignedBuffer, ReadDone);
 
 /// A device that records the offset of each read.
 struct HardDisk {
     inner: MemoryDevice,
     reads: Mutex<Vec<u64>>,
+    /// Queued reads complete only once there are [`QUEUE_DEPTH`] of them, and then in reverse. `None` disables queuing.
+    queue: Mutex<Option<Vec<QueuedRead>>>,
 }
 
 impl BlockDevice for HardDisk {
@@ -38,6 +44,21 @@ impl BlockDevice for HardDisk {
     fn read(&self, offset: u64, buffer: &mut [u8]) -> Result<()> {
         self.reads.lock().unwrap().push(offset);
         self.inner.read(offset, buffer)
+    }
+
+    fn reads_alone(&self) -> bool {
+        self.queue.lock().unwrap().is_some()
+    }
+
+    fn begin_read(&self, offset: u64, mut buffer: AlignedBuffer, _: Option<&mut ReadQueue>, done: ReadDone) {
+        let mut queue = self.queue.lock().unwrap();
+        let Some(queue) = queue.as_mut() else { return done(self.read(offset, &mut buffer).map(|()| buffer)) };
+        queue.push((offset, buffer, done));
+        if queue.len() == QUEUE_DEPTH {
+            for (offset, mut buffer, done) in queue.drain(..).rev() {
+                done(self.read(offset, &mut buffer).map(|()| buffer));
+            }
+        }
     }
 
     fn write(&self, offset: u64, buffer: &[u8]) -> Result<()> {
@@ -68,7 +89,7 @@ impl Store {
     }
 
     fn over((inner, keys): (MemoryDevice, MemoryKeyValue)) -> Self {
-        let disk = Arc::new(HardDisk { inner, reads: Mutex::default() });
+        let disk = Arc::new(HardDisk { inner, reads: Mutex::default(), queue: Mutex::default() });
         let engine = replay::open(Arc::clone(&disk) as _, Arc::new(keys), small_memory()).unwrap();
         engine.stop_at_refusal();
         engine.state().defragments = true;
@@ -139,6 +160,27 @@ fn the_objects_of_a_chunk_are_read_in_one_sweep_of_the_disk() {
     assert!(results.into_iter().eq((0..25).map(|number| Ok(StoreReadResult::Data(content(number))))));
     let reads = store.take_reads();
     assert!(reads.len() == 25 && reads.is_sorted(), "{reads:?}");
+}
+
+#[test]
+fn a_sweep_fills_the_queue_of_the_disk_and_still_finds_damage() {
+    let store = Store::new(8 << 20);
+    let content = |number: u64| Bytes::from(vec![number as u8; 5000]);
+    (0..96).map(|turn| turn * 7 % 96).for_each(|number| store.write(number, 0, content(number)));
+    store.take_reads();
+    *store.disk.queue.lock().unwrap() = Some(Vec::new());
+    let chunk: Vec<_> = (0..96).map(scrub_read).collect();
+    let expected: Vec<_> = (0..96).map(|number| Ok(StoreReadResult::Data(content(number)))).collect();
+    assert!(store.engine.read_in_disk_order(&chunk) == expected);
+    let mut reads = store.take_reads();
+    reads.chunks_mut(QUEUE_DEPTH).for_each(<[u64]>::reverse);
+    assert!(reads.len() == 96 && reads.is_sorted(), "{reads:?}");
+
+    store.disk.inner.flip_bit(reads[0] as usize, 0);
+    let results = store.engine.read_in_disk_order(&chunk);
+    assert_eq!(results[0].as_ref().unwrap_err().kind, types::ErrorKind::Damaged);
+    assert!(results[1..] == expected[1..]);
+    assert_eq!(store.engine.state().damaged, [object(0)]);
 }
 
 #[test]
