@@ -1,5 +1,5 @@
-//! Permits for background work. The OSD grants one permit per work item: an object to recover, a chunk to scrub or a
-//! batch of clones to trim. Recovery of an object that a client waits for needs no permit.
+//! Permits for background work. The OSD grants one permit per work item: an object to recover, a batch of small objects
+//! to backfill, a chunk to scrub or a batch of clones to trim. Recovery of an object that a client waits for needs no permit.
 //!
 //! Invariants
 //! 1. A permit is used in the event that grants it or not at all, so it cannot leak.

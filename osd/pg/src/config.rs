@@ -55,7 +55,7 @@ pub struct PgConfig {
     pub log_bytes_max: usize,
     /// Answers that are remembered beyond the log.
     pub requests_remembered_max: usize,
-    /// Objects that one PG recovers or backfills at once: enough to hide the latency of one, few enough to leave
+    /// Work items that one PG recovers or backfills at once: enough to hide the latency of one, few enough to leave
     /// disks to clients.
     pub recovery_objects_in_flight: usize,
     /// Bytes of one recovery chunk.

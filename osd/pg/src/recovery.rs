@@ -18,6 +18,7 @@
 
 mod availability;
 mod backfill;
+mod batch;
 mod damage;
 mod difference;
 mod gate;
@@ -89,6 +90,8 @@ pub struct Push {
     /// Whether the member shall remove it.
     removes: Option<LogVersion>,
     plan: PushPlan,
+    /// The number of the batch with which the object shares a permit.
+    batch: Option<u64>,
     /// The part that was sent last, or is being read.
     position: Position,
     /// The number and the position of the read in progress.

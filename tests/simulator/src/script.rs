@@ -91,6 +91,11 @@ impl Script {
         Self::of(Scenario { maps_kept: (min, max), ..self.world.scenario })
     }
 
+    /// A new cluster of the same shape, whose backfills list so many objects at a time.
+    pub fn scanning(self, scan_page_objects: usize) -> Self {
+        Self::of(Scenario { scan_page_objects, ..self.world.scenario })
+    }
+
     fn of(scenario: Scenario) -> Self {
         let mut script = Self {
             world: World::new(Seed(0), scenario, Recorder::none()),

@@ -17,7 +17,10 @@ use types::{
 };
 use wire::{BackfillPage, LogEntry, LogEntryKind, MissingObject, PgBody, PushSource};
 
-use super::{Recovery, RecoveryHandler, ScanOwner};
+use super::{
+    Recovery, RecoveryHandler, ScanOwner,
+    batch::{Batch, OBJECTS_PER_ITEM, count_items},
+};
 use crate::{PeerId, WorkClass, outbox::Pending, snapshots::before_name};
 
 /// Objects after which the target stores how far it is: a restart repeats at most the comparison of these.
@@ -42,6 +45,8 @@ pub struct Backfill {
     pub stored: Cursor,
     since_told: usize,
     own: Option<Page>,
+    /// The objects of `own` that were listed as small, and have not changed since.
+    small: BTreeSet<ObjectId>,
     theirs: Option<Page>,
     /// Whether the page that is being listed begins where the scan is no longer.
     own_listing_void: bool,
@@ -66,6 +71,7 @@ impl Backfill {
             told_at: Time::ZERO,
             since_told: 0,
             own: None,
+            small: BTreeSet::new(),
             theirs: None,
             own_listing_void: false,
             own_listing: None,
@@ -135,6 +141,7 @@ impl Backfill {
         if self.passed.is_past(object) {
             return;
         }
+        self.small.remove(object);
         if let Some(listing) = &mut self.own_listing {
             listing.insert(object.clone(), version);
         }
@@ -168,7 +175,7 @@ impl Page {
 /// What the scan does with the next object.
 enum Step {
     Wait,
-    Compare { object: ObjectId, own: Option<LogVersion>, theirs: Option<LogVersion> },
+    Compare { object: ObjectId, own: Option<LogVersion>, theirs: Option<LogVersion>, is_batched: bool },
     PageDone,
     AllDone,
 }
@@ -203,9 +210,10 @@ impl RecoveryHandler<'_> {
     pub(super) fn advance_backfill(&mut self, target: PeerId) {
         self.push_held(target);
 
+        let mut batch = Batch { number: self.recovery.push_reads, objects: 0 };
         loop {
             self.want_pages(target);
-            match self.next_step(target) {
+            match self.next_step(target, &batch) {
                 Step::Wait => break,
                 Step::PageDone => {}
                 Step::AllDone => {
@@ -214,7 +222,13 @@ impl RecoveryHandler<'_> {
                     }
                     break;
                 }
-                Step::Compare { object, own, theirs } => self.compare(target, &object, own, theirs),
+                Step::Compare { object, own, theirs, is_batched } => {
+                    self.compare(target, &object, own, theirs);
+                    if is_batched && let Some(push) = self.recovery.pushes.get_mut(&(object, target)) {
+                        push.batch = Some(batch.number);
+                        batch.objects += 1;
+                    }
+                }
             }
         }
         self.hold_missing(target);
@@ -299,10 +313,14 @@ impl RecoveryHandler<'_> {
         self.out.send(self.view, target, PgBody::BackfillScan { begin, objects_max });
     }
 
-    fn next_step(&mut self, target: PeerId) -> Step {
+    fn next_step(&mut self, target: PeerId, batch: &Batch) -> Step {
         let limit = self.view.config.recovery_objects_in_flight;
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return Step::Wait };
-        if backfill.in_flight.len() >= limit || backfill.passed == Cursor::End {
+        let pushes =
+            self.recovery.pushes.iter().filter(|((_, to), push)| *to == target && push.source == PushSource::Backfill);
+        let is_full =
+            backfill.in_flight.len() >= limit * OBJECTS_PER_ITEM || count_items(pushes.map(|(_, push)| push)) >= limit;
+        if (is_full && !batch.is_open()) || backfill.passed == Cursor::End {
             return Step::Wait;
         }
         let (Some(own), Some(theirs)) = (&mut backfill.own, &mut backfill.theirs) else { return Step::Wait };
@@ -312,11 +330,14 @@ impl RecoveryHandler<'_> {
             let differs = own.objects.get(&object) != theirs.objects.get(&object);
             // The objects of one name go one by one, so that each can share blocks with the one before.
             let follows = backfill.in_flight.iter().any(|other| other.is_of_same_name(&object));
-            if differs && (follows || !self.out.permits.may_begin(WorkClass::Backfill)) {
+            let is_batched = differs && backfill.small.contains(&object);
+            let mut may_begin =
+                || (is_batched && batch.is_open()) || (!is_full && self.out.permits.may_begin(WorkClass::Backfill));
+            if differs && (follows || !may_begin()) {
                 return Step::Wait;
             }
             let (own, theirs) = (own.objects.remove(&object), theirs.objects.remove(&object));
-            return Step::Compare { object, own, theirs };
+            return Step::Compare { object, own, theirs, is_batched };
         }
         if bound == Cursor::End {
             return Step::AllDone;
@@ -356,7 +377,13 @@ impl RecoveryHandler<'_> {
         self.begin_push(object, target, PushSource::Backfill, removes);
     }
 
-    pub(super) fn take_own_page(&mut self, target: PeerId, objects: Vec<(ObjectId, LogVersion)>, end: Cursor) {
+    pub(super) fn take_own_page(
+        &mut self,
+        target: PeerId,
+        objects: Vec<(ObjectId, LogVersion)>,
+        mut small: BTreeSet<ObjectId>,
+        end: Cursor,
+    ) {
         let Some(backfill) = self.recovery.backfills.get_mut(&target) else { return };
         let Some(changed) = backfill.own_listing.take() else { return };
         if std::mem::take(&mut backfill.own_listing_void) {
@@ -364,11 +391,13 @@ impl RecoveryHandler<'_> {
         }
         let mut page = Page { end, objects: objects.into_iter().collect() };
         for (object, version) in changed {
+            small.remove(&object);
             if page.end.is_past(&object) {
                 page.set(&object, version);
             }
         }
         backfill.own = Some(page);
+        backfill.small = small;
     }
 
     pub(super) fn forget_own_scan(&mut self, owner: &ScanOwner) {

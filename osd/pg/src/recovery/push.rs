@@ -77,7 +77,8 @@ impl RecoveryHandler<'_> {
             None if may_have_clones && self.view.map.daemons_support(Release::SIXTH) => PushPlan::ReadInfo,
             None => PushPlan::Whole,
         };
-        let push = Push { source, removes, plan, position: Position::default(), loading: None, sent_at: self.out.now };
+        let (position, sent_at) = (Position::default(), self.out.now);
+        let push = Push { source, removes, plan, batch: None, position, loading: None, sent_at };
         self.recovery.pushes.insert((object.clone(), target), push);
         self.send_part(object, target);
     }
@@ -233,6 +234,8 @@ impl RecoveryHandler<'_> {
             return;
         }
         push.position = position;
+        // An object with a second part has a large omap.
+        push.batch = None;
         self.send_part(object, from);
     }
 

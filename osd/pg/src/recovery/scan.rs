@@ -1,10 +1,12 @@
 //! A page of objects with their versions, read from the store here: for the primary's own side of a scan, and for a primary
 //! that asks.
 
+use std::collections::BTreeSet;
+
 use types::{Cursor, GENERATION_NONE, LogVersion, ObjectId, StoreRead, StoreReadResult, limits};
 use wire::{BackfillPage, PgBody};
 
-use super::RecoveryHandler;
+use super::{RecoveryHandler, batch::is_small};
 use crate::{PeerId, outbox::Pending, write::ObjectState};
 
 /// The receiver of a page.
@@ -47,7 +49,7 @@ impl RecoveryHandler<'_> {
         let objects: Vec<ObjectId> =
             objects.into_iter().filter(|object| !object.is_pg_meta() && object.generation == GENERATION_NONE).collect();
         if objects.is_empty() {
-            self.deliver_page(owner, Vec::new(), end);
+            self.deliver_page(owner, Vec::new(), BTreeSet::new(), end);
             return;
         }
         let reads = objects.iter().map(|object| StoreRead::Meta { object: object.clone() }).collect();
@@ -57,7 +59,7 @@ impl RecoveryHandler<'_> {
 
     pub(crate) fn finish_scan(&mut self, owner: ScanOwner, results: Vec<types::Result<StoreReadResult>>) {
         let Some((objects, end)) = self.recovery.listed.remove(&owner) else { return };
-        let mut page = Vec::with_capacity(objects.len());
+        let (mut page, mut small) = (Vec::with_capacity(objects.len()), BTreeSet::new());
         for (object, result) in objects.into_iter().zip(results) {
             let state = match result {
                 Ok(StoreReadResult::Meta(meta)) => ObjectState::new(meta),
@@ -65,7 +67,13 @@ impl RecoveryHandler<'_> {
                 Err(error) => Err(error),
             };
             match state {
-                Ok(state) => page.extend(state.existing.map(|existing| (object, existing.info.version))),
+                Ok(state) => {
+                    let Some(existing) = state.existing else { continue };
+                    if is_small(existing.info.size, &self.view.config) {
+                        small.insert(object.clone());
+                    }
+                    page.push((object, existing.info.version));
+                }
                 // No version equals this one, so the replica is replaced and is never a source.
                 Err(error) => {
                     tracing::warn!(pg = %self.view.pg, %object, %error, "cannot read an object's version");
@@ -73,12 +81,18 @@ impl RecoveryHandler<'_> {
                 }
             }
         }
-        self.deliver_page(owner, page, end);
+        self.deliver_page(owner, page, small, end);
     }
 
-    fn deliver_page(&mut self, owner: ScanOwner, objects: Vec<(ObjectId, LogVersion)>, end: Cursor) {
+    fn deliver_page(
+        &mut self,
+        owner: ScanOwner,
+        objects: Vec<(ObjectId, LogVersion)>,
+        small: BTreeSet<ObjectId>,
+        end: Cursor,
+    ) {
         match owner {
-            ScanOwner::Own(target) => self.take_own_page(target, objects, end),
+            ScanOwner::Own(target) => self.take_own_page(target, objects, small, end),
             ScanOwner::Asked(to, begin) => {
                 let page = BackfillPage { begin, end, objects };
                 self.out.send(self.view, to, PgBody::BackfillScanned(page));

@@ -7,7 +7,7 @@ use types::{
 };
 use wire::PushSource;
 
-use super::{Backfill, Recovery, RecoveryHandler};
+use super::{Backfill, Recovery, RecoveryHandler, batch::count_items};
 use crate::{Fullness, PeerId, WorkClass, outbox::FollowUp};
 
 /// How many times the usual number of objects may be in flight for clients that wait: they do not queue behind the rest.
@@ -30,8 +30,9 @@ impl Recovery {
         }
     }
 
+    /// The work items in progress.
     pub(crate) fn in_flight(&self) -> usize {
-        self.pulls.len() + self.pushes.len()
+        self.pulls.len() + count_items(self.pushes.values())
     }
 }
 

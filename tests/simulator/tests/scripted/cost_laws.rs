@@ -1,8 +1,13 @@
 //! How a PG's store requests, recovery traffic and stored maps grow with its history.
 
-use std::{cell::Cell, rc::Rc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+    rc::Rc,
+    time::Duration,
+};
 
-use osd_pg::Checks;
+use osd_pg::{Checks, WorkClass};
 use store::ObjectStore;
 use tests_machines::Script;
 use types::{Cursor, Extent, Seed, SeededRandom, SnapshotId, StoreRead, StoreReadResult};
@@ -109,6 +114,37 @@ fn count_sent_bytes(script: &mut Script) -> Rc<Cell<usize>> {
         false
     });
     sent
+}
+
+/// The simulated part has 16 KiB, so a small object has at most 1 KiB.
+#[test]
+fn backfill_copies_sixteen_small_objects_with_one_permit() {
+    for (is_coded, size, expected) in
+        [(false, 1024, (2, 32)), (true, 1024, (2, 32)), (false, 1025, (8, 8)), (false, 0, (8, 8))]
+    {
+        let mut script = if is_coded { Script::erasure(2, 2) } else { Script::replicated(2) }.scanning(256);
+        script.command("osd set noscrub");
+        (0..80).for_each(|number| script.write(&number.to_string(), vec![number; size]));
+        let pushed = Rc::new(RefCell::new(BTreeSet::new()));
+        let seen = Rc::clone(&pushed);
+        script.drop_messages(move |_, body| {
+            let PgBody::Pushed { object, .. } = body else { return false };
+            seen.borrow_mut().insert(object.clone());
+            true
+        });
+        let spare = *script.map().osds.keys().find(|osd| !script.acting().contains(osd)).unwrap();
+        script.command(&format!("osd pg-upmap-items 1.0 {} {spare}", script.acting()[1]));
+        script.pass(Duration::from_secs(20));
+        let items = script.primary().unwrap().background().running[WorkClass::Backfill as usize];
+        assert_eq!((items, pushed.borrow().len()), expected, "{size} bytes");
+
+        script.drop_messages(|_, _| false);
+        script.wait_until_healed();
+        script.kill(script.acting()[0]);
+        for number in 0..80 {
+            assert_eq!(script.read(&number.to_string()), Ok(vec![number; size].into()));
+        }
+    }
 }
 
 /// A shard is decoded from two others, so twice its bytes cross the network. Position 0 pulls, and 3 has parity.
