@@ -356,6 +356,28 @@ fn a_slow_device_commits_large_writes_in_larger_batches_unless_a_small_write_wai
 }
 
 #[test]
+fn an_upload_needs_a_window_of_two_batches_to_fill_the_batches_of_a_slow_device() {
+    for (window, flushes) in [(2, 32), (8, 9), (16, 6)] {
+        let engine = engine_after(Duration::from_millis(4), 16 * MIB, 1 << 30);
+        let (before, stripe) = (engine.counts(), Bytes::from(vec![1; 4 << 20]));
+        let (mut sent, mut durable, mut arrived) = (0, 0, 0);
+        while durable < 32 {
+            // An idle journal begins with the first stripe object that arrives.
+            while sent < arrived.max(durable + 1).min(32) {
+                submit(&engine, write(sent, 0, stripe.clone()));
+                sent += 1;
+            }
+            // The client fills its window during a commit, except during the first.
+            arrived = if durable == 0 { 0 } else { durable + window };
+            while engine.step_prepare() {}
+            engine.step_journal();
+            durable = engine.counts().records - before.records;
+        }
+        assert_eq!(engine.counts().device.flushes - before.device.flushes, flushes, "window {window}");
+    }
+}
+
+#[test]
 fn an_idle_slow_device_keeps_few_scattered_writes_for_a_replay() {
     for (milliseconds, overwrites, is_trimmed) in [(4, 512, false), (4, 513, true), (4, 5120, true), (0, 513, false)] {
         let engine = engine_after(Duration::from_millis(milliseconds), 64 * MIB, 1 << 30);
