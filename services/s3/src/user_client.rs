@@ -127,8 +127,8 @@ impl Drop for UserClient {
         heartbeat.abort();
         // Otherwise a gateway removes the record after a minute.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            let intents = Arc::clone(&self.pipeline.gateway.storage.intents);
-            runtime.spawn(async move { intents.close().await });
+            let gateway = Arc::clone(self.gateway());
+            runtime.spawn(async move { gateway.storage.finish_writing().await });
         }
     }
 }
@@ -191,7 +191,7 @@ impl UserClient {
     pub async fn close(mut self) -> Result<()> {
         let Some(heartbeat) = self.heartbeat.take() else { return Ok(()) };
         heartbeat.abort();
-        self.pipeline.gateway.storage.intents.close().await
+        self.pipeline.gateway.storage.finish_writing().await
     }
 
     pub(crate) fn time(&self) -> client::ClusterTime {

@@ -35,13 +35,15 @@ pub struct UsageReport {
     pub totals: UsageFigures,
 }
 
-/// The counters may be newer than the record.
-fn figures(Usage { noncurrent, uploads, idle_uploads, .. }: Usage, objects: u64, bytes: u64) -> UsageFigures {
-    let noncurrent_bytes = noncurrent.1.min(bytes);
-    let upload_bytes = uploads.1.min(bytes - noncurrent_bytes);
+/// The counters may be newer than the record. What was removed since then counts as dead data first, so that live data
+/// does not appear as dead.
+fn figures(Usage { all, noncurrent, uploads, idle_uploads, .. }: Usage, objects: u64, bytes: u64) -> UsageFigures {
+    let dead_bytes = bytes.saturating_sub(all.1.saturating_sub(noncurrent.1 + uploads.1));
+    let noncurrent_bytes = noncurrent.1.min(dead_bytes);
+    let upload_bytes = uploads.1.min(dead_bytes - noncurrent_bytes);
     UsageFigures::from([
         ("current_bytes", bytes - noncurrent_bytes - upload_bytes),
-        ("noncurrent_objects", noncurrent.0.min(objects)),
+        ("noncurrent_objects", noncurrent.0.saturating_sub(all.0.saturating_sub(objects)).min(objects)),
         ("noncurrent_bytes", noncurrent_bytes),
         ("uploads", uploads.0),
         ("upload_bytes", upload_bytes),
@@ -140,4 +142,11 @@ impl Administration {
             self.gateway.storage.upload_expiry().change(|stored| Ok(std::mem::replace(stored, days))).await.map(drop)
         })
     }
+}
+
+#[cfg(test)]
+#[test]
+fn removed_versions_do_not_make_the_current_one_appear_noncurrent() {
+    let shown = figures(Usage { all: (4, 400), noncurrent: (3, 300), ..Usage::default() }, 1, 100);
+    assert_eq!(["current_bytes", "noncurrent_bytes", "noncurrent_objects"].map(|key| shown[key]), [100, 0, 0]);
 }

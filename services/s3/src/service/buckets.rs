@@ -220,7 +220,12 @@ impl Service {
         let storage = &self.gateway.storage;
         let bucket = storage.bucket_now(&*self.bucket(request).await?).await.map_err(of_store)?;
         let store = storage.store(&bucket).await.map_err(of_store)?;
-        let not_empty = || refuse(S3ErrorCode::BucketNotEmpty, "The bucket you tried to delete is not empty");
+        let not_empty = || {
+            refuse(
+                S3ErrorCode::BucketNotEmpty,
+                "The bucket you tried to delete is not empty; old versions and delete markers count too",
+            )
+        };
         if !store
             .list(&Query { items_max: 1, ..Query::default() }, Some(VersionsAfter::Key))
             .await

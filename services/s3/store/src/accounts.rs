@@ -373,7 +373,11 @@ impl Accounts {
         change: impl Fn(&mut Account) -> std::result::Result<T, E>,
     ) -> Result<std::result::Result<T, E>> {
         let mut gate = Some(gate);
-        for _ in 0..ATTEMPTS_MAX {
+        for attempt in 0..ATTEMPTS_MAX {
+            if attempt > 1 {
+                // Changes that retry at once collide again.
+                platform::pause(Duration::from_millis((random_bytes::<1>()?[0] / 4).into())).await;
+            }
             let (stored, size) = self.load_for_change(name, user).await?;
             let mut account = stored.account.clone();
             let outcome = change(&mut account);

@@ -4,6 +4,7 @@
 //! BUCKET_ID   a version byte, then `Usage` in postcard
 //! ```
 //! The records are derived from the indexes. They may be outdated or missing, and no deletion or quota depends on them.
+//! The keys of the omap of `outdated-usage` are the names of buckets that a process without workers has changed.
 
 use std::{
     collections::BTreeMap,
@@ -13,12 +14,14 @@ use std::{
     },
 };
 
+use bytes::Bytes;
 use client::{
     Object, OpBuilder, Result,
     classes::s3_index::{Tag, decode, encode},
 };
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use types::Release;
 
 use crate::{
     Storage, buckets::BucketInfo, indexes::unless_missing, objects::records::tag_of, options::Shared,
@@ -109,6 +112,42 @@ impl Storage {
             self.usage_object().omap_remove(ids.iter().map(|id| id.to_bytes().to_vec()).collect::<Vec<_>>()).await?;
         }
         Ok(())
+    }
+
+    fn outdated_usage_object(&self) -> Object {
+        self.pools.meta.object("outdated-usage")
+    }
+
+    /// Ends this process's writes, and asks the gateways to measure the buckets that it has changed.
+    pub fn finish_writing(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            self.intents.close().await?;
+            if !self.cluster.map().daemons_support(Release::SIXTH) {
+                return Ok(());
+            }
+            for names in self.indexes.take_changes().chunks(types::limits::PAGE_KEYS_MAX) {
+                let entries = names.iter().map(|name| (name.as_bytes().to_vec(), Bytes::new())).collect();
+                let request = OpBuilder::new().omap_set(entries).use_reserve().full_try();
+                if let Err(failure) = self.outdated_usage_object().operate(request).await {
+                    tracing::warn!(error = %failure.error, "the usage of changed buckets will lag by up to an hour");
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Removes and returns a page of the buckets that [`Self::finish_writing`] has named.
+    pub fn take_outdated_usage(&self) -> BoxFuture<'_, Result<Vec<String>>> {
+        Box::pin(async move {
+            let object = self.outdated_usage_object();
+            let page = unless_missing(object.omap_page("", "", 1000).await)?;
+            let keys: Vec<_> = page.into_iter().flat_map(|page| page.entries).map(|(key, _)| key).collect();
+            let names = keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect();
+            if !keys.is_empty() {
+                object.omap_remove(keys).await?;
+            }
+            Ok(names)
+        })
     }
 
     /// Reads a bucket's counters without keeping its index open. `None` if the bucket has been removed.

@@ -1,12 +1,12 @@
 //! Decides when the buckets are measured for their usage records (decision 0602).
 //!
 //! Each gateway measures the buckets that it has changed. Every hour the newest gateway also compares all records with
-//! the counters, which finds the changes of commands and of gateways that have died.
+//! the counters, which finds the changes of processes that have died.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use client::{Result, classes::s3_index::Tag};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use s3_store::{Storage, lifecycle::rules::Clock, usage::Usage};
 use telemetry::clock::boot_clock_now;
 use types::{Release, Time};
@@ -16,6 +16,7 @@ use crate::worker::{Progress, Worker};
 const INTERVAL: Duration = Duration::from_secs(15);
 /// Buckets whose records share one write.
 const BATCH_BUCKETS: usize = 64;
+const MEASURED_AT_ONCE: usize = 8;
 /// A pause after a batch is this multiple of the batch's time.
 const BATCH_PAUSE_FACTOR: u32 = 3;
 /// A bucket is not measured again for this multiple of its measurement's time.
@@ -38,6 +39,13 @@ impl UsageWorker {
         Self { storage, round, waiting, paused_until, compared: None, has_started: false }
     }
 
+    /// Queues the buckets that commands and the dashboard have changed.
+    pub async fn add_outdated(&mut self) -> Result<()> {
+        let names = self.storage.take_outdated_usage().await?;
+        self.waiting.extend(names.into_iter().map(|name| (name, None)));
+        Ok(())
+    }
+
     /// Measures one batch. Returns whether the round has more.
     pub async fn step(&mut self, now: Time, clock: Clock) -> Result<bool> {
         self.waiting.extend(self.storage.indexes.take_changes().into_iter().map(|name| (name, None)));
@@ -53,15 +61,28 @@ impl UsageWorker {
             return Ok(false);
         }
         let (expiry_days, mut records) = (*self.storage.upload_expiry().read().await?, Vec::new());
-        for (name, known) in self.round.split_off(self.round.len().saturating_sub(BATCH_BUCKETS)) {
-            let began = boot_clock_now();
-            match self.measure(&name, known, clock, expiry_days).await {
-                Ok(record) => records.extend(record),
-                Err(error) => tracing::warn!(bucket = name, %error, "cannot measure a bucket's usage"),
+        let batch = self.round.split_off(self.round.len().saturating_sub(BATCH_BUCKETS));
+        for buckets in batch.chunks(MEASURED_AT_ONCE) {
+            let (worker, began, mut measurements) = (&*self, boot_clock_now(), Vec::new());
+            for (name, known) in buckets {
+                measurements.push(async move {
+                    (
+                        name.clone(),
+                        worker.measure(name, *known, clock, expiry_days).await,
+                        boot_clock_now().since(began),
+                    )
+                });
             }
-            // The time may include an outage.
-            let pause = (boot_clock_now().since(began) * BUCKET_PAUSE_FACTOR).min(Duration::from_millis(clock.day_ms));
-            self.paused_until.insert(name, now + pause);
+            let measured = join_all(measurements).await;
+            for (name, outcome, time) in measured {
+                match outcome {
+                    Ok(record) => records.extend(record),
+                    Err(error) => tracing::warn!(bucket = name, %error, "cannot measure a bucket's usage"),
+                }
+                // The time may include an outage.
+                self.paused_until
+                    .insert(name, now + (time * BUCKET_PAUSE_FACTOR).min(Duration::from_millis(clock.day_ms)));
+            }
         }
         if !records.is_empty() {
             self.storage.store_usage(&records).await?;
@@ -115,6 +136,7 @@ impl Worker for UsageWorker {
             {
                 return Ok(Progress::Idle(INTERVAL));
             }
+            self.add_outdated().await?;
             let day_ms = self.storage.options.recent().await?.lifecycle_day_ms;
             let (began, clock) = (boot_clock_now(), Clock { now_ms: self.storage.clock.now().earliest_ms(), day_ms });
             let has_more = self.step(began, clock).await?;

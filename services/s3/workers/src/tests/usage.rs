@@ -38,6 +38,13 @@ async fn a_record_has_the_noncurrent_versions_and_follows_other_writers() {
         assert_eq!(storage.usage_records().await.unwrap(), [(bucket.id, expected)].into());
         put(&other, &bucket, "c", "1").await.unwrap();
     }
+    other.finish_writing().await.unwrap();
+    let stored = s3_store::pools::all_entries(&storage.pools.meta.object("outdated-usage"), b"").await.unwrap();
+    assert_eq!(stored, [(b"bucket".to_vec(), bytes::Bytes::new())]);
+    worker.add_outdated().await.unwrap();
+    run_round(&mut worker, 90).await;
+    assert_eq!(storage.usage_records().await.unwrap()[&bucket.id].noncurrent, (4, 14));
+    assert!(storage.take_outdated_usage().await.unwrap().is_empty());
 }
 
 #[tokio::test]
