@@ -81,7 +81,7 @@ impl Object {
 
     /// Runs a prepared operation on this object.
     pub async fn operate(&self, operation: OpBuilder) -> Result<OpSuccess, OpFailure> {
-        self.submit(self.describe(operation)).await
+        self.submit(self.describe(operation), None).await
     }
 
     fn describe(&self, operation: OpBuilder) -> Box<Submission> {
@@ -96,12 +96,16 @@ impl Object {
         pool.submitter().describe(pool.id(), Target::Object(Arc::clone(&self.name)), ops, terms)
     }
 
-    async fn submit(&self, submission: Box<Submission>) -> Result<OpSuccess, OpFailure> {
+    async fn submit(
+        &self,
+        submission: Box<Submission>,
+        chunks: Option<&mut Vec<Bytes>>,
+    ) -> Result<OpSuccess, OpFailure> {
         if submission.snapshot_context.sequence > 0 || snapshots_of(&submission).next().is_some() {
             // In a box: every operation's future would have room for it, and futures are moved.
             Box::pin(self.know_snapshots(&submission)).await.map_err(|error| OpFailure { error, step: None })?;
         }
-        self.pool.submitter().submit(submission).await
+        self.pool.submitter().submit_into(submission, chunks).await
     }
 
     async fn know_snapshots(&self, submission: &Submission) -> Result<()> {
@@ -113,7 +117,7 @@ impl Object {
 
     fn run(&self, operation: OpBuilder) -> impl Future<Output = Result<OpSuccess>> + Send + use<'_> {
         let submission = self.describe(operation);
-        async move { self.submit(submission).await.map_err(|failure| about(Error::from(failure), &self.name)) }
+        async move { self.submit(submission, None).await.map_err(|failure| about(Error::from(failure), &self.name)) }
     }
 
     pub(crate) async fn run_one(&self, op: SubOp) -> Result<SubOpResult> {
@@ -147,6 +151,29 @@ impl Object {
             at = end;
         }
         Ok(bytes.freeze())
+    }
+
+    /// Reads a byte range like [`Self::read`], as consecutive chunks. This saves a copy in an erasure-coded pool, where
+    /// the chunks reference the replies of the shards.
+    ///
+    /// ```
+    /// # testing::run(async |pool| {
+    /// let object = pool.object("greeting");
+    /// object.write_full("hello").await?;
+    /// assert_eq!(object.read_chunks(1..9).await?.concat(), b"ello");
+    /// # Ok(())
+    /// # });
+    /// ```
+    pub async fn read_chunks(&self, range: Range<u64>) -> Result<Vec<Bytes>> {
+        if extent(&range).length > limits::OPERATION_PAYLOAD_BYTES_MAX as u64 {
+            return Ok(vec![self.read(range).await?]);
+        }
+        let mut chunks = Vec::new();
+        let outcome = self.submit(self.describe(OpBuilder::new().read(range)), Some(&mut chunks)).await;
+        match outcome.map_err(|failure| about(Error::from(failure), &self.name))?.results.pop() {
+            Some(SubOpResult::Data(data)) => Ok(if chunks.is_empty() { vec![data] } else { chunks }),
+            _ => Err(unexpected(&self.name)),
+        }
     }
 
     /// Reads the whole object atomically.

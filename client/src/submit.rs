@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use client_ops::{DirectRead, Submission, Target, check_operation};
 use tokio::sync::oneshot;
 use tracing::Instrument;
@@ -119,12 +120,21 @@ impl Submitter {
 
     /// Carries out one operation.
     pub fn submit(&self, submission: Box<Submission>) -> impl Future<Output = Outcome> + Send + use<'_> {
-        let Submission { pool, target, ops, .. } = &*submission;
-        let span = tracing::debug_span!("operation", %pool, %target, steps = ops.len());
-        self.carry_out(submission).instrument(span)
+        self.submit_into(submission, None)
     }
 
-    async fn carry_out(&self, submission: Box<Submission>) -> Outcome {
+    /// Carries out one operation. With `chunks`, a direct read puts its data there and leaves its result empty.
+    pub fn submit_into<'a>(
+        &'a self,
+        submission: Box<Submission>,
+        chunks: Option<&'a mut Vec<Bytes>>,
+    ) -> impl Future<Output = Outcome> + Send + use<'a> {
+        let Submission { pool, target, ops, .. } = &*submission;
+        let span = tracing::debug_span!("operation", %pool, %target, steps = ops.len());
+        self.carry_out(submission, chunks).instrument(span)
+    }
+
+    async fn carry_out(&self, submission: Box<Submission>, chunks: Option<&mut Vec<Bytes>>) -> Outcome {
         let failed = |error| OpFailure { error, step: None };
         let bytes = check_operation(&submission.target, &submission.ops).map_err(failed)?;
         let (answer, outcome) = oneshot::channel();
@@ -134,7 +144,11 @@ impl Submitter {
         waiting.driver = None;
         match outcome {
             Ok(Completion::Reply(outcome)) => outcome,
-            Ok(Completion::Direct(read)) => Ok(read.finish(net::data::concatenate)),
+            Ok(Completion::Direct(read)) => Ok(read.finish(|parts| {
+                let Some(chunks) = chunks else { return net::data::concatenate(parts) };
+                chunks.extend_from_slice(parts);
+                Bytes::new()
+            })),
             Err(_) => Err(failed(closed())),
         }
     }

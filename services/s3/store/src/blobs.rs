@@ -41,7 +41,7 @@ use crate::{
     write_intents::{Lease, WriteIntents},
 };
 use cache::Cache;
-use download::{Memory, Span};
+use download::{Memory, Span, length_of};
 
 /// Bytes in a piece: large enough that the cost of an operation is small beside that of its bytes, small enough that
 /// a piece's way through memory is short.
@@ -123,7 +123,11 @@ impl Blobs {
             read_memory: Memory {
                 buffers: buffers.for_transfers(),
                 referenced: buffers.for_references(),
-                copied: registry.counter("download_copied", "bytes", "Bytes of downloads that the gateway copied."),
+                copied: registry.counter(
+                    "download_copied",
+                    "bytes",
+                    "Bytes of downloads copied to free shared memory.",
+                ),
             },
             cache: Cache::new(registry),
             lanes: Arc::new(Lanes::new(cpus, registry)),
@@ -248,7 +252,7 @@ impl Blobs {
                 let limit = if extent.share.is_some() { self.window() - 1 } else { 0 };
                 let offset = size;
                 size += extent.bytes.len() as u64;
-                let permit = beside_writes(&mut in_flight, ticket.permit_data(extent.bytes.len())).await?;
+                let permit = beside_writes(&mut in_flight, ticket.permit_write(extent.bytes.len())).await?;
                 let write = Self::write_extent(pool, tag, offset, extent, body.is_at_end(), is_first.then_some(owner));
                 in_flight.push(async move {
                     let _permit = permit;
@@ -432,29 +436,30 @@ impl Blobs {
         freshness: Freshness,
         pool: Option<u64>,
         span: Span,
-    ) -> Result<Bytes> {
+    ) -> Result<Vec<Bytes>> {
         if freshness == Freshness::Stored {
             return self.read_stored(&ticket, pool, span).await;
         }
         let key = (pool, span.clone());
         if let Some(bytes) = self.cache.get(&key) {
-            return Ok(bytes);
+            return Ok(vec![bytes]);
         }
-        let bytes = self.read_stored(&ticket, pool, span).await?;
-        self.cache.offer(&key, &bytes);
-        Ok(bytes)
+        let chunks = self.read_stored(&ticket, pool, span).await?;
+        self.cache.offer(&key, &chunks);
+        Ok(chunks)
     }
 
-    async fn read_stored(&self, ticket: &Ticket, pool: Option<u64>, span: Span) -> Result<Bytes> {
+    async fn read_stored(&self, ticket: &Ticket, pool: Option<u64>, span: Span) -> Result<Vec<Bytes>> {
         let _permit = ticket.permit_data(span.len()).await;
         let Span { tag, piece: number, range } = span;
         let wanted = range.end - range.start;
         let object = piece(&self.existing_pool(pool).await?, tag, number);
-        let bytes = object.read(range).await.map_err(|error| error.context("read data"))?;
-        if bytes.len() as u64 != wanted {
-            return Err(Error::damaged(format!("piece {number} of {tag} returned {} of {wanted} bytes", bytes.len())));
+        let chunks = object.read_chunks(range).await.map_err(|error| error.context("read data"))?;
+        let length = length_of(&chunks);
+        if length as u64 != wanted {
+            return Err(Error::damaged(format!("piece {number} of {tag} returned {length} of {wanted} bytes")));
         }
-        Ok(bytes)
+        Ok(chunks)
     }
 }
 

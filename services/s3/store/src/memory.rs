@@ -6,6 +6,7 @@
 //! 1. No request waits for a budget. A transfer that gets no share continues in private buffers.
 //! 2. A transfer returns its share after [`HOLD_MAX`] of waiting for its client. An upload that still receives data
 //!    keeps it while at most a quarter of the budget is in use, because each partial write costs disk flushes.
+//!    For a download, the limit applies to each extent in turn.
 
 use std::{
     sync::{

@@ -248,7 +248,7 @@ async fn direct_reads_fall_back_to_the_primary_when_a_data_shard_is_killed() -> 
     new.truncate(3_000_001);
     let read_both = async |new: &[u8]| {
         ensure!(object.read_all().await? == new, "the object has wrong bytes");
-        let range = pool.at(snapshot).object("large").read(12_345..8 << 20).await?;
+        let range = pool.at(snapshot).object("large").read_chunks(12_345..8 << 20).await?.concat();
         ensure!(range == old[12_345..], "the snapshot has wrong bytes");
         Ok(())
     };

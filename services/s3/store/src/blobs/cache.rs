@@ -16,7 +16,7 @@ use bytes::Bytes;
 use telemetry::{Counter, Gauge, MetricRegistry};
 use tokio::time::Instant;
 
-use super::download::Span;
+use super::download::{Span, length_of};
 use crate::{garbage::GRACE_MS, timers::pause};
 
 /// Deleted data stays in memory about as long as it stays in its pool.
@@ -120,8 +120,8 @@ impl Cache {
     }
 
     /// Records a read from the pool, and keeps its bytes if the same range was read recently.
-    pub fn offer(&self, key: &Key, bytes: &[u8]) {
-        assert_eq!(bytes.len(), key.1.len(), "only a complete read is cached");
+    pub fn offer(&self, key: &Key, chunks: &[Bytes]) {
+        assert_eq!(length_of(chunks), key.1.len(), "only a complete read is cached");
         let is_admitted = {
             let mut state = self.state();
             let is_repeated = weight(key) <= state.capacity && !state.missed.insert(key, (), Instant::now());
@@ -130,7 +130,7 @@ impl Cache {
         };
         if is_admitted {
             // A reference would keep the whole receive buffer, which may be larger.
-            let bytes = Bytes::copy_from_slice(bytes);
+            let bytes = Bytes::from(chunks.concat());
             let mut state = self.state();
             state.entries.insert(key, bytes, Instant::now());
             self.trim(&mut state);
@@ -168,7 +168,7 @@ mod tests {
         let found = cache.get(&key);
         match &found {
             Some(bytes) => assert!(*bytes == stored),
-            None => cache.offer(&key, &stored),
+            None => cache.offer(&key, &[Bytes::copy_from_slice(&stored)]),
         }
         found.is_some()
     }
