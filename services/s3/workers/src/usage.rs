@@ -49,13 +49,17 @@ impl UsageWorker {
     /// Measures one batch. Returns whether the round has more.
     pub async fn step(&mut self, now: Time, clock: Clock) -> Result<bool> {
         self.waiting.extend(self.storage.indexes.take_changes().into_iter().map(|name| (name, None)));
+        self.paused_until.retain(|_, end| now < *end);
         if self.round.is_empty() {
             if self.compared.is_none_or(|at| now.since(at) >= Duration::from_millis(clock.day_ms / 24)) {
                 self.add_all_buckets(clock).await?;
                 self.compared = Some(now);
             }
-            self.paused_until.retain(|_, end| now < *end);
             self.round = self.waiting.extract_if(.., |name, _| !self.paused_until.contains_key(name)).collect();
+        } else {
+            // A round of all buckets is long, so the changed ones get half of each batch.
+            let due = self.waiting.extract_if(.., |name, _| !self.paused_until.contains_key(name));
+            self.round.extend(due.take(BATCH_BUCKETS / 2));
         }
         if self.round.is_empty() {
             return Ok(false);
