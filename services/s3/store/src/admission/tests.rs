@@ -114,7 +114,7 @@ async fn the_steps_of_a_long_request_stay_within_the_window_and_are_not_overdue(
         pause(Duration::from_secs(1)).await;
         assert!(admission.window.held_for(Duration::ZERO) <= WINDOW && admission.overdue() == 0);
     };
-    let began = tokio::time::Instant::now();
+    let began = Instant::now();
     join_all((0..40 * WINDOW).map(|_| ticket.run_step(step()))).await;
     assert!(began.elapsed() > OVERDUE_AFTER);
 }
