@@ -2,7 +2,7 @@
 
 use std::io;
 
-use client::{Cluster, DashboardUser, Error, PasswordHash, Result, generate_password};
+use client::{Cluster, DashboardUser, Error, PasswordHash, Result};
 use serde_json::json;
 
 use crate::{
@@ -63,15 +63,13 @@ async fn check_exists(cluster: &Cluster, user: &str) -> Result<()> {
 }
 
 async fn set_password(cluster: &Cluster, user: &str, is_from_stdin: bool, console: Console) -> Result<()> {
-    let password = if is_from_stdin {
-        client::read_text_line(io::stdin().lock(), "the password on standard input")?
-    } else {
-        generate_password()?
-    };
-    cluster.set_dashboard_user_password(user, &PasswordHash::of(&password)?).await?;
     if is_from_stdin {
+        let password = client::read_text_line(io::stdin().lock(), "the password on standard input")?;
+        cluster.set_dashboard_user_password(user, &PasswordHash::of(&password)?).await?;
         console.remark("password set; open sessions end within seconds");
         return Ok(());
     }
+    let (password, hash) = PasswordHash::generate()?;
+    cluster.set_dashboard_user_password(user, &hash).await?;
     console.show(|| format!("{password}\n"), || json!({ "password": password }))
 }

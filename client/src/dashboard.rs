@@ -12,10 +12,11 @@
 
 mod users;
 
-use std::fmt;
+use std::{fmt, num::NonZeroU32};
 
 use bytes::Bytes;
 use platform::random_bytes;
+use ring::pbkdf2;
 use types::{Error, ErrorKind, Result};
 
 use crate::{Cluster, CommandArguments};
@@ -28,6 +29,8 @@ const URL_KEY: &str = "mgr/dashboard/url";
 const SCHEME: &str = "pbkdf2-sha256";
 /// OWASP's advice for PBKDF2 with HMAC-SHA-256: a tenth of a second for each guess.
 const ROUNDS: u32 = 600_000;
+/// The minimum of RFC 8018. Stretching protects passwords that can be guessed, which 120 random bits cannot.
+const GENERATED_ROUNDS: u32 = 1000;
 /// Most rounds of a stored hash: a wrong record must not keep a manager busy for hours.
 const ROUNDS_MAX: u32 = 100 * ROUNDS;
 const SALT_BYTES: usize = 16;
@@ -72,9 +75,20 @@ impl PasswordHash {
                      {PASSWORD_BYTES_MAX} bytes"
             )));
         }
+        Self::with_rounds(password, ROUNDS)
+    }
+
+    /// Returns a password of [`generate_password`] and its hash. Takes about a millisecond.
+    pub fn generate() -> Result<(String, Self)> {
+        let password = generate_password()?;
+        let hash = Self::with_rounds(&password, GENERATED_ROUNDS)?;
+        Ok((password, hash))
+    }
+
+    fn with_rounds(password: &str, rounds: u32) -> Result<Self> {
         let salt = random_bytes::<SALT_BYTES>()?.to_vec();
-        let hash = stretch(password, &salt, ROUNDS);
-        Ok(Self { rounds: ROUNDS, salt, hash })
+        let hash = stretch(password, &salt, rounds);
+        Ok(Self { rounds, salt, hash })
     }
 
     /// Verifies a password. Takes as long as hashing it.
@@ -167,8 +181,12 @@ impl Cluster {
     }
 }
 
+/// On a CPU without SHA instructions, ring's vector code is faster than the `sha2` crate.
 fn stretch(password: &str, salt: &[u8], rounds: u32) -> [u8; HASH_BYTES] {
-    pbkdf2::pbkdf2_hmac_array::<sha2::Sha256, HASH_BYTES>(password.as_bytes(), salt, rounds)
+    let rounds = NonZeroU32::new(rounds).expect("every hash has at least one round");
+    let mut hash = [0; HASH_BYTES];
+    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, salt, password.as_bytes(), &mut hash);
+    hash
 }
 
 #[cfg(test)]
@@ -183,6 +201,15 @@ mod tests {
         assert!(stored.matches("correct horse") && !stored.matches("correct horsf") && !stored.matches(""));
         assert!(!hash.to_text().contains("horse") && !format!("{hash:?}").contains('$'));
         assert_ne!(PasswordHash::of("correct horse").unwrap(), hash, "each has its own salt");
+    }
+
+    #[test]
+    fn only_a_generated_password_has_few_rounds() {
+        let (password, hash) = PasswordHash::generate().unwrap();
+        let stored = PasswordHash::parse(&hash.to_text()).unwrap();
+        assert!(stored.matches(&password) && !stored.matches(&password[1..]));
+        assert_eq!((password.len(), stored.rounds), (24, 1000));
+        assert_eq!(PasswordHash::of(&password).unwrap().rounds, 600_000);
     }
 
     #[test]

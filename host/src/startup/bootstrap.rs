@@ -119,9 +119,8 @@ pub(crate) async fn provide_dashboard_password(folder: &Folder, cluster: &Cluste
     {
         return Ok(());
     }
-    let password = client::generate_password()?;
+    let (password, hash) = PasswordHash::generate()?;
     folder.write_dashboard_password(&password)?;
-    let hash = PasswordHash::of(&password)?;
     let role = cluster.set_dashboard_user_role(client::DashboardUser::DEFAULT_NAME, client::DashboardRole::Admin);
     role.await.context("set the role of the dashboard user")?;
     cluster.set_dashboard_password(&hash).await.context("set the dashboard password")

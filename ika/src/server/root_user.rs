@@ -90,7 +90,7 @@ async fn end_generated_password(admin: &Cluster, directory: &Path) -> Result<()>
     }
     let generated = client::read_text_file(&path)?;
     if admin.dashboard_password().await?.is_some_and(|hash| hash.matches(generated.trim())) {
-        admin.set_dashboard_password(&PasswordHash::of(&client::generate_password()?)?).await?;
+        admin.set_dashboard_password(&PasswordHash::generate()?.1).await?;
     }
     std::fs::remove_file(&path).with_context(|| format!("remove {}", path.display()))
 }
