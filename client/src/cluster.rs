@@ -9,6 +9,7 @@ use std::{
 };
 
 use client_ops::{Checks, Settings};
+use futures::future::BoxFuture;
 use map::{ClusterMap, PublishedMap};
 use net::Identity;
 use platform::random_number;
@@ -129,6 +130,15 @@ impl Cluster {
 
     /// Connects to any reachable monitor, and gets a client ID and the latest cluster map.
     pub async fn connect_with(config: &Config, options: Options) -> Result<Self> {
+        Self::connect_boxed(config, options).await
+    }
+
+    /// The future is boxed so that callers do not compile it again.
+    fn connect_boxed(config: &Config, options: Options) -> BoxFuture<'_, Result<Self>> {
+        Box::pin(Self::establish(config, options))
+    }
+
+    async fn establish(config: &Config, options: Options) -> Result<Self> {
         let reads_directly = direct_reads::are_allowed()?;
         let random = random_number()?;
         let identity = Identity {
@@ -236,14 +246,21 @@ impl Cluster {
     /// Fetches a cluster map with every change that the monitors had acknowledged at the time of the call. If the
     /// monitor that it reaches has no contact with a leader, or is older than release 5, it gets that monitor's map.
     pub async fn refresh_map(&self) -> Result<Arc<PublishedMap>> {
-        let have = self.map().epoch();
-        let share = match self.ask_monitors(ControlRequest::GetMaps { have }).await? {
-            ControlReply::Maps(share) => share,
-            _ => return Err(misfit()),
-        };
-        let newest = share.newest;
-        self.shared.shares.send(share).await.map_err(|_| closed())?;
-        self.wait_for(|map| map.epoch >= newest).await
+        self.fetch_map().await
+    }
+
+    /// The future is boxed so that callers do not compile it again.
+    fn fetch_map(&self) -> BoxFuture<'_, Result<Arc<PublishedMap>>> {
+        Box::pin(async move {
+            let have = self.map().epoch();
+            let share = match self.ask_monitors(ControlRequest::GetMaps { have }).await? {
+                ControlReply::Maps(share) => share,
+                _ => return Err(misfit()),
+            };
+            let newest = share.newest;
+            self.shared.shares.send(share).await.map_err(|_| closed())?;
+            self.wait_for(|map| map.epoch >= newest).await
+        })
     }
 
     /// Opens a pool by name. Fails with `NotFound` if the latest map has no such pool.
@@ -302,9 +319,10 @@ impl Cluster {
         &self.shared.asker
     }
 
-    pub(crate) async fn ask_monitors(&self, request: ControlRequest) -> Result<ControlReply> {
+    /// The future is boxed so that callers do not compile the control client again.
+    pub(crate) fn ask_monitors(&self, request: ControlRequest) -> BoxFuture<'_, Result<ControlReply>> {
         let deadline = self.monitor_timeout().map(|timeout| boot_clock_now() + timeout);
-        self.shared.monitors.ask(request, deadline).await
+        Box::pin(self.shared.monitors.ask(request, deadline))
     }
 }
 

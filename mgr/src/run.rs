@@ -157,7 +157,7 @@ fn listen_for_browsers(address: SocketAddr) -> Result<TcpListener> {
     })
 }
 
-/// The future is boxed so that it is compiled in this crate, without optimization, and not in the caller's.
+/// The future is boxed so that it is compiled in this crate, with optimization, and not in the caller's.
 fn work<'a>(
     settings: &'a ManagerSettings,
     extensions: Extensions,

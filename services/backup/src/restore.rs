@@ -4,6 +4,7 @@ use std::{path::Path, sync::Arc};
 
 use backup_repository::{Id, Node, Repository};
 use client::{Cluster, Error, Result};
+use futures::future::LocalBoxFuture;
 use jobs::Meter;
 
 use crate::{Backup, Source, bucket, cluster_state, contents::Contents, image, objects, volume};
@@ -61,6 +62,27 @@ pub(crate) fn already_exists() -> Error {
 /// Of a backup that is incomplete, or that another program has cut, it restores the files or objects that are whole,
 /// and then fails with `Damaged`. A backup that cannot be checked is restored only to a new target, and fails likewise.
 pub async fn restore(
+    cluster: &Cluster,
+    repository: &Arc<Repository>,
+    backup: &Backup,
+    options: &RestoreOptions,
+    meter: &Meter,
+) -> Result<Vec<String>> {
+    restore_boxed(cluster, repository, backup, options, meter).await
+}
+
+/// The future is boxed so that it is compiled once, with this crate's optimization.
+fn restore_boxed<'a>(
+    cluster: &'a Cluster,
+    repository: &'a Arc<Repository>,
+    backup: &'a Backup,
+    options: &'a RestoreOptions,
+    meter: &'a Meter,
+) -> LocalBoxFuture<'a, Result<Vec<String>>> {
+    Box::pin(restore_source(cluster, repository, backup, options, meter))
+}
+
+async fn restore_source(
     cluster: &Cluster,
     repository: &Arc<Repository>,
     backup: &Backup,

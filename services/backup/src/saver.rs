@@ -12,7 +12,7 @@ use backup_repository::{
 };
 use bytes::Bytes;
 use client::{Cluster, Error, ErrorKind, Result};
-use futures::{StreamExt, stream};
+use futures::{StreamExt, future::LocalBoxFuture, stream};
 use jobs::Meter;
 use serde::Serialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -185,7 +185,18 @@ impl Session {
         })
     }
 
-    pub(crate) async fn back_up_as(
+    /// The future is boxed so that it is compiled once, with this crate's optimization.
+    pub(crate) fn back_up_as<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        source: &'a Source,
+        labels: Labels<'a>,
+        meter: &'a Meter,
+    ) -> LocalBoxFuture<'a, Result<Backup>> {
+        Box::pin(self.save_source(cluster, source, labels, meter))
+    }
+
+    async fn save_source(
         &self,
         cluster: &Cluster,
         source: &Source,

@@ -126,7 +126,7 @@ impl Run<'_> {
     }
 
     async fn save(&mut self, source: &Source) {
-        let saved = Box::pin(self.session.back_up_as(self.cluster, source, self.labels, self.meter)).await;
+        let saved = self.session.back_up_as(self.cluster, source, self.labels, self.meter).await;
         let outcome = saved.and_then(|backup| {
             let outcome = backup.check_complete();
             self.made.push(backup);
