@@ -23,11 +23,12 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use mon_state::State;
-use platform::{durable::Replacement, hangs::Operation};
+use platform::{aligned_interval, durable::Replacement, hangs::Operation};
+use telemetry::clock::boot_clock_now;
 use tokio::{
     sync::{Notify, watch},
     task::JoinSet,
-    time::{Instant, MissedTickBehavior, interval, timeout},
+    time::{Instant, timeout},
 };
 use types::Epoch;
 
@@ -128,8 +129,7 @@ impl Backups {
     }
 
     async fn list_behind(self) {
-        let mut check = interval(CHECK_INTERVAL);
-        check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut check = aligned_interval(boot_clock_now(), CHECK_INTERVAL);
         let mut listed = None;
         loop {
             check.tick().await;
@@ -172,8 +172,7 @@ impl Backups {
 }
 
 async fn keep_current(target: Arc<Target>, shared: Arc<SharedState>) {
-    let mut check = interval(CHECK_INTERVAL);
-    check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut check = aligned_interval(boot_clock_now(), CHECK_INTERVAL);
     let mut written: Option<(Version, Instant)> = None;
     let mut last_error = None;
     let started = Instant::now();
