@@ -64,7 +64,10 @@ async fn clients_work_over_tls() -> Result<()> {
         import.env("IKA", gateway.cluster.program()).env("IKA_CONFIG", gateway.cluster.path().join("ika.toml"));
         run(import.arg("import"))?;
     }
-    if let Some(aws) = tools.find(Tool::Aws) {
+    // The AWS CLI sends its requests with the same library as boto3.
+    if is_long()
+        && let Some(aws) = tools.find(Tool::Aws)
+    {
         aws_tree(&gateway, &aws)?;
     }
     if let Some(rclone) = tools.find(Tool::Rclone) {
