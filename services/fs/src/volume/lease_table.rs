@@ -128,12 +128,17 @@ impl LeaseTable {
             self.entries_added = 0;
             self.trim_entries(most * ENTRIES_PER_NODE);
         }
-        self.trim_at = self.trim_at.min(self.nodes.len() + slack);
-        (self.nodes.len() >= self.trim_at.max(most)).then_some(most - slack)
+        self.trim_at = self.trim_at.min(self.staying() + slack);
+        (self.staying() >= self.trim_at.max(most)).then_some(most - slack)
     }
 
     pub fn finish_trim(&mut self, cache_bytes: u64) {
-        self.trim_at = self.nodes.len() + limits(cache_bytes).1;
+        self.trim_at = self.staying() + limits(cache_bytes).1;
+    }
+
+    /// The nodes without those that only wait for the kernel.
+    fn staying(&self) -> usize {
+        self.nodes.len().saturating_sub(self.invalidations)
     }
 
     pub fn start_invalidation(&mut self) {
