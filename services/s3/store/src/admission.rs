@@ -22,7 +22,6 @@ use std::{
 };
 
 use telemetry::{CounterBy, MetricRegistry};
-use tokio::time::Instant;
 
 use crate::{
     StoreError, StoreResult,
@@ -43,8 +42,6 @@ const REQUEST_BYTES: usize = 512 << 10;
 /// Keeps an OSD busy, with 32 small requests or four stripe objects. The window is at least that of two OSDs.
 const WINDOW_BYTES_PER_OSD: usize = 16 << 20;
 const PERMIT_LIFETIME: Duration = Duration::from_secs(2);
-/// After another request has arrived, an upload shares the gateway for this long.
-const SHARED_FOR: Duration = Duration::from_secs(5);
 /// How long a request waits for its admission, and for a transfer slot. SDKs give up after 60 s.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 /// A request is overdue when it has waited this long for the cluster.
@@ -61,8 +58,6 @@ pub struct Admission {
     window: FairQueue,
     transfers: FairQueue,
     memory_bytes: AtomicUsize,
-    /// The number and the time of the latest request.
-    latest: Mutex<(u64, Instant)>,
     refused: CounterBy,
 }
 
@@ -74,7 +69,6 @@ impl Admission {
             window: FairQueue::new(PERMIT_LIFETIME),
             transfers: FairQueue::new(Duration::MAX),
             memory_bytes: AtomicUsize::new(0),
-            latest: Mutex::new((0, Instant::now())),
             refused: registry.counter_by("admission_refused", "", "resource", help),
         };
         admission.set_memory(MEMORY_BYTES_DEFAULT);
@@ -101,24 +95,9 @@ impl Admission {
     /// Waits for the key's turn. Fails with `Overloaded` after [`WAIT_MAX`].
     pub async fn admit(self: &Arc<Self>, key: Arc<str>) -> StoreResult<Ticket> {
         let flow = FlowId { key, is_bulk: false };
-        let number = {
-            let mut latest = self.latest();
-            *latest = (latest.0 + 1, Instant::now());
-            latest.0
-        };
         let granted = self.in_time("window", self.window.acquire(flow.clone(), Stage::New, REQUEST_BYTES)).await?;
         let permit = Mutex::new(Some(granted));
-        Ok(Ticket(Some(Arc::new(Admitted {
-            admission: Arc::clone(self),
-            number,
-            flow,
-            permit,
-            slot: OnceLock::new(),
-        }))))
-    }
-
-    fn latest(&self) -> MutexGuard<'_, (u64, Instant)> {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+        Ok(Ticket(Some(Arc::new(Admitted { admission: Arc::clone(self), flow, permit, slot: OnceLock::new() }))))
     }
 
     async fn in_time(&self, resource: &'static str, permit: impl Future<Output = Permit>) -> StoreResult<Permit> {
@@ -147,19 +126,12 @@ impl Admission {
 #[derive(Debug)]
 struct Admitted {
     admission: Arc<Admission>,
-    number: u64,
     flow: FlowId,
     permit: Mutex<Option<Permit>>,
     slot: OnceLock<Permit>,
 }
 
 impl Admitted {
-    /// Whether this is the only large transfer, and no later request has arrived recently.
-    fn is_alone(&self) -> bool {
-        let (number, arrived) = *self.admission.latest();
-        self.admission.transfers.used() == 1 && (number == self.number || arrived.elapsed() >= SHARED_FOR)
-    }
-
     async fn acquire(&self, is_bulk: bool, bytes: usize) -> Permit {
         self.admission.window.acquire(FlowId { is_bulk, ..self.flow.clone() }, Stage::Admitted, bytes).await
     }
@@ -222,12 +194,6 @@ impl Ticket {
             None => None,
         };
         step.await
-    }
-
-    /// Waits for the turn of one write of an upload. An upload that is alone pays half, so that a hard disk has a full
-    /// commit batch waiting while it writes another. A new request still finds the window's reserve free.
-    pub(crate) async fn permit_write(&self, bytes: usize) -> Option<Permit> {
-        self.permit_data(if self.0.as_ref()?.is_alone() { bytes / 2 } else { bytes }).await
     }
 
     /// Waits for the turn of one read or write of data. Keep the result until that operation has ended.

@@ -252,7 +252,7 @@ impl Blobs {
                 let limit = if extent.share.is_some() { self.window() - 1 } else { 0 };
                 let offset = size;
                 size += extent.bytes.len() as u64;
-                let permit = beside_writes(&mut in_flight, ticket.permit_write(extent.bytes.len())).await?;
+                let permit = beside_writes(&mut in_flight, ticket.permit_data(extent.bytes.len())).await?;
                 let write = Self::write_extent(pool, tag, offset, extent, body.is_at_end(), is_first.then_some(owner));
                 in_flight.push(async move {
                     let _permit = permit;

@@ -148,10 +148,6 @@ impl FairQueue {
         permit
     }
 
-    pub fn used(&self) -> usize {
-        self.state().used
-    }
-
     pub fn waiting(&self) -> usize {
         self.state().flows.values().map(|flow| flow.waiting.len()).sum()
     }

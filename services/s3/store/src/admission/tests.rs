@@ -86,27 +86,6 @@ async fn bulk_data_leaves_room_for_small_requests_of_the_same_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_upload_has_two_commit_batches_in_flight_only_while_it_is_alone() {
-    let admission = Admission::new(&MetricRegistry::new("test"));
-    admission.set_osds(1);
-    let upload = admission.admit("a".into()).await.unwrap();
-    upload.begin_transfer(None).await.unwrap();
-    let fill = || (0..32).filter_map(|_| upload.permit_write(4 << 20).now_or_never()).collect::<Vec<_>>();
-    let writes = fill();
-    assert_eq!(writes.len(), 16);
-    drop(admission.admit("a".into()).now_or_never().expect("the reserve is free"));
-    drop(writes);
-    assert_eq!(fill().len(), 8);
-    pause(SHARED_FOR).await;
-    assert_eq!(fill().len(), 16);
-
-    let other = admission.admit("b".into()).await.unwrap();
-    other.begin_transfer(None).await.unwrap();
-    pause(SHARED_FOR).await;
-    assert_eq!(fill().len(), 8);
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_steps_of_a_long_request_stay_within_the_window_and_are_not_overdue() {
     let admission = smallest();
     let ticket = admission.admit("a".into()).await.unwrap();
@@ -114,7 +93,7 @@ async fn the_steps_of_a_long_request_stay_within_the_window_and_are_not_overdue(
         pause(Duration::from_secs(1)).await;
         assert!(admission.window.held_for(Duration::ZERO) <= WINDOW && admission.overdue() == 0);
     };
-    let began = Instant::now();
+    let began = tokio::time::Instant::now();
     join_all((0..40 * WINDOW).map(|_| ticket.run_step(step()))).await;
     assert!(began.elapsed() > OVERDUE_AFTER);
 }
