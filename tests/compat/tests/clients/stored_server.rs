@@ -46,6 +46,8 @@ fn a_server_of_release_5_opens_whole() -> Result<()> {
     opens_whole("stored_server::a_server_of_release_5_opens_whole", &sample)
 }
 
+const RESTORE: &[&str] = &["restored", "--restore", "/srv/sample/repository", "--passphrase-file", "passphrase"];
+
 const RELEASE_5: Sample = Sample {
     archive: "stored/server-2c9d0cad.tar.xz",
     arguments: &["disk1", "disk2", "disk3"],
@@ -60,11 +62,25 @@ fn a_server_of_release_5_keeps_its_keys_and_continues_its_backups() -> Result<()
 
 #[test]
 fn a_backup_of_release_5_restores_a_server() -> Result<()> {
-    let arguments = &["restored", "--restore", "/srv/sample/repository", "--passphrase-file", "passphrase"];
     opens_whole(
         "stored_server::a_backup_of_release_5_restores_a_server",
-        &Sample { arguments, checks: 12, ..RELEASE_5 },
+        &Sample { arguments: RESTORE, checks: 12, ..RELEASE_5 },
     )
+}
+
+const RELEASE_6: Sample =
+    Sample { archive: "stored/server-release-6.tar.xz", script: "python/stored_release_6.py", checks: 22, ..RELEASE_5 };
+
+#[test]
+fn a_server_of_release_6_opens_whole() -> Result<()> {
+    opens_whole("stored_server::a_server_of_release_6_opens_whole", &RELEASE_6)
+}
+
+#[test]
+#[ignore = "restores a whole server: ./dev test --long"]
+fn a_backup_of_release_6_restores_a_server() -> Result<()> {
+    let sample = Sample { arguments: RESTORE, checks: 8, ..RELEASE_6 };
+    opens_whole("stored_server::a_backup_of_release_6_restores_a_server", &sample)
 }
 
 /// The server has fixed ports and paths, so it gets network and mount namespaces of its own.
