@@ -1,4 +1,4 @@
-//! A cluster of release 3 or 4 is upgraded daemon by daemon, while its own commands, mounts and C libraries write.
+//! A cluster of release 3, 4 or 5 is upgraded daemon by daemon, while its own commands, mounts and C libraries write.
 
 use std::{
     fs,
@@ -44,6 +44,9 @@ const WORKLOADS: [(&str, &str, &str); 5] = [
 /// The C libraries, as `c/load.c` names them.
 const LIBRARIES: [&str; 3] = ["rados", "rbd", "cephfs"];
 
+/// The first release that backs up every kind of source.
+const RELEASE_5: &str = "2c9d0cad";
+
 struct Client<'a> {
     program: PathBuf,
     libraries: PathBuf,
@@ -61,6 +64,12 @@ impl Client<'_> {
 
     fn run(&self, script: &str) -> Result<String> {
         output(&mut self.shell(script))
+    }
+
+    /// Runs a function of `upgrade_history.sh`.
+    fn run_history(&self, function: &str, released: &Path) -> Result<String> {
+        let mut command = self.shell(&format!(r#". "$HISTORY"; set -xo pipefail; {function}"#));
+        output(command.env("HISTORY", source("tests/clients/upgrade_history.sh")).env("RELEASED", released))
     }
 
     fn verify(&self, service: &str, number: u32, script: &str) -> Result<String> {
@@ -146,7 +155,7 @@ fn release_4_is_upgraded_under_the_load_of_its_clients() -> Result<()> {
 #[test]
 #[ignore = "builds release 5, unless IKA_FIFTH_RELEASE names its program: ./dev test --long"]
 fn release_5_is_upgraded_under_the_load_of_its_clients() -> Result<()> {
-    upgrade_under_load("2c9d0cad", "IKA_FIFTH_RELEASE")
+    upgrade_under_load(RELEASE_5, "IKA_FIFTH_RELEASE")
 }
 
 fn upgrade_under_load(commit: &str, variable: &str) -> Result<()> {
@@ -178,6 +187,10 @@ fn upgrade_under_load(commit: &str, variable: &str) -> Result<()> {
     fs::create_dir(&mount.0)?;
     let (attached, before) = (old.attach()?, local::running_daemons(&processes.folder));
     let mut library_clients = old.start_library_clients()?;
+    let history = |client: &Client<'_>, function| {
+        if commit == RELEASE_5 { client.run_history(function, &old.program).map(drop) } else { Ok(()) }
+    };
+    history(&old, "make_history")?;
 
     let (is_done, counts) = (AtomicBool::new(false), WORKLOADS.map(|_| AtomicU32::new(0)));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
@@ -197,7 +210,7 @@ fn upgrade_under_load(commit: &str, variable: &str) -> Result<()> {
 
     library_clients.into_iter().chain(attached).try_for_each(|mut process| process.stop())?;
     // Fresh processes have nothing in their caches.
-    for client in [&old, &new] {
+    for (client, checks) in [(&old, "check_snapshots"), (&new, "check_snapshots; continue_history")] {
         client.start_library_clients()?.iter_mut().try_for_each(Process::stop)?;
         let attached = client.attach()?;
         for ((service, _, read), count) in WORKLOADS.iter().zip(&counts) {
@@ -205,6 +218,7 @@ fn upgrade_under_load(commit: &str, variable: &str) -> Result<()> {
                 client.verify(service, number, read).with_context(|| format!("{service} item {number}"))?;
             }
         }
+        history(client, checks)?;
         attached.into_iter().try_for_each(|mut process| process.stop())?;
     }
     old.run("$IKA status; $IKA df; $IKA pg ls").map(drop)
