@@ -1,6 +1,6 @@
 //! DeleteObject and DeleteObjects.
 
-use futures::{StreamExt, stream};
+use futures::future::join_all;
 use s3_http::{
     errors::{invalid_argument, refuse},
     times::milliseconds,
@@ -27,6 +27,8 @@ use crate::{errors::of_store, request::Request};
 
 /// Objects in one DeleteObjects, as on AWS.
 const DELETIONS_MAX: usize = 1000;
+/// Each deletion reads its index leaf, and a read waits for the leaf's earlier writes. A batch that starts together
+/// shares a commit, whereas a sliding window alternates reads with commits.
 const DELETIONS_AT_ONCE: usize = 32;
 
 fn condition(matches: Option<String>, size: Option<i64>, modified: Option<Timestamp>) -> Precondition {
@@ -104,14 +106,15 @@ impl Service {
             ));
         }
         let store = self.gateway.storage.store(&self.bucket(request).await?).await.map_err(of_store)?;
-        let mut outcomes =
-            stream::iter(objects).map(|object| delete_listed(request, &store, object)).buffered(DELETIONS_AT_ONCE);
-        let mut output = DeleteObjectsOutput::default();
-        while let Some(outcome) = outcomes.next().await {
-            match outcome {
-                Ok(_) if quiet == Some(true) => {}
-                Ok(deleted) => output.deleted.get_or_insert_default().push(deleted),
-                Err(error) => output.errors.get_or_insert_default().push(error),
+        let (mut objects, mut output) = (objects.into_iter().peekable(), DeleteObjectsOutput::default());
+        while objects.peek().is_some() {
+            let batch = objects.by_ref().take(DELETIONS_AT_ONCE).map(|object| delete_listed(request, &store, object));
+            for outcome in join_all(batch).await {
+                match outcome {
+                    Ok(_) if quiet == Some(true) => {}
+                    Ok(deleted) => output.deleted.get_or_insert_default().push(deleted),
+                    Err(error) => output.errors.get_or_insert_default().push(error),
+                }
             }
         }
         Ok(output)
