@@ -116,7 +116,7 @@ pub(crate) struct RaftSettings {
 pub(crate) struct RaftConsensus {
     own: Addressee,
     id: MonId,
-    raft: Raft<Types>,
+    pub(super) raft: Raft<Types>,
     contacts: Arc<Contacts>,
     client: Arc<dyn Calls>,
     host: Arc<dyn Host>,
@@ -180,13 +180,8 @@ impl RaftConsensus {
         }
         let standing = watch::Sender::new(Standing::default());
         let stall = Arc::new(Stall::default());
-        let watcher = tokio::spawn(watch_standing(
-            id,
-            raft.metrics(),
-            Arc::clone(&contacts),
-            Arc::clone(&stall),
-            standing.clone(),
-        ));
+        let watcher =
+            tokio::spawn(watch_standing(id, raft.clone(), Arc::clone(&contacts), Arc::clone(&stall), standing.clone()));
         let abstains = watch::Sender::new(false);
         let elections = Elections {
             id,
@@ -375,8 +370,9 @@ fn tell_standing(standing: &watch::Sender<Standing>, next: Standing) {
 }
 
 /// Whether this monitor leads and is the only member. No timeout can change that.
-fn leads_alone(metrics: &RaftMetrics<u64, BasicNode>) -> bool {
-    metrics.state.is_leader() && metrics.membership_config.nodes().count() == 1
+pub(super) fn leads_alone(metrics: &RaftMetrics<u64, BasicNode>) -> bool {
+    // A leader that has removed itself also sees one member, and steps down at a tick.
+    metrics.state.is_leader() && metrics.membership_config.nodes().map(|(id, _)| *id).eq([metrics.id])
 }
 
 /// Suspends a periodic task that only concerns other members while there is none. Returns whether it has waited.
@@ -390,12 +386,12 @@ pub(super) async fn wait_while_alone(raft: &Raft<Types>) -> bool {
 
 async fn watch_standing(
     id: MonId,
-    mut metrics: watch::Receiver<RaftMetrics<u64, BasicNode>>,
+    raft: Raft<Types>,
     contacts: Arc<Contacts>,
     stall: Arc<Stall>,
     standing: watch::Sender<Standing>,
 ) {
-    let mut ticks = time::interval(STANDING_INTERVAL);
+    let (mut metrics, mut ticks) = (raft.metrics(), time::interval(STANDING_INTERVAL));
     ticks.set_missed_tick_behavior(time::MissedTickBehavior::Skip);
     loop {
         let mut next = standing_of(id, &metrics.borrow_and_update(), &contacts);
@@ -403,6 +399,8 @@ async fn watch_standing(
         next.leader.take_if(|leader| *leader != id && stall.is_stalled(time::Instant::now()));
         tell_standing(&standing, next);
         let is_settled = next.leader == Some(id) && leads_alone(&metrics.borrow());
+        // A tick only sends heartbeats, starts an election or ends the term of a removed leader.
+        raft.runtime_config().tick(!is_settled);
         tokio::select! {
             changed = metrics.changed() => {
                 if changed.is_err() {

@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use openraft::{
-    EntryPayload, Membership, RaftLogReader, RaftSnapshotBuilder, StorageError, Vote,
+    EntryPayload, Membership, RaftLogReader, RaftMetrics, RaftSnapshotBuilder, StorageError, Vote,
     raft::AppendEntriesRequest,
     storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine},
     testing::{StoreBuilder, Suite, blank_ent},
@@ -16,7 +16,7 @@ use super::{
     encoding::{decode, encode},
     log_store::{LogStore, create_store},
     network::{APPEND, Addressee, DISMISSED},
-    raft::{Types, forget_departure},
+    raft::{Types, forget_departure, leads_alone},
     state_machine::StateMachine,
 };
 use crate::{Timing, calls::Calls, data_folder::Seat, host::ThisHost, space::free_bytes};
@@ -117,23 +117,42 @@ impl Calls for Nobody {
     }
 }
 
+async fn start(folder: &tempfile::TempDir, seat: Seat, founds_at: Option<SocketAddr>) -> RaftConsensus {
+    let settings = RaftSettings {
+        seat,
+        founds_at,
+        timing: Timing::default(),
+        entries_per_snapshot: 100,
+        store: open(folder),
+        host: Arc::new(ThisHost { store: folder.path().to_owned(), free: Arc::new(free_bytes) }),
+        client: Arc::new(Nobody),
+    };
+    RaftConsensus::start(settings).await.unwrap().0
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_raft_task_of_an_idle_single_monitor_does_not_run() {
+    let folder = tempfile::tempdir().unwrap();
+    let seat = Seat { id: MonId(1), group: MonGroup(Uuid::from_random([8; 16])) };
+    let consensus = start(&folder, seat, Some(([127, 0, 0, 1], 1).into())).await;
+    // The task publishes its metrics after each event.
+    let mut metrics = consensus.raft.metrics();
+    metrics.wait_for(|metrics| metrics.last_applied.is_some_and(|id| id.index == 1)).await.unwrap();
+    platform::pause(Duration::from_secs(1)).await;
+    let alone = metrics.borrow_and_update().clone();
+    platform::pause(Duration::from_secs(60)).await;
+    assert!(!metrics.has_changed().unwrap());
+    assert!(!leads_alone(&RaftMetrics { id: 2, ..alone }), "a removed leader needs a tick to step down");
+    consensus.stop().await;
+}
+
 /// Found by seed 4940 of the simulation: a newcomer that heard the leader, and did not know a single member yet, told the last two
 /// voters that they were taken out. Both ended for good.
 #[tokio::test]
 async fn who_does_not_lead_calls_nobody_dismissed() {
     let folder = tempfile::tempdir().unwrap();
     let seat = Seat { id: MonId(10), group: MonGroup(Uuid::from_random([8; 16])) };
-    let (consensus, _) = RaftConsensus::start(RaftSettings {
-        seat,
-        founds_at: None,
-        timing: Timing::default(),
-        entries_per_snapshot: 100,
-        store: open(&folder),
-        host: Arc::new(ThisHost { store: folder.path().to_owned(), free: Arc::new(free_bytes) }),
-        client: Arc::new(Nobody),
-    })
-    .await
-    .unwrap();
+    let consensus = start(&folder, seat, None).await;
     let to = Addressee { group: seat.group, member: seat.id.0 };
     let leader = Vote::new_committed(15, 4);
     let heartbeat =
