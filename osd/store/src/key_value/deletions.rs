@@ -9,16 +9,20 @@ use super::{KeyChange, KeyValueUsage};
 const DELETED_BYTES_MIN: u64 = 4 << 20;
 /// A pass may rewrite the whole database, so the deleted bytes must be one part in this many of its size.
 const DATABASE_SHARE: u64 = 4;
-/// The pause after a step of a pass, as a multiple of its duration.
+/// The pause after a compaction, as a multiple of its duration.
 const PAUSE_FACTOR: u32 = 4;
-/// The least time between two passes, and between two flushes for range tombstones.
+/// The least time between two passes, and the longest wait of a range tombstone for its flush.
 const INTERVAL: Duration = Duration::from_secs(30);
 /// The least time between two passes while space is short.
 const SHORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Skipping this many dead entries takes about as long as the smallest flush.
 const SKIPPED_MIN: u64 = 100_000;
-/// Fewer tombstones in the write buffer do not slow a scan noticeably.
-const BUFFERED_DELETIONS_MIN: u64 = 500;
+/// A scan is slow if it passes more tombstones than this, plus two for each entry that it returns.
+const SCAN_TOMBSTONES_MAX: u64 = 32;
+/// Passing this many tombstones takes about as long as the smallest compaction.
+const PASSED_TOMBSTONES_MIN: u64 = 50_000;
+/// The bytes of tables that a compaction rewrites in about the time in which a scan passes a tombstone and its value.
+const BYTES_PER_TOMBSTONE: u64 = 16;
 
 type Range<'a> = (&'a [u8], &'a [u8]);
 
@@ -48,6 +52,27 @@ pub(super) fn separate_ranges<'a>(changes: &[KeyChange<&'a [u8]>]) -> (Vec<Range
     (ranges.into_iter().collect(), keys)
 }
 
+/// The scans that tombstones have slowed since the last compaction for such scans.
+#[derive(Debug, Clone, Default)]
+pub(super) struct SlowScans {
+    pub tombstones: u64,
+    /// The first and the last key of one scan. Each scan is chosen in proportion to its tombstones.
+    pub sample: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+impl SlowScans {
+    pub fn is_slow(tombstones: u64, entries: u64) -> bool {
+        tombstones > SCAN_TOMBSTONES_MAX + 2 * entries
+    }
+
+    pub fn add(&mut self, (first, last): Range<'_>, tombstones: u64) {
+        if self.tombstones % PASSED_TOMBSTONES_MIN + tombstones >= PASSED_TOMBSTONES_MIN {
+            self.sample = Some((first.to_vec(), last.to_vec()));
+        }
+        self.tombstones += tombstones;
+    }
+}
+
 /// What the database reports at one moment. The totals count from its opening.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Statistics {
@@ -65,6 +90,10 @@ pub(super) struct Statistics {
     pub range_tombstones: u64,
     /// The total of the bytes in deleted ranges.
     pub range_bytes: u64,
+    /// See [`SlowScans`].
+    pub passed_tombstones: u64,
+    /// The bytes of tables that a compaction of the sampled slow scan's range may rewrite.
+    pub sample_bytes: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,6 +101,8 @@ pub(super) enum Step {
     Flush,
     /// Compact the part that starts at this key, and then call [`Policy::note_compacted`].
     Compact(Vec<u8>),
+    /// Compact the range of the sampled slow scan, forget the slow scans, and then call [`Policy::pause`].
+    CompactSample,
     /// A compaction is due, but needs this much free space.
     LacksSpace(u64),
 }
@@ -92,20 +123,34 @@ impl Policy {
     /// `sharers` is the number of databases on the file system. They tend to compact together.
     pub fn plan(&mut self, now: Duration, found: &Statistics, sharers: u32) -> Option<Step> {
         let compaction = self.plan_compaction(now, found, sharers);
-        if matches!(compaction, Some(Step::Compact(_))) || !self.wants_flush(now, found) {
+        if matches!(compaction, Some(Step::Compact(_))) {
+            return compaction;
+        }
+        if self.wants_sample_compacted(now, found, sharers) {
+            return Some(Step::CompactSample);
+        }
+        if !self.wants_flush(now, found) {
             return compaction;
         }
         (self.flushed, self.flushed_at) = (*found, now);
         Some(Step::Flush)
     }
 
-    /// RocksDB's own trigger for this takes effect only with the next write, which an idle queue never gets.
+    /// Waits until slow scans have cost as much as the compaction will, so that neither costs much more than the other.
+    fn wants_sample_compacted(&self, now: Duration, found: &Statistics, sharers: u32) -> bool {
+        let cost = PASSED_TOMBSTONES_MIN + found.buffered_entries + found.sample_bytes / BYTES_PER_TOMBSTONE;
+        found.passed_tombstones >= cost
+            && now >= self.paused_until
+            && found.free_bytes >= KeyValueUsage::needed_to_compact(found.sample_bytes, sharers)
+    }
+
+    /// A flush drops the buffered entries under range tombstones. Scans pass those one by one, but do not count them.
     fn wants_flush(&self, now: Duration, found: &Statistics) -> bool {
-        let are_scans_slow = found.buffered_deletions >= BUFFERED_DELETIONS_MIN
-            && found.skipped.saturating_sub(self.flushed.skipped) >= SKIPPED_MIN + 2 * found.buffered_entries;
-        // A scan passes the buffered entries under a range tombstone one by one too, but does not count them.
-        let hides_entries = found.range_tombstones > self.flushed.range_tombstones && now >= self.flushed_at + INTERVAL;
-        (are_scans_slow || hides_entries) && found.free_bytes >= KeyValueUsage::FLUSH_BYTES
+        let are_scans_slow =
+            found.skipped.saturating_sub(self.flushed.skipped) >= SKIPPED_MIN + 2 * found.buffered_entries;
+        found.range_tombstones > self.flushed.range_tombstones
+            && (are_scans_slow || now >= self.flushed_at + INTERVAL)
+            && found.free_bytes >= KeyValueUsage::FLUSH_BYTES
     }
 
     fn plan_compaction(&mut self, now: Duration, found: &Statistics, sharers: u32) -> Option<Step> {
@@ -135,7 +180,13 @@ impl Policy {
     /// Records a step of the pass, and the start of the next part, if any.
     pub fn note_compacted(&mut self, begun: Duration, now: Duration, next: Option<Vec<u8>>) {
         self.pass = next.zip(self.pass.take().map(|(_, live)| live));
-        (self.compacted_at, self.paused_until) = (now, now + (now - begun) * PAUSE_FACTOR);
+        self.compacted_at = now;
+        self.pause(begun, now);
+    }
+
+    /// Delays the next compaction after one that ran from `begun` until `now`.
+    pub fn pause(&mut self, begun: Duration, now: Duration) {
+        self.paused_until = now + (now - begun) * PAUSE_FACTOR;
     }
 }
 
@@ -162,6 +213,18 @@ mod tests {
         policy.note_compacted(at(105), at(106), None);
         assert_eq!(policy.plan(at(200), &database(75, 9000, 25), 1), None);
         assert_eq!(policy.plan(at(200), &database(75, 9000, 50), 1), Some(Step::Compact(Vec::new())));
+    }
+
+    #[test]
+    fn slow_scans_start_a_compaction_once_they_have_cost_as_much() {
+        let (mut policy, at) = (Policy::default(), Duration::from_secs);
+        let cost = PASSED_TOMBSTONES_MIN + 100 * MIB / BYTES_PER_TOMBSTONE;
+        let due = Statistics { passed_tombstones: cost, sample_bytes: 100 * MIB, ..database(100, 9000, 0) };
+        assert_eq!(policy.plan(at(1), &Statistics { passed_tombstones: cost - 1, ..due }, 1), None);
+        assert_eq!(policy.plan(at(1), &Statistics { free_bytes: 200 * MIB, ..due }, 1), None);
+        assert_eq!(policy.plan(at(1), &due, 1), Some(Step::CompactSample));
+        policy.pause(at(1), at(2));
+        assert_eq!([5, 6].map(|now| policy.plan(at(now), &due, 1)), [None, Some(Step::CompactSample)]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod cut_manifest;
 mod upkeep;
 
 use std::{
+    cell::Cell,
     fs::{self, File},
     io,
     ops::ControlFlow,
@@ -20,7 +21,7 @@ use std::{
 use bytes::Bytes;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, DB, DBCompressionType, FlushOptions, LogLevel, LruCacheOptions,
-    Options, ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
+    Options, PerfContext, PerfMetric, ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
     statistics::{StatsLevel, Ticker},
 };
 use types::{CacheCounts, Error, KeyValueCounts, Result};
@@ -29,7 +30,7 @@ use self::upkeep::{DeletedRanges, Upkeep, names_of};
 use super::{
     KeyChange, KeyValue, KeyValueUsage, KeyValueView, Lookup, MetadataDamage, ReadTier, ScanEnd,
     credit::Credit,
-    deletions::separate_ranges,
+    deletions::{SlowScans, separate_ranges},
     log_check::check_logs,
     protection::{MANIFEST_RUN_BYTES, Protection},
 };
@@ -40,10 +41,15 @@ const WRITE_BUFFER_SHARE: usize = 4;
 const MEMTABLE_BLOOM_RATIO: f64 = 0.01;
 /// Range tombstones at which a write buffer is flushed. Overlapping ones cost a read the square of their number.
 const RANGE_TOMBSTONES_MAX: u32 = 256;
-/// RocksDB compacts a table that has [`DENSE_DELETIONS`] tombstones among this many adjacent entries.
-const DELETION_WINDOW: usize = 1024;
-/// Trimmed PG logs rarely reach this, because their tombstones lie between live entries.
-const DENSE_DELETIONS: usize = 900;
+/// The largest base level, in write buffers: about the size of a full level 0, whose compaction rewrites all of it.
+const BASE_LEVEL_BUFFERS: u64 = 2;
+/// RocksDB's smallest write buffer.
+const BASE_LEVEL_BYTES_MIN: u64 = 64 << 10;
+/// The limit for large write buffers, which checkpoints flush before they are full.
+const BASE_LEVEL_BYTES_MAX: u64 = 256 << 20;
+/// The bytes of the deepest level in one step of a whole compaction. Beside writes, even the smallest step rewrites
+/// about this much, because a table of the level above overlaps some ten tables.
+const PART_BYTES: u64 = KeyValueUsage::COMPACTION_BYTES / 2;
 
 /// RocksDB in a folder.
 pub struct RocksKeyValue {
@@ -60,6 +66,7 @@ pub struct RocksKeyValue {
     keeps_parity: AtomicBool,
     /// Held during a write, so that a range does not change between its listing and its deletion.
     deleted_ranges: Mutex<DeletedRanges>,
+    slow_scans: Mutex<SlowScans>,
     upkeep: Mutex<Upkeep>,
 }
 
@@ -173,6 +180,10 @@ impl RocksKeyValue {
         self.deleted_ranges.lock().expect("no holder of this lock panics")
     }
 
+    fn slow_scans(&self) -> MutexGuard<'_, SlowScans> {
+        self.slow_scans.lock().expect("no holder of this lock panics")
+    }
+
     /// A thread that must not wait leaves a failed read, and so its repair, to one that may: it gets `deferred`.
     fn read<T>(&self, tier: ReadTier, deferred: T, mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
         match tier {
@@ -195,6 +206,7 @@ impl RocksKeyValue {
             keeps_parity: AtomicBool::new(protection.is_in_use()),
             protection,
             deleted_ranges: Mutex::default(),
+            slow_scans: Mutex::default(),
             upkeep: Mutex::default(),
         }
     }
@@ -226,7 +238,6 @@ impl RocksKeyValue {
         let mut options = Options::default()
             .get_options_from_string(format!("memtable_max_range_deletions={RANGE_TOMBSTONES_MAX}"))
             .expect("RocksDB knows this option");
-        options.add_compact_on_deletion_collector_factory(DELETION_WINDOW, DENSE_DELETIONS, 0.0);
         options.set_max_compaction_bytes(KeyValueUsage::COMPACTION_BYTES);
         options.set_max_manifest_file_size(MANIFEST_RUN_BYTES);
         options.create_if_missing(existing == Existing::Refused);
@@ -244,6 +255,9 @@ impl RocksKeyValue {
         // Metadata compresses to about half; LZ4 costs less than the I/O it saves.
         options.set_compression_type(DBCompressionType::Lz4);
         options.set_level_compaction_dynamic_level_bytes(true);
+        options.set_max_bytes_for_level_base(
+            (write_buffers as u64 / 2 * BASE_LEVEL_BUFFERS).clamp(BASE_LEVEL_BYTES_MIN, BASE_LEVEL_BYTES_MAX),
+        );
         // One flush and one compaction at a time: several OSDs share a host's cores.
         options.set_max_background_jobs(2);
         // What the journal makes the database flush is small, and each merge writes the level below anew: half as many of
@@ -266,6 +280,7 @@ impl RocksKeyValue {
     }
 
     fn scan_with(
+        &self,
         snapshot: &SnapshotWithThreadMode<'_, DB>,
         begin: &[u8],
         end: &[u8],
@@ -278,16 +293,23 @@ impl RocksKeyValue {
         let mut options = read_options(tier);
         options.set_iterate_upper_bound(end.to_vec());
         let mut iterator = snapshot.raw_iterator_opt(options);
+        let (before, mut entries) = (unclaimed_tombstones(), 0);
         iterator.seek(begin);
         let mut flow = ControlFlow::Continue(());
         while flow.is_continue()
             && let Some((key, value)) = iterator.item()
         {
+            entries += 1;
             if visit(key, value) {
                 iterator.next();
             } else {
                 flow = ControlFlow::Break(());
             }
+        }
+        let tombstones = unclaimed_tombstones() - before;
+        CLAIMED_TOMBSTONES.set(CLAIMED_TOMBSTONES.get() + tombstones);
+        if SlowScans::is_slow(tombstones, entries) && iterator.status().is_ok() {
+            self.slow_scans().add((begin, iterator.key().unwrap_or(end)), tombstones);
         }
         match iterator.status() {
             Ok(()) => Ok(ScanEnd::Done),
@@ -295,6 +317,16 @@ impl RocksKeyValue {
             Err(error) => Err(failed("scan", &error)),
         }
     }
+}
+
+thread_local! {
+    /// The tombstones that this thread's finished scans have passed. A visitor may scan too, which must count once.
+    static CLAIMED_TOMBSTONES: Cell<u64> = const { Cell::new(0) };
+}
+
+/// The tombstones that this thread has passed outside its finished scans.
+fn unclaimed_tombstones() -> u64 {
+    PerfContext::default().metric(PerfMetric::InternalDeleteSkippedCount) - CLAIMED_TOMBSTONES.get()
 }
 
 fn read_options(tier: ReadTier) -> ReadOptions {
@@ -400,18 +432,8 @@ impl KeyValue for RocksKeyValue {
         self.db.flush_opt(&options).map_err(|error| self.protection.repair_for_restart(failed("flush", &error)))
     }
 
-    /// The range ends with the next file of the deepest level. RocksDB widens it to whole files of the other levels.
     fn compact(&self, from: &[u8]) -> Result<Option<Vec<u8>>> {
-        let files = self.tables()?;
-        // The files of level 0 overlap each other.
-        let deepest = files.iter().map(|file| file.level).max().filter(|level| *level > 0);
-        let ends = files.into_iter().filter(|file| Some(file.level) == deepest).filter_map(|file| file.end_key);
-        let ends: Vec<Vec<u8>> = ends.filter(|end| &end[..] >= from).collect();
-        // The last range is open. New keys would otherwise add a further range each time.
-        let end = ends.iter().min().filter(|_| ends.len() > 1);
-        // RocksDB's C API returns no status. An error that endangers the database fails the next write.
-        self.db.compact_range(Some(from), end);
-        Ok(end.map(|end| [&end[..], &[0]].concat()))
+        self.compact_part(from, PART_BYTES)
     }
 
     fn enable_parity(&self) {
@@ -467,7 +489,7 @@ impl KeyValueView for View<'_> {
         self.keys.read(tier, ScanEnd::NotInMemory, || {
             // After a repair, the snapshot yields the same entries again.
             let mut repeated = 0..visited;
-            RocksKeyValue::scan_with(&self.snapshot, begin, end, tier, &mut |key, value| {
+            self.keys.scan_with(&self.snapshot, begin, end, tier, &mut |key, value| {
                 if repeated.next().is_some() {
                     return true;
                 }
@@ -527,7 +549,8 @@ mod tests {
         }
         let before = keys.usage().unwrap().used_bytes;
 
-        let steps = std::iter::successors(Some(Vec::new()), |from| keys.compact(from).unwrap()).take(10).count();
+        let steps =
+            std::iter::successors(Some(Vec::new()), |from| keys.compact_part(from, 1).unwrap()).take(10).count();
         assert_eq!(steps, 3);
         let after = keys.usage().unwrap().used_bytes;
         assert!(after < before / 5, "{before} bytes became {after}");

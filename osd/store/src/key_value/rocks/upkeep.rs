@@ -1,14 +1,14 @@
 //! RocksDB's side of the deletion policy, and the schedule of the work on parity files.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use rocksdb::{LiveFile, Range, WriteBatch, statistics::Ticker};
+use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, Range, WriteBatch, statistics::Ticker};
 use types::{Error, Result};
 
 use super::{RocksKeyValue, failed, read_options};
 use crate::key_value::{
     KeyValue, KeyValueUsage, ReadTier,
-    deletions::{Policy, Statistics, Step},
+    deletions::{Policy, SlowScans, Statistics, Step},
 };
 
 /// A range with more entries than this, live or dead, gets a range tombstone.
@@ -42,6 +42,20 @@ pub(super) struct Upkeep {
 
 pub(super) fn names_of(tables: &[LiveFile]) -> Vec<String> {
     tables.iter().map(|table| table.name.trim_start_matches('/').to_owned()).collect()
+}
+
+/// Estimates from above what a compaction of a range rewrites. In each level, those are the tables of the range, and the
+/// neighbours that the tables from the level above overlap.
+fn rewritten_bytes(tables: &[LiveFile], first: &[u8], last: &[u8]) -> u64 {
+    let (mut inside, mut outside) = (0, BTreeMap::<i32, u64>::new());
+    for table in tables {
+        if table.start_key.as_deref() <= Some(last) && table.end_key.as_deref() >= Some(first) {
+            inside += table.size as u64;
+        } else {
+            *outside.entry(table.level).or_default() += table.size as u64;
+        }
+    }
+    inside + outside.into_values().map(|bytes| bytes.min(KeyValueUsage::COMPACTION_BYTES)).sum::<u64>()
 }
 
 impl RocksKeyValue {
@@ -89,7 +103,33 @@ impl RocksKeyValue {
         iterator.status().is_ok().then_some((keys, bytes))
     }
 
-    fn statistics(&self, tables: &[LiveFile]) -> Result<Statistics> {
+    /// Compacts a range that has about `bytes` in the deepest level. Returns the start of the next range, if any.
+    pub(super) fn compact_part(&self, from: &[u8], bytes: u64) -> Result<Option<Vec<u8>>> {
+        let mut tables = self.tables()?;
+        // The tables of level 0 overlap each other.
+        let deepest = tables.iter().map(|table| table.level).max().filter(|level| *level > 0);
+        tables.retain(|table| Some(table.level) == deepest && table.end_key.as_deref() >= Some(from));
+        tables.sort_by(|one, other| one.end_key.cmp(&other.end_key));
+        // The last range is open. New keys would otherwise add a further range each time.
+        tables.pop();
+        let mut sum = 0;
+        let end = tables.into_iter().find_map(|table| {
+            sum += table.size as u64;
+            table.end_key.filter(|_| sum >= bytes)
+        });
+        self.compact_range(from, end.as_deref(), BottommostLevelCompaction::Skip);
+        Ok(end.map(|end| [&end[..], &[0]].concat()))
+    }
+
+    /// RocksDB flushes first, and widens the range to whole tables.
+    fn compact_range(&self, first: &[u8], last: Option<&[u8]>, deepest: BottommostLevelCompaction) {
+        let mut options = CompactOptions::default();
+        options.set_bottommost_level_compaction(deepest);
+        // RocksDB's C API returns no status. An error that endangers the database fails the next write.
+        self.db.compact_range_opt(Some(first), last, &options);
+    }
+
+    fn statistics(&self, tables: &[LiveFile], scans: &SlowScans) -> Result<Statistics> {
         let KeyValueUsage { used_bytes, free_bytes } = self.usage()?;
         // After an opening, RocksDB loads the counts of its tables gradually.
         let sum = |of: fn(&LiveFile) -> u64| tables.iter().filter(|table| table.num_entries > 0).map(of).sum::<u64>();
@@ -105,6 +145,8 @@ impl RocksKeyValue {
             skipped: self.options.get_ticker_count(Ticker::NumberIterSkip),
             range_tombstones: ranges.tombstones,
             range_bytes: ranges.bytes,
+            passed_tombstones: scans.tombstones,
+            sample_bytes: scans.sample.as_ref().map_or(0, |(first, last)| rewritten_bytes(tables, first, last)),
         })
     }
 
@@ -122,11 +164,21 @@ impl RocksKeyValue {
     }
 
     fn reclaim(&self, policy: &mut Policy, now: Duration, sharers: u32) -> Result<()> {
-        match policy.plan(now, &self.statistics(&self.tables()?)?, sharers) {
+        let scans = self.slow_scans().clone();
+        match policy.plan(now, &self.statistics(&self.tables()?, &scans)?, sharers) {
             None => Ok(()),
             Some(Step::Flush) => self.flush(),
             Some(Step::Compact(from)) => {
                 self.compact(&from).map(|next| policy.note_compacted(now, crate::clock::now().max(now), next))
+            }
+            Some(Step::CompactSample) => {
+                if let Some((first, last)) = &scans.sample {
+                    // A table that overlaps nothing moves to the deepest level with its tombstones.
+                    self.compact_range(first, Some(last), BottommostLevelCompaction::ForceOptimized);
+                }
+                *self.slow_scans() = SlowScans::default();
+                policy.pause(now, crate::clock::now().max(now));
+                Ok(())
             }
             Some(Step::LacksSpace(needed)) => Err(Error::full(format!(
                 "a compaction needs {} MiB of free space in {}; delete more data, or enlarge that file system",

@@ -238,6 +238,57 @@ fn polling_an_emptied_queue_soon_skips_nothing() {
 }
 
 #[test]
+fn a_queue_that_never_reached_a_table_is_compacted_and_counts_once_in_a_nested_scan() {
+    let (_directory, keys, mut random) = created();
+    write(&keys, (0..=5000).map(|number| put(number, 1, &mut random)));
+    write(&keys, (0..5000).map(|number| KeyChange::Delete { key: key(number) }));
+    keys.view().scan(&key(5000), b"z", ReadTier::Disk, &mut |_, _| content(&keys).is_ok()).unwrap();
+    assert_eq!(keys.slow_scans().tombstones, 5000);
+    for _ in 0..15 {
+        assert_eq!(content(&keys).unwrap().len(), 1);
+        keys.maintain_at(HOUR, 1).unwrap();
+    }
+    assert_eq!(keys.slow_scans().tombstones, 0);
+}
+
+/// The bytes that compactions write for each flushed byte, while `count` entries are written and while they are deleted.
+/// Each round changes scattered entries, trims a log, reads that log, and ends with a checkpoint.
+fn write_amplification(keys: &RocksKeyValue, count: u64) -> [u64; 2] {
+    const ROUND_ENTRIES: u64 = 1000;
+    let (mut random, mut round) = (SeededRandom::new(Seed(1)), 0);
+    let written = || [Ticker::FlushWriteBytes, Ticker::CompactWriteBytes].map(|of| keys.options.get_ticker_count(of));
+    let log = |round: u64| (0..ROUND_ENTRIES).map(move |entry| key(round * ROUND_ENTRIES + entry));
+    [false, true].map(|deletes| {
+        let before = written();
+        for first in (0..count / ROUND_ENTRIES).map(|index| index * ROUND_ENTRIES) {
+            let numbers = (first..first + ROUND_ENTRIES).map(|index| 500_000 + index * 7919 % count);
+            let change =
+                |number| if deletes { KeyChange::Delete { key: key(number) } } else { put(number, 8, &mut random) };
+            write(keys, numbers.map(change));
+            write(keys, log(round).map(|key| KeyChange::Delete { key }));
+            round += 1;
+            write(keys, log(round).map(|key| KeyChange::Put { key, value: Bytes::new() }));
+            keys.view().scan(b"", b"z", ReadTier::Disk, &mut |_, _| false).unwrap();
+            keys.flush().unwrap();
+            keys.db.wait_for_compact(&WaitForCompactOptions::default()).unwrap();
+            keys.maintain_at(crate::clock::now() + Duration::from_secs(60 * round), 1).unwrap();
+        }
+        let after = written();
+        (after[1] - before[1]) / (after[0] - before[0])
+    })
+}
+
+#[test]
+fn compactions_follow_the_flushed_bytes_during_churn_and_mass_deletion() {
+    for count in [25_000, 100_000] {
+        let directory = tempfile::tempdir().unwrap();
+        let keys = RocksKeyValue::create(directory.path(), 4 << 20).unwrap();
+        let [churn, deletion] = write_amplification(&keys, count);
+        assert!(churn <= 10 && deletion <= 25, "{count} entries: {churn} and {deletion} times the flushed bytes");
+    }
+}
+
+#[test]
 fn the_space_of_deleted_entries_returns_without_further_writes() {
     let by_key: Vec<_> = (0..200).map(|number| KeyChange::Delete { key: key(number) }).collect();
     for deletions in [by_key, vec![KeyChange::DeleteRange { begin: key(0), end: key(200) }]] {
