@@ -33,6 +33,10 @@ const KEPT_BYTES: u64 = 640 << 20;
 const SCARCE_BYTES: u64 = 576 << 20;
 /// The largest spare: 1 GiB.
 const SPARE_UNITS_MAX: u64 = (1 << 30) / UNIT_BYTES;
+/// The largest advance, as a multiple of the smallest spare: 512 MiB with the default journal.
+const ADVANCE_STEPS_MAX: u64 = 16;
+/// The advances of all stores take at most one part in this many of their file system's free space.
+const ADVANCE_SHARE: u64 = 256;
 /// A hole that has room for a run of 4 MiB wherever it begins.
 const LONG_HOLE_UNITS: u64 = (8 << 20) / UNIT_BYTES;
 /// Granules that are searched under one hold of the state's lock: 4 GiB of the file.
@@ -67,6 +71,8 @@ pub(crate) struct Growth {
     can_punch: bool,
     /// The free space of the database's file system, as last measured.
     database_free_bytes: u64,
+    /// The free space of the file's own file system, as last measured.
+    available_bytes: u64,
     /// The number of growing stores on the file system, including this one.
     pub sharers: NonZeroU32,
 }
@@ -82,6 +88,7 @@ impl Growth {
             has_freed: false,
             can_punch: true,
             database_free_bytes: u64::MAX,
+            available_bytes: 0,
             sharers: NonZeroU32::MIN,
         }
     }
@@ -116,13 +123,24 @@ impl State {
         self.allocator.unit_count() - self.allocator.free_units() - holes
     }
 
-    /// The store grows when it has fewer free blocks than this, and shrinks when it has three times as many.
+    /// The store grows when it has fewer free blocks than this, and shrinks when it has three times as many plus
+    /// the advance.
     fn spare_units(&self) -> u64 {
         let step = self.growth.as_ref().map_or(0, |growth| growth.step_units);
         if self.growth.as_ref().is_some_and(|growth| growth.database_free_bytes < SCARCE_BYTES) {
             return step;
         }
         (self.occupied_units() / 16).min(SPARE_UNITS_MAX).max(step).next_multiple_of(GRANULE_UNITS)
+    }
+
+    /// The blocks that a slow device reserves beyond its need, because each growth takes three flushes.
+    fn advance_units(&self) -> u64 {
+        let Some(growth) = &self.growth else { return 0 };
+        if !self.is_slow || growth.is_limited || growth.database_free_bytes < SCARCE_BYTES {
+            return 0;
+        }
+        let share = growth.available_bytes / ADVANCE_SHARE / u64::from(growth.sharers.get()) / UNIT_BYTES;
+        (share / growth.step_units).min(ADVANCE_STEPS_MAX) * growth.step_units
     }
 
     /// Whether the file should grow because its free blocks are too scattered for large writes. For that, it takes at most
@@ -146,7 +164,7 @@ impl State {
 
     fn has_surplus(&self) -> bool {
         self.growth.as_ref().is_some_and(|growth| growth.has_freed && growth.can_punch)
-            && self.allocator.free_units() > 3 * self.spare_units()
+            && self.allocator.free_units() > 3 * self.spare_units() + self.advance_units()
     }
 
     /// Whether [`Engine::step_resize`] has work.
@@ -193,6 +211,7 @@ impl State {
         let used = self.occupied_units().saturating_sub(self.unreleased_units) * UNIT_BYTES;
         let free = (self.allocator.free_units() + self.unreleased_units) * UNIT_BYTES;
         let growth = self.growth.as_mut()?;
+        growth.available_bytes = available;
         growth.is_refused &= available <= KEPT_BYTES;
         let available = if growth.is_limited { available.min(KEPT_BYTES) } else { available };
         let sharers = u64::from(growth.sharers.get());
@@ -254,8 +273,8 @@ impl Engine {
         }
     }
 
-    /// Adds up to `units` free blocks, unless another thread has added some since the caller saw `seen` free blocks.
-    /// Returns whether there are more free blocks now.
+    /// Adds up to `units` free blocks and the advance, unless another thread has added some since the caller saw `seen`
+    /// free blocks. Returns whether there are more free blocks now.
     pub fn grow(&self, units: u64, urgency: Urgency, seen: u64) -> bool {
         if !self.layout.is_growing {
             return false;
@@ -264,7 +283,13 @@ impl Engine {
         if self.state().allocator.free_units() > seen {
             return true;
         }
-        self.reserve(units, urgency).unwrap_or_else(|error| {
+        let advance = if urgency == Urgency::Spare { self.state().advance_units() } else { 0 };
+        let mut grown = self.reserve(units + advance, urgency);
+        // A quota may refuse only the advance, which must not make the store full.
+        if advance > 0 && self.state().growth.as_ref().is_some_and(|growth| growth.is_limited) {
+            grown = grown.and_then(|has_some| Ok(self.reserve(units, urgency)? || has_some));
+        }
+        grown.unwrap_or_else(|error| {
             self.fail(&error, Vec::new());
             false
         })
@@ -362,7 +387,7 @@ impl Engine {
             let mut state = self.state();
             let has_surplus = state.has_surplus();
             state.growth.iter_mut().for_each(|growth| growth.has_freed = false);
-            (has_surplus.then_some(0), 2 * state.spare_units() / GRANULE_UNITS)
+            (has_surplus.then_some(0), (2 * state.spare_units() + state.advance_units()) / GRANULE_UNITS)
         };
         while let Some(from) = next {
             let _gate = self.checkpoint_gate.lock().expect("a panic in a step is a broken invariant");

@@ -12,6 +12,7 @@ use super::{
         checkpoint::Scope,
         engine::Engine,
         fsck::FsckDepth,
+        growth::Urgency,
         replay,
         superblock::{Layout, SUPERBLOCK_OFFSETS, Superblock},
     },
@@ -24,6 +25,7 @@ use crate::{
     device::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, MemoryDevice},
     key_value::MemoryKeyValue,
     memory::MemoryStore,
+    object_store::UNIT_BYTES,
 };
 
 const MIB: u64 = 1 << 20;
@@ -209,6 +211,44 @@ fn the_file_follows_the_data_and_reuses_its_holes() {
     rig.engine.save_allocation().expect("a clean shutdown");
     rig.reopen();
     rig.check(12);
+}
+
+/// A store on a file system with ample room.
+fn roomy(is_slow: bool) -> Rig {
+    let rig = Rig::new();
+    rig.file.room.store(1 << 40, Ordering::Relaxed);
+    rig.engine.usage().expect("usage");
+    rig.engine.state().is_slow = is_slow;
+    rig
+}
+
+#[test]
+fn a_slow_device_grows_rarely_and_returns_its_advance_when_space_is_scarce() {
+    let (rig, reserved) = (roomy(true), roomy(true));
+    assert!(reserved.engine.grow(12 * MIB / UNIT_BYTES, Urgency::Write, u64::MAX));
+    let [flushes, least] = [&rig, &reserved].map(|rig| {
+        let before = rig.file.counts().flushes;
+        rig.put(0..12);
+        rig.file.counts().flushes - before
+    });
+    assert!(flushes <= least + 3 * 3, "{flushes} flushes, and {least} without growth");
+    rig.remove(1..12);
+    assert!(rig.file.allocated_bytes() > 6 * MIB);
+    rig.engine.state().note_database_space(400 * MIB);
+    rig.engine.step_resize();
+    rig.check(1);
+}
+
+#[test]
+fn a_refused_advance_does_not_make_the_store_full() {
+    let [fast, slow] = [false, true].map(|is_slow| {
+        let rig = roomy(is_slow);
+        let leaves_room = |number: &u64| {
+            rig.commit(write(*number, 0, 1 << 20)).is_ok() && rig.engine.usage().expect("usage").total_bytes > 24 * MIB
+        };
+        (0..30).take_while(leaves_room).count()
+    });
+    assert!(slow >= fast, "{slow} objects instead of {fast}");
 }
 
 #[test]
