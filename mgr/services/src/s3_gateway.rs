@@ -105,7 +105,8 @@ fn list_of(report: UsageReport) -> BucketList {
 #[async_trait]
 impl BucketSource for Services {
     async fn buckets(&self, cluster: &Cluster, count_max: usize) -> Result<Vec<BucketRow>> {
-        Ok(usage_report(cluster, count_max).await?.rows.into_iter().map(|(usage, _)| row_of(usage)).collect())
+        let Some(s3) = Administration::open_existing(cluster.clone()).await? else { return Ok(Vec::new()) };
+        Ok(s3.usage_page("", count_max).await?.rows.into_iter().map(|(usage, _)| row_of(usage)).collect())
     }
 
     async fn list(&self, cluster: &Cluster, rows_max: usize) -> Result<BucketList> {

@@ -21,12 +21,12 @@ use s3_workers::{Progress, Worker};
 use telemetry::clock::boot_clock_now;
 use types::Time;
 
-use crate::gateway::Gateway;
+use crate::{ListedKey, gateway::Gateway};
 
 /// A gateway stores the use of one key at most this often.
 const RESOLUTION_MS: u64 = 600_000;
 const WRITE_INTERVAL: Duration = Duration::from_secs(5);
-/// Keys in one write.
+/// Keys in one read or write.
 const BATCH_MAX: usize = 500;
 /// Keys that a gateway remembers. It forgets them all beyond that.
 const KEYS_MAX: usize = 100_000;
@@ -96,6 +96,20 @@ fn object(storage: &Storage) -> Object {
 pub(crate) async fn last_uses(storage: &Storage) -> Result<BTreeMap<String, u64>> {
     let entries = unless_missing(all_entries(&object(storage), b"").await)?.unwrap_or_default();
     entries.iter().map(|(key, value)| Ok((String::from_utf8_lossy(key).into_owned(), decode(value)?))).collect()
+}
+
+/// Gives each key its stored last use.
+pub(crate) async fn add_last_uses(storage: &Storage, keys: &mut [ListedKey]) -> Result<()> {
+    for keys in keys.chunks_mut(BATCH_MAX) {
+        let names: Vec<_> = keys.iter().map(|key| key.access_key.clone()).collect();
+        let uses = unless_missing(object(storage).omap_values(names).await)?.unwrap_or_default();
+        for key in keys {
+            let used_ms = uses.get(key.access_key.as_bytes()).map(|value| decode::<u64>(value)).transpose()?;
+            // An earlier key may have had the same id.
+            key.last_used_ms = used_ms.filter(|used_ms| *used_ms >= key.created_ms);
+        }
+    }
+    Ok(())
 }
 
 /// Removes the entries of keys that no longer exist.

@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { path, post, remove, useQuery } from "../api";
 import { Action, Copyable, type Field, type Outcome } from "../change";
 import { Card } from "../parts.jsx";
-import { Loaded, Table, dateColumn } from "../table";
+import { Cut, Loaded, Table, dateColumn } from "../table";
 import { useEndpoint } from "./endpoint";
 
 interface BucketKey {
@@ -19,12 +19,13 @@ interface BucketKey {
 
 type Name = "bucket" | "access" | "prefix" | "label";
 
+const LISTED_MAX = 500;
 const READ_ONLY = "read";
 const READ_WRITE = "read and write";
 
 /** Without a `bucket`, the card covers all buckets. */
 export function BucketKeys({ bucket, prefix }: { bucket?: string; prefix?: string }): JSX.Element {
-  const query = useQuery<BucketKey[]>("/s3/bucket-keys", {}, 30_000);
+  const query = useQuery<BucketKey[]>("/s3/bucket-keys", { ...(bucket === undefined ? {} : { bucket }), limit: String(LISTED_MAX + 1) }, 30_000);
   const endpoint = useEndpoint();
   const fields: Field<Name>[] = [
     { name: "bucket", label: "Bucket", choices: bucket === undefined ? undefined : [bucket], half: true },
@@ -57,7 +58,7 @@ export function BucketKeys({ bucket, prefix }: { bucket?: string; prefix?: strin
   return (
     <Card id="s3-bucket-keys" title="Keys for one bucket" note={create} wide>
       <Loaded query={query}>{(keys) => (
-        <Table rows={keys.filter((key) => bucket === undefined || key.bucket === bucket)} empty="No limited keys. Give each application one." columns={[
+        <Table rows={keys.slice(0, LISTED_MAX)} empty="No limited keys. Give each application one." columns={[
           ["Access key", (key) => <><code>{key.access_key}</code> {!key.is_active && <span class="badge small unknown">inactive</span>}</>],
           ["Label", (key) => key.label],
           ["May", (key) => `${key.read_only ? READ_ONLY : READ_WRITE} ${key.bucket}/${key.prefix}*`, "text"],
@@ -74,6 +75,7 @@ export function BucketKeys({ bucket, prefix }: { bucket?: string; prefix?: strin
           ), "number"],
         ]} />
       )}</Loaded>
+      {(query.data?.length ?? 0) > LISTED_MAX && <Cut rows={LISTED_MAX} command="ika s3 key ls" />}
     </Card>
   );
 }

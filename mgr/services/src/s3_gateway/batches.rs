@@ -12,10 +12,11 @@ use mgr::api::{
     Verb::{Post, Upload},
 };
 use s3::RawRequest;
+use s3_http::xml::Element;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::requester::{Requester, on_key};
+use super::requester::{Requester, leaf, on_bucket, on_key, parent, parse};
 use crate::api::function;
 
 /// A call has 60 s, also on a slow cluster.
@@ -86,15 +87,29 @@ async fn upload_one(call: &Call, requester: &Requester, object: Announced, conte
     requester.upload(request, content).await.map(drop)
 }
 
-async fn delete_one(call: &Call, requester: &Requester, key: String) -> Result<()> {
-    let request = on_key(call, "DELETE", &key)?;
-    tracing::info!("audit: {}: delete {key:?} from bucket {}", call.account, request.bucket);
-    requester.document(request, "").await?;
-    Ok(())
+/// Sends the valid keys in one DeleteObjects, and returns its reply.
+async fn delete_objects(call: &Call, requester: &Requester, keys: &[String]) -> Result<Element> {
+    let (request, mut objects) = (on_bucket(call, "POST", &[("delete", "")])?, Vec::new());
+    for key in keys.iter().filter(|key| on_key(call, "DELETE", key).is_ok()) {
+        tracing::info!("audit: {}: delete {key:?} from bucket {}", call.account, request.bucket);
+        objects.push(parent("Object", [leaf("Key", key)]));
+    }
+    parse(&requester.document(request, parent("Delete", objects).to_string()).await?)
 }
 
-async fn run_all(requests: Vec<BoxFuture<'_, Result<()>>>, done: &str) -> Reply {
-    let outcomes: Vec<Result<()>> = stream::iter(requests).buffered(CONCURRENT_REQUESTS).collect().await;
+/// What a reply to DeleteObjects says about one key.
+fn outcome_in(reply: &Element, key: &str) -> Result<()> {
+    let entry = reply.children.iter().find(|entry| entry.text("Key") == Some(key));
+    let entry = entry.ok_or_else(|| Error::internal("the reply of S3 omits the key"))?;
+    let message = entry.text("Message").unwrap_or_default();
+    entry.text("Code").map_or(Ok(()), |code| Err(Error::invalid(format!("{code}: {message}"))))
+}
+
+async fn run_all(requests: Vec<BoxFuture<'_, Result<()>>>) -> Vec<Result<()>> {
+    stream::iter(requests).buffered(CONCURRENT_REQUESTS).collect().await
+}
+
+fn reply_of(outcomes: Vec<Result<()>>, done: &str) -> Reply {
     let succeeded = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
     let message = format!("{succeeded} of {} objects {done}", outcomes.len());
     let errors: Value = outcomes.into_iter().map(|outcome| outcome.err().map(|error| error.to_string())).collect();
@@ -108,7 +123,7 @@ async fn upload(call: Call) -> Result<Reply> {
     for (object, content) in objects {
         requests.push(Box::pin(upload_one(&call, &requester, object, content)));
     }
-    Ok(run_all(requests, "uploaded").await)
+    Ok(reply_of(run_all(requests).await, "uploaded"))
 }
 
 async fn delete(call: Call) -> Result<Reply> {
@@ -116,11 +131,12 @@ async fn delete(call: Call) -> Result<Reply> {
         .map_err(|error| Error::invalid(format!("invalid `keys`: expected a JSON array of strings: {error}")))?;
     check_count(keys.len())?;
     let requester = Requester::open(&call).await?;
-    let mut requests: Vec<BoxFuture<'_, Result<()>>> = Vec::new();
-    for key in keys {
-        requests.push(Box::pin(delete_one(&call, &requester, key)));
-    }
-    Ok(run_all(requests, "deleted").await)
+    let reply = delete_objects(&call, &requester, &keys).await;
+    let outcome = |key: &String| {
+        on_key(&call, "DELETE", key)?;
+        outcome_in(reply.as_ref().map_err(Error::clone)?, key)
+    };
+    Ok(reply_of(keys.iter().map(outcome).collect(), "deleted"))
 }
 
 #[cfg(test)]

@@ -21,9 +21,9 @@ use crate::api::{data, done, function};
 pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new(
         (Get, "/s3/bucket-keys"),
-        &[],
+        &["bucket?", "limit?"],
         Inspect,
-        "List the keys that are limited to a bucket",
+        "List the keys that are limited to a bucket, or the first `limit` of them",
         function!(list),
     ),
     Endpoint::new(
@@ -51,13 +51,6 @@ async fn own_account(call: &Call, s3: &Administration) -> Result<Option<String>>
     }
 }
 
-async fn manageable(call: &Call, s3: &Administration) -> Result<Vec<ListedKey>> {
-    let account = own_account(call, s3).await?;
-    let mut keys = s3.access_keys().await?;
-    keys.retain(|key| key.scope.is_some() && account.as_ref().is_none_or(|own| *own == key.account));
-    Ok(keys)
-}
-
 fn row(key: ListedKey) -> Option<Value> {
     let scope = key.scope?;
     Some(json!({
@@ -74,8 +67,11 @@ fn row(key: ListedKey) -> Option<Value> {
 }
 
 async fn list(call: Call) -> Result<Reply> {
+    let invalid = |_| Error::invalid(format!("invalid limit `{}`: expected a number", call.text("limit")));
+    let limit = call.given("limit").map_or(Ok(usize::MAX), str::parse).map_err(invalid)?;
     let s3 = administration(&call).await?;
-    data(manageable(&call, &s3).await?.into_iter().filter_map(row).collect())
+    let account = own_account(&call, &s3).await?;
+    data(s3.bucket_keys(account.as_deref(), call.given("bucket"), limit).await?.into_iter().filter_map(row).collect())
 }
 
 async fn create(call: Call) -> Result<Reply> {

@@ -9,7 +9,10 @@ use s3_store::{
 };
 
 use super::Administration;
-use crate::key_usage::last_uses;
+use crate::key_usage::add_last_uses;
+
+/// IAM users in one read.
+const PAGE_USERS: usize = 512;
 
 /// An access key without its secret.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -39,25 +42,28 @@ fn of_fault(fault: Fault) -> Error {
     }
 }
 
+fn iam_keys(name: &str, account: &Account) -> impl Iterator<Item = ListedKey> {
+    account.keys_with_scopes().map(move |(user, key, scope)| ListedKey {
+        access_key: key.access.clone(),
+        account: name.to_owned(),
+        iam_user: Some(user.to_owned()),
+        scope,
+        is_active: key.is_active,
+        created_ms: key.created_ms,
+        last_used_ms: None,
+    })
+}
+
 /// The keys lack their last use.
 pub(crate) async fn all_keys(storage: &Storage) -> Result<Vec<ListedKey>> {
     let mut keys = Vec::new();
     for user in storage.users.list().await? {
-        let listed = |access: &str, is_active, created_ms| ListedKey {
-            access_key: access.to_owned(),
-            account: user.name.clone(),
-            is_active,
-            created_ms,
-            ..ListedKey::default()
-        };
         for (key, is_active) in storage.users.keys_with_status(&user.name).await? {
-            keys.push(listed(&key.access, is_active, key.created_ms));
+            let (access_key, account, created_ms) = (key.access, user.name.clone(), key.created_ms);
+            keys.push(ListedKey { access_key, account, is_active, created_ms, ..ListedKey::default() });
         }
         let stored = storage.accounts.load(&user.name).await?;
-        for (name, key, scope) in stored.account.keys_with_scopes() {
-            let iam_user = Some(name.to_owned());
-            keys.push(ListedKey { iam_user, scope, ..listed(&key.access, key.is_active, key.created_ms) });
-        }
+        keys.extend(iam_keys(&user.name, &stored.account));
     }
     Ok(keys)
 }
@@ -104,11 +110,36 @@ impl Administration {
     pub fn access_keys(&self) -> BoxFuture<'_, Result<Vec<ListedKey>>> {
         Box::pin(async move {
             let mut keys = all_keys(&self.gateway.storage).await?;
-            let uses = last_uses(&self.gateway.storage).await?;
-            for key in &mut keys {
-                // An earlier key may have had the same id.
-                key.last_used_ms = uses.get(&key.access_key).copied().filter(|used_ms| *used_ms >= key.created_ms);
+            add_last_uses(&self.gateway.storage, &mut keys).await?;
+            Ok(keys)
+        })
+    }
+
+    /// The first `limit` keys that are limited to a bucket, by account and IAM user. `account` and `bucket` select among
+    /// them. The search reads IAM users until it has found that many keys.
+    pub fn bucket_keys<'a>(
+        &'a self,
+        account: Option<&'a str>,
+        bucket: Option<&'a str>,
+        limit: usize,
+    ) -> BoxFuture<'a, Result<Vec<ListedKey>>> {
+        Box::pin(async move {
+            let (storage, mut keys) = (&self.gateway.storage, Vec::new());
+            let names = match account {
+                Some(name) => vec![name.to_owned()],
+                None => storage.users.list().await?.into_iter().map(|user| user.name).collect(),
+            };
+            let is_selected = |scope: &KeyScope| bucket.is_none_or(|bucket| scope.bucket == bucket);
+            for name in names {
+                let mut next = Some(Vec::new());
+                while let Some(from) = next.filter(|_| keys.len() < limit) {
+                    let page;
+                    (page, next) = storage.accounts.users_page(&name, from, PAGE_USERS, bucket.unwrap_or("")).await?;
+                    keys.extend(iam_keys(&name, &page).filter(|key| key.scope.as_ref().is_some_and(is_selected)));
+                }
             }
+            keys.truncate(limit);
+            add_last_uses(storage, &mut keys).await?;
             Ok(keys)
         })
     }

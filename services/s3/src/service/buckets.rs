@@ -196,16 +196,20 @@ impl Service {
         let limit = (limit.filter(|limit| (1..=PAGE_BUCKETS_MAX).contains(limit)))
             .ok_or_else(|| invalid_argument("max-buckets must be between 1 and 10000."))?;
         let prefix = input.prefix.clone().unwrap_or_default();
-        let after = input.continuation_token.unwrap_or_default();
-        let mut buckets = Vec::new();
-        for bucket in self.gateway.storage.buckets.list_records(Some(request.account())).await.map_err(of_cluster)? {
-            if !bucket.name.starts_with(&prefix) || bucket.name <= after {
-                continue;
-            }
-            let region = self.region(&bucket).await?;
-            if input.bucket_region.as_ref().is_none_or(|wanted| *wanted == region) {
-                let (creation_date, name) = (Some(timestamp(bucket.created_ms)), Some(bucket.name.clone()));
-                buckets.push(s3s::dto::Bucket { bucket_region: Some(region), creation_date, name });
+        let (mut next, mut buckets) = (Some(input.continuation_token.unwrap_or_default()), Vec::new());
+        // No index has the regions.
+        let count = if input.bucket_region.is_some() { PAGE_BUCKETS_MAX } else { limit } + 1;
+        let catalog = &self.gateway.storage.buckets;
+        while let Some(after) = next.filter(|_| buckets.len() <= limit) {
+            let page;
+            (page, next) =
+                catalog.page_of_owner(request.account(), &prefix, &after, count).await.map_err(of_cluster)?;
+            for bucket in page {
+                let region = self.region(&bucket).await?;
+                if input.bucket_region.as_ref().is_none_or(|wanted| *wanted == region) {
+                    let (creation_date, name) = (Some(timestamp(bucket.created_ms)), Some(bucket.name.clone()));
+                    buckets.push(s3s::dto::Bucket { bucket_region: Some(region), creation_date, name });
+                }
             }
         }
         let more = buckets.len() > limit;

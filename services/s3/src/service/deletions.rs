@@ -7,7 +7,7 @@ use s3_http::{
 };
 use s3_store::{
     admission::Ticket,
-    objects::{Deletion, Precondition, Store},
+    objects::{Deletion, Precondition, Store, Version},
 };
 use s3s::{
     S3ErrorCode, S3Result,
@@ -27,23 +27,21 @@ use crate::{errors::of_store, request::Request};
 
 /// Objects in one DeleteObjects, as on AWS.
 const DELETIONS_MAX: usize = 1000;
-/// Each deletion reads its index leaf, and a read waits for the leaf's earlier writes. A batch that starts together
-/// shares a commit, whereas a sliding window alternates reads with commits.
-const DELETIONS_AT_ONCE: usize = 32;
+/// The id of a migrated or replicated version takes an index read.
+const LOOKUPS_AT_ONCE: usize = 32;
 
 fn condition(matches: Option<String>, size: Option<i64>, modified: Option<Timestamp>) -> Precondition {
     let modified_seconds = modified.map(|time| milliseconds(time).div_euclid(1000));
     Precondition { matches, size, modified_seconds, ..Precondition::default() }
 }
 
-/// Returns the id of the delete marker that was created or removed, if any.
-async fn delete(
+async fn deletion(
     request: &Request,
     store: &Store,
     key: &str,
     id: Option<&str>,
     condition: Precondition,
-) -> S3Result<Option<String>> {
+) -> S3Result<Deletion> {
     check_key(key)?;
     // An unset variable in a script must not delete the current version.
     if id == Some("") {
@@ -51,22 +49,46 @@ async fn delete(
     }
     let bypasses_governance = request.bypasses_governance(key);
     let id = version_id(store, key, id).await?;
-    let deletion = Deletion { id, condition, bypasses_governance, ..Deletion::default() };
-    let version = store.delete(key, &deletion, request).await.map_err(of_store)?;
-    Ok(version.filter(|version| version.is_marker).map(|marker| marker.shown_id()))
+    Ok(Deletion { id, condition, bypasses_governance, ..Deletion::default() })
 }
 
+/// The id of the delete marker that was created or removed, if any.
+fn marker_id(version: Option<Version>) -> Option<String> {
+    version.filter(|version| version.is_marker).map(|marker| marker.shown_id())
+}
+
+async fn listed_deletion(request: &Request, store: &Store, object: &ObjectIdentifier) -> S3Result<Deletion> {
+    let ObjectIdentifier { key, version_id, e_tag, last_modified_time, size } = object;
+    let condition = condition(e_tag.as_ref().map(|etag| index_etag(etag.value())), *size, last_modified_time.clone());
+    request.permit_deletion(key, version_id.as_deref())?;
+    Ticket::current().run_step(deletion(request, store, key, version_id.as_deref(), condition)).await
+}
+
+/// Returns the [`marker_id`] or the error of each object.
 async fn delete_listed(
     request: &Request,
     store: &Store,
-    object: ObjectIdentifier,
-) -> Result<DeletedObject, dto::Error> {
-    let ObjectIdentifier { key, version_id, e_tag, last_modified_time, size } = object;
-    let condition = condition(e_tag.as_ref().map(|etag| index_etag(etag.value())), size, last_modified_time);
-    let outcome = match request.permit_deletion(&key, version_id.as_deref()) {
-        Ok(()) => Ticket::current().run_step(delete(request, store, &key, version_id.as_deref(), condition)).await,
-        Err(refusal) => Err(refusal),
-    };
+    objects: &[ObjectIdentifier],
+) -> Vec<S3Result<Option<String>>> {
+    let (mut outcomes, mut deletions) = (Vec::new(), Vec::new());
+    for objects in objects.chunks(LOOKUPS_AT_ONCE) {
+        let lookups: Vec<_> = objects.iter().map(|object| listed_deletion(request, store, object)).collect();
+        for (deletion, object) in join_all(lookups).await.into_iter().zip(objects) {
+            outcomes.push(deletion.map(|deletion| {
+                deletions.push((object.key.as_str(), deletion));
+                None
+            }));
+        }
+    }
+    let deleted = store.delete_many(&deletions, request).await;
+    for (outcome, deleted) in outcomes.iter_mut().filter(|outcome| outcome.is_ok()).zip(deleted) {
+        *outcome = deleted.map(marker_id).map_err(of_store);
+    }
+    outcomes
+}
+
+fn show(object: ObjectIdentifier, outcome: S3Result<Option<String>>) -> Result<DeletedObject, dto::Error> {
+    let ObjectIdentifier { key, version_id, .. } = object;
     let key = Some(key);
     match outcome {
         Ok(marker) => Ok(DeletedObject {
@@ -87,7 +109,8 @@ impl Service {
         let matches = write_condition(&request.head)?.matches;
         let condition = condition(matches, input.if_match_size, input.if_match_last_modified_time);
         let store = self.gateway.storage.store(&self.bucket(request).await?).await.map_err(of_store)?;
-        let marker = delete(request, &store, &input.key, input.version_id.as_deref(), condition).await?;
+        let deletion = deletion(request, &store, &input.key, input.version_id.as_deref(), condition).await?;
+        let marker = marker_id(store.delete(&input.key, &deletion, request).await.map_err(of_store)?);
         let delete_marker = marker.as_ref().map(|_| true);
         let version_id = marker.or(input.version_id).filter(|id| !id.is_empty());
         Ok(DeleteObjectOutput { delete_marker, version_id, request_charged: None })
@@ -106,15 +129,13 @@ impl Service {
             ));
         }
         let store = self.gateway.storage.store(&self.bucket(request).await?).await.map_err(of_store)?;
-        let (mut objects, mut output) = (objects.into_iter().peekable(), DeleteObjectsOutput::default());
-        while objects.peek().is_some() {
-            let batch = objects.by_ref().take(DELETIONS_AT_ONCE).map(|object| delete_listed(request, &store, object));
-            for outcome in join_all(batch).await {
-                match outcome {
-                    Ok(_) if quiet == Some(true) => {}
-                    Ok(deleted) => output.deleted.get_or_insert_default().push(deleted),
-                    Err(error) => output.errors.get_or_insert_default().push(error),
-                }
+        let outcomes = delete_listed(request, &store, &objects).await;
+        let mut output = DeleteObjectsOutput::default();
+        for (object, outcome) in objects.into_iter().zip(outcomes) {
+            match show(object, outcome) {
+                Ok(_) if quiet == Some(true) => {}
+                Ok(deleted) => output.deleted.get_or_insert_default().push(deleted),
+                Err(error) => output.errors.get_or_insert_default().push(error),
             }
         }
         Ok(output)

@@ -1,9 +1,10 @@
 //! The cluster operations that an operator's requests cost at n and at 10 n.
 
-use s3_policy::Quota;
+use s3_http::xml::Element;
+use s3_policy::{Account, IamKey, Quota};
 use s3_store::usage::Usage;
 
-use crate::{Administration, GivenKey, Holder, KeyScope, quotas::Quotas};
+use crate::{Administration, GivenKey, Holder, KeyScope, RawRequest, UserClient, quotas::Quotas};
 
 #[tokio::test]
 async fn each_bucket_has_a_key_and_the_totals_read_no_index_beyond_the_page() {
@@ -82,4 +83,67 @@ async fn a_write_within_the_quota_of_a_large_account_reads_no_other_bucket() {
             assert!(quotas.reserve(storage, &bucket, (1, 1)).await.is_ok());
         }
     }
+}
+
+async fn start() -> (testing::Cluster, Administration, UserClient) {
+    let cluster = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
+    let s3 = Administration::open(cluster.connect().await.unwrap()).await.unwrap();
+    s3.prepare_unused_tables().await.unwrap();
+    s3.provide_user("ada").await.unwrap();
+    let client = s3.as_user("ada").await.unwrap();
+    (cluster, s3, client)
+}
+
+#[tokio::test]
+async fn the_first_bucket_keys_are_listed_without_the_others() {
+    let mut costs = Vec::new();
+    for count in [60, 600] {
+        let (_cluster, s3, _client) = start().await;
+        let storage = &s3.gateway.storage;
+        let add_all = |account: &mut Account| {
+            (0..count).try_for_each(|number| {
+                let mut scope = KeyScope::default();
+                scope.bucket = format!("bucket{number}");
+                let key =
+                    IamKey { access: format!("KEY{number}"), secret: "s".repeat(40), is_active: true, created_ms: 0 };
+                account.add_bucket_key(&format!("app{number}"), format!("AIDA{number}"), &scope, key)
+            })
+        };
+        storage.accounts.change("ada", async { Ok(()) }, add_all).await.unwrap().unwrap();
+        let before = storage.cluster.operation_count();
+        let first = s3.bucket_keys(Some("ada"), None, 10).await.unwrap();
+        costs.push(storage.cluster.operation_count() - before);
+        let mut all = s3.access_keys().await.unwrap();
+        all.retain(|key| key.scope.is_some());
+        assert_eq!(first, all[..10]);
+        assert_eq!(s3.bucket_keys(None, None, usize::MAX).await.unwrap(), all);
+        let found = s3.bucket_keys(None, Some("bucket9"), 10).await.unwrap();
+        assert!(found.iter().map(|key| &key.access_key).eq(["KEY9"]));
+        assert_eq!(s3.bucket_keys(Some("bob"), None, 10).await.unwrap(), []);
+    }
+    assert_eq!(costs, [2, 2]);
+}
+
+#[tokio::test]
+async fn delete_objects_removes_exactly_its_keys_with_one_update() {
+    let (_cluster, _s3, client) = start().await;
+    let storage = &client.gateway().storage;
+    assert_eq!(storage.review_inlining().await, Ok(4096));
+    client.create_bucket("bucket").await.unwrap();
+    let keys = [" a ", "a\r\n", "a\r", "a\u{1}", "a\u{85}", "a\u{2028}", "a&<b>", " "];
+    for key in keys.iter().chain(&["a", "a\n"]) {
+        client.put("bucket", key, "x".into()).await.unwrap();
+    }
+    let object = |key: &str| {
+        format!("<Object>{}</Object>", Element { name: "Key".into(), text: key.into(), ..Element::default() })
+    };
+    let body = format!("<Delete>{}{}</Delete>", object(&"k".repeat(1025)), keys.map(object).concat());
+    let request = RawRequest { method: "POST", bucket: "bucket", query: &[("delete", "")], ..RawRequest::default() };
+    let updates = || storage.indexes.calls().with("extended_write").value();
+    let before = updates();
+    let reply = Element::parse(&client.raw_document(request, body.into()).await.unwrap()).unwrap();
+    assert_eq!((updates() - before, reply.all("Error").count()), (1, 1));
+    assert_eq!(reply.all("Deleted").filter_map(|object| object.text("Key")).collect::<Vec<_>>(), keys);
+    let left = client.raw_versions("bucket", None).await.unwrap();
+    assert!(left.iter().map(|version| &version.object.key).eq(["a", "a\n"]));
 }

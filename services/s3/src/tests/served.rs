@@ -7,6 +7,7 @@ use hyper::Method;
 use s3_http::{
     outbound::{Client, Url},
     s3_client::{Call, Credentials, S3Client},
+    xml::Element,
 };
 use s3_store::timers::{pause, within};
 
@@ -252,4 +253,36 @@ async fn paused_downloads_wait_for_memory_while_other_requests_are_served() {
     };
     let (late, has_waited) = tokio::join!(get(&owner, "film"), within(PATIENCE, make_room));
     assert!(late == (200, film) && has_waited.is_some());
+}
+
+#[tokio::test]
+async fn a_page_of_list_buckets_reads_only_its_records() {
+    let site = Site::start(&["a"]).await;
+    let (owner, client) = (site.owner(), site.s3.as_user("ada").await.unwrap());
+    for number in 0..80 {
+        client.create_bucket(&format!("b{number:02}")).await.unwrap();
+    }
+    let long = format!("b77{}", "é".repeat(3000));
+    for (prefix, token, names, next) in [
+        ("", "", "b00b01", Some("b01")),
+        ("b3", "b1", "b30b31", Some("b31")),
+        ("b3", "b37", "b38b39", None),
+        ("b3", "b5", "", None),
+        ("", long.as_str(), "b78b79", Some("b79")),
+        (long.as_str(), "", "", None),
+    ] {
+        let query = [("max-buckets", "2"), ("prefix", prefix), ("continuation-token", token)];
+        let call = Call { method: Method::GET, bucket: "", key: "", query: &query, headers: &[] };
+        let reply = owner.send(call, Bytes::new(), PATIENCE).await.unwrap();
+        assert_eq!(reply.status, 200);
+        let reply = Element::parse(&reply.body(usize::MAX, PATIENCE).await.unwrap()).unwrap();
+        let buckets = reply.all("Buckets").flat_map(|list| &list.children);
+        let listed: String = buckets.filter_map(|bucket| bucket.text("Name")).collect();
+        assert_eq!((listed.as_str(), reply.text("ContinuationToken")), (names, next));
+    }
+    client.close().await.unwrap();
+    let storage = &site.s3.gateway.storage;
+    let before = storage.cluster.operation_count();
+    assert_eq!(storage.buckets.page_of_owner("ada", "", "b10", 3).await.unwrap().0.len(), 3);
+    assert!(storage.cluster.operation_count() - before <= 32 + 3);
 }

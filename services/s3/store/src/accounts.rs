@@ -28,13 +28,13 @@ use client::{
 use futures::future::BoxFuture;
 use s3_policy::{Account, CLUSTER_ACCOUNT, account_in, is_account_number, with_account};
 use telemetry::clock::boot_clock_now;
-use types::Time;
+use types::{Backoff, Seed, Time};
 
 use crate::{
-    directory::{ATTEMPTS_MAX, Claim, Directory, contended, record_key},
+    directory::{ATTEMPTS_MAX, Claim, Directory, SCHEMA, contended, record_key},
     fills::{Fills, Lookup},
-    objects::records::random,
-    table::{Change, Entries},
+    objects::records::{random, successor},
+    table::{Change, Entries, with_prefix},
     users::{random_bytes, user_key},
 };
 
@@ -52,6 +52,8 @@ const CACHED_MAX: usize = 10_000;
 const RESERVE_GROWTH_MAX: usize = 16;
 /// Bytes of a change that uses the reserve.
 const RESERVE_BYTES_MAX: usize = 128 << 10;
+/// Changes that retry at once collide again.
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(16), Duration::from_millis(256));
 
 /// The number of an account's IAM users, and the bytes of its [`entries`].
 type Size = (usize, usize);
@@ -286,6 +288,23 @@ impl Accounts {
         self.cached(name, Part::WithoutUsers, age).await
     }
 
+    /// Reads `limit` IAM users from the position `from`, which is empty at first. Returns an account of only those whose
+    /// records contain `text`, and the next position.
+    pub async fn users_page(
+        &self,
+        name: &str,
+        from: Vec<u8>,
+        limit: usize,
+        text: &str,
+    ) -> Result<(Account, Option<Vec<u8>>)> {
+        let all = with_prefix(&user_record(name, ""));
+        let mut found =
+            self.directory.table.scan(SCHEMA.partition_of(name), all.start.max(from)..all.end, limit).await?;
+        let next = found.last_key_value().filter(|_| found.len() == limit).map(|(last, _)| successor(last));
+        found.retain(|_, record| String::from_utf8_lossy(record).contains(text));
+        Ok((decode_into(None, name, &found)?, next))
+    }
+
     /// An account as it is now, with no other IAM user than the named one.
     fn load_with_user<'a>(&'a self, name: &'a str, user: &'a str) -> BoxFuture<'a, Result<Arc<Stored>>> {
         Box::pin(async move {
@@ -372,11 +391,10 @@ impl Accounts {
         gate: impl Future<Output = Result<()>>,
         change: impl Fn(&mut Account) -> std::result::Result<T, E>,
     ) -> Result<std::result::Result<T, E>> {
-        let mut gate = Some(gate);
+        let (mut gate, mut retries) = (Some(gate), RETRIES.with_jitter(Seed(random()?)));
         for attempt in 0..ATTEMPTS_MAX {
             if attempt > 1 {
-                // Changes that retry at once collide again.
-                platform::pause(Duration::from_millis((random_bytes::<1>()?[0] / 4).into())).await;
+                platform::pause(retries.next_pause()).await;
             }
             let (stored, size) = self.load_for_change(name, user).await?;
             let mut account = stored.account.clone();

@@ -51,6 +51,8 @@ use crate::{
 const CACHE_TIME: Duration = Duration::from_secs(1);
 /// Buckets in the cache. It starts over when it is full.
 const CACHED_MAX: usize = 10_000;
+/// Longer than any bucket's name, so further bytes of a listing's prefix or token do not affect the result.
+const POSITION_BYTES_MAX: usize = 256;
 /// Settings that can neither free space nor stop writes. All others may use the reserve of a full cluster.
 const NO_REMEDIES: [&str; 5] = ["cors", "logging", "notification", "tags", "website"];
 /// Bytes of a change of settings that uses the reserve.
@@ -291,6 +293,10 @@ pub(crate) fn entries_of(name: &str, record: &Record) -> BTreeMap<Vec<u8>, Bytes
     ])
 }
 
+fn decode_records(entries: &Entries) -> Result<Vec<BucketInfo>> {
+    entries.iter().map(|(key, value)| BucketInfo::of_record(&text(&key[1..])?, value, BTreeMap::new())).collect()
+}
+
 impl Buckets {
     pub async fn open(pools: &Pools, intents: Arc<WriteIntents>) -> Result<Self> {
         let (table, index_pool) = (Table::new(&pools.meta, "buckets", &SCHEMA), pools.index.clone());
@@ -435,25 +441,37 @@ impl Buckets {
     /// The buckets of one owner, or all buckets, by name and without their settings.
     pub fn list_records<'a>(&'a self, owner: Option<&'a str>) -> BoxFuture<'a, Result<Vec<BucketInfo>>> {
         Box::pin(async move {
-            let entries: Entries = match owner {
-                Some(owner) if self.format().await? == Some(true) => {
-                    let mut keys = vec![Vec::new(); SCHEMA.partitions.into()];
-                    for name in self.names_of_owner(owner).await? {
-                        keys[usize::from(SCHEMA.partition_of(&name).0)].push(bucket_key(&name));
-                    }
-                    let reads =
-                        self.table.partitions().zip(keys).map(|(partition, keys)| self.table.values(partition, keys));
-                    gather(reads.collect()).await?
-                }
-                _ => self.table.scan_all(with_prefix(b"b"), usize::MAX).await?,
-            };
-            let mut buckets = Vec::new();
-            for (key, value) in entries.iter().filter(|(key, _)| *key != FORMAT_KEY) {
-                buckets.push(BucketInfo::of_record(&text(&key[1..])?, value, BTreeMap::new())?);
+            match owner {
+                Some(owner) => Ok(self.page_of_owner(owner, "", "", usize::MAX).await?.0),
+                None => self.records_after("", usize::MAX).await,
             }
-            buckets.retain(|bucket| owner.is_none_or(|owner| bucket.owner == owner));
-            Ok(buckets)
         })
+    }
+
+    /// The owner's buckets whose names have `prefix` and follow `after`, without their settings, and the `after` of the
+    /// next page. The page has at most `limit` buckets, unless the catalog has buckets in the released format.
+    pub async fn page_of_owner(
+        &self,
+        owner: &str,
+        prefix: &str,
+        after: &str,
+        limit: usize,
+    ) -> Result<(Vec<BucketInfo>, Option<String>)> {
+        let (mut buckets, next) = if self.format().await? == Some(true) {
+            let mut names = self.names_of_owner(owner, prefix, after, limit).await?;
+            let mut keys = vec![Vec::new(); SCHEMA.partitions.into()];
+            for name in &names {
+                keys[usize::from(SCHEMA.partition_of(name).0)].push(bucket_key(name));
+            }
+            let reads =
+                self.table.partitions().zip(keys).map(|(partition, keys)| self.table.values(partition, keys)).collect();
+            (decode_records(&gather(reads).await?)?, if names.len() == limit { names.pop() } else { None })
+        } else {
+            (self.records_after("", usize::MAX).await?, None)
+        };
+        buckets
+            .retain(|bucket| bucket.owner == owner && bucket.name.starts_with(prefix) && bucket.name.as_str() > after);
+        Ok((buckets, next))
     }
 
     /// The first `limit` buckets, by name and without their settings.
@@ -465,14 +483,16 @@ impl Buckets {
     pub async fn records_after(&self, after: &str, limit: usize) -> Result<Vec<BucketInfo>> {
         // `FORMAT_KEY` is the key of the empty name.
         let entries = self.table.scan_all(successor(&bucket_key(after))..with_prefix(b"b").end, limit).await?;
-        entries.iter().map(|(key, value)| BucketInfo::of_record(&text(&key[1..])?, value, BTreeMap::new())).collect()
+        decode_records(&entries)
     }
 
     /// Omits buckets in the released format.
-    async fn names_of_owner(&self, owner: &str) -> Result<Vec<String>> {
-        let prefix = pair_key(b'o', owner, "");
-        let listed = self.table.scan_all(with_prefix(&prefix), usize::MAX).await?;
-        listed.keys().map(|key| text(&key[prefix.len()..])).collect()
+    async fn names_of_owner(&self, owner: &str, prefix: &str, after: &str, limit: usize) -> Result<Vec<String>> {
+        let section = pair_key(b'o', owner, "");
+        let key = |name: &str| [&section, &name.as_bytes()[..name.len().min(POSITION_BYTES_MAX)]].concat();
+        let matching = with_prefix(&key(prefix));
+        let listed = self.table.scan_all(matching.start.max(successor(&key(after)))..matching.end, limit).await?;
+        listed.keys().map(|key| text(&key[section.len()..])).collect()
     }
 
     /// The region that CreateBucket named, if any.
@@ -496,7 +516,7 @@ impl Buckets {
             return Ok(None);
         }
         let count = match self.format().await? {
-            Some(true) => self.names_of_owner(new.owner).await?.len(),
+            Some(true) => self.names_of_owner(new.owner, "", "", usize::MAX).await?.len(),
             _ => self.list(Some(new.owner)).await?.len(),
         };
         let allowance = (BUCKETS_OF_USER_MAX.saturating_sub(count) / ALLOWANCE_DIVISOR).min(count / 2);

@@ -1,7 +1,7 @@
 //! When the data of a small object is stored in its bucket's index (decision 0500).
 //!
 //! Such data lies on the OSDs' metadata devices, and an OSD whose metadata device is full accepts no writes at all. So
-//! new objects are inline only while the index pool is below a limit. The decision is made in the background, and a
+//! only tiny objects are inline once the index pool has reached a limit. The decision is made in the background, and a
 //! request never waits for it.
 //!
 //! An erasure-coded pool stores whole blocks of data and of parity, so the smallest objects take less space in the
@@ -32,6 +32,8 @@ use crate::{
 
 /// The highest value of [`InlineOptions::object_bytes`].
 pub const OBJECT_BYTES_MAX: u64 = 16 << 10;
+/// Up to this size, a blob would save little or no metadata: it has an object's record, a checksum and an owner.
+const TINY_BYTES: u64 = 256;
 /// The unit in which OSDs allocate space.
 const BLOCK_BYTES: u64 = 4 << 10;
 const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
@@ -48,13 +50,21 @@ pub struct InlineOptions {
     /// The size of the largest inline object, before encryption. Zero for none. An erasure-coded pool may raise a value
     /// of at least one block: see [`Storage::inline_limit`].
     pub object_bytes: u64,
-    /// The size of the index pool, without its replicas, from which new objects are not inline. `None` for automatic.
+    /// The size of the index pool, without its replicas, from which only tiny objects are inline. `None` for automatic,
+    /// and zero for no inline objects.
     pub pool_bytes: Option<u64>,
 }
 
 impl Default for InlineOptions {
     fn default() -> Self {
         Self { object_bytes: 4 << 10, pool_bytes: None }
+    }
+}
+
+impl InlineOptions {
+    /// The size of the largest inline object while the index pool is at its limit.
+    fn object_bytes_at_limit(self) -> u64 {
+        if self.pool_bytes == Some(0) { 0 } else { self.object_bytes.min(TINY_BYTES) }
     }
 }
 
@@ -174,7 +184,7 @@ impl Storage {
                 (options.object_bytes.min(OBJECT_BYTES_MAX), "the option inline_object_bytes")
             } else {
                 is_at_limit = options.pool_bytes != Some(0);
-                (0, "the index pool has reached inline_pool_bytes")
+                (options.object_bytes_at_limit(), "the index pool has reached inline_pool_bytes")
             };
         }
         self.inlining.is_at_limit.store(is_at_limit, Relaxed);
@@ -199,6 +209,13 @@ impl Storage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tiny_objects_stay_inline_at_the_limit_unless_an_option_forbids_it() {
+        let options = [(4096, None), (4096, Some(1)), (100, None), (0, None), (4096, Some(0))];
+        let limit = |(object_bytes, pool_bytes)| InlineOptions { object_bytes, pool_bytes }.object_bytes_at_limit();
+        assert_eq!(options.map(limit), [256, 256, 100, 0, 0]);
+    }
 
     #[test]
     fn the_automatic_limit_takes_half_a_percent_of_the_osds_that_the_pool_can_use() {

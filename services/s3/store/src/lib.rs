@@ -7,8 +7,7 @@
 //! Owns: the stored formats, and the rules of versions, conditions and object lock. Does not know: HTTP, XML, or who
 //! may make a request.
 //!
-//! Large operations return a `BoxFuture`, because every crate that awaits an `async fn` compiles its body again. Work
-//! that only `s3_workers` awaits is not boxed, because development builds do not optimize that crate.
+//! Large operations return a `BoxFuture`, because every crate that awaits an `async fn` compiles its body again.
 //!
 //! Invariants
 //! 1. A listed object is complete and equal to what was uploaded.

@@ -3,6 +3,7 @@
 //! Every change reads the records of one key, decides, and writes with the condition that those records are unchanged.
 //! A conflict starts over. The index therefore orders all changes of a key across gateways.
 
+mod deletion;
 #[cfg(test)]
 pub(crate) mod golden;
 mod indexed;
@@ -35,11 +36,12 @@ use crate::{
     buckets::{BucketInfo, Layout, Versioning},
     legacy::objects::Sharded,
     outbox::Message,
-    replication::state::{Origin, next_position},
+    replication::state::next_position,
     storage::BEGINNINGS_MAX,
     timers::pause,
 };
 
+pub use deletion::BATCH_DELETIONS;
 pub use indexed::Indexed;
 pub use listing::{Item, Page, Query, VersionsAfter};
 pub use records::{Part, Placement, Upload, Version, VersionId};
@@ -496,83 +498,6 @@ impl Store {
             .as_ref()
             .map_or(Ok(()), |old| old.lock.check_removal(false, self.storage.clock.now().earliest_ms()))?;
         Ok(replaced)
-    }
-
-    /// Deletes a version, or a key as the bucket's versioning prescribes. Returns the removed version or the new delete
-    /// marker, or `None` if there was nothing to do.
-    pub fn delete<'a>(
-        &'a self,
-        key: &'a str,
-        deletion: &'a Deletion,
-        actor: &'a dyn Actor,
-    ) -> BoxFuture<'a, StoreResult<Option<Version>>> {
-        Box::pin(async move {
-            let Deletion { id, condition, bypasses_governance, scope } = deletion;
-            let [removed, marked] = match actor.is_client() {
-                true => ["ObjectRemoved:Delete", "ObjectRemoved:DeleteMarkerCreated"],
-                false => ["LifecycleExpiration:Delete", "LifecycleExpiration:DeleteMarkerCreated"],
-            };
-            let _exclusive = self.storage.key_locks.lock((self.bucket.id, key.to_owned())).await;
-            let bucket = self.storage.bucket_again(&self.bucket).await?;
-            let versioning = bucket.versioning();
-            let mut conflicts = Conflicts::default();
-            loop {
-                let found = self.version(key, *id).await?;
-                if condition.is_outdated(found.as_ref()) {
-                    return Ok(None);
-                }
-                // A conditional deletion of nothing succeeds, so that it can be repeated.
-                match &found {
-                    Some(found) => condition.check(Some(found))?,
-                    None if *condition != Precondition::default() => return Ok(None),
-                    None => {}
-                }
-                let is_null = found.as_ref().is_none_or(|found| found.id == VersionId::Null);
-                if id.is_some() || (versioning == Versioning::Never && is_null) {
-                    let Some(old) = found else { return Ok(None) };
-                    old.lock.check_removal(*bypasses_governance, self.storage.clock.now().earliest_ms())?;
-                    let newest = if *scope == Scope::Any { None } else { self.version(key, None).await? };
-                    let is_newest = newest.as_ref().is_none_or(|newest| newest.position == old.position);
-                    if *scope != Scope::Any && is_newest != (*scope == Scope::Sole) {
-                        return Ok(None);
-                    }
-                    let (current, is_oldest) = (newest.as_ref().map(Some), *scope == Scope::Sole);
-                    let events = self.events(&bucket, actor, removed, key, &old);
-                    if self
-                        .apply(actor, key, Edit { current, old: Some(&old), is_oldest, events, ..Edit::default() })
-                        .await?
-                    {
-                        return Ok(Some(old));
-                    } else if is_oldest {
-                        return Ok(None);
-                    }
-                } else {
-                    let access = actor.marker_access();
-                    let modified_ms = self.storage.clock.now().now_ms();
-                    let mut marker = Version { is_marker: true, modified_ms, access, ..Version::default() };
-                    let replaced = self.place(key, &mut marker, found.as_ref(), &bucket).await?;
-                    let mut changes = Vec::new();
-                    if actor.is_client() {
-                        changes = self.track_creation(&bucket, key, &mut marker)?;
-                    } else if bucket.replication()?.is_some() {
-                        marker.replication.origin = Origin::Lifecycle;
-                    }
-                    let (current, old) = (Some(found.as_ref()), replaced.as_ref());
-                    let events = self.events(&bucket, actor, marked, key, &marker);
-                    if self
-                        .apply(
-                            actor,
-                            key,
-                            Edit { current, old, new: Some(&marker), events, changes, ..Edit::default() },
-                        )
-                        .await?
-                    {
-                        return Ok(Some(marker));
-                    }
-                }
-                conflicts.note().await?;
-            }
-        })
     }
 
     /// Replaces the record of one version. Returns `false` if `old` has changed.

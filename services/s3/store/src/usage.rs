@@ -21,7 +21,7 @@ use client::{
 };
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use types::Release;
+use types::{Release, limits::PAGE_KEYS_MAX};
 
 use crate::{
     Storage, buckets::BucketInfo, indexes::unless_missing, objects::records::tag_of, options::Shared,
@@ -90,7 +90,7 @@ impl Storage {
     pub fn usage_records_of<'a>(&'a self, buckets: &'a [BucketInfo]) -> BoxFuture<'a, Result<BTreeMap<Tag, Usage>>> {
         Box::pin(async move {
             let mut records = BTreeMap::new();
-            for buckets in buckets.chunks(types::limits::PAGE_KEYS_MAX) {
+            for buckets in buckets.chunks(PAGE_KEYS_MAX) {
                 let ids: Vec<_> = buckets.iter().map(|bucket| bucket.id.to_bytes().to_vec()).collect();
                 for (key, value) in unless_missing(self.usage_object().omap_values(ids).await)?.unwrap_or_default() {
                     records.insert(tag_of(&key)?, decode(&value)?);
@@ -108,7 +108,7 @@ impl Storage {
     }
 
     pub async fn forget_usage(&self, buckets: &[Tag]) -> Result<()> {
-        for ids in buckets.chunks(types::limits::PAGE_KEYS_MAX) {
+        for ids in buckets.chunks(PAGE_KEYS_MAX) {
             self.usage_object().omap_remove(ids.iter().map(|id| id.to_bytes().to_vec()).collect::<Vec<_>>()).await?;
         }
         Ok(())
@@ -125,7 +125,7 @@ impl Storage {
             if !self.cluster.map().daemons_support(Release::SIXTH) {
                 return Ok(());
             }
-            for names in self.indexes.take_changes().chunks(types::limits::PAGE_KEYS_MAX) {
+            for names in self.indexes.take_changes().chunks(PAGE_KEYS_MAX) {
                 let entries = names.iter().map(|name| (name.as_bytes().to_vec(), Bytes::new())).collect();
                 let request = OpBuilder::new().omap_set(entries).use_reserve().full_try();
                 if let Err(failure) = self.outdated_usage_object().operate(request).await {
@@ -140,7 +140,8 @@ impl Storage {
     pub fn take_outdated_usage(&self) -> BoxFuture<'_, Result<Vec<String>>> {
         Box::pin(async move {
             let object = self.outdated_usage_object();
-            let page = unless_missing(object.omap_page("", "", 1000).await)?;
+            let page =
+                unless_missing(object.omap_page("", "", u32::try_from(PAGE_KEYS_MAX).unwrap_or(u32::MAX)).await)?;
             let keys: Vec<_> = page.into_iter().flat_map(|page| page.entries).map(|(key, _)| key).collect();
             let names = keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect();
             if !keys.is_empty() {

@@ -35,6 +35,8 @@ const SHORT_GRACE_MS: u64 = 20_000;
 const CLOCK_ERROR_MS: u64 = 5000;
 /// Blobs that one task removes at once.
 const REMOVALS_AT_ONCE: usize = 8;
+/// Tasks that run at once before they are due. Their removals share the OSDs' commits.
+const TASKS_AT_ONCE: usize = 8;
 
 /// One collection.
 #[derive(Debug)]
@@ -204,11 +206,14 @@ impl<'a> Collection<'a> {
             let tasks = queue.due(end, &after, 100).await?;
             let Some(last) = tasks.last() else { return Ok(()) };
             after.clone_from(&last.key);
+            let mut runs = Vec::new();
             for task in tasks {
                 if let Some(running) = handler(task.payload()?) {
-                    queue.run(task, |_| running).await?;
+                    runs.push(queue.run(task, |_| running));
                 }
             }
+            let outcomes: Vec<_> = stream::iter(runs).buffer_unordered(TASKS_AT_ONCE).collect().await;
+            outcomes.into_iter().collect::<Result<()>>()?;
         }
     }
 
@@ -219,7 +224,7 @@ impl<'a> Collection<'a> {
         let now = queue.now_ms();
         // An earlier task may be leased.
         let after = queue.position(now + LEASE_MS + CLOCK_ERROR_MS);
-        let tasks = queue.due(now + GRACE_MS - SHORT_GRACE_MS, &after, REMOVALS_AT_ONCE).await?;
+        let tasks = queue.due(now + GRACE_MS - SHORT_GRACE_MS, &after, TASKS_AT_ONCE).await?;
         if tasks.is_empty() || !self.is_space_short().await? {
             return Ok(false);
         }

@@ -2,7 +2,7 @@
 //! replication. It also has the bucket check and the calls to other servers.
 //!
 //! Owns: when that work runs. Does not know: client requests. All gateways run all workers, so every task tolerates a
-//! crash and a second, concurrent run. This crate is off the data path, and development builds do not optimize it.
+//! crash and a second, concurrent run.
 
 #![allow(missing_docs, reason = "internal to the gateway, whose public API is `ika-s3`")]
 

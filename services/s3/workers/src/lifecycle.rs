@@ -19,7 +19,7 @@ use s3_store::{
         Configuration, Pass,
         rules::{self, Action, Clock, Standing},
     },
-    objects::{Actor, Deletion, Item, Precondition, Query, Scope, Store, Version, VersionsAfter},
+    objects::{Actor, BATCH_DELETIONS, Deletion, Item, Precondition, Query, Scope, Store, Version, VersionsAfter},
     options::DAY_MS,
     queue::Next,
 };
@@ -28,7 +28,7 @@ use telemetry::CounterBy;
 use crate::relocation::relocate;
 
 const PAGE_ITEMS: u32 = 1000;
-const ACTIONS_AT_ONCE: usize = 8;
+const TRANSITIONS_AT_ONCE: usize = 8;
 
 /// Runs one step of a pass.
 pub(crate) async fn run(
@@ -113,7 +113,7 @@ impl Step<'_> {
                 let last_key = versions.last().map(|(key, _)| key.clone()).filter(|_| page.more);
                 let whole = versions.iter().rposition(|(key, _)| Some(key) != last_key.as_ref()).map(|at| at + 1);
                 versions.truncate(whole.unwrap_or(versions.len()));
-                let mut due = Vec::new();
+                let (mut expired, mut transitions) = (Vec::new(), Vec::new());
                 for (at, (key, version)) in versions.iter().enumerate() {
                     let is_sole = versions.get(at + 1).is_none_or(|(next, _)| next != key);
                     let standing =
@@ -125,10 +125,26 @@ impl Step<'_> {
                     };
                     previous =
                         Some((key.clone(), Standing::Noncurrent { since_ms: version.modified_ms, newer_versions }));
-                    let action = self.rules.action(key, version, standing, self.clock);
-                    due.extend(action.map(|action| self.act(key, version, standing, action)));
+                    match self.rules.action(key, version, standing, self.clock) {
+                        Some(Action::Transition(class)) => transitions.push(async move {
+                            self.count(key, "transition", self.transition(key, version, class).await);
+                        }),
+                        Some(Action::Expire) => expired.push((key.as_str(), version, Scope::Any)),
+                        Some(Action::Remove) if version.lock.check_removal(false, self.clock.now_ms).is_ok() => {
+                            let is_current = matches!(standing, Standing::Current { .. });
+                            expired.push((
+                                key.as_str(),
+                                version,
+                                if is_current { Scope::Sole } else { Scope::Noncurrent },
+                            ));
+                        }
+                        Some(Action::Remove) | None => {}
+                    }
                 }
-                stream::iter(due).for_each_concurrent(ACTIONS_AT_ONCE, |action| action).await;
+                for batch in expired.chunks(BATCH_DELETIONS) {
+                    self.delete(batch).await?;
+                }
+                stream::iter(transitions).for_each_concurrent(TRANSITIONS_AT_ONCE, |transition| transition).await;
                 match (versions.pop().filter(|_| page.more), whole) {
                     (None, _) => break,
                     (Some((key, _)), Some(_)) => return Ok(Some(key)),
@@ -149,30 +165,34 @@ impl Step<'_> {
         Ok(bucket.lifecycle()?.is_some_and(|rules| rules.generation == self.rules.generation))
     }
 
-    /// A failure is logged, and the next pass tries again. Nothing happens to a version that has changed.
-    async fn act(&self, key: &str, version: &Version, standing: Standing, action: Action<'_>) {
-        let condition = Precondition { unchanged: Some(version.guard.clone()), ..Precondition::default() };
-        let scope = if matches!(standing, Standing::Current { .. }) { Scope::Sole } else { Scope::Noncurrent };
-        let acting = async {
-            let bucket = self.storage.bucket_again(&self.store.bucket).await?;
-            if !self.is_in_force().await? || version.awaits_replication(key, bucket.replication()?) {
-                return Ok(None);
+    async fn may_change(&self, key: &str, version: &Version) -> StoreResult<bool> {
+        let bucket = self.storage.bucket_again(&self.store.bucket).await?;
+        Ok(self.is_in_force().await? && !version.awaits_replication(key, bucket.replication()?))
+    }
+
+    /// Deletes the key for `Scope::Any`, and otherwise the version. Nothing happens to a version that has changed.
+    async fn delete(&self, expired: &[(&str, &Version, Scope)]) -> StoreResult<()> {
+        let mut deletions = Vec::new();
+        for &(key, version, scope) in expired {
+            if self.may_change(key, version).await? {
+                let condition = Precondition { unchanged: Some(version.guard.clone()), ..Precondition::default() };
+                let id = (scope != Scope::Any).then_some(version.id);
+                deletions.push((key, Deletion { id, condition, scope, ..Deletion::default() }));
             }
-            let (name, deletion) = match action {
-                Action::Transition(class) => {
-                    return Ok(self.transition(key, version, class).await?.then_some("transition"));
-                }
-                Action::Remove if version.lock.check_removal(false, self.clock.now_ms).is_err() => return Ok(None),
-                Action::Remove => {
-                    ("remove", Deletion { id: Some(version.id), condition, scope, ..Deletion::default() })
-                }
-                Action::Expire => ("expire", Deletion { condition, ..Deletion::default() }),
-            };
-            StoreResult::<_>::Ok(self.store.delete(key, &deletion, self.actor).await?.map(|_| name))
-        };
-        match acting.await {
-            Ok(Some(name)) => self.actions.with(name).increment(),
-            Ok(None) => {}
+        }
+        let outcomes = self.store.delete_many(&deletions, self.actor).await;
+        for ((key, deletion), outcome) in deletions.iter().zip(outcomes) {
+            let action = if deletion.id.is_some() { "remove" } else { "expire" };
+            self.count(key, action, outcome.map(|version| version.is_some()));
+        }
+        Ok(())
+    }
+
+    /// A failure is logged, and the next pass tries again.
+    fn count(&self, key: &str, action: &'static str, has_acted: StoreResult<bool>) {
+        match has_acted {
+            Ok(true) => self.actions.with(action).increment(),
+            Ok(false) => {}
             Err(error) => {
                 self.actions.with("failed").increment();
                 tracing::warn!(
@@ -187,6 +207,9 @@ impl Step<'_> {
 
     /// An interrupted transition continues in the next pass.
     async fn transition(&self, key: &str, version: &Version, class: &str) -> StoreResult<bool> {
+        if !self.may_change(key, version).await? {
+            return Ok(false);
+        }
         let (pool, mut moved) = (self.storage.pool_of(Some(class)).await?, version.clone());
         moved.attributes.storage_class = (class != STANDARD).then(|| class.to_owned());
         relocate(&self.store, key, (version, moved), pool, (self.actor, Some("LifecycleTransition"))).await

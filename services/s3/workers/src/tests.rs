@@ -1,6 +1,7 @@
 //! Gateways on a cluster in memory: costs, conversion, bucket removal, and the cleanup after a dead gateway.
 
 mod cost_laws;
+mod deletions;
 mod disk_writes;
 mod inline;
 mod late_changes;

@@ -32,7 +32,7 @@ fn foreign_record(key: &str, version: &Version) -> Option<Vec<u8>> {
     version.foreign_id.as_deref().filter(|_| version.id != VersionId::Null).map(|id| records::foreign_key(key, id))
 }
 
-fn add(update: &mut Update, sign: i64, weight: [i64; 2]) {
+pub(super) fn add(update: &mut Update, sign: i64, weight: [i64; 2]) {
     update.deltas = [update.deltas[0] + sign * weight[0], update.deltas[1] + sign * weight[1]];
 }
 
@@ -111,7 +111,7 @@ impl Indexed {
         })
     }
 
-    pub(super) async fn apply(&self, key: &str, edit: &Edit<'_>) -> Served<bool> {
+    pub(super) fn update_for(&self, key: &str, edit: &Edit<'_>) -> Result<Update> {
         let mut update = Update { expectations: edit.expectations.clone(), ..Update::default() };
         let mut batch = Batch::default();
         if let Some(current) = edit.current {
@@ -173,8 +173,12 @@ impl Indexed {
         let attachment = edit.attachment()?;
         let is_in_place = edit.current.is_none() && edit.old.is_some() && attachment.iter().all(Bytes::is_empty);
         batch.use_reserve = is_in_place || edit.new.is_none_or(|new| new.is_marker);
+        Ok(Update { batch, ..update })
+    }
+
+    pub(super) async fn apply(&self, key: &str, edit: &Edit<'_>) -> Served<bool> {
         let record = edit.new.map(|new| records::version_key(key, new.position));
-        let applied = self.update_attaching(Update { batch, ..update }, record.zip(attachment)).await?;
+        let applied = self.update_attaching(self.update_for(key, edit)?, record.zip(edit.attachment()?)).await?;
         if let Some(completion) = edit.completion.filter(|_| applied) {
             self.unlist(key, completion.upload.id).await;
         }
