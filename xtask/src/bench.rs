@@ -16,6 +16,8 @@ use crate::{
 
 #[derive(Debug, PartialEq, Eq)]
 enum Build<'a> {
+    /// What `./dev install` installs.
+    Installed,
     /// The contents of the tarball of `./dev package`.
     Package,
     /// The programs that the tests use.
@@ -49,6 +51,13 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<()> {
         paths.push(install_peers(root)?);
     }
     let (bench, program, libraries) = match build {
+        Build::Installed => {
+            let prefix = target.join("installed");
+            let mut install = steps::builder_command(root.join("dev"));
+            let status = install.args(["install", "--prefix"]).arg(&prefix).stdout(std::io::stderr()).status()?;
+            ensure!(status.success(), "`./dev install` failed");
+            (plain, prefix.join("bin/ika"), Some(prefix.join("lib/ika/lib")))
+        }
         Build::Package => {
             let unpacked = unpack_package(root, &target.join("unpacked"))?;
             let bench = if needs.contains(&"optimized") { build_bench("release", "release")? } else { plain };
@@ -113,7 +122,9 @@ fn plan(arguments: Vec<&str>) -> Result<(Build<'_>, Vec<&str>)> {
         }
     }
     ensure!(builds.len() <= 1, "expected at most one of --package, --plain, --pgo and --program");
-    Ok((builds.pop().unwrap_or(Build::Package), rest))
+    // The performance targets are those of the fully optimized program.
+    let has_targets = rest.iter().any(|word| matches!(*word, "--targets" | "--contract"));
+    Ok((builds.pop().unwrap_or(if has_targets { Build::Package } else { Build::Installed }), rest))
 }
 
 #[cfg(test)]
@@ -121,10 +132,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shipped_build_is_measured_unless_another_is_named() {
+    fn the_installed_build_is_measured_unless_another_is_named() {
         for (given, build, passed) in [
-            ("", Build::Package, ""),
-            ("pauses 5", Build::Package, "pauses 5"),
+            ("", Build::Installed, ""),
+            ("--targets", Build::Package, "--targets"),
+            ("pauses 5 --package", Build::Package, "pauses 5"),
             ("--plain --compare", Build::Plain, "--compare"),
             ("ladder --pgo", Build::Pgo, "ladder"),
             ("server --program /bin/ika --quick", Build::Given("/bin/ika"), "server --quick"),

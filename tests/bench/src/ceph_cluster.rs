@@ -26,6 +26,7 @@ use serde_json::Value;
 use telemetry::clock::boot_clock_now;
 
 use crate::{
+    disk::Medium,
     own_cluster::{Devices, write_once},
     program::{Packaged, output_of},
     s3::Service,
@@ -107,10 +108,12 @@ impl Drop for Daemon {
 
 impl CephCluster {
     /// Makes one in a new folder, with device files that were written once. Nothing of it runs afterwards.
-    pub fn create(folder: &Path, devices: Devices) -> Result<Self> {
+    pub fn create(folder: &Path, devices: Devices, medium: Medium) -> Result<Self> {
         fs::create_dir_all(folder.join("mgr.a")).with_context(|| format!("create {}", folder.display()))?;
         let (id, monitor) = (new_uuid()?, format!("v2:{}:{}", Ipv4Addr::LOCALHOST, free_port()?));
         let settings = include_str!("ceph.conf")
+            .replace("@MEDIUM@", if medium == Medium::Hdd { "hdd" } else { "ssd" })
+            .replace("@REPLICAS@", &devices.count.min(3).to_string())
             .replace("@FSID@", &id)
             .replace("@ARCH@", std::env::consts::ARCH)
             .replace("@MONITOR@", &monitor)

@@ -76,14 +76,16 @@ const SUSTAINED: &str = "seconds rounds quick compare sustained-mib";
 static COMMANDS: [Command; 25] = [
     command("all", "seconds rounds quick compare unencrypted keys files image-mib sustained-mib",
         Run::Suites(&[
-            table::CLUSTER, table::SERVER, table::NETWORK, table::GROWTH, DISKS[0], DISKS[1], DISKS[2], DISKS[3],
+            table::CLUSTER, table::SERVER, table::ERASURE_HOST, table::NETWORK, table::GROWTH,
+            DISKS[0], DISKS[1], DISKS[2], DISKS[3],
         ]),
         "Run services, network, tenfold and disks (needs root and 40 GiB of disk)").with_libraries(),
     command("services", "seconds rounds quick compare unencrypted sustained-mib",
-        Run::Suites(&[table::CLUSTER, table::SERVER]),
-        "Measure erasure coding, images, files and S3 on seven OSDs, and then one server (needs root and 30 GiB)")
+        Run::Suites(&[table::CLUSTER, table::SERVER, table::ERASURE_HOST]),
+        "Measure erasure coding, images, files and S3 on seven OSDs, and then one server (needs root and 25 GiB)")
         .with_libraries(),
-    command("server", SUSTAINED, Run::Suites(&[table::SERVER]), "Measure S3 on `ika server`, beside MinIO on one drive"),
+    command("server", SUSTAINED, Run::Suites(&[table::SERVER, table::ERASURE_HOST]),
+        "Measure S3 on `ika server` and on six OSDs of one host, beside MinIO on one drive and on six"),
     command("disks", SUSTAINED, Run::Suites(&DISKS),
         "Measure one server and an image on models of a hard disk and a consumer SSD (needs root)")
         .three_rounds(5).with_libraries(),
@@ -152,8 +154,9 @@ pub(crate) fn help() -> String {
         let options: String = command.options().iter().map(|option| format!(" --{option}")).collect();
         text += &format!("  {} {}\n      {}\n     {options}\n", command.name, command.arguments, command.about);
     }
-    text + "\n`./dev bench` builds and measures the output of `./dev package`. With --program FILE it measures that \
-            program, with --plain the programs that the tests use, and with --pgo a build with PGO."
+    text + "\n`./dev bench` builds and measures the output of `./dev install`. With --package or --targets it measures \
+            that of `./dev package`, with --program FILE that program, with --plain the programs that the tests use, \
+            and with --pgo a build with PGO."
 }
 
 /// The words by which `./dev bench` learns what to build and install.

@@ -42,6 +42,8 @@ impl Figure {
     pub const THREAD_TIME: Self = Self { name: "thread_time", title: "thread CPU µs" };
     /// The largest CPU time of one thread of the daemons, which limits the rate on a machine with many cores.
     pub const BUSIEST_THREAD: Self = Self { name: "busiest_thread", title: "busiest thread µs" };
+    /// The share of the OSDs' CPU time that the busiest thread of each has used.
+    pub const OSD_THREAD_SHARE: Self = Self { name: "osd_thread_share", title: "busiest thread of an OSD, %" };
     pub const SLOWEST: Self = Self { name: "slowest", title: "slowest 5 s, ops/s" };
     pub const FLUSHES: Self = Self { name: "flushes", title: "flushes" };
     pub const SEEKS: Self = Self { name: "seeks", title: "seeks" };

@@ -24,7 +24,7 @@ use crate::{
 pub(crate) const POOL: &str = "objects";
 pub(crate) const SATURATION_OBJECTS: u32 = 10_000;
 /// Bytes after which a write ends before its time: half a device.
-pub(crate) const WRITTEN_BYTES_MAX: u64 = (DEVICES_DEFAULT.gib as u64) << 29;
+pub(crate) const WRITTEN_BYTES_MAX: u64 = (DEVICES_DEFAULT.mib as u64) << 19;
 /// More objects than an OSD's usual memory has the locations of.
 pub(crate) const WITH_DATA_MAX: u32 = 1_000_000;
 pub(crate) const WATCHERS: usize = 1000;

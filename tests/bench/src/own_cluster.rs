@@ -5,7 +5,10 @@
 
 use std::{
     env, fs, mem,
-    os::unix::{fs::FileExt, process::CommandExt},
+    os::unix::{
+        fs::{FileExt, OpenOptionsExt},
+        process::CommandExt,
+    },
     path::{Path, PathBuf},
     process::{self, Command},
     sync::{Arc, Mutex, PoisonError},
@@ -14,7 +17,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+use nix::fcntl::{OFlag, PosixFadviseAdvice, posix_fadvise};
 use serde_json::Value;
 use telemetry::clock::boot_clock_now;
 use tokio::signal::unix::{SignalKind, signal};
@@ -36,21 +39,30 @@ pub(crate) enum Transport {
 /// The files that its OSDs live in. They take their space at once.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Devices {
-    /// One for each OSD; at least three, or the cluster is not healthy.
+    /// One for each OSD.
     pub count: u32,
     /// Of each.
-    pub gib: u32,
+    pub mib: u32,
 }
 
 impl Devices {
+    pub const fn of_gib(count: u32, gib: u32) -> Self {
+        Self { count, mib: gib << 10 }
+    }
+
+    /// The data that fills each of ika's journals once, if every OSD stores all of it.
+    pub fn journal_mib(self) -> u32 {
+        (self.mib / 16).min(256)
+    }
+
     /// The size of one device.
     pub fn bytes(self) -> u64 {
-        u64::from(self.gib) << 30
+        u64::from(self.mib) << 20
     }
 }
 
 /// Room for some seconds of the largest objects.
-pub(crate) const DEVICES_DEFAULT: Devices = Devices { count: 3, gib: 6 };
+pub(crate) const DEVICES_DEFAULT: Devices = Devices::of_gib(3, 6);
 
 /// Bytes of a device file that are read and written at once.
 const PIECE_BYTES: usize = 4 << 20;
@@ -95,7 +107,7 @@ impl OwnCluster {
         let daemons = Daemons { program: measured_program()?, data, is_kept, is_over: Mutex::new(false) };
         let cluster = Self { daemons: Arc::new(daemons), transport };
         end_when_interrupted(Arc::clone(&cluster.daemons))?;
-        let (osds, size) = (devices.count.to_string(), format!("{}G", devices.gib));
+        let (osds, size) = (devices.count.to_string(), format!("{}M", devices.mib));
         let data = cluster.daemons.data.to_string_lossy();
         // When something does not start, what did is ended with the cluster.
         cluster.ika(&[&["up", "--detach", "--osds", &osds, "--osd-size", &size, "--data", &data], options].concat())?;
@@ -247,13 +259,17 @@ pub(crate) fn processes_in(directory: &Path, prefix: &str) -> Result<Vec<u32>> {
 
 /// Removes a tree's files from the page cache. A running server may delete files meanwhile.
 pub(crate) fn evict(path: &Path) -> Result<()> {
+    nix::unistd::syncfs(fs::File::open(path)?)?;
+    evict_clean(path)
+}
+
+fn evict_clean(path: &Path) -> Result<()> {
     let evict_entry = || {
         let kind = fs::symlink_metadata(path)?.file_type();
         if kind.is_dir() {
-            fs::read_dir(path)?.try_for_each(|entry| evict(&entry?.path()))?;
+            fs::read_dir(path)?.try_for_each(|entry| evict_clean(&entry?.path()))?;
         } else if kind.is_file() {
             let file = fs::File::open(path)?;
-            file.sync_data()?;
             posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
         }
         anyhow::Ok(())
@@ -270,11 +286,13 @@ pub(crate) fn program_directory() -> Result<PathBuf> {
 
 /// Writes a file over with what it holds.
 pub(crate) fn write_once(path: &Path) -> std::io::Result<()> {
-    let file = fs::File::options().read(true).write(true).open(path)?;
-    let mut piece = vec![0; PIECE_BYTES];
+    let file = fs::File::options().read(true).write(true).custom_flags(OFlag::O_DIRECT.bits()).open(path)?;
+    let mut buffer = vec![0_u8; PIECE_BYTES + 4096];
+    let start = buffer.as_ptr().align_offset(4096);
+    let piece = &mut buffer[start..start + PIECE_BYTES];
     let mut offset = 0;
     loop {
-        let length = file.read_at(&mut piece, offset)?;
+        let length = file.read_at(piece, offset)?;
         if length == 0 {
             return file.sync_all();
         }

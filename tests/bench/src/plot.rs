@@ -142,7 +142,7 @@ fn as_number(count: usize) -> f64 {
 /// One bar per ratio on a logarithmic axis, with a line for the range.
 pub(crate) fn draw_ratios(ratios: &[Ratio]) -> String {
     const ROW: f64 = 22.0;
-    let x_of = |ratio: f64| 520.0 + 72.0 * ratio.clamp(0.25, 32.0).log2();
+    let x_of = |ratio: f64| 570.0 + 62.0 * ratio.clamp(0.25, 32.0).log2();
     let (one, bottom) = (x_of(1.0), TOP + ROW * as_number(ratios.len()));
     let mut canvas = Canvas::of_height(bottom + 30.0);
     let title = "ika's rate over the peer's: median (bar) and range of the rounds (line)";
@@ -155,7 +155,7 @@ pub(crate) fn draw_ratios(ratios: &[Ratio]) -> String {
     for (row, Ratio { name, spread }) in ratios.iter().enumerate() {
         let y = TOP + ROW * (as_number(row) + 0.5);
         let [median, least, most] = [spread.median, spread.least, spread.most].map(x_of);
-        canvas.text(366.0, y + 4.0, "end", name);
+        canvas.text(436.0, y + 4.0, "end", name);
         canvas.add(format_args!(r#"<path d="M{one} {y}H{median:.1}" stroke="{}" stroke-width="14"/>"#, COLOURS[0]));
         canvas.add(format_args!(r#"<path d="M{least:.1} {y}H{most:.1}" stroke="black" stroke-width="2"/>"#));
     }

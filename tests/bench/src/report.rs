@@ -15,6 +15,7 @@ use crate::{
 /// The name of a system or a workload, and the figures of each round.
 pub(crate) type Series = (String, Vec<Figures>);
 
+#[derive(Clone)]
 pub(crate) struct Row {
     pub name: String,
     targets: Vec<(&'static str, f64)>,

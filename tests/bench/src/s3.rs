@@ -124,7 +124,8 @@ impl Objects {
         limit: Limit,
         request: impl Fn(u32, u32, u32) -> (Method, u32),
     ) -> Result<Figures> {
-        let data = Bytes::from_iter((0..self.bytes).map(|at| (at * 31 % 251).to_le_bytes()[0]));
+        let period: Vec<u8> = (0..251_u32).map(|at| (at * 31 % 251).to_le_bytes()[0]).collect();
+        let data = Bytes::from(period.repeat(self.bytes.div_ceil(period.len()))).slice(..self.bytes);
         block_on(async {
             let mut workers = Vec::new();
             for index in 0..self.connections {

@@ -98,10 +98,10 @@ pub(crate) fn setup(options: &Options) -> Result<Vec<System>> {
     let points = along.points(options);
     let devices = match along {
         // From 4 GiB on journals have their full size.
-        Along::Depth => Devices { count: 3, gib: 4 },
-        Along::Osds => Devices { count: OSDS_MAX, gib: 3 },
+        Along::Depth => Devices::of_gib(3, 4),
+        Along::Osds => Devices::of_gib(OSDS_MAX, 3),
         // A million objects with data take 4 GiB.
-        Along::Growth => Devices { count: u32::try_from(points.len())?.max(3), gib: 7 },
+        Along::Growth => Devices::of_gib(u32::try_from(points.len())?.max(3), 7),
     };
     let cluster = Rc::new(OwnCluster::start_with(devices, options.data.as_deref(), Transport::Tcp, &[])?);
     for (index, point) in (0..).zip(points.iter().copied()) {

@@ -6,6 +6,8 @@ use std::{
     path::Path,
     process::Command,
     rc::Rc,
+    thread,
+    time::Duration,
 };
 
 use anyhow::{Context, Result};
@@ -27,9 +29,12 @@ use crate::{
 
 pub(crate) const MINIO_PROGRAM: Packaged = Packaged { program: "minio", package: "minio-server (from conda-forge)" };
 /// One OSD is lost in the first measurement. The other six hold the 4+2 pools.
-pub(crate) const SEVEN_OSDS: Devices = Devices { count: 7, gib: 2 };
+pub(crate) const SEVEN_OSDS: Devices = Devices { count: 7, mib: 1280 };
+pub(crate) const ONE_OSD: Devices = Devices { count: 1, ..SEVEN_OSDS };
 const ALONE: [&str; 4] = ["--mons", "1", "--mds", "0"];
 const USER: &str = "bench";
+/// A server's start is a second client of the OSD, which then limits the gateway's writes to a slow disk for this long.
+const PACED_AFTER_START: Duration = Duration::from_secs(30);
 
 fn start(devices: Devices, is_encrypted: bool, arguments: &[&str]) -> Result<Rc<OwnCluster>> {
     let cluster = OwnCluster::start_with(devices, None, Transport::Tcp, arguments)?;
@@ -40,7 +45,7 @@ fn start(devices: Devices, is_encrypted: bool, arguments: &[&str]) -> Result<Rc<
 }
 
 fn start_ceph(host: &Rc<OwnCluster>, devices: Devices, is_encrypted: bool) -> Result<CephCluster> {
-    let mut ceph = CephCluster::create(&host.folder().join("ceph"), devices)?;
+    let mut ceph = CephCluster::create(&host.folder().join("ceph"), devices, Medium::Ssd)?;
     if is_encrypted {
         ceph.encrypt_traffic()?;
     }
@@ -86,6 +91,17 @@ pub(crate) fn cluster(options: &Options) -> Result<Vec<System>> {
     Ok(systems)
 }
 
+/// Six OSDs that use the Unix sockets of one host, and MinIO on six drives. Neither has prewritten files.
+pub(crate) fn erasure_host(options: &Options) -> Result<Vec<System>> {
+    let arguments = [&ALONE[..], &["--erasure", "4+2"]].concat();
+    let cluster = Rc::new(OwnCluster::start_with(Devices::of_gib(6, 1), None, Transport::LocalSockets, &arguments)?);
+    let mut systems = vec![System::of(IKA, &cluster, 1)];
+    if options.compare {
+        systems.push(System { host: Some(Rc::clone(&cluster)), ..minio(cluster.folder(), "{1...6}", None)? });
+    }
+    Ok(systems)
+}
+
 /// `ika server` on one directory, with its defaults, and MinIO on one drive.
 pub(crate) fn server(options: &Options, link: Option<Link>) -> Result<Vec<System>> {
     let scratch = Rc::new(tempfile::Builder::new().prefix("bench-").tempdir_in(program_directory()?)?);
@@ -119,18 +135,21 @@ fn on_disk(medium: Medium, start: impl FnOnce(&Path) -> Result<System>) -> Resul
 pub(crate) fn server_on(options: &Options, medium: Medium) -> Result<Vec<System>> {
     let own = on_disk(medium, |parent| own_server(parent, None))?;
     let peer = options.compare.then(|| on_disk(medium, |parent| minio(parent, "1", None))).transpose()?;
+    if medium == Medium::Hdd {
+        #[expect(clippy::disallowed_methods, reason = "an OSD does not report the end of its pacing")]
+        thread::sleep(PACED_AFTER_START);
+    }
     Ok([own].into_iter().chain(peer).collect())
 }
 
-/// As [`three_osds`]. The OSDs of each system share one disk model.
-pub(crate) fn three_osds_on(options: &Options, medium: Medium) -> Result<Vec<System>> {
-    let devices = Devices { count: 3, gib: 2 };
+/// One OSD of each system, on a disk model of its own. Ceph's start is left to [`restart`].
+pub(crate) fn osd_on(options: &Options, medium: Medium) -> Result<Vec<System>> {
     let own = |parent: &Path| {
-        Ok(System::of(IKA, &Rc::new(OwnCluster::start_in(parent, devices, Transport::Tcp, &ALONE)?), 1))
+        Ok(System::of(IKA, &Rc::new(OwnCluster::start_in(parent, ONE_OSD, Transport::Tcp, &ALONE)?), 1))
     };
     let ceph = |parent: &Path| {
         let directory = parent.join("ceph");
-        Ok(System::new(CEPH, Kind::Ceph(CephCluster::create(&directory, devices)?.into()), directory))
+        Ok(System::new(CEPH, Kind::Ceph(CephCluster::create(&directory, ONE_OSD, medium)?.into()), directory))
     };
     Ok([on_disk(medium, own)?].into_iter().chain(options.compare.then(|| on_disk(medium, ceph)).transpose()?).collect())
 }
@@ -153,7 +172,8 @@ pub(crate) fn gateway(options: &Options) -> Result<Vec<System>> {
 pub(crate) fn three_osds(options: &Options) -> Result<Vec<System>> {
     let cluster =
         Rc::new(OwnCluster::start(if options.local_sockets { Transport::LocalSockets } else { Transport::Tcp })?);
-    let ceph = options.compare.then(|| CephCluster::create(&cluster.folder().join("ceph"), DEVICES_DEFAULT));
+    let ceph =
+        options.compare.then(|| CephCluster::create(&cluster.folder().join("ceph"), DEVICES_DEFAULT, Medium::Ssd));
     let ceph = ceph.transpose()?.map(|ceph| System::ceph(&cluster, ceph));
     Ok([System::of(IKA, &cluster, 1)].into_iter().chain(ceph).collect())
 }
@@ -178,7 +198,7 @@ pub(crate) fn growth(options: &Options, fill: fn(&System, &Options) -> Result<()
         eprintln!("bench: filling the cluster of size {factor}×");
         // From 4 GiB on, the journal has its full size.
         let data_mib = factor * (options.image_mib + options.keys / 256);
-        let devices = Devices { count: 3, gib: (data_mib * 5 / 4 + 512).div_ceil(1024).max(4) };
+        let devices = Devices::of_gib(3, (data_mib * 5 / 4 + 512).div_ceil(1024).max(4));
         let cluster = start(devices, !options.unencrypted, &["--mons", "1"])?;
         let system = System::of(name, &cluster, factor);
         fill(&system, options)?;
@@ -192,7 +212,7 @@ pub(crate) fn growth(options: &Options, fill: fn(&System, &Options) -> Result<()
 pub(crate) fn mounts(options: &Options) -> Result<Vec<System>> {
     let count = options.files.unwrap_or(1000);
     let bytes = u64::from(count) * u64::from(options.file_bytes).next_multiple_of(4096);
-    let devices = Devices { count: 3, gib: 1 + u32::try_from(bytes >> 29)? };
+    let devices = Devices::of_gib(3, 1 + u32::try_from(bytes >> 29)?);
     let cluster = start(devices, true, &["--mons", "1"])?;
     files::archive_tree(cluster.folder(), count, options.file_bytes)?;
     let system = |name: &str, kind, directory: &str| {
@@ -225,8 +245,7 @@ pub(crate) fn mounts(options: &Options) -> Result<Vec<System>> {
 /// One OSD in memory, as one system per queue depth.
 pub(crate) fn saturation(options: &Options) -> Result<Vec<System>> {
     // From 4 GiB on, the journal has its full size.
-    let cluster =
-        Rc::new(OwnCluster::start_in(&options.directory, Devices { count: 1, gib: 4 }, Transport::Tcp, &ALONE)?);
+    let cluster = Rc::new(OwnCluster::start_in(&options.directory, Devices::of_gib(1, 4), Transport::Tcp, &ALONE)?);
     cluster.ika(&["osd", "pool", "create", objects::POOL, "32"])?;
     objects::in_pool(&cluster, objects::POOL, async |pool| objects::fill(pool, objects::SATURATION_OBJECTS).await)?;
     Ok(options.depths.iter().map(|depth| System::of(&format!("depth {depth}"), &cluster, *depth)).collect())
@@ -239,8 +258,7 @@ pub(crate) fn many_objects(options: &Options) -> Result<Vec<System>> {
         [count] if count >= 50_000 => count,
         _ => anyhow::bail!("invalid --objects: expected one count of at least 50000"),
     };
-    let cluster =
-        OwnCluster::start_with(Devices { count: 1, gib: 7 }, options.data.as_deref(), Transport::Tcp, &ALONE)?;
+    let cluster = OwnCluster::start_with(Devices::of_gib(1, 7), options.data.as_deref(), Transport::Tcp, &ALONE)?;
     if !cluster.has_pool(objects::POOL)? {
         cluster.ika(&["osd", "pool", "create", objects::POOL, "32"])?;
     }

@@ -109,22 +109,34 @@ impl Group {
         self.workloads.iter().map(|workload| workload.name.as_str()).filter(|name| !name.is_empty())
     }
 
-    fn run(&self, systems: &[System], options: &Options, report: &mut Report) -> Result<()> {
+    /// Returns the failures. A system that fails skips the rest of the group.
+    fn run(&self, systems: &[System], options: &Options, report: &mut Report) -> Vec<String> {
         let mut systems: Vec<&System> = systems.iter().filter(|system| (self.applies_to)(system)).collect();
+        let mut failures = Vec::new();
         for number in 0..if self.repeat == Repeat::Rounds { options.rounds() } else { 1 } {
-            for system in &systems {
-                for Workload { name, targets, job, .. } in &self.workloads {
-                    let what = if name.is_empty() { "prepare the workloads" } else { name };
-                    let figures = job(system, &Round { number, options });
-                    let figures = figures.with_context(|| format!("{what} on {}", system.name))?;
-                    if let Some((figure, value)) = figures.first() {
-                        eprintln!("bench: round {}: {name}: {}: {value:.2} {}", number + 1, system.name, figure.title);
-                        report.add(name, targets, &system.name, figures);
-                    }
-                }
-            }
+            systems.retain(|system| {
+                let Err(error) = self.run_round(system, &Round { number, options }, report) else { return true };
+                eprintln!("bench: failed: {error:#}");
+                failures.push(error.to_string());
+                false
+            });
             // Deferred work of one system can slow the next, so the order alternates.
             systems.reverse();
+        }
+        failures
+    }
+
+    fn run_round(&self, system: &System, round: &Round<'_>, report: &mut Report) -> Result<()> {
+        for Workload { name, targets, job, .. } in &self.workloads {
+            let what = if name.is_empty() { "prepare the workloads" } else { name };
+            if self.repeat == Repeat::Always {
+                eprintln!("bench: starting: {what}: {}", system.name);
+            }
+            let figures = job(system, round).with_context(|| format!("{what} on {}", system.name))?;
+            if let Some((figure, value)) = figures.first() {
+                eprintln!("bench: round {}: {name}: {}: {value:.2} {}", round.number + 1, system.name, figure.title);
+                report.add(name, targets, &system.name, figures);
+            }
         }
         Ok(())
     }
@@ -159,18 +171,26 @@ pub(crate) fn run(suites: &[Suite], options: &Options) -> Result<Option<Report>>
         }
     }
     selected.iter().flat_map(|(suite, _)| (suite.needs)(options)).try_for_each(check_installed)?;
-    let mut whole = Report::default();
+    let (mut whole, mut failures) = (Report::default(), Vec::new());
     for (suite, groups) in selected {
-        // A suite that fails must not cost the results of the earlier ones.
-        if !whole.rows.is_empty() && !options.prints_json() {
-            whole.write(options)?;
-        }
         let systems = (suite.setup)(options)?;
         let mut report = Report::default();
-        groups.iter().try_for_each(|group| group.run(&systems, options, &mut report))?;
+        for group in groups {
+            let failed = group.run(&systems, options, &mut report);
+            let is_unprepared = group.repeat == Repeat::Always && !failed.is_empty();
+            failures.extend(failed);
+            // A failure or an interrupt must not cost the earlier results.
+            if !options.prints_json() {
+                Report { rows: [&whole.rows[..], &report.rows[..]].concat() }.write(options)?;
+            }
+            if is_unprepared {
+                break;
+            }
+        }
         print(options, &report.table(suite.columns));
         whole.rows.extend(report.rows);
     }
+    ensure!(failures.is_empty(), "these workloads failed: {}", failures.join("; "));
     Ok(Some(whole))
 }
 
@@ -184,7 +204,20 @@ pub(crate) fn print(options: &Options, text: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{options::parse, workloads};
+    use crate::{options::parse, system::Kind, workloads};
+
+    #[test]
+    fn a_failing_system_does_not_cost_the_rounds_of_another() {
+        let systems = ["broken", "sound"].map(|name| System::new(name, Kind::Other(Vec::new()), name.into()));
+        let put = row("PUT", |system, _| {
+            ensure!(system.name == "sound", "no space");
+            Ok(Figures::counted(1.0, 1.0))
+        });
+        let mut report = Report::default();
+        assert_eq!(group([put]).run(&systems, &parse("s3 --rounds 3").unwrap(), &mut report), ["PUT on broken"]);
+        let rounds: Vec<_> = report.rows[0].systems.iter().map(|(name, all)| (name.as_str(), all.len())).collect();
+        assert_eq!(rounds, [("sound", 3)]);
+    }
 
     #[test]
     fn a_selection_includes_the_workloads_that_write_its_data() {

@@ -226,6 +226,7 @@ impl System {
         let (written_before, client_before) = (written_bytes(&osds)?, client()?);
         let counters = || self.disk.as_ref().map(Disk::counters).transpose();
         let (busiest, counters_before) = (busiest_thread(&daemons)?, counters()?);
+        let busiest_of_osds = osds.chunks(1).map(busiest_thread).collect::<Result<Vec<_>>>()?;
         let mut figures = work()?;
         let operations = figures.operations;
         let each = |after: Duration, before| after.saturating_sub(before).as_secs_f64() * 1e6 / operations;
@@ -248,9 +249,11 @@ impl System {
         let server =
             if daemons.is_empty() { f64::NAN } else { each(processor_time::of_processes(&daemons)?, daemons_before) };
         let osd = if osds.is_empty() { f64::NAN } else { each(processor_time::of_processes(&osds)?, osds_before) };
+        let osd_threads = busiest_of_osds.into_iter().map(|used| used()).sum::<Result<Duration>>()?;
         Ok(if bytes == 0 { figures } else { figures.with_throughput(bytes) }
             .with(Figure::SERVER_TIME, server)
             .with(Figure::OSD_TIME, osd)
+            .with(Figure::OSD_THREAD_SHARE, each(osd_threads, Duration::ZERO) / osd * 100.0)
             .with(Figure::OTHERS_TIME, (server - osd).abs())
             .with(Figure::MEMORY, largest_mib(&osds, |process| process.resident_bytes)?))
     }

@@ -22,11 +22,11 @@ use crate::{
     load::{Limit, block_on, pick},
     objects::{self, Shape, in_pool},
     options::Options,
-    own_cluster::{Transport, evict},
+    own_cluster::{DEVICES_DEFAULT, Transport, evict},
     program::Packaged,
     s3::Objects,
     scaling::{self, Along},
-    setups::{self, MINIO_PROGRAM, SEVEN_OSDS},
+    setups::{self, MINIO_PROGRAM, ONE_OSD, SEVEN_OSDS},
     suite::{Group, Round, Suite, Workload, group, row, step},
     system::{Kind, System, largest_mib},
     traffic,
@@ -43,6 +43,7 @@ const COMPARED: &[Figure] = &[
     Figure::SLOWEST,
     Figure::SERVER_TIME,
     Figure::BUSIEST_THREAD,
+    Figure::OSD_THREAD_SHARE,
     Figure::FLUSHES,
     Figure::SEEKS,
     Figure::DISK_TIME,
@@ -80,7 +81,8 @@ pub(crate) const IMAGES: Suite = Suite {
     ..suite(setups::three_osds, |options| {
         let mut groups = vec![prepare_image(options, "--size 512M")];
         groups.extend(block().map(|row| group([row])));
-        groups.extend([unflushed_writes("Block"), sustained_writes("Block", REPLICATED, 256)]);
+        groups
+            .extend([unflushed_writes("Block"), sustained_writes("Block", REPLICATED, DEVICES_DEFAULT.journal_mib())]);
         groups
     })
 };
@@ -102,16 +104,25 @@ pub(crate) const SERVER: Suite = Suite {
     )
 };
 
+pub(crate) const ERASURE_HOST: Suite = Suite {
+    setup: setups::erasure_host,
+    groups: |_| {
+        let large = Requests { prefix: "One host, 4+2", size: "4 MiB", objects: objects_of(4 << 20, 16), keys: 96 };
+        vec![large.put_and_get_cold(), single_stream(large.prefix, 32)]
+    },
+    ..SERVER
+};
+
 pub(crate) const DISKS: [Suite; 4] = [
     Suite { setup: |options| setups::server_on(options, Medium::Hdd), groups: |_| server_on("HDD server"), ..SERVER },
     Suite { setup: |options| setups::server_on(options, Medium::Ssd), groups: |_| server_on("SSD server"), ..SERVER },
     Suite {
-        setup: |options| setups::three_osds_on(options, Medium::Hdd),
+        setup: |options| setups::osd_on(options, Medium::Hdd),
         groups: |options| image_on(options, "HDD image"),
         ..IMAGES
     },
     Suite {
-        setup: |options| setups::three_osds_on(options, Medium::Ssd),
+        setup: |options| setups::osd_on(options, Medium::Ssd),
         groups: |options| image_on(options, "SSD image"),
         ..IMAGES
     },
@@ -128,7 +139,11 @@ fn server_on(prefix: &str) -> Vec<Group> {
 }
 
 fn image_on(options: &Options, prefix: &str) -> Vec<Group> {
-    vec![prepare_image(options, "--size 256M"), unflushed_writes(prefix), sustained_writes(prefix, REPLICATED, 128)]
+    vec![
+        prepare_image(options, "--size 256M"),
+        unflushed_writes(prefix),
+        sustained_writes(prefix, REPLICATED, ONE_OSD.journal_mib()),
+    ]
 }
 
 fn prepare_image(options: &Options, size: &'static str) -> Group {
@@ -155,13 +170,13 @@ fn unflushed_writes(prefix: &str) -> Group {
 }
 
 /// The amount of a sustained row follows from ika's journal, and would take a slow peer hours.
-fn sustained_time(system: &System) -> Duration {
-    Duration::from_secs(if system.name == IKA { 86_400 } else { 120 })
+fn sustained_time(system: &System, round: &Round<'_>) -> Duration {
+    if system.name == IKA { Duration::from_secs(86_400) } else { 10 * round.options.time() }
 }
 
 fn sustained_writes(prefix: &str, engine: &'static str, turn_mib: u32) -> Group {
     let job = move |system: &System, round: &Round<'_>| {
-        let (mib, seconds) = (round.options.sustained_mib(turn_mib), sustained_time(system).as_secs());
+        let (mib, seconds) = (round.options.sustained_mib(turn_mib), sustained_time(system, round).as_secs());
         system.fio(&format!(
             "{engine} {SMALL_WRITES} --norandommap --io_size={mib}m --runtime={seconds} --iopsavgtime=5000"
         ))
@@ -171,7 +186,7 @@ fn sustained_writes(prefix: &str, engine: &'static str, turn_mib: u32) -> Group 
 
 fn sustained_puts(prefix: &str, turn_mib: u32) -> Group {
     let job = move |system: &System, round: &Round<'_>| {
-        let limit = Limit { count: round.options.sustained_mib(turn_mib) * 256, time: sustained_time(system) };
+        let limit = Limit { count: round.options.sustained_mib(turn_mib) * 256, time: sustained_time(system, round) };
         let (service, objects) = (system.s3()?, Objects { prefix: "sustained/".to_owned(), ..keys_of(16) });
         system.with_costs(true, 0, || objects.send(service, &Method::PUT, limit, |key| key))
     };
@@ -184,9 +199,12 @@ fn single_stream(prefix: &str, mib: u32) -> Group {
     Requests { prefix, size, objects: objects_of((mib as usize) << 20, 1), keys: 256 / mib }.put_and_get_cold()
 }
 
-/// The gateway would keep overwritten data for minutes.
+/// A gateway would keep overwritten data for minutes or hours, and fill the devices.
 fn collect_garbage() -> Workload {
-    step(|system| if matches!(system.kind, Kind::Cluster(_)) { system.run("s3 gc").map(drop) } else { Ok(()) })
+    step(|system| match system.kind {
+        Kind::Cluster(_) => system.run("s3 gc").map(drop),
+        _ => system.adapt_ceph("radosgw-admin gc process --include-all"),
+    })
 }
 
 /// wirefilter copies every frame through three processes, so large objects would measure only the link.
@@ -234,8 +252,11 @@ fn cluster(_: &Options) -> Vec<Group> {
         let mib = f64::from(ERASURE_IMAGE_MIB) * 1.5 / f64::from(SEVEN_OSDS.count);
         Ok(Figures::counted(mib, mib / system.rebuild(SEVEN_OSDS.count - 1)?.as_secs_f64()))
     });
-    let mut groups =
-        vec![group([step(create_erasure_image), rebuild.target(CEPH, 3.0).needed(), step(start_services)]).always()];
+    let first = [step(create_erasure_image), rebuild.target(CEPH, 3.0).needed(), step(start_services)];
+    let mut groups = Vec::from(first.map(|workload| group([workload]).always()));
+    // A small write puts data on three of the six OSDs.
+    let turn_mib = 2 * SEVEN_OSDS.journal_mib();
+    let remove = |image: &'static str| step(move |system| system.run(&format!("rbd rm rbd/{image}")).map(drop));
     let erasure = [
         fio("EC: 4 KiB overwrite, depth 32", ERASURE, SMALL_WRITES).target(CEPH, 5.0),
         fio("EC: 4 KiB read, depth 32", ERASURE, SMALL_READS).target(CEPH, 5.0),
@@ -246,8 +267,10 @@ fn cluster(_: &Options) -> Vec<Group> {
     groups.extend(erasure.into_iter().chain(block()).chain([objects]).map(|row| group([row])));
     groups.extend([
         unflushed_writes("Block"),
-        sustained_writes("Block", REPLICATED, 256),
-        sustained_writes("EC", ERASURE, 256),
+        sustained_writes("Block", REPLICATED, turn_mib),
+        sustained_writes("EC", ERASURE, turn_mib),
+        // The remaining rows need the space.
+        group(["erasure", "replicated"].map(remove)).always(),
     ]);
     groups.extend(small_files("File", "wsync"));
     groups.extend(small_files("File, nowsync", "nowsync"));
@@ -261,7 +284,7 @@ fn cluster(_: &Options) -> Vec<Group> {
         ("4 MiB", "PUT" | "GET") => row.target(CEPH, 2.0).target(MINIO, 1.2),
         _ => row,
     });
-    let last = [single_stream("S3", 32), sustained_puts("S3", 256)];
+    let last = [single_stream("S3", 32), sustained_puts("S3", turn_mib)];
     groups.into_iter().map(|group| group.on(System::is_cluster)).chain(targeted).chain(last).collect()
 }
 
