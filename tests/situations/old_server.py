@@ -1,22 +1,25 @@
 """Ages an `ika server` with real tools, and then checks its data, its space, its memory and its costs.
 
-Needs root, loop devices, /dev/fuse, s5cmd, rclone, restic and fio. At the full scale it takes 25 GiB of disk.
+Needs root, loop devices, /dev/fuse, s5cmd, curl, rclone, restic and fio. At the full scale it takes 25 GiB of disk.
 """
 
 import argparse
 import json
 import os
+import random
 import shutil
 import subprocess
 import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 from .__main__ import NAMESPACES
-from .checks import expect, until
+from .checks import expect, in_parallel, until
 from .hosts import is_running, kill
 from .rows.crowd import MIB, anonymous_bytes, showing_limit
 
@@ -29,7 +32,14 @@ TREE_FILES = 1000
 LARGE_BYTES = 32 * MIB
 # A cost that should be constant may grow by half.
 GROWTH_MAX = 1.5
+# Unlike the new server, the old one cannot answer these reads from its caches.
+UNCACHED, UNCACHED_GROWTH_MAX = "GET of random keys", 3
+STAGE_SECONDS = 3 * 3600
 ENDPOINT = "http://127.0.0.1:7480"
+# s5cmd takes more CPU time for a small object than the server does, so curl moves most of them.
+CURL = """curl -sSf --fail-early --aws-sigv4 aws:amz:us-east-1:s3 --user "$IKA_ROOT_USER:$IKA_ROOT_PASSWORD" \
+    -H x-amz-content-sha256:UNSIGNED-PAYLOAD"""
+CURL_NAMES = f"[000-{TREE_FILES - 1}]"
 
 
 def sh(script: str) -> str:
@@ -49,6 +59,27 @@ def say(message: str) -> None:
 def daemons() -> list[int]:
     pids = [int(path.read_text().split()[0]) for path in Path(DISKS[0], "ika", "run").iterdir()]
     return list(filter(is_running, pids))
+
+
+def cpu_seconds() -> float:
+    return sum(time.clock_gettime((~pid << 3) | 2) for pid in daemons())
+
+
+def is_quiet() -> bool:
+    before = cpu_seconds()
+    time.sleep(3)
+    return cpu_seconds() - before < 0.3
+
+
+def for_each(count: int, script: Callable[[int], str], at_once: int) -> None:
+    with ThreadPoolExecutor(at_once) as pool:
+        list(pool.map(sh, map(script, range(count))))
+
+
+def upload_tree(number: int) -> str:
+    if number % 20 == 0:
+        return f"s5cmd cp tree/ s3://aged/small/{number}/"
+    return f"{CURL} --upload-file 'tree/{CURL_NAMES}' {ENDPOINT}/aged/small/{number}/"
 
 
 class OldServer:
@@ -81,27 +112,37 @@ class OldServer:
             sh(f"truncate -s {DISK_BYTES} {disk}.img; mkfs.ext4 -q -m 0 {disk}.img; mount -m -o loop {disk}.img {disk}")
         self.start()
         threading.Thread(target=self.watch_memory, daemon=True).start()
-        sh(f"mkdir tree mnt; head -c {TREE_FILES * 200} /dev/urandom | split -b 200 -a 3 - tree/")
-        sh(f"head -c {LARGE_BYTES} /dev/urandom >large; mkdir work; cp tree/a[a-c]* work; head -c 8M large >work/db")
+        sh("mkdir tree mnt work")
+        for number in range(TREE_FILES):
+            # The larger files become blobs once the index has used its budget for inline data.
+            Path(f"tree/{number:03}").write_bytes(os.urandom(200 if number % 5 else 1000))
+        sh(f"head -c {LARGE_BYTES} /dev/urandom >large; cp tree/0[0-7]* work; head -c 8M large >work/db")
+        sh(f"cat tree/* >small; cp -r work sample; {upload_tree(0)}")
         sh("ika fs volume create files; ika mount files mnt; restic init; echo a-long-passphrase >passphrase")
         sh("ika remote add offsite $PWD/offsite --passphrase-file passphrase")
         sh("ika schedule snapshot snapshots volume:files --every 1d --keep 24n")
         sh("ika backup schedule backups offsite volume:files --every 1d --keep 200n")
 
-    def costs(self) -> dict[str, tuple[float, float]]:
-        """The seconds of each workload, and the server's CPU seconds. Each is the best of three rounds."""
-        cpu_seconds = lambda: sum(time.clock_gettime((~pid << 3) | 2) for pid in daemons())
+    def costs(self, trees: int) -> dict[str, tuple[float, float]]:
+        """The seconds of each workload, and the server's CPU seconds. Each is the best of five rounds."""
+        say("measure the costs")
+        until("the background work has ended", is_quiet, 1800)
         workloads = {
             "PUT": "s5cmd cp tree/ s3://aged/small/0-probe/",
             "GET": "s5cmd cp 's3://aged/small/0-probe/*' probe/",
             "DELETE": "s5cmd rm 's3://aged/small/0-probe/*'",
-            "files": "cp -r work mnt/probe; diff -r work mnt/probe; rm -r mnt/probe",
+            "files": "cp -r sample mnt/probe; diff -r sample mnt/probe; rm -r mnt/probe",
+            UNCACHED: f"xargs -P 8 -n {TREE_FILES // 8} {CURL} <reads >/dev/null",
         }
         best = dict.fromkeys(workloads, (float("inf"), float("inf")))
-        for name, script in 3 * list(workloads.items()):
-            began, cpu = time.monotonic(), cpu_seconds()
-            sh(script)
-            best[name] = min(best[name][0], time.monotonic() - began), min(best[name][1], cpu_seconds() - cpu)
+        for seed in range(5):
+            chosen = enumerate(random.Random(seed).choices(range(trees), k=TREE_FILES))
+            Path("reads").write_text("".join(f"{ENDPOINT}/aged/small/{tree}/{file:03}\n" for file, tree in chosen))
+            for name, script in workloads.items():
+                began, cpu = time.monotonic(), cpu_seconds()
+                sh(script)
+                best[name] = min(best[name][0], time.monotonic() - began), min(best[name][1], cpu_seconds() - cpu)
+        say("; ".join(f"{name}: {seconds:.2f} s, {cpu:.2f} CPU s" for name, (seconds, cpu) in best.items()))
         return best
 
     def run_job(self, name: str, count: str) -> None:
@@ -111,6 +152,9 @@ class OldServer:
         sh(f"ika job run {name}")
         until(f"{name} has run", lambda: sh(count) != before, interval=1)
 
+    def age(self) -> None:
+        in_parallel("age the server", lambda work: work(), [self.age_files, self.fill_and_turn_over], STAGE_SECONDS)
+
     def age_files(self) -> None:
         sh("cp work/db mnt/")
         for generation in range(max(2, round(GENERATIONS * self.scale))):
@@ -118,19 +162,21 @@ class OldServer:
                 job = f"--rw=randwrite --io_size=256k --randseed={generation} --buffer_pattern={generation + 1}"
                 sh(f"fio --name=db --filename={directory}/db --end_fsync=1 {job}")
             sh(f"date >work/{generation}; rm -f work/{generation - 10}; rclone sync --exclude db work mnt")
-            sh("restic backup work")
+            if generation % 10 == 0:
+                sh("restic backup work")
             self.run_job("snapshots", "ls mnt/.snap")
             self.run_job("backups", "find offsite/snapshots -type f")
             self.pids = daemons()
+        sh("restic backup work")
+        say("the schedules have run")
 
     def fill_and_turn_over(self) -> None:
-        for number in range(self.trees):
-            sh(f"s5cmd cp tree/ s3://aged/small/{number}/")
+        for_each(self.trees, upload_tree, 48)
+        say("the small objects are stored")
         while not self.large_objects or shutil.disk_usage(DISKS[0]).used < FILLED * self.scale * DISK_BYTES:
             sh(f"s5cmd cp large s3://aged/large/old-{self.large_objects}")
             self.large_objects += 1
-        for number in range(self.large_objects):
-            sh(f"s5cmd rm s3://aged/large/old-{number}; s5cmd cp large s3://aged/large/{number}")
+        for_each(self.large_objects, "s5cmd rm s3://aged/large/old-{0}; s5cmd cp large s3://aged/large/{0}".format, 1)
 
     def survive_faults(self) -> None:
         sh("umount mnt")
@@ -148,10 +194,8 @@ class OldServer:
         until("all PGs are clean", lambda: {is_clean(pg) for pg in ika("pg ls")["pg_stats"]} == {True}, 1800, 3)
 
     def verify(self) -> None:
-        for number in range(self.trees):
-            sh(f"s5cmd cp 's3://aged/small/{number}/*' copy/; diff -r tree copy; rm -r copy")
-        for number in range(self.large_objects):
-            sh(f"s5cmd cat s3://aged/large/{number} | cmp - large")
+        for_each(self.trees, lambda tree: f"{CURL} '{ENDPOINT}/aged/small/{tree}/{CURL_NAMES}' | cmp - small", 32)
+        for_each(self.large_objects, lambda number: f"{CURL} {ENDPOINT}/aged/large/{number} | cmp - large", 2)
         sh("diff -r work mnt; diff -r work mnt/.snap/$(ls mnt/.snap | tail -1); ika backup verify offsite")
         sh("restic check --read-data; restic restore latest --target restored; diff -r work restored/work")
 
@@ -164,25 +208,27 @@ class OldServer:
             return True
 
         sh("s5cmd rm 's3://aged/*' >/dev/null")
+        say("all objects are deleted")
         until("the space of the deleted objects has returned", is_empty, 600, 3)
 
 
 def run(scale: float) -> None:
     server = OldServer(scale)
     server.create()
-    young = server.costs()
-    for stage in server.age_files, server.fill_and_turn_over, server.survive_faults, server.verify:
+    young = server.costs(trees=1)
+    for stage in server.age, server.survive_faults, server.verify:
         say(stage.__name__.replace("_", " "))
         stage()
-    old = server.costs()
+    old = server.costs(server.trees)
+    growth = {name: cpu / young[name][1] for name, (_, cpu) in old.items()}
+    for name, (seconds, _) in old.items():
+        say(f"{name}: {young[name][0] / seconds:.0%} of the new server's rate, for {growth[name]:.0%} of its CPU")
     server.empty()
     say(f"{server.trees * TREE_FILES} small and {server.large_objects} large objects; {server.peak_bytes // MIB} MiB")
-    for name, (seconds, cpu) in old.items():
-        say(
-            f"{name}: {young[name][0] / seconds:.0%} of the new server's rate, for {cpu / young[name][1]:.0%} of its CPU"
-        )
     expect(server.peak_bytes <= MEMORY_BYTES, "the server has exceeded its memory budget")
-    expect(all(old[name][1] <= GROWTH_MAX * young[name][1] for name in old), "a cost has grown by more than half")
+    for name, factor in growth.items():
+        bound = UNCACHED_GROWTH_MAX if name == UNCACHED else GROWTH_MAX
+        expect(factor <= bound, f"the CPU time of {name} has grown to more than {bound} times the new server's")
 
 
 def main() -> int:
