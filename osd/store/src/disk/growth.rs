@@ -240,9 +240,9 @@ impl Engine {
             next = self.withhold(from, &mut 0).1;
         }
         // Before the punching, so that a store on a full file system keeps a few blocks for removals.
-        self.reserve(least, Urgency::Required)?;
+        self.reserve(least, 0, Urgency::Required)?;
         let lacking = self.state().lacking_units();
-        lacking.map(|units| self.reserve(units, Urgency::Spare)).transpose()?;
+        lacking.map(|units| self.reserve(units, 0, Urgency::Spare)).transpose()?;
         let holes: Vec<Run> = self.state().growth.iter().flat_map(Growth::holes).collect();
         self.punch(&holes)
     }
@@ -284,26 +284,21 @@ impl Engine {
             return true;
         }
         let advance = if urgency == Urgency::Spare { self.state().advance_units() } else { 0 };
-        let mut grown = self.reserve(units + advance, urgency);
-        // A quota may refuse only the advance, which must not make the store full.
-        if advance > 0 && self.state().growth.as_ref().is_some_and(|growth| growth.is_limited) {
-            grown = grown.and_then(|has_some| Ok(self.reserve(units, urgency)? || has_some));
-        }
-        grown.unwrap_or_else(|error| {
+        self.reserve(units, advance, urgency).unwrap_or_else(|error| {
             self.fail(&error, Vec::new());
             false
         })
     }
 
     /// Fills the lowest holes, and then extends the file. An error means that the device has failed.
-    fn reserve(&self, units: u64, urgency: Urgency) -> Result<bool> {
+    fn reserve(&self, units: u64, advance: u64, urgency: Urgency) -> Result<bool> {
         self.check_open()?;
         let kept = match urgency {
             Urgency::Spare => Some(KEPT_BYTES),
             Urgency::Write => Some(DATABASE_FREE_BYTES_MIN),
             Urgency::Required => None,
         };
-        let mut missing = units.next_multiple_of(GRANULE_UNITS);
+        let mut missing = (units + advance).next_multiple_of(GRANULE_UNITS);
         if let Some(kept) = kept {
             let room = self.device.available_bytes()?.saturating_sub(kept) / UNIT_BYTES;
             missing = missing.min(room - room % GRANULE_UNITS);
@@ -329,6 +324,11 @@ impl Engine {
         }
         let mut reserved = 0;
         let outcome = runs.iter().try_for_each(|run| self.reserve_run(*run).map(|()| reserved += 1));
+        // A quota may refuse only the advance, which must not make the store full.
+        if outcome.is_err() && advance > 0 {
+            self.admit(&runs[..reserved], end)?;
+            return Ok(self.reserve(units, 0, urgency)? || reserved > 0);
+        }
         if let Some(growth) = self.state().growth.as_mut().filter(|_| !runs.is_empty())
             && !std::mem::replace(&mut growth.is_limited, outcome.is_err())
             && let Err(error) = outcome
@@ -419,6 +419,6 @@ impl Engine {
             growth.can_punch = false;
             growth.hole_units
         });
-        self.reserve(hole_units, Urgency::Required).map(drop)
+        self.reserve(hole_units, 0, Urgency::Required).map(drop)
     }
 }
