@@ -1,6 +1,6 @@
 //! Runs the workloads of a suite on its systems.
 
-use std::env;
+use std::{env, ptr};
 
 use anyhow::{Context, Result, bail, ensure};
 use tests_daemons::{OwnNetwork, again_in_own_network};
@@ -109,15 +109,17 @@ impl Group {
         self.workloads.iter().map(|workload| workload.name.as_str()).filter(|name| !name.is_empty())
     }
 
-    /// Returns the failures. A system that fails skips the rest of the group.
-    fn run(&self, systems: &[System], options: &Options, report: &mut Report) -> Vec<String> {
-        let mut systems: Vec<&System> = systems.iter().filter(|system| (self.applies_to)(system)).collect();
+    /// Returns the failures. A system that fails skips the rest of the group. Later groups depend on an `always` group,
+    /// so a system that fails in one is also removed from `usable`.
+    fn run(&self, usable: &mut Vec<&System>, options: &Options, report: &mut Report) -> Vec<String> {
+        let mut systems: Vec<&System> = usable.iter().copied().filter(|system| (self.applies_to)(system)).collect();
         let mut failures = Vec::new();
         for number in 0..if self.repeat == Repeat::Rounds { options.rounds() } else { 1 } {
             systems.retain(|system| {
                 let Err(error) = self.run_round(system, &Round { number, options }, report) else { return true };
                 eprintln!("bench: failed: {error:#}");
                 failures.push(error.to_string());
+                usable.retain(|other| self.repeat != Repeat::Always || !ptr::eq(*other, *system));
                 false
             });
             // Deferred work of one system can slow the next, so the order alternates.
@@ -173,22 +175,27 @@ pub(crate) fn run(suites: &[Suite], options: &Options) -> Result<Option<Report>>
     selected.iter().flat_map(|(suite, _)| (suite.needs)(options)).try_for_each(check_installed)?;
     let (mut whole, mut failures) = (Report::default(), Vec::new());
     for (suite, groups) in selected {
-        let systems = (suite.setup)(options)?;
+        let systems = match (suite.setup)(options) {
+            Ok(systems) => systems,
+            Err(error) => {
+                failures.push(format!("start the systems: {error:#}"));
+                break;
+            }
+        };
+        let mut usable: Vec<&System> = systems.iter().collect();
         let mut report = Report::default();
         for group in groups {
-            let failed = group.run(&systems, options, &mut report);
-            let is_unprepared = group.repeat == Repeat::Always && !failed.is_empty();
-            failures.extend(failed);
+            failures.extend(group.run(&mut usable, options, &mut report));
             // A failure or an interrupt must not cost the earlier results.
             if !options.prints_json() {
                 Report { rows: [&whole.rows[..], &report.rows[..]].concat() }.write(options)?;
             }
-            if is_unprepared {
-                break;
-            }
         }
         print(options, &report.table(suite.columns));
         whole.rows.extend(report.rows);
+    }
+    if !failures.is_empty() && options.prints_json() {
+        whole.write(options)?;
     }
     ensure!(failures.is_empty(), "these workloads failed: {}", failures.join("; "));
     Ok(Some(whole))
@@ -209,14 +216,19 @@ mod tests {
     #[test]
     fn a_failing_system_does_not_cost_the_rounds_of_another() {
         let systems = ["broken", "sound"].map(|name| System::new(name, Kind::Other(Vec::new()), name.into()));
-        let put = row("PUT", |system, _| {
-            ensure!(system.name == "sound", "no space");
-            Ok(Figures::counted(1.0, 1.0))
-        });
-        let mut report = Report::default();
-        assert_eq!(group([put]).run(&systems, &parse("s3 --rounds 3").unwrap(), &mut report), ["PUT on broken"]);
+        let put = || {
+            group([row("PUT", |system, _| {
+                ensure!(system.name == "sound", "no space");
+                Ok(Figures::counted(1.0, 1.0))
+            })])
+        };
+        let (options, mut report) = (parse("s3 --rounds 3").unwrap(), Report::default());
+        let mut usable: Vec<&System> = systems.iter().collect();
+        assert_eq!(put().run(&mut usable, &options, &mut report), ["PUT on broken"]);
+        assert_eq!(put().always().run(&mut usable, &options, &mut report), ["PUT on broken"]);
+        assert!(put().run(&mut usable, &options, &mut report).is_empty());
         let rounds: Vec<_> = report.rows[0].systems.iter().map(|(name, all)| (name.as_str(), all.len())).collect();
-        assert_eq!(rounds, [("sound", 3)]);
+        assert_eq!(rounds, [("sound", 3 + 1 + 3)]);
     }
 
     #[test]
