@@ -116,7 +116,8 @@ impl<T: Transport> ExtendedIndex<T> {
         Self(index)
     }
 
-    /// Applies an update of one group atomically. After an error, the update may have been applied.
+    /// Applies an update of one leaf atomically. Keys of several leaves are `Invalid`, and change nothing; that never
+    /// happens to one group. After another error, the update may have been applied.
     pub async fn update(&self, update: Update) -> Result<Updated> {
         let (updated, full) = self.submit(update, None).await?;
         if let Some(full) = full {

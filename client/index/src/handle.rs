@@ -10,6 +10,7 @@ use types::{Error, ErrorKind, Result, limits};
 use crate::{
     Transport,
     objects::{Objects, unexpected_reply},
+    read_groups::ReadGroups,
     routes::RouteCache,
     structure::{ATTEMPTS_MAX, contended},
 };
@@ -24,6 +25,7 @@ pub struct Index<T> {
     pub(crate) objects: Objects<T>,
     settings: Settings,
     routes: RouteCache,
+    reads: ReadGroups,
 }
 
 /// The result of a batch.
@@ -77,7 +79,7 @@ impl<T: Transport> Index<T> {
             objects.write_leaf(FIRST_LEAF, &LeafWrite::Remove).await?;
             return Err(exists());
         }
-        Ok(Self { objects, settings, routes: RouteCache::default() })
+        Ok(Self { objects, settings, routes: RouteCache::default(), reads: ReadGroups::default() })
     }
 
     /// Opens an index. One whose destruction was interrupted opens too, so that [`Self::destroy`] can finish.
@@ -85,7 +87,7 @@ impl<T: Transport> Index<T> {
         let mut objects = Objects::new(transport, name, 0)?;
         let Reply::Root(root) = objects.read_root(&RootRead::Stat).await? else { return Err(unexpected_reply()) };
         objects.instance = root.instance;
-        Ok(Self { objects, settings: root.settings, routes: RouteCache::default() })
+        Ok(Self { objects, settings: root.settings, routes: RouteCache::default(), reads: ReadGroups::default() })
     }
 
     /// The parameters that the index was created with.
@@ -200,6 +202,12 @@ impl<T: Transport> Index<T> {
     pub(crate) async fn locate(&self, key: &[u8], mut access: Access<'_>) -> Result<Located> {
         let mut leaf = self.leaf_of(key).await?;
         for _ in 0..ATTEMPTS_MAX {
+            let member = if matches!(access, Access::Read(_) | Access::Search(_) | Access::Fetch(..)) {
+                Some(self.reads.join(leaf, &self.objects.transport).await)
+            } else {
+                self.reads.close(leaf);
+                None
+            };
             let reply = match &mut access {
                 Access::Read(request) => self.objects.read_leaf(leaf, request).await?,
                 Access::Write(request) => self.objects.write_leaf(leaf, request).await?,
@@ -208,6 +216,7 @@ impl<T: Transport> Index<T> {
                 Access::Fetch(request, attachment) => self.objects.fetch(leaf, request, attachment).await?,
                 Access::Attach(request) => self.objects.attach(leaf, request).await?,
             };
+            drop(member);
             let redirect = match reply {
                 None | Some(Reply::Moved(_) | Reply::Frozen) => reply,
                 Some(reply) => return Ok(Located::Reply(leaf, reply)),

@@ -14,6 +14,7 @@ mod cluster;
 mod extended;
 mod handle;
 mod objects;
+mod read_groups;
 mod routes;
 mod single_flight;
 mod structure;

@@ -30,8 +30,9 @@ pub trait Transport {
     /// A missing object is a `NotFound` error without a code.
     fn call(&self, request: Request) -> impl Future<Output = Result<Bytes>>;
 
-    /// Waits between two reads of the progress of another client's split. The default returns `false` at once, which
-    /// makes this client join the split. That suits an index with one writing process.
+    /// Waits between two reads of the progress of another client's split, and limits a read's wait for earlier reads.
+    /// The default returns `false` at once, which makes this client join the split, and send each read at once. That
+    /// suits an index with one writing process.
     fn back_off(&self, _duration: Duration) -> impl Future<Output = bool> {
         std::future::ready(false)
     }

@@ -93,7 +93,7 @@ fn object(storage: &Storage) -> Object {
 }
 
 /// The stored last use of each key, in milliseconds since 1970.
-pub(crate) async fn last_uses(storage: &Storage) -> Result<BTreeMap<String, u64>> {
+async fn last_uses(storage: &Storage) -> Result<BTreeMap<String, u64>> {
     let entries = unless_missing(all_entries(&object(storage), b"").await)?.unwrap_or_default();
     entries.iter().map(|(key, value)| Ok((String::from_utf8_lossy(key).into_owned(), decode(value)?))).collect()
 }

@@ -4,6 +4,7 @@
 
 mod behavior;
 mod cluster;
+mod commits;
 mod extended;
 mod formats;
 mod memory;

@@ -186,7 +186,7 @@ impl Ticket {
         Ok(())
     }
 
-    /// Runs one of the many concurrent steps of a request, such as a key of DeleteObjects, with a permit of its own.
+    /// Runs one of the many concurrent steps of a request, such as a lookup of DeleteObjects, with its own permit.
     pub async fn run_step<T>(&self, step: impl Future<Output = T>) -> T {
         self.leave_window();
         let _permit = match self.0.as_deref() {
