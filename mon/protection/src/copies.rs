@@ -33,6 +33,11 @@ impl Copies {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) fn replicas(osds: &[OsdId], min_size: usize) -> Self {
+        Self { osds: osds.to_vec(), incomplete: 0, is_damaged: false, data_shards: 1, min_size }
+    }
+
     /// The copies that the primary has reported. The targets of a backfill are not among them.
     pub fn reported(pool: &Pool, report: &PgStatistics) -> Self {
         let copies = Self::complete(pool, report.acting.iter().copied());
@@ -89,6 +94,10 @@ impl Copies {
         (self.osds.len() + 1).saturating_sub(self.data_shards + self.incomplete + usize::from(self.is_damaged))
     }
 
+    pub(crate) fn is_below_min_size(&self) -> bool {
+        self.osds.len() < self.min_size + self.incomplete
+    }
+
     /// What the loss of some OSDs means for the PG.
     ///
     /// The PG keeps serving with `min_size` complete copies. They must be on `min_size` disks, unless they were on fewer
@@ -98,7 +107,7 @@ impl Copies {
         let disks = |copies: &Self| copies.osds.iter().map(|osd| topology.disk_of(*osd)).collect::<BTreeSet<_>>().len();
         if left.fatal_count() == 0 {
             Verdict::MayLoseData
-        } else if left.osds.len() < self.min_size + self.incomplete || disks(&left) < disks(self).min(self.min_size) {
+        } else if left.is_below_min_size() || disks(&left) < disks(self).min(self.min_size) {
             Verdict::LosesNothing
         } else {
             Verdict::KeepsServing

@@ -131,9 +131,15 @@ impl Tally {
     fn count(&mut self, change: i64, present: &Copies, planned: &Copies, topology: &Topology, levels: &[Level]) {
         for level in levels.iter().copied() {
             let mut least = Verdict::KeepsServing;
+            let domain_of = |osd| topology.osds.get(&osd).map(|place| place.domain(level));
+            let is_too_few = |domain| present.without(|osd| domain_of(osd) == domain).is_below_min_size();
             for (verdict, domain) in verdicts(present, topology, level) {
                 least = least.min(verdict);
-                if verdict < Verdict::KeepsServing {
+                // Copies that only share a disk still serve, so a domain whose loss stops the PG is named instead.
+                let is_lesser = verdict == Verdict::LosesNothing
+                    && !is_too_few(domain)
+                    && present.osds().iter().any(|osd| is_too_few(domain_of(*osd)));
+                if verdict < Verdict::KeepsServing && !is_lesser {
                     *self.harmed.entry((level, verdict, domain.map(str::to_owned))).or_default() += change;
                 }
             }
@@ -177,4 +183,21 @@ pub fn assess(pools: Option<Vec<&PoolSurvival>>, topology: &Topology) -> Surviva
         (level, worst([data].into_iter().chain(topology.services.iter().map(|service| service.worst(level)))))
     };
     topology.levels().into_iter().map(of_level).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use types::OsdId;
+
+    use super::*;
+
+    #[test]
+    fn the_disk_that_two_replicas_share_is_named_as_the_one_that_stops_writes() {
+        let osds = [0, 1, 2].map(OsdId);
+        let places = ["hdd", "ssd", "ssd"].map(|disk| Place { disk: disk.into(), host: "a".into(), room: None });
+        let topology = Topology { osds: osds.into_iter().zip(places).collect(), ..Topology::default() };
+        let (mut tally, copies) = (Tally::default(), Copies::replicas(&osds, 2));
+        tally.add(&copies, &copies, &topology, &[Level::Disk]);
+        assert_eq!(tally.harmed, [((Level::Disk, Verdict::LosesNothing, Some("ssd".to_owned())), 1)].into());
+    }
 }
