@@ -20,7 +20,10 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use client::{Cluster, Error};
-use protection::DiskUse;
+use protection::{
+    DiskUse,
+    records::hosts::{HOST_PREFIX, REQUEST_RECORD, STATUS_RECORD},
+};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use types::OsdId;
 
@@ -159,7 +162,7 @@ pub(crate) trait Record: Serialize + DeserializeOwned {
     const NAME: &'static str;
 
     fn key(host: &str) -> String {
-        format!("host/{host}/{}", Self::NAME)
+        format!("{HOST_PREFIX}{host}/{}", Self::NAME)
     }
 
     async fn load(cluster: &Cluster, host: &str) -> Result<Option<Self>> {
@@ -175,11 +178,11 @@ pub(crate) trait Record: Serialize + DeserializeOwned {
 }
 
 impl Record for HostStatus {
-    const NAME: &'static str = "status";
+    const NAME: &'static str = STATUS_RECORD;
 }
 
 impl Record for Request {
-    const NAME: &'static str = "request";
+    const NAME: &'static str = REQUEST_RECORD;
 }
 
 impl Record for Assignment {
@@ -204,7 +207,9 @@ pub(crate) async fn list_keys(cluster: &Cluster) -> Result<Vec<String>> {
 pub async fn list_hosts(cluster: &Cluster) -> Result<Vec<Host>> {
     let keys = list_keys(cluster).await?;
     let mut hosts = Vec::new();
-    for name in keys.iter().filter_map(|key| key.strip_prefix("host/")?.strip_suffix("/status")) {
+    for name in
+        keys.iter().filter_map(|key| key.strip_prefix(HOST_PREFIX)?.strip_suffix(STATUS_RECORD)?.strip_suffix('/'))
+    {
         match load_host(cluster, name).await {
             Ok(host) => hosts.push(host),
             Err(error) if error.is::<serde_json::Error>() => tracing::warn!("ignoring host {name}: {error:#}"),
@@ -269,6 +274,8 @@ impl FailoverStatus {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use protection::records::hosts::{HostReport, HostRequest};
+
     use super::*;
 
     const STATUS: &str = r#"{"address":"192.0.2.1:3300","roles":["mon","s3"],"has_cluster_key":true,"state":"active","version":"0.1.0","reported_ms":5,"request":2,"daemons":{"osd.0":{"pid":7,"outdated":false}},"devices":[{"path":"/dev/sdb","size_bytes":8,"class":"hdd","model":"M","osd":0,"in_use":"osd.0"}]}"#;
@@ -277,6 +284,23 @@ pub(crate) mod tests {
     pub fn host(name: &str) -> Host {
         let status = HostStatus { roles: None, daemons: BTreeMap::new(), ..serde_json::from_str(STATUS).unwrap() };
         Host { name: name.to_owned(), status, request: Request::default(), assignment: Assignment::default() }
+    }
+
+    #[test]
+    fn the_monitors_read_the_status_and_the_request() {
+        let first: HostStatus = serde_json::from_str(STATUS).unwrap();
+        let later = HostStatus { monitor: Some("a".to_owned()), disks: vec![DiskUse::default()], ..first.clone() };
+        for status in [first, later] {
+            let read: HostReport = serde_json::from_str(&serde_json::to_string(&status).unwrap()).unwrap();
+            assert!(read.may_run_monitor() && read.may_run("s3") && !read.may_run("mds"));
+            assert_eq!((read.address, read.reported_ms, read.daemons["osd.0"].pid), (status.address, 5, Some(7)));
+            assert_eq!((read.monitor, read.disks), (status.monitor, status.disks));
+        }
+        for state in [HostState::Active, HostState::Draining] {
+            let text = serde_json::to_string(&Request { state, ..Request::default() }).unwrap();
+            let read: HostRequest = serde_json::from_str(&text).unwrap();
+            assert_eq!(read.is_draining(), state == HostState::Draining);
+        }
     }
 
     #[test]

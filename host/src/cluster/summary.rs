@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context, Result};
 use client::Cluster;
+use protection::records::hosts::SUMMARY_KEY;
 use serde::{Deserialize, Serialize};
 
 use super::{floating_address::floating_address, records::Host};
@@ -12,7 +13,6 @@ use crate::{
     system::smart::SmartState,
 };
 
-const KEY: &str = "host-planner/summary";
 /// A host that has the floating address or serves NFS reports every ten seconds.
 const SERVING_SILENCE_MAX: Duration = Duration::from_secs(25);
 /// Lines of one check. Keeps the value below the monitors' limit of 64 KiB.
@@ -65,8 +65,9 @@ impl Summary {
 
     /// The last published summary.
     pub async fn load(cluster: &Cluster) -> Result<Self> {
-        let text = cluster.key_value(KEY).await.with_context(|| format!("get {KEY}"))?;
-        let parse = |text: String| serde_json::from_str(&text).with_context(|| format!("invalid config-key {KEY}"));
+        let text = cluster.key_value(SUMMARY_KEY).await.with_context(|| format!("get {SUMMARY_KEY}"))?;
+        let parse =
+            |text: String| serde_json::from_str(&text).with_context(|| format!("invalid config-key {SUMMARY_KEY}"));
         text.map_or_else(|| Ok(Self::default()), parse)
     }
 }
@@ -109,15 +110,17 @@ fn address_problems(hosts: &[Host], holders: &[&Host], nfs_host: Option<&Host>) 
 /// Stores the summary if it has changed.
 pub(crate) async fn publish_summary(cluster: &Cluster, hosts: &[Host], silences: &[Duration]) -> Result<()> {
     let summary = Summary::of(hosts, silences, floating_address(cluster).await?);
-    let (text, stored) = (serde_json::to_string(&summary)?, cluster.key_value(KEY).await?);
+    let (text, stored) = (serde_json::to_string(&summary)?, cluster.key_value(SUMMARY_KEY).await?);
     if stored.map_or(summary != Summary::default(), |stored| stored != text) {
-        cluster.set_key_value(KEY, text).await.with_context(|| format!("set {KEY}"))?;
+        cluster.set_key_value(SUMMARY_KEY, text).await.with_context(|| format!("set {SUMMARY_KEY}"))?;
     }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use protection::records::hosts::HostChecks;
+
     use super::*;
     use crate::cluster::records::tests::host;
 
@@ -127,6 +130,14 @@ mod tests {
         hosts[0].status.backups_behind = vec!["/disk3".to_owned()];
         let checks = Summary::of(&hosts, &[Duration::ZERO], None).checks;
         assert_eq!(checks["MON_BACKUP_BEHIND"], ["/disk3 on host a fails or hangs"]);
+    }
+
+    #[test]
+    fn the_monitors_read_the_checks() {
+        let checks = BTreeMap::from([("DEVICE_HEALTH".to_owned(), vec!["worn".to_owned()])]);
+        let summary = Summary { checks, ..Summary::default() };
+        let read: HostChecks = serde_json::from_str(&serde_json::to_string(&summary).unwrap()).unwrap();
+        assert_eq!(read.checks, summary.checks);
     }
 
     #[test]

@@ -1,5 +1,7 @@
-//! The JSON values that jobs, backups and alerts store under config-keys, and from which the monitors raise health
-//! checks. A new field needs a default.
+//! The JSON values that jobs, backups, alerts, gateways and host agents store under config-keys, and that the monitors
+//! read. A new field needs a default.
+
+pub mod hosts;
 
 use std::fmt;
 
@@ -17,6 +19,10 @@ pub const DAMAGED_PREFIX: &str = "backup/damaged/";
 pub const DESTINATION_PREFIX: &str = "mgr/alerts/destination/";
 /// With a destination's name: a record with the fields of [`Delivery`]. Since release 6.
 pub const DELIVERY_PREFIX: &str = "mgr/alerts/delivery/";
+/// A list of [`Deadline`], one for each bucket replication rule that fails or is late.
+pub const REPLICATION_KEY: &str = "s3/replication-problems";
+/// With a gateway's name: [`TokenReport`], while its Vault token has a problem.
+pub const VAULT_TOKEN_PREFIX: &str = "s3/vault-token/";
 
 /// Further findings are only counted.
 const NAMED_MAX: usize = 100;
@@ -79,6 +85,23 @@ pub struct DamagedBackups {
 pub struct Delivery {
     /// Why it does not. The text has no secrets.
     pub error: Option<String>,
+}
+
+/// What is wrong with a gateway's Vault token.
+#[derive(Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TokenReport {
+    /// Completes the sentence "The token …".
+    pub problem: String,
+    /// In cluster time.
+    pub checked_ms: u64,
+}
+
+impl TokenReport {
+    /// Takes the fields in their order.
+    pub fn new(problem: String, checked_ms: u64) -> Self {
+        Self { problem, checked_ms }
+    }
 }
 
 /// A bounded list of problems.

@@ -5,13 +5,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
     sync::Arc,
 };
 
 use map::{ClusterMap, MonitorEntry, fs::FsMap};
-use protection::{DiskUse, Goal, Level, Place, Service, Topology, disk_names};
-use serde::Deserialize;
+use protection::{
+    DiskUse, Goal, Level, Place, Service, Topology, disk_names,
+    records::hosts::{HOST_PREFIX, HostReport, STATUS_RECORD},
+};
 use types::{OsdId, Result};
 
 use crate::{
@@ -19,7 +20,6 @@ use crate::{
     roster::Roster,
 };
 
-const HOST_PREFIX: &str = "host/";
 /// The hosts that a quorum needs to outlast one of them.
 const QUORUM_HOSTS: usize = 3;
 /// An agent reports every minute.
@@ -28,38 +28,6 @@ const REPORT_AGE_MAX_MS: u64 = 180_000;
 pub(crate) const MONITORS: &str = "monitors";
 const GATEWAY: &str = "S3 gateway";
 const METADATA_SERVER: &str = "metadata server";
-
-/// The parts of `host/HOST/status` that matter here.
-#[derive(Deserialize)]
-struct HostStatus {
-    address: SocketAddr,
-    roles: Option<Vec<String>>,
-    has_cluster_key: bool,
-    daemons: BTreeMap<String, Daemon>,
-    monitor: Option<String>,
-    reported_ms: u64,
-    #[serde(default)]
-    disks: Vec<DiskUse>,
-}
-
-#[derive(Deserialize)]
-struct Daemon {
-    pid: Option<i32>,
-}
-
-impl HostStatus {
-    fn may_run_monitor(&self) -> bool {
-        self.has_cluster_key && self.may_run("mon")
-    }
-
-    fn monitors(&self) -> usize {
-        self.daemons.keys().filter(|name| name.starts_with("mon.")).count()
-    }
-
-    fn may_run(&self, role: &str) -> bool {
-        self.roles.as_ref().is_none_or(|roles| roles.iter().any(|own| own == role))
-    }
-}
 
 /// The cluster's hardware.
 #[derive(Debug)]
@@ -82,7 +50,7 @@ pub(crate) struct Hardware {
 /// Collects the places of daemons.
 struct Survey<'m> {
     map: &'m ClusterMap,
-    hosts: BTreeMap<&'m str, HostStatus>,
+    hosts: BTreeMap<&'m str, HostReport>,
     /// By host and daemon.
     disks: BTreeMap<String, BTreeMap<String, String>>,
     rooms: BTreeMap<String, String>,
@@ -95,8 +63,9 @@ impl<'m> Survey<'m> {
         let stored = view.state.keys().range(HOST_PREFIX.to_owned()..);
         let stored = stored.map_while(|(key, value)| Some((key.strip_prefix(HOST_PREFIX)?, value)));
         // An agent replaces an invalid record within a minute. Until then, its disks are unknown.
-        let hosts: BTreeMap<&str, HostStatus> = stored
-            .filter_map(|(key, value)| Some((key.strip_suffix("/status")?, serde_json::from_slice(value).ok()?)))
+        let hosts: BTreeMap<&str, HostReport> = stored
+            .filter_map(|(key, value)| Some((key.strip_suffix(STATUS_RECORD)?.strip_suffix('/')?, value)))
+            .filter_map(|(host, value)| Some((host, serde_json::from_slice(value).ok()?)))
             .collect();
         let mut uses: BTreeMap<String, Vec<DiskUse>> =
             hosts.iter().map(|(host, status)| ((*host).to_owned(), status.disks.clone())).collect();

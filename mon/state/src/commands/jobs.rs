@@ -3,16 +3,13 @@
 
 use protection::records::{
     DAMAGED_PREFIX, DEADLINES_KEY, DELIVERY_PREFIX, DESTINATION_PREFIX, DamagedBackups, Deadline, Delivery, Findings,
-    MISSING_KEY, RESTORE_KEY, RestoreProgress, RestoreStage,
+    MISSING_KEY, REPLICATION_KEY, RESTORE_KEY, RestoreProgress, RestoreStage,
 };
 
 use super::{
     health::{Check, Severity},
     view::View,
 };
-
-/// S3 gateways write this key, in the format of [`DEADLINES_KEY`].
-const REPLICATION_KEY: &str = "s3/replication-problems";
 
 /// One line for each `thing` whose deadline under `key` has passed.
 fn missed(view: &View<'_>, key: &str, thing: &str) -> Option<Vec<String>> {
@@ -36,7 +33,7 @@ pub(super) fn overdue(view: &View<'_>) -> Option<Check> {
 }
 
 /// The warning of a check that cannot be computed.
-fn unreadable(code: &'static str, key: &str, error: &serde_json::Error) -> Check {
+pub(super) fn unreadable(code: &'static str, key: &str, error: &serde_json::Error) -> Check {
     let detail = format!("{error}; correct it, or run `ika config-key rm {key}`").replace(char::is_control, " ");
     Check::new(code, Severity::Warning, format!("the config-key {key} is invalid"), vec![detail])
 }
@@ -56,7 +53,7 @@ pub(super) fn backup_missing(view: &View<'_>) -> Option<Check> {
 }
 
 /// The keys that begin with `prefix`, and their values.
-fn below<'a>(view: &'a View<'_>, prefix: &'a str) -> impl Iterator<Item = (&'a String, &'a bytes::Bytes)> {
+pub(super) fn below<'a>(view: &'a View<'_>, prefix: &'a str) -> impl Iterator<Item = (&'a String, &'a bytes::Bytes)> {
     view.state.keys().range(prefix.to_owned()..).take_while(move |(key, _)| key.starts_with(prefix))
 }
 

@@ -438,6 +438,28 @@ fn a_gateways_report_of_its_vault_token_is_a_warning_until_it_is_outdated() {
 }
 
 #[test]
+fn an_unreadable_record_of_a_gateway_or_the_planner_is_a_warning() {
+    let mut fleet = three_hosts();
+    for (key, code) in [("s3/vault-token/s3.a", "S3_VAULT_TOKEN"), ("host-planner/summary", "DEVICE_HEALTH")] {
+        fleet.run(&format!("config-key set {key} nonsense"));
+        assert_eq!(fleet.warnings(), [code]);
+        assert!(fleet.json("health detail").to_string().contains(&format!("ika config-key rm {key}")));
+        fleet.run(&format!("config-key rm {key}"));
+    }
+    fleet.run(r#"config-key set host-planner/summary {"later":1}"#);
+    assert!(fleet.warnings().is_empty());
+}
+
+#[test]
+fn an_unreadable_record_does_not_hide_the_vault_token_of_another_gateway() {
+    let mut fleet = three_hosts();
+    let report = json!({ "problem": "expires", "checked_ms": fleet.rig.wall_ms });
+    fleet.run("config-key set s3/vault-token/s3.a nonsense");
+    fleet.run(&format!("config-key set s3/vault-token/s3.b {report}"));
+    assert!(fleet.json("health detail").to_string().contains("the token of s3.b expires"));
+}
+
+#[test]
 fn a_server_on_one_disk_is_healthy_and_survives_nothing() {
     for directories in 1..=3 {
         let mut fleet = Fleet::server(&[1], &[directories]);

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use map::{ConfigTarget, Pool};
-use protection::{FULL_SIZE, Goal, Growth, REDUCED_SIZE_KEY, SIZE_OPTION, configured_size};
-use serde_json::Value;
+use protection::{
+    FULL_SIZE, Goal, Growth, REDUCED_SIZE_KEY, SIZE_OPTION, configured_size,
+    records::hosts::{HOST_PREFIX, HostRequest, REQUEST_RECORD},
+};
 use types::{Error, OsdId, Result, format_size};
 
 use super::{Projection, fits};
@@ -81,8 +83,8 @@ pub(super) fn grow(view: &View<'_>, draft: &mut Draft, size: u32) -> Result<Grow
 
 /// A drain records its request before it marks the host's OSDs out.
 fn is_draining(view: &View<'_>, host: &str) -> bool {
-    let stored = view.state.keys().get(&format!("host/{host}/request"));
-    stored.and_then(|stored| serde_json::from_slice::<Value>(stored).ok()).is_some_and(|it| it["state"] == "draining")
+    let stored = view.state.keys().get(&format!("{HOST_PREFIX}{host}/{REQUEST_RECORD}"));
+    stored.is_some_and(|stored| serde_json::from_slice::<HostRequest>(stored).is_ok_and(|it| it.is_draining()))
 }
 
 /// Returns one line for each pool.

@@ -8,6 +8,7 @@ use std::{
 
 use client::{ErrorKind, Result};
 use futures::future::BoxFuture;
+use protection::records::{Deadline, REPLICATION_KEY};
 use s3_store::{
     Storage,
     replication::backlog::{Failure, Stream, add_lags},
@@ -22,9 +23,7 @@ const BACKLOG_ENTRIES_MAX: usize = 20_000;
 const INTERVAL: Duration = Duration::from_secs(10);
 /// How long a destination may be unreachable before health warns.
 const OUTAGE_MS_MAX: u64 = 60_000;
-/// The monitors raise `S3_REPLICATION_BEHIND` from this key.
-const PROBLEMS_KEY: &str = "s3/replication-problems";
-/// Keeps that value below the monitors' limit of 64 KiB.
+/// Keeps the value of [`REPLICATION_KEY`] below the monitors' limit of 64 KiB.
 const PROBLEMS_MAX: usize = 20;
 
 /// How far one replication rule is behind.
@@ -142,12 +141,12 @@ impl StatusWorker {
     async fn publish(&self, statuses: &[RuleStatus]) -> Result<()> {
         let entry = |RuleStatus { bucket, rule, destination, problem, .. }: &RuleStatus| {
             let job = format!("{rule} of bucket {bucket} to {destination}");
-            problem.as_ref().map(|cause| json!({ "job": job, "overdue_ms": 0, "cause": format!("{cause:.400}") }))
+            problem.as_ref().map(|cause| json!(Deadline::new(job, 0, format!("{cause:.400}"))))
         };
         let (cluster, problems) = (&self.storage.cluster, statuses.iter().filter_map(entry));
         let text = problems.take(PROBLEMS_MAX).collect::<Value>().to_string();
-        if cluster.key_value(PROBLEMS_KEY).await?.as_deref().unwrap_or("[]") != text {
-            cluster.command_line(&["config-key", "set", PROBLEMS_KEY], text).await?;
+        if cluster.key_value(REPLICATION_KEY).await?.as_deref().unwrap_or("[]") != text {
+            cluster.command_line(&["config-key", "set", REPLICATION_KEY], text).await?;
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use client::{Error, Result};
 use futures::future::BoxFuture;
+use protection::records::{TokenReport, VAULT_TOKEN_PREFIX};
 use s3_http::outbound::{Client, Url, in_time};
 use s3_store::{Storage, encryption::vault::VaultKey};
 use serde_json::{Value, json};
@@ -12,8 +13,6 @@ use serde_json::{Value, json};
 use super::{REPLY_BYTES_MAX, REQUEST_TIMEOUT};
 use crate::worker::{Progress, Worker};
 
-/// The monitors raise `S3_VAULT_TOKEN` from the keys below this prefix, one for each gateway with a problem.
-const PROBLEM_PREFIX: &str = "s3/vault-token/";
 const CHECK_INTERVAL: Duration = Duration::from_mins(5);
 /// Seconds before its end at which a token is reported. A short-lived one is reported for its last tenth, because Vault
 /// Agent renews a token before that.
@@ -62,9 +61,9 @@ impl Worker for TokenWorker {
                 Some(key) => problem_of(look_up(&key).await),
                 None => None,
             };
-            let name = format!("{PROBLEM_PREFIX}{}", intents.name());
+            let name = format!("{VAULT_TOKEN_PREFIX}{}", intents.name());
             if let Some(problem) = problem {
-                let report = json!({ "problem": problem, "checked_ms": clock.now().now_ms() });
+                let report = json!(TokenReport::new(problem, clock.now().now_ms()));
                 cluster.set_key_value(&name, report.to_string()).await?;
             } else if cluster.key_value(&name).await?.is_some() {
                 cluster.command_line(&["config-key", "rm", &name], "").await?;
