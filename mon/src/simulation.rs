@@ -31,7 +31,7 @@ use std::{
     time::Duration,
 };
 
-use tests_kit::{count, for_each_seed_in_parallel};
+use tests_kit::{count, for_each_seed, for_each_seed_in_parallel};
 use tokio::time::Instant;
 use types::{Seed, SeededRandom};
 
@@ -160,7 +160,7 @@ fn a_leader_that_restarts_knows_what_was_acknowledged() {
 /// After a stop of all monitors each waited for a leader whom none of them had heard since: for up to four seconds.
 #[test]
 fn monitors_that_start_together_have_a_leader_at_once() {
-    for seed in 0..count(20, 500) {
+    for_each_seed(0..count(20, 500), |Seed(seed)| {
         let first = [3, 5][usize::try_from(seed % 2).unwrap()];
         world::play(Seed(seed), first, async |world| {
             operator_of_settled(world).await?;
@@ -187,14 +187,14 @@ fn monitors_that_start_together_have_a_leader_at_once() {
                 Err(format!("the leader of term {term:?} was followed by that of {now:?}"))
             }
         });
-    }
+    });
 }
 
 /// A monitor that starts, and does not hear the leader for long, hears of him from the others and does not depose him.
 #[test]
 fn a_monitor_that_starts_leaves_the_leader_alone() {
-    for seed in 0..count(20, 500) {
-        world::play(Seed(seed), 3, async |world| {
+    for_each_seed(0..count(20, 500), |seed| {
+        world::play(seed, 3, async |world| {
             operator_of_settled(world).await?;
             let (leader, term) =
                 world.places.iter().find_map(|place| Some((place, place.leads_in()?))).ok_or("nobody leads")?;
@@ -207,7 +207,7 @@ fn a_monitor_that_starts_leaves_the_leader_alone() {
             world.settle().await?;
             if leader.leads_in() == Some(term) { Ok(()) } else { Err(format!("mon.{} leads no more", leader.own.name)) }
         });
-    }
+    });
 }
 
 /// Round trips near the heartbeat interval make the library cancel and repeat its calls while large entries are under way.
@@ -273,9 +273,9 @@ fn check_slow_leader(seed: u64) -> Option<String> {
 
 #[test]
 fn a_leader_with_a_slow_disk_hands_over_once_and_still_votes() {
-    for seed in 0..count(6, 300) {
+    for_each_seed(0..count(6, 300), |Seed(seed)| {
         assert_eq!(check_slow_leader(seed), None, "seed {seed}");
-    }
+    });
 }
 
 #[test]
@@ -304,8 +304,8 @@ async fn check_leader_stays<T>(world: &World, work: impl Future<Output = Result<
 /// The library cancels an append after 250 ms, so it receives few of these replies.
 #[test]
 fn a_leader_stays_while_replies_are_late() {
-    for seed in 0..count(3, 60) {
-        world::play(Seed(seed), 3, async |world| {
+    for_each_seed(0..count(3, 60), |seed| {
+        world::play(seed, 3, async |world| {
             operator_of_settled(world).await?;
             world.lines.set_weather(lines::Weather { delay_ms_max: 900, lost: 0, late: 0 });
             let idle = async {
@@ -314,38 +314,38 @@ fn a_leader_stays_while_replies_are_late() {
             };
             check_leader_stays(world, idle).await
         });
-    }
+    });
 }
 
 #[test]
 fn uniformly_slow_disks_cause_no_election() {
-    for seed in 0..count(6, 120) {
+    for_each_seed(0..count(6, 120), |Seed(seed)| {
         world::play(Seed(seed), [3, 5][usize::try_from(seed % 2).unwrap()], async |world| {
             let mut operator = operator_of_settled(world).await?;
             let sync_ms = [1_200, 2_000, 1_600][usize::try_from(seed % 3).unwrap()];
             world.places.iter().for_each(|place| place.disk.delay(sync_ms));
             check_leader_stays(world, longest_command(&mut operator, Duration::from_secs(90))).await
         });
-    }
+    });
 }
 
 /// A monitor that waits for a CPU handles its messages late.
 #[test]
 fn busy_hosts_cause_no_election() {
-    for seed in 0..count(4, 120) {
-        world::play(Seed(seed), 3, async |world| {
+    for_each_seed(0..count(4, 120), |seed| {
+        world::play(seed, 3, async |world| {
             let mut operator = operator_of_settled(world).await?;
             world.lines.set_weather(lines::Weather { delay_ms_max: 150, lost: 0, late: 20 });
             world.places.iter().for_each(|place| place.disk.slow_down(1_000));
             check_leader_stays(world, longest_command(&mut operator, Duration::from_secs(120))).await
         });
-    }
+    });
 }
 
 #[test]
 fn a_follower_that_misses_heartbeats_does_not_depose_the_leader() {
-    for seed in 0..count(4, 100) {
-        world::play(Seed(seed), 3, async |world| {
+    for_each_seed(0..count(4, 100), |seed| {
+        world::play(seed, 3, async |world| {
             let mut operator = operator_of_settled(world).await?;
             let (leader, _) = leadership(world)?;
             let follower = (leader + 1) % 3;
@@ -354,13 +354,13 @@ fn a_follower_that_misses_heartbeats_does_not_depose_the_leader() {
             world.lines.mend(leader, follower);
             check_leader_stays(world, longest_command(&mut operator, Duration::from_secs(10))).await
         });
-    }
+    });
 }
 
 #[test]
 fn a_follower_whose_disk_hangs_sends_its_clients_away_and_leaves_the_quorum() {
-    for seed in 0..count(2, 50) {
-        world::play(Seed(seed), 3, async |world| {
+    for_each_seed(0..count(2, 50), |seed| {
+        world::play(seed, 3, async |world| {
             let mut operator = operator_of_settled(world).await?;
             let (leader, _) = leadership(world)?;
             let hung = (leader + 1) % 3;
@@ -371,12 +371,12 @@ fn a_follower_whose_disk_hangs_sends_its_clients_away_and_leaves_the_quorum() {
                 counts => Err(format!("the leader and the follower count {counts:?} members")),
             }
         });
-    }
+    });
 }
 
 #[test]
 fn a_leader_whose_disk_hangs_is_replaced() {
-    for seed in 0..count(4, 100) {
+    for_each_seed(0..count(4, 100), |Seed(seed)| {
         world::play(Seed(seed), 3, async |world| {
             let mut operator = operator_of_settled(world).await?;
             let (hung, _) = leadership(world)?;
@@ -407,7 +407,7 @@ fn a_leader_whose_disk_hangs_is_replaced() {
             let took = began.elapsed();
             if took <= Duration::from_secs(15) { Ok(()) } else { Err(format!("there was no successor for {took:?}")) }
         });
-    }
+    });
 }
 
 #[test]

@@ -17,7 +17,7 @@ use store::{
     export,
 };
 use tests_crash::{Event, History, Kept, RecordingMount};
-use tests_kit::count;
+use tests_kit::{count, for_each_seed};
 use types::{
     ClusterId, Extent, ObjectId, ObjectName, OsdId, OsdUuid, PgId, PgRange, PoolId, Seed, SeededRandom, StoreOp,
     StoreRead, StoreReadResult, StoreUuid, Transaction, Uuid,
@@ -222,8 +222,15 @@ fn a_file_that_grows_and_shrinks_survives_a_loss_of_power() {
 }
 
 fn check_runs(format: Format) {
-    for seed in 0..count(1, 20) {
-        let Some(run) = run(Seed(seed), format) else { return };
+    let mut is_skipped = false;
+    for_each_seed(0..count(1, 20), |Seed(seed)| {
+        if is_skipped {
+            return;
+        }
+        let Some(run) = run(Seed(seed), format) else {
+            is_skipped = true;
+            return;
+        };
         let events = run.history.events();
         let places = |wanted: fn(&Event) -> bool| -> Vec<usize> {
             events.iter().enumerate().filter(|(_, event)| wanted(event)).map(|(index, _)| index).collect()
@@ -243,5 +250,5 @@ fn check_runs(format: Format) {
                 [Kept::Any, Kept::Any, Kept::Nothing, Kept::Any, Kept::All][usize::try_from(image).expect("small")];
             check_image(&run, end, kept, &mut random, &format!("seed {seed} end {end} of {} {kept:?}", events.len()));
         }
-    }
+    });
 }

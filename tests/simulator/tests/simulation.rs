@@ -2,7 +2,7 @@
 
 mod scripted;
 
-use tests_kit::{count, for_each_seed_in_parallel};
+use tests_kit::{count, for_each_seed, for_each_seed_in_parallel};
 use tests_machines::{Crossing, DirectReads, ERASURE_SEEDS_FROM, Fault, Profile, Report, Scenario, run, run_silently};
 use types::Seed;
 
@@ -30,9 +30,9 @@ fn erasure_coded_pools_survive_rot_separation_short_faults_and_long_absences() {
 fn direct_reads_and_their_fallbacks_are_linearizable() {
     let profile = Profile::named("direct-reads").expect("there is such a profile");
     let mut sum = Report::default();
-    for seed in 0..count(5, 200) {
-        sum.add(&run(Seed(seed), profile).unwrap_or_else(|failure| panic!("{failure}")));
-    }
+    for_each_seed(0..count(5, 200), |seed| {
+        sum.add(&run(seed, profile).unwrap_or_else(|failure| panic!("{failure}")));
+    });
     assert!(sum.direct_reads > 0 && sum.direct_read_fallbacks > 0, "{sum:?}");
 }
 

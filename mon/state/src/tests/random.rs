@@ -162,11 +162,9 @@ fn run(seed: Seed) -> u32 {
 
 #[test]
 fn random_events_keep_every_invariant() {
-    for number in 0..SEEDS {
-        let seed = Seed(number);
-        println!("seed {seed}");
+    tests_kit::for_each_seed(0..SEEDS, |seed| {
         run(seed);
-    }
+    });
 }
 
 #[test]

@@ -98,8 +98,8 @@ mod tests {
 
     #[test]
     fn interrupted_passes_converge_while_the_source_changes() {
-        for seed in 0..tests_kit::count(300_u64, 100_000) {
-            let mut state = seed;
+        tests_kit::for_each_seed(0..tests_kit::count(300_u64, 100_000), |seed| {
+            let mut state = seed.0;
             let mut below = |limit: u64| {
                 state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
                 (state >> 33) % limit
@@ -124,7 +124,7 @@ mod tests {
             assert!(plan(&history, &stored).iter().all(|step| matches!(step, Step::Keep(..))), "seed {seed}");
             let migrated = stored.iter().filter(|version| **version != own).map(|version| &version.etag);
             assert!(migrated.eq(history.iter().map(|listed| &listed.etag)), "seed {seed}");
-        }
+        });
     }
 
     #[test]

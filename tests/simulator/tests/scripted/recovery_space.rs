@@ -120,7 +120,7 @@ fn repair_keeps_holes_and_shared_blocks() {
 /// Healing compares the replicas, and the parity with the data.
 #[test]
 fn clones_are_recovered_exactly_after_any_change_between_them() {
-    for seed in 0..24 {
+    tests_kit::for_each_seed(0..24, |Seed(seed)| {
         let mut random = SeededRandom::new(Seed(seed));
         let mut script = if seed % 3 == 0 { Script::replicated(2) } else { Script::erasure(3, 2) };
         script.write("image", blocks(99, 40));
@@ -146,7 +146,7 @@ fn clones_are_recovered_exactly_after_any_change_between_them() {
         script.wait_until_healed();
         script.command(&format!("osd out {absent}"));
         script.wait_until_healed();
-    }
+    });
 }
 
 /// The receiver refuses the parts that build on a clone, as an older OSD does, and gets the whole object.

@@ -40,7 +40,7 @@ fn a_new_allocation_log_survives_a_crash_before_the_next_trim() {
 
 #[test]
 fn a_start_after_a_crash_reads_only_the_segments_of_the_journal() {
-    for seed in 0..runs(10, 200) {
+    tests_kit::for_each_seed(0..runs(10, 200), |Seed(seed)| {
         let (mut random, model) = (SeededRandom::new(Seed(seed)), MemoryStore::new());
         let (device, keys) = formatted(24 << 20);
         let (device, mut keys) = (Arc::new(device), Arc::new(keys));
@@ -81,7 +81,7 @@ fn a_start_after_a_crash_reads_only_the_segments_of_the_journal() {
             compare(&|read| engine.read(read), &model, &format!("seed {seed}, round {round}"));
             assert_eq!(engine.fsck(FsckDepth::Data).unwrap().problems, [], "seed {seed}, round {round}");
         }
-    }
+    });
 }
 
 #[test]

@@ -28,8 +28,8 @@ fn submit(engine: &Engine, transaction: Transaction) {
 #[test]
 fn no_flipped_bit_leads_to_wrong_bytes() {
     let (mut refused, mut damaged, mut unharmed) = (0, 0, 0);
-    for seed in 0..runs(20, 50) {
-        let mut random = SeededRandom::new(Seed(seed));
+    tests_kit::for_each_seed(0..runs(20, 50), |seed| {
+        let mut random = SeededRandom::new(seed);
         let (device, keys) = formatted(6 << 20);
         let (device, keys) = (Arc::new(device), Arc::new(keys));
         let engine = open(&device, &keys).expect("open");
@@ -77,7 +77,7 @@ fn no_flipped_bit_leads_to_wrong_bytes() {
                 }
             }
         }
-    }
+    });
     assert!(refused > 0 && damaged > 0 && unharmed > 0, "refused {refused} damaged {damaged} unharmed {unharmed}");
 }
 

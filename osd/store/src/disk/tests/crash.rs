@@ -322,7 +322,7 @@ fn crash_once(recorded: &Recorded, end: usize, style: CrashStyle, random: &mut S
 #[test]
 fn a_crash_leaves_a_prefix_with_everything_acknowledged() {
     let images = runs(10, 20);
-    for seed in 0..runs(15, 100) {
+    tests_kit::for_each_seed(0..runs(15, 100), |Seed(seed)| {
         let mut random = SeededRandom::new(Seed(!seed));
         let recorded = record(Seed(seed));
         let length = recorded.tape.length();
@@ -340,7 +340,7 @@ fn a_crash_leaves_a_prefix_with_everything_acknowledged() {
             let style = STYLES[random.below(4) as usize];
             crash_once(&recorded, end, style, &mut random, &format!("seed {seed}"));
         }
-    }
+    });
 }
 
 /// Crashes right after a reservation or a punch, in the superblock writes of an extension, and in the first writes to
@@ -348,7 +348,7 @@ fn a_crash_leaves_a_prefix_with_everything_acknowledged() {
 #[test]
 fn a_crash_while_the_file_grows_or_shrinks_loses_nothing() {
     let mut punch_count = 0;
-    for seed in 2000..2000 + runs(6, 60) {
+    tests_kit::for_each_seed(2000..2000 + runs(6, 60), |Seed(seed)| {
         let mut random = SeededRandom::new(Seed(!seed));
         let recorded = record_on(growing::formatted(DEVICE_BYTES), Seed(seed), Workload::Mixed);
         let inode = (DEVICE_BYTES - 4096) as u64;
@@ -365,14 +365,14 @@ fn a_crash_while_the_file_grows_or_shrinks_loses_nothing() {
                 crash_once(&recorded, end, STYLES[random.below(4) as usize], &mut random, &format!("seed {seed}"));
             }
         }
-    }
+    });
     assert!(punch_count >= 3, "{punch_count} punches");
 }
 
 #[test]
 fn a_crash_while_scrubs_defragment_loses_nothing() {
     let mut rewrites = 0;
-    for seed in 3000..3000 + runs(6, 60) {
+    tests_kit::for_each_seed(3000..3000 + runs(6, 60), |Seed(seed)| {
         let mut random = SeededRandom::new(Seed(!seed));
         let recorded = record_on(formatted(2 * DEVICE_BYTES), Seed(seed), Workload::Image);
         rewrites += recorded.rewrites;
@@ -385,14 +385,14 @@ fn a_crash_while_scrubs_defragment_loses_nothing() {
             let end = (at + random.below(8) as usize).min(recorded.tape.length());
             crash_once(&recorded, end, STYLES[random.below(4) as usize], &mut random, &format!("seed {seed}"));
         }
-    }
+    });
     assert!(rewrites >= 10, "{rewrites} rewrites");
 }
 
 #[test]
 fn a_crash_loses_nothing_of_clones_that_share_segments_nor_of_a_write_back_in_slices() {
     let mut rewrites = 0;
-    for seed in 4000..4000 + runs(12, 100) {
+    tests_kit::for_each_seed(4000..4000 + runs(12, 100), |Seed(seed)| {
         let mut random = SeededRandom::new(Seed(!seed));
         let recorded = record_on(formatted(2 * DEVICE_BYTES), Seed(seed), Workload::Family);
         rewrites += recorded.rewrites;
@@ -400,7 +400,7 @@ fn a_crash_loses_nothing_of_clones_that_share_segments_nor_of_a_write_back_in_sl
             let end = random.below(recorded.tape.length() as u64 + 1) as usize;
             crash_once(&recorded, end, STYLES[random.below(4) as usize], &mut random, &format!("seed {seed}"));
         }
-    }
+    });
     assert!(rewrites >= 10, "{rewrites} rewrites");
 }
 
@@ -420,7 +420,8 @@ fn image_with_backlog(recorded: &Recorded, random: &mut SeededRandom) -> (Memory
 #[test]
 fn further_crashes_before_the_write_back_of_a_replay_lose_nothing() {
     // These seeds have an allocation log, and frequent checkpoints that flush it.
-    for seed in (1000..1000 + runs(3, 40)).map(|number| number * 15 + 1) {
+    tests_kit::for_each_seed(1000..1000 + runs(3, 40), |Seed(seed)| {
+        let seed = seed * 15 + 1;
         let mut random = SeededRandom::new(Seed(!seed));
         let format = if random.chance(1, 3) { growing::formatted } else { formatted };
         let workload = if random.chance(1, 3) { Workload::Family } else { Workload::Mixed };
@@ -436,7 +437,7 @@ fn further_crashes_before_the_write_back_of_a_replay_lose_nothing() {
                 crash_once(&recorded, end, STYLES[random.below(4) as usize], &mut random, &context);
             }
         }
-    }
+    });
 }
 
 /// Between two flushes a device may lose any part of what was written: here each prefix of it is what is left, and once
@@ -444,7 +445,7 @@ fn further_crashes_before_the_write_back_of_a_replay_lose_nothing() {
 #[test]
 fn every_prefix_of_what_was_written_since_a_flush_is_a_state_to_go_on_from() {
     let mut images = 0;
-    for seed in 1000..1000 + runs(5, 50) {
+    tests_kit::for_each_seed(1000..1000 + runs(5, 50), |Seed(seed)| {
         let mut random = SeededRandom::new(Seed(!seed));
         let recorded = record(Seed(seed));
         let flushes = recorded.tape.positions(|event| matches!(event, TapeEvent::DeviceFlush));
@@ -463,6 +464,6 @@ fn every_prefix_of_what_was_written_since_a_flush_is_a_state_to_go_on_from() {
                 }
             }
         }
-    }
+    });
     assert!(images >= runs(50, 500), "{images} images");
 }

@@ -113,8 +113,8 @@ fn a_full_device_refuses_data_takes_removals_and_goes_on() {
 /// last unit; then the power goes. What was acknowledged is there, what was refused is not, removals work, and it goes on.
 #[test]
 fn filled_as_fast_as_writes_come_then_crashed_then_emptied_and_filled_again() {
-    for seed in 0..runs(4, 40) {
-        let mut random = SeededRandom::new(Seed(seed));
+    tests_kit::for_each_seed(0..runs(4, 40), |seed| {
+        let mut random = SeededRandom::new(seed);
         let (device, keys) = formatted(4 << 20);
         let tape = Tape::new(device.content(), keys.content());
         let device = Arc::new(MemoryDevice::recorded(device.content(), Arc::clone(&tape)));
@@ -191,7 +191,7 @@ fn filled_as_fast_as_writes_come_then_crashed_then_emptied_and_filled_again() {
             compare(&|read| engine.read(read), &model, &context);
             assert_eq!(engine.fsck(FsckDepth::Data).expect("fsck").problems, [], "{context}");
         }
-    }
+    });
 }
 
 /// The story: a replica's log entries 7 and 8 were on their way to a full device; 7 was refused, 8 found room in a unit

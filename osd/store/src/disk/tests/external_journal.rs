@@ -53,7 +53,7 @@ fn small_write() -> Transaction {
 #[test]
 fn a_crash_keeps_what_was_acknowledged_whichever_device_loses_its_cache() {
     use CrashStyle::{KeepAll, LoseUnflushed, Scramble};
-    for seed in 0..runs(3, 40) {
+    tests_kit::for_each_seed(0..runs(3, 40), |Seed(seed)| {
         let mut random = SeededRandom::new(Seed(seed));
         let ring_bytes = if seed % 2 == 0 { WIDE_RING_BYTES } else { RING_BYTES };
         let (device, journal, keys) = formatted_with_ring(identity(), ring_bytes);
@@ -90,7 +90,7 @@ fn a_crash_keeps_what_was_acknowledged_whichever_device_loses_its_cache() {
             compare(&|read| engine.read(read), &models[number as usize], &context);
             assert_eq!(engine.fsck(FsckDepth::Data).unwrap().problems, [], "{context}");
         }
-    }
+    });
 }
 
 #[test]

@@ -26,28 +26,28 @@ const STEPS: u64 = 500;
 
 #[test]
 fn answers_as_the_model_does() {
-    for seed in 0..runs(100, 1000) {
-        run(Seed(seed), transaction, read);
-    }
+    tests_kit::for_each_seed(0..runs(100, 1000), |seed| {
+        run(seed, transaction, read);
+    });
 }
 
 #[test]
 fn answers_as_the_model_does_while_scrubs_defragment() {
-    for seed in 0..runs(15, 300) {
-        run(Seed(seed), image_transaction, |random| scrub_read(random.below(2)));
-    }
+    tests_kit::for_each_seed(0..runs(15, 300), |seed| {
+        run(seed, image_transaction, |random| scrub_read(random.below(2)));
+    });
 }
 
 #[test]
 fn answers_as_the_model_does_while_clones_share_segments_and_cached_blocks() {
-    for seed in 0..runs(40, 600) {
-        run(Seed(seed), family_transaction, |random| {
+    tests_kit::for_each_seed(0..runs(40, 600), |seed| {
+        run(seed, family_transaction, |random| {
             let object = family()[random.below(7).min(4) as usize].clone();
             // The short range fits the clone cache.
             let extent = Extent { offset: 0, length: if random.chance(1, 2) { 24 << 10 } else { 4 << 20 } };
             if random.chance(1, 4) { StoreRead::Data { object, extent } } else { StoreRead::Stored { object, extent } }
         });
-    }
+    });
 }
 
 fn run(seed: Seed, transaction: fn(&mut SeededRandom) -> Transaction, read: fn(&mut SeededRandom) -> StoreRead) {

@@ -52,9 +52,9 @@ fn open(place: &Place) -> DiskStore {
 
 #[test]
 fn answers_as_the_model_does_with_threads_files_and_rocksdb() {
-    for seed in 0..runs(3, 30) {
+    tests_kit::for_each_seed(0..runs(3, 30), |Seed(seed)| {
         compare_with_the_model(&formatted(96 << 20), seed);
-    }
+    });
 }
 
 #[test]

@@ -32,7 +32,7 @@ fn change(number: u64, random: &mut SeededRandom) -> Vec<StoreOp> {
 fn a_salvaged_store_returns_the_newest_data_or_an_error_for_all_that_it_has_not_named() {
     let options = StoreOptions { memory_bytes: 64 << 20, journal_bytes: Some(16 << 20) };
     let mut outcomes = BTreeSet::new();
-    for seed in 0..runs(10, 200) {
+    tests_kit::for_each_seed(0..runs(10, 200), |Seed(seed)| {
         let (mut random, model) = (SeededRandom::new(Seed(seed)), MemoryStore::new());
         let directory = tempfile::tempdir().unwrap();
         let (device, db) = (directory.path().join("block"), directory.path().join("db"));
@@ -111,6 +111,6 @@ fn a_salvaged_store_returns_the_newest_data_or_an_error_for_all_that_it_has_not_
         }
         assert!(lost.len() as u64 <= lost_max, "seed {seed}: {} objects are lost", lost.len());
         store.close().unwrap();
-    }
+    });
     assert_eq!(outcomes, ["data", "names", "omaps"].into());
 }

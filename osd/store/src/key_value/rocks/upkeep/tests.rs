@@ -104,9 +104,11 @@ fn damage(bytes: &mut Vec<u8>, seed: u64) {
 #[test]
 fn a_flipped_bit_a_lost_sector_or_a_cut_in_any_file_loses_nothing() {
     let sample = Sample::new();
-    for (name, _) in sample.files.iter().filter(|(_, bytes)| !bytes.is_empty()) {
-        let is_essential = name.ends_with(".sst") || name.starts_with("MANIFEST") && !name.contains('.');
-        for seed in 0..if is_essential { tests_kit::count(24, 600) } else { 4 } {
+    let is_essential = |name: &str| name.ends_with(".sst") || name.starts_with("MANIFEST") && !name.contains('.');
+    tests_kit::for_each_seed(0..tests_kit::count(24, 600), |Seed(seed)| {
+        for (name, _) in
+            sample.files.iter().filter(|(name, bytes)| !bytes.is_empty() && (seed < 4 || is_essential(name)))
+        {
             let (_directory, path) = sample.damaged(name, |bytes| damage(bytes, seed));
             let keys =
                 RocksKeyValue::open(&path, MEMORY_BYTES).unwrap_or_else(|error| panic!("{name}, seed {seed}: {error}"));
@@ -116,7 +118,7 @@ fn a_flipped_bit_a_lost_sector_or_a_cut_in_any_file_loses_nothing() {
             assert_eq!(content(&keys).map(|found| found == sample.content), Ok(true), "{name}, seed {seed}");
             assert_eq!(keys.take_damage().unrepaired, [""; 0], "{name}, seed {seed}");
         }
-    }
+    });
 }
 
 #[test]
@@ -174,10 +176,12 @@ fn a_scan_around_damage_returns_everything_outside_the_gaps_and_nothing_stale() 
             lost_by(name, "two bits", &|bytes| [100, bytes.len() * 3 / 4].into_iter().for_each(|at| bytes[at] ^= 1));
         assert!((1..600).contains(&lost), "{name}: {lost} entries");
         assert!(lost_by(name, "removed", &Vec::clear) > 0);
-        for seed in 0..tests_kit::count(12, 300) {
+    }
+    tests_kit::for_each_seed(0..tests_kit::count(12, 300), |Seed(seed)| {
+        for name in sample.tables() {
             lost_by(name, &format!("seed {seed}"), &|bytes| damage(bytes, seed));
         }
-    }
+    });
 }
 
 fn created() -> (tempfile::TempDir, RocksKeyValue, SeededRandom) {
