@@ -4,6 +4,7 @@ import errno
 import json
 import os
 import queue
+import threading
 import unittest
 
 import rados
@@ -167,6 +168,24 @@ class Librados(unittest.TestCase):
         self.command("log", logtext=["from", "python"])
         while lines.get(timeout=WAIT_SECONDS) != b"from python":
             pass
+
+    def check_that_a_log_callback_ends_before(self, successor):
+        started, replaced, outlived = threading.Event(), threading.Event(), queue.Queue()
+
+        def callback(*_):
+            started.set()
+            outlived.put(replaced.wait(0.5))
+
+        self.cluster.monitor_log("info", callback, None)
+        self.command("log", logtext=["slow"])
+        self.assertTrue(started.wait(WAIT_SECONDS))
+        self.cluster.monitor_log("info", successor, None)
+        replaced.set()
+        self.assertFalse(outlived.get(timeout=WAIT_SECONDS))
+
+    def test_no_log_callback_outlives_its_subscription(self):
+        self.check_that_a_log_callback_ends_before(lambda *_: None)
+        self.check_that_a_log_callback_ends_before(None)
 
 
 if __name__ == "__main__":

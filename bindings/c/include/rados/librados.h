@@ -980,7 +980,7 @@ int rados_osd_command(rados_t cluster, int osd, const char **command, size_t cou
 /* ---- The cluster log ---- */
 
 /* Passes new cluster log entries of at least `level` (`info`, `warn` or `error`) to `callback`, and replaces an
- * earlier subscription. A NULL callback unsubscribes. */
+ * earlier subscription. A NULL callback unsubscribes. Both wait for a callback that is running. */
 int rados_monitor_log(rados_t cluster, const char *level, rados_log_callback_t callback, void *argument);
 
 /* Subscribes like `rados_monitor_log`, with a callback that also receives the channel. */

@@ -37,6 +37,14 @@ pub(crate) struct Subscription {
     poller: AbortHandle,
 }
 
+impl Subscription {
+    fn start(connection: &Arc<Connection>, listener: Listener) -> Result<Self> {
+        let (known, is_ended) = (connection.query(COMMAND, &[])?, Arc::<AtomicBool>::default());
+        let poller = connection.spawn(poll(Arc::clone(connection), known, listener, Arc::clone(&is_ended)));
+        Ok(Self { is_ended, poller })
+    }
+}
+
 impl Drop for Subscription {
     fn drop(&mut self) {
         self.is_ended.store(true, Ordering::SeqCst);
@@ -110,28 +118,33 @@ async fn poll(connection: Arc<Connection>, mut known: Value, listener: Listener,
     }
 }
 
+fn priorities(level: Text) -> Result<&'static [&'static str]> {
+    match level.text()? {
+        "debug" | "info" => Ok(&["[INF]", "[WRN]", "[ERR]"]),
+        "sec" | "warn" | "warning" => Ok(&["[WRN]", "[ERR]"]),
+        "err" | "error" => Ok(&["[ERR]"]),
+        _ => Err(Errno::INVALID),
+    }
+}
+
 fn subscribe(cluster: Rados, level: Text, callbacks: (LogCallback, LogCallback2), argument: Opaque) -> Result<c_int> {
     let (client, connection) = (cluster.get()?, cluster.connection()?);
-    if matches!(callbacks, (None, None)) {
-        lock(&client.log).take();
-        return Ok(0);
-    }
-    let priorities: &[&str] = match level.text()? {
-        "debug" | "info" => &["[INF]", "[WRN]", "[ERR]"],
-        "sec" | "warn" | "warning" => &["[WRN]", "[ERR]"],
-        "err" | "error" => &["[ERR]"],
-        _ => return Err(Errno::INVALID),
+    let subscription = match callbacks {
+        (None, None) => None,
+        _ => Some(Subscription::start(&connection, Listener { callbacks, argument, priorities: priorities(level)? })?),
     };
-    let (known, is_ended) = (connection.query(COMMAND, &[])?, Arc::<AtomicBool>::default());
-    let listener = Listener { callbacks, argument, priorities };
-    let poller = connection.spawn(poll(Arc::clone(&connection), known, listener, Arc::clone(&is_ended)));
-    *lock(&client.log) = Some(Subscription { is_ended, poller });
+    let earlier = std::mem::replace(&mut *lock(&client.log), subscription);
+    if let Some(earlier) = earlier {
+        drop(earlier);
+        // The program may free the earlier argument as soon as this call returns, as python3-rados does.
+        connection.executor.callbacks.flush();
+    }
     Ok(0)
 }
 
 export!(
     /// Passes new cluster log entries of at least `level` (`info`, `warn` or `error`) to `callback`, and replaces an
-    /// earlier subscription. A NULL callback unsubscribes.
+    /// earlier subscription. A NULL callback unsubscribes. Both wait for a callback that is running.
     fn rados_monitor_log(cluster: Rados, level: Text, callback: LogCallback, argument: Opaque) -> c_int {
         subscribe(cluster, level, (callback, None), argument)
     }
