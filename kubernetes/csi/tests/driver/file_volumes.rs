@@ -174,8 +174,8 @@ assert select.select([worker], [], [], 120)[0]'"
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mount_that_defers_metadata_ends_with_a_crash_and_survives_an_orderly_restart() {
-    if is_older_than_linux([7, 3]) || !std::path::Path::new("/dev/loop-control").exists() {
-        return tests_kit::skip("this test needs loop devices, and Linux 7.3, which passes `syncfs` on");
+    if is_older_than_linux([6, 18]) || !std::path::Path::new("/dev/loop-control").exists() {
+        return tests_kit::skip("this test needs loop devices, and Linux 6.18, which passes `syncfs` on");
     }
     let Some(harness) = Harness::with_nodes(Kind::File).await else { return };
     let mounter = harness.mounter("a").await;
