@@ -293,6 +293,10 @@ pub(crate) fn plan_stateless(
             pod["serviceAccountName"] = account.as_str().into();
         }
     }
+    if role == job_worker::ROLE {
+        // Backups keep their cache and their index there, and the root file system is read-only.
+        mount(&mut pod, "scratch", json!({ "emptyDir": {} }), "/var/tmp");
+    }
     add_liveness_probe(&mut pod, &format!("{role}.$POD_NAME"));
     let mut unreachable =
         json!({ "key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute" });

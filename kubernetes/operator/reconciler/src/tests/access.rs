@@ -96,6 +96,8 @@ fn a_worker_with_its_own_key_starts_with_the_first_job() {
     assert_eq!(pod["containers"][0]["args"], json!(["--id", "$(POD_NAME)"]));
     assert_eq!(pod["volumes"][1]["secret"]["items"][0]["key"], "client.job.c-job.keyring");
     assert_eq!(pod["serviceAccountName"], json!(null));
+    let mounts = pod["containers"][0]["volumeMounts"].as_array().unwrap();
+    assert!(mounts.contains(&json!({ "name": "scratch", "mountPath": "/var/tmp" })));
 
     let proxy = json!({ "name": "HTTPS_PROXY", "value": "http://proxy.test" });
     world.spec()["remoteAccess"] = json!({ "serviceAccountName": "backups", "env": [proxy] });
