@@ -20,10 +20,13 @@ use platform::durable::Replacement;
 use types::EntityName;
 
 use super::systemd::{SYSTEM_DIRECTORY, service_user};
-use crate::directory::{
-    folder::Folder,
-    mode::Keys,
-    plan::{Daemon, Role, daemon_directory, run_arguments, uses_systemd},
+use crate::{
+    directory::{
+        folder::Folder,
+        mode::Keys,
+        plan::{Daemon, Role, daemon_directory, run_arguments, uses_systemd},
+    },
+    system::memory::OSD_COUNT_FILE,
 };
 
 const ARGUMENTS_FILE: &str = "arguments.json";
@@ -72,6 +75,9 @@ pub(crate) fn prepare_daemon(folder: &Folder, daemon: &Daemon) -> Result<()> {
     let arguments = run_arguments(folder, daemon);
     let arguments: Vec<_> = arguments.iter().map(|argument| argument.to_string_lossy()).collect();
     write_owned(&directory, ARGUMENTS_FILE, &serde_json::to_vec(&arguments)?, Some(&owner))?;
+    if daemon.role == Role::Osd {
+        write_owned(&directory, OSD_COUNT_FILE, format!("{}\n", folder.osd_count()).as_bytes(), Some(&owner))?;
+    }
     let data = folder.data_path(&daemon.name);
     if matches!(daemon.role, Role::Mgr | Role::Nfs) {
         provide_directory(&data, Some(&owner))?;

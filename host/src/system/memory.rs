@@ -16,6 +16,20 @@ const OTHER_DAEMONS_BYTES: u64 = 2 << 30;
 const SERVER_BYTES_MIN: u64 = 256 << 20;
 const OSD_BYTES_MIN: u64 = 64 << 20;
 
+/// The file in `etc/osd.N` with the number of the host's OSDs. An OSD's systemd unit hides the others' directories.
+pub(crate) const OSD_COUNT_FILE: &str = "osd-count";
+
+/// The number of OSDs in the cluster directory that holds the OSD in `data`.
+fn osds_of_host(data: &Path) -> u64 {
+    let (Some(cluster), Some(name)) = (data.parent(), data.file_name()) else { return 1 };
+    let is_osd = |name: &str| name.strip_prefix("osd.").is_some_and(|id| id.parse::<u32>().is_ok());
+    let entries = fs::read_dir(cluster).into_iter().flatten().flatten();
+    let visible = entries.filter(|entry| is_osd(&entry.file_name().to_string_lossy())).count() as u64;
+    // The file exists only under systemd.
+    let recorded = fs::read_to_string(cluster.join("etc").join(name).join(OSD_COUNT_FILE)).unwrap_or_default();
+    recorded.trim().parse().unwrap_or(visible).max(1)
+}
+
 /// The lowest memory limit of a cgroup and its ancestors.
 #[derive(Debug, PartialEq, Eq)]
 struct Limit {
@@ -76,11 +90,7 @@ impl HostMemory {
 
     /// The store's share for the OSD in `data`. The OSDs of one cluster directory get equal shares.
     pub fn osd_bytes(&self, data: &Path) -> u64 {
-        let siblings = data.parent().and_then(|directory| fs::read_dir(directory).ok());
-        let is_osd = |name: &str| name.strip_prefix("osd.").is_some_and(|id| id.parse::<u32>().is_ok());
-        let osds =
-            siblings.into_iter().flatten().flatten().filter(|entry| is_osd(&entry.file_name().to_string_lossy()));
-        let osds = osds.count().max(1) as u64;
+        let osds = osds_of_host(data);
         let of_machine = (self.installed / 4).max((self.installed / 4 * 3).saturating_sub(OTHER_DAEMONS_BYTES)) / osds;
         let of_cgroup = |limit: &Limit| limit.bytes / 4 / if limit.is_of_one_osd() { 1 } else { osds };
         of_machine.min(self.limit.as_ref().map_or(u64::MAX, of_cgroup)).clamp(CACHE_BYTES_MIN, Self::OSD_BYTES_MAX)
@@ -148,6 +158,18 @@ mod tests {
         assert_eq!([100, 2048, 1 << 20].map(|limit| mebibytes(limited(limit, ""))), [16, 256, 1024]);
         assert_eq!(mebibytes(limited(2048, "system.slice/ika@osd.0.service")), 512);
         assert_eq!([512, 4096, 6144].map(|installed| mebibytes(machine(installed))), [64, 512, 1024]);
+    }
+
+    #[test]
+    fn an_osd_that_sees_no_others_uses_the_recorded_count() {
+        let directory = tempfile::tempdir().unwrap();
+        let [data, settings] = ["osd.3", "etc/osd.3"].map(|name| directory.path().join(name));
+        for path in [&data, &settings] {
+            fs::create_dir_all(path).unwrap();
+        }
+        assert_eq!(machine(4096).osd_bytes(&data), 1 << 30);
+        fs::write(settings.join(OSD_COUNT_FILE), "8\n").unwrap();
+        assert_eq!(machine(4096).osd_bytes(&data), 128 << 20);
     }
 
     fn machine(mebibytes: u64) -> HostMemory {
