@@ -141,6 +141,7 @@ fn new_osds(folder: &Folder) -> Vec<Uuid> {
 pub(super) fn attach(folder: &Folder, options: &ServerOptions, launcher: &mut Launcher<'_>) -> Result<()> {
     let given = given(options)?;
     let mut unused: BTreeSet<&PathBuf> = given.iter().collect();
+    let mut missing = Vec::new();
     for osd in existing_osds(folder) {
         let Some(name) = folder.added_osd(osd).map(|record| format!("db-{}", record.uuid)) else { continue };
         let link = folder.osd_path(osd).join(LINK);
@@ -153,20 +154,28 @@ pub(super) fn attach(folder: &Folder, options: &ServerOptions, launcher: &mut La
                 bail!("{} and {} hold the DB of osd.{osd}: one is a copy", one.display(), other.display())
             }
             [] if options.degraded => Path::new("not-given").join(&name),
-            [] => bail!(
-                "no --db-dir holds {name}, the journal and metadata of osd.{osd}; mount its disk and name the directory. \
-                 If it is lost, empty {} and start with --accept-loss; --degraded starts without osd.{osd} for now",
-                folder.osd_directory(osd).display()
-            ),
+            [] => {
+                missing.push(lacks_db(folder, osd, &name));
+                continue;
+            }
         };
         if target != former {
             Replacement::of(&link).link(&target).with_context(|| format!("link {}", link.display()))?;
         }
     }
+    ensure!(missing.is_empty(), "{}", missing.join("\n"));
     for path in unused.into_iter().filter(|_| new_osds(folder).is_empty()) {
         launcher.say(&format!("warning: no OSD uses --db-dir {}; only a new OSD can", path.display()));
     }
     Ok(())
+}
+
+fn lacks_db(folder: &Folder, osd: OsdId, name: &str) -> String {
+    format!(
+        "no --db-dir holds {name}, the journal and metadata of osd.{osd}; mount its disk and name the directory. \
+         If it is lost, empty {} and start with --accept-loss; --degraded starts without osd.{osd} for now",
+        folder.osd_directory(osd).display()
+    )
 }
 
 /// Chooses the DB directories of the OSDs that this start creates. After a refusal, their directories can be omitted.

@@ -70,6 +70,8 @@ fn the_loss_of_a_shared_ssd_is_predicted_and_loses_nothing() -> Result<()> {
 
         fs::remove_dir_all(db[0])?;
         refuses(with_db(data, db)?.arg("--accept-loss"), "If it is lost, empty")?;
+        // The first refusal already names the SSD's second OSD.
+        refuses(&mut with_db(data, db)?, &format!("If it is lost, empty {}", data[2].display()))?;
         fs::remove_dir_all(data[0].join("osd.0"))?;
         fs::remove_dir_all(data[2])?;
         let running = Running::start(with_db(data, db)?.arg("--accept-loss")).await?;
