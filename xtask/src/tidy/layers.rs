@@ -177,6 +177,7 @@ const TABLE: &[Row] = &[
             "ika-s3-policy",
             "ika-types",
             "ika-replies",
+            "ika-protection",
             "ika-client",
             "ika-index",
             "ika-telemetry",
