@@ -23,12 +23,21 @@ struct Replica {
     range: PgRange,
     interval: Epoch,
     info: PgInfo,
+    /// A shard holds one part in this many of the PG's bytes.
+    data_shards: u32,
     blocked_by: Vec<OsdId>,
+}
+
+#[derive(Clone, Copy)]
+struct Scan {
+    sample: SpaceSample,
+    /// The PG's logical size at the time of the scan.
+    pg_bytes: u64,
 }
 
 struct Measured {
     replica: Replica,
-    sample: Option<SpaceSample>,
+    scan: Option<Scan>,
     /// Passes over all PGs that have found the replica in this state.
     passes: u64,
 }
@@ -60,11 +69,8 @@ impl Meter {
             && let Some(id) = self.pass.pop()
         {
             let Some(replica) = replicas.get(&id) else { continue };
-            let known = self.measured.entry(id).or_insert_with(|| Measured {
-                replica: replica.clone(),
-                sample: None,
-                passes: 0,
-            });
+            let known =
+                self.measured.entry(id).or_insert_with(|| Measured { replica: replica.clone(), scan: None, passes: 0 });
             if known.replica != *replica {
                 (known.replica, known.passes) = (replica.clone(), 0);
             }
@@ -73,7 +79,7 @@ impl Meter {
             if known.passes.is_power_of_two() {
                 let begun = boot_clock_now();
                 match store.measure(&replica.range.begin(), &replica.range.end()) {
-                    Ok(sample) => known.sample = sample,
+                    Ok(sample) => known.scan = sample.map(|sample| Scan { sample, pg_bytes: replica.info.bytes }),
                     Err(error) => tracing::warn!(pg = %id, %error, "cannot measure the space of a PG"),
                 }
                 self.paid_at = self.paid_at.max(begun) + boot_clock_now().since(begun) * TIME_SHARE;
@@ -90,9 +96,9 @@ impl Meter {
     ) -> Result<SpaceReport> {
         self.advance(store, replicas);
         let mut report = SpaceReport::default();
-        report.pgs.extend(
-            self.measured.iter().filter_map(|(id, known)| Some(estimate(*id, known.sample?, &replicas[id].info))),
-        );
+        report
+            .pgs
+            .extend(self.measured.iter().filter_map(|(id, known)| Some(estimate(*id, known.scan?, &replicas[id]))));
         let metadata = store.take_metadata_damage();
         if release >= Release::SIXTH {
             for (id, replica) in replicas {
@@ -111,16 +117,23 @@ impl Meter {
 }
 
 /// Scales a partial sample by the PG's exact logical size. That has no sampling error if all objects are dense.
-fn estimate(id: ShardedPgId, sample: SpaceSample, info: &PgInfo) -> PgSpace {
-    let scale = |bytes: u64, whole: u64, part: u64| {
-        let scaled = (u128::from(bytes) * u128::from(whole)).checked_div(part.into()).filter(|_| sample.is_partial);
-        scaled.and_then(|scaled| u64::try_from(scaled).ok()).unwrap_or(bytes)
-    };
+///
+/// A large OSD scans a PG rarely, so the result also follows the change of that size since the scan.
+fn estimate(id: ShardedPgId, Scan { sample, pg_bytes }: Scan, Replica { info, data_shards, .. }: &Replica) -> PgSpace {
+    let extend = |bytes, whole, part| scale(bytes, whole, part).filter(|_| sample.is_partial).unwrap_or(bytes);
+    let scanned = extend(sample.data_bytes, pg_bytes, sample.logical_bytes);
+    // The change is as sparse as the scanned data, but has none of its padding or snapshots.
+    let logical_change = info.bytes.abs_diff(pg_bytes);
+    let change = scale(logical_change, scanned, pg_bytes).unwrap_or(0).min(logical_change / u64::from(*data_shards));
     let mut space = PgSpace::new(id);
     (space.objects, space.logical_bytes) = (info.objects, info.bytes);
-    space.data_bytes = scale(sample.data_bytes, info.bytes, sample.logical_bytes);
-    space.omap_bytes = scale(sample.omap_bytes, info.objects, sample.objects);
+    space.data_bytes = if info.bytes < pg_bytes { scanned - change } else { scanned.saturating_add(change) };
+    space.omap_bytes = extend(sample.omap_bytes, info.objects, sample.objects);
     space
+}
+
+fn scale(bytes: u64, whole: u64, part: u64) -> Option<u64> {
+    u64::try_from((u128::from(bytes) * u128::from(whole)).checked_div(part.into())?).ok()
 }
 
 /// The active manager and the replicas to report; `None` below the upgrade gate.
@@ -131,7 +144,13 @@ fn list_replicas(osd: &Osd) -> Option<Listing> {
         let range = PgRange::of(pg.sharded_id().stored(), pool.pg_num);
         Some((
             pg.sharded_id(),
-            Replica { range, interval: pg.interval(), info: pg.info().clone(), blocked_by: pg.blocked_by().collect() },
+            Replica {
+                range,
+                interval: pg.interval(),
+                info: pg.info().clone(),
+                data_shards: pool.data_shards(),
+                blocked_by: pg.blocked_by().collect(),
+            },
         ))
     });
     let manager = map.managers.active.as_ref()?.address;
@@ -177,14 +196,36 @@ mod tests {
 
     use super::*;
 
+    fn estimate_at(scan: Scan, bytes: u64, data_shards: u32) -> PgSpace {
+        let pg = PgId { pool: PoolId(1), seed: 0 };
+        let info = PgInfo { objects: 30, bytes, ..PgInfo::empty(pg) };
+        let replica = Replica { range: PgRange::of(pg, 1), interval: Epoch(1), info, data_shards, blocked_by: vec![] };
+        estimate(pg.into(), scan, &replica)
+    }
+
     #[test]
     fn only_a_partial_sample_is_scaled() {
-        let pg = PgId { pool: PoolId(1), seed: 0 };
-        let info = PgInfo { objects: 30, bytes: 4000, ..PgInfo::empty(pg) };
         for (is_partial, expected) in [(false, (100, 7)), (true, (400, 21))] {
             let sample = SpaceSample { objects: 10, logical_bytes: 1000, data_bytes: 100, omap_bytes: 7, is_partial };
-            let space = estimate(pg.into(), sample, &info);
+            let space = estimate_at(Scan { sample, pg_bytes: 4000 }, 4000, 1);
             assert_eq!((space.data_bytes, space.omap_bytes), expected);
+        }
+    }
+
+    #[test]
+    fn the_space_follows_the_logical_size_between_scans() {
+        for (case, data_bytes, data_shards, expected) in [
+            ("dense", 1000, 1, [0, 1000, 5000]),
+            ("sparse", 100, 1, [0, 100, 500]),
+            ("padded, or with snapshots", 9000, 1, [8000, 9000, 13_000]),
+            ("a padded shard", 9000, 4, [8750, 9000, 10_000]),
+        ] {
+            let scan = Scan { sample: SpaceSample { data_bytes, ..SpaceSample::default() }, pg_bytes: 1000 };
+            assert_eq!(
+                [0, 1000, 5000].map(|bytes| estimate_at(scan, bytes, data_shards).data_bytes),
+                expected,
+                "{case}"
+            );
         }
     }
 }
