@@ -8,6 +8,7 @@ import json
 import os
 import random
 import shutil
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -40,6 +41,15 @@ ENDPOINT = "http://127.0.0.1:7480"
 CURL = """curl -sSf --fail-early --aws-sigv4 aws:amz:us-east-1:s3 --user "$IKA_ROOT_USER:$IKA_ROOT_PASSWORD" \
     -H x-amz-content-sha256:UNSIGNED-PAYLOAD"""
 CURL_NAMES = f"[000-{TREE_FILES - 1}]"
+WORKLOADS = {
+    "PUT": "s5cmd cp tree/ s3://aged/small/0-probe/",
+    "GET": "s5cmd cp 's3://aged/small/0-probe/*' probe/",
+    "DELETE": "s5cmd rm 's3://aged/small/0-probe/*'",
+    "files": "cp -r sample mnt/probe; diff -r sample mnt/probe; rm -r mnt/probe",
+    UNCACHED: f"xargs -P 8 -n {TREE_FILES // 8} {CURL} <reads >/dev/null",
+}
+ROUNDS = 9
+ITSELF = [sys.executable, "-B", "-m", f"{__package__}.old_server"]
 
 
 def sh(script: str) -> str:
@@ -88,6 +98,7 @@ class OldServer:
         self.trees = max(1, round(OBJECTS * scale / TREE_FILES))
         self.large_objects = self.peak_bytes = 0
         self.pids: list[int] = []
+        self.random = random.Random(0)
 
     def start(self, *options: str) -> None:
         words = ["ika", "server", *(f"{disk}/ika" for disk in DISKS), "--bucket", "aged", *options]
@@ -123,27 +134,13 @@ class OldServer:
         sh("ika schedule snapshot snapshots volume:files --every 1d --keep 24n")
         sh("ika backup schedule backups offsite volume:files --every 1d --keep 200n")
 
-    def costs(self, trees: int) -> dict[str, tuple[float, float]]:
-        """The seconds of each workload, and the server's CPU seconds. Each is the best of five rounds."""
-        say("measure the costs")
-        until("the background work has ended", is_quiet, 1800)
-        workloads = {
-            "PUT": "s5cmd cp tree/ s3://aged/small/0-probe/",
-            "GET": "s5cmd cp 's3://aged/small/0-probe/*' probe/",
-            "DELETE": "s5cmd rm 's3://aged/small/0-probe/*'",
-            "files": "cp -r sample mnt/probe; diff -r sample mnt/probe; rm -r mnt/probe",
-            UNCACHED: f"xargs -P 8 -n {TREE_FILES // 8} {CURL} <reads >/dev/null",
-        }
-        best = dict.fromkeys(workloads, (float("inf"), float("inf")))
-        for seed in range(5):
-            chosen = enumerate(random.Random(seed).choices(range(trees), k=TREE_FILES))
-            Path("reads").write_text("".join(f"{ENDPOINT}/aged/small/{tree}/{file:03}\n" for file, tree in chosen))
-            for name, script in workloads.items():
-                began, cpu = time.monotonic(), cpu_seconds()
-                sh(script)
-                best[name] = min(best[name][0], time.monotonic() - began), min(best[name][1], cpu_seconds() - cpu)
-        say("; ".join(f"{name}: {seconds:.2f} s, {cpu:.2f} CPU s" for name, (seconds, cpu) in best.items()))
-        return best
+    def measure(self, workload: str) -> tuple[float, float]:
+        """The workload's seconds, and the server's CPU seconds."""
+        chosen = enumerate(self.random.choices(range(self.trees), k=TREE_FILES))
+        Path("reads").write_text("".join(f"{ENDPOINT}/aged/small/{tree}/{file:03}\n" for file, tree in chosen))
+        began, cpu = time.monotonic(), cpu_seconds()
+        sh(WORKLOADS[workload])
+        return time.monotonic() - began, cpu_seconds() - cpu
 
     def run_job(self, name: str, count: str) -> None:
         """`count` is a command whose output changes with each run."""
@@ -212,17 +209,42 @@ class OldServer:
         until("the space of the deleted objects has returned", is_empty, 600, 3)
 
 
+def serve_as_reference() -> None:
+    """Runs a new server, and measures each workload that standard input names."""
+    server = OldServer(scale=0)
+    server.create()
+    until("the background work has ended", is_quiet, 1800)
+    for line in sys.stdin:
+        print(json.dumps(server.measure(line.strip())), flush=True)
+
+
+def compare(server: OldServer) -> dict[str, float]:
+    """The CPU time of each workload over a new server's. The servers take turns, because a machine's speed drifts."""
+    say("measure the costs")
+    until("the background work has ended", is_quiet, 1800)
+    ratios: dict[str, list[tuple[float, float]]] = {name: [] for name in WORKLOADS}
+    command = ["env", "-u", "IKA_AGEING_INSIDE", *ITSELF, "--program", "ika", "--reference"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as reference:
+        assert reference.stdout
+        for name in list(WORKLOADS) * ROUNDS:
+            print(name, file=reference.stdin, flush=True)
+            expect(reply := reference.stdout.readline(), "the new server has ended")
+            (new_seconds, new_cpu), (seconds, cpu) = json.loads(reply), server.measure(name)
+            ratios[name].append((new_seconds / seconds, cpu / new_cpu))
+    growth = {}
+    for name, rounds in ratios.items():
+        rate, growth[name] = map(statistics.median, zip(*rounds, strict=True))
+        say(f"{name}: {rate:.0%} of the new server's rate, for {growth[name]:.0%} of its CPU")
+    return growth
+
+
 def run(scale: float) -> None:
     server = OldServer(scale)
     server.create()
-    young = server.costs(trees=1)
     for stage in server.age, server.survive_faults, server.verify:
         say(stage.__name__.replace("_", " "))
         stage()
-    old = server.costs(server.trees)
-    growth = {name: cpu / young[name][1] for name, (_, cpu) in old.items()}
-    for name, (seconds, _) in old.items():
-        say(f"{name}: {young[name][0] / seconds:.0%} of the new server's rate, for {growth[name]:.0%} of its CPU")
+    growth = compare(server)
     server.empty()
     say(f"{server.trees * TREE_FILES} small and {server.large_objects} large objects; {server.peak_bytes // MIB} MiB")
     expect(server.peak_bytes <= MEMORY_BYTES, "the server has exceeded its memory budget")
@@ -235,11 +257,15 @@ def main() -> int:
     parser = argparse.ArgumentParser("old_server", description=__doc__)
     parser.add_argument("--program", type=Path, required=True, help="Test this `ika`")
     parser.add_argument("--scale", type=float, default=1, help="Use this fraction of the objects, bytes and backups")
+    parser.add_argument("--reference", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if not 0 < arguments.scale <= 1:
         parser.error(f"invalid --scale `{arguments.scale}`: expected more than 0, and at most 1")
     if "IKA_AGEING_INSIDE" in os.environ:
-        run(arguments.scale)
+        if arguments.reference:
+            serve_as_reference()
+        else:
+            run(arguments.scale)
         return 0
     with tempfile.TemporaryDirectory(prefix="ika-") as root:
         Path(root, "ika").symlink_to(arguments.program.resolve())
@@ -256,8 +282,7 @@ def main() -> int:
             "S3_ENDPOINT_URL": ENDPOINT,
         }
         first = ["bash", "-ec", 'ip link set lo up; mount -t tmpfs run /run; "$@"; exit', "old_server"]
-        again = [sys.executable, "-B", "-m", f"{__package__}.old_server", *sys.argv[1:]]
-        return subprocess.run([*NAMESPACES, *first, *again], cwd=root, env=environment).returncode
+        return subprocess.run([*NAMESPACES, *first, *ITSELF, *sys.argv[1:]], cwd=root, env=environment).returncode
 
 
 if __name__ == "__main__":
