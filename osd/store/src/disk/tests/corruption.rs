@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use types::{ErrorKind, Extent, Seed, SeededRandom, StoreOp, StoreRead, StoreReadResult, Transaction};
+use types::{ErrorKind, Extent, SeededRandom, StoreOp, StoreRead, StoreReadResult, Transaction};
 
 use super::{
     super::{checkpoint::Scope, engine::Engine, state::Change, superblock::Superblock},
