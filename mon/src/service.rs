@@ -253,10 +253,13 @@ impl Service {
         if !matches!(sent, Ok(Ok(()))) {
             return Err(Unanswered::NotLeading);
         }
-        match timeout_at(deadline, answered).await {
-            Ok(Ok(reply)) => Ok(reply),
-            Ok(Err(_)) | Err(_) => Err(Unanswered::NotLeading),
+        let Ok(Ok(reply)) = timeout_at(deadline, answered).await else { return Err(Unanswered::NotLeading) };
+        // A follower that forwards the reply may not have the change yet, so the leader waits for the backups. It also
+        // waits after a read, which may reveal a key that another command has just stored.
+        if matches!(request, ControlRequest::Command(_)) {
+            self.backups.flush(&self.shared).await;
         }
+        Ok(reply)
     }
 
     /// Passes the request on to the monitor that leads.
@@ -388,10 +391,6 @@ impl ControlHandler for Service {
             request => {
                 self.hold_watch(&request).await;
                 let reply = self.ask(Asker { entity: peer.entity, release: Some(peer.release) }, &request).await;
-                // Also after a read, which may reveal a key that another command has just stored.
-                if matches!(request, ControlRequest::Command(_)) {
-                    self.backups.flush(&self.shared).await;
-                }
                 self.relay_to_manager(&request, reply).await
             }
         }

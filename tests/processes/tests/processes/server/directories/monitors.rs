@@ -46,6 +46,13 @@ fn the_first_monitor_joins_the_survivors_after_the_loss_of_its_disk() -> Result<
         let running = Running::start(server(&paths)?.arg("--accept-loss")).await?;
         ensure!(running.said().contains("mon.a joins them again"), "{}", running.said());
         expect_monitors(paths[0], 3)?;
+        // Every directory has a key once it is acknowledged, also if a follower such as mon.a has forwarded the command.
+        for number in 0..10 {
+            ika(paths[0], &format!("config-key set forwarded-{number} value"))?;
+            for path in paths {
+                run(&format!("grep -q forwarded-{number} -r --include=monitors '{}/backups'", path.display()))?;
+            }
+        }
         s3.check("before", MIB)?;
         running.stop()
     })
