@@ -10,6 +10,7 @@ use std::{
     collections::VecDeque,
     fmt,
     io::IoSlice,
+    panic::RefUnwindSafe,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
     time::Duration,
 };
@@ -265,6 +266,9 @@ impl Outgoing {
         Ok(())
     }
 }
+
+// Programs may use a `SessionSender` in `catch_unwind`. The trait is not inferred for all of tokio's types.
+impl RefUnwindSafe for Outgoing {}
 
 /// The sending end of a session; clones share its queue.
 #[derive(Debug, Clone)]
