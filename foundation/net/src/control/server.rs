@@ -74,6 +74,17 @@ impl ControlServer {
         handler: Arc<dyn ControlHandler>,
         shutdown: impl Future<Output = ()> + Send + 'static,
     ) -> Result<Self> {
+        Self::start_boxed(address, identity, access, handler, Box::pin(shutdown))
+    }
+
+    /// Not generic, so the server is compiled once and with this crate's optimization (decision 0002).
+    fn start_boxed(
+        address: SocketAddr,
+        identity: Identity,
+        access: ClientAccess,
+        handler: Arc<dyn ControlHandler>,
+        shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
+    ) -> Result<Self> {
         identity.check()?;
         let (listener, local_address) = listen(address)?;
         let (stop, stopping) = watch::channel(false);
