@@ -30,6 +30,7 @@ use nix::{
         statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FUSE_SUPER_MAGIC, FsType, XFS_SUPER_MAGIC, fstatfs},
         statvfs::fstatvfs,
     },
+    unistd::syncfs,
 };
 use types::{DeviceCounts, Error, Result};
 
@@ -54,6 +55,10 @@ const CLAIM_RETRY: Duration = Duration::from_millis(50);
 const COPY_ON_WRITE: [FsType; 3] = [BTRFS_SUPER_MAGIC, FsType(0x2fc1_2fc1), FsType(0xca45_1a4e)];
 /// The least and the most free space that a growing file leaves on a file system without reservations.
 const MARGIN_BYTES: [u64; 2] = [1 << 30, 3 << 30];
+/// What writers of 1 GiB/s can take between two commits of btrfs, which are 30 s apart by default.
+const UNCOMMITTED_BYTES_MAX: u64 = 30 << 30;
+/// btrfs makes an extent of each reservation, and frees none of it while one of its blocks is in use.
+const BTRFS_EXTENT_BYTES: u64 = 4 << 20;
 
 /// A device of the operating system.
 pub struct FileDevice {
@@ -174,6 +179,30 @@ fn syncs_writes(file: &File) -> std::io::Result<bool> {
         || [EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC].contains(&fstatfs(file)?.filesystem_type()))
 }
 
+fn is_on_btrfs(file: &File) -> nix::Result<bool> {
+    Ok(fstatfs(file)?.filesystem_type() == BTRFS_SUPER_MAGIC)
+}
+
+fn allocate(file: &File, mut offset: u64, end: u64) -> nix::Result<()> {
+    let length_max = if is_on_btrfs(file)? { BTRFS_EXTENT_BYTES } else { u64::MAX };
+    while offset < end {
+        let length = (end - offset).min(length_max);
+        fallocate(file, FallocateFlags::empty(), offset.cast_signed(), length.cast_signed())?;
+        offset += length;
+    }
+    Ok(())
+}
+
+/// btrfs can report a reservation as free until its next commit. Forces that commit if the margin is within reach.
+fn update_free_space(file: &File) -> nix::Result<()> {
+    if !is_on_btrfs(file)? {
+        return Ok(());
+    }
+    let space = fstatvfs(file)?;
+    let free = space.blocks_available().saturating_mul(space.fragment_size());
+    if free < MARGIN_BYTES[1] + UNCOMMITTED_BYTES_MAX { syncfs(file) } else { Ok(()) }
+}
+
 fn failed_read(path: &Path, offset: u64, error: &std::io::Error) -> Error {
     Error::closed(format!("read at {offset} from device {}: {error}", path.display()))
 }
@@ -255,7 +284,7 @@ impl BlockDevice for FileDevice {
     fn reserve(&self, offset: u64, length: u64) -> Result<()> {
         let end = offset + length;
         let reserved = loop {
-            match fallocate(&self.file, FallocateFlags::empty(), offset.cast_signed(), length.cast_signed()) {
+            match allocate(&self.file, offset, end) {
                 Err(Errno::EINTR) => {}
                 Err(Errno::EOPNOTSUPP) => {
                     if !self.lacks_fallocate.swap(true, Ordering::Relaxed) {
@@ -270,6 +299,10 @@ impl BlockDevice for FileDevice {
         self.is_at_size_limit.store(is_too_large, Ordering::Relaxed);
         reserved.map_err(|error| self.failed(&format!("reserve {length} bytes for"), &error))?;
         self.size_bytes.fetch_max(end, Ordering::Relaxed);
+        // The error can be that of another program's file.
+        if let Err(error) = update_free_space(&self.file) {
+            tracing::warn!(device = self.name(), %error, "cannot sync the file system; it may overstate its free space");
+        }
         Ok(())
     }
 
