@@ -796,19 +796,19 @@ def interrupted() -> None:
     with cluster("a"), mounted() as mount:
         for name in ["changed", "kept"]:
             (mount / name).write_text("saved")
-        # The restore takes the directories in descending order.
+        # The restore fills sibling directories together, and creates large files before subdirectories.
         for name in ["last", "narrowed"]:
             (mount / name).mkdir(mode=0o750)
         (mount / "narrowed/link").symlink_to("target")
         (mount / "last/inner/private").mkdir(parents=True, mode=0o700)
         (mount / "last/inner/private/secret").write_text("saved")
-        (mount / "last/large").write_bytes(RANDOM.randbytes(6 * MIB))
-        large = digest(mount / "last/large")
+        (mount / "last/inner/large").write_bytes(RANDOM.randbytes(6 * MIB))
+        large = digest(mount / "last/inner/large")
         ika("remote add safe repository --passphrase-file passphrase")
         ika("backup create safe all")
     with cluster("b"), mounted() as mount:
         first = start(IKA, *restore.split(), "--limit", "256K")
-        until("the last file is begun", (mount / "last/large").exists)
+        until("the last file is begun", (mount / "last/inner/large").exists)
         kill(first)
         (mount / "changed").write_text("newer")
         (mount / "narrowed").chmod(0o700)
@@ -820,7 +820,7 @@ def interrupted() -> None:
         assert modes == [0o700, 0o750, 0o700], modes
         [aside] = mount.rglob("before-restore-*")
         assert [path.read_text() for path in [aside, mount / "changed", mount / "kept"]] == ["newer", "saved", "saved"]
-        assert digest(mount / "last/large") == large
+        assert digest(mount / "last/inner/large") == large
 
 
 def many() -> None:
