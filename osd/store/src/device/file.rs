@@ -67,6 +67,8 @@ pub struct FileDevice {
     size_bytes: AtomicU64,
     /// Set once the file system has rejected `fallocate`.
     lacks_fallocate: AtomicBool,
+    /// Whether space was reserved since the last flush.
+    has_new_reservation: AtomicBool,
     /// Whether the last reservation exceeded the largest file size.
     is_at_size_limit: AtomicBool,
     /// Whether a write may ask to be durable when it returns: the kernel itself sees to it here. Others, such as file systems in
@@ -103,6 +105,7 @@ impl FileDevice {
             path: path.into(),
             file,
             size_bytes,
+            has_new_reservation: AtomicBool::new(false),
             lacks_fallocate,
             is_at_size_limit: false.into(),
             syncs_writes,
@@ -299,10 +302,7 @@ impl BlockDevice for FileDevice {
         self.is_at_size_limit.store(is_too_large, Ordering::Relaxed);
         reserved.map_err(|error| self.failed(&format!("reserve {length} bytes for"), &error))?;
         self.size_bytes.fetch_max(end, Ordering::Relaxed);
-        // The error can be that of another program's file.
-        if let Err(error) = update_free_space(&self.file) {
-            tracing::warn!(device = self.name(), %error, "cannot sync the file system; it may overstate its free space");
-        }
+        self.has_new_reservation.store(true, Ordering::Relaxed);
         Ok(())
     }
 
@@ -325,7 +325,14 @@ impl BlockDevice for FileDevice {
 
     fn flush(&self) -> Result<()> {
         self.tally.flush();
-        self.file.sync_data().map_err(|error| self.failed("flush", &error))
+        self.file.sync_data().map_err(|error| self.failed("flush", &error))?;
+        // This error can be that of another program's file.
+        if self.has_new_reservation.swap(false, Ordering::Relaxed)
+            && let Err(error) = update_free_space(&self.file)
+        {
+            tracing::warn!(device = self.name(), %error, "cannot sync the file system; it may overstate its free space");
+        }
+        Ok(())
     }
 
     /// One call of the system instead of two, and one command where the device can write past its cache.
