@@ -76,7 +76,11 @@ pub(crate) fn prepare_daemon(folder: &Folder, daemon: &Daemon) -> Result<()> {
     let arguments: Vec<_> = arguments.iter().map(|argument| argument.to_string_lossy()).collect();
     write_owned(&directory, ARGUMENTS_FILE, &serde_json::to_vec(&arguments)?, Some(&owner))?;
     if daemon.role == Role::Osd {
-        write_owned(&directory, OSD_COUNT_FILE, format!("{}\n", folder.osd_count()).as_bytes(), Some(&owner))?;
+        let count = format!("{}\n", folder.osd_count());
+        // A full disk must not prevent the start.
+        if let Err(error) = write_owned(&directory, OSD_COUNT_FILE, count.as_bytes(), Some(&owner)) {
+            tracing::warn!("{} may exceed its share of the memory: {error:#}", daemon.name);
+        }
     }
     let data = folder.data_path(&daemon.name);
     if matches!(daemon.role, Role::Mgr | Role::Nfs) {
