@@ -26,8 +26,8 @@ use crate::{
     lineage::Lineage,
     releases::Releases,
     services::{
-        cluster_network::ClusterNetwork, drain::Drains, failure::Patience, flapping::Flapping, mds::Beacons,
-        planner::Planner, protection::Assessor, separation::KeptDown, slow::GoodSince,
+        cluster_network::ClusterNetwork, drain::Drains, failure::Patience, flapping::Flapping, managers::CutOff,
+        mds::Beacons, planner::Planner, protection::Assessor, separation::KeptDown, slow::GoodSince,
     },
     state::State,
 };
@@ -129,6 +129,7 @@ pub(crate) struct Memory {
     /// Processes that another process of the same OSD replaced, oldest first.
     pub replaced: BTreeMap<OsdId, Vec<BootNonce>>,
     pub managers: BTreeMap<String, ManagerHeard>,
+    pub cut_off: CutOff,
     pub mds: Beacons,
     pub cluster_network: ClusterNetwork,
     pub digest: Option<(Time, Arc<ClusterDigest>)>,
@@ -214,6 +215,7 @@ impl Memory {
         for manager in self.managers.values_mut() {
             manager.at = now;
         }
+        self.cut_off = CutOff::default();
         self.mds.forgive_silence(now);
         self.announcements.forgive_silence(now);
         self.failures.clear();

@@ -13,6 +13,7 @@ mod gray;
 mod health;
 mod join;
 mod lineage;
+mod managers;
 mod ownership;
 mod partitions;
 mod permissions;

@@ -242,7 +242,8 @@ impl<'a> Round<'a> {
         self.run_service("failure", |memory, draft| failure::plan_failures(now, settings, memory, draft));
         self.run_service("cluster network", |memory, draft| cluster_network::plan_addresses(now, memory, draft));
         self.run_service("out", |memory, draft| out::plan_out(now, settings, memory, draft));
-        self.run_service("managers", |memory, draft| managers::plan_managers(now, settings, memory, draft));
+        let map = self.map;
+        self.run_service("managers", |memory, draft| managers::plan_managers(now, settings, memory, map, draft));
         self.run_service("mds", |memory, draft| mds::plan_mds(now, &mut memory.mds, draft));
         self.run_service("resizing", |memory, draft| resizing::plan_resizing(now, settings, memory, draft));
         let state = self.input.state;
@@ -250,7 +251,6 @@ impl<'a> Round<'a> {
         self.run_service("ends", |_, draft| credentials::plan_ends(state, draft));
         self.run_service("rollbacks", |memory, draft| memory.rollbacks.plan(state, draft));
         self.run_service("blocklist", |_, draft| clients::plan_blocklist(draft));
-        let (state, map) = (self.input.state, self.map);
         let asker = &EntityName::new(EntityKind::Mon, "");
         self.run_service("quotas", |memory, draft| {
             quotas::plan_quotas(&View { now, asker, state, map, memory, settings }, draft)

@@ -1,15 +1,16 @@
 //! Which manager works and which stand by.
 //!
 //! Owns: the succession. The first to send a beacon works; a silent one is replaced by the first standby in order of
-//! names that is alive.
+//! names that is alive. So is a manager that reaches the monitors, but that no running primary reaches.
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
-use map::{Change, ManagerEntry};
-use types::{BootNonce, Error, Result, Time};
-use wire::ClusterDigest;
+use map::{Change, ManagerEntry, PublishedMap};
+use types::{BootNonce, Error, OsdId, Result, Time};
+use wire::{ClusterDigest, PgStateFlags};
 
 use crate::{
+    commands::view::fresh_digest,
     draft::Draft,
     entry::LogLevel,
     memory::{MANAGERS_MAX, ManagerHeard, Memory},
@@ -18,6 +19,19 @@ use crate::{
 
 /// Bytes of a manager's name.
 const NAME_BYTES_MAX: usize = 64;
+/// How long the active manager may lack the reports of all primaries. OSDs report every 2 s.
+const CUT_OFF_GRACE: Duration = Duration::from_secs(15);
+/// An OSD counts as running for this long after a beacon. It sends one every second.
+const RUNNING_FOR: Duration = Duration::from_secs(4);
+
+/// The managers that no running primary reaches, as in the room that a network partition has put out of service.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct CutOff {
+    /// The active manager, and since when it has been cut off.
+    active: Option<(String, Time)>,
+    /// The managers that were replaced since a primary last reported. Each is tried once, so the role does not circle.
+    replaced: BTreeSet<String>,
+}
 
 /// Notes a beacon; keeps its digest when it comes from the manager that works.
 pub(crate) fn note_beacon(
@@ -43,7 +57,57 @@ pub(crate) fn note_beacon(
     Ok(())
 }
 
-pub(crate) fn plan_managers(now: Time, settings: &Settings, memory: &mut Memory, draft: &mut Draft) -> Result<()> {
+/// Whether the manager has a current report of any PG. It shows the others as stale, unknown or creating.
+fn has_reports(digest: &ClusterDigest) -> bool {
+    let is_unreported = |state: PgStateFlags| {
+        state.contains(PgStateFlags::STALE) || state.without(PgStateFlags::CREATING) == PgStateFlags::default()
+    };
+    digest.pg_states.iter().any(|(state, _)| !is_unreported(*state))
+}
+
+/// Whether the primary of a listed PG sends beacons to the monitors.
+fn has_running_primary(now: Time, memory: &Memory, map: &PublishedMap, digest: &ClusterDigest) -> bool {
+    let is_running = |osd: OsdId| memory.osds.get(&osd).is_some_and(|heard| now.since(heard.at) <= RUNNING_FOR);
+    let mut placer = map.placer();
+    // The first test saves placing the PGs in every round of an outage.
+    map.up_osds().any(|(osd, _)| is_running(osd))
+        && digest.pgs_not_clean.iter().any(|row| placer.place(row.pg).acting_primary.is_some_and(is_running))
+}
+
+/// The standby that replaces the manager `active`, if that has been cut off for too long.
+fn replace_cut_off(
+    now: Time,
+    settings: &Settings,
+    memory: &mut Memory,
+    map: &PublishedMap,
+    active: &str,
+) -> Option<ManagerEntry> {
+    let earlier = memory.cut_off.active.take().filter(|(name, _)| name == active);
+    let digest = fresh_digest(now, memory, settings)?;
+    if has_reports(digest) {
+        memory.cut_off.replaced.clear();
+        return None;
+    }
+    if !has_running_primary(now, memory, map, digest) {
+        return None;
+    }
+    let Memory { cut_off, managers, .. } = memory;
+    let (_, since) = cut_off.active.insert(earlier.unwrap_or_else(|| (active.to_owned(), now)));
+    if now.since(*since) < CUT_OFF_GRACE {
+        return None;
+    }
+    cut_off.replaced.retain(|name| managers.contains_key(name));
+    cut_off.replaced.insert(active.to_owned());
+    managers.values().find(|heard| !cut_off.replaced.contains(&heard.entry.name)).map(|heard| heard.entry.clone())
+}
+
+pub(crate) fn plan_managers(
+    now: Time,
+    settings: &Settings,
+    memory: &mut Memory,
+    map: &PublishedMap,
+    draft: &mut Draft,
+) -> Result<()> {
     let grace = settings.manager_beacon_grace();
     // Whoever the map names but nobody heard since this leader began gets a full grace.
     let named = draft.map().managers.active.iter().chain(draft.map().managers.standbys.values());
@@ -57,6 +121,12 @@ pub(crate) fn plan_managers(now: Time, settings: &Settings, memory: &mut Memory,
         Some(active) => memory.managers.get(&active.name).map(|heard| heard.entry.clone()),
         None => None,
     };
+    if let Some(ManagerEntry { name, .. }) = &managers.active
+        && let Some(standby) = replace_cut_off(now, settings, memory, map, name)
+    {
+        draft.log(LogLevel::Warning, format!("mgr.{name} receives no PG statistics from the running OSDs"));
+        managers.active = Some(standby);
+    }
     if managers.active.is_none() {
         managers.active = memory.managers.values().next().map(|heard| heard.entry.clone());
     }
