@@ -117,6 +117,16 @@ impl Profile {
         Ok(())
     }
 
+    /// Warns of the settings that ask for something other than ika's code.
+    fn describe_ignored(&self) -> Option<String> {
+        let is_met =
+            |key, value| matches!((key, value), ("plugin" | "matrix", _) | ("technique", "reed_sol_van") | ("w", "8"));
+        let given = INERT_KEYS.iter().filter_map(|(key, _)| Some((*key, self.0.get(*key)?.as_str())));
+        let ignored: Vec<&str> = given.filter(|&(key, value)| !is_met(key, value)).map(|(key, _)| key).collect();
+        let cause = "the code is always Reed-Solomon over GF(2^8)";
+        (!ignored.is_empty()).then(|| format!("; warning: ignoring {}, because {cause}", ignored.join(", ")))
+    }
+
     pub fn layout(&self) -> Result<ErasureLayout> {
         let number = |key: &str| {
             let text = self.value(key);
@@ -280,8 +290,9 @@ pub(super) fn set(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Res
         }
         _ => "",
     };
+    let ignored = profile.describe_ignored().unwrap_or_default();
     store(draft, name, Some(profile))?;
-    Ok(answer_status(format!("set erasure code profile {name}{note}{}", warning.unwrap_or_default())))
+    Ok(answer_status(format!("set erasure code profile {name}{note}{ignored}{}", warning.unwrap_or_default())))
 }
 
 pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
