@@ -6,7 +6,7 @@
 
 pub(crate) mod causes;
 mod files;
-mod images;
+pub(crate) mod images;
 mod keys;
 
 use std::{fmt::Display, ops::Range, process::ExitCode, time::Duration};

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use client::{Config, Error, Result};
+use client::{Error, Result};
 use telemetry::admin::{SOCKET_SUFFIX, ask};
 
 use crate::{arguments::MonitorCommand, console::Console};
@@ -22,7 +22,7 @@ fn socket_path(command: &MonitorCommand, name: &str) -> Result<PathBuf> {
     if name.contains('/') || Path::new(name).extension().is_some_and(|suffix| suffix == SOCKET_SUFFIX) {
         return Ok(name.into());
     }
-    let config = Config::load(&crate::find_config(command.global.config.as_deref())?)?;
+    let config = crate::load_config(command.global.config.as_deref())?;
     Ok(config.sockets_directory().join(format!("{name}.{SOCKET_SUFFIX}")))
 }
 

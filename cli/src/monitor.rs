@@ -27,6 +27,7 @@ use crate::{
     arguments::MonitorCommand,
     config::{self, HostSettings},
     console::Console,
+    dependent_images,
     offline::{self, CommandTree},
     protection_goal,
 };
@@ -82,6 +83,9 @@ pub(crate) async fn carry_out(
     if sets_goal {
         Box::pin(protection_goal::check(cluster, &words)).await?;
         Box::pin(protection_goal::provide_job_pool(cluster, &words)).await?;
+    }
+    if matches!(words[..], ["osd", "pool", "rm" | "delete", ..]) {
+        Box::pin(dependent_images::check_removal(cluster, &words, console)).await?;
     }
     let reply = match Box::pin(crate::s3_storage::configure(cluster, &words)).await? {
         Some(reply) => Ok(reply),

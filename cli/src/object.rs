@@ -44,7 +44,7 @@ pub(crate) async fn carry_out(cluster: &Cluster, arguments: ObjectArguments, con
                 )));
             }
             if !force {
-                pools::check_unused(cluster, &pool).await?;
+                pools::check_unused(cluster, &pool, console).await?;
             }
             return pools::remove_all(&pool, None, console).await;
         }
@@ -94,7 +94,7 @@ pub(crate) async fn carry_out(cluster: &Cluster, arguments: ObjectArguments, con
         ObjectCommand::Bench(bench) => bench::bench(&pool, &bench, console).await,
         ObjectCommand::Cleanup { prefix: Some(prefix), force, .. } => {
             if !force && !prefix.starts_with("bench") {
-                pools::check_unused(cluster, &pool).await?;
+                pools::check_unused(cluster, &pool, console).await?;
             }
             pools::remove_all(&pool, Some(&prefix), console).await
         }

@@ -233,7 +233,7 @@ async fn connect_to(config: &Config, global: &GlobalOptions) -> Result<Cluster> 
 }
 
 pub(crate) fn config_of(global: &GlobalOptions) -> Result<Config> {
-    let mut config = Config::load(&crate::find_config(global.config.as_deref())?)?;
+    let mut config = crate::load_config(global.config.as_deref())?;
     let by_id = global.entity_id.as_ref().map(|id| EntityName::new(EntityKind::Client, id));
     if let Some(name) = global.entity.clone().or(by_id) {
         config.name = name;

@@ -9,7 +9,7 @@ use client::Config;
 use crate::arguments::compat::Env;
 
 pub fn print_environment(options: &Env) -> Result<()> {
-    let config = Config::load(&cli::find_config(options.config.as_deref())?)?;
+    let config = cli::load_config(options.config.as_deref())?;
     let libraries = match &options.lib_dir {
         Some(directory) => std::path::absolute(directory).context("invalid --lib-dir")?,
         None => crate::local_cluster::installed_file("lib")?,

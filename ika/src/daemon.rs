@@ -92,8 +92,11 @@ fn reopen_log_on_hangup() -> Result<()> {
 }
 
 fn load_config(path: &Path) -> Result<Config> {
-    let config = Config::load(path)?;
+    let (config, warnings) = cli::load_config_with_warnings(path)?;
     tracing::info!(version = env!("CARGO_PKG_VERSION"), cluster = %config.cluster, "daemon starting");
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
     Ok(config)
 }
 

@@ -216,7 +216,7 @@ pub fn connected(
 ) -> ExitCode {
     reported(options, async |console, progress| {
         let named = options.config.clone().or_else(|| data.map(|data| data.join("ika.toml")));
-        let mut config = Config::load(&cli::find_config(named.as_deref())?)?;
+        let mut config = cli::load_config(named.as_deref())?;
         config.name = options.name.clone().unwrap_or(config.name);
         config.keyring = options.keyring.as_ref().map(absolute).transpose()?.or(config.keyring);
         let cluster = cli::unless_quorum_is_lost(&config, options.timeout, Cluster::connect(&config)).await?;

@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use client::{Cluster, Config};
+use client::Cluster;
 use filesystem::{Credentials, FileSystem, MountOptions, SetAttr};
 use local::{
     Progress,
@@ -39,7 +39,7 @@ pub fn run(share: &ShareNfs) -> ExitCode {
         let last = path.rsplit('/').find(|part| !part.is_empty()).unwrap_or(name);
         let pseudo = share.pseudo_path.clone().unwrap_or_else(|| format!("/{last}"));
         // The directory of `--config ika.toml` is the empty path.
-        let data = Config::load(&cli::find_config(share.connection.config.as_deref())?)?.folder.join(".");
+        let data = cli::load_config(share.connection.config.as_deref())?.folder.join(".");
         let all = hosts::list_hosts(cluster).await?;
         let needs_role = needs_role(&all, &data)?;
 

@@ -29,7 +29,7 @@ impl Connection {
 
     /// Loads the configuration, and applies `--name` and `--keyring`.
     pub fn load_config(&self) -> Result<Config> {
-        let mut config = Config::load(&cli::find_config(self.config.as_deref())?)?;
+        let mut config = cli::load_config(self.config.as_deref())?;
         config.name = self.name.clone().unwrap_or(config.name);
         let keyring = self.keyring.as_ref().map(absolute).transpose();
         config.keyring =

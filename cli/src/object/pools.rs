@@ -2,13 +2,13 @@
 
 use client::{Cluster, CommandArguments, Error, ErrorKind, Pool, Result};
 use futures::TryStreamExt;
-use replies::pool::{Df, PoolStats, PoolUsage, PoolUse, RawUsage};
+use replies::pool::{Df, PoolStats, PoolUsage, RawUsage};
 use serde_json::{Value, json};
 
 use super::OPERATIONS_AT_ONCE;
 use crate::{
     console::Console,
-    figures,
+    dependent_images, figures,
     progress::{Progress, Unit},
 };
 
@@ -23,16 +23,9 @@ pub(super) fn list(cluster: &Cluster, console: Console) -> Result<()> {
 }
 
 /// Refuses the removal of many objects from a pool that a service uses.
-pub(super) async fn check_unused(cluster: &Cluster, pool: &Pool) -> Result<()> {
-    const IN_USE: &str = "osd pool in-use";
-    // Older monitors do not have the command.
-    if !crate::monitor::has_command(cluster, IN_USE).await? {
-        return Ok(());
-    }
+pub(super) async fn check_unused(cluster: &Cluster, pool: &Pool, console: Console) -> Result<()> {
     let name = pool.name();
-    let PoolUse { user, .. } =
-        cluster.command_as(IN_USE, CommandArguments::from([("pool".into(), name.to_owned())])).await?;
-    let Some(user) = user else { return Ok(()) };
+    let Some(user) = Box::pin(dependent_images::find_user(cluster, name, console)).await? else { return Ok(()) };
     let message = format!("pool '{name}' is in use by {user}; add --force to remove its objects anyway");
     Err(Error::coded(types::ErrorCode::Busy, message))
 }

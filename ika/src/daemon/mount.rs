@@ -34,7 +34,7 @@ pub fn execute(mut arguments: Mount) -> Result<()> {
         arguments.directory = directory.canonicalize()?;
     }
     let file = absolute(cli::find_config(arguments.config.as_deref())?)?;
-    let mut config = Config::load(&file)?;
+    let mut config = cli::load_config(Some(&file))?;
     arguments.config = Some(file);
     for path in [&mut arguments.keyring, &mut arguments.log].into_iter().flatten() {
         *path = absolute(&*path)?;
