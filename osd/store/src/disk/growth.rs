@@ -53,6 +53,25 @@ pub(crate) enum Urgency {
     Required,
 }
 
+/// Space on its way from the file system to the allocator. The flushes in between can take seconds, and an OSD that
+/// counted the space on neither side would be full too early.
+#[derive(Debug, Clone, Copy)]
+struct Reservation {
+    /// The file system's free space before the reservation.
+    available_bytes: u64,
+    requested_bytes: u64,
+    /// The part of the request that the file system has allocated.
+    granted_bytes: u64,
+}
+
+impl Reservation {
+    /// The free space with exactly the granted bytes deducted. `measured` may lack any part of the request.
+    fn available_bytes(self, measured: u64) -> u64 {
+        let most = self.available_bytes.saturating_sub(self.granted_bytes);
+        measured.saturating_add(self.requested_bytes - self.granted_bytes).min(most)
+    }
+}
+
 /// The state of a growing store.
 #[derive(Debug)]
 pub(crate) struct Growth {
@@ -73,6 +92,7 @@ pub(crate) struct Growth {
     database_free_bytes: u64,
     /// The free space of the file's own file system, as last measured.
     available_bytes: u64,
+    reservation: Option<Reservation>,
     /// The number of growing stores on the file system, including this one.
     pub sharers: NonZeroU32,
 }
@@ -89,6 +109,7 @@ impl Growth {
             can_punch: true,
             database_free_bytes: u64::MAX,
             available_bytes: 0,
+            reservation: None,
             sharers: NonZeroU32::MIN,
         }
     }
@@ -213,6 +234,10 @@ impl State {
         let growth = self.growth.as_mut()?;
         growth.available_bytes = available;
         growth.is_refused &= available <= KEPT_BYTES;
+        let (free, available) = match growth.reservation {
+            Some(reservation) => (free + reservation.granted_bytes, reservation.available_bytes(available)),
+            None => (free, available),
+        };
         let available = if growth.is_limited { available.min(KEPT_BYTES) } else { available };
         let sharers = u64::from(growth.sharers.get());
         // A compaction writes new files before it deletes the old ones.
@@ -299,8 +324,9 @@ impl Engine {
             Urgency::Required => None,
         };
         let mut missing = (units + advance).next_multiple_of(GRANULE_UNITS);
+        let available_bytes = self.device.available_bytes()?;
         if let Some(kept) = kept {
-            let room = self.device.available_bytes()?.saturating_sub(kept) / UNIT_BYTES;
+            let room = available_bytes.saturating_sub(kept) / UNIT_BYTES;
             missing = missing.min(room - room % GRANULE_UNITS);
         }
         let (mut runs, end) = (Vec::new(), self.current_layout(&self.state()).device_bytes / UNIT_BYTES);
@@ -322,8 +348,16 @@ impl Engine {
                 missing -= run.count.min(missing);
             }
         }
-        let mut reserved = 0;
-        let outcome = runs.iter().try_for_each(|run| self.reserve_run(*run).map(|()| reserved += 1));
+        let requested_bytes = runs.iter().map(|run| run.count * UNIT_BYTES).sum();
+        let (mut reservation, mut reserved) = (Reservation { available_bytes, requested_bytes, granted_bytes: 0 }, 0);
+        self.note_reservation(Some(reservation));
+        let outcome = runs.iter().try_for_each(|run| {
+            self.reserve_run(*run).map(|()| {
+                reserved += 1;
+                reservation.granted_bytes += run.count * UNIT_BYTES;
+                self.note_reservation(Some(reservation));
+            })
+        });
         // A quota may refuse only the advance, which must not make the store full.
         if outcome.is_err() && advance > 0 {
             self.admit(&runs[..reserved], end)?;
@@ -338,6 +372,12 @@ impl Engine {
         self.admit(&runs[..reserved], end).map(|()| reserved > 0)
     }
 
+    fn note_reservation(&self, reservation: Option<Reservation>) {
+        if let Some(growth) = &mut self.state().growth {
+            growth.reservation = reservation;
+        }
+    }
+
     fn reserve_run(&self, run: Run) -> Result<()> {
         let (offset, length) = (run.first * UNIT_BYTES, run.count * UNIT_BYTES);
         self.device.reserve(offset, length).inspect_err(|_| {
@@ -350,7 +390,10 @@ impl Engine {
 
     /// Makes reservations durable, and gives them to the allocator. A run at `end` extends the data area.
     fn admit(&self, runs: &[Run], end: u64) -> Result<()> {
-        let Some(last) = runs.last() else { return Ok(()) };
+        let Some(last) = runs.last() else {
+            self.note_reservation(None);
+            return Ok(());
+        };
         self.device.flush()?;
         if last.first == end {
             let superblock = {
@@ -370,6 +413,7 @@ impl Engine {
         }
         let state = &mut *self.state();
         let Some(growth) = &mut state.growth else { return Ok(()) };
+        growth.reservation = None;
         for run in runs {
             if run.first == end {
                 state.allocator.extend(run.count);

@@ -1,8 +1,9 @@
 //! A store in a file that grows and shrinks. `crash.rs` runs its crashes on such a file too.
 
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     atomic::{AtomicBool, AtomicU64, Ordering},
+    mpsc::sync_channel,
 };
 
 use types::{DeviceCounts, Error, ErrorKind, Result, StoreOp, Transaction};
@@ -43,11 +44,20 @@ pub(super) struct SparseFile {
     /// The bytes that the file system has for this file.
     room: AtomicU64,
     can_punch: AtomicBool,
+    /// Called before and after a reservation, and before a flush.
+    observer: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
 impl SparseFile {
     pub fn on(disk: &Arc<MemoryDevice>) -> Self {
-        Self { disk: Arc::clone(disk), room: AtomicU64::new(2 * KEPT_BYTES), can_punch: AtomicBool::new(true) }
+        let (room, can_punch) = (AtomicU64::new(2 * KEPT_BYTES), AtomicBool::new(true));
+        Self { disk: Arc::clone(disk), room, can_punch, observer: OnceLock::new() }
+    }
+
+    fn observe(&self) {
+        if let Some(observer) = self.observer.get() {
+            observer();
+        }
     }
 
     fn inode_offset(&self) -> u64 {
@@ -93,6 +103,7 @@ impl BlockDevice for SparseFile {
     }
 
     fn flush(&self) -> Result<()> {
+        self.observe();
         self.disk.flush()
     }
 
@@ -107,6 +118,7 @@ impl BlockDevice for SparseFile {
     }
 
     fn reserve(&self, offset: u64, length: u64) -> Result<()> {
+        self.observe();
         let mut inode = self.inode();
         let new = Self::bits(offset, length).filter(|(byte, bit)| inode[*byte] & bit == 0).count() as u64;
         if offset + length > self.inode_offset() || new * EXTENT_BYTES > self.available_bytes()? {
@@ -114,7 +126,7 @@ impl BlockDevice for SparseFile {
         }
         Self::bits(offset, length).for_each(|(byte, bit)| inode[byte] |= bit);
         inode[..8].copy_from_slice(&self.size_bytes().max(offset + length).to_le_bytes());
-        self.disk.write(self.inode_offset(), &inode)
+        self.disk.write(self.inode_offset(), &inode).map(|()| self.observe())
     }
 
     fn available_bytes(&self) -> Result<u64> {
@@ -314,6 +326,29 @@ fn stores_on_one_file_system_share_its_capacity() {
     let alone = rig.engine.usage().expect("usage").total_bytes;
     rig.engine.state().growth.as_mut().expect("it grows").sharers = 4.try_into().expect("not zero");
     assert!(rig.engine.usage().expect("usage").total_bytes.abs_diff(alone / 4) < MIB);
+}
+
+#[test]
+fn a_store_keeps_its_capacity_during_a_growth() {
+    for sharers in [1, 2] {
+        let Rig { file, engine, .. } = Rig::new();
+        engine.state().growth.as_mut().expect("it grows").sharers = sharers.try_into().expect("not zero");
+        let capacity = |engine: &Engine| engine.usage().expect("usage").total_bytes;
+        let (before, engine, (sender, during)) = (capacity(&engine), Arc::new(engine), sync_channel(100));
+        let observed = Arc::downgrade(&engine);
+        let observer = move || sender.try_send(capacity(&observed.upgrade().expect("it is open"))).expect("has room");
+        assert!(file.observer.set(Box::new(observer)).is_ok());
+
+        let free = engine.state().allocator.free_units();
+        assert!(engine.grow(8 * MIB / UNIT_BYTES, Urgency::Write, free));
+        // The other store of two loses what this one gains.
+        let after = before + 8 * MIB - 8 * MIB / u64::from(sharers);
+        assert_eq!(during.try_iter().take(3).collect::<Vec<_>>(), [before, before, after]);
+        assert!(during.try_iter().chain([capacity(&engine)]).all(|bytes| bytes == after));
+
+        assert!(!engine.grow(32 * MIB / UNIT_BYTES, Urgency::Write, u64::MAX), "the disk is smaller");
+        assert!(capacity(&engine) < 16 * MIB, "a refused reservation is no capacity");
+    }
 }
 
 #[test]
