@@ -125,20 +125,23 @@ impl Administration {
     ) -> BoxFuture<'a, Result<Vec<ListedKey>>> {
         Box::pin(async move {
             let (storage, mut keys) = (&self.gateway.storage, Vec::new());
-            let names = match account {
-                Some(name) => vec![name.to_owned()],
-                None => storage.users.list().await?.into_iter().map(|user| user.name).collect(),
-            };
+            let text = bucket.unwrap_or("");
             let is_selected = |scope: &KeyScope| bucket.is_none_or(|bucket| scope.bucket == bucket);
-            for name in names {
+            let select = |name: &str, users: &Account| -> Vec<ListedKey> {
+                iam_keys(name, users).filter(|key| key.scope.as_ref().is_some_and(is_selected)).collect()
+            };
+            if let Some(name) = account {
                 let mut next = Some(Vec::new());
                 while let Some(from) = next.filter(|_| keys.len() < limit) {
                     let page;
-                    (page, next) = storage.accounts.users_page(&name, from, PAGE_USERS, bucket.unwrap_or("")).await?;
-                    keys.extend(iam_keys(&name, &page).filter(|key| key.scope.as_ref().is_some_and(is_selected)));
+                    (page, next) = storage.accounts.users_page(name, from, PAGE_USERS, text).await?;
+                    keys.extend(select(name, &page));
                 }
+                keys.truncate(limit);
+            } else {
+                // A key stays in its account when the bucket gets another owner.
+                keys = storage.accounts.search_users(text, limit, select).await?;
             }
-            keys.truncate(limit);
             add_last_uses(storage, &mut keys).await?;
             Ok(keys)
         })

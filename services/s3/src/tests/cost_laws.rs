@@ -125,6 +125,39 @@ async fn the_first_bucket_keys_are_listed_without_the_others() {
 }
 
 #[tokio::test]
+async fn the_keys_of_one_bucket_are_listed_without_a_read_for_each_account() {
+    let mut costs = Vec::new();
+    for (is_partitioned, count) in [(false, 10), (false, 100), (true, 10), (true, 100)] {
+        let cluster = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
+        let s3 = Administration::open(cluster.connect().await.unwrap()).await.unwrap();
+        if is_partitioned {
+            s3.prepare_unused_tables().await.unwrap();
+        }
+        let storage = &s3.gateway.storage;
+        for number in 0..count {
+            let (name, mut scope) = (format!("user{number}"), KeyScope::default());
+            storage.users.create(&name).await.unwrap();
+            // Three accounts have a key for one bucket, as after changes of its owner.
+            scope.bucket = format!("bucket{}", number.max(2));
+            let key = IamKey { access: format!("KEY{number}"), secret: "s".repeat(40), is_active: true, created_ms: 0 };
+            let add =
+                |account: &mut Account| account.add_bucket_key("app", format!("AIDA{number}"), &scope, key.clone());
+            storage.accounts.change(&name, async { Ok(()) }, add).await.unwrap().unwrap();
+        }
+        let before = storage.cluster.operation_count();
+        let found = s3.bucket_keys(None, Some("bucket2"), 10).await.unwrap();
+        costs.push(storage.cluster.operation_count() - before);
+        assert!(found.iter().map(|key| &key.access_key).eq(["KEY0", "KEY1", "KEY2"]));
+        let mut all = s3.access_keys().await.unwrap();
+        all.retain(|key| key.scope.is_some());
+        assert_eq!((all.len(), &s3.bucket_keys(None, None, usize::MAX).await.unwrap()), (count, &all));
+        assert_eq!(s3.bucket_keys(None, None, 4).await.unwrap(), all[..4]);
+    }
+    // One read for each object of the table, and one for the last uses.
+    assert_eq!(costs, [2, 2, 17, 17]);
+}
+
+#[tokio::test]
 async fn delete_objects_removes_exactly_its_keys_with_one_update() {
     let (_cluster, _s3, client) = start().await;
     let storage = &client.gateway().storage;

@@ -12,7 +12,7 @@
 //! Released gateways do not read these keys, so they refuse IAM users and session tokens as unknown.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeMap, HashMap, HashSet},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -34,7 +34,7 @@ use crate::{
     directory::{ATTEMPTS_MAX, Claim, Directory, SCHEMA, contended, record_key},
     fills::{Fills, Lookup},
     objects::records::{random, successor},
-    table::{Change, Entries, with_prefix},
+    table::{Change, Entries, name_in, with_prefix},
     users::{random_bytes, user_key},
 };
 
@@ -52,6 +52,8 @@ const CACHED_MAX: usize = 10_000;
 const RESERVE_GROWTH_MAX: usize = 16;
 /// Bytes of a change that uses the reserve.
 const RESERVE_BYTES_MAX: usize = 128 << 10;
+/// Records in one read of a search through all accounts.
+const SEARCH_PAGE_RECORDS: usize = 512;
 /// Changes that retry at once collide again.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(16), Duration::from_millis(256));
 
@@ -303,6 +305,41 @@ impl Accounts {
         let next = found.last_key_value().filter(|_| found.len() == limit).map(|(last, _)| successor(last));
         found.retain(|_, record| String::from_utf8_lossy(record).contains(text));
         Ok((decode_into(None, name, &found)?, next))
+    }
+
+    /// Searches all accounts for IAM users whose records contain `text`. `select` gets each as an account of that one
+    /// user, with the account's name. Returns the first `limit` selected items, by account and IAM user.
+    pub async fn search_users<T>(
+        &self,
+        text: &str,
+        limit: usize,
+        select: impl Fn(&str, &Account) -> Vec<T>,
+    ) -> Result<Vec<T>> {
+        let table = &self.directory.table;
+        loop {
+            let (was_partitioned, mut found) = (table.is_partitioned(), BTreeMap::new());
+            // The single object has the records of all partitions.
+            for partition in table.partitions().take(if was_partitioned { usize::MAX } else { 1 }) {
+                let (all, mut count) = (with_prefix(b"a"), 0);
+                let mut next = Some(with_prefix(&record_prefix(CLUSTER_ACCOUNT)).end);
+                while let Some(from) = next.filter(|_| count < limit) {
+                    let page = table.scan(partition, from..all.end.clone(), SEARCH_PAGE_RECORDS).await?;
+                    let last = page.last_key_value().filter(|_| page.len() == SEARCH_PAGE_RECORDS);
+                    next = last.map(|(last, _)| successor(last));
+                    for (key, record) in page {
+                        let name = String::from_utf8_lossy(name_in(&key));
+                        if key.starts_with(&user_record(&name, "")) && String::from_utf8_lossy(&record).contains(text) {
+                            let items = select(&name, &decode_into(None, &name, &[(key.clone(), record)].into())?);
+                            count += items.len();
+                            found.insert(key, items);
+                        }
+                    }
+                }
+            }
+            if was_partitioned == table.is_partitioned() {
+                return Ok(found.into_values().flatten().take(limit).collect());
+            }
+        }
     }
 
     /// An account as it is now, with no other IAM user than the named one.
