@@ -141,7 +141,7 @@ pub(crate) enum S3Option {
     IndexLeafKeys,
     /// The size up to which a new object is stored in its bucket's index: 0 to 16K
     InlineObjectBytes,
-    /// The size of the index pool from which new objects are not stored in it, or `auto`
+    /// The size of the index pool from which it takes no new object above 256 bytes, or `auto`; with 0, it takes none
     InlinePoolBytes,
     /// The length of a day in lifecycle rules, for tests
     LifecycleDay,

@@ -38,8 +38,8 @@ pub struct SharedOptions {
     pub lifecycle_day: Duration,
     /// The size up to which the data of a new object is stored in its bucket's index: 0 to 16 KiB.
     pub inline_object_bytes: u64,
-    /// The size of the index pool, without its replicas, from which no new object is inline. With `None`, it is 128 MiB
-    /// plus 0.5 % of the pool's free space.
+    /// The size of the index pool, without its replicas, from which no new object above 256 bytes is inline. With
+    /// `None`, it is 128 MiB plus 0.5 % of the pool's free space. With 0, no new object is inline.
     pub inline_pool_bytes: Option<u64>,
 }
 
