@@ -86,7 +86,7 @@ fn resources_and_volumes_of_release_3_survive_the_upgrade_of_the_chart() -> Resu
     fs::create_dir_all(&tree)?;
     let extract = format!(r#"git archive {RELEASE_3} | tar -xC "$0""#);
     run(Command::new("bash").args(["-o", "pipefail", "-c", &extract]).arg(&tree).current_dir(source("../..")))?;
-    scenario.arg(released_program(RELEASE_3, "IKA_THIRD_RELEASE", SCRATCH)?);
+    scenario.arg(released_program(RELEASE_3, "IKA_THIRD_RELEASE")?);
     play(scenario.args([build_operator(&tree, &tree.join("target"))?, tree.join("kubernetes/chart")]))
 }
 

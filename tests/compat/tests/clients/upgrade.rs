@@ -166,7 +166,7 @@ fn upgrade_under_load(commit: &str, variable: &str) -> Result<()> {
     let temporary = temporary_folder()?;
     let directory = temporary.path();
     let processes = Processes { folder: directory.join("cluster") };
-    let released = released_program(commit, variable, env!("CARGO_TARGET_TMPDIR"))?;
+    let released = released_program(commit, variable)?;
     let old = Client { libraries: released.with_file_name("lib"), program: released, directory };
     let new = Client { libraries: libraries::directory()?, program: program()?, directory };
     let compile = r#"cc -Wall -Wextra -Werror "$SOURCE" -o load -I "$LIB/../include" -L "$LIB" -lcephfs -lrbd -lrados"#;

@@ -157,10 +157,8 @@ async fn the_first_release_is_upgraded_under_load() -> Result<()> {
     let directory = temporary_folder()?;
     let processes = Processes { folder: directory.path().join("cluster") };
     let data = processes.folder.as_path();
-    let (old, new) = (
-        Cli { program: released_program(FIRST_RELEASE, PROGRAM_VARIABLE, env!("CARGO_TARGET_TMPDIR"))?, data },
-        Cli { program: program()?, data },
-    );
+    let (old, new) =
+        (Cli { program: released_program(FIRST_RELEASE, PROGRAM_VARIABLE)?, data }, Cli { program: program()?, data });
     stdout(old.command("up --detach --osds 3 --osd-size 1G --data").arg(data))?;
     let before = local::running_daemons(data);
     let client = Cluster::connect(&Config::load(&data.join("ika.toml"))?).await?;
