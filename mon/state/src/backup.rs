@@ -19,6 +19,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use map::{Change, Increment, MapHistory, MonitorEntry, PublishedMap, encode_increment};
+use protection::records::hosts::{HOST_PREFIX, STATUS_RECORD};
 use types::{ClientId, ClusterId, Epoch, Error, MonGroup, MonId, MonUuid, Result};
 
 use crate::{
@@ -81,8 +82,7 @@ impl State {
 
     /// The keys that nothing recreates, which include all secrets. The others are reports that change by themselves.
     pub fn lasting_keys(&self) -> impl Iterator<Item = (&String, &Bytes)> {
-        const REPORTS: [&str; 4] = [reserved::CRASH_PREFIX, "health/", "hosts/status/", reserved::TIME_KEY];
-        self.keys().iter().filter(|(key, _)| !REPORTS.iter().any(|prefix| key.starts_with(prefix)))
+        self.keys().iter().filter(|(key, _)| !is_report(key))
     }
 
     /// A number that changes with [`State::lasting_keys`].
@@ -219,6 +219,14 @@ fn choose<'a>(histories: &'a [MapHistory], osds: &[MapHistory]) -> Result<&'a Ma
     )))
 }
 
+/// Whether a daemon or the monitors write this key again by themselves.
+fn is_report(key: &str) -> bool {
+    // Hosts that `auth enroll` has admitted may write their key below `hosts/status/`.
+    const PREFIXES: [&str; 4] = [reserved::CRASH_PREFIX, "health/", "hosts/status/", reserved::TIME_KEY];
+    let host_record = key.strip_prefix(HOST_PREFIX).and_then(|rest| rest.split_once('/'));
+    PREFIXES.iter().any(|prefix| key.starts_with(prefix)) || host_record.is_some_and(|(_, name)| name == STATUS_RECORD)
+}
+
 /// Whether `later` has the map of `earlier` in its past. Increments prove it; without them the maps are compared.
 fn continues(later: &MapHistory, earlier: &MapHistory) -> bool {
     let (epoch, map) = (earlier.newest.epoch(), &earlier.newest);
@@ -315,6 +323,14 @@ mod tests {
         let (rebuilt, _) = rebuild(wanted(state.map().unwrap().cluster, histories, None)).unwrap();
         assert_eq!(rebuilt.history().unwrap().increments[&Epoch(3)], intact.increments[&Epoch(3)]);
         assert!(rebuilt.log().any(|line| line.text.contains("left out: 1, such as epoch 3")));
+    }
+
+    #[test]
+    fn the_status_of_a_host_is_a_report_and_its_other_records_last() {
+        assert!(is_report("host/a/status"));
+        for key in ["host/a/request", "host/a/dm-crypt/1", "host/a/dm-crypt/status", "host/status", "remote/a/status"] {
+            assert!(!is_report(key), "{key}");
+        }
     }
 
     #[test]
