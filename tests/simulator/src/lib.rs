@@ -21,7 +21,7 @@
 //! 8. An OSD whose device hangs goes down in time, and neither that nor a wrong MTU makes an OSD flap (`gray.rs`).
 //!
 //! How to add: an operation, `workload.rs`; a fault, `faults.rs`; a kind of world, `profile.rs`; a bug to plant,
-//! `foundation/types/src/simulation.rs`. A new action of a machine is carried out in `osds.rs`.
+//! `foundation/types/src/simulation.rs`. A new action of a machine is carried out in `osds/actions.rs`.
 //! A test of one particular sequence of events uses [`Script`].
 
 mod ageing;
