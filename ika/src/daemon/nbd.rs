@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use client::{Cluster, Config};
-use nbd::{Listener, Server, Settings, Tls, TlsFiles};
+use nbd::{Listener, Server, ServerOptions, Settings, Tls, TlsFiles};
 
 use super::{Admin, announce_ready, load_config, shutdown_signal, start_log};
 use crate::arguments::nbd::{Nbd, NbdVerb};
@@ -43,7 +43,7 @@ pub fn execute(arguments: &Nbd) -> Result<()> {
             () = &mut shutdown => return Ok(()),
         };
         let memory = usize::try_from(super::memory_limit::adopt().bytes() / 16).unwrap_or(usize::MAX);
-        let server = Server::with_memory(cluster, settings, memory);
+        let server = Server::with_options(cluster, ServerOptions::new(settings).memory_bytes(memory));
         server.declare_admin_commands(&admin.desk, uri.clone());
         announce_ready(&format!("nbd.{id} serves on {uri}"));
         server.run(listener, shutdown).await;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use backup_repository::{Id, Manifest, Manifests, Repository};
+use backup_repository::{Id, Manifest, ManifestSettings, Manifests, Repository};
 use client::{Error, Result};
 use jobs::Retention;
 use serde::{Deserialize, Serialize};
@@ -109,7 +109,7 @@ impl Catalog {
     /// The present catalog of the same repository. Reads only the manifests that are new.
     pub(crate) async fn updated(&self, repository: &Repository) -> Result<Self> {
         let known = self.backups.iter().map(|backup| (backup.id, backup.manifest.clone())).collect();
-        repository.manifests_reusing(known).await.map(Self::of)
+        repository.manifests_with(ManifestSettings::default().reusing(known)).await.map(Self::of)
     }
 
     fn of(Manifests { readable, damaged, .. }: Manifests) -> Self {

@@ -42,14 +42,30 @@ pub struct Manifests {
     pub damaged: Vec<(Id, Error)>,
 }
 
+/// How manifests are listed. By default, all of them are read.
+#[derive(Debug, Clone, Default)]
+pub struct ManifestSettings {
+    known: HashMap<Id, Manifest>,
+}
+
+impl ManifestSettings {
+    /// Takes these manifests as they are, if they are still listed. A manifest never changes.
+    #[must_use]
+    pub fn reusing(mut self, known: HashMap<Id, Manifest>) -> Self {
+        self.known = known;
+        self
+    }
+}
+
 impl Repository {
     /// Reads all manifests. Call this before [`Self::load_index`], so that the index covers them.
     pub async fn manifests(&self) -> Result<Manifests> {
-        self.manifests_reusing(HashMap::new()).await
+        self.manifests_with(ManifestSettings::default()).await
     }
 
-    /// Lists all manifests, and reads those that are not `known`. A manifest never changes.
-    pub async fn manifests_reusing(&self, mut known: HashMap<Id, Manifest>) -> Result<Manifests> {
+    /// Lists all manifests, and reads those that `settings` lacks.
+    pub async fn manifests_with(&self, settings: ManifestSettings) -> Result<Manifests> {
+        let ManifestSettings { mut known } = settings;
         let mut listed = self.list_for_cache(SNAPSHOTS).await?;
         known.retain(|id, _| listed.remove(id).is_some());
         let read = |(id, _)| async move { (id, self.read_cached((SNAPSHOTS, id), false, from_json::<Manifest>).await) };

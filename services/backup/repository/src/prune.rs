@@ -95,11 +95,6 @@ impl Lock {
         self.prune_with(&PruneSettings::default()).await
     }
 
-    /// [`Self::prune_with`] only [`PruneSettings::sparing_unfinished`].
-    pub async fn prune_sparing_unfinished(&self, now_ms: u64) -> Result<Pruned> {
-        self.prune_with(&PruneSettings::default().sparing_unfinished(Some(now_ms))).await
-    }
-
     /// Prunes the repository. The lock must be exclusive. Removes nothing if any backup is incomplete.
     pub async fn prune_with(&self, settings: &PruneSettings) -> Result<Pruned> {
         let outcome = self.remove_unused(&settings.expired, settings.sparing_at_ms).await;

@@ -57,7 +57,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Names the manifest that this writer will commit. Until that source has a backup,
-    /// [`Lock::prune_sparing_unfinished`] keeps what this writer has uploaded.
+    /// [`crate::PruneSettings::sparing_unfinished`] keeps what this writer has uploaded.
     pub fn announce(&mut self, hostname: String, path: String, time: Timestamp) {
         let began_ms = time.milliseconds();
         self.label = Some((Label { hostname, path, began_ms, written_ms: began_ms }, Instant::now()));

@@ -12,6 +12,7 @@ mod listener;
 mod memory;
 mod metrics;
 mod negotiation;
+mod released;
 mod reply;
 mod request;
 mod request_health;
@@ -21,5 +22,5 @@ mod transmission;
 pub mod untrusted;
 
 pub use listener::{Listener, PORT_DEFAULT};
-pub use server::{Server, Settings};
+pub use server::{Server, ServerOptions, Settings};
 pub use tls::{Tls, TlsFiles};

@@ -34,6 +34,26 @@ pub struct Settings {
     pub tls: Option<Tls>,
 }
 
+/// All options of a server: what it offers, and its limits.
+#[derive(Debug, Clone)]
+pub struct ServerOptions {
+    settings: Settings,
+    memory_bytes: usize,
+}
+
+impl ServerOptions {
+    /// Only each connection's own limit bounds the memory.
+    pub fn new(settings: Settings) -> Self {
+        Self { settings, memory_bytes: usize::MAX }
+    }
+
+    /// Lets the requests hold at most this much, besides one request of each connection.
+    #[must_use]
+    pub fn memory_bytes(self, memory_bytes: usize) -> Self {
+        Self { memory_bytes, ..self }
+    }
+}
+
 /// An NBD server for the images that its cluster connection may access.
 #[derive(Debug)]
 pub struct Server {
@@ -44,15 +64,16 @@ pub struct Server {
 }
 
 impl Server {
-    /// Creates a server. Images are opened when clients ask for them.
+    /// Calls [`Self::with_options`] with the default limits.
     pub fn new(cluster: Cluster, settings: Settings) -> Arc<Self> {
-        Self::with_memory(cluster, settings, usize::MAX)
+        Self::with_options(cluster, ServerOptions::new(settings))
     }
 
-    /// Creates a server whose requests hold at most `bytes`, besides one request of each connection.
-    pub fn with_memory(cluster: Cluster, settings: Settings, bytes: usize) -> Arc<Self> {
+    /// Creates a server. Images are opened when clients ask for them.
+    pub fn with_options(cluster: Cluster, options: ServerOptions) -> Arc<Self> {
+        let ServerOptions { settings, memory_bytes } = options;
         Arc::new(Self {
-            budget: SharedBudget::new(bytes),
+            budget: SharedBudget::new(memory_bytes),
             exports: Exports::new(cluster, settings.read_only),
             tls: settings.tls,
             metrics: Arc::default(),

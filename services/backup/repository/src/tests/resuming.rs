@@ -133,6 +133,7 @@ async fn back_up(repository: &Arc<Repository>, data: &[Bytes], day: u64, commits
     lock.release_after(outcome).await
 }
 
+#[expect(deprecated, reason = "this also tests the forwarder")]
 async fn prune(repository: &Arc<Repository>, day: u64) -> Result<Pruned> {
     let lock = repository.lock(LockKind::Exclusive).await?;
     let outcome = lock.prune_sparing_unfinished(day * DAY_MS).await;
