@@ -213,6 +213,7 @@ const TABLE: &[Row] = &[
         "face",
         &[
             "ika-types",
+            "ika-map",
             "ika-replies",
             "ika-protection",
             "ika-client",

@@ -32,7 +32,7 @@ const HOST_ENTITIES: [&str; 7] =
     ["client.host.", "client.s3.", "client.job.", "client.nbd.", "client.nfs.", "client.nfs-export.", "client.join-"];
 /// The options that follow from the hardware.
 const HARDWARE_OPTIONS: [&str; 4] =
-    ["cluster_network", "idle_disk_sleep", "osd_pool_default_size", "osd_pool_default_pg_num"];
+    [map::CLUSTER_NETWORK, map::IDLE_DISK_SLEEP, protection::SIZE_OPTION, "osd_pool_default_pg_num"];
 /// Ceph's bit of a pool that must not be removed.
 const NO_DELETE: u64 = 1 << 4;
 pub(super) const BUCKET_DEFAULTS: &str = "bucket-defaults";
