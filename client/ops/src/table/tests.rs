@@ -609,7 +609,5 @@ fn run_against_toys(seed: Seed) {
 
 #[test]
 fn random_faults_never_lose_repeat_or_reorder_writes() {
-    for seed in 0..100 {
-        run_against_toys(Seed(seed));
-    }
+    tests_kit::for_each_seed(0..100, run_against_toys);
 }

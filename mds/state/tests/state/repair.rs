@@ -58,7 +58,7 @@ fn damage(random: &mut SeededRandom, objects: &mut Objects) {
 
 #[test]
 fn one_repair_fixes_any_damage() {
-    for seed in 0..300 {
+    tests_kit::for_each_seed(0..300, |Seed(seed)| {
         let mut random = SeededRandom::new(Seed(seed));
         let mut objects = random_tree(&mut random);
         (0..=random.below(5)).for_each(|_| damage(&mut random, &mut objects));
@@ -72,7 +72,7 @@ fn one_repair_fixes_any_damage() {
         assert_eq!(check(&mut volume, 2, false).problems, [""; 0], "seed {seed} after {found:#?}");
         volume.wait(3);
         assert!(survivors.iter().all(|key| volume.objects.index.contains_key(key)), "seed {seed}");
-    }
+    });
 }
 
 #[test]

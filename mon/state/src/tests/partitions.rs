@@ -38,7 +38,8 @@ fn partition(rig: &mut Rig, cut: u32, evidence: FailureEvidence, random: &mut Se
 
 #[test]
 fn the_larger_side_stays_up_whichever_reports_first() {
-    for (seed, evidence) in (0..6).zip([SILENT, FailureEvidence::Closed].into_iter().cycle()) {
+    tests_kit::for_each_seed(0..6, |Seed(seed)| {
+        let evidence = if seed % 2 == 0 { SILENT } else { FailureEvidence::Closed };
         for (count, cut, expected) in [(4, 2, 0..2), (6, 3, 0..3), (5, 2, 2..5), (6, 4, 0..4)] {
             let mut rig = Rig::new();
             (0..count).for_each(|osd| start(&mut rig, osd, 1));
@@ -48,7 +49,7 @@ fn the_larger_side_stays_up_whichever_reports_first() {
                 "seed {seed}"
             );
         }
-    }
+    });
 }
 
 #[test]

@@ -203,7 +203,8 @@ fn draw(random: &mut SeededRandom, width: u64) -> SubOp {
 
 #[test]
 fn every_write_can_be_reversed_and_reads_back_from_any_k_shards() {
-    for (seed, (k, m)) in (0..).zip([(2, 1), (2, 2), (4, 2), (6, 1), (3, 3)]) {
+    tests_kit::for_each_seed(0..5, |Seed(seed)| {
+        let (k, m) = [(2, 1), (2, 2), (4, 2), (6, 1), (3, 3)][usize::try_from(seed % 5).expect("small")];
         let (mut shards, mut random) = (Shards::new(k, m), SeededRandom::new(Seed(seed)));
         for round in 0..tests_kit::count(80, 3000) {
             let ops = (0..=random.below(3)).map(|_| draw(&mut random, shards.layout.stripe_width())).collect();
@@ -224,7 +225,7 @@ fn every_write_can_be_reversed_and_reads_back_from_any_k_shards() {
             shards.run(&mut gather, &damaged).expect("k shards suffice");
             assert!(gather.bytes(ALL) == Ok(data(&shards.replica, ALL)), "{k}+{m}, round {round}, without {damaged:?}");
         }
-    }
+    });
 }
 
 #[test]

@@ -150,8 +150,8 @@ fn missed_percent(bench: &mut Bench, device: &mut Device, seconds: u64, piece: D
 /// The story: the share grew until clients missed the goal, shrank, and grew again; so every third second was one too slow.
 #[test]
 fn clients_keep_to_the_goal_in_nearly_all_seconds_on_fast_and_slow_devices_that_are_used_nevertheless() {
-    for (piece_ms, pieces_least) in [(5, 40), (15, 15), (40, 6)] {
-        for seed in 0..4 {
+    tests_kit::for_each_seed(0..4, |Seed(seed)| {
+        for (piece_ms, pieces_least) in [(5, 40), (15, 15), (40, 6)] {
             let mut bench = Bench::new(&[(0, WorkClass::Backfill), (1, WorkClass::Backfill)]);
             let mut device = Device::new(seed);
             let piece = Duration::from_millis(piece_ms);
@@ -162,7 +162,7 @@ fn clients_keep_to_the_goal_in_nearly_all_seconds_on_fast_and_slow_devices_that_
             assert!(missed <= 3, "pieces of {piece_ms} ms, seed {seed}: {missed} % of the seconds are too slow");
             assert!(begun >= pieces_least, "pieces of {piece_ms} ms, seed {seed}: {begun} in a second");
         }
-    }
+    });
 }
 
 /// The same small objects on flash and on a hard disk, where each costs three seeks of 8 ms. Nothing names the device.

@@ -86,7 +86,7 @@ fn cloning_reading_and_trimming_cost_the_same_beside_any_number_of_kept_snapshot
 
 #[test]
 fn removals_that_interrupt_a_walk_are_all_trimmed() {
-    for seed in 0..20 {
+    tests_kit::for_each_seed(0..20, |Seed(seed)| {
         let (mut single, mut random) = (thinned(60), SeededRandom::new(Seed(seed)));
         let mut kept = clones(&single);
         for _ in 0..30 {
@@ -98,7 +98,7 @@ fn removals_that_interrupt_a_walk_are_all_trimmed() {
         single.permits = u64::MAX;
         single.take_map();
         assert_eq!(clones(&single), kept, "seed {seed}");
-    }
+    });
 }
 
 fn count_sent_bytes(script: &mut Script) -> Rc<Cell<usize>> {

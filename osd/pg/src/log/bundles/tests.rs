@@ -87,7 +87,7 @@ fn change(log: &mut PgLog, history: &mut PgLogSlice, epoch: Epoch, random: &mut 
 
 #[test]
 fn a_restart_finds_the_log_whatever_has_happened_to_it() {
-    for seed in 0..200 {
+    tests_kit::for_each_seed(0..200, |Seed(seed)| {
         let (mut random, mut changes) = (SeededRandom::new(Seed(seed)), Changes::default());
         let first: Vec<LogEntry> = entries_after(LogVersion::ZERO, Epoch(1), seed % 30).collect();
         let mut omap = Omap::with_a_key_for_each(&first);
@@ -112,7 +112,7 @@ fn a_restart_finds_the_log_whatever_has_happened_to_it() {
                 log = found;
             }
         }
-    }
+    });
 }
 
 #[test]

@@ -80,7 +80,7 @@ fn read(engine: &Engine, number: u64) -> types::Result<StoreReadResult> {
 
 #[test]
 fn a_whole_store_has_no_problems_open_or_closed_at_any_moment() {
-    for seed in 0..20 {
+    tests_kit::for_each_seed(0..20, |Seed(seed)| {
         let mut random = SeededRandom::new(Seed(seed));
         let (device, keys) = formatted(8 << 20);
         let (device, keys) = (Arc::new(device), Arc::new(keys));
@@ -109,7 +109,7 @@ fn a_whole_store_has_no_problems_open_or_closed_at_any_moment() {
             "seed {seed}: a check writes nothing"
         );
         assert_eq!(engine.fsck(FsckDepth::Data).expect("fsck").problems, []);
-    }
+    });
 }
 
 #[test]

@@ -408,7 +408,8 @@ fn a_crash_loses_nothing_of_clones_that_share_segments_nor_of_a_write_back_in_sl
 fn image_with_backlog(recorded: &Recorded, random: &mut SeededRandom) -> (MemoryDevice, MemoryKeyValue) {
     let commits = recorded.tape.positions(|event| matches!(event, TapeEvent::Mark(_)));
     let image_at = |end| recorded.tape.crash_image(end, STYLES[random.below(4) as usize], random);
-    let found = commits.into_iter().skip(2).step_by(3).map(image_at).find(|(device, keys)| {
+    // A run may have few such moments, so the search ends with every commit.
+    let found = commits.iter().skip(2).step_by(3).chain(&commits).copied().map(image_at).find(|(device, keys)| {
         let (device, keys) =
             (MemoryDevice::with_content(device.content()), MemoryKeyValue::with_content(keys.content()));
         let engine = open(&Arc::new(device), &Arc::new(keys)).expect("open");

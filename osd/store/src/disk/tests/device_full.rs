@@ -71,7 +71,7 @@ fn a_refused_transaction_changes_nothing() {
 
 #[test]
 fn a_full_device_refuses_data_takes_removals_and_goes_on() {
-    for seed in 0..4 {
+    tests_kit::for_each_seed(0..4, |Seed(seed)| {
         let mut random = SeededRandom::new(Seed(seed));
         let (device, keys) = formatted(3 << 20);
         let (device, keys) = (Arc::new(device), Arc::new(keys));
@@ -106,7 +106,7 @@ fn a_full_device_refuses_data_takes_removals_and_goes_on() {
         assert!(refusals > 5, "seed {seed}: the device was full {refusals} times");
         let report = engine.fsck(FsckDepth::Data).expect("fsck");
         assert_eq!(report.problems, []);
-    }
+    });
 }
 
 /// The story of OSDs that fill faster than anybody looks: no pause between writes, no word about how full it is, to the

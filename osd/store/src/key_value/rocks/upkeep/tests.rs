@@ -105,9 +105,11 @@ fn damage(bytes: &mut Vec<u8>, seed: u64) {
 fn a_flipped_bit_a_lost_sector_or_a_cut_in_any_file_loses_nothing() {
     let sample = Sample::new();
     let is_essential = |name: &str| name.ends_with(".sst") || name.starts_with("MANIFEST") && !name.contains('.');
-    tests_kit::for_each_seed(0..tests_kit::count(24, 600), |Seed(seed)| {
+    let usual_count = tests_kit::count(24, 600);
+    tests_kit::for_each_seed(0..usual_count, |Seed(seed)| {
+        let damages_all = !(4..usual_count).contains(&seed);
         for (name, _) in
-            sample.files.iter().filter(|(name, bytes)| !bytes.is_empty() && (seed < 4 || is_essential(name)))
+            sample.files.iter().filter(|(name, bytes)| !bytes.is_empty() && (damages_all || is_essential(name)))
         {
             let (_directory, path) = sample.damaged(name, |bytes| damage(bytes, seed));
             let keys =
