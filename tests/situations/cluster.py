@@ -15,7 +15,7 @@ from .checks import PATIENCE, Violation, expect, in_parallel, until
 from .hosts import Disk, Host, Network, is_running, kill, system
 
 # Two rooms of two hosts with one OSD each, and a tie-breaker.
-ROLES = {"site": "mon,mgr", "east1": "mon,s3", "east2": "mgr,mds", "west1": "mon,s3", "west2": "mds"}
+ROLES = {"site": "mon,mgr", "east1": "mon,s3", "east2": "mds", "west1": "mon,s3", "west2": "mgr,mds"}
 OSD_HOSTS = ["east1", "east2", "west1", "west2"]
 DEVICE_BYTES = 1 << 30
 SYSTEM_DISK = "size=2g"

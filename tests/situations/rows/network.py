@@ -42,12 +42,11 @@ def partition(world: World) -> None:
     cluster, (east, west) = world.cluster, rooms(world)
     cluster.run("osd pool create probes 16 16 replicated --autoscale_mode off")
     cluster.run("osd pool application enable probes test")
-    # A manager in the room that loses would get no statistics from the other room.
-    if cluster.json("mgr stat")["active_name"] != cluster.site.name:
+    # If its room loses, this manager gets no statistics, and the monitors must replace it.
+    is_in_a_room = lambda: cluster.json("mgr stat")["active_name"] in [host.name for host in west]
+    if not is_in_a_room():
         cluster.run("mgr fail")
-        until(
-            "the tie-breaker's manager is active", lambda: cluster.json("mgr stat")["active_name"] == cluster.site.name
-        )
+        until("the manager of a room is active", is_in_a_room)
     cluster.wait_until_clean()
     world.say("cutting the link between the rooms; both reach the tie-breaker")
     with cluster.network.partition(east, west):
