@@ -135,7 +135,7 @@ impl StripeLayout {
 
 #[cfg(test)]
 mod tests {
-    use types::{Seed, SeededRandom};
+    use types::SeededRandom;
 
     use super::*;
 
@@ -151,32 +151,34 @@ mod tests {
 
     #[test]
     fn every_byte_has_its_own_place_within_the_pieces_counted() {
-        let mut random = SeededRandom::new(Seed(1));
-        for _ in 0..200 {
-            let stripe_unit = 1 + random.below(5);
-            let layout = StripeLayout {
-                stripe_unit,
-                stripe_count: 1 + random.below(4),
-                object_size: stripe_unit * (1 + random.below(4)),
-            };
-            layout.check().unwrap();
-            assert_eq!(StripeLayout::parse(&layout.to_text()).unwrap(), layout);
-            let size = random.below(200);
-            let mut places = std::collections::BTreeSet::new();
-            let mut at = 0;
-            for extent in layout.extents(0..size) {
-                assert_eq!(extent.whole_offset, at, "{layout:?}");
-                assert!(extent.offset + extent.length <= layout.object_size, "{layout:?} {extent:?}");
-                for byte in 0..extent.length {
-                    assert_eq!(layout.locate(at + byte), (extent.piece, extent.offset + byte));
-                    assert!(places.insert((extent.piece, extent.offset + byte)), "{layout:?} {extent:?}");
+        tests_kit::for_each_seed(1..2, |seed| {
+            let mut random = SeededRandom::new(seed);
+            for _ in 0..200 {
+                let stripe_unit = 1 + random.below(5);
+                let layout = StripeLayout {
+                    stripe_unit,
+                    stripe_count: 1 + random.below(4),
+                    object_size: stripe_unit * (1 + random.below(4)),
+                };
+                layout.check().unwrap();
+                assert_eq!(StripeLayout::parse(&layout.to_text()).unwrap(), layout);
+                let size = random.below(200);
+                let mut places = std::collections::BTreeSet::new();
+                let mut at = 0;
+                for extent in layout.extents(0..size) {
+                    assert_eq!(extent.whole_offset, at, "{layout:?}");
+                    assert!(extent.offset + extent.length <= layout.object_size, "{layout:?} {extent:?}");
+                    for byte in 0..extent.length {
+                        assert_eq!(layout.locate(at + byte), (extent.piece, extent.offset + byte));
+                        assert!(places.insert((extent.piece, extent.offset + byte)), "{layout:?} {extent:?}");
+                    }
+                    at += extent.length;
                 }
-                at += extent.length;
+                assert_eq!(at, size);
+                let highest = places.iter().map(|(piece, _)| piece + 1).max().unwrap_or(0);
+                assert_eq!(layout.object_count(size), highest, "{layout:?} of {size}");
             }
-            assert_eq!(at, size);
-            let highest = places.iter().map(|(piece, _)| piece + 1).max().unwrap_or(0);
-            assert_eq!(layout.object_count(size), highest, "{layout:?} of {size}");
-        }
+        });
     }
 
     #[test]

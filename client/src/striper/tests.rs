@@ -136,52 +136,56 @@ fn some_layout(random: &mut SeededRandom) -> StripeLayout {
     StripeLayout { stripe_unit, stripe_count: 1 + random.below(4), object_size: stripe_unit * (1 + random.below(4)) }
 }
 
-#[tokio::test]
-async fn reads_back_what_a_flat_model_holds() {
-    for seed in 0..40 {
-        let mut random = SeededRandom::new(Seed(seed));
-        let pool = ToyPool::default();
-        let mut model: Option<Vec<u8>> = None;
-        for _ in 0..30 {
-            // Another layout each time: existing objects say theirs themselves.
-            let striper = Striper::new(pool.clone(), some_layout(&mut random));
-            match random.below(5) {
-                0 => {
-                    let length = random.below(400);
-                    let data = some_bytes(&mut random, length);
-                    let stat = striper.write_full("x", data.clone()).await.unwrap();
-                    assert_eq!(stat.size, data.len() as u64);
-                    model = Some(data.to_vec());
-                }
-                1 | 2 => {
-                    let (offset, length) = (random.below(500), random.below(100));
-                    let data = some_bytes(&mut random, length);
-                    striper.write_at("x", offset, data.clone()).await.unwrap();
-                    let model = model.get_or_insert_default();
-                    let (begin, end) = (usize::try_from(offset).unwrap(), usize::try_from(offset + length).unwrap());
-                    model.resize(model.len().max(end), 0);
-                    model[begin..end].copy_from_slice(&data);
-                }
-                3 if random.chance(1, 3) => {
-                    let removed = striper.remove("x").await;
-                    assert_eq!(removed.is_ok(), model.take().is_some(), "seed {seed}: {removed:?}");
-                    assert_eq!(pool.names(), Vec::<String>::new(), "seed {seed}: nothing is left");
-                }
-                _ => {
-                    let begin = random.below(600);
-                    let end = begin + random.below(600);
-                    match (&model, striper.read("x", begin..end).await) {
-                        (None, read) => assert_eq!(read.unwrap_err().kind, ErrorKind::NotFound),
-                        (Some(model), read) => {
-                            let [begin, end] = [begin, end].map(|at| usize::try_from(at).unwrap().min(model.len()));
-                            assert_eq!(read.unwrap(), model[begin..end], "seed {seed}: {begin}..{end}");
-                            assert_eq!(striper.stat("x").await.unwrap().size, model.len() as u64);
+#[test]
+fn reads_back_what_a_flat_model_holds() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    tests_kit::for_each_seed(0..40, |Seed(seed)| {
+        runtime.block_on(async {
+            let mut random = SeededRandom::new(Seed(seed));
+            let pool = ToyPool::default();
+            let mut model: Option<Vec<u8>> = None;
+            for _ in 0..30 {
+                // Another layout each time: existing objects say theirs themselves.
+                let striper = Striper::new(pool.clone(), some_layout(&mut random));
+                match random.below(5) {
+                    0 => {
+                        let length = random.below(400);
+                        let data = some_bytes(&mut random, length);
+                        let stat = striper.write_full("x", data.clone()).await.unwrap();
+                        assert_eq!(stat.size, data.len() as u64);
+                        model = Some(data.to_vec());
+                    }
+                    1 | 2 => {
+                        let (offset, length) = (random.below(500), random.below(100));
+                        let data = some_bytes(&mut random, length);
+                        striper.write_at("x", offset, data.clone()).await.unwrap();
+                        let model = model.get_or_insert_default();
+                        let (begin, end) =
+                            (usize::try_from(offset).unwrap(), usize::try_from(offset + length).unwrap());
+                        model.resize(model.len().max(end), 0);
+                        model[begin..end].copy_from_slice(&data);
+                    }
+                    3 if random.chance(1, 3) => {
+                        let removed = striper.remove("x").await;
+                        assert_eq!(removed.is_ok(), model.take().is_some(), "seed {seed}: {removed:?}");
+                        assert_eq!(pool.names(), Vec::<String>::new(), "seed {seed}: nothing is left");
+                    }
+                    _ => {
+                        let begin = random.below(600);
+                        let end = begin + random.below(600);
+                        match (&model, striper.read("x", begin..end).await) {
+                            (None, read) => assert_eq!(read.unwrap_err().kind, ErrorKind::NotFound),
+                            (Some(model), read) => {
+                                let [begin, end] = [begin, end].map(|at| usize::try_from(at).unwrap().min(model.len()));
+                                assert_eq!(read.unwrap(), model[begin..end], "seed {seed}: {begin}..{end}");
+                                assert_eq!(striper.stat("x").await.unwrap().size, model.len() as u64);
+                            }
                         }
                     }
                 }
             }
-        }
-    }
+        });
+    });
 }
 
 /// What a new client finds of `x`.

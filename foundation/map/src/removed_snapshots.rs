@@ -142,7 +142,7 @@ impl ClusterMap {
 mod tests {
     use std::collections::BTreeSet;
 
-    use types::{Seed, SeededRandom};
+    use types::SeededRandom;
 
     use super::*;
     use crate::{PublishedMap, decode_map, encode_map, sample};
@@ -164,47 +164,52 @@ mod tests {
 
     #[test]
     fn arbitrary_chunks_decode_or_are_refused() {
-        let mut random = SeededRandom::new(Seed(1));
-        for _ in 0..20_000 {
-            let bytes: Bytes = (0..random.below(40))
-                .map(|_| [0, 1, 0x7f, 0xff, 0xff][usize::try_from(random.below(5)).unwrap()])
-                .collect();
-            match decode_chunks(POOL, [(&String::new(), &bytes)].into_iter()) {
-                Ok(set) => assert_eq!(decode_chunks(POOL, encode_chunks(POOL, &set).iter()), Ok(set), "{bytes:?}"),
-                Err(error) => assert_eq!(error.kind, types::ErrorKind::Damaged),
+        tests_kit::for_each_seed(1..2, |seed| {
+            let mut random = SeededRandom::new(seed);
+            for _ in 0..20_000 {
+                let bytes: Bytes = (0..random.below(40))
+                    .map(|_| [0, 1, 0x7f, 0xff, 0xff][usize::try_from(random.below(5)).unwrap()])
+                    .collect();
+                match decode_chunks(POOL, [(&String::new(), &bytes)].into_iter()) {
+                    Ok(set) => assert_eq!(decode_chunks(POOL, encode_chunks(POOL, &set).iter()), Ok(set), "{bytes:?}"),
+                    Err(error) => assert_eq!(error.kind, types::ErrorKind::Damaged),
+                }
             }
-        }
+        });
     }
 
     #[test]
     fn archiving_forgets_no_removal() {
         const IDS: u64 = 200_000;
-        let mut random = SeededRandom::new(Seed(2));
-        let mut map = sample::changed(&sample::full(), vec![Change::Gates { protocol_min: 1, require_osd_release: 2 }]);
-        let mut model: BTreeSet<u64> =
-            map.pools[&POOL].removed_snapshots.iter().flat_map(|range| range.first.0..=range.last().0).collect();
-        // The first round needs several chunks. Later rounds fill gaps, so that ranges merge and chunks disappear.
-        for round in 0..3 {
-            let mut pool = Pool { snapshot_sequence: IDS, ..Pool::clone(&map.pools[&POOL]) };
-            for id in (100..IDS).filter(|id| random.chance(1 + round, 3) && model.insert(*id)) {
-                pool.removed_snapshots.insert(SnapshotId(id));
-            }
-            map = sample::changed(&map, map.archive_removed_snapshots(&pool).unwrap().expect("there is room"));
-            assert!(map.pools[&POOL].removed_snapshots.is_empty());
-            assert!(round > 0 || map.extensions.len() > 1);
+        tests_kit::for_each_seed(2..3, |seed| {
+            let mut random = SeededRandom::new(seed);
+            let mut map =
+                sample::changed(&sample::full(), vec![Change::Gates { protocol_min: 1, require_osd_release: 2 }]);
+            let mut model: BTreeSet<u64> =
+                map.pools[&POOL].removed_snapshots.iter().flat_map(|range| range.first.0..=range.last().0).collect();
+            // The first round needs several chunks. Later rounds fill gaps, so that ranges merge and chunks disappear.
+            for round in 0..3 {
+                let mut pool = Pool { snapshot_sequence: IDS, ..Pool::clone(&map.pools[&POOL]) };
+                for id in (100..IDS).filter(|id| random.chance(1 + round, 3) && model.insert(*id)) {
+                    pool.removed_snapshots.insert(SnapshotId(id));
+                }
+                map = sample::changed(&map, map.archive_removed_snapshots(&pool).unwrap().expect("there is room"));
+                assert!(map.pools[&POOL].removed_snapshots.is_empty());
+                assert!(round > 0 || map.extensions.len() > 1);
 
-            let published = PublishedMap::new(decode_map(&encode_map(&map)).unwrap()).unwrap();
-            let removed = published.removed_snapshots(POOL);
-            assert_eq!(removed.count(), model.len() as u64, "round {round}");
-            for id in (0..IDS + 2).step_by(7) {
-                assert_eq!(removed.at_or_after(SnapshotId(id)), model.range(id..).next().copied().map(SnapshotId));
+                let published = PublishedMap::new(decode_map(&encode_map(&map)).unwrap()).unwrap();
+                let removed = published.removed_snapshots(POOL);
+                assert_eq!(removed.count(), model.len() as u64, "round {round}");
+                for id in (0..IDS + 2).step_by(7) {
+                    assert_eq!(removed.at_or_after(SnapshotId(id)), model.range(id..).next().copied().map(SnapshotId));
+                }
+                for id in (0..IDS + 2).step_by(9973) {
+                    assert_eq!(removed.contains(SnapshotId(id)), model.contains(&id));
+                    assert_eq!(map.is_snapshot_removed(&map.pools[&POOL], SnapshotId(id)), Ok(model.contains(&id)));
+                }
             }
-            for id in (0..IDS + 2).step_by(9973) {
-                assert_eq!(removed.contains(SnapshotId(id)), model.contains(&id));
-                assert_eq!(map.is_snapshot_removed(&map.pools[&POOL], SnapshotId(id)), Ok(model.contains(&id)));
-            }
-        }
-        assert_eq!(map.extensions.len(), 1);
-        assert!(sample::changed(&map, map.drop_snapshot_archive(POOL)).extensions.is_empty());
+            assert_eq!(map.extensions.len(), 1);
+            assert!(sample::changed(&map, map.drop_snapshot_archive(POOL)).extensions.is_empty());
+        });
     }
 }

@@ -164,7 +164,7 @@ impl ChangeLog {
 
 #[cfg(test)]
 mod tests {
-    use types::{Seed, SeededRandom};
+    use types::SeededRandom;
 
     use super::*;
 
@@ -190,28 +190,30 @@ mod tests {
 
     #[test]
     fn the_pages_of_a_scan_show_the_index_with_the_changes() {
-        let mut random = SeededRandom::new(Seed(1));
-        for limit in (1..6).cycle().take(300) {
-            let (mut index, mut log, mut expected) = (Entries::new(), ChangeLog::default(), Entries::new());
-            for key in (0..3).flat_map(|prefix| (0..20).map(move |number| vec![prefix, number])) {
-                let mut value = random.chance(1, 2).then(|| vec![1]);
-                index.extend(value.clone().filter(|_| key[0] == 1).map(|value| (key.clone(), value)));
-                if random.chance(1, 2) {
-                    value = random.chance(1, 2).then(|| vec![2]);
-                    log.changes.insert(key.clone(), value.clone());
+        tests_kit::for_each_seed(1..2, |seed| {
+            let mut random = SeededRandom::new(seed);
+            for limit in (1..6).cycle().take(300) {
+                let (mut index, mut log, mut expected) = (Entries::new(), ChangeLog::default(), Entries::new());
+                for key in (0..3).flat_map(|prefix| (0..20).map(move |number| vec![prefix, number])) {
+                    let mut value = random.chance(1, 2).then(|| vec![1]);
+                    index.extend(value.clone().filter(|_| key[0] == 1).map(|value| (key.clone(), value)));
+                    if random.chance(1, 2) {
+                        value = random.chance(1, 2).then(|| vec![2]);
+                        log.changes.insert(key.clone(), value.clone());
+                    }
+                    expected.extend(value.filter(|_| key[0] == 1).map(|value| (key, value)));
                 }
-                expected.extend(value.filter(|_| key[0] == 1).map(|value| (key, value)));
+                let (mut found, mut next) = (Entries::new(), Some(Vec::new()));
+                while let Some(from) = next {
+                    let mut stored = index.iter().filter(|(key, _)| *key >= from).cloned();
+                    let page = (stored.by_ref().take(limit as usize).collect(), stored.next().map(|(key, _)| key));
+                    let (entries, after) = log.overlay(&[1], &from, limit, page);
+                    assert!(entries.len() <= limit as usize);
+                    found.extend(entries);
+                    next = after;
+                }
+                assert_eq!(found, expected);
             }
-            let (mut found, mut next) = (Entries::new(), Some(Vec::new()));
-            while let Some(from) = next {
-                let mut stored = index.iter().filter(|(key, _)| *key >= from).cloned();
-                let page = (stored.by_ref().take(limit as usize).collect(), stored.next().map(|(key, _)| key));
-                let (entries, after) = log.overlay(&[1], &from, limit, page);
-                assert!(entries.len() <= limit as usize);
-                found.extend(entries);
-                next = after;
-            }
-            assert_eq!(found, expected);
-        }
+        });
     }
 }

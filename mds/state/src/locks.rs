@@ -72,33 +72,35 @@ impl Lock {
 
 #[cfg(test)]
 mod tests {
-    use types::{Seed, SeededRandom};
+    use types::SeededRandom;
 
     use super::*;
 
     #[test]
     fn ranges_agree_with_a_table_of_bytes_and_stay_merged() {
-        let mut random = SeededRandom::new(Seed(1));
-        let (mut held, mut bytes) = (Vec::new(), [LockKind::Unlock; 12]);
-        for _ in 0..2000 {
-            let mut below = |bound: usize| usize::try_from(random.below(bound as u64)).unwrap();
-            let (kind, start) = ([LockKind::Read, LockKind::Write, LockKind::Unlock][below(3)], below(12));
-            let end = start + below(12 - start);
-            held = Lock { kind, start: start as u64, end: end as u64, owner: 1, pid: 1 }.applied_to(&held);
-            bytes[start..=end].fill(kind);
-            let (mut expected, mut start) = (Vec::new(), 0);
-            for run in bytes.chunk_by(|a, b| a == b) {
-                let end = start + run.len() as u64 - 1;
-                expected.extend((run[0] != LockKind::Unlock).then_some(Lock {
-                    kind: run[0],
-                    start,
-                    end,
-                    owner: 1,
-                    pid: 1,
-                }));
-                start = end + 1;
+        tests_kit::for_each_seed(1..2, |seed| {
+            let mut random = SeededRandom::new(seed);
+            let (mut held, mut bytes) = (Vec::new(), [LockKind::Unlock; 12]);
+            for _ in 0..2000 {
+                let mut below = |bound: usize| usize::try_from(random.below(bound as u64)).unwrap();
+                let (kind, start) = ([LockKind::Read, LockKind::Write, LockKind::Unlock][below(3)], below(12));
+                let end = start + below(12 - start);
+                held = Lock { kind, start: start as u64, end: end as u64, owner: 1, pid: 1 }.applied_to(&held);
+                bytes[start..=end].fill(kind);
+                let (mut expected, mut start) = (Vec::new(), 0);
+                for run in bytes.chunk_by(|a, b| a == b) {
+                    let end = start + run.len() as u64 - 1;
+                    expected.extend((run[0] != LockKind::Unlock).then_some(Lock {
+                        kind: run[0],
+                        start,
+                        end,
+                        owner: 1,
+                        pid: 1,
+                    }));
+                    start = end + 1;
+                }
+                assert_eq!(held, expected);
             }
-            assert_eq!(held, expected);
-        }
+        });
     }
 }

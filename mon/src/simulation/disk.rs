@@ -202,22 +202,25 @@ mod tests {
         Suite::<Types, LogStore, StateMachine, Disks, ()>::test_all(Disks).unwrap();
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn what_is_not_synced_may_be_lost_but_never_what_is() {
+    #[test]
+    fn what_is_not_synced_may_be_lost_but_never_what_is() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
         let put = |key: u8| vec![Change::Put(Family::Meta, vec![key].into(), vec![key].into())];
         let mut survived = std::collections::BTreeSet::new();
-        for seed in 0..40 {
-            let disk = Arc::new(Disk::new(SeededRandom::new(Seed(seed))));
-            let mounted = disk.mount();
-            mounted.write(put(1), Durability::Buffered).await.unwrap();
-            mounted.write(put(2), Durability::Synced).await.unwrap();
-            mounted.write(put(3), Durability::Buffered).await.unwrap();
-            mounted.write(put(4), Durability::Buffered).await.unwrap();
-            disk.cut_power();
-            assert!(mounted.write(put(5), Durability::Synced).await.is_err(), "a dead process writes nothing");
-            let after = disk.mount();
-            survived.insert((1..=5).filter(|key| after.get(Family::Meta, &[*key]).unwrap().is_some()).collect());
-        }
+        tests_kit::for_each_seed(0..40, |Seed(seed)| {
+            runtime.block_on(async {
+                let disk = Arc::new(Disk::new(SeededRandom::new(Seed(seed))));
+                let mounted = disk.mount();
+                mounted.write(put(1), Durability::Buffered).await.unwrap();
+                mounted.write(put(2), Durability::Synced).await.unwrap();
+                mounted.write(put(3), Durability::Buffered).await.unwrap();
+                mounted.write(put(4), Durability::Buffered).await.unwrap();
+                disk.cut_power();
+                assert!(mounted.write(put(5), Durability::Synced).await.is_err(), "a dead process writes nothing");
+                let after = disk.mount();
+                survived.insert((1..=5).filter(|key| after.get(Family::Meta, &[*key]).unwrap().is_some()).collect());
+            });
+        });
         assert_eq!(survived, [vec![1, 2], vec![1, 2, 3], vec![1, 2, 3, 4]].into());
     }
 

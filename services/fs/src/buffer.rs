@@ -116,36 +116,41 @@ impl Buffer {
 
 #[cfg(test)]
 mod tests {
-    use types::{Seed, SeededRandom};
+    use types::SeededRandom;
 
     use super::*;
 
     #[test]
     fn reads_and_flushes_agree_with_a_plain_array_across_an_object_boundary() {
-        let (mut random, base) = (SeededRandom::new(Seed(1)), OBJECT_BYTES - 40);
-        let (mut buffer, mut expected, mut stored) = (Buffer::default(), [0u8; 100], [0u8; 100]);
-        let paint = |bytes: &mut [u8], offset: u64, data: &[u8]| {
-            bytes[length(offset - base)..][..data.len()].copy_from_slice(data);
-        };
-        let mut in_flight: Vec<(u64, Extents)> = Vec::new();
-        for value in (1..=255).cycle().take(3000) {
-            let (offset, data) = (base + random.below(80), vec![value; length(1 + random.below(20))]);
-            buffer.write(offset, &data);
-            paint(&mut expected, offset, &data);
-            if random.chance(1, 8) {
-                for (index, parts) in in_flight {
-                    parts.iter().for_each(|(offset, data)| paint(&mut stored, index * OBJECT_BYTES + offset, data));
+        tests_kit::for_each_seed(1..2, |seed| {
+            let (mut random, base) = (SeededRandom::new(seed), OBJECT_BYTES - 40);
+            let (mut buffer, mut expected, mut stored) = (Buffer::default(), [0u8; 100], [0u8; 100]);
+            let paint = |bytes: &mut [u8], offset: u64, data: &[u8]| {
+                bytes[length(offset - base)..][..data.len()].copy_from_slice(data);
+            };
+            let mut in_flight: Vec<(u64, Extents)> = Vec::new();
+            for value in (1..=255).cycle().take(3000) {
+                let (offset, data) = (base + random.below(80), vec![value; length(1 + random.below(20))]);
+                buffer.write(offset, &data);
+                paint(&mut expected, offset, &data);
+                if random.chance(1, 8) {
+                    for (index, parts) in in_flight {
+                        parts.iter().for_each(|(offset, data)| paint(&mut stored, index * OBJECT_BYTES + offset, data));
+                    }
+                    buffer.finish_flush();
+                    in_flight = buffer.start_flush();
                 }
-                buffer.finish_flush();
-                in_flight = buffer.start_flush();
+                let (mut seen, from) = (stored, random.below(100));
+                buffer
+                    .read(&(base + from..base + 100))
+                    .iter()
+                    .for_each(|(offset, data)| paint(&mut seen, *offset, data));
+                assert_eq!(seen[length(from)..], expected[length(from)..]);
+                assert_eq!(
+                    buffer.dirty_bytes,
+                    buffer.dirty.values().map(|data| data.len() + EXTENT_OVERHEAD).sum::<usize>()
+                );
             }
-            let (mut seen, from) = (stored, random.below(100));
-            buffer.read(&(base + from..base + 100)).iter().for_each(|(offset, data)| paint(&mut seen, *offset, data));
-            assert_eq!(seen[length(from)..], expected[length(from)..]);
-            assert_eq!(
-                buffer.dirty_bytes,
-                buffer.dirty.values().map(|data| data.len() + EXTENT_OVERHEAD).sum::<usize>()
-            );
-        }
+        });
     }
 }

@@ -198,8 +198,6 @@ pub(crate) fn change_entries(files: &mut Files, event: &Event) {
 
 #[cfg(test)]
 mod tests {
-    use types::Seed;
-
     use super::*;
     use crate::files::ROOT;
 
@@ -231,24 +229,26 @@ mod tests {
 
     #[test]
     fn a_careful_replacement_leaves_old_or_new_and_a_careless_one_may_leave_neither() {
-        let mut random = SeededRandom::new(Seed(1));
-        let careful = replaced_carefully();
-        let mut careless = careful.clone();
-        careless.events.remove(2);
-        let mut spoiled = 0;
-        for _ in 0..200 {
-            for end in 0..=careful.events.len() {
-                let found = content(&careful.image(end, Kept::Any, &mut random), "file").expect("it is there");
-                assert!(found == b"old" || found == b"newer", "{end}: {found:?}");
+        tests_kit::for_each_seed(1..2, |seed| {
+            let mut random = SeededRandom::new(seed);
+            let careful = replaced_carefully();
+            let mut careless = careful.clone();
+            careless.events.remove(2);
+            let mut spoiled = 0;
+            for _ in 0..200 {
+                for end in 0..=careful.events.len() {
+                    let found = content(&careful.image(end, Kept::Any, &mut random), "file").expect("it is there");
+                    assert!(found == b"old" || found == b"newer", "{end}: {found:?}");
+                }
+                let end = careless.events.len();
+                spoiled +=
+                    u64::from(content(&careless.image(end, Kept::Any, &mut random), "file") != Some(b"newer".into()));
             }
-            let end = careless.events.len();
-            spoiled +=
-                u64::from(content(&careless.image(end, Kept::Any, &mut random), "file") != Some(b"newer".into()));
-        }
-        assert!(spoiled > 20, "the model would not notice a missing fsync");
-        let all = careful.image(5, Kept::Nothing, &mut random);
-        assert_eq!((content(&all, "file"), content(&all, "new")), (Some(b"newer".to_vec()), None));
-        let before = careful.image(4, Kept::Nothing, &mut random);
-        assert_eq!((content(&before, "file"), content(&before, "new")), (Some(b"old".to_vec()), None));
+            assert!(spoiled > 20, "the model would not notice a missing fsync");
+            let all = careful.image(5, Kept::Nothing, &mut random);
+            assert_eq!((content(&all, "file"), content(&all, "new")), (Some(b"newer".to_vec()), None));
+            let before = careful.image(4, Kept::Nothing, &mut random);
+            assert_eq!((content(&before, "file"), content(&before, "new")), (Some(b"old".to_vec()), None));
+        });
     }
 }

@@ -55,22 +55,24 @@ fn from_wide(nanoseconds: u128) -> Time {
 
 #[cfg(test)]
 mod tests {
-    use types::{Seed, SeededRandom};
+    use types::SeededRandom;
 
     use super::*;
 
     #[test]
     fn a_deadline_is_due_at_the_first_instant_that_shows_it() {
-        let mut random = SeededRandom::new(Seed(1));
-        for _ in 0..10_000 {
-            let drift = i32::try_from(random.below(200_001)).unwrap() - 100_000;
-            let clock = HostClock::new(Duration::from_nanos(random.below(1 << 50)), drift);
-            let local = clock.local(Time::ZERO) + Duration::from_nanos(1 + random.below(1 << 50));
-            let due = clock.global(local);
-            assert!(clock.local(due) >= local, "{clock:?} {local}");
-            let before = Time::from_nanoseconds(due.as_nanoseconds() - 1);
-            assert!(clock.local(before) < local, "{clock:?} {local}");
-        }
+        crate::for_each_seed(1..2, |seed| {
+            let mut random = SeededRandom::new(seed);
+            for _ in 0..10_000 {
+                let drift = i32::try_from(random.below(200_001)).unwrap() - 100_000;
+                let clock = HostClock::new(Duration::from_nanos(random.below(1 << 50)), drift);
+                let local = clock.local(Time::ZERO) + Duration::from_nanos(1 + random.below(1 << 50));
+                let due = clock.global(local);
+                assert!(clock.local(due) >= local, "{clock:?} {local}");
+                let before = Time::from_nanoseconds(due.as_nanoseconds() - 1);
+                assert!(clock.local(before) < local, "{clock:?} {local}");
+            }
+        });
     }
 
     #[test]

@@ -137,12 +137,12 @@ mod tests {
     #[test]
     fn an_update_has_the_verdict_of_a_full_check() {
         let mut verdicts = [0, 0];
-        for seed in 0..10_000 {
+        tests_kit::for_each_seed(0..10_000, |Seed(seed)| {
             let (mut random, mut checker) = (SeededRandom::new(Seed(seed)), Checker::new(0));
             let (old, new) = (index(&mut random), index(&mut random));
             old.iter().for_each(|(key, value)| checker.set(key, Some(value)));
             if checker.clone().finish(None).0.problem_count > 0 {
-                continue;
+                return;
             }
             let change = |key: &Vec<u8>| match random.below(40) {
                 0 => (key.clone(), None),
@@ -153,7 +153,7 @@ mod tests {
             let report = checker.update(&old.keys().chain(new.keys()).map(change).collect::<Vec<_>>());
             verdicts[usize::from(report.is_some())] += 1;
             assert_eq!(report, Some(checker.finish(None).0).filter(|full| full.problem_count == 0), "seed {seed}");
-        }
+        });
         assert!(verdicts.iter().all(|count| *count > 100), "{verdicts:?}");
     }
 }

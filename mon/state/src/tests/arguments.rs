@@ -1,7 +1,7 @@
 //! Arguments reach a command exactly as they were given.
 
 use serde_json::{Value, json};
-use types::{ErrorKind, Result, Seed, SeededRandom};
+use types::{ErrorKind, Result, SeededRandom};
 use wire::{CommandAnswer, CommandRequest, ControlReply, ControlRequest};
 
 use super::rig::{Rig, admin};
@@ -130,16 +130,18 @@ fn random_words_never_cause_a_panic_or_an_internal_error() {
         "é",
         "--dry-run",
     ];
-    let mut random = SeededRandom::new(Seed(15));
-    let mut rig = Rig::new();
-    run(&mut rig, "osd pool create demo 4", &[]).unwrap();
-    for spec in all() {
-        for _ in 0..8 {
-            let count = random.below(5);
-            let mut word = |_| WORDS[usize::try_from(random.below(WORDS.len() as u64)).unwrap()];
-            let argv: Vec<&str> = (0..count).map(&mut word).collect();
-            let kind = run(&mut rig, spec.prefix, &argv).err().map(|error| error.kind);
-            assert_ne!(kind, Some(ErrorKind::Internal), "{} {argv:?}", spec.prefix);
+    tests_kit::for_each_seed(15..16, |seed| {
+        let mut random = SeededRandom::new(seed);
+        let mut rig = Rig::new();
+        run(&mut rig, "osd pool create demo 4", &[]).unwrap();
+        for spec in all() {
+            for _ in 0..8 {
+                let count = random.below(5);
+                let mut word = |_| WORDS[usize::try_from(random.below(WORDS.len() as u64)).unwrap()];
+                let argv: Vec<&str> = (0..count).map(&mut word).collect();
+                let kind = run(&mut rig, spec.prefix, &argv).err().map(|error| error.kind);
+                assert_ne!(kind, Some(ErrorKind::Internal), "{} {argv:?}", spec.prefix);
+            }
         }
-    }
+    });
 }

@@ -1,6 +1,6 @@
 //! Damaged, cut and foreign bytes are refused with a reason, and nothing panics.
 
-use types::{EntityName, ErrorKind, OsdId, Seed, SeededRandom};
+use types::{EntityName, ErrorKind, OsdId, SeededRandom};
 
 use super::rig::{Rig, boot};
 use crate::{MapStep, Outcome, State, decode_entry, encode_entry};
@@ -39,17 +39,19 @@ fn damaged_entries_are_refused_or_differ_and_never_panic() {
     for length in 0..good.len() {
         assert!(decode_entry(&good[..length]).is_err(), "cut at {length}");
     }
-    let mut random = SeededRandom::new(Seed(11));
-    for _ in 0..2000 {
-        let mut bytes = good.to_vec();
-        let at = usize::try_from(random.below(bytes.len() as u64)).unwrap();
-        bytes[at] ^= 1 << random.below(8);
-        if let Ok(other) = decode_entry(&bytes) {
-            assert!(other != entry || bytes[0] != good[0], "a changed byte changes the entry");
+    tests_kit::for_each_seed(11..12, |seed| {
+        let mut random = SeededRandom::new(seed);
+        for _ in 0..2000 {
+            let mut bytes = good.to_vec();
+            let at = usize::try_from(random.below(bytes.len() as u64)).unwrap();
+            bytes[at] ^= 1 << random.below(8);
+            if let Ok(other) = decode_entry(&bytes) {
+                assert!(other != entry || bytes[0] != good[0], "a changed byte changes the entry");
+            }
+            let noise: Vec<u8> = (0..random.below(200)).map(|_| (random.draw() & 0xff) as u8).collect();
+            let _refused_or_not = decode_entry(&noise);
         }
-        let noise: Vec<u8> = (0..random.below(200)).map(|_| (random.draw() & 0xff) as u8).collect();
-        let _refused_or_not = decode_entry(&noise);
-    }
+    });
     let mut long = good.to_vec();
     long.push(0);
     assert_eq!(decode_entry(&long).unwrap_err().kind, ErrorKind::Damaged);
@@ -66,13 +68,15 @@ fn damaged_snapshots_are_refused() {
     for length in (0..good.len()).step_by(7) {
         assert_eq!(State::restore(&good[..length]).unwrap_err().kind, ErrorKind::Damaged, "cut at {length}");
     }
-    let mut random = SeededRandom::new(Seed(12));
-    for _ in 0..500 {
-        let mut bytes = good.to_vec();
-        let at = usize::try_from(random.below(bytes.len() as u64)).unwrap();
-        bytes[at] ^= 1 << random.below(8);
-        assert!(State::restore(&bytes).is_err(), "a flipped bit at {at} is found");
-    }
+    tests_kit::for_each_seed(12..13, |seed| {
+        let mut random = SeededRandom::new(seed);
+        for _ in 0..500 {
+            let mut bytes = good.to_vec();
+            let at = usize::try_from(random.below(bytes.len() as u64)).unwrap();
+            bytes[at] ^= 1 << random.below(8);
+            assert!(State::restore(&bytes).is_err(), "a flipped bit at {at} is found");
+        }
+    });
 }
 
 #[test]

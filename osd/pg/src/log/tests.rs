@@ -46,7 +46,7 @@ fn the_indexes_follow_what_is_appended_trimmed_and_cut() {
 /// Questions come so rarely that tables are made, kept up and given up at every stage of the log's life.
 #[test]
 fn whenever_the_log_is_asked_it_finds_what_a_search_of_its_entries_finds() {
-    for seed in 0..50 {
+    tests_kit::for_each_seed(0..50, |Seed(seed)| {
         let mut random = SeededRandom::new(Seed(seed));
         let (mut log, mut changes) = (PgLog::default(), Changes::default());
         for number in 1..2000 {
@@ -55,7 +55,7 @@ fn whenever_the_log_is_asked_it_finds_what_a_search_of_its_entries_finds() {
             let kind = if random.chance(1, 5) { LogEntryKind::Failed } else { LogEntryKind::Modify };
             let next = LogEntry { request: Some(request), kind, ..entry(1, number, &random.below(99).to_string()) };
             let newest = |is: &dyn Fn(&LogEntry) -> bool| log.entries().rfind(|entry| is(entry));
-            match random.below(8 + seed) {
+            match random.below(8 + seed % 50) {
                 0 => assert_eq!(log.entry_of_request(request), newest(&|entry| entry.request == Some(request))),
                 1 => assert_eq!(
                     log.newest_of(&next.object),
@@ -67,7 +67,7 @@ fn whenever_the_log_is_asked_it_finds_what_a_search_of_its_entries_finds() {
             }
             log.assert_invariants();
         }
-    }
+    });
 }
 
 #[test]

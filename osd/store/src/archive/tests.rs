@@ -276,22 +276,24 @@ fn nothing_changes_for_an_archive_with_a_wrong_bit_or_a_missing_end() {
     let source = MemoryStore::new();
     fill(&source);
     let (archive, _) = exported(&source);
-    let mut random = SeededRandom::new(Seed(8));
-    let target = MemoryStore::new();
-    for round in 0..400 {
-        let mut spoiled = archive.clone();
-        let at = random.below(archive.len() as u64) as usize;
-        if round % 4 == 0 {
-            spoiled.truncate(at);
-        } else {
-            // Half of them in the first kilobyte, where the header and the small records are.
-            let at = if round % 2 == 0 { at } else { at % 1024 };
-            spoiled[at] ^= 1 << random.below(8);
+    tests_kit::for_each_seed(8..9, |seed| {
+        let mut random = SeededRandom::new(seed);
+        let target = MemoryStore::new();
+        for round in 0..400 {
+            let mut spoiled = archive.clone();
+            let at = random.below(archive.len() as u64) as usize;
+            if round % 4 == 0 {
+                spoiled.truncate(at);
+            } else {
+                // Half of them in the first kilobyte, where the header and the small records are.
+                let at = if round % 2 == 0 { at } else { at % 1024 };
+                spoiled[at] ^= 1 << random.below(8);
+            }
+            let error = put(&target, &spoiled, ImportMode::Keep).expect_err("refused");
+            assert!(matches!(error.kind, ErrorKind::Damaged | ErrorKind::Invalid), "round {round} at {at}: {error}");
         }
-        let error = put(&target, &spoiled, ImportMode::Keep).expect_err("refused");
-        assert!(matches!(error.kind, ErrorKind::Damaged | ErrorKind::Invalid), "round {round} at {at}: {error}");
-    }
-    assert_eq!(describe(&target, range(), &mut |_| panic!("an object is there")), Ok(()));
+        assert_eq!(describe(&target, range(), &mut |_| panic!("an object is there")), Ok(()));
+    });
 }
 
 #[test]

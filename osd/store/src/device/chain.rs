@@ -224,34 +224,36 @@ mod tests {
 
     #[test]
     fn requests_cross_the_ends_of_files_and_a_missing_file_shortens_the_device() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("block");
-        let (chain, mut random, mut model) =
-            (create(&path, 4), SeededRandom::new(types::Seed(1)), vec![0; position(8 * BLOCK)]);
-        let mut any_range = || {
-            let first = random.below(8);
-            (first * BLOCK, AlignedBuffer::zeroed(position((1 + random.below(8 - first)) * BLOCK)))
-        };
-        for round in 0..100_u8 {
-            let (offset, mut buffer) = any_range();
-            buffer.chunks_mut(position(BLOCK)).zip(round..).for_each(|(block, byte)| block.fill(byte));
-            match round % 4 {
-                0 => chain.write(offset, &buffer).unwrap(),
-                1 => chain.write_durably(offset, &buffer).unwrap(),
-                2 => chain.write_many(&[(offset, &buffer[..])]).unwrap(),
-                _ => chain.discard(offset, buffer.len() as u64).map(|()| buffer.fill(0)).unwrap(),
+        tests_kit::for_each_seed(1..2, |seed| {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("block");
+            let (chain, mut random, mut model) =
+                (create(&path, 4), SeededRandom::new(seed), vec![0; position(8 * BLOCK)]);
+            let mut any_range = || {
+                let first = random.below(8);
+                (first * BLOCK, AlignedBuffer::zeroed(position((1 + random.below(8 - first)) * BLOCK)))
+            };
+            for round in 0..100_u8 {
+                let (offset, mut buffer) = any_range();
+                buffer.chunks_mut(position(BLOCK)).zip(round..).for_each(|(block, byte)| block.fill(byte));
+                match round % 4 {
+                    0 => chain.write(offset, &buffer).unwrap(),
+                    1 => chain.write_durably(offset, &buffer).unwrap(),
+                    2 => chain.write_many(&[(offset, &buffer[..])]).unwrap(),
+                    _ => chain.discard(offset, buffer.len() as u64).map(|()| buffer.fill(0)).unwrap(),
+                }
+                model[position(offset)..][..buffer.len()].copy_from_slice(&buffer);
+                let ((offset, buffer), (done, read)) = (any_range(), sync_channel(1));
+                chain.begin_read(offset, buffer, None, Box::new(move |filled| done.send(filled).unwrap()));
+                assert!(model[position(offset)..].starts_with(&read.recv().unwrap().unwrap()), "round {round}");
             }
-            model[position(offset)..][..buffer.len()].copy_from_slice(&buffer);
-            let ((offset, buffer), (done, read)) = (any_range(), sync_channel(1));
-            chain.begin_read(offset, buffer, None, Box::new(move |filled| done.send(filled).unwrap()));
-            assert!(model[position(offset)..].starts_with(&read.recv().unwrap().unwrap()), "round {round}");
-        }
-        drop(chain);
-        let names = ["block", "block.8192", "block.16384", "block.24576"].map(|name| path.with_file_name(name));
-        assert!(names.iter().flat_map(|file| std::fs::read(file).unwrap()).eq(model), "the stored form is fixed");
-        assert_eq!(open(&path).size_bytes(), 8 * BLOCK);
-        std::fs::remove_file(&names[2]).unwrap();
-        assert_eq!(open(&path).size_bytes(), 4 * BLOCK);
+            drop(chain);
+            let names = ["block", "block.8192", "block.16384", "block.24576"].map(|name| path.with_file_name(name));
+            assert!(names.iter().flat_map(|file| std::fs::read(file).unwrap()).eq(model), "the stored form is fixed");
+            assert_eq!(open(&path).size_bytes(), 8 * BLOCK);
+            std::fs::remove_file(&names[2]).unwrap();
+            assert_eq!(open(&path).size_bytes(), 4 * BLOCK);
+        });
     }
 
     #[test]

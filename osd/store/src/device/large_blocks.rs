@@ -146,7 +146,8 @@ mod tests {
 
     #[test]
     fn only_whole_blocks_are_written_and_no_crash_changes_a_neighbour() {
-        for (seed, block_bytes) in (0..12).zip([8 << 10, 16 << 10, 64 << 10].into_iter().cycle()) {
+        tests_kit::for_each_seed(0..12, |Seed(seed)| {
+            let block_bytes = [8 << 10, 16 << 10, 64 << 10][usize::try_from(seed % 3).expect("an index")];
             let mut random = SeededRandom::new(Seed(seed));
             let mut model = vec![0; UNITS * UNIT];
             let tape = Tape::new(model.clone(), Vec::new());
@@ -174,7 +175,7 @@ mod tests {
                 !(position(*offset) | data.len()).is_multiple_of(block_bytes) || data.len() > ROW_BYTES_MAX
             };
             assert_eq!(tape.positions(is_wrong), [0; 0], "seed {seed}");
-        }
+        });
     }
 
     #[test]

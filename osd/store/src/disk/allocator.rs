@@ -336,31 +336,33 @@ mod tests {
 
     #[test]
     fn never_gives_a_unit_twice_and_gives_the_last_one() {
-        let mut random = SeededRandom::new(Seed(3));
-        for unit_count in [1, 63, 64, 65, 1000] {
-            let mut allocator = Allocator::new(10, unit_count);
-            let mut held: BTreeSet<u64> = BTreeSet::new();
-            for _ in 0..2000 {
-                if random.chance(1, 2) {
-                    let count = 1 + random.below(unit_count.min(40));
-                    let Some(runs) = allocator.allocate(count) else {
-                        assert!(allocator.free_units() < count);
-                        continue;
-                    };
-                    assert_eq!(runs.iter().map(|run| run.count).sum::<u64>(), count);
-                    for unit in runs.iter().flat_map(|run| run.first..run.end()) {
-                        assert!(allocator.contains(unit) && held.insert(unit));
+        tests_kit::for_each_seed(3..4, |seed| {
+            let mut random = SeededRandom::new(seed);
+            for unit_count in [1, 63, 64, 65, 1000] {
+                let mut allocator = Allocator::new(10, unit_count);
+                let mut held: BTreeSet<u64> = BTreeSet::new();
+                for _ in 0..2000 {
+                    if random.chance(1, 2) {
+                        let count = 1 + random.below(unit_count.min(40));
+                        let Some(runs) = allocator.allocate(count) else {
+                            assert!(allocator.free_units() < count);
+                            continue;
+                        };
+                        assert_eq!(runs.iter().map(|run| run.count).sum::<u64>(), count);
+                        for unit in runs.iter().flat_map(|run| run.first..run.end()) {
+                            assert!(allocator.contains(unit) && held.insert(unit));
+                        }
+                    } else {
+                        let mut given: Vec<u64> = held.iter().copied().filter(|_| random.chance(1, 3)).collect();
+                        for run in runs_of(&mut given) {
+                            allocator.free(run);
+                            (run.first..run.end()).for_each(|unit| assert!(held.remove(&unit)));
+                        }
                     }
-                } else {
-                    let mut given: Vec<u64> = held.iter().copied().filter(|_| random.chance(1, 3)).collect();
-                    for run in runs_of(&mut given) {
-                        allocator.free(run);
-                        (run.first..run.end()).for_each(|unit| assert!(held.remove(&unit)));
-                    }
+                    assert_eq!(allocator.free_units(), unit_count - held.len() as u64);
                 }
-                assert_eq!(allocator.free_units(), unit_count - held.len() as u64);
             }
-        }
+        });
     }
 
     /// Of 4 GiB, 80 % stay used while twenty times as much is written; what goes is drawn by chance. Small objects between the large

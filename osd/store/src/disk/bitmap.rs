@@ -116,33 +116,35 @@ impl Bitmap {
 
 #[cfg(test)]
 mod tests {
-    use types::{Seed, SeededRandom};
+    use types::SeededRandom;
 
     use super::*;
 
     #[test]
     fn it_holds_what_a_vector_of_words_would() {
-        let mut random = SeededRandom::new(Seed(1));
-        let mut bitmap = Bitmap::default();
-        let mut model = Vec::new();
-        for word_count in [1, 64, 65, 192, 200] {
-            bitmap.grow_to(word_count);
-            model.resize(word_count, 0);
-            for step in 0..4000 {
-                let index = usize::try_from(random.below(word_count as u64)).unwrap();
-                // The second half fills whole pages.
-                let word = match random.below(3) {
-                    0 if step < 2000 => 0,
-                    1 if step < 2000 => random.draw(),
-                    _ => u64::MAX,
-                };
-                bitmap.set_word(index, word);
-                model[index] = word;
-                assert!((0..word_count).map(|index| bitmap.word(index)).eq(model.iter().copied()));
-                let unfilled = (index..word_count).find(|index| model[*index] != u64::MAX);
-                assert_eq!(bitmap.next_unfilled(index), unfilled.unwrap_or(word_count));
+        tests_kit::for_each_seed(1..2, |seed| {
+            let mut random = SeededRandom::new(seed);
+            let mut bitmap = Bitmap::default();
+            let mut model = Vec::new();
+            for word_count in [1, 64, 65, 192, 200] {
+                bitmap.grow_to(word_count);
+                model.resize(word_count, 0);
+                for step in 0..4000 {
+                    let index = usize::try_from(random.below(word_count as u64)).unwrap();
+                    // The second half fills whole pages.
+                    let word = match random.below(3) {
+                        0 if step < 2000 => 0,
+                        1 if step < 2000 => random.draw(),
+                        _ => u64::MAX,
+                    };
+                    bitmap.set_word(index, word);
+                    model[index] = word;
+                    assert!((0..word_count).map(|index| bitmap.word(index)).eq(model.iter().copied()));
+                    let unfilled = (index..word_count).find(|index| model[*index] != u64::MAX);
+                    assert_eq!(bitmap.next_unfilled(index), unfilled.unwrap_or(word_count));
+                }
+                assert_eq!(bitmap.mixed_count, model.iter().filter(|word| ![0, u64::MAX].contains(word)).count());
             }
-            assert_eq!(bitmap.mixed_count, model.iter().filter(|word| ![0, u64::MAX].contains(word)).count());
-        }
+        });
     }
 }

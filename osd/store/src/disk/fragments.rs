@@ -143,28 +143,30 @@ mod tests {
 
     #[test]
     fn each_block_comes_from_its_place_and_at_most_twice_as_many_are_read() {
-        let mut random = SeededRandom::new(Seed(5));
-        let device = device(&mut random);
-        let content = device.content();
-        for _ in 0..200 {
-            let starts = [0; 3].map(|_| random.below(BLOCKS - 64));
-            let mut place = |index: u64| match random.below(8) {
-                0 => None,
-                1 => Some(random.below(BLOCKS)),
-                2 => Some(starts[1] + index),
-                3 => Some(starts[2] + index),
-                _ => Some(starts[0] + index),
-            };
-            let places: Vec<_> = (0..64).map(&mut place).collect();
-            let mut buffer = vec![7; places.len() * UNIT_LENGTH];
-            let before = device.counts().read_bytes;
-            assert!(read_fragmented(&device, places.iter().copied(), &mut buffer));
-            assert!(device.counts().read_bytes - before <= 2 * places.iter().flatten().count() as u64 * UNIT_BYTES);
-            for (place, block) in places.iter().zip(buffer.chunks(UNIT_LENGTH)) {
-                let stored = place.and_then(|place| content.chunks(UNIT_LENGTH).nth(place.try_into().unwrap()));
-                assert!(block == stored.unwrap_or(&[7; UNIT_LENGTH]), "{places:?}");
+        tests_kit::for_each_seed(5..6, |seed| {
+            let mut random = SeededRandom::new(seed);
+            let device = device(&mut random);
+            let content = device.content();
+            for _ in 0..200 {
+                let starts = [0; 3].map(|_| random.below(BLOCKS - 64));
+                let mut place = |index: u64| match random.below(8) {
+                    0 => None,
+                    1 => Some(random.below(BLOCKS)),
+                    2 => Some(starts[1] + index),
+                    3 => Some(starts[2] + index),
+                    _ => Some(starts[0] + index),
+                };
+                let places: Vec<_> = (0..64).map(&mut place).collect();
+                let mut buffer = vec![7; places.len() * UNIT_LENGTH];
+                let before = device.counts().read_bytes;
+                assert!(read_fragmented(&device, places.iter().copied(), &mut buffer));
+                assert!(device.counts().read_bytes - before <= 2 * places.iter().flatten().count() as u64 * UNIT_BYTES);
+                for (place, block) in places.iter().zip(buffer.chunks(UNIT_LENGTH)) {
+                    let stored = place.and_then(|place| content.chunks(UNIT_LENGTH).nth(place.try_into().unwrap()));
+                    assert!(block == stored.unwrap_or(&[7; UNIT_LENGTH]), "{places:?}");
+                }
             }
-        }
+        });
     }
 
     #[test]

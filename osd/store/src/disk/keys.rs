@@ -277,7 +277,7 @@ pub(crate) fn omap_range(number: u64) -> (Bytes, Bytes) {
 #[cfg(test)]
 #[expect(clippy::cast_possible_truncation, reason = "random draws are bounded far below every type's limit")]
 mod tests {
-    use types::{Seed, SeededRandom};
+    use types::SeededRandom;
 
     use super::*;
 
@@ -287,27 +287,29 @@ mod tests {
 
     #[test]
     fn keys_sort_as_objects_do_and_decode_to_them() {
-        let mut random = SeededRandom::new(Seed(1));
-        let mut objects: Vec<ObjectId> = (0..2000)
-            .map(|_| ObjectId {
-                pool: PoolId(random.below(3)),
-                hash: (random.below(4) as u32).reverse_bits() ^ random.below(2) as u32,
-                name: ObjectName {
-                    namespace: random_text(&mut random),
-                    key: random_text(&mut random),
-                    name: random_text(&mut random),
-                }
-                .into(),
-                snapshot: if random.chance(1, 2) { SnapshotId::HEAD } else { SnapshotId(random.below(3)) },
-                generation: if random.chance(1, 2) { types::GENERATION_NONE } else { random.below(3) },
-                shard: ShardId(random.below(4) as i8 - 1),
-            })
-            .collect();
-        for object in &objects {
-            assert_eq!(decode_header_key(&header_key(object)).as_ref(), Ok(object));
-        }
-        objects.sort();
-        assert!(objects.iter().map(header_key).is_sorted());
+        tests_kit::for_each_seed(1..2, |seed| {
+            let mut random = SeededRandom::new(seed);
+            let mut objects: Vec<ObjectId> = (0..2000)
+                .map(|_| ObjectId {
+                    pool: PoolId(random.below(3)),
+                    hash: (random.below(4) as u32).reverse_bits() ^ random.below(2) as u32,
+                    name: ObjectName {
+                        namespace: random_text(&mut random),
+                        key: random_text(&mut random),
+                        name: random_text(&mut random),
+                    }
+                    .into(),
+                    snapshot: if random.chance(1, 2) { SnapshotId::HEAD } else { SnapshotId(random.below(3)) },
+                    generation: if random.chance(1, 2) { types::GENERATION_NONE } else { random.below(3) },
+                    shard: ShardId(random.below(4) as i8 - 1),
+                })
+                .collect();
+            for object in &objects {
+                assert_eq!(decode_header_key(&header_key(object)).as_ref(), Ok(object));
+            }
+            objects.sort();
+            assert!(objects.iter().map(header_key).is_sorted());
+        });
     }
 
     #[test]

@@ -551,7 +551,7 @@ mod tests {
             .flat_map(<[Bytes; 3]>::into_iter)
             .collect();
         let (begin, end) = (key("A"), key("Z"));
-        for seed in 0..20 {
+        tests_kit::for_each_seed(0..20, |Seed(seed)| {
             let mut random = SeededRandom::new(Seed(seed));
             let (mut overlay, stored, model) = (Overlay::default(), MemoryKeyValue::new(), MemoryKeyValue::new());
             let (mut waiting, mut sequence, mut retiring) = (VecDeque::new(), 70, None);
@@ -605,7 +605,7 @@ mod tests {
             retire(&mut overlay, sequence);
             assert_eq!([overlay.headers.len(), overlay.segments.len(), overlay.ordered.len()], [0; 3]);
             assert!(overlay.unordered_omaps.is_empty());
-        }
+        });
     }
 
     #[test]

@@ -211,21 +211,23 @@ mod tests {
 
     #[test]
     fn no_bytes_make_more_than_the_pack_has() {
-        for algorithm in ALGORITHMS {
-            let how = Compression { algorithm, required_permille: 1000 };
-            let packed = Packer::default().pack(&text(PACK_UNITS_MAX), how).expect("it is compressible");
-            let too_small = pack_of(&packed, 2, algorithm);
-            assert!(too_small.unpack(&packed.bytes).is_err());
-            let too_large = pack_of(&packed, PACK_UNITS_MAX + 1, algorithm);
-            assert!(too_large.unpack(&packed.bytes).is_err());
-            let mut random = SeededRandom::new(Seed(2));
-            for _ in 0..500 {
-                let mut bytes = packed.bytes.to_vec();
-                let at = usize::try_from(random.below(packed.length as u64)).expect("small");
-                bytes[at] ^= 1 << random.below(8);
-                // Any answer but a panic: the checksums are what tells damage.
-                drop(pack_of(&packed, PACK_UNITS_MAX, algorithm).unpack(&bytes));
+        tests_kit::for_each_seed(2..3, |seed| {
+            for algorithm in ALGORITHMS {
+                let how = Compression { algorithm, required_permille: 1000 };
+                let packed = Packer::default().pack(&text(PACK_UNITS_MAX), how).expect("it is compressible");
+                let too_small = pack_of(&packed, 2, algorithm);
+                assert!(too_small.unpack(&packed.bytes).is_err());
+                let too_large = pack_of(&packed, PACK_UNITS_MAX + 1, algorithm);
+                assert!(too_large.unpack(&packed.bytes).is_err());
+                let mut random = SeededRandom::new(seed);
+                for _ in 0..500 {
+                    let mut bytes = packed.bytes.to_vec();
+                    let at = usize::try_from(random.below(packed.length as u64)).expect("small");
+                    bytes[at] ^= 1 << random.below(8);
+                    // Any answer but a panic: the checksums are what tells damage.
+                    drop(pack_of(&packed, PACK_UNITS_MAX, algorithm).unpack(&bytes));
+                }
             }
-        }
+        });
     }
 }

@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn they_are_what_a_map_of_single_units_would_be() {
-        for seed in 0..50 {
+        tests_kit::for_each_seed(0..50, |Seed(seed)| {
             let mut random = SeededRandom::new(Seed(seed));
             let (mut pieces, mut model) = (Pieces::default(), BTreeMap::new());
             for step in 0..40 {
@@ -141,6 +141,6 @@ mod tests {
             }
             let mut all: Vec<Piece> = pieces.drain().collect();
             assert!(all.iter_mut().flat_map(Piece::take_each).map(|unit| (unit.first, unit.bytes)).eq(model));
-        }
+        });
     }
 }

@@ -114,26 +114,30 @@ impl SharedUnits {
 
 #[cfg(test)]
 mod tests {
-    use types::{Seed, SeededRandom};
+    use types::SeededRandom;
 
     use super::*;
 
     #[test]
     fn the_counts_are_those_of_a_map_and_take_no_memory_once_they_are_zero() {
-        let mut random = SeededRandom::new(Seed(1));
-        let (mut shared, mut model) = (SharedUnits::default(), BTreeMap::new());
-        let start = u64::from(REGION_GROUPS) * 64 - 300;
-        for _ in 0..500 {
-            let run = Run { first: start + random.below(400), count: 1 + random.below(200) };
-            let count = u32::try_from(random.draw() >> 32 >> random.below(40)).unwrap();
-            shared.share(run, count);
-            model.extend((run.first..run.end()).map(|unit| (unit, count)));
-            assert!((start..start + 700).all(|unit| shared.further(unit) == model.get(&unit).copied().unwrap_or(0)));
-        }
-        let mut loaded = SharedUnits::default();
-        assert!(shared.group_numbers().into_iter().all(|group| loaded.set_group(group, &shared.group(group))));
-        assert!(loaded.differences(&shared).is_empty() && !loaded.set_group(0, &[0; 255]));
-        model.into_keys().for_each(|unit| shared.set_further(unit, 0));
-        assert_eq!((shared.regions.len(), shared.memory_bytes()), (0, 0));
+        tests_kit::for_each_seed(1..2, |seed| {
+            let mut random = SeededRandom::new(seed);
+            let (mut shared, mut model) = (SharedUnits::default(), BTreeMap::new());
+            let start = u64::from(REGION_GROUPS) * 64 - 300;
+            for _ in 0..500 {
+                let run = Run { first: start + random.below(400), count: 1 + random.below(200) };
+                let count = u32::try_from(random.draw() >> 32 >> random.below(40)).unwrap();
+                shared.share(run, count);
+                model.extend((run.first..run.end()).map(|unit| (unit, count)));
+                assert!(
+                    (start..start + 700).all(|unit| shared.further(unit) == model.get(&unit).copied().unwrap_or(0))
+                );
+            }
+            let mut loaded = SharedUnits::default();
+            assert!(shared.group_numbers().into_iter().all(|group| loaded.set_group(group, &shared.group(group))));
+            assert!(loaded.differences(&shared).is_empty() && !loaded.set_group(0, &[0; 255]));
+            model.into_keys().for_each(|unit| shared.set_further(unit, 0));
+            assert_eq!((shared.regions.len(), shared.memory_bytes()), (0, 0));
+        });
     }
 }

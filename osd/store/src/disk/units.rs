@@ -168,42 +168,44 @@ impl Eq for Units {}
 #[cfg(test)]
 #[expect(clippy::cast_possible_truncation, reason = "random draws are bounded far below every type's limit")]
 mod tests {
-    use types::{Seed, SeededRandom};
+    use types::SeededRandom;
 
     use super::*;
 
     #[test]
     fn they_are_what_a_plain_list_would_be() {
-        let mut random = SeededRandom::new(Seed(1));
-        for _ in 0..300 {
-            let (mut units, mut list) = (Units::EMPTY, Vec::new());
-            for step in 0..100u64 {
-                let index = if random.chance(1, 2) { step } else { random.below(64) } as usize % 64;
-                let place = if random.chance(7, 8) { 100 + index as u64 } else { random.below(3) * 50 };
-                let flag = |random: &mut SeededRandom| place > 0 && random.chance(1, 40);
-                let (damaged, packed) = (flag(&mut random), flag(&mut random));
-                let crc = if place > 0 { random.below(9) as u32 } else { 0 };
-                let to = Unit { place, crc, damaged, packed };
-                if list.len() <= index {
-                    list.resize(index + 1, Unit::HOLE);
-                }
-                assert_eq!(units.replace(index, to), std::mem::replace(&mut list[index], to));
-                while list.last().is_some_and(Unit::is_hole) {
-                    list.pop();
-                }
-                assert!(units.iter().eq(list.iter().copied()), "{units:?} for {list:?}");
-                assert_eq!(units.get(64), Unit::HOLE);
-                let mut at = 0;
-                while at < units.len() {
-                    let row = units.crcs_in_row(at);
-                    let expected = (0..).map(|ahead| Unit { place: list[at].place + ahead, ..list[at] });
-                    let is_next = |(unit, expected): (&Unit, Unit)| Unit { crc: expected.crc, ..*unit } == expected;
-                    let length = list[at..].iter().zip(expected).take_while(|pair| is_next(*pair)).count();
-                    assert_eq!(row.len(), length);
-                    at += length;
+        tests_kit::for_each_seed(1..2, |seed| {
+            let mut random = SeededRandom::new(seed);
+            for _ in 0..300 {
+                let (mut units, mut list) = (Units::EMPTY, Vec::new());
+                for step in 0..100u64 {
+                    let index = if random.chance(1, 2) { step } else { random.below(64) } as usize % 64;
+                    let place = if random.chance(7, 8) { 100 + index as u64 } else { random.below(3) * 50 };
+                    let flag = |random: &mut SeededRandom| place > 0 && random.chance(1, 40);
+                    let (damaged, packed) = (flag(&mut random), flag(&mut random));
+                    let crc = if place > 0 { random.below(9) as u32 } else { 0 };
+                    let to = Unit { place, crc, damaged, packed };
+                    if list.len() <= index {
+                        list.resize(index + 1, Unit::HOLE);
+                    }
+                    assert_eq!(units.replace(index, to), std::mem::replace(&mut list[index], to));
+                    while list.last().is_some_and(Unit::is_hole) {
+                        list.pop();
+                    }
+                    assert!(units.iter().eq(list.iter().copied()), "{units:?} for {list:?}");
+                    assert_eq!(units.get(64), Unit::HOLE);
+                    let mut at = 0;
+                    while at < units.len() {
+                        let row = units.crcs_in_row(at);
+                        let expected = (0..).map(|ahead| Unit { place: list[at].place + ahead, ..list[at] });
+                        let is_next = |(unit, expected): (&Unit, Unit)| Unit { crc: expected.crc, ..*unit } == expected;
+                        let length = list[at..].iter().zip(expected).take_while(|pair| is_next(*pair)).count();
+                        assert_eq!(row.len(), length);
+                        at += length;
+                    }
                 }
             }
-        }
+        });
     }
 
     #[test]

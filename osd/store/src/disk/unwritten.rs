@@ -162,8 +162,9 @@ mod tests {
 
     #[test]
     fn each_version_is_kept_until_it_is_forgotten() {
-        for (seed, places) in [3, 40, 2000].into_iter().cycle().take(30).enumerate() {
-            let mut random = SeededRandom::new(Seed(seed as u64));
+        tests_kit::for_each_seed(0..30, |Seed(seed)| {
+            let places = [3, 40, 2000][usize::try_from(seed % 3).expect("an index")];
+            let mut random = SeededRandom::new(Seed(seed));
             let (mut unwritten, mut model) = (Unwritten::default(), Vec::<Kept>::new());
             for step in 0..3000 {
                 let (place, sequence) = (random.below(places), step / 2);
@@ -202,6 +203,6 @@ mod tests {
             }
             while unwritten.forget_some(u64::MAX) {}
             assert_eq!((unwritten.version_count(), unwritten.newest.len()), (0, 0), "seed {seed}");
-        }
+        });
     }
 }

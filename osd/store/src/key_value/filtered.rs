@@ -289,7 +289,7 @@ mod tests {
 
     #[test]
     fn no_stored_key_is_ever_denied() {
-        for seed in 0..60 {
+        tests_kit::for_each_seed(0..60, |Seed(seed)| {
             let mut random = SeededRandom::new(Seed(seed));
             let (inner, filtered) = with_stored(random.below(300), 256 << (seed % 8));
             for step in 0..200 {
@@ -308,7 +308,7 @@ mod tests {
                     assert_eq!(filtered.get(&key, ReadTier::Disk), Ok(Lookup::Found(value)), "seed {seed}, {step}");
                 }
             }
-        }
+        });
     }
 
     #[test]

@@ -515,7 +515,7 @@ mod tests {
             model.apply(changes);
             model.content()
         };
-        for seed in 0..200 {
+        tests_kit::for_each_seed(0..200, |Seed(seed)| {
             let mut random = SeededRandom::new(Seed(seed));
             let change = |count: u32| match (random.below(40), random.below(8)) {
                 (0, number) => KeyChange::DeleteRange { begin: key(number), end: key(number + 2) },
@@ -526,7 +526,7 @@ mod tests {
             let sorted: Vec<KeyChange> = in_key_order(&batch_of(&changes)).map(KeyChange::copied).collect();
             assert_ne!(sorted, changes);
             assert_eq!(effect(&sorted), effect(&changes), "seed {seed}");
-        }
+        });
     }
 
     #[test]

@@ -49,24 +49,27 @@ async fn scribble(image: &Image, random: &mut SeededRandom) {
     }
 }
 
-#[tokio::test]
-async fn a_merged_diff_has_the_effect_of_its_parts() {
-    let rig = Rig::start().await;
-    for seed in 0..tests_kit::count(8, 200) {
-        let (source, target) = (rig.create(&format!("a{seed}"), 0).await, rig.create(&format!("b{seed}"), 0).await);
-        let (mut random, mut diffs, mut merged) = (SeededRandom::new(Seed(seed)), [vec![], vec![], vec![]], vec![]);
-        for (diff, (from, to)) in diffs.iter_mut().zip([(None, "0"), (Some("0"), "1"), (Some("1"), "2")]) {
-            scribble(&source, &mut random).await;
-            source.snapshot_create(to).await.unwrap();
-            export_diff(&source.at_snapshot(to).await.unwrap(), &since(from), diff, QUIET).await.unwrap();
-        }
-        merge_diffs(&diffs[0][..], &diffs[2][..], vec![]).await.unwrap_err();
-        merge_diffs(&diffs[1][..], &diffs[2][..], &mut merged).await.unwrap();
-        for diff in [&diffs[0], &merged] {
-            import_diff(&target, &diff[..], BaseCheck::Strict, QUIET).await.unwrap();
-        }
-        assert!(content(&target).await == content(&source).await, "seed {seed}");
-    }
+#[test]
+fn a_merged_diff_has_the_effect_of_its_parts() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    tests_kit::for_each_seed(0..tests_kit::count(8, 200), |Seed(seed)| {
+        runtime.block_on(async {
+            let rig = Rig::start().await;
+            let (source, target) = (rig.create(&format!("a{seed}"), 0).await, rig.create(&format!("b{seed}"), 0).await);
+            let (mut random, mut diffs, mut merged) = (SeededRandom::new(Seed(seed)), [vec![], vec![], vec![]], vec![]);
+            for (diff, (from, to)) in diffs.iter_mut().zip([(None, "0"), (Some("0"), "1"), (Some("1"), "2")]) {
+                scribble(&source, &mut random).await;
+                source.snapshot_create(to).await.unwrap();
+                export_diff(&source.at_snapshot(to).await.unwrap(), &since(from), diff, QUIET).await.unwrap();
+            }
+            merge_diffs(&diffs[0][..], &diffs[2][..], vec![]).await.unwrap_err();
+            merge_diffs(&diffs[1][..], &diffs[2][..], &mut merged).await.unwrap();
+            for diff in [&diffs[0], &merged] {
+                import_diff(&target, &diff[..], BaseCheck::Strict, QUIET).await.unwrap();
+            }
+            assert!(content(&target).await == content(&source).await, "seed {seed}");
+        });
+    });
 }
 
 async fn pair(rig: &Rig) -> (Image, Image) {
@@ -106,10 +109,17 @@ async fn history(image: &Image) -> Vec<(String, bool, Bytes)> {
     history
 }
 
-#[tokio::test]
-async fn a_mirror_follows_the_users_snapshots_through_interruptions_and_failovers() {
+#[test]
+fn a_mirror_follows_the_users_snapshots_through_interruptions_and_failovers() {
+    tests_kit::for_each_seed(1..2, |seed| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(Box::pin(mirror_random_changes(seed)));
+    });
+}
+
+async fn mirror_random_changes(seed: Seed) {
     let rig = Rig::start().await;
-    let ((mut primary, mut secondary), mut random) = (pair(&rig).await, SeededRandom::new(Seed(1)));
+    let ((mut primary, mut secondary), mut random) = (pair(&rig).await, SeededRandom::new(seed));
     for step in 0..tests_kit::count(30, 3000) {
         scribble(&primary, &mut random).await;
         let (snapshots, [name, other]) =

@@ -145,8 +145,8 @@ fn has_some_order(history: &History, value: u32, open: u32) -> bool {
 
 #[test]
 fn the_verdict_is_that_of_a_search_through_all_orders() {
-    let mut good = 0;
-    for seed in 0..20_000 {
+    let (mut good, mut runs) = (0, 0);
+    crate::for_each_seed(0..20_000, |Seed(seed)| {
         let mut random = SeededRandom::new(Seed(seed));
         let mut history = History::new(0);
         let mut open: Vec<OperationKey> = Vec::new();
@@ -170,7 +170,11 @@ fn the_verdict_is_that_of_a_search_through_all_orders() {
         }
         let expected = has_some_order(&history, 0, (1 << history.len()) - 1);
         assert_eq!(history.check().is_ok(), expected, "seed {seed}: {:#?}\n{:?}", history, history.check());
-        good += u32::from(expected);
-    }
-    assert!((2_000..18_000).contains(&good), "{good} of 20,000 were right: the generator shows one side only");
+        good += u64::from(expected);
+        runs += 1;
+    });
+    assert!(
+        (runs / 10..runs - runs / 10).contains(&good),
+        "{good} of {runs} were right: the generator shows one side only"
+    );
 }

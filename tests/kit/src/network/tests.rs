@@ -103,7 +103,7 @@ fn a_healthy_session_delivers_everything_in_order() {
 #[test]
 fn a_rough_session_loses_only_where_a_reset_is_heard() {
     let mut some_resets = 0;
-    for seed in 0..50 {
+    crate::for_each_seed(0..50, |Seed(seed)| {
         let mut exchange = two_nodes(seed, Link::rough(), 2000);
         exchange.run();
         for (from, to) in [(1, 2), (2, 1)] {
@@ -125,7 +125,7 @@ fn a_rough_session_loses_only_where_a_reset_is_heard() {
         }
         let counts = exchange.network.counts();
         assert_eq!(counts.sent, counts.delivered + counts.lost, "seed {seed}");
-    }
+    });
     assert!(some_resets > 50, "{some_resets}");
 }
 

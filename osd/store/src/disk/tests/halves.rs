@@ -7,7 +7,7 @@ use std::sync::{
 };
 
 use bytes::Bytes;
-use types::{ErrorKind, Seed, SeededRandom, StoreOp, StoreRead, StoreReadResult, StoreUuid, Transaction, Uuid};
+use types::{ErrorKind, SeededRandom, StoreOp, StoreRead, StoreReadResult, StoreUuid, Transaction, Uuid};
 
 use super::{
     super::{checkpoint::Scope, keys::segment_key, replay, state::Change, superblock::Identity},
@@ -79,8 +79,8 @@ fn a_database_that_lost_what_the_journal_no_longer_tells_is_refused() {
 
 #[test]
 fn after_the_first_failure_everything_is_refused_and_nothing_acknowledged_is_lost() {
-    for operations in 0..40 {
-        let seed = Seed(operations);
+    tests_kit::for_each_seed(0..40, |seed| {
+        let operations = seed.0 % 40;
         let mut random = SeededRandom::new(seed);
         let (device, keys) = formatted(6 << 20);
         let (device, keys) = (Arc::new(device), Arc::new(keys));
@@ -124,7 +124,7 @@ fn after_the_first_failure_everything_is_refused_and_nothing_acknowledged_is_los
         let held = (committed as usize..31)
             .find(|number| difference(&|read| engine.read(read), &models[*number].1, None).is_none());
         assert!(held.is_some(), "seed {seed}: {committed} were acknowledged, and no prefix from there on is held");
-    }
+    });
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use types::{DeviceCounts, Extent, Result, Seed, SeededRandom, StoreOp, StoreRead, StoreReadResult, Transaction};
+use types::{DeviceCounts, Extent, Result, SeededRandom, StoreOp, StoreRead, StoreReadResult, Transaction};
 
 use super::{
     super::{checkpoint::Scope, engine::Engine, fsck::FsckDepth, replay, state::Change},
@@ -246,14 +246,16 @@ fn a_crash_while_blocks_are_gathered_loses_nothing() {
     let start = tape.length();
     assert_eq!(store.scrub(), 1);
     store.engine.step_checkpoint(Scope::Trim);
-    let mut random = SeededRandom::new(Seed(1));
-    for end in start..=tape.length() {
-        for style in [CrashStyle::Scramble, CrashStyle::LoseUnflushed, CrashStyle::KeepAll] {
-            let crashed = Store::over(tape.crash_image(end, style, &mut random));
-            assert!(contents(&crashed) == expected, "{end} {style:?}");
-            assert_eq!(crashed.engine.fsck(FsckDepth::Data).unwrap().problems, [], "{end} {style:?}");
+    tests_kit::for_each_seed(1..2, |seed| {
+        let mut random = SeededRandom::new(seed);
+        for end in start..=tape.length() {
+            for style in [CrashStyle::Scramble, CrashStyle::LoseUnflushed, CrashStyle::KeepAll] {
+                let crashed = Store::over(tape.crash_image(end, style, &mut random));
+                assert!(contents(&crashed) == expected, "{end} {style:?}");
+                assert_eq!(crashed.engine.fsck(FsckDepth::Data).unwrap().problems, [], "{end} {style:?}");
+            }
         }
-    }
+    });
 }
 
 #[test]
