@@ -17,14 +17,13 @@ use std::{fmt, num::NonZeroU32};
 use bytes::Bytes;
 use platform::random_bytes;
 use ring::pbkdf2;
-use types::{Error, ErrorKind, Result};
+use types::{Error, ErrorKind, Result, config_keys::DASHBOARD_URL};
 
 use crate::{Cluster, CommandArguments};
 
 pub use users::{DashboardRole, DashboardUser};
 
 const PASSWORD_KEY: &str = "mgr/dashboard/password";
-const URL_KEY: &str = "mgr/dashboard/url";
 
 const SCHEME: &str = "pbkdf2-sha256";
 /// OWASP's advice for PBKDF2 with HMAC-SHA-256: a tenth of a second for each guess.
@@ -153,12 +152,12 @@ impl Cluster {
 
     /// The URL of the active manager's dashboard, or `None` if no manager has served one.
     pub async fn dashboard_url(&self) -> Result<Option<String>> {
-        self.key_value(URL_KEY).await
+        self.key_value(DASHBOARD_URL).await
     }
 
     /// Publishes the dashboard URL. Called by the active manager.
     pub async fn set_dashboard_url(&self, url: &str) -> Result<()> {
-        self.set_key_value(URL_KEY, url.to_owned()).await
+        self.set_key_value(DASHBOARD_URL, url.to_owned()).await
     }
 
     /// The text under a key of the monitors' key-value store (`config-key`), or `None` if the key does not exist.

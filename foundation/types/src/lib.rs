@@ -12,6 +12,7 @@
 
 mod backoff;
 mod cluster_time;
+pub mod config_keys;
 mod counts;
 mod error;
 mod error_code;

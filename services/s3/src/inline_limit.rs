@@ -6,10 +6,8 @@ use client::Result;
 use futures::future::BoxFuture;
 use s3_store::Storage;
 use s3_workers::{Progress, Worker};
-use types::Release;
+use types::{Release, config_keys::S3_INLINE_LIMIT};
 
-/// This config-key exists while the limit is reached. Since release 5.
-const KEY: &str = "s3/inline-limit";
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Every gateway reports its own changes. All gateways read the same statistics, so the last report is right.
@@ -28,9 +26,9 @@ impl InlineLimitReporter {
         if self.reported == Some(is_reached) || !cluster.map().daemons_support(Release::FIFTH) {
             return Ok(());
         }
-        if cluster.key_value(KEY).await?.is_some() != is_reached {
+        if cluster.key_value(S3_INLINE_LIMIT).await?.is_some() != is_reached {
             let (verb, value) = if is_reached { ("set", "reached") } else { ("rm", "") };
-            cluster.command_line(&["config-key", verb, KEY], value).await?;
+            cluster.command_line(&["config-key", verb, S3_INLINE_LIMIT], value).await?;
         }
         self.reported = Some(is_reached);
         Ok(())

@@ -3,7 +3,7 @@
 use auth::Permissions;
 use bytes::Bytes;
 use serde_json::{Value, json};
-use types::{EntityName, Error, ErrorCode, Release, Result};
+use types::{EntityName, Error, ErrorCode, Release, Result, config_keys::S3_MASTER_KEY_PREFIX};
 use wire::CommandAnswer;
 
 use super::{
@@ -15,8 +15,6 @@ use crate::{
     draft::Draft,
     state::{KEY_VALUE_BYTES_MAX, KEYS_MAX, KEYS_SUM_BYTES_MAX, State, reserved},
 };
-
-const MASTER_KEY_PREFIX: &str = "s3/master-key/";
 
 /// The permissions that a command requires with these arguments. Keys that hold secrets also require `x`.
 pub(crate) fn required_permissions(
@@ -59,9 +57,9 @@ fn check_unused(draft: &Draft, arguments: &Arguments, verb: &str) -> Result<()> 
 
 /// Whether this is how a program before release 4 ends a rotation: it removes one of two master keys, without `--force`.
 fn is_old_rotation(view: &View<'_>, draft: &Draft, arguments: &Arguments) -> bool {
-    let stored = view.state.keys().keys().filter(|key| key.starts_with(MASTER_KEY_PREFIX));
+    let stored = view.state.keys().keys().filter(|key| key.starts_with(S3_MASTER_KEY_PREFIX));
     arguments.sender_release < Some(Release::FOURTH)
-        && arguments.text("key").starts_with(MASTER_KEY_PREFIX)
+        && arguments.text("key").starts_with(S3_MASTER_KEY_PREFIX)
         && stored.filter(|key| draft.key(view.state, key).is_some()).count() > 1
 }
 

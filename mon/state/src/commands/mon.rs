@@ -3,7 +3,7 @@
 use map::ManagerEntry;
 use replies::mon::{Address, Addresses, Manager, MgrMap, MonMap, Monitor, QuorumStatus};
 use serde_json::json;
-use types::{MonId, Result};
+use types::{MonId, Result, config_keys::DASHBOARD_URL};
 use wire::{CommandAnswer, CommandRequest};
 
 use super::{
@@ -111,7 +111,7 @@ pub(super) fn mgr_stat(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> 
 
 /// The active manager serves the dashboard and the metrics on one port.
 pub(super) fn service_urls(view: &View<'_>) -> serde_json::Value {
-    let url = view.state.keys().get("mgr/dashboard/url").filter(|_| view.map.managers.active.is_some());
+    let url = view.state.keys().get(DASHBOARD_URL).filter(|_| view.map.managers.active.is_some());
     url.map(|url| String::from_utf8_lossy(url)).map_or(json!({}), |url| json!({ "dashboard": url, "prometheus": url }))
 }
 

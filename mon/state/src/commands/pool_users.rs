@@ -11,7 +11,7 @@ use std::{
 use auth::{OsdCapabilities, Permissions, Service};
 use map::{ClusterMap, Pool, fs::FsMap};
 use replies::pool::PoolUse;
-use types::{EntityName, Error, ErrorCode, JOBS_POOL, PoolId, Release, Result, Time};
+use types::{EntityName, Error, ErrorCode, JOBS_POOL, PoolId, Release, Result, Time, config_keys::S3_INLINE_LIMIT};
 use wire::CommandAnswer;
 
 use super::{
@@ -222,7 +222,7 @@ pub(super) fn gateway_down(view: &View<'_>) -> Option<Check> {
 
 /// Gateways keep the key `s3/inline-limit` while they store no new object inline for lack of room (decision 0500).
 pub(super) fn inline_limit(view: &View<'_>) -> Option<Check> {
-    let is_reached = view.state.keys().contains_key("s3/inline-limit") && s3_metadata_pool(view.map).is_some();
+    let is_reached = view.state.keys().contains_key(S3_INLINE_LIMIT) && s3_metadata_pool(view.map).is_some();
     is_reached.then(|| {
         let summary = "small S3 objects are no longer stored inline".to_owned();
         let detail = "pool '.s3.index' has reached inline_pool_bytes; see `ika s3 option ls`".to_owned();

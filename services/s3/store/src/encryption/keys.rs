@@ -11,6 +11,7 @@ use std::{
 use client::{Cluster, Error, ErrorKind, Object, Result};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use types::config_keys::S3_MASTER_KEY_PREFIX;
 
 use super::{
     DEFAULT_KEY,
@@ -61,7 +62,7 @@ pub struct Keys {
 }
 
 fn master_name(id: u64) -> String {
-    format!("s3/master-key/{id:016x}")
+    format!("{S3_MASTER_KEY_PREFIX}{id:016x}")
 }
 
 /// The name in a key id, which may also be an alias or an ARN.
