@@ -466,7 +466,7 @@ const GLOBAL_OPTIONS: &[DeclaredOption] = &[
                 _ => Ok(Unit::Bytes { min: 0, max: u64::MAX }.text(parse_size(text)?)),
             },
         },
-        "Size of the index pool from which new objects are not stored in it",
+        "Size of the index pool from which it takes no new object above 256 bytes; with 0, it takes none",
     ),
     global(
         "s3_lifecycle_day",
