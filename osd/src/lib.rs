@@ -23,6 +23,8 @@ mod peers;
 mod ports;
 mod postponed;
 mod reads;
+mod released;
+mod run_settings;
 mod salvage;
 mod sessions;
 mod settings;
@@ -36,9 +38,11 @@ mod transfer_threads;
 mod worker;
 
 pub use create::{StoreLayout, create, create_as, create_growing, create_with_external_journal, is_created};
+#[expect(deprecated, reason = "existing programs import these names from the crate root")]
+pub use released::{run, run_on_ports, run_with_credential, watch_system_disk};
+pub use run_settings::RunSettings;
 pub use salvage::{Losses, repair_database};
 pub use settings::{CreateSettings, DeviceSettings, FreeSpace, OsdSettings};
-pub use start::{draw_nonce, run, run_on_ports, run_over, run_with_credential};
+pub use start::{draw_nonce, run_over};
 pub use stopped::{ArchiveSubject, ImportRequest, PoolCheck, StoppedOsd, StoppedPg, StorePaths};
-pub use system_disk::watch_system_disk;
 pub use worker::DeviceFailed;

@@ -5,7 +5,7 @@ use std::{net::SocketAddr, rc::Rc, sync::Arc};
 use anyhow::{Context, Result, anyhow, bail};
 use auth::Service;
 use net::{
-    ClientAccess, Credential, Identity, ServiceTickets,
+    ClientAccess, Identity, ServiceTickets,
     control::ControlClient,
     data::{AdmissionLimits, Listener, Offload},
 };
@@ -27,6 +27,7 @@ use crate::{
     network_stack,
     peers::Peers,
     ports::bind_first_free,
+    run_settings::RunSettings,
     salvage::replicas::prepare_start,
     sessions::Sessions,
     settings::{DeviceSettings, FreeSpace, OsdSettings, device_path, metadata_path},
@@ -41,74 +42,52 @@ pub fn draw_nonce() -> Result<BootNonce> {
     Ok(BootNonce(random_number()?))
 }
 
-/// Runs an OSD until `shutdown` ends, then says farewell and closes the store. Returns early, with the reason, when
-/// going on would be unsafe. `serving` is called once, with the address, when sessions are taken. Must run on a
-/// [`tokio::runtime::LocalRuntime`]: the worker owns everything on one thread.
-pub async fn run(
-    settings: OsdSettings,
-    device: DeviceSettings,
-    serving: impl FnOnce(SocketAddr),
-    shutdown: impl Future<Output = ()>,
-) -> Result<()> {
-    let credential = settings.key.clone().into();
-    run_with_credential(settings, credential, device, serving, shutdown).await
-}
-
-/// Like [`run`], but the OSD authenticates with `credential`, and `settings.key` is not used.
-pub async fn run_with_credential(
-    settings: OsdSettings,
-    credential: Credential,
-    device: DeviceSettings,
-    serving: impl FnOnce(SocketAddr),
-    shutdown: impl Future<Output = ()>,
-) -> Result<()> {
-    run_on_ports(settings, credential, device, Vec::new(), serving, shutdown).await
-}
-
-/// Like [`run_with_credential`], but each listener takes the first free one of `ports`. With no ports, the kernel chooses.
-pub async fn run_on_ports(
-    settings: OsdSettings,
-    credential: Credential,
-    device: DeviceSettings,
-    ports: Vec<u16>,
-    serving: impl FnOnce(SocketAddr),
-    shutdown: impl Future<Output = ()>,
-) -> Result<()> {
-    let path = device_path(&device.data);
-    // The database opens files by their paths, and a link to the directory may be on a disk that fails.
-    let resolved = device.data.canonicalize().unwrap_or_else(|_| device.data.clone());
-    let (store, found) = DiskStore::open(&path, &metadata_path(&resolved), &device.store)
-        .with_context(|| format!("open {}", path.display()))?;
-    if found.osd != settings.id || found.cluster != settings.cluster {
-        bail!(
-            "{} belongs to osd.{} of cluster {}, not to osd.{} of cluster {}",
-            path.display(),
-            found.osd,
-            found.cluster,
-            settings.id,
-            settings.cluster
-        );
-    }
-    // Each transaction of a placement group builds on the one before: one that were left out would leave a hole.
-    store.stop_at_refusal();
-    store.defragment_on_read();
-    if device.free_space == FreeSpace::Discarded {
-        store.discard_free_space();
-    }
-    store.share_file_system(count_sharers(&device.data));
-    let store = Arc::new(store);
-    let admission = AdmissionLimits::within(device.store.memory_bytes / 2);
-    let hold = BootHold::of(&device.data);
-    let threads = TransferThreads::start()?;
-    let network = NetworkOptions { ports, admission, offload: threads.offload() };
-    tokio::select! {
-        ended = serve(settings, credential, (store.clone(), hold), found.osd_uuid, network, serving, shutdown) => ended,
-        never = follow_sharers(device.data, store) => match never {},
+impl RunSettings {
+    /// Runs an OSD until `shutdown` ends, then notifies the monitors and closes the store. Returns early, with the reason,
+    /// when going on would be unsafe. `serving` is called once, with the address, when sessions are accepted. Must run on
+    /// a [`tokio::runtime::LocalRuntime`]: the worker owns everything on one thread.
+    pub async fn run(
+        self,
+        device: DeviceSettings,
+        serving: impl FnOnce(SocketAddr),
+        shutdown: impl Future<Output = ()>,
+    ) -> Result<()> {
+        let path = device_path(&device.data);
+        // The database opens files by their paths, and a link to the directory may be on a disk that fails.
+        let resolved = device.data.canonicalize().unwrap_or_else(|_| device.data.clone());
+        let (store, found) = DiskStore::open(&path, &metadata_path(&resolved), &device.store)
+            .with_context(|| format!("open {}", path.display()))?;
+        if found.osd != self.id || found.cluster != self.cluster {
+            bail!(
+                "{} belongs to osd.{} of cluster {}, not to osd.{} of cluster {}",
+                path.display(),
+                found.osd,
+                found.cluster,
+                self.id,
+                self.cluster
+            );
+        }
+        // Each transaction of a placement group builds on the one before: one that were left out would leave a hole.
+        store.stop_at_refusal();
+        store.defragment_on_read();
+        if device.free_space == FreeSpace::Discarded {
+            store.discard_free_space();
+        }
+        store.share_file_system(count_sharers(&device.data));
+        let store = Arc::new(store);
+        let admission = AdmissionLimits::within(device.store.memory_bytes / 2);
+        let hold = BootHold::of(&device.data);
+        let threads = TransferThreads::start()?;
+        let network = NetworkOptions { admission, offload: threads.offload() };
+        tokio::select! {
+            ended = serve(self, (store.clone(), hold), found.osd_uuid, network, serving, shutdown) => ended,
+            never = follow_sharers(device.data, store) => match never {},
+        }
     }
 }
 
-/// The same over a store that is open already and holds what this OSD, in this life of its number, left in it, on any
-/// current-thread runtime. A future that is dropped is a process that was killed.
+/// Like [`RunSettings::run`], over an open store that holds what this OSD left in it, on any current-thread runtime.
+/// A future that is dropped is a process that was killed.
 pub async fn run_over(
     settings: OsdSettings,
     store: Arc<dyn ObjectStore>,
@@ -116,11 +95,9 @@ pub async fn run_over(
     serving: impl FnOnce(SocketAddr),
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
-    let credential = settings.key.clone().into();
     tokio::task::LocalSet::new()
         .run_until(serve(
-            settings,
-            credential,
+            settings.into(),
             (store, BootHold::default()),
             uuid,
             NetworkOptions::default(),
@@ -132,21 +109,19 @@ pub async fn run_over(
 
 #[derive(Default)]
 struct NetworkOptions {
-    ports: Vec<u16>,
     admission: AdmissionLimits,
     offload: Option<Offload>,
 }
 
 async fn serve(
-    settings: OsdSettings,
-    credential: Credential,
+    settings: RunSettings,
     (store, hold): (Arc<dyn ObjectStore>, BootHold),
     uuid: OsdUuid,
-    NetworkOptions { ports, admission, offload }: NetworkOptions,
+    NetworkOptions { admission, offload }: NetworkOptions,
     serving: impl FnOnce(SocketAddr),
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
-    let nonce = settings.nonce;
+    let (nonce, credential, ports) = (settings.nonce, settings.credential, settings.ports);
     let identity = Identity { cluster: settings.cluster, entity: EntityName::osd(settings.id), nonce, credential };
     let tickets = ServiceTickets::new(Service::Osd);
     let access = ClientAccess::Tickets(tickets.clone());

@@ -2,45 +2,43 @@
 
 use std::{convert::Infallible, path::PathBuf, time::Duration};
 
-use net::{Credential, Identity, control::ControlClient};
+use net::{Identity, control::ControlClient};
 use nix::sys::statvfs::statvfs;
 use platform::aligned_interval;
 use telemetry::clock::boot_clock_now;
 use types::{EntityName, limits::MONITOR_FREE_BYTES_MIN};
 use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
 
-use crate::OsdSettings;
+use crate::RunSettings;
 
 /// The monitors forget a report after 8 s.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Long enough to pass over a monitor that does not reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Watches the file system of `path`, and raises the health check `HOST_DISK_FULL` while it is full.
-pub fn watch_system_disk(
-    settings: &OsdSettings,
-    credential: Credential,
-    path: PathBuf,
-) -> impl Future<Output = Infallible> + use<> {
-    let (cluster, entity, nonce) = (settings.cluster, EntityName::osd(settings.id), settings.nonce);
-    let addresses = settings.monitors.clone();
-    async move {
-        let monitors = ControlClient::new(Identity { cluster, entity, nonce, credential }, addresses);
-        let mut interval = aligned_interval(boot_clock_now(), INTERVAL);
-        loop {
-            interval.tick().await;
-            let Some(free_bytes) = free_bytes_if_full(path.clone()).await else { continue };
-            let request = CommandRequest {
-                // The monitors do not record the ids of read-only commands.
-                id: CommandId { asker: 0, sequence: u64::MAX },
-                prefix: "mon report-full-disk".to_owned(),
-                arguments: [("free_bytes".to_owned(), free_bytes.to_string())].into(),
-                input: Vec::new().into(),
-            };
-            if let Err(error) | Ok(ControlReply::Failed(error)) =
-                monitors.call(ControlRequest::Command(request), REPLY_TIMEOUT).await
-            {
-                tracing::debug!(%error, "cannot report the full system disk");
+impl RunSettings {
+    /// Watches the file system of `path`, and raises the health check `HOST_DISK_FULL` while it is full.
+    pub fn watch_system_disk(&self, path: PathBuf) -> impl Future<Output = Infallible> + use<> {
+        let (cluster, entity, nonce) = (self.cluster, EntityName::osd(self.id), self.nonce);
+        let (credential, addresses) = (self.credential.clone(), self.monitors.clone());
+        async move {
+            let monitors = ControlClient::new(Identity { cluster, entity, nonce, credential }, addresses);
+            let mut interval = aligned_interval(boot_clock_now(), INTERVAL);
+            loop {
+                interval.tick().await;
+                let Some(free_bytes) = free_bytes_if_full(path.clone()).await else { continue };
+                let request = CommandRequest {
+                    // The monitors do not record the ids of read-only commands.
+                    id: CommandId { asker: 0, sequence: u64::MAX },
+                    prefix: "mon report-full-disk".to_owned(),
+                    arguments: [("free_bytes".to_owned(), free_bytes.to_string())].into(),
+                    input: Vec::new().into(),
+                };
+                if let Err(error) | Ok(ControlReply::Failed(error)) =
+                    monitors.call(ControlRequest::Command(request), REPLY_TIMEOUT).await
+                {
+                    tracing::debug!(%error, "cannot report the full system disk");
+                }
             }
         }
     }

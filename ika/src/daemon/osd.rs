@@ -4,8 +4,7 @@ use std::{cell::Cell, net::SocketAddr};
 
 use anyhow::{Context, Result, anyhow};
 use client::Config;
-use net::ClusterKey;
-use osd::{CreateSettings, DeviceSettings, FreeSpace, OsdSettings};
+use osd::{CreateSettings, DeviceSettings, FreeSpace, RunSettings};
 use store::StoreOptions;
 use types::{OsdId, OsdUuid};
 
@@ -69,19 +68,13 @@ fn run_osd(arguments: &RunOsd) -> Result<()> {
         Some(host) => host.clone(),
         None => this_host()?,
     };
-    let credential = Config { name: types::EntityName::osd(osd_id(daemon)?), ..config.clone() }.credential()?;
-    let settings = OsdSettings {
-        cluster: config.cluster,
-        // Not used: the OSD authenticates with `credential`.
-        key: ClusterKey::generate()?,
-        monitors: config.monitors.clone(),
-        id: osd_id(daemon)?,
-        nonce: osd::draw_nonce()?,
-        host,
-        listen: daemon.listen,
-        local_socket: !arguments.no_local_socket,
-        admin: admin.desk.clone(),
-    };
+    let (id, nonce) = (osd_id(daemon)?, osd::draw_nonce()?);
+    let credential = Config { name: types::EntityName::osd(id), ..config.clone() }.credential()?;
+    let settings = RunSettings::new(config.cluster, id, nonce, host, credential, config.monitors.clone())
+        .listen(daemon.listen)
+        .ports(ports)
+        .local_socket(!arguments.no_local_socket)
+        .admin(admin.desk.clone());
     let budget = memory_limit::adopt();
     let memory = arguments.memory.unwrap_or_else(|| budget.osd_bytes(&daemon.data));
     let memory_bytes = usize::try_from(memory).context("--memory exceeds the address space of this machine")?;
@@ -96,12 +89,12 @@ fn run_osd(arguments: &RunOsd) -> Result<()> {
         announce_ready(&format!("osd.{} serves on {address}", daemon.id));
     };
     let name = format!("osd.{}", daemon.id);
-    let watcher = ExitWatcher::start(arguments, settings.nonce);
+    let watcher = ExitWatcher::start(arguments, nonce);
     let runtime = tokio::runtime::LocalRuntime::new().context("start the runtime")?;
     // The configuration file is on the system disk. The OSD's own directory usually is not.
-    runtime.spawn_local(osd::watch_system_disk(&settings, credential.clone(), daemon.config.clone()));
+    runtime.spawn_local(settings.watch_system_disk(daemon.config.clone()));
     let ended = runtime.block_on(async {
-        let running = osd::run_on_ports(settings, credential, device, ports, serving, shutdown_signal()?);
+        let running = settings.run(device, serving, shutdown_signal()?);
         crash_reports::beside(running, config, &name, &crash_directory(daemon)).await
     });
     // The runtime's tasks own the OSD's sockets.
