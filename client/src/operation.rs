@@ -90,6 +90,13 @@ impl<On> OpBuilder<On> {
         self
     }
 
+    /// Makes a read wait for every earlier write of the object. By default it passes another client's write that waits
+    /// for free space.
+    pub fn order_with_writes(mut self) -> Self {
+        self.flags = self.flags.with(OpFlags::ORDER_READS_WRITES);
+        self
+    }
+
     /// Records this modification time, in milliseconds since the Unix epoch, instead of the current time.
     pub fn modified_at(mut self, milliseconds: u64) -> Self {
         self.modified_ms = Some(milliseconds);

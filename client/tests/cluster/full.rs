@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{Cluster, ErrorKind, OpBuilder, Options, Pool, SubOp, classes::lock::LockRequest};
+use client::{Cluster, ErrorKind, OpBuilder, Options, Pool, SubOp, SubOpResult, classes::lock::LockRequest};
 use futures::FutureExt;
 
 /// Writes objects until one is refused, and returns how many were written.
@@ -57,4 +57,29 @@ async fn a_watch_lives_while_writes_to_its_object_wait_for_space() {
     let (reply, same) = (async { watch.next().await.unwrap().acknowledge("alive").await }, pool.object("object0"));
     let (outcome, ()) = futures::try_join!(same.notify("", Duration::from_secs(60)), reply).unwrap();
     assert_eq!(outcome.answers[0].payload, "alive");
+}
+
+#[tokio::test]
+async fn only_an_ordered_read_waits_for_a_write_that_waits_for_space() {
+    let memory = testing::Cluster::start(testing::Settings { osds: 1, osd_bytes: 16 << 20, pg_num: 1 }).await.unwrap();
+    memory.create_pool("data").await.unwrap();
+    let writer = memory.connect().await.unwrap().pool("data").await.unwrap();
+    let reader = memory.connect().await.unwrap().pool("data").await.unwrap();
+    let stored = fill(&writer, "object").await;
+    let (written, read) = (writer.object("object0"), reader.object("object0"));
+
+    // Each round trip lets the operation before it reach the object's queue.
+    let mut write = written.write_full(vec![8; 64 << 10]).boxed();
+    assert!((&mut write).now_or_never().is_none());
+    writer.object("object1").watchers().await.unwrap();
+    assert_eq!(read.read_all().await.unwrap()[0], 7);
+    let mut ordered = read.operate(OpBuilder::new().read(0..1).order_with_writes()).boxed();
+    assert!((&mut ordered).now_or_never().is_none());
+    reader.object("object1").watchers().await.unwrap();
+
+    for number in 1..stored {
+        reader.object(format!("object{number}")).remove().await.unwrap();
+    }
+    write.await.unwrap();
+    assert_eq!(ordered.await.unwrap().results, [SubOpResult::Data(vec![8].into())]);
 }

@@ -26,6 +26,7 @@ use crate::{
 
 const STEP_EXCLUSIVE: c_int = 1;
 const STEP_MAY_FAIL: c_int = 2;
+const ORDER_READS_WRITES: c_int = 4;
 /// `LIBRADOS_OPERATION_FULL_TRY` and `LIBRADOS_OPERATION_FULL_FORCE`. A client cannot force a write on a full cluster.
 const FULL_TRY: c_int = 64 | 128;
 /// `LIBRADOS_OPERATION_ORDERSNAP`. The remaining flags are hints or concern cache tiers.
@@ -147,6 +148,9 @@ impl Operation {
         let mut terms = io.connection.timed(OpBuilder::new());
         if self.flags & FULL_TRY != 0 || io.full_try.load(Ordering::Relaxed) {
             terms = terms.full_try();
+        }
+        if self.flags & ORDER_READS_WRITES != 0 {
+            terms = terms.order_with_writes();
         }
         if let Some(modified_ms) = self.modified_ms {
             terms = terms.modified_at(modified_ms);
