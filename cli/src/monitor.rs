@@ -142,11 +142,6 @@ pub(crate) async fn describe_commands(cluster: &Cluster) -> Result<Vec<Descripti
     cluster.command_as("get_command_descriptions", CommandArguments::new()).await
 }
 
-/// Whether the monitors have the command `prefix`.
-pub(crate) async fn has_command(cluster: &Cluster, prefix: &str) -> Result<bool> {
-    Ok(describe_commands(cluster).await?.iter().any(|row| row.prefix == prefix))
-}
-
 /// Replaces the monitors' refusal of an unknown command, because they cannot suggest the program's own commands.
 async fn explain(cluster: &Cluster, words: &[String], commands: Option<CommandTree>, error: Error) -> Error {
     let all = commands.filter(|_| error.kind == ErrorKind::Invalid);

@@ -65,14 +65,9 @@ impl Layer {
     }
 }
 
-/// Images can also be created in a pool that was never initialized for them.
-pub(crate) fn may_have_images(pool: &map::Pool) -> bool {
-    pool.applications.contains_key("rbd")
-        || !["rgw", "cephfs"].iter().any(|other| pool.applications.contains_key(*other))
-}
-
 pub(super) async fn find(search: &Search) -> Vec<AffectedImage> {
-    let pools = search.causes.map.pools.values().filter(|pool| may_have_images(pool));
+    let map = &search.causes.map;
+    let pools = map.pools.values().filter(|pool| block::may_have_images(map, pool.id));
     let layers = stream::iter(pools).map(|pool| in_pool(search, pool)).buffered(REQUESTS_AT_ONCE).concat().await;
     let by_id = layers.iter().map(|layer| ((layer.id.as_str(), layer.own.snapshot.as_deref()), layer)).collect();
     let damages: Vec<Damage> = layers.iter().map(|layer| layer.damage(&by_id)).collect();

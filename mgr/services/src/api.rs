@@ -4,17 +4,18 @@ use client::Result;
 use mgr::api::{Endpoint, Reply};
 use serde_json::Value;
 
-use crate::{alerts, deployment, hosts, images, job_records, oidc, s3_gateway};
+use crate::{alerts, deployment, hosts, images, job_records, oidc, pools, s3_gateway};
 
 /// Supplies the manager with buckets, the owners of objects, and the users that have no dashboard password.
 #[derive(Debug, Clone, Copy)]
 pub struct Services;
 
-/// The REST endpoints of images, S3, jobs, alerts, managed hosts and the identity provider.
+/// The REST endpoints of pool deletion, images, S3, jobs, alerts, managed hosts and the identity provider.
 pub fn endpoints() -> Vec<Endpoint> {
     let s3 = s3_gateway::endpoints();
     [
         deployment::ENDPOINTS,
+        pools::ENDPOINTS,
         images::ENDPOINTS,
         &s3,
         job_records::ENDPOINTS,

@@ -10,6 +10,7 @@ mod images;
 mod job_records;
 mod oidc;
 mod owners;
+mod pools;
 mod s3_gateway;
 
 pub use api::{Services, endpoints};

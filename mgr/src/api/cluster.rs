@@ -43,12 +43,6 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     ),
     change((Post, "/pools/{pool}/settings"), &["var", "val", "dry_run?"], "osd pool set", "Change a setting of a pool"),
     change((Post, "/pools/{pool}/quota"), &["field", "val"], "osd pool set-quota", "Set max_bytes or max_objects"),
-    change(
-        (Delete, "/pools/{pool}"),
-        &["pool2", "yes_i_really_really_mean_it"],
-        "osd pool rm",
-        "Delete a pool and all its data; `pool2` repeats the name",
-    ),
     view("/erasure-code-profiles", &[], "osd erasure-code-profile ls", "List the erasure code profiles"),
     view("/filesystems", &[], "fs ls", "List the file systems"),
     change((Post, "/filesystems"), &["name"], "fs volume create", "Create a file system with its pools"),

@@ -1,6 +1,8 @@
 //! The images of one pool and namespace: creating, cloning, listing, opening and renaming. The other methods are in
 //! `images/`.
 
+mod dependents;
+mod headerless;
 mod namespaces;
 mod removal;
 mod repair;
@@ -20,7 +22,10 @@ use telemetry::clock::wall_clock_milliseconds;
 use tokio::runtime::Handle;
 use types::Release;
 
-pub use self::repair::PoolRepair;
+pub use self::{
+    dependents::{DependentSearch, find_dependent, may_have_images},
+    repair::PoolRepair,
+};
 use crate::{
     Defaults, Image, ImageEntry, ImageSpec, OpenOptions,
     directory::Directory,

@@ -58,7 +58,9 @@ pub use defaults::Defaults;
 pub use diff::{DiffExtent, DiffOptions};
 pub use groups::{Group, GroupSnapshot};
 pub use image::{Image, OpenOptions, REQUEST_BYTES_MAX};
-pub use images::{CreateOptions, Images, OBJECT_SIZE_DEFAULT, PoolRepair};
+pub use images::{
+    CreateOptions, DependentSearch, Images, OBJECT_SIZE_DEFAULT, PoolRepair, find_dependent, may_have_images,
+};
 pub use info::{
     BACKUP_SNAPSHOT_PREFIX, ChildInfo, FEATURES, ImageEntry, ImageInfo, ImageOption, LockOwner, MIGRATION_SNAPSHOT,
     MIRROR_SNAPSHOT_PREFIX, OptionSource, ParentInfo, SnapshotInfo, SnapshotKind, SnapshotRecord, TrashEntry,

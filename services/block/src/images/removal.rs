@@ -3,10 +3,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use client::{
-    Error, ErrorCode, Object, Result, SnapshotId,
+    Error, ErrorCode, Object, Pool, Result, SnapshotId,
     classes::rbd::{Change, DirectoryChange, Header, Snapshot, Stage},
 };
 
+use super::headerless;
 use crate::{
     Group, Images, Progress, SnapshotKind,
     info::{check_not_migrating, is_backup_snapshot},
@@ -66,6 +67,8 @@ impl Images {
             if let Some(parent) = &header.parent {
                 location.detach_from(parent).await?;
             }
+        } else {
+            headerless::remove_data(&location, progress).await?;
         }
         remove_object(location.map()).await?;
         remove_object(location.header()).await?;
@@ -158,8 +161,16 @@ async fn remove_snapshots(location: &Location, header: &Header, is_selected: imp
 async fn remove_data(location: &Location, header: &Header, progress: Progress<'_>) -> Result<()> {
     let Some(data) = location.surviving_data_pool(header).await? else { return Ok(()) };
     let map = ObjectMap::try_read(&location.map(), &ALL_OBJECTS).await?.unwrap_or_default();
-    let objects = map.existing(&ALL_OBJECTS, SnapshotId::HEAD);
-    let (data, done, total) = (&data, &AtomicU64::new(0), objects.len() as u64);
+    remove_objects(location, &data, map.existing(&ALL_OBJECTS, SnapshotId::HEAD), progress).await
+}
+
+pub(super) async fn remove_objects(
+    location: &Location,
+    data: &Pool,
+    objects: Vec<u64>,
+    progress: Progress<'_>,
+) -> Result<()> {
+    let (done, total) = (&AtomicU64::new(0), objects.len() as u64);
     progress(0, total);
     let remove = |index| async move {
         remove_object(location.data_object(data, index)).await?;

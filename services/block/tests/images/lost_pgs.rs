@@ -113,6 +113,53 @@ async fn a_repair_brings_back_an_image_without_a_name_and_an_object_map() {
 }
 
 #[tokio::test]
+async fn the_removal_of_an_image_without_a_header_frees_its_data_and_snapshots() {
+    let rig = Rig::start().await;
+    let data = rig.cluster.pool("data").await.unwrap();
+    let mut images = Vec::new();
+    for name in ["kept", "lost"] {
+        let image = half_filled(&rig, name).await;
+        image.snapshot_create("s").await.unwrap();
+        image.write(0, filled(2, OBJECT)).await.unwrap();
+        image.discard(OBJECT, OBJECT).await.unwrap();
+        images.push(image);
+    }
+    images.pop().unwrap().close().await.unwrap();
+    rig.filled("plain", 3, 7).await.close().await.unwrap();
+    let ids: Vec<String> = rig.images.list().await.unwrap().into_iter().map(|entry| entry.id).collect();
+    let discarded = data.object(format!("rbd_data.{}.{:016x}", ids[1], 1));
+    let snapshot = discarded.clones().await.unwrap()[0].snapshots[0];
+
+    for (name, id) in [("lost", &ids[1]), ("plain", &ids[2])] {
+        rig.images.pool().object(format!("rbd_header.{id}")).remove().await.unwrap();
+        rig.images.remove(name, QUIET).await.unwrap();
+    }
+
+    let left = [rig.objects("rbd").await, rig.objects("data").await].concat();
+    assert!(left.iter().all(|name| name.contains(&ids[0])), "{left:?}");
+    assert_eq!(discarded.at(snapshot).read_all().await.unwrap_err().kind, ErrorKind::NotFound);
+    assert_eq!(images[0].read(0, 1).await.unwrap(), filled(2, 1));
+    assert_eq!(
+        images[0].at_snapshot("s").await.unwrap().read(0, index(2 * OBJECT)).await.unwrap(),
+        filled(1, 2 * OBJECT)
+    );
+}
+
+#[tokio::test]
+async fn a_removal_finds_the_data_of_an_image_that_has_lost_all_its_metadata() {
+    let rig = Rig::with(testing::Settings { osds: 1, pg_num: 1, ..Default::default() }).await;
+    half_filled(&rig, "disk").await.close().await.unwrap();
+    let id = rig.images.list().await.unwrap().remove(0).id;
+    for name in [format!("rbd_header.{id}"), format!("rbd_object_map.{id}")] {
+        rig.images.pool().object(name).remove().await.unwrap();
+    }
+    rig.command(&format!("pg record-loss {}.0", rig.images.pool().id())).await;
+    rig.cluster.refresh_map().await.unwrap();
+    rig.images.remove("disk", QUIET).await.unwrap();
+    assert_eq!(rig.objects("data").await, [""; 0]);
+}
+
+#[tokio::test]
 async fn a_recorded_loss_affects_only_older_images() {
     let rig = Rig::with(testing::Settings { osds: 1, pg_num: 1, ..Default::default() }).await;
     let (older, data) = (half_filled(&rig, "older").await, rig.cluster.pool("data").await.unwrap());

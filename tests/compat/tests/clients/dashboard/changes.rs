@@ -3,12 +3,13 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 use tests_compat::{Browser, Tools};
 use tests_daemons::TestCluster;
 
 use super::{
     OSD_BYTES,
-    page::{FILE_NAME, change, click, go, preview, refused, shows, sign_in, take_pictures},
+    page::{FILE_NAME, call, change, click, go, preview, refused, shows, sign_in, take_pictures},
     url_of,
 };
 
@@ -51,6 +52,7 @@ async fn an_admin_changes_the_cluster_and_others_cannot() -> Result<()> {
     ensure!(downloaded == "twelve bytes" && browser.value("window.injected").await?.is_null(), "{downloaded}");
 
     check_index_pool_stays(&browser, &cluster).await?;
+    check_data_pool_stays(&browser, &cluster).await?;
 
     go(&browser, "hosts").await?;
     change(&browser, "[data-osd='3'] [data-action='Mark out']", &[], "PGs will move").await?;
@@ -111,6 +113,26 @@ async fn check_index_pool_stays(browser: &Browser, cluster: &TestCluster) -> Res
     let errors = browser.console_errors().await?;
     ensure!(errors.len() == 1 && errors[0].contains("409"), "{errors:?}");
     ensure!(cluster.connect().await?.map().pool_by_name(".s3.index").is_some());
+    Ok(())
+}
+
+/// The monitors do not know that a closed image needs the pool.
+async fn check_data_pool_stays(browser: &Browser, cluster: &TestCluster) -> Result<()> {
+    let ika = |line: &str| -> Result<()> {
+        let output = cluster.ika(&line.split(' ').collect::<Vec<_>>())?;
+        ensure!(output.status.success(), "{line}: {output:?}");
+        Ok(())
+    };
+    ika("osd pool create split-data 1")?;
+    ika("image create disks/split --size 1 --data-pool split-data")?;
+    let route = "pools/split-data?pool2=split-data&yes_i_really_really_mean_it=true";
+    let (status, reply) = call(browser, "DELETE", route, Value::Null).await?;
+    ensure!(status == 409 && reply.to_string().contains("image 'disks/split', whose data is there"), "{reply}");
+    let errors = browser.console_errors().await?;
+    ensure!(errors.len() == 1 && errors[0].contains("409"), "{errors:?}");
+    ika("image rm disks/split")?;
+    let (status, reply) = call(browser, "DELETE", route, Value::Null).await?;
+    ensure!(status == 200 && cluster.connect().await?.map().pool_by_name("split-data").is_none(), "{reply}");
     Ok(())
 }
 
