@@ -37,7 +37,7 @@ const PURE_PACKAGES: &[&str] = &[
 
 /// Packages that belong to some crates alone: (package, who may use it). A name ending in `*` is a prefix.
 const BOUND_PACKAGES: &[(&str, &[&str])] = &[
-    ("prost*", &["ika-map", "ika-wire", "ika-store", "ika-mon", "ika-net", "ika-csi"]),
+    ("prost*", &["ika-map", "ika-csi"]),
     ("chacha20poly1305", &["ika-auth"]),
     ("tonic*", &["ika-net", "ika-csi"]),
     ("protox", &["ika-net"]),
