@@ -1,13 +1,16 @@
 //! Text about background jobs, for every command that creates or controls one.
 
-/// Says that a job is due, and which commands run a worker for it. `when` is `now` or `at TIME`.
+/// Says that a job is due, and which commands run a worker for it.
+#[deprecated(note = "use `due_for`")]
 pub fn due(name: &str, when: &str) -> String {
-    format!("The job {name} is due {when}. `ika server` and `ika init` run it; `ika up` needs `ika job worker`.")
+    due_for(name, when, false)
 }
 
-/// Says that a job is due. Names the commands that run a worker only if the cluster has none.
+/// Says that a job is due; `when` is `now` or `at TIME`. Names the commands that run a worker only if the cluster has
+/// none.
 pub fn due_for(name: &str, when: &str, has_worker: bool) -> String {
-    if has_worker { format!("The job {name} is due {when}.") } else { due(name, when) }
+    let hint = if has_worker { "" } else { " `ika server` and `ika init` run it; `ika up` needs `ika job worker`." };
+    format!("The job {name} is due {when}.{hint}")
 }
 
 #[cfg(test)]
@@ -17,8 +20,9 @@ mod tests {
     #[test]
     fn a_due_job_names_the_commands_that_run_a_worker() {
         assert_eq!(
-            due("nightly", "now"),
+            due_for("nightly", "now", false),
             "The job nightly is due now. `ika server` and `ika init` run it; `ika up` needs `ika job worker`."
         );
+        assert_eq!(due_for("nightly", "now", true), "The job nightly is due now.");
     }
 }
