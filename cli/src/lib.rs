@@ -54,7 +54,9 @@ pub use affected::causes::{PgQuery, query as query_pg};
 pub use arguments::{Format, command, parse_rate, parse_size};
 pub use cli_text::{new_lines as new_log_entries, plain as format_reply, verdict_errno};
 pub use config::HostSettings;
-pub use config_search::{ConfigFallback, find_config, load_config, load_config_with_warnings, set_config_fallback};
+#[expect(deprecated, reason = "existing programs import this name from the crate root")]
+pub use config_search::load_config_with_warnings;
+pub use config_search::{ConfigFallback, find_config, load_config, set_config_fallback};
 pub use console::{Console, exit_code, shell_quote, shell_word};
 pub use monitor::KEY_COMMANDS;
 pub use offline::{ArgumentCheck, CommandTree, unknown_command};

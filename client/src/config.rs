@@ -124,9 +124,22 @@ impl Config {
 
     /// Reads and parses a configuration file.
     pub fn load(path: &Path) -> Result<Self> {
+        Self::load_with_warnings(path).map(|(config, _)| config)
+    }
+
+    /// Reads and parses a configuration file, with a warning for each unknown field. Tables belong to other readers,
+    /// and get no warning.
+    pub fn load_with_warnings(path: &Path) -> Result<(Self, Vec<String>)> {
         let text = crate::read_text_file(path)?;
         let config = Self::parse(&text).map_err(|error| error.context(path.display()))?;
-        Ok(Self { folder: path.parent().map(Path::to_owned).unwrap_or_default(), ..config })
+        // The parser's message may quote the cluster key.
+        let given: toml::Table = text.parse().map_err(|_| Error::invalid("expected TOML").context(path.display()))?;
+        // A configuration serializes every field that it has read.
+        let known = toml::Table::try_from(&config).expect("the fields are text and lists of text");
+        let unknown = given.iter().filter(|(field, value)| !value.is_table() && !known.contains_key(*field));
+        let warn = |field: &str| format!("{}: ignoring the unknown field `{}`", path.display(), field.escape_debug());
+        let warnings = unknown.map(|(field, _)| warn(field)).collect();
+        Ok((Self { folder: path.parent().map(Path::to_owned).unwrap_or_default(), ..config }, warnings))
     }
 
     /// Parses the text of a configuration file.

@@ -92,7 +92,7 @@ fn reopen_log_on_hangup() -> Result<()> {
 }
 
 fn load_config(path: &Path) -> Result<Config> {
-    let (config, warnings) = cli::load_config_with_warnings(path)?;
+    let (config, warnings) = Config::load_with_warnings(path)?;
     tracing::info!(version = env!("CARGO_PKG_VERSION"), cluster = %config.cluster, "daemon starting");
     for warning in warnings {
         tracing::warn!("{warning}");

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use block::{ImageSpec, Images};
 use block_transfer::mirror::{self, Divergence, Synced};
 use clap::{Args, Subcommand};
-use client::{Cluster, Config, Error, ErrorKind, Result};
+use client::{Cluster, Error, ErrorKind, Result};
 use serde_json::json;
 use tokio::time::MissedTickBehavior;
 
@@ -130,7 +130,8 @@ async fn sync_periodically(session: &Session, options: &RunOptions) -> Result<()
     if peer_spec.snapshot.is_some() {
         return Err(Error::invalid(format!("invalid peer image `{peer_spec}`: expected an image, not a snapshot")));
     }
-    let peer = Cluster::connect(&Config::load(&options.peer_config)?).await.map_err(|error| error.context("peer"))?;
+    let peer = crate::config_search::load_peer_config(&options.peer_config)?;
+    let peer = Cluster::connect(&peer).await.map_err(|error| error.context("peer"))?;
     let mut ticks = tokio::time::interval(options.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
