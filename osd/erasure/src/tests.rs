@@ -51,40 +51,45 @@ fn loss_patterns(shards: usize, most: usize) -> Vec<ShardSet> {
 
 #[test]
 fn all_codecs_compute_the_same_parity_at_every_length() {
-    let mut random = SeededRandom::new(Seed(1));
-    for (k, m) in all_codes() {
-        let (portable, others) = (Codec::portable(k, m), simd_codecs(k, m));
-        for length in [1, 15, 16, 31, 32, 33, 63, 64, 65, 127, 129, 255, 1000, 4096 + random.below(200)] {
-            let shards: Vec<Vec<u8>> = (0..k).map(|_| random_bytes(&mut random, length)).collect();
-            let zeroes = vec![0; index(length)];
-            let full: Vec<Option<&[u8]>> = shards.iter().map(|shard| Some(&shard[..])).collect();
-            let mut sparse = full.clone();
-            (1..k).for_each(|_| sparse[index(random.below(k as u64))] = None);
-            for data in [full, sparse] {
-                let filled: Vec<_> = data.iter().map(|shard| shard.or(Some(&zeroes))).collect();
-                let expected = encode(&portable, &filled, m);
-                for codec in others.iter().chain([&portable]) {
-                    assert!(encode(codec, &data, m) == expected, "{k}+{m}, {length} bytes");
+    tests_kit::for_each_seed(1..2, |seed| {
+        let mut random = SeededRandom::new(seed);
+        for (k, m) in all_codes() {
+            let (portable, others) = (Codec::portable(k, m), simd_codecs(k, m));
+            for length in [1, 15, 16, 31, 32, 33, 63, 64, 65, 127, 129, 255, 1000, 4096 + random.below(200)] {
+                let shards: Vec<Vec<u8>> = (0..k).map(|_| random_bytes(&mut random, length)).collect();
+                let zeroes = vec![0; index(length)];
+                let full: Vec<Option<&[u8]>> = shards.iter().map(|shard| Some(&shard[..])).collect();
+                let mut sparse = full.clone();
+                (1..k).for_each(|_| sparse[index(random.below(k as u64))] = None);
+                for data in [full, sparse] {
+                    let filled: Vec<_> = data.iter().map(|shard| shard.or(Some(&zeroes))).collect();
+                    let expected = encode(&portable, &filled, m);
+                    for codec in others.iter().chain([&portable]) {
+                        assert!(encode(codec, &data, m) == expected, "{k}+{m}, {length} bytes");
+                    }
                 }
             }
         }
-    }
+    });
 }
 
 #[test]
 fn both_codecs_decode_every_loss_pattern_of_every_code() {
-    let mut random = SeededRandom::new(Seed(2));
-    for (k, m) in all_codes() {
-        let codecs = [Codec::portable(k, m), Codec::simd(k, m, rusty_erasure::best_kernels())];
-        let mut shards: Vec<Vec<u8>> = (0..k).map(|_| random_bytes(&mut random, 70)).collect();
-        shards.extend(encode(&codecs[0], &shards.iter().map(|shard| Some(&shard[..])).collect::<Vec<_>>(), m));
-        for lost in loss_patterns(k + m, m) {
-            let left: Vec<_> = (0..k + m).map(|shard| (!lost.contains(shard)).then(|| &shards[shard][..])).collect();
-            for (codec, wanted) in codecs.iter().flat_map(|codec| lost.iter().map(move |wanted| (codec, wanted))) {
-                assert!(codec.decode(&left, wanted) == shards[wanted], "{k}+{m}: shard {wanted} without {lost:?}");
+    tests_kit::for_each_seed(2..3, |seed| {
+        let mut random = SeededRandom::new(seed);
+        for (k, m) in all_codes() {
+            let codecs = [Codec::portable(k, m), Codec::simd(k, m, rusty_erasure::best_kernels())];
+            let mut shards: Vec<Vec<u8>> = (0..k).map(|_| random_bytes(&mut random, 70)).collect();
+            shards.extend(encode(&codecs[0], &shards.iter().map(|shard| Some(&shard[..])).collect::<Vec<_>>(), m));
+            for lost in loss_patterns(k + m, m) {
+                let left: Vec<_> =
+                    (0..k + m).map(|shard| (!lost.contains(shard)).then(|| &shards[shard][..])).collect();
+                for (codec, wanted) in codecs.iter().flat_map(|codec| lost.iter().map(move |wanted| (codec, wanted))) {
+                    assert!(codec.decode(&left, wanted) == shards[wanted], "{k}+{m}: shard {wanted} without {lost:?}");
+                }
             }
         }
-    }
+    });
 }
 
 /// Stored parity depends on these coefficients. They are the rows of V · T⁻¹ below the identity, where V[r][c] = r^c in
@@ -234,7 +239,7 @@ fn random_extent(random: &mut SeededRandom, layout: Layout) -> Extent {
 
 #[test]
 fn random_writes_keep_the_shards_equal_to_a_fresh_encoding_and_readable_after_losses() {
-    for seed in 0..60 {
+    tests_kit::for_each_seed(0..60, |Seed(seed)| {
         let mut random = SeededRandom::new(Seed(seed));
         let (k, m) = [(2, 1), (2, 2), (3, 2), (4, 2), (6, 3), (16, 4)][index(seed % 6)];
         let mut object = Object::new(k, m, if seed % 5 == 0 { 8192 } else { 4096 });
@@ -270,7 +275,7 @@ fn random_writes_keep_the_shards_equal_to_a_fresh_encoding_and_readable_after_lo
                 );
             }
         }
-    }
+    });
 }
 
 #[test]

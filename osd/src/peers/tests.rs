@@ -112,27 +112,29 @@ fn say_both([low, high]: &mut [Node; 2]) {
     high.say(low);
 }
 
-#[tokio::test(flavor = "local")]
-async fn whoever_begins_two_osds_end_with_one_session_and_nothing_overtakes() {
-    for seed in 0..40 {
-        let mut random = SeededRandom::new(Seed(seed));
-        let mut nodes = [0, 1].map(|number| Node::new(number, false));
-        for _ in 0..3 {
-            for _ in 0..200 {
-                let [low, high] = &mut nodes;
-                let (one, other) = if random.chance(seed % 8 + 1, 9) { (high, low) } else { (low, high) };
-                match random.below(3) {
-                    0 => one.say(other),
-                    1 => one.inbox.try_recv().into_iter().for_each(|event| one.hear(event, other)),
-                    _ => tokio::task::yield_now().await,
+#[test]
+fn whoever_begins_two_osds_end_with_one_session_and_nothing_overtakes() {
+    tests_kit::for_each_seed(0..40, |Seed(seed)| {
+        tokio::runtime::LocalRuntime::new().unwrap().block_on(async {
+            let mut random = SeededRandom::new(Seed(seed));
+            let mut nodes = [0, 1].map(|number| Node::new(number, false));
+            for _ in 0..3 {
+                for _ in 0..200 {
+                    let [low, high] = &mut nodes;
+                    let (one, other) = if random.chance(seed % 8 + 1, 9) { (high, low) } else { (low, high) };
+                    match random.below(3) {
+                        0 => one.say(other),
+                        1 => one.inbox.try_recv().into_iter().for_each(|event| one.hear(event, other)),
+                        _ => tokio::task::yield_now().await,
+                    }
                 }
+                say_both(&mut nodes);
+                settle(&mut nodes, 1).await;
+                assert!(nodes.iter().all(|node| node.heard.is_sorted()), "seed {seed}");
+                nodes[usize::from(random.chance(1, 2))].peers.peers.clear();
             }
-            say_both(&mut nodes);
-            settle(&mut nodes, 1).await;
-            assert!(nodes.iter().all(|node| node.heard.is_sorted()), "seed {seed}");
-            nodes[usize::from(random.chance(1, 2))].peers.peers.clear();
-        }
-    }
+        });
+    });
 }
 
 #[tokio::test(flavor = "local")]

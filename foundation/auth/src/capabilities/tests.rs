@@ -1,6 +1,6 @@
 //! The grammar read back, and decisions by it.
 
-use types::{Seed, SeededRandom};
+use types::SeededRandom;
 
 use super::*;
 
@@ -213,23 +213,23 @@ const VOCABULARY: [&str; 40] = [
 
 #[test]
 fn a_text_written_out_again_means_the_same() {
-    let seed = Seed(11);
-    println!("seed {seed}");
-    let mut random = SeededRandom::new(seed);
-    let mut pick = |below: usize| usize::try_from(random.below(below as u64)).expect("small");
-    let (mut of_osds, mut of_commands) = (0, 0);
-    for _ in 0..400_000 {
-        let mut words = vec!["allow"];
-        words.extend((0..pick(7)).map(|_| VOCABULARY[pick(VOCABULARY.len())]));
-        let text = words.join(" ");
-        if let Ok(capabilities) = text.parse::<OsdCapabilities>() {
-            of_osds += 1;
-            assert_eq!(osd(&capabilities.to_string()), capabilities, "{text}");
+    tests_kit::for_each_seed(11..12, |seed| {
+        let mut random = SeededRandom::new(seed);
+        let mut pick = |below: usize| usize::try_from(random.below(below as u64)).expect("small");
+        let (mut of_osds, mut of_commands) = (0, 0);
+        for _ in 0..400_000 {
+            let mut words = vec!["allow"];
+            words.extend((0..pick(7)).map(|_| VOCABULARY[pick(VOCABULARY.len())]));
+            let text = words.join(" ");
+            if let Ok(capabilities) = text.parse::<OsdCapabilities>() {
+                of_osds += 1;
+                assert_eq!(osd(&capabilities.to_string()), capabilities, "{text}");
+            }
+            if let Ok(capabilities) = text.parse::<CommandCapabilities>() {
+                of_commands += 1;
+                assert_eq!(capabilities.to_string().parse(), Ok(capabilities), "{text}");
+            }
         }
-        if let Ok(capabilities) = text.parse::<CommandCapabilities>() {
-            of_commands += 1;
-            assert_eq!(capabilities.to_string().parse(), Ok(capabilities), "{text}");
-        }
-    }
-    assert!(of_osds > 1000 && of_commands > 1000, "too few texts are right: {of_osds} and {of_commands}");
+        assert!(of_osds > 1000 && of_commands > 1000, "too few texts are right: {of_osds} and {of_commands}");
+    });
 }

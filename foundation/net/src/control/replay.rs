@@ -53,30 +53,30 @@ impl ReplayWindow {
 mod tests {
     use std::collections::BTreeSet;
 
-    use types::{Seed, SeededRandom};
+    use types::SeededRandom;
 
     use super::*;
 
     #[test]
     fn each_counter_passes_at_most_once_and_recent_ones_pass() {
-        let seed = Seed(7);
-        println!("seed {seed}");
-        let mut random = SeededRandom::new(seed);
-        let (mut window, mut used, mut highest) = (ReplayWindow::new(), BTreeSet::new(), 0u64);
-        for _ in 0..200_000 {
-            let counter = match random.below(10) {
-                0 => highest + random.below(3 * WINDOW),
-                1..5 => highest + 1,
-                _ => highest.saturating_sub(random.below(WINDOW + 10)),
-            };
-            let is_recent = counter > 0 && counter + WINDOW > highest;
-            let expected = is_recent && !used.contains(&counter);
-            assert_eq!(window.take(counter), expected, "counter {counter}, highest {highest}");
-            if expected {
-                used.insert(counter);
-                highest = highest.max(counter);
+        tests_kit::for_each_seed(7..8, |seed| {
+            let mut random = SeededRandom::new(seed);
+            let (mut window, mut used, mut highest) = (ReplayWindow::new(), BTreeSet::new(), 0u64);
+            for _ in 0..200_000 {
+                let counter = match random.below(10) {
+                    0 => highest + random.below(3 * WINDOW),
+                    1..5 => highest + 1,
+                    _ => highest.saturating_sub(random.below(WINDOW + 10)),
+                };
+                let is_recent = counter > 0 && counter + WINDOW > highest;
+                let expected = is_recent && !used.contains(&counter);
+                assert_eq!(window.take(counter), expected, "counter {counter}, highest {highest}");
+                if expected {
+                    used.insert(counter);
+                    highest = highest.max(counter);
+                }
             }
-        }
+        });
     }
 
     #[test]

@@ -109,7 +109,7 @@ fn random_effect(random: &mut SeededRandom) -> Effect {
 
 #[test]
 fn a_view_shows_what_the_object_would_be() {
-    for seed in 0..400 {
+    tests_kit::for_each_seed(0..400, |Seed(seed)| {
         let mut random = SeededRandom::new(Seed(seed));
         let mut model = Model::default();
         for _ in 0..random.below(12) {
@@ -152,5 +152,5 @@ fn a_view_shows_what_the_object_would_be() {
             model.apply(&effect);
         }
         assert!(*asked.borrow() > 0 || !stored.exists, "seed {seed}: the stored object is asked");
-    }
+    });
 }

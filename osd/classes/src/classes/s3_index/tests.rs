@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, ops::Bound};
 
-use types::{Seed, SeededRandom};
+use types::SeededRandom;
 
 use super::*;
 
@@ -236,44 +236,47 @@ fn a_subtree_costs_one_look() {
 
 #[test]
 fn pages_of_listings_are_the_plain_rule() {
-    let seed = Seed(7);
-    let mut random = SeededRandom::new(seed);
-    let mut shard = Memory::made();
-    let mut keys = BTreeSet::new();
-    for sequence in 1..400 {
-        let letters = ["a", "b", "/", "//", "ü", "~"];
-        let length = random.below(6) + 1;
-        let key: String = (0..length).map(|_| letters[usize::try_from(random.below(6)).unwrap()]).collect();
-        shard.change(put(&key, sequence));
-        keys.insert(key);
-    }
-    for (prefix, delimiter) in [("", ""), ("", "/"), ("a", "/"), ("a/", "/"), ("", "//"), ("ü", "b"), ("none", "/")] {
-        let mut plain: Vec<String> = Vec::new();
-        for key in keys.iter().filter(|key| key.starts_with(prefix)) {
-            let rest = &key[prefix.len()..];
-            let shown = match rest.find(delimiter).filter(|_| !delimiter.is_empty()) {
-                Some(at) => key[..prefix.len() + at + delimiter.len()].to_owned(),
-                None => key.clone(),
-            };
-            if plain.last() != Some(&shown) {
-                plain.push(shown);
-            }
+    tests_kit::for_each_seed(7..8, |seed| {
+        let mut random = SeededRandom::new(seed);
+        let mut shard = Memory::made();
+        let mut keys = BTreeSet::new();
+        for sequence in 1..400 {
+            let letters = ["a", "b", "/", "//", "ü", "~"];
+            let length = random.below(6) + 1;
+            let key: String = (0..length).map(|_| letters[usize::try_from(random.below(6)).unwrap()]).collect();
+            shard.change(put(&key, sequence));
+            keys.insert(key);
         }
-        for size in [1, 2, 7, 1000] {
-            let (mut listed, mut after) = (Vec::new(), Vec::new());
-            loop {
-                let query = ListQuery { prefix: prefix.into(), delimiter: delimiter.into(), after, items_max: size };
-                let page = list(&mut shard, &query, &mut Vec::new()).unwrap();
-                assert!(page.items.len() <= size as usize);
-                listed.extend(page.items.iter().map(|item| String::from_utf8(item.name().to_vec()).unwrap()));
-                match page.items.last() {
-                    Some(last) if page.more => after = last.position(),
-                    _ => break,
+        for (prefix, delimiter) in [("", ""), ("", "/"), ("a", "/"), ("a/", "/"), ("", "//"), ("ü", "b"), ("none", "/")]
+        {
+            let mut plain: Vec<String> = Vec::new();
+            for key in keys.iter().filter(|key| key.starts_with(prefix)) {
+                let rest = &key[prefix.len()..];
+                let shown = match rest.find(delimiter).filter(|_| !delimiter.is_empty()) {
+                    Some(at) => key[..prefix.len() + at + delimiter.len()].to_owned(),
+                    None => key.clone(),
+                };
+                if plain.last() != Some(&shown) {
+                    plain.push(shown);
                 }
             }
-            assert_eq!(listed, plain, "prefix {prefix:?} delimiter {delimiter:?} pages of {size}, seed {seed}");
+            for size in [1, 2, 7, 1000] {
+                let (mut listed, mut after) = (Vec::new(), Vec::new());
+                loop {
+                    let query =
+                        ListQuery { prefix: prefix.into(), delimiter: delimiter.into(), after, items_max: size };
+                    let page = list(&mut shard, &query, &mut Vec::new()).unwrap();
+                    assert!(page.items.len() <= size as usize);
+                    listed.extend(page.items.iter().map(|item| String::from_utf8(item.name().to_vec()).unwrap()));
+                    match page.items.last() {
+                        Some(last) if page.more => after = last.position(),
+                        _ => break,
+                    }
+                }
+                assert_eq!(listed, plain, "prefix {prefix:?} delimiter {delimiter:?} pages of {size}, seed {seed}");
+            }
         }
-    }
+    });
 }
 
 #[test]
