@@ -1,5 +1,6 @@
 //! The endpoint that deletes a pool. The monitors guard only the pools of open images (decision 0341).
 
+use block::DependentSearch;
 use client::{Error, ErrorCode, Result};
 use mgr::api::{Access::Audited, Call, Endpoint, Reply, Verb::Delete};
 
@@ -15,7 +16,12 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[Endpoint::new(
 
 async fn delete(call: Call) -> Result<Reply> {
     let name = call.text("pool");
-    let search = block::find_dependent(&call.cluster, name).await;
+    // The monitors refuse a name that is not repeated.
+    let search = if call.text("pool2") == name {
+        block::find_dependent(&call.cluster, name).await
+    } else {
+        DependentSearch::default()
+    };
     if let Some(image) = search.image {
         let message = format!("pool '{name}' is in use by {image}; only `ika osd pool rm --force` removes it anyway");
         return Err(Error::coded(ErrorCode::Busy, message));

@@ -1,4 +1,4 @@
-//! Finds the closed images that need another pool (decision 0341).
+//! Finds the images that need another pool (decision 0341), or an image without a header.
 //!
 //! The monitors guard the pools of open images. They cannot read objects, so the front ends read the images' headers.
 
@@ -33,37 +33,50 @@ pub fn may_have_images(map: &PublishedMap, pool: PoolId) -> bool {
     })
 }
 
-/// The pools other than `pool` that may hold images or their data, with their names.
-pub(super) fn other_pools(cluster: &Cluster, pool: PoolId) -> Vec<(PoolId, String)> {
-    let map = cluster.map();
-    let others = map.pools.values().filter(|other| other.id != pool && may_have_images(&map, other.id));
-    others.map(|other| (other.id, other.name.clone())).collect()
+/// The pools other than `pool` that may hold images or their data.
+pub(super) fn other_pools(map: &PublishedMap, pool: PoolId) -> Vec<PoolId> {
+    map.pools.keys().copied().filter(|other| *other != pool && may_have_images(map, *other)).collect()
 }
 
 /// Searches the other pools for an image that has its data, its parent or its migration source in the pool `name`.
 pub fn find_dependent<'a>(cluster: &'a Cluster, name: &'a str) -> BoxFuture<'a, DependentSearch> {
     Box::pin(async move {
-        let mut search = DependentSearch::default();
-        let needed = cluster.map().pools.values().find(|pool| pool.name == name).map(|pool| pool.id);
-        let Some(needed) = needed else { return search };
-        let searches = other_pools(cluster, needed).into_iter().map(|(_, other)| async move {
-            let outcome = search_pool(cluster, &other, needed).await;
-            outcome.map_err(|error| format!("cannot check whether images of pool '{other}' need '{name}': {error}"))
-        });
-        let mut outcomes = pin!(stream::iter(searches).buffered(READS_AT_ONCE));
-        while search.image.is_none()
-            && let Some(outcome) = outcomes.next().await
-        {
-            match outcome {
-                Ok(image) => search.image = image,
-                Err(warning) => search.warnings.push(warning),
-            }
-        }
-        search
+        let map = cluster.map();
+        let Some(needed) = map.pool_by_name(name).map(|pool| pool.id) else { return DependentSearch::default() };
+        search(cluster, &map, &other_pools(&map, needed), name, &move |header| describe_need(header, needed)).await
     })
 }
 
-async fn search_pool(cluster: &Cluster, pool: &str, needed: PoolId) -> Result<Option<String>> {
+/// Says why the image with this header needs the subject of a search, if it does.
+type Need<'a> = &'a (dyn Fn(&Header) -> Option<&'static str> + Sync);
+
+/// Searches `pools` for an image that needs `subject`.
+pub(super) async fn search(
+    cluster: &Cluster,
+    map: &PublishedMap,
+    pools: &[PoolId],
+    subject: &str,
+    need: Need<'_>,
+) -> DependentSearch {
+    let names: Vec<String> = pools.iter().filter_map(|id| Some(map.pools.get(id)?.name.clone())).collect();
+    let searches = names.into_iter().map(|pool| async move {
+        let outcome = search_pool(cluster, &pool, need).await;
+        outcome.map_err(|error| format!("cannot check whether images of pool '{pool}' need '{subject}': {error}"))
+    });
+    let mut outcomes = pin!(stream::iter(searches).buffered(READS_AT_ONCE));
+    let mut search = DependentSearch::default();
+    while search.image.is_none()
+        && let Some(outcome) = outcomes.next().await
+    {
+        match outcome {
+            Ok(image) => search.image = image,
+            Err(warning) => search.warnings.push(warning),
+        }
+    }
+    search
+}
+
+async fn search_pool(cluster: &Cluster, pool: &str, need: Need<'_>) -> Result<Option<String>> {
     let default = in_time(Images::new(cluster, pool, "")).await?;
     let mut namespaces = in_time(default.namespace_list()).await?;
     namespaces.insert(0, String::new());
@@ -75,8 +88,8 @@ async fn search_pool(cluster: &Cluster, pool: &str, needed: PoolId) -> Result<Op
         let trashed = trashed.into_iter().map(|entry| (entry.id, format!("'{path}/{}' in the trash", entry.name)));
         let entries: Vec<(String, String)> = listed.chain(trashed).collect();
         let reads = entries.into_iter().map(|(id, image)| async move {
-            let need = read_header(images, &id).await?.and_then(|header| describe_need(&header, needed));
-            Ok::<_, Error>(need.map(|need| format!("image {image}, {need}")))
+            let reason = read_header(images, &id).await?.as_ref().and_then(need);
+            Ok::<_, Error>(reason.map(|reason| format!("image {image}, {reason}")))
         });
         let mut reads = pin!(stream::iter(reads).buffered(READS_AT_ONCE));
         while let Some(image) = reads.try_next().await? {
@@ -105,7 +118,7 @@ fn describe_need(header: &Header, pool: PoolId) -> Option<&'static str> {
     parent.map(|_| "whose parent or migration source is there")
 }
 
-async fn in_time<T>(read: impl Future<Output = Result<T>>) -> Result<T> {
+pub(super) async fn in_time<T>(read: impl Future<Output = Result<T>>) -> Result<T> {
     let late = |_| Err(Error::retry(format!("no reply within {} s", READ_DEADLINE.as_secs())));
     tokio::time::timeout(READ_DEADLINE, read).await.unwrap_or_else(late)
 }

@@ -3,25 +3,31 @@
 
 use std::collections::BTreeSet;
 
-use client::{ErrorKind, OpBuilder, Pool, Result, SnapshotId};
+use client::{Error, ErrorCode, ErrorKind, OpBuilder, Pool, PublishedMap, Result, SnapshotId, classes::rbd::Header};
 use futures::TryStreamExt;
+use types::PoolId;
 
-use super::{dependents::other_pools, removal::remove_objects};
+use super::{
+    dependents::{in_time, other_pools, search},
+    removal::remove_objects,
+};
 use crate::{
     Progress,
     location::{Location, if_exists, loss_of, pool_by_id},
     tasks::for_each,
 };
 
-/// Removes the data objects and snapshots of an image without a header. Does nothing after an interrupted creation or
-/// removal, which leaves no data.
+/// Removes the data objects and snapshots of an image without a header. Fails while the image may have a clone.
 pub(super) async fn remove_data(location: &Location, progress: Progress<'_>) -> Result<()> {
-    // The object map is created after the header, and removed before it.
+    // An interrupted creation or removal leaves neither data nor an object map without a header.
     let has_map = if_exists(location.map().operate(OpBuilder::new().stat()).await)?.is_some();
     if !has_map && loss_of(&location.header()).is_none() {
         return Ok(());
     }
-    let Some((data, objects)) = find_data(location).await? else { return Ok(()) };
+    let map = location.cluster().refresh_map().await?;
+    let pools = [vec![location.image.pool], other_pools(&map, location.image.pool)].concat();
+    let Some((data, objects)) = find_data(location, &pools).await? else { return Ok(()) };
+    check_no_clones(location, &map, &pools).await?;
     // The snapshots go first, because a listing omits an object that has only clones.
     for snapshot in find_snapshots(location, &data, &objects).await? {
         match data.self_managed_snapshots().remove(snapshot).await {
@@ -33,12 +39,23 @@ pub(super) async fn remove_data(location: &Location, progress: Progress<'_>) -> 
     remove_objects(location, &data, objects, progress).await
 }
 
-/// The first pool that has data objects of the image, and their indexes.
-async fn find_data(location: &Location) -> Result<Option<(Pool, Vec<u64>)>> {
-    let mut pools = vec![location.image.pool];
-    pools.extend(other_pools(location.cluster(), location.image.pool).into_iter().map(|(id, _)| id));
+/// An open clone still reads the image's objects, and would take a removed one for zeros.
+async fn check_no_clones(location: &Location, map: &PublishedMap, pools: &[PoolId]) -> Result<()> {
+    let is_clone = |header: &Header| {
+        header.live_parent().filter(|parent| parent.image == location.image).map(|_| "which is its clone")
+    };
+    let found = search(location.cluster(), map, pools, &location.data_prefix(), &is_clone).await;
+    if let Some(clone) = found.image {
+        let remedy = "copy the clone's data while it is still open, and remove the clone";
+        return Err(Error::coded(ErrorCode::NotEmpty, format!("the image is in use by {clone}; {remedy}")));
+    }
+    found.warnings.into_iter().next().map_or(Ok(()), |warning| Err(Error::retry(warning)))
+}
+
+/// The first of `pools` that has data objects of the image, and their indexes.
+async fn find_data(location: &Location, pools: &[PoolId]) -> Result<Option<(Pool, Vec<u64>)>> {
     for id in pools {
-        let pool = pool_by_id(location.cluster(), id).await?.namespace(&location.image.namespace);
+        let pool = pool_by_id(location.cluster(), *id).await?.namespace(&location.image.namespace);
         match list_data(location, &pool).await {
             Ok(objects) if objects.is_empty() => {}
             Ok(objects) => return Ok(Some((pool, objects))),
@@ -53,7 +70,7 @@ async fn find_data(location: &Location) -> Result<Option<(Pool, Vec<u64>)>> {
 async fn list_data(location: &Location, pool: &Pool) -> Result<Vec<u64>> {
     let prefix = format!("{}.", location.data_prefix());
     let (mut names, mut objects) = (pool.objects(), Vec::new());
-    while let Some(object) = names.try_next().await? {
+    while let Some(object) = in_time(names.try_next()).await? {
         let digits = object.name.strip_prefix(prefix.as_bytes()).and_then(|digits| str::from_utf8(digits).ok());
         objects.extend(digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()));
     }

@@ -14,7 +14,7 @@ use crate::{
     location::{Location, if_exists, reserved, unless_pool_is_gone},
     object_map::{ALL_OBJECTS, ObjectMap},
     tasks::for_each,
-    view::View,
+    view::ANCESTORS_MAX,
 };
 
 /// What the removal of an image does about the user's snapshots.
@@ -44,12 +44,12 @@ impl Images {
         removed.map_err(|error| error.context(format!("remove `{}`", self.spec(name))))
     }
 
-    /// Unprotects and removes one snapshot, or all, of an image that cannot be opened because its data pool or the
-    /// pool of an ancestor has been deleted.
+    /// Unprotects and removes one snapshot, or all, of an image that cannot be opened because its data pool, or the
+    /// pool or header of an ancestor, is gone.
     pub async fn remove_lost_snapshots(&self, name: &str, snapshot: Option<&str>) -> Result<()> {
         let location = self.location(&self.entry(name).await?.id);
         let (header, _) = location.read().await?;
-        if !has_lost_pool(&location, &header).await? {
+        if !cannot_be_opened(&location, &header).await? {
             return Err(Error::invalid(format!("image `{}` has all its pools; open it instead", self.spec(name))));
         }
         snapshot.map(|name| header.snapshot_named(name)).transpose()?;
@@ -96,7 +96,7 @@ async fn begin_removal(location: &Location, user_snapshots: UserSnapshots) -> Re
     // Frees the snapshots that were removed earlier.
     header = remove_snapshots(location, &header, |_| false).await?;
     // No other command can remove all snapshots of an image that cannot be opened.
-    let is_lost = !header.snapshots.is_empty() && has_lost_pool(location, &header).await?;
+    let is_lost = !header.snapshots.is_empty() && cannot_be_opened(location, &header).await?;
     if !is_lost {
         check_not_migrating(&header)?;
     }
@@ -131,13 +131,21 @@ async fn begin_removal(location: &Location, user_snapshots: UserSnapshots) -> Re
     Ok(location.try_read().await?.map(|(header, _)| header))
 }
 
-async fn has_lost_pool(location: &Location, header: &Header) -> Result<bool> {
-    if let Some(parent) = header.live_parent()
-        && unless_pool_is_gone(View::of_parent(location.cluster(), parent, 1).await)?.is_none()
-    {
-        return Ok(true);
+/// Whether the image or an ancestor has lost a pool, or an ancestor its header.
+async fn cannot_be_opened(location: &Location, header: &Header) -> Result<bool> {
+    let (mut location, mut header) = (location.clone(), header.clone());
+    for _ in 0..=ANCESTORS_MAX {
+        if location.surviving_data_pool(&header).await?.is_none() {
+            return Ok(true);
+        }
+        let Some(link) = header.live_parent() else { break };
+        let Some(parent) = unless_pool_is_gone(Location::find(location.cluster(), &link.image).await)? else {
+            return Ok(true);
+        };
+        let Some((parent_header, _)) = parent.try_read().await? else { return Ok(true) };
+        (location, header) = (parent, parent_header);
     }
-    Ok(location.surviving_data_pool(header).await?.is_none())
+    Ok(false)
 }
 
 /// Removes the selected snapshots, frees all removed ones without clones, and returns the resulting header.

@@ -1,9 +1,9 @@
 //! Images after `osd force-create-pg`.
 
-use block::{CreateOptions, DiffOptions, Image, OpenOptions};
-use client::{ErrorKind, Result};
+use block::{CreateOptions, DiffOptions, Image, Images, OpenOptions};
+use client::{ErrorCode, ErrorKind, Result};
 
-use crate::rig::{OBJECT, QUIET, Rig, content, extents, filled, index, share, small_objects};
+use crate::rig::{OBJECT, QUIET, Rig, content, extents, filled, index, options, share, small_objects};
 
 #[track_caller]
 fn assert_lost<T: std::fmt::Debug>(outcome: Result<T>) {
@@ -143,6 +143,29 @@ async fn the_removal_of_an_image_without_a_header_frees_its_data_and_snapshots()
         images[0].at_snapshot("s").await.unwrap().read(0, index(2 * OBJECT)).await.unwrap(),
         filled(1, 2 * OBJECT)
     );
+}
+
+#[tokio::test]
+async fn an_image_without_a_header_keeps_its_data_until_its_clones_are_removed() {
+    let rig = Rig::start().await;
+    let base = rig.filled("base", 2, 7).await;
+    base.snapshot_create("s").await.unwrap();
+    base.close().await.unwrap();
+    let id = rig.images.list().await.unwrap().remove(0).id;
+    let elsewhere = Images::new(&rig.cluster, "data", "").await.unwrap();
+    elsewhere.create_clone(&"base@s".parse().unwrap(), "clone", &small_objects()).await.unwrap();
+    let clone = elsewhere.open("clone", &options()).await.unwrap();
+    clone.snapshot_create("own").await.unwrap();
+    rig.images.pool().object(format!("rbd_header.{id}")).remove().await.unwrap();
+
+    let error = rig.images.remove("base", QUIET).await.unwrap_err();
+    assert!(error.code() == Some(ErrorCode::NotEmpty) && error.message.contains("'data/clone'"), "{error}");
+    assert_eq!(content(&clone).await, filled(7, 2 * OBJECT));
+
+    clone.close().await.unwrap();
+    elsewhere.remove("clone", QUIET).await.unwrap();
+    rig.images.remove("base", QUIET).await.unwrap();
+    assert_eq!([rig.objects("rbd").await, rig.objects("data").await].concat(), [""; 0]);
 }
 
 #[tokio::test]
