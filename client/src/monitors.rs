@@ -18,9 +18,12 @@ use wire::{ControlReply, ControlRequest, MapShare};
 
 /// Between two tries when no monitor answers: an election takes one to two seconds.
 const PAUSE: Duration = Duration::from_millis(250);
-/// How long one round of tries may take; a caller without a deadline begins another one.
+/// How long the first round of tries may take.
 const ROUND: Duration = Duration::from_secs(5);
-/// When a caller who waits for the monitors is told so; again after twice the time, and so on.
+/// The next round is this much longer than one that expired, which leaves time for an attempt that is twice as long.
+/// A large reply on a slow link would otherwise never arrive.
+const ROUND_GROWTH: u32 = 4;
+/// The first warning that the caller waits for the monitors. The intervals then at least double.
 const WARN_AFTER: Duration = Duration::from_secs(5);
 
 /// A newer map is wanted than the subscription has brought.
@@ -59,8 +62,11 @@ impl Monitors {
         let begun = boot_clock_now();
         let mut warn_at = begun + WARN_AFTER;
         let mut previous: Option<Error> = None;
+        let mut round = ROUND;
         loop {
-            let last = match self.ask_once(&request, deadline).await {
+            let round_begun = boot_clock_now();
+            let left = deadline.map_or(round, |deadline| deadline.since(round_begun).min(round));
+            let last = match self.ask_once(&request, left).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) if matches!(error.kind, ErrorKind::Retry | ErrorKind::Closed) => error,
                 Err(error) => return Err(error),
@@ -88,14 +94,16 @@ impl Monitors {
                     "still waiting for the monitors: {}", last.message
                 );
             }
+            if now.since(round_begun) >= round {
+                round *= ROUND_GROWTH;
+            }
             previous = Some(last);
             tokio::time::sleep_until(instant_of(now + PAUSE).into()).await;
         }
     }
 
-    async fn ask_once(&self, request: &ControlRequest, deadline: Option<Time>) -> Result<ControlReply> {
-        let left = deadline.map_or(ROUND, |deadline| deadline.since(boot_clock_now()));
-        let reply = self.control.call(request.clone(), left.min(ROUND)).await?;
+    async fn ask_once(&self, request: &ControlRequest, timeout: Duration) -> Result<ControlReply> {
+        let reply = self.control.call(request.clone(), timeout).await?;
         match reply {
             ControlReply::Failed(error) => Err(error),
             reply => Ok(reply),
@@ -154,4 +162,47 @@ pub(crate) async fn follow_maps(
     };
     // `follow` first: a subscription that begins with one known monitor ends when the client learns of more.
     tokio::join!(follow, subscribe, fetch);
+}
+
+#[cfg(test)]
+mod tests {
+    use net::{
+        ClientAccess, ClusterKey,
+        control::{ControlHandler, ControlPeer, ControlServer},
+    };
+    use types::{BootNonce, ClusterId, Uuid};
+
+    use super::*;
+
+    struct SlowMonitor;
+
+    #[async_trait::async_trait]
+    impl ControlHandler for SlowMonitor {
+        async fn handle(&self, _: ControlPeer, _: ControlRequest) -> ControlReply {
+            tokio::time::sleep(ROUND + PAUSE).await;
+            ControlReply::Maps(MapShare::default())
+        }
+
+        async fn subscribe(&self, _: ControlPeer, _: Epoch) -> mpsc::Receiver<MapShare> {
+            mpsc::channel(1).1
+        }
+    }
+
+    #[tokio::test]
+    async fn a_reply_that_outlasts_the_first_round_arrives() {
+        let identity = |name: &str| Identity {
+            cluster: ClusterId(Uuid([1; 16])),
+            entity: name.parse().unwrap(),
+            nonce: BootNonce(1),
+            credential: ClusterKey::new([2; 32]).into(),
+        };
+        let (address, handler) = ("127.0.0.1:0".parse().unwrap(), Arc::new(SlowMonitor));
+        let server =
+            ControlServer::start(address, identity("mon.a"), ClientAccess::ClusterKey, handler, std::future::pending());
+        let server = server.unwrap();
+        let monitors = Monitors::new(identity("client.admin"), vec![server.local_address()]);
+        let deadline = boot_clock_now() + Duration::from_secs(120);
+        let reply = monitors.ask(ControlRequest::GetMaps { have: Epoch::ZERO }, Some(deadline)).await;
+        assert_eq!(reply, Ok(ControlReply::Maps(MapShare::default())));
+    }
 }

@@ -31,7 +31,8 @@ use crate::{
     proof::{Prover, SessionKey, Transcript},
 };
 
-/// For one attempt of a call that has other addresses to try: a monitor without a quorum holds its callers.
+/// For the first attempt of a call at each address: a monitor without a quorum holds its callers. It doubles after each
+/// round in which it has expired, or a large message on a slow link would never arrive.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the first handshake with a server may take before the client also tries the other servers.
 const HEAD_START: Duration = Duration::from_millis(500);
@@ -432,6 +433,7 @@ impl ControlClient {
     ) -> Result<T> {
         let mut backoff = BACKOFF.with_jitter(Seed(self.inner.identity.nonce.0));
         let (mut failed, mut refused) = (0, 0);
+        let (mut attempt_timeout, mut has_expired) = (ATTEMPT_TIMEOUT, false);
         let mut last: Option<Error> = None;
         // The reason that a running monitor gave says more than the silence of the others.
         let mut declined: Option<Error> = None;
@@ -443,7 +445,7 @@ impl ControlClient {
             let index = self.inner.preferred.load(Ordering::Relaxed) % addresses.len();
             let address = addresses[index];
             let link = self.link(address, pings_needed(address, &addresses))?;
-            let until = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
+            let until = deadline.min(Instant::now() + attempt_timeout);
             let is_replaceable = link.is_replaceable.load(Ordering::Relaxed);
             let outcome = tokio::select! {
                 biased;
@@ -455,6 +457,7 @@ impl ControlClient {
             };
             refused += usize::from(matches!(outcome, Ok(Err(AttemptError::Refused(_)))));
             let is_cut = outcome.is_err();
+            has_expired |= is_cut;
             let is_final = matches!(outcome, Ok(Err(AttemptError::Final(_))));
             let error = match flatten(address, outcome) {
                 Err(error) if !is_final => error,
@@ -476,6 +479,9 @@ impl ControlClient {
             last = Some(error);
             if failed >= addresses.len() {
                 (failed, refused) = (0, 0);
+                if std::mem::take(&mut has_expired) {
+                    attempt_timeout *= 2;
+                }
                 sleep_until(deadline.min(Instant::now() + backoff.next_pause())).await;
             }
         }

@@ -24,6 +24,8 @@ use crate::{anywhere, identity, name, relay, run};
 
 /// Longer than any call here takes.
 pub const DEADLINE: Duration = Duration::from_secs(20);
+/// Longer than the first attempt of a call may take.
+const SLOW_REPLY: Duration = Duration::from_millis(5500);
 
 /// Answers consensus calls with their body and who sent them, holds farewells for ever, shares maps on demand.
 #[derive(Default)]
@@ -38,7 +40,11 @@ impl ControlHandler for Echo {
         assert_eq!(peer.release, types::Release::CURRENT);
         match request {
             ControlRequest::Consensus { method, body } => {
+                let is_slow = method == "slow";
                 self.calls.lock().expect("not poisoned").push((peer.entity, method));
+                if is_slow {
+                    tokio::time::sleep(SLOW_REPLY).await;
+                }
                 ControlReply::Consensus(body)
             }
             ControlRequest::GetMaps { have } => ControlReply::Answer(CommandAnswer {
@@ -111,6 +117,17 @@ fn a_frozen_first_server_does_not_use_up_a_call() {
         let reply = client.call(echo(Bytes::new()), Duration::from_secs(5)).await;
         assert_eq!(reply, Ok(ControlReply::Consensus(Bytes::new())));
         assert_eq!(running.handler.calls.lock().expect("not poisoned").len(), 1);
+    });
+}
+
+#[test]
+fn a_reply_that_outlasts_the_first_attempt_arrives() {
+    run(async {
+        let running = start(anywhere(), identity("mon.a"));
+        let request = ControlRequest::Consensus { method: "slow".to_owned(), body: Bytes::new() };
+        let reply = client(&[running.server.local_address()]).call(request, DEADLINE).await;
+        assert_eq!(reply, Ok(ControlReply::Consensus(Bytes::new())));
+        assert_eq!(running.handler.calls.lock().expect("not poisoned").len(), 2);
     });
 }
 
