@@ -157,7 +157,8 @@ fn messages_are_bounded_on_both_sides() {
         // What a body of this length adds: found once, by encoding one.
         let head = wire::encode_control_request(&echo(Bytes::from(vec![0; 60 << 20]))).len() - (60 << 20);
         let body = |length: usize| echo(Bytes::from(vec![0; length - head]));
-        let reply = client.call(body(limits::CONTROL_MESSAGE_BYTES_MAX), DEADLINE).await;
+        // One attempt, because on a busy machine this transfer outlasts the first attempt of `call`.
+        let reply = client.call_at(address, body(limits::CONTROL_MESSAGE_BYTES_MAX), DEADLINE).await;
         assert!(matches!(reply, Ok(ControlReply::Consensus(_))), "just inside");
         let error = client.call(body(limits::CONTROL_MESSAGE_BYTES_MAX + 1), DEADLINE).await.expect_err("just outside");
         assert_eq!(error.kind, ErrorKind::Invalid);
