@@ -179,7 +179,7 @@ mod tests {
     #[async_trait::async_trait]
     impl ControlHandler for SlowMonitor {
         async fn handle(&self, _: ControlPeer, _: ControlRequest) -> ControlReply {
-            tokio::time::sleep(ROUND + PAUSE).await;
+            platform::pause(ROUND + PAUSE).await;
             ControlReply::Maps(MapShare::default())
         }
 

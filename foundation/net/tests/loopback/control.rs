@@ -43,7 +43,7 @@ impl ControlHandler for Echo {
                 let is_slow = method == "slow";
                 self.calls.lock().expect("not poisoned").push((peer.entity, method));
                 if is_slow {
-                    tokio::time::sleep(SLOW_REPLY).await;
+                    platform::pause(SLOW_REPLY).await;
                 }
                 ControlReply::Consensus(body)
             }
