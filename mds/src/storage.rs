@@ -18,7 +18,8 @@ use index::{BATCH_BYTES_MAX, BATCH_ITEMS_MAX, Batch, Index, Outcome, Request, Se
 use mds_state::{
     Config, Errno, Ino, Io, IoResult, OBJECT_BYTES, Stored, change_log,
     format::{
-        Change, INDEX_NAME, JOURNAL_NAME, RESIDENT_PREFIX, SALVAGE_NAME, SnapshotIds, object_extents, object_name,
+        self, Change, INDEX_NAME, JOURNAL_NAME, Key, RESIDENT_PREFIX, SALVAGE_NAME, Snapshot, SnapshotIds,
+        object_extents, object_name,
     },
     protocol::Context,
     startup::Found,
@@ -28,8 +29,11 @@ use tokio::time::Instant;
 use types::{ClientId, Error, ErrorCode, ErrorKind, Result};
 
 use crate::{
-    daemon::is_fenced, journal::Journal, logged_index::LoggedIndex, snapshot_indexes::SnapshotIndexes,
-    snapshot_records::SnapshotRecords,
+    daemon::is_fenced,
+    journal::Journal,
+    logged_index::LoggedIndex,
+    snapshot_indexes::SnapshotIndexes,
+    snapshot_records::{self, SnapshotRecords},
 };
 
 /// Operations that one write-back, probe or trim has in flight.
@@ -102,8 +106,30 @@ impl Pools {
             && (self.metadata.objects().try_next().await?.is_some() || self.data.objects().try_next().await?.is_some()))
     }
 
-    /// Removes every object of the volume.
+    async fn remove_snapshot(&self, ids: SnapshotIds) -> Result<()> {
+        self.data.self_managed_snapshots().remove(SnapshotId(ids.data)).await?;
+        self.metadata.self_managed_snapshots().remove(SnapshotId(ids.metadata)).await
+    }
+
+    /// Removes the snapshots that a damaged volume has left. Their clones would keep their space for ever.
+    async fn remove_remaining_snapshots(&self) -> Result<()> {
+        for (key, value) in snapshot_records::read(&self.metadata).await? {
+            if let Some(Key::Snapshot(_)) = Key::decode(&key) {
+                self.remove_snapshot(format::decode::<Snapshot>(&value)?.ids).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes every snapshot and object of the volume.
     pub async fn purge(&self) {
+        while let Err(error) = self.remove_remaining_snapshots().await {
+            if error.kind != ErrorKind::Retry && !is_fenced(&error) {
+                tracing::error!(%error, "cannot remove the snapshots of a removed volume; they keep their space");
+                break;
+            }
+            pause_after("remove the snapshots of a removed volume", &error).await;
+        }
         for pool in [&self.data, &self.metadata] {
             let remove =
                 |name| async move { unless_missing(pool.using_reserve().object_named(name).remove().await).map(drop) };
@@ -298,10 +324,7 @@ impl Storage {
                     data,
                 }));
             }
-            Io::RemoveSnapshot(ids) => {
-                data.self_managed_snapshots().remove(SnapshotId(ids.data)).await?;
-                metadata.self_managed_snapshots().remove(SnapshotId(ids.metadata)).await?;
-            }
+            &Io::RemoveSnapshot(ids) => self.pools.remove_snapshot(ids).await?,
         }
         Ok(IoResult::Done)
     }

@@ -253,7 +253,8 @@ impl Task {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut is_draining, mut inspections) = (false, JoinSet::<(SalvageRequest, _)>::new());
-        while !server.is_drained() {
+        // The write-back to a damaged index never finishes.
+        while !(server.is_drained() || (server.is_vacated() && storage.damage().is_some())) {
             let event = tokio::select! {
                 _ = ticks.tick() => {
                     let assignment = self.assignment.borrow();
@@ -318,6 +319,7 @@ impl Task {
                 }
             }
         }
+        operations.shutdown().await;
         Ok(())
     }
 

@@ -375,7 +375,13 @@ impl Server {
 
     /// Whether [`Event::Drain`] has finished, so that the volume's objects may be deleted.
     pub fn is_drained(&self) -> bool {
-        self.is_draining && self.sessions.count() == 0 && self.snapshots.is_empty() && self.is_idle()
+        self.is_vacated() && self.is_idle()
+    }
+
+    /// Whether [`Event::Drain`] has ended every session and removed every snapshot. A write-back may be unfinished.
+    #[doc(hidden)]
+    pub fn is_vacated(&self) -> bool {
+        self.is_draining && self.sessions.count() == 0 && self.snapshots.is_empty()
     }
 
     /// Checks the invariants that hold between events.

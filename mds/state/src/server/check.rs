@@ -15,7 +15,7 @@ use super::{
     jobs::{Job, Step},
 };
 use crate::{
-    Credentials, Errno, FileKind, Ino, Inode, OBJECT_BYTES, ROOT,
+    Credentials, Errno, FILE_BYTES_MAX, FileKind, Ino, Inode, OBJECT_BYTES, ROOT,
     change_log::SCAN_PREFIX,
     checker::{Checker, Repair, Shape},
     format::{self, Change, Key},
@@ -23,8 +23,10 @@ use crate::{
     protocol::{CheckReport, Name, NewInode},
 };
 
-/// How much of a file's data is searched when its inode is rebuilt.
-const REBUILD_BYTES: u64 = 4096 * OBJECT_BYTES;
+/// The search for the data of a rebuilt inode ends after this many bytes without an object.
+const REBUILD_GAP_BYTES: u64 = 4096 * OBJECT_BYTES;
+/// Holds the grant of that search. No session has this id, so a new MDS also finishes the probe.
+pub(super) const REBUILD_CLIENT: u64 = 0;
 
 /// How long the keys of a checked snapshot wait for the check of the next one.
 const KEPT_FOR: Duration = Duration::from_secs(10);
@@ -159,10 +161,7 @@ impl Server {
                 let mode = if kind == FileKind::Directory { 0o700 } else { 0o600 };
                 self.put_inode(ino, None, &Inode::rebuilt(kind, mode, self.now.wall));
                 if kind == FileKind::File && !self.is_salvaged && !self.trims.contains_key(&ino) {
-                    // No session has client id zero, so a new MDS also finishes the probe.
-                    let stored = format::Writer { client: 0, grant: 0, window: 0..REBUILD_BYTES };
-                    self.put_grant(ino, stored, None, 0);
-                    self.end_grant(ino, 0, Ending::Probe);
+                    self.search_data(ino, 0, 0);
                 }
             }
             &Repair::Reshape(ino, Shape { nlink, entries, parent }) => self.amend(job, ino, |inode| {
@@ -183,6 +182,13 @@ impl Server {
         Ok(())
     }
 
+    /// Probes a rebuilt file from the offset `from` on. The data that was found before that offset ends at `data_end`.
+    pub(super) fn search_data(&mut self, ino: Ino, from: u64, data_end: u64) {
+        let end = (data_end.next_multiple_of(OBJECT_BYTES) + REBUILD_GAP_BYTES).min(FILE_BYTES_MAX);
+        self.put_grant(ino, format::Writer { client: REBUILD_CLIENT, grant: 0, window: from..end }, None, data_end);
+        self.end_grant(ino, REBUILD_CLIENT, Ending::Probe);
+    }
+
     fn amend(&mut self, job: &mut Job, ino: Ino, change: impl FnOnce(&mut Inode)) -> Step<()> {
         let stored: Inode = self.get(job, &Key::Inode(ino))?.ok_or(Errno::EIO)?;
         let mut edit = Edit::default();
@@ -190,9 +196,12 @@ impl Server {
         self.commit(job, edit)
     }
 
-    /// Gives an inode the name `/lost+found/#INO`.
+    /// Gives an inode the name `/lost+found/#INO`. Either component gets a `+` while another file has its name.
     fn attach(&mut self, job: &mut Job, ino: Ino) -> Step<()> {
-        let name = Name { directory: ROOT, name: b"lost+found".to_vec() };
+        let mut name = Name { directory: ROOT, name: b"lost+found".to_vec() };
+        while self.entry(job, &name)?.is_some_and(|entry| entry.kind != FileKind::Directory) {
+            name.name.push(b'+');
+        }
         let directory = match self.entry(job, &name)? {
             Some(entry) => entry.ino,
             None => {

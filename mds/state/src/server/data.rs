@@ -8,6 +8,7 @@ use std::{
 
 use super::{
     Server,
+    check::REBUILD_CLIENT,
     jobs::{Job, Step, Work},
 };
 use crate::{
@@ -266,6 +267,7 @@ impl Server {
         match (self.grants.ending(ino, client), self.grants.window(ino, client)) {
             (Some(Ending::Flushed(Some(written))), _) => self.record_writes(job, ino, client, written)?,
             (Some(Ending::Probe), range) if !self.is_planted(PlantedBug::SizeNotProbed) => {
+                let probed_end = range.end;
                 let IoResult::DataEnd(data_end) = self.perform(job, |_| Io::Probe { ino, range })? else {
                     return Err(Errno::EIO.into());
                 };
@@ -273,6 +275,10 @@ impl Server {
                 let stored: Inode = self.get(job, &Key::Inode(ino))?.ok_or(Errno::EIO)?;
                 let mtime = self.now.wall.succeeding(stored.ctime);
                 self.record_writes(job, ino, client, Written { data_end, mtime })?;
+                if client == REBUILD_CLIENT && data_end > 0 {
+                    self.search_data(ino, probed_end, data_end);
+                    return Ok(());
+                }
             }
             _ => {}
         }

@@ -96,3 +96,20 @@ fn a_repair_probes_for_the_data_of_a_lost_inode_unless_a_salvage_has_listed_the_
         assert_eq!(inode.mtime == inode.atime, is_salvaged);
     }
 }
+
+#[test]
+fn a_file_named_like_the_directory_for_lost_files_does_not_stop_a_repair() {
+    let mut volume = open(Objects::default());
+    volume.connect(1);
+    let [obstacle, lost] =
+        ["lost+found", "f"].map(|text| done(&mut volume, 1, create(ROOT, text, FileKind::File, false)));
+    volume.send(1, ClientMessage::Goodbye);
+    volume.wait(3);
+    volume.objects.index.remove(&Key::Entry(ROOT, format::position(7, b"f")).encode());
+    let mut volume = open(volume.objects);
+    volume.connect(2);
+    assert!(check(&mut volume, 2, true).is_repaired);
+    let mut lookup = |directory, text: &str| done(&mut volume, 2, Operation::Lookup(name(directory, text)));
+    let directory = lookup(ROOT, "lost+found+");
+    assert_eq!((lookup(ROOT, "lost+found"), lookup(directory, &format!("#{lost}"))), (obstacle, lost));
+}

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use client::Pool;
 use filesystem::{CheckReport, FileKind, FileSystem, VolumeAdmin};
 use futures::TryStreamExt;
-use index::{Index, Settings};
-use mds_state::format::{INDEX_NAME, JOURNAL_NAME, SALVAGE_NAME};
+use index::{Batch, Index, Outcome, Settings};
+use mds_state::format::{INDEX_NAME, JOURNAL_NAME, Key, SALVAGE_NAME};
 
-use crate::harness::{Harness, eventually, get, list, mkdir, put, stat};
+use crate::harness::{Harness, ROOT, create, eventually, get, list, mkdir, mount, put, stat};
 
 const FILES: [&str; 5] = ["/a", "/b", "/d/c", "/d/d", "/d/e"];
 
@@ -127,4 +127,70 @@ async fn an_interrupted_repair_keeps_the_volume_offline_and_can_be_repeated() {
     harness.start_mds("b");
     let (fs, lost) = repair(&harness).await;
     assert_eq!(get(&fs, "/d/e").await.unwrap(), b"/d/e", "{lost}");
+}
+
+#[tokio::test]
+async fn a_rebuilt_inode_covers_all_data_of_a_large_file() {
+    let mut harness = Harness::start().await;
+    let (fs, last) = (harness.mount().await, 17 << 30);
+    let file = create(&fs, "/large", 0).await.unwrap();
+    for offset in [2 << 30, last] {
+        fs.write(file, offset, b"x").await.unwrap();
+    }
+    let id = stat(&fs, "/large").await.unwrap().id;
+    fs.unmount().await.unwrap();
+    let admin = harness.volume_admin().await;
+    eventually("the journal is written back", async || admin.status().await.unwrap().journal_bytes == 0).await;
+    admin.close().await;
+    kill_mds(&mut harness, "a").await;
+    let index = Index::open(harness.pools(&harness.admin, "/").await.0, INDEX_NAME).await.unwrap();
+    let removal = Batch { changes: vec![(Key::Inode(id.ino).encode(), None)], ..Batch::default() };
+    assert_eq!(index.apply(&removal).await.unwrap(), Outcome::Applied);
+    harness.start_mds("b");
+
+    let (fs, lost) = repair(&harness).await;
+    assert_eq!(fs.getattr(id).await.unwrap().size, last + 1, "{lost}");
+    assert_eq!(fs.read(fs.open(id, 0, ROOT).await.unwrap(), last, 9).await.unwrap(), "x");
+}
+
+/// Removes a subvolume with a snapshot after it has lost its index, and checks that all its space returns.
+async fn remove_damaged_subvolume(is_mds_replaced: bool) {
+    let mut harness = Harness::start().await;
+    harness.command("fs subvolume create home broken").await;
+    let fs = mount(&harness.admin, "/volumes/broken").await.unwrap();
+    put(&fs, "/f", "old").await.unwrap();
+    let admin = VolumeAdmin::open(&harness.admin, "home", Some("broken")).await.unwrap();
+    admin.create_snapshot("s").await.unwrap();
+    put(&fs, "/f", "new").await.unwrap();
+    fs.unmount().await.unwrap();
+    eventually("the journal is written back", async || admin.status().await.unwrap().journal_bytes == 0).await;
+    admin.close().await;
+    let (metadata, data) = harness.pools(&harness.admin, "/volumes/broken").await;
+    if is_mds_replaced {
+        kill_mds(&mut harness, "a").await;
+    }
+    let objects: Vec<_> = metadata.objects().map_ok(|object| object.name).try_collect().await.unwrap();
+    for name in objects.iter().filter(|name| name.starts_with(INDEX_NAME.as_bytes())) {
+        metadata.object(name).remove().await.unwrap();
+    }
+    if is_mds_replaced {
+        harness.start_mds("b");
+    }
+
+    harness.command("fs subvolume rm home broken --yes-i-really-mean-it").await;
+    eventually("the subvolume is purged", async || harness.map().await.volumes.len() == 1).await;
+    for pool in [metadata, data] {
+        assert_eq!(pool.objects().try_collect::<Vec<_>>().await.unwrap(), []);
+        assert_eq!(harness.admin.map().map().pools[&pool.id()].removed_snapshots.count(), 1, "{}", pool.name());
+    }
+}
+
+#[tokio::test]
+async fn a_subvolume_whose_index_cannot_be_written_is_purged() {
+    remove_damaged_subvolume(false).await;
+}
+
+#[tokio::test]
+async fn a_subvolume_that_does_not_open_is_purged_with_its_snapshots() {
+    remove_damaged_subvolume(true).await;
 }
