@@ -115,6 +115,8 @@ impl Pass<'_> {
     }
 
     async fn move_bucket(&mut self, store: &Store) -> StoreResult<()> {
+        // The uploads come first, because one that is completed meanwhile may become a version behind the pass.
+        self.count_uploads(store).await?;
         let mut page = store.versions_after(None).await?;
         while !page.is_empty() {
             for versions in page.chunks(VERSIONS_AT_ONCE) {
@@ -139,6 +141,10 @@ impl Pass<'_> {
             }
             page = store.versions_after(page.last()).await?;
         }
+        Ok(())
+    }
+
+    async fn count_uploads(&mut self, store: &Store) -> StoreResult<()> {
         let (mut query, mut after) = (Query { items_max: 500, ..Query::default() }, None);
         loop {
             let page = store.uploads(&query, after).await?;
