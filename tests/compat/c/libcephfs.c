@@ -69,6 +69,21 @@ int main(void) {
     EXPECT(-ERANGE, ceph_get_default_data_pool_name(mount, buffer, 4));
     OK(ceph_ll_close(mount, handle));
 
+    /* An unknown bit refuses the whole change. Samba sends the change and birth times with the others. */
+    struct ceph_statx values = {.stx_mtime = {.tv_sec = 5}};
+    EXPECT(-EOPNOTSUPP, ceph_ll_setattr(mount, file, &values, CEPH_SETATTR_SIZE | 1 << 10, root));
+    OK(ceph_ll_setattr(mount, file, &values, CEPH_SETATTR_MTIME | CEPH_SETATTR_CTIME | CEPH_SETATTR_BTIME, root));
+    OK(ceph_ll_getattr(mount, file, &attributes, 0, 0, root));
+    CHECK(attributes.stx_size == 6 && attributes.stx_mtime.tv_sec == 5 && attributes.stx_btime.tv_sec > 5);
+
+    /* A trailing slash names a directory. */
+    EXPECT(-ENOTDIR, ceph_unlink(mount, "file/"));
+    EXPECT(-ENOTDIR, ceph_rename(mount, "link", "file/"));
+    EXPECT(-ENOTDIR, ceph_rename(mount, "file/", "moved"));
+    OK(ceph_mkdir(mount, "directory/", 0755));
+    OK(ceph_rename(mount, "directory/", "moved/"));
+    OK(ceph_rmdir(mount, "moved/"));
+
     /* The library frees the inodes that are still referenced, and writes the data of the descriptor. */
     int descriptor = ceph_open(mount, "file", O_WRONLY | O_APPEND, 0);
     EXPECT(1, ceph_write(mount, descriptor, "!", 1, -1));

@@ -46,6 +46,7 @@ static void null_arguments(void) {
     EXPECT(-EINVAL, rbd_list2(io, NULL, NULL));
     EXPECT(-EINVAL, rbd_diff_iterate(image, NULL, 0, 1, NULL, NULL));
     EXPECT(-E2BIG, rbd_write(image, 0, SIZE_MAX, &byte));
+    EXPECT(-EOPNOTSUPP, rbd_trash_purge(io, 0, -0.5f));
     rbd_snap_list_end(NULL);
     rbd_image_spec_list_cleanup(NULL, 3);
     rbd_aio_release(NULL);

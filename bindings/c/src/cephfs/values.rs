@@ -24,6 +24,8 @@ mod set {
     pub const SIZE: i32 = 1 << 5;
     pub const MTIME_NOW: i32 = 1 << 7;
     pub const ATIME_NOW: i32 = 1 << 8;
+    /// These bits, `CEPH_SETATTR_CTIME` and `CEPH_SETATTR_BTIME`.
+    pub const KNOWN: i32 = (1 << 10) - 1;
 }
 
 impl From<filesystem::Errno> for Errno {
@@ -98,8 +100,13 @@ impl From<&Attr> for Statx {
 }
 
 impl Statx {
-    /// The fields that `mask` selects. Samba and NFS servers also pass the change and birth times, which are kept.
+    /// The fields that `mask` selects, without the change and birth times. Samba and NFS servers send those together
+    /// with the other times, so a refusal would fail their copies of files. The birth time must stay true, because it
+    /// tells a hole from data that was lost with a PG.
     pub fn changes(&self, mask: c_int) -> Result<SetAttr> {
+        if mask & !set::KNOWN != 0 {
+            return Err(Errno::UNSUPPORTED);
+        }
         let has = |bit: i32| mask & bit != 0;
         let time = |now: i32, given: i32, value: timespec| match (has(now), has(given)) {
             (true, _) => Ok(Some(SetTime::Now)),

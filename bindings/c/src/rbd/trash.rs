@@ -15,6 +15,9 @@ use crate::{
     rados::ioctx::Io,
 };
 
+/// The threshold of a purge that does not depend on the pool's usage.
+const NO_THRESHOLD: f32 = -1.0;
+
 /// `rbd_trash_image_info_t`.
 #[repr(C)]
 #[derive(Clone, Copy, Default)]
@@ -63,7 +66,7 @@ fn remove(io: Io, id: Text, force: bool, reporter: Reporter) -> Result<c_int> {
 }
 
 fn purge(io: Io, expired_before: time_t, threshold: f32, reporter: Reporter) -> Result<c_int> {
-    if threshold >= 0.0 {
+    if threshold.to_bits() != NO_THRESHOLD.to_bits() {
         return Err(Errno::UNSUPPORTED);
     }
     // The entries show whole seconds, so the limit includes the rest of its second.
