@@ -173,6 +173,11 @@ class Files(unittest.TestCase):
             self.assertEqual(file.tell(), 6)
         self.assertRaises(FileExistsError, self.home.open, "data", "x")
         self.assertRaises(ValueError, self.home.open, "data", "rw")
+        with self.home.open("data") as file:
+            self.assertRaises(ika.InvalidError, file.truncate, 0)
+        for call, *paths in (self.home.remove, "data/"), (self.home.rename, "data", "missing/"):
+            with self.assertRaisesRegex(ika.Error, "Not a directory"):
+                call(*paths)
 
         async def read():
             async with await ika.aio.connect() as cluster, await cluster.mount("home", read_only=True) as home:
