@@ -1,5 +1,5 @@
 //! The same random maps and commands through this crate and through Ceph's own `crushtool`, where that is installed (Debian:
-//! `ceph-base`). 200 maps, in the long run 10,000.
+//! `ceph-base`). 40 maps, in the long run 10,000.
 //!
 //! Ceph's tool crashes on some trees and choose arguments, and takes all memory on some `--reclassify`: each call is bounded in
 //! memory and time, and the calls that ended so are counted and printed, because nothing was compared there.
