@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use client::{
-    Cluster, CommandArguments, Error, OpBuilder, Pool, Result,
+    Cluster, CommandArguments, Error, Object, OpBuilder, Pool, Result,
     classes::rbd::{
         Change, ChildLink, DirectoryChange, Entry, Header, METADATA_PREFIX, NAME_PREFIX, ORDERS, Parent, check_name,
     },
@@ -27,7 +27,7 @@ pub use self::{
     repair::PoolRepair,
 };
 use crate::{
-    Defaults, Image, ImageEntry, ImageSpec, OpenOptions,
+    Defaults, INCOMPLETE_KEY, Image, ImageEntry, ImageSpec, OpenOptions,
     directory::Directory,
     features::{self, Disabled},
     is_state_key,
@@ -131,7 +131,20 @@ impl Images {
     /// Creates an empty image of up to 1 EiB. It takes no space until it is written.
     pub async fn create(&self, name: &str, size: u64, options: &CreateOptions) -> Result<()> {
         let header = self.new_header(size, self.defaults()?.object_size, options).await?;
-        self.add(name, header, BTreeMap::new()).await
+        self.add(name, header, BTreeMap::new()).await.map(drop)
+    }
+
+    /// Creates an image that has [`INCOMPLETE_KEY`] before any client can open it, and returns its id.
+    pub async fn create_incomplete(
+        &self,
+        name: &str,
+        final_name: &str,
+        size: u64,
+        options: &CreateOptions,
+    ) -> Result<String> {
+        let header = self.new_header(size, self.defaults()?.object_size, options).await?;
+        let metadata = [(INCOMPLETE_KEY.to_owned(), Bytes::from(final_name.to_owned()))];
+        self.add(name, Header { metadata_keys: 1, ..header }, metadata.into()).await
     }
 
     /// Creates a clone of a snapshot in any pool. The snapshot does not have to be protected.
@@ -153,7 +166,8 @@ impl Images {
         let link = Parent { image: location.image, snapshot, flattened: false };
         let view = View::of_parent(cluster, &link, 1).await?;
         let header = self.new_header(view.size, view.layout.object_size(), options).await?;
-        self.add(name, Header { parent: Some(link), overlap: view.size, metadata_keys, ..header }, metadata).await
+        let header = Header { parent: Some(link), overlap: view.size, metadata_keys, ..header };
+        self.add(name, header, metadata).await.map(drop)
     }
 
     /// Lists the images by name, without the trash.
@@ -171,6 +185,12 @@ impl Images {
     pub async fn open_by_id(&self, id: &str, options: &OpenOptions) -> Result<Image> {
         let missing = || Error::not_found(format!("pool `{}` has no image with id `{id}`", self.pool.name()));
         self.open_entry(self.directory().find_id(id).await?.ok_or_else(missing)?, options).await
+    }
+
+    /// The header and the object map of the image with this id. Changing them damages the image.
+    pub fn metadata_objects(&self, id: &str) -> [Object; 2] {
+        let location = self.location(id);
+        [location.header(), location.map()]
     }
 
     /// Renames an image within its pool and namespace. Open handles and clones are not affected.
@@ -201,8 +221,8 @@ impl Images {
         Ok(header)
     }
 
-    /// The name is claimed first, so that whatever a crash leaves behind can be listed and removed.
-    async fn add(&self, name: &str, header: Header, metadata: BTreeMap<String, Bytes>) -> Result<()> {
+    /// The name is claimed first, so that whatever a crash leaves behind can be listed and removed. Returns the id.
+    async fn add(&self, name: &str, header: Header, metadata: BTreeMap<String, Bytes>) -> Result<String> {
         check_name("image", name)?;
         check_not_lost(&self.directory().0).await?;
         let disabled = features::disabled_at_creation(&self.defaults()?.features)?;
@@ -222,7 +242,7 @@ impl Images {
             {
                 tracing::warn!(image = id, %error, "cannot remove an incompletely created image");
             }
-            built
+            built.map(|()| id)
         };
         Uncancellable::new(&Handle::current(), add).await
     }

@@ -21,9 +21,12 @@ pub fn is_backup_snapshot(name: &str) -> bool {
     })
 }
 
+/// The metadata key of an image that a transfer is still filling. Its value is the name that the image will get.
+pub const INCOMPLETE_KEY: &str = "ika_incomplete";
+
 /// Whether a metadata key holds the state of a mirror or a transfer, which clones and copies must not inherit.
 pub fn is_state_key(key: &str) -> bool {
-    key == "ika_incomplete" || key.starts_with("ika_mirror_")
+    key == INCOMPLETE_KEY || key.starts_with("ika_mirror_")
 }
 
 /// A listed image.

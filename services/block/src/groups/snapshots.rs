@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use client::{
     Error, ErrorCode, Result,
-    classes::rbd::{ImageRef, check_name},
+    classes::rbd::{Header, ImageRef, check_name},
 };
 use futures::future::{BoxFuture, join_all, try_join_all};
 use platform::random_number;
 
 use super::{Group, GroupSnapshot, record::Record};
 use crate::{
-    Defaults, Image, OpenOptions, Progress,
+    Defaults, Image, ImageSpec, OpenOptions, Progress,
     location::{ignore_not_found, unless_pool_is_gone},
     maintenance::Task,
     tasks::{Reporter, Uncancellable},
@@ -84,8 +84,27 @@ impl Group {
         .await
     }
 
-    /// Removes a snapshot, complete or not.
+    /// Whether an image's part of the snapshot is protected, so that the snapshot cannot be removed.
+    pub async fn snapshot_is_protected(&self, name: &str) -> Result<bool> {
+        let mut record = self.load().await?;
+        let part = record.snapshot(name)?.image_snapshot();
+        Ok(self.headers(&record).await?.iter().any(|(_, header)| protects(header, &part)))
+    }
+
+    /// Removes a snapshot, complete or not. A complete one stays whole if an image refuses the removal of its part.
     pub async fn snapshot_remove(&self, name: &str) -> Result<()> {
+        let mut record = self.load().await?;
+        let snapshot = record.snapshot(name)?.clone();
+        if snapshot.complete {
+            for (spec, header) in self.headers(&record).await? {
+                let part = snapshot.image_snapshot();
+                header.check_protection(false).map_err(|error| error.context(format!("`{spec}`")))?;
+                if protects(&header, &part) {
+                    let message = format!("snapshot `{spec}@{part}` is protected; unprotect it first");
+                    return Err(Error::coded(ErrorCode::Busy, message));
+                }
+            }
+        }
         let begin = |record: &mut Record| {
             let snapshot = record.snapshot(name)?;
             snapshot.complete = false;
@@ -118,6 +137,17 @@ impl Group {
         .await
     }
 
+    /// The headers of the present and former members that still exist.
+    async fn headers(&self, record: &Record) -> Result<Vec<(ImageSpec, Header)>> {
+        let mut headers = Vec::new();
+        for member in record.members.iter().chain(&record.former_members) {
+            if let Some((location, spec)) = self.locate(member).await? {
+                headers.extend(location.try_read().await?.map(|(header, _)| (spec, header)));
+            }
+        }
+        Ok(headers)
+    }
+
     /// Opens the images that still exist.
     async fn open(&self, members: &[ImageRef]) -> Result<Vec<Image>> {
         let mut images = Vec::new();
@@ -130,6 +160,10 @@ impl Group {
         }
         Ok(images)
     }
+}
+
+fn protects(header: &Header, snapshot: &str) -> bool {
+    header.snapshot_named(snapshot).is_ok_and(|found| found.protected)
 }
 
 fn check_new_name(record: &mut Record, name: &str) -> Result<()> {

@@ -4,14 +4,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use client::{
     Error, ErrorCode, Object, Pool, Result, SnapshotId,
-    classes::rbd::{Change, DirectoryChange, Header, Snapshot, Stage},
+    classes::rbd::{Change, DirectoryChange, Header, NAME_PREFIX, Snapshot, Stage},
 };
 
 use super::headerless;
 use crate::{
     Group, Images, Progress, SnapshotKind,
     info::{check_not_migrating, is_backup_snapshot},
-    location::{Location, if_exists, reserved, unless_pool_is_gone},
+    location::{Location, if_exists, loss_of, reserved, unless_pool_is_gone},
     object_map::{ALL_OBJECTS, ObjectMap},
     tasks::for_each,
     view::ANCESTORS_MAX,
@@ -36,6 +36,17 @@ impl Images {
     /// [`remove`](Self::remove) together with the user's snapshots, protected or not. A refusal leaves all of them.
     pub async fn remove_with_snapshots(&self, name: &str, progress: Progress<'_>) -> Result<()> {
         self.remove_named(name, UserSnapshots::Remove, progress).await
+    }
+
+    /// Removes what an interrupted creation or removal has left under this name. Any other image stays.
+    pub async fn remove_unfinished(&self, name: &str) -> Result<()> {
+        let Some(entry) = self.directory().find(NAME_PREFIX, name).await? else { return Ok(()) };
+        let location = self.location(&entry.id);
+        let is_unfinished = match location.try_read().await? {
+            Some((header, _)) => header.stage != Stage::Ready,
+            None => loss_of(&location.header()).is_none(),
+        };
+        if is_unfinished { self.remove_id(&entry.id, UserSnapshots::Refuse, &|_, _| {}).await } else { Ok(()) }
     }
 
     async fn remove_named(&self, name: &str, snapshots: UserSnapshots, progress: Progress<'_>) -> Result<()> {

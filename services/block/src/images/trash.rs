@@ -90,7 +90,12 @@ impl Images {
         loop {
             let (before, mut failed) = (outcomes.len(), Vec::new());
             for entry in left {
-                match self.trash_remove(&entry.id, true, &|_, _| {}).await {
+                // The image may have been restored since the listing, and have returned with another delay.
+                let remove = async {
+                    let is_unchanged = self.trash_entry(&entry.id).await? == entry;
+                    self.trash_remove(&entry.id, is_unchanged, &|_, _| {}).await
+                };
+                match remove.await {
                     Ok(()) => outcomes.push((entry, Ok(()))),
                     Err(error) => failed.push((entry, Err(error))),
                 }

@@ -59,3 +59,24 @@ async fn a_group_snapshot_keeps_the_order_of_writes_across_images() {
     rig.remove(log).await;
     rig.remove(data).await;
 }
+
+#[tokio::test]
+async fn a_refused_removal_leaves_a_group_snapshot_whole() {
+    let rig = Rig::start().await;
+    let (log, data, group) = (rig.create("log", 1).await, rig.create("data", 1).await, rig.images.group("g").unwrap());
+    group.create().await.unwrap();
+    for image in [&log, &data] {
+        group.add_image(&rig.images, image.id()).await.unwrap();
+    }
+    group.snapshot_create("s").await.unwrap();
+    let part = group.snapshots().await.unwrap()[0].image_snapshot();
+    data.snapshot_protect(&part).await.unwrap();
+    assert_code(group.snapshot_remove("s").await, ErrorCode::Busy);
+    data.snapshot_unprotect(&part).await.unwrap();
+    data.set_write_protected(true).await.unwrap();
+    assert_code(group.snapshot_remove("s").await, ErrorCode::ReadOnly);
+    data.set_write_protected(false).await.unwrap();
+    futures::try_join!(log.close(), data.close()).unwrap();
+    group.snapshot_rollback("s", QUIET).await.unwrap();
+    group.snapshot_remove("s").await.unwrap();
+}

@@ -9,8 +9,9 @@ use std::{
 };
 
 use block::{Image, Images, OpenOptions, Progress};
+use block_transfer::{StagedImage, mirror};
 use client::{
-    Cluster, ErrorKind, Result,
+    Cluster, ErrorCode, ErrorKind, Result,
     classes::{
         encode_json,
         rbd::{DirectoryChange, Header},
@@ -18,7 +19,7 @@ use client::{
 };
 use tokio::{runtime, sync::Notify};
 
-use crate::rig::{OBJECT, QUIET, Rig, assert_same, content, extents, filled, options};
+use crate::rig::{OBJECT, QUIET, Rig, assert_code, assert_same, content, extents, filled, options, small_objects};
 
 const OBJECTS: u64 = 200;
 const SIZE: u64 = OBJECTS * OBJECT;
@@ -74,7 +75,7 @@ async fn a_crashed_rollback_is_atomic_and_the_next_write_finishes_it() {
     let image = rig.open("a").await;
     assert!(header(&rig, image.id()).await.pending.is_some());
     assert_same(&content(&rig.open("a").await).await, &filled(1, SIZE), "during the rollback");
-    assert_eq!(image.snapshot_remove("s").await.unwrap_err().code(), Some(client::ErrorCode::Busy));
+    assert_eq!(image.snapshot_remove("s").await.unwrap_err().code(), Some(ErrorCode::Busy));
     image.write(0, filled(3, 1)).await.unwrap();
     image.snapshot_remove("s").await.unwrap();
     assert_same(&content(&image).await, &[filled(3, 1), filled(1, SIZE - 1)].concat(), "after the rollback");
@@ -150,4 +151,73 @@ async fn what_a_crashed_creation_leaves_can_be_removed() {
         rig.images.remove("a", QUIET).await.unwrap();
         assert_eq!((rig.images.list().await.unwrap(), rig.objects("rbd").await), (vec![], vec![]));
     }
+}
+
+#[tokio::test]
+async fn a_staged_image_is_never_without_its_mark() {
+    let rig = Rig::start().await;
+    let layout = small_objects();
+    let mut creation = Box::pin(StagedImage::create(&rig.images, "a", SIZE, &layout));
+    while rig.images.list().await.unwrap().is_empty() {
+        assert!(futures::poll!(&mut creation).is_pending());
+    }
+    drop(creation);
+    let image = loop {
+        if let Ok(image) = rig.images.open("a.incomplete", &options()).await {
+            break image;
+        }
+    };
+    assert_eq!(image.metadata_get("ika_incomplete").await.unwrap().as_deref(), Some("a"));
+}
+
+#[tokio::test]
+async fn a_mirror_replaces_whatever_a_crash_has_left_of_its_new_copy() {
+    let rig = Rig::start().await;
+    let primary = rig.filled("primary", 1, 1).await;
+    let pool = rig.cluster.pool("rbd").await.unwrap();
+    for (name, has_header) in [("claimed", false), ("creating", true)] {
+        let entry = DirectoryChange::Add { name: format!("{name}.incomplete"), id: "1".repeat(name.len()) };
+        pool.object("rbd_directory").call("rbd", "directory_change", encode_json(&entry)).await.unwrap();
+        if has_header {
+            let header = pool.object(format!("rbd_header.{}", "1".repeat(name.len())));
+            header.call("rbd", "header_create", encode_json(&Header::new(1, 12, 0))).await.unwrap();
+        }
+    }
+    rig.filled("removing.incomplete", OBJECTS, 1).await.close().await.unwrap();
+    interrupt(async |progress| rig.images.remove("removing.incomplete", progress).await).await;
+    mirror::prepare_secondary(&primary, &rig.images, "unnamed", None).await.unwrap().close().await.unwrap();
+    rig.images.rename("unnamed", "unnamed.incomplete").await.unwrap();
+    let mut failures = Vec::new();
+    for name in ["claimed", "creating", "removing", "unnamed"] {
+        failures.extend(mirror::prepare_secondary(&primary, &rig.images, name, None).await.err());
+    }
+    assert_eq!((failures, rig.images.list().await.unwrap().len()), (vec![], 5));
+
+    let own = rig.filled("own.incomplete", 1, 2).await;
+    own.set_write_protected(true).await.unwrap();
+    own.close().await.unwrap();
+    let refused = mirror::prepare_secondary(&primary, &rig.images, "own", None).await;
+    assert_eq!(refused.unwrap_err().kind, ErrorKind::Exists);
+}
+
+#[tokio::test]
+async fn a_purge_spares_an_image_that_has_been_protected_since_it_began() {
+    let rig = Rig::start().await;
+    for name in ["a", "b", "c"] {
+        rig.create(name, 1).await.close().await.unwrap();
+        rig.images.trash_move(name, Duration::ZERO).await.unwrap();
+    }
+    let last = rig.images.trash_list().await.unwrap().pop().unwrap();
+    let started = Notify::new();
+    let progress = |_, _| started.notify_one();
+    let mut purge = Box::pin(rig.images.trash_purge(None, &progress));
+    tokio::select! {
+        biased;
+        () = started.notified() => {}
+        _ = &mut purge => panic!("the purge has not paused"),
+    }
+    rig.images.trash_restore(&last.id, None).await.unwrap();
+    rig.images.trash_move(&last.name, Duration::from_secs(3600)).await.unwrap();
+    assert_code(purge.await.unwrap().pop().unwrap().1, ErrorCode::Busy);
+    assert_eq!(rig.images.trash_list().await.unwrap().len(), 1);
 }

@@ -1,12 +1,10 @@
 //! A new image that gets its name only when it is complete.
 
-use block::{CreateOptions, Image, Images, OpenOptions, SnapshotInfo, SnapshotRecord};
+use block::{CreateOptions, INCOMPLETE_KEY, Image, Images, OpenOptions, SnapshotInfo, SnapshotRecord};
 use client::{Error, ErrorKind, Result};
 
 /// Appended to the name while the image is being filled.
 const SUFFIX: &str = ".incomplete";
-/// Marks an image as staged, so that an operator's image with the same suffix is never removed.
-const MARK_KEY: &str = "ika_incomplete";
 
 /// An image that is being filled under the name `NAME.incomplete`.
 ///
@@ -29,7 +27,7 @@ impl StagedImage {
             image.close().await?;
             return Err(Error::exists(format!("image `{}` already exists", image.spec())));
         }
-        if let Some(leftover) = open_if_exists(images, &staged_name, &OpenOptions::default()).await? {
+        if let Some(leftover) = open_staged(images, &staged_name).await? {
             if !is_leftover(&leftover).await? {
                 leftover.close().await?;
                 let spec = leftover.spec();
@@ -37,11 +35,11 @@ impl StagedImage {
             }
             remove(images, &leftover).await?;
         }
-        images.create(&staged_name, size, options).await?;
+        let id = images.create_incomplete(&staged_name, name, size, options).await?;
         // A mirror protects its image before the image gets its name.
         let options = OpenOptions { override_write_protection: true, ..OpenOptions::default() };
-        let image = images.open(&staged_name, &options).await?;
-        image.metadata_set(MARK_KEY, name).await?;
+        // By id, because another transfer takes the image for a leftover until it is open, and may replace it.
+        let image = images.open_by_id(&id, &options).await?;
         Ok(Self { images: images.clone(), name: name.to_owned(), image })
     }
 
@@ -50,8 +48,7 @@ impl StagedImage {
     /// # Errors
     /// When the cluster refuses to open the image.
     pub async fn reopen(images: &Images, name: &str) -> Result<Option<Self>> {
-        let opened = open_if_exists(images, &format!("{name}{SUFFIX}"), &OpenOptions::default()).await?;
-        let Some(image) = opened else { return Ok(None) };
+        let Some(image) = open_staged(images, &format!("{name}{SUFFIX}")).await? else { return Ok(None) };
         if !is_leftover(&image).await? {
             return image.close().await.map(|()| None);
         }
@@ -68,7 +65,7 @@ impl StagedImage {
     /// # Errors
     /// `Exists` if the name was taken meanwhile; the complete image then keeps the staged name.
     pub async fn commit(self) -> Result<()> {
-        self.image.metadata_remove(MARK_KEY).await?;
+        self.image.metadata_remove(INCOMPLETE_KEY).await?;
         self.image.close().await?;
         self.images.rename(&self.image.spec().image, &self.name).await
     }
@@ -82,8 +79,16 @@ impl StagedImage {
     }
 }
 
+async fn open_staged(images: &Images, staged_name: &str) -> Result<Option<Image>> {
+    Box::pin(images.remove_unfinished(staged_name)).await?;
+    open_if_exists(images, staged_name, &OpenOptions::default()).await
+}
+
+/// The mark tells a staged image from an operator's image with the same suffix. A mirror's new copy is still empty
+/// when it loses the mark, just before it gets its name.
 async fn is_leftover(image: &Image) -> Result<bool> {
-    Ok(image.metadata_get(MARK_KEY).await?.is_some() && image.watchers().await?.is_empty())
+    let is_new_copy = image.is_write_protected() && image.size() == 0 && image.all_snapshots().await?.is_empty();
+    Ok((is_new_copy || image.metadata_get(INCOMPLETE_KEY).await?.is_some()) && image.watchers().await?.is_empty())
 }
 
 pub(crate) async fn open_if_exists(images: &Images, name: &str, options: &OpenOptions) -> Result<Option<Image>> {
