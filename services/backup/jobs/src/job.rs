@@ -151,7 +151,7 @@ pub struct Job {
     /// Since the last success.
     failures: u32,
     retry_ms: u64,
-    /// How often an operator has made the job due.
+    /// How often an operator has made the job due or redefined it.
     #[serde(default, skip_serializing_if = "is_zero")]
     triggers: u64,
 }
@@ -241,6 +241,8 @@ impl Job {
                 }
                 (self.due_ms, self.retry_ms, self.failures) = (Some(definition.start_ms), 0, 0);
                 self.definition = definition;
+                // The next run must not continue an attempt that had other arguments.
+                self.triggers += 1;
                 // The current run has the old arguments. It loses its lease at its next renewal.
                 self.lease.iter_mut().for_each(|lease| lease.until_ms = 0);
             }
@@ -333,7 +335,7 @@ impl Job {
         })
     }
 
-    /// Equal for all attempts at one due time. It changes with each success, trigger and interval.
+    /// Equal for all attempts at one due time. It changes with each success, trigger, definition and interval.
     pub(crate) fn occurrence(&self, now_ms: u64) -> [u64; 3] {
         let Definition { start_ms, interval_ms, .. } = self.definition;
         [start_ms, self.successes + self.triggers, now_ms.saturating_sub(start_ms) / interval_ms.unwrap_or(u64::MAX)]
