@@ -12,12 +12,24 @@ use crate::{Remotes, Source, Survey, findings::Findings, volume::Volume};
 
 /// A disk or a location that has had no backup for this long loses its snapshot.
 const UNUSED_MS_MAX: u64 = 60 * 86_400_000;
+/// The oldest snapshots of a repository, and the newest ones, that a backup leaves alone when it begins.
+const SPARED_AT_EACH_END: usize = 2;
 /// A source whose PGs or metadata server are down would keep the command waiting.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Begins the names of the snapshots that backups into a repository take. The time of the backup follows.
 pub(crate) fn prefix(repository: Id) -> String {
     format!("{BACKUP_SNAPSHOT_PREFIX}{}-", repository.short())
+}
+
+/// The snapshots that a backup removes before it takes its own, so that killed attempts cannot use up the source's
+/// limit. `names` are in the order of creation. The oldest may be the base, and those at both ends may be in use.
+pub(crate) fn surplus(repository: Id, names: impl Iterator<Item = String>) -> Vec<String> {
+    let prefix = prefix(repository);
+    let own = names.filter(|name| is_backup_snapshot(name) && name.starts_with(&prefix));
+    let mut surplus: Vec<String> = own.skip(SPARED_AT_EACH_END).collect();
+    surplus.truncate(surplus.len().saturating_sub(SPARED_AT_EACH_END));
+    surplus
 }
 
 /// Whether a backup took this snapshot long ago, for a repository that is not the only one of a remote.

@@ -9,12 +9,12 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use backup_repository::{Node, NodeKind};
 use block::{CreateOptions, DiffOptions, Image, ImageSpec, OpenOptions, SnapshotKind, is_state_key, nonzero_runs};
-use client::{Cluster, Error, ErrorKind, Result};
+use client::{Cluster, Error, ErrorCode, ErrorKind, Result};
 use futures::{TryStreamExt, future::try_join_all};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Backup,
+    Backup, base_snapshots,
     contents::DOCUMENT_VERSION,
     restore::{HOLE_BYTES, Restorer, already_exists},
     saver::{Chunk, Layout, Saver, length, note_cleanup, snapshot_removed, to_json},
@@ -45,6 +45,10 @@ pub(crate) async fn save(saver: &Saver<'_>, spec: &ImageSpec) -> Result<Backup> 
             let newest =
                 newest.ok_or_else(|| Error::retry("the image is write-protected, and has no complete sync"))?;
             return save_snapshot(saver, &image, &newest.info.name).await;
+        }
+        let names = image.snapshots().await?.into_iter().map(|snapshot| snapshot.name);
+        for name in base_snapshots::surplus(saver.repository.id(), names) {
+            note_cleanup(image.snapshot_remove(&name).await);
         }
         let name = saver.snapshot_name();
         image.snapshot_create(&name).await?;
@@ -130,7 +134,17 @@ async fn plan(saver: &Saver<'_>, view: &Image, layout: Layout, base: Option<&(No
     Ok(plan)
 }
 
-/// The image gets its name only when it is complete. An image that it replaces moves to the trash.
+/// Fails unless the image can move to the trash.
+async fn check_may_go(image: &Image) -> Result<()> {
+    if image.all_snapshots().await?.iter().any(|snapshot| snapshot.kind == SnapshotKind::Migration) {
+        let message = format!("image `{}` is being migrated; commit or abort that first, or use --to", image.spec());
+        return Err(Error::coded(ErrorCode::Busy, message));
+    }
+    image.check_unused().await
+}
+
+/// The image gets its name only when it is complete. An image that it replaces moves to the trash, and gives it its
+/// place in a group.
 pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, spec: &ImageSpec) -> Result<Vec<String>> {
     let (images, data) = (images_of(cluster, spec).await?, restorer.contents.whole_file(DATA)?);
     let properties: Properties = restorer.contents.document(PROPERTIES).await?;
@@ -139,7 +153,7 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, spec: &I
         opened => {
             let image = opened?;
             let allowed = if restorer.options.force {
-                restorer.check_may_overwrite().and(image.check_unused().await)
+                restorer.check_may_overwrite().and(check_may_go(&image).await)
             } else {
                 Err(already_exists())
             };
@@ -167,10 +181,26 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, spec: &I
     }
     let swap = async {
         is_replaceable().await?;
+        let old = images.open(&spec.image, &OpenOptions::read_only()).await?;
+        let group = old.group().await;
+        let group = old.close().await.and(group)?;
+        // First, so that the image with the name is in the group wherever this is interrupted.
+        if let Some(group) = &group {
+            group.add_image(&images, &images.id_of(&name).await?).await?;
+        }
         let id = images.trash_move(&spec.image, Duration::ZERO).await?;
-        images.rename(&name, &spec.image).await.map(|()| vec![format!("the former image is in the trash as {id}")])
+        images.rename(&name, &spec.image).await.map(|()| (id, group))
     };
-    swap.await.map_err(|error| error.context(format!("the restored image is `{name}`, and cannot replace the old one")))
+    let (id, group) = Box::pin(swap)
+        .await
+        .map_err(|error| error.context(format!("the restored image is `{name}`, and cannot replace the old one")))?;
+    let mut notes = vec![format!("the former image is in the trash as {id}")];
+    if let Some(group) = group {
+        let left = group.remove_image(&images, &id).await;
+        left.map_err(|error| error.context(format!("the image is restored, but {id} is still in its group")))?;
+        notes.push(format!("the restored image has taken its place in the group `{}`", group.name()));
+    }
+    Ok(notes)
 }
 
 async fn fill(

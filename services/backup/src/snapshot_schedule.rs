@@ -138,6 +138,7 @@ impl Member {
                 Ok(())
             }
             Self::Image(image) => image.snapshot_remove(name).await,
+            Self::Group(group) if group.snapshot_is_protected(name).await? => Ok(()),
             Self::Group(group) => group.snapshot_remove(name).await,
             Self::Volume(admin, _) => admin.remove_snapshot(name).await,
         }

@@ -81,6 +81,21 @@ async fn content(image: &Image) -> Result<Bytes> {
     image.read(0, usize::try_from(image.size()).unwrap()).await
 }
 
+/// Drops a backup at its first read of data.
+async fn kill_backup(cluster: &Cluster, repository: &Arc<Repository>, source: &str) -> Result<()> {
+    let (session, source, meter) = (Session::begin(repository).await?, source.parse()?, Meter::new(Some(1)));
+    let reading = async {
+        while meter.transferred() == 0 {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::select! {
+        outcome = Box::pin(session.back_up(cluster, &source, None, &meter)) => panic!("it has ended: {outcome:?}"),
+        () = reading => {}
+    }
+    session.end(Ok(())).await
+}
+
 fn noise(seed: u64, bytes: u64) -> Vec<u8> {
     let mut random = SeededRandom::new(Seed(seed));
     (0..bytes / 8).flat_map(|_| random.draw().to_le_bytes()).collect()
@@ -263,6 +278,57 @@ fn no_image_of_a_group_changes_while_another_snapshot_is_taken_with_it() {
         assert_eq!(failed.unwrap_err().kind, ErrorKind::Full);
         let [snapshot] = &group.snapshots().await?[..] else { panic!("the failed snapshot remains") };
         assert_eq!(image.at_snapshot(&snapshot.image_snapshot()).await?.read(0, 6).await?, "before");
+        image.close().await
+    });
+}
+
+#[test]
+fn a_restored_image_replaces_the_old_one_in_its_group() {
+    testing::run(async |pool| {
+        let mut site = Site::new(pool.cluster()).await?;
+        let (image, group) = (site.create("copy", MIB).await?, site.images.group("machine")?);
+        site.write(&image, 0, 4096).await?;
+        image.close().await?;
+        group.create().await?;
+        group.add_image(&site.images, image.id()).await?;
+        let saved = site.restore(&site.back_up("copy").await?, true).await?;
+        group.snapshot_create("first").await?;
+        let part = group.snapshots().await?[0].image_snapshot();
+        let restored = site.images.open("copy", &OpenOptions::read_only()).await?;
+        assert!(content(&restored.at_snapshot(&part).await?).await? == saved);
+        site.images.trash_remove(image.id(), true, &|_, _| {}).await?;
+        restored.close().await
+    });
+}
+
+#[test]
+fn a_restore_does_not_hide_a_migration_in_the_trash() {
+    testing::run(async |pool| {
+        let site = Site::new(pool.cluster()).await?;
+        site.create("disk", MIB).await?.close().await?;
+        let backup = site.back_up("disk").await?;
+        let (from, to) = ((&site.images, "disk"), (&site.images, "copy"));
+        Box::pin(block_transfer::migration::prepare(from, to, &CreateOptions::default(), &|_, _| {})).await?;
+        let refusal = site.restore(&backup, true).await.err();
+        assert!(block_transfer::migration::status(&site.images, "copy").await?.is_some());
+        assert!(refusal.unwrap().message.contains("is being migrated"));
+        Ok(())
+    });
+}
+
+#[test]
+fn killed_backups_do_not_pile_up_snapshots() {
+    testing::run(async |pool| {
+        let mut site = Site::new(pool.cluster()).await?;
+        let image = site.create("disk", MIB).await?;
+        site.write(&image, 0, MIB).await?;
+        site.back_up("disk").await?;
+        site.write(&image, 0, 64 << 10).await?;
+        for _ in 0..8 {
+            kill_backup(&site.cluster, &site.repository, "image:demo/disk").await?;
+        }
+        assert_eq!(image.snapshots().await?.len(), 5);
+        assert_eq!(site.back_up("disk").await?.summary.bytes_read, 64 << 10);
         image.close().await
     });
 }

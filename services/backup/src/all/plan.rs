@@ -70,6 +70,16 @@ impl Plan {
         &self.run
     }
 
+    /// The backups from which the restore takes the sources and `cluster`.
+    pub fn backups(&self) -> impl Iterator<Item = &Backup> {
+        self.members.iter().flatten().chain([&self.state])
+    }
+
+    /// Whether the repository has the run's own backup of every source.
+    pub fn is_whole(&self) -> bool {
+        self.gaps.is_empty()
+    }
+
     /// Whether the restore needs a metadata server.
     pub fn has_file_systems(&self) -> bool {
         !self.inventory.setup.file_systems.is_empty()

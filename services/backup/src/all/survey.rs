@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use block::{ImageSpec, Images, OpenOptions};
+use block::{INCOMPLETE_KEY, ImageSpec, Images, OpenOptions};
 use client::{Cluster, Error, Result, mds::FsMap};
 use s3::Administration;
 
 use crate::{
     Source,
+    findings::concerns_one_item,
     objects::{self, Selection},
 };
 
-/// How `block_transfer` names and marks an image that it is still filling.
+/// How `block_transfer` names an image that it is still filling.
 pub(super) const STAGED_SUFFIX: &str = ".incomplete";
-const STAGED_MARK: &str = "ika_incomplete";
 /// A listing in an inactive PG would otherwise wait for ever.
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The objects of each pool that a quick survey lists. Workers repeat that survey every few minutes.
@@ -125,7 +125,12 @@ async fn images(cluster: &Cluster, pool: &str) -> Result<Vec<Source>> {
     let mut sources = Vec::new();
     for images in namespaces(cluster, pool).await? {
         for entry in images.list().await? {
-            if !is_staged(&images, &entry.name).await? {
+            let is_source = match is_staged(&images, &entry.name).await {
+                // Its own backup reports the cause, and the other images of the pool get theirs.
+                Err(error) if concerns_one_item(&error) => true,
+                is_staged => !is_staged?,
+            };
+            if is_source {
                 let namespace = images.namespace().to_owned();
                 let spec = ImageSpec { pool: pool.to_owned(), namespace, image: entry.name, snapshot: None };
                 sources.push(Source::Image(spec));
@@ -140,7 +145,7 @@ pub(super) async fn is_staged(images: &Images, name: &str) -> Result<bool> {
         return Ok(false);
     }
     let image = images.open(name, &OpenOptions::read_only()).await?;
-    let mark = image.metadata_get(STAGED_MARK).await;
+    let mark = image.metadata_get(INCOMPLETE_KEY).await;
     image.close().await?;
     Ok(mark?.is_some())
 }

@@ -62,6 +62,35 @@ pub(super) async fn restore(new: &S3Site, old: &S3Site, say: &dyn Fn(&str)) -> R
 }
 
 #[tokio::test]
+async fn a_staged_image_that_cannot_be_opened_does_not_hide_the_images_of_its_pool() {
+    let site = S3Site::start().await;
+    let images = images_in_new_pool(&site).await;
+    for name in ["a.incomplete", "disk"] {
+        create_image(&images, name).await;
+    }
+    let [header, _] = images.metadata_objects(&images.id_of("a.incomplete").await.unwrap());
+    header.operate(client::OpBuilder::new().remove()).await.unwrap();
+    let saved = back_up_all(&site, &site, 1).await;
+    assert_eq!(sources(&saved), ["image:vms/disk", "cluster", "all"]);
+    assert!(saved.failure.unwrap().message.contains("image:vms/a.incomplete"));
+}
+
+#[tokio::test]
+async fn a_plan_names_the_backups_that_its_run_needs() {
+    let site = S3Site::start().await;
+    site.ada.0.create_bucket("photos").await.unwrap();
+    let ids = |saved: Saved| Vec::from_iter(saved.made.iter().map(|backup| backup.id));
+    let (first, second) = (ids(back_up_all(&site, &site, 1).await), ids(back_up_all(&site, &site, 2).await));
+    let needed = async || {
+        let plan = Plan::read(&site.repository, "all").await.unwrap();
+        (Vec::from_iter(plan.backups().map(|backup| backup.id)), plan.is_whole())
+    };
+    assert_eq!(needed().await, (vec![second[0], second[1]], true));
+    site.repository.remove_manifest(second[0]).await.unwrap();
+    assert_eq!(needed().await, (vec![first[0], second[1]], false));
+}
+
+#[tokio::test]
 async fn an_interrupted_restore_continues_and_stays_paused_until_it_is_resumed() {
     let old = S3Site::start().await;
     let images = images_in_new_pool(&old).await;

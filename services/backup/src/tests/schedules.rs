@@ -12,7 +12,9 @@ use super::{
     flip_a_bit, noise, packs,
     s3_site::S3Site,
 };
-use crate::{BackupJob, Catalog, Remote, Remotes, Status, base_snapshots, publish_coverage, remove_base_snapshots};
+use crate::{
+    BackupJob, Catalog, Remote, Remotes, SnapshotJob, Status, base_snapshots, publish_coverage, remove_base_snapshots,
+};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -37,7 +39,7 @@ async fn scheduled_site(source: &str) -> S3Site {
 async fn next_attempt(site: &S3Site) -> Outcome {
     let jobs = Jobs::new(&site.cluster);
     let before = jobs.get("nightly").await.unwrap().last_outcome().cloned();
-    let worker = Worker::new(&site.cluster, WorkerSettings::new("a"), vec![Box::new(BackupJob)]);
+    let worker = Worker::new(&site.cluster, WorkerSettings::new("a"), vec![Box::new(BackupJob), Box::new(SnapshotJob)]);
     let ended = async {
         let mut polls = tokio::time::interval(Duration::from_millis(50));
         loop {
@@ -121,5 +123,42 @@ async fn accepted_disks_take_turns_and_former_ones_lose_their_snapshots() {
     remove_base_snapshots(&site.cluster, &Remotes(&site.cluster).repositories().await.unwrap()).await.unwrap();
     let names: Vec<_> = image.snapshots().await.unwrap().into_iter().map(|snapshot| snapshot.name).collect();
     assert_eq!(names, ["ika-backup-by-hand-17"]);
+    image.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_replaced_schedule_backs_up_all_its_new_sources() {
+    let site = scheduled_site("bucket:photos").await;
+    let jobs = Jobs::new(&site.cluster);
+    let mut definition = jobs.get("nightly").await.unwrap().definition().clone();
+    definition.spec["sources"] = json!(["bucket:photos", "bucket:missing"]);
+    jobs.create("nightly", definition.clone(), true).await.unwrap();
+    night(&site, false).await;
+    definition.spec["sources"] = json!(["cluster", "bucket:photos"]);
+    jobs.create("nightly", definition, true).await.unwrap();
+    assert!(next_attempt(&site).await.is_success);
+    Catalog::read(&site.repository).await.unwrap().select("cluster").unwrap();
+}
+
+#[tokio::test]
+async fn a_protected_snapshot_of_a_group_does_not_stop_the_expiry_of_the_others() {
+    let site = S3Site::start().await;
+    let images = images_in_new_pool(&site).await;
+    create_image(&images, "disk").await;
+    let (image, group) = (images.open("disk", &OpenOptions::default()).await.unwrap(), images.group("vm").unwrap());
+    group.create().await.unwrap();
+    group.add_image(&images, image.id()).await.unwrap();
+    let jobs = Jobs::new(&site.cluster);
+    let definition = Definition::new("snapshot", json!({ "sources": ["group:vms/vm"], "keep": "1n" }), 0);
+    jobs.create("nightly", definition, false).await.unwrap();
+    night(&site, true).await;
+    let first = group.snapshots().await.unwrap().remove(0);
+    image.snapshot_protect(&first.image_snapshot()).await.unwrap();
+    for _ in 0..2 {
+        // A job takes one snapshot in a second.
+        while !night(&site, true).await.contains("expired 1") {}
+    }
+    let left = group.snapshots().await.unwrap();
+    assert_eq!((left.len(), &left[0]), (2, &first));
     image.close().await.unwrap();
 }

@@ -6,7 +6,7 @@ use jobs::Meter;
 use mds::MdsSettings;
 use nix::libc::O_WRONLY;
 
-use super::{all::command, flip_a_bit, noise, packs, s3_site::S3Site};
+use super::{all::command, flip_a_bit, kill_backup, noise, packs, s3_site::S3Site};
 use crate::{RestoreOptions, remove_base_snapshots, restore, volume::Volume};
 
 const FILE_BYTES: u64 = 100_000;
@@ -60,6 +60,26 @@ async fn hard_links_are_read_once_and_damage_costs_one_file_until_the_next_backu
     remove_base_snapshots(&site.cluster, &[site.repository.id()].into()).await?;
     let admin = Volume::find(&site.cluster, "home", None).await?.admin(&site.cluster).await?;
     assert!(admin.snapshots().await?.is_empty());
+    admin.close().await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn killed_backups_of_a_volume_do_not_pile_up_snapshots() -> Result<()> {
+    let site = S3Site::start().await;
+    let settings = MdsSettings::new(site.daemons.config().clone(), "a", "127.0.0.1:0".parse().unwrap());
+    tokio::spawn(mds::run(settings, drop, std::future::pending()));
+    command(&site.cluster, "fs volume create home").await;
+    let files = mount(&site, "/").await?;
+    let (_, handle) = files.create(files.root(), b"a", 0o644, 0, O_WRONLY, &Credentials::root()).await?;
+    files.write_at(handle, 0, &noise(1, FILE_BYTES)).await?;
+    files.close(handle).await?;
+    files.unmount().await?;
+    for _ in 0..7 {
+        kill_backup(&site.cluster, &site.repository, "volume:home").await?;
+    }
+    let admin = Volume::find(&site.cluster, "home", None).await?.admin(&site.cluster).await?;
+    assert_eq!(admin.snapshots().await?.len(), 5);
     admin.close().await;
     Ok(())
 }

@@ -21,7 +21,7 @@ use super::{
     stored_time,
 };
 use crate::{
-    Backup,
+    Backup, base_snapshots,
     contents::{DOCUMENT_VERSION, DOCUMENT_VERSION_2},
     lines::LineWriter,
     saver::{FILE_CHUNK_BYTES, Saver, VARIABLE_SUFFIX, note_cleanup, snapshot_removed, to_json},
@@ -31,6 +31,10 @@ pub(crate) async fn save(saver: &Saver<'_>, file_system: &str, subvolume: Option
     let volume = Volume::find(saver.cluster, file_system, subvolume).await?;
     let admin = volume.admin(saver.cluster).await?;
     let work = async {
+        let names = admin.snapshots().await?.into_iter().map(|snapshot| snapshot.name);
+        for name in base_snapshots::surplus(saver.repository.id(), names) {
+            note_cleanup(admin.remove_snapshot(&name).await);
+        }
         let snapshot = admin.create_snapshot(&saver.snapshot_name()).await?;
         let outcome = save_snapshot(saver, &volume, &admin, &snapshot).await;
         let remove_unneeded = async {
