@@ -186,7 +186,7 @@ pub enum BackupVerb {
     Verify {
         #[command(flatten)]
         place: Place,
-        /// The id of a backup, or a source for its newest backup [default: all]
+        /// The id of a backup, or a source for its newest backup; `all` is the newest run [default: every backup]
         #[arg(value_name = "BACKUP")]
         backups: Vec<String>,
         /// Check only that all data exists, without reading it

@@ -2,7 +2,9 @@
 
 use std::{path::Path, sync::Arc};
 
-use backup::{Backup, BackupJob, BackupSpec, Catalog, DamageReport, Remote, Remotes, RestoreOptions, Session, Source};
+use backup::{
+    Backup, BackupJob, BackupSpec, Catalog, DamageReport, Plan, Remote, Remotes, RestoreOptions, Session, Source,
+};
 use backup_repository::{Id, LockKind, PruneSettings, Repository};
 use client::{Error, ErrorKind, Result};
 use jobs::{Kind, Meter, Retention};
@@ -245,10 +247,24 @@ async fn verify(
     reads_data: bool,
 ) -> Result<()> {
     let (catalog, meter) = (Catalog::read(repository).await?, Meter::new(None));
-    let (selected, unreadable): (Vec<&Backup>, &[_]) = match names {
+    let (mut selected, unreadable): (Vec<&Backup>, &[_]) = match names {
         [] => (catalog.backups.iter().collect(), &catalog.damaged),
         names => (names.iter().map(|name| catalog.select(name)).collect::<Result<_>>()?, &[]),
     };
+    let named_runs = selected.iter().filter(|backup| backup.source == Source::All && !names.is_empty());
+    let mut plans = Vec::new();
+    for run in named_runs {
+        match Box::pin(Plan::read(repository, &run.id.to_string())).await {
+            Err(error) if error.kind != ErrorKind::Damaged => return Err(error),
+            plan => plans.push((run.id, plan)),
+        }
+    }
+    // The backup of `all` only lists the backups that hold the data.
+    for member in plans.iter().flat_map(|(_, plan)| plan).flat_map(Plan::backups) {
+        if selected.iter().all(|backup| backup.id != member.id) {
+            selected.push(member);
+        }
+    }
     let manifests: Vec<_> = selected.iter().map(|backup| (backup.id, backup.manifest.clone())).collect();
     let advance = |done: u64, total: u64| {
         meter.expect(total - meter.progress().total);
@@ -264,11 +280,12 @@ async fn verify(
             continue;
         }
         let checked = if backup.is_rewritten() { backup::check_rewritten(repository, backup).await } else { Ok(()) };
-        match checked {
+        let plan = plans.iter().find(|(run, _)| *run == backup.id).map(|(_, plan)| plan.as_ref());
+        match checked.and(plan.transpose().map_err(Error::clone)) {
             Err(error) if error.kind == ErrorKind::Damaged => report.damaged_backups.push((backup.id, error.message)),
             Err(error) => return Err(error),
-            Ok(()) if backup.is_incomplete() => incomplete.push(backup.id),
-            Ok(()) => rewritten.extend(backup.is_rewritten().then_some(backup.id)),
+            Ok(plan) if backup.is_incomplete() || plan.is_some_and(|it| !it.is_whole()) => incomplete.push(backup.id),
+            Ok(_) => rewritten.extend(backup.is_rewritten().then_some(backup.id)),
         }
     }
     if !report.problems.is_empty() || !report.damaged_backups.is_empty() {
@@ -389,4 +406,50 @@ async fn prune(
         })
     };
     call.console.show(text, value)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{future::pending, process::ExitCode};
+
+    use backup_repository::{BlobKind, Directory, Manifest, Node, NodeKind, Timestamp, Tree, Writer};
+    use clap::Parser;
+
+    use super::*;
+    use crate::Command;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(subcommand)]
+        command: Command,
+    }
+
+    #[tokio::test]
+    async fn the_verification_of_a_run_covers_the_backups_of_its_sources() -> Result<()> {
+        let scratch = tempfile::tempdir().unwrap();
+        let [location, passphrase] = ["safe", "passphrase"].map(|name| format!("{}/{name}", scratch.path().display()));
+        std::fs::write(&passphrase, "secret").unwrap();
+        let repository = Repository::create(Arc::new(Directory::new(&location)), "secret").await?;
+        let lock = repository.lock(LockKind::Shared).await?;
+        let writer = Writer::new(&lock);
+        let setup = json!({ "settings": [], "keys": {}, "pools": {}, "file_systems": {}, "clients": {}, "jobs": {} });
+        let inventory = json!({ "version": 1, "sources": ["bucket:a"], "origins": {}, "setup": setup }).to_string();
+        let mut file = Node::new("all.json", NodeKind::File, 0o600);
+        file.size = inventory.len() as u64;
+        file.content = Some(writer.save(BlobKind::Data, vec![inventory.into()]).await?);
+        let (intact, lost) = (writer.save_tree(&Tree::new(vec![file])?).await?, Id::of(b"lost"));
+        for (run, bucket, code) in [(1, intact, 0), (2, lost, 8), (3, intact, 0)] {
+            for (source, tree) in [("bucket:a", bucket), ("cluster", intact), ("all", intact)] {
+                let (time, tags) =
+                    (Timestamp::from_milliseconds(run), vec![format!("ika:{source}"), format!("ika-run:{run}")]);
+                writer
+                    .commit(&Manifest { time, tree, paths: Vec::new(), hostname: String::new(), tags, ika: json!({}) })
+                    .await?;
+            }
+            let line =
+                Line::parse_from(["ika", "backup", "verify", &location, "all", "--passphrase-file", &passphrase]);
+            assert_eq!(Box::pin(crate::run(&line.command, pending())).await, ExitCode::from(code), "run {run}");
+        }
+        Ok(())
+    }
 }
