@@ -100,8 +100,8 @@ async fn in_pool(search: &Search, pool: &map::Pool) -> Vec<Layer> {
         };
         let Some((images, entries)) = search.attempt(format!("the images of {path}"), list).await else { continue };
         let searches = entries.map(async |(id, name, in_trash)| {
-            let metadata = is_affected(objects.object(format!("rbd_header.{id}"))).await
-                || is_affected(objects.object(format!("rbd_object_map.{id}"))).await;
+            let [header, object_map] = images.metadata_objects(&id);
+            let metadata = is_affected(header).await || is_affected(object_map).await;
             in_image(search, &images, pool.id, Layer::new(&id, &format!("{path}/{name}"), in_trash, metadata)).await
         });
         layers.extend(stream::iter(searches).buffered(REQUESTS_AT_ONCE).concat().await);
