@@ -45,6 +45,7 @@ mod run;
 mod s3_gateway;
 mod s3_move;
 mod s3_storage;
+mod s3_unreferenced;
 mod verify;
 mod waiting;
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Subcommand, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
 
 /// Commands that configure how the gateways store objects.
 #[derive(Debug, Subcommand)]
@@ -27,7 +27,25 @@ pub(crate) enum S3StorageCommand {
         /// Give the buckets whose names are lost to this user
         #[arg(long, value_name = "USER", default_value = "root")]
         owner: String,
+        #[command(flatten)]
+        data: UnreferencedArguments,
     },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UnreferencedArguments {
+    /// Repair nothing, and list the stored data that no bucket index references, such as that of lost keys
+    #[arg(long, conflicts_with = "owner")]
+    pub unreferenced: bool,
+    /// Copy the unreferenced data to files in this directory
+    #[arg(long, value_name = "DIR", requires = "unreferenced")]
+    pub save: Option<PathBuf>,
+    /// Remove the unreferenced data
+    #[arg(long, requires = "unreferenced")]
+    pub remove: bool,
+    /// Confirm --remove
+    #[arg(long, requires = "remove")]
+    pub yes_i_really_mean_it: bool,
 }
 
 /// `ika s3 storage-class`

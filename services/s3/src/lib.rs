@@ -78,7 +78,7 @@ pub use s3_policy::{KeyScope, Quota, RateLimit};
 pub use s3_store::buckets::Bucket;
 pub use s3_store::encryption::{EncryptionKey, vault::VaultKey};
 pub use s3_store::garbage::Collected;
-pub use s3_store::repair::Repair as MetadataRepair;
+pub use s3_store::repair::{Repair as MetadataRepair, UndecidedData, UnreferencedData, UnreferencedScan};
 pub use s3_store::users::{GivenKey, Profile, User, UserKey, Users};
 pub use s3_workers::{BucketCheck, DamagedVersion, Relocated, Repairs, Swept};
 pub use s3_workers::{Destination, Destinations, Purpose};

@@ -2,7 +2,10 @@
 
 use client::{Error, Object, Result};
 use futures::future::BoxFuture;
-use s3_store::{objects::records::version_key, repair::Repair};
+use s3_store::{
+    objects::records::version_key,
+    repair::{Repair, UnreferencedScan},
+};
 
 use super::Administration;
 
@@ -21,6 +24,11 @@ impl Administration {
     /// whose record is lost becomes `recovered-ID`, and belongs to `owner`.
     pub fn repair<'a>(&'a self, owner: &'a str) -> BoxFuture<'a, Result<Repair>> {
         Box::pin(self.gateway.storage.repair(owner))
+    }
+
+    /// Begins a search for the data that no bucket index references, such as that of the keys in a lost leaf.
+    pub fn scan_unreferenced(&self) -> BoxFuture<'_, Result<UnreferencedScan>> {
+        self.gateway.storage.scan_unreferenced()
     }
 
     /// The names of all buckets. Reads no bucket index.

@@ -35,6 +35,7 @@ use crate::{
     body::Body,
     encryption::{self, ObjectKey},
     hashing::Lanes,
+    indexes::unless_missing,
     inline::{self, is_inline},
     memory::{Budget, Extent},
     objects::Part,
@@ -145,7 +146,7 @@ impl Blobs {
     }
 
     /// `None` if the pool has been deleted.
-    async fn pool(&self, id: Option<u64>) -> Result<Option<Pool>> {
+    pub(crate) async fn pool(&self, id: Option<u64>) -> Result<Option<Pool>> {
         let Some(id) = id else { return Ok(Some(self.pool.clone())) };
         let cluster = self.pool.cluster();
         let name = |map: &client::PublishedMap| Some(map.pools.values().find(|pool| pool.id.0 == id)?.name.clone());
@@ -339,16 +340,22 @@ impl Blobs {
         })
     }
 
-    /// Removes a blob of unknown size.
+    /// Removes a blob of unknown size. The last stripe object goes first, so that a repeated call finds the rest.
     pub async fn remove_half(&self, pool: Option<u64>, tag: Tag) -> Result<()> {
         let Some(pool) = self.pool(pool).await? else { return Ok(()) };
-        let (mut number, mut missing) = (1, 0);
-        while missing <= PIECES_IN_FLIGHT_MAX {
-            let was_there = remove_piece(piece(&pool, tag, number)).await?;
-            missing = if was_there { 0 } else { missing + 1 };
-            number += 1;
+        for (number, _) in later_pieces(&pool, tag).await?.into_iter().rev() {
+            remove_piece(piece(&pool, tag, number)).await?;
         }
         remove_piece(piece(&pool, tag, 0)).await.map(drop)
+    }
+
+    /// Describes a blob by its stripe objects, with the time of the first one in milliseconds. `None` if that is gone.
+    pub(crate) async fn measure(&self, pool: Option<u64>, tag: Tag) -> Result<Option<(Blob, u64)>> {
+        let Some(pool) = self.pool(pool).await? else { return Ok(None) };
+        let Some(first) = unless_missing(piece(&pool, tag, 0).stat().await)? else { return Ok(None) };
+        let (number, size) = later_pieces(&pool, tag).await?.pop().unwrap_or((0, first.size));
+        let blob = Blob { tag, size: number * u64::from(PIECE_BYTES) + size, piece_bytes: PIECE_BYTES };
+        Ok(Some((blob, first.modified_ms)))
     }
 
     /// Whether the inline data or every stripe object of a part exists with its full size.
@@ -357,7 +364,7 @@ impl Blobs {
         let Some(pool) = self.pool(part.placement.pool).await? else { return Ok(false) };
         let stripe = u64::from(blob.piece_bytes);
         for number in 0..blob.size.div_ceil(stripe) {
-            let found = crate::indexes::unless_missing(piece(&pool, blob.tag, number).stat().await)?;
+            let found = unless_missing(piece(&pool, blob.tag, number).stat().await)?;
             if found.is_none_or(|found| found.size < stripe.min(blob.size - number * stripe)) {
                 return Ok(false);
             }
@@ -507,6 +514,18 @@ fn read_inline(
 
 fn piece(pool: &Pool, tag: Tag, number: u64) -> Object {
     if number == 0 { pool.object(tag.to_string()) } else { pool.object(format!("{tag}.{number}")) }
+}
+
+/// The numbers and sizes of the stripe objects that follow the first, for a blob of unknown size.
+async fn later_pieces(pool: &Pool, tag: Tag) -> Result<Vec<(u64, u64)>> {
+    let (mut found, mut number, mut missing) = (Vec::new(), 1, 0);
+    while missing <= PIECES_IN_FLIGHT_MAX {
+        let stat = unless_missing(piece(pool, tag, number).stat().await)?;
+        missing = if stat.is_some() { 0 } else { missing + 1 };
+        found.extend(stat.map(|stat| (number, stat.size)));
+        number += 1;
+    }
+    Ok(found)
 }
 
 /// Returns whether the stripe object existed.

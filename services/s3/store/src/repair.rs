@@ -3,6 +3,7 @@
 //! A repair removes nothing. It is safe beside gateways, and can be repeated after an interruption.
 
 mod index_objects;
+mod unreferenced;
 
 use std::collections::BTreeMap;
 
@@ -12,14 +13,16 @@ use client::{
 };
 use futures::TryStreamExt;
 use index::{Batch, Filter, LeafId, Update};
+use types::PgId;
 
 use self::index_objects::IndexObjects;
+pub use self::unreferenced::{UndecidedData, UnreferencedData, UnreferencedScan};
 use crate::{
     Storage,
     buckets::{Layout, Record, SCHEMA, VERSIONING, Versioning, bucket_key, entries_of, pair_key},
     indexes::{OpenIndex, unless_missing},
     legacy::conversion::weight,
-    objects::records::{OBJECTS, VERSION, index_name, key_of},
+    objects::records::{self, LISTED_UPLOAD, OBJECTS, VERSION, index_name, key_of},
     pools::{loss_of, provide_object},
     table::Change,
 };
@@ -43,14 +46,37 @@ impl Repair {
     }
 }
 
-/// The bucket id, the attempt and the leaf in the name of an object of the index pool.
-fn parse_leaf(name: &[u8]) -> Option<(Tag, u64, LeafId)> {
-    let parts: Vec<&str> = str::from_utf8(name).ok()?.split('.').collect();
-    let ["b", id, attempt, _instance, leaf] = parts[..] else { return None };
-    Some((id.parse().ok()?, attempt.parse().ok()?, LeafId::from_str_radix(leaf, 16).ok()?))
+/// The bucket id and the attempt in the name of an index.
+fn parse_index(name: &str) -> Option<(Tag, u64)> {
+    let (id, attempt) = name.strip_prefix("b.")?.split_once('.')?;
+    Some((id.parse().ok()?, attempt.parse().ok()?))
+}
+
+/// The index and the leaf in the name of an object of the index pool.
+fn parse_leaf(name: &[u8]) -> Option<((Tag, u64), LeafId)> {
+    let (rest, leaf) = str::from_utf8(name).ok()?.rsplit_once('.')?;
+    let (index, _instance) = rest.rsplit_once('.')?;
+    Some((parse_index(index)?, LeafId::from_str_radix(leaf, 16).ok()?))
 }
 
 impl Storage {
+    /// A PG of the meta or index pool whose loss the operator has not accepted.
+    pub async fn lost_metadata_pg(&self) -> Result<Option<PgId>> {
+        let (map, pools) = (self.cluster.refresh_map().await?, [self.pools.meta.id(), self.pools.index.id()]);
+        Ok(map.lost_pgs().map(|lost| lost.pg).find(|pg| pools.contains(&pg.pool)))
+    }
+
+    /// The leaves that the index pool lists, by bucket id and attempt.
+    async fn all_leaves(&self) -> Result<BTreeMap<(Tag, u64), Vec<LeafId>>> {
+        let (mut leaves, mut objects) = (BTreeMap::<_, Vec<_>>::new(), self.pools.index.objects());
+        while let Some(object) = objects.try_next().await? {
+            if let Some((index, leaf)) = parse_leaf(&object.name) {
+                leaves.entry(index).or_default().push(leaf);
+            }
+        }
+        Ok(leaves)
+    }
+
     /// A bucket whose record is lost becomes `recovered-ID`, and belongs to `owner`.
     pub async fn repair(&self, owner: &str) -> Result<Repair> {
         let mut report = Repair::default();
@@ -64,13 +90,8 @@ impl Storage {
             report.repaired.push("any shared options, storage classes and encryption keys are lost".to_owned());
         }
 
-        let (mut leaves, mut objects) = (BTreeMap::<_, Vec<_>>::new(), self.pools.index.objects());
         let buckets = self.buckets.list_records(None).await?;
-        while let Some(object) = objects.try_next().await? {
-            if let Some((id, attempt, leaf)) = parse_leaf(&object.name) {
-                leaves.entry((id, attempt)).or_default().push(leaf);
-            }
-        }
+        let mut leaves = self.all_leaves().await?;
         for bucket in buckets {
             let Layout::Indexed(Record { id, attempt, .. }) = bucket.layout else { continue };
             let leaves = leaves.remove(&(id, attempt)).unwrap_or_default();
@@ -147,13 +168,22 @@ async fn has_versions(index: &OpenIndex) -> Result<bool> {
 }
 
 /// Corrects the bucket's usage, of which each lost object held a part. A concurrent write may be counted twice.
+///
+/// Also lists every upload again. Neither a client nor a lifecycle rule would find an unlisted one to abort it.
 async fn recount(index: &OpenIndex) -> Result<()> {
     let (mut deltas, mut next) = (index.counters().await?.map(|counted| -counted), Some(Vec::new()));
     while let Some(from) = next {
         let page = index.scan(&[OBJECTS], &from, 1000).await?;
         for (record, value) in &page.entries {
-            let [objects, bytes] = weight(&key_of(record)?, record, value)?;
+            let key = key_of(record)?;
+            let [objects, bytes] = weight(&key, record, value)?;
             deltas = [deltas[0] + objects, deltas[1] + bytes];
+            if let Some(id) = records::tag_of(record).ok().filter(|id| *record == records::upload_key(&key, *id)) {
+                let entry = records::listed_upload_key(key.as_bytes(), id);
+                let mut batch = Batch::default().put(entry, records::value(LISTED_UPLOAD, &())?);
+                batch.use_reserve = true;
+                let _has_no_conditions = index.update(Update { batch, ..Update::default() }).await?;
+            }
         }
         next = page.next;
     }

@@ -38,7 +38,7 @@ pub struct Swept {
     pub gateways: u64,
     /// Orphaned blobs that were queued for removal.
     pub removed: u64,
-    /// Blobs of the dead gateways that an index references.
+    /// Blobs of the dead gateways that an index references, or that a lost part of one may have referenced.
     pub kept: u64,
 }
 
@@ -104,12 +104,14 @@ impl OrphanScan {
         };
         buckets.forget_makings_of(writer).await?;
         let pools: Vec<_> = [None].into_iter().chain(options.read().await?.pools.iter().copied().map(Some)).collect();
+        let has_loss = self.storage.lost_metadata_pg().await?.is_some();
         for sequence in dead.record.ranges.into_iter().flat_map(|(first, end)| first..end) {
             let tag = Tag { writer, sequence };
             for pool in pools.clone() {
                 let Some(owner) = blobs.owner(pool, tag).await? else { continue };
                 let (is_referenced, part) = self.is_referenced(&owner, tag).await?;
-                if is_referenced {
+                // The reference may have been in a lost leaf, and the operator may want to save the data.
+                if is_referenced || has_loss {
                     report.kept += 1;
                     continue;
                 }

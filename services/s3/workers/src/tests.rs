@@ -5,6 +5,7 @@ mod deletions;
 mod disk_writes;
 mod inline;
 mod late_changes;
+mod leftovers;
 mod partitions;
 mod ranges;
 mod replication;

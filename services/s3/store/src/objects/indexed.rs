@@ -280,6 +280,19 @@ impl Indexed {
         self.find_version(key, |version| is_this(version.data)).await
     }
 
+    /// The blobs that the versions of a key reference, without those of parts.
+    pub(crate) async fn blobs_of(&self, key: &str) -> Result<Vec<Tag>> {
+        let mut tags = Vec::new();
+        let collect = |version: Version| {
+            if let Data::Blob(blob) = version.data {
+                tags.push(blob.tag);
+            }
+            false
+        };
+        self.find_version(key, collect).await?;
+        Ok(tags)
+    }
+
     /// Visits the versions of a key, newest first, until `visit` returns `true`.
     async fn find_version(&self, key: &str, mut visit: impl FnMut(Version) -> bool) -> Result<bool> {
         let mut next = Some(Vec::new());

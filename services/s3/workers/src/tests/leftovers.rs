@@ -1,0 +1,211 @@
+//! Data that a removal, a move or the loss of an index leaf could leave behind.
+
+use s3_store::{
+    buckets::{VERSIONING, Versioning},
+    repair::{UnreferencedData, UnreferencedScan},
+};
+use tokio::sync::Notify;
+
+use super::*;
+use crate::relocation::gather_in_pool;
+
+async fn start(rig: &Rig) -> Store {
+    let storage = rig.gateway("a").await;
+    assert!(storage.partition().await.unwrap());
+    storage.store(&create(&storage, "bucket", false).await).await.unwrap()
+}
+
+/// The object of the leaf that has this record.
+async fn leaf_of(store: &Store, record: &[u8]) -> client::Object {
+    let index = store.storage.indexes.open(&store.bucket.index_name().unwrap()).await.unwrap();
+    index.scan(b"", b"", 1000).await.unwrap();
+    store.storage.pools.index.object(index.leaf_object(index.leaf_of(record).await.unwrap()))
+}
+
+async fn repair(storage: &Storage) {
+    let report = storage.repair("ada").await.unwrap();
+    assert!(report.failed.is_empty() && !report.repaired.is_empty(), "{report:?}");
+}
+
+#[tokio::test]
+async fn an_interrupted_removal_of_an_orphan_can_be_repeated() {
+    let rig = Rig::start().await;
+    let storage = rig.gateway("a").await;
+    let (pool, tag) = (&storage.pools.data, Tag { writer: 1, sequence: 1 });
+    // A gateway may die with a gap in what it has written.
+    let names = (1..80).filter(|number| !(60..75).contains(number)).map(|number| format!("{tag}.{number}"));
+    for name in names.chain([tag.to_string()]) {
+        pool.object(name).write_full("data").await.unwrap();
+    }
+    let mut removal = Box::pin(storage.blobs.remove_half(None, tag));
+    while object_count(pool).await > 40 {
+        assert!(futures::poll!(&mut removal).is_pending());
+    }
+    drop(removal);
+    storage.blobs.remove_half(None, tag).await.unwrap();
+    assert_eq!(object_count(pool).await, 0);
+}
+
+#[tokio::test]
+async fn a_move_does_not_miss_an_upload_that_is_completed_behind_it() {
+    let rig = Rig::start().await;
+    let store = start(&rig).await;
+    let storage = &store.storage;
+    let pending = upload(&store, "a", 2).await;
+    put(storage, &store.bucket, "z", "").await.unwrap();
+    let arguments = [("pool".to_owned(), "wide".to_owned()), ("pg_num".to_owned(), "1".to_owned())];
+    storage.cluster.command("osd pool create", arguments.into(), Vec::new()).await.unwrap();
+    storage.cluster.refresh_map().await.unwrap();
+    let pool = Some(storage.cluster.pool("wide").await.unwrap().id().0);
+    storage.options.change(|options| Ok(options.storage_classes.insert("STANDARD".to_owned(), pool))).await.unwrap();
+
+    let has_passed = Notify::new();
+    let progress = |_: &crate::Relocated| has_passed.notify_one();
+    let mut pass = gather_in_pool(storage, &Silent, pool, &progress);
+    tokio::select! {
+        biased;
+        () = has_passed.notified() => complete(&store, "a", &pending, 2, &[]).await,
+        _ = &mut pass => panic!("the pass has reported no progress"),
+    }
+    let first = pass.await.unwrap();
+    assert_eq!((first.versions, first.uploads), (0, 1), "the data of `a` is still in the old pool");
+    let second = gather_in_pool(storage, &Silent, pool, &|_| ()).await.unwrap();
+    assert_eq!((second.versions, second.uploads), (1, 0));
+}
+
+#[tokio::test]
+async fn a_repair_lists_the_uploads_whose_entries_were_lost() {
+    let rig = Rig::start().await;
+    let store = start(&rig).await;
+    for number in 0..20 {
+        upload(&store, &format!("k{number:02}"), 1).await;
+    }
+    leaf_of(&store, &[records::UPLOADS, 0xff]).await.remove().await.unwrap();
+    repair(&store.storage).await;
+    let listed = store.uploads(&Query { items_max: 100, ..Query::default() }, None).await.unwrap();
+    assert_eq!(listed.items.len(), 20);
+}
+
+#[tokio::test]
+async fn an_orphan_scan_keeps_the_data_of_keys_whose_loss_is_not_accepted() {
+    let rig = Rig::start().await;
+    let store = start(&rig).await;
+    put(&store.storage, &store.bucket, "key", "text").await.unwrap();
+    rig.0.lose_pgs_of(&[leaf_of(&store, &records::version_key("key", 0)).await]).await.unwrap();
+    let successor = rig.gateway("a").await;
+    repair(&successor).await;
+    let swept = OrphanScan::new(successor).round().await.unwrap();
+    assert_eq!((swept.gateways, swept.removed, swept.kept), (1, 0, 1));
+}
+
+/// What a complete scan finds, by key and part.
+async fn unreferenced(storage: &Arc<Storage>) -> (UnreferencedScan, Vec<UnreferencedData>) {
+    let (scan, mut found) = (storage.scan_unreferenced().await.unwrap(), Vec::new());
+    while let Some(batch) = scan.next_batch().await.unwrap() {
+        found.extend(batch);
+    }
+    found.sort_by_key(|data| (data.key.clone(), data.part.clone()));
+    (scan, found)
+}
+
+async fn stored_bytes(scan: &UnreferencedScan, data: &UnreferencedData) -> Vec<u8> {
+    scan.read(data).unwrap().try_collect::<Vec<_>>().await.unwrap().concat()
+}
+
+#[tokio::test]
+async fn the_data_of_lost_keys_is_found_and_is_removed_only_after_the_loss_is_accepted() {
+    let rig = Rig::start().await;
+    let store = start(&rig).await;
+    let (storage, bucket, large) = (&store.storage, &store.bucket, "0123456789".repeat(900_000));
+    put(storage, bucket, "a", &large).await.unwrap();
+    complete(&store, "b", &upload(&store, "b", 2).await, 2, &[]).await;
+    for number in 0..80 {
+        put(storage, bucket, &format!("k{number:02}"), &format!("text of k{number:02}")).await.unwrap();
+    }
+    let before = contents(&store).await;
+    storage.intents.close().await.unwrap();
+    let leaves =
+        [leaf_of(&store, &records::version_key("a", 0)).await, leaf_of(&store, &records::version_key("b", 0)).await];
+    rig.0.lose_pgs_of(&leaves).await.unwrap();
+
+    let storage = rig.gateway("b").await;
+    let (scan, found) = unreferenced(&storage).await;
+    assert!(found.is_empty() && scan.undecided().failed >= 3, "a missing leaf decides nothing: {found:?}");
+    repair(&storage).await;
+    let store = storage.store(bucket).await.unwrap();
+    let (kept, (scan, found)) = (contents(&store).await, unreferenced(&storage).await);
+    assert_eq!((scan.undecided().failed, scan.undecided().skipped), (0, 0));
+    let mut saved = kept.clone();
+    for data in &found {
+        assert!(data.bucket.as_deref() == Some("bucket") && !kept.contains_key(&data.key), "{data:?}");
+        saved.entry(data.key.clone()).or_default().push_str(str::from_utf8(&stored_bytes(&scan, data).await).unwrap());
+    }
+    assert!(saved == before && !kept.is_empty());
+
+    assert!(scan.remove(&found).await.unwrap_err().message.contains("--forget-lost"));
+    let lost: Vec<_> = storage.cluster.map().lost_pgs().map(|lost| lost.pg.to_string()).collect();
+    for pg in lost {
+        storage.cluster.command_line(&["pg", "accept-loss", &pg, "--yes-i-really-mean-it"], "").await.unwrap();
+    }
+    scan.remove(&found).await.unwrap();
+    collect(&storage).await;
+    assert_eq!(object_count(&storage.pools.data).await, kept.len());
+    assert_eq!(contents(&store).await, kept);
+}
+
+#[tokio::test]
+async fn data_in_use_is_not_unreferenced() {
+    let rig = Rig::start().await;
+    let storage = rig.gateway("a").await;
+    let sharded = create(&storage, "converted", true).await;
+    put(&storage, &sharded, "key", "text").await.unwrap();
+    upload(&storage.store(&sharded).await.unwrap(), "unfinished", 1).await;
+    assert_eq!(unreferenced(&storage).await.1, []);
+    storage.converted(&sharded).await.unwrap();
+
+    let bucket = create(&storage, "bucket", false).await;
+    let store = storage.store(&bucket).await.unwrap();
+    put(&storage, &bucket, "copied", "text").await.unwrap();
+    let same = store.version("copied", None).await.unwrap().unwrap();
+    let in_place = Precondition { unchanged: Some(same.guard.clone()), ..Precondition::default() };
+    store.put("copied", same, &in_place, None, (&Silent, "")).await.unwrap().unwrap();
+    storage.set_setting(&bucket, VERSIONING, Some(encode(&Versioning::Enabled)), &Silent).await.unwrap();
+    for _ in 0..600 {
+        put(&storage, &bucket, "versions", "text").await.unwrap();
+    }
+    upload(&store, "unfinished", 2).await;
+    complete(&store, "finished", &upload(&store, "finished", 2).await, 2, &[]).await;
+    storage.pools.data.object("a-b").write_full("of another application").await.unwrap();
+    storage.intents.close().await.unwrap();
+    let (_uncommitted, _) = write_data(&store, "in flight", None).await;
+
+    let scanner = rig.gateway("b").await;
+    let mut calls = call_counter(&scanner);
+    let (scan, found) = unreferenced(&scanner).await;
+    assert_eq!((found, scan.undecided().skipped, scan.undecided().failed), (Vec::new(), 1, 0));
+    let calls = calls();
+    assert!(calls < 300, "{calls} calls: only the first batch reads the versions of the key");
+}
+
+#[tokio::test]
+async fn a_missing_index_makes_data_unreferenced_only_if_its_bucket_was_removed() {
+    let rig = Rig::start().await;
+    let store = start(&rig).await;
+    let (storage, name) = (&store.storage, store.bucket.index_name().unwrap());
+    put(storage, &store.bucket, "key", "text").await.unwrap();
+    storage.intents.close().await.unwrap();
+    let leaf = leaf_of(&store, &records::version_key("key", 0)).await;
+    let scan_anew = async || {
+        let (scan, found) = unreferenced(&rig.gateway("b").await).await;
+        (found.into_iter().map(|data| (data.bucket, data.key)).collect::<Vec<_>>(), scan.undecided().failed)
+    };
+    storage.pools.index.object(format!("{name}.root")).remove().await.unwrap();
+    assert_eq!(scan_anew().await, (Vec::new(), 1), "the catalog has the bucket");
+    for number in 0..32 {
+        let id = [b"i", &store.bucket.id.to_bytes()[..]].concat();
+        storage.pools.meta.object(format!("buckets.{number}")).omap_remove([b"bbucket".to_vec(), id]).await.unwrap();
+    }
+    assert_eq!(scan_anew().await, (Vec::new(), 1), "a repair would adopt the leaf");
+    leaf.remove().await.unwrap();
+    assert_eq!(scan_anew().await, (vec![(None, "key".to_owned())], 0));
+}
