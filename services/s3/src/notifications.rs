@@ -9,7 +9,7 @@ use s3_http::{
 };
 use s3_policy::format_time;
 use s3_store::{
-    StoreError, StoreResult,
+    StoreResult,
     buckets::BucketInfo,
     objects::{Actor, Event},
 };
@@ -163,8 +163,7 @@ impl Actor for Request {
     }
 
     fn check_waiting(&self) -> StoreResult<()> {
-        let is_over = self.exchange.note(|notes| notes.waiting.is_over(telemetry::clock::boot_clock_now()));
-        if is_over { Err(StoreError::Busy) } else { Ok(()) }
+        self.exchange.check_waiting()
     }
 
     fn marker_access(&self) -> Vec<u8> {

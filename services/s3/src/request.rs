@@ -16,7 +16,7 @@ use s3_http::{
     head::Head,
     payload::Payload,
 };
-use s3_store::{buckets::BucketInfo, memory::Share, objects::VersionId};
+use s3_store::{StoreError, StoreResult, buckets::BucketInfo, memory::Share, objects::VersionId};
 use s3s::{S3Result, path::S3Path};
 use tokio::sync::{OwnedSemaphorePermit, SetOnce};
 
@@ -82,6 +82,12 @@ pub(crate) struct Notes {
 impl Exchange {
     pub fn note<T>(&self, change: impl FnOnce(&mut Notes) -> T) -> T {
         change(&mut self.notes.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Fails if the client may have repeated its request elsewhere. See [`s3_store::objects::Actor::check_waiting`].
+    pub fn check_waiting(&self) -> StoreResult<()> {
+        let is_over = self.note(|notes| notes.waiting.is_over(telemetry::clock::boot_clock_now()));
+        if is_over { Err(StoreError::Busy) } else { Ok(()) }
     }
 
     /// Calls `reason` only if the request is traced.

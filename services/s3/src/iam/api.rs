@@ -31,7 +31,7 @@ use crate::{
         principals,
     },
     auth::Identity,
-    errors::of_cluster,
+    errors::{of_cluster, of_store},
     gateway::Gateway,
     request::Exchange,
 };
@@ -179,9 +179,9 @@ async fn dispatch(
                 && call.optional("UserName").is_none()
                 && (action == "GetUser" || action.contains("AccessKey")) =>
         {
-            execute_on_root(gateway, caller, &context, call).await
+            execute_on_root(gateway, exchange, caller, &context, call).await
         }
-        _ => execute_on_account(gateway, &identity, &context, call).await,
+        _ => execute_on_account(gateway, exchange, &identity, &context, call).await,
     }
 }
 
@@ -239,6 +239,7 @@ impl Route {
 
 async fn execute_on_account(
     gateway: &Gateway,
+    exchange: &Exchange,
     identity: &Identity,
     context: &Context,
     call: &Call,
@@ -299,12 +300,18 @@ async fn execute_on_account(
         }
         gateway.storage.require_upgrade().await
     };
-    Ok(gateway.storage.accounts.change(name, gate, execute).await??)
+    let change = |account: &mut s3_policy::Account| check_waiting(exchange).and_then(|()| execute(account));
+    Ok(gateway.storage.accounts.change(name, gate, change).await??)
+}
+
+fn check_waiting(exchange: &Exchange) -> Result<(), Fault> {
+    exchange.check_waiting().map_err(|error| Failure::from(of_store(error)).0)
 }
 
 /// The root user is a user of `ika s3 user`, and its keys are those of `ika s3 key`.
 async fn execute_on_root(
     gateway: &Gateway,
+    exchange: &Exchange,
     caller: &Caller,
     context: &Context,
     call: &Call,
@@ -323,6 +330,7 @@ async fn execute_on_root(
         let found = keys.iter().find(|(key, _)| key.access == access);
         found.map(|(key, _)| key).ok_or_else(|| Fault::missing(format!("access key `{access}`")))
     };
+    check_waiting(exchange)?;
     match call.action.as_str() {
         "GetUser" => {
             let fields = text_element("UserId", name)

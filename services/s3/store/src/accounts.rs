@@ -410,7 +410,7 @@ impl Accounts {
         })
     }
 
-    /// Applies `change` atomically. It may be called several times. `gate` is awaited before anything is written.
+    /// Applies `change` atomically. It may be called several times. `gate` is awaited before the account changes.
     pub async fn change<T, E>(
         &self,
         name: &str,
@@ -436,10 +436,12 @@ impl Accounts {
             let (stored, size) = self.load_for_change(name, user).await?;
             let mut account = stored.account.clone();
             let outcome = change(&mut account);
-            if outcome.is_err() || account == stored.account {
+            let is_unchanged = account == stored.account;
+            if outcome.is_err() || (is_unchanged && stored.revision.is_empty()) {
                 return Ok(outcome);
             }
-            if let Some(gate) = gate.take() {
+            // A change that repeats the stored value still replaces the revision, so that a late commit fails.
+            if let Some(gate) = gate.take_if(|_| !is_unchanged) {
                 gate.await?;
             }
             let committed = self.commit(name, &stored, size, &account).await;

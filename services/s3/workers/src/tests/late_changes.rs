@@ -7,6 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
+use s3_policy::Account;
 use s3_store::{
     Storage, StoreError, StoreResult,
     buckets::{BucketInfo, VERSIONING, Versioning},
@@ -67,6 +68,33 @@ async fn late_settings_and_parts_do_not_overwrite_later_ones() {
         futures::future::join_all(running).await;
         assert_eq!(storage.bucket_now(&bucket).await.unwrap().setting("policy"), value.as_ref(), "{calls} calls");
         assert_eq!(store.parts("key", id, 0, 1).await.unwrap().0[0].etag, "later", "{calls} calls");
+    }
+}
+
+#[tokio::test]
+async fn a_late_change_of_an_account_does_not_overwrite_one_that_repeats_the_stored_value() {
+    async fn set_admin(storage: &Storage, is_admin: bool, client: &dyn Actor) -> StoreResult<()> {
+        let change = |account: &mut Account| client.check_waiting().map(|()| account.settings.is_admin = is_admin);
+        storage.accounts.change("ada", async { Ok(()) }, change).await.unwrap()
+    }
+    let rig = Rig::start().await;
+    let (slow, storage) = (rig.gateway("a").await, rig.gateway("b").await);
+    storage.users.create("ada").await.unwrap();
+    for calls in 1.. {
+        for is_admin in [true, false] {
+            set_admin(&storage, is_admin, &Silent).await.unwrap();
+        }
+        let client = Impatient::default();
+        let mut late = set_admin(&slow, true, &client).boxed();
+        if run_calls(&slow, calls, &mut late).await.is_some() {
+            assert!(calls > 2);
+            break;
+        }
+        client.0.store(true, Ordering::Relaxed);
+        set_admin(&storage, false, &Silent).await.unwrap();
+        let outcome = late.await;
+        let stored = storage.accounts.load("ada").await.unwrap();
+        assert!(!stored.account.settings.is_admin, "{calls} calls: {outcome:?}");
     }
 }
 
