@@ -17,7 +17,7 @@ const CMD_TRIM: u16 = 4;
 const CMD_WRITE_ZEROES: u16 = 6;
 const CMD_BLOCK_STATUS: u16 = 7;
 
-/// Force unit access. It needs no work, because every acknowledged write is durable.
+/// Force unit access. Such a write bypasses the write cache; other changes are always durable before their reply.
 const FLAG_FUA: u16 = 1 << 0;
 const FLAG_NO_HOLE: u16 = 1 << 1;
 /// Don't fragment. It needs no work, because every read is answered with one chunk.

@@ -96,8 +96,8 @@ impl Group {
         let mut record = self.load().await?;
         let snapshot = record.snapshot(name)?.clone();
         if snapshot.complete {
-            for (spec, header) in self.headers(&record).await? {
-                let part = snapshot.image_snapshot();
+            let (part, headers) = (snapshot.image_snapshot(), self.headers(&record).await?);
+            for (spec, header) in headers.into_iter().filter(|(_, header)| header.snapshot_named(&part).is_ok()) {
                 header.check_protection(false).map_err(|error| error.context(format!("`{spec}`")))?;
                 if protects(&header, &part) {
                     let message = format!("snapshot `{spec}@{part}` is protected; unprotect it first");
@@ -126,8 +126,7 @@ impl Group {
     async fn discard(&self, snapshot: &GroupSnapshot, members: &[ImageRef]) -> Result<()> {
         for member in members {
             for image in unless_pool_is_gone(self.open(std::slice::from_ref(member)).await)?.unwrap_or_default() {
-                ignore_not_found(image.snapshot_remove_any(&snapshot.image_snapshot()).await)
-                    .and(image.close().await)?;
+                remove_part(&image, &snapshot.image_snapshot()).await.and(image.close().await)?;
             }
         }
         self.update(|record| {
@@ -160,6 +159,14 @@ impl Group {
         }
         Ok(images)
     }
+}
+
+async fn remove_part(image: &Image, part: &str) -> Result<()> {
+    // A write-protected image refuses even the removal of a snapshot that it does not have.
+    if image.is_write_protected() && image.all_snapshots().await?.iter().all(|found| found.info.name != part) {
+        return Ok(());
+    }
+    ignore_not_found(image.snapshot_remove_any(part).await)
 }
 
 fn protects(header: &Header, snapshot: &str) -> bool {

@@ -17,11 +17,15 @@ use crate::{
     tasks::for_each,
 };
 
+/// An interrupted creation or removal leaves neither data nor an object map without a header.
+pub(super) async fn may_have_data(location: &Location) -> Result<bool> {
+    let has_map = if_exists(location.map().operate(OpBuilder::new().stat()).await)?.is_some();
+    Ok(has_map || loss_of(&location.header()).is_some())
+}
+
 /// Removes the data objects and snapshots of an image without a header. Fails while the image may have a clone.
 pub(super) async fn remove_data(location: &Location, progress: Progress<'_>) -> Result<()> {
-    // An interrupted creation or removal leaves neither data nor an object map without a header.
-    let has_map = if_exists(location.map().operate(OpBuilder::new().stat()).await)?.is_some();
-    if !has_map && loss_of(&location.header()).is_none() {
+    if !may_have_data(location).await? {
         return Ok(());
     }
     let map = location.cluster().refresh_map().await?;

@@ -11,7 +11,7 @@ use super::headerless;
 use crate::{
     Group, Images, Progress, SnapshotKind,
     info::{check_not_migrating, is_backup_snapshot},
-    location::{Location, if_exists, loss_of, reserved, unless_pool_is_gone},
+    location::{Location, if_exists, reserved, unless_pool_is_gone},
     object_map::{ALL_OBJECTS, ObjectMap},
     tasks::for_each,
     view::ANCESTORS_MAX,
@@ -44,7 +44,8 @@ impl Images {
         let location = self.location(&entry.id);
         let is_unfinished = match location.try_read().await? {
             Some((header, _)) => header.stage != Stage::Ready,
-            None => loss_of(&location.header()).is_none(),
+            // An image that has lost its header may still have data.
+            None => !headerless::may_have_data(&location).await?,
         };
         if is_unfinished { self.remove_id(&entry.id, UserSnapshots::Refuse, &|_, _| {}).await } else { Ok(()) }
     }

@@ -80,3 +80,18 @@ async fn a_refused_removal_leaves_a_group_snapshot_whole() {
     group.snapshot_rollback("s", QUIET).await.unwrap();
     group.snapshot_remove("s").await.unwrap();
 }
+
+#[tokio::test]
+async fn a_write_protected_image_without_a_part_does_not_keep_a_group_snapshot() {
+    let rig = Rig::start().await;
+    let (log, data, group) = (rig.create("log", 1).await, rig.create("data", 1).await, rig.images.group("g").unwrap());
+    group.create().await.unwrap();
+    for image in [&log, &data] {
+        group.add_image(&rig.images, image.id()).await.unwrap();
+    }
+    group.remove_image(&rig.images, data.id()).await.unwrap();
+    data.set_write_protected(true).await.unwrap();
+    group.snapshot_create("s").await.unwrap();
+    group.snapshot_remove("s").await.unwrap();
+    assert!(group.snapshots().await.unwrap().is_empty());
+}

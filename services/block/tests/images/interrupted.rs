@@ -221,3 +221,21 @@ async fn a_purge_spares_an_image_that_has_been_protected_since_it_began() {
     assert_code(purge.await.unwrap().pop().unwrap().1, ErrorCode::Busy);
     assert_eq!(rig.images.trash_list().await.unwrap().len(), 1);
 }
+
+#[tokio::test]
+async fn a_transfer_spares_other_images_with_its_staged_name() {
+    let rig = Rig::start().await;
+    let damaged = rig.filled("damaged.incomplete", 1, 1).await;
+    damaged.close().await.unwrap();
+    let [header, _] = rig.images.metadata_objects(damaged.id());
+    header.operate(client::OpBuilder::new().remove()).await.unwrap();
+    let empty = rig.create("empty.incomplete", 0).await;
+    empty.set_write_protected(true).await.unwrap();
+    empty.close().await.unwrap();
+    let before = rig.objects("rbd").await.len();
+    StagedImage::create(&rig.images, "damaged", SIZE, &small_objects()).await.unwrap_err();
+    let refused = StagedImage::create(&rig.images, "empty", SIZE, &small_objects()).await.unwrap_err();
+    assert!(refused.message.contains("ika image rm"), "{refused}");
+    assert_eq!(rig.images.id_of("damaged.incomplete").await.unwrap(), damaged.id());
+    assert_eq!(rig.objects("rbd").await.len(), before);
+}

@@ -2,6 +2,7 @@
 
 use block::{CreateOptions, INCOMPLETE_KEY, Image, Images, OpenOptions, SnapshotInfo, SnapshotRecord};
 use client::{Error, ErrorKind, Result};
+use mirror_state::key;
 
 /// Appended to the name while the image is being filled.
 const SUFFIX: &str = ".incomplete";
@@ -31,7 +32,10 @@ impl StagedImage {
             if !is_leftover(&leftover).await? {
                 leftover.close().await?;
                 let spec = leftover.spec();
-                return Err(Error::exists(format!("image `{spec}` is in use or does not belong to a transfer")));
+                return Err(Error::exists(format!(
+                    "image `{spec}` is in use or does not belong to a transfer; if an interrupted transfer has left \
+                     it, run `ika image rm --purge-snapshots {spec}` and repeat the transfer; otherwise rename it"
+                )));
             }
             remove(images, &leftover).await?;
         }
@@ -87,7 +91,10 @@ async fn open_staged(images: &Images, staged_name: &str) -> Result<Option<Image>
 /// The mark tells a staged image from an operator's image with the same suffix. A mirror's new copy is still empty
 /// when it loses the mark, just before it gets its name.
 async fn is_leftover(image: &Image) -> Result<bool> {
-    let is_new_copy = image.is_write_protected() && image.size() == 0 && image.all_snapshots().await?.is_empty();
+    let is_new_copy = image.is_write_protected()
+        && image.size() == 0
+        && image.metadata_get(key::ID).await?.is_some()
+        && image.all_snapshots().await?.is_empty();
     Ok((is_new_copy || image.metadata_get(INCOMPLETE_KEY).await?.is_some()) && image.watchers().await?.is_empty())
 }
 
