@@ -63,7 +63,8 @@ pub(super) enum TrashCommand {
         /// Where to look [default: that of --pool and --namespace]
         #[arg(value_name = "POOL[/NAMESPACE]")]
         pool_spec: Option<String>,
-        /// Remove the images that expire before this time instead of now
+        /// Remove the images that expire before this time instead of now: a duration such as 7d for that long ago, or
+        /// a UTC date and time. A time in the future also removes images that are still protected
         #[arg(long, value_name = "TIME", value_parser = parse_time)]
         expired_before: Option<When>,
     },
@@ -81,6 +82,14 @@ impl When {
     fn milliseconds(self, now_ms: u64) -> u64 {
         match self {
             Self::In(delay) => now_ms.saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)),
+            Self::At(time) => time,
+        }
+    }
+
+    /// Counts a duration backwards from `now_ms`.
+    fn milliseconds_ago(self, now_ms: u64) -> u64 {
+        match self {
+            Self::In(_) => now_ms.saturating_sub(self.milliseconds(0)),
             Self::At(time) => time,
         }
     }
@@ -112,7 +121,7 @@ pub(super) async fn run(session: &Session, command: TrashCommand) -> Result<()> 
         }
         TrashCommand::Purge { pool_spec, expired_before } => {
             let images = session.pool(pool_spec.as_deref()).await?;
-            let expired_before = expired_before.map(|when| when.milliseconds(time.earliest_ms()));
+            let expired_before = expired_before.map(|when| when.milliseconds_ago(time.earliest_ms()));
             let outcomes = images.trash_purge(expired_before, &session.progress(Unit::Things("images"))).await?;
             let failures: Vec<_> =
                 outcomes.iter().filter_map(|(entry, it)| Some((entry, it.as_ref().err()?))).collect();
@@ -151,7 +160,7 @@ fn list(session: &Session, entries: &[TrashEntry], long: bool, time: ClusterTime
     session.console.show(plain, || entries.iter().map(value).collect())
 }
 
-/// Parses `now`, a duration from now, or an ISO 8601 date with an optional time.
+/// Parses `now`, a duration, or an ISO 8601 date with an optional time.
 fn parse_time(text: &str) -> Result<When, String> {
     let text = text.trim();
     let delay = if text == "now" { Ok(Duration::ZERO) } else { types::parse_duration(text) };
@@ -184,5 +193,11 @@ mod tests {
         assert_eq!(parse_time("1970-01-02"), Ok(When::At(86_400_000)));
         assert_eq!(parse_time("7d").unwrap().milliseconds(1), 7 * 86_400_000 + 1);
         assert!(parse_time("soon").is_err() && parse_time("1960-01-01").is_err());
+    }
+
+    #[test]
+    fn the_duration_of_a_purge_lies_in_the_past() {
+        let limit = |text| parse_time(text).unwrap().milliseconds_ago(10 * 86_400_000) / 86_400_000;
+        assert_eq!(["7d", "now", "30d", "1970-01-21"].map(limit), [3, 10, 0, 20]);
     }
 }
