@@ -8,7 +8,9 @@ mod leftover;
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use backup_repository::{Node, NodeKind};
-use block::{CreateOptions, DiffOptions, Image, ImageSpec, OpenOptions, SnapshotKind, is_state_key, nonzero_runs};
+use block::{
+    CreateOptions, DiffOptions, Image, ImageSpec, Images, OpenOptions, SnapshotKind, is_state_key, nonzero_runs,
+};
 use client::{Cluster, Error, ErrorCode, ErrorKind, Result};
 use futures::{TryStreamExt, future::try_join_all};
 use serde::{Deserialize, Serialize};
@@ -143,6 +145,18 @@ async fn check_may_go(image: &Image) -> Result<()> {
     image.check_unused().await
 }
 
+/// Fails if the name that a restored image has until it replaces the old one is taken.
+async fn check_is_free(images: &Images, spec: &ImageSpec) -> Result<()> {
+    match images.id_of(&spec.image).await {
+        Err(error) if error.kind == ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+        Ok(_) => Err(Error::exists(format!(
+            "image `{spec}` already exists; if an interrupted restore has left it, run `ika image rm {spec}` and \
+             restore again; otherwise rename it"
+        ))),
+    }
+}
+
 /// The image gets its name only when it is complete. An image that it replaces moves to the trash, and gives it its
 /// place in a group.
 pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, spec: &ImageSpec) -> Result<Vec<String>> {
@@ -166,6 +180,9 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, spec: &I
         cluster.pool(pool).await.map_err(|error| error.context("open the data pool, which --data-pool can change"))?;
     }
     let name = if replaces { format!("{}.restored", spec.image) } else { spec.image.clone() };
+    if replaces {
+        check_is_free(&images, &ImageSpec { image: name.clone(), ..spec.clone() }).await?;
+    }
     let options = CreateOptions { object_size: Some(properties.object_size), data_pool };
     let (staged, offset) = Box::pin(leftover::stage(&images, &name, data, &options)).await?;
     if let Err(error) = fill(restorer, staged.image(), (data, offset), &properties).await {

@@ -63,6 +63,15 @@ struct Checkpoint {
     announced: Option<u64>,
 }
 
+impl Checkpoint {
+    /// The snapshot that was taken last never expires.
+    fn expired(&self, keep: &Retention) -> Vec<(u64, Vec<String>)> {
+        let times: Vec<u64> = self.made.iter().map(|(time_ms, _)| *time_ms).collect();
+        let older = self.made.iter().zip(keep.keeps(&times)).take(times.len().saturating_sub(1));
+        older.filter(|(_, kept)| !kept).map(|(made, _)| made.clone()).collect()
+    }
+}
+
 /// An open source.
 enum Member {
     Image(Image),
@@ -249,6 +258,13 @@ async fn rotate(run: &Run<'_>, members: &[Member], keep: &Retention) -> Result<S
     let mut checkpoint: Checkpoint = run.checkpoint()?;
     if let Some(time_ms) = checkpoint.announced {
         discard(members, &name_at(run.name(), time_ms)).await?;
+    } else if let Some(&(time_ms, _)) = checkpoint.made.last()
+        && run.retries_attempt_at(time_ms)
+        && !checkpoint.expired(keep).is_empty()
+    {
+        // Only the expiry has failed. A snapshot for each retry would displace the older ones.
+        let count = expire(run, members, keep, checkpoint).await?;
+        return Ok(format!("already took {}, expired {count}", name_at(run.name(), time_ms)));
     }
     let time_ms = run.cluster().time().await?.confirmed_ms();
     let name = name_at(run.name(), time_ms);
@@ -278,22 +294,28 @@ async fn rotate(run: &Run<'_>, members: &[Member], keep: &Retention) -> Result<S
     checkpoint.made.push((time_ms, ids));
     checkpoint.announced = None;
     run.save_checkpoint(&checkpoint).await?;
+    let count = expire(run, members, keep, checkpoint).await.map_err(|error| error.context(format!("took {name}")))?;
+    Ok(format!("took {name}, expired {count}"))
+}
 
-    let kept = keep.keeps(&checkpoint.made.iter().map(|(time_ms, _)| *time_ms).collect::<Vec<_>>());
-    let expired = checkpoint.made.iter().zip(kept).filter(|((made_ms, _), kept)| !kept && *made_ms != time_ms);
-    let expired: Vec<(u64, Vec<String>)> = expired.map(|(made, _)| made.clone()).collect();
+/// Returns the number of expired snapshots. One that cannot be removed stays listed, and does not hold up the others.
+async fn expire(run: &Run<'_>, members: &[Member], keep: &Retention, mut checkpoint: Checkpoint) -> Result<usize> {
+    let (expired, mut failure) = (checkpoint.expired(keep), None);
     for made @ (made_ms, ids) in &expired {
-        let old = name_at(run.name(), *made_ms);
+        let (old, mut is_removed) = (name_at(run.name(), *made_ms), true);
         for member in members {
-            if member.id_of(&old).await?.is_some_and(|id| ids.contains(&id)) {
-                match member.remove(&old).await {
-                    Err(error) if error.kind == ErrorKind::NotFound => {}
-                    outcome => outcome.map_err(|error| error.context(format!("remove {old}")))?,
-                }
+            if member.id_of(&old).await?.is_some_and(|id| ids.contains(&id))
+                && let Err(error) = member.remove(&old).await
+                && error.kind != ErrorKind::NotFound
+            {
+                failure.get_or_insert_with(|| error.context(format!("remove {old}")));
+                is_removed = false;
             }
         }
-        checkpoint.made.retain(|other| other != made);
-        run.save_checkpoint(&checkpoint).await?;
+        if is_removed {
+            checkpoint.made.retain(|other| other != made);
+            run.save_checkpoint(&checkpoint).await?;
+        }
     }
-    Ok(format!("took {name}, expired {}", expired.len()))
+    failure.map_or(Ok(expired.len()), Err)
 }

@@ -48,9 +48,7 @@ pub(crate) async fn record_catalog(cluster: &Cluster, repository: &Repository, m
     }
     let own = map.cluster.to_string();
     backups.retain(|it| it.manifest.hostname == own && !it.is_incomplete() && !it.is_rewritten());
-    // The catalog has the oldest backup first, so the newest one stays.
-    let mut newest = Newest::new();
-    newest.extend(backups.into_iter().map(|backup| (backup.source, backup.manifest.time.milliseconds())));
+    let newest = newest_of(backups);
     // Of disks that take turns, the status shows the one that was used last.
     let mut remotes = Remotes(cluster).readable().await?;
     remotes.retain(|remote| remote.repositories().contains(&repository.id()));
@@ -59,6 +57,20 @@ pub(crate) async fn record_catalog(cluster: &Cluster, repository: &Repository, m
         cluster.pool(JOBS_POOL).await?.using_reserve().object(object_name(id)).write_full(to_json(&newest)).await?;
     }
     Ok(())
+}
+
+/// `backups` has the oldest first. The backups of a stalled mirror's secondary read the same snapshot again and again,
+/// so their content is at least as old as the first of them.
+fn newest_of(backups: Vec<Backup>) -> Newest {
+    let (mut newest, mut first_read) = (Newest::new(), BTreeMap::new());
+    for Backup { source, manifest, summary, .. } in backups {
+        let mut time_ms = manifest.time.milliseconds();
+        if matches!(source, Source::Image(_)) {
+            time_ms = *first_read.entry((summary.origin, summary.snapshot)).or_insert(time_ms);
+        }
+        newest.insert(source, time_ms);
+    }
+    newest
 }
 
 /// `None` if no remote of the schedules has a record.
@@ -215,6 +227,8 @@ impl Status {
 
 #[cfg(test)]
 mod tests {
+    use backup_repository::{Manifest, Timestamp};
+
     use super::*;
 
     #[test]
@@ -236,5 +250,18 @@ mod tests {
             "1 of 6 sources, 1 second old, not yet fully verified; missing: a, b , c and 2 more; failing: nightly"
         );
         assert_eq!(to_json(&Newest::from([(Source::Cluster, 7)])), br#"{"cluster":7}"#);
+    }
+
+    #[test]
+    fn another_backup_of_the_same_snapshot_does_not_make_an_image_younger() {
+        let backup = |(source, snapshot, time_ms): (&str, u64, u64)| {
+            let (time, tags) = (Timestamp::from_milliseconds(time_ms), vec![format!("ika:{source}")]);
+            let (tree, ika) = (Id::of(b""), json!({ "origin": source, "snapshot": snapshot }));
+            Backup::of(tree, Manifest { time, tree, paths: Vec::new(), hostname: String::new(), tags, ika }).unwrap()
+        };
+        let first = [("image:a/stale", 4, 1), ("image:a/live", 4, 2), ("cluster", 0, 3)];
+        let second = [("image:a/stale", 4, 11), ("image:a/live", 5, 12), ("cluster", 0, 13)];
+        let newest = newest_of(first.into_iter().chain(second).map(backup).collect());
+        assert_eq!(json!(newest), json!({ "image:a/stale": 1, "image:a/live": 12, "cluster": 13 }));
     }
 }

@@ -302,6 +302,19 @@ fn a_restored_image_replaces_the_old_one_in_its_group() {
 }
 
 #[test]
+fn a_restore_names_the_way_past_the_complete_image_of_an_interrupted_one() {
+    testing::run(async |pool| {
+        let site = Site::new(pool.cluster()).await?;
+        for name in ["copy", "copy.restored"] {
+            site.create(name, MIB).await?.close().await?;
+        }
+        let refused = site.restore(&site.back_up("copy").await?, true).await.unwrap_err();
+        assert!(refused.message.contains("ika image rm"), "{refused}");
+        Ok(())
+    });
+}
+
+#[test]
 fn a_restore_does_not_hide_a_migration_in_the_trash() {
     testing::run(async |pool| {
         let site = Site::new(pool.cluster()).await?;

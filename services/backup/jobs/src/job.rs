@@ -341,6 +341,11 @@ impl Job {
         [start_ms, self.successes + self.triggers, now_ms.saturating_sub(start_ms) / interval_ms.unwrap_or(u64::MAX)]
     }
 
+    /// Whether the last attempt has failed, no operator has triggered the job since, and it was due at `time_ms`.
+    pub(crate) fn has_failed_since(&self, time_ms: u64) -> bool {
+        self.retry_ms > 0 && self.due_ms.is_some_and(|due_ms| due_ms <= time_ms)
+    }
+
     /// What the job does, and when.
     pub fn definition(&self) -> &Definition {
         &self.definition

@@ -68,6 +68,11 @@ impl Run<'_> {
         self.occurrence
     }
 
+    /// Whether this run is the automatic retry of a failed attempt that ran at `time_ms`, in the same interval.
+    pub fn retries_attempt_at(&self, time_ms: u64) -> bool {
+        self.job.has_failed_since(time_ms) && self.job.occurrence(time_ms) == self.occurrence
+    }
+
     /// `None` for a job that runs once.
     pub fn interval_ms(&self) -> Option<u64> {
         self.job.definition().interval_ms

@@ -162,3 +162,35 @@ async fn a_protected_snapshot_of_a_group_does_not_stop_the_expiry_of_the_others(
     assert_eq!((left.len(), &left[0]), (2, &first));
     image.close().await.unwrap();
 }
+
+#[tokio::test]
+async fn a_snapshot_that_cannot_be_removed_neither_stops_the_expiry_nor_causes_more_snapshots() {
+    let site = S3Site::start().await;
+    let images = images_in_new_pool(&site).await;
+    let group = images.group("vm").unwrap();
+    group.create().await.unwrap();
+    for name in ["disk", "former"] {
+        create_image(&images, name).await;
+        group.add_image(&images, &images.id_of(name).await.unwrap()).await.unwrap();
+    }
+    let definition = Definition::new("snapshot", json!({ "sources": ["group:vms/vm"], "keep": "1n" }), 0);
+    Jobs::new(&site.cluster).create("nightly", definition, false).await.unwrap();
+    night(&site, true).await;
+    let former = images.open("former", &OpenOptions::default()).await.unwrap();
+    group.remove_image(&images, former.id()).await.unwrap();
+    former.set_write_protected(true).await.unwrap();
+    // A job takes one snapshot in a second.
+    let next_second = async || {
+        let period = Duration::from_millis(1100);
+        tokio::time::interval_at(tokio::time::Instant::now() + period, period).tick().await;
+    };
+    next_second().await;
+    assert!(night(&site, false).await.contains("write-protected"));
+    let before = group.snapshots().await.unwrap();
+    assert!(!next_attempt(&site).await.is_success);
+    assert_eq!(group.snapshots().await.unwrap(), before);
+    night(&site, false).await;
+    let after = group.snapshots().await.unwrap();
+    assert!(after.len() == 2 && after[0] == before[0] && after[1] != before[1], "{after:?}");
+    former.close().await.unwrap();
+}
