@@ -71,6 +71,9 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &BackupVerb) -> Result<()> 
             for id in &ids {
                 repository.remove_manifest(*id).await?;
             }
+            for warning in left_of_runs(&catalog, &ids, &place.remote) {
+                remark(call, &warning);
+            }
             coverage::follow_backups(call, place, &repository).await;
             review_damage(call, place, &repository).await;
             let text = || ids.iter().map(|id| format!("Removed the backup {}.\n", id.short())).collect();
@@ -90,6 +93,19 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &BackupVerb) -> Result<()> 
             call.console.show(|| format!("Locks removed: {count}."), || json!({ "removed": count }))
         }
     }
+}
+
+/// Names the backups that stay of each removed run of `all`.
+fn left_of_runs(catalog: &Catalog, removed: &[Id], remote: &str) -> Vec<String> {
+    let (gone, left): (Vec<&Backup>, Vec<_>) = catalog.backups.iter().partition(|it| removed.contains(&it.id));
+    let warning = |run: &Backup| {
+        let members = left.iter().filter(|it| it.run() == run.run() && it.manifest.hostname == run.manifest.hostname);
+        let (id, ids) = (run.id.short(), members.map(|member| member.id.short()).collect::<Vec<_>>().join(" "));
+        (!ids.is_empty()).then(|| {
+            format!("the backups of the sources of the run {id} stay; `ika backup rm {remote} {ids}` removes them")
+        })
+    };
+    gone.into_iter().filter(|it| it.source == Source::All && it.run().is_some()).filter_map(warning).collect()
 }
 
 /// A location may belong to no cluster.
@@ -450,6 +466,14 @@ mod tests {
                 Line::parse_from(["ika", "backup", "verify", &location, "all", "--passphrase-file", &passphrase]);
             assert_eq!(Box::pin(crate::run(&line.command, pending())).await, ExitCode::from(code), "run {run}");
         }
+        let catalog = Catalog::read(&repository).await?;
+        let [run, bucket, state] = ["all", "bucket:a", "cluster"].map(|source| catalog.select(source).unwrap().id);
+        let (id, left) = (run.short(), state.short());
+        assert_eq!(
+            left_of_runs(&catalog, &[run, bucket], "safe"),
+            [format!("the backups of the sources of the run {id} stay; `ika backup rm safe {left}` removes them")]
+        );
+        assert!(left_of_runs(&catalog, &[bucket], "safe").is_empty());
         Ok(())
     }
 }

@@ -80,6 +80,13 @@ async fn demote(call: &Invocation<'_>, cluster: &Cluster, resource: &Resource, n
         }
     }
     let rows = mirror::status(cluster, std::slice::from_ref(resource)).await?;
+    if let Some(row) = rows.iter().find(|row| is_left_out(resource, &row.resource, row.role)) {
+        let cause = if row.role.is_some() { "it is a primary" } else { row.error.as_deref().unwrap_or(row.state) };
+        return Err(Error::retry(format!(
+            "the peer may lack writes to {}: {cause}; demote {resource} again",
+            row.resource
+        )));
+    }
     let is_synced = rows.iter().all(|row| row.role != Some(Role::Demoted));
     let omitted = mirror::subvolume_warning(cluster, resource).await?.inspect(|warning| remark(call, warning));
     let next = if is_synced && omitted.is_some() {
@@ -91,6 +98,13 @@ async fn demote(call: &Invocation<'_>, cluster: &Cluster, resource: &Resource, n
     };
     let value = || json!({ "name": resource, "count": count, "synced": is_synced });
     call.console.show(|| format!("Demoted {}. {next}", counted(resource, count)), value)
+}
+
+/// Whether `found` is a part of `demoted` that may still be writable, such as an image that was created meanwhile.
+fn is_left_out(demoted: &Resource, found: &Resource, role: Option<Role>) -> bool {
+    matches!(found, Resource::Image(_) | Resource::Volume(..))
+        && demoted.contains(found)
+        && matches!(role, None | Some(Role::Primary))
 }
 
 /// An image, a volume, or a replication rule of a bucket.
@@ -164,4 +178,24 @@ async fn show_status(call: &Invocation<'_>, cluster: &Cluster, resources: &[Reso
     }
     call.console
         .data(&table(["NAME", "ROLE", "STATE", "REMOTE", "LAG", "PENDING", "ERROR"], rows.iter().map(Row::cells)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_demotion_is_unfinished_while_one_of_its_parts_may_be_writable() {
+        for (demoted, found, role, expected) in [
+            ("pool:vms", "image:vms/new", Some(Role::Primary), true),
+            ("pool:vms", "image:vms/unreadable", None, true),
+            ("fs:home", "volume:home/new", Some(Role::Primary), true),
+            ("pool:vms", "image:vms/old", Some(Role::Secondary), false),
+            ("pool:vms", "image:vms/old", Some(Role::Demoted), false),
+            ("pool:empty", "pool:empty", None, false),
+            ("volume:home", "volume:home/omitted", None, false),
+        ] {
+            assert_eq!(is_left_out(&demoted.parse().unwrap(), &found.parse().unwrap(), role), expected, "{found}");
+        }
+    }
 }
