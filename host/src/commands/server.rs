@@ -256,9 +256,10 @@ impl Server {
         for name in ["run", "log"] {
             fs::create_dir_all(folder.path().join(name)).with_context(|| format!("create the directory `{name}`"))?;
         }
-        let directories = Directories::inspect(options)?;
+        let mut directories = Directories::inspect(options)?;
         directories.absorb_own_osd(&mut folder)?;
         directories.check_against(&folder, options)?;
+        directories.omit_mount_points(&folder, options)?;
         // Before the next change of `ika.toml`, which is copied to each attached directory.
         directories.detach_others(&mut folder)?;
         let stuck = stop_previous_run(&folder, options, launcher).await?;

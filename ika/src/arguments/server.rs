@@ -35,7 +35,7 @@ pub struct Server {
     /// Run 1 monitor, or 3 once the directories are on three disks [default: 3 for a new server, or as before]
     #[arg(long, value_name = "COUNT", value_parser = ["1", "3"], hide_possible_values = true)]
     pub monitors: Option<String>,
-    /// Start even if directories are missing or OSDs fail; an empty directory gets a new OSD
+    /// Start even if directories are missing or OSDs fail; an empty directory on a new disk gets a new OSD
     #[arg(long)]
     pub degraded: bool,
     /// Give up the directories that are missing or empty, also the first, and recreate their data from the others

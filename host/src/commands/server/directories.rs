@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
+    io::ErrorKind,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
@@ -23,7 +24,7 @@ use crate::{
     system::{
         devices::PROBE_TIMEOUT,
         files::{sync_directory, write_private},
-        space::check_room,
+        space::{check_room, existing_ancestor},
     },
 };
 
@@ -180,6 +181,32 @@ impl Directories {
         )
     }
 
+    /// Keeps a degraded start from creating an OSD on the mount point of a missing disk. That OSD would fill the file
+    /// system below, and disappear when the disk is mounted again.
+    pub fn omit_mount_points(&mut self, folder: &Folder, options: &ServerOptions) -> Result<()> {
+        if !options.degraded {
+            return Ok(());
+        }
+        let given: BTreeSet<Uuid> = self.labelled()?.into_iter().map(|(_, osd)| osd).collect();
+        let is_lost = |osd: &AddedOsd| options.accept_loss || osd.id.is_some_and(|id| folder.lost_osds().contains(&id));
+        let awaited = folder.added_osds().iter().filter(|osd| !given.contains(&osd.uuid) && !is_lost(osd));
+        self.omit_unmounted(&awaited.filter_map(|osd| folder.directories().get(&osd.uuid)).collect::<Vec<_>>());
+        Ok(())
+    }
+
+    /// `awaited` are the last paths of the missing directories that may return.
+    fn omit_unmounted(&mut self, awaited: &[&PathBuf]) {
+        let Self { main, others, unusable, .. } = self;
+        others.retain(|(path, label)| {
+            let checked = match label {
+                Some(_) => Ok(()),
+                None if awaited.contains(&path) => check_mounted(path).and_then(|()| check_own_disk(path, main)),
+                None => check_mounted(path),
+            };
+            checked.map_err(|error| unusable.push(format!("{error:#}"))).is_ok()
+        });
+    }
+
     /// Ends the use of the directories that were not given, whose disks may hang.
     pub fn detach_others(&self, folder: &mut Folder) -> Result<()> {
         let given: BTreeSet<Uuid> = self.labelled()?.into_iter().map(|(_, osd)| osd).collect();
@@ -229,6 +256,21 @@ impl Directories {
     }
 }
 
+/// Refuses an empty directory on the root file system or on that of the cluster directory.
+fn check_own_disk(path: &Path, main: &Path) -> Result<()> {
+    let device = |path: &Path| {
+        let found = fs::metadata(existing_ancestor(path)?);
+        found.map(|found| found.dev()).with_context(|| format!("inspect {}", path.display()))
+    };
+    let is_shared = [device(Path::new("/"))?, device(main)?].contains(&device(path)?);
+    ensure!(
+        !is_shared,
+        "{} is empty and has no disk of its own, so it gets an OSD only with --accept-loss",
+        path.display()
+    );
+    Ok(())
+}
+
 /// Refuses a directory whose disk hangs. A flush reaches the disk even if all metadata is cached.
 pub(super) fn check_responding(options: &ServerOptions) -> Result<()> {
     let begin = |path: &PathBuf| {
@@ -270,6 +312,15 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
 
 /// Checks that this user can write to a directory, or create it.
 pub(super) fn check_writable(path: &Path) -> Result<()> {
+    // `Path::exists` is also false on a file system that has shut down, and for a link to a disk that is not mounted.
+    if let Err(error) = fs::metadata(path)
+        && !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied)
+    {
+        bail!("cannot access {}: {error}", path.display());
+    }
+    if let Some(link) = path.ancestors().take_while(|ancestor| !ancestor.exists()).find(|absent| absent.is_symlink()) {
+        bail!("{} is a link to a directory that is missing or inaccessible", link.display());
+    }
     let existing = path.ancestors().find(|ancestor| ancestor.exists()).context("a file system has a root")?;
     if let Err(error) = access(existing, AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK) {
         let user = Uid::effective();
@@ -303,5 +354,38 @@ fn label_of(path: &Path) -> Result<Option<DirectoryLabel>> {
     match find_foreign_entry(path)? {
         Some(name) => bail!("{} holds `{name}`: expected an empty directory, or one of an ika server", path.display()),
         None => Ok(None),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn the_mount_point_of_a_missing_disk_gets_no_osd() {
+        let root = tempfile::tempdir().unwrap();
+        let [main, awaited, new] = ["main", "awaited", "new"].map(|name| root.path().join(name));
+        let others = vec![(awaited.clone(), None), (new.clone(), None)];
+        let mut directories = Directories { main, state: MainState::Present, others, unusable: Vec::new() };
+        directories.omit_unmounted(&[&awaited]);
+        assert_eq!(directories.others, [(new, None)]);
+        assert!(directories.unusable[0].contains("awaited is empty"), "{:?}", directories.unusable);
+    }
+
+    #[test]
+    fn a_directory_that_cannot_be_reached_does_not_count_as_empty() {
+        let root = tempfile::tempdir().unwrap();
+        let [main, failing, dangling] = ["main", "failing", "dangling"].map(|name| root.path().join(name));
+        fs::create_dir(&main).unwrap();
+        fs::write(main.join("ika.toml"), "").unwrap();
+        // ELOOP stands in for the EIO of a failed disk.
+        symlink(&failing, &failing).unwrap();
+        symlink(root.path().join("unmounted"), &dangling).unwrap();
+        let options = ServerOptions::new(vec![main, failing, dangling.join("ika")], PathBuf::new());
+        let Directories { others, unusable, .. } = Directories::inspect(&options).unwrap();
+        assert!(others.is_empty(), "{others:?}");
+        assert!(unusable[0].contains("cannot access") && unusable[1].contains("is a link"), "{unusable:?}");
     }
 }
