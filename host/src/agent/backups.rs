@@ -17,7 +17,10 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use platform::hangs::in_directory;
+use platform::{
+    durable::{Replacement, sync_directory},
+    hangs::in_directory,
+};
 use telemetry::clock::boot_clock_now;
 use types::{Epoch, Uuid};
 
@@ -123,13 +126,18 @@ fn rotate(backups: &Path) -> std::io::Result<()> {
     {
         return Ok(());
     }
+    // The copy comes first, so that a full disk costs no older backup. With the time of its original, a backup that
+    // does not change is kept only once.
+    let copy = backups.join("next-daily");
+    Replacement::of(&copy).private().write(fs::read(&newest)?)?;
+    fs::File::open(&copy)?.set_modified(now)?;
     for day in (1..DAILY_BACKUPS).rev() {
         match fs::rename(daily(day), daily(day + 1)) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             _ => {}
         }
     }
-    fs::copy(newest, daily(1)).and_then(|_| fs::File::open(daily(1))?.sync_all())
+    fs::rename(copy, daily(1)).and_then(|()| sync_directory(backups))
 }
 
 #[cfg(test)]
@@ -145,6 +153,27 @@ mod tests {
         store(directory.path(), b"without keys", b"").unwrap();
         assert!(kept.ends_with("backups/monitors.before-epoch-1040"));
         assert_eq!(fs::read(kept).unwrap(), b"with keys");
+    }
+
+    #[test]
+    fn neither_a_failed_copy_nor_an_unchanged_backup_displaces_daily_ones() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        let write = |name: &str, content: &str, days_ago: u32| {
+            fs::write(path(name), content).unwrap();
+            let file = fs::File::open(path(name)).unwrap();
+            file.set_modified(file.metadata().unwrap().modified().unwrap() - days_ago * DAY).unwrap();
+        };
+        let dailies = || [1, 2, 3].map(|day| fs::read_to_string(path(&format!("monitors.{day}"))).unwrap_or_default());
+        write("monitors.1", "old", 9);
+        fs::create_dir(path("monitors")).unwrap();
+        rotate(directory.path()).unwrap_err();
+        assert_eq!(dailies(), ["old", "", ""]);
+
+        fs::remove_dir(path("monitors")).unwrap();
+        write("monitors", "new", 3);
+        (0..2).for_each(|_| rotate(directory.path()).unwrap());
+        assert_eq!(dailies(), ["new", "old", ""]);
     }
 
     #[test]
