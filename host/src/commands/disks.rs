@@ -79,7 +79,8 @@ pub struct DiskOutcome {
     pub new_osd: Option<OsdId>,
     /// The old OSD's device, if its label was erased.
     pub erased_device: Option<PathBuf>,
-    /// The old OSD's data directory, if it was kept because something else had purged the OSD.
+    /// The old OSD's data directory, if it was kept: something else had purged the OSD, or the directory is outside the
+    /// cluster directory.
     pub kept_directory: Option<PathBuf>,
 }
 
@@ -164,7 +165,13 @@ impl DiskPlan {
             } else if self.folder.medium(osd).device().is_some() {
                 lines.push(format!("erase the label of osd.{osd} from its device, if the device is readable"));
             }
-            lines.push(format!("delete {}", self.folder.osd_path(osd).display()));
+            let path = self.folder.osd_path(osd);
+            lines.push(match linked_directory(&path) {
+                Some(target) => {
+                    format!("delete the link {}, and keep the data in {}", path.display(), target.display())
+                }
+                None => format!("delete {}", path.display()),
+            });
         } else {
             lines.push(format!("purge osd.{osd} from the cluster; it belongs to another host"));
         }
@@ -205,6 +212,7 @@ impl DiskPlan {
             return Ok(outcome);
         }
         if is_proven_safe {
+            outcome.kept_directory = linked_directory(&folder.osd_path(osd));
             outcome.erased_device = destroy_store(&mut launcher, &mut folder, osd).await?;
         } else if !is_in_map(&folder, &cluster.map(), osd) {
             stop_if_running(&mut launcher, &folder, osd).await?;
@@ -212,6 +220,15 @@ impl DiskPlan {
         }
         Ok(outcome)
     }
+}
+
+/// Where an OSD's data directory is, if `path` is a link to it. A retirement deletes only the link.
+fn linked_directory(path: &Path) -> Option<PathBuf> {
+    fs::read_link(path).ok().map(|target| path.with_file_name("").join(target))
+}
+
+fn is_same_medium(one: &Medium, other: &Medium) -> bool {
+    one == other || one.device().zip(other.device()).is_some_and(|(one, other)| canonical(one) == canonical(other))
 }
 
 async fn plan_replacement(
@@ -230,7 +247,7 @@ async fn plan_replacement(
     if let Some(earlier @ AddedOsd { id: Some(new), .. }) = earlier
         && is_created(folder, *new)
     {
-        if earlier.medium.device().map(canonical) != medium.device().map(canonical) {
+        if !is_same_medium(&earlier.medium, &medium) {
             bail!(Error::exists(format!(
                 "osd.{new} is already replacing osd.{osd}; to continue, repeat the command without --device or --osd-size"
             )));
@@ -416,5 +433,32 @@ async fn destroy_store(launcher: &mut Launcher<'_>, folder: &mut Folder, osd: Os
             Err(error).with_context(|| format!("delete {}", path.display()))
         }
         _ => Ok(erased),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn a_repeated_replacement_needs_the_same_device_or_size() {
+        let directory = tempfile::tempdir().unwrap();
+        let [device, link] = ["device", "by-id"].map(|name| directory.path().join(name));
+        fs::write(&device, "").unwrap();
+        symlink(&device, &link).unwrap();
+        assert!(is_same_medium(&Medium::Device(device), &Medium::Device(link)));
+        let is_same = |bytes| is_same_medium(&Medium::SizeBytes(1 << 30), &Medium::SizeBytes(bytes));
+        assert_eq!([is_same(1 << 30), is_same(2 << 30)], [true, false]);
+    }
+
+    #[test]
+    fn only_a_linked_data_directory_is_reported_as_kept() {
+        let directory = tempfile::tempdir().unwrap();
+        let [data, link] = ["osd-uuid", "osd.1"].map(|name| directory.path().join(name));
+        fs::create_dir(&data).unwrap();
+        symlink(&data, &link).unwrap();
+        assert_eq!([linked_directory(&data), linked_directory(&link)], [None, Some(data)]);
     }
 }

@@ -253,6 +253,9 @@ async fn open_existing(
     if before.systemd {
         systemd::check(&options.data, &options.program)?;
     }
+    for option in ignored_options(more, &before, &seen.topology()) {
+        launcher.say(&format!("warning: {option} applies only to a new host; host {host} keeps its present value"));
+    }
     if more.dry_run {
         let plan = JoinPlan::make_with(options.clone(), &more.storage).await?;
         plan.describe().iter().for_each(|line| launcher.say(line));
@@ -267,6 +270,20 @@ async fn open_existing(
         folder.set_managed(Managed { roles: more.roles.clone(), ..managed(&folder)? })?;
     }
     Ok(Some(folder))
+}
+
+/// The options that differ from what an existing host has stored, and cannot change it.
+fn ignored_options(given: &HostOptions, managed: &Managed, topology: &Topology) -> Vec<&'static str> {
+    let differs = |given: Option<u16>, stored: Option<SocketAddr>| {
+        given.is_some_and(|port| stored.is_none_or(|stored| stored.port() != port))
+    };
+    let options = [
+        ("--mon-port", given.monitor_port.is_some_and(|port| port != managed.monitor_port)),
+        ("--s3-port", differs(given.s3_port, topology.s3)),
+        ("--dashboard-port", differs(given.dashboard_port, topology.dashboard)),
+        ("--supervisor", given.supervisor.is_some_and(|kind| (kind == Supervisor::Systemd) != managed.systemd)),
+    ];
+    options.into_iter().filter_map(|(name, is_ignored)| is_ignored.then_some(name)).collect()
 }
 
 fn new_media(options: &JoinOptions) -> Result<Vec<Medium>> {
@@ -420,5 +437,23 @@ async fn wait_for_roles(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<
                 missing.iter().map(HostRole::to_string).collect::<Vec<_>>().join(", ")
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_options_that_differ_from_the_stored_ones_are_reported() {
+        let s3: SocketAddr = "192.0.2.1:7480".parse().unwrap();
+        let topology = Topology { s3: Some(s3), ..Topology::of_host(s3.ip(), 0) };
+        let ignored = |monitor_port, s3_port, supervisor| {
+            let given = HostOptions { monitor_port, s3_port, supervisor, ..HostOptions::default() };
+            ignored_options(&given, &Managed::new(false, 3300, None), &topology)
+        };
+        assert!(ignored(None, None, None).is_empty());
+        assert!(ignored(Some(3300), Some(7480), Some(Supervisor::Agent)).is_empty());
+        assert_eq!(ignored(Some(1), Some(2), Some(Supervisor::Systemd)), ["--mon-port", "--s3-port", "--supervisor"]);
     }
 }
