@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use client::{Cluster, CommandArguments, Config};
+use client::{Cluster, CommandArguments, Config, ErrorKind};
 use types::EntityName;
 
 /// Runs a daemon, and hands over meanwhile what its earlier lives left in the folder.
@@ -41,9 +41,34 @@ async fn try_to(config: Config, name: &str, folder: &Path) -> Result<()> {
     let cluster = Cluster::connect(&Config { name, ..config }).await?;
     for path in reports {
         let report = fs::read(&path).with_context(|| format!("read {}", path.display()))?;
-        let answer = cluster.command("crash post", CommandArguments::new(), report).await?;
-        tracing::info!("{}", answer.status);
-        fs::remove_file(&path).with_context(|| format!("remove {}", path.display()))?;
+        let reply = cluster.command("crash post", CommandArguments::new(), report).await;
+        finish_report(&path, reply.map(|reply| reply.status))?;
     }
     Ok(())
+}
+
+/// Removes a report that the monitors have stored or will never accept, such as one that a power loss has left empty.
+fn finish_report(path: &Path, reply: client::Result<String>) -> Result<()> {
+    match reply {
+        Ok(status) => tracing::info!("{status}"),
+        Err(error) if error.kind == ErrorKind::Invalid => {
+            let report = fs::read(path).with_context(|| format!("read {}", path.display()))?;
+            let report = format!("{:.2000}", String::from_utf8_lossy(&report));
+            tracing::warn!(%error, report, "discarding the crash report {}", path.display());
+        }
+        Err(error) => return Err(error.into()),
+    }
+    fs::remove_file(path).with_context(|| format!("remove {}", path.display()))
+}
+
+#[cfg(test)]
+#[test]
+fn an_invalid_report_does_not_hold_up_later_ones() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("1.json");
+    fs::write(&path, "").unwrap();
+    finish_report(&path, Err(client::Error::retry("no quorum"))).unwrap_err();
+    assert!(path.exists());
+    finish_report(&path, Err(client::Error::invalid("invalid crash report"))).unwrap();
+    assert!(!path.exists());
 }
