@@ -66,6 +66,8 @@ fn serve(arguments: &arguments::server::Server) -> Result<()> {
         let _record = crate::discovery::Record::publish(server.directory());
         if restore.is_some() {
             Restore::check_unused(&server)?;
+        } else {
+            Restore::check_finished(server.directory())?;
         }
         let outcome = loop {
             tokio::select! {

@@ -35,8 +35,7 @@ impl Restore {
         }
         let Some((location, passphrase_file)) = arguments.restore.as_ref().zip(arguments.passphrase_file.as_ref())
         else {
-            ensure!(!has(BEGUN_FILE), "the restore of this server is unfinished; start it with --restore again");
-            return Ok(None);
+            return arguments.directories.iter().try_for_each(|path| Self::check_finished(path)).map(|()| None);
         };
         let ca_file = arguments.restore_ca_file.as_deref();
         let prepare = ServerRestore::prepare(location, passphrase_file, ca_file, arguments.restore_backup.as_deref());
@@ -47,6 +46,16 @@ impl Restore {
             say(&format!("warning: {warning}"));
         }
         Ok(Some(Self(restore)))
+    }
+
+    /// Refuses a directory whose restore has begun and not ended. A lost cluster directory gets these files back only
+    /// when the server is opened.
+    pub fn check_finished(directory: &Path) -> Result<()> {
+        ensure!(
+            !directory.join(BEGUN_FILE).exists() || directory.join(FINISHED_FILE).exists(),
+            "the restore of this server is unfinished; start it with --restore again"
+        );
+        Ok(())
     }
 
     /// Refuses a server that has served before. Call it before the server changes anything.
@@ -124,4 +133,15 @@ async fn remove_replaced_password(admin: &Cluster, directory: &Path) -> Result<(
     }
     say("the dashboard has its passwords from the backup; `ika dashboard password` sets a new one");
     fs::remove_file(&path).with_context(|| format!("remove {}", path.display()))
+}
+
+#[cfg(test)]
+#[test]
+fn only_a_restore_that_has_begun_and_not_ended_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    Restore::check_finished(directory.path()).unwrap();
+    mark(directory.path(), BEGUN_FILE).unwrap();
+    Restore::check_finished(directory.path()).unwrap_err();
+    mark(directory.path(), FINISHED_FILE).unwrap();
+    Restore::check_finished(directory.path()).unwrap();
 }
