@@ -55,6 +55,12 @@ impl Target {
         let attributes = Attributes { checksum, part_sizes: Vec::new(), ..self.object.attributes.clone() };
         Version { data, inline, placement, size, etag, attributes, ..self.object.clone() }
     }
+
+    /// Moves the data that has just been committed, if its storage class got another pool during the upload.
+    pub async fn follow_storage_class(&self, stored: &Version) -> S3Result<()> {
+        let chosen = self.object.placement.pool;
+        s3_workers::follow_storage_class(&self.store, &self.key, stored, chosen, &Internal).await.map_err(of_store)
+    }
 }
 
 impl Service {
@@ -177,7 +183,7 @@ impl Service {
     }
 
     /// Makes `version` the key's newest. `None` if the version that `condition` pins has changed.
-    pub(super) async fn commit(
+    pub(crate) async fn commit(
         &self,
         target: &Target,
         version: Version,
@@ -186,7 +192,12 @@ impl Service {
         cause: (&dyn Actor, &'static str),
     ) -> S3Result<Option<Version>> {
         let outcome = target.store.put(&target.key, version, condition, None, cause).await;
-        self.gateway.storage.blobs.settle(written, matches!(outcome, Ok(Some(_))), outcome).await.map_err(of_store)
+        let is_taken = matches!(outcome, Ok(Some(_)));
+        let stored = self.gateway.storage.blobs.settle(written, is_taken, outcome).await.map_err(of_store)?;
+        if let Some(stored) = &stored {
+            target.follow_storage_class(stored).await?;
+        }
+        Ok(stored)
     }
 }
 

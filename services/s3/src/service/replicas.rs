@@ -207,9 +207,11 @@ impl Reception<'_> {
         }
         let target = self.target().await?;
         let (written, part) = self.write(&target, frames, self.replica.size, salt).await?;
-        let outcome = self.merge(Some(Content { object: &target.object_of(part), completion: None })).await;
+        let object = target.object_of(part);
+        let outcome = self.merge(Some(Content { object: &object, completion: None })).await;
         let is_taken = matches!(outcome, Ok(Received::Stored));
-        self.store.storage.blobs.settle(Some(written), is_taken, outcome).await.map(drop).map_err(of_store)
+        self.store.storage.blobs.settle(Some(written), is_taken, outcome).await.map_err(of_store)?;
+        target.follow_storage_class(&object).await
     }
 
     /// The parts that this call's sender has stored. Their time tells them from the parts of an ordinary client.

@@ -1,16 +1,20 @@
-//! The early reply to a long copy.
+//! The early reply to a long copy, and an upload that outlasts a move.
 
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures::{TryStreamExt, stream};
 use http_body_util::BodyExt;
 use hyper::Method;
 use s3_policy::{Session, Subject};
+use s3_store::{attributes::Attributes, body::Body, objects::Precondition};
 
 use crate::{
     Administration, HttpOptions,
+    notifications::Internal,
     pipeline::Pipeline,
     request::{Content, Exchange, Request},
+    service::Service,
     user_client::Call,
 };
 
@@ -56,4 +60,27 @@ async fn a_long_copy_announces_its_version_and_encryption() {
         let stored = client.send(Call::new(Method::HEAD, "bucket", key, &[]), Content::empty()).await.unwrap();
         assert_eq!(early.headers[header], stored.headers()["x-amz-version-id"]);
     }
+}
+
+#[tokio::test]
+async fn an_upload_that_outlasts_a_change_of_the_pool_is_stored_in_the_new_pool() {
+    let cluster = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
+    let s3 = Administration::open(cluster.connect().await.unwrap()).await.unwrap();
+    s3.provide_user("ada").await.unwrap();
+    let client = s3.as_user("ada").await.unwrap();
+    client.create_bucket("bucket").await.unwrap();
+    cluster.create_pool("wide").await.unwrap();
+    let (storage, service) = (&s3.gateway.storage, Service { gateway: Arc::clone(&s3.gateway) });
+    let (bucket, data) = (storage.buckets.look("bucket").await.unwrap().unwrap(), Bytes::from(vec![7; 100_000]));
+    let target = service.new_object(None, &bucket, "key", Attributes::default()).await.unwrap();
+    let body = Body::of_object(Box::pin(stream::iter([Ok(data.clone())])), 100_000, None);
+    let (written, part) = service.write_data(&target, body).await.unwrap();
+
+    s3.set_storage_class("STANDARD", "wide").await.unwrap();
+    let (version, condition) = (target.object_of(part), Precondition::default());
+    service.commit(&target, version, &condition, Some(written), (&Internal, "")).await.unwrap().unwrap();
+    let stored = target.store.version("key", None).await.unwrap().unwrap();
+    assert_eq!(stored.placement.pool, Some(storage.cluster.pool("wide").await.unwrap().id().0));
+    let chunks: Vec<_> = client.get("bucket", "key").await.unwrap().1.try_collect().await.unwrap();
+    assert!(chunks.concat() == data);
 }

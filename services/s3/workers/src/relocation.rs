@@ -12,6 +12,7 @@ use s3_store::{
     blobs::Written,
     body::Body,
     objects::{Actor, Item, Part, Placement, Query, Store, Version},
+    storage::BEGINNINGS_MAX,
 };
 
 const VERSIONS_AT_ONCE: usize = 8;
@@ -78,6 +79,45 @@ pub(crate) async fn relocate(
         }
     }
     settle(whole, store.replace(key, old, &new, cause).await).await
+}
+
+/// Moves the data of a version that has just been stored, if the pool of its storage class is no longer `chosen`.
+///
+/// Call it after the commit and before the reply. A pass begins only when all gateways know the new pool, so it finds
+/// every version that this call leaves in the old one.
+pub fn follow_storage_class<'a>(
+    store: &'a Store,
+    key: &'a str,
+    stored: &'a Version,
+    chosen: Option<u64>,
+    actor: &'a dyn Actor,
+) -> BoxFuture<'a, StoreResult<()>> {
+    Box::pin(async move {
+        if stored.data == Data::Nothing || stored.is_inline() {
+            return Ok(());
+        }
+        let (storage, class) = (&store.storage, &stored.attributes.storage_class);
+        let pool = match storage.pool_of(class.as_deref()).await {
+            Err(StoreError::UnknownStorageClass { .. }) => chosen,
+            pool => pool?,
+        };
+        if pool == chosen {
+            return Ok(());
+        }
+        let store = storage.store(&storage.converted(&store.bucket).await?).await?;
+        let is_stored = |now: &Version| now.data == stored.data && now.attributes.storage_class == *class;
+        for _ in 0..BEGINNINGS_MAX {
+            let Some(now) = store.history(key).await?.into_iter().find(is_stored) else { return Ok(()) };
+            match relocate(&store, key, (&now, now.clone()), pool, (actor, None)).await {
+                Ok(true) => return Ok(()),
+                Ok(false) => {}
+                // A pass may have moved the version, and its old data may be gone.
+                Err(StoreError::Cluster(error)) if error.kind == ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Err(StoreError::Busy)
+    })
 }
 
 struct Pass<'a> {
