@@ -583,7 +583,11 @@ impl Store {
             let _exclusive = self.storage.key_locks.lock((self.bucket.id, key.to_owned())).await;
             let mut conflicts = Conflicts::default();
             loop {
-                let upload = self.upload(key, id).await?.ok_or(StoreError::NoSuchUpload)?;
+                let mut upload = self.upload(key, id).await?.ok_or(StoreError::NoSuchUpload)?;
+                // The parts of a replica have no time, so its upload would expire while they arrive.
+                if part.modified_ms == 0 && !upload.object.etag.is_empty() {
+                    upload.started_ms = self.storage.clock.now().now_ms();
+                }
                 actor.check_waiting()?;
                 if on_backend!(self.put_part(key, &upload, part)) {
                     return Ok(());

@@ -6,7 +6,7 @@ use client::classes::s3_index::encode;
 use s3_store::{
     buckets::{VERSIONING, Versioning},
     lifecycle::rules::Clock,
-    objects::{Deletion, Part},
+    objects::{Deletion, Part, Upload, Version},
     options::DAY_MS,
     usage::Usage,
 };
@@ -70,6 +70,26 @@ async fn an_upload_is_idle_from_its_last_part_and_expires_only_if_that_is_set() 
         run_round(&mut worker, day * 24 * 60).await;
         let usage = storage.usage_records().await.unwrap()[&store.bucket.id];
         assert_eq!((usage.all.1, usage.uploads, usage.idle_uploads), (uploads.1, uploads, idle), "day {day}");
+    }
+}
+
+#[tokio::test]
+async fn the_upload_of_a_replica_is_idle_from_its_last_part() {
+    let rig = Rig::start().await;
+    let storage = rig.gateway("a").await;
+    let store = storage.store(&create(&storage, "bucket", false).await).await.unwrap();
+    let (id, object) =
+        (storage.unique_id().await.unwrap(), Version { etag: "etag-2".to_owned(), ..Version::default() });
+    store
+        .begin("key", &Upload { id, started_ms: 1, size: 0, checksum: None, object, guard: Vec::new() })
+        .await
+        .unwrap();
+    let (written, part) = write_data(&store, "key", Some((id, 1))).await;
+    store.put_part("key", id, &part, &Silent).await.unwrap();
+    written.committed();
+    for (days, uploads) in [(1, 1), (3, 0)] {
+        let clock = Clock { now_ms: storage.clock.now().now_ms() + days * DAY_MS, day_ms: DAY_MS };
+        assert_eq!(storage.measure(&store.bucket, clock, 2).await.unwrap().unwrap().uploads.0, uploads);
     }
 }
 
