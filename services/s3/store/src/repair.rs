@@ -79,7 +79,7 @@ impl Storage {
 
     /// A bucket whose record is lost becomes `recovered-ID`, and belongs to `owner`.
     pub async fn repair(&self, owner: &str) -> Result<Repair> {
-        let mut report = Repair::default();
+        let (mut report, has_loss) = (Repair::default(), self.lost_metadata_pg().await?.is_some());
         for table in self.tables() {
             report.repaired.extend(table.replace_lost_partitions().await?);
         }
@@ -95,7 +95,8 @@ impl Storage {
         for bucket in buckets {
             let Layout::Indexed(Record { id, attempt, .. }) = bucket.layout else { continue };
             let leaves = leaves.remove(&(id, attempt)).unwrap_or_default();
-            report.note(&format!("bucket {}", bucket.name), self.repair_index(&index_name(id, attempt), &leaves).await);
+            let outcome = self.repair_index(&index_name(id, attempt), &leaves, has_loss).await;
+            report.note(&format!("bucket {}", bucket.name), outcome);
         }
         // Of several conversions of one bucket, only the newest can have succeeded.
         for ((id, attempt), leaves) in leaves.into_iter().rev() {
@@ -104,9 +105,11 @@ impl Storage {
         Ok(report)
     }
 
-    async fn repair_index(&self, name: &str, leaves: &[LeafId]) -> Result<Vec<String>> {
-        let changes = IndexObjects::new(&self.pools.index, name).repair(leaves).await?;
-        if !changes.is_empty() {
+    async fn repair_index(&self, name: &str, leaves: &[LeafId], has_loss: bool) -> Result<Vec<String>> {
+        let objects = IndexObjects::new(&self.pools.index, name);
+        let changes = objects.repair(leaves).await?;
+        // An earlier repair may have been interrupted before its recount.
+        if !changes.is_empty() || (has_loss && objects.was_repaired(leaves).await?) {
             let index = self.indexes.open(name).await?;
             index.maintain().await?;
             recount(&index).await?;
@@ -122,7 +125,7 @@ impl Storage {
         {
             return Ok(Vec::new());
         }
-        let mut changes = self.repair_index(&index, leaves).await?;
+        let mut changes = self.repair_index(&index, leaves, true).await?;
         let has_versions = unless_missing(async { has_versions(&*self.indexes.open(&index).await?).await }.await)?;
         if has_versions != Some(true) || self.buckets.name_of(id).await?.is_some() {
             return Ok(changes);

@@ -76,6 +76,21 @@ impl<'a> IndexObjects<'a> {
         Ok(false)
     }
 
+    /// Whether a repair has ever created the root or one of these leaves. False for an index that is being destroyed.
+    pub async fn was_repaired(&self, leaves: &[LeafId]) -> Result<bool> {
+        match unless_missing(self.root().omap_header().await)?.as_deref().map(decode_header).transpose()? {
+            Some(Header::Root(root)) if !root.closed && root.next_leaf >= LEAF_MARGIN => return Ok(true),
+            Some(Header::Root(root)) if !root.closed => {}
+            _ => return Ok(false),
+        }
+        for &leaf in leaves {
+            if self.read_leaf(leaf).await?.is_some_and(|(header, _)| header.epoch >= LEAF_MARGIN) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Describes what was replaced. `leaves` are those that the pool lists.
     pub async fn repair(&self, leaves: &[LeafId]) -> Result<Vec<String>> {
         match unless_missing(self.root().omap_header().await)?.as_deref().map(decode_header).transpose()? {

@@ -87,6 +87,33 @@ async fn a_repair_lists_the_uploads_whose_entries_were_lost() {
 }
 
 #[tokio::test]
+async fn a_repeated_repair_finishes_the_recount_of_an_interrupted_one() {
+    let rig = Rig::start().await;
+    let store = start(&rig).await;
+    let mut uploads = Vec::new();
+    for key in (0..20).map(|number| format!("k{number:02}")) {
+        uploads.push((upload(&store, &key, 1).await.id, key));
+    }
+    let lost = leaf_of(&store, &[records::UPLOADS, 0xff]).await;
+    rig.0.lose_pgs_of(std::slice::from_ref(&lost)).await.unwrap();
+    let storage = rig.gateway("b").await;
+    let leaf = storage.pools.index.object_named(lost.name().clone());
+    let mut interrupted = Box::pin(storage.repair("ada"));
+    while leaf.stat().await.is_err() && futures::poll!(&mut interrupted).is_pending() {}
+    drop(interrupted);
+
+    let storage = rig.gateway("c").await;
+    assert!(storage.repair("ada").await.unwrap().failed.is_empty());
+    let (store, mut kept) = (storage.store(&store.bucket).await.unwrap(), 0);
+    for (id, key) in uploads {
+        kept += u64::from(store.upload(&key, id).await.unwrap().is_some());
+    }
+    let listed = store.uploads(&Query { items_max: 100, ..Query::default() }, None).await.unwrap();
+    assert_eq!(listed.items.len() as u64, kept);
+    assert_eq!(storage.usage(&store.bucket).await.unwrap(), (0, 4 * kept));
+}
+
+#[tokio::test]
 async fn an_orphan_scan_keeps_the_data_of_keys_whose_loss_is_not_accepted() {
     let rig = Rig::start().await;
     let store = start(&rig).await;
