@@ -81,14 +81,20 @@ fn part_sizes(own: &[u64], size: u64) -> Vec<u64> {
     }
 }
 
-/// Returns the new version's id, which is empty in a bucket without versioning.
-async fn version_id(reply: Reply, limit: Duration) -> Result<String, Failure> {
-    let id = reply.header("x-amz-version-id").filter(|id| id != "null").unwrap_or_default();
-    let document = reply.document_or_failure(REPLY_BYTES_MAX, limit).await?;
-    // CompleteMultipartUpload may report an error after the status.
-    if Element::parse(&document).is_some_and(|root| root.name == "Error") {
-        return Err(Failure::of(hyper::StatusCode::INTERNAL_SERVER_ERROR, &document));
+/// CompleteMultipartUpload sends its status first. Only a whole document that is no error confirms the object.
+fn check_result(document: &[u8], is_completion: bool) -> Result<(), Failure> {
+    match Element::parse(document) {
+        Some(root) if root.name == "Error" => Err(Failure::of(hyper::StatusCode::INTERNAL_SERVER_ERROR, document)),
+        None if is_completion => Err(Error::retry("the reply to CompleteMultipartUpload has no result").into()),
+        _ => Ok(()),
     }
+}
+
+/// Returns the new version's id, which is empty in a bucket without versioning.
+async fn version_id(reply: Reply, is_completion: bool) -> Result<String, Failure> {
+    let id = reply.header("x-amz-version-id").filter(|id| id != "null").unwrap_or_default();
+    let limit = if is_completion { COMPLETION_TIMEOUT } else { IDLE_TIMEOUT };
+    check_result(&reply.document_or_failure(REPLY_BYTES_MAX, limit).await?, is_completion)?;
     if id.len() > s3_store::objects::migrated::ID_BYTES_MAX {
         return Err(Error::invalid("the destination's version id has more than 1024 bytes").into());
     }
@@ -224,7 +230,7 @@ impl Requests<'_> {
         let document = root_element("CompleteMultipartUpload", NAMESPACE, &listed);
         let complete = || async {
             let reply = self.send(Method::POST, &[("uploadId", upload)], Vec::new(), document.clone()).await?;
-            Ok(version_id(reply, COMPLETION_TIMEOUT).await?)
+            Ok(version_id(reply, true).await?)
         };
         repeat(complete).await
     }
@@ -258,7 +264,7 @@ impl Requests<'_> {
         let sizes = part_sizes(&version.attributes.part_sizes, version.size);
         if sizes.is_empty() {
             let reply = self.put(&[], self.object_headers(), &parts, 0..version.size).await?;
-            return Ok(version_id(reply, IDLE_TIMEOUT).await?);
+            return Ok(version_id(reply, false).await?);
         }
         let created = self.document(Method::POST, &[("uploads", "")], self.object_headers(), String::new()).await?;
         let upload = Element::parse(&created).and_then(|root| root.text("UploadId").map(str::to_owned));
@@ -359,4 +365,15 @@ fn an_object_keeps_its_parts_unless_s3_would_refuse_them() {
         let sizes = part_sizes(&[], size);
         assert!(sizes.iter().sum::<u64>() == size && (2..=PARTS_MAX).contains(&(sizes.len() as u64)));
     }
+}
+
+#[cfg(test)]
+#[test]
+fn only_a_whole_result_confirms_a_completion() {
+    for cut in
+        ["", " \n ", "<?xml version=\"1.0\"?> ", "<Error><Code>Inter", "<Error><Code>InternalError</Code></Error>"]
+    {
+        assert!(check_result(cut.as_bytes(), true).is_err_and(|it| it.error.kind == ErrorKind::Retry), "{cut}");
+    }
+    assert!(check_result(b" \n<CompleteMultipartUploadResult/>", true).is_ok() && check_result(b"", false).is_ok());
 }
