@@ -146,8 +146,8 @@ closable_methods!(
             let request = on_path!(self, mount, path, {
                 let (id, handle) = mount.open(&path, flags, permissions).await?;
                 let appends = flags & libc::O_APPEND != 0;
-                let (is_writable, position) = (flags & libc::O_ACCMODE != libc::O_RDONLY, Mutex::new(Some(0)));
-                let file = Arc::new(OpenFile { mount, path: Name(path), id, handle, is_writable, appends, position });
+                let (access, position) = (flags & libc::O_ACCMODE, Mutex::new(Some(0)));
+                let file = Arc::new(OpenFile { mount, path: Name(path), id, handle, access, appends, position });
                 if appends {
                     *file.position.lock().await = Some(file.size().await?);
                 }
@@ -261,13 +261,19 @@ struct OpenFile {
     path: Name,
     id: InodeId,
     handle: Handle,
-    is_writable: bool,
+    /// `O_RDONLY`, `O_WRONLY` or `O_RDWR`.
+    access: i32,
     appends: bool,
     /// `None` once the file is closed. The lock makes the calls on one file run in turn.
     position: Mutex<Option<u64>>,
 }
 
 impl OpenFile {
+    /// The library's `EBADF` for the wrong access mode would be raised as `ClosedError`.
+    fn refuse_if(&self, access: i32) -> filesystem::Result<()> {
+        if self.access == access { Err(Errno(libc::EINVAL)) } else { Ok(()) }
+    }
+
     async fn size(&self) -> filesystem::Result<u64> {
         Ok(self.mount.library.getattr(self.id).await?.size)
     }
@@ -308,6 +314,7 @@ closable_methods!(
         fn read(&self, py: Python<'_>, length: isize) -> Reply {
             let length = usize::try_from(length).unwrap_or(usize::MAX);
             let request = on_file!(self, file, position, {
+                file.refuse_if(libc::O_WRONLY)?;
                 let mut data = BytesMut::new();
                 while data.len() < length {
                     let (offset, wanted) = (*position + data.len() as u64, (length - data.len()).min(READ_BYTES));
@@ -326,6 +333,7 @@ closable_methods!(
         /// Writes all of `data`, and returns its length.
         fn write(&self, py: Python<'_>, data: Data) -> Reply {
             let request = on_file!(self, file, position, {
+                file.refuse_if(libc::O_RDONLY)?;
                 let mut rest = &data.0[..];
                 while !rest.is_empty() {
                     let written = file.mount.library.write(file.handle, *position, rest).await?;
@@ -364,9 +372,7 @@ closable_methods!(
         /// Shortens the file, or extends it with zeroes.
         fn truncate(&self, py: Python<'_>, size: u64) -> Reply {
             let request = on_file!(self, file, _, {
-                if !file.is_writable {
-                    return Err(Errno(libc::EINVAL));
-                }
+                file.refuse_if(libc::O_RDONLY)?;
                 let (Mount { library, caller, .. }, changes) = (&*file.mount, SetAttr { size: Some(size), ..SetAttr::default() });
                 library.setattr(file.id, &changes, Some(file.handle), caller).await.map(drop)
             });
