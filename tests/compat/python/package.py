@@ -171,10 +171,12 @@ class Files(unittest.TestCase):
         with self.home.open("/data", "a") as file:
             file.write(b"!")
             self.assertEqual(file.tell(), 6)
+            self.assertRaises(ika.InvalidError, file.read)
         self.assertRaises(FileExistsError, self.home.open, "data", "x")
         self.assertRaises(ValueError, self.home.open, "data", "rw")
         with self.home.open("data") as file:
             self.assertRaises(ika.InvalidError, file.truncate, 0)
+            self.assertRaises(ika.InvalidError, file.write, b"x")
         for call, *paths in (self.home.remove, "data/"), (self.home.rename, "data", "missing/"):
             with self.assertRaisesRegex(ika.Error, "Not a directory"):
                 call(*paths)
