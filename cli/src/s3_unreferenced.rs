@@ -104,5 +104,8 @@ pub(crate) async fn run(s3: &Administration, arguments: &UnreferencedArguments, 
         })
     };
     console.show(plain, value)?;
+    if undecided.failed > 0 {
+        console.remark("if a part of an index is missing, run `ika s3 repair` first");
+    }
     undecided.first_error.or(first_error).map_or(Ok(()), Err)
 }

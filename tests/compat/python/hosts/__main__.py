@@ -19,6 +19,7 @@ SCENARIOS = {
     "salvaged-mirror": lost_data.salvaged_mirror,
     "unfound-object": lost_data.unfound_object,
     "lost-root-user": lost_data.lost_root_user,
+    "lost-keys": lost_data.lost_keys,
     "older-disk": lost_data.older_disk,
     "smart": disks.smart,
     "registry": applications.registry,

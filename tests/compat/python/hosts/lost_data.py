@@ -227,6 +227,38 @@ def lost_root_user(site):
         expect(server.s3.request("GET", "/bucket/key") == b"data", "the object has changed")
 
 
+def lost_keys(site: Site) -> None:
+    """The data of the keys in a lost leaf can be saved. It is freed only after the loss is accepted."""
+    server, data = SingleServer(site, 1), random.Random(1).randbytes(5 << 20)
+    objects_of = lambda pool: set(server.run(f"object -p {pool} ls").decode().split())
+    server.start()
+    server.s3.request("PUT", "/lost")
+    server.s3.request("PUT", "/lost/key", data)
+    (leaf,) = [name for name in objects_of(".s3.index") if not name.endswith(".root")]
+    stripes = objects_of(".s3.data")
+    server.s3.request("PUT", "/kept")
+    server.s3.request("PUT", "/kept/key", data[1:])
+    kept = objects_of(".s3.data") - stripes
+    server.stop()
+    server.start()
+    server.run(f"pg record-loss {server.json(f'osd map .s3.index {leaf}')['pgid']}")
+    server.run(f"object -p .s3.index rm {leaf}")
+    unchecked = server.attempt("s3 repair --unreferenced")
+    expect(unchecked.returncode and b"`ika s3 repair`" in unchecked.stderr, str(unchecked))
+    server.run("s3 repair")
+    saved = server.first.with_name("saved")
+    remove = f"s3 repair --unreferenced --save {saved} --remove --yes-i-really-mean-it"
+    refused = server.attempt(remove)
+    expect(refused.returncode and b"--forget-lost" in refused.stderr, str(refused))
+    server.run("affected --forget-lost --yes-i-really-mean-it")
+    (found,) = server.json(remove)["unreferenced"]
+    expect((found["bucket"], found["key"]) == ("lost", "key"), str(found))
+    expect((saved / found["id"]).read_bytes() == data, "the saved file differs")
+    server.run("s3 gc")
+    expect(objects_of(".s3.data") == kept, f"the pool has {objects_of('.s3.data')}")
+    expect(server.s3.request("GET", "/kept/key") == data[1:], "the object of the other bucket has changed")
+
+
 def older_disk(site):
     """The power fails right after the only write since the copy of a disk, so no commit floor need cover it."""
     server = SingleServer(site, 3)

@@ -50,6 +50,11 @@ fn an_object_that_was_given_up_does_not_read_as_zeros() -> Result<()> {
 }
 
 #[test]
+fn the_data_of_lost_keys_is_saved_and_freed() -> Result<()> {
+    run_with("lost-keys", &[], &[])
+}
+
+#[test]
 #[ignore = "starts many servers: ./dev test --long"]
 fn a_server_without_its_root_user_waits_for_the_repair() -> Result<()> {
     run_with("lost-root-user", &[], &[])
