@@ -104,9 +104,25 @@ pub struct Request {
     pub restart: BTreeMap<String, i32>,
     /// The CRUSH weights that the OSDs had before the drain, as text.
     pub weights: BTreeMap<String, String>,
+    /// The OSDs that the operator had marked out before the drain. They stay out when the drain is cancelled.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub marked_out: BTreeSet<String>,
     /// Whether the planner must still unset the host's `noout` flag after a maintenance.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unset_noout: bool,
+}
+
+impl Request {
+    /// Records the state of an OSD that is about to be drained. A repeated drain keeps the record of an OSD whose CRUSH
+    /// weight is already 0, because the drain itself may have marked that OSD out.
+    pub(crate) fn record_before_drain(&mut self, osd: OsdId, crush_weight: f64, is_marked_out: bool) {
+        if crush_weight > 0.0 {
+            let item = format!("osd.{osd}");
+            self.marked_out.remove(&item);
+            self.marked_out.extend(is_marked_out.then(|| item.clone()));
+            self.weights.insert(item, format!("{crush_weight:.5}"));
+        }
+    }
 }
 
 /// The roles that the planner has given a host.
@@ -301,6 +317,19 @@ pub(crate) mod tests {
             let read: HostRequest = serde_json::from_str(&text).unwrap();
             assert_eq!(read.is_draining(), state == HostState::Draining);
         }
+    }
+
+    #[test]
+    fn a_repeated_drain_remembers_which_osds_were_out_before_it() {
+        let mut request = Request::default();
+        request.record_before_drain(OsdId(0), 1.5, false);
+        request.record_before_drain(OsdId(1), 2.0, true);
+        let mut repeated: Request = serde_json::from_str(&serde_json::to_string(&request).unwrap()).unwrap();
+        repeated.record_before_drain(OsdId(0), 0.0, true);
+        repeated.record_before_drain(OsdId(1), 0.0, true);
+        assert_eq!(repeated, request);
+        assert_eq!(Vec::from_iter(repeated.marked_out), ["osd.1"]);
+        assert_eq!(Vec::from_iter(repeated.weights.into_values()), ["1.50000", "2.00000"]);
     }
 
     #[test]

@@ -105,13 +105,15 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
         check_capacity(cluster, &osds, &subject, kept_permille.into()).await?;
     }
     let usage: OsdDf = query(cluster, "osd df", &[]).await?;
-    let weight = |osd: &OsdId| {
-        let weight = usage.nodes.iter().find(|row| row.id == osd.0)?.crush_weight.get();
-        (weight > 0.0).then(|| (format!("osd.{osd}"), format!("{weight:.5}")))
-    };
+    // An automatic out does not count: after the drain's `osd out`, only the undrain would mark that OSD in again.
+    let is_marked_out =
+        |osd: &OsdId| map.osds.get(osd).is_some_and(|state| !state.is_in() && state.weight_before_out.is_none());
     send_request(cluster, name, |request| {
         request.state = HostState::Draining;
-        request.weights.extend(osds.iter().filter_map(weight));
+        for osd in &osds {
+            let Some(row) = usage.nodes.iter().find(|row| row.id == osd.0) else { continue };
+            request.record_before_drain(*osd, row.crush_weight.get(), is_marked_out(osd));
+        }
     })
     .await?;
     say(&format!("draining host {name}; `ika host undrain {name}` cancels"));
@@ -159,14 +161,17 @@ async fn obstacle_to_removal(cluster: &Cluster, name: &str) -> Result<Option<Str
     Ok((!report.is_safe).then_some(reply.status))
 }
 
-/// Cancels a drain: the OSDs get their weights back, and the host may receive roles again.
+/// Cancels a drain: the OSDs get their weights back, and the host may receive roles again. An OSD that the operator had
+/// marked out before the drain stays out.
 pub async fn undrain_host(cluster: &Cluster, name: &str) -> Result<()> {
     let host = load_host(cluster, name).await?;
     check_state(&host, &[HostState::Draining])?;
     for osd in host.osds(cluster) {
         let item = format!("osd.{osd}");
         let Some(weight) = host.request.weights.get(&item) else { continue };
-        command(cluster, "osd in", &[("ids", &osd.to_string())]).await?;
+        if !host.request.marked_out.contains(&item) {
+            command(cluster, "osd in", &[("ids", &osd.to_string())]).await?;
+        }
         command(cluster, "osd crush reweight", &[("name", &item), ("weight", weight)]).await?;
     }
     send_request(cluster, name, |request| *request = Request { number: request.number, ..Request::default() })

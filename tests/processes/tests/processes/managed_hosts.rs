@@ -242,6 +242,12 @@ fn hosts_are_upgraded_maintained_and_replaced_under_load() -> Result<()> {
         fleet.ika("host drain h0")?;
         fleet.ika("host undrain h0")?;
         ensure!(fleet.ika("osd df")?["nodes"][0]["crush_weight"].as_f64() > Some(0.0));
+        let is_in = || anyhow::Ok(fleet.ika("osd dump")?["osds"][0]["in"] == 1);
+        ensure!(is_in()?);
+        for line in ["osd out 0", "host drain h0", "host undrain h0"] {
+            fleet.ika(line)?;
+        }
+        ensure!(!is_in()?, "the undrain has marked in an OSD that was out before the drain");
         fleet.ika("host drain h0")?;
         let as_first_host = format!("status --name client.host.h0 --config {}", fleet.config(0).display());
         fleet.ika(&as_first_host)?;
