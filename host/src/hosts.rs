@@ -38,7 +38,9 @@ pub use crate::{
         options::{daemon_options, restart_daemons, set_daemon_options},
         server::{Server, ServerAddresses, ServerOptions},
         setup::{HostOptions, SetUp, Supervisor, init, is_managed, is_managed_join, join},
-        upgrade::{UpgradeStatus, set_upgrade_paused, upgrade, upgrade_directory, upgrade_status},
+        upgrade::{
+            UpgradeStatus, resume_directory_upgrade, set_upgrade_paused, upgrade, upgrade_directory, upgrade_status,
+        },
     },
     daemons::{confinement::exec_daemon, systemd::SYSTEM_DIRECTORY},
     directory::mode::{FloatingAddress, HostRole, HostState},

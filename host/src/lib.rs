@@ -10,6 +10,7 @@
 //! DIR/etc/NAME/       one daemon's configuration, keyring and arguments
 //! DIR/run/NAME        process id and start time of each running daemon
 //! DIR/agent/          the same record for an agent with restarts off
+//! DIR/restarting/NAME present from when an upgrade stops the daemon until it runs again
 //! DIR/log/NAME.log    the daemon's log
 //! DIR/removed/        data directories of purged OSDs that may still hold data
 //! DIR/lock            held while a command starts, stops or changes daemons

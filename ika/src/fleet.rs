@@ -173,7 +173,11 @@ pub fn device(arguments: &Device) -> ExitCode {
 /// Runs `ika upgrade`.
 pub fn upgrade(arguments: &Upgrade) -> ExitCode {
     let data = if let UpgradeVerb::Start { data, .. } = &arguments.verb { data.as_deref() } else { None };
-    connected(&arguments.connection, data, async |cluster, console, progress| {
+    reported(&arguments.connection, async |console, progress| {
+        if let Some(data) = data {
+            hosts::resume_directory_upgrade(data, &own_program()?, progress).await?;
+        }
+        let cluster = &connect(&arguments.connection, data).await?;
         let (text, value) = match &arguments.verb {
             UpgradeVerb::Start { data, accept_downtime } => {
                 let restarted = match data {
@@ -215,13 +219,18 @@ pub fn connected(
     work: impl AsyncFnOnce(&Cluster, Console, Progress<'_>) -> Result<()>,
 ) -> ExitCode {
     reported(options, async |console, progress| {
-        let named = options.config.clone().or_else(|| data.map(|data| data.join("ika.toml")));
-        let mut config = cli::load_config(named.as_deref())?;
-        config.name = options.name.clone().unwrap_or(config.name);
-        config.keyring = options.keyring.as_ref().map(absolute).transpose()?.or(config.keyring);
-        let cluster = cli::unless_quorum_is_lost(&config, options.timeout, Cluster::connect(&config)).await?;
+        let cluster = connect(options, data).await?;
         work(&cluster, console, progress).await
     })
+}
+
+async fn connect(options: &Connection, data: Option<&Path>) -> Result<Cluster> {
+    let named = options.config.clone().or_else(|| data.map(|data| data.join("ika.toml")));
+    let mut config = cli::load_config(named.as_deref())?;
+    config.name = options.name.clone().unwrap_or(config.name);
+    config.keyring = options.keyring.as_ref().map(absolute).transpose()?.or(config.keyring);
+    let cluster = Box::pin(cli::unless_quorum_is_lost(&config, options.timeout, Cluster::connect(&config))).await?;
+    Ok(cluster)
 }
 
 /// Runs `work` until the timeout or a signal. Errors and exit codes have the same form as those of cluster commands.

@@ -19,7 +19,7 @@ use crate::{
     },
     daemons::{
         launch::{Launcher, Progress, READY_TIMEOUT},
-        stop::stop_selected,
+        stop::{RESTARTING_DIRECTORY, clear_restarting, is_marked_restarting, mark_restarting, stop_selected},
     },
     directory::{
         folder::Folder,
@@ -174,6 +174,32 @@ pub async fn upgrade(cluster: &Cluster, accept_downtime: bool, say: Progress<'_>
 /// Polls, half a second apart, for which a new process must last: longer than an agent takes to report its exit.
 const STABLE_POLLS: u32 = 3;
 
+/// Starts the daemons that an interrupted or failed [`upgrade_directory`] has left stopped. Call it before connecting
+/// to the cluster, because the quorum may depend on such a daemon.
+pub async fn resume_directory_upgrade(data: &Path, program: &Path, say: Progress<'_>) -> Result<()> {
+    if !data.join(RESTARTING_DIRECTORY).exists() || Folder::snapshot(data)?.managed().is_some() {
+        return Ok(());
+    }
+    let folder = Folder::open(data)?;
+    Box::pin(complete_restarts(&folder, program, say)).await
+}
+
+/// Starts the daemons that are marked as restarting, and clears the marks of those that run `program`.
+async fn complete_restarts(folder: &Folder, program: &Path, say: Progress<'_>) -> Result<()> {
+    let mut launcher = Launcher::new(program, say);
+    launcher.start(folder, READY_TIMEOUT, |daemon| is_marked_restarting(folder.path(), &daemon.name)).await;
+    for name in &launcher.report.started {
+        clear_restarting(folder.path(), name)?;
+    }
+    for name in &launcher.report.running {
+        // An outdated process may still be shutting down.
+        if RunningProcess::find(&folder.run_path(name))?.is_some_and(|process| !process.is_outdated(program)) {
+            clear_restarting(folder.path(), name)?;
+        }
+    }
+    launcher.report.check().context("the upgrade has stopped")
+}
+
 /// Upgrades the daemons of a directory of `ika up` or `ika join` to `program`. Returns how many were restarted.
 pub async fn upgrade_directory(
     cluster: &Cluster,
@@ -197,6 +223,8 @@ pub async fn upgrade_directory(
         outdated.extend(process.is_outdated(program).then_some((host, daemon.name, process.pid)));
     }
     let restarted = outdated.len();
+    // After the search, so that a daemon that is still shutting down is either outdated or started here.
+    resume_directory_upgrade(data, program, say).await?;
     // One OSD at a time, because the pools of such a cluster may have all their replicas on this host.
     let single = |step: Step| {
         step.daemons.into_iter().map(move |daemon| Step { host: step.host.clone(), daemons: [daemon].into() })
@@ -204,10 +232,10 @@ pub async fn upgrade_directory(
     for step in plan_steps(outdated).into_iter().flat_map(single) {
         wait_until(say, async || obstacle_to_step(cluster, &step, accept_downtime).await).await?;
         let before = cluster.refresh_map().await?.epoch;
-        let (folder, mut launcher) = (Folder::open(data)?, Launcher::new(program, say));
+        let folder = Folder::open(data)?;
+        step.daemons.keys().try_for_each(|name| mark_restarting(folder.path(), name))?;
         stop_selected(&folder, |name| step.daemons.contains_key(name)).await?;
-        launcher.start(&folder, READY_TIMEOUT, |daemon| step.daemons.contains_key(&daemon.name)).await;
-        launcher.report.check().context("the upgrade has stopped")?;
+        Box::pin(complete_restarts(&folder, program, say)).await?;
         drop(folder);
         wait_until(say, async || obstacle_to_serving(cluster, &step, before).await).await?;
     }

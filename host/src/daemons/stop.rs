@@ -55,7 +55,31 @@ pub async fn down_where(path: &Path, selected: impl Fn(&str) -> bool) -> Result<
 /// Holds one empty file per daemon that the host agent must not restart. Only a managed host has this directory.
 pub(crate) const STOPPED_DIRECTORY: &str = "stopped";
 
+/// Holds one empty file per daemon that an upgrade stops and has yet to start again. A managed host lacks this
+/// directory, because its agent starts such daemons.
+pub(crate) const RESTARTING_DIRECTORY: &str = "restarting";
+
+pub(crate) fn mark_restarting(path: &Path, name: &str) -> Result<()> {
+    let directory = path.join(RESTARTING_DIRECTORY);
+    let marked = fs::create_dir_all(&directory).and_then(|()| fs::write(directory.join(name), ""));
+    marked.with_context(|| format!("write to {}", directory.display()))
+}
+
+pub(crate) fn is_marked_restarting(path: &Path, name: &str) -> bool {
+    path.join(RESTARTING_DIRECTORY).join(name).exists()
+}
+
+pub(crate) fn clear_restarting(path: &Path, name: &str) -> Result<()> {
+    if !is_marked_restarting(path, name) {
+        return Ok(());
+    }
+    let marker = path.join(RESTARTING_DIRECTORY).join(name);
+    fs::remove_file(&marker).with_context(|| format!("remove {}", marker.display()))
+}
+
+/// Keeps the agent and a repeated upgrade from starting the daemon.
 pub(crate) fn mark_stopped(path: &Path, name: &str) -> Result<()> {
+    clear_restarting(path, name)?;
     let directory = path.join(STOPPED_DIRECTORY);
     if !directory.exists() {
         return Ok(());

@@ -152,6 +152,22 @@ fn what_cannot_be_is_refused_with_a_sentence() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_upgrade_starts_only_the_daemon_that_it_has_left_stopped() -> Result<()> {
+    let cluster = TestCluster::start_sized(1, 1, 1 << 30).await?;
+    cluster.stop("osd.0").await?;
+    let running = || local::running_daemons(cluster.path()).into_keys().collect::<Vec<_>>();
+    // A program that cannot start leaves the same state as a kill between the stop and the start.
+    let client = cluster.connect().await?;
+    let failed =
+        local::hosts::upgrade_directory(&client, cluster.path(), Path::new("/bin/false"), true, &mut |_| {}).await;
+    ensure!(failed.is_err() && running() == ["mgr.x"], "{failed:?} {:?}", running());
+    cluster.ika_json(&["upgrade", "start", "--timeout", "60", "--data", text(cluster.path())])?;
+    ensure!(running() == ["mgr.x", "mon.a"], "{:?}", running());
+    ensure!(fs::read_dir(cluster.path().join("restarting"))?.next().is_none());
+    Ok(())
+}
+
 #[tokio::test]
 async fn a_program_starts_uses_and_stops_a_cluster() -> Result<()> {
     let cluster = TestCluster::start_sized(1, 1, 1 << 30).await?;
