@@ -28,7 +28,7 @@ use super::{disk_uses::backups_behind, duties::Agent};
 use crate::{
     daemons::keys::monitor_config,
     directory::{
-        folder::{Folder, Overwrite},
+        folder::Folder,
         labels::{BACKUP_FILE, BACKUPS_DIRECTORY, holds_osd, provide_backups_directory},
     },
     system::{
@@ -62,7 +62,7 @@ pub(super) async fn back_up_monitors(agent: &Agent) {
                 let behind = backups_behind(&folder);
                 let current = folder.attached_directories().filter(|(_, directory)| !behind.contains(directory));
                 let rotated: Vec<_> = current.map(|(osd, directory)| keep_daily_in(directory, *osd)).collect();
-                rotated.into_iter().fold(own.and(repair_copies(&folder)), Result::and)
+                rotated.into_iter().fold(own.and(folder.repair_copies()), Result::and)
             };
             tokio::task::spawn_blocking(write).await?
         };
@@ -94,10 +94,6 @@ pub fn preserve_monitor_backup(directory: &Path, epoch: Epoch) -> Result<Option<
     let name = format!("{BACKUP_FILE}.before-epoch-{epoch}");
     write_private(&backups, &name, &bytes)?;
     Ok(Some(backups.join(name)))
-}
-
-fn repair_copies(seen: &Folder) -> Result<()> {
-    if seen.has_outdated_copies()? { Folder::open(seen.path())?.update_copies(Overwrite::All) } else { Ok(()) }
 }
 
 fn keep_daily_in(directory: &Path, osd: Uuid) -> Result<()> {

@@ -344,6 +344,14 @@ impl Server {
         daemon.map_or(Ok(()), |daemon| clear_stopped(&folder, &daemon.name))
     }
 
+    /// Creates an empty file that later starts depend on, such as `restore-finished`, and copies it to the further
+    /// directories. Call it after [`Self::start_storage`].
+    pub async fn set_marker(&self, name: &'static str) -> Result<()> {
+        let folder = Folder::snapshot(self.directory())?;
+        // The agent runs on the caller's thread, and may have to release the directory's lock first.
+        tokio::task::spawn_blocking(move || folder.set_marker(name)).await?
+    }
+
     /// Connects as `client.admin`.
     pub async fn connect(&self) -> Result<Cluster> {
         connect(&Folder::snapshot(self.directory())?.config(), READY_TIMEOUT).await.context("connect to the monitors")

@@ -9,7 +9,6 @@ use anyhow::{Context, Result, bail, ensure};
 use cli_backup::ServerRestore;
 use client::{Cluster, ErrorKind};
 use local::hosts::{HostRole, Server};
-use platform::durable::Replacement;
 use s3::Administration;
 
 use super::{provisioning::Pending, root_user, settings::Settings};
@@ -77,7 +76,7 @@ impl Restore {
         if server.directory().join(FINISHED_FILE).exists() {
             return Ok(false);
         }
-        mark(server.directory(), BEGUN_FILE)?;
+        server.set_marker(BEGUN_FILE).await?;
         server.hold(HostRole::S3)?;
         server.hold(HostRole::Mgr)?;
         if self.0.plan().has_file_systems() {
@@ -108,17 +107,12 @@ impl Restore {
             }
             _ => {}
         }
-        mark(server.directory(), FINISHED_FILE)?;
+        server.set_marker(FINISHED_FILE).await?;
         match Pending::hold_services(server, settings)? {
             Some(pending) => pending.finish().await,
             None => [HostRole::Mgr, HostRole::S3].into_iter().try_for_each(|role| server.release(role)),
         }
     }
-}
-
-fn mark(directory: &Path, name: &str) -> Result<()> {
-    let path = directory.join(name);
-    Replacement::of(&path).write("").with_context(|| format!("write {}", path.display()))
 }
 
 /// Removes the file with the dashboard's generated password if the backup has replaced that password.
@@ -140,8 +134,8 @@ async fn remove_replaced_password(admin: &Cluster, directory: &Path) -> Result<(
 fn only_a_restore_that_has_begun_and_not_ended_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     Restore::check_finished(directory.path()).unwrap();
-    mark(directory.path(), BEGUN_FILE).unwrap();
+    fs::write(directory.path().join(BEGUN_FILE), "").unwrap();
     Restore::check_finished(directory.path()).unwrap_err();
-    mark(directory.path(), FINISHED_FILE).unwrap();
+    fs::write(directory.path().join(FINISHED_FILE), "").unwrap();
     Restore::check_finished(directory.path()).unwrap();
 }

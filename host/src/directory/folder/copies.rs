@@ -8,7 +8,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use platform::hangs::{Operation, in_directory};
 use types::ClusterId;
 
@@ -34,6 +34,22 @@ pub(crate) enum Overwrite {
 }
 
 impl Folder {
+    /// Creates one of the [`MARKERS`] and copies it. The caller must not hold the lock. A failed copy is only logged;
+    /// the agent repeats it.
+    pub(crate) fn set_marker(&self, name: &str) -> Result<()> {
+        ensure!(MARKERS.contains(&name), "invalid marker `{name}`: expected one of {}", MARKERS.join(", "));
+        write_private(&self.path, name, "")?;
+        if let Err(error) = self.repair_copies() {
+            tracing::warn!("cannot update a copy of {name}: {error:#}");
+        }
+        Ok(())
+    }
+
+    /// Takes the lock and rewrites the copies, if one is outdated. The monitor must have started.
+    pub(crate) fn repair_copies(&self) -> Result<()> {
+        if self.has_outdated_copies()? { Self::open(&self.path)?.update_copies(Overwrite::All) } else { Ok(()) }
+    }
+
     /// Whether a mounted directory lacks the present file or a marker. Needs no lock, and fails if a disk hangs
     /// and all other copies are current.
     pub(crate) fn has_outdated_copies(&self) -> Result<bool> {

@@ -1,7 +1,11 @@
 //! Tests of the cluster directory.
 
 use super::*;
-use crate::directory::{added_osds::Medium, plan::simulated_host};
+use crate::directory::{
+    added_osds::Medium,
+    labels::{DirectoryLabel, LABEL_FILE},
+    plan::simulated_host,
+};
 
 const TOPOLOGY: Topology = Topology {
     mons: 3,
@@ -79,6 +83,22 @@ fn removing_an_osd_keeps_its_data_and_the_hosts_of_the_others() {
     assert_eq!(simulated_host(&folder, OsdId(7)), host);
     folder.remove_osd(OsdId(1)).unwrap();
     assert_eq!((folder.osds(), folder.osd_count()), ([0, 2, 7].map(OsdId).to_vec(), 3));
+}
+
+#[test]
+fn a_new_marker_survives_the_loss_of_the_cluster_directory() -> Result<()> {
+    let [main, further, replacement] = [tempfile::tempdir()?, tempfile::tempdir()?, tempfile::tempdir()?];
+    let (cluster, osd) = (ClusterId(Uuid::from_random(random_bytes()?)), AddedOsd::new(Medium::SizeBytes(1))?);
+    fs::write(further.path().join(LABEL_FILE), toml::to_string(&DirectoryLabel { cluster, osd_uuid: osd.uuid })?)?;
+    let config = Config::new(cluster, ClusterKey(random_bytes()?), vec![SocketAddr::new(TOPOLOGY.listen, 3300)]);
+    let mode = Mode::new_managed("server", Managed::new(false, 3300, None));
+    let topology = Topology::of_host(TOPOLOGY.listen, 1 << 30);
+    Folder::make_host(main.path(), config, mode, topology, None)?.put_directory(osd, further.path())?;
+
+    Folder::snapshot(main.path())?.set_marker("restore-finished")?;
+    SavedCopy::newest(std::iter::once(further.path()))?.restore(replacement.path())?;
+    assert!(replacement.path().join("restore-finished").exists());
+    Ok(())
 }
 
 #[test]

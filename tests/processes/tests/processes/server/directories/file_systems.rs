@@ -120,6 +120,7 @@ fn check(test: &str, mounts: &str, names: &[&str], [snapshot, release]: [&str; 2
         machine.shell("for each in */; do sync -f $each; done")?;
         let running =
             Running::start(server(&paths)?.args(["--restore", &backups, "--passphrase-file", &passphrase])).await?;
+        ensure!(paths[1..].iter().all(|path| path.join("backups/restore-finished").exists()));
         ika(data, "backup resume")?;
 
         wait_for_health(data).await?;
