@@ -67,6 +67,7 @@ pub fn join_options(setup: &HostSetup, data: PathBuf) -> Result<JoinOptions> {
 
 fn host_options(setup: &HostSetup) -> Result<HostOptions> {
     let mut options = HostOptions::default();
+    options.given_host.clone_from(&setup.host);
     options.automatic_roles = setup.role.iter().any(|role| role == "auto");
     if options.automatic_roles && setup.role.len() > 1 {
         bail!("invalid --role: `auto` cannot be combined with other roles");
@@ -102,7 +103,7 @@ pub fn init(arguments: &Init) -> Result<()> {
     if let (Some(set_up), Some(subnets)) = (&set_up, &arguments.cluster_network) {
         current_thread()?.block_on(set_cluster_network(&set_up.directory, subnets))?;
     }
-    finish(&arguments.setup, set_up)
+    finish(set_up)
 }
 
 /// Adds this host to a managed cluster, or adds disks to it and starts its daemons.
@@ -111,14 +112,11 @@ pub async fn join(setup: &HostSetup, mut options: JoinOptions) -> Result<()> {
         options.data = SYSTEM_DIRECTORY.into();
     }
     options.data = std::path::absolute(&options.data)?;
-    finish(setup, hosts::join(options, &host_options(setup)?, &mut say).await?)
+    finish(hosts::join(options, &host_options(setup)?, &mut say).await?)
 }
 
-fn finish(setup: &HostSetup, set_up: Option<SetUp>) -> Result<()> {
+fn finish(set_up: Option<SetUp>) -> Result<()> {
     let Some(set_up) = set_up else { return print("The checks passed; nothing was changed.\n") };
-    if setup.host.as_ref().is_some_and(|given| *given != set_up.host) {
-        say(&format!("warning: --host applies only to a new host; host {} keeps its name", set_up.host));
-    }
     let mut text = format!("Host {} runs {}.\n", set_up.host, set_up.daemons.join(", "));
     let monitors = set_up.monitors.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     row(&mut text, "directory", set_up.directory.display());

@@ -64,6 +64,8 @@ pub enum Supervisor {
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct HostOptions {
+    /// The name from `--host`, which an existing host ignores with a warning. A new host gets [`JoinOptions::host`].
+    pub given_host: Option<String>,
     /// The roles besides OSDs. `None` keeps the previous choice, which on a new host is automatic placement.
     pub roles: Option<BTreeSet<HostRole>>,
     /// Returns a host to automatic placement.
@@ -253,7 +255,7 @@ async fn open_existing(
     if before.systemd {
         systemd::check(&options.data, &options.program)?;
     }
-    for option in ignored_options(more, &before, &seen.topology()) {
+    for option in ignored_options(more, host, &before, &seen.topology()) {
         launcher.say(&format!("warning: {option} applies only to a new host; host {host} keeps its present value"));
     }
     if more.dry_run {
@@ -273,11 +275,12 @@ async fn open_existing(
 }
 
 /// The options that differ from what an existing host has stored, and cannot change it.
-fn ignored_options(given: &HostOptions, managed: &Managed, topology: &Topology) -> Vec<&'static str> {
+fn ignored_options(given: &HostOptions, host: &str, managed: &Managed, topology: &Topology) -> Vec<&'static str> {
     let differs = |given: Option<u16>, stored: Option<SocketAddr>| {
         given.is_some_and(|port| stored.is_none_or(|stored| stored.port() != port))
     };
     let options = [
+        ("--host", given.given_host.as_deref().is_some_and(|name| name != host)),
         ("--mon-port", given.monitor_port.is_some_and(|port| port != managed.monitor_port)),
         ("--s3-port", differs(given.s3_port, topology.s3)),
         ("--dashboard-port", differs(given.dashboard_port, topology.dashboard)),
@@ -448,12 +451,16 @@ mod tests {
     fn only_options_that_differ_from_the_stored_ones_are_reported() {
         let s3: SocketAddr = "192.0.2.1:7480".parse().unwrap();
         let topology = Topology { s3: Some(s3), ..Topology::of_host(s3.ip(), 0) };
-        let ignored = |monitor_port, s3_port, supervisor| {
-            let given = HostOptions { monitor_port, s3_port, supervisor, ..HostOptions::default() };
-            ignored_options(&given, &Managed::new(false, 3300, None), &topology)
+        let ignored = |host: Option<&str>, monitor_port, s3_port, supervisor| {
+            let given_host = host.map(str::to_owned);
+            let given = HostOptions { given_host, monitor_port, s3_port, supervisor, ..HostOptions::default() };
+            ignored_options(&given, "a", &Managed::new(false, 3300, None), &topology)
         };
-        assert!(ignored(None, None, None).is_empty());
-        assert!(ignored(Some(3300), Some(7480), Some(Supervisor::Agent)).is_empty());
-        assert_eq!(ignored(Some(1), Some(2), Some(Supervisor::Systemd)), ["--mon-port", "--s3-port", "--supervisor"]);
+        assert!(ignored(None, None, None, None).is_empty());
+        assert!(ignored(Some("a"), Some(3300), Some(7480), Some(Supervisor::Agent)).is_empty());
+        assert_eq!(
+            ignored(Some("b"), Some(1), Some(2), Some(Supervisor::Systemd)),
+            ["--host", "--mon-port", "--s3-port", "--supervisor"]
+        );
     }
 }
