@@ -76,8 +76,10 @@ pub(crate) async fn run(Pools { metadata, data }: &Pools, cause: &str, now: Time
     Ok(CheckReport { is_repaired: true, ..salvage.report })
 }
 
-/// The indexes of each file's data objects.
-async fn list_files(data: &Pool) -> Result<BTreeMap<Ino, Vec<u64>>> {
+/// The indexes of each file's data objects, in any order.
+pub(crate) type Files = BTreeMap<Ino, Vec<u64>>;
+
+pub(crate) async fn list_files(data: &Pool) -> Result<Files> {
     let (mut files, mut objects) = (BTreeMap::<_, Vec<_>>::new(), data.objects());
     while let Some(object) = objects.try_next().await? {
         if let Some((ino, index)) = parse_object_name(&object.name) {
@@ -91,7 +93,7 @@ async fn reconcile(
     salvage: &mut Salvage,
     index: &Index<Leaves>,
     data: &Pool,
-    files: BTreeMap<Ino, Vec<u64>>,
+    files: Files,
     now: Timestamp,
 ) -> Result<()> {
     let read = |(ino, objects): (Ino, Vec<u64>)| async move {

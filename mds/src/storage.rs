@@ -5,7 +5,7 @@
 use std::{
     ops::Range,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -16,7 +16,7 @@ use client::{Cluster, OpBuilder, Pool, SnapshotContext, SnapshotId, mds::Volume}
 use futures::{StreamExt, TryStreamExt, stream};
 use index::{BATCH_BYTES_MAX, BATCH_ITEMS_MAX, Batch, Index, Outcome, Request, Settings, Transport};
 use mds_state::{
-    Config, Errno, Ino, Io, IoResult, OBJECT_BYTES, Stored, change_log,
+    Config, Errno, FILE_BYTES_MAX, Ino, Io, IoResult, OBJECT_BYTES, Stored, change_log,
     format::{
         self, Change, INDEX_NAME, JOURNAL_NAME, Key, RESIDENT_PREFIX, SALVAGE_NAME, Snapshot, SnapshotIds,
         object_extents, object_name,
@@ -25,13 +25,14 @@ use mds_state::{
     startup::Found,
 };
 use platform::random_number;
-use tokio::time::Instant;
+use tokio::{sync::OnceCell, time::Instant};
 use types::{ClientId, Error, ErrorCode, ErrorKind, Result};
 
 use crate::{
     daemon::is_fenced,
     journal::Journal,
     logged_index::LoggedIndex,
+    salvage::{Files, list_files},
     snapshot_indexes::SnapshotIndexes,
     snapshot_records::{self, SnapshotRecords},
 };
@@ -175,6 +176,8 @@ pub(crate) struct Storage {
     damage: Mutex<Option<String>>,
     /// The last error after which an operation was repeated, and its time.
     refusal: Mutex<Option<(String, Instant)>>,
+    /// The listing of the data pool that the running searches share. No client can write a file that is searched.
+    listing: Mutex<Weak<OnceCell<Files>>>,
 }
 
 impl Storage {
@@ -216,7 +219,7 @@ impl Storage {
             journal.reset(0).await?;
         }
         let snapshot_records = SnapshotRecords::open(&pools.metadata, &stored.resident).await?;
-        let (snapshot_indexes, full_until, damage, refusal) = Default::default();
+        let (snapshot_indexes, full_until, damage, refusal, listing) = Default::default();
         Ok((
             Self {
                 pools,
@@ -228,6 +231,7 @@ impl Storage {
                 full_until,
                 damage,
                 refusal,
+                listing,
             },
             stored,
         ))
@@ -312,6 +316,9 @@ impl Storage {
             &Io::Blocklist(client) => {
                 return Ok(IoResult::Barrier(metadata.cluster().blocklist(ClientId(client)).await?.0));
             }
+            Io::Probe { ino, range } if *range == (0..FILE_BYTES_MAX) => {
+                return self.search(*ino).await.map(IoResult::DataEnd);
+            }
             Io::Probe { ino, range } => return self.probe(*ino, range.clone()).await.map(IoResult::DataEnd),
             Io::Trim { ino, ranges, context } => {
                 trim(&preserving(data, context)?.using_reserve(), *ino, ranges.clone()).await?;
@@ -350,6 +357,26 @@ impl Storage {
     async fn checkpoint(&self, through: u64, changes: &[Change], context: &Context) -> Result<()> {
         self.index.store(changes, context, self.log_bytes_max.load(Ordering::Relaxed)).await?;
         self.journal.trim(through).await
+    }
+
+    /// Finds the end of a file's data, however large its holes are.
+    async fn search(&self, ino: Ino) -> Result<u64> {
+        let listing = {
+            let mut shared = lock(&self.listing);
+            let listing = shared.upgrade().unwrap_or_default();
+            *shared = Arc::downgrade(&listing);
+            listing
+        };
+        let files = listing.get_or_try_init(|| list_files(&self.pools.data)).await?;
+        let mut indexes = files.get(&ino).cloned().unwrap_or_default();
+        indexes.sort_unstable();
+        while let Some(index) = indexes.pop() {
+            let end = self.probe(ino, index * OBJECT_BYTES..(index + 1) * OBJECT_BYTES).await?;
+            if end > 0 {
+                return Ok(end);
+            }
+        }
+        Ok(0)
     }
 
     /// Reads every object of the range, which also fences the lost writer there.

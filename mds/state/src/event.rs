@@ -186,6 +186,7 @@ pub enum Io {
     /// Blocklists a client permanently. Returns `Barrier`.
     Blocklist(u64),
     /// Reads the size of every data object in the range. Returns `DataEnd`, which is zero if there is no data.
+    /// The range `0..FILE_BYTES_MAX` of a rebuilt inode has no writer to fence, so the shell lists the objects instead.
     Probe { ino: Ino, range: Range<u64> },
     /// Removes the data of a file from the start of each range to the end of that range's last object.
     Trim { ino: Ino, ranges: Vec<Range<u64>>, context: Context },

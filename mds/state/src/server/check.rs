@@ -15,7 +15,7 @@ use super::{
     jobs::{Job, Step},
 };
 use crate::{
-    Credentials, Errno, FILE_BYTES_MAX, FileKind, Ino, Inode, OBJECT_BYTES, ROOT,
+    Credentials, Errno, FileKind, Ino, Inode, OBJECT_BYTES, ROOT,
     change_log::SCAN_PREFIX,
     checker::{Checker, Repair, Shape},
     format::{self, Change, Key},
@@ -23,8 +23,8 @@ use crate::{
     protocol::{CheckReport, Name, NewInode},
 };
 
-/// The search for the data of a rebuilt inode ends after this many bytes without an object.
-const REBUILD_GAP_BYTES: u64 = 4096 * OBJECT_BYTES;
+/// The stored window of the search for a rebuilt inode's data. Only an older MDS limits its search to the window.
+const REBUILD_WINDOW_BYTES: u64 = 4096 * OBJECT_BYTES;
 /// Holds the grant of that search. No session has this id, so a new MDS also finishes the probe.
 pub(super) const REBUILD_CLIENT: u64 = 0;
 
@@ -161,7 +161,7 @@ impl Server {
                 let mode = if kind == FileKind::Directory { 0o700 } else { 0o600 };
                 self.put_inode(ino, None, &Inode::rebuilt(kind, mode, self.now.wall));
                 if kind == FileKind::File && !self.is_salvaged && !self.trims.contains_key(&ino) {
-                    self.search_data(ino, 0, 0);
+                    self.search_data(ino);
                 }
             }
             &Repair::Reshape(ino, Shape { nlink, entries, parent }) => self.amend(job, ino, |inode| {
@@ -182,10 +182,10 @@ impl Server {
         Ok(())
     }
 
-    /// Probes a rebuilt file from the offset `from` on. The data that was found before that offset ends at `data_end`.
-    pub(super) fn search_data(&mut self, ino: Ino, from: u64, data_end: u64) {
-        let end = (data_end.next_multiple_of(OBJECT_BYTES) + REBUILD_GAP_BYTES).min(FILE_BYTES_MAX);
-        self.put_grant(ino, format::Writer { client: REBUILD_CLIENT, grant: 0, window: from..end }, None, data_end);
+    /// Probes all of a rebuilt file, which gets its size from the result.
+    fn search_data(&mut self, ino: Ino) {
+        let writer = format::Writer { client: REBUILD_CLIENT, grant: 0, window: 0..REBUILD_WINDOW_BYTES };
+        self.put_grant(ino, writer, None, 0);
         self.end_grant(ino, REBUILD_CLIENT, Ending::Probe);
     }
 

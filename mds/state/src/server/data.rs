@@ -240,9 +240,14 @@ impl Server {
         Ok(())
     }
 
+    /// The bytes in which the holder of a grant may have extended the data.
+    fn reach(&self, ino: Ino, client: u64) -> Range<u64> {
+        if client == REBUILD_CLIENT { 0..FILE_BYTES_MAX } else { self.grants.window(ino, client) }
+    }
+
     pub(super) fn record_writes(&mut self, job: &Job, ino: Ino, client: u64, mut written: Written) -> Step<()> {
         let stored: Inode = self.get(job, &Key::Inode(ino))?.ok_or(Errno::EIO)?;
-        written.data_end = written.data_end.min(self.grants.window(ino, client).end.max(stored.data_end));
+        written.data_end = written.data_end.min(self.reach(ino, client).end.max(stored.data_end));
         if !written.mtime.is_valid() || written.mtime.is_far_ahead_of(self.now.wall) {
             written.mtime = self.now.wall.succeeding(stored.ctime);
         }
@@ -264,10 +269,9 @@ impl Server {
     }
 
     pub(super) fn finish_grant(&mut self, job: &mut Job, ino: Ino, client: u64) -> Step<()> {
-        match (self.grants.ending(ino, client), self.grants.window(ino, client)) {
+        match (self.grants.ending(ino, client), self.reach(ino, client)) {
             (Some(Ending::Flushed(Some(written))), _) => self.record_writes(job, ino, client, written)?,
             (Some(Ending::Probe), range) if !self.is_planted(PlantedBug::SizeNotProbed) => {
-                let probed_end = range.end;
                 let IoResult::DataEnd(data_end) = self.perform(job, |_| Io::Probe { ino, range })? else {
                     return Err(Errno::EIO.into());
                 };
@@ -275,10 +279,6 @@ impl Server {
                 let stored: Inode = self.get(job, &Key::Inode(ino))?.ok_or(Errno::EIO)?;
                 let mtime = self.now.wall.succeeding(stored.ctime);
                 self.record_writes(job, ino, client, Written { data_end, mtime })?;
-                if client == REBUILD_CLIENT && data_end > 0 {
-                    self.search_data(ino, probed_end, data_end);
-                    return Ok(());
-                }
             }
             _ => {}
         }

@@ -130,9 +130,9 @@ async fn an_interrupted_repair_keeps_the_volume_offline_and_can_be_repeated() {
 }
 
 #[tokio::test]
-async fn a_rebuilt_inode_covers_all_data_of_a_large_file() {
+async fn a_rebuilt_inode_covers_all_data_of_a_sparse_file() {
     let mut harness = Harness::start().await;
-    let (fs, last) = (harness.mount().await, 17 << 30);
+    let (fs, last) = (harness.mount().await, 900 << 30);
     let file = create(&fs, "/large", 0).await.unwrap();
     for offset in [2 << 30, last] {
         fs.write(file, offset, b"x").await.unwrap();

@@ -15,7 +15,8 @@ use bytes::Bytes;
 use filesystem::backend::{Attachment, Backend, Connection, DataOperation, Subvolume};
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use mds_state::{
-    Access, Action, Config, Event, Ino, Io, IoResult, Now, Peer, PlantedBug, Server, Statistics, Timestamp,
+    Access, Action, Config, Event, FILE_BYTES_MAX, Ino, Io, IoResult, Now, Peer, PlantedBug, Server, Statistics,
+    Timestamp,
     format::{SnapshotIds, object_extents},
     protocol::{ClientMessage, ServerMessage},
 };
@@ -310,6 +311,10 @@ impl Shell {
                 let epoch = self.world.lock().objects.blocklist(client);
                 self.epoch.store(epoch, Ordering::Relaxed);
                 return IoResult::Barrier(epoch);
+            }
+            Io::Probe { ino, range } if range == (0..FILE_BYTES_MAX) => {
+                let ends = self.access(Name::Data(ino, 0), |objects| objects.data_ends()).await;
+                return IoResult::DataEnd(ends.get(&ino).copied().unwrap_or(0));
             }
             Io::Probe { ino, range } => {
                 let mut end = 0;
