@@ -27,7 +27,7 @@ use crate::{
 /// Keeps the record below the monitors' limit for a value.
 const PROBLEM_CHARACTERS_MAX: usize = 300;
 /// One each second. A client that was killed keeps an image open for 30 seconds.
-const REMOVAL_ATTEMPTS_MAX: u32 = 120;
+const RELEASE_ATTEMPTS_MAX: u32 = 120;
 
 /// The result of [`restore_all`].
 #[derive(Debug)]
@@ -259,11 +259,12 @@ impl Restore<'_> {
     }
 }
 
-/// Waits until an interrupted restore no longer holds its staged image. Removes an image whose creation was cut short.
+/// Waits until an interrupted restore no longer holds its staged image. The restore of the image then continues in it,
+/// and reports any other image with that name.
 async fn release_staged(cluster: &Cluster, spec: &ImageSpec) -> Result<()> {
     let name = format!("{}{STAGED_SUFFIX}", spec.image);
     let mut attempts = interval(Duration::from_secs(1));
-    let mut remaining = REMOVAL_ATTEMPTS_MAX;
+    let mut remaining = RELEASE_ATTEMPTS_MAX;
     let release = async || {
         let images = images_of(cluster, spec).await?;
         match is_staged(&images, &name).await {
@@ -278,7 +279,7 @@ async fn release_staged(cluster: &Cluster, spec: &ImageSpec) -> Result<()> {
                     Ok(())
                 }
             }
-            _ => images.remove(&name, &|_, _| {}).await,
+            _ => Ok(()),
         }
     };
     loop {

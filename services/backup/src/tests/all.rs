@@ -61,6 +61,36 @@ pub(super) async fn restore(new: &S3Site, old: &S3Site, say: &dyn Fn(&str)) -> R
     Box::pin(restore_all(&new.cluster, &remote, &old.repository, "all", &Meter::new(None), say)).await
 }
 
+/// Begins or continues a restore, and drops it when it reaches `source`.
+async fn interrupt_at(new: &S3Site, old: &S3Site, source: &str) {
+    let reached = Notify::new();
+    let say = |line: &str| {
+        if line.contains(source) {
+            reached.notify_one();
+        }
+    };
+    tokio::select! {
+        biased;
+        () = reached.notified() => {}
+        outcome = restore(new, old, &say) => panic!("not interrupted: {outcome:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_continued_restore_spares_another_image_with_the_staged_name() {
+    let (old, new) = (S3Site::start().await, S3Site::start().await);
+    create_image(&images_in_new_pool(&old).await, "disk").await;
+    assert_eq!(back_up_all(&old, &old, 1).await.failure, None);
+    interrupt_at(&new, &old, "image:vms/disk").await;
+    let images = Images::new(&new.cluster, "vms", "").await.unwrap();
+    create_image(&images, "disk.incomplete").await;
+    let problems = restore(&new, &old, &|_| {}).await.unwrap().problems;
+    assert!(problems.iter().any(|problem| problem.contains("vms/disk.incomplete")), "{problems:?}");
+    let image = images.open("disk.incomplete", &OpenOptions::read_only()).await.unwrap();
+    assert!(content(&image).await.unwrap().starts_with(b"disk.incomplete"));
+    image.close().await.unwrap();
+}
+
 #[tokio::test]
 async fn a_staged_image_that_cannot_be_opened_does_not_hide_the_images_of_its_pool() {
     let site = S3Site::start().await;
@@ -120,23 +150,11 @@ async fn an_interrupted_restore_continues_and_stays_paused_until_it_is_resumed()
     assert_eq!(resume(&new.cluster).await.unwrap_err().kind, ErrorKind::NotFound);
     new.ada.document("DELETE", "other", &[], &[], "").await;
 
-    let reached = Notify::new();
-    let interrupt_at = async |source: &str| {
-        let say = |line: &str| {
-            if line.contains(source) {
-                reached.notify_one();
-            }
-        };
-        tokio::select! {
-            biased;
-            () = reached.notified() => {}
-            outcome = restore(&new, &old, &say) => panic!("not interrupted: {outcome:?}"),
-        }
-    };
-    interrupt_at("image:vms/tenant/disk").await;
-    // As if the interrupted call had created the image, and not yet marked it.
-    create_image(&Images::new(&new.cluster, "vms", "tenant").await.unwrap(), "disk.incomplete").await;
-    interrupt_at("bucket:photos").await;
+    interrupt_at(&new, &old, "image:vms/tenant/disk").await;
+    // As if the interrupted call had created the image.
+    let tenant = Images::new(&new.cluster, "vms", "tenant").await.unwrap();
+    tenant.create_incomplete("disk.incomplete", "disk", 4096, &CreateOptions::default()).await.unwrap();
+    interrupt_at(&new, &old, "bucket:photos").await;
     // A remote that disappears ends the restore, instead of failing each source.
     let away = old.directory.path().with_extension("away");
     let unmount = |line: &str| {
