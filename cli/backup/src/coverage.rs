@@ -118,6 +118,7 @@ pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
     })?;
     let id = cluster.map().cluster.to_string();
     let (own, mut foreign): (Vec<_>, Vec<_>) = backups.into_iter().partition(|entry| entry.1.manifest.hostname == id);
+    let content_times = backup::content_times(own.iter().map(|(_, backup)| backup));
     let newest: BTreeMap<Source, (String, Backup)> =
         own.into_iter().map(|entry| (entry.1.source.clone(), entry)).collect();
     let mut sources = Survey::take(cluster).await?.complete()?;
@@ -138,11 +139,13 @@ pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
         }
         let source_row = |source: &Source| {
             let found = newest.get(source).or(restored.get(source));
-            let time = ago(found.map(|(_, backup)| backup.manifest.time.milliseconds()));
+            let time_ms = found.map(|(_, backup)| backup.manifest.time.milliseconds());
+            let stale = ago(content_times.get(source).copied().filter(|&content_ms| Some(content_ms) < time_ms));
+            let time = or_dash(ago(time_ms)) + &stale.map(|ago| format!(", no sync since {ago}")).unwrap_or_default();
             let mark = if found.is_some_and(|(_, backup)| backup.is_incomplete()) { ", incomplete" } else { "" };
             let mark = if restored.contains_key(source) { ", before the restore" } else { mark };
             let jobs = Some(jobs_of(source).join(",")).filter(|jobs| !jobs.is_empty());
-            [source.to_string(), or_dash(time) + mark, or_dash(found.map(|(remote, _)| remote.clone())), or_dash(jobs)]
+            [source.to_string(), time + mark, or_dash(found.map(|(remote, _)| remote.clone())), or_dash(jobs)]
         };
         let rows = table(["SOURCE", "NEWEST BACKUP", "REMOTE", "SCHEDULE"], sources.iter().map(source_row));
         let is_incomplete = |source: &&Source| newest.get(source).is_some_and(|(_, backup)| backup.is_incomplete());
@@ -166,7 +169,10 @@ pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
     };
     let source_value = |source: &Source| {
         let backup = newest.get(source).map(|(remote, it)| {
-            json!({ "remote": remote, "id": it.id, "time": it.manifest.time, "incomplete": it.is_incomplete() })
+            json!({
+                "remote": remote, "id": it.id, "time": it.manifest.time, "incomplete": it.is_incomplete(),
+                "content_ms": content_times.get(source),
+            })
         });
         json!({ "source": source, "schedules": jobs_of(source), "backup": backup })
     };

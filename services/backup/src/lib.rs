@@ -71,5 +71,5 @@ pub use restore::{RestoreOptions, restore, restore_state_files};
 pub use saver::Session;
 pub use snapshot_schedule::{SnapshotJob, SnapshotSpec};
 pub use source::Source;
-pub use status::{Status, record_newest};
+pub use status::{Status, content_times, record_newest};
 pub use volume::omitted_subvolumes;

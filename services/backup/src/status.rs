@@ -48,7 +48,7 @@ pub(crate) async fn record_catalog(cluster: &Cluster, repository: &Repository, m
     }
     let own = map.cluster.to_string();
     backups.retain(|it| it.manifest.hostname == own && !it.is_incomplete() && !it.is_rewritten());
-    let newest = newest_of(backups);
+    let newest = content_times(&backups);
     // Of disks that take turns, the status shows the one that was used last.
     let mut remotes = Remotes(cluster).readable().await?;
     remotes.retain(|remote| remote.repositories().contains(&repository.id()));
@@ -59,16 +59,20 @@ pub(crate) async fn record_catalog(cluster: &Cluster, repository: &Repository, m
     Ok(())
 }
 
-/// `backups` has the oldest first. The backups of a stalled mirror's secondary read the same snapshot again and again,
-/// so their content is at least as old as the first of them.
-fn newest_of(backups: Vec<Backup>) -> Newest {
+/// For each source, the latest time that the content of its newest backup can be from, in milliseconds since
+/// 1970. `backups` are those of one cluster, oldest first.
+///
+/// The backups of a stalled mirror's secondary read the same snapshot again and again, so their content is at least as
+/// old as the first of them. Any other backup has its own time.
+pub fn content_times<'a>(backups: impl IntoIterator<Item = &'a Backup>) -> BTreeMap<Source, u64> {
     let (mut newest, mut first_read) = (Newest::new(), BTreeMap::new());
-    for Backup { source, manifest, summary, .. } in backups {
+    for backup in backups {
+        let Backup { source, manifest, summary, .. } = backup;
         let mut time_ms = manifest.time.milliseconds();
-        if matches!(source, Source::Image(_)) {
-            time_ms = *first_read.entry((summary.origin, summary.snapshot)).or_insert(time_ms);
+        if matches!(source, Source::Image(_) | Source::Volume(..)) && !backup.is_rewritten() {
+            time_ms = *first_read.entry((&summary.origin, summary.snapshot)).or_insert(time_ms);
         }
-        newest.insert(source, time_ms);
+        newest.insert(source.clone(), time_ms);
     }
     newest
 }
@@ -261,7 +265,7 @@ mod tests {
         };
         let first = [("image:a/stale", 4, 1), ("image:a/live", 4, 2), ("cluster", 0, 3)];
         let second = [("image:a/stale", 4, 11), ("image:a/live", 5, 12), ("cluster", 0, 13)];
-        let newest = newest_of(first.into_iter().chain(second).map(backup).collect());
+        let newest = content_times(&first.into_iter().chain(second).map(backup).collect::<Vec<_>>());
         assert_eq!(json!(newest), json!({ "image:a/stale": 1, "image:a/live": 12, "cluster": 13 }));
     }
 }

@@ -1,13 +1,13 @@
 //! Volumes, with a metadata server in this process.
 
 use client::{ErrorKind, Result};
-use filesystem::{Credentials, FileSystem, MountOptions};
+use filesystem::{Credentials, FileSystem, MountOptions, VolumeAdmin};
 use jobs::Meter;
 use mds::MdsSettings;
 use nix::libc::O_WRONLY;
 
 use super::{all::command, flip_a_bit, kill_backup, noise, packs, s3_site::S3Site};
-use crate::{RestoreOptions, remove_base_snapshots, restore, volume::Volume};
+use crate::{Backup, RestoreOptions, content_times, remove_base_snapshots, restore, volume::Volume};
 
 const FILE_BYTES: u64 = 100_000;
 
@@ -81,5 +81,29 @@ async fn killed_backups_of_a_volume_do_not_pile_up_snapshots() -> Result<()> {
     let admin = Volume::find(&site.cluster, "home", None).await?.admin(&site.cluster).await?;
     assert_eq!(admin.snapshots().await?.len(), 5);
     admin.close().await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn another_backup_of_the_same_sync_does_not_make_a_secondary_younger() -> Result<()> {
+    let site = S3Site::start().await;
+    let settings = MdsSettings::new(site.daemons.config().clone(), "a", "127.0.0.1:0".parse().unwrap());
+    tokio::spawn(mds::run(settings, drop, std::future::pending()));
+    command(&site.cluster, "fs volume create home").await;
+    let mirror = VolumeAdmin::open_for_mirror(&site.cluster, "home", None).await?;
+    mirror.set_read_only(true).await?;
+    let mut backups: Vec<Backup> = Vec::new();
+    for sync in [".mirror.1", ".mirror.2"] {
+        mirror.create_snapshot(sync).await?;
+        let first = site.back_up("volume:home").await;
+        let (second, first_ms) = (site.back_up("volume:home").await, first.manifest.time.milliseconds());
+        assert!(second.manifest.time > first.manifest.time);
+        backups.extend([first, second]);
+        assert_eq!(Vec::from_iter(content_times(&backups).into_values()), [first_ms]);
+        mirror.remove_snapshot(sync).await?;
+        let [base] = &mirror.snapshots().await?[..] else { panic!("expected only the base of the next backup") };
+        assert_eq!(Some(base.number), backups.last().map(|backup| backup.summary.snapshot));
+    }
+    mirror.close().await;
     Ok(())
 }

@@ -38,11 +38,10 @@ pub(crate) async fn save(saver: &Saver<'_>, file_system: &str, subvolume: Option
         let snapshot = admin.create_snapshot(&saver.snapshot_name()).await?;
         let outcome = save_snapshot(saver, &volume, &admin, &snapshot).await;
         let remove_unneeded = async {
-            if outcome.is_err() {
-                return admin.remove_snapshot(&snapshot.name).await;
-            }
+            let Ok(backup) = &outcome else { return admin.remove_snapshot(&snapshot.name).await };
             for old in admin.snapshots().await? {
-                if old.number < snapshot.number && saver.supersedes(&old.name).await? {
+                let is_unneeded = old.number <= snapshot.number && old.number != backup.summary.snapshot;
+                if is_unneeded && saver.supersedes(&old.name).await? {
                     admin.remove_snapshot(&old.name).await?;
                 }
             }
@@ -93,7 +92,10 @@ async fn save_snapshot(
     let properties = to_json(&Properties { version, quota_bytes: volume.0.quota_bytes });
     let root = vec![files, sizes.finish().await?, saver.save_file(PROPERTIES, properties).await?];
     let suffix = if saver.may_cut_by_content(u64::MAX) { VARIABLE_SUFFIX } else { "" };
-    saver.commit(root, origin + suffix, snapshot.number).await
+    // The snapshots of a mirror's secondary are identical until its next sync. The base then stays, so that backups
+    // with the same content have the same number.
+    let kept = base.as_ref().filter(|base| base.data_snapshot == snapshot.data_snapshot).unwrap_or(snapshot);
+    saver.commit(root, origin + suffix, kept.number).await
 }
 
 struct Scan<'a> {
