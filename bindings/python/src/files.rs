@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::BytesMut;
-use filesystem::{Attr, Credentials, Errno, FileKind, Handle, InodeId, MountOptions, SetAttr};
+use filesystem::{Attr, Credentials, Errno, Handle, InodeId, MountOptions, SetAttr};
 use nix::{libc, unistd};
 use pyo3::prelude::*;
 use tokio::sync::Mutex;
@@ -41,13 +41,6 @@ impl Mount {
         let end = path.iter().rposition(|byte| *byte != b'/').ok_or(Errno(libc::EINVAL))? + 1;
         let start = path[..end].iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1);
         Ok((self.find(&[b"/", &path[..start]].concat(), true).await?.id, &path[start..end]))
-    }
-
-    /// A path that ends with a slash requires the entry to be a directory.
-    async fn check_slash(&self, path: &[u8], parent: InodeId, name: &[u8]) -> filesystem::Result<()> {
-        let is_refused =
-            path.ends_with(b"/") && self.library.lookup(parent, name, &self.caller).await?.kind != FileKind::Directory;
-        if is_refused { Err(Errno(libc::ENOTDIR)) } else { Ok(()) }
     }
 
     async fn open(&self, path: &[u8], flags: i32, permissions: u32) -> filesystem::Result<(InodeId, Handle)> {
@@ -204,7 +197,7 @@ closable_methods!(
         fn remove(&self, py: Python<'_>, path: Path) -> Reply {
             let request = on_path!(self, mount, path, {
                 let (parent, name) = mount.entry(&path).await?;
-                mount.check_slash(&path, parent, name).await?;
+                mount.library.check_slash(&path, parent, name, &mount.caller).await?;
                 mount.library.unlink(parent, name, &mount.caller).await
             });
             self.driver.change(py, request)
@@ -214,8 +207,8 @@ closable_methods!(
         fn rename(&self, py: Python<'_>, path: Path, new_path: Path) -> Reply {
             let request = on_path!(self, mount, path, {
                 let ((parent, name), (new_parent, new_name)) = (mount.entry(&path).await?, mount.entry(&new_path.0.0).await?);
-                mount.check_slash(&path, parent, name).await?;
-                mount.check_slash(&new_path.0.0, parent, name).await?;
+                mount.library.check_slash(&path, parent, name, &mount.caller).await?;
+                mount.library.check_slash(&new_path.0.0, parent, name, &mount.caller).await?;
                 mount.library.rename(parent, name, new_parent, new_name, 0, &mount.caller).await
             });
             self.driver.change(py, request)

@@ -2,7 +2,7 @@
 
 use std::ffi::c_int;
 
-use filesystem::{FileKind, InodeId};
+use filesystem::InodeId;
 
 use super::{
     mount::CephMount,
@@ -31,16 +31,9 @@ impl Session {
         self.done(self.fs.mkdir(parent, name, mode & 0o7777, self.umask.get(), &self.process_user()))
     }
 
-    /// A path that ends with a slash requires the entry to be a directory.
-    fn check_slash(&self, path: Text, parent: InodeId, name: &[u8]) -> Result<()> {
-        let is_refused = path.bytes()?.ends_with(b"/")
-            && self.run(self.fs.lookup(parent, name, &self.process_user()))?.kind != FileKind::Directory;
-        if is_refused { Err(Errno(libc::ENOTDIR)) } else { Ok(()) }
-    }
-
     fn remove(&self, directory: c_int, path: Text, flags: c_int) -> Result<c_int> {
         let ((parent, name), user) = (self.parent(directory, path.bytes()?)?, self.process_user());
-        self.check_slash(path, parent, name)?;
+        self.run(self.fs.check_slash(path.bytes()?, parent, name, &user))?;
         match flags & libc::AT_REMOVEDIR {
             0 => self.done(self.fs.unlink(parent, name, &user)),
             _ => self.done(self.fs.rmdir(parent, name, &user)),
@@ -117,8 +110,11 @@ export!(
         let session = mount.session()?;
         let (parent, name) = session.parent(WORKING_DIRECTORY, from.bytes()?)?;
         let (new_parent, new_name) = session.parent(WORKING_DIRECTORY, to.bytes()?)?;
-        [from, to].into_iter().try_for_each(|path| session.check_slash(path, parent, name))?;
-        session.done(session.fs.rename(parent, name, new_parent, new_name, 0, &session.process_user()))
+        let user = session.process_user();
+        for path in [from, to] {
+            session.run(session.fs.check_slash(path.bytes()?, parent, name, &user))?;
+        }
+        session.done(session.fs.rename(parent, name, new_parent, new_name, 0, &user))
     }
 
     /// Creates a hard link. Follows a symbolic link at `existing`.

@@ -91,6 +91,13 @@ impl FileSystem {
         self.change(parent, caller, operation).await.inspect(|_| volume.set_unnamed(ino, false))
     }
 
+    /// Fails with `ENOTDIR` if `path` ends with a slash and the entry is not a directory. Does not follow a symbolic
+    /// link. A caller that takes paths checks them before a removal or a rename.
+    pub async fn check_slash(&self, path: &[u8], parent: InodeId, name: &[u8], caller: &Credentials) -> Result<()> {
+        let is_refused = path.ends_with(b"/") && self.lookup(parent, name, caller).await?.kind != FileKind::Directory;
+        if is_refused { Err(Errno::ENOTDIR) } else { Ok(()) }
+    }
+
     /// Removes a name of a file. The file lives on while any client has it open.
     pub async fn unlink(&self, parent: InodeId, name: &[u8], caller: &Credentials) -> Result<()> {
         let operation = Operation::Remove { name: name_in(parent, name)?, is_directory: false };

@@ -127,3 +127,16 @@ async fn names_links_listings_and_range_locks() {
     other.set_lock(theirs, lock(LockKind::Write, 0, 99), false).await.unwrap();
     harness.assert_consistent().await;
 }
+
+#[tokio::test]
+async fn a_trailing_slash_requires_a_directory() {
+    let harness = Harness::start().await;
+    let fs = harness.mount().await;
+    mkdir(&fs, "/d").await.unwrap();
+    put(&fs, "/f", "").await.unwrap();
+    fs.symlink(fs.root(), b"l", b"d", ROOT).await.unwrap();
+    for (path, expected) in [("d/", Ok(())), ("f", Ok(())), ("f/", Err(Errno::ENOTDIR)), ("l/", Err(Errno::ENOTDIR))] {
+        let path = path.as_bytes();
+        assert_eq!(fs.check_slash(path, fs.root(), &path[..1], ROOT).await, expected, "{path:?}");
+    }
+}
