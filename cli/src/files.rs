@@ -2,6 +2,7 @@
 
 use std::{
     io::{self, SeekFrom},
+    os::unix::fs::FileTypeExt,
     path::{Path, PathBuf},
 };
 
@@ -108,6 +109,7 @@ pub(crate) struct Sink {
     name: String,
     /// What is renamed to what in the end.
     rename: Option<(PathBuf, PathBuf)>,
+    may_replace: bool,
 }
 
 enum Output {
@@ -123,6 +125,7 @@ impl Sink {
                 output: Output::Stream(Box::new(tokio::io::stdout())),
                 name: "standard output".into(),
                 rename: None,
+                may_replace: true,
             });
         }
         let name = path.display().to_string();
@@ -136,13 +139,24 @@ impl Sink {
         };
         if is_special {
             let file = File::options().write(true).open(path).await.map_err(fail)?;
-            return Ok(Self { output: Output::Stream(Box::new(file)), name, rename: None });
+            return Ok(Self { output: Output::Stream(Box::new(file)), name, rename: None, may_replace: true });
         }
         let mut part = path.as_os_str().to_owned();
         part.push(format!(".part-{}", std::process::id()));
         let part = PathBuf::from(part);
         let file = File::create(&part).await.map_err(fail)?;
-        Ok(Self { output: Output::RegularFile(file), name, rename: Some((part, path.to_owned())) })
+        Ok(Self { output: Output::RegularFile(file), name, rename: Some((part, path.to_owned())), may_replace: true })
+    }
+
+    /// Like [`create`](Self::create), but refuses a disk, and a file that exists now or when the new one is whole.
+    pub async fn create_new(path: &Path) -> Result<Self> {
+        let kind = fs::metadata(path).await.map(|metadata| metadata.file_type());
+        if path != Path::new("-") && kind.is_ok_and(|kind| kind.is_file() || kind.is_block_device()) {
+            return Err(Error::exists(format!("{} already exists", path.display())));
+        }
+        let mut sink = Self::create(path).await?;
+        sink.may_replace = false;
+        Ok(sink)
     }
 
     pub fn writer(&mut self) -> &mut (dyn AsyncWrite + Unpin) {
@@ -192,14 +206,17 @@ impl Sink {
         let flushed = self.writer().flush().await;
         let fail = |error: io::Error| cannot("write", &self.name, &error);
         flushed.map_err(fail)?;
-        match &self.rename {
-            Some((part, whole)) => {
-                fs::rename(part, whole).await.map_err(fail)?;
-                self.rename = None;
-                Ok(())
-            }
-            None => Ok(()),
+        let Some((part, whole)) = &self.rename else { return Ok(()) };
+        // A link never replaces a file. On file systems without links, the check is not atomic.
+        if !self.may_replace && fs::hard_link(part, whole).await.is_ok() {
+            fs::remove_file(part).await.map_err(fail)?;
+        } else if !self.may_replace && fs::try_exists(whole).await.map_err(fail)? {
+            return Err(Error::exists(format!("{} already exists", self.name)));
+        } else {
+            fs::rename(part, whole).await.map_err(fail)?;
         }
+        self.rename = None;
+        Ok(())
     }
 }
 
@@ -219,5 +236,25 @@ fn cannot(verb: &str, name: &str, error: &io::Error) -> Error {
         io::ErrorKind::PermissionDenied => Error::denied(format!("cannot {verb} {name}: {error}")),
         io::ErrorKind::StorageFull => Error::full(format!("cannot {verb} {name}: {error}")),
         _ => Error::invalid(format!("cannot {verb} {name}: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_new_file_does_not_replace_one_that_has_appeared_meanwhile() -> Result<()> {
+        let directory = tempfile::tempdir().unwrap();
+        let (taken, free) = (directory.path().join("taken"), directory.path().join("free"));
+        let (mut late, mut first) = (Sink::create_new(&taken).await?, Sink::create_new(&free).await?);
+        late.write(b"late").await?;
+        first.write(b"first").await?;
+        std::fs::write(&taken, "kept").unwrap();
+        assert_eq!(late.finish_durably().await.unwrap_err().kind, client::ErrorKind::Exists);
+        first.finish_durably().await?;
+        assert_eq!([taken, free].map(|path| std::fs::read_to_string(path).unwrap()), ["kept", "first"]);
+        assert_eq!(directory.path().read_dir().unwrap().count(), 2);
+        Ok(())
     }
 }

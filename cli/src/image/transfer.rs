@@ -159,7 +159,7 @@ pub(super) async fn run(session: &Session, command: TransferCommand) -> Result<(
             let spec =
                 if export_format == ExportFormat::Raw { session.spec(&image)? } else { session.image_spec(&image)? };
             let image = session.open_read_only(&spec).await?;
-            let mut sink = create_new(&path.unwrap_or_else(|| Path::new(".").join(&spec.image))).await?;
+            let mut sink = Sink::create_new(&path.unwrap_or_else(|| Path::new(".").join(&spec.image))).await?;
             match export_format {
                 ExportFormat::Raw => export_raw(&image, &mut sink, &progress).await?,
                 ExportFormat::WithSnapshots => block_transfer::export_image(&image, sink.writer(), &progress).await?,
@@ -169,7 +169,7 @@ pub(super) async fn run(session: &Session, command: TransferCommand) -> Result<(
         TransferCommand::ExportDiff { image, path, from_snap, whole_object } => {
             let image = session.open_read_only(&session.spec(&image)?).await?;
             let options = DiffOptions { from_snapshot: from_snap, whole_object, ..DiffOptions::default() };
-            let mut sink = create_new(&path).await?;
+            let mut sink = Sink::create_new(&path).await?;
             block_transfer::export_diff(&image, &options, sink.writer(), &progress).await?;
             sink.finish_durably().await
         }
@@ -191,19 +191,9 @@ pub(super) async fn merge(options: &MergeOptions) -> Result<()> {
         return Err(Error::invalid("only the first diff can come from standard input"));
     }
     let (mut first, mut second) = (Source::open(&options.first).await?, Source::open(&options.second).await?);
-    let mut sink = create_new(&options.path).await?;
+    let mut sink = Sink::create_new(&options.path).await?;
     block_transfer::merge_diffs(first.reader(), second.reader(), sink.writer()).await?;
     sink.finish_durably().await
-}
-
-/// Like `rbd`, never overwrites a file or a disk.
-async fn create_new(path: &Path) -> Result<Sink> {
-    use std::os::unix::fs::FileTypeExt;
-    let kind = tokio::fs::metadata(path).await.map(|metadata| metadata.file_type());
-    if path != Path::new("-") && kind.is_ok_and(|kind| kind.is_file() || kind.is_block_device()) {
-        return Err(Error::exists(format!("{} already exists", path.display())));
-    }
-    Sink::create(path).await
 }
 
 async fn import_raw(source: &mut Source, image: &Image, progress: block_transfer::Progress<'_>) -> Result<()> {

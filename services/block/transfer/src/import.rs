@@ -3,7 +3,7 @@
 //! Invariants
 //! 1. No existing snapshot changes.
 //! 2. The diff's end snapshot is created only after the whole diff was read and applied, and holds exactly the base
-//!    snapshot plus the diff.
+//!    snapshot plus the diff, unless the caller skips the check of the base.
 
 use std::ops::Range;
 
