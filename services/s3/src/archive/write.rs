@@ -148,15 +148,17 @@ impl Versions<'_> {
             }
             let mut target = self.target(record).await?;
             version.encryption.clone_from(&target.object.encryption);
-            version.placement = target.object.placement;
             if record.parts.is_empty() {
                 let (written, part) = self.write_data(record, &target, data, record.size, record.salt).await?;
                 let version = Version { data: part.data, placement: part.placement, inline: part.inline, ..version };
                 let outcome = self.commit(record, slot, &version, None).await;
                 let is_stored = self.store.storage.blobs.settle(Some(written), matches!(outcome, Ok(true)), outcome);
-                return is_stored.await?.then_some(()).ok_or_else(changed);
+                is_stored.await?.then_some(()).ok_or_else(changed)?;
+                let chosen = target.object.placement.pool;
+                return Ok(s3_workers::follow_storage_class(&self.store, &record.key, &version, chosen, &Silent).await?);
             }
-            let id = self.begin_upload(record, &target).await?;
+            let Upload { id, object: Version { placement, .. }, .. } = self.begin_upload(record, &target).await?;
+            (target.object.placement, version.placement) = (placement, placement);
             let outcome = self.complete_upload(record, slot, &mut target, id, version, data).await;
             if let Err(error) = &outcome {
                 let aborted = self.store.abort(&record.key, id, &Silent).await;
@@ -248,15 +250,14 @@ impl Versions<'_> {
         Ok((written, part))
     }
 
-    async fn begin_upload(&self, record: &Record, target: &Target) -> Result<Tag> {
+    async fn begin_upload(&self, record: &Record, target: &Target) -> Result<Upload> {
         let storage = &self.store.storage;
         let id = storage.unique_id().await?;
         // A client that completes the upload of an interrupted restore must not get to read the parts.
         let object = Version { access: self.local_access(record).await?, ..target.object.clone() };
         let started_ms = storage.clock.now().now_ms();
         let upload = Upload { id, started_ms, size: 0, checksum: None, object, guard: Vec::new() };
-        self.store.begin(&record.key, &upload).await?;
-        Ok(id)
+        Ok(s3_workers::begin_upload(&self.store, &record.key, upload, &Silent).await?)
     }
 
     async fn complete_upload(

@@ -204,7 +204,7 @@ impl Versions<'_> {
         let Listed { is_marker, modified_ms, .. } = *listed;
         let (foreign_id, etag) = (Some(listed.id.clone()), listed.etag.clone());
         let mut version = Version { id, foreign_id, position, is_marker, etag, modified_ms, ..Version::default() };
-        let mut written = None;
+        let mut copied = None;
         if !is_marker {
             let Some(described) = self.describe(key, listed).await? else { return self.changing() };
             match self.run.storage().pool_of(described.attributes.storage_class.as_deref()).await {
@@ -219,15 +219,17 @@ impl Versions<'_> {
                 match self.copy_bytes(store, key, listed, described, &mut version).await {
                     // A version that is replaced or deleted during its download is not a failure.
                     Err(_) if matches!(self.describe(key, listed).await, Ok(None)) => return self.changing(),
-                    outcome => written = Some(outcome?),
+                    outcome => copied = Some(outcome?),
                 }
             }
         }
         if let Some(store) = self.writable() {
+            let (written, chosen) = copied.unzip();
             let outcome = store.insert(key, replaces, &version, &Silent).await;
             if !store.storage.blobs.settle(written, matches!(outcome, Ok(true)), outcome).await? {
                 return Err(Error::retry("the key was changed here meanwhile").into());
             }
+            s3_workers::follow_storage_class(store, key, &version, chosen.flatten(), &Silent).await?;
         }
         self.run.count(|report| (report.copied, report.bytes) = (report.copied + 1, report.bytes + listed.size));
         Ok(())
@@ -241,7 +243,7 @@ impl Versions<'_> {
         Ok(())
     }
 
-    /// Stores and verifies the bytes, and completes `version`.
+    /// Stores and verifies the bytes, and completes `version`. Also returns the pool that its storage class had.
     async fn copy_bytes(
         &self,
         store: &Store,
@@ -249,7 +251,7 @@ impl Versions<'_> {
         listed: &Listed,
         Described { head, mut attributes, lock, access }: Described,
         version: &mut Version,
-    ) -> Outcome<s3_store::blobs::Written> {
+    ) -> Outcome<(s3_store::blobs::Written, Option<u64>)> {
         let (remote, id) = (&self.source.remote, self.id(&listed.id));
         let sizes = with_retries(|| remote.part_sizes(key, id, &listed.etag, listed.size)).await?;
         attributes.part_sizes = sizes.clone().unwrap_or_default();
@@ -294,7 +296,7 @@ impl Versions<'_> {
         (version.data, version.placement, version.size) = (part.data, part.placement, part.size);
         (version.attributes, version.lock, version.access) = (attributes, lock, access);
         (version.encryption, version.inline) = (target.object.encryption, part.inline);
-        Ok(written)
+        Ok((written, target.object.placement.pool))
     }
 
     /// A listing does not show changed tags, locks or ACLs, so only a verification and a cut-over look for them.

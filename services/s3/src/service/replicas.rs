@@ -16,6 +16,7 @@ use s3_http::{
 };
 use s3_store::{
     StoreError, StoreResult,
+    attributes::Attributes,
     blobs::Written,
     body::{Body, Digests, Source},
     encryption::{BLOCKS_CUSTOMER_KEYS, BlocksCustomerKeys, Choice, KeySource, Salt, stored_size},
@@ -234,14 +235,18 @@ impl Reception<'_> {
                 return Ok(Receipt::Upload { upload: upload.id, numbers });
             }
         }
-        let (storage, Version { placement, encryption, .. }) = (&self.store.storage, self.target().await?.object);
+        let (storage, Version { placement, encryption, attributes, .. }) =
+            (&self.store.storage, self.target().await?.object);
         let (id, started_ms) = (storage.unique_id().await.map_err(of_store)?, storage.clock.now().now_ms());
         // An ordinary client that completes the upload must not get the replica's lock or tags.
         let Version { id: version_id, modified_ms, etag, .. } = self.replica.version_at(self.replica.position);
-        let object = Version { id: version_id, modified_ms, etag, placement, encryption, ..Version::default() };
+        // A move of the storage class finds the upload by its class.
+        let attributes = Attributes { storage_class: attributes.storage_class, ..Attributes::default() };
+        let object =
+            Version { id: version_id, modified_ms, etag, placement, encryption, attributes, ..Version::default() };
         let upload = Upload { id, started_ms, size: 0, checksum: None, object, guard: Vec::new() };
-        self.store.begin(self.key, &upload).await.map_err(of_store)?;
-        Ok(Receipt::Upload { upload: id, numbers: Vec::new() })
+        let upload = s3_workers::begin_upload(&self.store, self.key, upload, self.request).await.map_err(of_store)?;
+        Ok(Receipt::Upload { upload: upload.id, numbers: Vec::new() })
     }
 
     async fn upload(&self, id: Tag) -> S3Result<Upload> {

@@ -101,13 +101,13 @@ impl Service {
             object,
             guard: Vec::new(),
         };
-        store.begin(&input.key, &upload).await.map_err(of_store)?;
+        let upload = s3_workers::begin_upload(&store, &input.key, upload, request).await.map_err(of_store)?;
         show_abortion(request, &store.bucket, &input.key, &upload)?;
         encryption::show(upload.object.encryption.as_ref(), request)?;
         Ok(CreateMultipartUploadOutput {
             bucket: Some(input.bucket),
             key: Some(input.key),
-            upload_id: Some(id.to_string()),
+            upload_id: Some(upload.id.to_string()),
             checksum_algorithm: algorithm.map(shown_algorithm),
             checksum_type: checksum.map(|(_, scope)| shown_kind(scope)),
             ..CreateMultipartUploadOutput::default()

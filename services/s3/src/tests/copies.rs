@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use futures::{TryStreamExt, stream};
+use futures::{TryStreamExt, channel::oneshot, stream};
 use http_body_util::BodyExt;
 use hyper::Method;
 use s3_policy::{Session, Subject};
@@ -11,6 +11,7 @@ use s3_store::{attributes::Attributes, body::Body, objects::Precondition};
 
 use crate::{
     Administration, HttpOptions,
+    archive::{Slot, Versions},
     notifications::Internal,
     pipeline::Pipeline,
     request::{Content, Exchange, Request},
@@ -83,4 +84,35 @@ async fn an_upload_that_outlasts_a_change_of_the_pool_is_stored_in_the_new_pool(
     assert_eq!(stored.placement.pool, Some(storage.cluster.pool("wide").await.unwrap().id().0));
     let chunks: Vec<_> = client.get("bucket", "key").await.unwrap().1.try_collect().await.unwrap();
     assert!(chunks.concat() == data);
+}
+
+#[tokio::test]
+async fn a_restore_that_outlasts_a_change_of_the_pool_is_stored_in_the_new_pool() {
+    let cluster = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
+    let s3 = Administration::open(cluster.connect().await.unwrap()).await.unwrap();
+    s3.provide_user("ada").await.unwrap();
+    let (client, data) = (s3.as_user("ada").await.unwrap(), Bytes::from(vec![7; 100_000]));
+    client.create_bucket("bucket").await.unwrap();
+    client.put("bucket", "key", data.clone()).await.unwrap();
+    cluster.create_pool("wide").await.unwrap();
+    let versions = Versions::open_for_writing(&client, "bucket").await.unwrap();
+    let listed = versions.list(None).await.unwrap();
+    let record = versions.record(&listed[0]).await.unwrap();
+
+    let ((request, requested), (send, sent)) = (oneshot::channel(), oneshot::channel::<Bytes>());
+    let chunks = stream::once(async move {
+        request.send(()).unwrap();
+        client::Result::<Bytes>::Ok(sent.await.unwrap())
+    });
+    let change = async {
+        requested.await.unwrap();
+        s3.set_storage_class("STANDARD", "wide").await.unwrap();
+        // The cached options expire before a move begins its pass.
+        client.gateway().storage.options.read().await.unwrap();
+        send.send(data).unwrap();
+    };
+    let (restored, ()) = tokio::join!(versions.write(&record, Slot::Newest, Box::pin(chunks)), change);
+    restored.unwrap();
+    let stored = client.store("bucket").await.unwrap().version("key", None).await.unwrap().unwrap();
+    assert_eq!(stored.placement.pool, Some(s3.gateway.storage.cluster.pool("wide").await.unwrap().id().0));
 }

@@ -28,6 +28,6 @@ pub use check::{BucketCheck, DamagedVersion, Repairs, check_bucket};
 pub use delivery::Delivery;
 pub use destinations::{Destination, Destinations, Purpose};
 pub use orphan_scan::Swept;
-pub use relocation::{Relocated, follow_storage_class, gather_in_pool};
+pub use relocation::{Relocated, begin_upload, follow_storage_class, gather_in_pool};
 pub use vault::Vault;
 pub use worker::{Progress, Status, Statuses, Supervisor, Worker};

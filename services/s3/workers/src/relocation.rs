@@ -2,6 +2,10 @@
 //!
 //! A part is copied first, and then its record points to the copy if the version is unchanged. The same transaction
 //! makes the old data garbage. A crash leaves at most an orphan, which the orphan scan removes.
+//!
+//! A pass begins only when all gateways know the new pool. So each writer looks the pool up again after its index
+//! update, in [`follow_storage_class`] or [`begin_upload`]: either the writer sees the new pool, or the pass sees the
+//! update.
 
 use std::sync::Arc;
 
@@ -11,7 +15,7 @@ use s3_store::{
     Storage, StoreError, StoreResult,
     blobs::Written,
     body::Body,
-    objects::{Actor, Item, Part, Placement, Query, Store, Version},
+    objects::{Actor, Item, Part, Placement, Query, Store, Upload, Version},
     storage::BEGINNINGS_MAX,
 };
 
@@ -54,37 +58,63 @@ async fn copy(
     store.storage.blobs.write(pool, &owner, &mut body).await.map(Some)
 }
 
+/// The pool that the version's storage class has now, or `chosen` if the class has been removed.
+async fn current_pool(store: &Store, version: &Version, chosen: Option<u64>) -> StoreResult<Option<u64>> {
+    match store.storage.pool_of(version.attributes.storage_class.as_deref()).await {
+        Err(StoreError::UnknownStorageClass { .. }) => Ok(chosen),
+        pool => pool,
+    }
+}
+
 /// Moves the parts of `old` one by one, and then replaces its record with `new`. Returns `false` if the version has
 /// changed. A repeated call skips the parts that have moved.
+///
+/// `pool` is that of the storage class of `new`. If the class gets another pool meanwhile, the data goes there.
 pub(crate) async fn relocate(
     store: &Store,
     key: &str,
     (old, mut new): (&Version, Version),
-    pool: Option<u64>,
+    mut pool: Option<u64>,
     cause: (&dyn Actor, Option<&'static str>),
 ) -> StoreResult<bool> {
     let settle = |written, outcome| store.storage.blobs.settle(written, matches!(outcome, Ok(true)), outcome);
-    let Some(parts) = store.parts_of(key, old).await? else { return Ok(false) };
-    let mut whole = None;
-    for part in parts {
-        let Some(written) = copy(store, key, old, &part, pool).await? else { continue };
-        let (data, placement) = (written.data, Placement { pool, ..part.placement });
-        if matches!(old.data, Data::Parts { .. }) {
-            let outcome = store.move_part(key, old, &part, &Part { data, placement, ..part.clone() }).await;
-            if !settle(Some(written), outcome).await? {
-                return Ok(false);
+    'pools: for _ in 0..BEGINNINGS_MAX {
+        let Some(parts) = store.parts_of(key, old).await? else { return Ok(false) };
+        let mut whole = None;
+        for part in parts {
+            let Some(written) = copy(store, key, old, &part, pool).await? else { continue };
+            // A copy in a pool that the operator may be about to delete must not replace the original.
+            let current = current_pool(store, &new, pool).await;
+            if current.as_ref().ok() != Some(&pool) {
+                store.storage.blobs.undo(written).await?;
+                pool = current?;
+                continue 'pools;
             }
-        } else {
-            (new.data, new.placement, whole) = (data, placement, Some(written));
+            let (data, placement) = (written.data, Placement { pool, ..part.placement });
+            if matches!(old.data, Data::Parts { .. }) {
+                let outcome = store.move_part(key, old, &part, &Part { data, placement, ..part.clone() }).await;
+                if !settle(Some(written), outcome).await? {
+                    return Ok(false);
+                }
+            } else {
+                (new.data, new.placement, whole) = (data, placement, Some(written));
+            }
         }
+        let is_replaced = settle(whole, store.replace(key, old, &new, cause).await).await?;
+        if is_replaced {
+            follow_storage_class(store, key, &new, pool, cause.0).await?;
+        }
+        return Ok(is_replaced);
     }
-    settle(whole, store.replace(key, old, &new, cause).await).await
+    Err(StoreError::Busy)
 }
 
 /// Moves the data of a version that has just been stored, if the pool of its storage class is no longer `chosen`.
+/// Call it after the commit and before the write is acknowledged.
 ///
-/// Call it after the commit and before the reply. A pass begins only when all gateways know the new pool, so it finds
-/// every version that this call leaves in the old one.
+/// # Errors
+/// Always `Retry`, which leaves the outcome of the write open: the version is stored, so the write was not refused, but
+/// its data may be in a pool that the operator is about to delete.
 pub fn follow_storage_class<'a>(
     store: &'a Store,
     key: &'a str,
@@ -93,28 +123,67 @@ pub fn follow_storage_class<'a>(
     actor: &'a dyn Actor,
 ) -> BoxFuture<'a, StoreResult<()>> {
     Box::pin(async move {
-        if stored.data == Data::Nothing || stored.is_inline() {
-            return Ok(());
-        }
-        let (storage, class) = (&store.storage, &stored.attributes.storage_class);
-        let pool = match storage.pool_of(class.as_deref()).await {
-            Err(StoreError::UnknownStorageClass { .. }) => chosen,
-            pool => pool?,
-        };
-        if pool == chosen {
-            return Ok(());
-        }
-        let store = storage.store(&storage.converted(&store.bucket).await?).await?;
-        let is_stored = |now: &Version| now.data == stored.data && now.attributes.storage_class == *class;
-        for _ in 0..BEGINNINGS_MAX {
-            let Some(now) = store.history(key).await?.into_iter().find(is_stored) else { return Ok(()) };
-            match relocate(&store, key, (&now, now.clone()), pool, (actor, None)).await {
-                Ok(true) => return Ok(()),
-                Ok(false) => {}
-                // A pass may have moved the version, and its old data may be gone.
-                Err(StoreError::Cluster(error)) if error.kind == ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
+        match move_stored(store, key, stored, chosen, actor).await {
+            Ok(()) | Err(StoreError::NoSuchBucket) => Ok(()),
+            Err(cause) => {
+                let error = Error::retry(format!(
+                    "{key:?} in `{}` is stored, but may be in the former pool of its storage class ({cause}); repeat \
+                     `ika s3 storage-class move` before you delete that pool",
+                    store.bucket.name
+                ));
+                tracing::warn!(%error, "cannot move new data to the pool of its storage class");
+                Err(error.into())
             }
+        }
+    })
+}
+
+async fn move_stored(
+    store: &Store,
+    key: &str,
+    stored: &Version,
+    chosen: Option<u64>,
+    actor: &dyn Actor,
+) -> StoreResult<()> {
+    if stored.data == Data::Nothing || stored.is_inline() {
+        return Ok(());
+    }
+    let pool = current_pool(store, stored, chosen).await?;
+    if pool == chosen {
+        return Ok(());
+    }
+    let (storage, class) = (&store.storage, &stored.attributes.storage_class);
+    let store = storage.store(&storage.converted(&store.bucket).await?).await?;
+    let is_stored = |now: &Version| now.data == stored.data && now.attributes.storage_class == *class;
+    for _ in 0..BEGINNINGS_MAX {
+        let Some(now) = store.history(key).await?.into_iter().find(is_stored) else { return Ok(()) };
+        match relocate(&store, key, (&now, now.clone()), pool, (actor, None)).await {
+            Ok(true) => return Ok(()),
+            Ok(false) => {}
+            // A pass may have moved the version, and its old data may be gone.
+            Err(StoreError::Cluster(error)) if error.kind == ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Err(StoreError::Busy)
+}
+
+/// Begins a multipart upload, and returns it. It has another id and pool if its storage class got another pool meanwhile.
+pub fn begin_upload<'a>(
+    store: &'a Store,
+    key: &'a str,
+    mut upload: Upload,
+    actor: &'a dyn Actor,
+) -> BoxFuture<'a, StoreResult<Upload>> {
+    Box::pin(async move {
+        for _ in 0..BEGINNINGS_MAX {
+            store.begin(key, &upload).await?;
+            let pool = current_pool(store, &upload.object, upload.object.placement.pool).await?;
+            if pool == upload.object.placement.pool {
+                return Ok(upload);
+            }
+            store.abort(key, upload.id, actor).await?;
+            (upload.id, upload.object.placement.pool) = (store.storage.unique_id().await?, pool);
         }
         Err(StoreError::Busy)
     })
