@@ -28,6 +28,10 @@ fn value(data: &UnreferencedData) -> Value {
     })
 }
 
+fn list(listed: &mut Vec<Value>, found: impl Iterator<Item = Value>) {
+    listed.extend(found.take(LISTED_MAX - listed.len()));
+}
+
 fn cannot_write(path: &Path) -> impl Fn(std::io::Error) -> Error {
     move |error| Error::invalid(format!("cannot write to `{}`: {error}", path.display()))
 }
@@ -64,11 +68,11 @@ pub(crate) async fn run(s3: &Administration, arguments: &UnreferencedArguments, 
     if let Some(directory) = &arguments.save {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(directory).await.map_err(cannot_write(directory))?;
     }
-    let (mut listed, mut count, mut bytes, mut unsaved, mut removed) = (Vec::new(), 0, 0, 0, 0);
+    let (mut listed, mut count, mut bytes, mut kept, mut removed) = (Vec::new(), 0, 0, 0, 0);
     let mut first_error = None;
     while let Some(found) = scan.next_batch().await? {
         if console.format.is_json() {
-            listed.extend(found.iter().take(LISTED_MAX - listed.len()).map(value));
+            list(&mut listed, found.iter().map(value));
         } else {
             console.data(&found.iter().map(line).collect::<String>())?;
         }
@@ -78,10 +82,16 @@ pub(crate) async fn run(s3: &Administration, arguments: &UnreferencedArguments, 
             if let Some(directory) = &arguments.save
                 && let Err(error) = save(&scan, &data, directory).await
             {
-                unsaved += 1;
+                kept += 1;
                 first_error.get_or_insert(error.context(format_args!("save {}", data.id)));
             } else if arguments.remove {
-                removable.push(data);
+                match scan.check_removal_of(&data) {
+                    Ok(()) => removable.push(data),
+                    Err(error) => {
+                        kept += 1;
+                        first_error.get_or_insert(error);
+                    }
+                }
             }
         }
         if !removable.is_empty() {
@@ -90,7 +100,7 @@ pub(crate) async fn run(s3: &Administration, arguments: &UnreferencedArguments, 
         }
     }
     let undecided = scan.undecided();
-    let (skipped, failed) = (undecided.skipped, undecided.failed + unsaved);
+    let (skipped, failed) = (undecided.skipped, undecided.failed + kept);
     let plain = || {
         format!(
             "found {count} unreferenced objects and parts ({bytes} bytes); {removed} are queued for removal, \
@@ -108,4 +118,18 @@ pub(crate) async fn run(s3: &Administration, arguments: &UnreferencedArguments, 
         console.remark("if a part of an index is missing, run `ika s3 repair` first");
     }
     undecided.first_error.or(first_error).map_or(Ok(()), Err)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_json_output_names_only_the_first_findings() {
+        let mut listed = Vec::new();
+        for batch in [0..LISTED_MAX - 1, LISTED_MAX - 1..LISTED_MAX + 1, LISTED_MAX + 1..LISTED_MAX + 9] {
+            list(&mut listed, batch.map(Value::from));
+        }
+        assert!(listed.into_iter().eq((0..LISTED_MAX).map(Value::from)));
+    }
 }

@@ -1,6 +1,7 @@
 //! `ika s3 repair`: replaces lost objects of the meta and index pools, so that the rest is served (decision 0630).
 //!
-//! A repair removes nothing. It is safe beside gateways, and can be repeated after an interruption.
+//! A repair is safe beside gateways, and can be repeated after an interruption. It removes no object data: only
+//! [`UnreferencedScan::remove`] does.
 
 mod index_objects;
 mod unreferenced;
@@ -8,7 +9,7 @@ mod unreferenced;
 use std::collections::BTreeMap;
 
 use client::{
-    Error, Result,
+    Error, ErrorKind, Result,
     classes::s3_index::{Tag, encode},
 };
 use futures::TryStreamExt;
@@ -26,6 +27,9 @@ use crate::{
     pools::{loss_of, provide_object},
     table::Change,
 };
+
+/// Uploads that one update lists. With the longest keys, the update still fits the reserve of a full cluster.
+const BATCH_UPLOADS: usize = 64;
 
 /// The result of a repair.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -177,19 +181,35 @@ async fn recount(index: &OpenIndex) -> Result<()> {
     let (mut deltas, mut next) = (index.counters().await?.map(|counted| -counted), Some(Vec::new()));
     while let Some(from) = next {
         let page = index.scan(&[OBJECTS], &from, 1000).await?;
+        let mut uploads = Vec::new();
         for (record, value) in &page.entries {
             let key = key_of(record)?;
             let [objects, bytes] = weight(&key, record, value)?;
             deltas = [deltas[0] + objects, deltas[1] + bytes];
             if let Some(id) = records::tag_of(record).ok().filter(|id| *record == records::upload_key(&key, *id)) {
-                let entry = records::listed_upload_key(key.as_bytes(), id);
-                let mut batch = Batch::default().put(entry, records::value(LISTED_UPLOAD, &())?);
-                batch.use_reserve = true;
-                let _has_no_conditions = index.update(Update { batch, ..Update::default() }).await?;
+                uploads.push(records::listed_upload_key(key.as_bytes(), id));
             }
         }
+        list_uploads(index, &uploads).await?;
         next = page.next;
     }
     // An update needs a key, and no record has this one.
     index.update(Update { batch: Batch::default().delete([OBJECTS]), deltas, ..Update::default() }).await.map(drop)
+}
+
+/// Stores entries of the list of uploads. An update changes one leaf, so a batch that spans leaves is halved.
+async fn list_uploads(index: &OpenIndex, entries: &[Vec<u8>]) -> Result<()> {
+    let (value, mut pending) = (records::value(LISTED_UPLOAD, &())?, entries.chunks(BATCH_UPLOADS).collect::<Vec<_>>());
+    while let Some(entries) = pending.pop() {
+        let mut batch = entries.iter().fold(Batch::default(), |batch, entry| batch.put(entry.clone(), value.clone()));
+        batch.use_reserve = true;
+        match index.update(Update { batch, ..Update::default() }).await {
+            Err(error) if error.kind == ErrorKind::Invalid && entries.len() > 1 => {
+                pending.extend(entries.chunks(entries.len().div_ceil(2)));
+            }
+            Err(error) => return Err(error),
+            Ok(_has_no_conditions) => {}
+        }
+    }
+    Ok(())
 }

@@ -26,6 +26,11 @@ pub(crate) fn may_follow(from: &str, to: &str) -> bool {
 }
 
 impl Storage {
+    /// Every pool that may hold object data, including deleted ones. `None` is the default data pool.
+    pub async fn data_pools(&self) -> client::Result<Vec<Option<u64>>> {
+        Ok([None].into_iter().chain(self.options.read().await?.pools.iter().copied().map(Some)).collect())
+    }
+
     /// The pool for new data of a storage class. `None` stands for STANDARD, and for the default data pool.
     pub async fn pool_of(&self, class: Option<&str>) -> StoreResult<Option<u64>> {
         let class = class.unwrap_or(STANDARD);

@@ -96,14 +96,14 @@ impl OrphanScan {
     }
 
     async fn scan(&self, writer: u64, report: &mut Swept) -> Result<()> {
-        let Storage { intents, buckets, blobs, options, .. } = &*self.storage;
+        let Storage { intents, buckets, blobs, .. } = &*self.storage;
         self.fence(writer).await?;
         // After the fence, the record cannot change any more.
         let Some(dead) = intents.writers().await?.into_iter().find(|other| other.writer == writer) else {
             return Ok(());
         };
         buckets.forget_makings_of(writer).await?;
-        let pools: Vec<_> = [None].into_iter().chain(options.read().await?.pools.iter().copied().map(Some)).collect();
+        let pools = self.storage.data_pools().await?;
         let has_loss = self.storage.lost_metadata_pg().await?.is_some();
         for sequence in dead.record.ranges.into_iter().flat_map(|(first, end)| first..end) {
             let tag = Tag { writer, sequence };

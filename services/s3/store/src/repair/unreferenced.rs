@@ -23,7 +23,7 @@ use futures::{
 };
 use index::LeafId;
 
-use super::{IndexObjects, parse_index};
+use super::{IndexObjects, parse_index, parse_leaf};
 use crate::{
     Storage,
     garbage::{GRACE_MS, Garbage},
@@ -96,6 +96,18 @@ struct State {
     undecided: UndecidedData,
 }
 
+impl State {
+    /// Remembers the referenced blobs of one key. Forgets those of other keys if all would be more than `limit`.
+    fn remember(&mut self, tags: &[Tag], limit: usize) {
+        if tags.len() > FEW_BLOBS {
+            if self.referenced.len() + tags.len() > limit {
+                self.referenced.clear();
+            }
+            self.referenced.extend(tags);
+        }
+    }
+}
+
 impl std::fmt::Debug for UnreferencedScan {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("UnreferencedScan")
@@ -114,10 +126,30 @@ fn is_unsettled(writers: &[Writer], tag: Tag) -> bool {
 }
 
 impl Storage {
+    /// A pool that holds the objects of a meta or index pool under another name. Gateways replace it with an empty one.
+    async fn renamed_metadata_pool(&self) -> Result<Option<String>> {
+        let (map, own) = (self.cluster.refresh_map().await?, [&self.pools.meta, &self.pools.index, &self.pools.data]);
+        for other in map.pools.values() {
+            // Only the pool of a storage class has the key `use`.
+            let is_candidate = other.applications.get("rgw").is_some_and(|keys| !keys.contains_key("use"));
+            if !is_candidate || own.iter().any(|pool| pool.id() == other.id) {
+                continue;
+            }
+            let pool = self.cluster.pool(&other.name).await?;
+            let first = pool.objects().try_next().await?;
+            let is_index =
+                first.is_some_and(|object| object.name.ends_with(b".root") || parse_leaf(&object.name).is_some());
+            if is_index || unless_missing(pool.object("writers").stat().await)?.is_some() {
+                return Ok(Some(other.name.clone()));
+            }
+        }
+        Ok(None)
+    }
+
     pub fn scan_unreferenced(self: &Arc<Self>) -> BoxFuture<'_, Result<UnreferencedScan>> {
         Box::pin(async move {
             let mut listings = Vec::new();
-            for id in [None].into_iter().chain(self.options.read().await?.pools.iter().copied().map(Some)) {
+            for id in self.data_pools().await? {
                 let Some(pool) = self.blobs.pool(id).await? else { continue };
                 let blob = move |object: client::ObjectName| {
                     std::future::ready(Ok(parse_tag(&object.name).map(|tag| (id, tag))))
@@ -216,13 +248,7 @@ impl UnreferencedScan {
             return index.references(&owner.key, owner.part, tag).await;
         }
         let tags = index.blobs_of(&owner.key).await?;
-        if tags.len() > FEW_BLOBS {
-            let referenced = &mut self.state().referenced;
-            if referenced.len() + tags.len() > REMEMBERED_MAX {
-                referenced.clear();
-            }
-            referenced.extend(&tags);
-        }
+        self.state().remember(&tags, REMEMBERED_MAX);
         Ok(tags.contains(&tag))
     }
 
@@ -253,22 +279,59 @@ impl UnreferencedScan {
         self.storage.blobs.read(part.data, vec![part], 0..size, None)
     }
 
-    /// Fails while the meta or index pool has a loss that the operator has not accepted.
+    /// Fails while the meta or index pool is renamed, or has a loss that the operator has not accepted.
     pub async fn check_removal(&self) -> Result<()> {
+        if let Some(name) = self.storage.renamed_metadata_pool().await? {
+            return Err(Error::invalid(format!(
+                "pool `{name}` holds S3 metadata that may reference the data; rename it back, or delete it"
+            )));
+        }
         let Some(pg) = self.storage.lost_metadata_pg().await? else { return Ok(()) };
         Err(Error::invalid(format!(
             "the loss of pg {pg} has not been accepted; run `ika s3 repair`, and then `ika affected --forget-lost`"
         )))
     }
 
-    /// Queues data for garbage collection, unless [`Self::check_removal`] fails. Works on a full cluster.
+    /// Fails for data without a bucket if the meta and index pools have been replaced: the bucket may not be restored yet.
+    pub fn check_removal_of(&self, data: &UnreferencedData) -> Result<()> {
+        // Pool ids only grow, and gateways create the data pool last.
+        let pools = &self.storage.pools;
+        if data.bucket.is_some() || pools.meta.id().0.min(pools.index.id().0) < pools.data.id().0 {
+            return Ok(());
+        }
+        Err(Error::invalid(format!(
+            "cannot tell whether the bucket of {} was removed or is not restored yet: `.s3.meta` and `.s3.index` are \
+             newer than `.s3.data`",
+            data.id
+        )))
+    }
+
+    /// Queues data for garbage collection, unless [`Self::check_removal`] or [`Self::check_removal_of`] fails. Works on a
+    /// full cluster.
     pub fn remove<'a>(&'a self, found: &'a [UnreferencedData]) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             self.check_removal().await?;
+            found.iter().try_for_each(|data| self.check_removal_of(data))?;
             let garbage = |data: &UnreferencedData| Garbage::Blob { pool: data.pool, blob: data.blob, pin: data.pin };
             let tasks = found.chunks(BATCH_BLOBS).map(|batch| encode(&batch.iter().map(garbage).collect::<Vec<_>>()));
             let queue = &self.storage.garbage;
             queue.push_on_reserve(queue.now_ms() + GRACE_MS, tasks.collect()).await
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_tags_of_earlier_keys_are_forgotten_at_the_limit() {
+        let tags = |writer, count| (0..count).map(|sequence| Tag { writer, sequence }).collect::<Vec<_>>();
+        let mut state = State::default();
+        for (writer, count, remembered) in [(1, 8, 0), (2, 10, 10), (3, 10, 20), (4, 9, 9)] {
+            state.remember(&tags(writer, count), 20);
+            assert_eq!(state.referenced.len(), remembered);
+        }
+        assert!(state.referenced.iter().all(|tag| tag.writer == 4));
     }
 }

@@ -7,7 +7,7 @@ use s3_store::{
 use tokio::sync::Notify;
 
 use super::*;
-use crate::relocation::gather_in_pool;
+use crate::relocation::{begin_upload, follow_storage_class, gather_in_pool, relocate};
 
 async fn start(rig: &Rig) -> Store {
     let storage = rig.gateway("a").await;
@@ -20,6 +20,17 @@ async fn leaf_of(store: &Store, record: &[u8]) -> client::Object {
     let index = store.storage.indexes.open(&store.bucket.index_name().unwrap()).await.unwrap();
     index.scan(b"", b"", 1000).await.unwrap();
     store.storage.pools.index.object(index.leaf_object(index.leaf_of(record).await.unwrap()))
+}
+
+async fn create_pool(storage: &Storage, name: &str) -> client::Pool {
+    let arguments = [("pool".to_owned(), name.to_owned()), ("pg_num".to_owned(), "1".to_owned())];
+    storage.cluster.command("osd pool create", arguments.into(), Vec::new()).await.unwrap();
+    storage.cluster.refresh_map().await.unwrap();
+    storage.cluster.pool(name).await.unwrap()
+}
+
+async fn set_class(storage: &Storage, class: &str, pool: Option<u64>) {
+    storage.options.change(|options| Ok(options.storage_classes.insert(class.to_owned(), pool))).await.unwrap();
 }
 
 async fn repair(storage: &Storage) {
@@ -53,11 +64,8 @@ async fn a_move_does_not_miss_an_upload_that_is_completed_behind_it() {
     let storage = &store.storage;
     let pending = upload(&store, "a", 2).await;
     put(storage, &store.bucket, "z", "").await.unwrap();
-    let arguments = [("pool".to_owned(), "wide".to_owned()), ("pg_num".to_owned(), "1".to_owned())];
-    storage.cluster.command("osd pool create", arguments.into(), Vec::new()).await.unwrap();
-    storage.cluster.refresh_map().await.unwrap();
-    let pool = Some(storage.cluster.pool("wide").await.unwrap().id().0);
-    storage.options.change(|options| Ok(options.storage_classes.insert("STANDARD".to_owned(), pool))).await.unwrap();
+    let pool = Some(create_pool(storage, "wide").await.id().0);
+    set_class(storage, "STANDARD", pool).await;
 
     let has_passed = Notify::new();
     let progress = |_: &crate::Relocated| has_passed.notify_one();
@@ -71,6 +79,52 @@ async fn a_move_does_not_miss_an_upload_that_is_completed_behind_it() {
     assert_eq!((first.versions, first.uploads), (0, 1), "the data of `a` is still in the old pool");
     let second = gather_in_pool(storage, &Silent, pool, &|_| ()).await.unwrap();
     assert_eq!((second.versions, second.uploads), (1, 0));
+}
+
+#[tokio::test]
+async fn a_transition_that_outlasts_a_change_of_the_pool_ends_in_the_new_pool() {
+    let rig = Rig::start().await;
+    let store = start(&rig).await;
+    let storage = &store.storage;
+    let (former, wide) = (create_pool(storage, "former").await, Some(create_pool(storage, "wide").await.id().0));
+    set_class(storage, "COLD", wide).await;
+    // With the default pool as the former one, the transition copies nothing before its commit.
+    for (key, chosen) in [("copied", Some(former.id().0)), ("in place", None)] {
+        complete(&store, key, &upload(&store, key, 2).await, 2, &[]).await;
+        let old = store.version(key, None).await.unwrap().unwrap();
+        let mut new = old.clone();
+        new.attributes.storage_class = Some("COLD".to_owned());
+        assert!(relocate(&store, key, (&old, new), chosen, (&Silent, None)).await.unwrap());
+        let parts = store.parts_of(key, &old).await.unwrap().unwrap();
+        assert!(parts.iter().all(|part| part.placement.pool == wide), "{key}: {parts:?}");
+        assert_eq!(read(&store, key).await.unwrap(), "partpart");
+    }
+    assert_eq!(object_count(&former).await, 0, "no record has pointed to the former pool");
+}
+
+#[tokio::test]
+async fn a_multipart_upload_that_begins_behind_a_move_gets_the_new_pool() {
+    let rig = Rig::start().await;
+    let store = start(&rig).await;
+    let wide = Some(create_pool(&store.storage, "wide").await.id().0);
+    let id = store.storage.unique_id().await.unwrap();
+    let late = Upload { id, started_ms: 1, size: 0, checksum: None, object: Version::default(), guard: Vec::new() };
+    set_class(&store.storage, "STANDARD", wide).await;
+    let begun = begin_upload(&store, "key", late, &Silent).await.unwrap();
+    assert_eq!(store.upload("key", begun.id).await.unwrap().unwrap().object.placement.pool, wide);
+    assert!(store.upload("key", id).await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn a_write_that_cannot_follow_its_class_is_neither_acknowledged_nor_refused() {
+    let rig = Rig::start().await;
+    let store = start(&rig).await;
+    complete(&store, "key", &upload(&store, "key", 1).await, 1, &[]).await;
+    let stored = store.version("key", None).await.unwrap().unwrap();
+    set_class(&store.storage, "STANDARD", Some(999)).await;
+    let error = Error::from(follow_storage_class(&store, "key", &stored, None, &Silent).await.unwrap_err());
+    assert!(error.kind == ErrorKind::Retry && error.message.contains("is stored"), "{error}");
+    assert_eq!(read(&store, "key").await.unwrap(), "part");
 }
 
 #[tokio::test]
@@ -235,4 +289,30 @@ async fn a_missing_index_makes_data_unreferenced_only_if_its_bucket_was_removed(
     assert_eq!(scan_anew().await, (Vec::new(), 1), "a repair would adopt the leaf");
     leaf.remove().await.unwrap();
     assert_eq!(scan_anew().await, (vec![(None, "key".to_owned())], 0));
+}
+
+#[tokio::test]
+async fn data_is_not_removed_while_the_metadata_pools_are_renamed_or_replaced() {
+    let rig = Rig::start().await;
+    let store = start(&rig).await;
+    put(&store.storage, &store.bucket, "key", &"text".repeat(10_000)).await.unwrap();
+    store.storage.intents.close().await.unwrap();
+    let cluster = &store.storage.cluster;
+    for (name, aside) in [(".s3.meta", "meta"), (".s3.index", "index")] {
+        cluster.command_line(&["osd", "pool", "rename", name, aside, "--force"], "").await.unwrap();
+    }
+    cluster.refresh_map().await.unwrap();
+    let storage = rig.gateway("b").await;
+    let (scan, found) = unreferenced(&storage).await;
+    assert_eq!(found.len(), 1, "the data can still be listed and saved");
+    for aside in ["meta", "index"] {
+        let refusal = scan.remove(&found).await.unwrap_err();
+        assert!(refusal.message.contains(&format!("pool `{aside}`")), "{refusal}");
+        let pool = cluster.pool(aside).await.unwrap();
+        for name in pool.objects().try_collect::<Vec<_>>().await.unwrap() {
+            pool.object_named(name).remove().await.unwrap();
+        }
+    }
+    let refusal = scan.remove(&found).await.unwrap_err();
+    assert!(refusal.message.contains("newer than"), "{refusal}");
 }
