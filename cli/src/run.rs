@@ -266,5 +266,23 @@ fn in_runtime(global: &GlobalOptions, work: impl AsyncFnOnce(Console) -> Result<
 
 /// Warnings go to standard error, unless IKA_LOG asks for more.
 fn start_log() -> Result<()> {
-    logging::start("client", "admin", Destination::Stderr, LineKind::Text)
+    logging::start("client", "admin", Destination::Stderr, LineKind::Text)?;
+    if std::env::var_os(logging::FILTER_VARIABLE).is_none() {
+        logging::set_level("warn")?;
+        // The S3 protocol library logs every refusal as an error, and only the default level leaves it out.
+        logging::choose("s3s=off")?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_logs_only_warnings_by_default() {
+        start_log().unwrap();
+        let expected = std::env::var(logging::FILTER_VARIABLE);
+        assert_eq!(logging::filter(), expected.as_deref().unwrap_or("warn,openraft=off,s3s=off"));
+    }
 }

@@ -96,8 +96,6 @@ async fn wait(cluster: &Cluster, name: &str, submitted: &Job, bar: &ProgressBar)
     if let Ok(ended) = tokio::time::timeout(WORKER_WAIT, &mut follow).await {
         return ended;
     }
-    // The worker's log would repeat the command's own output.
-    telemetry::logging::set_level("warn")?;
     let mut ended = None;
     let worker = Worker::new(cluster, WorkerSettings::new("command"), vec![Box::new(MoveJob)]);
     Box::pin(worker.run(async { ended = Some(follow.await) })).await?;
