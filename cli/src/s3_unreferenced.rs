@@ -79,18 +79,18 @@ pub(crate) async fn run(s3: &Administration, arguments: &UnreferencedArguments, 
         let mut removable = Vec::new();
         for data in found {
             (count, bytes) = (count + 1_u64, bytes + data.bytes);
-            if let Some(directory) = &arguments.save
-                && let Err(error) = save(&scan, &data, directory).await
-            {
-                kept += 1;
-                first_error.get_or_insert(error.context(format_args!("save {}", data.id)));
-            } else if arguments.remove {
-                match scan.check_removal_of(&data) {
-                    Ok(()) => removable.push(data),
-                    Err(error) => {
-                        kept += 1;
-                        first_error.get_or_insert(error);
-                    }
+            let prepared = match &arguments.save {
+                Some(directory) => {
+                    save(&scan, &data, directory).await.map_err(|error| error.context(format_args!("save {}", data.id)))
+                }
+                None if arguments.remove => scan.check_removal_without_copy(&data),
+                None => Ok(()),
+            };
+            match prepared {
+                Ok(()) => removable.extend(arguments.remove.then_some(data)),
+                Err(error) => {
+                    kept += 1;
+                    first_error.get_or_insert(error);
                 }
             }
         }

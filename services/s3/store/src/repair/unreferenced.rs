@@ -292,8 +292,8 @@ impl UnreferencedScan {
         )))
     }
 
-    /// Fails for data without a bucket if the meta and index pools have been replaced: the bucket may not be restored yet.
-    pub fn check_removal_of(&self, data: &UnreferencedData) -> Result<()> {
+    /// Fails for data without a bucket if the meta and index pools may be replacements that are not restored yet.
+    pub fn check_removal_without_copy(&self, data: &UnreferencedData) -> Result<()> {
         // Pool ids only grow, and gateways create the data pool last.
         let pools = &self.storage.pools;
         if data.bucket.is_some() || pools.meta.id().0.min(pools.index.id().0) < pools.data.id().0 {
@@ -301,17 +301,15 @@ impl UnreferencedScan {
         }
         Err(Error::invalid(format!(
             "cannot tell whether the bucket of {} was removed or is not restored yet: `.s3.meta` and `.s3.index` are \
-             newer than `.s3.data`",
+             newer than `.s3.data`; add --save to remove it with a copy",
             data.id
         )))
     }
 
-    /// Queues data for garbage collection, unless [`Self::check_removal`] or [`Self::check_removal_of`] fails. Works on a
-    /// full cluster.
+    /// Queues data for garbage collection, unless [`Self::check_removal`] fails. Works on a full cluster.
     pub fn remove<'a>(&'a self, found: &'a [UnreferencedData]) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             self.check_removal().await?;
-            found.iter().try_for_each(|data| self.check_removal_of(data))?;
             let garbage = |data: &UnreferencedData| Garbage::Blob { pool: data.pool, blob: data.blob, pin: data.pin };
             let tasks = found.chunks(BATCH_BLOBS).map(|batch| encode(&batch.iter().map(garbage).collect::<Vec<_>>()));
             let queue = &self.storage.garbage;

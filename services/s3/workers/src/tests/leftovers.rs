@@ -313,6 +313,7 @@ async fn data_is_not_removed_while_the_metadata_pools_are_renamed_or_replaced() 
             pool.object_named(name).remove().await.unwrap();
         }
     }
-    let refusal = scan.remove(&found).await.unwrap_err();
+    let refusal = scan.check_removal_without_copy(&found[0]).unwrap_err();
     assert!(refusal.message.contains("newer than"), "{refusal}");
+    scan.remove(&found).await.unwrap();
 }
