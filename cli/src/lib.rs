@@ -65,4 +65,4 @@ pub use placement_group::COMMANDS as COMMANDS_OF_GROUPS;
 pub use placement_tools::PlacementTool;
 pub use progress::{Progress, Unit};
 pub use quorum::unless_quorum_is_lost;
-pub use run::{run, run_with_checks, run_with_commands, run_with_host_settings};
+pub use run::{run, run_with_checks, run_with_commands, run_with_host_settings, start_log};

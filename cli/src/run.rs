@@ -251,7 +251,7 @@ pub(crate) fn config_of(global: &GlobalOptions) -> Result<Config> {
 /// Runs `work` to its end. Signals are left to `work`.
 fn in_runtime(global: &GlobalOptions, work: impl AsyncFnOnce(Console) -> Result<ExitCode>) -> ExitCode {
     let console = Console { format: global.format };
-    let outcome = start_log().and_then(|()| {
+    let outcome = start_log("admin").and_then(|()| {
         // One thread: a command is one conversation, and each operation costs no hop between threads.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime =
@@ -264,9 +264,12 @@ fn in_runtime(global: &GlobalOptions, work: impl AsyncFnOnce(Console) -> Result<
     outcome.unwrap_or_else(|error| console.fail(&error))
 }
 
-/// Warnings go to standard error, unless IKA_LOG asks for more.
-fn start_log() -> Result<()> {
-    logging::start("client", "admin", Destination::Stderr, LineKind::Text)?;
+/// Starts the log of the command `name`. Only warnings go to standard error, unless `IKA_LOG` asks for more.
+///
+/// # Errors
+/// When `IKA_LOG` is invalid, or the process already has a log.
+pub fn start_log(name: &str) -> Result<()> {
+    logging::start("client", name, Destination::Stderr, LineKind::Text)?;
     if std::env::var_os(logging::FILTER_VARIABLE).is_none() {
         logging::set_level("warn")?;
         // The S3 protocol library logs every refusal as an error, and only the default level leaves it out.
@@ -281,7 +284,7 @@ mod tests {
 
     #[test]
     fn a_command_logs_only_warnings_by_default() {
-        start_log().unwrap();
+        start_log("admin").unwrap();
         let expected = std::env::var(logging::FILTER_VARIABLE);
         assert_eq!(logging::filter(), expected.as_deref().unwrap_or("warn,openraft=off,s3s=off"));
     }

@@ -7,7 +7,7 @@ use cli_backup::{AlertCommand, Command, Connection, MirrorCommand, WorkerOptions
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{Admin, announce_ready, multi_thread, shutdown_signal, start_log, this_host};
-use crate::{arguments::daemon::LogFormat, end, local_cluster};
+use crate::{arguments::daemon::LogFormat, end};
 
 /// Runs one of the commands.
 pub fn execute(command: &Command) -> ExitCode {
@@ -33,7 +33,7 @@ pub fn execute_alert(command: &AlertCommand) -> ExitCode {
 
 fn block_on(name: &'static str, command: impl Future<Output = Result<ExitCode>>) -> ExitCode {
     let run = || {
-        local_cluster::start_log(name)?;
+        cli::start_log(name)?;
         let runtime = multi_thread()?;
         let code = runtime.block_on(command);
         // A write to a directory that hangs must not keep the process alive.
