@@ -1,12 +1,12 @@
-//! A spare copy of the records by which a volume finds its snapshots, for a salvage after the loss of their leaf.
+//! A spare copy of a volume's snapshot records and read-only state, for a salvage after the loss of their leaf.
 //!
-//! The copy is updated before the journal drops a change of a snapshot, and checked whenever the volume is opened.
+//! The copy is updated before the journal drops a change of these, and checked whenever the volume is opened.
 
 use std::collections::BTreeMap;
 
 use client::{OpBuilder, Pool};
 use mds_state::{
-    format::{self, Change, Entries, INDEX_NAME, Key, SNAPSHOTS_NAME},
+    format::{self, Change, Entries, INDEX_NAME, Key, READ_ONLY_KEY, SNAPSHOTS_NAME},
     protocol::Context,
 };
 use tokio::sync::Mutex;
@@ -26,13 +26,14 @@ struct Records {
 #[derive(Debug)]
 pub(crate) struct SnapshotRecords(Mutex<Records>);
 
-fn is_snapshot(key: &[u8]) -> bool {
-    matches!(Key::decode(key), Some(Key::Snapshot(_)))
+/// Whether a change of this record makes the copy outdated.
+fn is_tracked(key: &[u8]) -> bool {
+    key == READ_ONLY_KEY || matches!(Key::decode(key), Some(Key::Snapshot(_)))
 }
 
 /// The volume record has the seed of the directory hash, without which no name in a snapshot is found.
 fn is_copied(key: &[u8]) -> bool {
-    matches!(Key::decode(key), Some(Key::Snapshot(_) | Key::Volume))
+    is_tracked(key) || matches!(Key::decode(key), Some(Key::Volume))
 }
 
 /// Reads the copy. A missing or undecodable copy is empty.
@@ -46,17 +47,17 @@ pub(crate) async fn read(pool: &Pool) -> Result<Entries> {
 
 impl SnapshotRecords {
     pub async fn open(pool: &Pool, resident: &Entries) -> Result<Self> {
-        let snapshots =
-            |entries: &Entries| entries.iter().filter(|(key, _)| is_snapshot(key)).cloned().collect::<Entries>();
+        let tracked =
+            |entries: &Entries| entries.iter().filter(|(key, _)| is_tracked(key)).cloned().collect::<Entries>();
         let values = resident.iter().filter(|(key, _)| is_copied(key)).cloned().collect();
-        Ok(Self(Mutex::new(Records { values, is_saved: snapshots(&read(pool).await?) == snapshots(resident) })))
+        Ok(Self(Mutex::new(Records { values, is_saved: tracked(&read(pool).await?) == tracked(resident) })))
     }
 
     /// Takes in the changes of a checkpoint.
     pub async fn update(&self, pool: &Pool, changes: &[Change], context: &Context) -> Result<()> {
         let mut records = self.0.lock().await;
         for (key, value) in changes.iter().filter(|(key, _)| is_copied(key)) {
-            records.is_saved &= !is_snapshot(key);
+            records.is_saved &= !is_tracked(key);
             match value {
                 Some(value) => records.values.insert(key.clone(), value.clone()),
                 None => records.values.remove(key),

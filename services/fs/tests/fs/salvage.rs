@@ -6,7 +6,7 @@ use client::Pool;
 use filesystem::{CheckReport, FileKind, FileSystem, VolumeAdmin};
 use futures::TryStreamExt;
 use index::{Batch, Index, Outcome, Settings};
-use mds_state::format::{INDEX_NAME, JOURNAL_NAME, Key, SALVAGE_NAME};
+use mds_state::format::{INDEX_NAME, JOURNAL_NAME, Key, READ_ONLY_KEY, SALVAGE_NAME};
 
 use crate::harness::{Harness, ROOT, create, eventually, get, list, mkdir, mount, put, stat};
 
@@ -115,6 +115,22 @@ async fn all_file_data_survives_the_loss_of_any_index_object() {
             return assert_eq!(list(&fs, "/d").await.unwrap(), ["c", "d", "e"]);
         }
     }
+}
+
+#[tokio::test]
+async fn a_secondary_stays_read_only_after_the_loss_of_the_leaf_that_says_so() {
+    let (harness, metadata) = populated().await;
+    let mirror = VolumeAdmin::open_for_mirror(&harness.admin, "home", None).await.unwrap();
+    mirror.set_read_only(true).await.unwrap();
+    for name in [".mirror.1", ".mirror.2"] {
+        mirror.create_snapshot(name).await.unwrap();
+    }
+    mirror.close().await;
+    let index = Index::open(metadata.clone(), INDEX_NAME).await.unwrap();
+    assert!(index.get(READ_ONLY_KEY).await.unwrap().is_some());
+    metadata.object(index.leaf_object(index.leaf_of(READ_ONLY_KEY).await.unwrap())).remove().await.unwrap();
+    let (_fs, lost) = repair(&harness).await;
+    assert!(!harness.volume_admin().await.is_writable().await.unwrap(), "{lost}");
 }
 
 #[tokio::test]
