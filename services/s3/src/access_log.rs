@@ -101,16 +101,16 @@ fn field(text: &str, is_quoted: bool) -> String {
 }
 
 /// The path and query without the parameters that would let a reader of the log repeat the request.
-fn redact(uri: &hyper::Uri) -> String {
+fn redact(url: &str) -> String {
     let hide = |pair: &str| {
         let name = pair.split('=').next().unwrap_or_default();
         let lower = percent_encoding::percent_decode_str(name).decode_utf8_lossy().to_ascii_lowercase();
         let is_secret = ["signature", "security-token", "customer-key"].iter().any(|secret| lower.ends_with(secret));
         if is_secret { format!("{name}=XXXX") } else { pair.to_owned() }
     };
-    match uri.query() {
-        Some(query) => format!("{}?{}", uri.path(), query.split('&').map(hide).collect::<Vec<_>>().join("&")),
-        None => uri.path().to_owned(),
+    match url.split_once('?') {
+        Some((path, query)) => format!("{path}?{}", query.split('&').map(hide).collect::<Vec<_>>().join("&")),
+        None => url.to_owned(),
     }
 }
 
@@ -150,6 +150,7 @@ fn record(bucket: &BucketInfo, key: &str, exchange: &Exchange, notes: &Notes, su
     let signature = notes.user.as_ref().and_then(|user| user.signature);
     let format = format_description!("[day]/[month repr:short]/[year]:[hour]:[minute]:[second] +0000");
     let bare = |text: &str| field(text, false);
+    let target = summary.uri.path_and_query().map_or("", |target| target.as_str());
     let fields = [
         bare(&bucket.owner),
         bare(&bucket.name),
@@ -159,14 +160,14 @@ fn record(bucket: &BucketInfo, key: &str, exchange: &Exchange, notes: &Notes, su
         bare(&exchange.id),
         bare(&format!("{}.{verb}.{resource}", if notes.is_website { "WEBSITE" } else { "REST" })),
         bare(&encode_path(key)),
-        field(&format!("{} {} HTTP/1.1", summary.method, redact(summary.uri)), true),
+        field(&format!("{} {} HTTP/1.1", summary.method, redact(target)), true),
         summary.status.to_string(),
         bare(summary.error.unwrap_or_default()),
         bare(&if summary.sent == 0 { String::new() } else { summary.sent.to_string() }),
         bare(&size),
         summary.elapsed.as_millis().to_string(),
         bare(""),
-        field(&text(summary.headers, REFERER.as_str()), true),
+        field(&redact(&text(summary.headers, REFERER.as_str())), true),
         field(&text(summary.headers, USER_AGENT.as_str()), true),
         bare(&text(summary.reply_headers, "x-amz-version-id")),
         bare(""),
@@ -296,8 +297,9 @@ mod tests {
 
     #[test]
     fn a_record_holds_no_secret_and_cannot_be_split() {
-        let uri = "/b/k?X-Amz-%53ignature=1&x-amz-security-token=2&Signature=3&prefix=p".parse().unwrap();
-        assert_eq!(redact(&uri), "/b/k?X-Amz-%53ignature=XXXX&x-amz-security-token=XXXX&Signature=XXXX&prefix=p");
+        let uri = "/b/k?X-Amz-%53ignature=1&x-amz-security-token=2&Signature=3&prefix=p";
+        assert_eq!(redact(uri), "/b/k?X-Amz-%53ignature=XXXX&x-amz-security-token=XXXX&Signature=XXXX&prefix=p");
+        assert_eq!(redact("https://host/b/page?X-Amz-Signature=1"), "https://host/b/page?X-Amz-Signature=XXXX");
         assert_eq!(field("a \"b\"\n", true), "\"a %22b%22%0A\"");
         assert_eq!([field("a b", false), field("", false)], ["a%20b", "-"]);
     }

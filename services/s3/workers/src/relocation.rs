@@ -145,7 +145,7 @@ async fn move_stored(
     chosen: Option<u64>,
     actor: &dyn Actor,
 ) -> StoreResult<()> {
-    if stored.data == Data::Nothing || stored.is_inline() {
+    if stored.data == Data::Nothing {
         return Ok(());
     }
     let pool = current_pool(store, stored, chosen).await?;
@@ -154,7 +154,15 @@ async fn move_stored(
     }
     let (storage, class) = (&store.storage, &stored.attributes.storage_class);
     let store = storage.store(&storage.converted(&store.bucket).await?).await?;
-    let is_stored = |now: &Version| now.data == stored.data && now.attributes.storage_class == *class;
+    let is_stored = |now: &Version| {
+        // Inline data stays in the index, but data that the index has refused is in a blob that `stored` does not name.
+        let has_data = if stored.is_inline() {
+            now.position == stored.position && !now.is_inline()
+        } else {
+            now.data == stored.data
+        };
+        has_data && now.attributes.storage_class == *class
+    };
     for _ in 0..BEGINNINGS_MAX {
         let Some(now) = store.history(key).await?.into_iter().find(is_stored) else { return Ok(()) };
         match relocate(&store, key, (&now, now.clone()), pool, (actor, None)).await {

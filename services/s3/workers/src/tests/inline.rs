@@ -9,7 +9,7 @@ use s3_store::{
 };
 
 use super::*;
-use crate::relocation::{gather_in_pool, relocate};
+use crate::relocation::{follow_storage_class, gather_in_pool, relocate};
 
 async fn start(rig: &Rig) -> Store {
     let storage = rig.gateway("a").await;
@@ -79,6 +79,26 @@ async fn the_versions_of_one_key_cannot_grow_its_leaf_with_their_data() {
         assert_eq!(put_is_inline(&store, "key").await, count < 16, "a leaf has 8 entries");
     }
     assert_eq!((attachments(&store).await, object_count(&store.storage.pools.data).await), (16, 4));
+}
+
+#[tokio::test]
+async fn only_data_that_the_index_has_refused_follows_its_class_to_another_pool() {
+    let rig = Rig::start().await;
+    let store = start(&rig).await;
+    let storage = &store.storage;
+    storage.set_setting(&store.bucket, VERSIONING, Some(encode(&Versioning::Enabled)), &Silent).await.unwrap();
+    while put_is_inline(&store, "key").await {}
+    let history = store.history("key").await.unwrap();
+    let inline = history.iter().find(|version| version.is_inline()).unwrap();
+    let refused = Version { data: inline.data, ..store.version("key", None).await.unwrap().unwrap() };
+    command(storage, "osd pool create", &[("pool", "wide"), ("pg_num", "1")]).await;
+    let wide = storage.cluster.pool("wide").await.unwrap();
+    storage.options.change(|it| Ok(it.storage_classes.insert("STANDARD".into(), Some(wide.id().0)))).await.unwrap();
+    for (sent, moved) in [(inline, 0), (&refused, 1)] {
+        follow_storage_class(&store, "key", sent, None, &Silent).await.unwrap();
+        assert_eq!(object_count(&wide).await, moved);
+    }
+    assert_eq!(read(&store, "key").await.unwrap(), "key");
 }
 
 #[tokio::test]
