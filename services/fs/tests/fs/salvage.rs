@@ -128,7 +128,10 @@ async fn a_secondary_stays_read_only_after_the_loss_of_the_leaf_that_says_so() {
     mirror.close().await;
     let index = Index::open(metadata.clone(), INDEX_NAME).await.unwrap();
     assert!(index.get(READ_ONLY_KEY).await.unwrap().is_some());
-    metadata.object(index.leaf_object(index.leaf_of(READ_ONLY_KEY).await.unwrap())).remove().await.unwrap();
+    let suffix = format!(".{:x}", index.leaf_of(READ_ONLY_KEY).await.unwrap());
+    let objects: Vec<_> = metadata.objects().map_ok(|object| object.name).try_collect().await.unwrap();
+    let leaf = objects.iter().find(|name| name.starts_with(INDEX_NAME.as_bytes()) && name.ends_with(suffix.as_bytes()));
+    metadata.object(leaf.unwrap()).remove().await.unwrap();
     let (_fs, lost) = repair(&harness).await;
     assert!(!harness.volume_admin().await.is_writable().await.unwrap(), "{lost}");
 }
