@@ -12,8 +12,8 @@ use crate::harness::{Harness, ROOT, create, eventually, get, list, mkdir, mount,
 
 const FILES: [&str; 5] = ["/a", "/b", "/d/c", "/d/d", "/d/e"];
 
-/// A volume with a snapshot, whose index has several small leaves and all changes. Each file holds its path.
-async fn populated() -> (Harness, Pool) {
+/// A volume whose index has several small leaves. Each file holds its path.
+async fn with_files() -> (Harness, Pool, FileSystem) {
     let mut harness = Harness::without_mds(testing::Settings { osds: 1, pg_num: 1, ..Default::default() }).await;
     let metadata = harness.pools(&harness.admin, "/").await.0;
     Index::create(metadata.clone(), INDEX_NAME, Settings { leaf_keys: 12, ..Settings::default() }).await.unwrap();
@@ -23,6 +23,12 @@ async fn populated() -> (Harness, Pool) {
     for path in FILES {
         put(&fs, path, path).await.unwrap();
     }
+    (harness, metadata, fs)
+}
+
+/// That volume with a snapshot, and with all changes in its index.
+async fn populated() -> (Harness, Pool) {
+    let (harness, metadata, fs) = with_files().await;
     mkdir(&fs, "/.snap/s").await.unwrap();
     // A snapshot waits for a checkpoint.
     mkdir(&fs, "/.snap/t").await.unwrap();
@@ -119,7 +125,8 @@ async fn all_file_data_survives_the_loss_of_any_index_object() {
 
 #[tokio::test]
 async fn a_secondary_stays_read_only_after_the_loss_of_the_leaf_that_says_so() {
-    let (harness, metadata) = populated().await;
+    let (harness, metadata, fs) = with_files().await;
+    fs.unmount().await.unwrap();
     let mirror = VolumeAdmin::open_for_mirror(&harness.admin, "home", None).await.unwrap();
     mirror.set_read_only(true).await.unwrap();
     for name in [".mirror.1", ".mirror.2"] {
