@@ -57,7 +57,7 @@ impl Latencies {
 
 #[cfg(test)]
 mod tests {
-    use types::{Seed, SeededRandom};
+    use types::SeededRandom;
 
     use super::*;
 
@@ -71,22 +71,24 @@ mod tests {
 
     #[test]
     fn percentiles_are_near_the_exact_ones() {
-        let mut latencies = Latencies::new();
-        let mut exact: Vec<u64> = Vec::new();
-        let mut random = SeededRandom::new(Seed(6));
-        for _ in 0..20_000 {
-            let value = 1_000 + random.below(1_000_000) * random.below(100);
-            exact.push(value);
-            latencies.add(Duration::from_nanos(value));
-        }
-        exact.sort_unstable();
-        for (permille, index) in [(500, 9_999), (950, 18_999), (990, 19_799), (999, 19_979)] {
-            let (shown, exact) = (latencies.permille(permille).as_nanos(), u128::from(exact[index]));
-            assert!(shown >= exact && shown <= exact + exact / 50, "{permille}: {shown} against {exact}");
-        }
-        assert_eq!(latencies.most().as_nanos(), u128::from(exact[19_999]));
-        assert_eq!(latencies.least().as_nanos(), u128::from(exact[0]));
-        assert_eq!(latencies.count(), 20_000);
-        assert_eq!(Latencies::new().permille(500), Duration::ZERO);
+        tests_kit::for_each_seed(6..7, |seed| {
+            let mut latencies = Latencies::new();
+            let mut exact: Vec<u64> = Vec::new();
+            let mut random = SeededRandom::new(seed);
+            for _ in 0..20_000 {
+                let value = 1_000 + random.below(1_000_000) * random.below(100);
+                exact.push(value);
+                latencies.add(Duration::from_nanos(value));
+            }
+            exact.sort_unstable();
+            for (permille, index) in [(500, 9_999), (950, 18_999), (990, 19_799), (999, 19_979)] {
+                let (shown, exact) = (latencies.permille(permille).as_nanos(), u128::from(exact[index]));
+                assert!(shown >= exact && shown <= exact + exact / 50, "{permille}: {shown} against {exact}");
+            }
+            assert_eq!(latencies.most().as_nanos(), u128::from(exact[19_999]));
+            assert_eq!(latencies.least().as_nanos(), u128::from(exact[0]));
+            assert_eq!(latencies.count(), 20_000);
+            assert_eq!(Latencies::new().permille(500), Duration::ZERO);
+        });
     }
 }

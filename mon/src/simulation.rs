@@ -213,25 +213,27 @@ fn a_monitor_that_starts_leaves_the_leader_alone() {
 /// Round trips near the heartbeat interval make the library cancel and repeat its calls while large entries are under way.
 #[test]
 fn large_entries_reach_followers_and_a_newcomer_over_a_slow_network() {
-    world::play(Seed(1), 3, async |world| {
-        let mut operator = operator_of_settled(world).await?;
-        world.lines.set_weather(lines::Weather { delay_ms_max: 120, lost: 0, late: 0 });
-        for round in 0..8 {
-            operator.carry_out(&format!("config-key set large{round} {}", "x".repeat(40 << 10))).await?;
-        }
-        let follower = world.places[..3].iter().find(|place| !place.leads()).ok_or("there is no follower")?;
-        follower.crash(world);
-        follower.make_folder(world, &[]);
-        follower.start(world);
-        let deadline = Instant::now() + Duration::from_secs(120);
-        while !follower.shared().is_some_and(|shared| shared.read().keys().contains_key("large7")) {
-            if Instant::now() >= deadline {
-                return Err("the new monitor does not catch up".to_owned());
+    for_each_seed(1..2, |seed| {
+        world::play(seed, 3, async |world| {
+            let mut operator = operator_of_settled(world).await?;
+            world.lines.set_weather(lines::Weather { delay_ms_max: 120, lost: 0, late: 0 });
+            for round in 0..8 {
+                operator.carry_out(&format!("config-key set large{round} {}", "x".repeat(40 << 10))).await?;
             }
-            platform::pause(Duration::from_millis(100)).await;
-        }
-        world.lines.mend_all();
-        world.settle().await
+            let follower = world.places[..3].iter().find(|place| !place.leads()).ok_or("there is no follower")?;
+            follower.crash(world);
+            follower.make_folder(world, &[]);
+            follower.start(world);
+            let deadline = Instant::now() + Duration::from_secs(120);
+            while !follower.shared().is_some_and(|shared| shared.read().keys().contains_key("large7")) {
+                if Instant::now() >= deadline {
+                    return Err("the new monitor does not catch up".to_owned());
+                }
+                platform::pause(Duration::from_millis(100)).await;
+            }
+            world.lines.mend_all();
+            world.settle().await
+        });
     });
 }
 
@@ -412,16 +414,22 @@ fn a_leader_whose_disk_hangs_is_replaced() {
 
 #[test]
 fn a_slow_leader_stays_unless_faster_monitors_form_a_majority() {
-    for follower_delays in [[600, 600], [0, 600], [200, 200]] {
-        world::play(Seed(1), 3, async |world| {
-            let mut operator = operator_of_settled(world).await?;
-            let before = leadership(world)?;
-            world.places[before.0].disk.delay(600);
-            let followers = world.places[..3].iter().filter(|place| place.index != before.0);
-            followers.zip(follower_delays).for_each(|(place, delay)| place.disk.delay(delay));
-            longest_command(&mut operator, Duration::from_secs(60)).await?;
-            let after = leadership(world)?;
-            if after == before { Ok(()) } else { Err(format!("{after:?} succeeds {before:?}: {follower_delays:?}")) }
-        });
-    }
+    for_each_seed(1..2, |seed| {
+        for follower_delays in [[600, 600], [0, 600], [200, 200]] {
+            world::play(seed, 3, async |world| {
+                let mut operator = operator_of_settled(world).await?;
+                let before = leadership(world)?;
+                world.places[before.0].disk.delay(600);
+                let followers = world.places[..3].iter().filter(|place| place.index != before.0);
+                followers.zip(follower_delays).for_each(|(place, delay)| place.disk.delay(delay));
+                longest_command(&mut operator, Duration::from_secs(60)).await?;
+                let after = leadership(world)?;
+                if after == before {
+                    Ok(())
+                } else {
+                    Err(format!("{after:?} succeeds {before:?}: {follower_delays:?}"))
+                }
+            });
+        }
+    });
 }

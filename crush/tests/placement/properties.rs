@@ -205,23 +205,26 @@ fn edits_say_what_is_wrong() {
 
 #[test]
 fn a_class_has_the_devices_that_it_was_given_and_a_rule_takes_only_those() {
-    let mut random = SeededRandom::new(Seed(7));
-    let mut map = grown_map(&mut random);
-    let fast: BTreeSet<i32> = (0..map.max_devices()).filter(|device| device % 2 == 0).collect();
-    for device in &fast {
-        map.set_device_class(*device, Some("ssd")).expect("the device has no class yet");
-    }
-    let rule = map.create_simple_rule("fast", "default", "host", Mode::FirstN, Some("ssd")).expect("the class exists");
-    let compiled = CompiledMap::new(&map).expect("a good map");
-    let weights = vec![WEIGHT_ONE; usize::try_from(map.max_devices()).unwrap()];
-    let (mut workspace, mut result) = (Workspace::new(), Vec::new());
-    for x in 0..500 {
-        compiled.map_rule(rule, x, 3, &weights, None, &mut workspace, &mut result);
-        assert!(!result.is_empty() && result.iter().all(|device| fast.contains(device)), "input {x}: {result:?}");
-    }
-    assert_eq!(map.remove_class("ssd").expect_err("a rule takes it").kind(), crush::ErrorKind::InUse);
-    map.rename_class("ssd", "flash").expect("a free name");
-    assert!(crush::text::decompile(&map).contains("step take default class flash"));
+    for_each_seed_in_parallel(7..8, |seed| {
+        let mut random = SeededRandom::new(seed);
+        let mut map = grown_map(&mut random);
+        let fast: BTreeSet<i32> = (0..map.max_devices()).filter(|device| device % 2 == 0).collect();
+        for device in &fast {
+            map.set_device_class(*device, Some("ssd")).expect("the device has no class yet");
+        }
+        let rule =
+            map.create_simple_rule("fast", "default", "host", Mode::FirstN, Some("ssd")).expect("the class exists");
+        let compiled = CompiledMap::new(&map).expect("a good map");
+        let weights = vec![WEIGHT_ONE; usize::try_from(map.max_devices()).unwrap()];
+        let (mut workspace, mut result) = (Workspace::new(), Vec::new());
+        for x in 0..500 {
+            compiled.map_rule(rule, x, 3, &weights, None, &mut workspace, &mut result);
+            assert!(!result.is_empty() && result.iter().all(|device| fast.contains(device)), "input {x}: {result:?}");
+        }
+        assert_eq!(map.remove_class("ssd").expect_err("a rule takes it").kind(), crush::ErrorKind::InUse);
+        map.rename_class("ssd", "flash").expect("a free name");
+        assert!(crush::text::decompile(&map).contains("step take default class flash"));
+    });
 }
 
 #[test]

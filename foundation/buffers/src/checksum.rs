@@ -98,7 +98,7 @@ pub fn checksums_of_units<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Vec
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use types::{Seed, SeededRandom};
+    use types::SeededRandom;
 
     use super::*;
     use crate::AlignedBuffer;
@@ -130,8 +130,8 @@ mod tests {
 
     #[test]
     fn known_and_unknown_parts_make_the_checksum_of_the_whole() {
-        for seed in 0..300 {
-            let mut draw = Draw(SeededRandom::new(Seed(seed)));
+        tests_kit::for_each_seed(0..300, |seed| {
+            let mut draw = Draw(SeededRandom::new(seed));
             let buffers: Vec<Bytes> = (0..3).map(|_| draw.buffer()).collect();
             let pieces: Vec<Bytes> = (0..draw.below(12))
                 .map(|_| {
@@ -143,7 +143,7 @@ mod tests {
             assert_eq!(checksum_of(slices()), crc32fast::hash(&pieces.concat()), "seed {seed}");
             let each: Vec<u32> = slices().flat_map(|piece| piece.chunks(UNIT_LENGTH)).map(crc32fast::hash).collect();
             assert_eq!(checksums_of_units(slices()), each, "seed {seed}");
-        }
+        });
     }
 
     #[test]

@@ -137,8 +137,9 @@ mod tests {
 
     #[test]
     fn a_set_of_ranges_is_a_set() {
-        for seed in 0..50 {
-            let mut random = SeededRandom::new(crate::Seed(seed));
+        tests_kit::for_each_seed(0..50, |seed| {
+            // The kit links a second copy of this crate, so its `Seed` is a different type.
+            let mut random = SeededRandom::new(crate::Seed(seed.0));
             let (mut set, mut model) = (SnapshotRanges::default(), BTreeSet::new());
             for _ in 0..200 {
                 let snapshot = SnapshotId(random.below(60));
@@ -150,7 +151,7 @@ mod tests {
                 assert_eq!(set.contains(snapshot), model.contains(&snapshot));
             }
             assert_eq!(set.last(), model.last().copied());
-        }
+        });
     }
 
     #[test]

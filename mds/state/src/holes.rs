@@ -156,7 +156,11 @@ mod tests {
 
     #[test]
     fn scattered_objects_count_as_a_bounded_multiple_of_their_size() {
-        let mut random = SeededRandom::new(Seed(1));
+        tests_kit::for_each_seed(1..2, check_scattered_objects);
+    }
+
+    fn check_scattered_objects(seed: Seed) {
+        let mut random = SeededRandom::new(seed);
         let cases = [(1, 8000, 1), (1, 40_000, 4), (4, 8000, 1), (4, 40_000, 16), (16, 8000, 1), (16, 40_000, 64)];
         for (tebibytes, writes, factor) in cases {
             let size: u64 = tebibytes << 40;

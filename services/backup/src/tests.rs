@@ -187,8 +187,13 @@ fn exactly_one_share_of_a_verification_finds_a_damaged_pack() {
 
 #[test]
 fn each_backup_of_a_clone_restores_after_discards_resizes_rollbacks_and_lost_snapshots() {
+    tests_kit::for_each_seed(1..2, back_up_a_changing_clone);
+}
+
+fn back_up_a_changing_clone(seed: Seed) {
     testing::run(async |pool| {
         let mut site = Site::new(pool.cluster()).await?;
+        site.random = SeededRandom::new(seed);
         let parent = site.create("parent", 3 * MIB).await?;
         site.write(&parent, 0, 3 * MIB).await?;
         parent.snapshot_create("base").await?;

@@ -261,14 +261,17 @@ mod tests {
     #[test]
     fn whatever_is_accepted_is_returned_with_the_same_meaning() {
         assert_eq!(rules_of(SAMPLE.as_bytes()).unwrap().len(), 2);
-        for rules in tests_kit::mutations(SAMPLE.as_bytes()).filter_map(|text| rules_of(&text)) {
-            assert_eq!(parse(rules.iter().map(show).collect(), 2).unwrap(), rules);
-            let configuration = s3_store::lifecycle::Configuration { generation: 1, rules, skips_small_objects: false };
-            let mut version = s3_store::objects::Version::default();
-            version.attributes.extension.tags.insert("k".into(), "v".into());
-            let expiry = configuration.expiry("p", &version, calendar(0));
-            expiry.map(|(time, _)| s3_http::times::format_http_date(s3_http::times::seconds(time)));
-        }
+        tests_kit::for_each_seed(1..2, |seed| {
+            for rules in tests_kit::mutations(SAMPLE.as_bytes(), seed).filter_map(|text| rules_of(&text)) {
+                assert_eq!(parse(rules.iter().map(show).collect(), 2).unwrap(), rules);
+                let configuration =
+                    s3_store::lifecycle::Configuration { generation: 1, rules, skips_small_objects: false };
+                let mut version = s3_store::objects::Version::default();
+                version.attributes.extension.tags.insert("k".into(), "v".into());
+                let expiry = configuration.expiry("p", &version, calendar(0));
+                expiry.map(|(time, _)| s3_http::times::format_http_date(s3_http::times::seconds(time)));
+            }
+        });
     }
 
     #[test]

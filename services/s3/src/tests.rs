@@ -11,6 +11,7 @@ use client::ErrorKind;
 use hyper::Method;
 use s3_http::xml::Element;
 use s3_policy::{Account, Caller, Context};
+use types::Seed;
 
 use crate::{Administration, user_client::Call};
 
@@ -54,8 +55,15 @@ fn mutants(element: &Element) -> Vec<Element> {
     all
 }
 
-#[tokio::test]
-async fn a_mistyped_document_is_refused_or_keeps_its_meaning() {
+#[test]
+fn a_mistyped_document_is_refused_or_keeps_its_meaning() {
+    tests_kit::for_each_seed(1..2, |seed| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(Box::pin(send_mistyped_documents(seed)));
+    });
+}
+
+async fn send_mistyped_documents(seed: Seed) {
     let cluster = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
     let s3 = Administration::open(cluster.connect().await.unwrap()).await.unwrap();
     s3.provide_user("ada").await.unwrap();
@@ -78,7 +86,8 @@ async fn a_mistyped_document_is_refused_or_keeps_its_meaning() {
         let structural = mutants(&Element::parse(sample.as_bytes()).unwrap())
             .into_iter()
             .map(|mutant| mutant.to_string().into_bytes());
-        let random = tests_kit::mutations(sample.as_bytes()).zip(0..tests_kit::count(50, 3000)).map(|(bytes, _)| bytes);
+        let random =
+            tests_kit::mutations(sample.as_bytes(), seed).zip(0..tests_kit::count(50, 3000)).map(|(bytes, _)| bytes);
         for mutant in structural.chain(random) {
             let shown = mutant.escape_ascii();
             if let Err(error) = send(Method::PUT, mutant.clone()).await {

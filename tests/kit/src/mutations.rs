@@ -3,8 +3,8 @@
 use types::{Seed, SeededRandom};
 
 /// Copies of `sample` with up to four random edits each.
-pub fn mutations(sample: &[u8]) -> impl Iterator<Item = Vec<u8>> {
-    let mut random = SeededRandom::new(Seed(1));
+pub fn mutations(sample: &[u8], seed: Seed) -> impl Iterator<Item = Vec<u8>> {
+    let mut random = SeededRandom::new(seed);
     let mut below = move |bound: usize| usize::try_from(random.draw() % bound as u64).expect("below the bound");
     (0..3000).map(move |_| {
         let mut bytes = sample.to_vec();

@@ -269,8 +269,10 @@ const MUTATIONS: u64 = 3000;
 
 #[test]
 fn garbage_is_refused_or_read_and_never_panics() {
-    let seed = Seed(env::var("IKA_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(20_261));
-    println!("seed {seed}");
+    tests_kit::for_each_seed(20_261..20_262, decode_garbage);
+}
+
+fn decode_garbage(seed: Seed) {
     let mut random = SeededRandom::new(seed);
     let (mut read, mut refused) = (0u64, 0u64);
     let mut count = |is_read: bool| if is_read { read += 1 } else { refused += 1 };

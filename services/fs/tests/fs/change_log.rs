@@ -25,14 +25,24 @@ async fn stop_mds(harness: &mut Harness) {
     harness.command(&format!("mds fail {name}")).await;
 }
 
-#[tokio::test]
-async fn snapshots_survive_merges_failovers_and_a_torn_or_outdated_copy() {
+#[test]
+fn snapshots_survive_merges_failovers_and_a_torn_or_outdated_copy() {
+    let mut largest = 0;
+    tests_kit::for_each_seed(1..2, |seed| {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        largest = largest.max(runtime.block_on(Box::pin(change_and_fail_over(seed))));
+    });
+    assert!(largest > 64 << 10, "the log reached only {largest} bytes");
+}
+
+/// Returns the largest size of the log, in bytes.
+async fn change_and_fail_over(seed: Seed) -> u64 {
     let mut harness = Harness::without_mds(testing::Settings { osds: 1, pg_num: 1, ..Default::default() }).await;
     // The log holds 128 KiB.
     harness.cache_bytes = 1 << 20;
     harness.start_mds("a");
     let (fs, metadata) = (harness.mount().await, harness.pools(&harness.admin, "/").await.0);
-    let (mut random, mut model) = (SeededRandom::new(Seed(1)), Model::new());
+    let (mut random, mut model) = (SeededRandom::new(seed), Model::new());
     let (mut snapshots, mut sizes) = (Vec::<(String, Model)>::new(), Vec::new());
     let mut outdated: Option<bytes::Bytes> = None;
     for round in 0..24u8 {
@@ -70,13 +80,14 @@ async fn snapshots_survive_merges_failovers_and_a_torn_or_outdated_copy() {
         snapshots.push((round.to_string(), model.clone()));
         sizes.push(metadata.object(NAMES[0]).stat().await.unwrap().size);
     }
-    assert!(sizes.iter().all(|&size| size <= 128 << 10) && sizes.iter().any(|&size| size > 64 << 10), "{sizes:?}");
+    assert!(sizes.iter().all(|&size| size <= 128 << 10), "{sizes:?}");
     assert_shows(&fs, "/", &model).await;
     for (name, content) in &snapshots {
         assert_shows(&fs, &format!("/.snap/{name}"), content).await;
     }
     harness.assert_consistent().await;
     assert_eq!(harness.volume_admin().await.check_snapshots().await, Ok(Some(Vec::new())));
+    sizes.into_iter().max().unwrap()
 }
 
 #[tokio::test]

@@ -168,7 +168,7 @@ impl FormFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tests_kit::mutations;
+    use tests_kit::{for_each_seed, mutations};
 
     const BODY: &[u8] = b"--xyz\r\nContent-Disposition: form-data; name=key\r\n\r\nk\r\n\
         --xyz\r\ncontent-disposition: form-data; filename=\"a; name=\\\"b\"; name=\"file\"\r\nContent-Type: a/b\r\n\r\n\
@@ -220,8 +220,10 @@ mod tests {
 
     #[test]
     fn damaged_input_gives_the_same_result_however_it_is_split() {
-        for body in mutations(BODY) {
-            assert_eq!(parse(&body, 3), parse(&body, 1000), "{}", body.escape_ascii());
-        }
+        for_each_seed(1..2, |seed| {
+            for body in mutations(BODY, seed) {
+                assert_eq!(parse(&body, 3), parse(&body, 1000), "{}", body.escape_ascii());
+            }
+        });
     }
 }

@@ -148,12 +148,12 @@ mod tests {
     }
 
     /// What is accepted can be stored and read again.
-    fn fuzz<T>(sample: &str, check: impl Fn(&mut T) -> S3Result<()>)
+    fn fuzz<T>(seed: types::Seed, sample: &str, check: impl Fn(&mut T) -> S3Result<()>)
     where
         T: for<'xml> s3s::xml::Deserialize<'xml> + s3s::xml::Serialize + PartialEq + std::fmt::Debug,
     {
         check(&mut xml::parse(sample.as_bytes()).unwrap()).unwrap();
-        for document in tests_kit::mutations(sample.as_bytes()) {
+        for document in tests_kit::mutations(sample.as_bytes(), seed) {
             if let Ok(mut value) = xml::parse::<T>(&document)
                 && check(&mut value).is_ok()
             {
@@ -164,23 +164,30 @@ mod tests {
 
     #[test]
     fn damaged_documents_are_refused_or_survive_storage() {
+        tests_kit::for_each_seed(1..2, fuzz_documents);
+    }
+
+    fn fuzz_documents(seed: types::Seed) {
         fuzz(
+            seed,
             "<WebsiteConfiguration><IndexDocument><Suffix>i&amp;x</Suffix></IndexDocument><RoutingRules><RoutingRule>\
              <Condition><KeyPrefixEquals>a/</KeyPrefixEquals></Condition><Redirect><HttpRedirectCode>302\
              </HttpRedirectCode></Redirect></RoutingRule></RoutingRules></WebsiteConfiguration>",
             |site| crate::website::check(site),
         );
         fuzz(
+            seed,
             "<NotificationConfiguration><TopicConfiguration><Topic>arn:aws:sns:r:a:t</Topic><Event>s3:ObjectCreated:*\
              </Event><Filter><S3Key><FilterRule><Name>prefix</Name><Value>a</Value></FilterRule></S3Key></Filter>\
              </TopicConfiguration></NotificationConfiguration>",
             crate::notifications::complete,
         );
         fuzz::<dto::AccessControlPolicy>(
+            seed,
             "<AccessControlPolicy><AccessControlList><Grant><Grantee xsi:type='CanonicalUser'><ID>a</ID></Grantee>\
              <Permission>READ</Permission></Grant></AccessControlList></AccessControlPolicy>",
             |_| Ok(()),
         );
-        fuzz::<dto::Delete>("<Delete><Object><Key>a&#10;</Key><Size>1</Size></Object></Delete>", |_| Ok(()));
+        fuzz::<dto::Delete>(seed, "<Delete><Object><Key>a&#10;</Key><Size>1</Size></Object></Delete>", |_| Ok(()));
     }
 }

@@ -101,7 +101,7 @@ mod tests {
     use s3_policy::Subject;
 
     use super::*;
-    use tests_kit::mutations;
+    use tests_kit::{for_each_seed, mutations};
 
     #[test]
     fn a_token_opens_only_unchanged_with_its_access_key_in_its_cluster() {
@@ -111,8 +111,10 @@ mod tests {
         let token = seal(&ours, [3; SALT_BYTES], "ASIA1", &ticket).unwrap();
         assert_eq!(unseal(&ours, "ASIA1", &token).unwrap().session, ticket.session);
         assert!(unseal(&ours, "ASIA2", &token).is_none() && unseal(&theirs, "ASIA1", &token).is_none());
-        for changed in mutations(token.as_bytes()).filter(|changed| changed != token.as_bytes()) {
-            assert!(unseal(&ours, "ASIA1", &String::from_utf8_lossy(&changed)).is_none());
-        }
+        for_each_seed(1..2, |seed| {
+            for changed in mutations(token.as_bytes(), seed).filter(|changed| changed != token.as_bytes()) {
+                assert!(unseal(&ours, "ASIA1", &String::from_utf8_lossy(&changed)).is_none());
+            }
+        });
     }
 }

@@ -214,7 +214,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use tests_kit::mutations;
+    use tests_kit::{for_each_seed, mutations};
 
     /// A token and the key that verifies it.
     fn issue(algorithm: &str, claims: &Value) -> (String, Value) {
@@ -242,10 +242,12 @@ mod tests {
             let (token, key) = issue(algorithm, &claims);
             assert!(!verifies(&token, &key), "{algorithm}");
         }
-        for changed in mutations(token.as_bytes()) {
-            let changed = String::from_utf8_lossy(&changed);
-            assert!(changed.trim_end_matches('=') == token || !verifies(&changed, &key), "{changed}");
-        }
+        for_each_seed(1..2, |seed| {
+            for changed in mutations(token.as_bytes(), seed) {
+                let changed = String::from_utf8_lossy(&changed);
+                assert!(changed.trim_end_matches('=') == token || !verifies(&changed, &key), "{changed}");
+            }
+        });
     }
 
     #[test]

@@ -125,7 +125,7 @@ impl ChunkDecoder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tests_kit::mutations;
+    use tests_kit::{for_each_seed, mutations};
 
     const BODY: &[u8] = b"5\r\nab\r\nc\r\nA\r\n0123456789\r\n0\r\nX-Amz-Checksum-Crc32: AAAA\r\n\r\n";
 
@@ -157,8 +157,10 @@ mod tests {
 
     #[test]
     fn damaged_input_gives_the_same_result_however_it_is_split() {
-        for body in mutations(BODY) {
-            assert_eq!(decode(&body, 1), decode(&body, 1000), "{}", body.escape_ascii());
-        }
+        for_each_seed(1..2, |seed| {
+            for body in mutations(BODY, seed) {
+                assert_eq!(decode(&body, 1), decode(&body, 1000), "{}", body.escape_ascii());
+            }
+        });
     }
 }
