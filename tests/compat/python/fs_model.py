@@ -1,6 +1,6 @@
 """Compares a file with a model under random operations, in the manner of fsx: OPERATIONS MOUNT MOUNT.
 
-IKA_SEED repeats a run.
+A long run draws a new seed. IKA_SEED repeats a run.
 """
 
 import mmap
@@ -11,7 +11,8 @@ import sys
 from fs_posix import fallocate
 
 OBJECT = 4 << 20
-seed = int(os.environ.get("IKA_SEED", "1"), 0)
+default_seed = random.randrange(1 << 32) if "IKA_LONG" in os.environ else 1
+seed = int(os.environ.get("IKA_SEED", str(default_seed)), 0)
 print(f"seed {seed}", flush=True)
 draw = random.Random(seed)
 paths = [os.path.join(mount, "model") for mount in sys.argv[2:]]
