@@ -332,6 +332,36 @@ pub(crate) mod tests {
         assert_eq!(Vec::from_iter(repeated.weights.into_values()), ["1.50000", "2.00000"]);
     }
 
+    const RELEASE_5_REQUEST: &str =
+        r#"{"number":2,"state":"draining","restart":{"osd.0":7},"weights":{"osd.0":"1.50000"},"unset_noout":true}"#;
+
+    fn draining() -> Request {
+        Request {
+            number: 2,
+            state: HostState::Draining,
+            restart: [("osd.0".to_owned(), 7)].into(),
+            weights: [("osd.0".to_owned(), "1.50000".to_owned())].into(),
+            unset_noout: true,
+            ..Request::default()
+        }
+    }
+
+    #[test]
+    fn a_request_without_later_fields_has_the_bytes_of_release_5() {
+        assert_eq!(serde_json::from_str::<Request>(RELEASE_5_REQUEST).unwrap(), draining());
+        assert_eq!(serde_json::to_string(&draining()).unwrap(), RELEASE_5_REQUEST);
+    }
+
+    #[test]
+    fn a_request_of_release_6_keeps_its_bytes() {
+        let text = r#"{"number":2,"state":"draining","restart":{"osd.0":7},"weights":{"osd.0":"1.50000"},"marked_out":["osd.0"],"unset_noout":true}"#;
+        let mut request = draining();
+        request.marked_out.insert("osd.0".to_owned());
+        assert_eq!(serde_json::to_string(&request).unwrap(), text);
+        assert_eq!(serde_json::from_str::<Request>(text).unwrap(), request);
+        assert!(serde_json::from_str::<HostRequest>(text).unwrap().is_draining());
+    }
+
     #[test]
     fn version_1_keeps_its_text() {
         fn rewritten<T: Record>(text: &str) -> String {
