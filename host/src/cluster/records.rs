@@ -107,6 +107,9 @@ pub struct Request {
     /// The OSDs that the operator had marked out before the drain. They stay out when the drain is cancelled.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub marked_out: BTreeSet<String>,
+    /// The override weights between 0 and 1 that the operator had set with `osd reweight` before the drain, as text.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub reweights: BTreeMap<String, String>,
     /// Whether the planner must still unset the host's `noout` flag after a maintenance.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unset_noout: bool,
@@ -115,11 +118,15 @@ pub struct Request {
 impl Request {
     /// Records the state of an OSD that is about to be drained. A repeated drain keeps the record of an OSD whose CRUSH
     /// weight is already 0, because the drain itself may have marked that OSD out.
-    pub(crate) fn record_before_drain(&mut self, osd: OsdId, crush_weight: f64, is_marked_out: bool) {
+    pub(crate) fn record_before_drain(&mut self, osd: OsdId, crush_weight: f64, reweight: f64, is_marked_out: bool) {
         if crush_weight > 0.0 {
             let item = format!("osd.{osd}");
             self.marked_out.remove(&item);
             self.marked_out.extend(is_marked_out.then(|| item.clone()));
+            self.reweights.remove(&item);
+            if reweight > 0.0 && reweight < 1.0 {
+                self.reweights.insert(item.clone(), format!("{reweight:.5}"));
+            }
             self.weights.insert(item, format!("{crush_weight:.5}"));
         }
     }
@@ -322,14 +329,24 @@ pub(crate) mod tests {
     #[test]
     fn a_repeated_drain_remembers_which_osds_were_out_before_it() {
         let mut request = Request::default();
-        request.record_before_drain(OsdId(0), 1.5, false);
-        request.record_before_drain(OsdId(1), 2.0, true);
+        request.record_before_drain(OsdId(0), 1.5, 1.0, false);
+        request.record_before_drain(OsdId(1), 2.0, 0.0, true);
         let mut repeated: Request = serde_json::from_str(&serde_json::to_string(&request).unwrap()).unwrap();
-        repeated.record_before_drain(OsdId(0), 0.0, true);
-        repeated.record_before_drain(OsdId(1), 0.0, true);
+        repeated.record_before_drain(OsdId(0), 0.0, 0.0, true);
+        repeated.record_before_drain(OsdId(1), 0.0, 0.0, true);
         assert_eq!(repeated, request);
         assert_eq!(Vec::from_iter(repeated.marked_out), ["osd.1"]);
         assert_eq!(Vec::from_iter(repeated.weights.into_values()), ["1.50000", "2.00000"]);
+    }
+
+    #[test]
+    fn a_repeated_drain_remembers_only_partial_reweights() {
+        let mut request = Request::default();
+        for (osd, reweight) in [(0, 0.25), (1, 0.5), (1, 1.0), (2, 0.0)] {
+            request.record_before_drain(OsdId(osd), 1.5, reweight, false);
+        }
+        request.record_before_drain(OsdId(0), 0.0, 0.0, true);
+        assert_eq!(Vec::from_iter(request.reweights), [("osd.0".to_owned(), "0.25000".to_owned())]);
     }
 
     const RELEASE_5_REQUEST: &str =
@@ -354,9 +371,10 @@ pub(crate) mod tests {
 
     #[test]
     fn a_request_of_release_6_keeps_its_bytes() {
-        let text = r#"{"number":2,"state":"draining","restart":{"osd.0":7},"weights":{"osd.0":"1.50000"},"marked_out":["osd.0"],"unset_noout":true}"#;
+        let text = r#"{"number":2,"state":"draining","restart":{"osd.0":7},"weights":{"osd.0":"1.50000"},"marked_out":["osd.0"],"reweights":{"osd.1":"0.25000"},"unset_noout":true}"#;
         let mut request = draining();
         request.marked_out.insert("osd.0".to_owned());
+        request.reweights.insert("osd.1".to_owned(), "0.25000".to_owned());
         assert_eq!(serde_json::to_string(&request).unwrap(), text);
         assert_eq!(serde_json::from_str::<Request>(text).unwrap(), request);
         assert!(serde_json::from_str::<HostRequest>(text).unwrap().is_draining());

@@ -1,6 +1,6 @@
 //! `ika host maintenance`, `drain`, `undrain` and `rm`. Each may be interrupted and repeated, and none has a force option.
 
-use std::{path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Result, bail};
 use client::{Cluster, Error, ErrorKind};
@@ -108,11 +108,17 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
     // An automatic out does not count: after the drain's `osd out`, only the undrain would mark that OSD in again.
     let is_marked_out =
         |osd: &OsdId| map.osds.get(osd).is_some_and(|state| !state.is_in() && state.weight_before_out.is_none());
+    let lowered = weights_lowered_by_monitors(cluster).await?;
+    // The monitors never raise a weight that `osd reweight` has set, so the undrain must not set theirs.
+    let reweight = |osd: &OsdId| {
+        let weight = map.osds.get(osd).map(|state| state.weight_before_out.unwrap_or(state.weight));
+        weight.filter(|weight| lowered.get(&osd.0) != Some(&weight.0)).map_or(1.0, |weight| weight.as_fraction())
+    };
     send_request(cluster, name, |request| {
         request.state = HostState::Draining;
         for osd in &osds {
             let Some(row) = usage.nodes.iter().find(|row| row.id == osd.0) else { continue };
-            request.record_before_drain(*osd, row.crush_weight.get(), is_marked_out(osd));
+            request.record_before_drain(*osd, row.crush_weight.get(), reweight(osd), is_marked_out(osd));
         }
     })
     .await?;
@@ -131,6 +137,13 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
         drain.begin(&mut Launcher::new(Path::new(""), &mut |_| {})).await?;
     }
     wait_until(say, async || obstacle_to_removal(cluster, name).await).await
+}
+
+/// The override weights that the monitors have given to OSDs that lost capacity, in 16.16 fixed point, by OSD id.
+async fn weights_lowered_by_monitors(cluster: &Cluster) -> Result<BTreeMap<u32, u32>> {
+    let text = cluster.key_value("health/shrunken-osds").await?;
+    // Health reports a damaged record, which must not block a drain.
+    Ok(text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
 }
 
 /// [`drain_host`], and then [`remove_host`].
@@ -169,7 +182,9 @@ pub async fn undrain_host(cluster: &Cluster, name: &str) -> Result<()> {
     for osd in host.osds(cluster) {
         let item = format!("osd.{osd}");
         let Some(weight) = host.request.weights.get(&item) else { continue };
-        if !host.request.marked_out.contains(&item) {
+        if let Some(reweight) = host.request.reweights.get(&item) {
+            command(cluster, "osd reweight", &[("id", &osd.to_string()), ("weight", reweight)]).await?;
+        } else if !host.request.marked_out.contains(&item) {
             command(cluster, "osd in", &[("ids", &osd.to_string())]).await?;
         }
         command(cluster, "osd crush reweight", &[("name", &item), ("weight", weight)]).await?;

@@ -244,6 +244,10 @@ fn hosts_are_upgraded_maintained_and_replaced_under_load() -> Result<()> {
         ensure!(fleet.ika("osd df")?["nodes"][0]["crush_weight"].as_f64() > Some(0.0));
         let is_in = || anyhow::Ok(fleet.ika("osd dump")?["osds"][0]["in"] == 1);
         ensure!(is_in()?);
+        for line in ["osd reweight 0 0.75", "host drain h0", "host undrain h0"] {
+            fleet.ika(line)?;
+        }
+        ensure!(fleet.ika("osd dump")?["osds"][0]["weight"] == 0.75, "the undrain has not restored the reweight");
         for line in ["osd out 0", "host drain h0", "host undrain h0"] {
             fleet.ika(line)?;
         }
