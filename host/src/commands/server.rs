@@ -44,7 +44,7 @@ use crate::{
         keepalived::Keepalived,
         launch::{Launcher, Progress, READY_TIMEOUT},
         osds::locate_all,
-        stop::{STOPPED_DIRECTORY, clear_stopped, running_daemons, stop_children, stop_or_kill, stop_selected},
+        stop::{Marker, clear_stopped, running_daemons, stop_children, stop_or_kill, stop_selected},
     },
     directory::{
         added_osds::{GROWING, GROWING_BYTES_MIN},
@@ -332,9 +332,7 @@ impl Server {
     pub fn hold(&self, role: HostRole) -> Result<()> {
         let folder = Folder::snapshot(self.directory())?;
         let Some(daemon) = service(role, folder.host_name()) else { return Ok(()) };
-        let directory = folder.path().join(STOPPED_DIRECTORY);
-        let marked = fs::create_dir_all(&directory).and_then(|()| fs::write(directory.join(&daemon.name), ""));
-        marked.with_context(|| format!("write to {}", directory.display()))
+        Marker::Stopped.set(folder.path(), &daemon.name)
     }
 
     /// Ends [`Self::hold`].

@@ -19,7 +19,7 @@ use crate::{
     },
     daemons::{
         launch::{Launcher, Progress, READY_TIMEOUT},
-        stop::{RESTARTING_DIRECTORY, clear_restarting, is_marked_restarting, mark_restarting, stop_selected},
+        stop::{Marker, stop_selected},
     },
     directory::{
         folder::Folder,
@@ -177,7 +177,7 @@ const STABLE_POLLS: u32 = 3;
 /// Starts the daemons that an interrupted or failed [`upgrade_directory`] has left stopped. Call it before connecting
 /// to the cluster, because the quorum may depend on such a daemon.
 pub async fn resume_directory_upgrade(data: &Path, program: &Path, say: Progress<'_>) -> Result<()> {
-    if !data.join(RESTARTING_DIRECTORY).exists() || Folder::snapshot(data)?.managed().is_some() {
+    if !Marker::Restarting.directory(data).exists() || Folder::snapshot(data)?.managed().is_some() {
         return Ok(());
     }
     let folder = Folder::open(data)?;
@@ -187,14 +187,14 @@ pub async fn resume_directory_upgrade(data: &Path, program: &Path, say: Progress
 /// Starts the daemons that are marked as restarting, and clears the marks of those that run `program`.
 async fn complete_restarts(folder: &Folder, program: &Path, say: Progress<'_>) -> Result<()> {
     let mut launcher = Launcher::new(program, say);
-    launcher.start(folder, READY_TIMEOUT, |daemon| is_marked_restarting(folder.path(), &daemon.name)).await;
+    launcher.start(folder, READY_TIMEOUT, |daemon| Marker::Restarting.is_set(folder.path(), &daemon.name)).await;
     for name in &launcher.report.started {
-        clear_restarting(folder.path(), name)?;
+        Marker::Restarting.clear(folder.path(), name)?;
     }
     for name in &launcher.report.running {
         // An outdated process may still be shutting down.
         if RunningProcess::find(&folder.run_path(name))?.is_some_and(|process| !process.is_outdated(program)) {
-            clear_restarting(folder.path(), name)?;
+            Marker::Restarting.clear(folder.path(), name)?;
         }
     }
     launcher.report.check().context("the upgrade has stopped")
@@ -233,7 +233,7 @@ pub async fn upgrade_directory(
         wait_until(say, async || obstacle_to_step(cluster, &step, accept_downtime).await).await?;
         let before = cluster.refresh_map().await?.epoch;
         let folder = Folder::open(data)?;
-        step.daemons.keys().try_for_each(|name| mark_restarting(folder.path(), name))?;
+        step.daemons.keys().try_for_each(|name| Marker::Restarting.set(folder.path(), name))?;
         stop_selected(&folder, |name| step.daemons.contains_key(name)).await?;
         Box::pin(complete_restarts(&folder, program, say)).await?;
         drop(folder);

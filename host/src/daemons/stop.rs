@@ -1,6 +1,12 @@
 //! Stops daemons, in an order that lets each shut down cleanly.
 
-use std::{collections::BTreeMap, fs, path::Path, pin::pin, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    pin::pin,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, bail, ensure};
 use nix::sys::signal::Signal;
@@ -52,51 +58,60 @@ pub async fn down_where(path: &Path, selected: impl Fn(&str) -> bool) -> Result<
     Ok(stopped)
 }
 
-/// Holds one empty file per daemon that the host agent must not restart. Only a managed host has this directory.
 pub(crate) const STOPPED_DIRECTORY: &str = "stopped";
 
-/// Holds one empty file per daemon that an upgrade stops and has yet to start again. A managed host lacks this
-/// directory, because its agent starts such daemons.
-pub(crate) const RESTARTING_DIRECTORY: &str = "restarting";
-
-pub(crate) fn mark_restarting(path: &Path, name: &str) -> Result<()> {
-    let directory = path.join(RESTARTING_DIRECTORY);
-    let marked = fs::create_dir_all(&directory).and_then(|()| fs::write(directory.join(name), ""));
-    marked.with_context(|| format!("write to {}", directory.display()))
+/// A state of a daemon, stored as an empty file with the daemon's name in a subdirectory of the cluster directory.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Marker {
+    /// The host agent must not restart the daemon. Only a managed host has this subdirectory.
+    Stopped,
+    /// An upgrade stops the daemon and has yet to start it again. A managed host lacks this subdirectory, because its
+    /// agent starts such daemons.
+    Restarting,
 }
 
-pub(crate) fn is_marked_restarting(path: &Path, name: &str) -> bool {
-    path.join(RESTARTING_DIRECTORY).join(name).exists()
-}
-
-pub(crate) fn clear_restarting(path: &Path, name: &str) -> Result<()> {
-    if !is_marked_restarting(path, name) {
-        return Ok(());
+impl Marker {
+    pub fn directory(self, path: &Path) -> PathBuf {
+        path.join(match self {
+            Self::Stopped => STOPPED_DIRECTORY,
+            Self::Restarting => "restarting",
+        })
     }
-    let marker = path.join(RESTARTING_DIRECTORY).join(name);
-    fs::remove_file(&marker).with_context(|| format!("remove {}", marker.display()))
+
+    pub fn set(self, path: &Path, name: &str) -> Result<()> {
+        let directory = self.directory(path);
+        let marked = fs::create_dir_all(&directory).and_then(|()| fs::write(directory.join(name), ""));
+        marked.with_context(|| format!("write to {}", directory.display()))
+    }
+
+    pub fn is_set(self, path: &Path, name: &str) -> bool {
+        self.directory(path).join(name).exists()
+    }
+
+    pub fn clear(self, path: &Path, name: &str) -> Result<()> {
+        let file = self.directory(path).join(name);
+        match fs::remove_file(&file) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => removed.with_context(|| format!("remove {}", file.display())),
+        }
+    }
 }
 
 /// Keeps the agent and a repeated upgrade from starting the daemon.
 pub(crate) fn mark_stopped(path: &Path, name: &str) -> Result<()> {
-    clear_restarting(path, name)?;
-    let directory = path.join(STOPPED_DIRECTORY);
-    if !directory.exists() {
-        return Ok(());
+    // Checked first, because a read-only file system also refuses to remove a missing file.
+    if Marker::Restarting.is_set(path, name) {
+        Marker::Restarting.clear(path, name)?;
     }
-    fs::write(directory.join(name), "").with_context(|| format!("write to {}", directory.display()))
+    if Marker::Stopped.directory(path).exists() { Marker::Stopped.set(path, name) } else { Ok(()) }
 }
 
 pub(crate) fn is_marked_stopped(folder: &Folder, name: &str) -> bool {
-    folder.path().join(STOPPED_DIRECTORY).join(name).exists()
+    Marker::Stopped.is_set(folder.path(), name)
 }
 
 pub(crate) fn clear_stopped(folder: &Folder, name: &str) -> Result<()> {
-    let path = folder.path().join(STOPPED_DIRECTORY).join(name);
-    match fs::remove_file(&path) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        removed => removed.with_context(|| format!("remove {}", path.display())),
-    }
+    Marker::Stopped.clear(folder.path(), name)
 }
 
 /// The names of the daemons that a cluster directory has, running or not.
@@ -248,4 +263,26 @@ pub async fn kill(path: &Path) -> Result<()> {
         process.forget(&folder.run_path(&name))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stop_cancels_a_restart_and_is_marked_only_on_a_managed_host() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        let files = || ["restarting/osd.0", "stopped/osd.0"].map(|file| path.join(file).exists());
+        Marker::Restarting.set(path, "osd.0").unwrap();
+        assert_eq!(files(), [true, false]);
+        mark_stopped(path, "osd.0").unwrap();
+        assert_eq!(files(), [false, false]);
+        Marker::Stopped.clear(path, "osd.0").unwrap();
+        fs::create_dir(path.join(STOPPED_DIRECTORY)).unwrap();
+        mark_stopped(path, "osd.0").unwrap();
+        assert_eq!(files(), [false, true]);
+        Marker::Stopped.clear(path, "osd.0").unwrap();
+        assert_eq!(files(), [false, false]);
+    }
 }
