@@ -13,7 +13,6 @@ use anyhow::{Context, Result, bail};
 use client::JoinToken;
 use local::{JoinOptions, JoinPlan, Launched, PortChoice, RunningProcess, UpOptions, running_daemons};
 use nix::sys::signal::Signal;
-use telemetry::logging::{Destination, LineKind};
 
 use crate::{
     arguments::host::{Down, Join, Up},
@@ -268,10 +267,19 @@ pub fn installed_file(name: &str) -> Result<PathBuf> {
     Ok(packaged.filter(|path| path.exists()).unwrap_or_else(|| program.with_file_name(name)))
 }
 
-/// Logs to standard error if `IKA_LOG` is set.
+/// Logs warnings to standard error, or what `IKA_LOG` selects.
 pub fn start_log(name: &str) -> Result<()> {
-    if std::env::var_os(telemetry::logging::FILTER_VARIABLE).is_none() {
-        return Ok(());
+    cli::start_log(name).context("start the log")
+}
+
+#[cfg(test)]
+mod tests {
+    use telemetry::logging;
+
+    #[test]
+    fn a_host_command_logs_warnings_by_default() {
+        super::start_log("up").unwrap();
+        let expected = std::env::var(logging::FILTER_VARIABLE).unwrap_or_else(|_| "warn,".to_owned());
+        assert!(logging::filter().starts_with(&expected));
     }
-    telemetry::logging::start("ika", name, Destination::Stderr, LineKind::Text).context("start the log")
 }
