@@ -13,7 +13,7 @@ use types::{OsdId, Uuid};
 
 use super::{
     encryption::{Key, lock, mapping},
-    search::find_both,
+    search::{check_no_clone, find_both},
 };
 use crate::{
     daemons::{confinement::daemon_user, osds::link_device},
@@ -30,12 +30,18 @@ pub(super) const MOUNT: &str = "mount -t ext4 -o noatime,nodev,nosuid,noexec,err
 /// Prepares a partitioned OSD for its start. Other OSDs need nothing.
 pub(crate) async fn activate(folder: &Folder, osd: OsdId) -> Result<()> {
     let Some((uuid, volumes)) = folder.volumes(osd) else { return Ok(()) };
-    let [data, metadata] = find_both(folder, uuid, &[]).await?;
-    let mut devices = [data.node().await?, metadata.node().await?];
+    let partitions = find_both(folder, uuid, &[]).await?;
+    let mut devices = [partitions[0].node().await?, partitions[1].node().await?];
     if volumes.encrypted {
         devices = unlock(folder, osd, uuid, &devices).await?;
     }
     let ([data, metadata], directory) = (devices, folder.osd_path(osd));
+    // A clone that is attached while the volumes are mounted must not keep the OSD from restarting.
+    if mounted_on(folder, &directory)? != Some(device_number(&metadata)?) {
+        for (part, partition) in Part::BOTH.into_iter().zip(&partitions) {
+            Box::pin(check_no_clone(uuid, part, partition)).await?;
+        }
+    }
     mount(folder, &metadata, &directory).await?;
     ensure!(directory.join("created").exists(), "{} has no store; run `ika disk replace {osd}`", metadata.display());
     if !fs::read_link(folder.block_path(osd)).is_ok_and(|target| target == data) {
@@ -94,8 +100,12 @@ fn mounted_on(folder: &Folder, directory: &Path) -> Result<Option<u64>> {
     }
 }
 
+fn device_number(device: &Path) -> Result<u64> {
+    Ok(fs::metadata(device).with_context(|| format!("inspect {}", device.display()))?.rdev())
+}
+
 pub(super) async fn mount(folder: &Folder, device: &Path, directory: &Path) -> Result<()> {
-    let wanted = Some(fs::metadata(device).with_context(|| format!("inspect {}", device.display()))?.rdev());
+    let wanted = Some(device_number(device)?);
     if mounted_on(folder, directory)? == wanted {
         return Ok(());
     }

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use types::Uuid;
 
 use crate::{
@@ -50,14 +50,39 @@ pub(super) async fn find(folder: &Folder, osd: Uuid, part: Part, given: &[PathBu
         match found.as_slice() {
             [] => {}
             [only] => return Ok(only.clone()),
-            [first, second, ..] => bail!(
-                "both {} and {} have its {part} partition; detach the outdated copy",
-                first.disk.display(),
-                second.disk.display()
-            ),
+            [first, second, ..] => return Err(ambiguous(part, &first.disk, &second.disk)),
         }
     }
     bail!("no disk has its {part} partition (PARTUUID {}){causes}", part.partition_uuid(osd))
+}
+
+/// Fails if another disk also has this partition. The recorded path may lead to the outdated one of the two.
+pub(super) async fn check_no_clone(osd: Uuid, part: Part, chosen: &Partition) -> Result<()> {
+    let Some(own) = sysfs_of(&chosen.disk) else { return Ok(()) };
+    for disk in distinct(&reported_disks(osd, part)) {
+        // The kernel's partitions may be stale. A disk that cannot be read must not block the start.
+        if sysfs_of(&disk).is_some_and(|other| is_separate_disk(&own, &other))
+            && read_table(&disk).await.is_ok_and(|table| table.iter().any(|entry| entry.owner == Some((osd, part))))
+        {
+            return Err(ambiguous(part, &chosen.disk, &disk));
+        }
+    }
+    Ok(())
+}
+
+/// Compares two sysfs directories. Paths to one disk share a World Wide Identifier (WWID), and a member of a multipath
+/// or RAID device has a holder.
+fn is_separate_disk(own: &Path, other: &Path) -> bool {
+    let wwid = |sysfs: &Path| {
+        let text = ["wwid", "device/wwid"].into_iter().find_map(|name| fs::read_to_string(sysfs.join(name)).ok());
+        text.filter(|text| !text.trim().is_empty())
+    };
+    let is_held = fs::read_dir(other.join("holders")).is_ok_and(|mut holders| holders.next().is_some());
+    own != other && !is_held && wwid(own).is_none_or(|id| Some(id) != wwid(other))
+}
+
+fn ambiguous(part: Part, first: &Path, second: &Path) -> anyhow::Error {
+    anyhow!("both {} and {} have its {part} partition; detach the outdated copy", first.display(), second.display())
 }
 
 /// The kernel knows the names of the partitions that it has read itself, and udev also knows those that `partx` added.
@@ -68,4 +93,33 @@ fn reported_disks(osd: Uuid, part: Part) -> Vec<PathBuf> {
     let linked = sysfs_of(Path::new(&format!("/dev/disk/by-partuuid/{}", part.partition_uuid(osd))));
     let partitions = all.filter(has_name).flat_map(fs::canonicalize).chain(linked);
     partitions.filter_map(|sysfs| sysfs.parent().map(node_of)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clone_is_a_separate_disk_but_another_path_or_a_raid_member_is_not() {
+        let sysfs = tempfile::tempdir().unwrap();
+        let disk = |name: &str, file: &str, text: &str| {
+            let directory = sysfs.path().join(name);
+            for subdirectory in ["device", "holders"] {
+                fs::create_dir_all(directory.join(subdirectory)).unwrap();
+            }
+            fs::write(directory.join(file), text).unwrap();
+            directory
+        };
+        for file in ["wwid", "device/wwid"] {
+            let with_id = |name: &str, id| disk(&format!("{name}{}", file.len()), file, id);
+            let own = with_id("own", "naa.1");
+            assert!(!is_separate_disk(&own, &with_id("path", "naa.1")));
+            assert!(is_separate_disk(&own, &with_id("snapshot", "naa.2")));
+        }
+        let own = disk("loop0", "wwid", "\n");
+        assert!(!is_separate_disk(&own, &own));
+        assert!(is_separate_disk(&own, &disk("loop1", "wwid", "\n")));
+        assert!(is_separate_disk(&own, &disk("loop2", "size", "8")));
+        assert!(!is_separate_disk(&own, &disk("sda", "holders/md0", "")));
+    }
 }
