@@ -20,6 +20,7 @@ pub const JOURNAL_NAME: &str = "journal";
 /// An empty object in the metadata pool that exists while a salvage is unfinished. Since release 4.
 pub const SALVAGE_NAME: &str = "salvage";
 /// An object in the metadata pool with [`Entries`] that repeat the snapshot and volume records. Since release 4.
+/// Since release 6 it also repeats [`READ_ONLY_KEY`], which the salvage of releases 4 and 5 accepts there.
 pub const SNAPSHOTS_NAME: &str = "snapshots";
 /// The prefix of the keys that the MDS reads at startup and keeps in memory.
 pub const RESIDENT_PREFIX: &[u8] = b"m";

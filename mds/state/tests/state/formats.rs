@@ -280,6 +280,13 @@ fn the_protocol_extensions_keep_their_bytes() {
     assert_golden("extensions.txt", &lines);
 }
 
+#[test]
+fn the_spare_copy_with_the_read_only_state_keeps_its_bytes() {
+    let read_only = format::encode(&format::ReadOnly::default());
+    let copy: format::Entries = vec![(format::READ_ONLY_KEY.to_vec(), read_only), (Key::Snapshot(1).encode(), vec![2])];
+    assert_eq!(value("snapshots", &copy), "snapshots 0102026d6f0201000a6d7300000000000000010102");
+}
+
 /// A volume with a snapshot, whose MDS crashed while client 1 had a lock, a write grant and an unlinked open file.
 fn write_sample() -> String {
     let mut volume = open(Objects::default());
