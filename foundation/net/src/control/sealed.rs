@@ -101,3 +101,50 @@ pub(super) fn seal(key: &SessionKey, purpose: Purpose, session: u64, counter: u6
     message.put_slice(body);
     message.freeze()
 }
+
+#[cfg(test)]
+mod tests {
+    use auth::EntityKey;
+
+    use super::*;
+    use crate::{greeting::BLOCK_BYTES, proof::Transcript};
+
+    const PURPOSES: [Purpose; 4] = [Purpose::Call, Purpose::Reply, Purpose::Subscribe, Purpose::Share(5)];
+
+    /// `golden` has the seal and the body for each purpose. Each byte of both greetings is `fill`.
+    fn assert_golden(fill: u8, golden: [&str; 4]) {
+        let greeting = [fill; BLOCK_BYTES];
+        let transcript = Transcript { connector: greeting, acceptor: greeting, attachment: "ticket".into() };
+        let key = transcript.session_key(&EntityKey::new([7; EntityKey::BYTES]));
+        for (purpose, rest) in PURPOSES.into_iter().zip(golden) {
+            let expected = format!("02000000000000000300000000000000{rest}");
+            assert_eq!(hex::encode(seal(&key, purpose, 2, 3, b"body")), expected, "{purpose:?}");
+            let received = Sealed::split(hex::decode(expected).unwrap().into()).unwrap();
+            assert_eq!((received.session, received.counter), (2, 3));
+            assert_eq!(received.open(&key, purpose), Some(Bytes::from_static(b"body")));
+        }
+    }
+
+    #[test]
+    fn a_message_with_an_hmac_keeps_its_bytes() {
+        let golden = [
+            "20e466a0f21ae77cc29c015e5d6226b87d9c06de02c40a29bb2889f224acc9f4626f6479",
+            "6ced3a130e35eea237105d4966b245102b002ef57cc9067980949c9a718cc848626f6479",
+            "11181e28fa3dc372ebd18e93cdbd12301937b9603e0368ed5281c37ab0cd4646626f6479",
+            "27ce8f4cc6091a738d1b28a9eae81722b96efeb487506eadee7c3fb6860300c7626f6479",
+        ];
+        assert_golden(0, golden);
+    }
+
+    #[test]
+    fn an_encrypted_message_keeps_its_bytes() {
+        let golden = [
+            "f638f84abae107de303f8dc53fa3dd7a000000000000000000000000000000005facd0ad",
+            "f45118e1663a7cbf5687d54f066c519c000000000000000000000000000000001ffbeb8c",
+            "ee88a79a5e548edac69a711717abac22000000000000000000000000000000006601c421",
+            "1ff9de4976fe2b227dbb5acd219b02ad00000000000000000000000000000000e1ac709b",
+        ];
+        // The lowest bit of the features is `FEATURE_ENCRYPTED_SEALS`.
+        assert_golden(1, golden);
+    }
+}
