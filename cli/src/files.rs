@@ -12,9 +12,11 @@ use nix::{
     errno::Errno,
     unistd::{Whence, lseek},
 };
+use platform::durable::rename_if_absent;
 use tokio::{
     fs::{self, File},
     io::{AsyncRead, AsyncReadExt, AsyncSeekExt, AsyncWrite, AsyncWriteExt, BufReader},
+    task::spawn_blocking,
 };
 
 /// Bytes read or written at once: a piece of a striped object.
@@ -206,15 +208,13 @@ impl Sink {
         let flushed = self.writer().flush().await;
         let fail = |error: io::Error| cannot("write", &self.name, &error);
         flushed.map_err(fail)?;
-        let Some((part, whole)) = &self.rename else { return Ok(()) };
-        // A link never replaces a file. On file systems without links, the check is not atomic.
-        if !self.may_replace && fs::hard_link(part, whole).await.is_ok() {
-            fs::remove_file(part).await.map_err(fail)?;
-        } else if !self.may_replace && fs::try_exists(whole).await.map_err(fail)? {
-            return Err(Error::exists(format!("{} already exists", self.name)));
+        let Some((part, whole)) = self.rename.clone() else { return Ok(()) };
+        let renamed = if self.may_replace {
+            fs::rename(part, whole).await
         } else {
-            fs::rename(part, whole).await.map_err(fail)?;
-        }
+            spawn_blocking(move || rename_if_absent(&part, &whole)).await.unwrap_or_else(|error| Err(error.into()))
+        };
+        renamed.map_err(fail)?;
         self.rename = None;
         Ok(())
     }
@@ -233,6 +233,7 @@ impl Drop for Sink {
 fn cannot(verb: &str, name: &str, error: &io::Error) -> Error {
     match error.kind() {
         io::ErrorKind::NotFound => Error::not_found(format!("{name} does not exist")),
+        io::ErrorKind::AlreadyExists => Error::exists(format!("{name} already exists")),
         io::ErrorKind::PermissionDenied => Error::denied(format!("cannot {verb} {name}: {error}")),
         io::ErrorKind::StorageFull => Error::full(format!("cannot {verb} {name}: {error}")),
         _ => Error::invalid(format!("cannot {verb} {name}: {error}")),

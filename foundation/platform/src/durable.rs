@@ -64,11 +64,7 @@ impl<'a> Replacement<'a> {
 
     /// Creates the file, or fails with `AlreadyExists`. The check is atomic on file systems that have hard links.
     pub fn write_if_absent(self, content: impl AsRef<[u8]>) -> io::Result<()> {
-        self.install(content.as_ref(), || match fs::hard_link(&self.temporary, self.path) {
-            Ok(()) => self.remove_temporary(),
-            Err(_) if self.path.exists() => Err(ErrorKind::AlreadyExists.into()),
-            Err(_) => fs::rename(&self.temporary, self.path),
-        })
+        self.install(content.as_ref(), || rename_if_absent(&self.temporary, self.path))
     }
 
     /// Makes the path a symbolic link to `target`.
@@ -100,14 +96,28 @@ impl<'a> Replacement<'a> {
     }
 
     fn remove_temporary(&self) -> io::Result<()> {
-        match fs::remove_file(&self.temporary) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            outcome => outcome,
-        }
+        remove_if_present(&self.temporary)
     }
 
     fn sync_parent(&self) -> io::Result<()> {
         if self.syncs { sync_directory(&self.path.with_file_name(".")) } else { Ok(()) }
+    }
+}
+
+/// Renames a file, or fails with `AlreadyExists`. The check is atomic on file systems that have hard links.
+/// [`sync_directory`] makes the new name durable.
+pub fn rename_if_absent(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::hard_link(from, to) {
+        Ok(()) => remove_if_present(from),
+        Err(_) if to.try_exists()? => Err(ErrorKind::AlreadyExists.into()),
+        Err(_) => fs::rename(from, to),
+    }
+}
+
+fn remove_if_present(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        outcome => outcome,
     }
 }
 
