@@ -41,6 +41,8 @@ use crate::{
 
 /// How often a request starts over because its object or its bucket's index was replaced.
 pub const BEGINNINGS_MAX: usize = 8;
+/// The object in the meta pool with the write-intent records.
+pub(crate) const WRITERS_NAME: &str = "writers";
 
 #[derive(Debug)]
 pub struct Storage {
@@ -82,7 +84,7 @@ impl Storage {
         Box::pin(async move {
             let pools = Pools::open(&cluster).await?;
             let clock = cluster.clock().await?;
-            let writers = pools.meta.object("writers");
+            let writers = pools.meta.object(WRITERS_NAME);
             provide_object(&writers).await?;
             let intents =
                 Arc::new(WriteIntents::new(writers, name.to_owned(), endpoint.to_owned(), cluster.client_id().0));

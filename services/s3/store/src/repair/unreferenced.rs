@@ -33,6 +33,7 @@ use crate::{
         Indexed, Part, Placement,
         records::{IndexOwner, decode_second},
     },
+    storage::WRITERS_NAME,
     write_intents::Writer,
 };
 
@@ -139,7 +140,7 @@ impl Storage {
             let first = pool.objects().try_next().await?;
             let is_index =
                 first.is_some_and(|object| object.name.ends_with(b".root") || parse_leaf(&object.name).is_some());
-            if is_index || unless_missing(pool.object("writers").stat().await)?.is_some() {
+            if is_index || unless_missing(pool.object(WRITERS_NAME).stat().await)?.is_some() {
                 return Ok(Some(other.name.clone()));
             }
         }
@@ -309,6 +310,7 @@ impl UnreferencedScan {
     /// Queues data for garbage collection, unless [`Self::check_removal`] fails. Works on a full cluster.
     pub fn remove<'a>(&'a self, found: &'a [UnreferencedData]) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
+            // After a rename during the scan, gateways reference new data in pools that the scan does not read.
             self.check_removal().await?;
             let garbage = |data: &UnreferencedData| Garbage::Blob { pool: data.pool, blob: data.blob, pin: data.pin };
             let tasks = found.chunks(BATCH_BLOBS).map(|batch| encode(&batch.iter().map(garbage).collect::<Vec<_>>()));
