@@ -12,9 +12,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use client::{
-    Cluster, CommandArguments, Error, Object, OpBuilder, Pool, Result,
+    Cluster, CommandArguments, Error, ErrorKind, Object, OpBuilder, Pool, Result,
     classes::rbd::{
-        Change, ChildLink, DirectoryChange, Entry, Header, METADATA_PREFIX, NAME_PREFIX, ORDERS, Parent, check_name,
+        Change, ChildLink, DirectoryChange, Entry, Header, METADATA_PREFIX, MetadataChange, NAME_PREFIX, ORDERS,
+        Parent, check_name,
     },
 };
 use platform::random_number;
@@ -27,7 +28,7 @@ pub use self::{
     repair::PoolRepair,
 };
 use crate::{
-    Defaults, INCOMPLETE_KEY, Image, ImageEntry, ImageSpec, OpenOptions,
+    Defaults, INCOMPLETE_KEY, INCOMPLETE_SUFFIX, Image, ImageEntry, ImageSpec, OpenOptions,
     directory::Directory,
     features::{self, Disabled},
     is_state_key,
@@ -195,8 +196,24 @@ impl Images {
 
     /// Renames an image within its pool and namespace. Open handles and clones are not affected.
     pub async fn rename(&self, from: &str, to: &str) -> Result<()> {
-        self.entry(from).await?;
+        let id = self.entry(from).await?.id;
+        Box::pin(self.remove_stale_mark(&id, to)).await?;
         self.directory().change(&DirectoryChange::Rename { from: from.to_owned(), to: to.to_owned() }).await
+    }
+
+    /// Removes an [`INCOMPLETE_KEY`] that would let a transfer take the image for its leftover under `new_name`.
+    async fn remove_stale_mark(&self, id: &str, new_name: &str) -> Result<()> {
+        let Some(final_name) = new_name.strip_suffix(INCOMPLETE_SUFFIX) else { return Ok(()) };
+        let header = self.location(id).header();
+        let marks = match header.omap_values([format!("{METADATA_PREFIX}{INCOMPLETE_KEY}")]).await {
+            Err(error) if error.kind == ErrorKind::NotFound => return Ok(()),
+            marks => marks?,
+        };
+        if marks.values().any(|mark| mark[..] == *final_name.as_bytes()) {
+            let change = MetadataChange { key: INCOMPLETE_KEY.to_owned(), value: None };
+            call(&header, reserved(), "metadata_change", &change).await?;
+        }
+        Ok(())
     }
 
     async fn open_entry(&self, entry: Entry, options: &OpenOptions) -> Result<Image> {

@@ -22,7 +22,11 @@ pub fn is_backup_snapshot(name: &str) -> bool {
 }
 
 /// The metadata key of an image that a transfer is still filling. Its value is the name that the image will get.
+/// A crash can leave the key on a complete image, so it counts only while the name is its value and
+/// [`INCOMPLETE_SUFFIX`].
 pub const INCOMPLETE_KEY: &str = "ika_incomplete";
+/// Appended to the name of an image while a transfer fills it.
+pub const INCOMPLETE_SUFFIX: &str = ".incomplete";
 
 /// Whether a metadata key holds the state of a mirror or a transfer, which clones and copies must not inherit.
 pub fn is_state_key(key: &str) -> bool {

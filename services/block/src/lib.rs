@@ -62,9 +62,9 @@ pub use images::{
     CreateOptions, DependentSearch, Images, OBJECT_SIZE_DEFAULT, PoolRepair, find_dependent, may_have_images,
 };
 pub use info::{
-    BACKUP_SNAPSHOT_PREFIX, ChildInfo, FEATURES, INCOMPLETE_KEY, ImageEntry, ImageInfo, ImageOption, LockOwner,
-    MIGRATION_SNAPSHOT, MIRROR_SNAPSHOT_PREFIX, OptionSource, ParentInfo, SnapshotInfo, SnapshotKind, SnapshotRecord,
-    TrashEntry, is_backup_snapshot, is_state_key,
+    BACKUP_SNAPSHOT_PREFIX, ChildInfo, FEATURES, INCOMPLETE_KEY, INCOMPLETE_SUFFIX, ImageEntry, ImageInfo, ImageOption,
+    LockOwner, MIGRATION_SNAPSHOT, MIRROR_SNAPSHOT_PREFIX, OptionSource, ParentInfo, SnapshotInfo, SnapshotKind,
+    SnapshotRecord, TrashEntry, is_backup_snapshot, is_state_key,
 };
 pub use layout::nonzero_runs;
 pub use spec::ImageSpec;

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use block::{Image, ImageEntry, ImageSpec, Images, OpenOptions, SnapshotKind};
+use block::{INCOMPLETE_SUFFIX, Image, ImageEntry, ImageSpec, Images, OpenOptions, SnapshotKind};
 use block_transfer::mirror::{self, Divergence};
 use client::{Cluster, Error, ErrorKind, Result};
 use futures::{FutureExt, StreamExt, stream};
@@ -17,8 +17,6 @@ use crate::{Resource, attributes};
 
 /// `CLUSTER POOL_ID IMAGE_ID` of the other image of a pair that a job has synced.
 pub(crate) const PEER_KEY: &str = "ika_mirror_peer";
-/// Ends the name of an image that an import, a restore or a mirror is still creating.
-const STAGED_SUFFIX: &str = ".incomplete";
 /// How long the copy of a removed image cannot be purged from the trash.
 const TRASH_DELAY: Duration = Duration::from_secs(7 * 86_400);
 const READS_AT_ONCE: usize = 16;
@@ -73,7 +71,7 @@ pub(crate) async fn with_image<T>(image: Result<Image>, work: impl AsyncFnOnce(&
 async fn members(images: &Images) -> Result<Vec<Member>> {
     let read = async |ImageEntry { name, id }| {
         let (pool, namespace) = (images.pool_name().to_owned(), images.namespace().to_owned());
-        let staged = name.ends_with(STAGED_SUFFIX).then_some(Exclusion::Staged);
+        let staged = name.ends_with(INCOMPLETE_SUFFIX).then_some(Exclusion::Staged);
         let spec = ImageSpec { pool, namespace, image: name, snapshot: None };
         let inspect =
             async |image: &Image| Ok((mirror::replica(image).await?, image.all_snapshots().await?, image.size()));

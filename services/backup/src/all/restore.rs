@@ -3,7 +3,7 @@
 use std::{cell::RefCell, sync::Arc, time::Duration};
 
 use backup_repository::{Id, Repository};
-use block::{ImageSpec, OpenOptions};
+use block::{INCOMPLETE_SUFFIX, ImageSpec, OpenOptions};
 use client::{Cluster, CommandArguments, Error, ErrorCode, ErrorKind, Result, mds::FsMap};
 use jobs::Meter;
 use replies::{fs::MdsStat, pool::Df};
@@ -11,11 +11,7 @@ use s3::Administration;
 use tokio::time::interval;
 use types::Release;
 
-use super::{
-    Held, Plan, RestoreRecord, Stage, Survey,
-    rebuild::Rebuild,
-    survey::{STAGED_SUFFIX, is_staged},
-};
+use super::{Held, Plan, RestoreRecord, Stage, Survey, rebuild::Rebuild, survey::is_staged};
 use crate::{
     Backup, Catalog, Remote, RestoreOptions, Source,
     findings::{Findings, concerns_one_item},
@@ -262,7 +258,7 @@ impl Restore<'_> {
 /// Waits until an interrupted restore no longer holds its staged image. The restore of the image then continues in it,
 /// and reports any other image with that name.
 async fn release_staged(cluster: &Cluster, spec: &ImageSpec) -> Result<()> {
-    let name = format!("{}{STAGED_SUFFIX}", spec.image);
+    let name = format!("{}{INCOMPLETE_SUFFIX}", spec.image);
     let mut attempts = interval(Duration::from_secs(1));
     let mut remaining = RELEASE_ATTEMPTS_MAX;
     let release = async || {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use block::{INCOMPLETE_KEY, ImageSpec, Images, OpenOptions};
+use block::{INCOMPLETE_KEY, INCOMPLETE_SUFFIX, ImageSpec, Images, OpenOptions};
 use client::{Cluster, Error, Result, mds::FsMap};
 use s3::Administration;
 
@@ -12,8 +12,6 @@ use crate::{
     objects::{self, Selection},
 };
 
-/// How `block_transfer` names an image that it is still filling.
-pub(super) const STAGED_SUFFIX: &str = ".incomplete";
 /// A listing in an inactive PG would otherwise wait for ever.
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The objects of each pool that a quick survey lists. Workers repeat that survey every few minutes.
@@ -141,11 +139,9 @@ async fn images(cluster: &Cluster, pool: &str) -> Result<Vec<Source>> {
 }
 
 pub(super) async fn is_staged(images: &Images, name: &str) -> Result<bool> {
-    if !name.ends_with(STAGED_SUFFIX) {
-        return Ok(false);
-    }
+    let Some(final_name) = name.strip_suffix(INCOMPLETE_SUFFIX) else { return Ok(false) };
     let image = images.open(name, &OpenOptions::read_only()).await?;
     let mark = image.metadata_get(INCOMPLETE_KEY).await;
     image.close().await?;
-    Ok(mark?.is_some())
+    Ok(mark?.is_some_and(|mark| mark == final_name))
 }

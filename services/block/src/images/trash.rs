@@ -47,6 +47,9 @@ impl Images {
         if let Some((header, _)) = self.location(id).try_read().await?.filter(|(header, _)| header.write_protected) {
             check_not_migrating(&header)?;
         }
+        if let Some(new_name) = new_name {
+            Box::pin(self.remove_stale_mark(id, new_name)).await?;
+        }
         self.directory()
             .change(&DirectoryChange::Restore { id: id.to_owned(), name: new_name.map(str::to_owned) })
             .await

@@ -5,6 +5,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
+    task::Poll,
     time::Duration,
 };
 
@@ -168,6 +169,65 @@ async fn a_staged_image_is_never_without_its_mark() {
         }
     };
     assert_eq!(image.metadata_get("ika_incomplete").await.unwrap().as_deref(), Some("a"));
+}
+
+#[tokio::test]
+async fn an_interrupted_commit_leaves_the_named_image_or_a_leftover_that_can_be_continued() {
+    let rig = Rig::start().await;
+    for polls in 0.. {
+        let name = format!("a{polls}");
+        let staged = StagedImage::create(&rig.images, &name, OBJECT, &small_objects()).await.unwrap();
+        let image = staged.image().clone();
+        image.write(0, filled(1, OBJECT)).await.unwrap();
+        let mut commit = Box::pin(staged.commit());
+        for _ in 0..polls {
+            if let Poll::Ready(outcome) = futures::poll!(&mut commit) {
+                outcome.unwrap();
+                break;
+            }
+            rig.images.list().await.unwrap();
+        }
+        drop(commit);
+        if rig.images.id_of(&name).await.is_err() {
+            image.close().await.unwrap();
+            if let Some(leftover) = StagedImage::reopen(&rig.images, &name).await.unwrap() {
+                leftover.image().close().await.unwrap();
+                continue;
+            }
+        }
+        let named = rig.images.open(&name, &OpenOptions::read_only()).await.unwrap();
+        assert_eq!(content(&named).await, filled(1, OBJECT));
+        break;
+    }
+}
+
+#[tokio::test]
+async fn a_transfer_spares_a_complete_image_on_which_a_crash_has_left_the_mark() {
+    let rig = Rig::start().await;
+    for name in ["renamed", "restored", "named.incomplete"] {
+        rig.images.create_incomplete(name, name, OBJECT, &small_objects()).await.unwrap();
+    }
+    rig.images.rename("renamed", "renamed.incomplete").await.unwrap();
+    let id = rig.images.trash_move("restored", Duration::ZERO).await.unwrap();
+    rig.images.trash_restore(&id, Some("restored.incomplete")).await.unwrap();
+    for name in ["renamed", "restored", "named"] {
+        let refused = StagedImage::create(&rig.images, name, OBJECT, &small_objects()).await.unwrap_err();
+        assert_eq!(refused.kind, ErrorKind::Exists, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_commit_names_no_other_image_and_keeps_its_own_if_the_name_is_taken() {
+    let rig = Rig::start().await;
+    let layout = small_objects();
+    let replaced = StagedImage::create(&rig.images, "a", OBJECT, &layout).await.unwrap();
+    rig.images.rename("a.incomplete", "away").await.unwrap();
+    let late = StagedImage::create(&rig.images, "a", OBJECT, &layout).await.unwrap();
+    assert_eq!(replaced.commit().await.unwrap_err().kind, ErrorKind::NotFound);
+    rig.images.create("a", OBJECT, &layout).await.unwrap();
+    assert_eq!(late.commit().await.unwrap_err().kind, ErrorKind::Exists);
+    assert!(StagedImage::reopen(&rig.images, "a").await.unwrap().is_none());
+    rig.images.id_of("a.incomplete").await.unwrap();
 }
 
 #[tokio::test]

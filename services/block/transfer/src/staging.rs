@@ -1,11 +1,10 @@
 //! A new image that gets its name only when it is complete.
 
-use block::{CreateOptions, INCOMPLETE_KEY, Image, Images, OpenOptions, SnapshotInfo, SnapshotRecord};
+use block::{
+    CreateOptions, INCOMPLETE_KEY, INCOMPLETE_SUFFIX, Image, Images, OpenOptions, SnapshotInfo, SnapshotRecord,
+};
 use client::{Error, ErrorKind, Result};
 use mirror_state::key;
-
-/// Appended to the name while the image is being filled.
-const SUFFIX: &str = ".incomplete";
 
 /// An image that is being filled under the name `NAME.incomplete`.
 ///
@@ -23,13 +22,13 @@ impl StagedImage {
     /// # Errors
     /// `Exists` if `name` is taken, or another transfer to it is running.
     pub async fn create(images: &Images, name: &str, size: u64, options: &CreateOptions) -> Result<Self> {
-        let staged_name = format!("{name}{SUFFIX}");
+        let staged_name = format!("{name}{INCOMPLETE_SUFFIX}");
         if let Some(image) = open_if_exists(images, name, &OpenOptions::read_only()).await? {
             image.close().await?;
             return Err(Error::exists(format!("image `{}` already exists", image.spec())));
         }
         if let Some(leftover) = open_staged(images, &staged_name).await? {
-            if !is_leftover(&leftover).await? {
+            if !is_leftover(&leftover, name).await? {
                 leftover.close().await?;
                 let spec = leftover.spec();
                 return Err(Error::exists(format!(
@@ -52,8 +51,8 @@ impl StagedImage {
     /// # Errors
     /// When the cluster refuses to open the image.
     pub async fn reopen(images: &Images, name: &str) -> Result<Option<Self>> {
-        let Some(image) = open_staged(images, &format!("{name}{SUFFIX}")).await? else { return Ok(None) };
-        if !is_leftover(&image).await? {
+        let Some(image) = open_staged(images, &format!("{name}{INCOMPLETE_SUFFIX}")).await? else { return Ok(None) };
+        if !is_leftover(&image, name).await? {
             return image.close().await.map(|()| None);
         }
         Ok(Some(Self { images: images.clone(), name: name.to_owned(), image }))
@@ -64,14 +63,26 @@ impl StagedImage {
         &self.image
     }
 
-    /// Closes the image and gives it its name.
+    /// Gives the image its name and closes it.
     ///
     /// # Errors
     /// `Exists` if the name was taken meanwhile; the complete image then keeps the staged name.
     pub async fn commit(self) -> Result<()> {
-        self.image.metadata_remove(INCOMPLETE_KEY).await?;
-        self.image.close().await?;
-        self.images.rename(&self.image.spec().image, &self.name).await
+        let named = Box::pin(self.rename_and_unmark()).await;
+        named.and(self.image.close().await)
+    }
+
+    /// In this order, because no later transfer may touch an image with the staged name and without the mark.
+    async fn rename_and_unmark(&self) -> Result<()> {
+        self.image.flush().await?;
+        let spec = self.image.spec();
+        if self.images.id_of(&spec.image).await? != self.image.id() {
+            return Err(Error::not_found(format!("image `{spec}` was replaced during the transfer")));
+        }
+        match self.images.rename(&spec.image, &self.name).await {
+            Err(error) if error.kind != ErrorKind::Exists => Err(error),
+            renamed => renamed.and(self.image.metadata_remove(INCOMPLETE_KEY).await),
+        }
     }
 
     /// Removes the image with its snapshots.
@@ -88,14 +99,15 @@ async fn open_staged(images: &Images, staged_name: &str) -> Result<Option<Image>
     open_if_exists(images, staged_name, &OpenOptions::default()).await
 }
 
-/// The mark tells a staged image from an operator's image with the same suffix. A mirror's new copy is still empty
-/// when it loses the mark, just before it gets its name.
-async fn is_leftover(image: &Image) -> Result<bool> {
+/// The mark tells a staged image from an operator's image with the same suffix. A mirror before release 6 removes the
+/// mark before the rename, while its new copy is still empty.
+async fn is_leftover(image: &Image, name: &str) -> Result<bool> {
     let is_new_copy = image.is_write_protected()
         && image.size() == 0
         && image.metadata_get(key::ID).await?.is_some()
         && image.all_snapshots().await?.is_empty();
-    Ok((is_new_copy || image.metadata_get(INCOMPLETE_KEY).await?.is_some()) && image.watchers().await?.is_empty())
+    let is_marked = image.metadata_get(INCOMPLETE_KEY).await?.is_some_and(|mark| mark == name);
+    Ok((is_new_copy || is_marked) && image.watchers().await?.is_empty())
 }
 
 pub(crate) async fn open_if_exists(images: &Images, name: &str, options: &OpenOptions) -> Result<Option<Image>> {
