@@ -223,7 +223,9 @@ impl Restore<'_> {
         // An image gets its name only when it is complete.
         if was_interrupted && let Source::Image(spec) = &backup.source {
             match backup.source.check_exists(self.cluster).await {
-                Err(error) if error.kind == ErrorKind::NotFound => release_staged(self.cluster, spec).await?,
+                Err(error) if error.kind == ErrorKind::NotFound => {
+                    release_staged(self.cluster, spec, RELEASE_ATTEMPTS_MAX).await?
+                }
                 found => {
                     return found.map(|()| self.log.note(&format!("{} exists, and stays as it is", backup.source)));
                 }
@@ -257,10 +259,10 @@ impl Restore<'_> {
 
 /// Waits until an interrupted restore no longer holds its staged image. The restore of the image then continues in it,
 /// and reports any other image with that name.
-async fn release_staged(cluster: &Cluster, spec: &ImageSpec) -> Result<()> {
+async fn release_staged(cluster: &Cluster, spec: &ImageSpec, attempts_max: u32) -> Result<()> {
     let name = format!("{}{INCOMPLETE_SUFFIX}", spec.image);
     let mut attempts = interval(Duration::from_secs(1));
-    let mut remaining = RELEASE_ATTEMPTS_MAX;
+    let mut remaining = attempts_max;
     let release = async || {
         let images = images_of(cluster, spec).await?;
         match is_staged(&images, &name).await {
@@ -285,5 +287,29 @@ async fn release_staged(cluster: &Cluster, spec: &ImageSpec) -> Result<()> {
             Err(error) if error.code() == Some(ErrorCode::Busy) && remaining > 0 => remaining -= 1,
             outcome => return outcome,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use block::{CreateOptions, Images};
+    use block_transfer::StagedImage;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_wait_for_a_staged_image_ends_at_the_limit_or_when_the_image_is_closed() -> Result<()> {
+        let (daemons, pool) = testing::Cluster::with_pool("demo").await?;
+        let images = Images::new(&daemons.connect().await?, "demo", "").await?;
+        let staged = StagedImage::create(&images, "disk", 4096, &CreateOptions::default()).await?;
+        let spec: ImageSpec = "demo/disk".parse()?;
+        let error = Box::pin(release_staged(pool.cluster(), &spec, 1)).await.unwrap_err();
+        assert_eq!(error.code(), Some(ErrorCode::Busy), "{error}");
+        let close = async {
+            tokio::time::sleep_until(tokio::time::Instant::now() + Duration::from_millis(200)).await;
+            staged.image().close().await
+        };
+        let (released, closed) = tokio::join!(Box::pin(release_staged(pool.cluster(), &spec, 60)), close);
+        released.and(closed)
     }
 }
