@@ -1,9 +1,10 @@
 //! `ika host maintenance`, `drain`, `undrain` and `rm`. Each may be interrupted and repeated, and none has a force option.
 
-use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Result, bail};
 use client::{Cluster, Error, ErrorKind};
+use protection::records::{LoweredWeights, SHRUNK_KEY};
 use replies::osd::{DestroyReport, OsdDf};
 use types::{OsdId, Release};
 
@@ -112,7 +113,7 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
     // The monitors never raise a weight that `osd reweight` has set, so the undrain must not set theirs.
     let reweight = |osd: &OsdId| {
         let weight = map.osds.get(osd).map(|state| state.weight_before_out.unwrap_or(state.weight));
-        weight.filter(|weight| lowered.get(&osd.0) != Some(&weight.0)).map_or(1.0, |weight| weight.as_fraction())
+        weight.filter(|weight| lowered.get(osd) != Some(&weight.0)).map_or(1.0, |weight| weight.as_fraction())
     };
     send_request(cluster, name, |request| {
         request.state = HostState::Draining;
@@ -139,11 +140,13 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
     wait_until(say, async || obstacle_to_removal(cluster, name).await).await
 }
 
-/// The override weights that the monitors have given to OSDs that lost capacity, in 16.16 fixed point, by OSD id.
-async fn weights_lowered_by_monitors(cluster: &Cluster) -> Result<BTreeMap<u32, u32>> {
-    let text = cluster.key_value("health/shrunken-osds").await?;
-    // Health reports a damaged record, which must not block a drain.
-    Ok(text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default())
+async fn weights_lowered_by_monitors(cluster: &Cluster) -> Result<LoweredWeights> {
+    let Some(text) = cluster.key_value(SHRUNK_KEY).await? else { return Ok(LoweredWeights::new()) };
+    // A damaged record must not block a drain.
+    Ok(serde_json::from_str(&text).unwrap_or_else(|error| {
+        tracing::warn!("cannot read `{SHRUNK_KEY}`, so an undrain restores the present weights: {error}");
+        LoweredWeights::new()
+    }))
 }
 
 /// [`drain_host`], and then [`remove_host`].

@@ -3,9 +3,10 @@
 
 pub mod hosts;
 
-use std::fmt;
+use std::{collections::BTreeMap, fmt};
 
 use serde::{Deserialize, Serialize};
+use types::OsdId;
 
 /// A list of [`Deadline`].
 pub const DEADLINES_KEY: &str = "jobs/deadlines";
@@ -23,6 +24,11 @@ pub const DELIVERY_PREFIX: &str = "mgr/alerts/delivery/";
 pub const REPLICATION_KEY: &str = "s3/replication-problems";
 /// With a gateway's name: [`TokenReport`], while its Vault token has a problem.
 pub const VAULT_TOKEN_PREFIX: &str = "s3/vault-token/";
+/// [`LoweredWeights`], which the monitors write and a host's drain reads. Since release 6.
+pub const SHRUNK_KEY: &str = "health/shrunken-osds";
+
+/// The override weights that the monitors have given to OSDs that lost capacity, in 16.16 fixed point.
+pub type LoweredWeights = BTreeMap<OsdId, u32>;
 
 /// Further findings are only counted.
 const NAMED_MAX: usize = 100;

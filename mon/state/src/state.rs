@@ -62,8 +62,6 @@ pub(crate) mod reserved {
     pub(crate) const HEALTH_KEY: &str = "health/checks";
     /// OSDs that lead nobody because their device is slow, with the primary affinity that they had.
     pub(crate) const SLOW_KEY: &str = "health/slow-osds";
-    /// The weights that the planner has given to OSDs that lost capacity, as JSON. Written from release 6 on.
-    pub(crate) const SHRUNK_KEY: &str = "health/shrunken-osds";
     /// The PGs that have followed a rolled-back disk, as JSON; the OSD's id follows. Written from release 6 on.
     pub(crate) const ROLLBACK_PREFIX: &str = "health/rollback/";
     /// Reports of crashes; their names follow, which begin with the time.

@@ -1,9 +1,8 @@
 //! Lowers the weight of a nearly full OSD whose capacity has shrunk, as when another program fills its file system, and
 //! raises it when the capacity returns. It changes the weight of `osd reweight`, and never one that an operator has set.
 
-use std::collections::BTreeMap;
-
 use map::{Change, ClusterFlags, ClusterMap, OsdState, Weight};
+use protection::records::{LoweredWeights, SHRUNK_KEY};
 use types::{Error, OsdId, Release, Result, StoreUsage, format_size};
 
 use super::{Projection, fits};
@@ -17,7 +16,7 @@ use crate::{
     entry::{LogLevel, encode_json},
     hierarchy,
     services::{drain, out, slow},
-    state::{State, reserved::SHRUNK_KEY},
+    state::State,
 };
 
 const HOLDING_FLAGS: [ClusterFlags; 5] = [
@@ -33,8 +32,8 @@ const STEP: u32 = Weight::ONE.0 / STEPS;
 /// How far below the nearfull ratio a new weight leaves its OSD, so that the weight does not change again soon.
 const MARGIN_PERMILLE: u32 = 150;
 
-fn recorded(state: &State) -> Result<BTreeMap<OsdId, u32>> {
-    let Some(stored) = state.keys().get(SHRUNK_KEY) else { return Ok(BTreeMap::new()) };
+fn recorded(state: &State) -> Result<LoweredWeights> {
+    let Some(stored) = state.keys().get(SHRUNK_KEY) else { return Ok(LoweredWeights::new()) };
     serde_json::from_slice(stored)
         .map_err(|error| Error::damaged(format!("cannot read the weights of shrunken OSDs: {error}")))
 }
@@ -45,7 +44,7 @@ pub(crate) fn keeps_out(state: &State, osd: OsdId) -> bool {
 }
 
 /// The weights that the planner has lowered, without those that have been changed since.
-fn lowered(view: &View<'_>) -> Result<BTreeMap<OsdId, u32>> {
+fn lowered(view: &View<'_>) -> Result<LoweredWeights> {
     let mut lowered = recorded(view.state)?;
     // `osd out` clears the former weight. An OSD that is out for being down keeps it.
     let is_unchanged = |state: &OsdState, weight: u32| match state.weight_before_out {
