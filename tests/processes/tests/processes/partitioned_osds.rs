@@ -48,8 +48,12 @@ impl Rack {
 
     /// Attaches the sparse file `NAME.img` as a loop device, with the link `NAME`.
     fn add_disk(&mut self, name: &str, gibibytes: u64) -> Result<()> {
+        File::create(self.path(&format!("{name}.img")))?.set_len(gibibytes << 30)?;
+        self.attach(name)
+    }
+
+    fn attach(&mut self, name: &str) -> Result<()> {
         let image = self.path(&format!("{name}.img"));
-        File::create(&image)?.set_len(gibibytes << 30)?;
         let device = run(Command::new("losetup").args(["--find", "--show", "--partscan"]).arg(image))?;
         self.loop_devices.push(device.clone());
         Ok(symlink(device, self.path(name))?)
@@ -237,6 +241,39 @@ fn a_disk_moves_to_another_host_with_its_data() -> Result<()> {
         // The former host only forgets the OSD.
         rack.ika("disk retire 0 --data h3 -k h1/client.admin.keyring")?;
         ensure!(!rack.ika("disk ls --data h3")?.contains("osd.0"));
+        rack.check_objects().await
+    })
+}
+
+#[test]
+fn an_outdated_clone_at_the_recorded_path_is_refused_while_the_disk_is_attached() -> Result<()> {
+    test_with_loop_devices("an_outdated_clone_at_the_recorded_path_is_refused_while_the_disk_is_attached", async {
+        let mut rack = Rack::start()?;
+        rack.add_disk("a", 2)?;
+        rack.join(3, "", "--role osd --device a")?;
+        rack.ika("down --data h3")?;
+        rack.unmount()?;
+        run(Command::new("cp").args(["--sparse=always", "a.img", "clone.img"]).current_dir(&rack.directory))?;
+        rack.ika("join --data h3")?;
+        rack.write_objects().await?;
+        rack.ika("down --data h3")?;
+        rack.unmount()?;
+
+        // The links of udev, in this test's mount namespace. A kernel without GPT support reports no partition names.
+        fs::create_dir_all("/dev/disk")?;
+        run(Command::new("mount").args(["-t", "tmpfs", "udev", "/dev/disk"]))?;
+        fs::create_dir("/dev/disk/by-partuuid")?;
+        let disk = rack.loop_devices[0].clone();
+        for number in ["1", "2"] {
+            let uuid = run(Command::new("sfdisk").args(["--part-uuid", &disk, number]))?.to_lowercase();
+            symlink(format!("{disk}p{number}"), format!("/dev/disk/by-partuuid/{uuid}"))?;
+        }
+        rack.attach("clone")?;
+        fs::rename(rack.path("clone"), rack.path("a"))?;
+        refused(rack.ika("join --data h3"), &format!("and {disk} have its data partition"))?;
+
+        fs::remove_file(rack.path("a"))?;
+        run(Command::new("losetup").arg("--detach").arg(rack.loop_devices.remove(1)))?;
         rack.check_objects().await
     })
 }
