@@ -120,15 +120,18 @@ pub fn daemon_names(path: &Path) -> Result<Vec<String>> {
 }
 
 pub(crate) async fn stop_selected(folder: &Folder, selected: impl Fn(&str) -> bool) -> Result<usize> {
-    let (mut stopped, mut stubborn) = (0, Vec::new());
     let agent = unlisted_agent(folder).filter(|agent| selected(&agent.name));
-    let agents = stop_group(folder, agent.as_slice(), &mut stubborn).await?;
-    // It counts only for `ika down --only host.agent`.
-    if !daemons(folder).iter().any(|daemon| selected(&daemon.name)) {
-        stopped += agents;
+    let stages = stages(folder, &selected);
+    // Counted first, because an agent that stops may stop the others. An unlisted agent counts only by itself.
+    let counted = if stages.iter().all(Vec::is_empty) { Vec::from_iter(agent.clone()) } else { stages.concat() };
+    let mut stopped = 0;
+    for daemon in counted {
+        stopped += usize::from(RunningProcess::find(&folder.run_path(&daemon.name))?.is_some());
     }
-    for group in stages(folder, &selected) {
-        stopped += stop_group(folder, &group, &mut stubborn).await?;
+    let mut stubborn = Vec::new();
+    stop_group(folder, agent.as_slice(), &mut stubborn).await?;
+    for group in stages {
+        stop_group(folder, &group, &mut stubborn).await?;
     }
     // Reported last, so that a daemon that hangs does not keep the others running.
     if !stubborn.is_empty() {
@@ -224,15 +227,14 @@ fn terminate<'g>(folder: &Folder, group: &'g [Daemon]) -> Result<Vec<(&'g Daemon
     signalled.map(|()| running)
 }
 
-async fn stop_group(folder: &Folder, group: &[Daemon], stubborn: &mut Vec<String>) -> Result<usize> {
-    let running = terminate(folder, group)?;
-    for (daemon, process) in &running {
-        match wait_until_ended(&daemon.name, *process).await {
+async fn stop_group(folder: &Folder, group: &[Daemon], stubborn: &mut Vec<String>) -> Result<()> {
+    for (daemon, process) in terminate(folder, group)? {
+        match wait_until_ended(&daemon.name, process).await {
             Ok(()) => process.forget(&folder.run_path(&daemon.name))?,
             Err(error) => stubborn.push(error.to_string()),
         }
     }
-    Ok(running.len())
+    Ok(())
 }
 
 /// Ends one daemon of a folder by name and waits until it has ended.

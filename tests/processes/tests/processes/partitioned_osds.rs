@@ -287,7 +287,8 @@ fn osds_restart_while_the_system_disk_is_full() -> Result<()> {
         run(Command::new("mount").args(["-t", "tmpfs", "-o", "size=4M", "system"]).arg(rack.path("h3")))?;
         rack.join(3, "", "--role osd --device a")?;
         rack.write_objects().await?;
-        rack.ika("down --data h3")?;
+        let stopped = rack.ika("down --data h3")?;
+        ensure!(stopped.starts_with("stopped 2 daemons"), "the agent and the OSD: {stopped}");
         ensure!(fs::write(rack.path("h3/filler"), vec![0; 4 << 20]).is_err());
         rack.ika("join --data h3")?;
         rack.check_objects().await
