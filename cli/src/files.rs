@@ -153,7 +153,9 @@ impl Sink {
     /// Like [`create`](Self::create), but refuses a disk, and a file that exists now or when the new one is whole.
     pub async fn create_new(path: &Path) -> Result<Self> {
         let kind = fs::metadata(path).await.map(|metadata| metadata.file_type());
-        if path != Path::new("-") && kind.is_ok_and(|kind| kind.is_file() || kind.is_block_device()) {
+        // A dangling link also takes the name.
+        let is_taken = kind.map_or_else(|_| path.is_symlink(), |kind| kind.is_file() || kind.is_block_device());
+        if path != Path::new("-") && is_taken {
             return Err(Error::exists(format!("{} already exists", path.display())));
         }
         let mut sink = Self::create(path).await?;
@@ -257,5 +259,13 @@ mod tests {
         assert_eq!([taken, free].map(|path| std::fs::read_to_string(path).unwrap()), ["kept", "first"]);
         assert_eq!(directory.path().read_dir().unwrap().count(), 2);
         Ok(())
+    }
+
+    #[tokio::test]
+    async fn a_new_file_does_not_replace_a_dangling_link() {
+        let directory = tempfile::tempdir().unwrap();
+        let link = directory.path().join("link");
+        std::os::unix::fs::symlink("missing", &link).unwrap();
+        assert_eq!(Sink::create_new(&link).await.err().unwrap().kind, client::ErrorKind::Exists);
     }
 }
