@@ -197,7 +197,9 @@ impl Images {
     /// Renames an image within its pool and namespace. Open handles and clones are not affected.
     pub async fn rename(&self, from: &str, to: &str) -> Result<()> {
         let id = self.entry(from).await?.id;
-        Box::pin(self.remove_stale_mark(&id, to)).await?;
+        if from != to {
+            Box::pin(self.remove_stale_mark(&id, to)).await?;
+        }
         self.directory().change(&DirectoryChange::Rename { from: from.to_owned(), to: to.to_owned() }).await
     }
 

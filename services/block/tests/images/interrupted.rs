@@ -213,7 +213,19 @@ async fn a_transfer_spares_a_complete_image_on_which_a_crash_has_left_the_mark()
     for name in ["renamed", "restored", "named"] {
         let refused = StagedImage::create(&rig.images, name, OBJECT, &small_objects()).await.unwrap_err();
         assert_eq!(refused.kind, ErrorKind::Exists, "{name}");
+        assert!(refused.message.contains("does not belong to a transfer"), "{refused}");
     }
+}
+
+#[tokio::test]
+async fn a_transfer_advises_a_retry_while_the_staged_image_is_open() {
+    let (rig, layout) = (Rig::start().await, small_objects());
+    let first = StagedImage::create(&rig.images, "a", OBJECT, &layout).await.unwrap();
+    rig.images.rename("a.incomplete", "a.incomplete").await.unwrap_err();
+    let refused = StagedImage::create(&rig.images, "a", OBJECT, &layout).await.unwrap_err();
+    assert!(refused.kind == ErrorKind::Exists && refused.message.contains("retry in 30 s"), "{refused}");
+    first.image().close().await.unwrap();
+    StagedImage::create(&rig.images, "a", OBJECT, &layout).await.unwrap().commit().await.unwrap();
 }
 
 #[tokio::test]

@@ -28,13 +28,9 @@ impl StagedImage {
             return Err(Error::exists(format!("image `{}` already exists", image.spec())));
         }
         if let Some(leftover) = open_staged(images, &staged_name).await? {
-            if !is_leftover(&leftover, name).await? {
+            if let Some(obstacle) = obstacle_to_reuse(&leftover, name).await? {
                 leftover.close().await?;
-                let spec = leftover.spec();
-                return Err(Error::exists(format!(
-                    "image `{spec}` is in use or does not belong to a transfer; if an interrupted transfer has left \
-                     it, run `ika image rm --purge-snapshots {spec}` and repeat the transfer; otherwise rename it"
-                )));
+                return Err(Error::exists(obstacle));
             }
             remove(images, &leftover).await?;
         }
@@ -52,7 +48,7 @@ impl StagedImage {
     /// When the cluster refuses to open the image.
     pub async fn reopen(images: &Images, name: &str) -> Result<Option<Self>> {
         let Some(image) = open_staged(images, &format!("{name}{INCOMPLETE_SUFFIX}")).await? else { return Ok(None) };
-        if !is_leftover(&image, name).await? {
+        if obstacle_to_reuse(&image, name).await?.is_some() {
             return image.close().await.map(|()| None);
         }
         Ok(Some(Self { images: images.clone(), name: name.to_owned(), image }))
@@ -99,15 +95,25 @@ async fn open_staged(images: &Images, staged_name: &str) -> Result<Option<Image>
     open_if_exists(images, staged_name, &OpenOptions::default()).await
 }
 
+/// Why the image is not the leftover of a transfer to `name`, if it is not.
+///
 /// The mark tells a staged image from an operator's image with the same suffix. A mirror before release 6 removes the
 /// mark before the rename, while its new copy is still empty.
-async fn is_leftover(image: &Image, name: &str) -> Result<bool> {
+async fn obstacle_to_reuse(image: &Image, name: &str) -> Result<Option<String>> {
     let is_new_copy = image.is_write_protected()
         && image.size() == 0
         && image.metadata_get(key::ID).await?.is_some()
         && image.all_snapshots().await?.is_empty();
     let is_marked = image.metadata_get(INCOMPLETE_KEY).await?.is_some_and(|mark| mark == name);
-    Ok((is_new_copy || is_marked) && image.watchers().await?.is_empty())
+    let spec = image.spec();
+    if !is_new_copy && !is_marked {
+        return Ok(Some(format!(
+            "image `{spec}` does not belong to a transfer; rename it, or, if a transfer of an earlier release has left \
+             it, run `ika image rm --purge-snapshots {spec}`"
+        )));
+    }
+    let is_open = !image.watchers().await?.is_empty();
+    Ok(is_open.then(|| format!("another transfer has image `{spec}` open; if it has crashed, retry in 30 s")))
 }
 
 pub(crate) async fn open_if_exists(images: &Images, name: &str, options: &OpenOptions) -> Result<Option<Image>> {
