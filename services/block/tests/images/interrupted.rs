@@ -221,7 +221,7 @@ async fn a_transfer_spares_a_complete_image_on_which_a_crash_has_left_the_mark()
 async fn a_transfer_advises_a_retry_while_the_staged_image_is_open() {
     let (rig, layout) = (Rig::start().await, small_objects());
     let first = StagedImage::create(&rig.images, "a", OBJECT, &layout).await.unwrap();
-    rig.images.rename("a.incomplete", "a.incomplete").await.unwrap_err();
+    rig.images.rename("a.incomplete", "a.incomplete").await.unwrap();
     let refused = StagedImage::create(&rig.images, "a", OBJECT, &layout).await.unwrap_err();
     assert!(refused.kind == ErrorKind::Exists && refused.message.contains("retry in 30 s"), "{refused}");
     first.image().close().await.unwrap();

@@ -77,7 +77,11 @@ impl StagedImage {
         }
         match self.images.rename(&spec.image, &self.name).await {
             Err(error) if error.kind != ErrorKind::Exists => Err(error),
-            renamed => renamed.and(self.image.metadata_remove(INCOMPLETE_KEY).await),
+            renamed => {
+                let unmarked = self.image.metadata_remove(INCOMPLETE_KEY).await;
+                let outcome = format!("image `{}` is complete, but keeps the key `{INCOMPLETE_KEY}`", self.name);
+                renamed.and(unmarked.map_err(|error| error.context(outcome)))
+            }
         }
     }
 
