@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Result, bail};
 use cli::Console;
 use cli_text::figures::{self, Side};
-use client::{Cluster, Config};
+use client::{Cluster, Config, Options};
 use local::{
     Progress,
     hosts::{self, Host},
@@ -229,8 +229,8 @@ async fn connect(options: &Connection, data: Option<&Path>) -> Result<Cluster> {
     let mut config = cli::load_config(named.as_deref())?;
     config.name = options.name.clone().unwrap_or(config.name);
     config.keyring = options.keyring.as_ref().map(absolute).transpose()?.or(config.keyring);
-    let cluster = Box::pin(cli::unless_quorum_is_lost(&config, options.timeout, Cluster::connect(&config))).await?;
-    Ok(cluster)
+    let connection = Cluster::connect_with(&config, Options { timeout: options.timeout, ..Options::default() });
+    Ok(Box::pin(cli::unless_quorum_is_lost(&config, options.timeout, connection)).await?)
 }
 
 /// Runs `work` until the timeout or a signal. Errors and exit codes have the same form as those of cluster commands.
@@ -247,7 +247,9 @@ fn reported(options: &Connection, work: impl AsyncFnOnce(Console, Progress<'_>) 
                 None => std::future::pending().await,
             }
         };
+        // A connection that times out at the same moment names its cause.
         tokio::select! {
+            biased;
             outcome = command => outcome,
             () = expired => bail!(Error::retry("timed out; repeating the command continues")),
             () = shutdown_signal()? => bail!("interrupted; repeating the command continues"),

@@ -46,6 +46,9 @@ async fn a_cluster_keeps_its_data_from_start_to_start() -> Result<()> {
     ensure!(fs::read_dir(data.join("run"))?.next().is_none(), "no process is written down any more");
 
     let monitor = client::Config::load(&data.join("ika.toml"))?.monitors[0];
+    let listed = ika(&["host", "ls", "--timeout", "1s", "--config", text(&data.join("ika.toml"))])?;
+    let names_cause = String::from_utf8_lossy(&listed.stderr).contains("waiting for the monitors");
+    ensure!(listed.status.code() == Some(7) && names_cause, "{listed:?}");
     let taken = TcpListener::bind(monitor).context("take the monitor's port")?;
     expect_refusal(&["up", "--detach", "--data", text(&data)], "mon.a: cannot listen on")?;
     drop(taken);
