@@ -133,7 +133,10 @@ pub async fn launch_with(
         Mode::Managed { host, settings, .. } if !settings.systemd => {
             bail!("{data} belongs to the managed host {host}; run it with `ika server {data}`")
         }
-        Mode::Joined { host, .. } | Mode::Managed { host, .. } => {
+        Mode::Managed { .. } => {
+            bail!("systemd runs the daemons of {data}; start them with `systemctl start ika.target`")
+        }
+        Mode::Joined { host, .. } => {
             bail!("{data} belongs to host {host}, which joined a cluster; start it with `ika join`")
         }
     }
