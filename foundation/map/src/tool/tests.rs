@@ -287,7 +287,7 @@ fn a_map_is_shown_in_lines_and_as_json() {
         "epoch 3\nfsid abababab-abab-abab-abab-abababababab\nmodified 2023-11-14T22:13:20.002000+0000\n",
         "flags noout,noscrub\nfull_ratio 0.96\nbackfillfull_ratio 0.88\nnearfull_ratio 0.8\n",
         "pool 1 'pool1' replicated size 3 min_size 2 crush_rule 0 object_hash rjenkins pg_num 12 pgp_num 12 \
-         autoscale_mode on last_change 3 flags hashpspool max_bytes 1099511627776 max_objects 1000000 application rbd\n\
+         autoscale_mode off last_change 3 flags hashpspool max_bytes 1099511627776 max_objects 1000000 application rbd\n\
          \tsnap 5 'monday'\n",
         "pool 2 'pool2' erasure profile k=2 m=1 size 3",
         "\nmax_osd 10\n",

@@ -134,7 +134,7 @@ fn pool_view(pool: &Pool) -> PoolView {
         min_size: pool.write_min_size(),
         crush_rule: pool.crush_rule,
         object_hash: pool.object_hash,
-        pg_autoscale_mode: pool.options.get("pg_autoscale_mode").cloned().unwrap_or_else(|| "on".to_owned()),
+        pg_autoscale_mode: pool.options.get("pg_autoscale_mode").cloned().unwrap_or_else(|| "off".to_owned()),
         pg_num: pool.pg_num,
         pg_placement_num: pool.pgp_num,
         pg_placement_num_target: pool.pgp_num_target(),

@@ -85,7 +85,7 @@ fn pools_have_cephs_fields() {
     let pools = json_of(&pools(&map));
     let expected = json!({
         "pool": 1, "pool_id": 1, "pool_name": "pool1", "flags": 1, "flags_names": "hashpspool", "type": 1, "size": 3,
-        "min_size": 2, "crush_rule": 0, "object_hash": 2, "pg_autoscale_mode": "on", "pg_num": 12,
+        "min_size": 2, "crush_rule": 0, "object_hash": 2, "pg_autoscale_mode": "off", "pg_num": 12,
         "pg_placement_num": 12, "pg_placement_num_target": 12, "pg_num_target": 12, "pg_num_pending": 12, "last_change": "3",
         "snap_mode": "pool", "snap_seq": 7, "pool_snaps": [{"snapid": 5, "name": "monday"}],
         "removed_snaps": "[3~2]", "quota_max_bytes": 1_099_511_627_776_u64, "quota_max_objects": 1_000_000,

@@ -61,6 +61,7 @@ pub(super) fn tree(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnsw
 
 pub(super) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let mut dump = json!(views::osd_dump(view.map.map()));
+    dump["pools"] = json!(super::pool::details(view.map.map()));
     dump["erasure_code_profiles"] = json!(super::erasure_profiles::all(view.map.map())?);
     for (row, osd) in items(&mut dump["osd_xinfo"]).zip(view.map.osds.keys()) {
         // An OSD has none of the feature bits of Ceph's protocol.

@@ -169,10 +169,19 @@ pub(crate) fn check_pgs_per_osd(settings: &Settings, map: &ClusterMap, more: u64
 pub(super) fn ls(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let map = view.map.map();
     if arguments.text_if("detail").is_some() {
-        return answer_value(&map::views::pools(map));
+        return answer_value(&details(map));
     }
     let names: Vec<&str> = map.pools.values().map(|pool| pool.name.as_str()).collect();
     answer_value(&names)
+}
+
+/// The pools of a map, each with the autoscale mode in force. The map does not store the mode `auto`.
+pub(super) fn details(map: &ClusterMap) -> Vec<map::views::PoolView> {
+    let mut details = map::views::pools(map);
+    for (detail, pool) in details.iter_mut().zip(map.pools.values()) {
+        Wishes::of_pool(pool).mode.name().clone_into(&mut detail.pg_autoscale_mode);
+    }
+    details
 }
 
 pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

@@ -140,3 +140,16 @@ fn small_clusters_and_the_choices_of_operators_stay() {
     site.run(120);
     assert_eq!(site.targets(), [4, 512, 16, 8]);
 }
+
+#[test]
+fn listings_show_the_mode_in_force() {
+    let mut site = Site::new(10, Release::FIFTH);
+    site.command("osd pool set .s3.data pg_autoscale_mode warn");
+    site.command("osd pool set .s3.data pg_autoscale_mode unset");
+    site.command("osd pool set .s3.index pg_autoscale_mode warn");
+    let mut reply = |line| serde_json::from_str::<serde_json::Value>(&site.command(line)).unwrap();
+    for pools in [reply("osd pool ls detail"), reply("osd dump")["pools"].clone()] {
+        let modes: Vec<_> = pools.as_array().unwrap().iter().map(|pool| &pool["pg_autoscale_mode"]).collect();
+        assert_eq!(modes, ["off", "warn", "auto", "off"]);
+    }
+}
