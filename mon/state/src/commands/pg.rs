@@ -104,7 +104,11 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
         )));
     }
     check_still_lost(map, view.map.place(pg).acting_primary, lost)?;
-    let what = format!("{} objects with {} bytes, as last reported", lost.objects, lost.bytes);
+    let what = if is_from_an_osd(lost) {
+        format!("{} objects with {} bytes, as last reported", lost.objects, lost.bytes)
+    } else {
+        "an unknown number of objects".to_owned()
+    };
     if !arguments.is_confirmed("yes_i_really_mean_it") {
         return Err(Error::invalid(format!(
             "pg {pg} would be recreated empty, and its contents ({what}) would be lost permanently; add --yes-i-really-mean-it"
@@ -115,17 +119,23 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
     Ok(answer_status(format!("pg {pg} is being recreated empty; its contents are lost: {what}")))
 }
 
+/// The manager lists a PG that no OSD has reported to it with an empty state, zeros and the PG's current placement.
+fn is_from_an_osd(report: &PgStatistics) -> bool {
+    report.state != PgStateFlags::default()
+}
+
 /// Refuses a report from before an OSD's start, or from an OSD that is no longer the primary.
 fn check_still_lost(map: &ClusterMap, primary: Option<OsdId>, report: &PgStatistics) -> Result<()> {
     let pg = report.pg;
     if primary.is_none() {
-        let Some(holder) = report.acting.iter().find(|osd| map.is_up(**osd)) else { return Ok(()) };
+        let may_hold = |osd: &OsdId| !is_from_an_osd(report) || report.acting.contains(osd);
+        let Some(holder) = map.up_osds().map(|(osd, _)| osd).find(may_hold) else { return Ok(()) };
         return Err(Error::invalid(format!(
             "pg {pg} is mapped to no running OSD, but osd.{holder} is up and may have its data; check the pool's CRUSH \
              rule and which OSDs are in"
         )));
     }
-    if report.state == PgStateFlags::default() || report.state.contains(PgStateFlags::STALE) {
+    if !is_from_an_osd(report) || report.state.contains(PgStateFlags::STALE) {
         return Err(Error::retry(format!("the primary of pg {pg} has not reported yet; try again later")));
     }
     // Not `retry`: a client would repeat the command before that OSD has announced its replica.
@@ -296,7 +306,7 @@ fn rows<'m>(view: &View<'_>, pools: impl Iterator<Item = &'m Pool>) -> Vec<Pg> {
             if before.is_some_and(|before| before.up != place.up || before.acting != place.acting) {
                 state = state.without(PgStateFlags::CLEAN);
             }
-            let mut row = describe(pg, &place, report, state);
+            let mut row = describe(pg, &place, report.filter(|report| is_from_an_osd(report)), state);
             if let Some(space) = view.fresh_digest().and(view.memory.space.get(pg.into())) {
                 let zero = row.has_state("clean").then_some(0);
                 let measured = PgSums {

@@ -352,6 +352,8 @@ fn manager(rig: &mut Rig, command: &Command) -> String {
     digest.pgs_not_clean.extend(command.optional("lost").map(|pg| PgStatistics { epoch, ..lost_pg(pg) }));
     let state = PgStateFlags::INCOMPLETE.with(PgStateFlags::DIVERGED);
     digest.pgs_not_clean.extend(command.optional("diverged").map(|pg| PgStatistics { epoch, state, ..lost_pg(pg) }));
+    let unreported = |pg| PgStatistics { epoch, state: PgStateFlags::default(), objects: 0, bytes: 0, ..lost_pg(pg) };
+    digest.pgs_not_clean.extend(command.optional("unreported").map(unreported));
     digest.rates.recovered_bytes = command.optional("copied_per_second").unwrap_or(0);
     if let Some(left_bytes) = command.optional("left") {
         digest.copying = Some(CopyProgress { left_bytes, copied_bytes: 1 << 20, seconds: 10 });
