@@ -1,6 +1,6 @@
 //! The placement hierarchy: shown, and changed by the operations of the crush crate.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use crush::{CrushMap, Mode, Rule, Step};
@@ -54,8 +54,14 @@ pub(super) fn location(words: &[String]) -> Result<Vec<(&str, &str)>> {
         .collect()
 }
 
+/// The weights of the items in the weight sets, by item and by the name of the set.
+pub(super) fn pool_weights(map: &ClusterMap) -> BTreeMap<i32, Value> {
+    let nodes = map::views::osd_tree(map).nodes.into_iter();
+    nodes.filter_map(|node| Some((node.id, json!(node.pool_weights?)))).collect()
+}
+
 /// One line of the tree, as Ceph's `osd crush tree` and `osd tree` show it.
-pub(super) fn item_json(crush: &CrushMap, row: &crush::TreeRow) -> Value {
+fn item_json(crush: &CrushMap, row: &crush::TreeRow, pool_weights: Option<&Value>) -> Value {
     let kind = crush.item_type(row.item).unwrap_or_default();
     let mut node = json!({
         "id": row.item,
@@ -69,7 +75,7 @@ pub(super) fn item_json(crush: &CrushMap, row: &crush::TreeRow) -> Value {
     } else {
         node["crush_weight"] = json!(Decimal::fixed(row.weight));
         node["depth"] = json!(row.depth);
-        node["pool_weights"] = json!({});
+        node["pool_weights"] = pool_weights.cloned().unwrap_or_else(|| json!({}));
         if let Some(class) = crush.class_of(row.item) {
             node["device_class"] = json!(class);
         }
@@ -80,7 +86,8 @@ pub(super) fn item_json(crush: &CrushMap, row: &crush::TreeRow) -> Value {
 pub(super) fn tree(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let crush = &view.map.map().crush;
     let rows = crush.tree(arguments.is_confirmed("show_shadow"));
-    let nodes: Vec<Value> = rows.iter().map(|row| item_json(crush, row)).collect();
+    let weights = pool_weights(view.map.map());
+    let nodes: Vec<Value> = rows.iter().map(|row| item_json(crush, row, weights.get(&row.item))).collect();
     Ok(answer_json(&json!({ "nodes": nodes, "stray": [] })))
 }
 

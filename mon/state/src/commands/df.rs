@@ -177,6 +177,7 @@ pub(super) fn osd_usage(view: &View<'_>) -> OsdDf {
         view.digest().iter().flat_map(|digest| &digest.osds).map(|row| (row.osd, row)).collect();
     let total = Usage::of(view);
     let rows = map.crush.tree(false);
+    let mut weights = super::crush_tree::pool_weights(map);
     let nodes = map
         .osds
         .iter()
@@ -191,7 +192,9 @@ pub(super) fn osd_usage(view: &View<'_>) -> OsdDf {
                 type_id: 0,
                 crush_weight: Decimal::fixed(row.map_or(0, |row| row.weight)),
                 depth: row.map_or(0, |row| row.depth),
-                pool_weights: BTreeMap::new(),
+                pool_weights: weights.remove(&hierarchy::device_of(*id)).map_or_else(BTreeMap::new, |sets| {
+                    serde_json::from_value(sets).expect("a weight set is a list of numbers")
+                }),
                 reweight: Decimal::fixed(state.weight.0),
                 kb: usage.total_bytes / 1024,
                 kb_used: usage.used_bytes / 1024,

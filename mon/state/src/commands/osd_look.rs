@@ -219,7 +219,9 @@ pub(super) fn metadata(view: &View<'_>, arguments: &Arguments) -> Result<Command
         let address = state.address.map(|address| address.to_string()).unwrap_or_default();
         let mut row = OsdMetadata::default();
         (row.id, row.osd_fsid, row.hostname) = (osd.0, state.uuid.to_string(), state.host.clone());
-        (row.front_addr, row.back_addr) = (address.clone(), address);
+        let back = map.cluster_address(*osd).filter(|own| own.is_active);
+        row.back_addr = back.map_or_else(|| address.clone(), |own| own.address.to_string());
+        row.front_addr = address;
         (row.osd_objectstore, row.default_device_class) = ("ika".to_owned(), class.map(str::to_owned));
         row
     };

@@ -69,11 +69,12 @@ fn pools(view: &View<'_>) -> Value {
     let sums = df::pool_sums(view);
     let rows = view.map.pools.values().map(|pool| {
         let (objects, bytes) = sums.get(&pool.id).copied().unwrap_or_default();
+        let omap_copies = (0..pool.size as usize).filter(|position| pool.holds_omap(*position)).count().max(1) as u64;
         let mut sum = json!({
             "num_bytes": bytes,
             "num_objects": objects,
             "num_object_copies": objects.saturating_mul(pool.size.into()),
-            "num_omap_bytes": omap_bytes.get(&pool.id).map_or(0, |raw| raw / u64::from(pool.size.max(1))),
+            "num_omap_bytes": omap_bytes.get(&pool.id).map_or(0, |raw| raw / omap_copies),
         });
         if let Some(activity) = pool_activity::activity(view, pool.id) {
             let counters = json!({
