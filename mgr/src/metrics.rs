@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use map::{ClusterFlags, ClusterMap, PublishedMap};
 use telemetry::ProcessStatistics;
-use types::{CacheCounts, OsdId, StoreCounts};
+use types::{CacheCounts, OsdId, Release, StoreCounts};
 use wire::{OsdStatistics, PgStateFlags};
 
 use crate::{
@@ -27,8 +27,10 @@ use exposition::{Exposition, Kind};
 const FLAGS: [&str; 9] =
     ["noup", "nodown", "noout", "noin", "nobackfill", "norebalance", "norecover", "noscrub", "nodeep-scrub"];
 
-/// What Ceph's exporters call this software's release.
-const VERSION: &str = concat!("ika version ", env!("CARGO_PKG_VERSION"));
+/// The label `ceph_version`. A manager knows only its own version, and the gate that keeps older daemons out.
+fn version(map: &ClusterMap) -> &'static str {
+    if map.daemons_support(Release::CURRENT) { concat!("ika version ", env!("CARGO_PKG_VERSION")) } else { "unknown" }
+}
 
 /// This process's own figures: what a manager on standby has to tell.
 pub(crate) fn process_text(process: Option<&ProcessStatistics>, is_active: bool) -> String {
@@ -128,7 +130,7 @@ fn daemons(text: &mut Exposition, map: &ClusterMap, standing: Option<&Standing>)
             ("hostname", &address),
             ("public_addr", &address),
             ("rank", rank),
-            ("ceph_version", &VERSION),
+            ("ceph_version", &version(map)),
         ];
         family.sample(&labels, 1);
     }
@@ -142,7 +144,7 @@ fn daemons(text: &mut Exposition, map: &ClusterMap, standing: Option<&Standing>)
         .collect();
     let mut family = text.family("ceph_mgr_metadata", Kind::Gauge, "Managers");
     for (daemon, address, _) in &managers {
-        family.sample(&[("ceph_daemon", daemon), ("hostname", address), ("ceph_version", &VERSION)], 1);
+        family.sample(&[("ceph_daemon", daemon), ("hostname", address), ("ceph_version", &version(map))], 1);
     }
     let mut family = text.family("ceph_mgr_status", Kind::Gauge, "Whether the manager is active (1) or standby (0)");
     for (daemon, _, active) in &managers {
@@ -184,8 +186,10 @@ fn osds(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
         let class = i32::try_from(osd.0).ok().and_then(|item| map.crush.class_of(item)).unwrap_or_default();
         // Of an OSD that is down the map has no address.
         let address = state.address.map(|address| address.ip().to_string()).unwrap_or_default();
-        let cluster_address =
-            map.cluster_address(*osd).map_or_else(|| address.clone(), |own| own.address.ip().to_string());
+        let cluster_address = map
+            .cluster_address(*osd)
+            .filter(|own| own.is_active)
+            .map_or_else(|| address.clone(), |own| own.address.ip().to_string());
         let name = daemon(osd);
         let labels: [exposition::Label<'_>; 9] = [
             ("ceph_daemon", &name),
@@ -196,7 +200,7 @@ fn osds(text: &mut Exposition, map: &ClusterMap, figures: &Figures) {
             ("front_iface", &""),
             ("back_iface", &""),
             ("objectstore", &"ika"),
-            ("ceph_version", &VERSION),
+            ("ceph_version", &version(map)),
         ];
         family.sample(&labels, 1);
     }
@@ -458,6 +462,15 @@ mod tests {
         ] {
             assert!(text.lines().any(|other| other == line), "{line}\nis not in\n{text}");
         }
+    }
+
+    #[test]
+    fn daemons_have_no_known_version_while_the_gate_admits_older_ones() {
+        let mut map = sample::map().map().clone();
+        map.require_osd_release = Release::CURRENT.0;
+        assert!(version(&map).ends_with(env!("CARGO_PKG_VERSION")));
+        map.require_osd_release -= 1;
+        assert_eq!(version(&map), "unknown");
     }
 
     #[test]

@@ -44,7 +44,7 @@ pub(crate) struct Snapshot<'a> {
     /// Per pool and placement group the place of its state among `states`; `None` when there are too many to draw.
     grid: Option<Vec<Vec<usize>>>,
     unclean: Vec<UncleanRow>,
-    unclean_count: usize,
+    unclean_count: u32,
     buckets: Option<&'a [ListedBucket]>,
     buckets_total: Option<usize>,
     buckets_usage: Option<&'a UsageFigures>,
@@ -232,7 +232,12 @@ impl<'a> Snapshot<'a> {
             grid: grid(figures),
             states,
             unclean: unclean(figures),
-            unclean_count: digest.pgs_not_clean.iter().filter(|pg| !pg.state.is_healthy()).count(),
+            unclean_count: digest
+                .pg_states
+                .iter()
+                .filter(|(state, _)| !state.is_healthy())
+                .map(|(_, count)| count)
+                .sum(),
             buckets: sources.buckets.map(|(_, list)| list.rows.as_slice()),
             buckets_total: sources.buckets.map(|(_, list)| list.total),
             buckets_usage: sources.buckets.map(|(_, list)| &list.usage),
@@ -382,6 +387,17 @@ mod tests {
         let counted: u64 = shown["states"].as_array().unwrap().iter().filter_map(|row| row["count"].as_u64()).sum();
         assert_eq!(counted, 4);
         assert_eq!(shown["health"]["status"], json!(null));
+    }
+
+    #[test]
+    fn unclean_pgs_are_counted_beyond_those_that_are_listed() {
+        let (map, now) = (sample::map(), Time::from_milliseconds(10_000));
+        let mut figures = Collector::default().figures(now, &map);
+        figures.digest.pg_states =
+            vec![(PgStateFlags::ACTIVE.with(PgStateFlags::CLEAN), 7), (PgStateFlags::PEERING, 5000)];
+        let point = Point::of(1, &figures.digest);
+        let sources = Sources { now, map: &map, figures: &figures, standing: None, buckets: None, point };
+        assert_eq!(Snapshot::of(&sources).unclean_count, 5000);
     }
 
     #[test]

@@ -6,8 +6,8 @@ use map::{ClusterMap, fs::FsMap};
 use replies::fs::{FsStatus, VolumeStatus};
 
 use super::{
-    VERSION,
     exposition::{Exposition, Kind, Label},
+    version,
 };
 
 /// A statistic, unless the volume is not served. An MDS reports zeros while it replays the journal.
@@ -44,7 +44,7 @@ pub(super) fn write(text: &mut Exposition, map: &ClusterMap, status: &FsStatus) 
             ("hostname", &address),
             ("public_addr", &address),
             ("rank", &rank),
-            ("ceph_version", &VERSION),
+            ("ceph_version", &version(map)),
         ];
         family.sample(&labels, 1);
     }
