@@ -198,8 +198,9 @@ async fn info(session: &Session, image: &Image) -> Result<()> {
     let mut value = json!({
         "name": spec.image, "id": info.id, "size": info.size, "objects": info.objects, "order": info.order,
         "object_size": info.object_size, "snapshot_count": info.snapshot_count,
-        "block_name_prefix": info.block_name_prefix, "format": 2, "features": info.features, "op_features": [],
-        "flags": [], "create_timestamp": created, "modify_timestamp": modified,
+        "block_name_prefix": info.block_name_prefix, "format": 2, "features": info.features,
+        "op_features": image.operation_features().await?, "flags": [], "create_timestamp": created,
+        "modify_timestamp": modified,
     });
     if let Some(pool) = info.data_pool {
         lines.push(format!("data_pool: {pool}"));

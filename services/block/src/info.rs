@@ -8,6 +8,9 @@ use crate::ImageSpec;
 /// Ceph's names of the features that an image has unless they are disabled.
 pub const FEATURES: &[&str] = &["layering", "exclusive-lock", "object-map", "fast-diff", "deep-flatten"];
 
+/// Ceph's names of the relations that an image can be in, in the order of their `RBD_OPERATION_FEATURE_*` bits.
+pub const OPERATION_FEATURES: &[&str] = &["clone-parent", "clone-child", "group", "snap-trash"];
+
 /// Begins the name of the snapshot that a backup keeps as the base of the next one.
 pub const BACKUP_SNAPSHOT_PREFIX: &str = "ika-backup-";
 

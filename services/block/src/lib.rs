@@ -63,8 +63,8 @@ pub use images::{
 };
 pub use info::{
     BACKUP_SNAPSHOT_PREFIX, ChildInfo, FEATURES, INCOMPLETE_KEY, INCOMPLETE_SUFFIX, ImageEntry, ImageInfo, ImageOption,
-    LockOwner, MIGRATION_SNAPSHOT, MIRROR_SNAPSHOT_PREFIX, OptionSource, ParentInfo, SnapshotInfo, SnapshotKind,
-    SnapshotRecord, TrashEntry, is_backup_snapshot, is_state_key,
+    LockOwner, MIGRATION_SNAPSHOT, MIRROR_SNAPSHOT_PREFIX, OPERATION_FEATURES, OptionSource, ParentInfo, SnapshotInfo,
+    SnapshotKind, SnapshotRecord, TrashEntry, is_backup_snapshot, is_state_key,
 };
 pub use layout::nonzero_runs;
 pub use spec::ImageSpec;

@@ -2,7 +2,7 @@
 
 use std::ffi::c_int;
 
-use block::{ChildInfo, Image, ImageSpec, Images, OpenOptions, ParentInfo, SnapshotKind};
+use block::{ChildInfo, Image, ImageSpec, Images, OPERATION_FEATURES, OpenOptions, ParentInfo};
 use client::Cluster;
 
 use super::{
@@ -10,7 +10,6 @@ use super::{
     open::Rbd,
     progress::{ProgressCallback, Reporter},
     properties::info,
-    snapshots,
 };
 use crate::{
     connection::Connection,
@@ -211,14 +210,9 @@ export!(
 
     /// Gets the `RBD_OPERATION_FEATURE_*` flags.
     fn rbd_get_op_features(image: Rbd, features: Out<u64>) -> c_int {
-        let snapshots = snapshots::list(image)?;
-        let flags = [
-            (CLONE_PARENT, snapshots.iter().any(|snapshot| snapshot.info.children > 0)),
-            (CLONE_CHILD, image.get()?.live.parent_snapshot_id().is_some()),
-            (GROUP, image.run(async |image| image.live.group().await)?.is_some()),
-            (SNAPSHOT_TRASH, snapshots.iter().any(|snapshot| snapshot.kind == SnapshotKind::Trash)),
-        ];
-        features.store(flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).sum())
+        let names = image.run(async |image| image.live.operation_features().await)?;
+        let flags = OPERATION_FEATURES.iter().zip([CLONE_PARENT, CLONE_CHILD, GROUP, SNAPSHOT_TRASH]);
+        features.store(flags.filter(|(name, _)| names.contains(name)).map(|(_, flag)| flag).sum())
     }
 
     /// Copies all inherited data into the clone and its snapshots, and detaches the clone from its parent.

@@ -75,7 +75,7 @@ impl Record for GroupNamespace {
 /// The kinds of snapshots that are listed, in the order of `rbd_snap_namespace_type_t`.
 const NAMESPACES: [SnapshotKind; 3] = [SnapshotKind::User, SnapshotKind::Group, SnapshotKind::Trash];
 
-pub(super) fn list(image: Rbd) -> Result<Vec<SnapshotRecord>> {
+fn list(image: Rbd) -> Result<Vec<SnapshotRecord>> {
     let all = image.run(async |image| image.live.stored_snapshots().await)?;
     Ok(all.into_iter().filter(|snapshot| NAMESPACES.contains(&snapshot.kind)).collect())
 }

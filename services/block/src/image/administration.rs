@@ -9,7 +9,7 @@ use client::{
 use types::ClientId;
 
 use crate::{
-    FEATURES, Image, ImageInfo, ImageSpec, LockOwner, ParentInfo, Progress, SnapshotKind,
+    FEATURES, Image, ImageInfo, ImageSpec, LockOwner, OPERATION_FEATURES, ParentInfo, Progress, SnapshotKind,
     features::require_fourth_release,
     location::{call, list_omap, reserved},
     lock::Event,
@@ -85,6 +85,23 @@ impl Image {
     /// The id of the snapshot that the image is a clone of.
     pub fn parent_snapshot_id(&self) -> Option<u64> {
         self.session.states.borrow().header.live_parent().map(|parent| parent.snapshot.0)
+    }
+
+    /// Those of [`OPERATION_FEATURES`] that apply to the image.
+    pub async fn operation_features(&self) -> Result<Vec<&'static str>> {
+        let snapshots = self.stored_snapshots().await?;
+        let is_in_group = match self.group().await {
+            // The image links to a group in a pool that this key cannot read.
+            Err(error) if error.kind == ErrorKind::Denied => true,
+            group => group?.is_some(),
+        };
+        let applies = [
+            snapshots.iter().any(|snapshot| snapshot.info.children > 0),
+            self.parent_snapshot_id().is_some(),
+            is_in_group,
+            snapshots.iter().any(|snapshot| snapshot.kind == SnapshotKind::Trash),
+        ];
+        Ok(OPERATION_FEATURES.iter().zip(applies).filter_map(|(name, applies)| applies.then_some(*name)).collect())
     }
 
     /// The header object as this handle's client sees it, for advisory locks and the list of watchers. Changing its

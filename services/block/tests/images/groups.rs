@@ -20,6 +20,7 @@ async fn a_group_snapshot_keeps_the_order_of_writes_across_images() {
         group.add_image(&rig.images, image.id()).await.unwrap();
     }
     assert_eq!(group.add_image(&rig.images, log.id()).await.unwrap_err().kind, ErrorKind::Exists);
+    assert_eq!(log.operation_features().await.unwrap(), ["group"]);
     let is_done = Cell::new(false);
     let database = async {
         for number in (1..u64::MAX).take_while(|_| !is_done.get()) {
