@@ -156,11 +156,15 @@ impl Collector {
                     self.not_serving.insert(pg);
                 }
                 let clean = PgStateFlags::ACTIVE.with(PgStateFlags::CLEAN);
-                if statistics.state != clean && digest.pgs_not_clean.len() < PGS_LISTED_MAX {
+                if statistics.state != clean {
                     digest.pgs_not_clean.push(statistics);
                 }
             }
         }
+        // The commands for a PG that does not serve need its row.
+        digest.pgs_not_clean.sort_by_key(|row| !self.not_serving.contains(&row.pg));
+        digest.pgs_not_clean.truncate(PGS_LISTED_MAX);
+        digest.pgs_not_clean.sort_by_key(|row| row.pg);
         let fresh = self.osds.values().filter(|report| now.since(report.at) <= REPORT_AGE_MAX);
         digest.slow_osds = self.slowness.look(now, map, &fresh.map(|report| &report.what).collect::<Vec<_>>());
         digest.copying = self.copy_progress(now, left_bytes);
@@ -300,6 +304,23 @@ mod tests {
         assert!(!collector.note(at, first));
         assert!(collector.note(at, last.clone()));
         assert!(!collector.note(at, last), "nobody waits for it any more");
+    }
+
+    #[test]
+    fn a_full_list_of_unclean_pgs_keeps_those_that_do_not_serve() {
+        let mut map = tests_maps::MapBuilder::new(&["a"]).unwrap();
+        map.add_osd(0, "host", 1).unwrap();
+        map.add_pool(map::Pool { size: 1, min_size: 1, ..tests_maps::replicated_pool(PoolId(1), "p", 1024) });
+        let (map, at) = (map.build().unwrap(), Time::from_milliseconds(1000));
+        let mut report = sample::report(OsdId(0), &map, 0);
+        let unreported = report.pgs.pop().unwrap().pg;
+        for row in &mut report.pgs {
+            row.state = PgStateFlags::ACTIVE;
+        }
+        let mut collector = Collector::default();
+        collector.note(at, report);
+        let listed = collector.figures(at, &map).digest.pgs_not_clean;
+        assert_eq!((listed.len(), listed.last().unwrap().pg), (PGS_LISTED_MAX, unreported));
     }
 
     #[test]

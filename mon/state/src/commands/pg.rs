@@ -77,6 +77,12 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
         Error::retry(format!("the state of pg {pg} is unknown because no manager is reporting; try again later"))
     })?;
     let known = digest.pgs_not_clean.iter().find(|known| known.pg == pg);
+    if known.is_none() && !lists_all_unclean(view) {
+        return Err(Error::invalid(format!(
+            "the manager's list of unclean PGs is incomplete, and omits pg {pg}; first deal with the PGs that \
+             `health detail` names"
+        )));
+    }
     if known.is_some_and(|known| known.state.contains(PgStateFlags::DIVERGED)) {
         return Err(Error::invalid(format!(
             "pg {pg} has diverged, so its data still exists; give up one side with `osd lost` instead"
@@ -104,7 +110,8 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
         )));
     }
     check_still_lost(map, view.map.place(pg).acting_primary, lost)?;
-    let what = if is_from_an_osd(lost) {
+    // A primary that never got the data reports no objects.
+    let what = if lost.objects > 0 || lost.state.contains(PgStateFlags::ACTIVE) {
         format!("{} objects with {} bytes, as last reported", lost.objects, lost.bytes)
     } else {
         "an unknown number of objects".to_owned()
@@ -124,11 +131,12 @@ fn is_from_an_osd(report: &PgStatistics) -> bool {
     report.state != PgStateFlags::default()
 }
 
-/// Refuses a report from before an OSD's start, or from an OSD that is no longer the primary.
+/// Refuses a report from before an OSD's start or loss, or from an OSD that is no longer the primary.
 fn check_still_lost(map: &ClusterMap, primary: Option<OsdId>, report: &PgStatistics) -> Result<()> {
     let pg = report.pg;
     if primary.is_none() {
-        let may_hold = |osd: &OsdId| !is_from_an_osd(report) || report.acting.contains(osd);
+        // Only the acting set of an active PG is known to have had the data.
+        let may_hold = |osd: &OsdId| !report.state.contains(PgStateFlags::ACTIVE) || report.acting.contains(osd);
         let Some(holder) = map.up_osds().map(|(osd, _)| osd).find(may_hold) else { return Ok(()) };
         return Err(Error::invalid(format!(
             "pg {pg} is mapped to no running OSD, but osd.{holder} is up and may have its data; check the pool's CRUSH \
@@ -139,9 +147,14 @@ fn check_still_lost(map: &ClusterMap, primary: Option<OsdId>, report: &PgStatist
         return Err(Error::retry(format!("the primary of pg {pg} has not reported yet; try again later")));
     }
     // Not `retry`: a client would repeat the command before that OSD has announced its replica.
-    match map.up_osds().find(|(_, state)| state.up_from > report.epoch) {
-        Some((osd, _)) => Err(Error::invalid(format!(
+    if let Some((osd, _)) = map.up_osds().find(|(_, state)| state.up_from > report.epoch) {
+        return Err(Error::invalid(format!(
             "osd.{osd} has just started and may have the data of pg {pg}; check the PG's state again"
+        )));
+    }
+    match map.osds.iter().find(|(_, state)| state.lost_at > report.epoch) {
+        Some((osd, _)) => Err(Error::retry(format!(
+            "pg {pg} has not reported since osd.{osd} was marked lost, and may recover without it; try again later"
         ))),
         None => Ok(()),
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use map::PublishedMap;
 use serde_json::{Map, Value, json};
 use types::{EntityName, Error, PoolId, Result, Time};
-use wire::{ClusterDigest, CommandAnswer};
+use wire::{ClusterDigest, CommandAnswer, PgStateFlags};
 
 use crate::{memory::Memory, settings::Settings, state::State};
 
@@ -28,6 +28,12 @@ impl View<'_> {
     /// The newest digest, if there is one that is not stale.
     pub fn fresh_digest(&self) -> Option<&ClusterDigest> {
         fresh_digest(self.now, self.memory, self.settings)
+    }
+
+    /// Whether the pools' sizes are known. A PG that has not reported to the manager counts as empty in them.
+    pub fn knows_pool_sizes(&self) -> bool {
+        let is_unreported = |(state, count): &(PgStateFlags, u32)| *state == PgStateFlags::default() && *count > 0;
+        self.fresh_digest().is_some_and(|digest| !digest.pg_states.iter().any(is_unreported))
     }
 
     /// The newest digest, however old.

@@ -196,7 +196,7 @@ fn next_pg_num(pool: &Pool) -> u32 {
 fn next_pgp_num(pool: &Pool, digest: &ClusterDigest, misplaced_permille_max: u64) -> u32 {
     let target = pool.pgp_num_target().min(pool.pg_num);
     let objects = digest.pools.iter().find(|(id, ..)| *id == pool.id).map(|(_, objects, _)| *objects);
-    if objects == Some(0) {
+    if objects == Some(0) && is_active(pool.id, digest) {
         return target;
     }
     let misplaced_permille = digest.misplaced_copies.saturating_mul(1000).checked_div(digest.copies).unwrap_or(0);

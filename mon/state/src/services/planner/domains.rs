@@ -29,7 +29,7 @@ fn assign(draft: &mut Draft, pools: impl IntoIterator<Item = PoolId>, domain: Do
 /// Spreads the waiting pools over hosts without the usual delay, as far as the hosts can hold them.
 pub(super) fn widen_now(view: &View<'_>, draft: &mut Draft) -> Result<Vec<String>> {
     // Without statistics, every pool would look empty.
-    let pools = view.fresh_digest().map(|_| propose(draft.map(), &df::pool_sums(view), &df::usages(view)));
+    let pools = view.knows_pool_sizes().then(|| propose(draft.map(), &df::pool_sums(view), &df::usages(view)));
     assign(draft, pools.unwrap_or_default(), Domain::Host)
 }
 

@@ -145,8 +145,8 @@ pub(crate) fn moving_pools(map: &ClusterMap) -> impl Iterator<Item = &Arc<Pool>>
 pub(super) fn review_move(view: &View<'_>, map: &ClusterMap, target: Option<PoolId>) -> Result<Vec<String>> {
     let target = target.map_or_else(|| by_name(map, S3_DATA_POOL), |id| map.pools.get(&id).cloned());
     let Some(target) = target.filter(|_| moving_pools(map).next().is_some()) else { return Ok(Vec::new()) };
-    if view.fresh_digest().is_none() {
-        return Err(Error::retry("the size of the S3 data is not known while no manager reports"));
+    if !view.knows_pool_sizes() {
+        return Err(Error::retry("the size of the S3 data is not known until a manager reports all PGs"));
     }
     let sums = df::allocated_sums(view);
     let is_source = |pool: &&Arc<Pool>| {

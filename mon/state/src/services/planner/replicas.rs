@@ -65,8 +65,8 @@ pub(super) fn grow(view: &View<'_>, draft: &mut Draft, size: u32) -> Result<Grow
     let pools = draft.map().pools.values().filter(|pool| pool.size == size && pool.erasure().is_none());
     let pools: Vec<Pool> = pools.map(|pool| Pool::clone(pool)).collect();
     let usages = df::usages(view);
-    let has_statistics = view.fresh_digest().is_some()
-        && usable().all(|(osd, _)| usages.get(osd).is_some_and(|usage| usage.total_bytes > 0));
+    let has_statistics =
+        view.knows_pool_sizes() && usable().all(|(osd, _)| usages.get(osd).is_some_and(|usage| usage.total_bytes > 0));
     // The third replica raises min_size to 2, which would block every PG that has only one complete replica.
     if !has_statistics || (size > 1 && !pools.iter().all(|pool| view.memory.assessor.has_all_copies(view, pool))) {
         return Ok(Growth::Waiting);

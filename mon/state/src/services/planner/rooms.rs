@@ -52,7 +52,7 @@ impl Layout {
                  the new replicas are complete"
             ));
         }
-        if view.fresh_digest().is_none() {
+        if !view.knows_pool_sizes() {
             return Err("the sizes of the pools are not known yet".to_owned());
         }
         let data: u64 = df::pool_sums(view).values().map(|(_, bytes)| *bytes).sum();
