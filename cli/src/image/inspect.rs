@@ -199,9 +199,12 @@ async fn info(session: &Session, image: &Image) -> Result<()> {
         "name": spec.image, "id": info.id, "size": info.size, "objects": info.objects, "order": info.order,
         "object_size": info.object_size, "snapshot_count": info.snapshot_count,
         "block_name_prefix": info.block_name_prefix, "format": 2, "features": info.features,
-        "op_features": image.operation_features().await?, "flags": [], "create_timestamp": created,
-        "modify_timestamp": modified,
+        "flags": [], "create_timestamp": created, "modify_timestamp": modified,
     });
+    // The text omits these, and they need the pool of the image's group.
+    if session.console.format.is_json() {
+        value["op_features"] = image.operation_features().await?.into();
+    }
     if let Some(pool) = info.data_pool {
         lines.push(format!("data_pool: {pool}"));
         value["data_pool"] = pool.into();
