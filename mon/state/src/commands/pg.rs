@@ -10,7 +10,7 @@ use wire::{CommandAnswer, PgStateFlags, PgStatistics};
 
 use super::{
     Arguments,
-    view::{View, answer_json, answer_status, pool_by_name},
+    view::{View, answer_json, answer_status, is_unreported, pool_by_name},
 };
 use crate::draft::Draft;
 
@@ -89,7 +89,7 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
         )));
     }
     let is_lost = |state: PgStateFlags| {
-        state == PgStateFlags::default()
+        is_unreported(state)
             || [PgStateFlags::DOWN, PgStateFlags::INCOMPLETE, PgStateFlags::STALE]
                 .iter()
                 .any(|flag| state.contains(*flag))
@@ -126,11 +126,6 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
     Ok(answer_status(format!("pg {pg} is being recreated empty; its contents are lost: {what}")))
 }
 
-/// The manager lists a PG that no OSD has reported to it with an empty state, zeros and the PG's current placement.
-fn is_from_an_osd(report: &PgStatistics) -> bool {
-    report.state != PgStateFlags::default()
-}
-
 /// Refuses a report from before an OSD's start or loss, or from an OSD that is no longer the primary.
 fn check_still_lost(map: &ClusterMap, primary: Option<OsdId>, report: &PgStatistics) -> Result<()> {
     let pg = report.pg;
@@ -143,7 +138,7 @@ fn check_still_lost(map: &ClusterMap, primary: Option<OsdId>, report: &PgStatist
              rule and which OSDs are in"
         )));
     }
-    if !is_from_an_osd(report) || report.state.contains(PgStateFlags::STALE) {
+    if is_unreported(report.state) || report.state.contains(PgStateFlags::STALE) {
         return Err(Error::retry(format!("the primary of pg {pg} has not reported yet; try again later")));
     }
     // Not `retry`: a client would repeat the command before that OSD has announced its replica.
@@ -319,7 +314,7 @@ fn rows<'m>(view: &View<'_>, pools: impl Iterator<Item = &'m Pool>) -> Vec<Pg> {
             if before.is_some_and(|before| before.up != place.up || before.acting != place.acting) {
                 state = state.without(PgStateFlags::CLEAN);
             }
-            let mut row = describe(pg, &place, report.filter(|report| is_from_an_osd(report)), state);
+            let mut row = describe(pg, &place, report.filter(|report| !is_unreported(report.state)), state);
             if let Some(space) = view.fresh_digest().and(view.memory.space.get(pg.into())) {
                 let zero = row.has_state("clean").then_some(0);
                 let measured = PgSums {

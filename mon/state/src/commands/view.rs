@@ -32,8 +32,8 @@ impl View<'_> {
 
     /// Whether the pools' sizes are known. A PG that has not reported to the manager counts as empty in them.
     pub fn knows_pool_sizes(&self) -> bool {
-        let is_unreported = |(state, count): &(PgStateFlags, u32)| *state == PgStateFlags::default() && *count > 0;
-        self.fresh_digest().is_some_and(|digest| !digest.pg_states.iter().any(is_unreported))
+        let is_missing = |(state, count): &(PgStateFlags, u32)| is_unreported(*state) && *count > 0;
+        self.fresh_digest().is_some_and(|digest| !digest.pg_states.iter().any(is_missing))
     }
 
     /// The newest digest, however old.
@@ -65,6 +65,11 @@ impl View<'_> {
     pub fn pg_count(&self) -> u64 {
         self.map.map().pools.values().map(|pool| u64::from(pool.pg_num)).sum()
     }
+}
+
+/// The manager lists a PG that no OSD has reported to it with an empty state, zeros and the PG's current placement.
+pub(crate) fn is_unreported(state: PgStateFlags) -> bool {
+    state == PgStateFlags::default()
 }
 
 /// See [`View::fresh_digest`].

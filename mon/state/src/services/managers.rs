@@ -10,7 +10,7 @@ use types::{BootNonce, Error, OsdId, Result, Time};
 use wire::{ClusterDigest, PgStateFlags};
 
 use crate::{
-    commands::view::fresh_digest,
+    commands::view::{fresh_digest, is_unreported},
     draft::Draft,
     entry::LogLevel,
     memory::{MANAGERS_MAX, ManagerHeard, Memory},
@@ -59,10 +59,10 @@ pub(crate) fn note_beacon(
 
 /// Whether the manager has a current report of any PG. It shows the others as stale, unknown or creating.
 fn has_reports(digest: &ClusterDigest) -> bool {
-    let is_unreported = |state: PgStateFlags| {
-        state.contains(PgStateFlags::STALE) || state.without(PgStateFlags::CREATING) == PgStateFlags::default()
+    let lacks_report = |state: PgStateFlags| {
+        state.contains(PgStateFlags::STALE) || is_unreported(state.without(PgStateFlags::CREATING))
     };
-    digest.pg_states.iter().any(|(state, _)| !is_unreported(*state))
+    digest.pg_states.iter().any(|(state, _)| !lacks_report(*state))
 }
 
 /// Whether the primary of a listed PG sends beacons to the monitors.
