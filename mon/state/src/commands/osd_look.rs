@@ -11,7 +11,7 @@ use wire::CommandAnswer;
 
 use super::{
     Arguments, pg,
-    view::{View, answer_json, answer_value, items, object, reply},
+    view::{View, answer_json, answer_value, is_unreported, items, object, reply},
 };
 use crate::{hierarchy, services::failure, topology};
 
@@ -103,6 +103,13 @@ fn conditions(view: &View<'_>, is_no: impl Fn(&Pool, &PgCondition) -> bool) -> B
     conditions
 }
 
+/// Whether a running OSD may store a PG besides the active PGs that it serves.
+fn may_store_other_pgs(view: &View<'_>, conditions: &BTreeMap<PgId, PgCondition>, osd: OsdId) -> bool {
+    let served = conditions.values().filter(|pg| pg.active && pg.acting.contains(&osd)).count();
+    let row = view.settled_digest().and_then(|digest| digest.osds.iter().find(|row| row.osd == osd));
+    view.map.is_up(osd) && row.is_none_or(|row| row.pgs as usize > served)
+}
+
 pub(super) fn ok_to_stop(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let osds = osds_of(view, arguments)?;
     let hardware = topology::hardware(view)?;
@@ -113,9 +120,16 @@ pub(super) fn ok_to_stop(view: &View<'_>, arguments: &Arguments) -> Result<Comma
     };
     let reported = view.settled_digest().map(|_| pg::reported(view)).unwrap_or_default();
     let mut conditions = conditions(view, is_no);
+    let may_store_others = osds.iter().any(|osd| may_store_other_pgs(view, &conditions, *osd));
     conditions.retain(|pg, condition| {
         let Some(pool) = view.map.pools.get(&pg.pool) else { return false };
         let row = reported.get(pg);
+        // The data of an unreported PG may be outside its placement. A PG without a primary is inactive in any case.
+        let awaits_report = row.is_some_and(|row| is_unreported(row.state)) && !condition.acting.is_empty();
+        let is_involved = may_store_others || !condition.acting.is_disjoint(&osds);
+        if awaits_report && is_involved && !is_no(pool, condition) {
+            return false;
+        }
         let complete = || Copies::complete(pool, condition.acting.iter().copied());
         if !keeps_serving(row.map_or_else(complete, |row| Copies::reported(pool, row))) {
             condition.whole.clear();

@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 use map::{ClusterMap, PublishedMap};
 use serde_json::{Value, json};
 use types::{BootNonce, EntityKind, EntityName, LogVersion, OsdId, PgId, PoolId, StoreUsage};
-use wire::{ClusterDigest, ControlReply, ControlRequest, IoCounters, PgStateFlags, PgStatistics};
+use wire::{ClusterDigest, ControlReply, ControlRequest, IoCounters, OsdStatistics, PgStateFlags, PgStatistics};
 
 use super::rig::{Rig, address, admin, boot, founding, quorum};
 use crate::Event;
@@ -24,6 +24,8 @@ struct Fleet {
     capacities: Vec<u64>,
     /// The manager reports all other PGs as clean.
     unclean: Vec<PgStatistics>,
+    /// The OSDs' own reports to the manager.
+    osd_reports: Vec<OsdStatistics>,
     /// The pool that has the data.
     filled: PoolId,
     /// Whether the OSDs report their part of the data as used.
@@ -34,7 +36,14 @@ impl Fleet {
     fn new(monitors: &[u64]) -> Self {
         let mut rig = Rig::with(founding(monitors, monitors));
         rig.hear(Event::Quorum(quorum(monitors)));
-        Self { rig, capacities: Vec::new(), unclean: Vec::new(), filled: PoolId(1), reports_use: false }
+        Self {
+            rig,
+            capacities: Vec::new(),
+            unclean: Vec::new(),
+            osd_reports: Vec::new(),
+            filled: PoolId(1),
+            reports_use: false,
+        }
     }
 
     /// A server with one pool. Each of its disks has this many directories.
@@ -147,6 +156,7 @@ impl Fleet {
             pools: vec![(self.filled, 100, 2 * GIB)],
             pg_states: self.unclean.iter().map(|row| (row.state, 1)).chain([clean]).collect(),
             pgs_not_clean: self.unclean.clone(),
+            osds: self.osd_reports.clone(),
             ..ClusterDigest::default()
         };
         let digest = Some(Box::new(digest));
@@ -179,6 +189,17 @@ impl Fleet {
             left_bytes: 0,
             scrub: None,
         }];
+    }
+
+    /// Sends a digest in which no OSD has reported the first PG. Returns that PG's acting set.
+    fn lose_report(&mut self) -> Vec<u32> {
+        let placement = self.rig.states[0].map().unwrap().place(PgId { pool: PoolId(1), seed: 0 });
+        let acting: Vec<u32> = placement.acting_osds().map(|osd| osd.0).collect();
+        self.report(CLEAN, &acting, 0);
+        let row = &mut self.unclean[0];
+        (row.state, row.objects, row.bytes) = (PgStateFlags::default(), 0, 0);
+        self.send_beacons();
+        acting
     }
 
     fn rule(&mut self) -> Value {
@@ -740,6 +761,48 @@ fn the_primary_of_a_recovering_pg_may_lack_objects_too() {
     fleet.report(PgStateFlags::DEGRADED, &[0, 1], 1);
     fleet.settle();
     assert_eq!([0, 1].map(|osd| fleet.json(&format!("osd ok-to-stop {osd}"))["ok_to_stop"].take()), [false, false]);
+}
+
+#[test]
+fn an_unreported_pg_delays_only_the_stop_of_osds_that_may_store_it() {
+    let check = |fleet: &mut Fleet, osd: u32| {
+        fleet.send_beacons();
+        let report = fleet.json(&format!("osd ok-to-stop {osd}"));
+        json!([report["ok_to_stop"], report["unknown"], report["bad_already_inactive"]])
+    };
+    let (yes, unknown) = (json!([true, [], []]), json!([false, ["1.0"], []]));
+    let mut fleet = Fleet::server(&[1], &[1; 4]);
+    fleet.run("osd pool set p pg_autoscale_mode off");
+    fleet.settle();
+    let acting = fleet.lose_report();
+    let other = (0..4).find(|osd| !acting.contains(osd)).unwrap();
+    assert_eq!(check(&mut fleet, acting[0]), unknown);
+    assert_eq!(check(&mut fleet, other), unknown, "the OSD has not reported how many PGs it stores");
+    let report = fleet.json(&format!("osd ok-to-stop {} {}", acting[0], acting[1]));
+    assert_eq!(report["unknown"], json!([]), "the map alone says no");
+
+    let map = fleet.rig.states[0].map().unwrap();
+    let served = map.pgs().filter(|pg| map.place(*pg).acting_osds().any(|osd| osd.0 == other)).count();
+    for (strays, expected) in [(0, &yes), (1, &unknown)] {
+        fleet.osd_reports = vec![OsdStatistics {
+            osd: OsdId(other),
+            usage: StoreUsage::default(),
+            pgs: u32::try_from(served + strays).unwrap(),
+            commit_latency_microseconds: 0,
+            device_cost_microseconds: 0,
+            slow_ops: 0,
+            recovered_bytes: 0,
+            refused_connections: 0,
+        }];
+        assert_eq!(check(&mut fleet, other), *expected, "{strays} strays");
+    }
+
+    fleet.unclean[0].acting.clear();
+    assert_eq!(check(&mut fleet, other), yes, "a PG without a primary never reports");
+    fleet.lose_report();
+    fleet.run(&format!("osd down {other}"));
+    fleet.settle();
+    assert_eq!(check(&mut fleet, other), yes, "the OSD is down already");
 }
 
 #[test]
