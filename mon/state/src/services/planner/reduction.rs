@@ -8,7 +8,10 @@ use types::{Error, OsdId, Result};
 
 use super::{Projection, replicas::check_room};
 use crate::{
-    commands::{config, pool, view::View},
+    commands::{
+        config, pool,
+        view::{View, is_unreported},
+    },
     draft::Draft,
     hierarchy::{self, from_crush},
     services::{choose_tries, failure_domain, protection::Record},
@@ -50,6 +53,16 @@ pub(super) fn shrink(view: &View<'_>, draft: &mut Draft, size: u32) -> Result<Op
     Ok(Some(reduction))
 }
 
+/// Whether the pools' sizes lack reports that can be expected. A dead host may have run the manager, and the PGs that
+/// only it stored have no primary to report them.
+fn awaits_pool_sizes(view: &View<'_>, drained: &[OsdId]) -> bool {
+    let is_any_up = |osds: &[OsdId]| osds.iter().any(|osd| view.map.is_up(*osd));
+    match view.fresh_digest() {
+        Some(digest) => digest.pgs_not_clean.iter().any(|row| is_unreported(row.state) && is_any_up(&row.acting)),
+        None => is_any_up(drained),
+    }
+}
+
 /// Lowers the size and takes the weight off `drained` together, so that only their replicas are dropped. Changes nothing
 /// if enough OSDs remain, or if the size may not be lowered.
 pub(super) fn drain(view: &View<'_>, draft: &mut Draft, drained: &[OsdId]) -> Result<Option<Reduction>> {
@@ -65,6 +78,9 @@ pub(super) fn drain(view: &View<'_>, draft: &mut Draft, drained: &[OsdId]) -> Re
         return Ok(None);
     }
     let Some(reduction) = shrink(view, draft, size)? else { return Ok(None) };
+    if awaits_pool_sizes(view, drained) {
+        return Err(Error::retry("the sizes of the pools are not known until a manager reports all PGs"));
+    }
     let mut crush = crush::CrushMap::clone(&before.crush);
     for &osd in drained {
         draft.change(Change::OsdWeight { osd, weight: Weight::ZERO, weight_before_out: None })?;

@@ -122,6 +122,25 @@ fn a_drain_lowers_the_size_in_one_step_if_the_goal_allows_it_and_the_data_fits()
 }
 
 #[test]
+fn a_drain_waits_for_unreported_pgs_but_not_for_a_dead_host() {
+    let mut fleet = three_hosts();
+    let drain = "protection drain 0 1 2 3 --preview";
+    fleet.run("protection set none");
+    fleet.lose_report();
+    assert!(fleet.refusal(drain).contains("until a manager reports all PGs"));
+    fleet.unclean[0].acting.clear();
+    fleet.send_beacons();
+    assert_eq!(fleet.json(drain)["size"], 1, "a PG without a primary never reports");
+
+    fleet.rig.elect();
+    assert!(fleet.refusal(drain).contains("until a manager reports all PGs"));
+    for osd in (0..4).map(OsdId) {
+        fleet.rig.ask(EntityName::osd(osd), ControlRequest::Farewell { osd, nonce: BootNonce(1) });
+    }
+    assert_eq!(fleet.json(drain)["size"], 1, "the manager may have run on a dead host");
+}
+
+#[test]
 fn the_forecast_and_health_expect_the_monitors_of_new_hosts() {
     let mut fleet = Fleet::server(&[1], &[1, 1, 1]);
     ["b", "c"].into_iter().for_each(|host| fleet.add_host(host, &[1], 100 * GIB));
