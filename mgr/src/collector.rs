@@ -161,10 +161,12 @@ impl Collector {
                 }
             }
         }
-        // The commands for a PG that does not serve need its row.
-        digest.pgs_not_clean.sort_by_key(|row| !self.not_serving.contains(&row.pg));
-        digest.pgs_not_clean.truncate(PGS_LISTED_MAX);
-        digest.pgs_not_clean.sort_by_key(|row| row.pg);
+        if digest.pgs_not_clean.len() > PGS_LISTED_MAX {
+            // The commands for a PG that does not serve need its row.
+            digest.pgs_not_clean.sort_by_key(|row| !self.not_serving.contains(&row.pg));
+            digest.pgs_not_clean.truncate(PGS_LISTED_MAX);
+            digest.pgs_not_clean.sort_by_key(|row| row.pg);
+        }
         let fresh = self.osds.values().filter(|report| now.since(report.at) <= REPORT_AGE_MAX);
         digest.slow_osds = self.slowness.look(now, map, &fresh.map(|report| &report.what).collect::<Vec<_>>());
         digest.copying = self.copy_progress(now, left_bytes);
