@@ -31,3 +31,4 @@ mod text;
 mod time;
 
 pub(crate) use rig::{founded, monitor_uuid, used};
+pub(crate) use text::lost_pg;

@@ -70,6 +70,21 @@ fn a_failed_cluster_network_marks_no_osd_down_and_is_retried_less_and_less_often
 }
 
 #[test]
+fn replies_show_the_cluster_address_only_while_it_is_active() {
+    let mut rig = started();
+    report(&mut rig, 2);
+    let [metadata, dump] = ["osd metadata", "osd dump"].map(|line| {
+        let ControlReply::Answer(answer) = rig.command(line) else { panic!("`{line}` failed") };
+        serde_json::from_slice::<serde_json::Value>(&answer.output).unwrap()
+    });
+    for (osd, expected) in ["127.0.0.1:6801", "10.1.0.1:7000"].into_iter().enumerate() {
+        assert_eq!(metadata[osd]["back_addr"], expected);
+        assert_eq!(dump["osds"][osd]["cluster_addr"], format!("{expected}/1"));
+    }
+    assert_eq!(metadata[1]["front_addr"], "127.0.0.1:6811");
+}
+
+#[test]
 fn a_dead_osd_is_marked_down_at_once_and_a_hung_one_after_the_switch() {
     let mut rig = started();
     pass(&mut rig, 4, 2);

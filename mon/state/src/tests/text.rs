@@ -307,7 +307,7 @@ fn mds(rig: &mut Rig, command: &Command) -> String {
 }
 
 /// A placement group that nobody can lead.
-pub(super) fn lost_pg(pg: PgId) -> PgStatistics {
+pub(crate) fn lost_pg(pg: PgId) -> PgStatistics {
     PgStatistics {
         pg,
         state: PgStateFlags::PEERING.with(PgStateFlags::DOWN),

@@ -61,6 +61,13 @@ fn an_empty_pool_follows_at_once_but_never_beyond_its_groups() {
     assert_eq!(next_pgp_num(&pool(16, 8, 32), &digest(0, 0), 50), 16);
 }
 
+#[test]
+fn a_pool_with_an_unreported_pg_is_not_taken_for_empty() {
+    let unreported = wire::PgStatistics { state: PgStateFlags::default(), ..crate::tests::lost_pg(pg(0)) };
+    let digest = ClusterDigest { pgs_not_clean: vec![unreported], ..digest(0, 0) };
+    assert_eq!(next_pgp_num(&pool(16, 8, 16), &digest, 50), 8);
+}
+
 /// A pool of eight groups that is to have seven, whose last two halves hold still since the map of epoch 5.
 fn merging() -> Pool {
     let mut pool = pool(8, 4, 7);

@@ -91,6 +91,37 @@ fn a_small_disk_gets_no_replica_that_would_stop_writes() {
 }
 
 #[test]
+fn no_replica_is_added_while_a_pg_is_unreported() {
+    let mut fleet = Fleet::server(&[1], &[1]);
+    fleet.lose_report();
+    fleet.add_host("b", &[1], 100 * GIB);
+    assert_eq!(fleet.after_two_steps(), "1 1 replicated_rule");
+    fleet.unclean.clear();
+    assert_eq!(fleet.after_two_steps(), "2 1 replicated_rule");
+}
+
+#[test]
+fn a_goal_moves_no_data_while_a_pg_is_unreported() {
+    let mut fleet = grown(100 * GIB);
+    fleet.lose_report();
+    fleet.run("protection set host");
+    assert_eq!(fleet.rule(), "replicated_osd");
+    fleet.unclean.clear();
+    fleet.send_beacons();
+    fleet.run("protection set host");
+    assert_eq!(fleet.rule(), "replicated_rule");
+
+    let mut fleet = with_s3_data();
+    fleet.lose_report();
+    assert!(fleet.refusal("protection set host --erasure").contains("until a manager reports all PGs"));
+    for (host, room) in [("a", "east"), ("b", "north"), ("c", "west")] {
+        fleet.run(&format!("osd crush move {host} room={room} root=default"));
+    }
+    let outlook = fleet.run("protection set room");
+    assert!(outlook.contains("the sizes of the pools are not known yet"), "{outlook}");
+}
+
+#[test]
 fn a_draining_host_gets_no_replica() {
     let mut fleet = Fleet::server(&[1], &[1]);
     fleet.add_host("b", &[1], 100 * GIB);
