@@ -118,7 +118,8 @@ pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
     })?;
     let id = cluster.map().cluster.to_string();
     let (own, mut foreign): (Vec<_>, Vec<_>) = backups.into_iter().partition(|entry| entry.1.manifest.hostname == id);
-    let content_times = backup::content_times(own.iter().map(|(_, backup)| backup));
+    let mut content_times = backup::content_times(own.iter().map(|(_, backup)| backup));
+    Box::pin(backup::limit_to_last_syncs(cluster, &mut content_times)).await;
     let newest: BTreeMap<Source, (String, Backup)> =
         own.into_iter().map(|entry| (entry.1.source.clone(), entry)).collect();
     let mut sources = Survey::take(cluster).await?.complete()?;

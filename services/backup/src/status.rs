@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use types::{JOBS_POOL, Release};
 
-use crate::{Backup, Catalog, Remotes, Schedule, Source, saver::to_json};
+use crate::{Backup, Catalog, Remotes, Schedule, Source, limit_to_last_syncs, saver::to_json};
 
 pub(crate) const STATUS_KEY: &str = "backup/status";
 /// The names of each list in the monitors' value, and in the line.
@@ -48,7 +48,8 @@ pub(crate) async fn record_catalog(cluster: &Cluster, repository: &Repository, m
     }
     let own = map.cluster.to_string();
     backups.retain(|it| it.manifest.hostname == own && !it.is_incomplete() && !it.is_rewritten());
-    let newest = content_times(&backups);
+    let mut newest = content_times(&backups);
+    Box::pin(limit_to_last_syncs(cluster, &mut newest)).await;
     // Of disks that take turns, the status shows the one that was used last.
     let mut remotes = Remotes(cluster).readable().await?;
     remotes.retain(|remote| remote.repositories().contains(&repository.id()));

@@ -7,7 +7,7 @@ mod save;
 mod sizes;
 
 use backup_repository::{NodeKind, Timestamp};
-use client::{Cluster, Result, mds::FsMap};
+use client::{Cluster, Error, Pool, Result, mds::FsMap};
 use filesystem::{FileKind, FileSystem, MountOptions, VolumeAdmin};
 pub(crate) use restore::restore;
 pub(crate) use save::save;
@@ -82,6 +82,13 @@ impl Volume {
 
     pub async fn admin(&self, cluster: &Cluster) -> Result<VolumeAdmin> {
         VolumeAdmin::open(cluster, &self.0.file_system, self.0.subvolume.as_deref()).await
+    }
+
+    /// The volume's namespace in its metadata pool.
+    pub async fn metadata_pool(&self, cluster: &Cluster) -> Result<Pool> {
+        let name = cluster.map().pools.get(&self.0.metadata_pool).map(|pool| pool.name.clone());
+        let name = name.ok_or_else(|| Error::not_found("the volume's metadata pool does not exist"))?;
+        Ok(cluster.pool(&name).await?.namespace(self.0.namespace()))
     }
 
     pub async fn is_empty(&self, cluster: &Cluster) -> Result<bool> {

@@ -11,8 +11,8 @@ use tokio::sync::Notify;
 
 use super::{content, s3_site::S3Site};
 use crate::{
-    Catalog, Plan, Remote, Remotes, Restored, Saved, Session, Source, Status, publish_coverage, record_newest,
-    restore_all, resume,
+    Catalog, Plan, Remote, Remotes, Restored, Saved, Session, Source, Status, last_sync::SYNCED_KEY, publish_coverage,
+    record_newest, restore_all, resume,
 };
 
 const LIFECYCLE: &str = "<LifecycleConfiguration><Rule><ID>old</ID><Filter/><Status>Enabled</Status>\
@@ -289,6 +289,29 @@ async fn the_status_counts_the_backups_that_the_repository_has() {
     assert!(!partial.is_whole && partial.summary.ends_with("missing: bucket:logs, bucket:photos"), "{partial:?}");
     Jobs::new(&site.cluster).cancel("nightly").await.unwrap();
     assert_eq!(status().await, None);
+}
+
+#[tokio::test]
+async fn the_first_backup_of_a_secondary_image_is_as_old_as_its_last_sync() -> Result<()> {
+    const SYNC: &str = ".mirror.0000000000000007-1234-00000009";
+    let site = S3Site::start().await;
+    let remote = Remote::new(site.directory.path().to_str().unwrap(), "secret");
+    Remotes(&site.cluster).add("safe", remote, false).await?;
+    schedule(&site.cluster, "all").await;
+    let images = images_in_new_pool(&site).await;
+    create_image(&images, "disk").await;
+    let image = images.open("disk", &OpenOptions::default()).await?;
+    image.snapshot_create_any(SYNC, None).await?;
+    image.metadata_set(SYNCED_KEY, SYNC).await?;
+    for is_secondary in [true, false] {
+        image.set_write_protected(is_secondary).await?;
+        let backup_ms = site.back_up("image:vms/disk").await.manifest.time.milliseconds();
+        record_newest(&site.cluster, &site.repository).await?;
+        publish_coverage(&site.cluster).await?;
+        let oldest_ms = Status::read(&site.cluster).await?.unwrap().oldest_ms;
+        assert_eq!(oldest_ms, Some(if is_secondary { 1234 } else { backup_ms }));
+    }
+    image.close().await
 }
 
 #[tokio::test]

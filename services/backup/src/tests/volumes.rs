@@ -1,5 +1,8 @@
 //! Volumes, with a metadata server in this process.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use client::{ErrorKind, Result};
 use filesystem::{Credentials, FileSystem, MountOptions, VolumeAdmin};
 use jobs::Meter;
@@ -7,7 +10,12 @@ use mds::MdsSettings;
 use nix::libc::O_WRONLY;
 
 use super::{all::command, flip_a_bit, kill_backup, noise, packs, s3_site::S3Site};
-use crate::{Backup, RestoreOptions, content_times, remove_base_snapshots, restore, volume::Volume};
+use crate::{
+    Backup, RestoreOptions, Source, content_times,
+    last_sync::{SECONDARY_KEY, SYNCED_KEY, VOLUME_OBJECT},
+    limit_to_last_syncs, remove_base_snapshots, restore,
+    volume::Volume,
+};
 
 const FILE_BYTES: u64 = 100_000;
 
@@ -105,5 +113,27 @@ async fn another_backup_of_the_same_sync_does_not_make_a_secondary_younger() -> 
         assert_eq!(Some(base.number), backups.last().map(|backup| backup.summary.snapshot));
     }
     mirror.close().await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn no_backup_of_a_secondary_volume_is_younger_than_its_last_sync() -> Result<()> {
+    let site = S3Site::start().await;
+    command(&site.cluster, "fs volume create home").await;
+    let pool = Volume::find(&site.cluster, "home", None).await?.metadata_pool(&site.cluster).await?;
+    let source: Source = "volume:home".parse()?;
+    let content_ms = async |backup_ms: u64| {
+        let mut times = BTreeMap::from([(source.clone(), backup_ms)]);
+        Box::pin(limit_to_last_syncs(&site.cluster, &mut times)).await;
+        times[&source]
+    };
+    assert_eq!(content_ms(5000).await, 5000);
+    let sync = ".mirror.0000000000000007-1234-00000009";
+    for (key, value, expected_ms) in [(SYNCED_KEY, sync, 5000), (SECONDARY_KEY, "", 1234)] {
+        let entries = BTreeMap::from([(key.as_bytes().to_vec(), Bytes::from(value))]);
+        pool.object(VOLUME_OBJECT).omap_set(entries).await?;
+        assert_eq!(content_ms(5000).await, expected_ms);
+    }
+    assert_eq!(content_ms(1000).await, 1000);
     Ok(())
 }
