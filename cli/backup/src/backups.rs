@@ -81,7 +81,8 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &BackupVerb) -> Result<()> 
         }
         BackupVerb::Prune { place, sources, keep, keep_unfinished, dry_run } => {
             let repository = place.open(call).await?;
-            let sparing_at_ms = keep_unfinished.then(wall_clock_milliseconds);
+            let sparing_at_ms =
+                if *keep_unfinished { Some(cluster_time_ms(call, place, &repository).await?) } else { None };
             let outcome = prune(call, &repository, sources, keep.as_ref(), sparing_at_ms, *dry_run).await;
             if !dry_run {
                 review_damage(call, place, &repository).await;
@@ -391,6 +392,16 @@ async fn restore(
     call.console.show(text, || json!({ "backup": value_of(backup), "target": target, "notes": remarks }))
 }
 
+/// The time by which uploads expire. A location may belong to no cluster, so its newest backup gives the time. The local
+/// clock can only make that earlier, in case a cluster with a wrong clock shares the repository.
+async fn cluster_time_ms(call: &Invocation<'_>, place: &Place, repository: &Repository) -> Result<u64> {
+    if !place.is_location() {
+        return Ok(call.cluster().await?.time().await?.now_ms());
+    }
+    let catalog = Catalog::read(repository).await?;
+    Ok(catalog.backups.last().map_or(0, |newest| newest.manifest.time.milliseconds().min(wall_clock_milliseconds())))
+}
+
 async fn prune(
     call: &Invocation<'_>,
     repository: &Arc<Repository>,
@@ -438,6 +449,44 @@ mod tests {
     struct Line {
         #[command(subcommand)]
         command: Command,
+    }
+
+    #[tokio::test]
+    async fn the_local_clock_does_not_expire_the_uploads_of_a_failed_backup() -> Result<()> {
+        let scratch = tempfile::tempdir().unwrap();
+        let [location, passphrase] = ["safe", "passphrase"].map(|name| format!("{}/{name}", scratch.path().display()));
+        std::fs::write(&passphrase, "secret").unwrap();
+        let repository = Repository::create(Arc::new(Directory::new(&location)), "secret").await?;
+        let lock = repository.lock(LockKind::Shared).await?;
+        let mut writer = Writer::new(&lock);
+        writer.announce(String::new(), "/bucket/a".to_owned(), Timestamp::from_milliseconds(0));
+        let uploads = writer.save(BlobKind::Data, vec!["upload".into()]).await?;
+        writer.flush().await?;
+        drop(writer);
+        lock.release_after(Ok(())).await?;
+        for (day, is_kept) in [(1, true), (40, false)] {
+            let lock = repository.lock(LockKind::Shared).await?;
+            let writer = Writer::new(&lock);
+            let tree = writer.save_tree(&Tree::new(Vec::new())?).await?;
+            let (time, tags) = (Timestamp::from_milliseconds(day * 86_400_000), vec!["ika:cluster".to_owned()]);
+            let manifest = Manifest { time, tree, paths: Vec::new(), hostname: String::new(), tags, ika: json!({}) };
+            writer.commit(&manifest).await?;
+            drop(writer);
+            lock.release_after(Ok(())).await?;
+            let line = Line::parse_from([
+                "ika",
+                "backup",
+                "prune",
+                &location,
+                "--keep-unfinished",
+                "--passphrase-file",
+                &passphrase,
+            ]);
+            assert_eq!(Box::pin(crate::run(&line.command, pending())).await, ExitCode::SUCCESS);
+            repository.load_index().await?;
+            assert_eq!(repository.has_all(BlobKind::Data, &uploads), is_kept, "day {day}");
+        }
+        Ok(())
     }
 
     #[tokio::test]
