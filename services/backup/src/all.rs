@@ -32,7 +32,7 @@ pub use save::Saved;
 use serde::{Deserialize, Serialize};
 use setup::Setup;
 pub use survey::Survey;
-pub(crate) use survey::{impatient, is_internal};
+pub(crate) use survey::{impatient, is_internal, is_staged};
 
 use crate::{Source, findings::Findings, saver::to_json};
 

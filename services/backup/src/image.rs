@@ -9,14 +9,17 @@ use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use backup_repository::{Node, NodeKind};
 use block::{
-    CreateOptions, DiffOptions, Image, ImageSpec, Images, OpenOptions, SnapshotKind, is_state_key, nonzero_runs,
+    CreateOptions, DiffOptions, Group, INCOMPLETE_KEY, INCOMPLETE_SUFFIX, Image, ImageSpec, Images, OpenOptions,
+    SnapshotKind, is_state_key, nonzero_runs,
 };
 use client::{Cluster, Error, ErrorCode, ErrorKind, Result};
 use futures::{TryStreamExt, future::try_join_all};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Backup, base_snapshots,
+    Backup,
+    all::is_staged,
+    base_snapshots,
     contents::DOCUMENT_VERSION,
     restore::{HOLE_BYTES, Restorer, already_exists},
     saver::{Chunk, Layout, Saver, length, note_cleanup, snapshot_removed, to_json},
@@ -145,14 +148,14 @@ async fn check_may_go(image: &Image) -> Result<()> {
     image.check_unused().await
 }
 
-/// Fails if the name that a restored image has until it replaces the old one is taken.
+/// Fails if an image has the name for which a replacement is staged.
 async fn check_is_free(images: &Images, spec: &ImageSpec) -> Result<()> {
     match images.id_of(&spec.image).await {
         Err(error) if error.kind == ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
         Ok(_) => Err(Error::exists(format!(
-            "image `{spec}` already exists; if an interrupted restore has left it, run `ika image rm {spec}` and \
-             restore again; otherwise rename it"
+            "image `{spec}` already exists; if an interrupted restore of an earlier release has left it, run \
+             `ika image rm {spec}` and restore again; otherwise rename it"
         ))),
     }
 }
@@ -179,7 +182,14 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, spec: &I
     if let Some(pool) = &data_pool {
         cluster.pool(pool).await.map_err(|error| error.context("open the data pool, which --data-pool can change"))?;
     }
-    let name = if replaces { format!("{}.restored", spec.image) } else { spec.image.clone() };
+    let interim = format!("{}.restored", spec.image);
+    // An interrupted restore may already have moved the old image to the trash.
+    let replaces = replaces
+        || match Box::pin(is_staged(&images, &format!("{interim}{INCOMPLETE_SUFFIX}"))).await {
+            Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Invalid) => false,
+            found => found?,
+        };
+    let name = if replaces { interim } else { spec.image.clone() };
     if replaces {
         check_is_free(&images, &ImageSpec { image: name.clone(), ..spec.clone() }).await?;
     }
@@ -192,32 +202,78 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, spec: &I
         }
         return staged.abort().await.map_err(|failure| failure.context(&error)).and(Err(error));
     }
-    staged.commit().await?;
     if !replaces {
-        return Ok(Vec::new());
+        return staged.commit().await.map(|()| Vec::new());
     }
-    let swap = async {
-        is_replaceable().await?;
-        let old = images.open(&spec.image, &OpenOptions::read_only()).await?;
-        let group = old.group().await;
-        let group = old.close().await.and(group)?;
-        // First, so that the image with the name is in the group wherever this is interrupted.
-        if let Some(group) = &group {
-            group.add_image(&images, &images.id_of(&name).await?).await?;
+    let new = staged.image();
+    let replace = async {
+        let swapped = async { swap(&images, &spec.image, new, is_replaceable().await?).await }.await;
+        let stays = format!("replace the old image; `{}` stays, and the next restore continues it", new.spec());
+        let (old_id, group) = swapped.map_err(|error| error.context(stays))?;
+        let mut notes = Vec::from_iter(old_id.map(|id| format!("the former image is in the trash as {id}")));
+        if let Some(group) = group {
+            let left = remove_trashed_members(&images, &spec.image, &group).await;
+            left.map_err(|error| error.context("the image is restored, but the former one is still in its group"))?;
+            notes.push(format!("the restored image has taken its place in the group `{}`", group.name()));
         }
-        let id = images.trash_move(&spec.image, Duration::ZERO).await?;
-        images.rename(&name, &spec.image).await.map(|()| (id, group))
+        let unmarked = new.metadata_remove(INCOMPLETE_KEY).await;
+        unmarked
+            .map_err(|error| error.context(format!("the image is restored, but keeps the key `{INCOMPLETE_KEY}`")))?;
+        Ok::<_, Error>(notes)
     };
-    let (id, group) = Box::pin(swap)
-        .await
-        .map_err(|error| error.context(format!("the restored image is `{name}`, and cannot replace the old one")))?;
-    let mut notes = vec![format!("the former image is in the trash as {id}")];
-    if let Some(group) = group {
-        let left = group.remove_image(&images, &id).await;
-        left.map_err(|error| error.context(format!("the image is restored, but {id} is still in its group")))?;
-        notes.push(format!("the restored image has taken its place in the group `{}`", group.name()));
+    let outcome = Box::pin(replace).await;
+    let closed = new.close().await;
+    outcome.and_then(|notes| closed.map(|()| notes))
+}
+
+/// Gives `name` to the staged image `new`, and returns the id and the group of the former image. That image is already
+/// in the trash unless `is_taken`.
+///
+/// `new` keeps its staged name and its mark until the last step, so the next restore can tell it from a user's image.
+async fn swap(images: &Images, name: &str, new: &Image, is_taken: bool) -> Result<(Option<String>, Option<Group>)> {
+    new.flush().await?;
+    let staged = new.spec();
+    if images.id_of(&staged.image).await? != new.id() {
+        return Err(Error::not_found(format!("image `{staged}` was replaced during the restore")));
     }
-    Ok(notes)
+    let old_id = if is_taken {
+        Some(images.id_of(name).await?)
+    } else {
+        let namesakes = images.trash_list().await?.into_iter().filter(|entry| entry.name == name);
+        namesakes.max_by_key(|entry| entry.deleted_ms).map(|entry| entry.id)
+    };
+    let group = match &old_id {
+        Some(id) => group_of(images, id).await?,
+        None => None,
+    };
+    // First, so that the image with the name is in the group wherever this is interrupted.
+    if let Some(group) = &group {
+        group.add_image(images, new.id()).await?;
+    }
+    if is_taken {
+        images.trash_move(name, Duration::ZERO).await?;
+    }
+    images.rename(&staged.image, name).await.map(|()| (old_id, group))
+}
+
+async fn group_of(images: &Images, id: &str) -> Result<Option<Group>> {
+    let image = match images.open_by_id(id, &OpenOptions::read_only()).await {
+        Err(error) if error.kind == ErrorKind::NotFound => return Ok(None),
+        opened => opened?,
+    };
+    let group = image.group().await;
+    image.close().await.and(group)
+}
+
+/// Takes the former images with this name out of the group, including any that an interrupted restore has left there.
+async fn remove_trashed_members(images: &Images, name: &str, group: &Group) -> Result<()> {
+    for entry in images.trash_list().await?.iter().filter(|entry| entry.name == name) {
+        match group.remove_image(images, &entry.id).await {
+            Err(error) if error.kind == ErrorKind::NotFound => {}
+            outcome => outcome?,
+        }
+    }
+    Ok(())
 }
 
 async fn fill(

@@ -25,6 +25,7 @@ use std::{
 
 use backup_repository::{Directory, Id, Node, Repository};
 use block::{CreateOptions, Image, Images, OpenOptions};
+use block_transfer::StagedImage;
 use bytes::Bytes;
 use client::{Cluster, Error, ErrorKind, Result};
 use jobs::Meter;
@@ -303,6 +304,42 @@ fn a_restored_image_replaces_the_old_one_in_its_group() {
         assert!(content(&restored.at_snapshot(&part).await?).await? == saved);
         site.images.trash_remove(image.id(), true, &|_, _| {}).await?;
         restored.close().await
+    });
+}
+
+#[test]
+fn a_repeated_restore_finishes_a_replacement_from_each_step() {
+    testing::run(async |pool| {
+        let mut site = Site::new(pool.cluster()).await?;
+        let (image, group) = (site.create("copy", MIB).await?, site.images.group("machine")?);
+        site.write(&image, 0, 4096).await?;
+        let saved = content(&image).await?;
+        image.close().await?;
+        group.create().await?;
+        group.add_image(&site.images, image.id()).await?;
+        let backup = site.back_up("copy").await?;
+        // The next restore continues an image with the backup's object size, and removes any other.
+        for (steps, object_size) in [(0, MIB), (1, MIB), (1, 2 * MIB), (2, MIB), (2, 2 * MIB), (3, MIB)] {
+            let old_id = site.images.id_of("copy").await?;
+            let options = CreateOptions { object_size: Some(object_size), data_pool: None };
+            let staged = Box::pin(StagedImage::create(&site.images, "copy.restored", MIB, &options)).await?;
+            staged.image().close().await?;
+            if steps >= 1 {
+                group.add_image(&site.images, staged.image().id()).await?;
+            }
+            if steps >= 2 {
+                site.images.trash_move("copy", Duration::ZERO).await?;
+            }
+            if steps >= 3 {
+                site.images.rename("copy.restored.incomplete", "copy").await?;
+            }
+            assert!(site.restore(&backup, true).await? == saved, "step {steps}");
+            let listed: Vec<String> = site.images.list().await?.into_iter().map(|entry| entry.name).collect();
+            let members: Vec<String> = group.images().await?.into_iter().map(|spec| spec.image).collect();
+            assert!(listed == ["copy"] && members == ["copy"], "step {steps}: {listed:?} {members:?}");
+            site.images.trash_remove(&old_id, true, &|_, _| {}).await?;
+        }
+        Ok(())
     });
 }
 

@@ -138,7 +138,7 @@ async fn images(cluster: &Cluster, pool: &str) -> Result<Vec<Source>> {
     Ok(sources)
 }
 
-pub(super) async fn is_staged(images: &Images, name: &str) -> Result<bool> {
+pub(crate) async fn is_staged(images: &Images, name: &str) -> Result<bool> {
     let Some(final_name) = name.strip_suffix(INCOMPLETE_SUFFIX) else { return Ok(false) };
     let image = images.open(name, &OpenOptions::read_only()).await?;
     let mark = image.metadata_get(INCOMPLETE_KEY).await;

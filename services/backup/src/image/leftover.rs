@@ -22,7 +22,7 @@ pub(super) async fn stage(
     options: &CreateOptions,
 ) -> Result<(StagedImage, u64)> {
     if let Some(staged) = StagedImage::reopen(images, name).await? {
-        match keep_matching(staged.image(), data, options).await {
+        match keep_matching(images, staged.image(), data, options).await {
             Ok(Some(offset)) => return Ok((staged, offset)),
             Ok(None) => {}
             Err(error) => tracing::warn!(%error, "cannot use the incomplete image; the restore begins again"),
@@ -33,7 +33,11 @@ pub(super) async fn stage(
 }
 
 /// `None` if the image differs from a new one in more than its data and its size.
-async fn keep_matching(image: &Image, data: &Node, options: &CreateOptions) -> Result<Option<u64>> {
+async fn keep_matching(images: &Images, image: &Image, data: &Node, options: &CreateOptions) -> Result<Option<u64>> {
+    // An interrupted replacement has added the image to a group, whose members cannot be removed.
+    if let Some(group) = image.group().await? {
+        group.remove_image(images, image.id()).await?;
+    }
     let info = image.info().await?;
     let is_plain = (Some(info.object_size), &info.data_pool) == (options.object_size, &options.data_pool)
         && info.parent.is_none()
