@@ -392,8 +392,8 @@ async fn restore(
     call.console.show(text, || json!({ "backup": value_of(backup), "target": target, "notes": remarks }))
 }
 
-/// The time by which uploads expire. A location may belong to no cluster, so its newest backup gives the time. The local
-/// clock can only make that earlier, in case a cluster with a wrong clock shares the repository.
+/// The time by which uploads expire. A location may belong to no cluster, so its newest backup gives the time.
+/// The local clock can only make that earlier, in case a cluster with a wrong clock shares the repository.
 async fn cluster_time_ms(call: &Invocation<'_>, place: &Place, repository: &Repository) -> Result<u64> {
     if !place.is_location() {
         return Ok(call.cluster().await?.time().await?.now_ms());

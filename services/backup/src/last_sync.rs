@@ -19,7 +19,7 @@ const READS_AT_ONCE: usize = 16;
 /// A source whose PGs are down would keep the status waiting.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Lowers the [`crate::content_times`] of each secondary to its last complete sync, because no backup has newer content.
+/// Lowers the [`crate::content_times`] of each secondary to its last complete sync. No backup has newer content.
 /// A source that cannot be read keeps its time.
 pub async fn limit_to_last_syncs(cluster: &Cluster, times: &mut BTreeMap<Source, u64>) {
     let all = stream::iter(times.iter_mut())
