@@ -1,5 +1,7 @@
 //! TLS for the servers that outside clients reach: the S3 gateway, the NBD server and the dashboard.
 
 mod certificates;
+mod pem;
 
 pub use certificates::{Certificate, load_acceptor};
+pub use pem::separate_pem_blocks;
