@@ -181,7 +181,7 @@ impl Leader {
             self.memory.forgive_silence(now);
         }
         self.heard_at = now;
-        self.memory.note_epoch(now, state.epoch());
+        self.memory.note_epoch(now, state);
         self.memory.clock.advance(now, wall_ms, state, &self.memory.vitals);
         self.memory.announcements.expire(now, state);
         match event {

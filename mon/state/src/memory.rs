@@ -13,7 +13,7 @@ use std::{
     sync::Arc,
 };
 
-use map::ManagerEntry;
+use map::{ClusterMap, ManagerEntry};
 use types::{BootNonce, ClientId, Epoch, LogVersion, MonId, OsdId, PgId, PoolId, StoreUsage, Time, TimeReading};
 use wire::{ClusterDigest, FailureEvidence};
 
@@ -154,6 +154,8 @@ pub(crate) struct Memory {
     pub lineage: Lineage,
     /// The epoch of the published map, and since when this leader knows it.
     pub epoch_since: Option<(Epoch, Time)>,
+    /// The OSDs of the published map, and the epoch since which this leader has seen exactly these.
+    pub osds_since: Option<(Vec<OsdId>, Epoch)>,
     /// Since when this leader leads.
     pub begun: Option<Time>,
     /// Since when slow OSDs were not called slow.
@@ -184,12 +186,21 @@ impl Memory {
         self.vitals = vitals;
     }
 
-    /// Notes the published epoch.
-    pub fn note_epoch(&mut self, now: Time, epoch: Epoch) {
+    /// Notes the published epoch and its OSDs.
+    pub fn note_epoch(&mut self, now: Time, state: &State) {
         self.begun.get_or_insert(now);
+        let epoch = state.epoch();
         if self.epoch_since.is_none_or(|(known, _)| known != epoch) {
             self.epoch_since = Some((epoch, now));
+            if let Some(map) = state.map().filter(|map| self.osds_unchanged_since(map).is_none()) {
+                self.osds_since = Some((map.osds.keys().copied().collect(), epoch));
+            }
         }
+    }
+
+    /// An epoch since which no OSD was added or removed. `None` if `map` has such a change that is not published yet.
+    pub fn osds_unchanged_since(&self, map: &ClusterMap) -> Option<Epoch> {
+        self.osds_since.as_ref().filter(|(known, _)| known.iter().eq(map.osds.keys())).map(|(_, epoch)| *epoch)
     }
 
     /// Remembers that another process took this OSD's place.

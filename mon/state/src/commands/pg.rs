@@ -109,7 +109,7 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
             absent.join(", ")
         )));
     }
-    check_still_lost(map, view.map.place(pg).acting_primary, lost)?;
+    check_still_lost(view, map, lost)?;
     // A primary that never got the data reports no objects.
     let what = if lost.objects > 0 || lost.state.contains(PgStateFlags::ACTIVE) {
         format!("{} objects with {} bytes, as last reported", lost.objects, lost.bytes)
@@ -126,16 +126,21 @@ pub(super) fn create_anew(view: &View<'_>, draft: &mut Draft, arguments: &Argume
     Ok(answer_status(format!("pg {pg} is being recreated empty; its contents are lost: {what}")))
 }
 
-/// Refuses a report from before an OSD's start or loss, or from an OSD that is no longer the primary.
-fn check_still_lost(map: &ClusterMap, primary: Option<OsdId>, report: &PgStatistics) -> Result<()> {
+/// Refuses a report from before an OSD's start, loss or removal, or from an OSD that is no longer the primary.
+fn check_still_lost(view: &View<'_>, map: &ClusterMap, report: &PgStatistics) -> Result<()> {
     let pg = report.pg;
-    if primary.is_none() {
-        // Only the acting set of an active PG is known to have had the data.
-        let may_hold = |osd: &OsdId| !report.state.contains(PgStateFlags::ACTIVE) || report.acting.contains(osd);
-        let Some(holder) = map.up_osds().map(|(osd, _)| osd).find(may_hold) else { return Ok(()) };
+    if view.map.place(pg).acting_primary.is_none() {
+        // Until a PG has all its replicas in place, its former OSDs keep theirs. An OSD that was down keeps it longer.
+        let incomplete = [PgStateFlags::DEGRADED, PgStateFlags::UNDERSIZED, PgStateFlags::REMAPPED];
+        let was_complete =
+            report.state.contains(PgStateFlags::ACTIVE) && !incomplete.iter().any(|flag| report.state.contains(*flag));
+        let may_hold = |(osd, state): &(OsdId, &map::OsdState)| {
+            !was_complete || report.acting.contains(osd) || state.up_from > report.epoch
+        };
+        let Some((holder, _)) = map.up_osds().find(may_hold) else { return Ok(()) };
         return Err(Error::invalid(format!(
-            "pg {pg} is mapped to no running OSD, but osd.{holder} is up and may have its data; check the pool's CRUSH \
-             rule and which OSDs are in"
+            "pg {pg} is mapped to no running OSD, but osd.{holder} is up and may have its data; mark the lost OSDs out \
+             and the running ones in, and check the pool's CRUSH rule"
         )));
     }
     if is_unreported(report.state) || report.state.contains(PgStateFlags::STALE) {
@@ -147,12 +152,18 @@ fn check_still_lost(map: &ClusterMap, primary: Option<OsdId>, report: &PgStatist
             "osd.{osd} has just started and may have the data of pg {pg}; check the PG's state again"
         )));
     }
-    match map.osds.iter().find(|(_, state)| state.lost_at > report.epoch) {
-        Some((osd, _)) => Err(Error::retry(format!(
+    if let Some((osd, _)) = map.osds.iter().find(|(_, state)| state.lost_at > report.epoch) {
+        return Err(Error::retry(format!(
             "pg {pg} has not reported since osd.{osd} was marked lost, and may recover without it; try again later"
-        ))),
-        None => Ok(()),
+        )));
     }
+    if view.memory.osds_unchanged_since(map).is_none_or(|epoch| epoch > report.epoch) {
+        return Err(Error::retry(format!(
+            "pg {pg} has not reported since the last change of the OSDs, and may recover without one that was removed; \
+             try again later"
+        )));
+    }
+    Ok(())
 }
 
 fn brackets(osds: &[Option<OsdId>]) -> String {

@@ -350,8 +350,14 @@ fn manager(rig: &mut Rig, command: &Command) -> String {
     digest.rates.write_ops = 17;
     let epoch = command.optional("in_epoch").map_or(rig.map().epoch, Epoch);
     digest.pgs_not_clean.extend(command.optional("lost").map(|pg| PgStatistics { epoch, ..lost_pg(pg) }));
-    let state = PgStateFlags::INCOMPLETE.with(PgStateFlags::DIVERGED);
-    digest.pgs_not_clean.extend(command.optional("diverged").map(|pg| PgStatistics { epoch, state, ..lost_pg(pg) }));
+    let stale = PgStateFlags::STALE.with(PgStateFlags::ACTIVE);
+    for (option, state) in [
+        ("diverged", PgStateFlags::INCOMPLETE.with(PgStateFlags::DIVERGED)),
+        ("stale", stale),
+        ("stale_degraded", stale.with(PgStateFlags::DEGRADED)),
+    ] {
+        digest.pgs_not_clean.extend(command.optional(option).map(|pg| PgStatistics { epoch, state, ..lost_pg(pg) }));
+    }
     let unreported = |pg| PgStatistics { epoch, state: PgStateFlags::default(), objects: 0, bytes: 0, ..lost_pg(pg) };
     digest.pgs_not_clean.extend(command.optional("unreported").map(unreported));
     digest.rates.recovered_bytes = command.optional("copied_per_second").unwrap_or(0);
