@@ -19,6 +19,7 @@
 
 pub use crate::{
     agent::{
+        certificates::CertificateLoader,
         changes::Duty,
         connection::AgentConnection,
         duties::{Agent, run_agent},

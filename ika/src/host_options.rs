@@ -16,6 +16,7 @@ use crate::{
         fleet::{DaemonOptions, OptionsVerb},
         mds::{Mds, MdsVerb},
         mgr::{Mgr, MgrVerb},
+        nbd::{Nbd, NbdVerb},
         osd::{Osd, OsdVerb},
         s3::{S3, S3Verb},
     },
@@ -149,6 +150,14 @@ fn check(arguments: Vec<OsString>) -> Result<()> {
         Ok(Own::Mgr(Mgr { verb: MgrVerb::Run(run) })) => {
             check_certificate(run.tls_cert.as_deref(), run.tls_key.as_deref())
         }
+        Ok(Own::Nbd(Nbd { verb: NbdVerb::Run(run) })) => {
+            let (chain, key, authorities) =
+                (run.tls_cert.as_deref(), run.tls_key.as_deref(), run.tls_client_ca.as_deref());
+            // A relative path depends on the daemon's working directory.
+            let is_absolute = [chain, key, authorities].into_iter().flatten().all(Path::is_absolute);
+            let files = chain.zip(key).filter(|_| is_absolute);
+            files.map_or(Ok(()), |(chain, key)| load_certificate(chain, key, authorities))
+        }
         Ok(Own::Mds(Mds { verb: MdsVerb::Run(run) })) => run.ports.candidates().map(drop),
         Ok(Own::Osd(Osd { verb: OsdVerb::Run(run) })) => {
             run.ports.candidates()?;
@@ -173,7 +182,14 @@ fn check_certificate(chain: Option<&Path>, key: Option<&Path>) -> Result<()> {
     if let Some(path) = [chain, key].into_iter().find(|path| path.is_relative()) {
         bail!(Error::invalid(format!("invalid path `{}`: expected an absolute path", path.display())));
     }
-    Ok(s3::Certificate::load(chain, key).map(drop)?)
+    load_certificate(chain, key, None)
+}
+
+/// Loads TLS files with the loader that the gateway, the manager and the NBD server share.
+pub fn load_certificate(chain: &Path, key: &Path, client_authorities: Option<&Path>) -> Result<()> {
+    let client_authorities = client_authorities.map(Path::to_path_buf);
+    let files = nbd::TlsFiles { certificate: chain.to_owned(), key: key.to_owned(), client_authorities };
+    Ok(nbd::Tls::load(&files).map(drop)?)
 }
 
 #[cfg(test)]

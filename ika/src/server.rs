@@ -126,6 +126,7 @@ async fn start_and_supervise(server: &Server, settings: &Settings, restore: Opti
         announce(server, settings.is_quiet).await?;
         std::future::pending().await
     };
+    server.agent().set_certificate_loader(crate::host_options::load_certificate);
     tokio::select! {
         () = server.supervise() => Ok(()),
         never = mgr_services::serve_disk_requests_with(server.agent()) => match never {},

@@ -1,8 +1,16 @@
-//! Checks the validity period of the TLS certificates that the options of a host's daemons name.
+//! Checks the TLS certificates that the options of a host's daemons name: that they load, and their validity period.
 
-use std::{fs, path::Path};
+use std::{
+    fs::{self, File},
+    io::ErrorKind,
+    os::unix::fs::MetadataExt,
+    path::Path,
+};
 
+use anyhow::Result;
 use base64::{Engine, engine::general_purpose::STANDARD};
+use client::read_text_file;
+use telemetry::clock::wall_clock_milliseconds;
 use x509_cert::{
     certificate::{CertificateInner, Raw},
     der::{DateTime, Decode},
@@ -13,33 +21,61 @@ use crate::directory::{
     plan::{daemons, options_of},
 };
 
+/// Loads a certificate chain, its key and the optional client authorities as a daemon does at its start.
+pub type CertificateLoader = fn(&Path, &Path, Option<&Path>) -> Result<()>;
+
 const OPTION: &str = "--tls-cert";
+/// For how many seconds after a change the files may fail to load, because a renewal replaces them one by one.
+const RENEWAL_SECONDS: u64 = 30;
 /// Seconds before its end at which a certificate is reported. A short-lived one is reported for its last sixth.
 const NOTICE_SECONDS_MAX: i64 = 14 * 86_400;
 
-/// One line for each daemon whose certificate is invalid at this cluster time, or soon will be.
-pub(crate) fn certificate_problems(folder: &Folder, now_ms: u64) -> Vec<String> {
+/// One line for each daemon whose certificate does not load, is invalid at this cluster time, or soon will be.
+pub(crate) fn certificate_problems(folder: &Folder, loader: Option<CertificateLoader>, now_ms: u64) -> Vec<String> {
+    let host_now = (wall_clock_milliseconds() / 1000).cast_signed();
     let mut problems = Vec::new();
     for daemon in daemons(folder) {
         let options = options_of(folder, &daemon);
-        let Some(path) = certificate_path(&options) else { continue };
-        let problem = match fs::read_to_string(path) {
-            Ok(text) => problem_of(&text, (now_ms / 1000).cast_signed()),
-            Err(error) => Some(format!("cannot be read: {error}")),
-        };
+        let Some(path) = path_option(&options, OPTION) else { continue };
+        let problem = loader
+            .and_then(|loader| load_problem(loader, path, &options, host_now))
+            .or_else(|| file_problem(path, (now_ms / 1000).cast_signed()));
         problems
             .extend(problem.map(|problem| format!("the certificate {} of {} {problem}", path.display(), daemon.name)));
     }
     problems
 }
 
-fn certificate_path(options: &[String]) -> Option<&Path> {
-    let value = |(index, word): (usize, &String)| match word.strip_prefix(OPTION)? {
+fn path_option<'o>(options: &'o [String], name: &str) -> Option<&'o Path> {
+    let value = |(index, word): (usize, &String)| match word.strip_prefix(name)? {
         "" => Some((index + 1, 0)),
-        rest => rest.starts_with('=').then_some((index, OPTION.len() + 1)),
+        rest => rest.starts_with('=').then_some((index, name.len() + 1)),
     };
     let (index, start) = options.iter().enumerate().find_map(value)?;
     Some(Path::new(&options.get(index)?[start..]))
+}
+
+/// Why the daemon would not start with its files. `host_now` is in seconds since 1970, by the clock of the files.
+fn load_problem(loader: CertificateLoader, chain: &Path, options: &[String], host_now: i64) -> Option<String> {
+    let key = path_option(options, "--tls-key").unwrap_or(chain);
+    let authorities = path_option(options, "--tls-client-ca");
+    let error = loader(chain, key, authorities).err()?;
+    let is_inconclusive = |file: &Path| {
+        // The daemon may run as another user, which can read the file.
+        let is_denied = File::open(file).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
+        // A rename or a new link keeps the modification time, but not the change time.
+        let mut changes = [fs::metadata(file), fs::symlink_metadata(file)].into_iter().flatten();
+        is_denied || changes.any(|metadata| metadata.ctime().abs_diff(host_now) < RENEWAL_SECONDS)
+    };
+    let is_certain = ![chain, key].into_iter().chain(authorities).any(is_inconclusive);
+    is_certain.then(|| format!("would prevent the daemon's next start: {error:#}"))
+}
+
+fn file_problem(chain: &Path, now: i64) -> Option<String> {
+    match read_text_file(chain) {
+        Ok(text) => problem_of(&text, now),
+        Err(error) => Some(format!("cannot be read: {error}")),
+    }
 }
 
 /// What is wrong with the first certificate of a PEM file, which is the server's own. `now` is in seconds since 1970.
@@ -58,7 +94,8 @@ fn problem_of(pem: &str, now: i64) -> Option<String> {
 
 /// `notBefore` and `notAfter` (RFC 5280, section 4.1).
 fn validity(pem: &str) -> Option<[DateTime; 2]> {
-    let (_, rest) = pem.split_once("-----BEGIN CERTIFICATE-----")?;
+    let uncommented: String = pem.lines().filter_map(|line| line.split('#').next()).collect();
+    let (_, rest) = uncommented.split_once("-----BEGIN CERTIFICATE-----")?;
     let der = STANDARD.decode(rest.split('-').next()?.split_whitespace().collect::<String>()).ok()?;
     // `Raw` accepts the long serial numbers that TLS clients accept.
     let certificate = CertificateInner::<Raw>::from_der(&der).ok()?;
@@ -118,11 +155,29 @@ K2VwA0EAIuRLgpn6xbONVEA89xld02suhTZg+RPRAIQxKVzvRVQWR1YKOuY0zx/k
     }
 
     #[test]
+    fn a_file_may_be_utf16_and_have_comments() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = format!("\u{feff}# -----BEGIN CERTIFICATE-----\n# old\n{CERTIFICATE}");
+        fs::write(file.path(), text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>()).unwrap();
+        assert_eq!(file_problem(file.path(), datetime!(2027-01-04 0:00 UTC).unix_timestamp()), None);
+    }
+
+    #[test]
+    fn files_that_do_not_load_are_reported_after_the_time_for_a_renewal() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let changed = fs::metadata(file.path()).unwrap().ctime();
+        let loader: CertificateLoader = |_, key, _| Err(anyhow::anyhow!("wrong key {}", key.display()));
+        let problem = |now| load_problem(loader, file.path(), &["--tls-key=/absent.key".to_owned()], now);
+        assert_eq!(problem(changed + 29), None);
+        assert_eq!(problem(changed + 30).unwrap(), "would prevent the daemon's next start: wrong key /absent.key");
+    }
+
+    #[test]
     fn the_option_has_two_forms() {
         for line in ["--tls-key /k --tls-cert /c", "--tls-certificates /other --tls-cert=/c"] {
             let options: Vec<String> = line.split(' ').map(str::to_owned).collect();
-            assert_eq!(certificate_path(&options), Some(Path::new("/c")));
+            assert_eq!(path_option(&options, OPTION), Some(Path::new("/c")));
         }
-        assert_eq!(certificate_path(&[OPTION.to_owned()]), None);
+        assert_eq!(path_option(&[OPTION.to_owned()], OPTION), None);
     }
 }

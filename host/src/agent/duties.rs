@@ -5,6 +5,7 @@ use std::{
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::Stdio,
+    sync::OnceLock,
     time::Duration,
 };
 
@@ -16,6 +17,7 @@ use types::Time;
 
 use super::{
     backups::back_up_monitors,
+    certificates::CertificateLoader,
     changes::{Duty, watch_host},
     connection::{follow_monitors, follow_pending_keys},
     disk_monitors::keep_disk_monitors,
@@ -52,6 +54,7 @@ pub struct Agent {
     cluster: watch::Sender<Option<Cluster>>,
     /// When the monitors last replied, or the agent started.
     synchronized: watch::Sender<Time>,
+    certificate_loader: OnceLock<CertificateLoader>,
 }
 
 impl Agent {
@@ -63,7 +66,18 @@ impl Agent {
             changes: watch::Sender::new(()),
             cluster: watch::Sender::new(None),
             synchronized: watch::Sender::new(boot_clock_now()),
+            certificate_loader: OnceLock::new(),
         }
+    }
+
+    /// Makes the agent report the TLS files that `loader` refuses. Without a loader, the agent checks only the validity
+    /// period. Only the first call has an effect.
+    pub fn set_certificate_loader(&self, loader: CertificateLoader) {
+        self.certificate_loader.get_or_init(|| loader);
+    }
+
+    pub(super) fn certificate_loader(&self) -> Option<CertificateLoader> {
+        self.certificate_loader.get().copied()
     }
 
     /// The cluster directory.

@@ -104,8 +104,7 @@ pub(super) async fn synchronize(
             let applied = applying.finish(apply(&folder, agent.program(), &cluster, &request).await);
             let folder = Folder::snapshot(data)?;
             let now_ms = clock.now().now_ms();
-            let status =
-                status(&folder, agent.program(), request.number, &failover.borrow(), &verdicts.borrow(), now_ms)?;
+            let status = status(&folder, agent, request.number, &failover.borrow(), &verdicts.borrow(), now_ms)?;
             let reports_hourly = !status.failover.is_serving() && is_whole_cluster(&folder, &cluster);
             let status = HostStatus { reports_hourly, ..status };
             if reported.as_ref().is_none_or(|(last, due)| *last != status || boot_clock_now() >= *due) {
@@ -248,7 +247,7 @@ async fn apply_monitor(seen: &Folder, program: &Path, cluster: &Cluster, address
 
 fn status(
     folder: &Folder,
-    program: &Path,
+    agent: &Agent,
     request: u64,
     failover: &FailoverStatus,
     verdicts: &Verdicts,
@@ -257,7 +256,7 @@ fn status(
     let managed = managed(folder)?;
     let daemon_status = |daemon: Daemon| {
         let process = RunningProcess::find(&folder.run_path(&daemon.name))?;
-        let outdated = process.is_some_and(|process| process.is_outdated(program));
+        let outdated = process.is_some_and(|process| process.is_outdated(agent.program()));
         Ok((daemon.name, DaemonStatus { pid: process.map(|process| process.pid), outdated }))
     };
     let daemons = daemons(folder).into_iter().filter(|daemon| daemon.role != Role::Agent);
@@ -276,7 +275,7 @@ fn status(
         failover: failover.clone(),
         disks: disk_uses(folder),
         backups_behind: backups_behind(folder).iter().map(|directory| directory.display().to_string()).collect(),
-        certificate_problems: certificate_problems(folder, now_ms),
+        certificate_problems: certificate_problems(folder, agent.certificate_loader(), now_ms),
         memory_bytes: Some(HostMemory::of_process().bytes()),
     })
 }
