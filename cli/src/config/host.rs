@@ -6,6 +6,7 @@ use clap::{Arg, ArgAction};
 use client::{Error, Result};
 use replies::config::{OptionHelp, Setting};
 use serde_json::json;
+use types::ErrorKind;
 
 use super::Description;
 use crate::console::Console;
@@ -251,7 +252,14 @@ pub(super) fn execute(
         console.remark(&format!("the options of {target} on this host are unchanged"));
         return Ok(());
     }
-    let running = host.store(directory, target, &words)?;
+    let running = host.store(directory, target, &words).map_err(|error| {
+        match command_with_tls_pair(options, [verb, target], arguments, &words) {
+            Some(command) if error.kind == ErrorKind::Invalid => {
+                Error::invalid(format!("{error}; to change the TLS options together, run `{command}`"))
+            }
+            _ => error,
+        }
+    })?;
     let note = if running.is_empty() {
         String::new()
     } else {
@@ -259,6 +267,33 @@ pub(super) fn execute(
     };
     console.remark(&format!("changed the options of {target} on this host{note}"));
     Ok(())
+}
+
+/// A refused `config set` or `config rm` with the TLS options that it lacks, if any. A certificate and its key are
+/// valid only together. `words` are the refused options of the daemon.
+fn command_with_tls_pair(
+    options: &[HostOption],
+    [verb, target]: [&str; 2],
+    arguments: &[&str],
+    words: &[String],
+) -> Option<String> {
+    let [certificate, key, authorities] =
+        ["cert", "key", "client_ca"].map(|name| HostOption::find(options, &format!("{}_tls_{name}", role_of(target))));
+    let (certificate, key) = (certificate?, key?);
+    let is_given = |option: &HostOption| arguments.iter().any(|word| word.replace('-', "_") == option.name);
+    let is_stored = |option: &HostOption| option.value_in(words).is_some();
+    let is_pair_changed = is_given(certificate) || is_given(key);
+    let missing: Vec<String> = if verb == "rm" && is_pair_changed {
+        let remaining = [certificate, key].into_iter().chain(authorities).filter(|option| is_stored(option));
+        remaining.map(|option| option.name.clone()).collect()
+    } else if is_pair_changed || (authorities.is_some_and(is_stored) && !is_stored(certificate)) {
+        let absent =
+            [(certificate, "CERTIFICATE_FILE"), (key, "KEY_FILE")].into_iter().filter(|(option, _)| !is_given(option));
+        absent.map(|(option, value)| format!("{} {value}", option.name)).collect()
+    } else {
+        return None;
+    };
+    (!missing.is_empty()).then(|| format!("ika config {verb} {target} {} {}", arguments.join(" "), missing.join(" ")))
 }
 
 #[cfg(test)]
@@ -277,6 +312,9 @@ mod tests {
                 ("osd", Arg::new("memory").long("memory").value_name("SIZE").help("Budget [default: 1G]")),
                 ("osd", Arg::new("discard").long("discard").action(ArgAction::SetTrue)),
                 ("s3", Arg::new("domain").long("domain").action(ArgAction::Append)),
+                ("nbd", Arg::new("tls_cert").long("tls-cert")),
+                ("nbd", Arg::new("tls_key").long("tls-key")),
+                ("nbd", Arg::new("tls_client_ca").long("tls-client-ca")),
             ]
         }
 
@@ -289,6 +327,9 @@ mod tests {
         }
 
         fn store(&self, _: &Path, target: &str, options: &[String]) -> Result<Vec<String>> {
+            if target == "nbd" && options.len() == 1 {
+                return Err(Error::invalid("incomplete"));
+            }
             self.0.borrow_mut().insert(target.to_owned(), options.to_vec());
             Ok(Vec::new())
         }
@@ -331,6 +372,20 @@ mod tests {
         assert!(host.0.borrow().is_empty());
         host.run("set osd osd_discard true").unwrap();
         assert!(host.run("set osd.3 osd_discard false").unwrap_err().message.contains("uses those of its role"));
+    }
+
+    #[test]
+    fn a_refused_tls_option_shows_the_complete_command() {
+        let host = Memory::default();
+        let assert_advice = |line: &str, rest: &str| {
+            let error = host.run(line).unwrap_err().to_string();
+            assert!(error.ends_with(&format!("run `ika config {line} {rest}`")), "{error}");
+        };
+        assert_advice("set nbd nbd_tls_cert /c", "nbd_tls_key KEY_FILE");
+        assert_advice("set nbd nbd-tls-key /k", "nbd_tls_cert CERTIFICATE_FILE");
+        assert_advice("set nbd nbd_tls_client_ca /a", "nbd_tls_cert CERTIFICATE_FILE nbd_tls_key KEY_FILE");
+        host.run("set nbd nbd_tls_cert /c nbd_tls_key /k").unwrap();
+        assert_advice("rm nbd nbd_tls_cert", "nbd_tls_key");
     }
 
     #[test]
