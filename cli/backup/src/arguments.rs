@@ -79,7 +79,8 @@ pub struct Secrets {
     /// Sign S3 requests for this region [default: $AWS_DEFAULT_REGION, or us-east-1]
     #[arg(long, value_name = "REGION")]
     pub region: Option<String>,
-    /// Trust only the certificate authorities in this PEM file
+    /// Trust only the certificate authorities and server certificates in this PEM file [default: $SSL_CERT_FILE, or
+    /// those of the host]
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
 }

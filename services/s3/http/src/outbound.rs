@@ -1,7 +1,11 @@
 //! An HTTP/1.1 client for webhooks, identity providers and S3 servers. It follows no redirects.
 
+#[cfg(test)]
+mod tests;
+mod verifier;
+
 use std::{
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -23,11 +27,10 @@ use hyper_util::{
     client::{legacy, proxy::matcher::Matcher},
     rt::TokioExecutor,
 };
-use rustls::{
-    ClientConfig, RootCertStore,
-    pki_types::{CertificateDer, pem::PemObject},
-};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier, crypto::CryptoProvider};
 use types::{Error, Result};
+use verifier::Verifier;
+pub use verifier::describe_failure;
 
 use crate::proxy::Route;
 
@@ -84,12 +87,12 @@ impl Url {
     }
 }
 
-/// The certificate authorities that a server's certificate is verified against.
+/// The trusted certificates. A server's certificate must be one of them, or have a chain to one of them.
 #[derive(Debug, Clone)]
 pub struct Trust(Arc<ClientConfig>);
 
 impl Trust {
-    /// Only the authorities in `pem`, or else those of `SSL_CERT_FILE` or the operating system.
+    /// Only the certificates in `pem`, or else those of `SSL_CERT_FILE` or the operating system.
     pub fn new(pem: Option<&str>) -> Result<Self> {
         static SYSTEM: OnceLock<Result<Trust>> = OnceLock::new();
         let Some(pem) = pem else {
@@ -98,17 +101,21 @@ impl Trust {
                 let path = named.or_else(|| SYSTEM_BUNDLES.iter().map(PathBuf::from).find(|path| path.exists()));
                 let path =
                     path.ok_or_else(|| Error::invalid("no CA certificates were found; install ca-certificates"))?;
-                let unreadable = |error| Error::invalid(format!("read {}: {error}", path.display()));
-                Self::new(Some(&std::fs::read_to_string(&path).map_err(unreadable)?))
+                Self::from_file(&path)
             };
             return SYSTEM.get_or_init(load).clone();
         };
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
-        if roots.is_empty() {
-            return Err(Error::invalid("invalid CA file: expected at least one certificate in PEM format"));
-        }
-        Self::of(roots)
+        let verifier = Verifier::new(pem, provider())
+            .ok_or_else(|| Error::invalid("invalid CA file: expected at least one certificate in PEM format"))?;
+        let builder = config_builder()?.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+        Ok(Self(Arc::new(builder.with_no_client_auth())))
+    }
+
+    fn from_file(path: &Path) -> Result<Self> {
+        let bytes = std::fs::read(path).map_err(|error| Error::invalid(format!("read {}: {error}", path.display())))?;
+        // `decode_text` alone would refuse the NUL byte with which some tools end a PEM file.
+        let text = String::from_utf8(bytes).or_else(|error| types::decode_text(error.as_bytes()));
+        text.and_then(|text| Self::new(Some(&text))).map_err(|error| error.context(path.display()))
     }
 
     /// The TLS settings, for a protocol other than HTTP.
@@ -118,21 +125,23 @@ impl Trust {
 
     /// Trusts no server.
     pub(crate) fn none() -> Result<Self> {
-        Self::of(RootCertStore::empty())
+        Ok(Self(Arc::new(config_builder()?.with_root_certificates(RootCertStore::empty()).with_no_client_auth())))
     }
 
     fn for_server(url: &Url, authorities: Option<&str>) -> Result<Self> {
         if url.is_secure { Self::new(authorities) } else { Self::none() }
     }
+}
 
-    fn of(roots: RootCertStore) -> Result<Self> {
-        #[expect(deprecated, reason = "ring has no post-quantum key exchange: decision 0122")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| Error::internal(format!("configure TLS: {error}")))?;
-        Ok(Self(Arc::new(builder.with_root_certificates(roots).with_no_client_auth())))
-    }
+#[expect(deprecated, reason = "ring has no post-quantum key exchange: decision 0122")]
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+fn config_builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>> {
+    ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| Error::internal(format!("configure TLS: {error}")))
 }
 
 type Body = UnsyncBoxBody<Bytes, Error>;
@@ -220,8 +229,9 @@ impl Client {
                 .map_err(|error| Error::invalid(format!("invalid request to {}: {error}", server.origin())))?;
             self.pool.request(request).await.map_err(|error| {
                 // The outer errors name only the stage that failed.
-                let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
-                let cause = causes.last().unwrap_or(&error);
+                let outer: &(dyn std::error::Error + 'static) = &error;
+                let causes = std::iter::successors(Some(outer), |&error| error.source());
+                let cause = describe_failure(causes.last().unwrap_or(outer));
                 match self.route.proxy() {
                     Some(proxy) => failed(server, format_args!("through the proxy {proxy}: {cause}")),
                     None => failed(server, cause),
