@@ -39,8 +39,9 @@ impl Environment {
         Self(names.filter_map(|name| std::env::var(&name).ok().map(|value| (name, value))).collect())
     }
 
+    /// Drops a line end, such as the CR that a shell keeps from a file with CRLF.
     fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str).filter(|value| !value.is_empty())
+        self.0.get(name).map(|value| value.trim_end_matches(['\r', '\n'])).filter(|value| !value.is_empty())
     }
 
     fn region(&self) -> Option<&str> {
@@ -65,15 +66,20 @@ impl Environment {
         if let Some(source) = profile.source(self, region.as_deref())? {
             return Ok((source, region));
         }
+        // As in the AWS tools, a profile without a key may serve only to set the region of a role.
         let role = match Role::container(self)? {
             Some(role) => Some(role),
             None => Role::instance(self)?,
         };
         let missing = || {
-            Error::invalid(
-                "an S3 remote needs a key; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE, or \
-                 AWS_EC2_METADATA_DISABLED=false for the role of this instance",
-            )
+            let in_profile = self.get("AWS_PROFILE").map_or_else(
+                || "AWS_PROFILE".to_owned(),
+                |name| format!("aws_access_key_id and aws_secret_access_key in the profile `{name}`"),
+            );
+            Error::invalid(format!(
+                "an S3 remote needs a key; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or {in_profile}, or \
+                 AWS_EC2_METADATA_DISABLED=false for the role of this instance"
+            ))
         };
         Ok((Source::Role(role.ok_or_else(missing)?), region))
     }

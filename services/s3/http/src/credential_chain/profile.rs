@@ -14,6 +14,11 @@ pub(super) struct Profile {
     settings: BTreeMap<String, String>,
 }
 
+/// `aws configure` quotes a profile name that has a space, in the file `config` only.
+fn unquote(name: &str) -> &str {
+    ['"', '\''].into_iter().find_map(|quote| name.strip_prefix(quote)?.strip_suffix(quote)).unwrap_or(name)
+}
+
 impl Profile {
     /// The profile `AWS_PROFILE`, which must exist. Without that variable, the profile is empty.
     pub fn read(environment: &Environment) -> Result<Self> {
@@ -28,7 +33,7 @@ impl Profile {
             let in_home = environment.get("HOME").map(|home| format!("{home}/.aws/{file}"));
             let Some(path) = environment.get(variable).map(str::to_owned).or(in_home) else { continue };
             let is_selected = |title: &str| match title.strip_prefix("profile ") {
-                Some(rest) => file == "config" && rest.trim() == name,
+                Some(rest) => file == "config" && [rest.trim(), unquote(rest.trim())].contains(&name),
                 None => title == name && (file == "credentials" || name == "default"),
             };
             exists |= profile.add(&read_small_file(&path)?.unwrap_or_default(), is_selected);
@@ -55,7 +60,7 @@ impl Profile {
             if let Some((title, _)) = content.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
                 is_inside = is_selected(title.trim());
                 exists |= is_inside;
-            } else if let Some((name, value)) = content.split_once('=') {
+            } else if let Some((name, value)) = content.split_once(['=', ':']) {
                 if value.is_empty() {
                     group = Some(indentation);
                 } else if is_inside {

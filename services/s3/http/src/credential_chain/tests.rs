@@ -59,6 +59,23 @@ fn the_variables_come_before_the_profiles_and_another_identity_is_never_substitu
     assert!(found(&[("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://outside.test/key")]).contains("expected HTTPS"));
 }
 
+#[test]
+fn quoted_titles_colons_and_carriage_returns_are_accepted() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = "[profile \"q q\"]\naws_access_key_id: a=b\naws_secret_access_key : s\nregion = c:d\n\
+                s3:\n  region: no\n[profile 'no key']\nregion = west\n";
+    std::fs::write(file.path(), text).unwrap();
+    let config = ("AWS_CONFIG_FILE", file.path().to_str().unwrap());
+    assert_eq!(found(&[config, ("AWS_PROFILE", "q q")]), "a=b c:d");
+
+    let keyless = ("AWS_PROFILE", "no key");
+    assert!(found(&[config, keyless]).contains("aws_secret_access_key in the profile `no key`"));
+    assert_eq!(found(&[config, keyless, ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1/key")]), "role west");
+
+    let variables = [("AWS_ACCESS_KEY_ID", "own\r"), ("AWS_SECRET_ACCESS_KEY", "s\r"), ("AWS_REGION", "south\r")];
+    assert_eq!(found(&variables), "own south");
+}
+
 #[tokio::test]
 async fn a_key_is_renewed_after_half_its_lifetime_and_outlasts_an_outage_until_it_expires() {
     let outage = (503, String::new());
