@@ -51,7 +51,7 @@ pub struct Server {
     #[arg(long, value_name = "LOCATION", requires = "passphrase_file", conflicts_with = "convert")]
     pub restore: Option<String>,
     /// Read the passphrase for --restore from this file; an S3 key comes from $AWS_ACCESS_KEY_ID and
-    /// $AWS_SECRET_ACCESS_KEY
+    /// $AWS_SECRET_ACCESS_KEY, an AWS profile or a role
     #[arg(long, value_name = "FILE", requires = "restore")]
     pub passphrase_file: Option<PathBuf>,
     /// Restore the backup of `all` with this id instead of the newest
