@@ -4,4 +4,3 @@ mod certificates;
 mod pem;
 
 pub use certificates::{Certificate, load_acceptor};
-pub use pem::separate_pem_blocks;

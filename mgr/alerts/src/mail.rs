@@ -10,7 +10,7 @@ use async_smtp::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use client::{Error, Result};
 use platform::random_number;
-use s3_http::outbound::{Trust, Url};
+use s3_http::outbound::{Trust, Url, describe_failure};
 use telemetry::clock::wall_clock_now;
 use tokio::{
     io::{self, AsyncBufRead, AsyncRead, AsyncReadExt, AsyncWrite, BufReader},
@@ -168,5 +168,6 @@ async fn connect_and_submit(destination: &Destination, message: &Message<'_>) ->
 pub(crate) async fn send(destination: &Destination, message: &Message<'_>) -> Result<Option<String>> {
     // At the level `debug`, the library would log the command that has the password.
     let outcome = connect_and_submit(destination, message).with_subscriber(NoSubscriber::new()).await;
-    outcome.map_err(|error| Error::retry(format!("mail through {}: {error}", destination.server())))
+    let server = destination.server();
+    outcome.map_err(|error| Error::retry(format!("mail through {server}: {}", describe_failure(&*error))))
 }

@@ -653,10 +653,10 @@ const EXPLANATIONS: &[Explanation] = &[
     },
     Explanation {
         code: "TLS_CERTIFICATE",
-        cause: "A certificate on a managed host is unreadable, not valid, or ends within 14 days or a sixth of its \
-                lifetime, whichever is shorter.",
-        effect: "clients refuse an expired certificate; replace its file",
-        remedy: "Renew the certificate that the detail names.",
+        cause: "A certificate on a managed host does not load with its key, is not valid, or ends within 14 days or a \
+                sixth of its lifetime, whichever is shorter.",
+        effect: "clients refuse an expired certificate, and a daemon does not start with files that do not load",
+        remedy: "Renew or correct the files that the detail names.",
         next: "ika health detail",
         guide: "docs/operating/https.md",
     },
