@@ -104,7 +104,7 @@ pub fn host(arguments: &fleet::Host) -> ExitCode {
 fn run_agent(data: &Path) -> Result<()> {
     daemon::start_log("host", "agent", None, LogFormat::Text)?;
     let agent = hosts::Agent::new(&absolute(data)?, &own_program()?);
-    agent.set_certificate_loader(crate::host_options::load_certificate);
+    agent.set_certificate_loader(host_options::load_certificate);
     let has_lock = tokio::sync::Notify::new();
     let ready = || {
         announce_ready(&format!("the host agent manages {}", agent.directory().display()));
