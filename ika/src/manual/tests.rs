@@ -36,7 +36,8 @@ These commands use Ceph's exit codes, also with `--format json`. The two `osd` c
 | `config-key exists` | the key exists | | | no such key |
 
 PG states count as unknown for about 10 seconds after each change of the cluster map; the exit code is 16 nevertheless if
-the map alone shows that the answer is no. Exit code 2 also reports invalid arguments.
+the map alone shows that the answer is no. A PG whose primary has not reported to the manager is unknown for each
+running OSD that may store it. Exit code 2 also reports invalid arguments.
 `ika help` lists the exit codes of the other commands.
 
 ```sh
