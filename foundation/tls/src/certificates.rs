@@ -179,8 +179,7 @@ fn unusable_pair(error: &rustls::Error, chain_file: &Path, key_file: &Path) -> E
             return invalid_certificate(chain_file, cause);
         }
         rustls::Error::InconsistentKeys(_) => {
-            "the key does not belong to the first certificate in the file; the server's certificate must come first, \
-             before the intermediate certificates"
+            "the key is not that of the first certificate; check the key, and put the server's certificate first"
                 .to_owned()
         }
         _ => error.to_string(),
@@ -272,7 +271,7 @@ NQ==
     fn an_error_says_what_is_expected() {
         let reversed = [OTHER, LEAF].concat();
         for (chain, key, expected) in [
-            (reversed.as_str(), LEAF_KEY, "the server's certificate must come first"),
+            (reversed.as_str(), LEAF_KEY, "check the key, and put the server's certificate first"),
             (LEAF, P521_KEY, "invalid TLS key k: expected RSA"),
             (LEAF_VERSION_1, LEAF_KEY, "invalid TLS certificate c: expected X.509 version 3"),
         ] {

@@ -37,11 +37,11 @@ pub(crate) fn certificate_problems(folder: &Folder, loader: Option<CertificateLo
     for daemon in daemons(folder) {
         let options = options_of(folder, &daemon);
         let Some(path) = path_option(&options, OPTION) else { continue };
-        let problem = loader
-            .and_then(|loader| load_problem(loader, path, &options, host_now))
-            .or_else(|| file_problem(path, (now_ms / 1000).cast_signed()));
-        problems
-            .extend(problem.map(|problem| format!("the certificate {} of {} {problem}", path.display(), daemon.name)));
+        if let Some(error) = loader.and_then(|loader| load_problem(loader, path, &options, host_now)) {
+            problems.push(format!("{} could not start again: {error}", daemon.name));
+        } else if let Some(problem) = file_problem(path, (now_ms / 1000).cast_signed()) {
+            problems.push(format!("the certificate {} of {} {problem}", path.display(), daemon.name));
+        }
     }
     problems
 }
@@ -68,7 +68,7 @@ fn load_problem(loader: CertificateLoader, chain: &Path, options: &[String], hos
         is_denied || changes.any(|metadata| metadata.ctime().abs_diff(host_now) < RENEWAL_SECONDS)
     };
     let is_certain = ![chain, key].into_iter().chain(authorities).any(is_inconclusive);
-    is_certain.then(|| format!("would prevent the daemon's next start: {error:#}"))
+    is_certain.then(|| format!("{error:#}"))
 }
 
 fn file_problem(chain: &Path, now: i64) -> Option<String> {
@@ -169,7 +169,7 @@ K2VwA0EAIuRLgpn6xbONVEA89xld02suhTZg+RPRAIQxKVzvRVQWR1YKOuY0zx/k
         let loader: CertificateLoader = |_, key, _| Err(anyhow::anyhow!("wrong key {}", key.display()));
         let problem = |now| load_problem(loader, file.path(), &["--tls-key=/absent.key".to_owned()], now);
         assert_eq!(problem(changed + 29), None);
-        assert_eq!(problem(changed + 30).unwrap(), "would prevent the daemon's next start: wrong key /absent.key");
+        assert_eq!(problem(changed + 30).unwrap(), "wrong key /absent.key");
     }
 
     #[test]

@@ -105,6 +105,10 @@ async fn a_server_needs_a_trusted_certificate_and_its_key() {
 fn an_unknown_issuer_names_the_remedy() {
     let error = std::io::Error::other(rustls::Error::from(rustls::CertificateError::UnknownIssuer));
     assert!(describe_failure(&error).contains("--ca-file"));
+    let (verifier, name) = (Verifier::new(SAME_SUBJECT, provider()).unwrap(), ServerName::try_from("a.test").unwrap());
+    let now = UnixTime::since_unix_epoch(Duration::from_secs(NOT_BEFORE));
+    let error = verifier.verify_server_cert(&der(SELF_SIGNED), &[], &name, &[], now).unwrap_err();
+    assert!(describe_failure(&error).contains("(CA:TRUE); put that certificate itself in a CA file"), "{error}");
 }
 
 fn verify(trusted: &str, certificate: &str, name: &str, seconds: u64) -> String {
@@ -132,7 +136,7 @@ fn a_trusted_certificate_needs_the_right_name_and_time() {
 
 #[test]
 fn concatenated_files_keep_every_certificate() {
-    for separator in ["\n", "", "\n\u{feff}", "\u{feff}"] {
+    for separator in ["\n", "", "\n\u{feff}", "\u{feff}", "\n  "] {
         let bundle = format!("\u{feff}{}{separator}{SAME_SUBJECT}", SELF_SIGNED.trim_end());
         for certificate in [SELF_SIGNED, SAME_SUBJECT] {
             assert_eq!(verify(&bundle, certificate, "127.0.0.1", NOT_BEFORE), "accepted", "{separator:?}");

@@ -26,8 +26,9 @@ impl Verifier {
     /// Skips the certificates in `pem` that cannot be parsed. `None` if no certificate remains.
     pub fn new(pem: &str, provider: Arc<CryptoProvider>) -> Option<Self> {
         // The parser skips a block that does not begin a line. `cat` produces one from a file with a byte order mark,
-        // and after a file without a final newline.
+        // and after a file without a final newline. Text from a YAML file is indented.
         let pem = pem.replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ");
+        let pem = pem.lines().map(str::trim_start).collect::<Vec<_>>().join("\n");
         let trusted: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
@@ -99,6 +100,11 @@ pub fn describe_failure(failure: &(dyn StdError + 'static)) -> String {
         cause = wrapped;
     }
     let text = match cause.downcast_ref::<Error>() {
+        Some(error) if is_webpki_error(error, "CaUsedAsEndEntity") => {
+            "the server's certificate is self-signed or marked as a certificate authority (CA:TRUE); put that \
+             certificate itself in a CA file, and name that file with an option such as --ca-file, or else with \
+             SSL_CERT_FILE"
+        }
         Some(error) if has_no_chain(error) => {
             "the server's certificate is self-signed or from an unknown certificate authority; put it or the \
              authority's certificate in a CA file, and name that file with an option such as --ca-file, or else with \
