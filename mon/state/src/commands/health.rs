@@ -427,7 +427,7 @@ fn pg_statistics_stale(view: &View<'_>) -> Option<Check> {
     }
     let sentence = match view.digest_age_ms() {
         Some(age_ms) => format!("the manager's PG statistics are {} s old", age_ms / 1000),
-        None => "no manager has sent PG statistics since the last monitor election".to_owned(),
+        None => "no manager has sent PG statistics since the last monitor election or change of managers".to_owned(),
     };
     let summary = format!("state of {} pgs unknown", view.pg_count());
     Some(Check::new("MGR_DIGEST_STALE", Severity::Warning, summary, vec![sentence]))
