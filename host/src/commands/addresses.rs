@@ -21,7 +21,7 @@ use crate::{
         stop::{clear_stopped, is_marked_stopped, stop_selected},
     },
     directory::{
-        folder::{Folder, managed},
+        folder::{Folder, managed, when_unlocked},
         mode::HostState,
         plan::{Daemon, Role, daemons, fixed_address},
     },
@@ -39,7 +39,7 @@ pub async fn set_address(
     monitors: &[SocketAddr],
     progress: Progress<'_>,
 ) -> Result<(IpAddr, Vec<SocketAddr>)> {
-    let mut folder = Folder::open(data)?;
+    let mut folder = when_unlocked(|| Folder::open(data)).await?;
     if managed(&folder)?.state == HostState::Removed {
         bail!(Error::invalid("this host has been removed from its cluster"));
     }

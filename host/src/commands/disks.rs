@@ -34,7 +34,7 @@ use crate::{
     },
     directory::{
         added_osds::{AddedOsd, GROWING, Medium, check_new_device},
-        folder::{Folder, Locked},
+        folder::{Folder, Locked, when_unlocked},
         plan::{Daemon, simulated_host, uses_systemd},
     },
     startup::sequence::start_agent,
@@ -106,7 +106,7 @@ impl DiskPlan {
 
     /// Makes a plan with options for the new disk. The replacement of an encrypted OSD is always encrypted.
     pub async fn make_with(options: DiskOptions, storage: &StorageOptions) -> Result<Self> {
-        let (folder, osd) = (Folder::open(&options.data)?, options.osd);
+        let (folder, osd) = (when_unlocked(|| Folder::open(&options.data)).await?, options.osd);
         let stored = folder.config();
         let name = options.name.clone().unwrap_or_else(|| stored.name.clone());
         let config = Config { name, keyring: options.keyring.clone().or_else(|| stored.keyring.clone()), ..stored };

@@ -14,7 +14,7 @@ use crate::{
         stop::{running_daemons, stop_selected},
     },
     directory::{
-        folder::{Folder, managed},
+        folder::{Folder, managed, when_unlocked},
         plan::{Daemon, Role, daemons, standard_arguments},
     },
 };
@@ -69,7 +69,7 @@ fn example_of(folder: &Folder, target: &str) -> Result<Daemon> {
 pub async fn restart_daemons(data: &Path, program: &Path, names: &[String], progress: Progress<'_>) -> Result<()> {
     let mut launcher = Launcher::new(program, progress);
     for name in names {
-        let folder = Folder::open(data)?;
+        let folder = when_unlocked(|| Folder::open(data)).await?;
         stop_selected(&folder, |other| other == name).await?;
         launcher.start(&folder, READY_TIMEOUT, |daemon| daemon.name == *name).await;
         launcher.report.check()?;

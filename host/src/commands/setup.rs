@@ -25,7 +25,7 @@ use crate::{
     },
     directory::{
         added_osds::{Medium, WantedOsds, check_new_device},
-        folder::{DEFAULT_ROLES, Folder, Topology, managed},
+        folder::{DEFAULT_ROLES, Folder, Topology, managed, when_unlocked},
         mode::{HostRole, HostState, Managed, Mode},
         plan::{Daemon, service},
     },
@@ -263,7 +263,7 @@ async fn open_existing(
         plan.describe().iter().for_each(|line| launcher.say(line));
         return plan.check().map(|()| None);
     }
-    let mut folder = Folder::open(&options.data)?;
+    let mut folder = when_unlocked(|| Folder::open(&options.data)).await?;
     if more.roles.is_some() || more.automatic_roles {
         let marker = folder.path().join(DEFAULT_ROLES);
         if marker.exists() {

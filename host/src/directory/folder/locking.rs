@@ -9,9 +9,12 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
+use telemetry::clock::boot_clock_now;
 
 /// How long the lock of a folder is waited for: longer than a killed process takes to end, shorter than patience.
 pub(crate) const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
+/// How long an operator's command waits for a step of the host agent, which holds the lock while it stops a daemon.
+const STEP_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The error of opening a cluster directory that another process has locked.
 #[derive(Debug)]
@@ -38,6 +41,19 @@ pub(super) fn lock(path: &Path) -> Result<File> {
     match waiting.recv_timeout(LOCK_WAIT_MAX) {
         Ok(file) => file.with_context(|| format!("lock {}", name.display())),
         Err(_) => bail!(Locked(path.to_owned())),
+    }
+}
+
+/// Repeats `open` while it fails with [`Locked`], for up to a minute.
+pub(crate) async fn when_unlocked<T>(mut open: impl FnMut() -> Result<T>) -> Result<T> {
+    let deadline = boot_clock_now() + STEP_WAIT_MAX;
+    loop {
+        match open() {
+            Err(error) if error.is::<Locked>() && boot_clock_now() < deadline => {}
+            opened => return opened,
+        }
+        // Each attempt has waited. This only lets the caller handle a signal.
+        tokio::task::yield_now().await;
     }
 }
 

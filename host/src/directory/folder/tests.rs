@@ -43,6 +43,15 @@ fn a_folder_is_made_once_and_found_again() {
     assert_eq!(folder.monitors().map(|(name, address)| (name.to_owned(), address)).collect::<Vec<_>>(), monitors);
 }
 
+#[tokio::test]
+async fn a_command_waits_for_a_step_that_outlasts_one_attempt() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut step = Some(Folder::open_or_make(directory.path(), &TOPOLOGY).unwrap());
+    let open = || Folder::open(directory.path()).inspect_err(|_| drop(step.take()));
+    assert_eq!(when_unlocked(open).await.unwrap().topology(), TOPOLOGY);
+    assert!(step.is_none());
+}
+
 #[test]
 fn a_folder_in_use_and_a_folder_of_others_are_refused() {
     let place = tempfile::tempdir().expect("a temporary folder");
