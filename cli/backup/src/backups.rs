@@ -451,12 +451,17 @@ mod tests {
         command: Command,
     }
 
+    /// Also returns the repository's location and the path of its passphrase file.
+    async fn create_repository(directory: &Path) -> Result<(Arc<Repository>, [String; 2])> {
+        let [location, passphrase] = ["safe", "passphrase"].map(|name| format!("{}/{name}", directory.display()));
+        std::fs::write(&passphrase, "secret").unwrap();
+        Ok((Repository::create(Arc::new(Directory::new(&location)), "secret").await?, [location, passphrase]))
+    }
+
     #[tokio::test]
     async fn the_local_clock_does_not_expire_the_uploads_of_a_failed_backup() -> Result<()> {
         let scratch = tempfile::tempdir().unwrap();
-        let [location, passphrase] = ["safe", "passphrase"].map(|name| format!("{}/{name}", scratch.path().display()));
-        std::fs::write(&passphrase, "secret").unwrap();
-        let repository = Repository::create(Arc::new(Directory::new(&location)), "secret").await?;
+        let (repository, [location, passphrase]) = create_repository(scratch.path()).await?;
         let lock = repository.lock(LockKind::Shared).await?;
         let mut writer = Writer::new(&lock);
         writer.announce(String::new(), "/bucket/a".to_owned(), Timestamp::from_milliseconds(0));
@@ -492,9 +497,7 @@ mod tests {
     #[tokio::test]
     async fn the_verification_of_a_run_covers_the_backups_of_its_sources() -> Result<()> {
         let scratch = tempfile::tempdir().unwrap();
-        let [location, passphrase] = ["safe", "passphrase"].map(|name| format!("{}/{name}", scratch.path().display()));
-        std::fs::write(&passphrase, "secret").unwrap();
-        let repository = Repository::create(Arc::new(Directory::new(&location)), "secret").await?;
+        let (repository, [location, passphrase]) = create_repository(scratch.path()).await?;
         let lock = repository.lock(LockKind::Shared).await?;
         let writer = Writer::new(&lock);
         let setup = json!({ "settings": [], "keys": {}, "pools": {}, "file_systems": {}, "clients": {}, "jobs": {} });
