@@ -8,6 +8,7 @@ mod autoscale;
 mod availability;
 mod bytes;
 mod cluster_network;
+mod former_weights;
 mod golden;
 mod gray;
 mod health;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use map::{ClusterMap, PgCondition, Pool, views};
+use map::{ClusterMap, PgCondition, Pool, Weight, views};
 use protection::{Copies, Verdict};
 use replies::osd::{Latencies, OsdMetadata, OsdPerf, OsdStat, PerfInfo, PerfInfos};
 use serde_json::json;
@@ -63,7 +63,8 @@ pub(super) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let mut dump = json!(views::osd_dump(view.map.map()));
     dump["pools"] = json!(super::pool::details(view.map.map()));
     dump["erasure_code_profiles"] = json!(super::erasure_profiles::all(view.map.map())?);
-    for (row, osd) in items(&mut dump["osd_xinfo"]).zip(view.map.osds.keys()) {
+    for (row, (osd, state)) in items(&mut dump["osd_xinfo"]).zip(&view.map.osds) {
+        row["old_weight"] = json!(super::former_weights::of(view, *osd, state).map_or(0.0, Weight::as_fraction));
         // An OSD has none of the feature bits of Ceph's protocol.
         row["features"] = 0.into();
         row["laggy_probability"] = json!(failure::lagginess(view.now, view.memory, *osd));

@@ -7,7 +7,7 @@ use types::{Error, OsdId, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, osd_look,
+    Arguments, former_weights, osd_look,
     view::{View, answer_status},
 };
 use crate::{draft::Draft, hierarchy};
@@ -25,14 +25,15 @@ fn join(sentences: &[String]) -> CommandAnswer {
     answer_status(sentences.join(". "))
 }
 
-pub(super) fn out(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+pub(super) fn out(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let mut done = Vec::new();
     for osd in arguments.osds("ids") {
-        let state = osd_state(draft, *osd)?;
+        let state = osd_state(draft, *osd)?.clone();
         if !state.is_in() && state.weight_before_out.is_none() {
             done.push(format!("osd.{osd} is already out"));
             continue;
         }
+        former_weights::record(view, draft, *osd, &state);
         // Taken out by hand: it stays out when it boots.
         draft.change(Change::OsdWeight { osd: *osd, weight: Weight::ZERO, weight_before_out: None })?;
         done.push(format!("marked out osd.{osd}"));
@@ -40,7 +41,7 @@ pub(super) fn out(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Res
     Ok(join(&done))
 }
 
-pub(super) fn mark_in(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+pub(super) fn mark_in(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let mut done = Vec::new();
     for osd in arguments.osds("ids") {
         let state = osd_state(draft, *osd)?;
@@ -48,7 +49,8 @@ pub(super) fn mark_in(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
             done.push(format!("osd.{osd} is already in"));
             continue;
         }
-        let weight = state.weight_before_out.unwrap_or(Weight::ONE);
+        let weight = former_weights::of(view, *osd, state).unwrap_or(Weight::ONE);
+        former_weights::forget(view, draft, *osd);
         draft.change(Change::OsdWeight { osd: *osd, weight, weight_before_out: None })?;
         done.push(format!("marked in osd.{osd}"));
     }
@@ -106,6 +108,7 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
             )));
         }
         draft.change(Change::OsdRemove { osd: *osd })?;
+        former_weights::forget(view, draft, *osd);
         super::remove_entity(view.state, draft, &types::EntityName::osd(*osd));
         done.push(format!("removed osd.{osd}"));
     }
@@ -139,6 +142,7 @@ pub(super) fn purge(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
         check_is_down(draft, osd)?;
         check_safe_to_destroy(view, arguments, osd)?;
         draft.change(Change::OsdRemove { osd })?;
+        former_weights::forget(view, draft, osd);
         super::remove_entity(view.state, draft, &types::EntityName::osd(osd));
     }
     if hierarchy::contains_osd(&draft.map().crush, osd) {
@@ -149,9 +153,10 @@ pub(super) fn purge(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
     Ok(answer_status(format!("purged osd.{osd}")))
 }
 
-pub(super) fn reweight(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+pub(super) fn reweight(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (osd, weight) = (arguments.osd("id"), Weight(arguments.decimal("weight")));
     osd_state(draft, osd)?;
+    former_weights::forget(view, draft, osd);
     draft.change(Change::OsdWeight { osd, weight, weight_before_out: None })?;
     Ok(answer_status(format!("reweighted osd.{osd} to {} ({:x})", share(weight), weight.0)))
 }

@@ -43,6 +43,11 @@ pub(crate) fn keeps_out(state: &State, osd: OsdId) -> bool {
     recorded(state).is_ok_and(|weights| weights.get(&osd) == Some(&0))
 }
 
+/// Whether the OSD's weight is the planner's. Health reports a damaged record.
+pub(crate) fn is_lowered(view: &View<'_>, osd: OsdId) -> bool {
+    lowered(view).is_ok_and(|weights| weights.contains_key(&osd))
+}
+
 /// The weights that the planner has lowered, without those that have been changed since.
 fn lowered(view: &View<'_>) -> Result<LoweredWeights> {
     let mut lowered = recorded(view.state)?;

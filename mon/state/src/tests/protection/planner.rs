@@ -245,6 +245,18 @@ fn a_filled_disk_keeps_a_weight_that_is_needed_or_the_operators() {
 }
 
 #[test]
+fn osd_in_does_not_restore_a_weight_of_the_planner() {
+    let mut fleet = with_a_filled_disk(&[1; 4]);
+    assert_eq!(fleet.eighths(1), 0);
+    fleet.capacities[1] = 50 * GIB;
+    assert_eq!(fleet.eighths(1), 4);
+    fleet.run("osd out 1");
+    fleet.capacities[1] = 100 * GIB;
+    fleet.run("osd in 1");
+    assert_eq!(fleet.eighths(1), 8);
+}
+
+#[test]
 fn the_verdict_states_that_an_unidentified_file_system_is_taken_for_a_disk() {
     let mut fleet = Fleet::server(&[1], &[1, 1]);
     fleet.settle();
