@@ -41,7 +41,7 @@ pub(crate) async fn run(
                         Some(given) => {
                             let mut key = s3::VaultKey::default();
                             (key.url, key.token_file) = given;
-                            key.authorities = ca_file.as_deref().map(client::read_text_file).transpose()?;
+                            key.authorities = ca_file.as_deref().map(client::read_pem_file).transpose()?;
                             s3.move_master_key(Some(key)).await
                         }
                         None if no_vault => s3.move_master_key(None).await,

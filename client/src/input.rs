@@ -30,6 +30,16 @@ pub fn read_text_input(path: &Path) -> Result<String> {
     if path == Path::new("-") { decode(&read_input(path)?, "standard input") } else { read_text_file(path) }
 }
 
+/// Reads certificates or a private key as [`read_text_file`] does. The error for a DER file says how to convert it.
+pub fn read_pem_file(path: &Path) -> Result<String> {
+    decode_pem(&read_file(path)?, path)
+}
+
+/// Reads a PEM file as [`read_pem_file`] does, or standard input if the path is `-`.
+pub fn read_pem_input(path: &Path) -> Result<String> {
+    decode_pem(&read_input(path)?, path)
+}
+
 /// Reads a file, or standard input if the path is `-`, without decoding it. The limit is [`INPUT_BYTES_MAX`].
 pub fn read_input(path: &Path) -> Result<Vec<u8>> {
     if path == Path::new("-") { read_bounded(io::stdin().lock(), "standard input") } else { read_file(path) }
@@ -78,6 +88,18 @@ fn decode(bytes: &[u8], name: impl Display) -> Result<String> {
     decode_text(bytes).map_err(|error| error.context(name))
 }
 
+fn decode_pem(bytes: &[u8], path: &Path) -> Result<String> {
+    const DER_SEQUENCE: u8 = 0x30;
+    let path = path.display();
+    decode(bytes, &path).map_err(|error| match bytes.first() {
+        Some(&DER_SEQUENCE) => Error::invalid(format!(
+            "invalid file {path}: expected PEM text, not a binary format; convert a DER certificate with `openssl x509 \
+             -inform der -in {path}`, and a DER key with `openssl pkey`"
+        )),
+        _ => error,
+    })
+}
+
 fn unreadable(name: impl Display, error: &io::Error) -> Error {
     Error::invalid(format!("read {name}: {error}"))
 }
@@ -97,6 +119,14 @@ mod tests {
             assert_eq!(read_text_line(&saved[..], "input").unwrap(), "pass \u{10a}word");
         }
         assert!(read_text_line(&b"caf\xe9\n"[..], "the password").unwrap_err().message.starts_with("the password: "));
+    }
+
+    #[test]
+    fn only_a_der_file_gets_the_advice_to_convert_it() {
+        let message = |bytes: &[u8]| decode_pem(bytes, Path::new("ca")).unwrap_err().message;
+        assert!(message(b"\x30\x82\x01\x2c\x30").contains("`openssl x509 -inform der -in ca`"));
+        assert!(message(b"# caf\xe9\n").ends_with("save the file as UTF-8"));
+        assert_eq!(decode_pem(b"0 s:CN=a\r\n", Path::new("ca")).unwrap(), "0 s:CN=a\n");
     }
 
     #[test]

@@ -75,7 +75,9 @@ pub use deprecated::{
 };
 pub use fencing::{ClientId, Epoch};
 pub use file::ObjectFile;
-pub use input::{INPUT_BYTES_MAX, read_input, read_text_file, read_text_input, read_text_line};
+pub use input::{
+    INPUT_BYTES_MAX, read_input, read_pem_file, read_pem_input, read_text_file, read_text_input, read_text_line,
+};
 pub use listing::Slice;
 pub use object::{Object, ObjectStat};
 pub use operation::{OpBuilder, RESERVE_OPERATION_BYTES_MAX};

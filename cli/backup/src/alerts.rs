@@ -6,14 +6,13 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use client::{Result, read_text_input};
+use client::{Result, read_pem_input, read_text_input};
 use mgr_alerts::{Alerts, Destination, Kind, Listed};
 use serde_json::json;
 
 use crate::{
     arguments::Family,
     invocation::Invocation,
-    remotes::read_ca_file,
     text::{or_dash, table},
 };
 
@@ -85,7 +84,7 @@ impl Add {
         let mut destination = Destination::new(&url, self.kind);
         (destination.to, destination.from, destination.user) = (self.to.clone(), self.from.clone(), self.user.clone());
         destination.password = self.password_file.as_deref().map(read_line).transpose()?;
-        destination.authorities = self.ca_file.as_deref().map(read_ca_file).transpose()?;
+        destination.authorities = self.ca_file.as_deref().map(read_pem_input).transpose()?;
         (destination.delay, destination.every) = (self.delay, self.every);
         Ok(destination)
     }

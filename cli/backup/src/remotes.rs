@@ -9,7 +9,7 @@ use std::{
 
 use backup::{Remote, Remotes};
 use backup_repository::{Id, Repository};
-use client::{Config, Error, ErrorKind, Result, read_input, read_text_input};
+use client::{Config, Error, ErrorKind, Result, read_pem_input, read_text_input};
 use serde_json::json;
 
 use crate::{
@@ -35,21 +35,12 @@ pub(crate) fn read_passphrase(Secrets { passphrase_file, .. }: &Secrets) -> Resu
     Ok(passphrase.to_owned())
 }
 
-pub(crate) fn read_ca_file(path: &Path) -> Result<String> {
-    types::decode_text(&read_input(path)?).map_err(|_| {
-        let path = path.display();
-        Error::invalid(format!(
-            "invalid CA file {path}: expected PEM text; convert a DER file with `openssl x509 -inform der -in {path}`"
-        ))
-    })
-}
-
 pub(crate) fn remote_at(location: &str, passphrase: &str, Secrets { region, ca_file, .. }: &Secrets) -> Result<Remote> {
     if location.starts_with("s3:") {
         let mut remote = Remote::new(location, passphrase);
         remote.find_key()?;
         remote.region = region.clone().or(remote.region.take());
-        remote.authorities = ca_file.as_deref().map(read_ca_file).transpose()?;
+        remote.authorities = ca_file.as_deref().map(read_pem_input).transpose()?;
         return Ok(remote);
     }
     if region.is_some() || ca_file.is_some() {

@@ -82,7 +82,7 @@ pub(super) async fn destination(s3: &Administration, command: S3DestinationComma
     };
     match command {
         S3DestinationCommand::Allow { purpose, url, ca_file } => {
-            let authorities = ca_file.as_deref().map(client::read_text_file).transpose()?;
+            let authorities = ca_file.as_deref().map(client::read_pem_file).transpose()?;
             s3.destinations().allow(purpose_of(purpose), &url, authorities).await?;
             console.remark(&format!("allowed {url}"));
         }
@@ -115,7 +115,7 @@ pub(super) fn source(
 ) -> Result<ImportSource> {
     let mut source = ImportSource::default();
     (source.endpoint, source.region) = (endpoint, region);
-    source.authorities = ca_file.map(client::read_text_file).transpose()?;
+    source.authorities = ca_file.map(client::read_pem_file).transpose()?;
     if let Some((access, path)) = key {
         let text = client::read_text_input(&path)?;
         let mut lines = text.lines().filter(|line| !line.is_empty()).map(str::to_owned);

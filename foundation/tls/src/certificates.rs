@@ -1,22 +1,19 @@
 //! Loads certificates and keys from PEM files, and reloads them when the files change.
 
 use std::{
-    fs::File,
-    io::Read,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, Once, PoisonError},
     time::Duration,
 };
 
-use client::{Error, Result, read_text_file};
+use client::{Error, Result, read_pem_file};
 use rustls::{
     RootCertStore, ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
     server::WebPkiClientVerifier,
 };
 use tokio_rustls::TlsAcceptor;
-
-use crate::pem::separate_pem_blocks;
+use types::separate_pem_blocks;
 
 /// How often the files are compared with the certificate in use.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
@@ -99,24 +96,7 @@ pub fn load_acceptor(chain_file: &Path, key_file: &Path, client_authorities: Opt
 }
 
 fn read_pair(chain_file: &Path, key_file: &Path) -> Result<[String; 2]> {
-    Ok([read_pem(chain_file, "x509")?, read_pem(key_file, "pkey")?])
-}
-
-/// `converter` is the `openssl` subcommand that converts the file from DER.
-fn read_pem(file: &Path, converter: &str) -> Result<String> {
-    const DER_SEQUENCE: [u8; 1] = [0x30];
-    read_text_file(file).map_err(|error| {
-        let mut first = [0];
-        let has_byte = file.is_file() && File::open(file).and_then(|mut open| open.read_exact(&mut first)).is_ok();
-        if !has_byte || first != DER_SEQUENCE {
-            return error;
-        }
-        let file = file.display();
-        Error::invalid(format!(
-            "invalid TLS file {file}: expected PEM text, not a binary format; convert a DER file with `openssl \
-             {converter} -inform der -in {file} -out {file}.pem`"
-        ))
-    })
+    Ok([read_pem_file(chain_file)?, read_pem_file(key_file)?])
 }
 
 fn server_config(
@@ -127,7 +107,7 @@ fn server_config(
 ) -> Result<ServerConfig> {
     // The host agent loads the files at every report.
     static WARNING: Once = Once::new();
-    let authorities = client_authorities.map(|file| read_pem(file, "x509")).transpose()?;
+    let authorities = client_authorities.map(read_pem_file).transpose()?;
     let build = |prepare: fn(&str) -> String| {
         let texts = [prepare(&texts[0]), prepare(&texts[1])];
         let authorities = authorities.as_deref().map(prepare);

@@ -22,6 +22,7 @@ mod flags;
 mod id;
 pub mod limits;
 mod object;
+mod pem;
 mod pg;
 mod pool_names;
 mod record;
@@ -44,6 +45,7 @@ pub use id::{
     RequestId, SnapshotId, StoreUuid, Uuid, VolumeId,
 };
 pub use object::{Cursor, GENERATION_NONE, ObjectId, ObjectName, ShardId};
+pub use pem::separate_pem_blocks;
 pub use pg::{PgId, PgRange, ShardedPgId, stable_modulo};
 pub use pool_names::JOBS_POOL;
 pub use record::RecordFormat;

@@ -94,9 +94,10 @@ fn problem_of(pem: &str, now: i64) -> Option<String> {
 
 /// `notBefore` and `notAfter` (RFC 5280, section 4.1).
 fn validity(pem: &str) -> Option<[DateTime; 2]> {
-    let uncommented: String = pem.lines().filter_map(|line| line.split('#').next()).collect();
-    let (_, rest) = uncommented.split_once("-----BEGIN CERTIFICATE-----")?;
-    let der = STANDARD.decode(rest.split('-').next()?.split_whitespace().collect::<String>()).ok()?;
+    let pem = types::separate_pem_blocks(pem);
+    let lines = pem.lines().skip_while(|line| !line.starts_with("-----BEGIN CERTIFICATE-----")).skip(1);
+    let body: String = lines.take_while(|line| !line.starts_with('-')).flat_map(str::split_whitespace).collect();
+    let der = STANDARD.decode(body).ok()?;
     // `Raw` accepts the long serial numbers that TLS clients accept.
     let certificate = CertificateInner::<Raw>::from_der(&der).ok()?;
     let period = certificate.tbs_certificate().validity();

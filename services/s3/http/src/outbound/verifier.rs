@@ -25,10 +25,7 @@ pub(super) struct Verifier {
 impl Verifier {
     /// Skips the certificates in `pem` that cannot be parsed. `None` if no certificate remains.
     pub fn new(pem: &str, provider: Arc<CryptoProvider>) -> Option<Self> {
-        // The parser skips a block that does not begin a line. `cat` produces one from a file with a byte order mark,
-        // and after a file without a final newline. Text from a YAML file is indented.
-        let pem = pem.replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ");
-        let pem = pem.lines().map(str::trim_start).collect::<Vec<_>>().join("\n");
+        let pem = types::separate_pem_blocks(pem);
         let trusted: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());

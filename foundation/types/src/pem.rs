@@ -6,7 +6,7 @@ const BEGIN: &str = "-----BEGIN ";
 ///
 /// `cat` produces such text from a file with a byte order mark or without a final newline. Byte order marks and
 /// indentation are dropped. A marker after a `#` on its line is a comment, and stays one.
-pub(crate) fn separate_pem_blocks(text: &str) -> String {
+pub fn separate_pem_blocks(text: &str) -> String {
     let mut separated = String::with_capacity(text.len());
     for line in text.replace('\u{feff}', "").split_inclusive(['\n', '\r']) {
         let line = line.trim_start_matches([' ', '\t']);
