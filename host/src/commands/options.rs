@@ -14,7 +14,7 @@ use crate::{
         stop::{running_daemons, stop_selected},
     },
     directory::{
-        folder::{Folder, managed, when_unlocked},
+        folder::{Folder, block_until_unlocked, managed, when_unlocked},
         plan::{Daemon, Role, daemons, standard_arguments},
     },
 };
@@ -35,7 +35,7 @@ pub fn set_daemon_options(
     options: &[String],
     check: impl FnOnce(Vec<OsString>) -> Result<()>,
 ) -> Result<Vec<String>> {
-    let mut folder = Folder::open(data)?;
+    let mut folder = block_until_unlocked(|| Folder::open(data))?;
     managed(&folder)?;
     // The options of a daemon that has left the host can still be removed.
     if !options.is_empty() || !folder.options().contains_key(target) {

@@ -48,7 +48,7 @@ use crate::{
     },
     directory::{
         added_osds::{GROWING, GROWING_BYTES_MIN},
-        folder::{DEFAULT_ROLES, Folder, Listeners, Topology, managed},
+        folder::{DEFAULT_ROLES, Folder, Listeners, Topology, block_until_unlocked, managed, when_unlocked},
         mode::{HostRole, HostState, Managed, Mode},
         ownership::{check_address_unserved, check_owner},
         plan::{Daemon, Role, daemons, service, unlisted_agent},
@@ -252,7 +252,8 @@ impl Server {
     /// Brings `ika.toml` in line with the options, the directories and the host's addresses. No daemon runs afterwards.
     async fn prepare(&self, launcher: &mut Launcher<'_>) -> Result<Folder> {
         let options = &self.options;
-        let mut folder = Folder::open_if_made(self.directory())?.map_or_else(|| self.create(launcher), Ok)?;
+        let existing = when_unlocked(|| Folder::open_if_made(self.directory())).await?;
+        let mut folder = existing.map_or_else(|| self.create(launcher), Ok)?;
         for name in ["run", "log"] {
             fs::create_dir_all(folder.path().join(name)).with_context(|| format!("create the directory `{name}`"))?;
         }
@@ -357,7 +358,7 @@ impl Server {
 
     /// Adds a role to those that the server has chosen, for [`Self::enable_services`].
     pub fn add_role(&self, role: HostRole) -> Result<()> {
-        add_role(&mut Folder::open(self.directory())?, role)
+        add_role(&mut block_until_unlocked(|| Folder::open(self.directory()))?, role)
     }
 
     /// Gives a new server its roles without waiting for the planner. The agent then starts their daemons.

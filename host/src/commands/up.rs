@@ -19,7 +19,12 @@ use crate::{
         ready::{health_warnings, provide_pool, wait_for_health, wait_for_manager},
         stop::running_daemons,
     },
-    directory::{folder::Folder, mode::Mode, ownership::check_address_unserved, plan::Role},
+    directory::{
+        folder::{Folder, when_unlocked},
+        mode::Mode,
+        ownership::check_address_unserved,
+        plan::Role,
+    },
     startup::{
         bootstrap::provide_dashboard_password,
         sequence::{Quorum, start_agent, start_monitors, start_osds},
@@ -126,7 +131,8 @@ pub async fn launch_with(
 ) -> Result<Launched> {
     let code = more.erasure;
     let options = &code.map_or_else(|| Ok(options.clone()), |code| code.fit(options))?;
-    let (mut folder, _) = Folder::open_or_make(&options.data, &wanted_topology(options)?)?;
+    let topology = wanted_topology(options)?;
+    let (mut folder, _) = when_unlocked(|| Folder::open_or_make(&options.data, &topology)).await?;
     let data = options.data.display();
     match folder.mode() {
         Mode::Simulated(_) => {}

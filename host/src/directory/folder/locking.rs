@@ -10,6 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use telemetry::clock::boot_clock_now;
+use types::Time;
 
 /// How long the lock of a folder is waited for: longer than a killed process takes to end, shorter than patience.
 pub(crate) const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -44,20 +45,65 @@ pub(super) fn lock(path: &Path) -> Result<File> {
     }
 }
 
-/// Repeats `open` while it fails with [`Locked`], for up to a minute.
+/// Repeats `open` while it fails with [`Locked`], for up to a minute. Every command of an operator opens through this.
 pub(crate) async fn when_unlocked<T>(mut open: impl FnMut() -> Result<T>) -> Result<T> {
-    let deadline = boot_clock_now() + STEP_WAIT_MAX;
+    let mut wait = Wait::begin(STEP_WAIT_MAX);
     loop {
-        match open() {
-            Err(error) if error.is::<Locked>() && boot_clock_now() < deadline => {}
-            opened => return opened,
+        if let Some(opened) = wait.outcome(open()) {
+            return opened;
         }
         // Each attempt has waited. This only lets the caller handle a signal.
         tokio::task::yield_now().await;
     }
 }
 
+/// [`when_unlocked`] for a command that is not asynchronous.
+pub(crate) fn block_until_unlocked<T>(mut open: impl FnMut() -> Result<T>) -> Result<T> {
+    let mut wait = Wait::begin(STEP_WAIT_MAX);
+    loop {
+        if let Some(opened) = wait.outcome(open()) {
+            return opened;
+        }
+    }
+}
+
+struct Wait {
+    deadline: Time,
+    is_announced: bool,
+}
+
+impl Wait {
+    fn begin(limit: Duration) -> Self {
+        Self { deadline: boot_clock_now() + limit, is_announced: false }
+    }
+
+    /// `None` if the caller must try again.
+    fn outcome<T>(&mut self, attempt: Result<T>) -> Option<Result<T>> {
+        let locked = attempt.as_ref().err().and_then(|error| error.downcast_ref::<Locked>());
+        let Some(Locked(path)) = locked.filter(|_| boot_clock_now() < self.deadline) else { return Some(attempt) };
+        if !std::mem::replace(&mut self.is_announced, true) {
+            tracing::warn!("waiting for another process that is changing {}", path.display());
+        }
+        None
+    }
+}
+
 /// Whether a command is changing the cluster directory. It does not wait, and causes no event for the agent.
 pub(crate) fn is_locked(path: &Path) -> bool {
     File::open(path.join("lock")).is_ok_and(|file| matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lock_is_waited_for_and_only_until_the_limit() {
+        let locked = || Err::<(), _>(Locked("data".into()).into());
+        let mut wait = Wait::begin(STEP_WAIT_MAX);
+        assert!(wait.outcome(locked()).is_none());
+        assert!(wait.outcome::<()>(Err(anyhow::anyhow!("no ika.toml"))).unwrap().is_err());
+        let error = Wait::begin(Duration::ZERO).outcome(locked()).unwrap().unwrap_err();
+        assert!(error.to_string().ends_with("try again when it has finished"), "{error}");
+    }
 }
