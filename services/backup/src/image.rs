@@ -12,6 +12,7 @@ use block::{
     CreateOptions, DiffOptions, Group, INCOMPLETE_KEY, INCOMPLETE_SUFFIX, Image, ImageSpec, Images, OpenOptions,
     SnapshotKind, is_state_key, nonzero_runs,
 };
+use block_transfer::StagedImage;
 use client::{Cluster, Error, ErrorCode, ErrorKind, Result};
 use futures::{TryStreamExt, future::try_join_all};
 use serde::{Deserialize, Serialize};
@@ -207,7 +208,7 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, spec: &I
     }
     let new = staged.image();
     let replace = async {
-        let swapped = async { swap(&images, &spec.image, new, is_replaceable().await?).await }.await;
+        let swapped = async { swap(&images, &spec.image, &staged, is_replaceable().await?).await }.await;
         let stays = format!("replace the old image; `{}` stays, and the next restore continues it", new.spec());
         let (old_id, group) = swapped.map_err(|error| error.context(stays))?;
         let mut notes = Vec::from_iter(old_id.map(|id| format!("the former image is in the trash as {id}")));
@@ -230,12 +231,13 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, spec: &I
 /// in the trash unless `is_taken`.
 ///
 /// `new` keeps its staged name and its mark until the last step, so the next restore can tell it from a user's image.
-async fn swap(images: &Images, name: &str, new: &Image, is_taken: bool) -> Result<(Option<String>, Option<Group>)> {
-    new.flush().await?;
-    let staged = new.spec();
-    if images.id_of(&staged.image).await? != new.id() {
-        return Err(Error::not_found(format!("image `{staged}` was replaced during the restore")));
-    }
+async fn swap(
+    images: &Images,
+    name: &str,
+    new: &StagedImage,
+    is_taken: bool,
+) -> Result<(Option<String>, Option<Group>)> {
+    new.prepare_rename().await?;
     let old_id = if is_taken {
         Some(images.id_of(name).await?)
     } else {
@@ -248,12 +250,12 @@ async fn swap(images: &Images, name: &str, new: &Image, is_taken: bool) -> Resul
     };
     // First, so that the image with the name is in the group wherever this is interrupted.
     if let Some(group) = &group {
-        group.add_image(images, new.id()).await?;
+        group.add_image(images, new.image().id()).await?;
     }
     if is_taken {
         images.trash_move(name, Duration::ZERO).await?;
     }
-    images.rename(&staged.image, name).await.map(|()| (old_id, group))
+    images.rename(&new.image().spec().image, name).await.map(|()| (old_id, group))
 }
 
 async fn group_of(images: &Images, id: &str) -> Result<Option<Group>> {

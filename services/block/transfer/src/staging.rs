@@ -68,14 +68,23 @@ impl StagedImage {
         named.and(self.image.close().await)
     }
 
-    /// In this order, because no later transfer may touch an image with the staged name and without the mark.
-    async fn rename_and_unmark(&self) -> Result<()> {
+    /// Makes the image durable, and checks that it still has the staged name. [`Self::commit`] includes this.
+    ///
+    /// # Errors
+    /// `NotFound` if another transfer has replaced the image.
+    pub async fn prepare_rename(&self) -> Result<()> {
         self.image.flush().await?;
         let spec = self.image.spec();
         if self.images.id_of(&spec.image).await? != self.image.id() {
             return Err(Error::not_found(format!("image `{spec}` was replaced during the transfer")));
         }
-        match self.images.rename(&spec.image, &self.name).await {
+        Ok(())
+    }
+
+    /// In this order, because no later transfer may touch an image with the staged name and without the mark.
+    async fn rename_and_unmark(&self) -> Result<()> {
+        self.prepare_rename().await?;
+        match self.images.rename(&self.image.spec().image, &self.name).await {
             Err(error) if error.kind != ErrorKind::Exists => Err(error),
             renamed => {
                 let unmarked = self.image.metadata_remove(INCOMPLETE_KEY).await;
