@@ -137,7 +137,7 @@ const TABLE: &[Row] = &[
         "face",
         &["ika-types", "ika-client", "ika-jobs", "ika-protection", "ika-replies", "ika-s3-http", "ika-telemetry"],
     ),
-    row("ika-tls", "shell", &["ika-client"]),
+    row("ika-tls", "shell", &["ika-types", "ika-client"]),
     row(
         "ika-c",
         "face",
