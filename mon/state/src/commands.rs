@@ -27,7 +27,7 @@ mod exceptions;
 mod execute;
 pub(crate) mod failing_requests;
 mod families;
-mod former_weights;
+pub(crate) mod former_weights;
 mod fs;
 mod general;
 pub(crate) mod health;

@@ -1,13 +1,13 @@
 //! The weight of `osd reweight` that an OSD had before `osd out`, which `osd in` restores.
 //!
-//! The map cannot hold it, because there `weight_before_out` also means that the monitors may mark the OSD in.
-//! From release 6 on, an OSD's key holds it as JSON, unless it is 1.
+//! The map's `weight_before_out` cannot hold this weight, because that field also lets the monitors mark the OSD in.
+//! From release 6 on, one config-key for each OSD holds a weight below 1 as JSON.
 
-use map::{OsdState, Weight};
+use map::{Change, OsdState, Weight};
 use serde::{Deserialize, Serialize};
-use types::{OsdId, OsdUuid, Release};
+use types::{OsdId, OsdUuid, Release, Result};
 
-use super::view::View;
+use super::{osd_state::osd_state, view::View};
 use crate::{draft::Draft, entry::encode_json, services::planner::weights};
 
 #[derive(Serialize, Deserialize)]
@@ -31,16 +31,21 @@ pub(super) fn of(view: &View<'_>, osd: OsdId, state: &OsdState) -> Option<Weight
     state.weight_before_out.or_else(recorded)
 }
 
-/// Records the weight of an OSD that an operator is marking out.
-pub(super) fn record(view: &View<'_>, draft: &mut Draft, osd: OsdId, state: &OsdState) {
-    let weight = state.weight_before_out.unwrap_or(state.weight);
-    // Restored, a weight of the monitors would count as the operator's, and never rise again.
+/// Marks an OSD out for an operator, so that it stays out when it boots, and records its weight.
+pub(crate) fn mark_out(view: &View<'_>, draft: &mut Draft, osd: OsdId) -> Result<()> {
+    let state = osd_state(draft, osd)?;
+    let (uuid, weight) = (state.uuid, state.weight_before_out.unwrap_or(state.weight));
+    if !state.is_in() && state.weight_before_out.is_none() {
+        return Ok(());
+    }
+    // The planner would take its restored weight for an operator's, and never raise it.
     let is_operators = weight != Weight::ONE && !weights::is_lowered(view, osd);
     if is_operators && draft.map().daemons_support(Release::SIXTH) {
-        draft.set_key(key(osd), Some(encode_json(&Record { uuid: state.uuid, weight: weight.0 })));
+        draft.set_key(key(osd), Some(encode_json(&Record { uuid, weight: weight.0 })));
     } else {
         forget(view, draft, osd);
     }
+    draft.change(Change::OsdWeight { osd, weight: Weight::ZERO, weight_before_out: None })
 }
 
 pub(super) fn forget(view: &View<'_>, draft: &mut Draft, osd: OsdId) {

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{draft::Draft, hierarchy};
 
-fn osd_state(draft: &Draft, osd: OsdId) -> Result<&OsdState> {
+pub(super) fn osd_state(draft: &Draft, osd: OsdId) -> Result<&OsdState> {
     draft
         .map()
         .osds
@@ -28,14 +28,12 @@ fn join(sentences: &[String]) -> CommandAnswer {
 pub(super) fn out(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let mut done = Vec::new();
     for osd in arguments.osds("ids") {
-        let state = osd_state(draft, *osd)?.clone();
+        let state = osd_state(draft, *osd)?;
         if !state.is_in() && state.weight_before_out.is_none() {
             done.push(format!("osd.{osd} is already out"));
             continue;
         }
-        former_weights::record(view, draft, *osd, &state);
-        // Taken out by hand: it stays out when it boots.
-        draft.change(Change::OsdWeight { osd: *osd, weight: Weight::ZERO, weight_before_out: None })?;
+        former_weights::mark_out(view, draft, *osd)?;
         done.push(format!("marked out osd.{osd}"));
     }
     Ok(join(&done))

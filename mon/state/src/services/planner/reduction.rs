@@ -2,14 +2,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use map::{Change, ConfigTarget, Pool, Weight};
+use map::{Change, ConfigTarget, Pool};
 use protection::{Goal, REDUCED_SIZE_KEY, Reduction, SIZE_OPTION, configured_size, reduced_size};
 use types::{Error, OsdId, Result};
 
 use super::{Projection, replicas::check_room};
 use crate::{
     commands::{
-        config, pool,
+        config, former_weights, pool,
         view::{View, is_unreported},
     },
     draft::Draft,
@@ -83,7 +83,7 @@ pub(super) fn drain(view: &View<'_>, draft: &mut Draft, drained: &[OsdId]) -> Re
     }
     let mut crush = crush::CrushMap::clone(&before.crush);
     for &osd in drained {
-        draft.change(Change::OsdWeight { osd, weight: Weight::ZERO, weight_before_out: None })?;
+        former_weights::mark_out(view, draft, osd)?;
         if crush.parent_of(hierarchy::device_of(osd)).is_some() {
             crush.reweight(hierarchy::device_of(osd), 0).map_err(from_crush)?;
         }

@@ -153,6 +153,17 @@ fn a_drain_lowers_the_size_in_one_step_if_the_goal_allows_it_and_the_data_fits()
 }
 
 #[test]
+fn osd_in_restores_the_weight_from_before_a_drain_that_lowers_the_size() {
+    let mut fleet = three_hosts();
+    fleet.run("protection set none");
+    fleet.run("osd reweight 0 0.875");
+    assert_eq!(fleet.json("protection drain 0 1 2 3")["size"], 1);
+    assert!(!fleet.rig.map().osds[&OsdId(0)].is_in());
+    fleet.run("osd in 0");
+    assert_eq!(fleet.eighths(0), 7);
+}
+
+#[test]
 fn a_drain_waits_for_unreported_pgs_but_not_for_a_dead_host() {
     let mut fleet = three_hosts();
     let drain = "protection drain 0 1 2 3 --preview";
