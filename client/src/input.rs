@@ -11,6 +11,7 @@ use types::{Error, Result, decode_text};
 
 /// The largest input that is read, in bytes. It equals the largest input of a monitor command.
 pub const INPUT_BYTES_MAX: usize = 16 << 20;
+const PEM_BEGIN: &[u8] = b"-----BEGIN ";
 
 /// Reads a text file in UTF-8, or in UTF-16 with a byte-order mark (BOM). The result has no BOM, and LF line ends.
 ///
@@ -30,14 +31,17 @@ pub fn read_text_input(path: &Path) -> Result<String> {
     if path == Path::new("-") { decode(&read_input(path)?, "standard input") } else { read_text_file(path) }
 }
 
-/// Reads certificates or a private key as [`read_text_file`] does. The error for a DER file says how to convert it.
+/// Reads a PEM file of certificates or a private key. The result has no BOM, and LF line ends.
+///
+/// # Errors
+/// Those of [`read_text_file`]. For a binary format, the error has the `openssl` command that converts the file.
 pub fn read_pem_file(path: &Path) -> Result<String> {
-    decode_pem(&read_file(path)?, path)
+    decode_pem(&read_file(path)?, path.display())
 }
 
-/// Reads a PEM file as [`read_pem_file`] does, or standard input if the path is `-`.
+/// Reads PEM text from standard input if the path is `-`, and otherwise with [`read_pem_file`].
 pub fn read_pem_input(path: &Path) -> Result<String> {
-    decode_pem(&read_input(path)?, path)
+    if path == Path::new("-") { decode_pem(&read_input(path)?, "standard input") } else { read_pem_file(path) }
 }
 
 /// Reads a file, or standard input if the path is `-`, without decoding it. The limit is [`INPUT_BYTES_MAX`].
@@ -88,16 +92,31 @@ fn decode(bytes: &[u8], name: impl Display) -> Result<String> {
     decode_text(bytes).map_err(|error| error.context(name))
 }
 
-fn decode_pem(bytes: &[u8], path: &Path) -> Result<String> {
-    const DER_SEQUENCE: u8 = 0x30;
-    let path = path.display();
-    decode(bytes, &path).map_err(|error| match bytes.first() {
-        Some(&DER_SEQUENCE) => Error::invalid(format!(
-            "invalid file {path}: expected PEM text, not a binary format; convert a DER certificate with `openssl x509 \
-             -inform der -in {path}`, and a DER key with `openssl pkey`"
+fn decode_pem(bytes: &[u8], name: impl Display) -> Result<String> {
+    // Read as UTF-16, the other part would be text outside any block, which PEM parsers skip.
+    let is_utf16 = matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+    if is_utf16 && bytes.windows(PEM_BEGIN.len()).any(|window| window == PEM_BEGIN) {
+        return Err(Error::invalid(format!("{name} mixes UTF-16 and UTF-8; save its parts as UTF-8 and join them")));
+    }
+    decode(bytes, &name).map_err(|error| match der_converter(bytes) {
+        Some(command) => Error::invalid(format!(
+            "{name} is in a binary format: expected PEM text; convert it with `openssl {command} -in FILE -out FILE.pem`"
         )),
-        _ => error,
+        None => error,
     })
+}
+
+/// The `openssl` arguments for a DER file, by the first element of its outer sequence (X.690, section 8.1).
+fn der_converter(bytes: &[u8]) -> Option<&'static str> {
+    let [0x30, length, rest @ ..] = bytes else { return None };
+    let length_bytes = usize::from(length.saturating_sub(0x80));
+    match rest.get(length_bytes..)? {
+        [0x30, 0x81..=0x83, ..] => Some("x509 -inform der"),
+        [0x02, 0x01, 0x00 | 0x01, ..] => Some("pkey -inform der"),
+        [0x02, 0x01, 0x03, ..] => Some("pkcs12 -noenc"),
+        [0x06, 0x09, ..] => Some("pkcs7 -inform der -print_certs"),
+        _ => None,
+    }
 }
 
 fn unreadable(name: impl Display, error: &io::Error) -> Error {
@@ -122,11 +141,20 @@ mod tests {
     }
 
     #[test]
-    fn only_a_der_file_gets_the_advice_to_convert_it() {
-        let message = |bytes: &[u8]| decode_pem(bytes, Path::new("ca")).unwrap_err().message;
-        assert!(message(b"\x30\x82\x01\x2c\x30").contains("`openssl x509 -inform der -in ca`"));
-        assert!(message(b"# caf\xe9\n").ends_with("save the file as UTF-8"));
-        assert_eq!(decode_pem(b"0 s:CN=a\r\n", Path::new("ca")).unwrap(), "0 s:CN=a\n");
+    fn a_file_that_is_not_pem_text_gets_the_advice_for_its_format() {
+        let cases: [(&[u8], &str); 6] = [
+            (b"\x30\x82\x01\x2c\x30\x81\xdf", "`openssl x509 -inform der -in "),
+            (b"\x30\x2e\x02\x01\x00\x30", "`openssl pkey -inform der -in "),
+            (b"\x30\x82\x09\xcf\x02\x01\x03", "`openssl pkcs12 "),
+            (b"\x30\x80\x06\x09\x2a", "`openssl pkcs7 "),
+            (b"000 caf\xe9\n", "save the file as UTF-8"),
+            (b"\xff\xfe\n\0-----BEGIN A", "mixes UTF-16 and UTF-8"),
+        ];
+        for (bytes, advice) in cases {
+            let message = decode_pem(bytes, "ca").unwrap_err().message;
+            assert!(message.starts_with("ca") && message.contains(advice), "{message}");
+        }
+        assert_eq!(decode_pem(b"0 s:CN=a\r\n", "ca").unwrap(), "0 s:CN=a\n");
     }
 
     #[test]

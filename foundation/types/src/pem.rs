@@ -9,7 +9,7 @@ const BEGIN: &str = "-----BEGIN ";
 pub fn separate_pem_blocks(text: &str) -> String {
     let mut separated = String::with_capacity(text.len());
     for line in text.replace('\u{feff}', "").split_inclusive(['\n', '\r']) {
-        let line = line.trim_start_matches([' ', '\t']);
+        let line = line.trim_start_matches(|blank: char| blank.is_whitespace() && !matches!(blank, '\n' | '\r'));
         let comment = line.find('#').unwrap_or(line.len());
         let mut start = 0;
         for (marker, _) in line[..comment].match_indices(BEGIN).filter(|(marker, _)| *marker > 0) {
@@ -32,7 +32,7 @@ mod tests {
             ("-----END A-----\r\n\u{feff}-----BEGIN B-----\r\n", "-----END A-----\r\n-----BEGIN B-----\r\n"),
             ("-----END A----------BEGIN B-----", "-----END A-----\n-----BEGIN B-----"),
             ("-----END A-----\u{feff}-----BEGIN B-----", "-----END A-----\n-----BEGIN B-----"),
-            ("# A\n  -----BEGIN A-----\n  -----END A-----\n", "# A\n-----BEGIN A-----\n-----END A-----\n"),
+            ("# A\n  -----BEGIN A-----\n\u{a0}\t-----END A-----\n", "# A\n-----BEGIN A-----\n-----END A-----\n"),
         ] {
             assert_eq!(separate_pem_blocks(text), expected);
         }
