@@ -210,7 +210,8 @@ pub(crate) async fn restore(restorer: &Restorer<'_>, cluster: &Cluster, spec: &I
     let replace = async {
         let swapped = async { swap(&images, &spec.image, &staged, is_replaceable().await?).await }.await;
         let stays = format!("replace the old image; `{}` stays, and the next restore continues it", new.spec());
-        let (old_id, group) = swapped.map_err(|error| error.context(stays))?;
+        let (old_id, group) =
+            swapped.map_err(|error| if error.kind == ErrorKind::NotFound { error } else { error.context(stays) })?;
         let mut notes = Vec::from_iter(old_id.map(|id| format!("the former image is in the trash as {id}")));
         if let Some(group) = group {
             let left = remove_trashed_members(&images, &spec.image, &group).await;
