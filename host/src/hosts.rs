@@ -44,5 +44,8 @@ pub use crate::{
         },
     },
     daemons::{confinement::exec_daemon, systemd::SYSTEM_DIRECTORY},
-    directory::mode::{FloatingAddress, HostRole, HostState},
+    directory::{
+        folder::when_unlocked,
+        mode::{FloatingAddress, HostRole, HostState},
+    },
 };

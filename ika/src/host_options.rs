@@ -101,7 +101,8 @@ pub async fn run(arguments: &DaemonOptions, console: Console, progress: Progress
     if let Some(name) = options.iter().filter_map(|word| word.split('=').next()).find(|name| RESERVED.contains(name)) {
         bail!(Error::invalid(format!("invalid option {name}: the host agent manages it")));
     }
-    let running = hosts::set_daemon_options(&arguments.data, &change.target, options, check)?;
+    let set = || hosts::set_daemon_options(&arguments.data, &change.target, options, check);
+    let running = hosts::when_unlocked(&arguments.data, set).await?;
     let note = if running.is_empty() {
         String::new()
     } else if change.restart {

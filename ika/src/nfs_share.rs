@@ -54,7 +54,7 @@ pub fn run(share: &ShareNfs) -> ExitCode {
         // With several hosts, another one may take over from a server that fails.
         let log = if let [only] = &all[..] { ServerLog::at_end(&data, &only.name) } else { None };
         if needs_role {
-            ensure!(hosts::add_default_role(&data, HostRole::Nfs)?, no_server());
+            ensure!(hosts::when_unlocked(&data, || hosts::add_default_role(&data, HostRole::Nfs)).await?, no_server());
         }
         let what = "the NFS server; see `ika health detail` and log/nfs.HOST.log";
         let host = wait(what, progress, active_host(cluster, log)).await??;

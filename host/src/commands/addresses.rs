@@ -39,7 +39,7 @@ pub async fn set_address(
     monitors: &[SocketAddr],
     progress: Progress<'_>,
 ) -> Result<(IpAddr, Vec<SocketAddr>)> {
-    let mut folder = when_unlocked(|| Folder::open(data)).await?;
+    let mut folder = when_unlocked(data, || Folder::open(data)).await?;
     if managed(&folder)?.state == HostState::Removed {
         bail!(Error::invalid("this host has been removed from its cluster"));
     }

@@ -20,6 +20,6 @@ pub fn has_default_roles(data: &Path) -> bool {
 /// Gives a server with the default roles another role, which its agent then starts. Returns false, and changes nothing,
 /// if the operator has chosen the roles.
 pub fn add_default_role(data: &Path, role: HostRole) -> Result<bool> {
-    let mut folder = block_until_unlocked(|| Folder::open(data))?;
+    let mut folder = block_until_unlocked(data, || Folder::open(data))?;
     if has_default_roles(data) { add_role(&mut folder, role).map(|()| true) } else { Ok(false) }
 }

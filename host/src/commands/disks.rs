@@ -106,7 +106,7 @@ impl DiskPlan {
 
     /// Makes a plan with options for the new disk. The replacement of an encrypted OSD is always encrypted.
     pub async fn make_with(options: DiskOptions, storage: &StorageOptions) -> Result<Self> {
-        let (folder, osd) = (when_unlocked(|| Folder::open(&options.data)).await?, options.osd);
+        let (folder, osd) = (when_unlocked(&options.data, || Folder::open(&options.data)).await?, options.osd);
         let stored = folder.config();
         let name = options.name.clone().unwrap_or_else(|| stored.name.clone());
         let config = Config { name, keyring: options.keyring.clone().or_else(|| stored.keyring.clone()), ..stored };

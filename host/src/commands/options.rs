@@ -35,7 +35,7 @@ pub fn set_daemon_options(
     options: &[String],
     check: impl FnOnce(Vec<OsString>) -> Result<()>,
 ) -> Result<Vec<String>> {
-    let mut folder = block_until_unlocked(|| Folder::open(data))?;
+    let mut folder = block_until_unlocked(data, || Folder::open(data))?;
     managed(&folder)?;
     // The options of a daemon that has left the host can still be removed.
     if !options.is_empty() || !folder.options().contains_key(target) {
@@ -69,7 +69,7 @@ fn example_of(folder: &Folder, target: &str) -> Result<Daemon> {
 pub async fn restart_daemons(data: &Path, program: &Path, names: &[String], progress: Progress<'_>) -> Result<()> {
     let mut launcher = Launcher::new(program, progress);
     for name in names {
-        let folder = when_unlocked(|| Folder::open(data)).await?;
+        let folder = when_unlocked(data, || Folder::open(data)).await?;
         stop_selected(&folder, |other| other == name).await?;
         launcher.start(&folder, READY_TIMEOUT, |daemon| daemon.name == *name).await;
         launcher.report.check()?;

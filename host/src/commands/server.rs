@@ -252,7 +252,7 @@ impl Server {
     /// Brings `ika.toml` in line with the options, the directories and the host's addresses. No daemon runs afterwards.
     async fn prepare(&self, launcher: &mut Launcher<'_>) -> Result<Folder> {
         let options = &self.options;
-        let existing = when_unlocked(|| Folder::open_if_made(self.directory())).await?;
+        let existing = when_unlocked(self.directory(), || Folder::open_if_made(self.directory())).await?;
         let mut folder = existing.map_or_else(|| self.create(launcher), Ok)?;
         for name in ["run", "log"] {
             fs::create_dir_all(folder.path().join(name)).with_context(|| format!("create the directory `{name}`"))?;
@@ -358,7 +358,7 @@ impl Server {
 
     /// Adds a role to those that the server has chosen, for [`Self::enable_services`].
     pub fn add_role(&self, role: HostRole) -> Result<()> {
-        add_role(&mut block_until_unlocked(|| Folder::open(self.directory()))?, role)
+        add_role(&mut block_until_unlocked(self.directory(), || Folder::open(self.directory()))?, role)
     }
 
     /// Gives a new server its roles without waiting for the planner. The agent then starts their daemons.

@@ -263,7 +263,7 @@ async fn open_existing(
         plan.describe().iter().for_each(|line| launcher.say(line));
         return plan.check().map(|()| None);
     }
-    let mut folder = when_unlocked(|| Folder::open(&options.data)).await?;
+    let mut folder = when_unlocked(&options.data, || Folder::open(&options.data)).await?;
     if more.roles.is_some() || more.automatic_roles {
         let marker = folder.path().join(DEFAULT_ROLES);
         if marker.exists() {

@@ -132,7 +132,7 @@ pub async fn launch_with(
     let code = more.erasure;
     let options = &code.map_or_else(|| Ok(options.clone()), |code| code.fit(options))?;
     let topology = wanted_topology(options)?;
-    let (mut folder, _) = when_unlocked(|| Folder::open_or_make(&options.data, &topology)).await?;
+    let (mut folder, _) = when_unlocked(&options.data, || Folder::open_or_make(&options.data, &topology)).await?;
     let data = options.data.display();
     match folder.mode() {
         Mode::Simulated(_) => {}

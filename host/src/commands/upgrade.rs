@@ -180,7 +180,7 @@ pub async fn resume_directory_upgrade(data: &Path, program: &Path, say: Progress
     if !Marker::Restarting.directory(data).exists() || Folder::snapshot(data)?.managed().is_some() {
         return Ok(());
     }
-    let folder = when_unlocked(|| Folder::open(data)).await?;
+    let folder = when_unlocked(data, || Folder::open(data)).await?;
     Box::pin(complete_restarts(&folder, program, say)).await
 }
 
@@ -232,7 +232,7 @@ pub async fn upgrade_directory(
     for step in plan_steps(outdated).into_iter().flat_map(single) {
         wait_until(say, async || obstacle_to_step(cluster, &step, accept_downtime).await).await?;
         let before = cluster.refresh_map().await?.epoch;
-        let folder = when_unlocked(|| Folder::open(data)).await?;
+        let folder = when_unlocked(data, || Folder::open(data)).await?;
         step.daemons.keys().try_for_each(|name| Marker::Restarting.set(folder.path(), name))?;
         stop_selected(&folder, |name| step.daemons.contains_key(name)).await?;
         Box::pin(complete_restarts(&folder, program, say)).await?;
@@ -240,7 +240,7 @@ pub async fn upgrade_directory(
         wait_until(say, async || obstacle_to_serving(cluster, &step, before).await).await?;
     }
     // An earlier release has started no agent, and an agent follows only a program that is installed at its own path.
-    let folder = when_unlocked(|| Folder::open(data)).await?;
+    let folder = when_unlocked(data, || Folder::open(data)).await?;
     let agent = Daemon::agent().name;
     if RunningProcess::find(&folder.run_path(&agent))?.is_some_and(|process| process.is_outdated(program)) {
         stop_selected(&folder, |name| name == agent).await?;

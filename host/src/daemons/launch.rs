@@ -216,7 +216,7 @@ fn spawn(folder: &Folder, program: &Path, daemon: &Daemon) -> Result<Starting> {
 
 /// Starts one daemon of an existing cluster directory, and blocks until the daemon is ready.
 pub fn start_daemon(path: &Path, program: &Path, name: &str) -> Result<()> {
-    let folder = block_until_unlocked(|| Folder::open(path))?;
+    let folder = block_until_unlocked(path, || Folder::open(path))?;
     let daemon = daemons(&folder).into_iter().find(|daemon| daemon.name == name);
     let Some(daemon) = daemon else { bail!("{} has no daemon `{name}`", path.display()) };
     if let Some(process) = RunningProcess::find(&folder.run_path(name))? {

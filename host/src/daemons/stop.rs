@@ -43,7 +43,7 @@ pub async fn down(path: &Path) -> Result<usize> {
 ///
 /// Services stop first, while they can still finish requests. Monitors stop last, to receive the shutdown notices.
 pub async fn down_where(path: &Path, selected: impl Fn(&str) -> bool) -> Result<usize> {
-    let folder = when_unlocked(|| Folder::open_for_any_owner(path)).await?;
+    let folder = when_unlocked(path, || Folder::open_for_any_owner(path)).await?;
     for daemon in daemons(&folder).iter().filter(|daemon| selected(&daemon.name)) {
         mark_stopped(path, &daemon.name)?;
     }
@@ -252,7 +252,7 @@ pub async fn stop_daemon(path: &Path, name: &str, order: StopOrder) -> Result<()
 
 /// Ends every daemon of a folder at once, as a power cut would.
 pub async fn kill(path: &Path) -> Result<()> {
-    let folder = when_unlocked(|| Folder::open_for_any_owner(path)).await?;
+    let folder = when_unlocked(path, || Folder::open_for_any_owner(path)).await?;
     let mut running = Vec::new();
     for daemon in unlisted_agent(&folder).into_iter().chain(daemons(&folder)) {
         if let Some(process) = RunningProcess::find(&folder.run_path(&daemon.name))? {

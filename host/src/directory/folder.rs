@@ -33,7 +33,8 @@ use crate::system::{
 pub(crate) use copies::{DEFAULT_ROLES, Overwrite, SavedCopy};
 pub(crate) use disk_monitors::DiskMonitors;
 use locking::lock;
-pub(crate) use locking::{LOCK_WAIT_MAX, Locked, block_until_unlocked, is_locked, when_unlocked};
+pub use locking::when_unlocked;
+pub(crate) use locking::{LOCK_WAIT_MAX, Locked, block_until_unlocked, is_locked};
 
 /// How many of what a local cluster has. Stands in the cluster's file under `[local]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

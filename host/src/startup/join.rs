@@ -149,7 +149,7 @@ impl JoinPlan {
         options.osd_size_bytes.map_or(Ok(()), check_osd_size)?;
         let mut survey = Survey::new(&options.program);
         survey.probe(options.devices()).await;
-        let (mut host, media) = match when_unlocked(|| Folder::open_if_made(&options.data)).await? {
+        let (mut host, media) = match when_unlocked(&options.data, || Folder::open_if_made(&options.data)).await? {
             Some(folder) => plan_member(folder, &options, &mut survey).await?,
             None => plan_new_host(&options, &mut survey).await?,
         };

@@ -48,7 +48,7 @@ pub enum DiskState {
 
 /// The OSDs of a cluster directory, by id.
 pub async fn list_disks(path: &Path, program: &Path) -> Result<Vec<DiskRow>> {
-    let folder = when_unlocked(|| Folder::open_for_any_owner(path)).await?;
+    let folder = when_unlocked(path, || Folder::open_for_any_owner(path)).await?;
     let mut locations = locate_all(&folder, &mut Survey::new(program), &[]).await?;
     let row = |osd: OsdId| {
         let recorded = folder.medium(osd).device().map_or_else(|| folder.block_path(osd), Path::to_owned);

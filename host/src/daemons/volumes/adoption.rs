@@ -77,7 +77,7 @@ pub async fn adopt_disk(
     keyring: Option<PathBuf>,
     progress: Progress<'_>,
 ) -> Result<()> {
-    let (mut folder, daemon) = (when_unlocked(|| Folder::open(data)).await?, Daemon::osd(osd));
+    let (mut folder, daemon) = (when_unlocked(data, || Folder::open(data)).await?, Daemon::osd(osd));
     let Some(host) = folder.managed().and(folder.joined_as()).map(str::to_owned) else {
         bail!(Error::invalid("only a host of `ika init` or `ika server` can adopt a disk"));
     };

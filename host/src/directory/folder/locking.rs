@@ -16,6 +16,7 @@ use types::Time;
 pub(crate) const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
 /// How long an operator's command waits for a step of the host agent, which holds the lock while it stops a daemon.
 const STEP_WAIT_MAX: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The error of opening a cluster directory that another process has locked.
 #[derive(Debug)]
@@ -23,7 +24,11 @@ pub(crate) struct Locked(PathBuf);
 
 impl fmt::Display for Locked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} is being started or stopped by another process; try again when it has finished", self.0.display())
+        write!(
+            f,
+            "{} is being started, stopped or changed by another process; try again when it has finished",
+            self.0.display()
+        )
     }
 }
 
@@ -45,46 +50,55 @@ pub(super) fn lock(path: &Path) -> Result<File> {
     }
 }
 
-/// Repeats `open` while it fails with [`Locked`], for up to a minute. Every command of an operator opens through this.
-pub(crate) async fn when_unlocked<T>(mut open: impl FnMut() -> Result<T>) -> Result<T> {
-    let mut wait = Wait::begin(STEP_WAIT_MAX);
+/// Calls `open` once no other process holds the lock of the cluster directory `path`, and again if `open` then loses
+/// the race for that lock. Fails after a minute. Dropping the future ends the wait.
+pub async fn when_unlocked<T>(path: &Path, mut open: impl FnMut() -> Result<T>) -> Result<T> {
+    let mut wait = Wait::new(path, boot_clock_now());
     loop {
-        if let Some(opened) = wait.outcome(open()) {
-            return opened;
+        if !is_locked(path) {
+            match open() {
+                Err(error) if error.is::<Locked>() => {}
+                opened => return opened,
+            }
         }
-        // Each attempt has waited. This only lets the caller handle a signal.
-        tokio::task::yield_now().await;
+        wait.check(boot_clock_now())?;
+        platform::pause(POLL_INTERVAL).await;
     }
 }
 
-/// [`when_unlocked`] for a command that is not asynchronous.
-pub(crate) fn block_until_unlocked<T>(mut open: impl FnMut() -> Result<T>) -> Result<T> {
-    let mut wait = Wait::begin(STEP_WAIT_MAX);
+/// Repeats `open` for up to a minute while another process holds the lock of the cluster directory `path`. The thread
+/// is blocked meanwhile, so a caller that handles signals must first wait with [`when_unlocked`].
+pub(crate) fn block_until_unlocked<T>(path: &Path, mut open: impl FnMut() -> Result<T>) -> Result<T> {
+    let mut wait = Wait::new(path, boot_clock_now());
     loop {
-        if let Some(opened) = wait.outcome(open()) {
-            return opened;
+        match open() {
+            Err(error) if error.is::<Locked>() => wait.check(boot_clock_now())?,
+            opened => return opened,
         }
     }
 }
 
-struct Wait {
-    deadline: Time,
+struct Wait<'p> {
+    path: &'p Path,
+    begun: Time,
     is_announced: bool,
 }
 
-impl Wait {
-    fn begin(limit: Duration) -> Self {
-        Self { deadline: boot_clock_now() + limit, is_announced: false }
+impl<'p> Wait<'p> {
+    fn new(path: &'p Path, begun: Time) -> Self {
+        Self { path, begun, is_announced: false }
     }
 
-    /// `None` if the caller must try again.
-    fn outcome<T>(&mut self, attempt: Result<T>) -> Option<Result<T>> {
-        let locked = attempt.as_ref().err().and_then(|error| error.downcast_ref::<Locked>());
-        let Some(Locked(path)) = locked.filter(|_| boot_clock_now() < self.deadline) else { return Some(attempt) };
-        if !std::mem::replace(&mut self.is_announced, true) {
-            tracing::warn!("waiting for another process that is changing {}", path.display());
+    /// Fails when the wait has lasted too long.
+    fn check(&mut self, now: Time) -> Result<(), Locked> {
+        if now >= self.begun + STEP_WAIT_MAX {
+            return Err(Locked(self.path.to_owned()));
         }
-        None
+        if now >= self.begun + LOCK_WAIT_MAX && !std::mem::replace(&mut self.is_announced, true) {
+            let (lock, seconds) = (self.path.join("lock"), STEP_WAIT_MAX.as_secs());
+            tracing::warn!("waiting up to {seconds} s for the process that has locked {}", lock.display());
+        }
+        Ok(())
     }
 }
 
@@ -98,12 +112,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_lock_is_waited_for_and_only_until_the_limit() {
-        let locked = || Err::<(), _>(Locked("data".into()).into());
-        let mut wait = Wait::begin(STEP_WAIT_MAX);
-        assert!(wait.outcome(locked()).is_none());
-        assert!(wait.outcome::<()>(Err(anyhow::anyhow!("no ika.toml"))).unwrap().is_err());
-        let error = Wait::begin(Duration::ZERO).outcome(locked()).unwrap().unwrap_err();
-        assert!(error.to_string().ends_with("try again when it has finished"), "{error}");
+    fn a_wait_is_announced_and_ends_after_a_minute() {
+        let begun = boot_clock_now();
+        let mut wait = Wait::new(Path::new("data"), begun);
+        for (seconds, is_announced) in [(2, false), (59, true)] {
+            wait.check(begun + Duration::from_secs(seconds)).unwrap();
+            assert_eq!(wait.is_announced, is_announced);
+        }
+        assert!(wait.check(begun + Duration::from_secs(60)).unwrap_err().to_string().starts_with("data is being "));
+    }
+
+    #[tokio::test]
+    async fn a_waiting_command_blocks_no_thread_and_changes_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        let _held = lock(directory.path()).unwrap();
+        let waiting = when_unlocked::<()>(directory.path(), || panic!("the directory is locked"));
+        assert!(tokio::time::timeout(2 * POLL_INTERVAL, waiting).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_command_that_loses_the_race_for_the_lock_tries_again() {
+        let path = Path::new("/nonexistent");
+        let attempts = || {
+            let mut outcomes = vec![Ok(7), Err(Locked(path.to_owned()).into())];
+            move || outcomes.pop().unwrap()
+        };
+        assert_eq!(when_unlocked(path, attempts()).await.unwrap(), 7);
+        assert_eq!(block_until_unlocked(path, attempts()).unwrap(), 7);
     }
 }

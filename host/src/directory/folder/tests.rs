@@ -44,12 +44,12 @@ fn a_folder_is_made_once_and_found_again() {
 }
 
 #[tokio::test]
-async fn a_command_waits_for_a_step_that_outlasts_one_attempt() {
+async fn a_command_waits_for_a_step_of_the_agent() {
     let directory = tempfile::tempdir().unwrap();
-    let mut step = Some(Folder::open_or_make(directory.path(), &TOPOLOGY).unwrap());
-    let open = || Folder::open(directory.path()).inspect_err(|_| drop(step.take()));
-    assert_eq!(when_unlocked(open).await.unwrap().topology(), TOPOLOGY);
-    assert!(step.is_none());
+    let step = Folder::open_or_make(directory.path(), &TOPOLOGY).unwrap();
+    let command = when_unlocked(directory.path(), || Folder::open(directory.path()));
+    let (opened, ()) = tokio::join!(biased; command, async { drop(step) });
+    assert_eq!(opened.unwrap().topology(), TOPOLOGY);
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn a_folder_in_use_and_a_folder_of_others_are_refused() {
     let path = place.path().join("cluster");
     let held = Folder::open_or_make(&path, &TOPOLOGY).expect("make");
     let error = Folder::open(&path).expect_err("locked");
-    assert!(error.to_string().contains("being started or stopped"), "{error:#}");
+    assert!(error.to_string().contains("being started, stopped or changed"), "{error:#}");
     drop(held);
     let strange = place.path().join("strange");
     fs::create_dir(&strange).expect("make");
