@@ -230,9 +230,14 @@ pub async fn upgrade_directory(
         step.daemons.into_iter().map(move |daemon| Step { host: step.host.clone(), daemons: [daemon].into() })
     };
     for step in plan_steps(outdated).into_iter().flat_map(single) {
-        wait_until(say, async || obstacle_to_step(cluster, &step, accept_downtime).await).await?;
+        // The wait for the lock precedes the check, because the lock's holder may be stopping another daemon.
+        let obstacle = async || {
+            when_unlocked(data, || Ok(())).await?;
+            obstacle_to_step(cluster, &step, accept_downtime).await
+        };
+        wait_until(say, obstacle).await?;
         let before = cluster.refresh_map().await?.epoch;
-        let folder = when_unlocked(data, || Folder::open(data)).await?;
+        let folder = Folder::open(data)?;
         step.daemons.keys().try_for_each(|name| Marker::Restarting.set(folder.path(), name))?;
         stop_selected(&folder, |name| step.daemons.contains_key(name)).await?;
         Box::pin(complete_restarts(&folder, program, say)).await?;
