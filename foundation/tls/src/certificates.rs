@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use client::{Error, Result, read_pem_file};
+use client::{Error, Result, read_pem_file, read_text_file};
 use rustls::{
     RootCertStore, ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
@@ -96,7 +96,17 @@ pub fn load_acceptor(chain_file: &Path, key_file: &Path, client_authorities: Opt
 }
 
 fn read_pair(chain_file: &Path, key_file: &Path) -> Result<[String; 2]> {
-    Ok([read_pem_file(chain_file)?, read_pem_file(key_file)?])
+    Ok([read_pem(chain_file)?, read_pem(key_file)?])
+}
+
+/// A file that mixes encodings only causes a warning, because a daemon that has served it must start after an upgrade.
+fn read_pem(file: &Path) -> Result<String> {
+    static WARNING: Once = Once::new();
+    read_pem_file(file).or_else(|error| {
+        let Ok(text) = read_text_file(file) else { return Err(error) };
+        WARNING.call_once(|| tracing::warn!(%error, "ignoring the PEM blocks in the second encoding"));
+        Ok(text)
+    })
 }
 
 fn server_config(
@@ -107,7 +117,7 @@ fn server_config(
 ) -> Result<ServerConfig> {
     // The host agent loads the files at every report.
     static WARNING: Once = Once::new();
-    let authorities = client_authorities.map(read_pem_file).transpose()?;
+    let authorities = client_authorities.map(read_pem).transpose()?;
     let build = |prepare: fn(&str) -> String| {
         let texts = [prepare(&texts[0]), prepare(&texts[1])];
         let authorities = authorities.as_deref().map(prepare);
@@ -258,6 +268,19 @@ NQ==
             let error = load(chain, key).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn a_file_that_mixes_encodings_still_loads() {
+        let file = std::env::temp_dir().join(format!("ika-tls-{}.mixed", std::process::id()));
+        let first = format!("\u{feff}{LEAF}\n{LEAF_KEY}\n");
+        let mut bytes: Vec<u8> = first.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        bytes.extend(b"-----BEGIN CERTIFICATE-----\n");
+        std::fs::write(&file, bytes).unwrap();
+        let (strict, loaded) = (read_pem_file(&file), Certificate::load(&file, &file));
+        std::fs::remove_file(&file).unwrap();
+        assert!(strict.unwrap_err().message.contains("mixes UTF-16 and UTF-8"));
+        loaded.unwrap();
     }
 
     #[test]
