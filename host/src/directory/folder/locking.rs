@@ -12,11 +12,12 @@ use anyhow::{Context, Result, bail};
 use telemetry::clock::boot_clock_now;
 use types::Time;
 
+use crate::system::process::POLL_INTERVAL;
+
 /// How long the lock of a folder is waited for: longer than a killed process takes to end, shorter than patience.
 pub(crate) const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
 /// How long an operator's command waits for a step of the host agent, which holds the lock while it stops a daemon.
 const STEP_WAIT_MAX: Duration = Duration::from_secs(60);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The error of opening a cluster directory that another process has locked.
 #[derive(Debug)]

@@ -32,11 +32,12 @@ pub(super) fn of(view: &View<'_>, osd: OsdId, state: &OsdState) -> Option<Weight
 }
 
 /// Marks an OSD out for an operator, so that it stays out when it boots, and records its weight.
-pub(crate) fn mark_out(view: &View<'_>, draft: &mut Draft, osd: OsdId) -> Result<()> {
+/// Returns false if an operator had already marked the OSD out.
+pub(crate) fn mark_out(view: &View<'_>, draft: &mut Draft, osd: OsdId) -> Result<bool> {
     let state = osd_state(draft, osd)?;
     let (uuid, weight) = (state.uuid, state.weight_before_out.unwrap_or(state.weight));
     if !state.is_in() && state.weight_before_out.is_none() {
-        return Ok(());
+        return Ok(false);
     }
     // The planner would take its restored weight for an operator's, and never raise it.
     let is_operators = weight != Weight::ONE && !weights::is_lowered(view, osd);
@@ -45,7 +46,7 @@ pub(crate) fn mark_out(view: &View<'_>, draft: &mut Draft, osd: OsdId) -> Result
     } else {
         forget(view, draft, osd);
     }
-    draft.change(Change::OsdWeight { osd, weight: Weight::ZERO, weight_before_out: None })
+    draft.change(Change::OsdWeight { osd, weight: Weight::ZERO, weight_before_out: None }).map(|()| true)
 }
 
 pub(super) fn forget(view: &View<'_>, draft: &mut Draft, osd: OsdId) {

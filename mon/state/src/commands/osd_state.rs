@@ -28,13 +28,8 @@ fn join(sentences: &[String]) -> CommandAnswer {
 pub(super) fn out(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let mut done = Vec::new();
     for osd in arguments.osds("ids") {
-        let state = osd_state(draft, *osd)?;
-        if !state.is_in() && state.weight_before_out.is_none() {
-            done.push(format!("osd.{osd} is already out"));
-            continue;
-        }
-        former_weights::mark_out(view, draft, *osd)?;
-        done.push(format!("marked out osd.{osd}"));
+        let is_changed = former_weights::mark_out(view, draft, *osd)?;
+        done.push(if is_changed { format!("marked out osd.{osd}") } else { format!("osd.{osd} is already out") });
     }
     Ok(join(&done))
 }
