@@ -25,8 +25,10 @@ impl Release {
     pub const FIFTH: Self = Self(5);
     /// Adds the records by which lost, damaged and rolled-back data is recognized.
     pub const SIXTH: Self = Self(6);
+    /// Adds the records that tell a forgotten request from a new one, and a reverted machine from its original.
+    pub const SEVENTH: Self = Self(7);
     /// The release of this program.
-    pub const CURRENT: Self = Self::SIXTH;
+    pub const CURRENT: Self = Self::SEVENTH;
 }
 
 impl fmt::Display for Release {
