@@ -294,6 +294,13 @@ impl Cluster {
         self.shared.resets.clone()
     }
 
+    /// For tests: while this connection is cut off, its requests run but their replies are lost. Afterwards it opens new
+    /// sessions, and sends its open requests again.
+    #[doc(hidden)]
+    pub fn set_cut_off(&self, is_cut_off: bool) {
+        self.submitter().driver.set_cut_off(is_cut_off);
+    }
+
     pub(crate) fn submitter(&self) -> &Submitter {
         &self.scope.submitter
     }

@@ -77,6 +77,8 @@ struct State {
     /// When the alarm rings. Operations come and go much faster than their deadlines, so it is set anew only when it would ring
     /// too late; when it rings early nothing happens.
     alarm_at: Option<Time>,
+    /// Set by tests: messages from OSDs are dropped.
+    is_cut_off: bool,
 }
 
 impl fmt::Debug for Driver {
@@ -100,6 +102,7 @@ impl Driver {
                 listeners: HashMap::new(),
                 actions: Vec::new(),
                 alarm_at: None,
+                is_cut_off: false,
             };
             Self { state: Mutex::new(Some(state)), earlier: Notify::new(), next_handle: AtomicU64::new(1) }
         });
@@ -144,6 +147,15 @@ impl Driver {
 
     pub fn set_direct_reads(&self, is_enabled: bool) {
         self.enter(|state| state.table.set_direct_reads(is_enabled.then_some(DIRECT_READ_BYTES_MIN)));
+    }
+
+    pub fn set_cut_off(&self, is_cut_off: bool) {
+        self.enter(|state| {
+            if std::mem::replace(&mut state.is_cut_off, is_cut_off) && !is_cut_off {
+                state.sessions.keep_only(|_| None);
+                state.map().osds.keys().for_each(|osd| state.handle_reset(*osd, "the link was cut"));
+            }
+        });
     }
 
     pub fn direct_read_counts(&self) -> DirectReadCounts {
@@ -287,6 +299,7 @@ impl State {
 
     fn handle_message(&mut self, osd: OsdId, message: Message) {
         match message {
+            _ if self.is_cut_off => {}
             Message::ClientReply(reply) => self.handle(Event::Reply { from: osd, reply }),
             Message::MapShare(share) => {
                 if self.channels.shares.try_send(share).is_err() {
@@ -372,6 +385,7 @@ impl State {
         let mut broken = Vec::new();
         for action in self.actions.drain(..) {
             match action {
+                Action::Send { op, .. } if self.is_cut_off && op.retried_since().is_some() => {}
                 Action::Send { to, op } => {
                     let maps = &self.channels.maps;
                     let place =

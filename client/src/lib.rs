@@ -19,7 +19,8 @@
 //! By default an operation waits for the cluster instead of failing: the client resends it after a map change or a
 //! broken session. An operation takes effect at most once, and the operations of one client on one object take effect
 //! in submission order. Dropping a future cancels its operation, but a request that was already sent may still take
-//! effect. Callers wait when the limits on operations and bytes in flight are reached ([`Options`]).
+//! effect. After a long outage, a write can end with an [unknown outcome](is_outcome_unknown). Callers wait when the
+//! limits on operations and bytes in flight are reached ([`Options`]).
 //!
 //! This crate holds the configuration, the driver around `client_ops::Table`, the sessions and the map subscription.
 
@@ -80,7 +81,7 @@ pub use input::{
 };
 pub use listing::Slice;
 pub use object::{Object, ObjectStat};
-pub use operation::{OpBuilder, RESERVE_OPERATION_BYTES_MAX};
+pub use operation::{OpBuilder, RESERVE_OPERATION_BYTES_MAX, is_outcome_unknown};
 pub use placement_group::InconsistentObjects;
 pub use pool::Pool;
 pub use snapshots::{PoolSnapshots, SelfManagedSnapshots, Snapshot, SnapshotContext};

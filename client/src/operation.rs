@@ -11,6 +11,14 @@ use crate::{Object, object::about};
 /// The most bytes that an operation may carry and still use the deletion reserve; see [`OpBuilder::use_reserve`].
 pub const RESERVE_OPERATION_BYTES_MAX: usize = types::limits::RESERVE_OPERATION_BYTES_MAX;
 
+/// Whether a write has failed because it was sent again after an outage, and its PG no longer had the result.
+///
+/// The write has taken effect once or not at all, and will not take effect later, so a read shows what happened. After
+/// any other error of the kind `Retry`, such as a timeout, the write may still take effect.
+pub fn is_outcome_unknown(error: &types::Error) -> bool {
+    error.code() == Some(types::ErrorCode::OutcomeUnknown)
+}
+
 /// An atomic operation on one object. Its sub-operations run in order, each with its own result. Either all of them
 /// take effect, or none does.
 ///
@@ -87,6 +95,16 @@ impl<On> OpBuilder<On> {
     /// rolls one back. Once the reserve is used up the operation waits, or fails if [`full_try`](Self::full_try) is set.
     pub fn use_reserve(mut self) -> Self {
         self.flags = self.flags.with(OpFlags::USE_RESERVE);
+        self
+    }
+
+    /// Runs the write again if its [outcome is unknown](crate::is_outcome_unknown), so that it may take effect twice.
+    ///
+    /// Use this for an idempotent write to an object that no other client changes meanwhile, for example under a lock.
+    /// This client's later writes of the object follow it again, in order. If one of those was already sent and does
+    /// not allow that, the write fails as it would without this option.
+    pub fn repeat_if_forgotten(mut self) -> Self {
+        self.flags = self.flags.with(OpFlags::REPEAT_FORGOTTEN);
         self
     }
 

@@ -106,6 +106,13 @@ impl Pool {
         Self::of(View { flags: self.view.flags.with(OpFlags::USE_RESERVE), ..View::clone(&self.view) })
     }
 
+    /// Returns a handle whose writes may take effect twice instead of failing with an unknown outcome; see
+    /// [`OpBuilder::repeat_if_forgotten`](crate::OpBuilder::repeat_if_forgotten).
+    #[must_use]
+    pub fn repeating_forgotten_writes(&self) -> Self {
+        Self::of(View { flags: self.view.flags.with(OpFlags::REPEAT_FORGOTTEN), ..View::clone(&self.view) })
+    }
+
     /// Returns a handle to an object, with this handle's namespace and locator key.
     pub fn object(&self, name: impl AsRef<[u8]>) -> Object {
         let (namespace, key) = (self.view.namespace.to_vec(), self.view.locator.to_vec());

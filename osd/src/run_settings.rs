@@ -20,6 +20,7 @@ pub struct RunSettings {
     pub(crate) ports: Vec<u16>,
     pub(crate) local_socket: bool,
     pub(crate) admin: AdminDesk,
+    pub(crate) results_max: Option<usize>,
 }
 
 impl RunSettings {
@@ -33,7 +34,26 @@ impl RunSettings {
         monitors: Vec<SocketAddr>,
     ) -> Self {
         let (listen, ports, admin) = (Ipv4Addr::LOCALHOST.into(), Vec::new(), AdminDesk::default());
-        Self { cluster, id, nonce, host, credential, monitors, listen, ports, local_socket: true, admin }
+        Self {
+            cluster,
+            id,
+            nonce,
+            host,
+            credential,
+            monitors,
+            listen,
+            ports,
+            local_socket: true,
+            admin,
+            results_max: None,
+        }
+    }
+
+    /// For tests: limits each PG's log, and the results that it keeps beyond the log, to `results_max` entries.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn results_max(self, results_max: Option<usize>) -> Self {
+        Self { results_max, ..self }
     }
 
     /// Sets the address to listen on. Default: 127.0.0.1.

@@ -30,7 +30,7 @@ use crate::{
     run_settings::RunSettings,
     salvage::replicas::prepare_start,
     sessions::Sessions,
-    settings::{DeviceSettings, FreeSpace, OsdSettings, device_path, metadata_path},
+    settings::{DeviceSettings, FreeSpace, device_path, metadata_path},
     space::report_space,
     stored::read_stored,
     transfer_threads::TransferThreads,
@@ -89,7 +89,7 @@ impl RunSettings {
 /// Like [`RunSettings::run`], over an open store that holds what this OSD left in it, on any current-thread runtime.
 /// A future that is dropped is a process that was killed.
 pub async fn run_over(
-    settings: OsdSettings,
+    settings: impl Into<RunSettings>,
     store: Arc<dyn ObjectStore>,
     uuid: OsdUuid,
     serving: impl FnOnce(SocketAddr),
@@ -136,7 +136,10 @@ async fn serve(
     let (address, visitors) = (listener.local_address(), listener.visitors());
     let door = Door { visitors: visitors.clone(), encryption: listener.encryption() };
     let total_bytes = store.usage()?.total_bytes;
-    let pg = PgConfig { shard_memory: crate::shard_memory::POOLED, ..PgConfig::new(settings.id) };
+    let mut pg = PgConfig { shard_memory: crate::shard_memory::POOLED, ..PgConfig::new(settings.id) };
+    if let Some(max) = settings.results_max {
+        (pg.log_entries_max, pg.log_entries_min, pg.requests_remembered_max) = (max, max.div_ceil(2), max);
+    }
     let mut config = OsdConfig::new(
         settings.id,
         uuid,

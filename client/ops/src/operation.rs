@@ -58,6 +58,8 @@ pub(crate) struct Operation {
     pub stage: Stage,
     /// The interval it was last sent in; `None` when it never was.
     pub interval: Option<Arc<Interval>>,
+    /// The epoch in which it was first sent under its present id.
+    pub first_sent: Option<Epoch>,
     /// How often it was sent in a row without an answer of any kind.
     pub silences: u32,
     /// How often it was refused in a row.

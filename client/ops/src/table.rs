@@ -3,8 +3,9 @@
 //! Owns: the operations that callers wait for, their order, their targets, their repeats; the ids of writes that
 //! callers gave up while a copy may be under way. Does not know: sessions beyond "it broke", what steps mean.
 //!
-//! An operation keeps its request id for ever: whoever repeats it asks for the first answer
-//! (docs/internals/invariants.md#at-most-once-writes). It is sent again when its interval changes, when its session
+//! An operation keeps its request id, so a retry asks for the first result
+//! (docs/internals/invariants.md#at-most-once-writes); `forgotten.rs` has the one exception.
+//! It is sent again when its interval changes, when its session
 //! breaks, when it is refused for now, and after long silence. So that operations on one object take effect in the
 //! order submitted, they leave in that order, and whatever was sent behind a repeated operation is repeated behind it.
 //! This relies on a primary that, having refused an operation for its epoch, refuses everything of the same or a lower
@@ -48,6 +49,7 @@ use crate::{
     target::{Interval, Placements},
 };
 
+mod forgotten;
 mod referrals;
 #[cfg(test)]
 mod tests;
@@ -190,6 +192,7 @@ impl Table {
             submitted: now,
             stage: Stage::Waiting { not_before: now, wants: Epoch::ZERO },
             interval: None,
+            first_sent: None,
             silences: 0,
             refusals: 0,
             warnings: 0,
@@ -298,6 +301,9 @@ impl Table {
         let Some(refusal) = refusal else {
             if operation.is_abandoned() {
                 return self.forget(sequence);
+            }
+            if let Some(unknown) = reply.outcome.as_ref().err().and_then(OpFailure::as_unknown_outcome) {
+                return self.handle_forgotten(now, from, sequence, unknown, actions);
             }
             // Also from a former primary: what it answered was true before its interval ended.
             let lane = operation.lane;
@@ -471,6 +477,9 @@ impl Table {
         let lowest_open = self.lowest_open();
         let epoch = self.placements.epoch();
         let operation = self.operations.get_mut(sequence).expect("lanes hold open operations");
+        let retried_since = operation.first_sent.filter(|_| operation.is_write);
+        let retry_flags = retried_since.map_or_else(OpFlags::default, |first| OpFlags::for_retry(first, epoch));
+        operation.first_sent.get_or_insert(epoch);
         let submission = &operation.submission;
         let op = ClientOp {
             request: RequestId {
@@ -489,7 +498,8 @@ impl Table {
             } else {
                 submission.flags
             }
-            .with(direct_flags),
+            .with(direct_flags)
+            .with(retry_flags),
             may_fail: submission.may_fail,
             modified_ms: submission.modified_ms,
             ops: submission.ops.clone(),

@@ -53,6 +53,7 @@ impl Default for Settings {
 struct Osd {
     uuid: OsdUuid,
     store: Arc<MemoryStore>,
+    results_max: Option<usize>,
     daemon: Option<Daemon>,
 }
 
@@ -85,10 +86,18 @@ impl Cluster {
     // Boxed, so that the daemons are compiled here: the body of an `async fn` is compiled in every crate that awaits it.
     #[inline(never)]
     pub fn start(settings: Settings) -> impl Future<Output = Result<Self>> + Send {
-        Self::start_daemons(settings).boxed()
+        Self::start_daemons(settings, None).boxed()
     }
 
-    async fn start_daemons(settings: Settings) -> Result<Self> {
+    /// Starts a cluster whose PGs keep only `results_max` log entries and as many further results, so that a short
+    /// outage of a client gives its writes an [unknown outcome](client::is_outcome_unknown).
+    #[doc(hidden)]
+    #[inline(never)]
+    pub fn start_forgetful(settings: Settings, results_max: usize) -> impl Future<Output = Result<Self>> + Send {
+        Self::start_daemons(settings, Some(results_max)).boxed()
+    }
+
+    async fn start_daemons(settings: Settings, results_max: Option<usize>) -> Result<Self> {
         if !(1..=OSDS_MAX).contains(&settings.osds) {
             return Err(Error::invalid(format!("invalid OSD count {}: expected 1 to {OSDS_MAX}", settings.osds)));
         }
@@ -101,7 +110,7 @@ impl Cluster {
         let new_osd = |_| {
             let store = MemoryStore::new();
             store.set_capacity(settings.osd_bytes);
-            Ok(Osd { uuid: OsdUuid(random_uuid()?), store: Arc::new(store), daemon: None })
+            Ok(Osd { uuid: OsdUuid(random_uuid()?), store: Arc::new(store), results_max, daemon: None })
         };
         let mut osds = (0..settings.osds).map(new_osd).collect::<Result<Vec<Osd>>>()?;
         let started = try_join_all((0..).zip(&osds).map(|(id, osd)| start_daemon(&config, id, osd))).await?;
@@ -245,6 +254,7 @@ async fn start_daemon(config: &Config, id: u32, osd: &Osd) -> Result<(Daemon, So
         // As between hosts.
         local_socket: false,
     };
+    let settings = osd::RunSettings::from(settings).results_max(osd.results_max);
     let (store, uuid) = (Arc::clone(&osd.store), osd.uuid);
     Daemon::start(&format!("osd.{id}"), move |serving| osd::run_over(settings, store, uuid, serving, pending())).await
 }

@@ -71,6 +71,9 @@ codes! {
     TimedOut = "timed_out", Retry;
     /// The passphrase opens no key of the backup repository.
     WrongPassphrase = "wrong_passphrase", Denied;
+    /// A write was sent again after an outage, and its PG no longer has the result. The write has taken effect once or
+    /// not at all, and will not take effect later.
+    OutcomeUnknown = "outcome_unknown", Retry;
 }
 
 impl fmt::Display for ErrorCode {

@@ -20,6 +20,7 @@ mod mds;
 mod message;
 mod pg_message;
 mod pg_state;
+mod retry;
 mod scrub;
 mod space;
 mod statistics;

@@ -8,7 +8,7 @@ mod resize;
 use std::{collections::BTreeSet, sync::Arc};
 
 use types::{
-    ClientId, Cursor, Epoch, Error, LogVersion, ObjectId, PgId, RequestId, Result, Transaction,
+    ClientId, Cursor, Epoch, Error, LogVersion, ObjectId, PgId, Release, RequestId, Result, Transaction,
     simulation::{Bug, planted},
 };
 use wire::{
@@ -17,13 +17,13 @@ use wire::{
 };
 
 use crate::{
-    AfterCommit, PeerId, PgConfig, StoredPg,
+    AfterCommit, PeerId, StoredPg,
     interval::{PastIntervals, peers_of},
     log::{PgLog, outcome_of},
     missing::{self, Divergence, Missing},
     outbox::{Outbox, Pending},
     peer::Peers,
-    requests::RememberedRequests,
+    requests::{Bound, RememberedRequests},
     snapshots::before_name,
     stored::{Changes, Resumption},
     view::View,
@@ -384,10 +384,12 @@ impl Metadata {
     }
 
     /// Remembers answers, but for those that their clients are known to have.
-    pub(crate) fn remember(&mut self, outcomes: &[RequestOutcome], config: &PgConfig) {
+    pub(crate) fn remember(&mut self, outcomes: &[RequestOutcome], view: &View) {
         for outcome in outcomes {
             if !self.remembered.has_answer(outcome.request) && Resumption::of_outcome(outcome).is_none() {
-                self.remembered.insert(outcome.clone(), config.requests_remembered_max, &mut self.changes);
+                let records_gaps = view.map.daemons_support(Release::SEVENTH);
+                let bound = Bound { max: view.config.requests_remembered_max, records_gaps };
+                self.remembered.insert(outcome.clone(), bound, &mut self.changes);
             }
         }
     }

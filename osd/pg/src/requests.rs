@@ -2,19 +2,33 @@
 //! repeated request is answered and not carried out again.
 //!
 //! Invariants
-//! 1. At most `max` answers are kept; those of the oldest versions go first.
+//! 1. At most `max` answers are kept. Beyond that, a client with more than a third of them loses its own oldest one.
+//!    Otherwise the one with the oldest version goes.
 //! 2. An answer goes earlier only when its client said that it has it (`lowest_open`).
+//! 3. From gate 7 on, an answer that its client has not confirmed leaves a gap (`forgotten.rs`).
+
+mod forgotten;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use types::{ClientId, LogVersion, RequestId};
 use wire::{ClientOp, RequestOutcome};
 
+use self::forgotten::{Gap, Gaps};
 use crate::stored::Changes;
 
 /// Clients whose `lowest_open` is known at once. Ids are given in order and never again, so those dropped beyond it are the
 /// oldest; without the figure a client's stale operation is still caught while the log or the table remembers it.
 const CLIENTS_KNOWN_MAX: usize = 10_000;
+
+/// How a PG bounds its answers.
+#[derive(Debug, Clone, Copy)]
+pub struct Bound {
+    /// The most answers, and the most gaps.
+    pub max: usize,
+    /// Whether a dropped answer leaves a gap.
+    pub records_gaps: bool,
+}
 
 /// The table.
 #[derive(Debug, Clone, Default)]
@@ -22,17 +36,21 @@ pub struct RememberedRequests {
     outcomes: BTreeMap<RequestId, RequestOutcome>,
     /// Two groups that were merged may both have given a version.
     by_version: BTreeSet<(LogVersion, RequestId)>,
+    gaps: Gaps,
     /// The oldest request that each client still waits for, as reported in this interval. Not stored.
     lowest_open: BTreeMap<ClientId, u64>,
 }
 
 impl RememberedRequests {
     /// From what was stored.
-    pub fn new(outcomes: Vec<RequestOutcome>) -> Self {
+    pub fn new(mut outcomes: Vec<RequestOutcome>) -> Self {
+        let gaps = Gaps::new(outcomes.iter().filter_map(Gap::decode));
+        outcomes.retain(|outcome| Gap::decode(outcome).is_none());
         let by_version = outcomes.iter().map(|outcome| (outcome.version, outcome.request)).collect();
         Self {
             outcomes: outcomes.into_iter().map(|outcome| (outcome.request, outcome)).collect(),
             by_version,
+            gaps,
             lowest_open: BTreeMap::new(),
         }
     }
@@ -76,9 +94,15 @@ impl RememberedRequests {
         self.outcomes.get(&request)
     }
 
-    /// All, by request.
+    /// Whether a write without an answer here or in the log may have run all the same.
+    #[inline]
+    pub fn may_have_forgotten(&self, op: &ClientOp) -> bool {
+        self.gaps.cover(op)
+    }
+
+    /// All answers, by request, and then the gaps.
     pub fn to_vec(&self) -> Vec<RequestOutcome> {
-        self.outcomes.values().cloned().collect()
+        self.outcomes.values().cloned().chain(self.gaps.encode()).collect()
     }
 
     /// Notes all of it, for a copy that has nothing on disk yet.
@@ -86,20 +110,39 @@ impl RememberedRequests {
         for outcome in self.outcomes.values() {
             changes.put_request(outcome);
         }
+        self.gaps.encode().for_each(|gap| changes.put_request(&gap));
     }
 
-    /// Remembers an answer; forgets the oldest ones beyond `max`.
-    pub fn insert(&mut self, outcome: RequestOutcome, max: usize, changes: &mut Changes) {
+    /// Remembers an answer, or the gap that it stands for, and keeps the table within its bound.
+    pub fn insert(&mut self, outcome: RequestOutcome, bound: Bound, changes: &mut Changes) {
+        if let Some(gap) = Gap::decode(&outcome) {
+            return self.gaps.add(gap, bound.max, changes);
+        }
         if self.outcomes.get(&outcome.request) == Some(&outcome) {
             return;
         }
         self.remove(outcome.request, changes);
         changes.put_request(&outcome);
         self.by_version.insert((outcome.version, outcome.request));
+        let client = outcome.request.client;
         self.outcomes.insert(outcome.request, outcome);
-        while self.outcomes.len() > max {
-            let Some((_, oldest)) = self.by_version.first() else { break };
-            self.remove(*oldest, changes);
+        while self.outcomes.len() > bound.max {
+            let Some((version, request)) = self.least_needed(client, bound.max) else { break };
+            self.remove(request, changes);
+            if bound.records_gaps {
+                self.gaps.add(Gap::of_result(request, version), bound.max, changes);
+            }
+        }
+    }
+
+    /// The answer that makes room for a new one of `client`. While one request of a client waits, the client confirms
+    /// none of its later ones, and those must not displace the answers that a client without a network still needs.
+    fn least_needed(&self, client: ClientId, max: usize) -> Option<(LogVersion, RequestId)> {
+        let bound = |sequence| RequestId { client, sequence };
+        let own = self.outcomes.range(bound(0)..bound(u64::MAX));
+        match own.clone().nth(max / 3) {
+            Some(_) => own.map(|(request, outcome)| (outcome.version, *request)).next(),
+            None => self.by_version.first().copied(),
         }
     }
 
@@ -111,6 +154,7 @@ impl RememberedRequests {
         for request in done {
             self.remove(request, changes);
         }
+        self.gaps.close_below(client, lowest_open, changes);
     }
 
     fn remove(&mut self, request: RequestId, changes: &mut Changes) {
@@ -124,45 +168,9 @@ impl RememberedRequests {
     pub fn assert_invariants(&self, max: usize) {
         assert!(self.outcomes.len() <= max, "requests.bounded: {} remembered of {max}", self.outcomes.len());
         assert_eq!(self.outcomes.len(), self.by_version.len(), "requests.indexed");
+        self.gaps.assert_invariants(max);
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use types::Epoch;
-
-    use super::*;
-
-    fn outcome(client: u64, sequence: u64, number: u64) -> RequestOutcome {
-        RequestOutcome {
-            request: RequestId { client: ClientId(client), sequence },
-            version: LogVersion::new(Epoch(1), number),
-            user_version: number,
-            failure: None,
-            outputs: Vec::new(),
-            failed_steps: Vec::new(),
-        }
-    }
-
-    #[test]
-    fn the_oldest_answers_go_when_there_are_too_many() {
-        let (mut table, mut changes) = (RememberedRequests::default(), Changes::default());
-        for number in 1..=5 {
-            table.insert(outcome(1, number, number), 3, &mut changes);
-            table.assert_invariants(3);
-        }
-        assert!(table.get(outcome(1, 2, 2).request).is_none());
-        assert_eq!(table.get(outcome(1, 3, 3).request), Some(&outcome(1, 3, 3)));
-    }
-
-    #[test]
-    fn a_client_that_has_its_answers_frees_only_its_own() {
-        let (mut table, mut changes) = (RememberedRequests::default(), Changes::default());
-        for number in 1..=4 {
-            table.insert(outcome(number % 2, number, number), 10, &mut changes);
-        }
-        table.forget_below(ClientId(1), 3, &mut changes);
-        let left: Vec<u64> = table.to_vec().iter().map(|outcome| outcome.version.number).collect();
-        assert_eq!(left, [2, 4, 3]);
-    }
-}
+mod tests;

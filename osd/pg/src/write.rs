@@ -76,12 +76,15 @@ pub struct OpenOp {
     pub op: Box<ClientOp>,
     /// When the operation reached each phase.
     pub stamps: Stamps,
+    /// Whether the PG had its result when it entered its object's queue. The result may be dropped while it waits there.
+    pub(crate) has_run: bool,
 }
 
 impl OpenOp {
     /// An operation that comes now.
     pub fn new(arrival: u64, now: Time, session: SessionId, op: Box<ClientOp>) -> Self {
-        Self { arrival, since: now, session, op, stamps: Stamps { arrived: now, ..Stamps::default() } }
+        let stamps = Stamps { arrived: now, ..Stamps::default() };
+        Self { arrival, since: now, session, op, stamps, has_run: false }
     }
 }
 

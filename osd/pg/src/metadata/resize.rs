@@ -8,11 +8,11 @@ use wire::{InconsistentObject, PgInfo, ScrubRecord};
 
 use super::Metadata;
 use crate::{
-    PgConfig,
     log::outcome_of,
     merge::scrubs_together,
     split::{info_within, scrubs_within},
     stored::Changes,
+    view::View,
 };
 
 impl Metadata {
@@ -69,11 +69,11 @@ impl Metadata {
     }
 
     /// Merges a source PG into this one. The log is empty afterwards.
-    pub(crate) fn absorb(&mut self, source: &Self, config: &PgConfig) {
+    pub(crate) fn absorb(&mut self, source: &Self, view: &View) {
         let outcomes: Vec<_> = self.log.entries().chain(source.log.entries()).filter_map(outcome_of).collect();
         if !planted(Bug::MergeForgetsAnswers) {
-            self.remember(&source.remembered.to_vec(), config);
-            self.remember(&outcomes, config);
+            self.remember(&source.remembered.to_vec(), view);
+            self.remember(&outcomes, view);
         }
         for (object, missing) in source.missing.objects() {
             self.insert_missing(object.clone(), *missing);

@@ -86,7 +86,7 @@ impl PeeringHandler<'_> {
     /// filled from the start knows of them from here alone.
     fn take_answers(&mut self, slice: &PgLogSlice) {
         if !planted(Bug::RememberedAnswersNotCopied) {
-            self.meta.remember(&slice.requests, &self.view.config);
+            self.meta.remember(&slice.requests, self.view);
         }
     }
 }

@@ -184,7 +184,7 @@ impl Pg {
         self.note_interval_end(&last);
         let is_next = self.view.map.epoch() == last.epoch().next();
         match &sources[..] {
-            [source] if is_next && self.fits(source) => self.meta.absorb(&source.meta, &self.view.config),
+            [source] if is_next && self.fits(source) => self.meta.absorb(&source.meta, &self.view),
             // The histories are not the expected ones, so only backfill can tell what is right.
             _ => self.meta.restart_backfill(),
         }

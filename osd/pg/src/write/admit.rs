@@ -1,7 +1,7 @@
 //! An operation arrives: is it for us, has it been done already, may its object be used?
 
 use types::{
-    Cursor, Error, ObjectId, Result, SnapshotId, StoreRead, StoreReadResult, limits,
+    Cursor, Error, ObjectId, Release, Result, SnapshotId, StoreRead, StoreReadResult, limits,
     simulation::{Bug, planted},
 };
 use wire::{ClientOp, OpFailure, OpSuccess, OpTarget, RequestOutcome, SubOp, SubOpResult};
@@ -88,7 +88,7 @@ impl WriteHandler<'_> {
         self.pump(object);
     }
 
-    fn begin_op(&mut self, open: OpenOp) {
+    fn begin_op(&mut self, mut open: OpenOp) {
         let (name, hash) = match &open.op.target {
             OpTarget::Object { name, hash } => (name.clone(), *hash),
             OpTarget::Pg => {
@@ -109,13 +109,13 @@ impl WriteHandler<'_> {
             self.watch_handler().handle_acknowledgement(open);
             return;
         }
-        if self.is_repeat(&open, &object) {
+        if self.is_repeat(&mut open, &object) {
             return;
         }
         // A snapshot that was removed never comes back, so this need not be remembered either. What was done before it was
         // removed has been done.
         if let Err(error) = self.view.check_not_removed(&open.op)
-            && self.meta.known_outcome(open.op.request).is_none()
+            && !open.has_run
         {
             self.out.reply(self.view, open, Err(OpFailure { error, step: None }));
             return;
@@ -130,9 +130,10 @@ impl WriteHandler<'_> {
     }
 
     /// docs/internals/invariants.md#at-most-once-writes: a repeat is attached to the first attempt while that has no
-    /// answer, and gets its answer afterwards.
-    pub(super) fn is_repeat(&mut self, open: &OpenOp, object: &ObjectId) -> bool {
+    /// answer, and gets its answer afterwards. If that answer may have been dropped, the repeat is refused.
+    pub(super) fn is_repeat(&mut self, open: &mut OpenOp, object: &ObjectId) -> bool {
         let request = open.op.request;
+        open.has_run = false;
         if let Some(queue) = self.writes.objects.get_mut(object)
             && let Some(known) =
                 queue.waiting.iter_mut().chain(&mut queue.ahead).find(|known| known.op.request == request)
@@ -156,7 +157,14 @@ impl WriteHandler<'_> {
             write.expect("a request in flight belongs to a write in flight").open.session = open.session;
             return true;
         }
-        let Some(known) = self.meta.known_outcome(request) else { return false };
+        let Some(known) = self.meta.known_outcome(request) else {
+            let is_forgotten = self.meta.remembered().may_have_forgotten(&open.op) && writes(&open.op);
+            if is_forgotten {
+                self.out.reply(self.view, open.clone(), Err(OpFailure::forgotten()));
+            }
+            return is_forgotten;
+        };
+        open.has_run = true;
         // Decision 0062: an answer promises the copies of a write, not its log entry alone. It waits in the object's queue.
         let has_copies = self.availability().is_writable(object)
             && !self.recovery.settling().contains(object)
@@ -252,6 +260,11 @@ impl WriteHandler<'_> {
             let Some(open) = self.pop_waiting(object) else { return false };
             let answer = answer_again(known, open.op.ops.len());
             self.out.reply(self.view, open, answer);
+            return true;
+        }
+        if front.has_run && self.view.map.daemons_support(Release::SEVENTH) {
+            let Some(open) = self.pop_waiting(object) else { return false };
+            self.out.reply(self.view, open, Err(OpFailure::forgotten()));
             return true;
         }
         if !is_own && let Err(error) = check_blocklist(&self.view.map, front.op.request.client) {

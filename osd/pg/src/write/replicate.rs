@@ -253,7 +253,7 @@ impl WriteHandler<'_> {
         self.backend.raise_commit_floor(self.view, self.meta, write.committed_to);
         let outcomes = self.meta.trim_log(write.trim_to);
         if !planted(Bug::TrimmedAnswersForgotten) {
-            self.meta.remember(&outcomes, &self.view.config);
+            self.meta.remember(&outcomes, self.view);
         }
         self.meta.edit_info().objects = write.objects;
         self.meta.edit_info().bytes = write.bytes;

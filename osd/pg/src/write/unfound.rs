@@ -53,8 +53,8 @@ impl WriteHandler<'_> {
 
     /// Marks the first unfound object as lost. The reply has their count, and the client repeats the request for the
     /// rest.
-    pub(super) fn give_up_unfound(&mut self, open: OpenOp, fate: UnfoundFate) {
-        if self.is_repeat(&open, &ObjectId::pg_meta(self.view.pg)) {
+    pub(super) fn give_up_unfound(&mut self, mut open: OpenOp, fate: UnfoundFate) {
+        if self.is_repeat(&mut open, &ObjectId::pg_meta(self.view.pg)) {
             return;
         }
         let (object, count) = match self.unfound_to_give_up() {

@@ -69,10 +69,10 @@ fn a_merged_copy_remembers_the_answers_of_both_and_lacks_what_either_lacked() {
         outputs: Vec::new(),
         failed_steps: Vec::new(),
     };
-    other.meta.remember(&[trimmed], &other.view.config);
+    other.meta.remember(&[trimmed], &other.view);
     let lacking = MissingObject { need: at(2, 9), have: None, deleted: false };
     other.meta.insert_missing(object(1), lacking);
-    one.meta.absorb(&other.meta, &one.view.config);
+    one.meta.absorb(&other.meta, &one.view);
     assert_eq!((one.meta.log().len(), one.meta.log().tail(), one.meta.log().head()), (0, at(3, 7), at(3, 7)));
     assert!((1..=3).all(|sequence| one.meta.remembered().get(request(sequence)).is_some()));
     assert_eq!(one.meta.missing().get(&object(1)), Some(&lacking));
