@@ -14,11 +14,12 @@ use crate::steps::{self, SHARED_FEATURES};
 type Library = (&'static str, &'static str);
 
 /// The commit of each release, oldest first, and the libraries that it added.
-const RELEASES: [(&str, &[Library]); 3] = [
+const RELEASES: [(&str, &[Library]); 4] = [
     ("f6ee2f9c", &LIBRARIES_OF_RELEASE_3),
     // The mirroring functions of `ika-block-transfer` return its types.
     ("60413d40", &[("ika-mirror-state", "mirror_state")]),
     ("2c9d0cad", &[]),
+    ("9a9e7493", &[]),
 ];
 
 /// The libraries that the manual offers and the crates that they re-export.

@@ -31,13 +31,13 @@ async fn upgrade(python: &Path) -> Result<()> {
     wait_for_reminder(&cluster).await?;
 
     for command in ["require-osd-release", "set-require-min-compat-client"] {
-        let output = cluster.ika(&["osd", command, "6"])?;
+        let output = cluster.ika(&["osd", command, "7"])?;
         ensure!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stderr));
     }
     ensure!(cluster.ika_json(&["health"])?["checks"][REMINDER].is_null(), "the reminder is gone");
     cluster.kill_all().await?;
     cluster.up().await?;
-    ensure!(gates()? == json!([6, 6]), "the gates survive a restart");
+    ensure!(gates()? == json!([7, 7]), "the gates survive a restart");
     wait_for_conversion(&cluster).await?;
     cluster.ika_json(&["s3", "gc"])?;
     check_content(&cluster, python, &["--finish-upload"])?;

@@ -24,7 +24,7 @@ fn every_service_opens_whole_below_and_above_the_gate() -> Result<()> {
         check_services()?;
 
         wait_for_reminder(&cluster).await?;
-        let raised = cluster.ika(&["osd", "require-osd-release", "6"])?;
+        let raised = cluster.ika(&["osd", "require-osd-release", "7"])?;
         ensure!(raised.status.success(), "{raised:?}");
         cluster.kill_all().await?;
         cluster.up().await?;

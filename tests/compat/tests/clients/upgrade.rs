@@ -1,4 +1,4 @@
-//! A cluster of release 3, 4 or 5 is upgraded daemon by daemon, while its own commands, mounts and C libraries write.
+//! A cluster of release 3, 4, 5 or 6 is upgraded daemon by daemon, while its own commands, mounts and C libraries write.
 
 use std::{
     fs,
@@ -46,6 +46,7 @@ const LIBRARIES: [&str; 3] = ["rados", "rbd", "cephfs"];
 
 /// The first release that backs up every kind of source.
 const RELEASE_5: &str = "2c9d0cad";
+const RELEASE_6: &str = "9a9e7493";
 
 struct Client<'a> {
     program: PathBuf,
@@ -125,7 +126,7 @@ async fn upgrade(
     has_failed: &AtomicBool,
 ) -> Result<()> {
     // Marking an OSD out moves the old data with the new formats.
-    for step in ["status", "upgrade start --timeout 900 --data cluster", "osd require-osd-release 6", "osd out 0"] {
+    for step in ["status", "upgrade start --timeout 900 --data cluster", "osd require-osd-release 7", "osd out 0"] {
         new.run(&format!("$IKA {step}"))?;
         let before = new.progress(counts)?;
         wait_until(&format!("all workloads have progressed after `{step}`"), || {
@@ -158,6 +159,12 @@ fn release_5_is_upgraded_under_the_load_of_its_clients() -> Result<()> {
     upgrade_under_load(RELEASE_5, "IKA_FIFTH_RELEASE")
 }
 
+#[test]
+#[ignore = "builds release 6, unless IKA_SIXTH_RELEASE names its program: ./dev test --long"]
+fn release_6_is_upgraded_under_the_load_of_its_clients() -> Result<()> {
+    upgrade_under_load(RELEASE_6, "IKA_SIXTH_RELEASE")
+}
+
 fn upgrade_under_load(commit: &str, variable: &str) -> Result<()> {
     let tools = Tools::new()?;
     if !can_mount() || tools.find(Tool::Curl).is_none() || tools.find(Tool::QemuImg).is_none() {
@@ -188,7 +195,7 @@ fn upgrade_under_load(commit: &str, variable: &str) -> Result<()> {
     let (attached, before) = (old.attach()?, local::running_daemons(&processes.folder));
     let mut library_clients = old.start_library_clients()?;
     let history = |client: &Client<'_>, function| {
-        if commit == RELEASE_5 { client.run_history(function, &old.program).map(drop) } else { Ok(()) }
+        if [RELEASE_5, RELEASE_6].contains(&commit) { client.run_history(function, &old.program).map(drop) } else { Ok(()) }
     };
     history(&old, "make_history")?;
 

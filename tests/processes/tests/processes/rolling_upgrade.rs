@@ -126,7 +126,7 @@ async fn upgrade(new: &Cli<'_>, counts: &[AtomicU32; 2]) -> Result<()> {
     progress("the start").await?;
     stdout(new.command("upgrade start --timeout 600 --data").arg(new.data))?;
     progress("the restarts").await?;
-    new.run("osd require-osd-release 6")?;
+    new.run("osd require-osd-release 7")?;
     eventually_within("the S3 metadata is converted", CONVERSION_TIME_MAX, async || {
         let buckets: Value = serde_json::from_str(&new.run("s3 bucket ls --format json")?)?;
         let users = new.command("object -p .s3.meta getomapval users ~state").output()?;
