@@ -8,6 +8,7 @@ pub(crate) mod causes;
 mod files;
 pub(crate) mod images;
 mod keys;
+mod lost_omaps;
 
 use std::{fmt::Display, ops::Range, process::ExitCode, time::Duration};
 
@@ -128,11 +129,11 @@ pub(crate) async fn execute(
     timeout: Option<Duration>,
     console: Console,
 ) -> Result<ExitCode> {
-    if arguments.forget_lost {
-        return causes::forget_lost(cluster, arguments.yes_i_really_mean_it).await.map(|()| ExitCode::SUCCESS);
-    }
     let (timeout, gaps) = (timeout.unwrap_or(TIMEOUT_DEFAULT), Gaps::default());
     let cluster = cluster.with_timeouts(Some(timeout), Some(timeout));
+    if arguments.forget_lost {
+        return causes::forget_lost(&cluster, arguments.yes_i_really_mean_it).await.map(|()| ExitCode::SUCCESS);
+    }
     let causes = Causes::find(&cluster, arguments, &gaps).await?;
     let search = Search { cluster, causes, timeout, gaps };
     let (keys, images, files) = if search.causes.is_empty() {

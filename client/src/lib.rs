@@ -46,6 +46,7 @@ mod key_rotation;
 mod keyring;
 mod listing;
 mod lock;
+mod lost_omap;
 #[doc(hidden)]
 pub mod mds;
 mod monitors;
@@ -80,6 +81,7 @@ pub use input::{
     INPUT_BYTES_MAX, read_input, read_pem_file, read_pem_input, read_text_file, read_text_input, read_text_line,
 };
 pub use listing::Slice;
+pub use lost_omap::LOST_OMAP_XATTR;
 pub use object::{Object, ObjectStat};
 pub use operation::{OpBuilder, RESERVE_OPERATION_BYTES_MAX, is_outcome_unknown};
 pub use placement_group::InconsistentObjects;

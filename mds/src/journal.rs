@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, sync::Mutex};
 
 use bytes::Bytes;
-use client::{Object, OpBuilder, Pool, SubOpResult};
+use client::{LOST_OMAP_XATTR, Object, OpBuilder, Pool, SubOpResult};
 use mds_state::format::{self, JOURNAL_NAME};
 use tokio::sync::RwLock;
-use types::{Error, Result};
+use types::{Error, ErrorKind, Result};
 
 use crate::storage::{PAGE_KEYS, lock, unless_missing};
 
@@ -41,6 +41,16 @@ impl Journal {
         Ok(Self { object, content: Mutex::new(content), is_lost: RwLock::new(false) })
     }
 
+    /// Reads what is left of the journal, also if it has lost omap entries. It then has no checkpoint.
+    pub async fn read_remaining(metadata: &Pool) -> Result<Self> {
+        let object = metadata.object(JOURNAL_NAME);
+        if !object.has_lost_omap().await? {
+            return Self::read(metadata).await;
+        }
+        let content = Content { header: Some(Bytes::new()), batches: object.remaining_omap().await? };
+        Ok(Self { object, content: Mutex::new(content), is_lost: RwLock::new(false) })
+    }
+
     /// `None` if the object does not exist.
     pub fn checkpoint(&self) -> Result<Option<u64>> {
         let checkpoint = lock(&self.content).header.as_deref().map(format::decode).transpose();
@@ -55,7 +65,7 @@ impl Journal {
     pub async fn reset(&self, checkpoint: u64) -> Result<()> {
         let (header, write) = (Bytes::from(format::encode(&checkpoint)), OpBuilder::new().use_reserve());
         let write = if lock(&self.content).header.is_some() { write.omap_clear() } else { write.create_exclusive() };
-        self.object.operate(write.set_omap_header(header.clone())).await?;
+        self.object.operate(write.set_omap_header(header.clone()).remove_xattr(LOST_OMAP_XATTR)).await?;
         *lock(&self.content) = Content { header: Some(header), batches: BTreeMap::new() };
         Ok(())
     }
@@ -78,7 +88,14 @@ impl Journal {
 
     /// Reads the object, which a replaced MDS cannot do.
     pub async fn confirm(&self) -> Result<()> {
-        self.operate(OpBuilder::new().stat(), |_| {}).await
+        let read = || self.operate(OpBuilder::new().stat().omap_get_keys([0u64.to_be_bytes()]), |_| {});
+        match read().await {
+            Err(error) if error.kind == ErrorKind::Damaged && self.object.has_lost_omap().await? => {
+                self.restore().await?;
+                read().await
+            }
+            outcome => outcome,
+        }
     }
 
     async fn operate(&self, operation: OpBuilder, update: impl FnOnce(&mut Content)) -> Result<()> {
@@ -98,12 +115,13 @@ impl Journal {
     async fn restore(&self) -> Result<()> {
         let mut is_lost = self.is_lost.write().await;
         *is_lost = true;
-        tracing::error!("the journal object of a volume has disappeared; restoring it from memory");
+        tracing::error!("the journal object of a volume is lost or incomplete; restoring it from memory");
         let Content { header, batches } = lock(&self.content).clone();
         for entry in batches {
             self.object.operate(OpBuilder::new().use_reserve().omap_set(BTreeMap::from([entry]))).await?;
         }
-        self.object.operate(OpBuilder::new().use_reserve().set_omap_header(header.unwrap_or_default())).await?;
+        let finish = OpBuilder::new().use_reserve().set_omap_header(header.unwrap_or_default());
+        self.object.operate(finish.remove_xattr(LOST_OMAP_XATTR)).await?;
         *is_lost = false;
         Ok(())
     }

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use client::{
-    OpBuilder, Pool, SnapshotId,
-    classes::index::{LeafRead, Reply, State, decode, encode},
+    LOST_OMAP_XATTR, OpBuilder, Pool, SnapshotId, SubOpResult,
+    classes::index::{CLASS, LeafRead, Reply, State, decode, encode},
 };
 use futures::{StreamExt, TryStreamExt, stream};
-use index::{Index, Request, Transport};
+use index::Index;
 use mds_state::{
     Ino, OBJECT_BYTES, Timestamp, change_log,
     format::{Entries, INDEX_NAME, Key, SALVAGE_NAME, object_name, parse_object_name},
@@ -29,7 +29,7 @@ use crate::{
 
 /// Salvages a volume that this daemon owns and does not serve. `cause` is the damage that was found.
 pub(crate) async fn run(Pools { metadata, data }: &Pools, cause: &str, now: Timestamp) -> Result<CheckReport> {
-    let journal = Journal::read(metadata).await?;
+    let journal = Journal::read_remaining(metadata).await?;
     let mut salvage = Salvage::new(journal.checkpoint().ok().flatten(), &journal.batches());
     salvage.report.add_problem(cause.to_owned());
     salvage.add_change_log(&read_log(metadata).await?.0);
@@ -113,12 +113,18 @@ struct Leaf {
     name: String,
     /// False for an empty leaf, and for the target of a split whose source still has the keys.
     is_current: bool,
+    /// Whether it has lost omap entries.
+    is_partial: bool,
 }
 
 /// A leaf that exists but cannot be read stops the salvage, because the OSDs may still be able to repair it.
-async fn read_leaf(pool: &Pool, name: &str, request: &LeafRead) -> Result<Reply> {
-    let request = Request { object: name.to_owned(), method: "leaf_read", input: encode(request), use_reserve: false };
-    let reply = pool.call(request).await.and_then(|output| decode(&output));
+async fn read_leaf(pool: &Pool, name: &str, is_partial: bool, request: &LeafRead) -> Result<Reply> {
+    let read = if is_partial { OpBuilder::new().get_xattr(LOST_OMAP_XATTR) } else { OpBuilder::new() };
+    let reply = pool.object(name).operate(read.call(CLASS, "leaf_read", encode(request))).await;
+    let reply = reply.map_err(Error::from).and_then(|mut reply| match reply.results.pop() {
+        Some(SubOpResult::Data(output)) => decode(&output),
+        _ => Err(Error::internal("the OSD returned no output")),
+    });
     reply.map_err(|error| error.context(format_args!("cannot read `{name}`; repair its PG, or remove the object")))
 }
 
@@ -130,13 +136,14 @@ async fn list_leaves(pool: &Pool, root: &str) -> Result<Vec<Leaf>> {
         let Some((instance, _)) = name.rsplit_once('.').filter(|_| name.starts_with(INDEX_NAME) && name != root) else {
             continue;
         };
-        let Reply::Leaf(header) = read_leaf(pool, &name, &LeafRead::Stat).await? else {
+        let is_partial = pool.object(&name).has_lost_omap().await?;
+        let Reply::Leaf(header) = read_leaf(pool, &name, is_partial, &LeafRead::Stat).await? else {
             return Err(Error::internal(format!("index leaf `{name}` returned no header")));
         };
         if let State::Copying(split) = &header.state {
             targets.push(format!("{instance}.{:x}", split.target));
         }
-        leaves.push(Leaf { name, is_current: header.version > 0 && header.state != State::Frozen });
+        leaves.push(Leaf { name, is_partial, is_current: header.version > 0 && header.state != State::Frozen });
     }
     leaves.iter_mut().for_each(|leaf| leaf.is_current &= !targets.contains(&leaf.name));
     leaves.sort_by_key(|leaf| leaf.is_current);
@@ -158,7 +165,7 @@ impl<'a> Records<'a> {
     async fn next(&mut self) -> Result<Option<Entries>> {
         let Some((leaf, rest)) = self.leaves.split_first() else { return Ok(None) };
         let scan = LeafRead::Scan { from: std::mem::take(&mut self.from), prefix: Vec::new(), limit: PAGE_KEYS };
-        let (entries, more) = match read_leaf(self.pool, &leaf.name, &scan).await? {
+        let (entries, more) = match read_leaf(self.pool, &leaf.name, leaf.is_partial, &scan).await? {
             Reply::Entries { entries, more, .. } => (entries, more),
             // The previous page ended at the leaf's bound.
             Reply::Moved(_) => (Vec::new(), false),

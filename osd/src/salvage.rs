@@ -117,7 +117,10 @@ fn list_losses(salvage: &Salvage) -> Result<(Vec<String>, Vec<Mark>)> {
         lost.push(format!("omap entries of object {object}"));
         marks.push(Mark::Omap(object.clone()));
     }
-    lost.extend(salvage.incomplete_data().iter().map(|object| format!("data of object {object}")));
+    for object in salvage.incomplete_data() {
+        lost.push(format!("data of object {object}"));
+        marks.push(Mark::Data(object.clone()));
+    }
     // The salvage frees the blocks that only these files refer to, although the files may become readable again.
     lost.extend(salvage.unreadable_files().iter().map(|name| format!("entries of the unreadable file {name}")));
     Ok((lost, marks))

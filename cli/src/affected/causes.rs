@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use types::{ObjectName, PgId, PoolId};
 
-use super::{AffectedArguments, Gaps, REQUESTS_AT_ONCE};
+use super::{AffectedArguments, Gaps, REQUESTS_AT_ONCE, lost_omaps};
 
 /// The monitors' keys `lost-objects/PGID/TIME.N` hold JSON lists of [`Name`].
 const LOST_PREFIX: &str = "lost-objects/";
@@ -69,6 +69,11 @@ impl Causes {
             causes = Self::of_recreated_pgs(causes.map);
             gaps.note("the record of lost objects", causes.add_lost(cluster).await);
             causes.add_reported(cluster, gaps).await?;
+            for pg in lost_omaps::suspect_pgs(&causes.map) {
+                let found = gaps.note(format_args!("pg {pg}"), lost_omaps::find(cluster, &causes.map, pg).await);
+                let names = found.iter().flatten().map(|object| Name::from(object.name())).collect();
+                causes.add(pg.pool, names, "lost omap entries");
+            }
         }
         Ok(causes)
     }
@@ -224,6 +229,17 @@ async fn lost_keys(cluster: &Cluster) -> Result<Vec<String>> {
 
 pub(super) async fn forget_lost(cluster: &Cluster, is_confirmed: bool) -> Result<()> {
     let (causes, keys) = (Causes::of_recreated_pgs(cluster.refresh_map().await?), lost_keys(cluster).await?);
+    let partial = lost_omaps::acceptable(cluster, &causes.map).await?;
+    if !partial.is_empty() && !is_confirmed {
+        return Err(Error::invalid(format!(
+            "the lost omap entries of {} object(s) would read as absent; save the output of `ika affected`, and add \
+             --yes-i-really-mean-it",
+            partial.len()
+        )));
+    }
+    for object in partial {
+        object.accept_lost_omap().await?;
+    }
     for pg in causes.recreated {
         // The loss of unfound objects needs no confirmation, because the operator has seen their names.
         let is_listed = keys.iter().any(|key| key.starts_with(&format!("{LOST_PREFIX}{pg}/")));

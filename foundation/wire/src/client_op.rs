@@ -76,6 +76,10 @@ pub struct AllocationHint {
     pub flags: u32,
 }
 
+/// The xattr that marks an object whose only replica has lost omap entries (decision 0720). Reads of its omap and class
+/// methods fail, unless the operation reads or removes this xattr.
+pub const LOST_OMAP_XATTR: &str = "ika.lost_omap";
+
 /// One step of an operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SubOp {

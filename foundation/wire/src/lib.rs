@@ -28,8 +28,9 @@ mod unchecked;
 mod verify;
 
 pub use client_op::{
-    AllocationHint, ChecksumKind, ClientOp, ClientReply, CloneRecord, Comparison, Notification, NotifyAnswer,
-    OpFailure, OpFlags, OpSuccess, OpTarget, RecoveryOrder, SnapshotContext, StepSet, SubOp, SubOpResult, Watcher,
+    AllocationHint, ChecksumKind, ClientOp, ClientReply, CloneRecord, Comparison, LOST_OMAP_XATTR, Notification,
+    NotifyAnswer, OpFailure, OpFlags, OpSuccess, OpTarget, RecoveryOrder, SnapshotContext, StepSet, SubOp, SubOpResult,
+    Watcher,
 };
 pub use control::{
     ClientClaim, ClusterListener, CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest,

@@ -18,6 +18,7 @@ mod fence;
 mod interval;
 mod lease;
 mod log;
+mod lost_omap;
 mod merge;
 mod metadata;
 mod missing;

@@ -2,16 +2,16 @@
 //!
 //! Invariants
 //! 1. An incomplete replica is never authoritative, and no replica that is older than it was becomes authoritative.
-//! 2. An object that may lack omap entries has a version that no peer has, so backfill replaces it.
+//! 2. An object that may lack data or omap entries has a version that no peer has, so backfill replaces it.
 
 use types::{Cursor, Epoch, Error, LogVersion, ObjectId, PgId, Result, ShardedPgId, StoreOp, Transaction, XattrMap};
-use wire::{MissingObject, ObjectInfo, PgInfo, decode_object_info, encode_object_info};
+use wire::{LOST_OMAP_XATTR, MissingObject, ObjectInfo, PgInfo, decode_object_info, encode_object_info};
 
 use crate::{OBJECT_INFO_XATTR, StoredPg, stored::Changes};
 
 /// The `epoch_created` of a replica that has lost its state. Such a replica is no evidence about any interval.
 pub(crate) const CREATION_UNKNOWN: Epoch = Epoch(u32::MAX);
-/// Set in the version number of an object that may lack omap entries.
+/// Set in the version number of an object that may lack data or omap entries.
 const PARTIAL_BIT: u64 = 1 << 63;
 
 fn info_of(xattrs: &XattrMap) -> Result<Option<ObjectInfo>> {
@@ -32,11 +32,17 @@ fn store_state(id: PgId, info: &PgInfo, mut changes: Changes) -> Transaction {
     transaction
 }
 
-/// Marks an object that may lack omap entries. Its replica must also be marked incomplete.
+/// Marks an object that may lack data or omap entries. Its replica must also be marked incomplete.
 pub fn plan_partial_object(object: ObjectId, xattrs: &XattrMap) -> Result<Transaction> {
     let Some(mut info) = info_of(xattrs)? else { return Ok(Transaction::new()) };
     info.version.number |= PARTIAL_BIT;
     Ok(store_info(object, &info))
+}
+
+/// Makes reads of an object's omap fail, until a backfill replaces the object or a client accepts the loss.
+pub fn plan_lost_omap(object: ObjectId) -> Transaction {
+    let xattrs = XattrMap::from([(LOST_OMAP_XATTR.into(), "salvage".into())]);
+    Transaction::of(vec![StoreOp::SetXattrs { object, xattrs }])
 }
 
 /// Makes a replica a backfill target, and keeps its log and objects. `id` is the PG's id in the store.

@@ -7,6 +7,7 @@
 //! repair/names/PGID     objects of this PG
 //! repair/state/PGID     a part of the PG's info, log or missing set
 //! repair/omap/NUMBER    omap entries; the value is a log entry that names the object
+//! repair/data/NUMBER    locations of data; the value likewise
 //! ```
 
 use types::{Error, LogVersion, ObjectId, Result, ShardedPgId};
@@ -21,6 +22,11 @@ pub(super) enum Mark {
     Names(ShardedPgId),
     State(ShardedPgId),
     Omap(ObjectId),
+    Data(ObjectId),
+}
+
+fn encode_object(object: &ObjectId) -> Vec<u8> {
+    encode_log_entry(&LogEntry::new(LogEntryKind::Modify, object.clone(), LogVersion::ZERO)).to_vec()
 }
 
 impl Mark {
@@ -31,10 +37,8 @@ impl Mark {
             Self::AllNames => ("names/".to_owned(), Vec::new()),
             Self::Names(pg) => (format!("names/{pg}"), Vec::new()),
             Self::State(pg) => (format!("state/{pg}"), Vec::new()),
-            Self::Omap(object) => {
-                let entry = LogEntry::new(LogEntryKind::Modify, object.clone(), LogVersion::ZERO);
-                (format!("omap/{number}"), encode_log_entry(&entry).to_vec())
-            }
+            Self::Omap(object) => (format!("omap/{number}"), encode_object(object)),
+            Self::Data(object) => (format!("data/{number}"), encode_object(object)),
         };
         (format!("{MARK_PREFIX}{key}").into_bytes(), value)
     }
@@ -47,6 +51,7 @@ impl Mark {
             Some(("names", pg)) => Self::Names(pg.parse()?),
             Some(("state", pg)) => Self::State(pg.parse()?),
             Some(("omap", _)) => Self::Omap(decode_log_entry(value)?.object),
+            Some(("data", _)) => Self::Data(decode_log_entry(value)?.object),
             _ => return Err(Error::damaged(format!("the store has an unknown key `{key}`"))),
         })
     }
@@ -62,6 +67,7 @@ fn the_keys_of_the_marks_are_fixed() {
         (Mark::Names(pg), "repair/names/3.1fs2"),
         (Mark::State(pg), "repair/state/3.1fs2"),
         (Mark::Omap(ObjectId::pg_meta(pg.stored())), "repair/omap/7"),
+        (Mark::Data(ObjectId::pg_meta(pg.stored())), "repair/data/7"),
     ] {
         let (key, value) = mark.encode(7);
         assert_eq!((&key[..], Mark::decode(&key, &value)), (expected.as_bytes(), Ok(mark)));

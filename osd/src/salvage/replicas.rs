@@ -13,7 +13,7 @@ use std::{
 
 use map::{PublishedMap, decode_map, encode_map};
 use net::control::ControlClient;
-use osd_pg::offline::{Completion, plan_incomplete, plan_lost_state, plan_partial_object};
+use osd_pg::offline::{Completion, plan_incomplete, plan_lost_omap, plan_lost_state, plan_partial_object};
 use osd_state::{PG_KEY_PREFIX, StoredOsd, full_map_key, map_key_range, pg_key};
 use store::{ConfigChanges, ObjectStore};
 use types::{
@@ -156,9 +156,17 @@ fn apply(store: &dyn ObjectStore, marks: &[Mark]) -> Result<()> {
     }
     let mut partial = BTreeSet::new();
     for mark in marks {
-        let Mark::Omap(object) = mark else { continue };
+        let (Mark::Omap(object) | Mark::Data(object)) = mark else { continue };
         if let StoreReadResult::Meta(Some(meta)) = store.read(&StoreRead::Meta { object: object.clone() })? {
-            commit(store, plan_partial_object(object.clone(), &meta.xattrs)?)?;
+            let mut transaction = plan_partial_object(object.clone(), &meta.xattrs)?;
+            // The object that holds a PG's log has no version, and the mark `State` covers it.
+            if transaction.ops.is_empty() {
+                continue;
+            }
+            if matches!(mark, Mark::Omap(_)) {
+                transaction.append(plan_lost_omap(object.clone()));
+            }
+            commit(store, transaction)?;
             partial.insert(object);
         }
     }
@@ -182,7 +190,8 @@ fn apply_to_replica(
     }
     let Some(range) = maps.range_of(pg) else { return Ok(()) };
     let lacks_names = marks.contains(&Mark::AllNames) || marks.contains(&Mark::Names(pg));
-    if !lacks_state && !lacks_names && !partial.iter().any(|object| range.contains(object)) {
+    let has_loss = lacks_names || partial.iter().any(|object| range.contains(object));
+    if !lacks_state && !has_loss {
         return Ok(());
     }
     let stored = read_pg(store, pg)?;
@@ -192,16 +201,16 @@ fn apply_to_replica(
     let is_only_replica = if lacks_state { is_only_osd } else { info.is_whole() && (is_only_osd || has_size_one) };
     if is_only_replica && pg.shard == ShardId::WHOLE {
         // In a larger pool, the lost state may have been that of a backfill from an OSD that is gone.
-        return mark_complete(store, pg, range, lacks_names || lacks_state && !has_size_one);
+        return mark_complete(store, pg, range, has_loss || lacks_state && !has_size_one);
     }
     tracing::warn!(%pg, "the replica has lost metadata, and waits for a backfill or `ika store mark-complete`");
     commit(store, plan_incomplete(pg.stored(), &stored))
 }
 
-/// Declares a replica complete. If it `lacks_names`, the next start records the loss on the monitors.
-pub(crate) fn mark_complete(store: &dyn ObjectStore, pg: ShardedPgId, range: PgRange, lacks_names: bool) -> Result<()> {
+/// Declares a replica complete. If it `has_loss`, the next start records the loss on the monitors.
+pub(crate) fn mark_complete(store: &dyn ObjectStore, pg: ShardedPgId, range: PgRange, has_loss: bool) -> Result<()> {
     let mut completion = Completion::begin(pg, &read_pg(store, pg)?)?;
-    if lacks_names {
+    if has_loss {
         commit_config(store, vec![(format!("{UNREPORTED_PREFIX}{}", pg.pg).into_bytes(), Some(Vec::new().into()))])?;
     }
     store::describe(store, range, &mut |found| commit(store, completion.visit(found.object, &found.meta.xattrs)?))?;

@@ -82,6 +82,7 @@ pub struct Numbers {
 
 /// Carries out the steps in mind.
 pub fn plan(object: &ObjectId, op: &ClientOp, loaded: &Loaded, numbers: Numbers) -> Result<Plan, OpFailure> {
+    crate::lost_omap::check_omap_is_whole(object, &loaded.state, &op.ops)?;
     let mut planner = Planner::new(object, op, loaded);
     let mut results = Vec::with_capacity(op.ops.len());
     let mut bytes = 0usize;

@@ -112,6 +112,49 @@ async fn a_repair_brings_back_an_image_without_a_name_and_an_object_map() {
     assert!(rig.images.repair_pool().await.unwrap().failed[0].contains("has no header"));
 }
 
+/// Leaves an object as a salvage does that has lost the omap entries with this prefix.
+async fn lose_entries(rig: &Rig, name: &str, prefix: &str) {
+    let object = rig.images.pool().object(name);
+    let keys: Vec<_> =
+        object.omap_page("", prefix, 100).await.unwrap().entries.into_iter().map(|(key, _)| key).collect();
+    assert!(!keys.is_empty(), "{name} has no {prefix}");
+    object.omap_remove(keys).await.unwrap();
+    object.set_xattr(client::LOST_OMAP_XATTR, "salvage").await.unwrap();
+}
+
+#[tokio::test]
+async fn lost_omap_entries_fail_until_a_repair_brings_back_the_image() {
+    let rig = Rig::start().await;
+    let image = half_filled(&rig, "disk").await;
+    image.snapshot_create("s").await.unwrap();
+    let before = content(&image).await;
+    image.close().await.unwrap();
+    let id = rig.images.list().await.unwrap().remove(0).id;
+    rig.images.create_clone(&"disk@s".parse().unwrap(), "clone", &small_objects()).await.unwrap();
+    rig.images.namespace_create("tenant").await.unwrap();
+    let (map, header) = (format!("rbd_object_map.{id}"), format!("rbd_header.{id}"));
+    for (name, prefix) in
+        [(&*map, ""), (&*header, "child/"), ("rbd_directory", "name/"), ("rbd_directory", "id/"), ("rbd_namespace", "")]
+    {
+        lose_entries(&rig, name, prefix).await;
+        let walk = async {
+            rig.images.namespace_list().await?;
+            let image = rig.images.open("disk", &OpenOptions::read_only()).await?;
+            image.diff(0..OBJECT, &DiffOptions::default()).await
+        };
+        let error = walk.await.unwrap_err();
+        assert!(error.kind == ErrorKind::Damaged && error.message.contains("ika image pool repair"), "{error}");
+        let report = rig.images.repair_pool().await.unwrap();
+        assert!(!report.repaired.is_empty() && report.failed.is_empty(), "{report:?}");
+        assert_eq!(rig.images.repair_pool().await.unwrap(), Default::default());
+        let image = rig.open("disk").await;
+        assert_eq!((content(&image).await, image.children().await.unwrap().len()), (before.clone(), 1), "{name}");
+        assert_eq!(extents(&image, None, false).await.iter().map(|extent| extent.1).sum::<u64>(), 2 * OBJECT);
+        assert_eq!(rig.images.namespace_list().await.unwrap(), ["tenant"]);
+        image.close().await.unwrap();
+    }
+}
+
 #[tokio::test]
 async fn the_removal_of_an_image_without_a_header_frees_its_data_and_snapshots() {
     let rig = Rig::start().await;

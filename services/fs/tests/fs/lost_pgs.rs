@@ -57,6 +57,36 @@ async fn a_volume_without_any_metadata_is_damaged_and_a_repair_finds_its_files()
 }
 
 #[tokio::test]
+async fn a_volume_with_lost_omap_entries_is_damaged_and_a_repair_keeps_the_other_entries() {
+    let (mut harness, fs) = start().await;
+    put(&fs, "/thesis", "text").await.unwrap();
+    fs.unmount().await.unwrap();
+    harness.daemons.clear();
+    harness.command("mds fail a").await;
+    let metadata = harness.pools(&harness.admin, "/").await.0;
+    let names = metadata.objects().try_collect::<Vec<_>>().await.unwrap();
+    let objects: Vec<_> = names.into_iter().map(|name| metadata.object_named(name)).collect();
+    for object in &objects {
+        if !object.omap_header().await.unwrap().is_empty() {
+            object.set_xattr(client::LOST_OMAP_XATTR, "salvage").await.unwrap();
+        }
+    }
+    harness.start_mds("b");
+    eventually("health shows the damage", async || has_check(&harness, "MDS_DAMAGE").await).await;
+    assert!(VolumeAdmin::check_volume(&harness.admin, "home", None, true).await.unwrap().is_repaired);
+    assert_eq!(get(&harness.mount().await, "/thesis").await.unwrap(), b"text");
+    for object in &objects {
+        assert!(!object.has_lost_omap().await.unwrap(), "{}", object.name());
+    }
+
+    // A running MDS has the whole journal in memory.
+    let journal = metadata.object(JOURNAL_NAME);
+    journal.set_xattr(client::LOST_OMAP_XATTR, "salvage").await.unwrap();
+    let report = VolumeAdmin::check_volume(&harness.admin, "home", None, false).await.unwrap();
+    assert!(report.problems.is_empty() && !journal.has_lost_omap().await.unwrap(), "{report:?}");
+}
+
+#[tokio::test]
 async fn lost_data_fails_until_it_is_replaced_or_its_loss_is_accepted() {
     let (harness, fs) = start().await;
     for path in ["/film", "/restored"] {

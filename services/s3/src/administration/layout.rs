@@ -1,10 +1,11 @@
 //! The objects in which buckets are stored, for `ika affected` and `ika s3 repair`.
 
-use client::{Error, Object, Result};
+use client::{Cluster, Error, Object, Result};
 use futures::future::BoxFuture;
 use s3_store::{
     objects::records::version_key,
-    repair::{Repair, UnreferencedScan},
+    pools::Pools,
+    repair::{Repair, UnreferencedScan, repair_meta_objects},
 };
 
 use super::Administration;
@@ -24,6 +25,16 @@ impl Administration {
     /// whose record is lost becomes `recovered-ID`, and belongs to `owner`.
     pub fn repair<'a>(&'a self, owner: &'a str) -> BoxFuture<'a, Result<Repair>> {
         Box::pin(self.gateway.storage.repair(owner))
+    }
+
+    /// Runs [`Self::repair`] on a cluster whose lost metadata may keep [`Self::open`] from succeeding.
+    pub fn open_and_repair(cluster: Cluster, owner: &str) -> BoxFuture<'_, Result<Repair>> {
+        Box::pin(async move {
+            let first = repair_meta_objects(&Pools::open(&cluster).await?.meta).await?;
+            let mut report = Self::open(cluster).await?.repair(owner).await?;
+            report.repaired.splice(..0, first);
+            Ok(report)
+        })
     }
 
     /// Begins a search for the data that no bucket index references, such as that of the keys in a lost leaf.

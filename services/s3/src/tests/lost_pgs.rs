@@ -147,6 +147,60 @@ async fn a_repair_keeps_the_keys_of_all_surviving_leaves() {
     }
 }
 
+/// Leaves every object of a pool as a salvage does that has lost the selected omap entries.
+async fn lose_entries(pool: &Pool, is_lost: impl Fn(&[u8]) -> bool) {
+    for name in pool.objects().try_collect::<Vec<_>>().await.unwrap() {
+        let object = pool.object_named(name);
+        let keys = object.omap_page("", "", 1000).await.unwrap().entries.into_iter().map(|(key, _)| key);
+        object.omap_remove(keys.filter(|key| is_lost(key)).collect::<Vec<_>>()).await.unwrap();
+        object.set_xattr(client::LOST_OMAP_XATTR, "salvage").await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn lost_entries_of_an_index_are_not_absent_keys_and_a_repair_keeps_the_others() {
+    let (_cluster, s3, client) = start().await;
+    client.create_bucket("bucket").await.unwrap();
+    let mut kept = fill(&client, "bucket", 15).await;
+    let lost = ["k03", "k04", "k14"].map(|key| {
+        kept.remove(key);
+        [b"e".to_vec(), s3_store::objects::records::version_key(key, 0)].concat()
+    });
+    // A key's records differ only in their last eight bytes. The routes and the counters are lost too.
+    let is_lost =
+        |key: &[u8]| lost.iter().any(|lost| key.starts_with(&lost[..lost.len() - 8])) || b"rx".contains(&key[0]);
+    lose_entries(&s3.gateway.storage.pools.index, is_lost).await;
+    let Err(error) = client.get("bucket", "k03").await else { panic!("a lost key is served") };
+    assert_ne!(error.kind, ErrorKind::NotFound, "{error}");
+    let report = repair(&s3).await;
+    assert!(report.contains("at most the keys between `k0") && report.contains("rebuilt the root"), "{report}");
+    assert_eq!(contents(&s3, &client, "bucket").await, kept);
+    assert_eq!(fill(&client, "bucket", 25).await, contents(&s3, &client, "bucket").await);
+}
+
+#[tokio::test]
+async fn lost_entries_of_the_catalog_cost_no_bucket_its_objects() {
+    let (cluster, s3, client) = start().await;
+    for bucket in ["kept", "lost"] {
+        client.create_bucket(bucket).await.unwrap();
+        fill(&client, bucket, 2).await;
+    }
+    client.close().await.unwrap();
+    let is_lost = |key: &[u8]| key == b"blost" || key.ends_with(b"\0kept") || key[0] == b'~';
+    lose_entries(&s3.gateway.storage.pools.meta, is_lost).await;
+    let Err(error) = Administration::open(cluster.connect().await.unwrap()).await else { panic!("S3 has opened") };
+    assert!(error.message.contains("ika s3 repair"), "{error}");
+    let report = Administration::open_and_repair(cluster.connect().await.unwrap(), "ada").await.unwrap();
+    assert!(report.failed.is_empty() && report.repaired[0].contains("[kept, lost]"), "{report:?}");
+    let s3 = open(&cluster).await;
+    let (buckets, client) = (s3.all_bucket_names().await.unwrap(), s3.as_user("ada").await.unwrap());
+    assert!(matches!(&buckets[..], [kept, lost] if kept == "kept" && lost.starts_with("recovered-")), "{buckets:?}");
+    for bucket in buckets {
+        assert_eq!(contents(&s3, &client, &bucket).await.len(), 2);
+    }
+    assert_eq!(repair(&s3).await, "");
+}
+
 /// Takes the first leaf of an index into a split. Returns the name of the target.
 async fn interrupt_split(pool: &Pool, index: &str, is_committed: bool) -> String {
     let call = async |object: &str, method, input| -> Reply {

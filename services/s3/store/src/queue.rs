@@ -37,6 +37,9 @@ const PUSH_BYTES: usize = 128 << 10;
 /// Precedes each payload, so that no value is empty like that of a missing key.
 const FORMAT: u8 = 1;
 
+/// The tables of the queues of garbage and of events.
+pub(crate) const NAMES: [&str; 2] = ["queue.garbage", "queue.events"];
+
 /// A table that holds only a queue.
 pub(crate) static SCHEMA: Schema = Schema {
     partitions: 8,

@@ -4,6 +4,7 @@
 //! [`UnreferencedScan::remove`] does.
 
 mod index_objects;
+mod meta_objects;
 mod unreferenced;
 
 use std::collections::BTreeMap;
@@ -17,7 +18,10 @@ use index::{Batch, Filter, LeafId, Update};
 use types::PgId;
 
 use self::index_objects::IndexObjects;
-pub use self::unreferenced::{UndecidedData, UnreferencedData, UnreferencedScan};
+pub use self::{
+    meta_objects::repair_meta_objects,
+    unreferenced::{UndecidedData, UnreferencedData, UnreferencedScan},
+};
 use crate::{
     Storage,
     buckets::{Layout, Record, SCHEMA, VERSIONING, Versioning, bucket_key, entries_of, pair_key},
@@ -84,6 +88,7 @@ impl Storage {
     /// A bucket whose record is lost becomes `recovered-ID`, and belongs to `owner`.
     pub async fn repair(&self, owner: &str) -> Result<Repair> {
         let (mut report, has_loss) = (Repair::default(), self.lost_metadata_pg().await?.is_some());
+        report.repaired = repair_meta_objects(&self.pools.meta).await?;
         for table in self.tables() {
             report.repaired.extend(table.replace_lost_partitions().await?);
         }
@@ -105,6 +110,10 @@ impl Storage {
         // Of several conversions of one bucket, only the newest can have succeeded.
         for ((id, attempt), leaves) in leaves.into_iter().rev() {
             report.note(&format!("index {}", index_name(id, attempt)), self.adopt(id, attempt, &leaves, owner).await);
+        }
+        // What is left belongs to an empty index without a bucket, or to a bucket in the released format.
+        if report.failed.is_empty() {
+            report.repaired.extend(meta_objects::accept_other_losses(&self.pools.index).await?);
         }
         Ok(report)
     }

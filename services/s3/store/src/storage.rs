@@ -88,8 +88,7 @@ impl Storage {
             provide_object(&writers).await?;
             let intents =
                 Arc::new(WriteIntents::new(writers, name.to_owned(), endpoint.to_owned(), cluster.client_id().0));
-            let [garbage, events] =
-                ["queue.garbage", "queue.events"].map(|name| Queue::named(&pools.meta, name, clock.clone()));
+            let [garbage, events] = crate::queue::NAMES.map(|name| Queue::named(&pools.meta, name, clock.clone()));
             let (announcements, backlogs) =
                 (pools.meta.object("outboxes"), Arc::new(Backlogs::new(pools.meta.clone())));
             let outboxes = Outboxes::new(

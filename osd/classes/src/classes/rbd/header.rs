@@ -497,7 +497,8 @@ impl Snapshot {
 }
 
 impl ChildLink {
-    fn key(&self) -> Vec<u8> {
+    /// The omap key of the link in the parent's header.
+    pub fn key(&self) -> Vec<u8> {
         let ImageRef { pool, namespace, id } = &self.child;
         format!("{CHILD_PREFIX}{:016x}/{pool}/{namespace}/{id}", self.snapshot.0).into_bytes()
     }

@@ -1,12 +1,15 @@
-//! Replaces the lost root and leaves of a bucket's index, in the format of docs/internals/index.md.
+//! Replaces the lost root and leaves of a bucket's index, and completes those with lost omap entries, in the format of
+//! docs/internals/index.md.
 //!
 //! Invariants
 //! 1. An object is created exclusively, and a header changes only if its object is unchanged since it was read.
 //! 2. A leaf counts as lost only if its route or split is still there after the leaf was found missing.
 
 use client::{
-    Error, Object, OpBuilder, Pool, Result, SubOpResult,
-    classes::index::{Header, Leaf, LeafId, Root, Route, Settings, State, Usage, decode, decode_header, encode},
+    Error, LOST_OMAP_XATTR, Object, OpBuilder, Pool, Result, SubOpResult,
+    classes::index::{
+        Extras, Header, Leaf, LeafId, Root, Route, Settings, State, Usage, decode, decode_header, encode,
+    },
 };
 
 use crate::{
@@ -18,6 +21,13 @@ use crate::{
 /// The omap prefixes of the root's routes, and of a leaf's marks on records that changed during a split.
 const ROUTE: u8 = b'r';
 const DIRTY: u8 = b'd';
+/// The omap prefixes of a leaf's entries, their attachments and its outbox, and the key of its [`Extras`].
+const ENTRY: u8 = b'e';
+const ATTACHMENT: u8 = b'v';
+const OUTBOX: u8 = b'o';
+const EXTRAS: u8 = b'x';
+/// Keys that one operation removes. It fits the reserve of a full cluster.
+const BATCH_KEYS: usize = 100;
 /// Leaf ids that a new root skips, because gateways may have cached routes to lost leaves.
 const LEAF_MARGIN: LeafId = 1 << 32;
 
@@ -93,12 +103,82 @@ impl<'a> IndexObjects<'a> {
 
     /// Describes what was replaced. `leaves` are those that the pool lists.
     pub async fn repair(&self, leaves: &[LeafId]) -> Result<Vec<String>> {
+        let mut changes = self.complete_leaves(leaves).await?;
+        let is_partial = self.root().has_lost_omap().await?;
         match unless_missing(self.root().omap_header().await)?.as_deref().map(decode_header).transpose()? {
-            Some(Header::Root(root)) if root.closed => Ok(Vec::new()),
-            Some(Header::Root(root)) => self.replace_leaves(root.settings).await,
-            Some(Header::Leaf(_)) => Err(Error::damaged("the root of the index has the header of a leaf")),
-            None => self.rebuild_root(leaves).await.map(|change| vec![change]),
+            Some(Header::Root(root)) if root.closed => {}
+            Some(Header::Root(root)) if !is_partial => changes.extend(self.replace_leaves(root.settings).await?),
+            Some(Header::Leaf(_)) => return Err(Error::damaged("the root of the index has the header of a leaf")),
+            Some(Header::Root(_)) | None => changes.push(self.rebuild_root(leaves, is_partial).await?),
         }
+        Ok(changes)
+    }
+
+    /// Makes the leaves with lost omap entries usable, and describes their ranges.
+    async fn complete_leaves(&self, leaves: &[LeafId]) -> Result<Vec<String>> {
+        let mut partial = Vec::new();
+        for &leaf in leaves {
+            partial.extend(self.leaf(leaf).has_lost_omap().await?.then_some(leaf));
+        }
+        let (mut bounds, mut changes) = (vec![Vec::new()], Vec::new());
+        for &leaf in leaves.iter().filter(|_| !partial.is_empty()) {
+            let Some((header, version)) = self.read_leaf(leaf).await? else { continue };
+            // The copy, or the marks of its outstanding changes, may be incomplete.
+            if matches!(&header.state, State::Copying(split) if partial.contains(&leaf) || partial.contains(&split.target))
+            {
+                self.make_live(leaf, &header, version).await?;
+            }
+            bounds.extend(header.high);
+        }
+        for leaf in partial {
+            let Some((header, version)) = self.read_leaf(leaf).await? else { continue };
+            let is_below = |bound: &&Vec<u8>| header.high.as_ref().is_none_or(|high| *bound < high);
+            let range =
+                describe(bounds.iter().filter(is_below).max().map_or(&[], Vec::as_slice), header.high.as_deref());
+            changes.push(format!("kept the remaining entries of a leaf; at most {range}"));
+            self.complete_leaf(leaf, header, version).await?;
+        }
+        Ok(changes)
+    }
+
+    /// An entry that has lost its attachment stays, and its data is reported as damaged.
+    async fn complete_leaf(&self, leaf: LeafId, header: Leaf, mut version: u64) -> Result<()> {
+        let object = self.leaf(leaf);
+        let (records, mut usage, mut strays, mut extras) =
+            (object.remaining_omap().await?, Usage::default(), Vec::new(), Extras::default());
+        for (record, value) in &records {
+            match record.split_first() {
+                Some((&ATTACHMENT, key)) if !records.contains_key(&[&[ENTRY], key].concat()) => {
+                    strays.push(record.clone())
+                }
+                Some((&kind @ (ENTRY | ATTACHMENT), key)) => {
+                    usage.keys += u64::from(kind == ENTRY);
+                    usage.bytes += (key.len() + value.len()) as u64;
+                }
+                Some((&OUTBOX, key)) => {
+                    extras.next_message = key.last_chunk().map_or(0, |number| u64::from_be_bytes(*number) + 1)
+                }
+                _ => {}
+            }
+        }
+        let unchanged = |version| OpBuilder::new().assert_version(version).use_reserve();
+        for keys in strays.chunks(BATCH_KEYS) {
+            version = object.operate(unchanged(version).omap_remove(keys.to_vec())).await?.user_version;
+        }
+        let mut write = unchanged(version).remove_xattr(LOST_OMAP_XATTR);
+        if !records.contains_key(&[EXTRAS][..]) {
+            write = write.omap_set([(vec![EXTRAS], encode(&extras))].into());
+        }
+        // The epoch shows a later repair that the bucket's usage needs a recount.
+        let header = Leaf { usage, epoch: header.epoch.max(LEAF_MARGIN), ..header };
+        object.operate(write.set_omap_header(self.encode_leaf(leaf, header).await?)).await?;
+        Ok(())
+    }
+
+    /// The first byte of the stored header says whether the leaf has attachments.
+    async fn encode_leaf(&self, leaf: LeafId, header: Leaf) -> Result<Vec<u8>> {
+        let stored = self.leaf(leaf).omap_header().await?;
+        Ok(stored.iter().take(1).chain(&encode(&Header::Leaf(header))[1..]).copied().collect())
     }
 
     async fn routes(&self) -> Result<Vec<Route>> {
@@ -131,7 +211,7 @@ impl<'a> IndexObjects<'a> {
     }
 
     /// Ends all splits, and routes to the live leaves by their bounds. The range of a lost leaf goes to the next one.
-    async fn rebuild_root(&self, leaves: &[LeafId]) -> Result<String> {
+    async fn rebuild_root(&self, leaves: &[LeafId], is_partial: bool) -> Result<String> {
         for &leaf in leaves {
             self.end_split(leaf).await?;
         }
@@ -158,7 +238,13 @@ impl<'a> IndexObjects<'a> {
             (key, encode(&Route { low, high, leaf }))
         };
         let root = Header::Root(Root { instance: 0, settings, next_leaf: unused.saturating_add(1), closed: false });
-        let create = OpBuilder::new().create_exclusive().set_omap_header(encode(&root)).full_try();
+        let create = if is_partial {
+            let guard = OpBuilder::new().compare_xattr(LOST_OMAP_XATTR, client::Comparison::NotEqual, "");
+            guard.remove_xattr(LOST_OMAP_XATTR).omap_clear()
+        } else {
+            OpBuilder::new().create_exclusive()
+        };
+        let create = create.set_omap_header(encode(&root)).full_try();
         self.root().operate(create.omap_set(bounds.into_iter().map(route).collect())).await?;
         Ok(format!("rebuilt the root of the index from {survivors} leaves; the keys of any other leaves are lost"))
     }
@@ -178,10 +264,7 @@ impl<'a> IndexObjects<'a> {
     }
 
     async fn make_live(&self, leaf: LeafId, header: &Leaf, version: u64) -> Result<()> {
-        let header = encode(&Header::Leaf(Leaf { state: State::Live, ..header.clone() }));
-        // The first byte says whether the leaf has attachments.
-        let stored = self.leaf(leaf).omap_header().await?;
-        let header: Vec<u8> = stored.iter().take(1).chain(&header[1..]).copied().collect();
+        let header = self.encode_leaf(leaf, Leaf { state: State::Live, ..header.clone() }).await?;
         let write = OpBuilder::new().assert_version(version).omap_remove_range([DIRTY], [DIRTY + 1]).use_reserve();
         let written = self.leaf(leaf).operate(write.set_omap_header(header)).await;
         written.map(drop).map_err(|failure| failure.error.context("cannot end a split; repeat the repair"))

@@ -1,9 +1,9 @@
-//! A table after the loss of its single object or of partitions (decision 0630).
+//! A table after the loss of its single object or of partitions (decision 0630), or of their entries (decision 0720).
 
-use client::{OpBuilder, Result, classes::s3_index::encode};
+use client::{LOST_OMAP_XATTR, OpBuilder, Result, classes::s3_index::encode};
 use futures::future::try_join_all;
 
-use super::{BARRIER, Change, FENCE, PARTITIONED, Partition, STATE, Table, conversion::ATTEMPT};
+use super::{BARRIER, Change, Entries, FENCE, PARTITIONED, Partition, STATE, Table, conversion::ATTEMPT};
 use crate::{indexes::unless_missing, objects::records::random, pools::loss_of};
 
 impl Table {
@@ -36,6 +36,39 @@ impl Table {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Makes the objects with lost entries usable, and returns their remaining entries. `complete` gives the change that
+    /// makes those consistent with each other.
+    pub async fn keep_remaining_entries(&self, complete: fn(&Entries) -> Result<Change>) -> Result<Vec<Entries>> {
+        let mut kept = Vec::new();
+        for partition in self.partitions().map(Some).chain([None]) {
+            let object = partition.map_or_else(|| self.single.clone(), |partition| self.object(partition));
+            if !object.has_lost_omap().await? {
+                continue;
+            }
+            let mut entries = object.remaining_omap().await?;
+            entries.retain(|_, value| *value != BARRIER);
+            let mut change = complete(&entries)?.use_reserve();
+            if partition.is_some() {
+                change = change.set([(FENCE.to_vec(), encode(&random()?))]);
+            } else if self.was_partitioned(&entries).await? {
+                let barriers = self.schema.barriers.iter().map(|key| (key.to_vec(), BARRIER));
+                change = change.set(barriers.chain([(STATE.to_vec(), PARTITIONED.into())]));
+            }
+            object.operate(change.append_to(OpBuilder::new().remove_xattr(LOST_OMAP_XATTR))).await?;
+            kept.push(entries);
+        }
+        Ok(kept)
+    }
+
+    /// Decides from the remaining entries of the single object, which the conversion has emptied.
+    async fn was_partitioned(&self, entries: &Entries) -> Result<bool> {
+        if let Some(state) = entries.get(STATE) {
+            return Ok(state == PARTITIONED);
+        }
+        let has_rows = entries.keys().any(|key| key.len() > 1 && self.schema.letters.contains(&key[0]));
+        Ok(!has_rows && self.missing_partitions().await?.len() < self.schema.partitions.into())
     }
 
     /// Creates the missing partitions empty, and describes them.
