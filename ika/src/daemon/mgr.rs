@@ -44,9 +44,11 @@ pub fn execute(arguments: &Mgr) -> Result<()> {
         let running = mgr::run_with(settings, extensions, serving, shutdown_signal()?);
         let (alerts, crashes) =
             (mgr_alerts::run(&config, &daemon.id, &this_host()?, &daemon.data), crash_directory(daemon));
+        let snapshots = mgr_services::free_pending_snapshots(&config, &daemon.id);
         tokio::select! {
             ended = crash_reports::beside(running, config, &name, &crashes) => ended,
             never = alerts => match never {},
+            never = snapshots => match never {},
         }
     })
 }

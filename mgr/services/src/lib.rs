@@ -10,8 +10,10 @@ mod images;
 mod job_records;
 mod oidc;
 mod owners;
+mod pending_snapshots;
 mod pools;
 mod s3_gateway;
 
 pub use api::{Services, endpoints};
 pub use hosts::{serve_disk_requests, serve_disk_requests_with};
+pub use pending_snapshots::free_pending_snapshots;

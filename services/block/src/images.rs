@@ -4,6 +4,7 @@
 mod dependents;
 mod headerless;
 mod namespaces;
+mod pending_snapshots;
 mod removal;
 mod repair;
 mod trash;
@@ -25,6 +26,7 @@ use types::Release;
 
 pub use self::{
     dependents::{DependentSearch, find_dependent, may_have_images},
+    pending_snapshots::PendingSnapshots,
     repair::PoolRepair,
 };
 use crate::{

@@ -59,7 +59,8 @@ pub use diff::{DiffExtent, DiffOptions};
 pub use groups::{Group, GroupSnapshot};
 pub use image::{Image, OpenOptions, REQUEST_BYTES_MAX};
 pub use images::{
-    CreateOptions, DependentSearch, Images, OBJECT_SIZE_DEFAULT, PoolRepair, find_dependent, may_have_images,
+    CreateOptions, DependentSearch, Images, OBJECT_SIZE_DEFAULT, PendingSnapshots, PoolRepair, find_dependent,
+    may_have_images,
 };
 pub use info::{
     BACKUP_SNAPSHOT_PREFIX, ChildInfo, FEATURES, INCOMPLETE_KEY, INCOMPLETE_SUFFIX, ImageEntry, ImageInfo, ImageOption,

@@ -253,11 +253,21 @@ impl VolumeAdmin {
         Ok(report)
     }
 
-    /// Verifies the metadata of every snapshot, and describes each damaged one. A snapshot cannot be repaired.
-    /// Returns `None` if the MDS is too old to verify snapshots.
+    /// Verifies that every snapshot has its metadata and is still a snapshot of the data pool, and describes each
+    /// damaged one. A snapshot cannot be repaired. Returns `None` if the MDS is too old to verify snapshots.
     pub async fn check_snapshots(&self) -> Result<Option<Vec<String>>> {
         let (operation, mut damaged) = (Operation::Check { repair: false }, Vec::new());
-        for SnapshotInfo { number, name, .. } in self.snapshots().await? {
+        for SnapshotInfo { number, name, data_snapshot, .. } in self.snapshots().await? {
+            // The MDS stops listing a snapshot before it removes the pools' snapshots.
+            if self.volume.attachment().await?.is_snapshot_removed(data_snapshot).await? {
+                if self.snapshots().await?.iter().any(|other| other.number == number) {
+                    damaged.push(format!(
+                        "snapshot `{name}` has lost its file data, because snapshot {data_snapshot} of the data pool \
+                         was removed; remove it"
+                    ));
+                }
+                continue;
+            }
             let problem = match self.volume.ask(number, operation.clone()).await.map(|response| response.outcome) {
                 Ok(Outcome::Report(report)) => report.problems.into_iter().next(),
                 Ok(_) => return Err(unexpected()),

@@ -77,6 +77,10 @@ pub trait Attachment: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<Bytes>> {
         self.data(barrier, ino, index, operation)
     }
+    /// Whether the monitors have removed this snapshot from the data pool.
+    fn is_snapshot_removed(&self, _data_snapshot: u64) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(async { Ok(false) })
+    }
     /// Whether the newest map gives the data pool a quota.
     fn has_quota(&self) -> bool {
         false

@@ -243,6 +243,15 @@ impl Attachment for VolumeAttachment {
         .boxed()
     }
 
+    fn is_snapshot_removed(&self, data_snapshot: u64) -> BoxFuture<'_, Result<bool>> {
+        async move {
+            let map = self.pool.cluster().refresh_map().await?;
+            let pool = map.pools.get(&self.pool.id()).ok_or_else(|| gone(self.volume))?;
+            map.is_snapshot_removed(pool, SnapshotId(data_snapshot))
+        }
+        .boxed()
+    }
+
     fn has_quota(&self) -> bool {
         let map = self.pool.cluster().map();
         map.map().pools.get(&self.pool.id()).is_some_and(|pool| pool.quota_bytes > 0 || pool.quota_objects > 0)

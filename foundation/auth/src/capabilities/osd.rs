@@ -9,7 +9,11 @@
 //! Grants add up: what one of them allows is allowed. Unlike Ceph, where one grant must allow all that an operation does,
 //! `allow r, allow w` is `allow rw`.
 
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    str::FromStr,
+};
 
 use types::{Error, Result};
 
@@ -316,11 +320,17 @@ impl PoolRights {
 
     /// Whether it may write at least one whole namespace of the pool.
     pub fn may_write_a_namespace(&self) -> Result<(), Refusal> {
-        let writes = |right: &Right| matches!(right, Right::Permissions(held) if held.contains(Permissions::WRITE));
-        if self.grants.iter().any(|grant| grant.object_prefix.is_empty() && writes(&grant.right)) {
-            return Ok(());
+        if self.writable_namespaces().is_empty() { self.may_everywhere(Permissions::WRITE) } else { Ok(()) }
+    }
+
+    /// The namespaces in which it may write every object. A name that ends with `*` stands for all that begin like it.
+    pub fn writable_namespaces(&self) -> BTreeSet<String> {
+        if self.everywhere.contains(Permissions::WRITE) {
+            return ["*".to_owned()].into();
         }
-        self.may_everywhere(Permissions::WRITE)
+        let writes = |right: &Right| matches!(right, Right::Permissions(held) if held.contains(Permissions::WRITE));
+        let whole = self.grants.iter().filter(|grant| grant.object_prefix.is_empty() && writes(&grant.right));
+        whole.filter_map(|grant| grant.namespace.clone()).collect()
     }
 
     /// Whether it may do this with the object. An empty name stands for all objects of the namespace.

@@ -213,6 +213,7 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
 pub(crate) fn remove(view: &View<'_>, draft: &mut Draft, pool: &Pool) -> Result<()> {
     draft.map().drop_snapshot_archive(pool.id).into_iter().try_for_each(|change| draft.change(change))?;
     super::snapshot_times::forget_pool(view, draft, pool.id);
+    super::pool_snapshots::owners::forget_pool(view, draft, pool.id);
     draft.change(Change::PoolRemove(pool.id))?;
     erasure_pools::remove_rule(draft, pool)
 }

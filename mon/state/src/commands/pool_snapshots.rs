@@ -3,6 +3,8 @@
 //! Owns: which number a snapshot gets, that none is given twice, and that the two modes never mix in one pool. Does not
 //! know: what preserves a snapshot or trims it; placement groups learn both from the map (docs/internals/snapshots.md).
 
+pub(super) mod owners;
+
 use std::sync::Arc;
 
 use map::{Change, Pool, PoolFlags};
@@ -10,6 +12,7 @@ use replies::pool::SnapshotChange;
 use types::{Epoch, Error, Release, Result, SnapshotId, limits};
 use wire::CommandAnswer;
 
+use self::owners::Removal;
 use super::{
     Arguments,
     view::{View, answer_json, pool_by_name},
@@ -75,7 +78,7 @@ pub(super) fn remove_named(_: &View<'_>, draft: &mut Draft, arguments: &Argument
     publish_removal(draft, pool, id, sentence)
 }
 
-pub(super) fn make_numbered(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+pub(super) fn make_numbered(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let mut pool = pool_of(draft, arguments)?;
     if pool.flags.contains(PoolFlags::POOL_SNAPSHOTS) {
         return Err(Error::invalid(format!(
@@ -85,11 +88,12 @@ pub(super) fn make_numbered(_: &View<'_>, draft: &mut Draft, arguments: &Argumen
     }
     pool.flags = pool.flags.with(PoolFlags::SELF_MANAGED_SNAPSHOTS);
     let id = next_number(&mut pool)?;
+    owners::record(view, draft, arguments, &pool, id)?;
     let sentence = format!("created snapshot {id} in pool '{}'", pool.name);
     publish(draft, pool, id, sentence)
 }
 
-pub(super) fn remove_numbered(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+pub(super) fn remove_numbered(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (pool, id) = (pool_of(draft, arguments)?, SnapshotId(arguments.integer("snapid")));
     if !pool.flags.contains(PoolFlags::SELF_MANAGED_SNAPSHOTS) {
         return Err(Error::invalid(format!("pool '{}' does not use self-managed snapshots", pool.name)));
@@ -100,6 +104,10 @@ pub(super) fn remove_numbered(_: &View<'_>, draft: &mut Draft, arguments: &Argum
     // Whoever died between the removal and its own note of it removes once more.
     if draft.map().is_snapshot_removed(&pool, id)? {
         let sentence = format!("snapshot {id} of pool '{}' was already removed", pool.name);
+        return Ok(answer(pool.changed, &pool, id, sentence));
+    }
+    if owners::plan_removal(view, draft, arguments, &pool, id)? == Removal::Pending {
+        let sentence = format!("a manager will remove snapshot {id} of pool '{}' once no image has it", pool.name);
         return Ok(answer(pool.changed, &pool, id, sentence));
     }
     let sentence = format!("removed snapshot {id} of pool '{}'", pool.name);

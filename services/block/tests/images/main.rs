@@ -17,5 +17,6 @@ mod options;
 mod rig;
 mod shared_disks;
 mod sharing;
+mod tenants;
 mod transfer;
 mod write_cache;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use client::Pool;
+use client::{ErrorKind, Pool, SnapshotId};
 use filesystem::{CheckReport, FileKind, FileSystem, VolumeAdmin};
 use futures::TryStreamExt;
 use index::{Batch, Index, Outcome, Settings};
@@ -219,4 +219,25 @@ async fn a_subvolume_whose_index_cannot_be_written_is_purged() {
 #[tokio::test]
 async fn a_subvolume_that_does_not_open_is_purged_with_its_snapshots() {
     remove_damaged_subvolume(true).await;
+}
+
+#[tokio::test]
+async fn only_an_administrator_trims_the_data_of_a_snapshot_and_the_check_reports_it() {
+    let harness = Harness::start().await;
+    harness.command("fs subvolume create home alice").await;
+    let admin = harness.volume_admin().await;
+    let id = SnapshotId(admin.create_snapshot("keep").await.unwrap().data_snapshot);
+    for (name, grant) in [("client.alice", "/volumes/alice rw"), ("client.all", "/ rw")] {
+        let create = ["auth", "get-or-create", name, "mon", "profile rbd"];
+        harness.admin.command_line(&create, "").await.unwrap();
+        let data = harness.pools(&harness.authorize(name, grant).await, "/").await.1;
+        assert_eq!(data.self_managed_snapshots().remove(id).await.unwrap_err().kind, ErrorKind::Denied, "{name}");
+    }
+    assert_eq!(admin.check_snapshots().await, Ok(Some(Vec::new())));
+
+    harness.pools(&harness.admin, "/").await.1.self_managed_snapshots().remove(id).await.unwrap();
+    let problems = admin.check_snapshots().await.unwrap().unwrap();
+    assert!(matches!(&problems[..], [one] if one.contains("`keep` has lost its file data")), "{problems:?}");
+    admin.remove_snapshot("keep").await.unwrap();
+    assert_eq!(admin.check_snapshots().await, Ok(Some(Vec::new())));
 }

@@ -144,6 +144,13 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "Remove a self-managed snapshot; its space is reclaimed in the background",
         pool_snapshots::remove_numbered,
     ),
+    query(
+        "osd pool self-managed-snap pending",
+        &[],
+        read("osd"),
+        "List the self-managed snapshots that a manager removes once no image has them",
+        pool_snapshots::owners::list_pending,
+    ),
     change(
         "osd pool application enable",
         &[need("pool", Pool), need("app", TEXT), CONFIRM],
