@@ -5,6 +5,8 @@
 pub mod durable;
 pub mod hangs;
 pub mod listener;
+pub mod origin;
+pub mod private_file;
 mod random;
 pub mod storage;
 mod timers;

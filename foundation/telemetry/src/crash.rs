@@ -72,7 +72,7 @@ fn write(folder: &Path, report: &Value) -> io::Result<()> {
     }
     let path = folder.join(format!("{}.{SUFFIX}", report["timestamp_ms"]));
     // Failover starts when the process exits, so the process must not wait for a failing disk.
-    Replacement::of(&path).without_sync().write(report.to_string())
+    Replacement::of(&path).private().without_sync().write(report.to_string())
 }
 
 /// Reports that the monitors do not have yet, the oldest first. Whoever has handed one over removes it.

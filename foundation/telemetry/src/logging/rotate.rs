@@ -1,14 +1,14 @@
 //! A log file that stays within its bound: when it is full it becomes `NAME.1` and a new one begins.
 
 use std::{
-    ffi::OsString,
-    fs::{self, File, OpenOptions},
+    fs::{self, File},
     io::{self, Write},
     path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
 };
 
 use nix::sys::stat::{FileStat, fstat};
+use platform::private_file;
 
 /// The file and how full it is. Each event's line arrives in one `write`.
 pub(super) struct RotatingFile {
@@ -22,15 +22,18 @@ struct Current {
     bytes: u64,
 }
 
+fn predecessor(path: &Path) -> PathBuf {
+    path.with_added_extension("1")
+}
+
 impl RotatingFile {
     pub(super) fn open(path: &Path, bytes_max: u64) -> io::Result<Self> {
+        private_file::restrict(&predecessor(path));
         Ok(Self { path: path.to_owned(), bytes_max, current: Mutex::new(Current::open(path)?) })
     }
 
     fn rotate(&self, current: &mut Current) -> io::Result<()> {
-        let mut predecessor = OsString::from(&self.path);
-        predecessor.push(".1");
-        match fs::rename(&self.path, predecessor) {
+        match fs::rename(&self.path, predecessor(&self.path)) {
             // Another program has already moved the file.
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => self.switch(current),
@@ -55,7 +58,7 @@ impl RotatingFile {
 
 impl Current {
     fn open(path: &Path) -> io::Result<Self> {
-        let file = OpenOptions::new().create(true).append(true).open(path)?;
+        let file = private_file::open_log(path)?;
         let bytes = file.metadata()?.len();
         Ok(Self { file, bytes })
     }
