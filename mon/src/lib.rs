@@ -37,7 +37,7 @@ mod subscription;
 pub use data_folder::{create, is_created};
 pub use rebuild::{RebuildSettings, Rebuilt, rebuild};
 pub use relocation::set_address;
-pub use run::{KEYRING_FILE, run, run_in_memory, run_with_backups};
+pub use run::{KEYRING_FILE, Memory, run, run_in_memory, run_on_memory, run_with_backups};
 pub use settings::{Beginning, CreateSettings, Member, MonSettings, Timing, members_in_order};
 
 #[cfg(test)]

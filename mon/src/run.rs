@@ -291,23 +291,79 @@ pub async fn run_in_memory(
     serving: impl FnOnce(SocketAddr),
     shutdown: impl Future<Output = ()>,
 ) -> Result<()> {
+    run_on_memory(Memory::new(listen)?, cluster, key, serving, shutdown).await
+}
+
+/// What a monitor in memory has instead of a disk. Clones share the state.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct Memory {
+    seat: Seat,
+    folder: MonUuid,
+    address: SocketAddr,
+    consensus: Arc<Alone>,
+    shared: Arc<SharedState>,
+    /// The upgrade gate of the first map.
+    pub gate: Release,
+}
+
+impl std::fmt::Debug for Memory {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Memory")
+    }
+}
+
+impl Memory {
+    /// The memory of a monitor that has not run yet.
+    ///
+    /// # Errors
+    /// When the kernel has no random bytes.
+    pub fn new(listen: IpAddr) -> Result<Self> {
+        let (seat, folder) = (Seat { id: MonId(1), group: MonGroup(random_uuid()?) }, MonUuid(random_uuid()?));
+        let (consensus, shared) = Alone::start(seat.id);
+        let address = SocketAddr::new(listen, 0);
+        Ok(Self { seat, folder, address, consensus: Arc::new(consensus), shared, gate: Release::CURRENT })
+    }
+
+    /// An independent copy of the present state, for a monitor that listens on `address`.
+    #[must_use]
+    pub fn copy(&self, address: SocketAddr) -> Self {
+        let (consensus, shared) = Alone::resume(self.seat.id, self.shared.read().clone());
+        Self { address, consensus: Arc::new(consensus), shared, ..*self }
+    }
+}
+
+/// [`run_in_memory`] on a state that the caller can copy.
+///
+/// # Errors
+/// An address at which it cannot listen.
+#[doc(hidden)]
+pub async fn run_on_memory(
+    Memory { seat, folder, address, consensus, shared, gate }: Memory,
+    cluster: ClusterId,
+    key: ClusterKey,
+    serving: impl FnOnce(SocketAddr),
+    shutdown: impl Future<Output = ()>,
+) -> Result<()> {
     let name = "a".to_owned();
     let credential = key.clone().into();
     let identity =
         Identity { cluster, entity: EntityName::new(EntityKind::Mon, name.clone()), nonce: boot_nonce()?, credential };
-    let (seat, folder) = (Seat { id: MonId(1), group: MonGroup(random_uuid()?) }, MonUuid(random_uuid()?));
-    let (consensus, shared) = Alone::start(seat.id);
-    let (address, others, admin) = (SocketAddr::new(listen, 0), Vec::new(), AdminDesk::default());
+    let (others, admin) = (Vec::new(), AdminDesk::default());
     // Nothing is kept on its disk, so nobody asks how full that is.
     let host = Arc::new(ThisHost { store: PathBuf::from("/"), free: Arc::new(free_bytes) });
     let monitor =
         Monitor { id: seat.id, address, identity, key, keys: None, others, host, admin, backups: Backups::default() };
-    let found = |address| founding(cluster, seat, folder, &[Member { name, address }], wall_clock_milliseconds());
+    let found = |address| {
+        let mut first = founding(cluster, seat, folder, &[Member { name, address }], wall_clock_milliseconds())?;
+        first.iter_mut().for_each(|first| first.map.require_osd_release = gate.0);
+        Ok(first)
+    };
     let until = async {
         shutdown.await;
         Ok(Ended::Asked)
     };
-    serve(monitor, found, Arc::new(consensus), shared, serving, until).await.map(drop)
+    serve(monitor, found, consensus, shared, serving, until).await.map(drop)
 }
 
 /// A monitor as everything above the consensus sees it.

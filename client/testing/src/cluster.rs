@@ -12,7 +12,7 @@ use osd::OsdSettings;
 use platform::{random_bytes, random_number};
 use store::MemoryStore;
 use tokio::{runtime, sync::Mutex, time::timeout};
-use types::{BootNonce, ClusterId, OsdId, OsdUuid, Uuid};
+use types::{BootNonce, ClusterId, OsdId, OsdUuid, Release, Uuid};
 
 use crate::daemon::Daemon;
 
@@ -78,7 +78,16 @@ pub struct Cluster {
     config: Config,
     osds: Mutex<Vec<Osd>>,
     /// Ends after the OSDs.
-    _monitor: Daemon,
+    monitor: Option<Daemon>,
+    memory: mon::Memory,
+}
+
+/// What the monitor and the OSDs had stored at one moment.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct MachineSnapshot {
+    monitor: mon::Memory,
+    stores: Vec<MemoryStore>,
 }
 
 impl Cluster {
@@ -86,7 +95,7 @@ impl Cluster {
     // Boxed, so that the daemons are compiled here: the body of an `async fn` is compiled in every crate that awaits it.
     #[inline(never)]
     pub fn start(settings: Settings) -> impl Future<Output = Result<Self>> + Send {
-        Self::start_daemons(settings, None).boxed()
+        Self::start_daemons(settings, None, Release::CURRENT).boxed()
     }
 
     /// Starts a cluster whose PGs keep only `results_max` log entries and as many further results, so that a short
@@ -94,18 +103,28 @@ impl Cluster {
     #[doc(hidden)]
     #[inline(never)]
     pub fn start_forgetful(settings: Settings, results_max: usize) -> impl Future<Output = Result<Self>> + Send {
-        Self::start_daemons(settings, Some(results_max)).boxed()
+        Self::start_forgetful_at_gate(settings, results_max, Release::CURRENT)
     }
 
-    async fn start_daemons(settings: Settings, results_max: Option<usize>) -> Result<Self> {
+    /// Starts a forgetful cluster whose upgrade gate is `gate`. Below gate 7, a forgotten write runs again.
+    #[doc(hidden)]
+    #[inline(never)]
+    pub fn start_forgetful_at_gate(
+        settings: Settings,
+        results_max: usize,
+        gate: Release,
+    ) -> impl Future<Output = Result<Self>> + Send {
+        Self::start_daemons(settings, Some(results_max), gate).boxed()
+    }
+
+    async fn start_daemons(settings: Settings, results_max: Option<usize>, gate: Release) -> Result<Self> {
         if !(1..=OSDS_MAX).contains(&settings.osds) {
             return Err(Error::invalid(format!("invalid OSD count {}: expected 1 to {OSDS_MAX}", settings.osds)));
         }
         let (cluster, key) = (ClusterId(random_uuid()?), random_bytes()?);
-        let (monitor, address) = Daemon::start("mon.a", move |serving| {
-            mon::run_in_memory(cluster, net::ClusterKey::new(key), LOOPBACK, serving, pending())
-        })
-        .await?;
+        let mut memory = mon::Memory::new(LOOPBACK).map_err(|error| Error::internal(error.to_string()))?;
+        memory.gate = gate;
+        let (monitor, address) = start_monitor(memory.clone(), cluster, ClusterKey(key)).await?;
         let config = Config::new(cluster, ClusterKey(key), vec![address]);
         let new_osd = |_| {
             let store = MemoryStore::new();
@@ -119,7 +138,7 @@ impl Cluster {
             osd.daemon = Some(daemon);
             addresses.push((OsdId(id), address));
         }
-        let started = Self { config, osds: Mutex::new(osds), _monitor: monitor };
+        let started = Self { config, osds: Mutex::new(osds), monitor: Some(monitor), memory };
         let client = started.connect().await?;
         for (option, value) in
             [("osd_pool_default_size", COPIES.min(settings.osds)), ("osd_pool_default_pg_num", settings.pg_num)]
@@ -193,6 +212,28 @@ impl Cluster {
         })
     }
 
+    /// Copies what all daemons have stored, as a snapshot of their machine does. No request may be in flight.
+    #[doc(hidden)]
+    pub async fn machine_snapshot(&self) -> MachineSnapshot {
+        let stores = self.osds.lock().await.iter().map(|osd| MemoryStore::clone(&osd.store)).collect();
+        MachineSnapshot { monitor: self.memory.copy(self.config.monitors[0]), stores }
+    }
+
+    /// Kills all daemons, and starts them on the snapshot's state. The caller must first drop its clients, whose
+    /// ids the monitor issues again.
+    #[doc(hidden)]
+    pub fn revert<'a>(&'a mut self, snapshot: &'a MachineSnapshot) -> LocalBoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            for (osd, store) in self.osds.get_mut().iter_mut().zip(&snapshot.stores) {
+                (osd.daemon, osd.store) = (None, Arc::new(store.clone()));
+            }
+            (self.monitor, self.memory) = (None, snapshot.monitor.copy(self.config.monitors[0]));
+            let key = self.config.cluster_key()?;
+            self.monitor = Some(start_monitor(self.memory.clone(), self.config.cluster, key).await?.0);
+            try_join_all((0..).zip(&snapshot.stores).map(|(id, _)| self.start_osd(id))).await.map(drop)
+        })
+    }
+
     async fn start_again(&self, id: u32) -> Result<()> {
         let mut osds = self.osds.lock().await;
         let osd = osd_of(&mut osds, id)?;
@@ -239,6 +280,11 @@ fn osd_of(osds: &mut [Osd], id: u32) -> Result<&mut Osd> {
     found.ok_or_else(|| {
         Error::not_found(format!("osd.{id} does not exist; this cluster has {count} OSDs, numbered from 0"))
     })
+}
+
+async fn start_monitor(memory: mon::Memory, cluster: ClusterId, key: ClusterKey) -> Result<(Daemon, SocketAddr)> {
+    let key = net::ClusterKey::new(key.0);
+    Daemon::start("mon.a", move |serving| mon::run_on_memory(memory, cluster, key, serving, pending())).await
 }
 
 async fn start_daemon(config: &Config, id: u32, osd: &Osd) -> Result<(Daemon, SocketAddr)> {

@@ -27,4 +27,4 @@ mod cluster;
 mod daemon;
 mod loss;
 
-pub use cluster::{Cluster, Settings, run};
+pub use cluster::{Cluster, MachineSnapshot, Settings, run};

@@ -27,7 +27,12 @@ pub(crate) struct Alone {
 impl Alone {
     /// Leads from the beginning, on a state without any entry.
     pub fn start(id: MonId) -> (Self, Arc<SharedState>) {
-        let shared = Arc::new(SharedState::new(State::new()));
+        Self::resume(id, State::new())
+    }
+
+    /// Leads from the beginning, on this state.
+    pub fn resume(id: MonId, state: State) -> (Self, Arc<SharedState>) {
+        let shared = Arc::new(SharedState::new(state));
         let standing = watch::Sender::new(Standing { leader: Some(id), term: 1, has_stopped: false });
         (Self { id, shared: Arc::clone(&shared), standing }, shared)
     }
