@@ -4,8 +4,8 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use client::classes::index::{
-    Advice, AttachedRead, AttachedWrite, Attachment, Counters, ExtendedRead, ExtendedWrite, Extras, Filter, LeafId,
-    Reply, Update, check_key, decode, encode,
+    Advice, AttachedRead, AttachedWrite, Attachment, Batch, Condition, Counters, ExtendedRead, ExtendedWrite, Extras,
+    Filter, LeafId, Reply, Update, check_key, decode, encode,
 };
 use types::{Error, Result, limits};
 
@@ -136,6 +136,7 @@ impl<T: Transport> ExtendedIndex<T> {
         attachment: Option<(Vec<u8>, Bytes)>,
     ) -> Result<(Updated, Option<FullLeaf>)> {
         let (lowest, highest) = update.batch.check().map(|(lowest, highest)| (lowest.to_vec(), highest.to_vec()))?;
+        let token = update.batch.token;
         let request = match attachment {
             Some((key, bytes)) => Write::Attaching(AttachedWrite::Update(update, key, Attachment(bytes))),
             None => Write::Plain(ExtendedWrite::Update(update)),
@@ -155,10 +156,15 @@ impl<T: Transport> ExtendedIndex<T> {
                     return Ok((Updated::Applied(leaf), None));
                 }
                 Located::Reply(leaf, Reply::Duplicate) => return Ok((Updated::Applied(leaf), None)),
-                Located::Reply(_, Reply::ConditionFailed(_)) => return Ok((Updated::Conflict, None)),
+                Located::Reply(_, Reply::ConditionFailed(_)) => {
+                    return Ok((self.find_token(&lowest, token).await?.unwrap_or(Updated::Conflict), None));
+                }
                 Located::Reply(leaf, Reply::Refused) => {
                     if let Some(seal) = objects.extras(objects.leaf_name(leaf)).await?.and_then(|extras| extras.seal) {
-                        return Ok((Updated::Sealed(leaf, seal), None));
+                        return Ok((
+                            self.find_token(&lowest, token).await?.unwrap_or(Updated::Sealed(leaf, seal)),
+                            None,
+                        ));
                     }
                 }
                 Located::Reply(_, Reply::SpansLeaves) => {
@@ -171,6 +177,26 @@ impl<T: Transport> ExtendedIndex<T> {
             }
         }
         Err(contended(&objects.name))
+    }
+
+    /// `Applied` if an update with this lowest key has left the token. A leaf checks its seal and an update's expectations
+    /// before the token, so it refuses most repeated updates instead of recognizing them.
+    async fn find_token(&self, lowest: &[u8], token: Option<[u8; 16]>) -> Result<Option<Updated>> {
+        if token.is_none() {
+            return Ok(None);
+        }
+        let never = Batch::default().require(lowest, Condition::Absent).require(lowest, Condition::Present);
+        let probe = ExtendedWrite::Update(Update { batch: Batch { token, ..never }, ..Update::default() });
+        for _ in 0..ATTEMPTS_MAX {
+            match self.locate(lowest, Access::Update(&probe)).await? {
+                Located::Reply(leaf, Reply::Duplicate) => return Ok(Some(Updated::Applied(leaf))),
+                // A leaf freezes only when its tokens have expired.
+                Located::Reply(_, Reply::ConditionFailed(_)) | Located::Frozen(_) => return Ok(None),
+                Located::Reply(_, Reply::Blocked(Some(source))) => self.0.objects.finish_change(source).await?,
+                Located::Reply(..) => return Err(unexpected_reply()),
+            }
+        }
+        Err(contended(&self.0.objects.name))
     }
 
     /// Splits a full leaf. A failure is only logged, because the leaf stays usable.

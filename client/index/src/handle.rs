@@ -9,7 +9,7 @@ use types::{Error, ErrorKind, Result, limits};
 
 use crate::{
     Transport,
-    objects::{Objects, unexpected_reply},
+    objects::{Objects, unexpected_reply, unless_missing},
     read_groups::ReadGroups,
     routes::RouteCache,
     structure::{ATTEMPTS_MAX, contended},
@@ -75,7 +75,11 @@ impl<T: Transport> Index<T> {
         if objects.write_leaf(FIRST_LEAF, &LeafWrite::Create { settings, source: None }).await? != Some(Reply::Done) {
             return Err(exists());
         }
-        if objects.write_root(RootWrite::Create(settings)).await? != Reply::Done {
+        // A retry is refused for the effect of its own first attempt, if the OSD has dropped that result.
+        let is_own = |root| matches!(root, Reply::Root(root) if root.instance == instance);
+        if objects.write_root(RootWrite::Create(settings)).await? != Reply::Done
+            && !unless_missing(objects.read_root(&RootRead::Stat).await)?.is_some_and(is_own)
+        {
             objects.write_leaf(FIRST_LEAF, &LeafWrite::Remove).await?;
             return Err(exists());
         }

@@ -65,6 +65,8 @@ impl<T: Transport> Objects<T> {
         let begin = LeafWrite::Begin { target, epoch, hint: hint.map(<[u8]>::to_vec) };
         match self.write_leaf(leaf, &begin).await? {
             Some(Reply::Done) => self.settle(leaf, Some(target)).await.map(drop),
+            // A retry is refused for the effect of its own first attempt, if the OSD has dropped that result.
+            _ if self.is_splitting_into(leaf, target).await? => self.settle(leaf, Some(target)).await.map(drop),
             _ => self.discard(target).await,
         }
     }
