@@ -9,6 +9,7 @@ mod fencing;
 mod file;
 mod full;
 mod objects;
+mod outages;
 mod rights;
 mod tour;
 mod trouble;

@@ -96,6 +96,16 @@ impl Script {
         Self::of(Scenario { scan_page_objects, ..self.world.scenario })
     }
 
+    /// A new cluster of the same shape, whose PGs keep so many results beyond their logs.
+    pub fn remembering(self, requests_remembered_max: usize) -> Self {
+        Self::of(Scenario { requests_remembered_max, ..self.world.scenario })
+    }
+
+    /// Drops the reply to a request, so that [`Self::reply`] waits for the reply to its retry.
+    pub fn forget_reply(&mut self, request: u64) {
+        self.replies.remove(&request);
+    }
+
     fn of(scenario: Scenario) -> Self {
         let mut script = Self {
             world: World::new(Seed(0), scenario, Recorder::none()),

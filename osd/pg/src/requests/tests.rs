@@ -117,5 +117,5 @@ fn no_gap_is_stored_below_the_gate() {
 fn a_gap_has_fixed_bytes() {
     let gap = filled((2..=6).map(|sequence| (7, sequence)), at_most(3)).to_vec().pop().unwrap();
     let bytes: String = encode_request_outcome(&gap).iter().map(|byte| format!("{byte:02x}")).collect();
-    assert_eq!(bytes, "GOLDEN");
+    assert_eq!(bytes, "01010a0d080710ffffffffffffffffff011204080110021803a2060a12080000000000000002");
 }

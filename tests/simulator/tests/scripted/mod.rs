@@ -6,6 +6,7 @@ mod damage;
 mod direct_reads;
 mod directed;
 mod fencing;
+mod forgotten;
 mod gray;
 mod map_gap;
 mod monitor;

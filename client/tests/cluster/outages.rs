@@ -1,0 +1,67 @@
+//! Writes whose replies are lost, and whose results the PG drops before they are sent again.
+
+use client::{Pool, is_outcome_unknown};
+use futures::future::{join, join_all};
+
+const WRITES: usize = 30;
+
+/// The pool of a client that will be cut off, and that of another client.
+async fn forgetful() -> (testing::Cluster, Pool, Pool) {
+    let settings = testing::Settings { osds: 1, pg_num: 1, ..Default::default() };
+    let memory = testing::Cluster::start_forgetful(settings, 4).await.unwrap();
+    memory.create_pool("demo").await.unwrap();
+    let pool = memory.connect().await.unwrap().pool("demo").await.unwrap();
+    let other = memory.connect().await.unwrap().pool("demo").await.unwrap();
+    pool.object("first").write_full("the PG is active").await.unwrap();
+    (memory, pool, other)
+}
+
+/// Runs `writes` without replies until the object `last` has `size` bytes and the log has moved on.
+async fn during_outage<T>(
+    pool: &Pool,
+    other: &Pool,
+    (last, size): (&str, usize),
+    writes: impl Future<Output = T>,
+) -> T {
+    pool.cluster().set_cut_off(true);
+    let reconnect = async {
+        while other.object(last).stat().await.map(|stat| stat.size).ok() != Some(size as u64) {}
+        for _ in 0..8 {
+            other.object("other").write_full("trims the log").await.unwrap();
+        }
+        pool.cluster().set_cut_off(false);
+    };
+    join(writes, reconnect).await.0
+}
+
+#[tokio::test]
+async fn an_append_whose_result_is_forgotten_does_not_run_twice() {
+    let (_memory, pool, other) = forgetful().await;
+    let object = pool.object("log");
+    let appends = join_all((0..WRITES).map(|_| object.append("x")));
+    let outcomes = during_outage(&pool, &other, ("log", WRITES), appends).await;
+    let errors: Vec<_> = outcomes.iter().filter_map(|outcome| outcome.as_ref().err()).collect();
+    assert!(!errors.is_empty() && errors.iter().all(|error| is_outcome_unknown(error)), "{outcomes:?}");
+    object.append("x").await.unwrap();
+    assert_eq!(object.stat().await.unwrap().size, WRITES as u64 + 1);
+}
+
+#[tokio::test]
+async fn repeated_writes_of_an_object_keep_their_order() {
+    let (_memory, pool, other) = forgetful().await;
+    let object = pool.repeating_forgotten_writes().object("object");
+    let writes = join_all((1..=WRITES).map(|size| object.write_full(vec![b'x'; size])));
+    let outcomes = during_outage(&pool, &other, ("object", WRITES), writes).await;
+    assert!(outcomes.iter().all(Result::is_ok), "{outcomes:?}");
+    assert_eq!(object.stat().await.unwrap().size, WRITES as u64);
+}
+
+#[tokio::test]
+async fn a_write_is_not_repeated_over_a_later_one_that_cannot_follow_it() {
+    let (_memory, pool, other) = forgetful().await;
+    let (repeating, plain) = (pool.repeating_forgotten_writes().object("object"), pool.object("object"));
+    let writes = join(repeating.write_full("x"), join_all((1..WRITES).map(|_| plain.append("x"))));
+    let (first, _) = during_outage(&pool, &other, ("object", WRITES), writes).await;
+    assert!(is_outcome_unknown(&first.unwrap_err()));
+    assert_eq!(plain.stat().await.unwrap().size, WRITES as u64);
+}
