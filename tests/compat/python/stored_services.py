@@ -42,9 +42,9 @@ def aws(service):
 
 
 @contextlib.contextmanager
-def mounted():
+def mounted(volume="home"):
     point = tempfile.mkdtemp()
-    subprocess.run([os.environ["IKA"], "mount", "home", point], check=True, timeout=90)
+    subprocess.run([os.environ["IKA"], "mount", volume, point], check=True, timeout=90)
     os.chdir(point)
     try:
         yield
@@ -143,10 +143,10 @@ def check():
     report(checks)
 
 
-def report(checks: dict[str, Callable[[], object]]) -> None:
-    """Runs the checks in a mount of `home`, and exits."""
+def report(checks: dict[str, Callable[[], object]], volume: str = "home") -> None:
+    """Runs the checks in a mount of the volume, and exits."""
     failed = 0
-    with mounted():
+    with mounted(volume):
         for name, holds in checks.items():
             try:
                 reason = "" if holds() else "differs"

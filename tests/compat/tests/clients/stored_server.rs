@@ -20,8 +20,8 @@ struct Sample {
     archive: &'static str,
     /// Those of `ika server`, beginning with the cluster directory.
     arguments: &'static [&'static str],
-    script: &'static str,
-    checks: usize,
+    /// Each with the number of its checks.
+    scripts: &'static [(&'static str, usize)],
 }
 
 #[test]
@@ -29,8 +29,7 @@ fn a_server_of_release_4_opens_whole() -> Result<()> {
     let sample = Sample {
         archive: "stored/server-60413d40.tar.xz",
         arguments: &["disk1", "disk2"],
-        script: "python/stored_server.py",
-        checks: 19,
+        scripts: &[("python/stored_server.py", 19)],
     };
     opens_whole("stored_server::a_server_of_release_4_opens_whole", &sample)
 }
@@ -40,8 +39,7 @@ fn a_server_of_release_5_opens_whole() -> Result<()> {
     let sample = Sample {
         archive: "stored/server-release-5.tar.xz",
         arguments: &["disk1", "disk2", "disk3"],
-        script: "python/stored_protected_server.py",
-        checks: 11,
+        scripts: &[("python/stored_protected_server.py", 11)],
     };
     opens_whole("stored_server::a_server_of_release_5_opens_whole", &sample)
 }
@@ -51,8 +49,7 @@ const RESTORE: &[&str] = &["restored", "--restore", "/srv/sample/repository", "-
 const RELEASE_5: Sample = Sample {
     archive: "stored/server-2c9d0cad.tar.xz",
     arguments: &["disk1", "disk2", "disk3"],
-    script: "python/stored_release_5.py",
-    checks: 22,
+    scripts: &[("python/stored_release_5.py", 22)],
 };
 
 #[test]
@@ -64,12 +61,12 @@ fn a_server_of_release_5_keeps_its_keys_and_continues_its_backups() -> Result<()
 fn a_backup_of_release_5_restores_a_server() -> Result<()> {
     opens_whole(
         "stored_server::a_backup_of_release_5_restores_a_server",
-        &Sample { arguments: RESTORE, checks: 12, ..RELEASE_5 },
+        &Sample { arguments: RESTORE, scripts: &[("python/stored_release_5.py", 12)], ..RELEASE_5 },
     )
 }
 
 const RELEASE_6: Sample =
-    Sample { archive: "stored/server-release-6.tar.xz", script: "python/stored_release_6.py", checks: 22, ..RELEASE_5 };
+    Sample { archive: "stored/server-release-6.tar.xz", scripts: &[("python/stored_release_6.py", 22)], ..RELEASE_5 };
 
 #[test]
 fn a_server_of_release_6_opens_whole() -> Result<()> {
@@ -79,8 +76,26 @@ fn a_server_of_release_6_opens_whole() -> Result<()> {
 #[test]
 #[ignore = "restores a whole server: ./dev test --long"]
 fn a_backup_of_release_6_restores_a_server() -> Result<()> {
-    let sample = Sample { arguments: RESTORE, checks: 8, ..RELEASE_6 };
+    let sample = Sample { arguments: RESTORE, scripts: &[("python/stored_release_6.py", 8)], ..RELEASE_6 };
     opens_whole("stored_server::a_backup_of_release_6_restores_a_server", &sample)
+}
+
+/// The released program wrote this sample, with the content of [`RELEASE_5`] and the formats of release 6.
+const AGED_RELEASE_6: Sample = Sample {
+    archive: "stored/server-9a9e7493.tar.xz",
+    scripts: &[("python/stored_release_5.py", 22), ("python/stored_aged_server.py", 7)],
+    ..RELEASE_5
+};
+
+#[test]
+fn an_aged_server_of_release_6_opens_whole() -> Result<()> {
+    opens_whole("stored_server::an_aged_server_of_release_6_opens_whole", &AGED_RELEASE_6)
+}
+
+#[test]
+fn a_backup_of_an_aged_server_of_release_6_restores_it() -> Result<()> {
+    let sample = Sample { arguments: RESTORE, scripts: &[("python/stored_release_5.py", 12)], ..AGED_RELEASE_6 };
+    opens_whole("stored_server::a_backup_of_an_aged_server_of_release_6_restores_it", &sample)
 }
 
 /// The server has fixed ports and paths, so it gets network and mount namespaces of its own.
@@ -97,9 +112,11 @@ fn opens_whole(test: &str, stored: &Sample) -> Result<()> {
         let mut server = start_server(&sample, stored.arguments, &log).await?;
 
         let config = sample.join(stored.arguments[0]).join("ika.toml");
-        let mut checks = Command::new(&python);
-        checks.arg("-B").arg(source(stored.script)).env("HOME", scratch.path());
-        expect_passes(checks.env("IKA", program()?).env("IKA_CONFIG", config), stored.checks)?;
+        for (script, count) in stored.scripts {
+            let mut checks = Command::new(&python);
+            checks.arg("-B").arg(source(script)).env("HOME", scratch.path());
+            expect_passes(checks.env("IKA", program()?).env("IKA_CONFIG", &config), *count)?;
+        }
         server.stop()
     })
 }
