@@ -1,6 +1,7 @@
 //! `ika s3 …`: users, keys, buckets and garbage of the S3 gateway.
 
 mod access;
+mod check;
 mod keys;
 mod migration;
 mod replication;
@@ -13,7 +14,10 @@ use s3::{Administration, Collection, GivenKey, Profile, Repairs, UserKey};
 use serde_json::{Value, json};
 
 use crate::{
-    arguments::{Format, S3Arguments, S3BucketCommand, S3Command, S3KeyArguments, S3KeyCommand, S3UserCommand},
+    arguments::{
+        Format, S3Arguments, S3BucketCommand, S3Command, S3KeyArguments, S3KeyCommand, S3UserCommand,
+        s3_storage::S3StorageCommand,
+    },
     console::{Console, shell_quote},
 };
 
@@ -21,6 +25,12 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Carries a command out.
 pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console: Console) -> Result<()> {
+    if let S3Command::Storage(S3StorageCommand::Repair { owner, data }) = &arguments.command
+        && !data.unreferenced
+    {
+        let report = Administration::open_and_repair(cluster, owner).await?;
+        return crate::affected::show_repair(console, &report.repaired, &report.failed);
+    }
     let s3 = Administration::open(cluster.clone()).await?;
     match arguments.command {
         S3Command::Env { user } => environment(&s3, &user, console).await,
@@ -52,10 +62,13 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console:
         S3Command::Bucket(S3BucketCommand::Chown { bucket, user }) => {
             s3.set_bucket_owner(&bucket, &user).await.map(|()| console.remark(&format!("{bucket} belongs to {user}")))
         }
-        S3Command::Bucket(S3BucketCommand::Check { bucket, fix, remove_damaged }) => {
+        S3Command::Bucket(S3BucketCommand::Check { bucket, fix, remove_damaged, .. }) => {
             let mut repairs = Repairs::default();
             (repairs.counters, repairs.remove_damaged) = (fix, remove_damaged);
-            check(&s3, &bucket, repairs, console).await
+            match bucket {
+                Some(bucket) => check::one(&s3, &bucket, repairs, console).await,
+                None => check::all(&s3, repairs, console).await,
+            }
         }
         S3Command::Quota(command) => access::quota(&s3, command, console).await,
         S3Command::Ratelimit(command) => access::rate_limit(&s3, command, console).await,
@@ -263,30 +276,4 @@ async fn buckets(s3: &Administration, console: Console) -> Result<()> {
         "these buckets have a damaged index, so their usage may be outdated: {}; run `ika s3 repair`",
         names.join(", ")
     )))
-}
-
-async fn check(s3: &Administration, bucket: &str, repairs: Repairs, console: Console) -> Result<()> {
-    let report = s3.check_bucket(bucket, repairs).await?;
-    let (mut text, mut damaged) = (String::new(), Vec::new());
-    for s3::DamagedVersion { key, version_id, is_removed, .. } in &report.damaged {
-        text +=
-            &format!("{key:?} version {version_id}: data is missing{}\n", if *is_removed { "; removed" } else { "" });
-        damaged.push(json!({ "key": key, "version_id": version_id, "removed": is_removed }));
-    }
-    let counters = match report.counter_excess {
-        None => "changing",
-        Some([0, 0]) => "right",
-        Some(_) if repairs.counters => "corrected",
-        Some(_) => "wrong",
-    };
-    let (versions, left) = (report.versions, report.damaged_left);
-    text += &format!("checked {versions} versions; {left} damaged ones are left; the counters are {counters}\n");
-    console.show(
-        || text,
-        || json!({ "versions": versions, "damaged": damaged, "damaged_left": left, "counters": counters }),
-    )?;
-    if left > 0 || counters == "wrong" {
-        return Err(Error::damaged(format!("bucket `{bucket}` is inconsistent; see --fix and --remove-damaged")));
-    }
-    Ok(())
 }

@@ -236,7 +236,11 @@ pub(crate) enum S3BucketCommand {
     /// Check that the data of every listed version exists, and that the bucket's counters are right
     Check {
         /// The bucket's name
-        bucket: String,
+        #[arg(required_unless_present = "all")]
+        bucket: Option<String>,
+        /// Check every bucket
+        #[arg(long, conflicts_with = "bucket")]
+        all: bool,
         /// Correct the object count and size
         #[arg(long)]
         fix: bool,

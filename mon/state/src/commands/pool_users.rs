@@ -11,7 +11,10 @@ use std::{
 use auth::{OsdCapabilities, Permissions, Service};
 use map::{ClusterMap, Pool, fs::FsMap};
 use replies::pool::PoolUse;
-use types::{EntityName, Error, ErrorCode, JOBS_POOL, PoolId, Release, Result, Time, config_keys::S3_INLINE_LIMIT};
+use types::{
+    EntityName, Error, ErrorCode, JOBS_POOL, PoolId, Release, Result, Time,
+    config_keys::{S3_INLINE_LIMIT, S3_MISSING_DATA},
+};
 use wire::CommandAnswer;
 
 use super::{
@@ -79,7 +82,16 @@ impl Announcements {
                 .map(PoolId)
                 .map_err(|_| Error::invalid(format!("invalid pool ID `{word}`: expected an integer")))
         };
-        let pools: BTreeSet<PoolId> = words.iter().map(parse).collect::<Result<_>>()?;
+        let mut pools: BTreeSet<PoolId> = words.iter().map(parse).collect::<Result<_>>()?;
+        if arguments.text("kind") == "image" {
+            // A key cannot have an image open in a pool for which it has no grant.
+            let (held, none) = (state.capabilities(sender, Service::Osd)?.parse()?, OsdCapabilities::default());
+            let has_grant = |pool: &Arc<Pool>| {
+                let rights = |of: &OsdCapabilities| of.in_pool(&pool.name, &pool.applications);
+                rights(&held) != rights(&none)
+            };
+            pools.retain(|pool| state.map().and_then(|map| map.pools.get(pool)).is_some_and(has_grant));
+        }
         if pools.is_empty() {
             table.remove(&key);
         } else if table.len() < ANNOUNCEMENTS_MAX || table.contains_key(&key) {
@@ -218,6 +230,16 @@ pub(super) fn gateway_down(view: &View<'_>) -> Option<Check> {
     let detail = format!("start a gateway, or run `ika health mute {CODE} --sticky` if S3 is no longer needed");
     (has_heard_all || was_raised(view, CODE))
         .then(|| Check::new(CODE, Severity::Warning, "no S3 gateway is running".to_owned(), vec![detail]))
+}
+
+/// Gateways keep the key `s3/missing-data` while their last check has found listed versions without data.
+pub(super) fn missing_data(view: &View<'_>) -> Option<Check> {
+    let stored = view.state.keys().get(S3_MISSING_DATA).filter(|_| s3_metadata_pool(view.map).is_some())?;
+    let count = std::str::from_utf8(stored).ok().and_then(|text| text.parse::<u64>().ok());
+    let count = count.map_or_else(|| "some".to_owned(), |count| count.to_string());
+    let summary = format!("the data of {count} listed S3 object version(s) is missing");
+    let detail = "run `ika s3 bucket check --all` to name them".to_owned();
+    Some(Check::new("S3_DATA_MISSING", Severity::Error, summary, vec![detail]))
 }
 
 /// Gateways keep the key `s3/inline-limit` while they store no new object inline for lack of room (decision 0500).

@@ -152,7 +152,7 @@ impl Versions<'_> {
                 let (written, part) = self.write_data(record, &target, data, record.size, record.salt).await?;
                 let version = Version { data: part.data, placement: part.placement, inline: part.inline, ..version };
                 let outcome = self.commit(record, slot, &version, None).await;
-                let is_stored = self.store.storage.blobs.settle(Some(written), matches!(outcome, Ok(true)), outcome);
+                let is_stored = self.store.storage.settle(Some(written), matches!(outcome, Ok(true)), outcome);
                 is_stored.await?.then_some(()).ok_or_else(changed)?;
                 let chosen = target.object.placement.pool;
                 return Ok(s3_workers::follow_storage_class(&self.store, &record.key, &version, chosen, &Silent).await?);
@@ -276,7 +276,7 @@ impl Versions<'_> {
             let (written, part) = self.write_data(record, target, data, saved.size, saved.salt).await?;
             let part = Part { etag: saved.etag.clone(), checksum: saved.checksum.clone(), ..part };
             let outcome = self.store.put_part(&record.key, id, &part, &Silent).await;
-            self.store.storage.blobs.settle(Some(written), outcome.is_ok(), outcome).await?;
+            self.store.storage.settle(Some(written), outcome.is_ok(), outcome).await?;
         }
         let count = u16::try_from(record.parts.len()).map_err(|_| Error::damaged("the record has too many parts"))?;
         version.data = Data::Parts { upload: id, count };

@@ -226,7 +226,7 @@ impl Versions<'_> {
         if let Some(store) = self.writable() {
             let (written, chosen) = copied.unzip();
             let outcome = store.insert(key, replaces, &version, &Silent).await;
-            if !store.storage.blobs.settle(written, matches!(outcome, Ok(true)), outcome).await? {
+            if !store.storage.settle(written, matches!(outcome, Ok(true)), outcome).await? {
                 return Err(Error::retry("the key was changed here meanwhile").into());
             }
             s3_workers::follow_storage_class(store, key, &version, chosen.flatten(), &Silent).await?;

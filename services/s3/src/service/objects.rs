@@ -193,7 +193,7 @@ impl Service {
     ) -> S3Result<Option<Version>> {
         let outcome = target.store.put(&target.key, version, condition, None, cause).await;
         let is_taken = matches!(outcome, Ok(Some(_)));
-        let stored = self.gateway.storage.blobs.settle(written, is_taken, outcome).await.map_err(of_store)?;
+        let stored = self.gateway.storage.settle(written, is_taken, outcome).await.map_err(of_store)?;
         if let Some(stored) = &stored {
             target.follow_storage_class(stored).await?;
         }

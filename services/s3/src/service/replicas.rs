@@ -211,7 +211,7 @@ impl Reception<'_> {
         let object = target.object_of(part);
         let outcome = self.merge(Some(Content { object: &object, completion: None })).await;
         let is_taken = matches!(outcome, Ok(Received::Stored));
-        self.store.storage.blobs.settle(Some(written), is_taken, outcome).await.map_err(of_store)?;
+        self.store.storage.settle(Some(written), is_taken, outcome).await.map_err(of_store)?;
         target.follow_storage_class(&object).await
     }
 
@@ -268,7 +268,7 @@ impl Reception<'_> {
         let (written, part) = self.write(&target, frames, sent.size, sent.salt).await?;
         let part = Part { etag: sent.etag, checksum: sent.checksum, modified_ms: 0, ..part };
         let outcome = self.store.put_part(self.key, id, &part, self.request).await;
-        storage.blobs.settle(Some(written), outcome.is_ok(), outcome).await.map_err(of_store)
+        storage.settle(Some(written), outcome.is_ok(), outcome).await.map_err(of_store)
     }
 
     async fn complete(&self, id: Tag, numbers: &[u16]) -> S3Result<()> {

@@ -36,6 +36,7 @@ use crate::{
     encryption::{self, Headers},
     errors::{of_cluster, of_store},
     lifecycle::calendar,
+    quotas::counts_records,
     request::Request,
 };
 
@@ -90,8 +91,9 @@ impl Service {
         let checksum =
             algorithm.map(|algorithm| scope_of(algorithm, kind).map(|scope| (algorithm, scope))).transpose()?;
         check_checksum_type(request, checksum.map(|(_, scope)| scope))?;
-        let Target { store, object, .. } =
+        let Target { store, mut object, .. } =
             self.new_object(Some(request), &self.bucket(request).await?, &input.key, attributes).await?;
+        object.is_counted = counts_records(&self.gateway.storage, &store.bucket).await?;
         let id = self.gateway.storage.unique_id().await.map_err(of_store)?;
         let upload = Upload {
             id,
@@ -162,7 +164,7 @@ impl Service {
             Some((upload, _)) => target.store.put_part(&target.key, upload, part, request).await,
             None => Err(StoreError::NoSuchUpload),
         };
-        self.gateway.storage.blobs.settle(Some(written), outcome.is_ok(), outcome).await.map_err(of_store)?;
+        self.gateway.storage.settle(Some(written), outcome.is_ok(), outcome).await.map_err(of_store)?;
         encryption::show(target.object.encryption.as_ref(), request)
     }
 
@@ -190,6 +192,9 @@ impl Service {
                 return completed(request, &store, &input, &version);
             };
             check_encryption(request, &upload)?;
+            if !upload.object.is_counted {
+                self.reserve(request, 0).await?;
+            }
             let (parts, _) = store.parts(key, id, 0, usize::MAX).await.map_err(of_store)?;
             // As on AWS, the customer's key is needed only if checksums of the plaintext are involved.
             if encryption::is_requested(&request.head) || parts.iter().any(|part| part.checksum.is_some()) {

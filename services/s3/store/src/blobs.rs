@@ -102,15 +102,24 @@ pub struct Written {
     /// The stored bytes, if the data is inline. They are not durable until the index has them.
     pub inline: Option<Bytes>,
     pool: Option<u64>,
-    lease: Option<Lease>,
+    /// With the blob's owner record. `None` if nothing was written to the pool.
+    lease: Option<(Lease, Bytes)>,
 }
 
 impl Written {
     /// The index names it now.
     pub fn committed(self) {
-        if let Some(lease) = self.lease {
+        if let Some((lease, _)) = self.lease {
             lease.settle();
         }
+    }
+
+    pub(crate) fn pool(&self) -> Option<u64> {
+        self.pool
+    }
+
+    pub(crate) fn owner(&self) -> Option<&Bytes> {
+        self.lease.as_ref().map(|(_, owner)| owner)
     }
 }
 
@@ -217,7 +226,7 @@ impl Blobs {
             Ok(size) => {
                 body.assert_complete(size);
                 let data = Data::Blob(Blob { tag, size, piece_bytes: PIECE_BYTES });
-                Ok(Written { data, inline: None, pool, lease: Some(lease) })
+                Ok(Written { data, inline: None, pool, lease: Some((lease, owner.clone())) })
             }
             Err(error) => {
                 self.remove_half(pool, tag).await?;
@@ -294,7 +303,8 @@ impl Blobs {
         let Extent { bytes, share: _share } = extent;
         assert!(offset + bytes.len() as u64 <= u64::from(PIECE_BYTES), "an extent lies within one stripe object");
         let is_whole_piece = offset == 0 && (is_last || bytes.len() == PIECE_BYTES as usize);
-        let operation = OpBuilder::new().full_try();
+        // Only this upload writes under its tag.
+        let operation = OpBuilder::new().full_try().repeat_if_forgotten();
         let mut operation =
             if is_whole_piece { operation.write_full(bytes) } else { operation.write_at(offset, bytes) };
         if let Some(owner) = owner {
@@ -307,24 +317,11 @@ impl Blobs {
             .map_err(|failure| failure.error.context("write data"))
     }
 
-    /// Removes data that the index has refused.
+    /// Removes data that no update has tried to reference. After an update, use [`Storage::settle`](crate::Storage::settle).
     pub async fn undo(&self, written: Written) -> Result<()> {
         self.remove(written.pool, &written.data).await?;
         written.committed();
         Ok(())
-    }
-
-    /// Keeps written data if the index has taken it, and removes it if the index has refused it. If the outcome is
-    /// unknown, the data stays and its tag remains in the write-intent record for an orphan scan.
-    pub async fn settle<T>(&self, written: Option<Written>, is_taken: bool, outcome: StoreResult<T>) -> StoreResult<T> {
-        match written {
-            Some(written) if is_taken => written.committed(),
-            Some(written) if !outcome.as_ref().is_err_and(StoreError::may_have_been_applied) => {
-                self.undo(written).await?
-            }
-            _ => {}
-        }
-        outcome
     }
 
     /// Removes a blob, and returns whether it existed.
@@ -530,7 +527,7 @@ async fn later_pieces(pool: &Pool, tag: Tag) -> Result<Vec<(u64, u64)>> {
 
 /// Returns whether the stripe object existed.
 async fn remove_piece(piece: Object) -> Result<bool> {
-    match piece.operate(OpBuilder::new().remove().full_try()).await {
+    match piece.operate(OpBuilder::new().remove().full_try().repeat_if_forgotten()).await {
         Ok(_) => Ok(true),
         Err(failure) if failure.error.kind == ErrorKind::NotFound => Ok(false),
         Err(failure) => Err(failure.error.context("remove data")),

@@ -528,9 +528,9 @@ impl Buckets {
         Ok((count >= BUCKETS_OF_USER_MAX).then_some(Made::TooMany))
     }
 
-    /// The outcome of a creation whose commit was refused.
-    pub(crate) async fn lost_creation(&self, name: &str) -> Result<Made> {
-        let other = self.look(name).await?.map(Made::Before);
+    /// The outcome of a creation whose commit was refused, possibly for the effect of its own first attempt.
+    pub(crate) async fn lost_creation(&self, name: &str, id: Tag) -> Result<Made> {
+        let other = self.look(name).await?.map(|found| if found.id == id { Made::Now } else { Made::Before(found) });
         other.ok_or_else(|| Error::retry(format!("the creation of bucket `{name}` met a concurrent change")))
     }
 
@@ -570,7 +570,7 @@ impl Buckets {
             let is_created = self.apply(new.name, change.remove([undo.key]).set(entries)).await?;
             open.changes.set_bucket(new.name);
             open.changes.note();
-            if is_created { Ok(Made::Now) } else { self.lost_creation(new.name).await }
+            if is_created { Ok(Made::Now) } else { self.lost_creation(new.name, new.id).await }
         })
     }
 

@@ -11,12 +11,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use client::{Pool, Result};
+use client::{Cluster, Pool, Result};
 use index::{
     Counters, ExtendedIndex, FullLeaf, Grouping, Index, LeafId, Request, Settings, Transport, Update, Updated,
 };
 use telemetry::{CounterBy, clock::boot_clock_now};
-use types::Time;
+use types::{Release, Time};
 
 use crate::{
     fills::{Fills, Lookup},
@@ -61,6 +61,7 @@ impl Transport for Calls {
 #[derive(Debug)]
 pub struct OpenIndex {
     pub name: String,
+    cluster: Cluster,
     index: Arc<ExtendedIndex<Calls>>,
     splits_in_background: Arc<AtomicBool>,
     /// The leaves that are being split in the background.
@@ -92,7 +93,11 @@ impl OpenIndex {
     }
 
     /// Applies an update as [`Self::update`] does, and replaces the attachment of one of its keys.
-    pub async fn update_attaching(&self, update: Update, attachment: Option<(Vec<u8>, Bytes)>) -> Result<Updated> {
+    pub async fn update_attaching(&self, mut update: Update, attachment: Option<(Vec<u8>, Bytes)>) -> Result<Updated> {
+        // Below the gate, an OSD runs a retry again once it has dropped the result (decision 0700).
+        if !self.cluster.map().daemons_support(Release::SEVENTH) {
+            update.batch.token = Some(platform::random_bytes()?);
+        }
         let deltas = update.deltas;
         let (updated, full) = if update.messages.is_empty() {
             self.index.submit(update, attachment).await?
@@ -205,6 +210,7 @@ impl Indexes {
     fn wrap(&self, name: &str, index: Index<Calls>) -> Arc<OpenIndex> {
         Arc::new(OpenIndex {
             name: name.to_owned(),
+            cluster: self.calls.pool.cluster().clone(),
             index: Arc::new(ExtendedIndex::new(index)),
             splits_in_background: Arc::clone(&self.splits_in_background),
             splitting: Arc::default(),

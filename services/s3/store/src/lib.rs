@@ -48,6 +48,7 @@ pub mod outbox;
 mod partitioning;
 pub mod pools;
 pub mod queue;
+mod references;
 pub mod repair;
 pub mod replication;
 pub mod storage;

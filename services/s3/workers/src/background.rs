@@ -14,6 +14,7 @@ use s3_store::{
 use telemetry::{Counter, CounterBy, Gauge, MetricRegistry, clock::boot_clock_now};
 
 use crate::{
+    data_check::DataCheckWorker,
     delivery::{DELIVERIES_AT_ONCE, Servers, deliver},
     destinations::Destinations,
     garbage::Collection,
@@ -110,6 +111,7 @@ impl Background {
             Box::new(GarbageScanWorker(Arc::clone(self))),
             Box::new(EarlyGarbageWorker(Arc::clone(self))),
             Box::new(UsageWorker::new(Arc::clone(storage))),
+            Box::new(DataCheckWorker::new(Arc::clone(storage), self.actor)),
             Box::new(TokenWorker(Arc::clone(storage))),
         ]
     }

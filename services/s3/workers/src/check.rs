@@ -54,19 +54,32 @@ pub fn check_bucket<'a>(
         let (mut report, mut page) = (BucketCheck::default(), store.versions_after(None).await?);
         while !page.is_empty() {
             report.versions += page.len() as u64;
-            for versions in page.chunks(CHECKS_AT_ONCE) {
-                let checks: Vec<_> =
-                    versions.iter().map(|(key, version)| check_version(store, actor, key, version, repairs)).collect();
-                let damaged: Vec<_> = try_join_all(checks).await?.into_iter().flatten().collect();
-                report.damaged_left += damaged.iter().filter(|version| !version.is_removed).count() as u64;
-                report.damaged.extend(damaged);
-                report.damaged.truncate(LISTED_MAX);
-            }
+            let damaged = check_versions(store, actor, &page, repairs).await?;
+            report.damaged_left += damaged.iter().filter(|version| !version.is_removed).count() as u64;
+            report.damaged.extend(damaged);
+            report.damaged.truncate(LISTED_MAX);
             page = store.versions_after(page.last()).await?;
         }
+        crate::data_check::note_check(&store.storage, store.bucket.id, report.damaged_left).await?;
         report.counter_excess = check_counters(store, repairs).await?;
         Ok(report)
     })
+}
+
+/// Returns those of the versions whose data is incomplete.
+pub(crate) async fn check_versions(
+    store: &Store,
+    actor: &dyn Actor,
+    versions: &[(String, Version)],
+    repairs: Repairs,
+) -> Result<Vec<DamagedVersion>> {
+    let mut damaged = Vec::new();
+    for versions in versions.chunks(CHECKS_AT_ONCE) {
+        let checks: Vec<_> =
+            versions.iter().map(|(key, version)| check_version(store, actor, key, version, repairs)).collect();
+        damaged.extend(try_join_all(checks).await?.into_iter().flatten());
+    }
+    Ok(damaged)
 }
 
 async fn is_complete(store: &Store, key: &str, version: &Version) -> Result<bool> {
@@ -116,7 +129,8 @@ async fn count(store: &Store) -> Result<Counters> {
         let page = store.uploads(&query, after).await?;
         for item in page.items {
             let Item::Entry { key, value: upload, .. } = item else { continue };
-            sum[1] += upload.size.cast_signed();
+            let [objects, bytes] = upload.weight();
+            sum = [sum[0] + objects, sum[1] + bytes];
             (query.after, after) = (key.into(), Some(upload.id));
         }
         if !page.more {

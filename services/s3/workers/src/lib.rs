@@ -8,6 +8,7 @@
 
 mod background;
 mod check;
+mod data_check;
 mod delivery;
 mod destinations;
 mod garbage;

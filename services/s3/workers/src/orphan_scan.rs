@@ -8,21 +8,8 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use client::{
-    CommandArguments, Result,
-    classes::s3_index::{Tag, encode},
-};
-use s3_store::{
-    Storage,
-    garbage::{GRACE_MS, Garbage},
-    indexes::unless_missing,
-    legacy::storage::Reference,
-    objects::{
-        Indexed,
-        records::{IndexOwner, decode_second},
-    },
-    write_intents::WriterRecord,
-};
+use client::{CommandArguments, Result, classes::s3_index::Tag};
+use s3_store::{Storage, write_intents::WriterRecord};
 use telemetry::clock::boot_clock_now;
 use types::Time;
 
@@ -109,16 +96,13 @@ impl OrphanScan {
             let tag = Tag { writer, sequence };
             for pool in pools.clone() {
                 let Some(owner) = blobs.owner(pool, tag).await? else { continue };
-                let (is_referenced, part) = self.is_referenced(&owner, tag).await?;
+                let (is_referenced, pin) = self.storage.is_referenced(&owner, tag).await?;
                 // The reference may have been in a lost leaf, and the operator may want to save the data.
                 if is_referenced || has_loss {
                     report.kept += 1;
                     continue;
                 }
-                // The blob may have been replaced a moment ago, and still have readers.
-                let garbage = [Garbage::Orphan { pool, tag, pin: part.map_or(tag, |(upload, _)| upload) }];
-                let (queue, due_ms) = (&self.storage.garbage, self.storage.clock.now().confirmed_ms() + GRACE_MS);
-                queue.push_on_reserve(due_ms, vec![encode(&garbage.as_slice())]).await?;
+                self.storage.queue_orphan(pool, tag, pin).await?;
                 report.removed += 1;
             }
         }
@@ -133,27 +117,5 @@ impl OrphanScan {
         cluster.command("osd blocklist add", CommandArguments::from(arguments), Vec::new()).await?;
         // From here on this client's operations carry an epoch that has the fence.
         cluster.refresh_map().await.map(drop)
-    }
-
-    /// Whether the index that a blob's owner record names references the blob. Also returns the part that it is.
-    async fn is_referenced(&self, owner: &[u8], tag: Tag) -> Result<(bool, Option<(Tag, u16)>)> {
-        if let Some(IndexOwner { index, key, part }) = decode_second(owner).transpose()? {
-            return Ok((self.is_in_index(&index, &key, part, tag).await?, part));
-        }
-        match self.storage.sharded_reference(owner, tag).await? {
-            Reference::Decided { is_referenced, part } => Ok((is_referenced, part)),
-            Reference::Converted { index, key } => Ok((self.is_in_index(&index, &key, None, tag).await?, None)),
-        }
-    }
-
-    /// The data of a bucket that has lost the root of its index is kept for the repair.
-    async fn is_in_index(&self, index: &str, key: &str, part: Option<(Tag, u16)>, tag: Tag) -> Result<bool> {
-        if let Some(open) = unless_missing(self.storage.indexes.open(index).await)?
-            && let Some(is_referenced) = unless_missing(Indexed(open).references(key, part, tag).await)?
-        {
-            return Ok(is_referenced);
-        }
-        let buckets = self.storage.buckets.list_records(None).await?;
-        Ok(buckets.iter().any(|bucket| bucket.index_name().as_deref() == Some(index)))
     }
 }

@@ -77,7 +77,7 @@ pub(crate) async fn relocate(
     mut pool: Option<u64>,
     cause: (&dyn Actor, Option<&'static str>),
 ) -> StoreResult<bool> {
-    let settle = |written, outcome| store.storage.blobs.settle(written, matches!(outcome, Ok(true)), outcome);
+    let settle = |written, outcome| store.storage.settle(written, matches!(outcome, Ok(true)), outcome);
     'pools: for _ in 0..BEGINNINGS_MAX {
         let Some(parts) = store.parts_of(key, old).await? else { return Ok(false) };
         let mut whole = None;

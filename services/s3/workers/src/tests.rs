@@ -3,9 +3,11 @@
 mod cost_laws;
 mod deletions;
 mod disk_writes;
+mod histories;
 mod inline;
 mod late_changes;
 mod leftovers;
+mod missing_data;
 mod partitions;
 mod ranges;
 mod replication;
@@ -91,7 +93,7 @@ async fn put(storage: &Arc<Storage>, bucket: &Arc<BucketInfo>, key: &str, text: 
     let written = storage.blobs.write_above(inline_bytes_max, None, &store.data_owner(key, None), &mut body).await?;
     let version = Version { data: written.data, inline: written.inline.clone(), size, ..Version::default() };
     let outcome = store.put(key, version, &Precondition::default(), None, (&Silent, "")).await;
-    storage.blobs.settle(Some(written), outcome.is_ok(), outcome).await?.map(drop).ok_or(StoreError::Busy)
+    storage.settle(Some(written), outcome.is_ok(), outcome).await?.map(drop).ok_or(StoreError::Busy)
 }
 
 async fn read(store: &Store, key: &str) -> Option<String> {

@@ -104,6 +104,14 @@ const EXPLANATIONS: &[Explanation] = &[
         guide: "docs/operating/monitors.md#a-full-disk",
     },
     Explanation {
+        code: "HOST_ROLES_UNPLACED",
+        cause: "A host may not run a role that it has chosen, or that automatic placement would give it.",
+        effect: "the cluster has fewer managers, gateways or other servers than it should",
+        remedy: "Allow the role with `ika auth set-host-roles`, or choose the host's roles with `ika join --role`.",
+        next: "ika host ls",
+        guide: "docs/operating/install.md#roles",
+    },
+    Explanation {
         code: "JOB_OVERDUE",
         cause: "A job fails, waits for a worker or still runs, and is late by twice its interval or by 10 minutes.",
         effect: "scheduled backups or snapshots are not being made; check the job workers",
@@ -600,6 +608,16 @@ const EXPLANATIONS: &[Explanation] = &[
         remedy: "Repeat an unfinished restore. If the old cluster is gone for good, run `ika backup resume`.",
         next: "ika health detail",
         guide: "docs/operating/disaster-recovery.md",
+    },
+    Explanation {
+        code: "S3_DATA_MISSING",
+        cause: "A bucket lists object versions whose data does not exist or is too short. A gateway checks all buckets \
+                once a week.",
+        effect: "downloads of these versions fail",
+        remedy: "List the versions, and upload them again or restore them from a backup. `--remove-damaged` removes \
+                 the remaining ones. Run the check again to clear the warning.",
+        next: "ika s3 bucket check --all",
+        guide: "docs/operating/damage.md#s3-objects-without-data",
     },
     Explanation {
         code: "S3_GATEWAY_DOWN",

@@ -67,8 +67,11 @@ impl Buckets {
             if self.change(name, 2, operation).await? {
                 return Ok(Made::Now);
             }
-            self.forget_shards(&self.shards(&bucket)).await?;
-            self.lost_creation(name).await
+            let made = self.lost_creation(name, id).await?;
+            if !matches!(made, Made::Now) {
+                self.forget_shards(&self.shards(&bucket)).await?;
+            }
+            Ok(made)
         })
     }
 

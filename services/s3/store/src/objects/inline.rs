@@ -91,14 +91,14 @@ impl Store {
         (new, bytes): (&'a Version, Bytes),
     ) -> BoxFuture<'a, StoreResult<bool>> {
         Box::pin(async move {
-            let (blobs, size) = (&self.storage.blobs, bytes.len() as u64);
+            let size = bytes.len() as u64;
             let pool = self.storage.pool_of(new.attributes.storage_class.as_deref()).await?;
             let mut body = Body::of_object(stream::iter([Ok(bytes)]).boxed(), size, None);
             let (written, pool) = self.storage.write_or_divert(0, pool, &self.data_owner(key, None), &mut body).await?;
             let placement = Placement { pool, ..new.placement };
             let new = Version { data: written.data, placement, inline: None, ..new.clone() };
             let outcome = self.apply_as_given(actor, key, &Edit { new: Some(&new), ..edit }).await;
-            blobs.settle(Some(written), matches!(outcome, Ok(true)), outcome).await
+            self.storage.settle(Some(written), matches!(outcome, Ok(true)), outcome).await
         })
     }
 }
