@@ -1,7 +1,7 @@
 //! The keys of daemons (decision 0121): the rights of each role, and how pending keys, enrollments and rotated cluster keys
 //! are stored. Every stored value is written by `encode_versioned`.
 
-use auth::{EntityKey, Service};
+use auth::{CommandAccess, EntityKey, Permissions, Service};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use types::{EntityKind, EntityName, Error, Result};
@@ -35,9 +35,12 @@ pub(crate) fn role_capabilities(kind: EntityKind, service: Service) -> &'static 
         (EntityKind::Osd, Service::Mon) => concat!(daemon_commands!(), r#", allow command "pg record-loss""#),
         // `profile rbd` adds snapshots in the pools that the MDS may write.
         (EntityKind::Mds, Service::Mon) => concat!(daemon_commands!(), ", profile rbd"),
+        // The dashboard has a gateway of its own, so a manager also reaches the values below `s3/`.
         (EntityKind::Mgr, Service::Mon) => concat!(
             daemon_commands!(),
-            r#", allow rw, allow service config-key rwx, allow command "auth dashboard-key""#
+            r#", allow rw, allow command "auth dashboard-key", allow command "config-key get" with key prefix server/,
+               allow command "config-key get" with key prefix mgr/, allow command "config-key set" with key prefix mgr/,
+               allow command "config-key rm" with key prefix mgr/, allow command "config-key exists" with key prefix mgr/"#
         ),
         (EntityKind::Mds, Service::Osd) => "allow rwx tag cephfs *=*",
         (EntityKind::Mgr, Service::Osd) | (EntityKind::Mon, _) => "allow *",
@@ -49,6 +52,15 @@ pub(crate) fn role_capabilities(kind: EntityKind, service: Service) -> &'static 
 pub(crate) fn is_own_rotation(state: &State, asker: &EntityName, prefix: &str, entity: Option<&str>) -> bool {
     let commits_own = prefix == "auth commit-pending" && entity == Some(&asker.to_string());
     (prefix == "auth own-pending-key" || commits_own) && state.keys().contains_key(&enrollment_state_key(asker))
+}
+
+/// Whether the sender is believed when it reports the state of a daemon. An ordinary client is not.
+pub(crate) fn may_report_as_daemon(state: &State, sender: &EntityName) -> bool {
+    let needs = Permissions::WRITE;
+    let log = CommandAccess { service: Service::Mon, family: "log", prefix: "log", argument: &|_| None, needs };
+    sender.kind != EntityKind::Client
+        || state.keys().contains_key(&enrollment_state_key(sender))
+        || state.check_access(sender, &log).is_ok()
 }
 
 /// The host that an entity was enrolled for.

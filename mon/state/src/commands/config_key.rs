@@ -1,13 +1,13 @@
 //! The key/value store of small settings: Ceph's `config-key`.
 
-use auth::Permissions;
+use auth::{CommandAccess, Permissions};
 use bytes::Bytes;
 use serde_json::{Value, json};
-use types::{EntityName, Error, ErrorCode, Release, Result, config_keys::S3_MASTER_KEY_PREFIX};
+use types::{EntityName, Error, ErrorCode, Release, Result, Uuid, config_keys::S3_MASTER_KEY_PREFIX};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, pool_users,
+    Arguments, enrollment, host_roles, pool_users,
     table::{CommandSpec, FORCE},
     view::{View, answer_json, answer_status},
 };
@@ -28,12 +28,38 @@ pub(crate) fn required_permissions(
     let is_secret = match path[..] {
         ["mgr", "dashboard", "url"] => false,
         ["mgr", "dashboard", ..] | ["host", _, "dm-crypt" | "nbd-key" | "nfs-key", ..] | ["remote", ..] => true,
-        ["mgr", "alerts", "destination", ..] => true,
+        ["mgr", "alerts", "destination", ..] | ["server", "root_user"] => true,
+        // These values grant access to secrets.
+        ["host", _, host_roles::ALLOWED_RECORD] | ["jobs", "approved" | "adopted", ..] => {
+            spec.permission.needs.contains(Permissions::WRITE)
+        }
         // Keys that were made by hand for gateways have never needed `x`.
         ["s3", ..] => !pool_users::is_gateway(state, sender)?,
         _ => false,
     };
     Ok(if is_secret { spec.permission.needs.with(Permissions::EXECUTE) } else { spec.permission.needs })
+}
+
+/// Narrows what the capabilities of a host's key allow below `host/HOST/`. Those are stored, and name only that prefix.
+pub(crate) fn check_host_access(state: &State, access: &CommandAccess<'_>, sender: &EntityName) -> Result<()> {
+    let Some(host) = enrollment::host_of_key(sender).filter(|_| access.family == "config-key") else { return Ok(()) };
+    let key = (access.argument)("key").unwrap_or_default();
+    let Some(record) = key.strip_prefix(&host_roles::record_key(host, "")) else { return Ok(()) };
+    let writes = access.needs.contains(Permissions::WRITE);
+    let is_allowed = match record.split('/').collect::<Vec<_>>()[..] {
+        ["nbd-key"] => !writes && host_roles::allows(state, host, "nbd"),
+        ["nfs-key"] => !writes && host_roles::allows(state, host, "nfs"),
+        [host_roles::ALLOWED_RECORD | "assignment" | "disk-request"] => !writes,
+        // A deeper key could pass for the record of another host, whose name has a slash.
+        ["dm-crypt", uuid] => !writes || uuid.parse::<Uuid>().is_ok(),
+        [_] => true,
+        _ => !writes,
+    };
+    // An operator may have given the key wider capabilities.
+    if is_allowed || state.check_access(sender, &CommandAccess { prefix: "", ..*access }).is_ok() {
+        return Ok(());
+    }
+    Err(Error::denied(format!("{sender} may not {} the key `{key}`", if writes { "change" } else { "read" })))
 }
 
 /// Refuses to `verb` an encryption key that data may depend on, unless the command has `--force`.
@@ -78,6 +104,7 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     }
     check_room(view, draft, key, value.len())?;
     draft.set_key(key.to_owned(), Some(value));
+    host_roles::fix_at_report(view, draft, key)?;
     Ok(answer_status(format!("set {key}")))
 }
 
@@ -113,6 +140,9 @@ pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
 
 pub(super) fn exists(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let key = arguments.text("key");
+    if reserved::is_secret(key) {
+        check_writable(key)?;
+    }
     if view.state.keys().contains_key(key) {
         Ok(answer_status(format!("key `{key}` exists")))
     } else {

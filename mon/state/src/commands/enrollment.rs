@@ -1,17 +1,19 @@
 //! Keys that belong to a host: a joining host creates them, and they are revoked together (decision 0126).
 //!
 //! Invariant: a join token gets only keys that it created itself, and a host's key only the keys of that host. A token
-//! from `--rejoin HOST` also gets the key of that host.
+//! from `--rejoin HOST` also gets the key of that host. Neither gets a key for a role that it lacks (`host_roles.rs`).
 
 use std::collections::BTreeSet;
 
 use auth::{Capabilities, CommandAccess, KeyringEntry, Permissions, Service};
+use protection::records::hosts::STATUS_RECORD;
 use serde_json::json;
 use types::{EntityKind, EntityName, Epoch, Error, Result};
 use wire::CommandAnswer;
 
 use super::{
     Arguments, auth as entities, config_key, daemon_keys,
+    host_roles::{self, record_key},
     view::{View, answer_json},
 };
 use crate::{
@@ -28,8 +30,19 @@ pub(super) const READ_HOSTS: &str = r#"allow command "quorum_status", allow comm
 const REJOIN: &str = "auth rejoin";
 const GATEWAY_ON_MONITORS: &str = r#"profile simple-rados-client, allow service df r, allow command "osd pool create", allow command "osd pool application enable" with app=rgw, allow command "osd blocklist add", allow command "config-key get" with key prefix s3/, allow command "config-key set" with key prefix s3/, allow command "config-key rm" with key prefix s3/"#;
 
-fn host_entity(host: &str) -> EntityName {
+pub(super) type Enrolled = (EntityName, Enrollment);
+
+pub(super) fn host_entity(host: &str) -> EntityName {
     EntityName::new(EntityKind::Client, format!("host.{host}"))
+}
+
+/// The inverse of [`host_entity`].
+pub(super) fn host_of_key(name: &EntityName) -> Option<&str> {
+    name.id.strip_prefix("host.").filter(|_| name.kind == EntityKind::Client)
+}
+
+pub(super) fn is_token(name: &EntityName) -> bool {
+    name.kind == EntityKind::Client && name.id.starts_with("join-")
 }
 
 fn host_capabilities(host: &str) -> String {
@@ -60,7 +73,7 @@ fn capabilities(name: &EntityName, host: &str) -> Result<Capabilities> {
     Ok(capabilities)
 }
 
-fn host(arguments: &Arguments) -> Result<&str> {
+pub(super) fn host(arguments: &Arguments) -> Result<&str> {
     let host = arguments.text("host");
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     if host.len() > HOST_BYTES_MAX || !host.bytes().all(is_allowed) {
@@ -69,8 +82,8 @@ fn host(arguments: &Arguments) -> Result<&str> {
     Ok(host)
 }
 
-/// The entities of a host, including those that this entry enrolls.
-fn enrolled(view: &View<'_>, draft: &Draft, host: &str) -> Result<Vec<(EntityName, Enrollment)>> {
+/// The entities of all hosts, including those that this entry enrolls.
+pub(super) fn all_enrolled(view: &View<'_>, draft: &Draft) -> Result<Vec<Enrolled>> {
     let mut names: BTreeSet<EntityName> =
         view.state.by_entity(reserved::ENROLLMENT_PREFIX).map(|(name, _)| name).collect();
     let planned = draft.planned_keys().keys();
@@ -78,14 +91,25 @@ fn enrolled(view: &View<'_>, draft: &Draft, host: &str) -> Result<Vec<(EntityNam
     let mut found = Vec::new();
     for name in names {
         let stored = draft.key(view.state, &enrollment_state_key(&name)).map(|stored| Enrollment::decode(stored));
-        found.extend(stored.transpose()?.filter(|stored| stored.host == host).map(|stored| (name, stored)));
+        found.extend(stored.transpose()?.map(|stored| (name, stored)));
     }
     Ok(found)
 }
 
+pub(super) fn enrolled(view: &View<'_>, draft: &Draft, host: &str) -> Result<Vec<Enrolled>> {
+    Ok(all_enrolled(view, draft)?.into_iter().filter(|(_, enrollment)| enrollment.host == host).collect())
+}
+
+/// Whether the key of this host would read the disk key of an OSD that exists.
+fn has_disk_keys(view: &View<'_>, draft: &Draft, host: &str) -> bool {
+    let prefix = record_key(host, "dm-crypt/");
+    let uuids: BTreeSet<&str> = super::jobs::below(view, &prefix).map(|(key, _)| &key[prefix.len()..]).collect();
+    !uuids.is_empty() && draft.map().osds.values().any(|osd| uuids.contains(osd.uuid.to_string().as_str()))
+}
+
 /// The grant that lets a token fetch the key of a host that has lost its copy.
 pub(super) fn rejoin_grant(view: &View<'_>, draft: &Draft, host: &str) -> Result<String> {
-    if enrolled(view, draft, host)?.is_empty() {
+    if enrolled(view, draft, host)?.is_empty() && !has_disk_keys(view, draft, host) {
         return Err(Error::not_found(format!("host `{host}` has no keys; `ika host ls` lists the hosts")));
     }
     Ok(format!(r#"allow command "{REJOIN}" with host={host}"#))
@@ -95,8 +119,19 @@ pub(super) fn rejoin_grant(view: &View<'_>, draft: &Draft, host: &str) -> Result
 fn check_newcomer(view: &View<'_>, draft: &Draft, name: &EntityName, host: &str, exists: bool) -> Result<()> {
     let is_own = |enrollment: &Enrollment| enrollment.creator == *view.asker || *view.asker == host_entity(host);
     let enrolled = enrolled(view, draft, host)?;
+    let takes_host_key = *name == host_entity(host) && name != view.asker;
+    if takes_host_key && has_disk_keys(view, draft, host) {
+        return Err(Error::denied(format!(
+            "{} may not get the key of {name}, because the host {host} is already in use and has encrypted OSDs; use \
+             a token from `ika auth join-token --rejoin {host}`, or purge these OSDs if they are lost",
+            view.asker
+        )));
+    }
     let is_allowed = if exists {
-        enrolled.iter().any(|(other, enrollment)| other == name && is_own(enrollment))
+        // A token may repeat an interrupted join. Other hosts hold it too, so that ends once the host has used its key.
+        let is_used = enrolled.iter().any(|(_, enrollment)| enrollment.creator == *name)
+            || draft.key(view.state, &record_key(host, STATUS_RECORD)).is_some();
+        !(takes_host_key && is_used) && enrolled.iter().any(|(other, enrollment)| other == name && is_own(enrollment))
     } else if draft.key(view.state, &pending_state_key(name)).is_some() {
         false
     } else if let Some(osd) = name.osd_id() {
@@ -130,7 +165,15 @@ pub(super) fn enroll(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     let rejoins =
         !is_administrator && *name == host_entity(host) && view.state.check_access(view.asker, &rejoin).is_ok();
     if !is_administrator && !rejoins {
+        host_roles::check_enrollment(view, draft, name, host)?;
         check_newcomer(view, draft, name, host, known.is_some())?;
+    }
+    let roles = arguments.text_if("roles");
+    if *name != host_entity(host) && roles.is_some() {
+        return Err(Error::invalid(format!("invalid --roles for {name}: expected it only for client.host.{host}")));
+    }
+    if *name == host_entity(host) && (roles.is_some() || (!is_administrator && name != view.asker)) {
+        host_roles::fix_at_join(view, draft, host, roles)?;
     }
     let entry = known.unwrap_or_else(|| KeyringEntry { key: draft.secrets.source.draw_key(), capabilities });
     entities::put(view, draft, name, &entry)?;
@@ -150,12 +193,12 @@ pub(super) fn rm_host(view: &View<'_>, draft: &mut Draft, arguments: &Arguments)
     let mut names = BTreeSet::new();
     for (name, enrollment) in enrolled(view, draft, host)? {
         // The host could enroll again with a token that has not expired yet.
-        let is_token = enrollment.creator.kind == EntityKind::Client && enrollment.creator.id.starts_with("join-");
-        names.extend(is_token.then_some(enrollment.creator));
+        names.extend(Some(enrollment.creator).filter(is_token));
         names.insert(name);
     }
     names.extend(draft.map().osds.iter().filter(|(_, osd)| osd.host == host).map(|(id, _)| EntityName::osd(*id)));
     names.retain(|name| entities::remove_entity(view.state, draft, name));
+    names.extend(host_roles::revoke_published(view, draft, host, &BTreeSet::new()));
     entities::check_administrator(view, draft)?;
     // The host's daemons know the service keys, also those of OSDs that were purged before.
     daemon_keys::invalidate_tickets(view, draft)?;

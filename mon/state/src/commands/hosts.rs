@@ -8,9 +8,10 @@ use super::{
     view::View,
 };
 
-const CHECKS: [(&str, &str); 5] = [
+const CHECKS: [(&str, &str); 6] = [
     ("DEVICE_HEALTH", "disks report SMART problems"),
     ("FLOATING_ADDRESS", "the floating address is not fully available"),
+    ("HOST_ROLES_UNPLACED", "too few hosts may run some roles"),
     ("MON_BACKUP_BEHIND", "a directory lacks a current backup of the monitor"),
     ("NFS_SERVER_DOWN", "no NFS server is active"),
     ("TLS_CERTIFICATE", "TLS certificates are invalid or expire soon"),

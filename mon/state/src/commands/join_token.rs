@@ -34,6 +34,10 @@ pub(super) fn make(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     if arguments.is_confirmed("monitor") {
         grants += r#", allow command "auth monitor-key", allow command "mon add""#;
     }
+    if let Some(roles) = arguments.text_if("role") {
+        let narrowing = super::host_roles::token_grants(view, draft, roles, arguments.is_confirmed("monitor"))?;
+        grants = format!("{grants}, {narrowing}");
+    }
     if let Some(host) = arguments.text_if("rejoin") {
         grants = format!("{grants}, {}", super::enrollment::rejoin_grant(view, draft, host)?);
     }

@@ -6,7 +6,7 @@ use types::{Error, OsdUuid, Result, Uuid, limits};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, shared_devices,
+    Arguments, enrollment, shared_devices,
     view::{View, reply},
 };
 use crate::draft::Draft;
@@ -14,6 +14,11 @@ use crate::draft::Draft;
 /// Ceph: "Create a new OSD". The OSD is out and down until it introduces itself.
 pub(super) fn new(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let uuid = OsdUuid(arguments.text("uuid").parse::<Uuid>()?);
+    if let Some((own, host)) = enrollment::host_of_key(view.asker).zip(arguments.text_if("host"))
+        && own != host
+    {
+        return Err(Error::denied(format!("{} may not create an OSD on host {host}", view.asker)));
+    }
     let known = draft.map().osds.iter().find(|(_, osd)| osd.uuid == uuid).map(|(osd, _)| *osd);
     let osd = match known {
         Some(osd) => osd,

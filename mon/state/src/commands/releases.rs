@@ -167,6 +167,9 @@ pub(super) fn require_osd_release(view: &View<'_>, draft: &mut Draft, arguments:
         )));
     }
     draft.change(Change::Gates { protocol_min: draft.map().protocol_min, require_osd_release: wanted.0 })?;
+    if present < Release::SEVENTH && wanted >= Release::SEVENTH {
+        super::host_roles::fix_at_gate(view, draft)?;
+    }
     let note = match draft.map().osds.values().filter(|osd| !osd.up).count() {
         0 => String::new(),
         down => format!("; OSDs that are down ({down}) can boot only with this release or later"),

@@ -2,11 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use auth::{CommandAccess, Permissions, Service};
 use map::views::timestamp;
 use replies::Decimal;
 use serde_json::{Value, json};
-use types::{EntityKind, EntityName, Error, Result, Time};
+use types::{EntityName, Error, Result, Time};
 use wire::CommandAnswer;
 
 use super::{
@@ -17,7 +16,7 @@ use super::{
     view::{View, answer_status, reply},
 };
 use crate::{
-    daemon_keys::{Enrollment, enrollment_state_key},
+    daemon_keys::{Enrollment, enrollment_state_key, may_report_as_daemon},
     draft::Draft,
     state::State,
 };
@@ -50,11 +49,9 @@ impl WrongClocks {
         };
         let skew_ms =
             skew.parse().map_err(|_| Error::invalid(format!("invalid <skew_ms> `{skew}`: expected an integer")))?;
-        let needs = Permissions::WRITE;
-        let log = CommandAccess { service: Service::Mon, family: "log", prefix: "log", argument: &|_| None, needs };
         let host = match state.keys().get(&enrollment_state_key(sender)) {
             Some(stored) => Enrollment::decode(stored)?.host,
-            None if sender.kind == EntityKind::Client && state.check_access(sender, &log).is_err() => return Ok(()),
+            None if !may_report_as_daemon(state, sender) => return Ok(()),
             None => host.replace(char::is_control, " "),
         };
         self.0.retain(|known, report| *known != host && now.since(report.at) < REPORT_LIFETIME);

@@ -210,9 +210,13 @@ impl Leader {
         if !(is_for_every_client && state.check_map_access(&work.asker).is_ok())
             && let Err(error) = state.check_access(&work.asker, &access)
             && !crate::daemon_keys::is_own_rotation(state, &work.asker, spec.prefix, arguments.given("entity"))
+            && !commands::host_roles::is_for_enrolling_key(state, &work.asker, spec.prefix, &arguments)
             && !(matches!(spec.prefix, "mgr dump" | "features")
                 && commands::pool_users::is_gateway_daemon(state, &work.asker)?)
         {
+            return Ok(Verdict::IfLeading(ControlReply::Failed(error)));
+        }
+        if let Err(error) = commands::check_host_access(state, &access, &work.asker) {
             return Ok(Verdict::IfLeading(ControlReply::Failed(error)));
         }
         match spec.prefix {
@@ -227,7 +231,7 @@ impl Leader {
                 let newest = self.newest_possible_epoch(state);
                 history::note(now, &mut self.memory.lineage, (state, newest), &work.asker, &arguments)?;
             }
-            WATCH => {
+            WATCH if crate::daemon_keys::may_report_as_daemon(state, &work.asker) => {
                 let kind = if arguments.text("kind") == "job" { ServiceKind::JobWorker } else { ServiceKind::Agent };
                 let daemon = (kind, format!("{} {}", work.asker, arguments.text("id")));
                 self.memory.releases.note_service(now, daemon, work.release, false);

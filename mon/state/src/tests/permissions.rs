@@ -45,6 +45,27 @@ fn each_kind_of_permission_is_enforced() {
 }
 
 #[test]
+fn an_ordinary_client_guards_no_foreign_pool_and_poses_as_no_daemon() {
+    let mut rig = Rig::new();
+    rig.command("osd pool create own 1");
+    rig.command("osd pool create foreign 1");
+    rig.command("auth get-or-create client.tenant mon 'allow r' osd 'allow r pool=own namespace=a'");
+    let tenant = "client.tenant".parse().unwrap();
+    for line in ["mon announce image 1 disk 1 2", "mon watch job one"] {
+        assert!(matches!(ask(&mut rig, &tenant, line), ControlReply::Answer(_)), "{line}");
+    }
+    let mut output = |line| match rig.command(line) {
+        ControlReply::Answer(reply) => serde_json::from_slice::<Value>(&reply.output).unwrap(),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(
+        ["osd pool in-use own", "osd pool in-use foreign"].map(|line| output(line)["in_use"] == true),
+        [true, false]
+    );
+    assert_eq!(output("versions").get("job"), None);
+}
+
+#[test]
 fn no_command_reveals_a_key_without_the_x_permission() {
     let mut rig = Rig::new();
     let client = client(&mut rig, "rw", "allow rw");
@@ -76,9 +97,12 @@ fn the_keys_of_a_host_are_for_that_host_and_not_for_ordinary_clients() {
         format!("client.host.{host}").parse::<EntityName>().unwrap()
     });
     let clients = [own, other, client(&mut rig, "rw", "allow rw")];
-    let keys = ["dm-crypt/1", "nbd-key", "nfs-key"];
-    let lines = |key| [format!("set host/a/{key} secret"), format!("get host/a/{key}"), format!("rm host/a/{key}")];
-    for line in keys.into_iter().flat_map(lines) {
+    let reads = ["nbd-key", "nfs-key"].map(|key| {
+        rig.command(&format!("config-key set host/a/{key} secret"));
+        format!("get host/a/{key}")
+    });
+    let key = "host/a/dm-crypt/00000000-0000-4000-8000-000000000001";
+    for line in [format!("set {key} secret"), format!("get {key}"), format!("rm {key}")].into_iter().chain(reads) {
         let is_allowed =
             |client| matches!(ask(&mut rig, client, &format!("config-key {line}")), ControlReply::Answer(_));
         assert_eq!(clients.each_ref().map(is_allowed), [true, false, false], "{line}");

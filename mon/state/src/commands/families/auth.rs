@@ -1,7 +1,7 @@
 //! Commands about entities, their keys and their capabilities.
 
 use crate::commands::{
-    auth, daemon_keys, enrollment, join_token,
+    auth, daemon_keys, enrollment, host_roles, join_token,
     table::{
         ArgumentKind::{Confirm, Entity, QuotedWords},
         CommandSpec, DryRun, FORCE, TEXT, change, may, need, query, read, read_secrets, write_secrets,
@@ -99,10 +99,11 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     change(
         "auth join-token",
-        &[may("ttl", TEXT), may("monitor", Confirm), may("rejoin", TEXT)],
+        &[may("ttl", TEXT), may("monitor", Confirm), may("rejoin", TEXT), may("role", TEXT)],
         write_secrets("auth"),
         DryRun::No,
-        "Create a token for `ika join`, valid for a duration such as 15min (default: 1h); --rejoin admits a reinstalled host",
+        "Create a token for `ika join`, valid for a duration such as 15min (default: 1h); --rejoin admits a \
+         reinstalled host; --role limits it to roles such as osd or mgr,s3",
         join_token::make,
     ),
     change(
@@ -122,11 +123,26 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     change(
         "auth enroll",
-        &[need("entity", Entity), need("host", TEXT)],
+        &[need("entity", Entity), need("host", TEXT), may("roles", TEXT)],
         write_secrets("auth"),
         DryRun::No,
-        "Show the keyring of a daemon, gateway or host, creating it for the given host",
+        "Show the keyring of a daemon, gateway or host, creating it for the given host; --roles limits a host's key",
         enrollment::enroll,
+    ),
+    change(
+        host_roles::SET,
+        &[need("host", TEXT), need("roles", TEXT)],
+        write_secrets("auth"),
+        DryRun::No,
+        "Set the roles that a host may run, such as osd, auto or mgr,s3, and revoke its keys for other roles",
+        host_roles::set,
+    ),
+    query(
+        host_roles::OWN,
+        &[],
+        read("auth"),
+        "List the roles besides osd that the sender may give to a host (sent by `ika join`)",
+        host_roles::own,
     ),
     change(
         "auth rm-host",
