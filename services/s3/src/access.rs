@@ -269,7 +269,7 @@ impl Service {
                 .note_denial(|| Some(format!("only the account that owns the bucket may call {}", operation.name)));
             return Err(denied());
         }
-        if matches!(operation.name, "CreateMultipartUpload" | "CompleteMultipartUpload") {
+        if operation.name == "CreateMultipartUpload" {
             self.reserve(request, 0).await?;
         }
         if !matches!(operation.name, "PutObject" | "CopyObject" | "CreateMultipartUpload") {

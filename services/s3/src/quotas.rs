@@ -15,10 +15,12 @@ use s3_policy::Quota;
 use s3_store::{Storage, buckets::BucketInfo, indexes::unless_missing, timers::pause};
 use s3s::S3Result;
 use telemetry::clock::boot_clock_now;
-use types::Time;
+use types::{Release, Time};
 
 use crate::{access::settings::AccessSettings, auth::CACHE_LIFETIME, errors::of_cluster};
 
+/// The error code of a refusal.
+pub(crate) const EXCEEDED: &str = "QuotaExceeded";
 /// Tracked accounts, above which idle ones are forgotten.
 const ACCOUNTS_MAX: usize = 1000;
 const READS_AT_ONCE: usize = 16;
@@ -151,10 +153,21 @@ fn check(quota: Quota, holder: &str, (objects, bytes): Usage, added: Usage) -> S
     {
         if let Some(limit) = limit.filter(|limit| added > 0 && used.saturating_add(added) > *limit) {
             let message = format!("The request would exceed the {holder}'s quota of {limit} {unit}.");
-            return Err(custom("QuotaExceeded", StatusCode::FORBIDDEN, message));
+            return Err(custom(EXCEEDED, StatusCode::FORBIDDEN, message));
         }
     }
     Ok(())
+}
+
+/// Whether new delete markers and uploads of the bucket count as objects, because a quota limits those.
+///
+/// A gateway before release 7 would not subtract such a record when it removes it.
+pub(crate) async fn counts_records(storage: &Storage, bucket: &BucketInfo) -> S3Result<bool> {
+    if bucket.index_name().is_none() || !storage.cluster.map().daemons_support(Release::SEVENTH) {
+        return Ok(false);
+    }
+    let owner = storage.accounts.without_users(&bucket.owner, CACHE_LIFETIME).await.map_err(of_cluster)?;
+    Ok(bucket.access_settings()?.quota.objects.or(owner.account.settings.quota.objects).is_some())
 }
 
 #[derive(Default)]

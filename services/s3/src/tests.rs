@@ -4,6 +4,7 @@ mod copies;
 mod cost_laws;
 mod inline;
 mod lost_pgs;
+mod quotas;
 mod served;
 
 use bytes::Bytes;

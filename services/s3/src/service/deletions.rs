@@ -7,7 +7,8 @@ use s3_http::{
 };
 use s3_store::{
     admission::Ticket,
-    objects::{Deletion, Precondition, Store, Version},
+    buckets::Versioning,
+    objects::{Deletion, MarkerQuota, Precondition, Store, Version},
 };
 use s3s::{
     S3ErrorCode, S3Result,
@@ -23,7 +24,11 @@ use super::{
     lookup::version_id,
     objects::check_key,
 };
-use crate::{errors::of_store, request::Request};
+use crate::{
+    errors::of_store,
+    quotas::{EXCEEDED, Reservation, counts_records},
+    request::Request,
+};
 
 /// Objects in one DeleteObjects, as on AWS.
 const DELETIONS_MAX: usize = 1000;
@@ -69,13 +74,14 @@ async fn delete_listed(
     request: &Request,
     store: &Store,
     objects: &[ObjectIdentifier],
+    marker: MarkerQuota,
 ) -> Vec<S3Result<Option<String>>> {
     let (mut outcomes, mut deletions) = (Vec::new(), Vec::new());
     for objects in objects.chunks(LOOKUPS_AT_ONCE) {
         let lookups: Vec<_> = objects.iter().map(|object| listed_deletion(request, store, object)).collect();
         for (deletion, object) in join_all(lookups).await.into_iter().zip(objects) {
             outcomes.push(deletion.map(|deletion| {
-                deletions.push((object.key.as_str(), deletion));
+                deletions.push((object.key.as_str(), Deletion { marker, ..deletion }));
                 None
             }));
         }
@@ -105,11 +111,33 @@ fn show(object: ObjectIdentifier, outcome: S3Result<Option<String>>) -> Result<D
 }
 
 impl Service {
+    /// Reserves room for the markers of so many deletions. No quota refuses a deletion.
+    async fn reserve_markers(
+        &self,
+        request: &Request,
+        store: &Store,
+        count: usize,
+    ) -> S3Result<(MarkerQuota, Option<Reservation>)> {
+        let (storage, bucket) = (&self.gateway.storage, &store.bucket);
+        // A restore must create every marker that its backup has.
+        let is_exempt = count == 0 || bucket.versioning() == Versioning::Never || request.exchange.is_privileged;
+        if is_exempt || !counts_records(storage, bucket).await? {
+            return Ok((MarkerQuota::Unlimited, None));
+        }
+        match self.gateway.access.quotas.reserve(storage, bucket, (count as u64, 0)).await {
+            Ok(reservation) => Ok((MarkerQuota::Counted, reservation)),
+            Err(refusal) if refusal.code().as_str() == EXCEEDED => Ok((MarkerQuota::Exhausted, None)),
+            Err(error) => Err(error),
+        }
+    }
+
     pub(super) async fn remove_one(&self, request: &Request, input: DeleteObjectInput) -> S3Result<DeleteObjectOutput> {
         let matches = write_condition(&request.head)?.matches;
         let condition = condition(matches, input.if_match_size, input.if_match_last_modified_time);
         let store = self.gateway.storage.store(&self.bucket(request).await?).await.map_err(of_store)?;
         let deletion = deletion(request, &store, &input.key, input.version_id.as_deref(), condition).await?;
+        let (marker, _reserved) = self.reserve_markers(request, &store, input.version_id.is_none().into()).await?;
+        let deletion = Deletion { marker, ..deletion };
         let marker = marker_id(store.delete(&input.key, &deletion, request).await.map_err(of_store)?);
         let delete_marker = marker.as_ref().map(|_| true);
         let version_id = marker.or(input.version_id).filter(|id| !id.is_empty());
@@ -129,7 +157,9 @@ impl Service {
             ));
         }
         let store = self.gateway.storage.store(&self.bucket(request).await?).await.map_err(of_store)?;
-        let outcomes = delete_listed(request, &store, &objects).await;
+        let markers = objects.iter().filter(|object| object.version_id.is_none()).count();
+        let (marker, _reserved) = self.reserve_markers(request, &store, markers).await?;
+        let outcomes = delete_listed(request, &store, &objects, marker).await;
         let mut output = DeleteObjectsOutput::default();
         for (object, outcome) in objects.into_iter().zip(outcomes) {
             match show(object, outcome) {

@@ -131,6 +131,18 @@ pub struct Deletion {
     pub condition: Precondition,
     pub bypasses_governance: bool,
     pub scope: Scope,
+    pub marker: MarkerQuota,
+}
+
+/// How a quota of objects treats the delete marker that a deletion creates.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum MarkerQuota {
+    #[default]
+    Unlimited,
+    /// The marker counts as an object.
+    Counted,
+    /// The marker counts too, and is created only if it hides an object.
+    Exhausted,
 }
 
 /// The versions that a deletion by id may remove. Lifecycle rules restrict them.

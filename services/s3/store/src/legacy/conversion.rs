@@ -324,7 +324,7 @@ pub(crate) fn weight(key: &str, record: &[u8], value: &[u8]) -> Result<[i64; 2]>
     Ok(if value.first().is_some_and(|marks| marks & VERSION != 0) {
         Version::of_record(record, value)?.weight()
     } else if records::tag_of(record).is_ok_and(|id| record == records::upload_key(key, id)) {
-        [0, Upload::of_value(value)?.size.cast_signed()]
+        Upload::of_value(value)?.weight()
     } else {
         [0, 0]
     })

@@ -14,8 +14,8 @@ use futures::{
 use index::{BATCH_ITEMS_MAX, Condition, LeafId, Update, Updated};
 
 use super::{
-    Actor, Backend, Conflicts, Deletion, Edit, Indexed, Precondition, Scope, Store, Version, VersionId, indexed,
-    records,
+    Actor, Backend, Conflicts, Deletion, Edit, Indexed, MarkerQuota, Precondition, Scope, Store, Version, VersionId,
+    indexed, records,
 };
 use crate::{StoreResult, admission::Ticket, buckets::Versioning, outbox::Message, replication::state::Origin};
 
@@ -292,7 +292,7 @@ impl Store {
         actor: &dyn Actor,
         scanned: Option<&Scanned>,
     ) -> StoreResult<Option<Plan>> {
-        let Deletion { id, condition, bypasses_governance, scope } = deletion;
+        let Deletion { id, condition, bypasses_governance, scope, marker: quota } = deletion;
         let [removed, marked] = match actor.is_client() {
             true => ["ObjectRemoved:Delete", "ObjectRemoved:DeleteMarkerCreated"],
             false => ["LifecycleExpiration:Delete", "LifecycleExpiration:DeleteMarkerCreated"],
@@ -322,8 +322,12 @@ impl Store {
             let events = self.events(&bucket, actor, removed, key, &old);
             return Ok(Some(Plan { current, old: Some(old), is_oldest, events, ..Plan::default() }));
         }
+        if *quota == MarkerQuota::Exhausted && found.as_ref().is_none_or(|found| found.is_marker) {
+            return Ok(None);
+        }
+        let is_counted = *quota != MarkerQuota::Unlimited;
         let (access, modified_ms) = (actor.marker_access(), self.storage.clock.now().now_ms());
-        let mut marker = Version { is_marker: true, modified_ms, access, ..Version::default() };
+        let mut marker = Version { is_marker: true, is_counted, modified_ms, access, ..Version::default() };
         let old = self.place(key, &mut marker, found.as_ref(), &bucket).await?;
         let mut changes = Vec::new();
         if actor.is_client() {

@@ -64,6 +64,7 @@ fn records_of_a_bucket_index() {
     let read = Version::of_record(&records::version_key("k", 1), &bytes(&format!("01 0102030405060708 01{stored}")));
     assert_eq!(read.unwrap(), Version { position: 1, guard: bytes("010102030405060708"), ..version.clone() });
     assert_eq!(Version { is_marker: true, ..Version::default() }.to_value().unwrap()[0], 3);
+    assert_eq!(Version { is_marker: true, is_counted: true, ..Version::default() }.to_value().unwrap()[0], 35);
     let upload = Upload { id: TAG, started_ms: 7, size: 5, checksum: None, object: version, guard: Vec::new() };
     check(upload, &format!("ac0202 07 05 00 {stored}"));
     let part = Part { number: 3, placement, size: 5, etag: "e".into(), modified_ms: 7, ..Part::default() };

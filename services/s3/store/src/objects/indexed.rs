@@ -160,7 +160,7 @@ impl Indexed {
         if let Some(Completion { upload, unused }) = edit.completion {
             batch = batch.delete(records::upload_key(key, upload.id));
             update.expectations.push(unchanged(records::upload_key(key, upload.id), &upload.guard));
-            add(&mut update, -1, [0, upload.size.cast_signed()]);
+            add(&mut update, -1, upload.weight());
             if !unused.is_empty() {
                 let (index, key, only) = (self.0.name.clone(), key.to_owned(), Some(unused.to_vec()));
                 let garbage = Garbage::Parts { index, key, upload: upload.id, only };
@@ -197,12 +197,13 @@ impl Indexed {
 
     /// Lists the upload first, so that no upload exists without being listed.
     pub(super) async fn begin(&self, key: &str, upload: &Upload) -> Served<()> {
-        for (key, value) in [
-            (records::listed_upload_key(key.as_bytes(), upload.id), records::value(LISTED_UPLOAD, &())?),
-            (records::upload_key(key, upload.id), records::value(0, upload)?),
-        ] {
-            self.update(Update { batch: Batch::default().put(key, value), ..Update::default() }).await?;
-        }
+        let listed = records::listed_upload_key(key.as_bytes(), upload.id);
+        let batch = Batch::default().put(listed, records::value(LISTED_UPLOAD, &())?);
+        self.update(Update { batch, ..Update::default() }).await?;
+        // The id is unique, so a conflict means that an earlier attempt has stored and counted the upload.
+        let record = records::upload_key(key, upload.id);
+        let (expectations, batch) = (vec![absent(record.clone())], Batch::default().put(record, upload.to_value()?));
+        self.update(Update { batch, expectations, deltas: upload.weight(), ..Update::default() }).await?;
         Ok(())
     }
 
@@ -228,7 +229,7 @@ impl Indexed {
         add(&mut update, 1, [0, grown.size.cast_signed() - upload.size.cast_signed()]);
         update.expectations.push(unchanged(records::upload_key(key, upload.id), &upload.guard));
         let batch = Batch::default()
-            .put(records::upload_key(key, upload.id), records::value(0, &grown)?)
+            .put(records::upload_key(key, upload.id), grown.to_value()?)
             .put(records::part_key(key, upload.id, part.number), records::value(PART, part)?);
         self.update(Update { batch, ..update }).await
     }
@@ -250,7 +251,7 @@ impl Indexed {
         let record = records::upload_key(key, upload.id);
         let mut update = Update { batch: Batch::default().delete(record.clone()), ..Update::default() };
         update.expectations.push(unchanged(record, &upload.guard));
-        add(&mut update, -1, [0, upload.size.cast_signed()]);
+        add(&mut update, -1, upload.weight());
         self.discard(&mut update, key, Data::Parts { upload: upload.id, count: 0 }, Placement::default(), None);
         let applied = self.update(update).await?;
         if applied {

@@ -46,6 +46,8 @@ pub(crate) const LISTED_UPLOAD: u8 = 4;
 pub const PART: u8 = 8;
 /// Marks a version that some destination of replication lacks.
 pub(crate) const PENDING: u8 = 16;
+/// Marks a delete marker or an upload that counts as an object. New in release 7.
+const COUNTED: u8 = 32;
 
 pub const OBJECTS: u8 = b'o';
 pub const UPLOADS: u8 = b'u';
@@ -120,6 +122,9 @@ pub struct Version {
     /// The stored bytes of inline data, if they are new or have been read with the record.
     #[serde(skip)]
     pub inline: Option<Bytes>,
+    /// Whether this counts as an object although it is a delete marker, or describes an upload. It is stored as a mark.
+    #[serde(skip)]
+    pub is_counted: bool,
     /// Orders the versions of a key. It is stored in the record's key.
     #[serde(skip)]
     pub position: u64,
@@ -146,6 +151,7 @@ impl Default for Version {
             foreign_id: None,
             replication: State::default(),
             inline: None,
+            is_counted: false,
             position: 0,
             guard: Vec::new(),
         }
@@ -319,7 +325,7 @@ impl Version {
     pub fn to_value(&self) -> Result<Vec<u8>> {
         let is_pending = self.replication.progress.iter().any(|progress| progress.phase != Phase::Done);
         let marks = VERSION | if self.is_marker { MARKER } else { 0 } | if is_pending { PENDING } else { 0 };
-        let mut value = value(marks, self)?;
+        let mut value = value(marks | self.counted_mark(), self)?;
         if self.is_inline() {
             // An older gateway would look for stripe objects.
             value[GUARD_BYTES] = 2;
@@ -341,18 +347,34 @@ impl Version {
             None => ((!rest.is_empty()).then(|| decode(rest)).transpose()?, State::default()),
         };
         let position = key.last_chunk().ok_or_else(|| Error::damaged("the key of a version is too short"))?;
-        Ok(Self { position: !u64::from_be_bytes(*position), guard: guard.to_vec(), foreign_id, replication, ..version })
+        let (position, is_counted) = (!u64::from_be_bytes(*position), guard[0] & COUNTED != 0);
+        Ok(Self { position, guard: guard.to_vec(), foreign_id, replication, is_counted, ..version })
+    }
+
+    fn counted_mark(&self) -> u8 {
+        if self.is_counted { COUNTED } else { 0 }
     }
 
     /// What the version adds to its bucket's objects and bytes.
     pub fn weight(&self) -> [i64; 2] {
-        [i64::from(!self.is_marker), self.size.cast_signed()]
+        [i64::from(!self.is_marker || self.is_counted), self.size.cast_signed()]
     }
 }
 
 impl Upload {
     pub fn of_value(value: &[u8]) -> Result<Self> {
-        record(value).map(|(upload, guard)| Self { guard, ..upload })
+        let (mut upload, guard) = record::<Self>(value)?;
+        upload.object.is_counted = guard[0] & COUNTED != 0;
+        Ok(Self { guard, ..upload })
+    }
+
+    pub fn to_value(&self) -> Result<Vec<u8>> {
+        value(self.object.counted_mark(), self)
+    }
+
+    /// What the upload adds to its bucket's objects and bytes.
+    pub fn weight(&self) -> [i64; 2] {
+        [i64::from(self.object.is_counted), self.size.cast_signed()]
     }
 }
 
