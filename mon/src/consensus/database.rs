@@ -4,6 +4,7 @@
 //! kept in it.
 
 use std::{
+    fs,
     path::Path,
     sync::{Arc, Mutex, PoisonError},
 };
@@ -69,6 +70,13 @@ fn open_read_only(path: &Path, recovery: DBRecoveryMode) -> Result<DB> {
         return Err(Error::damaged(format!("the monitor store {} is missing", path.display())));
     }
     check_logs(path)?;
+    // RocksDB fails on a bad sector in this file, and restores a missing one from the MANIFEST.
+    let identity = path.join("IDENTITY");
+    if fs::read(&identity).is_err_and(|error| error.raw_os_error() == Some(nix::libc::EIO)) {
+        tracing::warn!(path = %identity.display(), "removing an unreadable file; check its disk");
+        fs::remove_file(&identity)
+            .map_err(|error| Error::damaged(format!("remove {}: {error}", identity.display())))?;
+    }
     DB::open_cf_for_read_only(&options(recovery), path, families(), false).map_err(|error| not_opened(path, &error))
 }
 

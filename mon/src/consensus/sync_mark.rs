@@ -48,12 +48,14 @@ impl SyncMark {
     }
 
     /// The recorded sequence number. `None` if there is none, as in a directory of the first release, or if the mark
-    /// itself is damaged.
+    /// itself is damaged or unreadable.
     pub fn read(&self) -> Result<Option<u64>> {
         let mut halves = [[0; 8]; 2];
         match self.file.read_exact_at(halves.as_flattened_mut(), 0) {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(None),
+            // A bad sector. Zeros are no valid mark.
+            Err(error) if error.raw_os_error() == Some(nix::libc::EIO) => halves = [[0; 8]; 2],
             Err(error) => return Err(failed("read", &self.path, &error)),
         }
         let [sequence, complement] = halves.map(u64::from_le_bytes);
@@ -67,7 +69,9 @@ impl SyncMark {
     /// Durably records that the database is synced through `sequence`.
     pub fn write(&self, sequence: u64) -> Result<()> {
         let halves = [sequence, !sequence].map(u64::to_le_bytes);
-        let written = self.file.write_all_at(halves.as_flattened(), 0).and_then(|()| self.file.sync_data());
-        written.map_err(|error| failed("write", &self.path, &error))
+        let write = || self.file.write_all_at(halves.as_flattened(), 0);
+        // The kernel cannot change a part of an unreadable block. An emptied file gets a new one.
+        let written = write().or_else(|_| self.file.set_len(0).and_then(|()| write()));
+        written.and_then(|()| self.file.sync_data()).map_err(|error| failed("write", &self.path, &error))
     }
 }

@@ -42,6 +42,7 @@ mod prefetch;
 mod read;
 mod record_summary;
 mod references;
+mod replacement;
 mod replay;
 mod ring_reader;
 mod salvage;

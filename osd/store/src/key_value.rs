@@ -11,6 +11,7 @@ mod filtered;
 mod gaps;
 mod log_check;
 mod memory;
+mod pages;
 mod parity;
 mod protection;
 mod rocks;

@@ -24,7 +24,7 @@ use std::{
 
 use nix::{
     errno::Errno,
-    fcntl::{FallocateFlags, OFlag, fallocate},
+    fcntl::{FallocateFlags, OFlag, PosixFadviseAdvice, fallocate, posix_fadvise},
     libc::{RWF_DSYNC, iovec, pwritev2},
     sys::{
         statfs::{BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FUSE_SUPER_MAGIC, FsType, XFS_SUPER_MAGIC, fstatfs},
@@ -93,6 +93,10 @@ impl FileDevice {
         }
         .map_err(|error| failed("open", &error))?;
         lock(&file).map_err(|error| failed("lock", &error))?;
+        // Without O_DIRECT, readahead would make a bad sector fail the reads of its neighbours.
+        if let Err(error) = posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM) {
+            tracing::debug!(%error, "cannot turn off the readahead of the device");
+        }
         let size = file.seek(SeekFrom::End(0)).map_err(|error| failed("measure", &error))?;
         let (size_bytes, lacks_fallocate) = ((size - size % DEVICE_ALIGNMENT as u64).into(), false.into());
         let file = Arc::new(file);

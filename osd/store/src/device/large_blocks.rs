@@ -4,6 +4,7 @@
 //! 1. The device under it gets whole blocks only. What a write leaves out of a block is read first and written as it was, so a torn
 //!    block has the same bytes there whichever of its sectors are new.
 //! 2. Nobody else writes between that read and that write.
+//! 3. A block that stays unreadable is completed with zeros, which fail their checksums. Only a whole write heals it.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -13,6 +14,9 @@ use super::{AlignedBuffer, BlockDevice, DEVICE_ALIGNMENT, position};
 
 /// Bytes of one write to the device at most: a commit waits for no more than that of a write-back.
 const ROW_BYTES_MAX: usize = 1 << 20;
+
+/// Failed reads of a block before a write gives up its other units.
+const READ_ATTEMPTS: usize = 3;
 
 /// A unit with its offset on the device.
 type Piece<'a> = (u64, &'a [u8]);
@@ -36,6 +40,18 @@ impl<D: BlockDevice> LargeBlocks<D> {
         offset.next_multiple_of(self.block_bytes as u64)
     }
 
+    /// Fails if another block is unreadable too, because the whole device may then be unavailable for a moment.
+    fn read_or_give_up(&self, offset: u64, block: &mut [u8]) -> Result<()> {
+        let other = if offset == 0 { self.block_bytes as u64 } else { 0 };
+        for _ in 0..READ_ATTEMPTS {
+            let Err(error) = self.device.read(offset, block) else { return Ok(()) };
+            self.device.read(other, block).map_err(|_| error)?;
+        }
+        tracing::warn!(device = self.name(), offset, "overwriting an unreadable block");
+        block.fill(0);
+        Ok(())
+    }
+
     /// Writes blocks that follow each other, each given by its new units.
     fn write_row(&self, row: &[&[Piece<'_>]]) -> Result<()> {
         let begin = self.down(row[0][0].0);
@@ -44,7 +60,7 @@ impl<D: BlockDevice> LargeBlocks<D> {
         for (pieces, block) in row.iter().zip(buffer.chunks_exact_mut(self.block_bytes)) {
             let block_offset = self.down(pieces[0].0);
             if pieces.len() * DEVICE_ALIGNMENT < self.block_bytes {
-                self.device.read(block_offset, block)?;
+                self.read_or_give_up(block_offset, block)?;
             }
             for (offset, unit) in *pieces {
                 block[position(offset - block_offset)..][..DEVICE_ALIGNMENT].copy_from_slice(unit);
@@ -196,6 +212,18 @@ mod tests {
                 });
             }
         });
+    }
+
+    #[test]
+    fn a_write_into_an_unreadable_block_heals_it_unless_the_device_fails() {
+        let (device, offset) = (LargeBlocks::new(MemoryDevice::new(12 * UNIT), 4 * UNIT), 5 * UNIT as u64);
+        device.device.make_unreadable(offset + UNIT as u64);
+        device.write(offset, &filled(1, 7)).expect("write");
+        let mut found = filled(2, 0xff);
+        device.read(offset, &mut found).expect("read");
+        assert_eq!((found[0], found[UNIT]), (7, 0));
+        [0, offset].into_iter().for_each(|offset| device.device.make_unreadable(offset));
+        assert!(device.write(offset, &filled(1, 8)).is_err());
     }
 
     #[test]

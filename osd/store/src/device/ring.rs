@@ -10,7 +10,7 @@ use std::{
 };
 
 use io_uring::{IoUring, opcode, squeue, types::Fd};
-use nix::libc::iovec;
+use nix::libc::{EAGAIN, ECANCELED, EINTR, iovec};
 
 /// Writes in flight at once. Disks take 32 (SATA) to 1,024 (NVMe) per queue; 32 keep either busy, and a write of the
 /// journal that comes meanwhile waits behind no more than these.
@@ -114,6 +114,15 @@ fn entry(file: &File, span: &Span, vectors: &[iovec]) -> squeue::Entry {
     opcode::Writev::new(file, pieces.as_ptr(), count).offset(span.offset).build()
 }
 
+/// Handles the result of the writes of one span. After a short write or a temporary error, it repeats them with `pwrite`.
+fn complete(file: &File, writes: &[(u64, &[u8])], result: i32) -> Result<()> {
+    match usize::try_from(result).map_err(|_| Error::from_raw_os_error(-result)) {
+        Ok(written) if written == writes.iter().map(|(_, buffer)| buffer.len()).sum::<usize>() => Ok(()),
+        Err(error) if ![EAGAIN, EINTR, ECANCELED].contains(&-result) => Err(error),
+        Ok(_) | Err(_) => writes.iter().try_for_each(|(offset, buffer)| file.write_all_at(buffer, *offset)),
+    }
+}
+
 /// Keeps the ring full until every span is written. It is empty before and after.
 fn write_spans(
     ring: &mut IoUring,
@@ -142,15 +151,7 @@ fn write_spans(
         while let Some(completion) = ring.completion().next() {
             in_flight -= 1;
             let span = &spans[usize::try_from(completion.user_data()).expect("it is an index into the spans")];
-            let result = match usize::try_from(completion.result()) {
-                Ok(written) if written == span.bytes => Ok(()),
-                // The kernel may write less than asked; then all of it goes again, the plain way.
-                Ok(_) => {
-                    let mut again = writes[span.writes.clone()].iter();
-                    again.try_for_each(|(offset, buffer)| file.write_all_at(buffer, *offset))
-                }
-                Err(_) => Err(Error::from_raw_os_error(-completion.result())),
-            };
+            let result = complete(file, &writes[span.writes.clone()], completion.result());
             if result.is_err() {
                 next = spans.len();
             }
@@ -174,6 +175,15 @@ mod tests {
         let told: Vec<_> = spans.iter().map(|span| (span.offset, span.bytes, span.vectors.clone())).collect();
         assert_eq!(told, [(0, 3 * 4096, 0..2), (20480, 4096, 2..3)]);
         assert_eq!(vectors.iter().map(|vector| vector.iov_len).collect::<Vec<_>>(), [8192, 4096, 4096]);
+    }
+
+    #[test]
+    fn a_short_or_interrupted_write_is_repeated_and_an_io_error_is_not() {
+        for (result, is_repeated) in [(2, true), (-EAGAIN, true), (-EINTR, true), (-nix::libc::EIO, false)] {
+            let file = tempfile::tempfile().expect("a file");
+            assert_eq!(complete(&file, &[(0, b"ab"), (2, b"cd")], result).is_ok(), is_repeated);
+            assert_eq!(file.metadata().expect("stat").len() == 4, is_repeated);
+        }
     }
 
     #[test]

@@ -2,8 +2,8 @@
 //!
 //! Owns: the copy, and what each gap means for the objects. Does not know: which losses the OSD or the operator accepts.
 //!
-//! The copy is built beside the database, and the two directories are exchanged atomically. A crash before that leaves
-//! the store as it was. The damaged database is never deleted.
+//! The copy is built beside the database, and the two directories are then exchanged. A crash before that leaves the
+//! store as it was. The damaged database is never deleted.
 
 use std::{
     collections::BTreeSet,
@@ -14,7 +14,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use nix::fcntl::{AT_FDCWD, RenameFlags, renameat2};
 use platform::durable::sync_directory;
 use types::{Cursor, Error, ObjectId, Result};
 
@@ -30,6 +29,7 @@ use super::{
     lost_journal::{SalvagedJournal, unless_damaged},
     metadata::Metadata,
     object::Header,
+    replacement,
     replay::{check_halves, encode_identity, is_outdated},
     superblock::Superblock,
 };
@@ -61,9 +61,8 @@ impl Scratch {
             fs::hard_link(journal, self.path.join(external_journal::FILE_NAME))?;
         }
         sync_directory(&self.path)?;
-        renameat2(AT_FDCWD, &self.path, AT_FDCWD, db, RenameFlags::RENAME_EXCHANGE)?;
         self.is_kept = true;
-        sync_directory(&db.with_file_name("."))
+        replacement::exchange(db, &self.path)
     }
 }
 
@@ -121,6 +120,7 @@ impl Salvage {
         memory_bytes: usize,
         repairs: &mut Vec<String>,
     ) -> Result<Option<Self>> {
+        replacement::settle(db)?;
         let journal = SalvagedJournal::open(device, db)?;
         let repaired = unless_damaged(RocksKeyValue::repair_files(db, memory_bytes))?;
         repairs.extend(repaired.iter().flatten().map(|name| format!("restored the database file {name}")));

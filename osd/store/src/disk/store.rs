@@ -281,6 +281,7 @@ impl DiskStore {
         let options = options.checked()?;
         let (device, DeviceProfile { block_bytes, write_cache }) = open_device(device)?;
         tracing::info!(device = device.name(), block_bytes, %write_cache, "the store's device");
+        super::replacement::settle(db)?;
         // The device first: it says in words what is wrong when the two do not belong together.
         let device = external_journal::attach_file(device, db)?;
         buffers::keep_unused_for(PAYLOAD_MEMORY_KEPT_FOR);
@@ -387,6 +388,9 @@ impl DiskStore {
         let options = options.checked()?;
         let device_path = device;
         let (device, _) = open_device(device)?;
+        if mode == RepairMode::Apply {
+            super::replacement::settle(db)?;
+        }
         let device = external_journal::attach_file(device, db)?;
         let keys = match mode {
             RepairMode::Apply => open_database(&*device, db, &options)?,
@@ -395,6 +399,10 @@ impl DiskStore {
             }
         };
         let mut report = fsck::repair(&*device, &keys, depth, mode, hear)?;
+        if mode == RepairMode::Apply {
+            // The opening has written a new MANIFEST, which needs its parity.
+            keys.shut_down();
+        }
         drop((device, keys));
         let spoiled = |problem: &Problem| matches!(problem, Problem::Superblock { .. });
         if mode == RepairMode::Apply

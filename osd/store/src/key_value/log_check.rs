@@ -7,6 +7,8 @@ use std::{fs, io, path::Path};
 
 use types::{Error, Result};
 
+use super::pages::is_unreadable;
+
 /// Records never cross the boundary of a block.
 const BLOCK_BYTES: usize = 32 << 10;
 /// A checksum (4 bytes), the length (2 bytes, little-endian) and the type (1 byte).
@@ -25,7 +27,10 @@ fn has_recyclable(mut block: &[u8]) -> bool {
 /// Checks the files that opening the database replays. RocksDB itself reports a directory without a database.
 pub(super) fn check_logs(directory: &Path) -> Result<()> {
     let Ok(manifest) = fs::read_to_string(directory.join("CURRENT")) else { return Ok(()) };
-    let unreadable = |error: io::Error| Error::closed(format!("cannot read {}: {error}", directory.display()));
+    let unreadable = |error: io::Error| {
+        let message = format!("cannot read {}: {error}", directory.display());
+        if is_unreadable(&error) { Error::damaged(message) } else { Error::closed(message) }
+    };
     for entry in fs::read_dir(directory).map_err(unreadable)? {
         let path = entry.map_err(unreadable)?.path();
         let is_log = path.file_name().is_some_and(|name| name == manifest.trim_end())

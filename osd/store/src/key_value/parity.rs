@@ -14,9 +14,10 @@
 
 use std::io;
 
+use super::pages::PAGE_BYTES;
+
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 14;
-const PAGE_BYTES: usize = 4096;
 /// The parity of a large file takes one part in this many of its size.
 const STRIPE_PAGES_MAX: usize = 32;
 
@@ -71,6 +72,11 @@ impl Parity {
         let first = Self::compute(read, length, run_bytes)?;
         drop_cache()?;
         Ok((first == Self::compute(read, length, run_bytes)?).then_some(first))
+    }
+
+    /// The covered bytes of the file.
+    pub fn length(&self) -> usize {
+        self.length
     }
 
     fn page_bytes(&self, index: usize) -> usize {

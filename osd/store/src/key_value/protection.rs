@@ -5,6 +5,7 @@
 //! Invariants
 //! 1. Parity covers only durable bytes of a live file. RocksDB never changes such bytes or reuses the file's name.
 //! 2. A repair writes only the original bytes, so it is safe beside readers and may be interrupted.
+//! 3. The MANIFEST is replaced only while the database is closed, because RocksDB appends to the file that it has opened.
 //!
 //! A crash leaves files without parity and parity without files. The next opening and update correct both.
 
@@ -12,24 +13,28 @@ use std::{
     collections::BTreeSet,
     fs::{self, File},
     io::{self, ErrorKind::NotFound},
-    os::unix::fs::FileExt,
+    os::unix::fs::{FileExt, MetadataExt},
     path::{Path, PathBuf},
     sync::{Mutex, MutexGuard},
 };
 
-use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use platform::durable::Replacement;
 use types::{Error, ErrorKind, Result};
 
-use super::{MetadataDamage, parity::Parity};
+use super::{
+    MetadataDamage,
+    pages::{PAGE_BYTES, PageReader, drop_cache, is_unreadable, overwrite},
+    parity::{Comparison, Parity},
+};
 
 const PARITY_SUFFIX: &str = ".parity";
 const TABLE_SUFFIX: &str = ".sst";
 const MANIFEST_PREFIX: &str = "MANIFEST-";
+const TEMPORARY_NAME: &str = "parity.new";
 /// Stands for the file name in an error that has none.
 const UNNAMED: &str = "an unnamed file";
-/// The adjacent bytes that even a small table can lose.
-const TABLE_RUN_BYTES: usize = 64 << 10;
+/// The adjacent bytes that even a small table can lose: a record of ZFS, which fails as a whole.
+const TABLE_RUN_BYTES: usize = 128 << 10;
 /// No table can be used without the MANIFEST. Up to this size, its parity is a full copy.
 pub(super) const MANIFEST_RUN_BYTES: usize = 1 << 20;
 
@@ -40,6 +45,17 @@ enum Condition {
     Damaged,
     /// The file has no usable parity.
     Unknown,
+}
+
+/// What may change the end of a file during its repair.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Growth {
+    /// A table ends where its parity does.
+    Never,
+    /// The MANIFEST of a closed database may have records behind its parity.
+    Paused,
+    /// RocksDB may append to the MANIFEST at any time.
+    Running,
 }
 
 /// The parity files of one database.
@@ -64,6 +80,23 @@ fn table_in(error: &Error) -> Option<&str> {
 
 fn ignore_missing(outcome: io::Result<()>) -> io::Result<()> {
     outcome.or_else(|error| if error.kind() == NotFound { Ok(()) } else { Err(error) })
+}
+
+fn has_bad_sector(small_file: &Path) -> bool {
+    fs::read(small_file).is_err_and(|error| is_unreadable(&error))
+}
+
+fn read_around_damage(path: &Path) -> io::Result<(Vec<u8>, Vec<usize>)> {
+    PageReader::open(path)?.read_around_damage()
+}
+
+/// All pages of a missing file count as damaged.
+fn compare(path: &Path, parity: Parity) -> io::Result<Comparison> {
+    match PageReader::open(path) {
+        Ok(reader) => Ok(parity.compare(&|page, offset| reader.read(page, offset))),
+        Err(error) if error.kind() == NotFound => Ok(parity.compare(&|_, _| Err(NotFound.into()))),
+        Err(error) => Err(error),
+    }
 }
 
 impl Protection {
@@ -220,8 +253,14 @@ impl Files {
         (self.protected.contains(name) || self.directory.join(name).exists()).then(|| name.to_owned())
     }
 
-    /// Finds the parity files, and repairs `CURRENT` and the MANIFEST.
+    /// Finds the parity files, and repairs `IDENTITY`, `CURRENT` and the MANIFEST.
     fn discover(&mut self) -> io::Result<Condition> {
+        // RocksDB fails on an unreadable one, and restores a missing one from the MANIFEST.
+        let identity = self.directory.join("IDENTITY");
+        if has_bad_sector(&identity) {
+            fs::remove_file(identity)?;
+            self.note_repaired("IDENTITY");
+        }
         let mut manifests = Vec::new();
         for entry in fs::read_dir(&self.directory)? {
             let name = entry?.file_name().to_string_lossy().into_owned();
@@ -232,13 +271,13 @@ impl Files {
             }
         }
         if let [only] = &manifests[..]
-            && self.protected.contains(only)
+            && (self.protected.contains(only) || has_bad_sector(&self.directory.join("CURRENT")))
             && self.manifest().is_none()
         {
             Replacement::of(&self.directory.join("CURRENT")).write(format!("{only}\n"))?;
             self.note_repaired("CURRENT");
         }
-        let condition = self.manifest().map_or(Ok(Condition::Unknown), |name| self.repair(&name))?;
+        let condition = self.manifest().map_or(Ok(Condition::Unknown), |name| self.repair_as(&name, Growth::Paused))?;
         let is_gone = condition == Condition::Unknown && manifests.is_empty() && !self.protected.is_empty();
         Ok(if is_gone { Condition::Damaged } else { condition })
     }
@@ -277,45 +316,91 @@ impl Files {
     }
 
     fn repair(&mut self, name: &str) -> io::Result<Condition> {
+        self.repair_as(name, if name.ends_with(TABLE_SUFFIX) { Growth::Never } else { Growth::Running })
+    }
+
+    /// `None` if the parity is unusable. It is then forgotten, so that the next update writes it again.
+    fn read_parity(&mut self, name: &str) -> io::Result<Option<Parity>> {
+        let (stored, unreadable) = match read_around_damage(&self.parity_path(name)) {
+            Err(error) if error.kind() == NotFound => Default::default(),
+            read => read?,
+        };
+        let parity = Parity::decode(&stored);
+        // I/O errors in both files may be temporary.
+        let is_readable = || read_around_damage(&self.directory.join(name)).is_ok_and(|(_, bad)| bad.is_empty());
+        if parity.is_none() && (unreadable.is_empty() || is_readable()) {
+            tracing::warn!(name, "the parity of a database file is damaged; replacing it");
+            self.forget(name)?;
+        }
+        Ok(parity)
+    }
+
+    fn repair_as(&mut self, name: &str, growth: Growth) -> io::Result<Condition> {
         if !self.protected.contains(name) {
             return Ok(Condition::Unknown);
         }
-        let stored = match fs::read(self.parity_path(name)) {
-            Ok(stored) => stored,
-            Err(error) if error.kind() == NotFound => Vec::new(),
-            Err(error) => {
-                // The error may be temporary, so the parity stays.
-                tracing::warn!(%error, name, "cannot read the parity of a database file");
-                return Ok(Condition::Unknown);
-            }
-        };
-        let Some(parity) = Parity::decode(&stored) else {
-            tracing::warn!(name, "the parity of a database file is damaged; replacing it");
-            return self.forget(name).map(|()| Condition::Unknown);
-        };
-        let path = self.directory.join(name);
-        let found = match File::open(&path) {
-            Ok(file) => parity.compare(&|page, offset| file.read_exact_at(page, offset)),
-            Err(error) if error.kind() == NotFound => parity.compare(&|_, _| Err(NotFound.into())),
-            Err(error) => return Err(error),
-        };
-        if !found.rebuilt.is_empty() {
-            let file = File::options().write(true).create(true).truncate(false).open(&path)?;
-            found.rebuilt.iter().try_for_each(|(offset, page)| file.write_all_at(page, *offset))?;
-            file.sync_all()?;
-        }
+        let Some(parity) = self.read_parity(name)? else { return Ok(Condition::Unknown) };
+        let (path, length) = (self.directory.join(name), parity.length());
+        let found = compare(&path, parity.clone())?;
         if found.lost_pages > 0 {
             tracing::error!(file = %path.display(), pages = found.lost_pages, "a database file is damaged beyond repair");
             self.damaged.insert(name.to_owned());
+            // Each rebuilt page makes the loss of a salvage smaller.
+            let final_length = (growth == Growth::Never).then_some(length as u64);
+            if let Err(error) = ignore_missing(overwrite(&path, &found.rebuilt, final_length)) {
+                tracing::warn!(%error, name, "cannot write the rebuilt pages of a database file");
+            }
             return Ok(Condition::Damaged);
         }
-        if !found.rebuilt.is_empty() {
+        let needs_repair = !found.rebuilt.is_empty()
+            || match growth {
+                // A crash has interrupted the repair of the last page.
+                Growth::Never => path.metadata()?.len() > length as u64,
+                Growth::Paused => !read_around_damage(&path)?.1.is_empty(),
+                Growth::Running => false,
+            };
+        if needs_repair {
+            self.restore(name, growth, parity, &found.rebuilt)?;
             self.note_repaired(name);
         }
         if found.is_parity_damaged {
             self.forget(name)?;
         }
         Ok(Condition::Intact)
+    }
+
+    /// A write in place needs no free space, and also reaches the handles that RocksDB has opened.
+    fn restore(&self, name: &str, growth: Growth, parity: Parity, rebuilt: &[(u64, Vec<u8>)]) -> io::Result<()> {
+        let (path, length) = (self.directory.join(name), parity.length());
+        match growth {
+            Growth::Running => return overwrite(&path, rebuilt, None),
+            Growth::Paused => {}
+            Growth::Never => {
+                let written = overwrite(&path, rebuilt, Some(length as u64)).and_then(|()| compare(&path, parity));
+                if written.is_ok_and(|found| found.rebuilt.is_empty() && found.lost_pages == 0) {
+                    return Ok(());
+                }
+            }
+        }
+        let (mut content, unreadable) = match read_around_damage(&path) {
+            Err(error) if error.kind() == NotFound => Default::default(),
+            read => read?,
+        };
+        // The records behind the parity end at the first unreadable one. The opening checks whether it needs the rest.
+        let is_rebuilt = |offset: usize| rebuilt.iter().any(|(at, _)| *at == offset as u64);
+        if unreadable.iter().any(|offset| *offset < length && !is_rebuilt(*offset)) {
+            return Err(io::Error::other("further pages have become unreadable during the repair"));
+        }
+        let readable_end = unreadable.into_iter().find(|offset| offset + PAGE_BYTES > length).unwrap_or(content.len());
+        content.resize(if growth == Growth::Never { length } else { readable_end.max(length) }, 0);
+        for (offset, page) in rebuilt {
+            content[usize::try_from(*offset).map_err(io::Error::other)?..][..page.len()].copy_from_slice(page);
+        }
+        // `ika store fsck` may run as root.
+        let model = self.parity_path(name).metadata()?;
+        let replacement = Replacement::of(&path).through(self.directory.join(TEMPORARY_NAME));
+        let owner = nix::unistd::geteuid().is_root().then(|| (model.uid(), model.gid()));
+        replacement.owner(owner).permissions(Some(model.permissions())).write(content)
     }
 
     fn forget(&mut self, name: &str) -> io::Result<()> {
@@ -353,11 +438,15 @@ impl Files {
         };
         let length = usize::try_from(file.metadata()?.len()).map_err(io::Error::other)?;
         file.sync_data()?;
-        let drop_cache = || Ok(posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?);
-        match Parity::verified(&|page, offset| file.read_exact_at(page, offset), drop_cache, length, run_bytes) {
+        match Parity::verified(
+            &|page, offset| file.read_exact_at(page, offset),
+            || drop_cache(&file),
+            length,
+            run_bytes,
+        ) {
             Ok(None) => tracing::warn!(name, "two reads of a database file differ; check the memory and the disk"),
             Ok(Some(parity)) => {
-                let temporary = self.directory.join("parity.new");
+                let temporary = self.directory.join(TEMPORARY_NAME);
                 Replacement::of(&self.parity_path(name)).through(temporary).write(parity.encode())?;
                 self.protected.insert(name.to_owned());
             }

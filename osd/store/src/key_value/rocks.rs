@@ -8,8 +8,7 @@ mod upkeep;
 
 use std::{
     cell::Cell,
-    fs::{self, File},
-    io,
+    fs,
     ops::ControlFlow,
     path::Path,
     sync::{
@@ -32,6 +31,7 @@ use super::{
     credit::Credit,
     deletions::{SlowScans, separate_ranges},
     log_check::check_logs,
+    pages::PageReader,
     protection::{MANIFEST_RUN_BYTES, Protection},
 };
 
@@ -150,7 +150,8 @@ impl RocksKeyValue {
     pub(crate) fn unreadable_tables(&self) -> Result<Vec<String>> {
         let mut names = names_of(&self.tables()?);
         names.retain(|name| {
-            File::open(self.folder.join(name)).and_then(|mut file| io::copy(&mut file, &mut io::sink())).is_err()
+            let path = self.folder.join(name);
+            !PageReader::open(&path).and_then(|reader| reader.read_around_damage()).is_ok_and(|(_, bad)| bad.is_empty())
         });
         Ok(names)
     }
