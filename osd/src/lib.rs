@@ -17,6 +17,7 @@ mod create;
 mod damage;
 mod encoding;
 mod file_system;
+mod last_floors;
 mod monitors;
 mod network_stack;
 mod peers;

@@ -23,6 +23,7 @@ use crate::{
     boot_hold::BootHold,
     cluster_network::ClusterPort,
     file_system::{count_sharers, follow_sharers},
+    last_floors::wait_for_floors,
     monitors::Monitors,
     network_stack,
     peers::Peers,
@@ -183,6 +184,11 @@ async fn serve(
     let clock = tokio::task::spawn_local(monitors.clock.clone().follow(settings.host.clone()));
     let window = Window::new(worker.completions.clone());
     let measuring = tokio::task::spawn_local(report_space(settings.id, store.clone(), window, monitors.clone()));
+    let window = Window::new(worker.completions.clone());
+    let shutdown = async {
+        shutdown.await;
+        wait_for_floors(&window).await;
+    };
     let (worker, outcome) = run_as_task(worker, inbox, shutdown).await;
     measuring.abort();
     accepting.abort();
