@@ -11,6 +11,7 @@ mod boot_order;
 mod conversion;
 mod db_directories;
 mod directories;
+mod full_disks;
 mod listeners;
 mod loss;
 mod monitor_damage;
@@ -239,7 +240,8 @@ impl Server {
         if let Some(cluster) = start_osds(&mut folder, &mut launcher, &locations, Quorum::Unattended).await? {
             loss::warn_of_too_few_osds(&folder, &cluster, &mut launcher);
         }
-        match launcher.report.check() {
+        full_disks::warn(&folder, &mut launcher);
+        match full_disks::check_others(&folder, &launcher.report) {
             Err(error) if is_alone && !self.options.degraded => {
                 bail!("{error}; --degraded starts the server all the same")
             }

@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 use telemetry::{clock::boot_clock_now, logging::SPARE_VARIABLE};
-use types::{Uuid, limits::MONITOR_FREE_BYTES_MIN};
+use types::Uuid;
 
 use super::{
     confinement::prepare_daemon, opening::Deadline, stop::clear_stopped, systemd::start_unit, volumes::activate,
@@ -24,7 +24,7 @@ use crate::{
     system::{
         port::check_free,
         process::{RunningProcess, Starting, wait_until_ended},
-        space::free_bytes,
+        space::is_disk_full,
     },
 };
 
@@ -193,7 +193,7 @@ impl<'l> Launcher<'l> {
         prepare_daemon(folder, daemon)?;
         // The monitor may be unable to log this, because its log is on the same disk.
         let data = folder.data_path(&daemon.name);
-        if daemon.role == Role::Mon && free_bytes(&data).is_ok_and(|free| free < MONITOR_FREE_BYTES_MIN) {
+        if daemon.role == Role::Mon && is_disk_full(&data) {
             self.say(&format!("warning: the disk of {} is full; the monitor waits for free space", data.display()));
         }
         if uses_systemd(folder) {

@@ -7,16 +7,16 @@ use client::Cluster;
 
 use crate::{
     daemons::{
-        launch::{Launcher, READY_TIMEOUT},
+        launch::{Launcher, READY_TIMEOUT, Spawned},
         stop::STOPPED_DIRECTORY,
         systemd,
     },
     directory::{
         folder::Folder,
         labels::{BACKUP_FILE, BACKUPS_DIRECTORY},
-        plan::{Daemon, Role, create_mon_arguments, is_monitor_created},
+        plan::{Daemon, Role, create_mon_arguments, is_monitor_created, uses_systemd},
     },
-    system::monitor_commands::command,
+    system::{monitor_commands::command, space::is_disk_full},
 };
 
 /// Creates a monitor's data directory. Unless it `bootstraps` the cluster, the monitor joins as a new member.
@@ -44,6 +44,18 @@ pub(crate) async fn start_members(folder: &Folder, launcher: &mut Launcher<'_>) 
     }
     let mut members = monitors(folder);
     members.retain(|mon| is_monitor_created(folder, mon) && !awaits_admission(folder, mon));
+    // A monitor on a full disk is not ready before it has space, so the start waits for it only if the quorum does.
+    let full: Vec<Daemon> = members.iter().filter(|mon| is_disk_full(&folder.data_path(&mon.name))).cloned().collect();
+    if 2 * full.len() < folder.config().monitors.len() && !uses_systemd(folder) {
+        for monitor in &full {
+            let detached = match launcher.spawn_unless_running(folder, monitor).await {
+                Ok(Spawned::Child(child)) => child.detach(monitor.name.clone()),
+                spawned => spawned.map(drop),
+            };
+            detached.unwrap_or_else(|error| launcher.fail(&monitor.name, error));
+        }
+        members.retain(|monitor| !full.contains(monitor));
+    }
     launcher.start(folder, READY_TIMEOUT, |daemon| members.contains(daemon)).await;
     if folder.is_founded() { Ok(()) } else { launcher.report.check() }
 }

@@ -64,6 +64,8 @@ impl RunningProcess {
         let text = match fs::read(run_path) {
             Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            // The record of a running process is in the page cache, or its daemon refuses a second process itself.
+            Err(error) if is_bad_sector(&error) && has_readable_directory(run_path) => return Ok(None),
             Err(error) => return Err(error).with_context(|| format!("read {}", run_path.display())),
         };
         let mut words = text.trim_end_matches('\n').splitn(4, ' ');
@@ -90,7 +92,12 @@ impl RunningProcess {
             let line = format!("{pid} {start_ticks} {inode} {path}\n");
             file.write_all(line.as_bytes()).and_then(|()| file.set_len(line.len() as u64))
         };
-        write().map(|()| true).with_context(|| format!("write {}", run_path.display()))
+        // The kernel cannot change a part of an unreadable block.
+        let written = match write() {
+            Err(error) if is_bad_sector(&error) => fs::remove_file(run_path).and_then(|()| write()),
+            written => written,
+        };
+        written.map(|()| true).with_context(|| format!("write {}", run_path.display()))
     }
 
     /// The processes that this process has started and that still run.
@@ -201,6 +208,15 @@ fn spare_path(run_path: &Path) -> PathBuf {
     run_path.parent().unwrap_or(run_path).with_file_name(format!("{SPARE_PREFIX}{name}"))
 }
 
+fn is_bad_sector(error: &std::io::Error) -> bool {
+    error.raw_os_error() == Some(Errno::EIO as i32)
+}
+
+/// False on a disk that has failed as a whole.
+fn has_readable_directory(path: &Path) -> bool {
+    File::open(path.with_file_name(".")).and_then(|directory| directory.sync_all()).is_ok()
+}
+
 fn rename_if_exists(from: &Path, to: &Path) -> std::io::Result<()> {
     fs::rename(from, to).or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }
@@ -236,7 +252,8 @@ impl Starting {
     /// Spawns a daemon and records its process. It gets its own process group, so that Ctrl-C does not reach it.
     pub fn spawn(command: &mut Command, run_path: &Path, log_path: &Path) -> Result<Self> {
         keep_files_from_children();
-        let log = OpenOptions::new().create(true).append(true).open(log_path);
+        set_aside_if_unreadable(log_path).with_context(|| format!("replace {}", log_path.display()))?;
+        let log = platform::private_file::open_log(log_path);
         let log = log.with_context(|| format!("open {}", log_path.display()))?;
         let log_start = log.metadata().map_or(0, |file| file.len());
         let mut child = command
@@ -300,6 +317,18 @@ impl Starting {
             return "it was killed; if no operator did that, look for the out-of-memory killer in `dmesg`".to_owned();
         }
         exit_cause(&self.log_path, self.log_start)
+    }
+}
+
+/// A log whose last block is unreadable would refuse every further line.
+fn set_aside_if_unreadable(log_path: &Path) -> std::io::Result<()> {
+    let read_end = || {
+        let mut log = File::open(log_path)?;
+        log.seek(SeekFrom::End(-1)).and_then(|_| log.read(&mut [0]))
+    };
+    match read_end() {
+        Err(error) if is_bad_sector(&error) => fs::rename(log_path, log_path.with_added_extension("damaged")),
+        _ => Ok(()),
     }
 }
 

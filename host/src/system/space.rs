@@ -26,6 +26,11 @@ pub(crate) fn free_bytes(directory: &Path) -> Result<u64> {
     Ok(statistics.blocks_available().saturating_mul(statistics.fragment_size()))
 }
 
+/// Whether too little is free for a monitor, or for the database of an OSD.
+pub(crate) fn is_disk_full(directory: &Path) -> bool {
+    free_bytes(directory).is_ok_and(|free| free < types::limits::MONITOR_FREE_BYTES_MIN)
+}
+
 /// The directory itself if it exists.
 pub(crate) fn existing_ancestor(directory: &Path) -> Result<PathBuf> {
     let directory = std::path::absolute(directory).with_context(|| format!("resolve {}", directory.display()))?;

@@ -3,7 +3,8 @@
 //! An OSD does not boot while its data directory is locked, so the end of this process ends all holds.
 //!
 //! Invariants
-//! 1. No OSD boots before each has opened its store or has failed. After a failure, none boots without `--degraded`.
+//! 1. No OSD boots before each has opened its store or has failed. After a failure, none boots without `--degraded`,
+//!    unless the failed OSD's disk is full.
 //! 2. An OSD whose logs are behind boots after the others, and after their shards have agreed on their newest writes.
 
 use std::{
@@ -18,7 +19,7 @@ use serde::Deserialize;
 use telemetry::{admin::ask, clock::boot_clock_now};
 use types::OsdId;
 
-use super::ServerOptions;
+use super::{ServerOptions, full_disks};
 use crate::{
     daemons::{
         history::wait_for_boots,
@@ -129,7 +130,7 @@ async fn release_in_order(
 ) -> Result<()> {
     if !options.degraded {
         report_missing(launcher, folder, locations, None).await?;
-        if let Err(error) = launcher.report.check() {
+        if let Err(error) = full_disks::check_others(folder, &launcher.report) {
             bail!("{error}; --degraded starts the server all the same");
         }
     }
