@@ -173,7 +173,7 @@ async fn lost_entries_of_an_index_are_not_absent_keys_and_a_repair_keeps_the_oth
     let Err(error) = client.get("bucket", "k03").await else { panic!("a lost key is served") };
     assert_ne!(error.kind, ErrorKind::NotFound, "{error}");
     let report = repair(&s3).await;
-    assert!(report.contains("at most the keys between `k0") && report.contains("rebuilt the root"), "{report}");
+    assert!(report.contains("the leaf for the keys between `k0") && report.contains("rebuilt the root"), "{report}");
     assert_eq!(contents(&s3, &client, "bucket").await, kept);
     assert_eq!(fill(&client, "bucket", 25).await, contents(&s3, &client, "bucket").await);
 }

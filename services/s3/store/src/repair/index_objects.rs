@@ -43,12 +43,16 @@ fn describe(low: &[u8], high: Option<&[u8]>) -> String {
         Some(format!("`{}`", String::from_utf8_lossy(&key).escape_debug()))
     };
     match (shown(low), high.and_then(shown)) {
-        _ if low.starts_with(&[UPLOADS]) => "a part of the list of unfinished uploads is lost".to_owned(),
-        (Some(low), Some(high)) => format!("the keys between {low} and {high} are lost"),
-        (Some(low), None) => format!("the keys from {low} on are lost"),
-        (None, Some(high)) => format!("the keys up to {high} are lost"),
-        (None, None) => "all keys are lost".to_owned(),
+        _ if low.starts_with(&[UPLOADS]) => "some entries of the list of unfinished uploads".to_owned(),
+        (Some(low), Some(high)) => format!("the keys between {low} and {high}"),
+        (Some(low), None) => format!("the keys from {low} on"),
+        (None, Some(high)) => format!("the keys up to {high}"),
+        (None, None) => "all keys".to_owned(),
     }
+}
+
+fn describe_loss(low: &[u8], high: Option<&[u8]>) -> String {
+    format!("{} are lost", describe(low, high))
 }
 
 impl<'a> IndexObjects<'a> {
@@ -135,7 +139,7 @@ impl<'a> IndexObjects<'a> {
             let is_below = |bound: &&Vec<u8>| header.high.as_ref().is_none_or(|high| *bound < high);
             let range =
                 describe(bounds.iter().filter(is_below).max().map_or(&[], Vec::as_slice), header.high.as_deref());
-            changes.push(format!("kept the remaining entries of a leaf; at most {range}"));
+            changes.push(format!("kept what is left of the leaf for {range}; some of its keys may be lost"));
             self.complete_leaf(leaf, header, version).await?;
         }
         Ok(changes)
@@ -191,7 +195,7 @@ impl<'a> IndexObjects<'a> {
             let found = self.read_leaf(route.leaf).await?;
             match found.as_ref().map(|(header, version)| (header, &header.state, *version)) {
                 None if self.routes().await?.contains(&route) => {
-                    changes.push(describe(&route.low, route.high.as_deref()));
+                    changes.push(describe_loss(&route.low, route.high.as_deref()));
                     self.create_leaf(route.leaf, settings, route.high).await?;
                 }
                 Some((header, State::Copying(split), version)) if self.read_leaf(split.target).await?.is_none() => {
@@ -201,7 +205,7 @@ impl<'a> IndexObjects<'a> {
                 Some((header, State::Linked { right, right_high }, _))
                     if self.read_leaf(*right).await?.is_none() && self.read_leaf(route.leaf).await? == found =>
                 {
-                    changes.push(describe(header.high.as_deref().unwrap_or_default(), right_high.as_deref()));
+                    changes.push(describe_loss(header.high.as_deref().unwrap_or_default(), right_high.as_deref()));
                     self.create_leaf(*right, settings, right_high.clone()).await?;
                 }
                 _ => {}
