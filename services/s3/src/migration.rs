@@ -7,12 +7,14 @@
 //! 1. A version appears only after its bytes have been verified.
 //! 2. A pass changes and removes only versions that a pass has stored, and none after the cut-over.
 //! 3. Whatever a pass finds and does not carry over is reported. A key whose restrictions cannot be kept is left out.
+//! 4. A policy that cannot be translated exactly grants less than on the source.
 
 mod bucket;
 mod data;
 mod listing;
 mod minio;
 mod plan;
+mod policies;
 mod radosgw;
 mod settings;
 pub(crate) mod versions;
@@ -402,7 +404,8 @@ impl Administration {
                 return Err(Error::invalid("the buckets of radosgw keep their owners, so no user can be given"));
             }
             let origin = s3_http::outbound::Url::parse(&source.endpoint)?.origin();
-            let client = UserClient::open(&self.gateway.storage.cluster, None).await?;
+            // A migrated policy must not deny the settings that follow it.
+            let client = UserClient::open(&self.gateway.storage.cluster, None).await?.privileged();
             let s3 = Self { gateway: Arc::clone(client.gateway()) };
             let storage = &s3.gateway.storage;
             if !options.dry_run {

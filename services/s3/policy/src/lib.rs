@@ -32,6 +32,6 @@ pub use iam::{
     Quota, RateLimit, Session, Subject, Topic, WebIdentity, format_time, parse_arn,
 };
 pub use numbers::{account_in, is_account_number, with_account};
-pub use operations::{Operation, Scope};
+pub use operations::{Operation, Scope, s3_actions};
 pub use policy::{Policy, PolicyKind, PrincipalIds};
 pub use xml::{element, root_element, text_element};

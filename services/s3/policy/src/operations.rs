@@ -138,7 +138,7 @@ const OTHER_ACTIONS: &str = "BypassGovernanceRetention CreateBucketMetadataTable
     ReplicateTags";
 
 /// All actions, without the prefix `s3:`.
-pub(crate) fn s3_actions() -> impl Iterator<Item = &'static str> {
+pub fn s3_actions() -> impl Iterator<Item = &'static str> {
     let actions = TABLE.iter().flat_map(|operation| [operation.action, operation.version_action]);
     actions.map(|action| action.trim_start_matches("s3:")).chain(OTHER_ACTIONS.split(' '))
 }

@@ -135,7 +135,7 @@ pub(super) fn carry<'a>(
         }
         run.count(|report| report.buckets += 1);
         let is_versioned = settings::carry_versioning(run, source).await?;
-        let deferred = settings::carry(run, source, users).await;
+        let deferred = settings::carry(run, source, users).await?;
         let store = open(run, &source.name).await?;
         let versions = &Versions { run, source, users, store: store.as_ref(), is_versioned };
         let keys =

@@ -11,25 +11,18 @@ use s3_store::objects::records::random;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
-use super::{Outcome, Run};
+use super::{
+    Outcome, Run,
+    policies::{Dialect, Translation, translate},
+};
 use crate::import::{source::Remote, with_retries};
 
 /// Bytes of one file of the export, after decompression.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 /// JSON values of one file. A value takes up to 700 bytes of memory.
 const FILE_VALUES_MAX: usize = 500_000;
-const S3_ARN: &str = "arn:aws:s3:::";
 /// The policy of the root user's service accounts.
 const ROOT_POLICY: &str = "minio-root";
-/// MinIO decides the second action by the first.
-const IMPLIED: [(&str, &str); 6] = [
-    ("s3:GetObject", "s3:GetObjectVersion"),
-    ("s3:DeleteObject", "s3:DeleteObjectVersion"),
-    ("s3:ListBucket", "s3:ListBucketVersions"),
-    ("s3:GetObjectTagging", "s3:GetObjectVersionTagging"),
-    ("s3:PutObjectTagging", "s3:PutObjectVersionTagging"),
-    ("s3:DeleteObjectTagging", "s3:DeleteObjectVersionTagging"),
-];
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -99,57 +92,6 @@ impl Export {
     }
 }
 
-fn strings(value: &Value) -> Vec<&str> {
-    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().filter_map(Value::as_str).collect()
-}
-
-fn with_implied_actions(actions: &Value) -> BTreeSet<&str> {
-    let covers = |pattern: &str, action: &str| match pattern.split_once('*') {
-        Some((start, end)) => action.starts_with(start) && action.ends_with(end),
-        None => pattern == action,
-    };
-    let mut result = BTreeSet::new();
-    for action in strings(actions).into_iter().map(|action| if action == "*" { "s3:*" } else { action }) {
-        result.extend(action.starts_with("s3:").then_some(action));
-        let implied = IMPLIED.iter().filter(|(first, second)| covers(action, first) && !covers(action, second));
-        result.extend(implied.map(|(_, second)| *second));
-    }
-    result
-}
-
-/// In MinIO, `BUCKET/*` also matches the bucket itself.
-fn with_implied_resources(resources: &Value) -> BTreeSet<String> {
-    let mut result = BTreeSet::new();
-    for resource in strings(resources) {
-        let resource = if resource == "*" { format!("{S3_ARN}*") } else { resource.to_owned() };
-        result.extend(resource.strip_suffix("/*").filter(|bucket| !bucket.contains('/')).map(str::to_owned));
-        result.insert(resource);
-    }
-    result
-}
-
-/// A policy that means to AWS what `text` means to MinIO, without the actions that administer MinIO. `None` if no
-/// statement remains.
-pub(super) fn translate(text: &str) -> std::result::Result<Option<String>, String> {
-    let policy: Value = serde_json::from_str(text).map_err(|error| format!("the policy is not valid JSON: {error}"))?;
-    let mut statements = Vec::new();
-    for statement in policy["Statement"].as_array().into_iter().flatten() {
-        let mut fields = statement.as_object().ok_or("a statement is not a JSON object")?.clone();
-        fields.remove("Sid");
-        for (name, value) in &mut fields {
-            match name.as_str() {
-                "Action" | "NotAction" => *value = json!(with_implied_actions(value)),
-                "Resource" | "NotResource" => *value = json!(with_implied_resources(value)),
-                _ => {}
-            }
-        }
-        if fields.get("Action") != Some(&json!([])) {
-            statements.push(fields);
-        }
-    }
-    Ok((!statements.is_empty()).then(|| json!({ "Version": "2012-10-17", "Statement": statements }).to_string()))
-}
-
 /// MinIO's identities as those of one account.
 #[derive(Default)]
 pub(super) struct Identities {
@@ -166,11 +108,18 @@ impl Identities {
     }
 
     fn add_policy(&mut self, name: &str, document: &Value) {
-        let parse = |text: Option<String>| text.map(|text| Policy::parse(&text, PolicyKind::Identity)).transpose();
-        match translate(&document.to_string()).and_then(parse) {
-            Ok(Some(policy)) => drop(self.result.policies.insert(name.to_owned(), policy)),
-            Ok(None) => drop(self.empty.insert(name.to_owned())),
-            Err(reason) => self.omit("policy", name, reason),
+        let translated =
+            translate(&document.to_string(), Dialect::MinioIdentity).and_then(|Translation { text, losses }| {
+                Ok((text.map(|text| Policy::parse(&text, PolicyKind::Identity)).transpose()?, losses))
+            });
+        let (policy, losses) = match translated {
+            Ok(translated) => translated,
+            Err(reason) => return self.omit("policy", name, reason),
+        };
+        losses.into_iter().for_each(|loss| self.omit("policy", name, loss));
+        match policy {
+            Some(policy) => drop(self.result.policies.insert(name.to_owned(), policy)),
+            None => drop(self.empty.insert(name.to_owned())),
         }
     }
 
@@ -215,7 +164,7 @@ impl Identities {
         let of_groups = user.groups.iter().filter_map(|name| self.result.groups.get(name)).flatten();
         let names = user.policies.iter().chain(of_groups).chain(&user.boundary);
         let mut texts = names.filter_map(|name| self.result.policies.get(name)).map(Policy::text);
-        texts.any(|text| ["aws:username", "aws:userid"].iter().any(|name| text.to_ascii_lowercase().contains(name)))
+        texts.any(|text| text.contains("aws:username"))
     }
 
     /// An unrestricted account becomes another key of its user. A restricted one becomes a user with the same policies,

@@ -6,11 +6,15 @@ use bytes::Bytes;
 use client::{Error, ErrorKind};
 use hyper::Method;
 use s3_http::xml::{self, Element};
-use s3_policy::{Acl, Grant, Grantee, Permission, Policy, PolicyKind, element, text_element};
+use s3_policy::{Acl, Grant, Grantee, Permission, element, text_element};
 use s3_store::encryption::{DEFAULT_KEY, key_name};
 use s3s::dto;
 
-use super::{MigrationKind, Outcome, Problem, Run, SourceBucket, minio, omission, versions::Silent};
+use super::{
+    MigrationKind, Outcome, Problem, Run, SourceBucket, omission,
+    policies::{Accounts, Dialect, Translation, deny_everything, translate},
+    versions::Silent,
+};
 use crate::{
     Holder,
     access::settings::{ACL, encode},
@@ -153,17 +157,34 @@ async fn copy_server_cors(run: &Run<'_>, source: &SourceBucket) -> Outcome {
     )
 }
 
-async fn copy_policy(run: &Run<'_>, source: &SourceBucket) -> Outcome {
-    let document = with_retries(|| source.remote.optional("", &[("policy", "")])).await?;
-    let mut text = document.map(|document| String::from_utf8_lossy(&document).into_owned());
+async fn copy_policy(run: &Run<'_>, source: &SourceBucket, users: &BTreeMap<String, String>) -> Outcome {
+    let Some(document) = with_retries(|| source.remote.optional("", &[("policy", "")])).await? else {
+        return store(run, source, "policy", None).await;
+    };
+    let (bucket, mut accounts) = (source.name.as_str(), Accounts::default());
+    let dialect = match run.options.kind {
+        MigrationKind::Minio => Dialect::MinioBucket(bucket),
+        MigrationKind::S3 => Dialect::Aws(bucket),
+        MigrationKind::Radosgw => {
+            accounts.migrated.extend(users.values().cloned());
+            accounts.existing.extend(run.s3.users().list().await?.into_iter().map(|user| user.name));
+            Dialect::Radosgw(bucket, &accounts)
+        }
+    };
+    let stored = match translate(&String::from_utf8_lossy(&document), dialect) {
+        Ok(Translation { text, losses }) => {
+            losses.into_iter().for_each(|loss| run.omit(format_args!("policy of {bucket}"), loss));
+            store(run, source, "policy", text).await
+        }
+        Err(reason) => omission(reason),
+    };
+    let Err(Problem::Omission(reason)) = stored else { return stored };
+    // MinIO's bucket policies only open a bucket to unsigned requests.
     if run.options.kind == MigrationKind::Minio {
-        text = text.map(|text| minio::translate(&text)).transpose().map_err(Problem::Omission)?.flatten();
+        return store(run, source, "policy", None).await.and(omission(reason));
     }
-    if let Some(text) = &text {
-        let policy = Policy::parse(text, PolicyKind::Bucket).map_err(Problem::Omission)?;
-        policy.check_for_bucket(&source.name).map_err(Problem::Omission)?;
-    }
-    store(run, source, "policy", text).await
+    store(run, source, "policy", Some(deny_everything(bucket))).await?;
+    omission(format!("{reason}; the bucket denies every request until its owner sets a policy"))
 }
 
 /// The ACL with the cluster's accounts. Grants to unknown users are reported and left out.
@@ -253,12 +274,18 @@ async fn report_unsupported(source: &SourceBucket, (name, mark, advice): (&str, 
 }
 
 /// Copies the other settings, and reports each one that fails.
-pub(super) async fn carry(run: &Run<'_>, source: &SourceBucket, users: &BTreeMap<String, String>) -> Deferred {
+pub(super) async fn carry(run: &Run<'_>, source: &SourceBucket, users: &BTreeMap<String, String>) -> Outcome<Deferred> {
     let subject = |name: &str| format!("{name} of {}", source.name);
+    match copy_policy(run, source, users).await {
+        // The keys of radosgw's other users already work, and the ACLs may grant them what the policy denies.
+        Err(Problem::Failure(error)) if run.options.kind == MigrationKind::Radosgw => {
+            return Err(error.context("copy the policy").into());
+        }
+        outcome => run.note(subject("policy"), outcome),
+    };
     if run.options.kind != MigrationKind::Minio {
         run.note(subject("acl"), copy_acl(run, source, users).await);
     }
-    run.note(subject("policy"), copy_policy(run, source).await);
     for name in COPIED {
         run.note(subject(name), copy(run, source, name).await);
     }
@@ -266,5 +293,5 @@ pub(super) async fn carry(run: &Run<'_>, source: &SourceBucket, users: &BTreeMap
     for setting in REPORTED {
         run.note(subject(setting.0), report_unsupported(source, setting).await);
     }
-    Deferred { lifecycle: run.note(subject("lifecycle"), checked_lifecycle(run, source).await).flatten() }
+    Ok(Deferred { lifecycle: run.note(subject("lifecycle"), checked_lifecycle(run, source).await).flatten() })
 }
