@@ -2,6 +2,7 @@
 
 mod cluster;
 mod gateways;
+mod log;
 mod openapi;
 mod users;
 
@@ -10,9 +11,10 @@ use std::{collections::BTreeMap, fmt, net::IpAddr, sync::Arc};
 use bytes::Bytes;
 use client::{Cluster, Error, Result};
 use futures::{future::BoxFuture, stream::BoxStream};
+use platform::origin::Origin;
 use serde_json::Value;
 
-pub(crate) use self::{gateways::Gateways, openapi::describe};
+pub(crate) use self::{gateways::Gateways, log::AUDIT_PREFIX, openapi::describe};
 use crate::sign_in::Account;
 
 /// The path under which all endpoints are served.
@@ -20,7 +22,7 @@ pub(crate) const BASE: &str = "/api/v1";
 
 /// The manager's own endpoints, followed by `extra`.
 pub(crate) fn endpoints(extra: &[Endpoint]) -> Vec<Endpoint> {
-    [cluster::ENDPOINTS, gateways::ENDPOINTS, users::ENDPOINTS, extra].concat()
+    [cluster::ENDPOINTS, gateways::ENDPOINTS, log::ENDPOINTS, users::ENDPOINTS, extra].concat()
 }
 
 /// The HTTP method of an endpoint, which also decides where its parameters are.
@@ -129,9 +131,11 @@ pub struct Call {
     pub body: Bytes,
     /// The caller.
     pub account: Account,
-    /// The address of the caller, or of its proxy.
+    /// Where the caller is. Every request to a service on the caller's behalf must carry it.
+    pub origin: Origin,
+    /// The address of `origin`.
     pub address: Option<IpAddr>,
-    /// Whether the dashboard's URL has the scheme `https`.
+    /// Whether `origin` uses TLS.
     pub is_secure: bool,
     pub(crate) gateways: Arc<Gateways>,
 }

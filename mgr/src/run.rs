@@ -219,7 +219,7 @@ fn work<'a>(
         };
         tokio::select! {
             never = managing => match never {},
-            never = serve(listener, extensions.certificate, routes, board.broken_connections.clone()) => match never {},
+            never = serve(listener, extensions.certificate, extensions.behind_proxy, routes, board.broken_connections.clone()) => match never {},
             never = site.accounts.refresh() => match never {},
             never = inquiries::ask_monitors(&cluster, board, &url) => match never {},
             never = inquiries::ask_for_buckets(&cluster, board, dashboard.buckets.as_deref()) => match never {},

@@ -43,6 +43,8 @@ pub struct Extensions {
     pub metrics_only: bool,
     /// With a certificate, the dashboard's port speaks HTTPS.
     pub certificate: Option<Certificate>,
+    /// Whether `X-Forwarded-For` and `X-Forwarded-Proto` name a request's client and its transport.
+    pub behind_proxy: bool,
     /// Further endpoints of the REST API.
     pub endpoints: Vec<Endpoint>,
     /// Names the images and buckets in `top`.

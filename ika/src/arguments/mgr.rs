@@ -36,6 +36,9 @@ pub struct RunMgr {
     /// Public URL of the dashboard, if it differs from the listening address
     #[arg(long, value_name = "URL", requires = "dashboard_port")]
     pub dashboard_url: Option<String>,
+    /// Trust a reverse proxy's X-Forwarded-For and X-Forwarded-Proto headers
+    #[arg(long, requires = "dashboard_port")]
+    pub behind_proxy: bool,
     /// Turn the dashboard and the REST API off, and serve only /metrics on their port
     #[arg(long, requires = "dashboard_port")]
     pub metrics_only: bool,

@@ -34,6 +34,7 @@ pub fn execute(arguments: &Mgr) -> Result<()> {
         extensions.certificate = Some(Certificate::load(chain, run.tls_key.as_ref().unwrap_or(chain))?);
     }
     extensions.dashboard_listen = run.dashboard_listen;
+    extensions.behind_proxy = run.behind_proxy;
     extensions.metrics_only = run.metrics_only;
     extensions.endpoints = mgr_services::endpoints();
     extensions.owners = Some(Arc::new(Services));

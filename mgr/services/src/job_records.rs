@@ -1,13 +1,13 @@
 //! Endpoints of jobs, and of the backups that they make.
 
-use client::Result;
+use client::{DashboardRole, Result};
 use jobs::{Event, Jobs};
 use mgr::api::{
     Access::{Audited, View},
     Call, Endpoint, Reply,
     Verb::{Get, Post},
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::api::{data, done, function};
 
@@ -25,8 +25,21 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     ),
 ];
 
+/// An error can name a user's file or object, and the result of a migration also an access key.
+fn hide_names(job: &mut Value) {
+    let is_private = job["kind"] == "migration" || job["last_result"]["is_success"] == false;
+    let outcome = if job["last_result"]["is_success"] == true { "succeeded" } else { "failed" };
+    if is_private && let Some(message) = job.pointer_mut("/last_result/message") {
+        *message = format!("{outcome}; only an administrator sees the details").into();
+    }
+}
+
 async fn list(call: Call) -> Result<Reply> {
-    data(Jobs::new(&call.cluster).describe_all().await?)
+    let mut jobs = Jobs::new(&call.cluster).describe_all().await?;
+    if call.account.role() != Some(DashboardRole::Admin) {
+        jobs.as_array_mut().into_iter().flatten().for_each(hide_names);
+    }
+    data(jobs)
 }
 
 async fn coverage(call: Call) -> Result<Reply> {
@@ -48,4 +61,14 @@ async fn resume(call: Call) -> Result<Reply> {
 
 async fn run(call: Call) -> Result<Reply> {
     control(call, Event::Trigger, "due").await
+}
+
+#[cfg(test)]
+#[test]
+fn results_that_may_name_objects_are_hidden() {
+    for (kind, is_success, is_shown) in [("backup", true, true), ("backup", false, false), ("migration", true, false)] {
+        let mut job = json!({ "kind": kind, "last_result": { "is_success": is_success, "message": "jane.pdf" } });
+        hide_names(&mut job);
+        assert_eq!(job.to_string().contains("jane"), is_shown, "{job}");
+    }
 }

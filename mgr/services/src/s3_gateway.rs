@@ -7,6 +7,8 @@ mod objects;
 mod requester;
 mod safeguards;
 mod settings;
+#[cfg(test)]
+mod tests;
 
 use async_trait::async_trait;
 use client::{Cluster, Error, Result};
@@ -197,7 +199,10 @@ async fn create_bucket(mut call: Call) -> Result<Reply> {
         call.parameters.insert("owner".to_owned(), user);
     }
     match named_user(&call, "owner")? {
-        Some(owner) => administration(&call).await?.as_user(owner).await?.create_bucket(call.text("bucket")).await?,
+        Some(owner) => {
+            let client = administration(&call).await?.as_user(owner).await?.on_behalf_of(call.origin);
+            client.create_bucket(call.text("bucket")).await?;
+        }
         None => drop(Requester::open(&call).await?.document(on_bucket(&call, "PUT", &[])?, "").await?),
     }
     done(format!("bucket {} created", call.text("bucket")))

@@ -55,7 +55,6 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
         "Create a subvolume",
     ),
     view("/volumes", &[], "fs status", "Show the volumes of all file systems"),
-    view("/log", &["num?"], "log last", "Show the last entries of the cluster log, which includes the audit log"),
     view("/config", &[], "config dump", "List the options that are set"),
     view("/options", &[], "config ls", "List the names of all options"),
     view("/options/{key}", &[], "config help", "Describe an option"),

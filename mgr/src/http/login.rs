@@ -1,6 +1,6 @@
 //! Signing in with a password or an S3 key, signing out, and the state of a session.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     extract::{Request, State},
@@ -8,6 +8,7 @@ use axum::{
     response::Response,
 };
 use client::{DashboardUser, ErrorKind};
+use platform::origin::Origin;
 use serde::Deserialize;
 use serde_json::json;
 use telemetry::clock::{boot_clock_now, instant_of};
@@ -115,9 +116,13 @@ pub(super) async fn logout(State(site): State<Arc<Site>>, headers: HeaderMap) ->
     with_cookie(response, &site.accounts.cookie(None))
 }
 
+pub(super) fn origin(head: &Parts) -> Origin {
+    head.extensions.get().copied().unwrap_or_default()
+}
+
 /// The client's IP address, for the audit log.
 pub(super) fn peer(head: &Parts) -> String {
-    head.extensions.get::<SocketAddr>().map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default()
+    origin(head).address.map(|address| address.to_string()).unwrap_or_default()
 }
 
 pub(super) fn with_cookie(mut response: Response, cookie: &str) -> Response {

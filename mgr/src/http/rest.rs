@@ -1,6 +1,6 @@
 //! Serves the endpoints of the REST API: authentication, role, origin, parameters, audit log, and the call itself.
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use axum::{
     Router,
@@ -12,10 +12,11 @@ use axum::{
 };
 use bytes::Bytes;
 use client::{DashboardRole, Error, ErrorKind, Result};
+use platform::origin::Origin;
 use serde_json::{Value, json};
 
 use super::{
-    login::peer,
+    login::{origin, peer},
     routes::{BODY_BYTES_MAX, BODY_TIMEOUT, Site, json_response, read_body, say},
 };
 use crate::{
@@ -103,10 +104,9 @@ async fn serve(site: &Site, endpoint: &Endpoint, request: Request) -> Result<Res
     if is_audited {
         site.audit(&account, &entry).await.map_err(|error| failure(&error.context("write the audit log")))?;
     }
-    let address = head.extensions.get::<SocketAddr>().map(|peer| peer.ip().to_canonical());
-    let (cluster, is_secure) = (site.cluster.clone(), site.is_https());
-    let gateways = Arc::clone(&site.gateways);
-    let call = Call { cluster, parameters, body, account: account.clone(), address, is_secure, gateways };
+    let (cluster, gateways, origin) = (site.cluster.clone(), Arc::clone(&site.gateways), origin(&head));
+    let Origin { address, is_secure, .. } = origin;
+    let call = Call { cluster, parameters, body, account: account.clone(), origin, address, is_secure, gateways };
     let result = within(CALL_TIMEOUT, execute(endpoint.handler, call)).await;
     if let Some(error) = result.as_ref().err().filter(|_| is_audited)
         && let Err(error) = site.audit(&account, &format!("{entry}: failed ({})", error.kind)).await

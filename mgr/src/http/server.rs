@@ -1,6 +1,6 @@
 //! Connections in, answers out.
 
-use std::{net::SocketAddr, time::Duration};
+use std::time::Duration;
 
 use axum::Router;
 use hyper::{
@@ -12,7 +12,7 @@ use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
-use platform::listener::Acceptor;
+use platform::{listener::Acceptor, origin::Origin};
 use socket2::SockRef;
 use telemetry::Counter;
 use tls::Certificate;
@@ -28,11 +28,14 @@ const CONNECTIONS_MAX: usize = 256;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a client may leave sent data unread before the kernel closes its connection.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of the protocol version on the wire.
+const TLS_1_3: u16 = 0x0304;
 
 /// Serves until the future is dropped; connections end with it. Those that end badly are counted.
 pub(crate) async fn serve(
     listener: TcpListener,
     certificate: Option<Certificate>,
+    is_behind_proxy: bool,
     router: Router,
     broken: Counter,
 ) -> std::convert::Infallible {
@@ -54,9 +57,14 @@ pub(crate) async fn serve(
         let acceptor = certificate.as_ref().map(Certificate::acceptor);
         connections.spawn(async move {
             let served = async {
-                let Some(acceptor) = acceptor else { return serve_connection(stream, peer, router).await };
+                let origin = |tls_version| Origin::of_peer(Some(peer.ip()), tls_version);
+                let Some(acceptor) = acceptor else {
+                    return serve_connection(stream, origin(None), is_behind_proxy, router).await;
+                };
                 let stream = tokio::time::timeout(HEAD_TIMEOUT, acceptor.accept(stream)).await??;
-                serve_connection(stream, peer, router).await
+                let is_newest = stream.get_ref().1.protocol_version().map(u16::from) == Some(TLS_1_3);
+                let origin = origin(Some(if is_newest { "1.3" } else { "1.2" }));
+                serve_connection(stream, origin, is_behind_proxy, router).await
             };
             if let Err(error) = served.await {
                 broken.increment();
@@ -69,12 +77,15 @@ pub(crate) async fn serve(
 
 async fn serve_connection(
     stream: impl AsyncRead + AsyncWrite + Unpin,
-    peer: SocketAddr,
+    peer: Origin,
+    is_behind_proxy: bool,
     router: Router,
 ) -> anyhow::Result<()> {
     let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request: hyper::Request<Incoming>| {
-        request.extensions_mut().insert(peer);
+        let header = |name: &str| request.headers().get_all(name).iter().next_back()?.to_str().ok();
+        let origin = if is_behind_proxy { peer.behind_proxy(header) } else { peer };
+        request.extensions_mut().insert(origin);
         router.call(request)
     });
     let mut builder = http1::Builder::new();

@@ -60,7 +60,7 @@ mod waiting;
 mod website;
 
 pub use access::administration::Holder;
-pub use administration::keys::ListedKey;
+pub use administration::keys::{KeyOwner, ListedKey};
 pub use administration::layout::StoredVersion;
 pub use administration::usage::{UsageFigures, UsageReport};
 pub use administration::{Administration, BucketUsage, Collection, SharedOptions};

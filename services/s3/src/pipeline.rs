@@ -20,6 +20,7 @@ use hyper::{
     header::{CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, EXPECT, HOST, HeaderValue},
     http::request::Parts,
 };
+use platform::origin::Origin;
 use s3_http::{
     errors::{internal_error, invalid_argument, refuse},
     head::{Head, encode_component, encode_path, host_name},
@@ -119,30 +120,16 @@ impl Pipeline {
 
     fn exchange(&self, headers: &HeaderMap, connection: &Connection) -> Exchange {
         let Connection { peer, tls_version, slot, .. } = connection;
-        let mut exchange = Exchange {
-            id: self.next_id(),
-            now_ms: self.gateway.storage.clock.now().latest_ms(),
-            address: *peer,
-            is_secure: tls_version.is_some(),
-            tls_version: *tls_version,
+        let mut origin = Origin::of_peer(*peer, *tls_version);
+        if self.behind_proxy {
+            origin = origin.behind_proxy(|name| headers.get_all(name).iter().next_back()?.to_str().ok());
+        }
+        Exchange {
             is_traced: self.gateway.tracer.is_followed(),
             silence_max: Some(SILENCE_MAX),
             _connection: Some(Arc::clone(slot)),
-            ..Exchange::default()
-        };
-        if self.behind_proxy {
-            // The proxy appends its own entry. Earlier entries come from the client and prove nothing.
-            let last = |name| Some(headers.get_all(name).iter().next_back()?.to_str().ok()?.rsplit(',').next()?.trim());
-            if let Some(address) = last("x-forwarded-for") {
-                let with_port = || address.parse().ok().map(|address: std::net::SocketAddr| address.ip());
-                exchange.address = address.parse().ok().or_else(with_port);
-            }
-            if let Some(protocol) = last("x-forwarded-proto") {
-                (exchange.is_secure, exchange.tls_version) = (protocol.eq_ignore_ascii_case("https"), None);
-            }
+            ..Exchange::new(self.next_id(), self.gateway.storage.clock.now().latest_ms(), origin)
         }
-        exchange.address = exchange.address.map(|address| address.to_canonical());
-        exchange
     }
 
     pub async fn serve(&self, request: hyper::Request<Incoming>, connection: Connection) -> HttpResponse {

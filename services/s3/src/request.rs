@@ -11,6 +11,7 @@ use hyper::{
     HeaderMap,
     header::{HeaderName, HeaderValue},
 };
+use platform::origin::Origin;
 use s3_http::{
     errors::{invalid_argument, invalid_request},
     head::Head,
@@ -80,6 +81,10 @@ pub(crate) struct Notes {
 }
 
 impl Exchange {
+    pub fn new(id: String, now_ms: u64, Origin { address, is_secure, tls_version, .. }: Origin) -> Self {
+        Self { id, now_ms, address, is_secure, tls_version, ..Self::default() }
+    }
+
     pub fn note<T>(&self, change: impl FnOnce(&mut Notes) -> T) -> T {
         change(&mut self.notes.lock().unwrap_or_else(PoisonError::into_inner))
     }

@@ -12,20 +12,25 @@ use s3_http::s3_client::{Chunks, Failure};
 use s3_http::xml::Element;
 use s3s::S3ErrorCode;
 
-use crate::{Administration, UserClient, pipeline::error_response, request::Exchange};
+use crate::{Administration, UserClient, auth::Credentials, pipeline::error_response, request::Exchange};
 
 #[doc(hidden)]
 impl Administration {
     /// The ARN behind a permanent access key, and the key's secret. `None` if the key cannot be used.
     pub fn key_holder<'a>(&'a self, access_key: &'a str) -> BoxFuture<'a, Result<Option<(String, String)>>> {
         Box::pin(async move {
-            let credentials = match self.gateway.access.keys.credentials(access_key, None).await {
-                Err(error) if *error.code() == S3ErrorCode::InvalidAccessKeyId => return Ok(None),
-                found => found.map_err(|error| Error::retry(format!("look up an access key: {error}")))?,
-            };
-            let identity = credentials.holder();
-            Ok((!identity.is_suspended).then(|| (identity.caller.arn.clone(), credentials.secret.clone())))
+            let credentials = self.usable_credentials(access_key).await?;
+            Ok(credentials.map(|credentials| (credentials.holder().caller.arn.clone(), credentials.secret)))
         })
+    }
+
+    /// `None` if the permanent key does not exist, is inactive, or belongs to a suspended user.
+    pub(crate) async fn usable_credentials(&self, access_key: &str) -> Result<Option<Credentials>> {
+        match self.gateway.access.keys.credentials(access_key, None).await {
+            Ok(credentials) => Ok(Some(credentials).filter(|credentials| !credentials.holder().is_suspended)),
+            Err(error) if *error.code() == S3ErrorCode::InvalidAccessKeyId => Ok(None),
+            Err(error) => Err(Error::retry(format!("look up an access key: {error}"))),
+        }
     }
 
     /// A client for [`UserClient::serve_signed`].
@@ -59,7 +64,7 @@ impl UserClient {
                 self.keep_alive();
             }
             let (id, now_ms) = (self.pipeline.next_id(), self.time().latest_ms());
-            let exchange = Arc::new(Exchange { id, now_ms, address, is_secure, ..Exchange::default() });
+            let exchange = Arc::new(Exchange { address, is_secure, ..Exchange::new(id, now_ms, self.origin) });
             let body = futures::stream::iter(Some(body).filter(|body| !body.is_empty()).map(Ok)).boxed();
             let response = self.pipeline.handle(parts, body, &exchange, &mut HeaderMap::new()).await;
             let response = response.unwrap_or_else(error_response);

@@ -8,6 +8,7 @@ use client::{Cluster, Error, Result};
 use futures::{StreamExt, TryStreamExt, future::BoxFuture, stream::BoxStream};
 use http_body_util::BodyExt;
 use hyper::{Method, StatusCode};
+use platform::origin::Origin;
 use s3_http::{
     head::Head,
     payload::{Payload, RawBody},
@@ -112,6 +113,7 @@ pub struct UserClient {
     pub(crate) user: String,
     /// As in [`Exchange::is_privileged`].
     is_privileged: bool,
+    pub(crate) origin: Origin,
     heartbeat: OnceLock<AbortHandle>,
 }
 
@@ -172,7 +174,11 @@ impl UserClient {
             if let Some(user) = user {
                 gateway.storage.users.user(user).await?;
             }
+            // A command's requests cross no network before they are authorized.
+            let mut origin = Origin::default();
+            origin.is_secure = true;
             Ok(Self {
+                origin,
                 pipeline: Pipeline::new(gateway, &HttpOptions::default()),
                 user: user.unwrap_or_default().to_owned(),
                 is_privileged: false,
@@ -184,6 +190,13 @@ impl UserClient {
     /// Exempts the client from policies, ACLs, rate limits and its user's suspension.
     pub(crate) fn privileged(mut self) -> Self {
         self.is_privileged = true;
+        self
+    }
+
+    /// Makes the requests those of a remote client, whose address and transport the conditions of policies then see.
+    #[must_use]
+    pub fn on_behalf_of(mut self, origin: Origin) -> Self {
+        self.origin = origin;
         self
     }
 
@@ -229,11 +242,8 @@ impl UserClient {
             let found = gateway.access.keys.identity(&Session::permanent(name, Subject::Root)).await?;
             let (user, _) = found.ok_or_else(|| Error::not_found(format!("user `{name}` does not exist")))?;
             let exchange = Arc::new(Exchange {
-                id: self.pipeline.next_id(),
-                now_ms: gateway.storage.clock.now().latest_ms(),
-                is_secure: true,
                 is_privileged: self.is_privileged,
-                ..Exchange::default()
+                ..Exchange::new(self.pipeline.next_id(), self.time().latest_ms(), self.origin)
             });
             let response = self.pipeline.execute(Request::new(head, target, user, content, &exchange)).await;
             let response = response.unwrap_or_else(error_response);

@@ -1,7 +1,7 @@
 //! Endpoints of keys for one bucket, as `ika s3 key create --bucket` makes them.
 //!
-//! An administrator manages all of them. The root user of an account manages those of its own buckets, as it could through
-//! IAM. An IAM user manages none, because a new key could have more permissions than its own.
+//! An administrator manages all of them. The root user of an account manages those of its own buckets, as a
+//! [`KeyOwner`].
 
 use client::{Error, Result};
 use mgr::api::{
@@ -9,7 +9,7 @@ use mgr::api::{
     Call, Endpoint, Reply,
     Verb::{Delete, Get, Post},
 };
-use s3::{Administration, GivenKey, KeyScope, ListedKey, REGION_DEFAULT};
+use s3::{Administration, GivenKey, KeyOwner, KeyScope, ListedKey, REGION_DEFAULT};
 use serde_json::{Value, json};
 
 use super::{
@@ -42,13 +42,10 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     ),
 ];
 
-/// The only account whose keys the caller may manage. `None` for an administrator.
-async fn own_account(call: &Call, s3: &Administration) -> Result<Option<String>> {
+/// `None` for an administrator.
+async fn key_owner<'a>(call: &'a Call, s3: &'a Administration) -> Result<Option<KeyOwner<'a>>> {
     let Some(key) = own_key(call) else { return Ok(None) };
-    match s3.users().key(&key.id).await? {
-        Some(key) => Ok(Some(key.user)),
-        None => Err(Error::denied("an IAM user cannot manage limited keys; sign in as the bucket's owner")),
-    }
+    s3.key_owner(&key.id, call.origin).await.map(Some)
 }
 
 fn row(key: ListedKey) -> Option<Value> {
@@ -70,8 +67,11 @@ async fn list(call: Call) -> Result<Reply> {
     let invalid = |_| Error::invalid(format!("invalid limit `{}`: expected a number", call.text("limit")));
     let limit = call.given("limit").map_or(Ok(usize::MAX), str::parse).map_err(invalid)?;
     let s3 = administration(&call).await?;
-    let account = own_account(&call, &s3).await?;
-    data(s3.bucket_keys(account.as_deref(), call.given("bucket"), limit).await?.into_iter().filter_map(row).collect())
+    let keys = match key_owner(&call, &s3).await? {
+        Some(owner) => owner.list(call.given("bucket"), limit).await?,
+        None => s3.bucket_keys(None, call.given("bucket"), limit).await?,
+    };
+    data(keys.into_iter().filter_map(row).collect())
 }
 
 async fn create(call: Call) -> Result<Reply> {
@@ -81,12 +81,10 @@ async fn create(call: Call) -> Result<Reply> {
     scope.is_read_only = flag(&call, "read_only")?;
     s3::check_bucket_name(&scope.bucket)?;
     let s3 = administration(&call).await?;
-    if let Some(account) = own_account(&call, &s3).await?
-        && account != s3.bucket_owner(&scope.bucket).await?
-    {
-        return Err(Error::denied(format!("only the owner of bucket {} can create its keys", scope.bucket)));
-    }
-    let key = s3.create_bucket_key(&scope, call.given("label"), GivenKey::default()).await?;
+    let key = match key_owner(&call, &s3).await? {
+        Some(owner) => owner.create(&scope, call.given("label")).await?,
+        None => s3.create_bucket_key(&scope, call.given("label"), GivenKey::default()).await?,
+    };
     let result =
         json!({ "access_key": key.access, "secret_key": key.secret, "label": key.user, "region": REGION_DEFAULT });
     Ok(Reply::Json("key created".to_owned(), result))
@@ -95,10 +93,9 @@ async fn create(call: Call) -> Result<Reply> {
 async fn revoke(call: Call) -> Result<Reply> {
     let s3 = administration(&call).await?;
     let access = call.text("access_key");
-    let (own, holder) = (own_account(&call, &s3).await?, s3.account_of_bucket_key(access).await?);
-    if holder.is_none() || (own.is_some() && own != holder) {
-        return Err(Error::not_found(format!("limited key `{access}` does not exist")));
+    match key_owner(&call, &s3).await? {
+        Some(owner) => owner.revoke(access).await?,
+        None => s3.revoke_bucket_key(access).await?,
     }
-    s3.remove_access_key(access).await?;
     done(format!("key {access} revoked"))
 }

@@ -1,9 +1,7 @@
 //! Sends the S3 requests of one call through the gateway's pipeline, which authorizes them.
 //!
-//! An administrator acts as the bucket's owner. An S3 user's requests are signed with the key of the session, and carry
-//! the browser's address for the conditions of policies.
-
-use std::net::IpAddr;
+//! An administrator acts as the bucket's owner. An S3 user's requests are signed with the key of the session. Both
+//! carry the browser's address and transport for the conditions of policies.
 
 use bytes::Bytes;
 use client::{Error, Result};
@@ -12,6 +10,7 @@ use mgr::{
     api::Call,
     sign_in::{AccessKey, Credential},
 };
+use platform::origin::Origin;
 use s3::{Administration, REGION_DEFAULT, RawRequest, UserClient};
 use s3_http::{
     head::{encode_component, encode_path, header_text},
@@ -167,8 +166,7 @@ pub(super) struct Requester {
     client: UserClient,
     /// `None` for an administrator.
     signer: Option<Signer>,
-    address: Option<IpAddr>,
-    is_secure: bool,
+    origin: Origin,
 }
 
 impl Requester {
@@ -181,14 +179,17 @@ impl Requester {
             }
             None => (s3.as_user(&s3.bucket_owner(call.text("bucket")).await?).await?, None),
         };
-        Ok(Self { client, signer, address: call.address, is_secure: call.is_secure })
+        Ok(Self { client: client.on_behalf_of(call.origin), signer, origin: call.origin })
     }
 
     async fn serve(&self, request: hyper::http::request::Builder, body: Bytes) -> Result<(Headers, Chunks), Failure> {
         let request = request.header("content-length", body.len()).body(body);
         let request = request.map_err(|error| Error::invalid(format!("invalid S3 request: {error}")))?;
-        let (head, body) =
-            self.client.serve_signed_or_failure(request, self.address, self.is_secure).await?.into_parts();
+        let (head, body) = self
+            .client
+            .serve_signed_or_failure(request, self.origin.address, self.origin.is_secure)
+            .await?
+            .into_parts();
         let headers = head.headers.iter().map(|(name, value)| (name.to_string(), header_text(value).into_owned()));
         Ok((headers.collect(), body))
     }

@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{Caller, Context, Resource, authorize, element, text_element};
-pub use bucket_keys::KeyScope;
+pub use bucket_keys::{KeyScope, KeyTask};
 pub use call::{Call, Fault, format_time, parse_arn};
 pub use identities::IamKey;
 use identities::{Identity, Kind};
@@ -183,7 +183,10 @@ impl Account {
 
     /// Authorizes an action that a call needs. `action` has no prefix.
     fn permit_action(&self, execution: &Execution<'_>, action: &str, arn: &str) -> Result<(), Fault> {
-        let Execution { caller, context, .. } = execution;
+        self.permit_caller(execution.caller, &execution.context, action, arn)
+    }
+
+    fn permit_caller(&self, caller: &Caller, context: &Context, action: &str, arn: &str) -> Result<(), Fault> {
         let owner = if self.name == CLUSTER_ACCOUNT && caller.is_admin { &caller.account } else { &self.name };
         let action = format!("iam:{action}");
         let decision = authorize(caller, &action, Resource::Other { arn, owner, policy: None }, context);

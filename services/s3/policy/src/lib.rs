@@ -28,8 +28,8 @@ pub use caller::{Caller, CallerKind, account_id, account_name};
 pub use condition::Context;
 pub use explain::explain_denial;
 pub use iam::{
-    Account, AccountSettings, CLUSTER_ACCOUNT, Call, Fault, ForeignIdentities, ForeignUser, IamKey, KeyScope, Provider,
-    Quota, RateLimit, Session, Subject, Topic, WebIdentity, format_time, parse_arn,
+    Account, AccountSettings, CLUSTER_ACCOUNT, Call, Fault, ForeignIdentities, ForeignUser, IamKey, KeyScope, KeyTask,
+    Provider, Quota, RateLimit, Session, Subject, Topic, WebIdentity, format_time, parse_arn,
 };
 pub use numbers::{account_in, is_account_number, with_account};
 pub use operations::{Operation, Scope, s3_actions};

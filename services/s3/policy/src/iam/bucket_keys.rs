@@ -9,7 +9,7 @@ use super::{
     call::check_name,
     identities::{Identity, Kind},
 };
-use crate::{Policy, PolicyKind};
+use crate::{Caller, Context, Policy, PolicyKind};
 
 const PATH: &str = "/keys/";
 const POLICY_NAME: &str = "scope";
@@ -71,7 +71,37 @@ impl KeyScope {
     }
 }
 
+/// A step in the management of bucket keys. The text is the name of the key's IAM user.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum KeyTask<'a> {
+    /// Searching the account for such keys.
+    Search,
+    /// Showing a key with its scope.
+    Show(&'a str),
+    /// [`Account::add_bucket_key`]
+    Create(&'a str),
+    /// [`Account::remove_key`]
+    Revoke(&'a str),
+}
+
 impl Account {
+    /// Authorizes the IAM calls that would have the effect of `task`.
+    pub fn permit_key_task(&self, caller: &Caller, context: &Context, task: KeyTask<'_>) -> Result<(), Fault> {
+        let (name, actions): (_, &[&str]) = match task {
+            KeyTask::Search => return self.permit_caller(caller, context, "ListUsers", &self.arn("user", "/", "")),
+            KeyTask::Show(name) => (name, &["ListAccessKeys", "GetUserPolicy"]),
+            KeyTask::Create(name) => (name, &["CreateUser", "PutUserPolicy", "CreateAccessKey"]),
+            KeyTask::Revoke(name) => (name, &["DeleteAccessKey", "DeleteUserPolicy", "DeleteUser"]),
+        };
+        let (mut context, mut arn) = (context.clone(), self.arn("user", PATH, name));
+        if let Ok(user) = self.find(Kind::User, name) {
+            user.describe_tags(&mut context);
+            arn = self.arn_of(Kind::User, user);
+        }
+        actions.iter().try_for_each(|action| self.permit_caller(caller, &context, action, &arn))
+    }
+
     /// Adds an IAM user whose `key` has this scope. `id` is a new unique id.
     pub fn add_bucket_key(&mut self, name: &str, id: String, scope: &KeyScope, key: IamKey) -> Result<(), Fault> {
         check_name("name", name, Kind::User.name_bytes_max())?;

@@ -8,7 +8,7 @@ use super::{
     Account, CLUSTER_ACCOUNT, Call, ENTITIES_MAX, Execution, Fault, SharedPolicy, call::policy_element, check_room,
     element, format_time, tags, text_element,
 };
-use crate::{PolicyKind, PrincipalIds};
+use crate::{Context, PolicyKind, PrincipalIds};
 
 /// Access keys of an IAM user, as on AWS.
 pub(super) const KEYS_MAX: usize = 2;
@@ -111,6 +111,16 @@ pub(super) struct Identity {
     pub home: Option<String>,
 }
 
+impl Identity {
+    /// Adds the condition keys of a call on this identity.
+    pub fn describe_tags(&self, context: &mut Context) {
+        for (key, value) in &self.tags {
+            context.add(&format!("aws:ResourceTag/{key}"), value);
+            context.add(&format!("iam:ResourceTag/{key}"), value);
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Role {
     pub trust: SharedPolicy,
@@ -207,10 +217,7 @@ impl Account {
             None => self.arn(kind.noun(), call.path("Path")?.filter(|_| verb == "Create_").unwrap_or("/"), name),
         };
         if let Some(identity) = found {
-            for (key, value) in &identity.tags {
-                execution.context.add(&format!("aws:ResourceTag/{key}"), value);
-                execution.context.add(&format!("iam:ResourceTag/{key}"), value);
-            }
+            identity.describe_tags(&mut execution.context);
             if verb != "Put_PermissionsBoundary" {
                 execution.context.replace("iam:PermissionsBoundary", identity.boundary.clone());
             }
