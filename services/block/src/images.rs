@@ -248,6 +248,7 @@ impl Images {
         check_not_lost(&self.directory().0).await?;
         let disabled = features::disabled_at_creation(&self.defaults()?.features)?;
         let (images, name, id) = (self.clone(), name.to_owned(), format!("{:016x}", random_number()?));
+        self.location(&id).check_data_pool(&header).await?;
         let add = async move {
             let claim = OpBuilder::new().full_try();
             let claim = if images.namespace.is_empty() { claim.create() } else { claim };

@@ -72,9 +72,17 @@ impl Location {
     }
 
     pub async fn data_pool(&self, header: &Header) -> Result<Pool> {
-        match header.data_pool {
-            Some(id) => Ok(pool_by_id(self.cluster(), id).await?.namespace(&self.image.namespace)),
-            None => Ok(self.pool.clone()),
+        let pool = match header.data_pool {
+            Some(id) => pool_by_id(self.cluster(), id).await?.namespace(&self.image.namespace),
+            None => self.pool.clone(),
+        };
+        Ok(pool.repeating_forgotten_writes())
+    }
+
+    /// Fails unless this client may write the data objects of a new image. The probe changes nothing.
+    pub async fn check_data_pool(&self, header: &Header) -> Result<()> {
+        if header.data_pool.is_none() {
+            return Ok(());
         }
     }
 

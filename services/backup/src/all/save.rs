@@ -79,12 +79,15 @@ impl Run<'_> {
                 Some((_, false)) => {}
             }
         }
-        let after = Survey::take_fully(self.cluster).await?;
+        let mut after = Survey::take_fully(self.cluster).await?;
         // A source that was renamed meanwhile has no backup under its old name.
         for source in after.sources.iter().filter(|source| before.sources.binary_search(source).is_err()) {
             if self.of_this_run(source).is_none() {
                 self.save(source).await;
             }
+        }
+        for (source, _) in &self.failures {
+            Box::pin(after.drop_if_unfinished(self.cluster, source)).await;
         }
         let mut sources: BTreeSet<Source> = before.sources.iter().chain(&after.sources).cloned().collect();
         sources.extend(self.known_sources().filter(|source| before.hides(source)).cloned());

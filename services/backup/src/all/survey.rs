@@ -84,6 +84,16 @@ impl Survey {
         self.unlisted.into_iter().next().map_or(Ok(self.sources), |(_, error)| Err(error))
     }
 
+    /// Drops the source if it is an image whose creation or removal was interrupted. Only a failed backup is worth this
+    /// read, whose own failure adds nothing to that of the backup.
+    pub(super) async fn drop_if_unfinished(&mut self, cluster: &Cluster, source: &Source) {
+        let Source::Image(spec) = source else { return };
+        let images = Images::new(&impatient(cluster), &spec.pool, &spec.namespace).await;
+        if async { images?.is_unfinished(&spec.image).await }.await.is_ok_and(|is_unfinished| is_unfinished) {
+            self.sources.retain(|other| other != source);
+        }
+    }
+
     /// Whether the survey proves that the source does not exist.
     pub(super) fn lacks(&self, source: &Source) -> bool {
         self.sources.binary_search(source).is_err() && !self.hides(source)
@@ -140,6 +150,9 @@ async fn images(cluster: &Cluster, pool: &str) -> Result<Vec<Source>> {
 
 pub(crate) async fn is_staged(images: &Images, name: &str) -> Result<bool> {
     let Some(final_name) = name.strip_suffix(INCOMPLETE_SUFFIX) else { return Ok(false) };
+    if images.is_unfinished(name).await? {
+        return Ok(true);
+    }
     let image = images.open(name, &OpenOptions::read_only()).await?;
     let mark = image.metadata_get(INCOMPLETE_KEY).await;
     image.close().await?;

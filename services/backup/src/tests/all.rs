@@ -415,3 +415,23 @@ async fn erasure_coded_pools_come_back_with_the_widest_code_that_the_cluster_can
         assert_eq!(super::s3_site::User::provide(&s3, "ada").await.get("photos/a").await.unwrap(), vec![7; 100_000]);
     }
 }
+
+#[tokio::test]
+async fn an_image_whose_removal_was_interrupted_fails_no_backup() {
+    use client::classes::{
+        encode_json,
+        rbd::{CLASS, Change, HeaderChange},
+    };
+    let site = S3Site::start().await;
+    let images = images_in_new_pool(&site).await;
+    create_image(&images, "whole").await;
+    for name in ["half", "import.incomplete"] {
+        create_image(&images, name).await;
+        let [header, _] = images.metadata_objects(&images.id_of(name).await.unwrap());
+        let change = encode_json(&HeaderChange { change: Change::BeginRemoval, overrides_protection: true });
+        header.operate(client::OpBuilder::new().call(CLASS, "header_change", change)).await.unwrap();
+    }
+    let saved = back_up_all(&site, &site, 1).await;
+    assert_eq!(saved.failure, None);
+    assert_eq!(sources(&saved), ["image:vms/whole", "cluster", "all"]);
+}

@@ -1,18 +1,22 @@
 //! The removal of an image. Every step is idempotent and uses the reserve, and the name goes last.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::{
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
 
 use client::{
-    Error, ErrorCode, Object, Pool, Result, SnapshotId,
-    classes::rbd::{Change, DirectoryChange, Header, NAME_PREFIX, Snapshot, Stage},
+    Error, ErrorCode, ErrorKind, Object, Pool, Result, SnapshotId,
+    classes::rbd::{Change, DirectoryChange, Header, HeaderChange, METADATA_PREFIX, NAME_PREFIX, Snapshot, Stage},
 };
 
 use super::headerless;
 use crate::{
-    Group, Images, Progress, SnapshotKind,
+    Group, INCOMPLETE_KEY, Images, Progress, SnapshotKind,
     info::{check_not_migrating, is_backup_snapshot},
     location::{Location, if_exists, reserved, unless_pool_is_gone},
     object_map::{ALL_OBJECTS, ObjectMap},
+    outcomes::repeat,
     tasks::for_each,
     view::ANCESTORS_MAX,
 };
@@ -28,7 +32,7 @@ impl Images {
     /// Removes an image, also on a full cluster. The snapshots that mirrors and backups took go with it.
     ///
     /// Fails with [`ErrorCode::NotEmpty`] if the image has other snapshots or clones, and with [`ErrorCode::Busy`] while
-    /// a client has it open.
+    /// a client has it open. If this client may not write the image's data pool, the rest stays in the trash.
     pub async fn remove(&self, name: &str, progress: Progress<'_>) -> Result<()> {
         self.remove_named(name, UserSnapshots::Refuse, progress).await
     }
@@ -48,6 +52,12 @@ impl Images {
             None => !headerless::may_have_data(&location).await?,
         };
         if is_unfinished { self.remove_id(&entry.id, UserSnapshots::Refuse, &|_, _| {}).await } else { Ok(()) }
+    }
+
+    /// Whether the creation or the removal of this image has begun and not ended. Such an image has no content.
+    pub async fn is_unfinished(&self, name: &str) -> Result<bool> {
+        let header = self.location(&self.entry(name).await?.id).try_read().await?;
+        Ok(header.is_some_and(|(header, _)| header.stage != Stage::Ready))
     }
 
     async fn remove_named(&self, name: &str, snapshots: UserSnapshots, progress: Progress<'_>) -> Result<()> {
@@ -75,9 +85,24 @@ impl Images {
             for sharer in location.sharers().await? {
                 location.evict(sharer).await?;
             }
-            remove_data(&location, &header, progress).await?;
+            let refusal = match remove_data(&location, &header, progress).await {
+                Err(error)
+                    if header.data_pool.is_some() && error.kind == ErrorKind::Denied && error.code().is_none() =>
+                {
+                    Some(error)
+                }
+                removed => removed.map(|()| None)?,
+            };
             if let Some(parent) = &header.parent {
                 location.detach_from(parent).await?;
+            }
+            if let Some(refusal) = refusal {
+                // The key of a transfer that could not write the pool has stored nothing in it.
+                let mark = location.header().omap_values([format!("{METADATA_PREFIX}{INCOMPLETE_KEY}")]).await?;
+                if mark.is_empty() {
+                    return Box::pin(self.leave_in_trash(id, refusal)).await;
+                }
+                tracing::warn!(%refusal, "any objects {}.* that another key has written stay", location.data_prefix());
             }
         } else {
             headerless::remove_data(&location, progress).await?;
@@ -85,6 +110,17 @@ impl Images {
         remove_object(location.map()).await?;
         remove_object(location.header()).await?;
         self.directory().change(&DirectoryChange::Remove(id.to_owned())).await
+    }
+
+    /// Frees the name of an image whose data this client may not remove. The entry in the trash keeps track of the data.
+    async fn leave_in_trash(&self, id: &str, refusal: Error) -> Result<()> {
+        let remedy = "`ika image trash purge` with a key that may write the data pool frees the image's data";
+        if self.directory().find_id(id).await?.is_none_or(|entry| entry.trash.is_some()) {
+            return Err(Error::denied(format!("{refusal}; {remedy}")));
+        }
+        self.enter_trash(id.to_owned(), Duration::ZERO).await?;
+        tracing::warn!(%refusal, "image {id} stays in the trash; {remedy}");
+        self.directory().change(&DirectoryChange::SetRemoving { id: id.to_owned(), removing: true }).await
     }
 }
 
@@ -172,7 +208,8 @@ async fn remove_snapshots(location: &Location, header: &Header, is_selected: imp
         if snapshot.protected {
             location.change(&Change::Unprotect(snapshot.name.clone())).await?;
         }
-        location.change(&Change::RemoveSnapshot(snapshot.name.clone())).await?;
+        let change = HeaderChange { change: Change::RemoveSnapshot(snapshot.name.clone()), overrides_protection: true };
+        location.submit(&change, Some(header)).await?;
     }
     location.free_snapshots(&location.read().await?.0).await?;
     Ok(location.read().await?.0)
@@ -201,5 +238,5 @@ pub(super) async fn remove_objects(
 }
 
 async fn remove_object(object: Object) -> Result<()> {
-    if_exists(object.operate(reserved().remove()).await).map(drop)
+    if_exists(repeat(&object, reserved().remove()).await).map(drop)
 }

@@ -28,7 +28,7 @@ impl Images {
         self.enter_trash(image.id().to_owned(), delay).await
     }
 
-    async fn enter_trash(&self, id: String, delay: Duration) -> Result<String> {
+    pub(super) async fn enter_trash(&self, id: String, delay: Duration) -> Result<String> {
         let deleted_ms = self.pool.cluster().time().await?.now_ms();
         let expires_ms = deleted_ms.saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
         self.directory().change(&DirectoryChange::Trash { id: id.clone(), deleted_ms, expires_ms }).await?;

@@ -4,6 +4,7 @@
 
 mod catalog;
 mod cost_laws;
+mod forbidden_pools;
 mod formats;
 mod groups;
 mod interrupted;
