@@ -9,9 +9,11 @@
 //! 1. A lease is replaced, and a leased job removed, only after its holder is fenced.
 //! 2. Only the holder of the lease changes the checkpoint and the result.
 //! 3. All times in a record are confirmed cluster time.
+//! 4. A job uses a remote only with arguments that the monitors have as well.
 //!
 //! A crash leaves a lease that expires. The next worker runs the job again, from its checkpoint.
 
+mod approval;
 mod job;
 mod meter;
 mod retention;

@@ -10,7 +10,7 @@ use protection::records::{DEADLINES_KEY, Deadline};
 use serde_json::{Value, json};
 use types::{JOBS_POOL, Release};
 
-use crate::{Definition, Event, Job};
+use crate::{Definition, Event, Job, approval::uses_remote};
 
 /// Every worker reads all records at each poll.
 const JOBS_MAX: usize = 1000;
@@ -55,7 +55,7 @@ fn no_such_job(name: &str) -> Error {
 /// The jobs of a cluster.
 #[derive(Debug, Clone)]
 pub struct Jobs {
-    cluster: Cluster,
+    pub(crate) cluster: Cluster,
 }
 
 impl Jobs {
@@ -176,8 +176,13 @@ impl Jobs {
         } else if jobs.len() >= JOBS_MAX {
             return Err(Error::full(format!("the limit of {JOBS_MAX} jobs is reached; cancel some first")));
         }
+        let taken = || Error::exists(format!("job `{name}` already exists; add --replace to change it"));
+        if jobs.iter().any(|(other, _)| other == name) {
+            return Err(taken());
+        }
+        self.approve(name, definition, None).await?;
         if !self.swap(name, Bytes::new(), Some(&job)).await? {
-            return Err(Error::exists(format!("job `{name}` already exists; add --replace to change it")));
+            return Err(taken());
         }
         jobs.push((name.to_owned(), Ok(job.clone())));
         self.publish_deadlines_of(jobs).await.map(|()| job)
@@ -195,7 +200,14 @@ impl Jobs {
 
     /// Applies an operator's event, and updates the health check.
     pub async fn control(&self, name: &str, event: Event) -> Result<Job> {
+        let is_redefined = matches!(event, Event::Redefine(_));
+        if let Event::Redefine(definition) = &event {
+            self.approve(name, definition, Some(self.get(name).await?.definition())).await?;
+        }
         let job = self.apply(name, event).await?;
+        if is_redefined && uses_remote(job.definition()) {
+            self.withdraw_approvals(name, Some(job.definition())).await?;
+        }
         self.publish_deadlines().await.map(|()| job)
     }
 
@@ -229,7 +241,11 @@ impl Jobs {
             if let Some(lease) = Job::decode(&old).ok().as_ref().and_then(Job::lease) {
                 self.cluster.blocklist(ClientId(lease.client)).await?;
             }
+            let is_approved = Job::decode(&old).is_ok_and(|job| uses_remote(job.definition()));
             if self.swap(name, old, None).await? {
+                if is_approved {
+                    self.withdraw_approvals(name, None).await?;
+                }
                 return self.publish_deadlines().await;
             }
         }

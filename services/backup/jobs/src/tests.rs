@@ -118,6 +118,61 @@ fn jobs_that_hang_do_not_hold_up_another_kind() {
 }
 
 #[test]
+fn a_record_that_an_osd_has_written_gets_no_remote() {
+    struct Remote;
+
+    #[async_trait(?Send)]
+    impl Kind for Remote {
+        fn name(&self) -> &'static str {
+            "remote"
+        }
+
+        async fn run(&self, _: &Run<'_>) -> Result<String> {
+            Ok(String::new())
+        }
+    }
+
+    testing::run(async |pool| {
+        let (cluster, jobs) = (pool.cluster(), Jobs::new(pool.cluster()));
+        let keeping = |keep: u32| Definition::new("remote", json!({ "remote": "safe", "keep": keep }), 0);
+        let records = jobs.provide_object("jobs").await?;
+        let write = async |definition| {
+            let record = Job::new(definition).encode().into();
+            records.omap_set(std::collections::BTreeMap::from([(b"job".to_vec(), record)])).await.map(drop)
+        };
+        let succeeds = async || {
+            let job = job_with(&jobs, |job| job.last_outcome().is_some()).await?;
+            Result::<_>::Ok(job.last_outcome().unwrap().is_success)
+        };
+        let limit_host = async |roles: &str| {
+            cluster.set_key_value("host/a/allowed-roles", format!(r#"{{"roles":[{roles}]}}"#)).await
+        };
+        write(keeping(9)).await?;
+        limit_host("").await?;
+        let worker = Worker::new(cluster, WorkerSettings::new("a"), vec![Box::new(Remote)]);
+        let operate = async {
+            assert!(succeeds().await?, "the job existed before the gate");
+            jobs.create("job", keeping(30), true).await?;
+            job_with(&jobs, |job| job.successes() == 2).await?;
+            for forged in [keeping(9), Definition::new("remote", json!(["safe", 1]), 0)] {
+                write(forged).await?;
+                assert!(!succeeds().await?);
+            }
+            limit_host(r#""mon""#).await?;
+            write(keeping(7)).await?;
+            assert!(succeeds().await?, "an earlier program has created the job, and every host is an administrator");
+            jobs.cancel("job").await?;
+            assert_eq!(cluster.key_value("jobs/approved/job").await?, None);
+            Ok(())
+        };
+        tokio::select! {
+            outcome = Box::pin(worker.run(pending())) => panic!("the worker ended: {outcome:?}"),
+            outcome = Box::pin(operate) => outcome,
+        }
+    });
+}
+
+#[test]
 fn a_repeated_job_can_conclude() {
     testing::run(async |pool| {
         let jobs = create(pool.cluster(), "conclude", Some(1000)).await?;

@@ -204,7 +204,13 @@ impl Worker {
     }
 
     async fn publish(&self) -> Infallible {
+        let mut has_adopted = false;
         loop {
+            if !has_adopted {
+                let adopted = self.jobs.adopt().await;
+                has_adopted =
+                    adopted.inspect_err(|error| tracing::warn!(%error, "cannot approve the jobs")) == Ok(true);
+            }
             if let Err(error) = self.jobs.publish_deadlines().await {
                 tracing::warn!(%error, "cannot publish the deadlines of the jobs");
             }
@@ -302,8 +308,12 @@ impl Worker {
             (Meter::new(job.definition().bytes_per_second), job.occurrence(self.jobs.now_ms().await?));
         let run = Run { jobs: &self.jobs, name, job, cluster, meter, occurrence };
         let mut counted = 0;
+        let work = async {
+            self.jobs.check_approved(name, run.job.definition()).await?;
+            kind.run(&run).await
+        };
         let outcome = tokio::select! {
-            result = kind.run(&run) => Ok(Some(result)),
+            result = work => Ok(Some(result)),
             ended = self.renew(&run, &mut counted) => ended.map(|()| None),
             _ = stopped.wait_for(|stopped| *stopped) => Ok(None),
         };
