@@ -1,5 +1,6 @@
 //! Layer 4: what the monitors store about hosts, and the changes that concern the whole cluster.
 
+pub(crate) mod allowed_roles;
 pub(crate) mod disruption;
 pub(crate) mod drain;
 pub(crate) mod floating_address;

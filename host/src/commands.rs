@@ -5,6 +5,7 @@ pub(crate) mod default_roles;
 pub(crate) mod disks;
 pub(crate) mod operations;
 pub(crate) mod options;
+mod role_changes;
 pub(crate) mod server;
 pub(crate) mod setup;
 pub(crate) mod started;

@@ -11,7 +11,7 @@ use cli_text::figures::{self, Side};
 use client::{Cluster, Config, Options};
 use local::{
     Progress,
-    hosts::{self, Host},
+    hosts::{self, Host, HostRole},
 };
 use serde_json::json;
 use types::{Error, ErrorKind};
@@ -90,7 +90,7 @@ pub fn host(arguments: &fleet::Host) -> ExitCode {
             }
             HostVerb::Ls => {
                 let hosts = hosts::list_hosts(cluster).await?;
-                let header = ["HOST", "ADDRESS", "STATE", "VERSION", "MEMORY", "DAEMONS"];
+                let header = ["HOST", "ADDRESS", "STATE", "VERSION", "MEMORY", "ALLOWED", "DAEMONS"];
                 return Ok(console.show(|| table(header, hosts.iter().map(host_row)), || json!(hosts))?);
             }
             HostVerb::Run { .. } | HostVerb::Exec { .. } | HostVerb::SetAddress(_) | HostVerb::Options(_) => {
@@ -122,7 +122,7 @@ fn run_agent(data: &Path) -> Result<()> {
     })
 }
 
-fn host_row(host: &Host) -> [String; 6] {
+fn host_row(host: &Host) -> [String; 7] {
     let status = &host.status;
     let silence = telemetry::clock::wall_clock_milliseconds().saturating_sub(status.reported_ms) / 1000;
     let limit = SILENT_AFTER_SECONDS + if status.reports_hourly { 3600 } else { 0 };
@@ -135,7 +135,9 @@ fn host_row(host: &Host) -> [String; 6] {
     });
     let (address, state) = (status.address.ip().to_string(), format!("{}{note}", host.request.state));
     let memory = status.memory_bytes.map_or_else(|| "-".to_owned(), types::format_size);
-    [host.name.clone(), address, state, status.version.clone(), memory, daemons.collect::<Vec<_>>().join(", ")]
+    let roles = &host.allowed_roles;
+    let allowed = if roles.contains(&HostRole::Mon) { "all".to_owned() } else { HostRole::list(roles) };
+    [host.name.clone(), address, state, status.version.clone(), memory, allowed, daemons.collect::<Vec<_>>().join(", ")]
 }
 
 /// Runs `ika device`.

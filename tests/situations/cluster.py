@@ -105,7 +105,8 @@ class Cluster:
         # A gateway would create these pools with more PGs, which cost CPU time.
         for pool in ".s3.meta", ".s3.index", ".s3.data":
             self.create_pool(pool, "rgw")
-        in_parallel("assign roles", lambda host: self.join(host, f"--role {ROLES[host.name]}"), self.osd_hosts)
+        roles = f"--token {token} --role"
+        in_parallel("assign roles", lambda host: self.join(host, f"{roles} {ROLES[host.name]}"), self.osd_hosts)
         until("three monitors vote", lambda: self.attempt("mon ok-to-stop a").returncode == 0)
         until("the balancer is off", lambda: self.attempt("balancer off").returncode == 0)
         self.run("osd erasure-code-profile set two-and-two k=2 m=2 crush-failure-domain=host")

@@ -50,6 +50,10 @@ pub(crate) async fn publish_key(cluster: &Cluster, server: &Daemon) -> Result<()
     Ok(cluster.set_key_value(&key_name(server), provide_server_key(cluster, server).await?).await?)
 }
 
+pub(crate) async fn is_key_published(cluster: &Cluster, server: &Daemon) -> Result<bool> {
+    Ok(cluster.key_value(&key_name(server)).await?.is_some())
+}
+
 /// The agent's part.
 pub(crate) async fn fetch_key(folder: &Folder, cluster: &Cluster, server: &Daemon) -> Result<()> {
     let key = cluster.key_value(&key_name(server)).await?;

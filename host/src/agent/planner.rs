@@ -13,7 +13,7 @@ use types::{Release, Time};
 
 use super::{
     changes::FALLBACK_INTERVAL,
-    client_daemons::publish_key,
+    client_daemons::{is_key_published, publish_key},
     connection::check_own_address,
     duties::{Agent, SYNC_INTERVAL},
     roles::SERVING_REPORT_INTERVAL,
@@ -105,9 +105,14 @@ async fn assign_roles(cluster: &Cluster, silences: &mut Silences) -> Result<Opti
         hosts.iter().zip(&silences).map(|(host, silence)| site_of(cluster, host, kind, *silence)).collect();
     let planned = plan_roles(&hosts, &sites);
     for ((host, roles), stored) in hosts.iter_mut().zip(planned).zip(stored) {
-        let added = roles.difference(&stored.roles).filter(|role| role.is_explicit());
-        for server in added.filter_map(|role| service(*role, &host.name)).collect::<Vec<_>>() {
-            publish_key(cluster, &server).await?;
+        // A host may have lost a role and its key, and regained the role, between two rounds.
+        let has_lost_keys = host.limits.as_ref().is_some_and(|limits| limits.revocations > 0);
+        for role in roles.iter().filter(|role| role.is_explicit()) {
+            if let Some(server) = service(*role, &host.name)
+                && (!stored.roles.contains(role) || (has_lost_keys && !is_key_published(cluster, &server).await?))
+            {
+                publish_key(cluster, &server).await?;
+            }
         }
         host.assignment = Assignment { roles };
         // `ika join` waits for the record, also on a host that gets no role.

@@ -23,6 +23,7 @@ use super::{
 };
 use crate::{
     cluster::{
+        allowed_roles::AllowedRoles,
         quorum::quorum_is_in_map,
         records::{Assignment, DaemonStatus, FailoverStatus, HostStatus, Record, Request, monitor_at, send_request},
     },
@@ -75,7 +76,7 @@ pub(super) async fn synchronize(
     let mut duty = agent.duty("synchronize with the monitors", SYNC_INTERVAL);
     let mut applying = Repeating::new("apply the host's roles", SYNC_INTERVAL);
     let mut reported: Option<(HostStatus, Time)> = None;
-    let data = agent.directory();
+    let (data, mut revocations) = (agent.directory(), 0);
     loop {
         duty.tick().await;
         // Returns the time until the next step, if one is due without a change.
@@ -101,7 +102,11 @@ pub(super) async fn synchronize(
                     return Ok(Some(Duration::ZERO));
                 }
             }
-            let applied = applying.finish(apply(&folder, agent.program(), &cluster, &request).await);
+            let applied = async {
+                apply(&folder, agent.program(), &cluster, &request).await?;
+                replace_revoked_keys(data, &cluster, &mut revocations).await
+            };
+            let applied = applying.finish(applied.await);
             let folder = Folder::snapshot(data)?;
             let now_ms = clock.now().now_ms();
             let status = status(&folder, agent, request.number, &failover.borrow(), &verdicts.borrow(), now_ms)?;
@@ -196,6 +201,28 @@ async fn apply_monitor_addresses(seen: &Folder, cluster: &Cluster) -> Result<()>
     daemons(&folder).iter().try_for_each(|daemon| prepare_daemon(&folder, daemon))
 }
 
+async fn fetch_keys(folder: &Folder, cluster: &Cluster, roles: &BTreeSet<HostRole>) -> Result<()> {
+    for daemon in roles.iter().filter_map(|role| service(*role, folder.host_name())) {
+        match daemon.role {
+            Role::Nbd | Role::Nfs => fetch_key(folder, cluster, &daemon).await?,
+            _ => enroll(folder, cluster, &daemon).await?,
+        }
+    }
+    Ok(())
+}
+
+/// Fetches the keys of the host's services again if the monitors have revoked any since `handled`. The agent may have
+/// missed the time in which the host lacked a role.
+async fn replace_revoked_keys(data: &Path, cluster: &Cluster, handled: &mut u64) -> Result<()> {
+    let folder = Folder::snapshot(data)?;
+    let Some(allowed) = AllowedRoles::load(cluster, folder.host_name()).await? else { return Ok(()) };
+    if allowed.revocations != *handled {
+        fetch_keys(&folder, cluster, &(&managed(&folder)?.services & &allowed.roles)).await?;
+        *handled = allowed.revocations;
+    }
+    Ok(())
+}
+
 pub(crate) async fn apply_services(
     seen: &Folder,
     cluster: &Cluster,
@@ -206,12 +233,7 @@ pub(crate) async fn apply_services(
         return Ok(());
     }
     let host = seen.host_name();
-    for daemon in services.difference(before).filter_map(|role| service(*role, host)) {
-        match daemon.role {
-            Role::Nbd | Role::Nfs => fetch_key(seen, cluster, &daemon).await?,
-            _ => enroll(seen, cluster, &daemon).await?,
-        }
-    }
+    fetch_keys(seen, cluster, &(&services - before)).await?;
     let dropped: Vec<Daemon> = before.difference(&services).filter_map(|role| service(*role, host)).collect();
     let mut folder = Folder::open(seen.path())?;
     stop_selected(&folder, |name| dropped.iter().any(|daemon| daemon.name == name)).await?;

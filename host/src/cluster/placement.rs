@@ -1,5 +1,7 @@
 //! Decides which hosts run monitors, managers, gateways and metadata servers. A pure function of the host records.
 //!
+//! A host gets only roles that the monitors allow it.
+//!
 //! A host keeps a role until the operator drains the host or changes its `--role`, or until the role can be spread over
 //! more racks or rooms. The roles of a lost host move to spare hosts, except for its monitor: that one may be running
 //! behind a network partition, so only the operator replaces it.
@@ -46,8 +48,9 @@ pub(crate) fn plan_roles(hosts: &[Host], sites: &[Site]) -> Vec<BTreeSet<HostRol
         }
         spread_over_domains(hosts, sites, count, &mut chosen, spare);
         if chosen.is_empty() && matches!(role, HostRole::Mon | HostRole::Mgr) {
-            // A cluster cannot work without these, so the last one stays.
-            chosen.extend((0..hosts.len()).find(holds));
+            // A cluster cannot work without these, so the last one stays. A manager needs its key for that.
+            let may_keep = |index: &usize| role == HostRole::Mon || hosts[*index].allowed_roles.contains(&role);
+            chosen.extend((0..hosts.len()).filter(holds).find(may_keep));
         }
         for index in chosen {
             planned[index].insert(role);
@@ -80,7 +83,28 @@ fn spread_over_domains(hosts: &[Host], sites: &[Site], count: usize, chosen: &mu
     }
 }
 
+/// The roles that are missing because hosts may not run them. `hosts` have their planned assignments.
+pub(crate) fn unplaced_roles(hosts: &[Host], has_volumes: bool) -> Vec<String> {
+    let mut lines = Vec::new();
+    for role in HostRole::ALL.into_iter().filter(|role| *role != HostRole::Mon) {
+        let barred = hosts.iter().filter(|host| is_willing(host, role) && !host.allowed_roles.contains(&role));
+        let (chosen, automatic): (Vec<&Host>, Vec<&Host>) = barred.partition(|host| host.status.roles.is_some());
+        lines.extend(chosen.iter().map(|host| format!("host {} has chosen {role}, but may not run it", host.name)));
+        let placed = hosts.iter().filter(|host| host.assignment.roles.contains(&role)).count();
+        let count = wanted(role, placed + automatic.len()).min(placed + automatic.len());
+        if placed < count && (role != HostRole::Mds || has_volumes) {
+            let names: Vec<&str> = automatic.iter().map(|host| host.name.as_str()).collect();
+            lines.push(format!("{role} is on {placed} of {count} hosts; these may not run it: {}", names.join(", ")));
+        }
+    }
+    lines
+}
+
 fn is_eligible(host: &Host, role: HostRole) -> bool {
+    is_willing(host, role) && host.allowed_roles.contains(&role)
+}
+
+fn is_willing(host: &Host, role: HostRole) -> bool {
     matches!(host.request.state, HostState::Active | HostState::Maintenance)
         && host.status.roles.as_ref().map_or(!role.is_explicit(), |roles| roles.contains(&role))
         && (role != HostRole::Mon || host.status.has_cluster_key)
@@ -136,6 +160,20 @@ mod tests {
         hosts[2].status.roles = Some([HostRole::S3].into());
         hosts[3].status.has_cluster_key = false;
         assert_eq!(settle(&mut hosts), ["mon,mgr,s3,mds", "", "s3", "mgr,s3,mds"]);
+    }
+
+    #[test]
+    fn roles_go_only_to_hosts_that_may_run_them() {
+        let mut hosts = [host("a"), host("b"), host("c")];
+        hosts[1].allowed_roles = [HostRole::S3].into();
+        hosts[2].allowed_roles.clear();
+        hosts[2].status.roles = Some([HostRole::Mon, HostRole::Nbd].into());
+        assert_eq!(settle(&mut hosts), ["mon,mgr,s3,mds", "s3", ""]);
+        let lines = ["mgr is on 1 of 2 hosts; these may not run it: b", "host c has chosen nbd, but may not run it"];
+        assert_eq!(unplaced_roles(&hosts, false), lines);
+        assert_eq!(unplaced_roles(&hosts, true).len(), 3);
+        hosts[1].status.roles = Some([HostRole::S3].into());
+        assert!(unplaced_roles(&hosts[..2], true).is_empty());
     }
 
     #[test]

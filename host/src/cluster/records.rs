@@ -5,6 +5,7 @@
 //! | `host/HOST/status` | the host's agent | [`HostStatus`] |
 //! | `host/HOST/request` | the operator's commands | [`Request`] |
 //! | `host/HOST/assignment` | the planner | [`Assignment`] |
+//! | `host/HOST/allowed-roles` | the monitors | [`AllowedRoles`] |
 //! | `host/HOST/nbd-key`, `nfs-key` | the planner | the key of the host's NBD or NFS server |
 //! | `hosts/floating-address` | the operator's commands | [`FloatingAddress`](crate::directory::mode::FloatingAddress) |
 //! | `host-planner/summary` | the planner | [`Summary`](super::summary::Summary) |
@@ -19,7 +20,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail};
-use client::{Cluster, Error};
+use client::{Cluster, Error, ErrorKind};
 use protection::{
     DiskUse,
     records::hosts::{HOST_PREFIX, REQUEST_RECORD, STATUS_RECORD},
@@ -27,6 +28,7 @@ use protection::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use types::OsdId;
 
+use super::allowed_roles::AllowedRoles;
 use crate::{
     directory::mode::{HostRole, HostState},
     system::{monitor_commands::command, smart::Smart},
@@ -153,6 +155,11 @@ pub struct Host {
     pub request: Request,
     /// The planner's choice.
     pub assignment: Assignment,
+    /// The roles that the host may run, whatever it reports.
+    pub allowed_roles: BTreeSet<HostRole>,
+    /// The record behind `allowed_roles`, if the monitors have one.
+    #[serde(skip)]
+    pub(crate) limits: Option<AllowedRoles>,
 }
 
 impl Host {
@@ -166,13 +173,19 @@ impl Host {
         let (map, first) = (cluster.map(), self.monitor(cluster));
         let is_own =
             |name: &&String| first.as_ref() == Some(*name) || self.status.daemons.contains_key(&format!("mon.{name}"));
-        map.monitors.values().map(|monitor| &monitor.name).filter(is_own).cloned().collect()
+        let names = map.monitors.values().map(|monitor| &monitor.name);
+        names.filter(is_own).filter(|name| self.may_have_monitor(name)).cloned().collect()
+    }
+
+    fn may_have_monitor(&self, name: &str) -> bool {
+        self.limits.as_ref().is_none_or(|limits| limits.may_have_monitor(name))
     }
 
     /// The name of the host's monitor in the cluster map.
     pub(crate) fn monitor(&self, cluster: &Cluster) -> Option<String> {
         let is_in_map = |name: &String| cluster.map().monitors.values().any(|monitor| monitor.name == *name);
-        self.status.monitor.clone().filter(is_in_map).or_else(|| monitor_at(cluster, self.status.address))
+        let claimed = self.status.monitor.clone().filter(is_in_map);
+        claimed.or_else(|| monitor_at(cluster, self.status.address)).filter(|name| self.may_have_monitor(name))
     }
 }
 
@@ -219,23 +232,30 @@ pub(crate) async fn load_host(cluster: &Cluster, name: &str) -> Result<Host> {
     };
     let request = Request::load(cluster, name).await?.unwrap_or_default();
     let assignment = Assignment::load(cluster, name).await?.unwrap_or_default();
-    Ok(Host { name: name.to_owned(), status, request, assignment })
+    let limits = AllowedRoles::load(cluster, name).await?;
+    let allowed_roles =
+        limits.as_ref().map_or_else(|| AllowedRoles::unlimited(status.has_cluster_key), |limits| limits.roles.clone());
+    Ok(Host { name: name.to_owned(), status, request, assignment, allowed_roles, limits })
 }
 
 pub(crate) async fn list_keys(cluster: &Cluster) -> Result<Vec<String>> {
     Ok(serde_json::from_value(command(cluster, "config-key ls", &[]).await?)?)
 }
 
+/// Whether a record is not JSON of its type, or not even text.
+fn is_invalid_record(error: &anyhow::Error) -> bool {
+    error.is::<serde_json::Error>() || error.downcast_ref::<Error>().is_some_and(|it| it.kind == ErrorKind::Damaged)
+}
+
 /// The managed hosts, by name. A host with an invalid record is logged and omitted, so that it cannot block the others.
 pub async fn list_hosts(cluster: &Cluster) -> Result<Vec<Host>> {
     let keys = list_keys(cluster).await?;
     let mut hosts = Vec::new();
-    for name in
-        keys.iter().filter_map(|key| key.strip_prefix(HOST_PREFIX)?.strip_suffix(STATUS_RECORD)?.strip_suffix('/'))
-    {
+    let records = keys.iter().filter_map(|key| key.strip_prefix(HOST_PREFIX)?.split_once('/'));
+    for (name, _) in records.filter(|(_, record)| *record == STATUS_RECORD) {
         match load_host(cluster, name).await {
             Ok(host) => hosts.push(host),
-            Err(error) if error.is::<serde_json::Error>() => tracing::warn!("ignoring host {name}: {error:#}"),
+            Err(error) if is_invalid_record(&error) => tracing::warn!("ignoring host {name}: {error:#}"),
             Err(error) => return Err(error),
         }
     }
@@ -306,7 +326,8 @@ pub(crate) mod tests {
     /// An active host without daemons that leaves its roles to the planner.
     pub fn host(name: &str) -> Host {
         let status = HostStatus { roles: None, daemons: BTreeMap::new(), ..serde_json::from_str(STATUS).unwrap() };
-        Host { name: name.to_owned(), status, request: Request::default(), assignment: Assignment::default() }
+        let (request, assignment, limits) = Default::default();
+        Host { name: name.to_owned(), status, request, assignment, allowed_roles: HostRole::ALL.into(), limits }
     }
 
     #[test]

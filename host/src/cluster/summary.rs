@@ -3,11 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context, Result};
-use client::Cluster;
+use client::{Cluster, mds::FsMap};
 use protection::records::hosts::SUMMARY_KEY;
 use serde::{Deserialize, Serialize};
 
-use super::{floating_address::floating_address, records::Host};
+use super::{floating_address::floating_address, placement::unplaced_roles, records::Host};
 use crate::{
     directory::mode::{FloatingAddress, HostRole},
     system::smart::SmartState,
@@ -35,7 +35,7 @@ pub struct Summary {
 
 impl Summary {
     /// `silences` says for how long each host has not reported.
-    fn of(hosts: &[Host], silences: &[Duration], floating_address: Option<FloatingAddress>) -> Self {
+    fn of(hosts: &[Host], silences: &[Duration], floating_address: Option<FloatingAddress>, has_volumes: bool) -> Self {
         let mut current: Vec<(&Host, &Duration)> = hosts.iter().zip(silences).collect();
         current.retain(|(_, silence)| **silence <= SERVING_SILENCE_MAX);
         current.sort_by_key(|(_, silence)| **silence);
@@ -49,6 +49,7 @@ impl Summary {
         let checks = [
             ("DEVICE_HEALTH", hosts.iter().flat_map(disk_problems).collect()),
             ("FLOATING_ADDRESS", address.map_or_else(Vec::new, |_| address_problems(hosts, &holders, nfs_host))),
+            ("HOST_ROLES_UNPLACED", unplaced_roles(hosts, has_volumes)),
             ("MON_BACKUP_BEHIND", hosts.iter().flat_map(backup_problems).collect()),
             ("NFS_SERVER_DOWN", standbys.map(|host| format!("nfs.{} is not active", host.name)).collect()),
             ("TLS_CERTIFICATE", hosts.iter().flat_map(certificate_problems).collect()),
@@ -109,7 +110,8 @@ fn address_problems(hosts: &[Host], holders: &[&Host], nfs_host: Option<&Host>) 
 
 /// Stores the summary if it has changed.
 pub(crate) async fn publish_summary(cluster: &Cluster, hosts: &[Host], silences: &[Duration]) -> Result<()> {
-    let summary = Summary::of(hosts, silences, floating_address(cluster).await?);
+    let has_volumes = FsMap::of(cluster.map().map()).is_ok_and(|file_systems| !file_systems.volumes.is_empty());
+    let summary = Summary::of(hosts, silences, floating_address(cluster).await?, has_volumes);
     let (text, stored) = (serde_json::to_string(&summary)?, cluster.key_value(SUMMARY_KEY).await?);
     if stored.map_or(summary != Summary::default(), |stored| stored != text) {
         cluster.set_key_value(SUMMARY_KEY, text).await.with_context(|| format!("set {SUMMARY_KEY}"))?;
@@ -128,7 +130,7 @@ mod tests {
     fn a_backup_that_is_behind_is_named() {
         let mut hosts = [host("a")];
         hosts[0].status.backups_behind = vec!["/disk3".to_owned()];
-        let checks = Summary::of(&hosts, &[Duration::ZERO], None).checks;
+        let checks = Summary::of(&hosts, &[Duration::ZERO], None, false).checks;
         assert_eq!(checks["MON_BACKUP_BEHIND"], ["/disk3 on host a fails or hangs"]);
     }
 
@@ -150,7 +152,7 @@ mod tests {
         }
         hosts[0].status.failover.serves_nfs = true;
         let checks = |seconds: [u64; 2]| {
-            let summary = Summary::of(&hosts, &seconds.map(Duration::from_secs), Some(floating));
+            let summary = Summary::of(&hosts, &seconds.map(Duration::from_secs), Some(floating), false);
             summary.checks.into_values().flatten().collect::<Vec<_>>()
         };
         assert!(checks([25, 26]).is_empty());

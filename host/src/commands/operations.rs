@@ -11,6 +11,7 @@ use types::{OsdId, Release};
 use crate::{
     agent::client_daemons::revoke_keys,
     cluster::{
+        allowed_roles::AllowedRoles,
         disruption::request_stop,
         drain::{Drain, check_capacity, check_placement_without},
         maintenance::{Obstacle, obstacle_to_stopping, set_noout, wait_until},
@@ -235,7 +236,7 @@ pub async fn remove_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Re
         Err(error) if error.kind == ErrorKind::NotFound => {}
         reply => drop(reply?),
     }
-    for key in [HostStatus::key(name), Assignment::key(name), Request::key(name)] {
+    for key in [HostStatus::key(name), Assignment::key(name), Request::key(name), AllowedRoles::key(name)] {
         command(cluster, "config-key rm", &[("key", &key)]).await?;
     }
     Ok(host.status.has_cluster_key)

@@ -13,9 +13,13 @@ use platform::random_bytes;
 use telemetry::clock::boot_clock_now;
 use types::{ClusterId, Uuid};
 
+use super::role_changes::{give_up_other_roles, obtain_roles};
 use crate::{
     agent::cluster_key,
-    cluster::records::{Assignment, CLUSTER_KEY, HostStatus, Record, Request, monitor_at},
+    cluster::{
+        allowed_roles::check_token,
+        records::{Assignment, CLUSTER_KEY, HostStatus, Record, Request, monitor_at},
+    },
     daemons::{
         keys::{connect_as_host, enroll_host, has_host_key},
         launch::{Launched, Launcher, Progress, READY_TIMEOUT, Report},
@@ -181,6 +185,7 @@ pub async fn join(options: JoinOptions, more: &HostOptions, progress: Progress<'
                 check_new_host(&options, more, listen, cluster.map().cluster, Some(&cluster.map()), &mut launcher)
                     .await?;
             let config = config_for_roles(&cluster, more.roles.as_ref()).await?;
+            check_token(&cluster, &more.roles.clone().unwrap_or_default()).await?;
             if config.key.is_none()
                 && let Some(name) = monitor_at(&cluster, SocketAddr::new(listen, managed.monitor_port))
                 && more.roles.is_none()
@@ -215,7 +220,13 @@ pub async fn join(options: JoinOptions, more: &HostOptions, progress: Progress<'
         }
     }
     start_monitors(&mut folder, &mut launcher, 0).await?;
-    start_host(folder, options.clone(), &more.storage, &mut launcher).await.map(Some)
+    let set_up = start_host(folder, options.clone(), &more.storage, &mut launcher).await?;
+    if (more.roles.is_some() || more.automatic_roles)
+        && let Err(error) = give_up_other_roles(&Folder::snapshot(&set_up.directory)?).await
+    {
+        launcher.say(&format!("warning: host {} may still run its former roles: {error:#}", set_up.host));
+    }
+    Ok(Some(set_up))
 }
 
 /// Only a host that may run a monitor fetches the cluster key.
@@ -257,6 +268,9 @@ async fn open_existing(
     }
     for option in ignored_options(more, host, &before, &seen.topology()) {
         launcher.say(&format!("warning: {option} applies only to a new host; host {host} keeps its present value"));
+    }
+    if more.roles.is_some() || more.automatic_roles {
+        obtain_roles(&seen, options, more.roles.as_ref(), more.dry_run, launcher).await?;
     }
     if more.dry_run {
         let plan = JoinPlan::make_with(options.clone(), &more.storage).await?;

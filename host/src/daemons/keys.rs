@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, Result};
 use client::{Cluster, Config, ErrorKind};
 use replies::auth::{Entity, KeyStatus};
-use types::{EntityKind, EntityName, OsdId};
+use types::{EntityKind, EntityName, OsdId, Release};
 
 use super::{
     confinement::{entity, keyring_path, store_key},
@@ -20,11 +20,14 @@ use super::{
 use crate::{
     directory::{
         folder::Folder,
-        mode::{Keys, Mode},
+        mode::{HostRole, Keys, Mode},
         ownership::check_owner,
         plan::{Daemon, Role},
     },
-    system::monitor_commands::{connect, query},
+    system::{
+        files::write_private,
+        monitor_commands::{connect, query},
+    },
 };
 
 /// Whether the monitors refuse the cluster key from an OSD. Earlier releases lack `auth status` and accept the key.
@@ -98,6 +101,12 @@ pub(crate) async fn revoke_key(folder: &Folder, admin: &Cluster, daemon: &Daemon
 
 /// Returns the key of an NBD or NFS server, which is created if it does not exist.
 pub(crate) async fn provide_server_key(admin: &Cluster, server: &Daemon) -> Result<String> {
+    let [monitors, osds] = server_capabilities(server);
+    provide_key(admin, &format!("client.{}", server.name), &["mon", &monitors, "osd", &osds]).await
+}
+
+/// On the monitors and on the OSDs.
+fn server_capabilities(server: &Daemon) -> [String; 2] {
     let entity = format!("client.{}", server.name);
     // An NFS server reads the keys of the exports, and hands its own to Ganesha for the client records.
     let nfs = format!(
@@ -106,11 +115,10 @@ pub(crate) async fn provide_server_key(admin: &Cluster, server: &Daemon) -> Resu
          allow command \"auth get-key\" with entity={entity}, \
          allow command \"osd pool create\" with pool=.nfs, allow command \"osd pool application enable\" with pool=.nfs"
     );
-    let capabilities = match server.role {
-        Role::Nfs => ["mon", &nfs, "osd", "allow rw pool=.nfs"],
-        _ => ["mon", "profile rbd", "osd", "profile rbd"],
-    };
-    provide_key(admin, &entity, &capabilities).await
+    match server.role {
+        Role::Nfs => [nfs, "allow rw pool=.nfs".to_owned()],
+        _ => ["profile rbd"; 2].map(str::to_owned),
+    }
 }
 
 /// Completes the configuration of an OSD, a manager or a metadata server that an operator starts by hand with the
@@ -172,8 +180,27 @@ pub(crate) fn monitor_config(folder: &Folder, id: &str) -> Config {
     Config { name: EntityName::new(EntityKind::Mon, id), keyring: Some(monitor_keyring(folder, id)), ..folder.config() }
 }
 
+/// Fetches the host's key. From release 7 on, this also fixes the roles that the host may run.
 pub(crate) async fn enroll_host(folder: &Folder, cluster: &Cluster) -> Result<()> {
-    let host = folder.host_name();
-    let enrolled = cluster.enroll(&host_entity(folder), host, folder.path()).await;
-    enrolled.map(drop).with_context(|| format!("get a key for host {host}; if that name is taken, use --host"))
+    let (host, entity) = (folder.host_name(), host_entity(folder).to_string());
+    let roles = match folder.managed() {
+        _ if folder.config().key.is_some() => HostRole::Mon.to_string(),
+        Some(managed) => managed.roles.as_ref().map_or_else(|| "auto".to_owned(), HostRole::list),
+        None => "osd".to_owned(),
+    };
+    let mut arguments = vec![("entity", entity.as_str()), ("host", host)];
+    arguments.extend(cluster.map().daemons_support(Release::SEVENTH).then_some(("roles", roles.as_str())));
+    let failed = || format!("get a key for host {host}; if that name is taken, use --host");
+    let [Entity { key, .. }]: [Entity; 1] = query(cluster, "auth enroll", &arguments).await.with_context(failed)?;
+    write_private(folder.path(), &format!("{entity}.keyring"), format!("[{entity}]\n\tkey = {key}\n"))
+}
+
+#[cfg(test)]
+#[test]
+fn the_table_of_permissions_has_the_capabilities_of_the_servers() {
+    let table = include_str!("../../../mon/state/tests/permissions.txt");
+    for role in [Role::Nbd, Role::Nfs] {
+        let [monitors, osds] = server_capabilities(&Daemon::new(role, "other"));
+        assert!(table.contains(&format!("caps {}: mon '{monitors}' osd '{osds}'\n", role.name())));
+    }
 }

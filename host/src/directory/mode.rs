@@ -190,6 +190,15 @@ pub enum HostRole {
 impl HostRole {
     pub(crate) const ALL: [Self; 6] = [Self::Mon, Self::Mgr, Self::S3, Self::Mds, Self::Nbd, Self::Nfs];
 
+    /// A set of roles as `--role` takes it.
+    pub fn list(roles: &BTreeSet<Self>) -> String {
+        if roles.is_empty() {
+            "osd".to_owned()
+        } else {
+            roles.iter().map(Self::to_string).collect::<Vec<_>>().join(",")
+        }
+    }
+
     /// Whether only `--role` assigns the role. The planner creates the key of such a daemon.
     pub(crate) fn is_explicit(self) -> bool {
         matches!(self, Self::Nbd | Self::Nfs)

@@ -368,10 +368,12 @@ pub(crate) async fn connect_with_token(options: &JoinOptions) -> Result<Cluster>
     let Some(token) = &options.token else {
         bail!("a join token is required: create one with `ika auth join-token`, and pass it with --token-file");
     };
-    if options.monitors.is_empty() {
-        bail!("--mon is required: `ika mon dump` lists the monitor addresses");
-    }
-    connect(&Config::from_token(token, options.monitors.clone()), REPLY_TIMEOUT).await.map_err(|error| {
+    let monitors = match options.monitors.is_empty() {
+        false => options.monitors.clone(),
+        true if options.data.join("ika.toml").exists() => Folder::snapshot(&options.data)?.config().monitors,
+        true => bail!("--mon is required: `ika mon dump` lists the monitor addresses"),
+    };
+    connect(&Config::from_token(token, monitors), REPLY_TIMEOUT).await.map_err(|error| {
         let advice = match error.kind {
             ErrorKind::Denied => {
                 "the monitors rejected the token: it has expired, was revoked, or belongs to another cluster; \

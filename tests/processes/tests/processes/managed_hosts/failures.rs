@@ -103,3 +103,39 @@ fn hosts_keep_working_when_keys_are_rotated() -> Result<()> {
         fleet.wait_for_quorum(2).await
     })
 }
+
+#[test]
+fn a_host_runs_only_the_roles_that_it_was_given() -> Result<()> {
+    test_in_own_network("managed_hosts::failures::a_host_runs_only_the_roles_that_it_was_given", 2, async {
+        let fleet = Fleet::empty()?;
+        fleet.add_diskless(0, "mon,mgr")?;
+        let (first, data) = (fleet.hosts.address(0), fleet.processes[1].folder.display());
+        let token =
+            |options| fleet.on_host(0, &format!("auth join-token {options}")).map(|text| text.trim().to_owned());
+        let join = |options: &str| fleet.on_host(1, &format!("join --host h1 --data {data} {options}"));
+        let as_host = |line| fleet.on_host(1, &format!("--name client.host.h1 {line}"));
+        let refused = |outcome: Result<String>, cause: &str| {
+            let error = outcome.err().with_context(|| format!("no refusal with `{cause}`"))?;
+            ensure!(format!("{error:#}").contains(cause), "{error:#}");
+            Ok(())
+        };
+        let narrow = format!("--mon {first} --token {}", token("--role osd")?);
+        refused(join(&format!("{narrow} --role mgr --dry-run")), "--role mgr needs a token")?;
+        join(&format!("--mon {first} --token {} --role osd", token("1h")?))?;
+        refused(as_host("auth enroll mgr.h1 h1"), "lacks the role mgr")?;
+        refused(join("--role mgr"), "may run only osd")?;
+
+        join("--role auto")?;
+        eventually("health names the host that may not run the second manager", || {
+            ensure!(fleet.on_host(0, "health detail --format json").is_ok_and(|text| text.contains("not run it: h1")));
+            Ok(())
+        })
+        .await?;
+        ensure!(join(&format!("--token {} --role mgr", token("--role mgr")?))?.contains("mgr.h1"));
+        join("--role osd")?;
+        refused(fleet.on_host(0, "auth get mgr.h1"), "does not exist")?;
+        let hosts: serde_json::Value = serde_json::from_str(&fleet.on_host(0, "host ls --format json")?)?;
+        ensure!(hosts[1]["allowed_roles"] == json!([]), "{hosts}");
+        Ok(())
+    })
+}
