@@ -72,11 +72,10 @@ impl Location {
     }
 
     pub async fn data_pool(&self, header: &Header) -> Result<Pool> {
-        let pool = match header.data_pool {
-            Some(id) => pool_by_id(self.cluster(), id).await?.namespace(&self.image.namespace),
-            None => self.pool.clone(),
-        };
-        Ok(pool.repeating_forgotten_writes())
+        match header.data_pool {
+            Some(id) => Ok(pool_by_id(self.cluster(), id).await?.namespace(&self.image.namespace)),
+            None => Ok(self.pool.clone()),
+        }
     }
 
     /// Fails unless this client may write the data objects of a new image. The probe changes nothing.
@@ -84,6 +83,9 @@ impl Location {
         if header.data_pool.is_none() {
             return Ok(());
         }
+        let data = self.data_pool(header).await?;
+        let probe = if_exists(self.data_object(&data, 0).operate(reserved().remove()).await);
+        probe.map(drop).map_err(|error| error.context(format!("use the data pool `{}`", data.name())))
     }
 
     /// `None` if the data pool has been deleted.

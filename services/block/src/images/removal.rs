@@ -7,7 +7,7 @@ use std::{
 
 use client::{
     Error, ErrorCode, ErrorKind, Object, Pool, Result, SnapshotId,
-    classes::rbd::{Change, DirectoryChange, Header, HeaderChange, METADATA_PREFIX, NAME_PREFIX, Snapshot, Stage},
+    classes::rbd::{Change, DirectoryChange, Header, METADATA_PREFIX, NAME_PREFIX, Snapshot, Stage},
 };
 
 use super::headerless;
@@ -16,7 +16,6 @@ use crate::{
     info::{check_not_migrating, is_backup_snapshot},
     location::{Location, if_exists, reserved, unless_pool_is_gone},
     object_map::{ALL_OBJECTS, ObjectMap},
-    outcomes::repeat,
     tasks::for_each,
     view::ANCESTORS_MAX,
 };
@@ -208,8 +207,7 @@ async fn remove_snapshots(location: &Location, header: &Header, is_selected: imp
         if snapshot.protected {
             location.change(&Change::Unprotect(snapshot.name.clone())).await?;
         }
-        let change = HeaderChange { change: Change::RemoveSnapshot(snapshot.name.clone()), overrides_protection: true };
-        location.submit(&change, Some(header)).await?;
+        location.change(&Change::RemoveSnapshot(snapshot.name.clone())).await?;
     }
     location.free_snapshots(&location.read().await?.0).await?;
     Ok(location.read().await?.0)
@@ -238,5 +236,5 @@ pub(super) async fn remove_objects(
 }
 
 async fn remove_object(object: Object) -> Result<()> {
-    if_exists(repeat(&object, reserved().remove()).await).map(drop)
+    if_exists(object.operate(reserved().remove()).await).map(drop)
 }
