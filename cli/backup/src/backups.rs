@@ -131,10 +131,12 @@ fn value_of(backup @ Backup { id, source, job, manifest, summary, .. }: &Backup)
         "id": id, "time": manifest.time, "source": source, "cluster": manifest.hostname, "job": job,
         "size": summary.size, "bytes_read": summary.bytes_read, "bytes_sent": summary.bytes_sent,
         "incomplete": backup.is_incomplete(), "rewritten": backup.is_rewritten(),
+        "bytes_corrected": summary.bytes_corrected,
     })
 }
 
 fn show(call: &Invocation<'_>, backups: &[&Backup]) -> Result<()> {
+    backups.iter().filter_map(|backup| backup.correction_warning()).for_each(|warning| remark(call, &warning));
     let row = |Backup { id, source, job, manifest, summary, .. }: &Backup| {
         let [size, read, sent] = [summary.size, summary.bytes_read, summary.bytes_sent].map(bytes);
         let (time, cluster) = (time(manifest.time.milliseconds()), format!("{:.8}", manifest.hostname));
@@ -167,7 +169,7 @@ async fn create(call: &Invocation<'_>, place: &Place, sources: &[Source], rate: 
     let (cluster, meter) = (call.cluster().await?, Meter::new(rate.limit));
     let remote = place.find(call).await?;
     let repository = remote.open().await?;
-    backup::own_gateway_warning(cluster, &repository).await.inspect(|warning| remark(call, warning));
+    backup::own_storage_warning(cluster, &repository).await.inspect(|warning| remark(call, warning));
     DamageReport(cluster).choose_cache(&repository).await?;
     let session = Session::begin(&repository).await?;
     let mut made = Vec::new();

@@ -40,7 +40,7 @@ pub(crate) async fn follow_backups(call: &Invocation<'_>, place: &Place, reposit
     let follow = async {
         let cluster = call.cluster().await?;
         if Schedule::list(cluster).await?.iter().any(|schedule| schedule.spec.remote == place.remote)
-            && backup::own_gateway_warning(cluster, repository).await.is_none()
+            && backup::own_storage_warning(cluster, repository).await.is_none()
         {
             backup::record_newest(cluster, repository).await?;
             backup::publish_coverage(cluster).await?;
@@ -79,7 +79,7 @@ async fn read_backups(call: &Invocation<'_>, schedules: &[Schedule]) -> Result<V
     for name in schedules.iter().map(|schedule| &schedule.spec.remote).collect::<BTreeSet<_>>() {
         let read = async {
             let repository = Remotes(cluster).get(name).await?.open().await?;
-            if let Some(warning) = backup::own_gateway_warning(cluster, &repository).await {
+            if let Some(warning) = backup::own_storage_warning(cluster, &repository).await {
                 remark(call, &warning);
                 return Ok(Vec::new());
             }

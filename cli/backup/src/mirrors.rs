@@ -136,6 +136,7 @@ impl From<RuleStatus> for Row {
             name: format!("bucket:{}", rule.bucket),
             role: Some("source"),
             state: match rule.pending {
+                _ if rule.has_diverged => "diverged",
                 _ if rule.failed > 0 => "incomplete",
                 _ if rule.is_scanning => "scanning",
                 0 => "synced",
@@ -143,7 +144,7 @@ impl From<RuleStatus> for Row {
             },
             remote: Some(rule.destination),
             lag_ms: age.and_then(|age| age.as_millis().try_into().ok()),
-            error: rule.last_error,
+            error: rule.last_error.or(rule.problem.filter(|_| rule.has_diverged)),
             rule: Some(rule.rule),
             pending: Some(rule.pending),
             ..Self::default()

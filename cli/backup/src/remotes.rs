@@ -1,11 +1,6 @@
 //! `ika remote`, and how other commands name a repository.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    path::{Path, PathBuf, absolute},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, path::absolute, sync::Arc};
 
 use backup::{Remote, Remotes};
 use backup_repository::{Id, Repository};
@@ -52,16 +47,6 @@ pub(crate) fn remote_at(location: &str, passphrase: &str, Secrets { region, ca_f
     Ok(Remote::new(path.as_ref().and_then(|path| path.to_str()).ok_or_else(invalid)?, passphrase))
 }
 
-/// The directory with OSDs in which a location is.
-fn data_directory_around(location: &str) -> Option<PathBuf> {
-    let is_osd = |name: &str| name.strip_prefix("osd.").is_some_and(|number| number.parse::<u32>().is_ok());
-    let has_osds = |directory: &&Path| {
-        let mut entries = fs::read_dir(directory).into_iter().flatten().flatten();
-        entries.any(|entry| entry.file_name().to_str().is_some_and(is_osd))
-    };
-    fs::canonicalize(location).ok()?.ancestors().find(has_osds).map(Path::to_owned)
-}
-
 impl Place {
     /// Whether it names a repository by itself, and not a remote of the cluster.
     pub(crate) fn is_location(&self) -> bool {
@@ -86,9 +71,9 @@ impl Place {
     }
 }
 
-async fn describe_bucket(call: &Invocation<'_>, remote: &Remote) -> Result<()> {
+async fn describe_repository(call: &Invocation<'_>, remote: &Remote) -> Result<()> {
     let repository = remote.open().await?;
-    backup::own_gateway_warning(call.cluster().await?, &repository).await.inspect(|warning| remark(call, warning));
+    backup::own_storage_warning(call.cluster().await?, &repository).await.inspect(|warning| remark(call, warning));
     match repository.object_lock().await {
         Ok(Some(lock)) => {
             let days = lock.period.as_secs() / 86_400;
@@ -138,16 +123,12 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &RemoteVerb) -> Result<()> 
                 call.console
                     .remark("note: no key is stored; workers and gateways need a role in their own environment");
             }
-            if location.starts_with("s3:") && secrets.passphrase_file.is_some() {
-                describe_bucket(call, &remote).await?;
+            if secrets.passphrase_file.is_some() {
+                describe_repository(call, &remote).await?;
             }
             if is_temporary {
                 call.console
                     .remark("warning: the key is temporary, and ika does not renew it; jobs fail when it expires");
-            }
-            if let Some(directory) = data_directory_around(&location) {
-                let directory = directory.display();
-                call.console.remark(&format!("warning: the loss of {directory} takes both the data and these backups"));
             }
             let text = || match secrets.passphrase_file {
                 None => format!("Added the remote {name} at {location}."),
@@ -175,21 +156,5 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &RemoteVerb) -> Result<()> 
             let text = || format!("Removed the remote {name}. Its backups stay.");
             call.console.show(text, || json!({ "name": name }))
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_repository_beside_an_osd_is_noticed() {
-        let scratch = tempfile::tempdir().unwrap();
-        let root = scratch.path().canonicalize().unwrap();
-        for directory in ["disk/osd.3", "disk/a/backups", "other/osd.notes"] {
-            fs::create_dir_all(root.join(directory)).unwrap();
-        }
-        let around = |path: &str| data_directory_around(root.join(path).to_str().unwrap());
-        assert_eq!([around("disk/a/backups"), around("other")], [Some(root.join("disk")), None]);
     }
 }

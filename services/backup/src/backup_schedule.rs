@@ -9,7 +9,7 @@ use jobs::{Job, Kind, Retention, Run};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Backup, Catalog, DamageReport, Remotes, Session, Source, omitted_subvolumes, own_gateway_warning,
+    Backup, Catalog, DamageReport, Remotes, Session, Source, omitted_subvolumes, own_storage_warning,
     sandbox::with_remedy,
     status::record_catalog,
     verification::{PASS_MS_DEFAULT, Verification},
@@ -245,10 +245,11 @@ impl Kind for BackupJob {
         let count = if checkpoint.run.is_some() { Source::All.to_string() } else { checkpoint.done.len().to_string() };
         let (read, sent) = (run.meter().transferred(), repository.bytes_sent());
         let mut summary = format!("sources backed up: {count}; read {read} bytes, sent {sent} bytes");
-        let own_gateway = own_gateway_warning(cluster, &repository).await;
-        for warning in
-            omitted_subvolumes(cluster, &spec.sources).await?.into_iter().chain(lock_warning).chain(own_gateway.clone())
-        {
+        let own_storage = own_storage_warning(cluster, &repository).await;
+        let corrections =
+            catalog.backups.iter().filter(|it| made.contains(&it.id)).filter_map(Backup::correction_warning);
+        let warnings = omitted_subvolumes(cluster, &spec.sources).await?.into_iter().chain(corrections.take(1));
+        for warning in warnings.chain(lock_warning).chain(own_storage.clone()) {
             summary += &format!("; {warning}");
         }
         let expire = async {
@@ -286,7 +287,7 @@ impl Kind for BackupJob {
             _ => error.context("prune"),
         });
         let record = async {
-            let counted = if own_gateway.is_some() { Vec::new() } else { catalog.updated(&repository).await?.backups };
+            let counted = if own_storage.is_some() { Vec::new() } else { catalog.updated(&repository).await?.backups };
             record_catalog(cluster, &repository, counted).await?;
             DamageReport(cluster).review(&repository).await
         };

@@ -8,10 +8,12 @@ use backup_repository::Id;
 use block::{BACKUP_SNAPSHOT_PREFIX, Image, OpenOptions, is_backup_snapshot};
 use client::{Cluster, Error, Result};
 
-use crate::{Remotes, Source, Survey, findings::Findings, volume::Volume};
+use crate::{Remotes, Source, Survey, findings::Findings, objects, volume::Volume};
 
 /// A disk or a location that has had no backup for this long loses its snapshot.
 const UNUSED_MS_MAX: u64 = 60 * 86_400_000;
+/// The random digits after the time in a name, as a factor. Earlier programs accept only one 64-bit number there.
+const RANDOM_FACTOR: u64 = 1_000_000;
 /// The oldest snapshots of a repository, and the newest ones, that a backup leaves alone when it begins.
 const SPARED_AT_EACH_END: usize = 2;
 /// A source whose PGs or metadata server are down would keep the command waiting.
@@ -20,6 +22,17 @@ const SOURCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Begins the names of the snapshots that backups into a repository take. The time of the backup follows.
 pub(crate) fn prefix(repository: Id) -> String {
     format!("{BACKUP_SNAPSHOT_PREFIX}{}-", repository.short())
+}
+
+/// The name of a new snapshot: the time in milliseconds, and six random digits.
+pub(crate) fn name(repository: Id, time_ms: u64, random: u64) -> String {
+    format!("{}{time_ms}{:06}", prefix(repository), random % RANDOM_FACTOR)
+}
+
+/// When a backup took a snapshot. Before release 7, the name has no random digits.
+pub(crate) fn time_ms(name: &str) -> Option<u64> {
+    let digits = name.rsplit('-').next().filter(|_| is_backup_snapshot(name))?;
+    Some(digits.parse::<u64>().ok()? / if digits.len() > 13 { RANDOM_FACTOR } else { 1 })
 }
 
 /// The snapshots that a backup removes before it takes its own, so that killed attempts cannot use up the source's
@@ -34,15 +47,14 @@ pub(crate) fn surplus(repository: Id, names: impl Iterator<Item = String>) -> Ve
 
 /// Whether a backup took this snapshot long ago, for a repository that is not the only one of a remote.
 pub(crate) async fn is_abandoned(cluster: &Cluster, name: &str, now_ms: u64) -> Result<bool> {
-    let time_ms = name.rsplit('-').next().and_then(|time| time.parse().ok()).filter(|_| is_backup_snapshot(name));
-    if time_ms.is_none_or(|time_ms| now_ms.saturating_sub(time_ms) <= UNUSED_MS_MAX) {
+    if time_ms(name).is_none_or(|time_ms| now_ms.saturating_sub(time_ms) <= UNUSED_MS_MAX) {
         return Ok(false);
     }
     let remotes = Remotes(cluster).readable().await?;
     Ok(!remotes.iter().any(|remote| matches!(remote.repositories()[..], [only] if name.starts_with(&prefix(only)))))
 }
 
-/// Removes the snapshots that backups into these repositories have left in all images and volumes.
+/// Removes the snapshots that backups into these repositories have left in all images and volumes, and their marks.
 pub async fn remove_base_snapshots(cluster: &Cluster, repositories: &BTreeSet<Id>) -> Result<()> {
     if repositories.is_empty() {
         return Ok(());
@@ -51,6 +63,9 @@ pub async fn remove_base_snapshots(cluster: &Cluster, repositories: &BTreeSet<Id
     let Survey { sources, unlisted } = Survey::take(cluster).await?;
     let mut failures = Findings::default();
     unlisted.into_iter().for_each(|(_, error)| failures.add(error));
+    if let Err(error) = objects::remove_marks(cluster, repositories).await {
+        failures.add(error);
+    }
     for source in sources {
         match tokio::time::timeout(SOURCE_TIMEOUT, Box::pin(remove_from(cluster, &source, &goes))).await {
             Ok(Ok(())) => {}

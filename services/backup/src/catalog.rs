@@ -29,6 +29,16 @@ pub struct Summary {
     pub(crate) origin: String,
     /// The id of the snapshot that was read.
     pub(crate) snapshot: u64,
+    /// Identifies the state that was read, which the numbers above do not (decision 0710). Since release 7.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) token: Option<u64>,
+    /// The bytes of the chunks that are wrong in the preceding backup, which an earlier release has made.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub bytes_corrected: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// One backup.
@@ -72,6 +82,18 @@ impl Backup {
     /// Whether some files or objects of the source could not be read.
     pub fn is_incomplete(&self) -> bool {
         self.manifest.tags.iter().any(|tag| tag == INCOMPLETE_TAG)
+    }
+
+    /// A warning if this backup has found wrong bytes in the preceding one.
+    pub fn correction_warning(&self) -> Option<String> {
+        let (Self { id, source, .. }, bytes) = (self, self.summary.bytes_corrected);
+        (bytes > 0).then(|| {
+            format!(
+                "the last backup of {source} before {} has up to {bytes} wrong bytes, as may all backups since the \
+                 server returned to an earlier state; {0} and later backups are right",
+                id.short()
+            )
+        })
     }
 
     /// Fails if a backup that has just been made is incomplete, and names what it lacks.

@@ -62,7 +62,7 @@ pub(crate) async fn save(saver: &Saver<'_>) -> Result<Backup> {
     let jobs = Jobs::new(cluster).list().await?.into_iter();
     let jobs: BTreeMap<_, _> = jobs.map(|(name, job)| (name, job.ok().map(|job| job.definition().clone()))).collect();
     root.push(saver.save_file("jobs.json", to_json(&jobs)).await?);
-    saver.commit(root, "cluster".to_owned(), 0).await
+    saver.commit(root, "cluster".to_owned(), None).await
 }
 
 /// Adds the users of S3, with their keys and IAM accounts, and the named keys that the cluster does not have. `origin`

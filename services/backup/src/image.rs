@@ -1,16 +1,17 @@
 //! An image is the file `image.raw`, in chunks of a fixed size.
 //!
-//! A backup keeps its snapshot, so that the next one can ask which extents have changed. A mirror's secondary
-//! cannot get a snapshot, so its backup reads the newest snapshot of the mirror.
+//! A backup keeps its snapshot, so that the next one can ask which extents have changed. The snapshot's token tells it
+//! from another one with the same id. A mirror's secondary cannot get a snapshot, so its backup reads the newest
+//! snapshot of the mirror.
 
 mod leftover;
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-use backup_repository::{Node, NodeKind};
+use backup_repository::{Id, Node, NodeKind};
 use block::{
     CreateOptions, DiffOptions, Group, INCOMPLETE_KEY, INCOMPLETE_SUFFIX, Image, ImageSpec, Images, OpenOptions,
-    SnapshotKind, is_state_key, nonzero_runs,
+    SnapshotKind, SnapshotRecord, is_state_key, nonzero_runs,
 };
 use block_transfer::StagedImage;
 use client::{Cluster, Error, ErrorCode, ErrorKind, Result};
@@ -57,7 +58,7 @@ pub(crate) async fn save(saver: &Saver<'_>, spec: &ImageSpec) -> Result<Backup> 
             note_cleanup(image.snapshot_remove(&name).await);
         }
         let name = saver.snapshot_name();
-        image.snapshot_create(&name).await?;
+        image.snapshot_create_any(&name, Some(saver.token)).await?;
         let outcome = save_snapshot(saver, &image, &name).await;
         let remove_unneeded = async {
             let Ok(backup) = &outcome else { return image.snapshot_remove(&name).await };
@@ -79,39 +80,63 @@ pub(crate) async fn save(saver: &Saver<'_>, spec: &ImageSpec) -> Result<Backup> 
 async fn save_snapshot(saver: &Saver<'_>, image: &Image, name: &str) -> Result<Backup> {
     let view = image.at_snapshot(name).await?;
     let (info, id) = (view.info().await?, view.snapshot_id().expect("the view shows a snapshot"));
-    let origin = format!("image {}", image.id());
-    let previous = saver.previous(&origin, DATA).await?;
-    let layout = match &previous {
-        Some((old, _)) => Layout::following(Some(old), view.size(), CHUNK_BYTES_MIN)?,
+    let (origin, snapshots) = (format!("image {}", image.id()), image.all_snapshots().await?);
+    let with_id = |wanted: u64| snapshots.iter().find(|found| found.info.id == wanted && wanted <= id);
+    let token = with_id(id).ok_or_else(snapshot_removed)?.token;
+    let has_token = |it: &&Backup| with_id(it.summary.snapshot).is_some_and(|own| Some(own.token) == it.summary.token);
+    let proven = saver.earlier(&origin).filter(has_token).max_by_key(|backup| backup.summary.snapshot);
+    let previous = proven.or_else(|| saver.earlier(&origin).next_back());
+    let old = saver.entry_of(previous, DATA).await?;
+    let layout = match &old {
+        Some(old) => Layout::following(Some(old), view.size(), CHUNK_BYTES_MIN)?,
         None => {
             let restored = saver.namesake(DATA).await?.filter(|old| old.size <= view.size());
             Layout::following(restored.as_ref(), view.size(), CHUNK_BYTES_MIN)?
         }
     };
     saver.meter.expect(layout.size);
-    let has_snapshot = async |id| Ok::<_, Error>(image.all_snapshots().await?.iter().any(|found| found.info.id == id));
     let mut base = None;
-    if let Some((old, old_id)) = previous
-        && old_id <= id
-        && has_snapshot(old_id).await?
+    if let Some((old, backup)) = old.zip(previous)
+        && let Some(snapshot) = with_id(backup.summary.snapshot)
+        && (proven.is_some() || was_read_without_token(snapshot, backup))
     {
         // A clone that was shrunk has lost inherited data without a change of its own objects.
-        let before = image.at_snapshot_id(old_id).await?.info().await?;
-        base = (before.parent == info.parent).then_some((old, old_id));
+        let before = image.at_snapshot_id(snapshot.info.id).await?.info().await?;
+        base = (before.parent == info.parent).then_some((old, snapshot.info.id));
     }
-    let plan = plan(saver, &view, layout, base.as_ref()).await?;
-    let mut data = saver.node(DATA, NodeKind::File);
+    let mut steps = plan(saver, &view, layout, base.as_ref()).await?;
+    let mut claimed = Vec::new();
+    if proven.is_none() && base.is_some() {
+        claimed = std::mem::replace(&mut steps, plan(saver, &view, layout, None).await?);
+    }
     let read = async |offset, length| view.read(offset, length).await;
-    (data.size, data.content) = (layout.size, Some(saver.save_chunks(layout, plan, read).await?));
-    for id in base.map(|(_, id)| id).into_iter().chain([id]) {
-        has_snapshot(id).await?.then_some(()).ok_or_else(snapshot_removed)?;
+    let ids = saver.save_chunks(layout, steps, read).await?;
+    let remaining = image.all_snapshots().await?;
+    for needed in base.map(|(_, id)| id).into_iter().chain([id]).filter_map(with_id) {
+        remaining.iter().any(|found| found.token == needed.token).then_some(()).ok_or_else(snapshot_removed)?;
     }
+    saver.note_corrected(wrong_bytes(layout, &claimed, &ids));
+    let mut data = saver.node(DATA, NodeKind::File);
+    (data.size, data.content) = (layout.size, Some(ids));
     let mut metadata = image.metadata_list().await?;
     metadata.retain(|key, _| !is_state_key(key));
     let features = image.features().into_iter().map(str::to_owned).collect();
     let (version, object_size, data_pool) = (DOCUMENT_VERSION, info.object_size, info.data_pool);
     let properties = to_json(&Properties { version, object_size, data_pool, features, metadata });
-    saver.commit(vec![data, saver.save_file(PROPERTIES, properties).await?], origin, id).await
+    saver.commit(vec![data, saver.save_file(PROPERTIES, properties).await?], origin, Some((id, token))).await
+}
+
+/// Whether a backup of an earlier release has read this snapshot. That backup may have inherited wrong chunks.
+fn was_read_without_token(snapshot: &SnapshotRecord, backup: &Backup) -> bool {
+    let time_ms = backup.manifest.time.milliseconds();
+    backup.summary.token.is_none()
+        && base_snapshots::time_ms(&snapshot.info.name).map_or(snapshot.info.created_ms < time_ms, |own| own == time_ms)
+}
+
+/// The bytes of the chunks that `claimed` takes from an earlier backup, and that the image does not have.
+fn wrong_bytes(layout: Layout, claimed: &[Chunk], ids: &[Id]) -> u64 {
+    let wrong = (0..claimed.len()).filter(|at| matches!(claimed[*at], Chunk::Known(id) if id != ids[*at]));
+    wrong.map(|at| layout.bytes(at..at + 1)).map(|bytes| bytes.end - bytes.start).sum()
 }
 
 /// `base` is the last backup's file, and the id of its snapshot.

@@ -19,6 +19,7 @@
 //! 1. A backup has every file or object whole, or else names it and is tagged as incomplete. A manifest is written only
 //!    if the snapshots that were read still exist.
 //! 2. A chunk of an earlier backup is reused only if the repository still has it, and does not record it as damaged.
+//!    A number or a time shows that data is unchanged only if a token shows that the source descends from that backup.
 //! 3. A restore needs only the repository, and changes nothing that exists unless it is forced. The exception is
 //!    an unused S3 user of another cluster, which takes over the keys of the backup's user with its name.
 //! 4. A restore never writes a file that is known to have been cut, and succeeds only if it is known to be complete.
@@ -42,7 +43,7 @@ mod listing;
 mod migration_job;
 mod move_job;
 mod objects;
-mod own_gateway;
+mod own_storage;
 mod remote;
 mod restore;
 mod sandbox;
@@ -67,7 +68,7 @@ pub use last_sync::limit_to_last_syncs;
 pub use listing::list_files;
 pub use migration_job::{MigrationJob, migration_throttle};
 pub use move_job::{MoveJob, MoveReport, MoveSpec};
-pub use own_gateway::own_gateway_warning;
+pub use own_storage::own_storage_warning;
 pub use remote::{Remote, Remotes};
 pub use restore::{RestoreOptions, restore, restore_state_files};
 pub use saver::Session;

@@ -14,6 +14,7 @@
 //! 2. An object that a restore has not finished has the xattr `ika.restoring` and the modification time 1 ms.
 //!    A client's write keeps the xattr, but changes the time.
 
+mod marks;
 mod restore;
 mod save;
 mod selection;
@@ -21,6 +22,7 @@ mod selection;
 use backup_repository::{Node, Xattr};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use client::{Error, ObjectName, Result, XattrMap};
+pub(crate) use marks::remove_marks;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 pub(crate) use restore::{find_losses, restore};
 pub(crate) use save::save;

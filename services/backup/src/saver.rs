@@ -14,6 +14,7 @@ use bytes::Bytes;
 use client::{Cluster, Error, ErrorKind, Result};
 use futures::{StreamExt, future::LocalBoxFuture, stream};
 use jobs::Meter;
+use platform::random_bytes;
 use serde::Serialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use types::Release;
@@ -24,7 +25,9 @@ use crate::{
     cluster_state,
     contents::{DOCUMENT_VERSION, LISTING, Listing},
     findings::Findings,
-    image, objects,
+    image,
+    lines::short_hash,
+    objects,
     streaming::check_length,
     volume,
 };
@@ -174,6 +177,8 @@ impl Session {
             writer,
             meter,
             time,
+            token: self.draw_token(source)?,
+            corrected: Cell::new(0),
             catalog: &self.catalog,
             source,
             labels,
@@ -183,6 +188,13 @@ impl Session {
             buffer: Semaphore::new(BUFFER_KIB),
             holes: RefCell::default(),
         })
+    }
+
+    /// A machine that returns to a snapshot of its memory may repeat its random bytes. The repository does not return
+    /// with it, so the ids of its backups keep the token from repeating one of theirs.
+    fn draw_token(&self, source: &Source) -> Result<u64> {
+        let ids: Vec<Id> = self.catalog.backups.iter().map(|backup| backup.id).collect();
+        Ok(short_hash(&to_json(&(random_bytes::<16>()?, source, ids))))
     }
 
     /// The future is boxed so that it is compiled once, with this crate's optimization.
@@ -254,6 +266,10 @@ pub(crate) struct Saver<'a> {
     pub writer: Writer<'a>,
     pub meter: &'a Meter,
     pub time: Timestamp,
+    /// Differs from that of every other backup.
+    pub token: u64,
+    /// As [`Summary::bytes_corrected`].
+    corrected: Cell<u64>,
     catalog: &'a Catalog,
     source: &'a Source,
     labels: Labels<'a>,
@@ -275,7 +291,12 @@ impl Saver<'_> {
     }
 
     pub fn snapshot_name(&self) -> String {
-        format!("{}{}", base_snapshots::prefix(self.repository.id()), self.time.milliseconds())
+        base_snapshots::name(self.repository.id(), self.time.milliseconds(), self.token)
+    }
+
+    /// Records a chunk that is wrong in the preceding backup.
+    pub fn note_corrected(&self, bytes: u64) {
+        self.corrected.set(self.corrected.get() + bytes);
     }
 
     /// Records a file or object that cannot be read. The error names it.
@@ -294,24 +315,23 @@ impl Saver<'_> {
         self.writer.flush().await
     }
 
-    /// The entry `name` in the root of this cluster's last backup of `origin`, and the id of that backup's snapshot.
-    pub async fn previous(&self, origin: &str, name: &str) -> Result<Option<(Node, u64)>> {
+    /// This cluster's backups of `origin`, oldest first. They may be from a history that the cluster no longer has.
+    pub fn earlier(&self, origin: &str) -> impl DoubleEndedIterator<Item = &Backup> {
         let cluster = self.cluster.map().cluster.to_string();
-        let is_earlier = |backup: &&Backup| {
+        self.catalog.backups.iter().filter(move |backup| {
             backup.manifest.hostname == cluster && backup.summary.origin.trim_end_matches(VARIABLE_SUFFIX) == origin
-        };
-        let Some(last) = self.catalog.backups.iter().filter(is_earlier).max_by_key(|backup| backup.summary.snapshot)
-        else {
-            return Ok(None);
-        };
-        let root = self.old_tree(Some(last.manifest.tree)).await?;
-        Ok(root.find(name.as_bytes())?.map(|node| (node, last.summary.snapshot)))
+        })
+    }
+
+    /// The entry `name` in the root of a backup.
+    pub async fn entry_of(&self, backup: Option<&Backup>, name: &str) -> Result<Option<Node>> {
+        self.old_tree(backup.map(|backup| backup.manifest.tree)).await?.find(name.as_bytes())
     }
 
     /// The entry `name` in the root of the last backup with this source's name. A restored source has its data.
     pub async fn namesake(&self, name: &str) -> Result<Option<Node>> {
         let last = self.catalog.backups.iter().rfind(|backup| backup.source == *self.source && !backup.is_rewritten());
-        self.old_tree(last.map(|backup| backup.manifest.tree)).await?.find(name.as_bytes())
+        self.entry_of(last, name).await
     }
 
     /// A tree of an earlier backup. A missing or damaged one counts as empty, so that its files are read again.
@@ -419,8 +439,8 @@ impl Saver<'_> {
         Ok(node)
     }
 
-    /// Completes the backup, whose root has these entries.
-    pub async fn commit(&self, mut root: Vec<Node>, origin: String, snapshot: u64) -> Result<Backup> {
+    /// Completes the backup, whose root has these entries. `state` has the number and the token of what was read.
+    pub async fn commit(&self, mut root: Vec<Node>, origin: String, state: Option<(u64, u64)>) -> Result<Backup> {
         let omissions = self.omissions.take();
         let files = root.iter().filter(|node| node.kind() == NodeKind::File);
         let sizes = files.map(|node| (node.name.to_string(), node.size)).collect();
@@ -434,7 +454,9 @@ impl Saver<'_> {
             bytes_read: self.meter.transferred() - self.before[0],
             bytes_sent: self.repository.bytes_sent() - self.before[1],
             origin,
-            snapshot,
+            snapshot: state.map_or(0, |(number, _)| number),
+            token: state.map(|(_, token)| token),
+            bytes_corrected: self.corrected.get(),
         };
         let job = self.labels.job.map(|job| format!("{JOB_TAG}{job}"));
         let run = self.labels.run.map(|run| format!("{RUN_TAG}{run}"));

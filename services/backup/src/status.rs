@@ -71,7 +71,7 @@ pub fn content_times<'a>(backups: impl IntoIterator<Item = &'a Backup>) -> BTree
         let Backup { source, manifest, summary, .. } = backup;
         let mut time_ms = manifest.time.milliseconds();
         if matches!(source, Source::Image(_) | Source::Volume(..)) && !backup.is_rewritten() {
-            time_ms = *first_read.entry((&summary.origin, summary.snapshot)).or_insert(time_ms);
+            time_ms = *first_read.entry((&summary.origin, summary.snapshot, summary.token)).or_insert(time_ms);
         }
         newest.insert(source.clone(), time_ms);
     }

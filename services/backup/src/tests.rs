@@ -11,6 +11,8 @@ mod objects;
 mod parts;
 mod redundancy;
 mod remotes;
+mod replication;
+mod reverts;
 mod rewritten;
 mod s3_site;
 mod schedules;

@@ -183,7 +183,7 @@ def continued_backups() -> bool:
     ika(f"backup restore {repository} volume:home/work --to volume:home/next", PASSPHRASE)
     return (
         made[0]["bytes_read"] == 0
-        and made[1]["bytes_read"] <= len(PATCH)
+        and all(backup["bytes_sent"] < 1 << 16 and backup["bytes_corrected"] == 0 for backup in made[1:])
         and has_versions("next")
         and eventually(lambda: has_files("volumes/next", f1=PATCH))
     )

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! .mirror.GENERATION-TIME-RANDOM[.demoted]    16 hexadecimal digits, cluster time in milliseconds, 8 hexadecimal digits
+//! .mirror.GENERATION-TIME-RANDOM-SEQUENCE     a sync since release 7; the number counts what the peer has received
 //! .mirror.RANDOM[.demoted]                    release 3
 //! ```
 
@@ -25,6 +26,11 @@ fn name_part(snapshot: &str, index: usize) -> Option<&str> {
 /// When the primary took a mirror snapshot, in its cluster's time. `None` for a snapshot of release 3.
 pub fn snapshot_time_ms(snapshot: &str) -> Option<u64> {
     name_part(snapshot, 1)?.parse().ok()
+}
+
+/// The generation's id and the sequence number, if a sync of release 7 or later has taken the snapshot.
+pub(crate) fn sequence(snapshot: &str) -> Option<(&str, u64)> {
+    name_part(snapshot, 0).zip(name_part(snapshot, 3)?.parse().ok())
 }
 
 /// The time from one promotion to the next.
@@ -80,12 +86,16 @@ impl History {
         self
     }
 
-    /// Whether the snapshot precedes the content of `owner`, whose history this is.
-    pub fn includes(&self, owner: &str, snapshot: &str) -> bool {
-        // Another owner's generation may have gone on after the next one began.
+    /// Whether a generation starts from the snapshot.
+    pub fn has_base(&self, snapshot: &str) -> bool {
+        self.generations.iter().any(|generation| generation.base.as_deref() == Some(snapshot))
+    }
+
+    /// Whether `owner` took the snapshot in the last generations, which are all its own. Another owner's generation may
+    /// have gone on after the next one began.
+    pub fn ends_with_generation_of(&self, owner: &str, snapshot: &str) -> bool {
         let mut own = self.generations.iter().rev().take_while(|generation| generation.owner == owner);
         own.any(|generation| generation.has(snapshot))
-            || self.generations.iter().any(|generation| generation.base.as_deref() == Some(snapshot))
     }
 
     pub fn begin(&mut self, owner: &str, base: Option<&str>, random: u64) -> Generation {

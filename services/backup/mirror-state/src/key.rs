@@ -14,6 +14,8 @@ pub const HANDOVER: &str = "ika_mirror_handover";
 pub const HISTORY: &str = "ika_mirror_history";
 /// The snapshot with which the last complete sync ended. Since release 4.
 pub const SYNCED: &str = "ika_mirror_synced";
+/// The snapshots that the replica last took for its peers. Since release 7.
+pub const SENT: &str = "ika_mirror_sent";
 /// The operator lets the next sync discard the replica's changes, if this is still its newest snapshot. Since release 4.
 pub const RESYNC: &str = "ika_mirror_resync";
 /// A client has changed a replica that is not the primary. Since release 4.

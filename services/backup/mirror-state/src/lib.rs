@@ -9,7 +9,8 @@
 //! 1. Mirror snapshots with the same name have the same content.
 //! 2. A sync changes only a replica that is not writable and has the source's mirror id.
 //! 3. A secondary equals its newest mirror snapshot, unless it has the key [`key::PROGRESS`] or [`key::CHANGED`].
-//! 4. Writes that the other replica never received are discarded only on the operator's request.
+//! 4. Writes that the other replica never received are discarded only on the operator's request. So are writes that
+//!    the other replica has lost by a return to an earlier state.
 //! 5. A secondary keeps its newest mirror snapshot until a newer one is complete, also during a resync.
 //! 6. Of the replicas that have a demotion's snapshot, at most one can be promoted without force.
 //!
@@ -19,9 +20,10 @@ mod history;
 pub mod key;
 mod machine;
 mod replica;
+mod sent;
 #[cfg(test)]
 mod simulation;
 
 pub use history::{SNAPSHOT_PREFIX, snapshot_time_ms};
-pub use machine::{Action, Machine, Operation, Step};
+pub use machine::{Action, Machine, Operation, REVERTED, Step};
 pub use replica::{Checkpoint, Replica, Role};

@@ -6,6 +6,9 @@ use types::{Error, Result};
 
 use crate::{Checkpoint, Replica, history::DEMOTED_SUFFIX, key};
 
+/// Every error about a source that has lost a part of its history has these words.
+pub const REVERTED: &str = "has returned to an earlier state";
+
 /// What an operator or a job requests for the local replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -88,6 +91,8 @@ pub struct Machine {
     phase: Phase,
     /// The demotion that a sync delivers.
     demotion: Option<String>,
+    /// The target's [`key::SYNCED`] when the sync accepted the target.
+    accepted: Option<String>,
 }
 
 type Transition = Result<(Vec<Action>, Phase)>;
@@ -114,7 +119,7 @@ fn inspect(replica: &Replica) -> Option<Step> {
 impl Machine {
     /// `random` must differ from that of every other run.
     pub fn new(operation: Operation, random: u64) -> Self {
-        Self { operation, random, phase: Phase::Begin, demotion: None }
+        Self { operation, random, phase: Phase::Begin, demotion: None, accepted: None }
     }
 
     /// Returns whether the operation has anything to do, or why it is refused. A shell calls this before it takes a lock.
@@ -162,6 +167,15 @@ impl Machine {
         let name = generation.snapshot_name(now_ms, self.random, suffix);
         let begin = own.is_none().then(|| Step::Set(key::HISTORY, history.encode()));
         Ok((name.clone(), begin.into_iter().chain([Step::TakeSnapshot(name)]).collect()))
+    }
+
+    /// The record follows the snapshot. A source that returns to the moment between them must not have only the record.
+    fn plan_snapshot_for(&self, source: &Replica, target: &Replica, now_ms: u64) -> Result<(String, Vec<Step>)> {
+        let (sent, found) = (source.sent(), target.newest());
+        let (name, mut steps) =
+            self.plan_snapshot(source, now_ms, &format!("-{}", sent.next_number(&target.id, found)))?;
+        steps.push(Step::Set(key::SENT, sent.with(&target.id, &name, found)));
+        Ok((name, steps))
     }
 
     fn demote(&self, replica: &Replica, now_ms: u64) -> Transition {
@@ -228,7 +242,12 @@ impl Machine {
             Phase::HandOver => {
                 check_divergence(source, target, resync)?;
                 self.demotion = source.demotion().map(str::to_owned);
+                self.accepted = target.get(key::SYNCED).map(str::to_owned);
                 Ok((locally(plan_hand_over(source, target)?), Phase::Resume))
+            }
+            // The lock does not stop a process that has returned with a snapshot of its machine's memory.
+            _ if target.get(key::SYNCED) != self.accepted.as_deref() => {
+                Err(Error::retry(format!("another sync has changed the peer's {target} meanwhile")))
             }
             // A promotion sets its key before it reads the hand-over, and removes it only when the replica is writable.
             _ if source.demotion() != self.demotion.as_deref() && !matches!(self.phase, Phase::Record(_)) => {
@@ -251,7 +270,7 @@ impl Machine {
             Phase::Copy => {
                 let (name, mut steps) = match &self.demotion {
                     Some(demotion) => (demotion.clone(), Vec::new()),
-                    None if source.is_writable => self.plan_snapshot(source, now_ms, "")?,
+                    None if source.is_writable => self.plan_snapshot_for(source, target, now_ms)?,
                     None => return Err(Error::retry(format!("{source} was demoted during the sync"))),
                 };
                 // A sync that keeps failing must not pile up snapshots.
@@ -331,7 +350,7 @@ fn check_divergence(source: &Replica, target: &Replica, resync: bool) -> Result<
         let advice = "promote it, stop its clients and demote it again";
         return Err(Error::exists(format!("{source} was changed after its demotion; {advice}")));
     }
-    let is_ancestor = target.newest().map_or(Ok(true), |newest| source.descends_from(newest))?;
+    let is_ancestor = target.newest().map_or(Ok(true), |newest| source.descends_from(target, newest))?;
     if is_ancestor && !target.has(key::CHANGED) {
         return Ok(false);
     }
@@ -339,6 +358,11 @@ fn check_divergence(source: &Replica, target: &Replica, resync: bool) -> Result<
         "mirror in the other direction, or promote the source with --force"
     } else if resync || target.get(key::RESYNC) == Some(target.newest().unwrap_or_default()) {
         return Ok(true);
+    } else if source.is_reverted_for(target)? {
+        return Err(Error::exists(format!(
+            "{source} {REVERTED}, and the peer has later writes; on the peer, keep them with `ika mirror promote \
+             --force`, or discard them with `ika mirror resync`"
+        )));
     } else {
         "discard them with `ika mirror resync` on the peer, or keep them by mirroring in the other direction"
     };

@@ -7,6 +7,7 @@ use types::{Error, Result};
 use crate::{
     history::{DEMOTED_SUFFIX, Generation, History},
     key,
+    sent::Sent,
 };
 
 /// The value of [`key::PROGRESS`]: `OFFSET STEP`. Its meaning depends on the kind of replica.
@@ -162,7 +163,7 @@ impl Replica {
         let is_pair = primary.is_writable && self.has(key::ID) && self.get(key::ID) == primary.get(key::ID);
         let Some(demotion) = self.demotion().filter(|_| is_pair && !is_busy) else { return Ok(None) };
         for snapshot in self.snapshots.iter().rev() {
-            if primary.descends_from(snapshot)? {
+            if primary.descends_from(self, snapshot)? {
                 return Ok((snapshot != demotion).then_some((snapshot, demotion)));
             }
         }
@@ -189,8 +190,24 @@ impl Replica {
         self.get(key::HANDOVER)?.split_once(' ').filter(|(name, _)| *name == demotion).map(|(_, id)| id)
     }
 
-    /// Whether the replica's content is the snapshot's, or results from later writes to it.
-    pub(crate) fn descends_from(&self, snapshot: &str) -> Result<bool> {
-        Ok(self.holds(snapshot) || self.history()?.includes(&self.id, snapshot))
+    pub(crate) fn sent(&self) -> Sent<'_> {
+        Sent(self.get(key::SENT).unwrap_or_default())
+    }
+
+    /// Whether the replica's content is that of a snapshot of the peer, or results from later writes to it.
+    pub(crate) fn descends_from(&self, peer: &Self, snapshot: &str) -> Result<bool> {
+        let history = self.history()?;
+        let is_recorded = self.get(key::SYNCED) == Some(snapshot) || self.sent().covers(&peer.id, snapshot);
+        Ok(self.holds(snapshot)
+            || history.has_base(snapshot)
+            || (is_recorded && history.ends_with_generation_of(&self.id, snapshot)))
+    }
+
+    /// Whether the peer's newest snapshot came from this replica, and is not in its past. The replica has then
+    /// returned to an earlier state.
+    pub fn is_reverted_for(&self, peer: &Self) -> Result<bool> {
+        let Some(newest) = peer.newest() else { return Ok(false) };
+        let is_own = |history: &History| history.ends_with_generation_of(&self.id, newest);
+        Ok([self.history()?, peer.history()?].iter().any(is_own) && !self.descends_from(peer, newest)?)
     }
 }

@@ -1,5 +1,6 @@
 //! Two sites with clients, an operator and a worker each. Every observation and every action is a separate step, after
-//! which a process may crash and the link may fail. The content of a replica is the set of the writes that it has.
+//! which a process may crash, the link may fail, and a site may return to a snapshot of its machine.
+//! The content of a replica is the set of the writes that it has.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -21,9 +22,11 @@ enum Bug {
     NoRollBack,
     NoInspection,
     AlwaysResync,
+    /// Takes every snapshot of the source's generations for a part of its past.
+    TrustsGeneration,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Site {
     replica: Replica,
     content: Writes,
@@ -47,6 +50,8 @@ struct World {
     random: SeededRandom,
     bug: Option<Bug>,
     sites: [Site; 2],
+    /// The snapshots of the sites' machines. `None` if the sites never return to one.
+    machines: Option<[Site; 2]>,
     /// The operators of both sites, and then their workers.
     processes: [Option<Process>; 4],
     /// Volumes do not refuse the writes of clients, and their snapshots can be removed.
@@ -76,9 +81,24 @@ impl World {
             }
         }
         let (is_volume, allows_force) = (random.below(2) == 0, random.below(2) == 0);
+        // A site that has returned may be a second primary, or lack a hand-over, as after a forced promotion.
+        let machines = (allows_force && random.below(2) == 0).then(|| sites.clone());
         let (processes, needed, violation) = Default::default();
         let (is_linked, clock, promotions) = (true, 1, 0);
-        Self { random, bug, sites, processes, is_volume, allows_force, is_linked, clock, needed, promotions, violation }
+        Self {
+            random,
+            bug,
+            sites,
+            machines,
+            processes,
+            is_volume,
+            allows_force,
+            is_linked,
+            clock,
+            needed,
+            promotions,
+            violation,
+        }
     }
 
     fn replicas(&self) -> [&Replica; 2] {
@@ -89,11 +109,38 @@ impl World {
         self.violation = self.violation.or((!condition).then_some(violation));
     }
 
+    fn as_observed(&self, mut local: Replica, peer: &Replica) -> Replica {
+        if let Some(newest) = peer.newest().filter(|_| self.bug == Some(Bug::TrustsGeneration)) {
+            local.keys.insert(key::SENT.to_owned(), format!("{} {newest}", peer.id));
+        }
+        local
+    }
+
+    fn holds(&self, write: u64) -> bool {
+        self.sites.iter().any(|site| {
+            let newest = site.replica.newest().map(|newest| &site.snapshots[newest]);
+            site.content.contains(&write) || newest.is_some_and(|writes| writes.contains(&write))
+        })
+    }
+
+    /// The site's processes end, and so does the peer's sync. Writes that only this site had are lost.
+    fn revert(&mut self, at: usize) {
+        let Some(saved) = self.machines.as_ref().map(|machines| machines[at].clone()) else { return };
+        [at, 2, 3].into_iter().for_each(|index| self.end(index));
+        self.sites[at] = Site { lock: None, ..saved };
+        self.needed = self.needed.iter().copied().filter(|write| self.holds(*write)).collect();
+    }
+
     fn start(&mut self, index: usize, operation: Operation) -> Result<()> {
         let (site, is_sync) = (index % 2, index >= 2);
         let bug = self.bug.filter(|bug| is_sync && *bug == Bug::AlwaysResync);
         let operation = bug.map_or(operation, |_| Operation::Sync { resync: true });
-        if !Machine::check(operation, &self.sites[site].replica, is_sync.then_some(&self.sites[1 - site].replica))? {
+        let peer = &self.sites[1 - site].replica;
+        if !Machine::check(
+            operation,
+            &self.as_observed(self.sites[site].replica.clone(), peer),
+            is_sync.then_some(peer),
+        )? {
             return Ok(());
         }
         // A volume locks both replicas. The previous holder of a lock is fenced.
@@ -142,6 +189,7 @@ impl World {
             };
             let observe = |site: usize, keys| Replica { keys, ..self.sites[site].replica.clone() };
             let (local, peer) = (observe(local, local_keys), observe(peer, peer_keys));
+            let local = self.as_observed(local, &peer);
             process.actions = process.machine.handle(&local, is_sync.then_some(&peer), self.clock)?.into();
             return Ok(process.actions.is_empty());
         };
@@ -235,6 +283,11 @@ impl World {
         let (site, index) = (usize::from(self.random.below(2) == 0), 2 * usize::from(self.random.below(3) > 0));
         let (index, replica) = (index + site, &self.sites[site].replica);
         match self.random.below(100) {
+            99 if self.machines.is_some() => match (self.random.below(6), &mut self.machines) {
+                (0, _) => self.revert(site),
+                (1, Some(machines)) => machines[site] = self.sites[site].clone(),
+                _ => {}
+            },
             0..10 => self.write(site),
             10..12 => self.end(index),
             12 => self.is_linked = self.random.below(3) > 0,
@@ -258,10 +311,7 @@ impl World {
             _ => {}
         }
         let [east, west] = &self.sites;
-        let holds = |site: &Site, write| {
-            site.content.contains(write) || site.replica.newest().is_some_and(|new| site.snapshots[new].contains(write))
-        };
-        let has_all = self.needed.iter().all(|write| holds(east, write) || holds(west, write));
+        let has_all = self.needed.iter().all(|write| self.holds(*write));
         let agree = east.snapshots.iter().all(|(name, own)| west.snapshots.get(name).is_none_or(|other| other == own));
         let has_two_primaries = east.replica.is_writable && west.replica.is_writable;
         self.require(has_all, "a write was overwritten without a resync");
@@ -341,8 +391,23 @@ fn a_sync_never_delivers_a_cancelled_demotion() {
 }
 
 #[test]
+fn a_sync_that_returns_with_its_machine_removes_no_later_snapshot() {
+    let mut world = (0..).map(|seed| World::new(Seed(seed), None)).find(|world| !world.is_volume).unwrap();
+    world.complete(2, SYNC).unwrap();
+    world.start(2, SYNC).unwrap();
+    while world.sites[0].replica.snapshots.len() < 2 {
+        assert_eq!(world.advance(2), None);
+    }
+    let (site, mut machine) = (world.sites[0].clone(), world.processes[2].as_ref().unwrap().machine.clone());
+    world.end(2);
+    world.complete(2, SYNC).unwrap();
+    let refusal = machine.handle(&site.replica, Some(&world.sites[1].replica), 0).unwrap_err();
+    assert!(refusal.message.contains("another sync has changed"), "{refusal}");
+}
+
+#[test]
 fn the_simulation_finds_planted_bugs() {
-    for bug in [Bug::NoHandOver, Bug::NoRollBack, Bug::NoInspection, Bug::AlwaysResync] {
+    for bug in [Bug::NoHandOver, Bug::NoRollBack, Bug::NoInspection, Bug::AlwaysResync, Bug::TrustsGeneration] {
         assert!((0..500).any(|seed| run(Seed(seed), Some(bug)).violation.is_some()));
     }
 }

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use client::{ClientId, Cluster, Config, Error, ErrorKind, Options, Result, mds::FsMap};
 use futures::future::LocalBoxFuture;
 use jobs::{Event, Job, Jobs, Kind, Run, State};
-use mirror_state::Replica;
+use mirror_state::{REVERTED, Replica};
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, Release};
 
@@ -23,7 +23,7 @@ use crate::{
 const MONITOR_TIMEOUT: Duration = Duration::from_secs(30);
 /// The errors of single images that a checkpoint keeps, and the characters of each.
 const ERRORS_MAX: usize = 20;
-const ERROR_CHARACTERS_MAX: usize = 200;
+const ERROR_CHARACTERS_MAX: usize = 300;
 /// The mirror ids of split brains that a checkpoint keeps.
 const SPLITS_MAX: usize = 400;
 /// How often a command looks whether another process has finished.
@@ -103,11 +103,39 @@ impl MirrorSpec {
 pub(crate) struct Checkpoint {
     /// The remote and the client id of a run that may still have requests in flight there.
     pub peer: Option<(ClusterId, u64)>,
+    /// Whether the remote has that id in [`client_key`]. Since release 7.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_peer_recorded: bool,
     /// The first errors of the last run that has ended, by image.
     pub errors: BTreeMap<String, String>,
     /// The first mirror ids for which that run has found primaries on both sides. Since release 5.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub splits: BTreeSet<String>,
+}
+
+/// The remote's config-key with the client id of a job's last run. A remote that returns to an earlier state issues
+/// its client ids again, and the key returns with it.
+fn client_key(cluster: ClusterId, job: &str) -> String {
+    format!("backup/mirror-client/{cluster}/{job}")
+}
+
+impl Checkpoint {
+    /// Fences the run that may still have requests in flight at `peer`, and takes its place.
+    pub async fn take_over(&mut self, peer: &Cluster, key: &str) -> Result<()> {
+        let (cluster, own) = (peer.map().cluster, peer.client_id().0);
+        if let Some((_, predecessor)) = self.peer.filter(|(used, _)| *used == cluster)
+            && (!self.is_peer_recorded || peer.key_value(key).await? == Some(predecessor.to_string()))
+        {
+            peer.blocklist(ClientId(predecessor)).await?;
+        }
+        // A promotion's last sync must also work if the remote's monitors have no room for the key.
+        self.is_peer_recorded = match peer.set_key_value(key, own.to_string()).await {
+            Err(error) if error.kind == ErrorKind::Full => false,
+            outcome => outcome.map(|()| true)?,
+        };
+        self.peer = Some((cluster, own));
+        Ok(())
+    }
 }
 
 /// A mirror's job.
@@ -170,6 +198,12 @@ impl Mirror {
         replica.is_writable && replica.mirror_id().is_ok_and(|id| splits.contains(id))
     }
 
+    /// The images and volumes of which the last run has found later states at the peer. Some may not exist here.
+    pub(crate) fn diverged(&self) -> impl Iterator<Item = Resource> {
+        let Checkpoint { errors, .. } = Checkpoint::deserialize(self.job.checkpoint()).unwrap_or_default();
+        errors.into_iter().filter(|(_, error)| error.contains(REVERTED)).filter_map(|(name, _)| name.parse().ok())
+    }
+
     /// Why the job is behind its schedule although it has not failed, as when the peer does not reply.
     pub(crate) fn delay(&self, now_ms: u64) -> Option<String> {
         let is_last_run_good = self.job.last_outcome().is_none_or(|last| last.is_success);
@@ -203,12 +237,7 @@ impl MirrorJob {
 
     async fn take_over(&self, run: &Run<'_>, remote: &str, checkpoint: &mut Checkpoint) -> Result<Cluster> {
         let peer = connect(&self.0(run.cluster(), remote).await?).await?;
-        let cluster = peer.map().cluster;
-        if let Some((_, predecessor)) = checkpoint.peer.filter(|(used, _)| *used == cluster) {
-            peer.blocklist(ClientId(predecessor)).await?;
-        }
-        checkpoint.peer = Some((cluster, peer.client_id().0));
-        Ok(peer)
+        checkpoint.take_over(&peer, &client_key(run.cluster().map().cluster, run.name())).await.map(|()| peer)
     }
 }
 
@@ -246,8 +275,10 @@ impl Kind for MirrorJob {
         };
         run.save_checkpoint(&Checkpoint {
             peer: None,
+            is_peer_recorded: false,
             splits,
-            errors: failures.iter().take(ERRORS_MAX).map(shorten).collect(),
+            // An image keeps its first error.
+            errors: failures.iter().take(ERRORS_MAX).rev().map(shorten).collect(),
         })
         .await?;
         let (synced, count) = (outcome?, failures.len());

@@ -8,7 +8,7 @@
 //!
 //! Invariants
 //! 1. A run uses the remote only after it has fenced its interrupted predecessor there.
-//! 2. The copy of a removed image moves to the trash, and only if the source had all its content.
+//! 2. The copy of a removed image moves to the trash, and only if the source's pool has a record of that copy.
 //! 3. Only the holder of a volume's lock changes its mirror state. A new holder first fences the old one.
 //!
 //! A crash leaves an unfinished copy, which the next run continues and a forced promotion undoes.
@@ -16,6 +16,7 @@
 mod attributes;
 mod file_system;
 mod job;
+mod pairs;
 mod pool;
 mod resource;
 mod roles;

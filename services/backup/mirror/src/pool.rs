@@ -11,9 +11,9 @@ use block_transfer::mirror::{self, Divergence};
 use client::{Cluster, Error, ErrorKind, Result};
 use futures::{FutureExt, StreamExt, stream};
 use jobs::Meter;
-use mirror_state::{Replica, Role, key};
+use mirror_state::{REVERTED, Replica, Role, key};
 
-use crate::{Resource, attributes};
+use crate::{Resource, attributes, pairs::Pairs};
 
 /// `CLUSTER POOL_ID IMAGE_ID` of the other image of a pair that a job has synced.
 pub(crate) const PEER_KEY: &str = "ika_mirror_peer";
@@ -106,8 +106,21 @@ pub(crate) async fn all_members(cluster: &Cluster, pool: &str) -> Result<Vec<Mem
 }
 
 /// A recreated pool or cluster has another site, so it never takes the copies of the old one for removed images.
-fn site(images: &Images) -> String {
+pub(crate) fn site(images: &Images) -> String {
     format!("{} {} ", images.pool().cluster().map().cluster, images.pool().id().0)
+}
+
+/// Whether the operator has requested a resync of the replica's present content.
+fn is_given_up(replica: &Replica) -> bool {
+    !replica.is_writable && replica.get(key::RESYNC) == replica.newest().or(Some(""))
+}
+
+fn no_record_of(copy: &Member) -> Error {
+    Error::exists(format!(
+        "the pool {REVERTED}, or has no record of the peer's image `{}` for another reason; on the peer, keep the image \
+         with `ika mirror promote --force`, or move it to the trash with `ika mirror resync`",
+        copy.spec
+    ))
 }
 
 /// One run for a pool, or for one of its namespaces.
@@ -153,12 +166,18 @@ impl<'a> PoolSync<'a> {
     /// Removes, renames and creates copies, and returns the images to sync. Every copy exists before the first is synced,
     /// so that a planned promotion of the pool cannot overlook one.
     async fn prepare(&self, failures: &mut Vec<(Resource, Error)>) -> Result<Vec<Member>> {
+        // Before the images, so that each record is of an image that the listing has, or that is gone.
+        let pairs = Pairs::new(&self.local, &self.peer);
+        let recorded = pairs.list().await?;
         let (mut sources, mut copies) = futures::try_join!(members(&self.local), members(&self.peer))?;
         let mut note = |member: &Member, outcome: Result<()>| {
             let pool = self.local.pool_name().to_owned();
             let image = Resource::Image(ImageSpec { pool, ..member.spec.clone() });
             outcome.map_err(|error| failures.push((image, error))).is_ok()
         };
+        for id in recorded.keys().filter(|id| copies.iter().all(|copy| copy.id != **id)) {
+            pairs.set(id, None).await?;
+        }
         // A migration can last for days, so health reports its image. An import or a restore ends by itself.
         for source in sources.iter().filter(|source| source.exclusion == Some(Exclusion::Migrating)) {
             note(source, Err(Error::exists(Exclusion::Migrating.reason())));
@@ -173,8 +192,12 @@ impl<'a> PoolSync<'a> {
                 Some(source) => source.replica.is_ok() && source.mirror_id() != copy.mirror_id(),
                 None => !listed.contains(id),
             };
-            if let Some(source) = self.source_of(copy).filter(|source| is_removed(source)) {
+            let Some(source) = self.source_of(copy).filter(|source| is_removed(source)) else { continue };
+            let is_recorded = recorded.get(&copy.id).map(String::as_str) == copy.mirror_id();
+            if is_recorded || copy.replica.as_ref().is_ok_and(is_given_up) {
                 note(copy, self.move_to_trash(source, copy).await);
+            } else {
+                note(copy, Err(no_record_of(copy)));
             }
         }
 
@@ -224,11 +247,10 @@ impl<'a> PoolSync<'a> {
         Ok(ready)
     }
 
-    /// The id of the local image that has had all the content of a copy, apart from what the operator has given up.
+    /// The id of the local image from which a copy has all its content, apart from what the operator has given up.
     fn source_of<'m>(&self, copy: &'m Member) -> Option<&'m str> {
         let is_expendable = |replica: &&Replica| {
-            let is_given_up = !replica.is_writable && replica.get(key::RESYNC) == replica.newest().or(Some(""));
-            is_given_up || (replica.role() == Ok(Role::Secondary) && !replica.has_received_demotion())
+            is_given_up(replica) || (replica.role() == Ok(Role::Secondary) && !replica.has_received_demotion())
         };
         copy.replica.as_ref().ok().filter(is_expendable)?.get(PEER_KEY)?.strip_prefix(&site(&self.local))
     }
@@ -273,7 +295,12 @@ impl<'a> PoolSync<'a> {
         let synced = self.with_pair(source, async |primary, secondary| {
             let (own, other) = futures::try_join!(mirror::replica(primary), mirror::replica(secondary))?;
             let is_pair = other.has(key::ID) && own.get(key::ID) == other.get(key::ID);
+            let is_reverted = is_pair && own.is_reverted_for(&other)?;
             if is_pair {
+                // A removal of the older image must not send the newer copy to the trash.
+                let id = own.get(key::ID);
+                Pairs::new(&self.local, &self.peer).set(secondary.id(), id.filter(|_| !is_reverted)).await?;
+                Pairs::new(&self.peer, &self.local).set(primary.id(), id).await?;
                 for (image, stored, peer) in [
                     (primary, own.get(PEER_KEY), site(&self.peer) + secondary.id()),
                     (secondary, other.get(PEER_KEY), site(&self.local) + primary.id()),
@@ -287,13 +314,16 @@ impl<'a> PoolSync<'a> {
             let copy_attributes = || Box::pin(attributes::copy((&self.local, primary), (&self.peer, secondary)));
             // The last sync of a demotion allows a promotion, so the attributes come first. A former primary keeps its
             // own until the sync has accepted it.
-            let early =
-                if is_pair && other.role() == Ok(Role::Secondary) { Some(copy_attributes().await) } else { None };
+            let follows = is_pair && !is_reverted && other.role() == Ok(Role::Secondary);
+            let early = if follows { Some(copy_attributes().await) } else { None };
             mirror::sync_throttled(primary, secondary, Divergence::Refuse, &progress, &throttle).await?;
             let copied = match early {
                 Some(copied) => copied,
                 None => copy_attributes().await,
             };
+            if is_reverted {
+                Pairs::new(&self.local, &self.peer).set(secondary.id(), own.get(key::ID)).await?;
+            }
             copied.map_err(|error| error.context("copy the metadata and the group"))
         });
         let synced = synced.await;

@@ -2,7 +2,7 @@
 
 use client::{Cluster, Error, Result, mds::FsMap};
 use futures::{StreamExt, TryStreamExt, stream};
-use mirror_state::{Replica, Role, key, snapshot_time_ms};
+use mirror_state::{REVERTED, Replica, Role, key, snapshot_time_ms};
 
 use crate::{
     Mirror, Resource,
@@ -23,8 +23,8 @@ pub struct Status {
     pub resource: Resource,
     /// `None` if the state cannot be read.
     pub role: Option<Role>,
-    /// `first sync`, `synced`, `copying`, `stalled`, `split brain`, `last sync`, `promotable`, `changed`,
-    /// `resync requested`, `not mirrored` or `unknown`.
+    /// `first sync`, `synced`, `copying`, `stalled`, `split brain`, `diverged`, `last sync`, `promotable`,
+    /// `changed`, `resync requested`, `not mirrored` or `unknown`.
     pub state: &'static str,
     /// Increases with each promotion.
     pub generation: Option<u64>,
@@ -123,6 +123,11 @@ pub async fn status(cluster: &Cluster, wanted: &[Resource]) -> Result<Vec<Status
             rows.push(status.unwrap_or_else(|error| Status::unknown(resource, Some(error.message))));
         }
     }
+    for resource in mirrors.iter().flat_map(Mirror::diverged).filter(is_wanted) {
+        if rows.iter().all(|row| row.resource != resource) {
+            rows.push(Status::unknown(resource, None));
+        }
+    }
     for Mirror { spec, .. } in &mirrors {
         let is_named = wanted.is_empty() || wanted.contains(&spec.source);
         if is_named && !rows.iter().any(|row| spec.source.contains(&row.resource)) {
@@ -145,6 +150,9 @@ pub async fn status(cluster: &Cluster, wanted: &[Resource]) -> Result<Vec<Status
             if row.role != Some(Role::Secondary) {
                 row.error = row.error.take().or_else(|| mirror.delay(now_ms));
             }
+        }
+        if row.role != Some(Role::Secondary) && row.error.as_ref().is_some_and(|error| error.contains(REVERTED)) {
+            row.state = "diverged";
         }
         if row.state == "synced" && row.role == Some(Role::Primary) && row.error.is_some() {
             row.state = "stalled";

@@ -1,6 +1,7 @@
 //! Mirrors on clusters in memory. The jobs and commands are tested with real processes, in `tests/compat`.
 
 mod pools;
+mod reverts;
 mod volumes;
 
 use serde_json::json;

@@ -111,7 +111,7 @@ impl Run<'_> {
             setup,
         };
         let file = saver.save_file(INVENTORY, to_json(&inventory)).await?;
-        let backup = saver.commit(vec![file], Source::All.to_string(), 0).await?;
+        let backup = saver.commit(vec![file], Source::All.to_string(), None).await?;
         let outcome = if has_whole_setup { Ok(()) } else { backup.check_complete() };
         self.made.push(backup);
         outcome

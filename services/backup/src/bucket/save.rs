@@ -38,9 +38,11 @@ pub(crate) async fn save(saver: &Saver<'_>, name: &str) -> Result<Backup> {
     let client = administration.as_privileged_user(&owner).await?;
     let bucket = Bucket { client: &client, name };
     let origin = format!("bucket {name}");
+    // A version's identity includes its ETag, so any earlier backup is a valid base.
+    let last = saver.earlier(&origin).next_back();
     let mut base = [None; 2];
     for (tree, directory) in base.iter_mut().zip([OBJECTS, VERSIONS]) {
-        *tree = saver.previous(&origin, directory).await?.and_then(|(node, _)| node.subtree);
+        *tree = saver.entry_of(last, directory).await?.and_then(|node| node.subtree);
     }
     let mut before = bucket.read_settings().await?;
     for _ in 0..PASSES_MAX {
@@ -54,7 +56,7 @@ pub(crate) async fn save(saver: &Saver<'_>, name: &str) -> Result<Backup> {
             let properties =
                 to_json(&Properties { version: DOCUMENT_VERSION_2, owner, quota, rate_limit, settings, owns_uploads });
             let root = vec![objects, versions, records, saver.save_file(PROPERTIES, properties).await?];
-            return saver.commit(root, origin, 0).await;
+            return saver.commit(root, origin, None).await;
         }
         // An object that was deleted before the bucket became public must not be saved with the public settings.
         saver.begin_again().await?;

@@ -1,5 +1,5 @@
 //! Backs up each object as it was at one moment. An object is unchanged if it has the version, time and size that the
-//! last backup has recorded.
+//! last backup has recorded, and the cluster's history includes that backup.
 
 use std::{cell::Cell, future::ready, mem::take, pin::pin};
 
@@ -9,7 +9,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{
     Attribute, Base64, DIRECTORY, OBJECTS_AT_ONCE, PROPERTIES, Properties, Selection, data_bytes, file_name,
-    is_unfinished, record_sizes,
+    is_unfinished, marks::Mark, record_sizes,
 };
 use crate::{
     Backup,
@@ -25,7 +25,10 @@ const PAGE_KEYS: u32 = 1000;
 pub(crate) async fn save(saver: &Saver<'_>, pool: &str) -> Result<Backup> {
     let selection = Selection::of(saver.cluster, pool).await?;
     let origin = format!("pool {}", selection.pool.id().0);
-    let old = saver.previous(&origin, DIRECTORY).await?.and_then(|(node, _)| node.subtree);
+    let mark = Mark::new(&selection.pool, saver.repository.id());
+    let tokens = mark.tokens().await?;
+    let base = tokens.iter().find_map(|token| saver.earlier(&origin).find(|it| it.summary.token == Some(*token)));
+    let old = saver.entry_of(base, DIRECTORY).await?.and_then(|node| node.subtree);
     let scan = Scan { saver, selection: &selection, old: saver.old_tree(old).await?, objects: Cell::new(0) };
     let mut directories = Vec::new();
     let mut listing = pin!(selection.list());
@@ -42,7 +45,8 @@ pub(crate) async fn save(saver: &Saver<'_>, pool: &str) -> Result<Backup> {
     root.subtree = Some(saver.writer.save_tree(&Tree::new(directories)?).await?);
     let properties = Properties { version: DOCUMENT_VERSION, objects: scan.objects.get() };
     let properties = saver.save_file(PROPERTIES, to_json(&properties)).await?;
-    saver.commit(vec![root, properties], origin, saver.time.milliseconds()).await
+    mark.set(saver.token, base.and_then(|base| base.summary.token)).await?;
+    saver.commit(vec![root, properties], origin, Some((saver.time.milliseconds(), saver.token))).await
 }
 
 struct Scan<'a> {

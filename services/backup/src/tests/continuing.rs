@@ -115,7 +115,7 @@ fn a_damaged_or_lost_chunk_of_records_costs_only_its_own_lines() {
             }
             saver.writer.flush().await?;
         }
-        let backup = saver.commit(vec![file.finish().await?], String::new(), 0).await?;
+        let backup = saver.commit(vec![file.finish().await?], String::new(), None).await?;
         let pack = packs(site.directory.path()).pop().unwrap();
         for lost in [1, 2] {
             if lost == 1 {

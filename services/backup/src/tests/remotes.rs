@@ -22,7 +22,7 @@ use super::{
     noise,
     s3_site::{S3Site, User},
 };
-use crate::own_gateway_warning;
+use crate::own_storage_warning;
 
 /// A directory that has the location of a bucket. No request leaves the process.
 pub(super) struct Service {
@@ -102,13 +102,13 @@ async fn a_repository_in_the_cluster_is_told_from_a_copy_and_from_a_namesake() {
     let site = S3Site::start().await;
     let warns = async |directory| {
         let repository = Repository::open(Service::new(directory, None), "secret").await.unwrap();
-        own_gateway_warning(&site.cluster, &repository).await.is_some()
+        own_storage_warning(&site.cluster, &repository).await.is_some()
     };
     let directory = tempfile::tempdir().unwrap();
     site.ada.0.create_bucket("backups").await.unwrap();
     let own = Service::new(&directory, Some(User::provide(&site.s3, "ada").await));
     let repository = Repository::create(own, "secret").await.unwrap();
-    assert!(own_gateway_warning(&site.cluster, &repository).await.unwrap().contains("is a bucket of this cluster"));
+    assert!(own_storage_warning(&site.cluster, &repository).await.unwrap().contains("is a bucket of this cluster"));
     assert!(!warns(&directory).await && !warns(&site.directory).await);
 }
 

@@ -4,8 +4,9 @@ use std::ops::Range;
 
 use backup_repository::{BlobKind, Id, Node};
 use bytes::Bytes;
-use client::Result;
+use client::{Error, Result};
 use filesystem::OBJECT_BYTES;
+use futures::{StreamExt, TryStreamExt, stream};
 
 use crate::{
     saver::{Chunk, FILE_CHUNK_BYTES, Layout, Saver, length},
@@ -14,8 +15,9 @@ use crate::{
 
 /// A new file up to this size gets fixed chunks, with which a write in place costs less.
 const SMALL_BYTES_MAX: u64 = 4 * OBJECT_BYTES;
+const COMPARISONS_AT_ONCE: usize = 6;
 
-/// A file that differs from its previous backup.
+/// A file that may differ from its previous backup.
 pub(super) struct Changed<'a> {
     pub size: u64,
     /// The ranges that are no holes.
@@ -24,9 +26,46 @@ pub(super) struct Changed<'a> {
     pub old: Option<&'a Node>,
     /// The offsets of the objects that are as in `old`, in order.
     pub unchanged: Vec<u64>,
+    /// The offsets of the chunks of `old` that [`Self::compare`] has found in the file, in order.
+    pub compared: Vec<u64>,
 }
 
 impl Changed<'_> {
+    /// Reads the file as `old` was cut, so that its unchanged chunks keep their bounds and are not sent again. Returns
+    /// the bytes of the chunks that differ.
+    pub async fn compare(&mut self, saver: &Saver<'_>, read: impl AsyncFn(u64, usize) -> Result<Bytes>) -> Result<u64> {
+        let (ids, mut end) = (self.old.map_or(&[][..], Node::blobs), 0);
+        let lengths = saver.repository.chunk_lengths(ids)?.unwrap_or_default();
+        let chunks = lengths.into_iter().zip(ids).map(|(bytes, id)| {
+            end += bytes;
+            (end - bytes..end, *id)
+        });
+        let has_data = |(range, _): &(Range<u64>, Id)| {
+            let next = self.data.get(self.data.partition_point(|data| data.end <= range.start));
+            range.end <= self.size && next.is_some_and(|data| data.start < range.end)
+        };
+        let check = async |(range, id): (Range<u64>, Id)| {
+            let bytes = range.end - range.start;
+            let _buffer = saver.reserve(bytes).await;
+            saver.meter.transfer(bytes).await;
+            let data = check_length(read(range.start, length(bytes)).await?, range.start, length(bytes))?;
+            let found = tokio::task::spawn_blocking(move || Id::of(&data)).await;
+            Ok::<_, Error>((range, found.map_err(|error| Error::internal(format!("hash a chunk: {error}")))? == id))
+        };
+        let (mut compared, mut differing) = (Vec::new(), 0);
+        let mut checks = stream::iter(chunks.filter(has_data)).map(check).buffered(COMPARISONS_AT_ONCE);
+        while let Some((range, is_equal)) = checks.try_next().await? {
+            if is_equal {
+                compared.push(range.start);
+            } else {
+                differing += range.end - range.start;
+            }
+        }
+        drop(checks);
+        self.compared = compared;
+        Ok(differing)
+    }
+
     /// Returns the ids of the file's chunks.
     pub async fn save(&self, saver: &Saver<'_>, read: impl AsyncFn(u64, usize) -> Result<Bytes>) -> Result<Vec<Id>> {
         let ids = self.old.map_or(&[][..], Node::blobs);
@@ -57,13 +96,14 @@ impl Changed<'_> {
         saver.save_chunks(layout, plan, read).await
     }
 
-    /// The chunks of the previous backup that lie in unchanged objects, also damaged and lost ones.
+    /// The chunks of the previous backup that are known to be unchanged, also damaged and lost ones.
     fn kept(&self, ids: &[Id], lengths: &[u64]) -> Vec<(Range<u64>, Id)> {
         let (mut kept, mut start) = (Vec::new(), 0);
         for (id, length) in ids.iter().zip(lengths) {
             let end = start + length;
             let is_unchanged = |object: u64| self.unchanged.binary_search(&(object * OBJECT_BYTES)).is_ok();
-            if end <= self.size && (start / OBJECT_BYTES..end.div_ceil(OBJECT_BYTES)).all(is_unchanged) {
+            let is_in_unchanged = (start / OBJECT_BYTES..end.div_ceil(OBJECT_BYTES)).all(is_unchanged);
+            if end <= self.size && (is_in_unchanged || self.compared.binary_search(&start).is_ok()) {
                 kept.push((start..end, *id));
             }
             start = end;

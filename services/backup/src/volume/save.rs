@@ -2,6 +2,7 @@
 //!
 //! A file is unchanged if the last backup has the same inode number and ctime at its path; the MDS increases the ctime
 //! with every change. Of a large file that has changed, only the objects that differ between the snapshots are read.
+//! Both hold only while the volume has the snapshot of that backup. Otherwise every file is read and compared.
 
 use std::cell::RefCell;
 
@@ -23,7 +24,7 @@ use super::{
 use crate::{
     Backup, base_snapshots,
     contents::{DOCUMENT_VERSION, DOCUMENT_VERSION_2},
-    lines::LineWriter,
+    lines::{LineWriter, short_hash},
     saver::{FILE_CHUNK_BYTES, Saver, VARIABLE_SUFFIX, note_cleanup, snapshot_removed, to_json},
 };
 
@@ -55,6 +56,11 @@ pub(crate) async fn save(saver: &Saver<'_>, file_system: &str, subvolume: Option
     outcome
 }
 
+/// The name of a backup's snapshot has random digits. Stored backups depend on this function.
+fn token_of(SnapshotInfo { name, created, .. }: &SnapshotInfo) -> u64 {
+    short_hash(format!("{name} {} {}", created.seconds, created.nanoseconds).as_bytes())
+}
+
 async fn save_snapshot(
     saver: &Saver<'_>,
     volume: &Volume,
@@ -62,10 +68,14 @@ async fn save_snapshot(
     snapshot: &SnapshotInfo,
 ) -> Result<Backup> {
     let (cluster, origin) = (saver.cluster, format!("volume {}", volume.id()));
-    let (old, old_number) = saver.previous(&origin, FILES).await?.unzip();
-    let is_base =
-        |other: &SnapshotInfo| Some(other.number) == old_number && other.data_snapshot <= snapshot.data_snapshot;
-    let base = admin.snapshots().await?.into_iter().find(is_base);
+    let backup_of = |other: &SnapshotInfo| {
+        let token = Some(token_of(other));
+        saver.earlier(&origin).rfind(|it| (it.summary.snapshot, it.summary.token) == (other.number, token))
+    };
+    let is_base = |other: &SnapshotInfo| other.data_snapshot <= snapshot.data_snapshot && backup_of(other).is_some();
+    let base = admin.snapshots().await?.into_iter().rfind(is_base);
+    let previous = base.as_ref().and_then(backup_of).or_else(|| saver.earlier(&origin).next_back());
+    let old = saver.entry_of(previous, FILES).await?;
     saver.meter.expect(admin.status().await?.bytes);
     let pool = cluster.map().pools.get(&volume.0.data_pool).map(|pool| pool.name.clone());
     let pool = cluster.pool(&pool.ok_or_else(|| Error::not_found("the volume's data pool does not exist"))?).await?;
@@ -76,6 +86,7 @@ async fn save_snapshot(
         objects,
         snapshot,
         base: base.as_ref(),
+        may_be_wrong: previous.is_some_and(|backup| backup.summary.token.is_none()),
         root: Credentials::root(),
         links: RefCell::default(),
     };
@@ -83,7 +94,7 @@ async fn save_snapshot(
     let files = Box::pin(scan.volume(old, &mut sizes)).await;
     let unmounted = mount.unmount().await;
     let remaining = admin.snapshots().await?;
-    if !base.iter().chain([snapshot]).all(|needed| remaining.iter().any(|other| other.number == needed.number)) {
+    if !base.iter().chain([snapshot]).all(|needed| remaining.contains(needed)) {
         return Err(snapshot_removed());
     }
     let files = files?;
@@ -95,7 +106,7 @@ async fn save_snapshot(
     // The snapshots of a mirror's secondary are identical until its next sync. The base then stays, so that backups
     // with the same content have the same number.
     let kept = base.as_ref().filter(|base| base.data_snapshot == snapshot.data_snapshot).unwrap_or(snapshot);
-    saver.commit(root, origin + suffix, kept.number).await
+    saver.commit(root, origin + suffix, Some((kept.number, token_of(kept)))).await
 }
 
 struct Scan<'a> {
@@ -104,8 +115,10 @@ struct Scan<'a> {
     /// The volume's namespace in its data pool.
     objects: Pool,
     snapshot: &'a SnapshotInfo,
-    /// The snapshot of the last backup.
+    /// The snapshot of the last backup. Without it, that backup says nothing about the volume's files.
     base: Option<&'a SnapshotInfo>,
+    /// Whether the last backup is of an earlier release, and may have inherited wrong chunks.
+    may_be_wrong: bool,
     root: Credentials,
     links: RefCell<Links>,
 }
@@ -212,7 +225,9 @@ impl Scan<'_> {
         let unchanged = old.filter(|old| {
             (old.inode, old.ctime, old.mtime, old.size) == (node.inode, node.ctime, node.mtime, node.size)
         });
-        if let Some(old) = unchanged.filter(|old| self.saver.repository.has_all(BlobKind::Data, old.blobs())) {
+        let is_reusable =
+            |old: &&Node| self.base.is_some() && self.saver.repository.has_all(BlobKind::Data, old.blobs());
+        if let Some(old) = unchanged.filter(is_reusable) {
             (node.content, node.extended_attributes) = (old.content.clone(), old.extended_attributes.clone());
             node.set_link_target(old.link_target());
             self.saver.meter.advance(node.size);
@@ -230,7 +245,7 @@ impl Scan<'_> {
                 let mut unread = node.size;
                 let read = || {
                     unread = 0;
-                    Box::pin(self.content(&attr, old))
+                    Box::pin(self.content(&attr, old, unchanged.is_some()))
                 };
                 node.content = Some(shared.get_or_try_init(read).await?.clone());
                 self.saver.meter.advance(unread);
@@ -240,8 +255,13 @@ impl Scan<'_> {
         Ok(node)
     }
 
-    async fn content(&self, attr: &Attr, old: Option<&Node>) -> Result<Vec<backup_repository::Id>> {
-        let mut file = Changed { size: attr.size, data: Vec::new(), old, unchanged: Vec::new() };
+    async fn content(
+        &self,
+        attr: &Attr,
+        old: Option<&Node>,
+        seems_unchanged: bool,
+    ) -> Result<Vec<backup_repository::Id>> {
+        let mut file = Changed { size: attr.size, data: Vec::new(), old, unchanged: Vec::new(), compared: Vec::new() };
         let mut offset = 0;
         if attr.size <= FILE_CHUNK_BYTES {
             offset = attr.size;
@@ -262,7 +282,14 @@ impl Scan<'_> {
         }
         let handle = self.mount.open(attr.id, nix::libc::O_RDONLY, &self.root).await?;
         let read = async |offset, length| Ok(self.mount.read(handle, offset, length).await?);
-        let content = file.save(self.saver, read).await;
+        let save = async {
+            if self.base.is_none() && attr.size > FILE_CHUNK_BYTES && old.is_some_and(|old| old.inode == attr.id.ino) {
+                let differing = Box::pin(file.compare(self.saver, &read)).await?;
+                self.saver.note_corrected(if self.may_be_wrong && seems_unchanged { differing } else { 0 });
+            }
+            file.save(self.saver, &read).await
+        };
+        let content = save.await;
         let closed = self.mount.close(handle).await;
         content.and_then(|content| Ok(closed.map(|()| content)?))
     }

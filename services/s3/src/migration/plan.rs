@@ -6,6 +6,11 @@ use s3_store::objects::{Version, VersionId};
 
 use super::listing::{Listed, NULL};
 
+/// How far the clocks of a source's servers may differ.
+const CLOCK_SKEW_MS_MAX: u64 = 60_000;
+const OLDER_THAN_COPY: &str = "the source's object is older than its copy, so the source may have returned to an earlier \
+                               state; to take the source's object, delete the copy";
+
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step<'a> {
     Keep(&'a Listed, &'a Version),
@@ -46,6 +51,9 @@ pub(super) fn plan<'a>(history: &'a [Listed], stored: &'a [Version]) -> Vec<Step
                 _ => Step::Keep(listed, version),
             },
             Some(_) if listed.id != NULL => Step::Refuse(listed, "the version with this id has other content here"),
+            Some(version) if listed.modified_ms + CLOCK_SKEW_MS_MAX < version.modified_ms => {
+                Step::Refuse(listed, OLDER_THAN_COPY)
+            }
             None if listed.id == NULL && has_own_null => Step::Refuse(listed, "a client has written the key here"),
             replaces => {
                 // As for a client's write: the time, or 0 for a null version that has no older one.
@@ -125,6 +133,15 @@ mod tests {
             let migrated = stored.iter().filter(|version| **version != own).map(|version| &version.etag);
             assert!(migrated.eq(history.iter().map(|listed| &listed.etag)), "seed {seed}");
         });
+    }
+
+    #[test]
+    fn the_older_object_of_a_reverted_source_does_not_replace_its_copy() {
+        let listed =
+            |etag: &str, modified_ms| Listed { id: NULL.into(), etag: etag.into(), modified_ms, ..Listed::default() };
+        let stored = [stored_as(&listed("newer", 100_000), 0)];
+        assert!(matches!(plan(&[listed("older", 39_999)], &stored)[..], [Step::Refuse(_, OLDER_THAN_COPY)]));
+        assert!(matches!(plan(&[listed("skewed", 40_000)], &stored)[..], [Step::Copy { .. }]));
     }
 
     #[test]

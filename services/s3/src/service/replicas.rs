@@ -314,6 +314,10 @@ impl Service {
             Step::Begin => return reception.begin().await,
             Step::Part { upload, part } => reception.store_part(frames, upload, part).await?,
             Step::Complete { upload, numbers } => reception.complete(upload, &numbers).await?,
+            Step::Succeed(succession) => {
+                let succeeded = self.gateway.storage.backlogs.succeed(reception.store.bucket.id, succession).await;
+                return Ok(if succeeded.map_err(of_cluster)? { Receipt::Done } else { Receipt::Missing });
+            }
         }
         Ok(Receipt::Done)
     }

@@ -75,7 +75,8 @@ impl Service {
         request: &Request,
         _: dto::GetBucketVersioningInput,
     ) -> S3Result<dto::GetBucketVersioningOutput> {
-        request.set_reply_header(replica::HEADER, "1")?;
+        let knows_tokens = self.gateway.storage.cluster.map().daemons_support(types::Release::SEVENTH);
+        request.set_reply_header(replica::HEADER, if knows_tokens { replica::WITH_CONTINUITY } else { "1" })?;
         let status = match self.bucket(request).await?.versioning() {
             Versioning::Never => None,
             Versioning::Enabled => Some("Enabled"),

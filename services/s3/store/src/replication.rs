@@ -6,6 +6,7 @@
 //! 3. A deleted version leaves a tombstone that outlasts every attempt to send the version.
 
 pub mod backlog;
+pub mod continuity;
 #[cfg(test)]
 mod golden;
 pub mod replica;

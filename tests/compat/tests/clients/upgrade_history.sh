@@ -58,7 +58,10 @@ check_newest_backups() { # new name, version
 continue_history() {
     check_newest_backups restored first
     for source in "${sources[@]}"; do
-        $IKA backup create safe "$source" --format json | holds '0 < rows[0]["bytes_read"] < rows[0]["size"]'
+        # A backup without a token is compared with its source once.
+        $IKA backup create safe "$source" --format json |
+            holds 'rows[0]["bytes_sent"] < 9 << 20 and rows[0]["bytes_corrected"] == 0'
+        $IKA backup create safe "$source" --format json | holds 'rows[0]["bytes_read"] < 1 << 16'
     done
     # The second prune deletes the packs that the first has retired.
     for _ in 1 2; do $IKA backup prune safe --keep 1n; done

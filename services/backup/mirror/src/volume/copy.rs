@@ -69,9 +69,10 @@ pub(super) async fn copy(source: &Volume, target: &Volume, name: &str, meter: &M
     Box::pin(Transfer { source, target, snapshot, wanted: &wanted, live: &live, files }.run(bases, floor)).await?;
     drop(live);
 
-    // The OSDs cannot tell what has changed since a snapshot that was removed meanwhile.
+    // The OSDs cannot tell what has changed since a snapshot that was removed meanwhile. The target has other
+    // snapshots if later syncs have run, and this process has then returned with a snapshot of its machine's memory.
     let (own, other) = futures::try_join!(source.snapshots(), target.snapshots())?;
-    if !own.contains(snapshot) || common.is_some_and(|(base, twin)| !own.contains(base) || !other.contains(twin)) {
+    if !own.contains(snapshot) || common.is_some_and(|(base, _)| !own.contains(base)) || other != held {
         target.record.set(key::PROGRESS, &Checkpoint::default().encode()).await?;
         return Err(removed());
     }

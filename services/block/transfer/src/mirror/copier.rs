@@ -4,7 +4,7 @@
 use block::{DiffOptions, Image, SnapshotKind, SnapshotRecord};
 use client::{Error, ErrorKind, Result};
 use futures::StreamExt;
-use mirror_state::Checkpoint;
+use mirror_state::{Checkpoint, key};
 
 use super::{Throttle, state, user_snapshots};
 use crate::{
@@ -20,13 +20,29 @@ pub(super) struct Copier<'a> {
     secondary: &'a Image,
     progress: Progress<'a>,
     throttle: Throttle<'a>,
+    /// The secondary's [`key::SYNCED`] when the sync last accepted it.
+    pub accepted: Option<String>,
     /// Bytes of data that were written.
     pub bytes: u64,
 }
 
 impl<'a> Copier<'a> {
     pub fn new(primary: &'a Image, secondary: &'a Image, progress: Progress<'a>, throttle: Throttle<'a>) -> Self {
-        Self { primary, secondary, progress, throttle, bytes: 0 }
+        Self { primary, secondary, progress, throttle, accepted: None, bytes: 0 }
+    }
+
+    /// A process that returns with a snapshot of its machine's memory still counts itself as the lock's owner. The
+    /// secondary may have been synced or promoted since.
+    async fn check_undisturbed(&self) -> Result<()> {
+        let replica = state::replica(self.secondary).await?;
+        if !replica.is_writable && replica.get(key::SYNCED) == self.accepted.as_deref() {
+            return Ok(());
+        }
+        if !replica.is_writable {
+            // The next sync or promotion then undoes the writes of this one.
+            state::store_checkpoint(self.secondary, &Checkpoint::default()).await?;
+        }
+        Err(Error::retry(format!("another sync or a promotion has changed the peer's {replica} meanwhile")))
     }
 
     /// Copies the missing user snapshots and an interrupted mirror snapshot, and ends with the mirror snapshot `last`.
@@ -39,6 +55,7 @@ impl<'a> Copier<'a> {
         }
         loop {
             let (held, stored) = (self.secondary.all_snapshots().await?, state::load_checkpoint(self.secondary).await?);
+            self.check_undisturbed().await?;
             let (missing, base, own_base) = compare(&source, &held);
             let is_at_base = own_base == held.iter().rfind(|snapshot| snapshot.kind == SnapshotKind::Mirror);
             let step_to = |target: &SnapshotRecord| match target.kind {
@@ -97,15 +114,17 @@ impl<'a> Copier<'a> {
             writer.apply(change).await?;
             if self.bytes - checkpointed_bytes >= CHECKPOINT_BYTES {
                 writer.flush().await?;
+                self.check_undisturbed().await?;
                 state::store_checkpoint(self.secondary, &checkpoint).await?;
                 checkpointed_bytes = self.bytes;
             }
             (self.progress)(checkpoint.offset, source.size());
         }
         writer.flush().await?;
+        self.check_undisturbed().await?;
         if target.kind == SnapshotKind::User {
             // The checkpoint stays, because the image differs from its newest mirror snapshot.
-            return user_snapshots::create(self.secondary, target).await;
+            return user_snapshots::create(self.primary, self.secondary, target).await;
         }
         self.secondary.snapshot_create_any(&target.info.name, None).await?;
         state::clear_checkpoint(self.secondary).await

@@ -121,6 +121,7 @@ async fn sync_locked(
         if actions.is_empty() {
             return Ok(Synced { snapshot, bytes: copier.bytes });
         }
+        copier.accepted = target.get(key::SYNCED).map(str::to_owned);
         for action in actions {
             match action {
                 Action::Local(step) => perform(primary, step).await?,

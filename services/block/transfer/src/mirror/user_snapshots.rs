@@ -1,6 +1,7 @@
 //! Gives the secondary's copies of the user's snapshots their names and protection, and removes them with the originals.
 //!
-//! A copy has its original's token. A snapshot that the other image never had is never removed.
+//! A copy has its original's token. A copy is removed only if both images have a record of it, so a snapshot stays that
+//! the primary never had, or has lost by a return to an earlier state.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +14,12 @@ const MIRRORED_KEY: &str = "ika_mirror_snapshots";
 const NAME_BYTES_KEPT: usize = 220;
 
 /// Snapshots the secondary, which has the content of `original`.
-pub(super) async fn create(secondary: &Image, original: &SnapshotRecord) -> Result<()> {
-    let mut mirrored = load(secondary).await?;
-    mirrored.insert(original.token);
-    store(secondary, &mirrored).await?;
+pub(super) async fn create(primary: &Image, secondary: &Image, original: &SnapshotRecord) -> Result<()> {
+    for image in [primary, secondary] {
+        let mut mirrored = load(image).await?;
+        mirrored.insert(original.token);
+        store(image, &mirrored).await?;
+    }
     free_name(secondary, &original.info.name).await?;
     secondary.snapshot_create_any(&original.info.name, Some(original.token)).await?;
     if list(secondary).await?.iter().all(|copy| copy.token != original.token) {
@@ -29,7 +32,8 @@ pub(super) async fn create(secondary: &Image, original: &SnapshotRecord) -> Resu
 }
 
 pub(super) async fn reconcile(primary: &Image, secondary: &Image) -> Result<()> {
-    let (originals, mirrored, mut kept) = (list(primary).await?, load(secondary).await?, BTreeSet::new());
+    let mirrored = &load(primary).await? & &load(secondary).await?;
+    let (originals, mut kept) = (list(primary).await?, BTreeSet::new());
     let original_of =
         |token: u64| originals.iter().find(|original| original.token == token).map(|original| &original.info);
     for SnapshotRecord { info: copy, token, .. } in list(secondary).await? {

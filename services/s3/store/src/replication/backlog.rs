@@ -33,7 +33,7 @@ use crate::{
 /// Entries that one operation adds. An operation on the reserve of a full cluster is limited in size.
 const APPEND_ENTRIES: usize = 64;
 const PAGE_ENTRIES: u32 = 500;
-const CONFLICTS_MAX: usize = 100;
+pub(super) const CONFLICTS_MAX: usize = 100;
 const ENTRY: &[u8] = b"e";
 const SCAN: &[u8] = b"s";
 
@@ -62,7 +62,7 @@ pub struct Record {
     /// The next run begins after this entry, so that failing keys do not block the others.
     pub cursor: Vec<u8>,
     pub failure: Option<Failure>,
-    /// [`Scan::failed`] at the end of the last run.
+    /// [`Scan::failed`] at the end of the last run, and one more if the stream has diverged.
     pub failed: u64,
 }
 
@@ -174,7 +174,7 @@ async fn all<T: DeserializeOwned>(object: Object, prefix: &[u8]) -> Result<Vec<T
     entries.iter().map(|(_, value)| decode(value)).collect()
 }
 
-async fn one<T: DeserializeOwned>(object: Object, key: Vec<u8>) -> Result<Option<T>> {
+pub(super) async fn one<T: DeserializeOwned>(object: Object, key: Vec<u8>) -> Result<Option<T>> {
     let found = unless_missing(object.omap_values([key]).await)?.unwrap_or_default();
     found.values().next().map(|value| decode(value)).transpose()
 }
@@ -184,11 +184,11 @@ impl Backlogs {
         Self { pool, is_woken: AtomicBool::new(false) }
     }
 
-    fn streams(&self) -> Object {
+    pub(super) fn streams(&self) -> Object {
         self.pool.object("replication")
     }
 
-    fn backlog(&self, stream: &Stream) -> Object {
+    pub(super) fn backlog(&self, stream: &Stream) -> Object {
         self.pool.object(format!("replication.{}.{:016x}", stream.bucket_id, stream.destination))
     }
 

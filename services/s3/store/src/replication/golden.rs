@@ -5,6 +5,7 @@ use client::classes::s3_index::Tag;
 use super::{
     Configuration, Destination, Rule,
     backlog::{Entry, Failure, Lag, Record, Scan, Stream},
+    continuity::{Continuity, Succession},
     replica::{Message, Receipt, Replica, SentPart, Step, Tombstone},
     state::{Origin, Phase, Progress, State},
 };
@@ -93,5 +94,8 @@ fn messages_between_clusters() {
     let part = SentPart { number: 1, size: 2, etag: "e".into(), checksum: None, salt: None };
     check([Step::Store { salt: None }, Step::Begin, Step::Part { upload: TAG, part }], "0100 02 03ac0202 010201650000");
     check(Step::Complete { upload: TAG, numbers: vec![1] }, "04 ac0202 0101");
+    check(Step::Succeed(Succession { source: 1, old: Some(2), new: 3 }), "05 01 0102 03");
+    check(Continuity { resync_ms: 1, confirmed: Some(2), offered: None, has_diverged: true }, "01 0102 00 01");
+    check(vec![(1_u64, 2_u64)], "01 01 02");
     check([Receipt::Done, Receipt::Missing, Receipt::Upload { upload: TAG, numbers: vec![1] }], "00 01 02ac02020101");
 }

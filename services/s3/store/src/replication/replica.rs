@@ -13,7 +13,10 @@
 use client::classes::s3_index::Tag;
 use serde::{Deserialize, Serialize};
 
-use super::state::{Origin, State};
+use super::{
+    continuity::Succession,
+    state::{Origin, State},
+};
 use crate::{
     attributes::{Attributes, Extension},
     encryption::{Envelope, KeySource, Salt},
@@ -26,6 +29,8 @@ pub const PARAMETER: &str = "ika-replica";
 /// In the reply to GetBucketVersioning, this header announces the call. A sender that has not seen it there adds it to
 /// its ordinary requests, which ika then refuses: their versions would be sent back without end.
 pub const HEADER: &str = "x-ika-replica";
+/// The value of [`HEADER`] with which a destination also announces [`Step::Succeed`]. Since release 7.
+pub const WITH_CONTINUITY: &str = "2";
 /// Enough for the sizes of 10,000 parts and the largest metadata.
 pub const MESSAGE_BYTES_MAX: usize = 128 << 10;
 
@@ -75,6 +80,8 @@ pub enum Step {
         upload: Tag,
         numbers: Vec<u16>,
     },
+    /// Follows a version that has arrived, and changes only the stream's token.
+    Succeed(Succession),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,7 +97,7 @@ pub struct SentPart {
 pub enum Receipt {
     /// The step has been applied, or the destination needs nothing more of the version.
     Done,
-    /// The reply to `Update` if the destination lacks the version.
+    /// The reply to `Update` if the destination lacks the version, and to `Succeed` if it lacks the token.
     Missing,
     /// The reply to `Begin`, with the numbers of the parts that have arrived.
     Upload { upload: Tag, numbers: Vec<u16> },

@@ -18,11 +18,12 @@ use s3_http::{
 use s3_store::{
     StoreResult,
     buckets::BucketInfo,
-    objects::{Part, Store, Version},
+    objects::{Part, Store, Version, records::random},
     replication::{
         ATTEMPTS_MS, Configuration, Destination, Rule,
         backlog::{Entry, Scan, Stream},
-        replica::HEADER,
+        continuity::{Continuity, Succession},
+        replica::{HEADER, WITH_CONTINUITY},
         state::{Outcome, Phase},
     },
 };
@@ -32,6 +33,8 @@ use super::{Replicator, to_ika, to_s3};
 /// How long the destination may be silent.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const REPLY_BYTES_MAX: usize = 256 << 10;
+/// A return to an earlier state is noticed unless it undoes only the versions of this long a time.
+const TOKEN_INTERVAL_MS: u64 = 1000;
 /// Versions that a scan queues at once.
 const UPDATES_AT_ONCE: usize = 8;
 
@@ -43,6 +46,9 @@ pub(super) struct Sender {
     destination: Destination,
     client: S3Client,
     is_ika: bool,
+    /// When a sent version next gets a new token. `None` if the destination knows no tokens.
+    token_due_ms: Option<tokio::sync::Mutex<u64>>,
+    pub has_diverged: AtomicBool,
     lacks_tags: AtomicBool,
     lease_end_ms: Arc<AtomicU64>,
 }
@@ -105,6 +111,7 @@ impl Sender {
         let call = Call { bucket: &destination.bucket, query: &[("versioning", "")], ..Call::default() };
         let reply = client.send(call, bytes::Bytes::new(), IDLE_TIMEOUT).await?;
         let is_ika = reply.headers.contains_key(HEADER);
+        let knows_tokens = reply.headers.get(HEADER).is_some_and(|value| value == WITH_CONTINUITY);
         // Some services have no versioning.
         if reply.status != hyper::StatusCode::NOT_IMPLEMENTED {
             let read = reply.document(REPLY_BYTES_MAX, IDLE_TIMEOUT).await;
@@ -118,6 +125,9 @@ impl Sender {
             }
         }
         let (store, stream) = (replicator.storage.store(bucket).await?, Stream::new(bucket, destination.id()));
+        let continuity = store.storage.backlogs.continuity(&stream).await?;
+        let has_diverged =
+            continuity.zip(bucket.replication()?).is_some_and(|(it, rules)| it.under(rules).has_diverged);
         Ok(Self {
             replicator,
             store,
@@ -125,6 +135,8 @@ impl Sender {
             destination,
             client,
             is_ika,
+            token_due_ms: knows_tokens.then(Default::default),
+            has_diverged: has_diverged.into(),
             lacks_tags: AtomicBool::new(false),
             lease_end_ms,
         })
@@ -189,6 +201,26 @@ impl Sender {
         Ok(true)
     }
 
+    /// Replaces the token that both sides have, and records it if the destination has another one.
+    async fn pass_token(&self, transfer: &Transfer<'_>, rules: &Configuration) -> StoreResult<()> {
+        let due_ms = self.token_due_ms.as_ref().and_then(|due_ms| due_ms.try_lock().ok());
+        let Some(mut due_ms) = due_ms.filter(|due_ms| self.now_ms() >= **due_ms) else { return Ok(()) };
+        let (storage, stream) = (&self.store.storage, &self.stream);
+        let stored = storage.backlogs.continuity(stream).await?;
+        let mut state = stored.unwrap_or_default().under(rules);
+        let new = *state.offered.get_or_insert(random()?);
+        if !state.has_diverged && storage.backlogs.swap_continuity(stream, stored, state).await? {
+            let succession = Succession::new(storage.cluster.map().cluster, stream, state.confirmed, new);
+            let has_diverged = !to_ika::send_token(transfer, succession).await?;
+            let settled = Continuity { confirmed: Some(new), offered: None, has_diverged, ..state };
+            if storage.backlogs.swap_continuity(stream, Some(state), settled).await? {
+                self.has_diverged.store(has_diverged, Relaxed);
+            }
+        }
+        *due_ms = self.now_ms() + TOKEN_INTERVAL_MS;
+        Ok(())
+    }
+
     async fn send(&self, key: &str, version: &Version, rules: &Configuration) -> StoreResult<Outcome> {
         let destination = self.stream.destination;
         let (Some(rule), Some(progress)) =
@@ -210,6 +242,9 @@ impl Sender {
                 to_s3::send_change(&transfer, progress.remote_id.as_deref()).await.map(|()| Outcome::Sent(None))?
             }
         };
+        if outcome != Outcome::Impossible {
+            Box::pin(self.pass_token(&transfer, rules)).await?;
+        }
         if outcome == Outcome::Impossible {
             let (bucket, id, destination) = (&self.stream.bucket, version.shown_id(), self.destination.to_string());
             tracing::warn!(bucket, key, id, destination, "a version cannot be replicated");

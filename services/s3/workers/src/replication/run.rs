@@ -224,7 +224,7 @@ impl<'a> Passes<'a> {
             }
             return Ok(false);
         }
-        self.lease.draft().failed = self.scan.failed;
+        self.lease.draft().failed = self.scan.failed + u64::from(self.sender.has_diverged.load(Relaxed));
         let (entries, more) = backlogs.page(stream, &self.cursor).await?;
         self.cursor = entries.last().filter(|_| more).map(Entry::id).unwrap_or_default();
         for entry in entries {

@@ -25,6 +25,8 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const OUTAGE_MS_MAX: u64 = 60_000;
 /// Keeps the value of [`REPLICATION_KEY`] below the monitors' limit of 64 KiB.
 const PROBLEMS_MAX: usize = 20;
+const DIVERGED: &str = "has diverged: one site has returned to an earlier state, and lacks versions that the other has; \
+                        run `ika s3 replication resync` on each site that has a rule for the other";
 
 /// How far one replication rule is behind.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +48,8 @@ pub struct RuleStatus {
     pub failed: u64,
     /// Whether a scan of the bucket may still find versions to send.
     pub is_scanning: bool,
+    /// Whether one of the two sites has returned to an earlier state since the last resync.
+    pub has_diverged: bool,
     /// Why health warns of the rule, such as `is more than 15 minutes behind`.
     pub problem: Option<String>,
 }
@@ -65,6 +69,7 @@ pub(crate) async fn of_stream(
     if entries.len() > entries_max {
         storage.backlogs.overflow(stream, &scan, &entries).await?;
     }
+    let has_diverged = storage.backlogs.continuity(stream).await?.is_some_and(|it| it.under(rules).has_diverged);
     let (mut lags, now_ms) = (scan.dropped.clone(), storage.clock.now().confirmed_ms());
     add_lags(&mut lags, &entries);
     let ids: Vec<&String> = rules.rules_to(stream.destination).map(|rule| &rule.id).collect();
@@ -76,6 +81,7 @@ pub(crate) async fn of_stream(
         let age_ms = own().map(|lag| now_ms.saturating_sub(lag.oldest_ms)).max();
         let is_late = age_ms > Some(u64::from(rule.lag_minutes) * 60_000);
         let problem = (lasting.map(|failure| format!("fails: {}", failure.message)))
+            .or_else(|| has_diverged.then(|| DIVERGED.to_owned()))
             .or_else(|| (scan.failed > 0).then(|| "has versions that cannot be replicated".to_owned()))
             .or_else(|| is_late.then(|| format!("is more than {} minutes behind", rule.lag_minutes)));
         RuleStatus {
@@ -87,13 +93,14 @@ pub(crate) async fn of_stream(
             last_error: failure.as_ref().map(|failure| failure.message.clone()),
             failed: scan.failed,
             is_scanning: scan.cursor.is_some() || scan.generation != rules.generation,
+            has_diverged,
             problem,
         }
     });
     Ok(statuses.collect())
 }
 
-/// All streams, each with its failure and whether it is awake or has failed versions.
+/// All streams, each with its failure and whether it is awake, has failed versions or has diverged.
 async fn streams(storage: &Storage) -> Result<BTreeMap<Stream, (Option<Failure>, bool)>> {
     let awake: BTreeSet<Stream> = storage.backlogs.awake().await?.into_iter().map(|(stream, _)| stream).collect();
     let mut streams: BTreeMap<_, _> = awake.iter().map(|stream| (stream.clone(), (None, true))).collect();

@@ -17,7 +17,10 @@ use s3_store::{
     attributes::STANDARD,
     encryption::KeySource,
     objects::Part,
-    replication::replica::{Message, PARAMETER, Receipt, Replica, SentPart, Step},
+    replication::{
+        continuity::Succession,
+        replica::{Message, PARAMETER, Receipt, Replica, SentPart, Step},
+    },
 };
 
 use super::keys::{IDLE_TIMEOUT, REPLY_BYTES_MAX, Transfer};
@@ -64,6 +67,11 @@ fn expect_done(receipt: Receipt) -> StoreResult<()> {
 /// A destination that lacks the version has deleted it, or was never meant to have it.
 pub(super) async fn send_change(transfer: &Transfer<'_>) -> StoreResult<()> {
     call(transfer, &Replica::of_change(transfer.version), Step::Update, None).await.map(drop)
+}
+
+/// Returns whether the destination had the old token. The version only selects the permissions that the call needs.
+pub(super) async fn send_token(transfer: &Transfer<'_>, succession: Succession) -> StoreResult<bool> {
+    Ok(call(transfer, &Replica::of_change(transfer.version), Step::Succeed(succession), None).await? == Receipt::Done)
 }
 
 pub(super) async fn send_version(transfer: &Transfer<'_>) -> StoreResult<()> {
