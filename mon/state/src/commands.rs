@@ -7,6 +7,7 @@ mod arguments;
 mod auth;
 mod autoscale;
 mod blocklist;
+mod cluster_log;
 mod cluster_network;
 pub(crate) mod config;
 mod config_key;

@@ -4,6 +4,7 @@
 //! monitors never diverge.
 
 mod arguments;
+mod audit_log;
 mod autoscale;
 mod availability;
 mod bytes;

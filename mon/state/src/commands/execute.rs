@@ -63,6 +63,8 @@ pub(crate) fn is_routine(spec: &CommandSpec, sender: &EntityName, arguments: &Ar
             let path: Vec<&str> = arguments.text("key").split('/').collect();
             matches!(path[..], ["host", _, "status"] | ["mgr", "history"] | ["mgr", "dashboard", "signed_out", _])
         }
+        // The entry itself names the user of the dashboard.
+        "log" => sender.kind == EntityKind::Mgr,
         // The balancer logs one summary for each round.
         "osd pg-upmap-items" | "osd rm-pg-upmap-items" | "osd pg-upmap-primary" => sender.kind == EntityKind::Mgr,
         _ => false,

@@ -1,21 +1,17 @@
-//! Commands about the cluster as such: its id, its log, this table.
+//! Commands about the cluster as such: its id, its report, this table.
 
 use std::collections::BTreeMap;
 
 use map::ClusterMap;
-use replies::cluster::{Fsid, LogLine};
+use replies::cluster::Fsid;
 use serde_json::{Value, json};
 use types::{Error, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, all,
-    view::{View, answer_json, answer_status},
+    Arguments, all, cluster_log,
+    view::{View, answer_json},
 };
-use crate::{draft::Draft, entry::LogLevel, state::LOG_LINE_BYTES_MAX};
-
-/// Lines of the log shown unless another number is asked for. Ceph's default.
-const LOG_LINES_DEFAULT: u64 = 20;
 
 pub(super) fn fsid(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     Ok(answer_json(&Fsid { fsid: view.map.map().cluster.to_string() }))
@@ -46,39 +42,12 @@ pub(super) fn report(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
         let Some(super::Handler::Query(query)) = spec.map(|spec| spec.handler) else {
             return Err(Error::internal(format!("`{prefix}` is not a read-only command")));
         };
-        let output = query(view, arguments)?.output;
+        let output = if name == "log" { cluster_log::for_report(view) } else { query(view, arguments)? }.output;
         let value = serde_json::from_slice(&output)
             .map_err(|error| Error::internal(format!("cannot parse the output of `{prefix}`: {error}")))?;
         report.insert(name.to_owned(), value);
     }
     Ok(answer_json(&Value::Object(report)))
-}
-
-pub(super) fn log_last(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
-    let wanted = arguments.integer_if("num").unwrap_or(LOG_LINES_DEFAULT);
-    let wanted = usize::try_from(wanted).unwrap_or(usize::MAX);
-    let mut lines: Vec<LogLine> = view
-        .state
-        .log()
-        .rev()
-        .take(wanted)
-        .map(|line| LogLine {
-            stamp_ms: line.time_ms,
-            priority: format!("[{}]", line.level.name()),
-            message: line.text.clone(),
-        })
-        .collect();
-    lines.reverse();
-    Ok(answer_json(&lines))
-}
-
-pub(super) fn log_line(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
-    let text = arguments.text("logtext");
-    if text.len() > LOG_LINE_BYTES_MAX {
-        return Err(Error::invalid(format!("the message has {} bytes; the limit is {LOG_LINE_BYTES_MAX}", text.len())));
-    }
-    draft.log(LogLevel::Info, text);
-    Ok(answer_status("written"))
 }
 
 pub(super) fn descriptions(_: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {

@@ -13,7 +13,7 @@ use wire::{CommandAnswer, PgStateFlags, PgStatistics};
 use super::{
     Arguments,
     arguments::parse_osd,
-    df, health,
+    cluster_log, df, health,
     view::{View, answer_value, pool_by_name},
 };
 use crate::{availability, hierarchy};
@@ -88,7 +88,7 @@ fn log_of(view: &View<'_>, subject: &str) -> Vec<String> {
     let is_part = |letter: char| letter.is_ascii_alphanumeric();
     let names =
         |text: &str| text.match_indices(subject).any(|(at, _)| !text[at + subject.len()..].starts_with(is_part));
-    let lines = view.state.log().rev().filter(|line| names(&line.text)).take(LOG_LINES);
+    let lines = cluster_log::quotable(view).rev().filter(|line| names(&line.text)).take(LOG_LINES);
     let mut lines: Vec<String> =
         lines.map(|line| format!("{} {}", map::views::timestamp(line.time_ms), line.text)).collect();
     lines.reverse();

@@ -2,7 +2,7 @@
 
 use crate::{
     commands::{
-        df, general, health, health_mute, progress, protection, releases, status,
+        cluster_log, df, general, health, health_mute, progress, protection, releases, status,
         table::{
             ArgumentKind::{Choice, Confirm, Integer, Osds, Phrase},
             CommandSpec, DryRun, TEXT, change, may, need, query, read, write,
@@ -118,10 +118,14 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     query(
         "log last",
-        &[may("num", Integer { min: 1, max: LOG_LINES_MAX as u64 })],
+        &[
+            may("num", Integer { min: 1, max: LOG_LINES_MAX as u64 }),
+            may("level", Choice(&["debug", "info", "sec", "warn", "error"])),
+            may("channel", Choice(&["*", "cluster", "audit"])),
+        ],
         read("log"),
-        "Show the most recent entries of the cluster log",
-        general::log_last,
+        "Show the most recent entries of the cluster log; the channel `audit` requires `x`",
+        cluster_log::last,
     ),
     change(
         "log",
@@ -129,7 +133,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         write("log"),
         DryRun::No,
         "Write a message to the cluster log",
-        general::log_line,
+        cluster_log::write,
     ),
     query(
         "get_command_descriptions",
