@@ -260,6 +260,27 @@ async fn write_reply(
 }
 
 /// Whether the command table says that the command requires no `x` permission. Older monitors do not say.
+///
+/// Some services require `x` only for certain keys or entries, and their other replies name users and hosts.
 fn is_public(table: &[Description], words: &[&str]) -> bool {
-    find(table, |row| &row.prefix, words).is_some_and(|row| matches!(row.perm.as_str(), "r" | "rw"))
+    let is_private = matches!(words, ["config-key" | "log" | "report" | "crash" | "tell" | "why", ..]);
+    !is_private && find(table, |row| &row.prefix, words).is_some_and(|row| matches!(row.perm.as_str(), "r" | "rw"))
+}
+
+#[cfg(test)]
+#[test]
+fn only_a_reply_without_secrets_or_names_is_public() {
+    let row = |prefix: &str, perm: &str| {
+        let row = serde_json::json!({ "prefix": prefix, "usage": "", "help": "", "changes": false, "arguments": [], "perm": perm });
+        serde_json::from_value::<Description>(row).unwrap()
+    };
+    let table = [
+        row("osd getmap", "r"),
+        row("auth get", "rx"),
+        row("config-key get", "r"),
+        row("log last", "r"),
+        row("report", "r"),
+    ];
+    let public = table.each_ref().map(|row| is_public(&table, &row.prefix.split(' ').collect::<Vec<_>>()));
+    assert_eq!(public, [true, false, false, false, false]);
 }

@@ -39,10 +39,12 @@ fn cannot_write(path: &Path) -> impl Fn(std::io::Error) -> Error {
 /// Writes the files `ID` and `ID.json` durably. The first appears only when both are complete.
 async fn save(scan: &UnreferencedScan, data: &UnreferencedData, directory: &Path) -> Result<()> {
     let (path, failed) = (directory.join(&data.id), cannot_write(directory));
-    let mut description = fs::File::create(path.with_extension("json")).await.map_err(&failed)?;
+    let mut private = fs::OpenOptions::new();
+    private.write(true).create(true).truncate(true).mode(0o600);
+    let mut description = private.open(path.with_extension("json")).await.map_err(&failed)?;
     description.write_all(format!("{}\n", value(data)).as_bytes()).await.map_err(&failed)?;
     let (partial, mut chunks) = (path.with_extension("partial"), scan.read(data)?);
-    let mut content = fs::File::create(&partial).await.map_err(&failed)?;
+    let mut content = private.open(&partial).await.map_err(&failed)?;
     while let Some(chunk) = chunks.try_next().await? {
         content.write_all(&chunk).await.map_err(&failed)?;
     }

@@ -5,6 +5,7 @@
 use std::{
     fs::File,
     io::{BufReader, BufWriter, Write},
+    os::unix::fs::OpenOptionsExt,
     path::PathBuf,
     process::ExitCode,
 };
@@ -425,7 +426,7 @@ fn take_out(paths: &StorePaths, command: &Export, console: Console) -> Result<Ex
             return Ok(());
         }
         let failed = |error: std::io::Error| Error::invalid(format!("write {}: {error}", command.file.display()));
-        let file = File::create_new(&command.file).map_err(failed)?;
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&command.file).map_err(failed)?;
         let mut out = BufWriter::with_capacity(1 << 20, &file);
         let written = store.export(command.pgid, &mut out, &mut hear);
         let written = written.and_then(|summary| {

@@ -2,7 +2,7 @@
 
 use std::{
     env,
-    fs::{File, OpenOptions},
+    fs::File,
     io,
     path::Path,
     process::{Command, ExitCode, Stdio},
@@ -126,7 +126,7 @@ pub(super) async fn map(session: &Session, options: MapOptions, stop: impl Futur
 fn detach(log: &Path) -> io::Result<()> {
     nix::unistd::setsid()?;
     env::set_current_dir("/")?;
-    nix::unistd::dup2_stderr(OpenOptions::new().create(true).append(true).open(log)?)?;
+    nix::unistd::dup2_stderr(platform::private_file::open_log(log)?)?;
     Ok(nix::unistd::dup2_stdout(File::create("/dev/null")?)?)
 }
 

@@ -518,6 +518,8 @@ fn prepare(path: &Path) -> Result<(PathBuf, File)> {
         let folder = path.join(name);
         fs::create_dir_all(&folder).with_context(|| format!("create directory {}", folder.display()))?;
     }
+    // The directory may still have the logs of daemons that no longer run here.
+    platform::private_file::restrict(&path.join("log"));
     Ok((path, lock))
 }
 

@@ -61,7 +61,7 @@ If CRUSH cannot place a pool, the health check `POOL_UNPLACEABLE` and `ika why p
 
 Each monitor command requires `r` (read), `rw` (change), `rx` (read secrets) or `rwx` (change secrets) on one service.
 `ika COMMAND --help --format json` shows them as `perm` and `module`. With `-o FILE`, the output of a command that
-requires `x` is written with mode 0600.
+requires `x` is written with mode 0600, and so is that of `config-key`, `crash`, `log`, `report`, `tell` and `why`.
 
 ## General commands
 ";
