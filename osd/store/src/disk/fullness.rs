@@ -48,7 +48,11 @@ impl Fullness {
     /// For a growing file, whose capacity already leaves room for the database. The capacity shrinks as the database
     /// grows, so a store with little data would otherwise be far from the nearfull ratio until it is full.
     pub fn of_file(self, metadata: KeyValueUsage, full_permille: u32, has_blocks: bool) -> Self {
-        let warning = warning_permille(metadata, self.total.saturating_sub(self.used), full_permille);
+        let warning = match self.total.saturating_sub(self.used) {
+            // A database that could double does not cause the shortage, and the used bytes stay exact.
+            room if room > metadata.used_bytes => 0,
+            room => warning_permille(metadata, room, full_permille),
+        };
         let used = match metadata.free_bytes < 2 * KeyValueUsage::RESERVE_END_BYTES {
             true => self.total,
             false => self.used.max(scale(self.total, warning, 1000)),
@@ -75,8 +79,8 @@ mod tests {
     }
 
     #[test]
-    fn the_nearfull_ratio_is_passed_a_flush_before_the_metadata_is_full_however_little_is_stored() {
-        for (database_mib, room_mib) in [(1, 127), (100, 127), (8000, 1999)] {
+    fn the_nearfull_ratio_is_passed_a_flush_before_the_metadata_is_full_however_little_data_is_stored() {
+        for (database_mib, room_mib) in [(127, 127), (300, 127), (8000, 1999)] {
             let (data, room) = (1 << 20, room_mib << 20);
             let free_mib = (metadata(database_mib, 0).reserved_bytes() >> 20) + room_mib;
             let device = Fullness { used: data, total: 1 << 40 }.of_device(metadata(database_mib, free_mib), 950);
@@ -85,7 +89,7 @@ mod tests {
                 assert!((851..900).contains(&(found.used * 1000 / found.total)), "{database_mib} MiB: {found:?}");
             }
         }
-        let roomy = Fullness { used: 1, total: 200 << 20 };
+        let roomy = Fullness { used: 1, total: 101 << 20 };
         assert_eq!(roomy.of_file(metadata(100, 10_000), 950, true), roomy);
     }
 
