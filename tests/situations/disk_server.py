@@ -13,6 +13,7 @@ import select
 import struct
 import sys
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -24,6 +25,7 @@ FORGET, INTERRUPT, BATCH_FORGET = 2, 36, 42
 ASYNC_READ, BIG_WRITES, ASYNC_DIO, MAX_PAGES = 1, 1 << 5, 1 << 15, 1 << 22
 DIRECT_IO, PARALLEL_DIRECT_WRITES = 1, 1 << 6
 HEADER_BYTES = 40
+SECTOR_BYTES = 4096
 CONTROL_POLL_SECONDS = 0.2
 
 
@@ -38,6 +40,8 @@ class Fault:
     period: float = 10
     hangs_reads: bool = False
     hangs_writes: bool = False
+    # The offsets of sectors that fail each read until a write covers them. An offset that is listed again fails again.
+    bad_sectors: Sequence[int] = ()
 
     @staticmethod
     def load(control: Path) -> "Fault":
@@ -75,11 +79,22 @@ def execute(data: int, opcode: int, body: bytes) -> bytes | None:
     return b"" if opcode in (RELEASE, FSYNC, FLUSH) else None
 
 
-def reply_to(fuse: int, data: int, request: bytes) -> None:
+def meets_bad_sector(bad: set[int], opcode: int, body: bytes) -> bool:
+    """Removes the sectors that a write covers. A write of a part of one fails, because the disk must read it first."""
+    if opcode not in (READ, WRITE) or not bad:
+        return False
+    offset, length = struct.unpack_from("<8xQI", body)
+    if opcode == WRITE:
+        bad -= {sector for sector in bad if offset <= sector <= offset + length - SECTOR_BYTES}
+    return any(offset - SECTOR_BYTES < sector < offset + length for sector in bad)
+
+
+def reply_to(fuse: int, data: int, request: bytes, bad: set[int]) -> None:
     opcode, unique = struct.unpack_from("<IQ", request, 4)
     if opcode not in (FORGET, INTERRUPT, BATCH_FORGET):
-        reply = execute(data, opcode, request[HEADER_BYTES:])
-        error = -errno.ENOSYS if reply is None else 0
+        fails = meets_bad_sector(bad, opcode, request[HEADER_BYTES:])
+        reply = None if fails else execute(data, opcode, request[HEADER_BYTES:])
+        error = -errno.EIO if fails else -errno.ENOSYS if reply is None else 0
         os.write(fuse, struct.pack("<IiQ", 16 + len(reply or b""), error, unique) + (reply or b""))
 
 
@@ -87,12 +102,15 @@ def serve(fuse: int, data: int, control: Path) -> None:
     # The requests without a reply, each with the time of its arrival.
     waiting: list[tuple[float, bytes]] = []
     timeout = None
+    bad: set[int] = set()
+    listed = 0
     while True:
         # ENOENT means that the kernel has withdrawn an interrupted request.
         with contextlib.suppress(FileNotFoundError, BlockingIOError):
             if select.select([fuse], [], [], timeout)[0]:
                 waiting.append((time.monotonic(), os.read(fuse, WRITE_BYTES_MAX + 8192)))
         fault = Fault.load(control)
+        bad, listed = bad.union(fault.bad_sectors[listed:]) & set(fault.bad_sectors), len(fault.bad_sectors)
         requests, waiting, timeout = waiting, [], None
         for arrival, request in requests:
             left = fault.due(struct.unpack_from("<I", request, 4)[0], arrival) - time.monotonic()
@@ -101,7 +119,7 @@ def serve(fuse: int, data: int, control: Path) -> None:
                 timeout = min(left, timeout or CONTROL_POLL_SECONDS)
             else:
                 with contextlib.suppress(FileNotFoundError):
-                    reply_to(fuse, data, request)
+                    reply_to(fuse, data, request, bad)
 
 
 def main(path: str, control: str) -> None:

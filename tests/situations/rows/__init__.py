@@ -16,6 +16,8 @@ from . import (
     guards,
     identity,
     network,
+    outage,
+    revert,
     space,
 )
 from .ageing import recreated_pg, returning_osds, rotten_database
@@ -28,7 +30,9 @@ SERVER_ROWS: dict[str, Callable[[World], None]] = {
     "assured-directory": identity.assured_directory,
     "older-monitor": identity.older_monitor,
     "older-directory": identity.older_directory,
+    "reverted-server": revert.reverted_server,
     "failed-directory": disks.failed_directory,
+    "bad-sectors": disks.bad_sectors,
     "filled-disk": disks.filled_disk,
 }
 # These also run on one kind of pool alone.
@@ -42,6 +46,7 @@ GRAY_ROWS: dict[str, Callable[[World], None]] = {
 }
 LONG_ONLY: dict[str, Callable[[World], None]] = {
     "frozen-server": clients.frozen_server,
+    "cut-host": outage.cut_host,
     "clone-host": identity.clone_host,
     "assured-host": identity.assured_host,
     "older-host": identity.older_host,
@@ -80,5 +85,5 @@ GROUPS = ("general", "gray", "identity")
 def group_of(name: str) -> str:
     if name in GRAY_ROWS:
         return "gray"
-    is_identity = ROWS[name].__module__ in (identity.__name__, disaster.__name__, disks.__name__)
+    is_identity = ROWS[name].__module__ in (identity.__name__, revert.__name__, disaster.__name__, disks.__name__)
     return "identity" if is_identity else "general"

@@ -5,6 +5,7 @@ import json
 import os
 import re
 from collections.abc import Callable
+from pathlib import Path
 
 from ..checks import Violation, expect, in_parallel, until
 from ..client import Failure
@@ -17,15 +18,12 @@ from ..world import World
 SLOT = 0
 
 
-def rot(world: World, host: Host, workloads: list[Workload]) -> None:
-    """Changes a byte in each block of the host's device that has data of `SLOT`."""
-    cluster = world.cluster
-    # The journal must not need the blocks any more.
-    cluster.run(f"daemon {cluster.daemon(host, 'osd')} flush journal", host)
+def find_slot(device: Path, workloads: list[Workload]) -> dict[int, bytes]:
+    """The labels of the data of `SLOT` in a device file, by offset."""
     pattern = re.compile(b"|".join(re.escape(label(workload.volume.name, SLOT)) for workload in workloads))
-    start = 0
-    with cluster.device(host).open("r+b", buffering=0) as device:
-        file, size = device.fileno(), os.fstat(device.fileno()).st_size
+    start, found = 0, {}
+    with device.open("rb", buffering=0) as opened:
+        file, size = opened.fileno(), os.fstat(opened.fileno()).st_size
         os.posix_fadvise(file, 0, 0, os.POSIX_FADV_RANDOM)
         while start < size:
             try:
@@ -33,11 +31,25 @@ def rot(world: World, host: Host, workloads: list[Workload]) -> None:
             except OSError:
                 break
             data = os.pread(file, min(os.lseek(file, start, os.SEEK_HOLE) - start, 8 << 20), start)
-            for match in pattern.finditer(data):
-                # The OSD may have reused a free block meanwhile.
-                if os.pread(file, len(match.group()), start + match.start()) == match.group():
-                    os.pwrite(file, b"!", start + match.start())
+            found |= {start + match.start(): match.group() for match in pattern.finditer(data)}
             start += len(data)
+        os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
+    return found
+
+
+def rot(world: World, host: Host, workloads: list[Workload]) -> None:
+    """Changes a byte in each block of the host's device that has data of `SLOT`."""
+    cluster = world.cluster
+    # The journal must not need the blocks any more.
+    cluster.run(f"daemon {cluster.daemon(host, 'osd')} flush journal", host)
+    labels = find_slot(cluster.device(host), workloads)
+    with cluster.device(host).open("r+b", buffering=0) as device:
+        file = device.fileno()
+        os.posix_fadvise(file, 0, 0, os.POSIX_FADV_RANDOM)
+        for offset, text in labels.items():
+            # The OSD may have reused a free block meanwhile.
+            if os.pread(file, len(text), offset) == text:
+                os.pwrite(file, b"!", offset)
         os.fsync(file)
         os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
 

@@ -124,6 +124,28 @@ async fn all_file_data_survives_the_loss_of_any_index_object() {
 }
 
 #[tokio::test]
+async fn all_file_data_survives_the_loss_of_some_entries_of_each_index_object() {
+    for first in 0..3 {
+        let (mut harness, metadata) = populated().await;
+        kill_mds(&mut harness, "a").await;
+        for name in metadata.objects().try_collect::<Vec<_>>().await.unwrap() {
+            let object = metadata.object_named(name);
+            let entries = object.omap_page("", "", 1000).await.unwrap().entries;
+            let lost: Vec<_> = entries.into_iter().skip(first).step_by(3).map(|(key, _)| key).collect();
+            if !lost.is_empty() {
+                object.omap_remove(lost).await.unwrap();
+                object.set_xattr(client::LOST_OMAP_XATTR, "salvage").await.unwrap();
+            }
+        }
+        harness.start_mds("b");
+        let (fs, lost) = repair(&harness).await;
+        assert_eq!(contents(&fs).await, FILES.map(String::from).into(), "{lost}");
+        assert!(lost.contains("lost omap entries") && lost.contains("stays damaged"), "{lost}");
+        put(&fs, "/later", "").await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_secondary_stays_read_only_after_the_loss_of_the_leaf_that_says_so() {
     let (harness, metadata, fs) = with_files().await;
     fs.unmount().await.unwrap();

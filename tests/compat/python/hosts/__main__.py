@@ -2,7 +2,7 @@
 
 import sys
 
-from . import applications, compose, damaged_files, disks, failover, lost_data, manual
+from . import applications, bad_disks, compose, damaged_files, disks, failover, lost_data, manual
 from .launch import launch
 
 SCENARIOS = {
@@ -13,6 +13,10 @@ SCENARIOS = {
     "damaged-files-sample": damaged_files.sample,
     "damaged-files": lambda site: damaged_files.run(site, 1),
     "damaged-files-mirror": lambda site: damaged_files.run(site, 2),
+    "covered-sectors": bad_disks.covered_sectors,
+    "other-sectors": bad_disks.other_sectors,
+    "full-disk": bad_disks.full_disk,
+    "salvaged-services": lost_data.salvaged_services,
     "salvaged-disk": lost_data.salvaged_disk,
     "lost-store-files": lost_data.lost_store_files,
     "shard-without-log": lost_data.shard_without_log,
@@ -21,6 +25,7 @@ SCENARIOS = {
     "lost-root-user": lost_data.lost_root_user,
     "lost-keys": lost_data.lost_keys,
     "older-disk": lost_data.older_disk,
+    "older-disk-after-stop": lost_data.older_disk_after_stop,
     "smart": disks.smart,
     "registry": applications.registry,
     "postgresql-nginx": lambda site: applications.postgresql(site, applications.start_nginx),

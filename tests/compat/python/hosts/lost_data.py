@@ -4,9 +4,10 @@ import base64
 import random
 import re
 import shutil
+import signal
 
 from situations.checks import expect, until
-from situations.hosts import frozen
+from situations.hosts import frozen, is_running, send
 
 from .single_server import SingleServer, flip
 from .site import Site, say
@@ -69,6 +70,11 @@ class Content:
         if lost == "names":
             expect(f"pg {self.pg} " in str(server.checks().get("PG_DATA_LOST")), "health does not name the PG")
         elif lost != "log":
+            if lost == "omap":
+                expect(f"pg {self.pg} " in str(server.checks().get("PG_DATA_LOST")), "health does not name the PG")
+                refused = server.attempt("object -p p listomapkeys index")
+                expect(b"has lost omap entries" in refused.stderr, str(refused))
+                server.run("object -p p rmxattr index ika.lost_omap")
             keys = server.run("object -p p listomapkeys index").split()
             expect((len(keys) < len(self.values)) == (lost == "omap"), f"the omap has {keys}")
         server.run(f"object -p p put {name} -", name.encode())
@@ -82,6 +88,53 @@ def salvaged_disk(site):
         server.start(awaited="starting osd.0")
         content.check(lost=kind)
         server.power_off()
+
+
+def salvaged_services(site: Site) -> None:
+    """The only disk loses a part of the omaps of an image's object map, a bucket's index and a plain object."""
+    server, chance = SingleServer(site, 1), random.Random(1)
+    store, image, marker = server.first / "osd.0", chance.randbytes(5 << 20), chance.randbytes(9000)
+    keys = {f"/bucket/key{number:02}": chance.randbytes(3000) for number in range(40)}
+    server.start()
+    until("the database has parity", lambda: list(store.glob("db/*.sst.parity")))
+    server.run("image create first --size 4M")
+    server.run("object -p rbd setomapval filler key", chance.randbytes(9000))
+    # A table has the omaps in the order of their objects' creation, so the markers share blocks with the object map.
+    server.run("object -p rbd setomapval before key", marker[:2000])
+    server.run("image import - disk", image)
+    server.run("object -p rbd setomapval after key", marker[2000:])
+    server.s3.request("PUT", "/bucket")
+    for key, data in keys.items():
+        server.s3.request("PUT", key, data)
+    server.stop()
+    for parity in store.glob("db/*.parity"):
+        parity.unlink()
+    for table in store.glob("db/*.sst"):
+        for part in marker[1000:1032], marker[5000:5032], keys["/bucket/key20"][1000:1032]:
+            if (offset := table.read_bytes().find(part)) >= 0:
+                flip(table, offset)
+    given_up = server.run(f"store fsck {store} --repair --accept-loss")
+    expect(b"rbd_object_map" in given_up, given_up.decode())
+    server.start(awaited="starting osd.0")
+
+    until("health reports the loss", lambda: "PG_DATA_LOST" in server.checks())
+    export = server.attempt("image export disk -")
+    expect(export.returncode and b"ika image pool repair" in export.stderr, str(export.stderr))
+    until("`ika affected` names the object", lambda: b"rbd/after: lost omap" in server.attempt("affected").stdout)
+    accept = "affected --forget-lost --yes-i-really-mean-it"
+    refused = server.attempt(accept).stderr
+    expect(b"`ika image pool repair rbd`" in refused and b"`ika s3 repair`" in refused, str(refused))
+    say(server.run("image pool repair rbd").decode() + server.run("s3 repair").decode())
+    expect(server.wait_until_it_says("is ready"), server.said())
+    # An entry that has lost its inline data must not look like a deleted key.
+    replies = {key: server.s3.send("GET", key) for key in keys}
+    lost = {key for key, reply in replies.items() if reply != (200, keys[key])}
+    expect(0 < len(lost) < 10 and all(replies[key][0] == 500 for key in lost), f"{lost} are lost")
+    named = server.attempt("s3 bucket check bucket").stdout.decode()
+    expect(all(key.removeprefix("/bucket/") in named for key in lost), f"{lost} are not all in: {named}")
+    expect(server.run("image export disk -") == image, "the repaired image differs")
+    server.run(accept)
+    expect("PG_DATA_LOST" not in server.checks() and not server.run("object -p rbd listomapkeys after"), "a loss stays")
 
 
 def salvaged_mirror(site):
@@ -286,3 +339,26 @@ def older_disk(site):
     expect(not server.try_start() and "--degraded" in server.said(), server.said())
     server.start("--degraded")
     expect(len(set(boots()[before:])) == 1, server.run("log last 12").decode() + server.said())
+
+
+def older_disk_after_stop(site: Site) -> None:
+    """All OSDs stop in order right after the only write since the copy of a disk. Nothing orders their next boots."""
+    cluster = SingleServer(site, 1)
+    up = f"up --data {cluster.first} --mons 1 --mds 0 --erasure 2+1 --detach"
+    cluster.run(up)
+    cluster.run("osd erasure-code-profile set code k=2 m=1 crush-failure-domain=osd")
+    cluster.create_pool("p", "erasure code")
+    acting = cluster.json("osd map p any")["acting"]
+    for osd in acting[0], acting[-1]:
+        store = cluster.first / f"osd.{osd}"
+        pids = [int((cluster.first / f"run/osd.{each}").read_text().split()[0]) for each in acting]
+        cluster.run("object -p p put object -", b"old")
+        cluster.wait_for_state(cluster.pg_of("p"), "clean")
+        with frozen(pids):
+            cluster.save([store])
+        cluster.run("object -p p put object -", b"new")
+        send(signal.SIGTERM, pids)
+        until("the OSDs have stopped", lambda: not any(map(is_running, pids)))
+        cluster.restore([store])
+        cluster.run(up)
+        expect(cluster.run("object -p p get object -") == b"new", f"the last write is lost with osd.{osd}")

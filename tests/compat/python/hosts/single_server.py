@@ -15,11 +15,12 @@ USER, PASSWORD = "operator", "a first secret"
 
 
 class SingleServer:
-    def __init__(self, site, count):
+    def __init__(self, site, count, is_mounted=False):
         """The directories are on one file system, so the server has one monitor."""
         self.root = site.root / "server"
         self.root.mkdir(exist_ok=True)
-        system("mount", "-t", "tmpfs", "-o", "size=8g", "disk", self.root)
+        if not is_mounted:
+            system("mount", "-t", "tmpfs", "-o", "size=8g", "disk", self.root)
         self.directories = [self.root / f"disk{number}" for number in range(count)]
         self.first, self.s3 = self.directories[0], Gateway("127.0.0.1", USER, PASSWORD)
         self._process = None

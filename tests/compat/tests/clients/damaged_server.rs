@@ -2,7 +2,11 @@
 
 use anyhow::Result;
 
-use crate::hosts::run_with;
+use crate::{fs::fixture::can_mount, hosts::run_with};
+
+fn run_on_loop_devices(scenario: &str) -> Result<()> {
+    if can_mount() { run_with(scenario, &[], &[]) } else { Ok(()) }
+}
 
 #[test]
 fn a_server_survives_a_sample_of_damaged_files() -> Result<()> {
@@ -19,6 +23,28 @@ fn a_server_serves_or_names_its_data_after_damage_to_any_file() -> Result<()> {
 #[ignore = "starts many servers: ./dev test --long"]
 fn a_mirrored_server_serves_all_data_after_damage_to_any_file_of_a_disk() -> Result<()> {
     run_with("damaged-files-mirror", &[], &[])
+}
+
+#[test]
+fn a_bad_sector_heals_in_every_file_that_has_parity_or_a_copy() -> Result<()> {
+    run_on_loop_devices("covered-sectors")
+}
+
+#[test]
+#[ignore = "starts many servers: ./dev test --long"]
+fn a_server_serves_or_names_its_data_after_a_bad_sector_in_any_other_file() -> Result<()> {
+    run_on_loop_devices("other-sectors")
+}
+
+#[test]
+#[ignore = "starts many servers: ./dev test --long"]
+fn a_server_starts_while_one_of_its_three_disks_is_full() -> Result<()> {
+    run_on_loop_devices("full-disk")
+}
+
+#[test]
+fn images_keys_and_files_fail_after_lost_omap_entries_until_their_repairs() -> Result<()> {
+    run_with("salvaged-services", &[], &[])
 }
 
 #[test]
@@ -64,4 +90,10 @@ fn a_server_without_its_root_user_waits_for_the_repair() -> Result<()> {
 #[ignore = "starts many servers: ./dev test --long"]
 fn the_last_write_survives_a_disk_from_an_older_copy() -> Result<()> {
     run_with("older-disk", &[], &[])
+}
+
+#[test]
+#[ignore = "starts a cluster three times: ./dev test --long"]
+fn the_last_write_before_an_orderly_stop_survives_a_disk_from_an_older_copy() -> Result<()> {
+    run_with("older-disk-after-stop", &[], &[])
 }
