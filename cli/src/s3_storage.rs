@@ -64,13 +64,8 @@ pub(crate) async fn run(
             console.show(|| format!("idle uploads are aborted {when}\n"), || json!({ "days": days }))
         }
         S3StorageCommand::Option(command) => option(s3, command, console).await,
-        S3StorageCommand::Repair { data, .. } if data.unreferenced => {
-            Box::pin(crate::s3_unreferenced::run(s3, &data, console)).await
-        }
-        S3StorageCommand::Repair { owner, .. } => {
-            let report = s3.repair(&owner).await?;
-            crate::affected::show_repair(console, &report.repaired, &report.failed)
-        }
+        // `carry_out` runs the other form, before it opens S3.
+        S3StorageCommand::Repair { data, .. } => Box::pin(crate::s3_unreferenced::run(s3, &data, console)).await,
     }
 }
 
