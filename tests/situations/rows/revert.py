@@ -50,7 +50,7 @@ class Site:
     def write(self, offset: int, data: bytes) -> None:
         diff = self.world.cluster.root / f"{NAME}.diff"
         diff.write_bytes(b"rbd diff v1\nw" + struct.pack("<QQ", offset, len(data)) + data + b"e")
-        self.run(f"image import-diff {diff} {NAME}/disk")
+        self.run(f"image import-diff --force {diff} {NAME}/disk")
         with self.mounted() as point:
             (point / "file").touch()
             with (point / "file").open("r+b") as file:

@@ -299,6 +299,8 @@ impl Job {
     }
 
     /// When the job will be overdue unless its record changes, and why. Renewals change the result only seldom.
+    ///
+    /// A failure has no grace period if the checkpoint has `"needs_operator": true`, because no retry ends it.
     pub fn deadline(&self) -> Option<(u64, String)> {
         let (due_ms, interval_ms) = (self.due_ms.filter(|_| !self.is_paused)?, self.definition.interval_ms);
         let grace_ms = interval_ms.unwrap_or(u64::MAX).saturating_mul(2).clamp(GRACE_MIN_MS, GRACE_MAX_MS);
@@ -313,7 +315,8 @@ impl Job {
             }
             _ => (due_ms, "waits for a worker; if none is free, start one with `ika job worker`".to_owned()),
         };
-        Some((late_ms.saturating_add(grace_ms), cause))
+        let needs_operator = self.failures > 0 && self.checkpoint["needs_operator"] == true;
+        Some((if needs_operator { 0 } else { late_ms.saturating_add(grace_ms) }, cause))
     }
 
     /// Whether the job's [deadline](Self::deadline) has passed.

@@ -239,6 +239,23 @@ fn a_job_that_keeps_failing_raises_the_health_check_until_it_is_paused() {
     });
 }
 
+#[test]
+fn a_failure_that_needs_an_operator_is_overdue_at_once() {
+    for (needs_operator, result) in [(true, Err(String::new())), (false, Err(String::new())), (true, Ok(String::new()))]
+    {
+        let mut job = Job::new(Definition::new("kind", json!({}), 0));
+        let (client, is_overdue) = (1, needs_operator && result.is_err());
+        for event in [
+            Event::Acquire { client, worker: "a".to_owned(), lease_ms: 1000, fenced: None },
+            Event::Checkpoint { client, checkpoint: json!({ "needs_operator": needs_operator }) },
+            Event::Finish { client, result },
+        ] {
+            job.handle(event, 1).unwrap();
+        }
+        assert_eq!(job.is_overdue(2), is_overdue);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn concurrent_transfers_share_the_rate() {
     let (meter, start) = (Meter::new(Some(1000)), Instant::now());

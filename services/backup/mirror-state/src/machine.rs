@@ -387,7 +387,8 @@ fn plan_record(source: &Replica, target: &Replica, snapshot: &str) -> Result<Vec
     let record = |replica: &Replica, removes: bool| {
         let older = &replica.snapshots[..replica.snapshots.iter().position(|own| own == snapshot).unwrap_or(0)];
         let older = older.iter().filter(|_| removes).cloned().map(Step::RemoveSnapshot);
-        Vec::from_iter([Step::Set(key::SYNCED, snapshot.to_owned())].into_iter().chain(older))
+        let cleared = unset_present(replica, &[key::DIVERGED]);
+        Vec::from_iter([Step::Set(key::SYNCED, snapshot.to_owned())].into_iter().chain(cleared).chain(older))
     };
     let history = source.history()?.leading_to(Some(snapshot));
     let is_news = history.last().is_some() && history != target.history()?;

@@ -108,6 +108,9 @@ pub(crate) struct Checkpoint {
     pub is_peer_recorded: bool,
     /// The first errors of the last run that has ended, by image.
     pub errors: BTreeMap<String, String>,
+    /// Whether that run has found a divergence, which [`Job::deadline`] then reports at once. Since release 7.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_operator: bool,
     /// The first mirror ids for which that run has found primaries on both sides. Since release 5.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub splits: BTreeSet<String>,
@@ -270,12 +273,19 @@ impl Kind for MirrorJob {
                 return run.save_checkpoint(&checkpoint).await.and(Err(in_remote(error)));
             }
         };
+        let is_divergence = |error: &Error| error.message.contains(REVERTED);
+        failures.sort_by_key(|(_, error)| !is_divergence(error));
         let shorten = |(image, error): &(Resource, Error)| {
             (image.to_string(), error.message.chars().take(ERROR_CHARACTERS_MAX).collect())
         };
         run.save_checkpoint(&Checkpoint {
             peer: None,
             is_peer_recorded: false,
+            needs_operator: outcome
+                .as_ref()
+                .err()
+                .or(failures.first().map(|(_, error)| error))
+                .is_some_and(is_divergence),
             splits,
             // An image keeps its first error.
             errors: failures.iter().take(ERRORS_MAX).rev().map(shorten).collect(),

@@ -60,6 +60,7 @@ impl Status {
         let state = match role {
             _ if mirror.is_some_and(|mirror| mirror.is_split(replica)) => "split brain",
             _ if replica.has(key::RESYNC) => "resync requested",
+            _ if replica.has(key::DIVERGED) => "diverged",
             _ if replica.has(key::CHANGED) => "changed",
             Role::Demoted if !replica.has(key::PROGRESS) => "last sync",
             _ if synced_ms.is_none() => "first sync",

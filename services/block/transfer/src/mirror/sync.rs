@@ -3,7 +3,7 @@
 use block::{CreateOptions, DiffOptions, Image, Images};
 use client::Result;
 use futures::{FutureExt, future::BoxFuture};
-use mirror_state::{Action, Machine, Operation, Step, key};
+use mirror_state::{Action, Machine, Operation, REVERTED, Step, key};
 use platform::random_number;
 
 use super::{copier::Copier, enable, state, user_snapshots};
@@ -85,7 +85,14 @@ pub async fn sync_throttled<'a>(
     let operation = Operation::Sync { resync: divergence == Divergence::Resync };
     rejoin_if_unwritten(primary, secondary).await?;
     // Before the lock is taken, so that a wrong target's users are not disturbed.
-    Machine::check(operation, &state::replica(primary).await?, Some(&state::replica(secondary).await?))?;
+    let (source, target) = (state::replica(primary).await?, state::replica(secondary).await?);
+    if let Err(error) = Machine::check(operation, &source, Some(&target)) {
+        // The status has no job to ask if a command sends the image.
+        if error.message.contains(REVERTED) && !source.has(key::DIVERGED) {
+            primary.metadata_set(key::DIVERGED, "").await.map_err(|failure| failure.context(&error))?;
+        }
+        return Err(error);
+    }
     secondary.lock_acquire().await?;
     let synced = sync_locked(primary, secondary, operation, Copier::new(primary, secondary, progress, throttle)).await;
     let released = secondary.lock_release().await;
