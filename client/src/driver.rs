@@ -42,6 +42,16 @@ pub(crate) fn closed() -> Error {
     Error::closed("the connection to the cluster was closed")
 }
 
+/// The cluster has issued this client's id, and every number that the client knows, again. It counts as fenced,
+/// because every service then gives up its locks and caches.
+fn other_history() -> Error {
+    Error::coded(
+        ErrorCode::Blocklisted,
+        "the cluster has returned to an earlier state, for example from a snapshot of its machine, and does not know \
+         this connection; connect again",
+    )
+}
+
 /// Who waits for which handle.
 type Callers = FxHashMap<u64, oneshot::Sender<Completion>>;
 
@@ -77,6 +87,8 @@ struct State {
     /// When the alarm rings. Operations come and go much faster than their deadlines, so it is set anew only when it would ring
     /// too late; when it rings early nothing happens.
     alarm_at: Option<Time>,
+    /// Whether the cluster has another history than this connection. No operation is sent any more.
+    is_fenced: bool,
     /// Set by tests: messages from OSDs are dropped.
     is_cut_off: bool,
 }
@@ -102,6 +114,7 @@ impl Driver {
                 listeners: HashMap::new(),
                 actions: Vec::new(),
                 alarm_at: None,
+                is_fenced: false,
                 is_cut_off: false,
             };
             Self { state: Mutex::new(Some(state)), earlier: Notify::new(), next_handle: AtomicU64::new(1) }
@@ -127,6 +140,9 @@ impl Driver {
     pub fn submit(&self, queued: Queued, answer: oneshot::Sender<Completion>) {
         self.enter(|state| {
             state.callers.insert(queued.submission.handle, answer);
+            if state.is_fenced {
+                return state.refuse(queued.submission.handle);
+            }
             let budget = queued.budget();
             if !state.backlog.has_queue(budget) && state.table.has_room_in(budget, queued.payload_bytes) {
                 state.submit(queued);
@@ -261,6 +277,10 @@ impl State {
         Arc::clone(&self.channels.maps.borrow())
     }
 
+    fn refuse(&mut self, handle: u64) {
+        complete(&mut self.callers, handle, Completion::Reply(Err(OpFailure { error: other_history(), step: None })));
+    }
+
     fn submit_backlog(&mut self) {
         while let Some(queued) = self.backlog.pop_if(|budget, bytes| self.table.has_room_in(budget, bytes)) {
             self.submit(queued);
@@ -360,6 +380,16 @@ impl State {
                 return;
             }
         };
+        if self.channels.map_wanted.is_other_history.load(Ordering::Relaxed) && !self.is_fenced {
+            tracing::error!("{}", other_history());
+            self.is_fenced = true;
+            for handle in self.callers.keys().copied().collect::<Vec<_>>() {
+                self.refuse(handle);
+                if self.backlog.remove(handle).is_none() {
+                    self.handle(Event::Cancel { handle });
+                }
+            }
+        }
         for map in maps {
             self.channels.maps.send_replace(Arc::clone(&map));
             self.sessions.keep_only(|osd| place_of(map.map(), osd));

@@ -32,6 +32,8 @@ pub(crate) struct MapWanted {
     pub changed: Notify,
     /// A whole map, because increments did not fit.
     pub whole: AtomicBool,
+    /// The monitors have another map of this client's epoch, so the whole map is of another history.
+    pub is_other_history: AtomicBool,
 }
 
 /// The monitors, whichever of them answers.
@@ -102,6 +104,18 @@ impl Monitors {
         }
     }
 
+    /// Whether the monitors have another map of the same epoch. `false` if they no longer have that epoch's increment.
+    async fn contradict(&self, own: &PublishedMap) -> bool {
+        let have = Epoch(own.epoch().0.saturating_sub(1));
+        let Ok(ControlReply::Maps(share)) = self.ask(ControlRequest::GetMaps { have }, None).await else {
+            return false;
+        };
+        let same_epoch = share.increments.iter().find(|(epoch, _)| *epoch == own.epoch());
+        same_epoch.is_some_and(|(_, bytes)| {
+            map::decode_increment(bytes).is_ok_and(|increment| increment.result_checksum != own.checksum())
+        })
+    }
+
     async fn ask_once(&self, request: &ControlRequest, timeout: Duration) -> Result<ControlReply> {
         let reply = self.control.call(request.clone(), timeout).await?;
         match reply {
@@ -148,7 +162,11 @@ pub(crate) async fn follow_maps(
         loop {
             wanted.changed.notified().await;
             let whole = wanted.whole.swap(false, Ordering::Relaxed);
-            let have = if whole { Epoch::ZERO } else { maps.borrow().epoch() };
+            let own = Arc::clone(&maps.borrow());
+            if whole && monitors.contradict(&own).await {
+                wanted.is_other_history.store(true, Ordering::Relaxed);
+            }
+            let have = if whole { Epoch::ZERO } else { own.epoch() };
             match monitors.ask(ControlRequest::GetMaps { have }, None).await {
                 Ok(ControlReply::Maps(share)) => {
                     if shares.send(share).await.is_err() {

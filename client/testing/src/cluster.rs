@@ -219,8 +219,8 @@ impl Cluster {
         MachineSnapshot { monitor: self.memory.copy(self.config.monitors[0]), stores }
     }
 
-    /// Kills all daemons, and starts them on the snapshot's state. The caller must first drop its clients, whose
-    /// ids the monitor issues again.
+    /// Kills all daemons, and starts them on the snapshot's state. The monitor issues the ids of later clients again, so
+    /// those must connect again.
     #[doc(hidden)]
     pub fn revert<'a>(&'a mut self, snapshot: &'a MachineSnapshot) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {

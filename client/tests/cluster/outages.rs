@@ -1,6 +1,6 @@
-//! Writes whose replies are lost, and whose results the PG drops before they are sent again.
+//! Clients that stay up while their replies are lost, or while the cluster returns to a snapshot of its machine.
 
-use client::{Pool, is_outcome_unknown};
+use client::{ErrorCode, Pool, is_outcome_unknown};
 use futures::future::{join, join_all};
 
 const WRITES: usize = 30;
@@ -64,4 +64,33 @@ async fn a_write_is_not_repeated_over_a_later_one_that_cannot_follow_it() {
     let (first, _) = during_outage(&pool, &other, ("object", WRITES), writes).await;
     assert!(is_outcome_unknown(&first.unwrap_err()));
     assert_eq!(plain.stat().await.unwrap().size, WRITES as u64);
+}
+
+#[tokio::test]
+async fn a_client_is_fenced_when_the_cluster_returns_to_an_earlier_state() {
+    let (mut memory, pool, _) = forgetful().await;
+    let machine = memory.machine_snapshot().await;
+    for name in ["one", "two", "three"] {
+        memory.create_pool(name).await.unwrap();
+    }
+    pool.cluster().refresh_map().await.unwrap();
+    memory.revert(&machine).await.unwrap();
+
+    let new = memory.connect().await.unwrap();
+    // The client notices the other history when the monitors pass its epoch.
+    let make_epochs = async {
+        for verb in ["set", "unset"].into_iter().cycle() {
+            new.command_line(&["osd", verb, "noout"], "").await.unwrap();
+        }
+    };
+    let object = pool.object("stale");
+    let waiting = tokio::select! {
+        outcome = object.write_full("x") => outcome,
+        () = make_epochs => unreachable!("the cycle has no end"),
+    };
+    for outcome in [waiting, object.write_full("x").await] {
+        assert_eq!(outcome.unwrap_err().code(), Some(ErrorCode::Blocklisted));
+    }
+    let found = new.pool("demo").await.unwrap().object("stale").stat().await;
+    assert_eq!(found.unwrap_err().kind, client::ErrorKind::NotFound);
 }
