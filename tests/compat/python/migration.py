@@ -234,7 +234,10 @@ def following(migrate, old, new, bucket, secret):
 
 
 def policy(*statements):
-    statement = lambda effect, actions, resource: {"Effect": effect, "Action": actions, "Resource": [f"arn:aws:s3:::{resource}"]}
+    def statement(effect, actions, resource, condition=None):
+        fields = {"Effect": effect, "Action": actions, "Resource": [f"arn:aws:s3:::{resource}"]}
+        return fields | ({"Condition": condition} if condition else {})
+
     return json.dumps({"Version": "2012-10-17", "Statement": [statement(*one) for one in statements]})
 
 
@@ -272,12 +275,19 @@ def check_minio(_):
             "objects": policy(("Allow", ["s3:GetObject", "s3:ListBucket", "s3:GetObjectTagging"], f"{history}/*")),
             "keeper": policy(("Allow", ["s3:*"], "*"), ("Deny", ["s3:DeleteObject"], f"{history}/*")),
             "home": policy(("Allow", ["s3:DeleteObject"], history + "/home/${aws:username}/*")),
+            "by-id": policy(
+                ("Allow", ["s3:Get*", "s3:List*"], "*"),
+                ("Allow", ["s3:DeleteObject"], history + "/home/carol/*", {"StringNotEquals": {"aws:userid": "fay"}}),
+                ("Allow", ["s3:DeleteObjectVersion"], "*"),
+                ("Deny", ["s3:ListBucket", "s3:ListBucketVersions"], history, {"StringEquals": {"aws:userid": "fay"}}),
+                ("Deny", ["s3:GetObject"], f"{history}/*", {"StringNotEquals": {"s3:versionid": ""}}),
+            ),
             "narrow": policy(("Allow", ["s3:GetObject"], f"{history}/*")),
         }
         for name, text in policies.items():
             pathlib.Path(work, name).write_text(text)
             mc("admin", "policy", "create", "m", name, f"{work}/{name}")
-        users = {"alice": "objects", "bob": "keeper", "carol": "home", "dave": "readwrite", "erin": None}
+        users = {"alice": "objects", "bob": "keeper", "carol": "home", "dave": "readwrite", "erin": None, "fay": "by-id", "gus": "by-id"}
         for name, attached in users.items():
             mc("admin", "user", "add", "m", name, f"{name}-secret")
             attached and mc("admin", "policy", "attach", "m", attached, "--user", name)
