@@ -163,7 +163,7 @@ impl<P: StripeStore> Striper<P> {
         let remove_piece = |piece| {
             let object = piece_name(name, &mark.generation, piece);
             async move {
-                match self.store.operate(object, OpBuilder::new().remove()).await {
+                match self.store.operate(object, OpBuilder::new().remove().repeat_if_forgotten()).await {
                     Err(failure) if failure.error.kind != ErrorKind::NotFound => Err(Error::from(failure)),
                     _ => Ok(()),
                 }
@@ -171,7 +171,7 @@ impl<P: StripeStore> Striper<P> {
         };
         let pieces = stream::iter(0..mark.pieces).map(remove_piece).buffer_unordered(PIECES_AT_ONCE);
         pieces.try_collect::<()>().await.map_err(|error| error.context(format_args!("remove {}", show(name))))?;
-        let unmark = OpBuilder::new().assert_exists().remove_xattr(mark.xattr());
+        let unmark = OpBuilder::new().assert_exists().remove_xattr(mark.xattr()).repeat_if_forgotten();
         match self.store.operate(name.to_vec(), unmark).await {
             // Another cleaner was as quick.
             Err(failure) if failure.error.kind != ErrorKind::NotFound => Err(Error::from(failure)),

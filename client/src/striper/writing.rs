@@ -94,7 +94,8 @@ impl<P: StripeStore> StripedWriter<P> {
                 self.wait_for_one().await?;
             }
             let (store, object) = (self.striper.store.clone(), piece_name(&self.name, &self.generation, extent.piece));
-            let write = OpBuilder::new().write_at(extent.offset, part);
+            // Only this upload writes the pieces of its generation.
+            let write = OpBuilder::new().write_at(extent.offset, part).repeat_if_forgotten();
             self.under_way.spawn(async move { store.operate(object, write).await.map(drop).map_err(Error::from) });
         }
         self.cut = range.end;
@@ -167,8 +168,17 @@ impl<P: StripeStore> StripedWriter<P> {
         };
         let name = Arc::clone(&self.name);
         for _ in 0..CONTENTION_RETRIES_MAX {
-            let head = self.striper.head(&name).await?.filter(|head| head.marks.contains(&self.mark()));
-            let head = head.ok_or_else(|| no_such(&name))?;
+            let head = self.striper.head(&name).await?.ok_or_else(|| no_such(&name))?;
+            // A retry of the commit has failed for the effect of its own first attempt (decision 0700).
+            if head.promise.as_ref().is_some_and(|promise| promise.generation == self.generation) {
+                for dead in head.marks.iter().filter(|mark| mark.kind == MarkKind::Dead) {
+                    self.striper.bury(&name, dead).await?;
+                }
+                return self.striper.stat(&name).await;
+            }
+            if !head.marks.contains(&self.mark()) {
+                return Err(no_such(&name));
+            }
             let guard = match &head.promise {
                 Some(old) => old.guard().compare_xattr_equal(REACH, old.reach.to_string()),
                 None => OpBuilder::new().compare_xattr_equal(LAYOUT, Bytes::new()),
@@ -187,7 +197,7 @@ impl<P: StripeStore> StripedWriter<P> {
                     }
                     return self.striper.stat(&name).await;
                 }
-                Err(failure) if is_guard(&failure) => {}
+                Err(failure) if is_guard(&failure) || crate::is_outcome_unknown(&failure.error) => {}
                 Err(failure) => return Err(Error::from(failure).context(show(&name))),
             }
         }

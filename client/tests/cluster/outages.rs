@@ -1,7 +1,10 @@
 //! Clients that stay up while their replies are lost, or while the cluster returns to a snapshot of its machine.
 
-use client::{ErrorCode, Pool, is_outcome_unknown};
+use std::task::Poll;
+
+use client::{ErrorCode, Pool, StripeLayout, is_outcome_unknown};
 use futures::future::{join, join_all};
+use types::Release;
 
 const WRITES: usize = 30;
 
@@ -93,4 +96,39 @@ async fn a_client_is_fenced_when_the_cluster_returns_to_an_earlier_state() {
     }
     let found = new.pool("demo").await.unwrap().object("stale").stat().await;
     assert_eq!(found.unwrap_err().kind, client::ErrorKind::NotFound);
+}
+
+/// Below gate 7 the PG runs the retry again, and its comparison fails for the effect of the first attempt.
+#[tokio::test]
+async fn a_striped_object_survives_the_retry_of_each_of_its_writes() {
+    for gate in [Release::SIXTH, Release::CURRENT] {
+        let settings = testing::Settings { osds: 1, pg_num: 1, ..Default::default() };
+        let memory = testing::Cluster::start_forgetful_at_gate(settings, 0, gate).await.unwrap();
+        memory.create_pool("demo").await.unwrap();
+        let pool = memory.connect().await.unwrap().pool("demo").await.unwrap();
+        let other = memory.connect().await.unwrap().pool("demo").await.unwrap();
+        let (striper, reader) = (pool.striper(StripeLayout::default()), other.striper(StripeLayout::default()));
+        for lost in 1..=5 {
+            reader.write_full("film", "old".into()).await.unwrap();
+            let last = pool.cluster().operation_count() + lost;
+            let mut writing = std::pin::pin!(striper.write_full("film", "new".into()));
+            let until_sent = std::future::poll_fn(|context| {
+                assert!(writing.as_mut().poll(context).is_pending(), "an upload has at least five operations");
+                if pool.cluster().operation_count() >= last { Poll::Ready(()) } else { Poll::Pending }
+            });
+            until_sent.await;
+            pool.cluster().set_cut_off(true);
+            for _ in 0..8 {
+                other.object("other").write_full("trims the log").await.unwrap();
+            }
+            pool.cluster().set_cut_off(false);
+            let outcome = writing.await;
+            let found = reader.read("film", 0..3).await.unwrap();
+            assert_eq!(
+                found,
+                if outcome.is_ok() { "new" } else { "old" },
+                "gate {gate}, operation {lost}: {outcome:?}"
+            );
+        }
+    }
 }
