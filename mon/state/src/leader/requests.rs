@@ -254,7 +254,8 @@ impl Leader {
             Known::New => {}
             Known::Answered(answer) => return Ok(Verdict::IfLeading(ControlReply::Answer(answer))),
             Known::Forgotten => {
-                return Err(Error::invalid(format!(
+                // Clients take `Invalid` for proof that the command had no effect, and repeat it after `Retry`.
+                return Err(Error::internal(format!(
                     "command {} of this client is older than all stored replies, so its outcome is unknown",
                     command.id.sequence
                 )));
