@@ -1,3 +1,5 @@
+//! The bound of the table, and the gaps that dropped answers leave.
+
 use types::{Epoch, PgId, PoolId, SnapshotId};
 use wire::{OpFlags, OpTarget, encode_request_outcome};
 
