@@ -24,6 +24,7 @@ use crate::{
     directory::Directory,
     features::require_fourth_release,
     location::{Location, list_omap, pool_by_id, reserved, unless_pool_is_gone},
+    outcomes::repeat,
 };
 
 /// Images of a group, including former ones while it has snapshots. A snapshot pauses all members.
@@ -92,7 +93,7 @@ impl Group {
     /// Creates the group without members.
     pub async fn create(&self) -> Result<()> {
         require_fourth_release(self.pool.cluster(), "a group").await?;
-        directory(&self.pool).operate(reserved().create()).await?;
+        repeat(&directory(&self.pool), reserved().create()).await?;
         let is_created = self.swap(&[(&self.name, None, Some(&Record::new(random_number()?)))]).await?;
         if is_created { Ok(()) } else { Err(already_exists(&self.name)) }
     }
@@ -130,9 +131,7 @@ impl Group {
         if let Some(group) = Self::of(&image).await? {
             return Err(Error::exists(format!("the image already belongs to group `{}`", group.name)));
         }
-        image
-            .header()
-            .operate(reserved().assert_exists().omap_set([(LINK_KEY.into(), encode_json(&link))].into()))
+        repeat(&image.header(), reserved().assert_exists().omap_set([(LINK_KEY.into(), encode_json(&link))].into()))
             .await?;
         self.update(|record| {
             record.former_members.retain(|member| *member != image.image);
@@ -212,11 +211,18 @@ impl Group {
                 None => operation.omap_remove([name]),
             };
         }
-        match directory(&self.pool).operate(operation).await {
-            Ok(_) => Ok(true),
-            Err(failure) if failure.error.code() == Some(ErrorCode::CompareFailed) => Ok(false),
-            Err(failure) => Err(failure.error),
+        match repeat(&directory(&self.pool), operation).await {
+            Ok(_) => return Ok(true),
+            Err(failure) if failure.error.code() == Some(ErrorCode::CompareFailed) => {}
+            Err(failure) => return Err(failure.error),
         }
+        // The conflict may be with an earlier attempt of this swap.
+        for &(name, _, new) in changes {
+            if self.find(name).await?.as_ref() != new {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 

@@ -16,7 +16,7 @@ use client::{
     Cluster, CommandArguments, Error, ErrorKind, Object, OpBuilder, Pool, Result,
     classes::rbd::{
         Change, ChildLink, DirectoryChange, Entry, Header, METADATA_PREFIX, MetadataChange, NAME_PREFIX, ORDERS,
-        Parent, check_name,
+        Parent, Stage, check_name,
     },
 };
 use platform::random_number;
@@ -34,7 +34,8 @@ use crate::{
     directory::Directory,
     features::{self, Disabled},
     is_state_key,
-    location::{Location, call, check_not_lost, list_omap, pool_by_id, reserved},
+    location::{Location, call, check_not_lost, ignore_exists, ignore_not_found, list_omap, pool_by_id, reserved},
+    outcomes::repeat,
     tasks::Uncancellable,
     view::View,
 };
@@ -127,7 +128,7 @@ impl Images {
         self.pool.cluster().command("osd pool application enable", CommandArguments::from(arguments), "").await?;
         let directory = Directory::of(&self.pool.namespace(""));
         check_not_lost(&directory.0).await?;
-        directory.0.update().create().full_try().run().await?;
+        repeat(&directory.0, OpBuilder::new().create().full_try()).await?;
         Ok(())
     }
 
@@ -202,7 +203,7 @@ impl Images {
         if from != to {
             Box::pin(self.remove_stale_mark(&id, to)).await?;
         }
-        self.directory().change(&DirectoryChange::Rename { from: from.to_owned(), to: to.to_owned() }).await
+        self.directory().rename(&id, from, to).await
     }
 
     /// Removes an [`INCOMPLETE_KEY`] that would let a transfer take the image for its leftover under `new_name`.
@@ -215,7 +216,7 @@ impl Images {
         };
         if marks.values().any(|mark| mark[..] == *final_name.as_bytes()) {
             let change = MetadataChange { key: INCOMPLETE_KEY.to_owned(), value: None };
-            call(&header, reserved(), "metadata_change", &change).await?;
+            ignore_not_found(call(&header, reserved(), "metadata_change", &change).await.map(drop))?;
         }
         Ok(())
     }
@@ -253,7 +254,11 @@ impl Images {
             let claim = OpBuilder::new().full_try();
             let claim = if images.namespace.is_empty() { claim.create() } else { claim };
             let entry = DirectoryChange::Add { name, id: id.clone() };
-            call(&images.directory().0, claim, "directory_change", &entry).await?;
+            match images.directory().submit(claim, &entry).await {
+                // An OSD of an earlier release runs a forgotten change again.
+                Err(error) if error.kind == ErrorKind::Exists && images.directory().find_id(&id).await?.is_some() => {}
+                claimed => claimed?,
+            }
             let built = async {
                 images.build(&id, &header, metadata).await?;
                 images.disable_features(&id, disabled).await
@@ -279,19 +284,13 @@ impl Images {
 
     async fn build(&self, id: &str, header: &Header, metadata: BTreeMap<String, Bytes>) -> Result<()> {
         let location = self.location(id);
-        call(&location.header(), OpBuilder::new().full_try(), "header_create", header).await?;
+        ignore_exists(call(&location.header(), OpBuilder::new().full_try(), "header_create", header).await.map(drop))?;
         let entries = metadata.into_iter().map(|(key, value)| (format!("{METADATA_PREFIX}{key}").into_bytes(), value));
         for batch in entries.collect::<Vec<_>>().chunks(METADATA_BATCH_KEYS) {
-            location
-                .header()
-                .update()
-                .assert_exists()
-                .omap_set(batch.iter().cloned().collect())
-                .full_try()
-                .run()
-                .await?;
+            let store = OpBuilder::new().assert_exists().omap_set(batch.iter().cloned().collect()).full_try();
+            repeat(&location.header(), store).await?;
         }
-        location.map().update().create_exclusive().full_try().run().await?;
+        repeat(&location.map(), OpBuilder::new().create().full_try()).await?;
         if let Some(parent) = &header.parent {
             let link = ChildLink { snapshot: parent.snapshot, child: location.image.clone() };
             let parent = Location::find(location.cluster(), &parent.image).await?;
@@ -304,10 +303,11 @@ impl Images {
             self.directory().find_id(id).await?.ok_or_else(removed).map(drop)
         };
         let ready = ready.await;
-        // A concurrent removal may have deleted the header before the link above existed.
+        // A concurrent removal may have deleted the header before the link above existed. An image that is still being
+        // created keeps its link, because a change that has timed out may yet make it ready.
         if ready.is_err()
             && let Some(parent) = &header.parent
-            && location.try_read().await?.is_none_or(|(header, _)| header.check_ready().is_err())
+            && location.try_read().await?.is_none_or(|(header, _)| header.stage == Stage::Removing)
         {
             location.detach_from(parent).await?;
         }

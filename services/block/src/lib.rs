@@ -41,6 +41,7 @@ mod maintenance;
 mod object_locks;
 mod object_map;
 mod options;
+mod outcomes;
 mod ownership;
 mod peers;
 mod pool_settings;

@@ -18,7 +18,13 @@ use types::{
 };
 
 use crate::{
-    cache_options::CACHE, features::Disabled, object_map, options::PREFIX, peers::Message, throttle::QOS_PREFIX,
+    cache_options::CACHE,
+    features::Disabled,
+    object_map,
+    options::PREFIX,
+    outcomes::{repeat, resolve, shows},
+    peers::Message,
+    throttle::QOS_PREFIX,
 };
 
 /// How long a notification waits for a watcher that does not reply.
@@ -71,20 +77,22 @@ impl Location {
         data_pool.object(format!("rbd_data.{}.{index:016x}", self.image.id))
     }
 
+    /// Every write of a data object is idempotent, and no other client changes those bytes until it has returned.
     pub async fn data_pool(&self, header: &Header) -> Result<Pool> {
-        match header.data_pool {
-            Some(id) => Ok(pool_by_id(self.cluster(), id).await?.namespace(&self.image.namespace)),
-            None => Ok(self.pool.clone()),
-        }
+        let pool = match header.data_pool {
+            Some(id) => pool_by_id(self.cluster(), id).await?.namespace(&self.image.namespace),
+            None => self.pool.clone(),
+        };
+        Ok(pool.repeating_forgotten_writes())
     }
 
-    /// Fails unless this client may write the data objects of a new image. The probe changes nothing.
+    /// Fails unless this client may write the image's data objects. The probe removes an index that no image reaches.
     pub async fn check_data_pool(&self, header: &Header) -> Result<()> {
         if header.data_pool.is_none() {
             return Ok(());
         }
         let data = self.data_pool(header).await?;
-        let probe = if_exists(self.data_object(&data, 0).operate(reserved().remove()).await);
+        let probe = if_exists(self.data_object(&data, u64::MAX).operate(reserved().remove()).await);
         probe.map(drop).map_err(|error| error.context(format!("use the data pool `{}`", data.name())))
     }
 
@@ -141,11 +149,14 @@ impl Location {
 
     /// Changes the header, whether or not the image is write-protected.
     pub async fn change(&self, change: &Change) -> Result<()> {
-        self.submit(&HeaderChange { change: change.clone(), overrides_protection: true }).await
+        self.submit(&HeaderChange { change: change.clone(), overrides_protection: true }, None).await
     }
 
-    pub async fn submit(&self, change: &HeaderChange) -> Result<()> {
-        call(&self.header(), reserved(), "header_change", change).await.map(drop)
+    /// The removal and the renaming of a snapshot need `before`, a header that has the snapshot.
+    pub async fn submit(&self, change: &HeaderChange, before: Option<&Header>) -> Result<()> {
+        let header = self.header();
+        let has_taken_effect = || async { shows(&self.read().await?.0, &change.change, before) };
+        resolve(|| call_once(&header, reserved(), "header_change", change), has_taken_effect).await
     }
 
     /// Makes every client that has the image open read the header again. Clients that miss this lose their watch or
@@ -242,9 +253,19 @@ pub(crate) fn reserved() -> OpBuilder {
     OpBuilder::new().use_reserve().full_try()
 }
 
-/// Appends a call of the `rbd` class to `operation`, runs it, and returns the method's output.
+/// Appends a call of the `rbd` class to `operation`, and runs it. The outcome may be unknown.
+pub(crate) async fn call_once(
+    object: &Object,
+    operation: OpBuilder,
+    method: &str,
+    input: &impl Serialize,
+) -> Result<()> {
+    object.operate(operation.call(rbd::CLASS, method, encode_json(input))).await.map(drop).map_err(explain)
+}
+
+/// Appends an idempotent call of the `rbd` class to `operation`, runs it, and returns the method's output.
 pub(crate) async fn call(object: &Object, operation: OpBuilder, method: &str, input: &impl Serialize) -> Result<Bytes> {
-    let mut reply = object.operate(operation.call(rbd::CLASS, method, encode_json(input))).await.map_err(explain)?;
+    let mut reply = repeat(object, operation.call(rbd::CLASS, method, encode_json(input))).await.map_err(explain)?;
     match reply.results.pop() {
         Some(SubOpResult::Data(output)) => Ok(output),
         // The OSD answers a retry from its log, which keeps only outputs that are not empty.
@@ -287,6 +308,11 @@ pub(crate) async fn check_not_lost(object: &Object) -> Result<()> {
 
 pub(crate) fn ignore_not_found(outcome: Result<()>) -> Result<()> {
     outcome.or_else(|error| if error.kind == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+/// For the creation of something with a new random id, which only an earlier attempt can have created.
+pub(crate) fn ignore_exists(outcome: Result<()>) -> Result<()> {
+    outcome.or_else(|error| if error.kind == ErrorKind::Exists { Ok(()) } else { Err(error) })
 }
 
 /// All omap entries with a prefix, keyed by the rest of their keys. An absent object has none.

@@ -21,6 +21,8 @@ pub(crate) const ALL_OBJECTS: Range<u64> = 0..u64::MAX;
 #[derive(Debug, Default)]
 pub(crate) struct ObjectMap {
     pages: BTreeMap<u64, Page>,
+    /// The object that this client has marked last, and a range with all that it has marked since the last check.
+    recent: Option<(u64, Range<u64>)>,
 }
 
 impl ObjectMap {
@@ -42,7 +44,7 @@ impl ObjectMap {
                 break;
             }
         }
-        Ok(Some(Self { pages }))
+        Ok(Some(Self { pages, recent: None }))
     }
 
     pub async fn read(map: &Object, objects: &Range<u64>) -> Result<Self> {
@@ -63,6 +65,25 @@ impl ObjectMap {
 
     pub fn mark(&mut self, object: u64, mark: Mark) {
         self.pages.entry(object / OBJECTS_PER_PAGE).or_default().mark(object, mark);
+        if matches!(mark, Mark::Changed(_)) {
+            let range = self.recent.take().map_or(object..object, |(_, range)| range);
+            self.recent = Some((object, range.start.min(object)..range.end.max(object + 1)));
+        }
+    }
+
+    /// The objects whose marks the next check compares with the stored ones. They always include the last mark.
+    pub fn take_recent(&mut self) -> Option<Range<u64>> {
+        self.recent.as_mut().map(|(last, range)| std::mem::replace(range, *last..*last + 1))
+    }
+
+    /// Makes the next check compare all marks.
+    pub fn note_failed_check(&mut self) {
+        self.recent.iter_mut().for_each(|(_, range)| *range = ALL_OBJECTS);
+    }
+
+    pub fn has_changed(&self, object: u64, since: SnapshotId) -> bool {
+        let generations = since.0..SnapshotId::HEAD.0;
+        self.pages.get(&(object / OBJECTS_PER_PAGE)).is_some_and(|page| page.may_differ(object, generations))
     }
 
     pub fn is_writable(&self, object: u64, generation: u64) -> bool {

@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use client::{Comparison, Error, ErrorCode, ErrorKind, Notification, Result, Watch, classes::encode_json};
+use client::{Error, ErrorCode, ErrorKind, Notification, OpBuilder, Result, Watch, classes::encode_json};
 use futures::{
     FutureExt,
     future::{BoxFuture, OptionFuture},
@@ -20,9 +20,11 @@ use crate::{
     location::{Location, NOTIFY_TIMEOUT, reserved},
     lock::Event,
     maintenance::{Job, Task},
+    outcomes::repeat,
     ownership::Permit,
     session::Session,
-    tasks::{Progress, Reporter, locked},
+    tasks::{Progress, Reporter, Uncancellable, locked},
+    writer::Writer,
 };
 
 /// How long the owner waits for a delegated task to end before it replies with the progress.
@@ -116,7 +118,7 @@ impl Session {
         if let Some(owner) = self.refresh().await?.header.owner().filter(|owner| *owner != me) {
             let (header, key) = (self.location.header(), authorization_key(me, &job));
             let authorization = [(key.clone(), encode_json(&job))].into();
-            header.operate(reserved().assert_exists().omap_set(authorization)).await?;
+            repeat(&header, reserved().assert_exists().omap_set(authorization)).await?;
             let message = Message::Run { owner, job: job.clone() };
             loop {
                 match self.location.ask(owner, &message).await? {
@@ -127,7 +129,7 @@ impl Session {
                     _ => break,
                 }
             }
-            header.omap_remove([key]).await?;
+            repeat(&header, OpBuilder::new().omap_remove([key])).await?;
         }
         self.run_here(job, progress).await
     }
@@ -171,7 +173,7 @@ impl Session {
 
     /// Reads the header after a lost watch, and periodically in case a client crashed before it announced a change.
     /// The read can wait behind data, so it must not hold up the replies of [`serve`](Self::serve).
-    async fn follow_header(&self, rewatched: &Notify) -> Error {
+    async fn follow_header(self: &Arc<Self>, rewatched: &Notify) -> Error {
         loop {
             timeout(self.watch_timeout, rewatched.notified()).await.unwrap_or_default();
             while let Err(error) = self.refresh().await {
@@ -181,7 +183,18 @@ impl Session {
                 tracing::debug!(image = self.location.image.id, %error, "cannot refresh the image header");
                 pause(REFRESH_RETRY_INTERVAL).await;
             }
+            if let Err(error) = self.check_marks().await {
+                tracing::debug!(image = self.location.image.id, %error, "cannot check the object map");
+                locked(&self.object_map).note_failed_check();
+            }
         }
+    }
+
+    async fn check_marks(self: &Arc<Self>) -> Result<()> {
+        let Some(permit) = self.try_permit() else { return Ok(()) };
+        let Some(recent) = locked(&self.object_map).take_recent() else { return Ok(()) };
+        let check = async move { Writer::shared(permit).await?.restore_marks(recent).await };
+        Uncancellable::new(&self.runtime, check.boxed()).await
     }
 
     /// Acts on messages in the order of their arrival, and acknowledges them in the background.
@@ -249,14 +262,13 @@ impl Session {
 
 async fn run_delegated(permit: Permit, requester: ClientId, job: Job, reporter: Reporter) -> Result<()> {
     let key = authorization_key(requester, &job);
-    let claim = reserved().compare_omap(key.clone(), Comparison::Equal, encode_json(&job)).omap_remove([key]);
-    match permit.session().location.header().operate(claim).await {
-        Ok(_) => job.run(permit, reporter).await,
-        Err(failure) if failure.error.kind == ErrorKind::Exists => {
-            Err(Error::denied("the request is not recorded in the image header"))
-        }
-        Err(failure) => Err(failure.error),
+    let header = permit.session().location.header();
+    // After a forgotten compare-and-remove, a missing record would prove nothing. The permit excludes other claims.
+    if header.omap_values([key.clone()]).await?.get(&key) != Some(&encode_json(&job)) {
+        return Err(Error::denied("the request is not recorded in the image header"));
     }
+    repeat(&header, reserved().omap_remove([key])).await?;
+    job.run(permit, reporter).await
 }
 
 /// The omap key of the header under which a requester records a job, and which the owner removes to start the job.

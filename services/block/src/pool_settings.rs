@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use client::{
-    Error, ErrorCode, Object, Pool, Result,
+    Error, ErrorCode, Object, OpBuilder, Pool, Result,
     classes::rbd::{METADATA_PREFIX, NAME_BYTES_MAX},
 };
 
@@ -15,6 +15,7 @@ use crate::{
     features::require_fourth_release,
     location::{list_omap, reserved},
     options::{self, PREFIX},
+    outcomes::repeat,
 };
 
 const APPLICATION: &str = "rbd";
@@ -101,7 +102,7 @@ impl Images {
             return Err(Error::coded(ErrorCode::TooLarge, message));
         }
         let entry = (format!("{METADATA_PREFIX}{key}").into_bytes(), value.to_owned().into());
-        self.info().update().omap_set([entry].into()).full_try().run().await?;
+        repeat(&self.info(), OpBuilder::new().omap_set([entry].into()).full_try()).await?;
         Ok(())
     }
 
@@ -114,7 +115,7 @@ impl Images {
         if !list_omap(&self.info(), &stored_key).await?.contains_key("") {
             return Err(Error::not_found(format!("metadata key `{key}` does not exist")));
         }
-        self.info().operate(reserved().omap_remove([stored_key])).await?;
+        repeat(&self.info(), reserved().omap_remove([stored_key])).await?;
         Ok(())
     }
 

@@ -256,6 +256,10 @@ impl Session {
         {
             return Err(Error::coded(ErrorCode::Blocklisted, "another client has broken the image's lock"));
         }
+        if state.header.revision < self.state().header.revision {
+            // Snapshot ids are issued again, so the cached ones may belong to other snapshots now.
+            return Err(Error::not_found("the cluster has returned to an earlier state of the image"));
+        }
         self.announcement.set_pools(state.head.pools());
         self.states.send_replace(Arc::clone(&state));
         Ok(state)
@@ -263,7 +267,8 @@ impl Session {
 
     /// Makes a header change that needs no lock, and waits until the other clients have seen it.
     pub async fn change(&self, change: Change) -> Result<Arc<State>> {
-        self.location.submit(&HeaderChange { change, overrides_protection: self.overrides_protection }).await?;
+        let change = HeaderChange { change, overrides_protection: self.overrides_protection };
+        self.location.submit(&change, Some(&self.state().header)).await?;
         self.publish().await
     }
 

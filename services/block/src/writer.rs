@@ -18,7 +18,8 @@ use crate::{
     DiffOptions,
     layout::{Layout, in_memory, intersect, nonzero_runs, subtract},
     location::{call, if_exists},
-    object_map::ObjectMap,
+    object_map::{ALL_OBJECTS, ObjectMap},
+    outcomes::shows,
     ownership::Permit,
     session::{InFlight, Session, State},
     tasks::{Reporter, for_each, locked},
@@ -88,10 +89,14 @@ impl Writer {
     /// Changes the header. Needs an exclusive writer.
     pub async fn commit(&mut self, change: &Change) -> Result<()> {
         let session = Arc::clone(self.session());
-        session.check_write(session.location.change(change).await)?;
+        let outcome = session.check_write(session.location.change(change).await);
+        if outcome.is_err() && session.check_open().is_err() {
+            return outcome;
+        }
         // Writing on with the old size or snapshot context would corrupt the image.
         self.state = session.refresh().await.inspect_err(|error| session.abandon(error))?;
-        Ok(())
+        // An OSD of an earlier release runs a forgotten change again, and refuses it because of its first attempt.
+        if outcome.is_err() && shows(&self.state.header, change, None)? { Ok(()) } else { outcome }
     }
 
     pub async fn write(&self, range: Range<u64>, content: Content) -> Result<()> {
@@ -306,6 +311,39 @@ impl Writer {
             .check_write(call(&session.location.map(), operation, "map_change", &MapChange { object, mark }).await)?;
         locked(&session.object_map).mark(object, mark);
         Ok(())
+    }
+
+    /// Stores the marks again that the object map has lost, because the cluster has returned to an earlier state. This
+    /// client would go on writing those objects without a mark, and other clients would read zeroes.
+    pub async fn restore_marks(&self, recent: Range<u64>) -> Result<()> {
+        let (session, generation) = (self.session(), self.state.header.sequence);
+        let newest = self.state.header.snapshots.iter().rfind(|snapshot| !snapshot.is_garbage());
+        let since = newest.map_or(SnapshotId(0), |snapshot| snapshot.id);
+        let missing = |objects: Range<u64>| async move {
+            let marked = locked(&session.object_map).differing(&objects, SnapshotId(generation), SnapshotId::HEAD);
+            let stored = ObjectMap::read(&session.location.map(), &objects).await?;
+            let is_missing = |index: &u64| {
+                !stored.has_changed(*index, since)
+                    || (self.is_writable(*index) && !stored.may_exist(*index, SnapshotId::HEAD))
+            };
+            Ok::<_, client::Error>(Vec::from_iter(marked.into_iter().filter(is_missing)))
+        };
+        // A return loses the latest marks first.
+        if missing(recent).await?.is_empty() {
+            return Ok(());
+        }
+        let restore = |index| async move {
+            let object = session.object_locks.of(index);
+            let _exclusive = object.lock.write().await;
+            self.mark(index, Mark::Changed(generation), freeing()).await
+        };
+        let objects = missing(ALL_OBJECTS).await?;
+        tracing::warn!(
+            image = session.location.image.id,
+            marks = objects.len(),
+            "restoring lost marks of the object map"
+        );
+        for_each(objects, restore).await.map(drop)
     }
 
     /// Runs an operation on a data object with the snapshot context. Returns false if it needs an absent object.

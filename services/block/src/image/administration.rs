@@ -11,10 +11,11 @@ use types::ClientId;
 use crate::{
     FEATURES, Image, ImageInfo, ImageSpec, LockOwner, OPERATION_FEATURES, ParentInfo, Progress, SnapshotKind,
     features::require_fourth_release,
-    location::{call, list_omap, reserved},
+    location::{call_once, list_omap, reserved},
     lock::Event,
     maintenance::Task,
     options::check_metadata,
+    outcomes::{repeat, resolve},
     tasks::locked,
 };
 
@@ -75,7 +76,7 @@ impl Image {
 
     /// Whether the client's key may change the image. Opening an image needs only the permission to read.
     pub async fn has_write_permission(&self) -> Result<bool> {
-        match self.header_object().operate(reserved().assert_exists().omap_remove(["never set"])).await {
+        match repeat(&self.header_object(), reserved().assert_exists().omap_remove(["never set"])).await {
             Ok(_) => Ok(true),
             Err(failure) if failure.error.kind == ErrorKind::Denied && failure.error.code().is_none() => Ok(false),
             Err(failure) => Err(failure.error),
@@ -237,7 +238,12 @@ impl Image {
     async fn change_metadata(&self, operation: OpBuilder, key: &str, value: Option<&str>) -> Result<()> {
         self.check_writable()?;
         let change = MetadataChange { key: key.to_owned(), value: value.map(str::to_owned) };
-        call(&self.session.location.header(), operation, "metadata_change", &change).await?;
+        let header = self.session.location.header();
+        let has_taken_effect = || async {
+            let stored = header.omap_values([format!("{METADATA_PREFIX}{key}")]).await?;
+            Ok(stored.values().next().map(|stored| &stored[..]) == value.map(str::as_bytes))
+        };
+        resolve(|| call_once(&header, operation.clone(), "metadata_change", &change), has_taken_effect).await?;
         self.session.publish().await.map(drop)
     }
 }

@@ -6,7 +6,7 @@ use client::{
     classes::lock::{BreakRequest, Holder, LockInfo, LockKind, LockRequest},
 };
 
-use crate::Image;
+use crate::{Image, outcomes::resolve};
 
 /// The name of the lock on the header object.
 const ADVISORY_LOCK: &str = "rbd_lock";
@@ -25,12 +25,19 @@ impl Image {
             Some(tag) => LockRequest::shared(ADVISORY_LOCK, tag),
             None => LockRequest::exclusive(ADVISORY_LOCK),
         };
-        self.session.locker.header().lock(&LockRequest { cookie: cookie.to_owned(), ..request }).await
+        let (header, request) = (self.session.locker.header(), LockRequest { cookie: cookie.to_owned(), ..request });
+        resolve(|| header.lock(&request), || self.is_locked_by(self.session.locker.cluster().client_id(), cookie)).await
     }
 
     /// Releases the advisory lock. Fails with `NotFound` unless this client holds it with this cookie.
     pub async fn advisory_unlock(&self, cookie: &str) -> Result<()> {
-        self.session.locker.header().unlock(ADVISORY_LOCK, cookie).await
+        let (header, client) = (self.session.locker.header(), self.session.locker.cluster().client_id());
+        resolve(|| header.unlock(ADVISORY_LOCK, cookie), || async { Ok(!self.is_locked_by(client, cookie).await?) })
+            .await
+    }
+
+    async fn is_locked_by(&self, client: ClientId, cookie: &str) -> Result<bool> {
+        Ok(self.lockers().await?.holders.iter().any(|holder| holder.client == client.0 && holder.cookie == cookie))
     }
 
     /// The holders of the advisory lock, or else the owner of the exclusive lock with the cookie `auto CLIENT`.
@@ -60,7 +67,7 @@ impl Image {
         if cookie == format!("{AUTOMATIC_COOKIE}{client}") {
             return self.lock_break(client).await;
         }
-        if !self.lockers().await?.holders.iter().any(|holder| holder.client == client.0 && holder.cookie == cookie) {
+        if !self.is_locked_by(client, cookie).await? {
             return Err(Error::not_found(format!(
                 "client.{client} holds no lock `{cookie}` on image `{}`",
                 self.spec()
@@ -69,8 +76,8 @@ impl Image {
         if client != self.session.locker.cluster().client_id() {
             self.session.location.cluster().blocklist(client).await?;
         }
-        self.header_object()
-            .break_lock(&BreakRequest { name: ADVISORY_LOCK.to_owned(), client: client.0, cookie: cookie.to_owned() })
-            .await
+        let request = BreakRequest { name: ADVISORY_LOCK.to_owned(), client: client.0, cookie: cookie.to_owned() };
+        let header = self.header_object();
+        resolve(|| header.break_lock(&request), || async { Ok(!self.is_locked_by(client, cookie).await?) }).await
     }
 }

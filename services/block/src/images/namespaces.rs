@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use client::{
-    Error, ErrorKind, Object, Result,
+    Error, ErrorKind, Object, OpBuilder, Result,
     classes::rbd::{DirectoryChange, NAME_PREFIX, check_name},
 };
 
@@ -13,6 +13,7 @@ use crate::{
     Images,
     directory::Directory,
     location::{ignore_not_found, list_omap},
+    outcomes::{repeat, resolve},
 };
 
 impl Images {
@@ -20,12 +21,13 @@ impl Images {
     pub async fn namespace_create(&self, name: &str) -> Result<()> {
         check_name("namespace", name)?;
         self.register_namespace(name).await?;
-        match Directory::of(&self.pool.namespace(name)).0.update().create_exclusive().full_try().run().await {
-            Ok(_) => Ok(()),
-            Err(failure) if failure.error.kind == ErrorKind::Exists => {
+        let directory = Directory::of(&self.pool.namespace(name));
+        let create = || async { Ok(directory.0.update().create_exclusive().full_try().run().await.map(drop)?) };
+        match resolve(create, || directory.exists()).await {
+            Err(error) if error.kind == ErrorKind::Exists => {
                 Err(Error::exists(format!("namespace `{name}` already exists in pool `{}`", self.pool.name())))
             }
-            Err(failure) => Err(failure.error),
+            created => created,
         }
     }
 
@@ -41,12 +43,12 @@ impl Images {
             return Err(self.no_namespace(name));
         }
         ignore_not_found(Directory::of(&self.pool.namespace(name)).change(&DirectoryChange::Destroy).await)?;
-        self.namespaces().omap_remove([key(name)]).await
+        Ok(repeat(&self.namespaces(), OpBuilder::new().omap_remove([key(name)])).await.map(drop)?)
     }
 
     /// Adds a name to the list of namespaces.
     pub(super) async fn register_namespace(&self, name: &str) -> Result<()> {
-        self.namespaces().update().omap_set([(key(name), Bytes::new())].into()).full_try().run().await?;
+        repeat(&self.namespaces(), OpBuilder::new().omap_set([(key(name), Bytes::new())].into()).full_try()).await?;
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use std::{
 
 use client::{
     Error, ErrorCode, ErrorKind, Object, Pool, Result, SnapshotId,
-    classes::rbd::{Change, DirectoryChange, Header, METADATA_PREFIX, NAME_PREFIX, Snapshot, Stage},
+    classes::rbd::{Change, DirectoryChange, Header, HeaderChange, METADATA_PREFIX, NAME_PREFIX, Snapshot, Stage},
 };
 
 use super::headerless;
@@ -16,6 +16,7 @@ use crate::{
     info::{check_not_migrating, is_backup_snapshot},
     location::{Location, if_exists, reserved, unless_pool_is_gone},
     object_map::{ALL_OBJECTS, ObjectMap},
+    outcomes::repeat,
     tasks::for_each,
     view::ANCESTORS_MAX,
 };
@@ -80,16 +81,19 @@ impl Images {
 
     pub(super) async fn remove_id(&self, id: &str, snapshots: UserSnapshots, progress: Progress<'_>) -> Result<()> {
         let location = self.location(id);
-        if let Some(header) = begin_removal(&location, snapshots).await? {
+        let begun = match begin_removal(&location, snapshots).await {
+            // The snapshots of a backup are in the data pool too.
+            Err(refusal) if is_forbidden(&location, &refusal).await? => {
+                return Box::pin(self.leave_in_trash(id, refusal)).await;
+            }
+            begun => begun?,
+        };
+        if let Some(header) = begun {
             for sharer in location.sharers().await? {
                 location.evict(sharer).await?;
             }
             let refusal = match remove_data(&location, &header, progress).await {
-                Err(error)
-                    if header.data_pool.is_some() && error.kind == ErrorKind::Denied && error.code().is_none() =>
-                {
-                    Some(error)
-                }
+                Err(error) if is_forbidden(&location, &error).await? => Some(error),
                 removed => removed.map(|()| None)?,
             };
             if let Some(parent) = &header.parent {
@@ -123,6 +127,16 @@ impl Images {
     }
 }
 
+/// Whether a step has failed with `error` while this client may not write the image's data pool.
+async fn is_forbidden(location: &Location, error: &Error) -> Result<bool> {
+    let lacks_capability = |error: &Error| error.kind == ErrorKind::Denied && error.code().is_none();
+    if !lacks_capability(error) {
+        return Ok(false);
+    }
+    let Some((header, _)) = location.try_read().await? else { return Ok(false) };
+    Ok(Box::pin(location.check_data_pool(&header)).await.is_err_and(|error| lacks_capability(&error)))
+}
+
 /// Makes the image unusable, and returns its final header. `None` if the header does not exist.
 ///
 /// Every check that can refuse the removal precedes the first snapshot's removal.
@@ -141,7 +155,11 @@ async fn begin_removal(location: &Location, user_snapshots: UserSnapshots) -> Re
         location.forget_lost_children().await?;
     }
     // Frees the snapshots that were removed earlier.
-    header = remove_snapshots(location, &header, |_| false).await?;
+    match remove_snapshots(location, &header, |_| false).await {
+        // The refusal recurs below, after the checks.
+        Err(refusal) if is_forbidden(location, &refusal).await? => {}
+        freed => header = freed?,
+    }
     // No other command can remove all snapshots of an image that cannot be opened.
     let is_lost = !header.snapshots.is_empty() && cannot_be_opened(location, &header).await?;
     if !is_lost {
@@ -207,7 +225,8 @@ async fn remove_snapshots(location: &Location, header: &Header, is_selected: imp
         if snapshot.protected {
             location.change(&Change::Unprotect(snapshot.name.clone())).await?;
         }
-        location.change(&Change::RemoveSnapshot(snapshot.name.clone())).await?;
+        let change = HeaderChange { change: Change::RemoveSnapshot(snapshot.name.clone()), overrides_protection: true };
+        location.submit(&change, Some(header)).await?;
     }
     location.free_snapshots(&location.read().await?.0).await?;
     Ok(location.read().await?.0)
@@ -236,5 +255,5 @@ pub(super) async fn remove_objects(
 }
 
 async fn remove_object(object: Object) -> Result<()> {
-    if_exists(object.operate(reserved().remove()).await).map(drop)
+    if_exists(repeat(&object, reserved().remove()).await).map(drop)
 }

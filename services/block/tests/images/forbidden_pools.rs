@@ -1,6 +1,6 @@
 //! A key that may use the pool `rbd`, and not the data pool `data`.
 
-use block::{CreateOptions, Images};
+use block::{BACKUP_SNAPSHOT_PREFIX, CreateOptions, Images};
 use block_transfer::{StagedImage, migration};
 use client::{Cluster, CommandArguments, Config, ErrorKind};
 
@@ -48,13 +48,18 @@ async fn the_owner_removes_an_image_with_a_forbidden_data_pool() {
     assert_eq!(rig.objects("rbd").await, [""; 0]);
 
     // Data that another key has written is not lost track of.
-    rig.images.create("b", OBJECT, &forbidden).await.unwrap();
-    let written = rig.open("b").await;
-    written.write(0, filled(1, OBJECT)).await.unwrap();
-    written.close().await.unwrap();
-    red.remove("b", QUIET).await.unwrap();
-    assert!(red.list().await.unwrap().is_empty());
-    assert!(red.trash_remove(written.id(), true, QUIET).await.unwrap_err().message.contains("trash purge"));
-    rig.images.trash_purge(None, QUIET).await.unwrap().pop().unwrap().1.unwrap();
-    assert_eq!([rig.objects("rbd").await, rig.objects("data").await].concat(), [""; 0]);
+    for has_backup in [false, true] {
+        rig.images.create("b", OBJECT, &forbidden).await.unwrap();
+        let written = rig.open("b").await;
+        written.write(0, filled(1, OBJECT)).await.unwrap();
+        if has_backup {
+            written.snapshot_create(&format!("{BACKUP_SNAPSHOT_PREFIX}0123abcd-1")).await.unwrap();
+        }
+        written.close().await.unwrap();
+        red.remove("b", QUIET).await.unwrap();
+        assert!(red.list().await.unwrap().is_empty());
+        assert!(red.trash_remove(written.id(), true, QUIET).await.unwrap_err().message.contains("trash purge"));
+        rig.images.trash_purge(None, QUIET).await.unwrap().pop().unwrap().1.unwrap();
+        assert_eq!([rig.objects("rbd").await, rig.objects("data").await].concat(), [""; 0]);
+    }
 }

@@ -15,6 +15,7 @@ mod lost_pools;
 mod migration;
 mod model;
 mod options;
+mod outages;
 mod rig;
 mod shared_disks;
 mod sharing;

@@ -24,7 +24,10 @@ impl Rig {
     }
 
     pub async fn with(settings: testing::Settings) -> Self {
-        let memory = testing::Cluster::start(settings).await.unwrap();
+        Self::on(testing::Cluster::start(settings).await.unwrap()).await
+    }
+
+    pub async fn on(memory: testing::Cluster) -> Self {
         memory.create_pool("rbd").await.unwrap();
         memory.create_pool("data").await.unwrap();
         let cluster = memory.connect().await.unwrap();

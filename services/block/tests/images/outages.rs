@@ -1,0 +1,172 @@
+//! Requests whose results the PGs forget during an outage, and a cluster that returns to an earlier state.
+
+use std::{cell::Cell, time::Duration};
+
+use block::{Image, OpenOptions};
+use client::{Cluster, OpBuilder, Result};
+use futures::future::{join, join_all};
+use types::Release;
+
+use crate::rig::{OBJECT, QUIET, Rig, assert_same, content, extents, filled, options, small_objects};
+
+async fn forgetful() -> Rig {
+    let settings = testing::Settings { osds: 1, pg_num: 1, ..Default::default() };
+    Rig::on(testing::Cluster::start_forgetful(settings, 4).await.unwrap()).await
+}
+
+/// Makes the PG forget the results of all writes that `client` has sent.
+async fn outage(rig: &Rig, client: &Cluster) {
+    client.set_cut_off(true);
+    // A request that keeps waiting makes the PG drop the results of all clients.
+    let (sender, other) = (client.pool("rbd").await.unwrap(), rig.memory.connect().await.unwrap());
+    let other = other.pool("rbd").await.unwrap().namespace("outage");
+    let name = format!("{:x}", platform::random_number().unwrap());
+    let own = sender.namespace("outage").object(&name);
+    let writes = join_all((0..20).map(|_| own.append("x")));
+    let reconnect = async {
+        while other.object(&name).stat().await.map(|stat| stat.size).ok() != Some(20) {}
+        for _ in 0..8 {
+            other.object("other").write_full("trims the log").await.unwrap();
+        }
+        client.set_cut_off(false);
+    };
+    let (outcomes, ()) = join(writes, reconnect).await;
+    let is_unknown = outcomes[0].as_ref().is_err_and(client::is_outcome_unknown);
+    assert!(is_unknown || own.stat().await.unwrap().size > 20, "{outcomes:?}");
+}
+
+/// Runs `work` with an outage after its first `requests`. Returns false if the work has ended before the outage.
+async fn with_outage(rig: &Rig, client: &Cluster, requests: u64, work: impl Future<Output = Result<()>>) -> bool {
+    let (first, has_ended) = (client.operation_count(), Cell::new(false));
+    let work = async {
+        work.await.unwrap_or_else(|error| panic!("outage after {requests} requests: {error}"));
+        has_ended.set(true);
+    };
+    let interrupt = async {
+        while client.operation_count() < first + requests {
+            if has_ended.get() {
+                return false;
+            }
+            tokio::task::yield_now().await;
+        }
+        outage(rig, client).await;
+        true
+    };
+    join(work, interrupt).await.1
+}
+
+#[tokio::test]
+async fn an_open_image_resolves_every_forgotten_write() {
+    let rig = forgetful().await;
+    rig.filled("parent", 3, 1).await.snapshot_create("base").await.unwrap();
+    for requests in 1.. {
+        let image = rig.clone_of("parent@base", "disk").await;
+        let work = async {
+            // Takes the lock, marks an object and copies it up.
+            image.write(512, filled(2, 512)).await?;
+            image.snapshot_create("one").await?;
+            image.write(0, filled(3, OBJECT)).await?;
+            image.discard(OBJECT, OBJECT).await?;
+            image.resize(OBJECT, true, QUIET).await?;
+            image.snapshot_rollback("one", QUIET).await?;
+            image.snapshot_rename("one", "two").await?;
+            image.snapshot_remove("two").await?;
+            image.metadata_set("key", "value").await?;
+            image.metadata_remove("key").await?;
+            image.lock_release().await
+        };
+        let was_interrupted = with_outage(&rig, image.cluster(), requests, work).await;
+        let expected = [filled(1, 512), filled(2, 512), filled(1, 3 * OBJECT - 1024)].concat();
+        assert_same(&content(&image).await, &expected, &format!("outage after {requests} requests"));
+        rig.remove(image).await;
+        if !was_interrupted {
+            return;
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_owner_recognizes_its_change_that_an_earlier_release_has_run_twice() {
+    let settings = testing::Settings { osds: 1, pg_num: 1, ..Default::default() };
+    let rig = Rig::on(testing::Cluster::start_forgetful_at_gate(settings, 4, Release::SIXTH).await.unwrap()).await;
+    for requests in 1.. {
+        let image = rig.filled(&format!("disk{requests}"), 2, 1).await;
+        let work = async {
+            image.snapshot_create("one").await?;
+            image.write(0, filled(2, OBJECT)).await?;
+            image.resize(OBJECT, true, QUIET).await?;
+            image.snapshot_rollback("one", QUIET).await
+        };
+        let was_interrupted = with_outage(&rig, image.cluster(), requests, work).await;
+        assert_same(&content(&image).await, &filled(1, 2 * OBJECT), &format!("outage after {requests} requests"));
+        if !was_interrupted {
+            return;
+        }
+    }
+}
+
+#[tokio::test]
+async fn changes_of_the_catalog_resolve_every_forgotten_write() {
+    let rig = forgetful().await;
+    let (images, locked) = (&rig.images, rig.create("locked", 1).await);
+    for requests in 1.. {
+        let work = async {
+            images.namespace_create("team").await?;
+            images.namespace_remove("team").await?;
+            images.create("one", OBJECT, &small_objects()).await?;
+            images.rename("one", "two").await?;
+            let id = images.trash_move("two", Duration::ZERO).await?;
+            images.trash_restore(&id, None).await?;
+            let group = images.group("group")?;
+            group.create().await?;
+            group.add_image(images, &id).await?;
+            group.remove_image(images, &id).await?;
+            group.remove().await?;
+            images.remove("two", QUIET).await?;
+            locked.advisory_lock("cookie", None).await?;
+            locked.advisory_unlock("cookie").await
+        };
+        if !with_outage(&rig, &rig.cluster, requests, work).await {
+            return;
+        }
+        assert_eq!(images.list().await.unwrap().len(), 1);
+    }
+}
+
+/// Opens an image that checks its stored state every second.
+async fn checking(rig: &Rig) -> Image {
+    rig.images.create("disk", 4 * OBJECT, &small_objects()).await.unwrap();
+    let image = rig.images.open("disk", &OpenOptions { watch_timeout: Duration::from_secs(1), ..options() }).await;
+    image.unwrap()
+}
+
+#[tokio::test]
+async fn an_owner_restores_the_marks_that_the_cluster_has_lost() {
+    let rig = Rig::start().await;
+    let image = checking(&rig).await;
+    image.write(OBJECT, filled(1, OBJECT)).await.unwrap();
+    let [_, map] = rig.images.metadata_objects(image.id());
+    map.operate(OpBuilder::new().omap_clear()).await.unwrap();
+    image.write(OBJECT, filled(2, OBJECT)).await.unwrap();
+    let restored = async {
+        while map.omap_page([], "", 1).await.unwrap().entries.is_empty() {
+            platform::pause(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), restored).await.unwrap();
+    image.close().await.unwrap();
+    assert_eq!(extents(&rig.open("disk").await, None, true).await, [(OBJECT, OBJECT, true)]);
+}
+
+#[tokio::test]
+async fn an_image_ends_when_its_header_returns_to_an_earlier_state() {
+    let rig = Rig::start().await;
+    let image = checking(&rig).await;
+    image.write(0, filled(1, OBJECT)).await.unwrap();
+    let earlier = image.header_object().read_all().await.unwrap();
+    image.snapshot_create("lost").await.unwrap();
+    image.header_object().write_full(earlier).await.unwrap();
+    let error = tokio::time::timeout(Duration::from_secs(60), image.changed(u64::MAX - 1)).await.unwrap().unwrap_err();
+    assert!(error.message.contains("earlier state"), "{error}");
+    image.write(0, filled(2, OBJECT)).await.unwrap_err();
+}
