@@ -134,6 +134,25 @@ class OneMount(Case):
         link.symlink_to("x" * 4000)
         self.assertEqual(os.readlink(link), "x" * 4000)
 
+    def test_a_read_sees_a_completed_asynchronous_direct_write(self):
+        path, size = self.a / "f", 256 << 10
+        path.write_bytes(bytes(size))
+        loop = f"import os\nfd = os.open({str(path)!r}, os.O_RDONLY)\nwhile True: os.pread(fd, {size}, 0)"
+        reader = subprocess.Popen([sys.executable, "-c", loop])
+        self.addCleanup(reader.wait)
+        self.addCleanup(reader.kill)
+        direct, cached = self.open(path, os.O_WRONLY | os.O_DIRECT), self.open(path, os.O_RDONLY)
+        setup, submit, wait = {"x86_64": (206, 209, 208), "aarch64": (0, 2, 4)}[os.uname().machine]
+        block, context, one = mmap.mmap(-1, size), ctypes.c_ulong(), ctypes.c_long(1)
+        address, event = ctypes.addressof(ctypes.c_char.from_buffer(block)), ctypes.create_string_buffer(32)
+        request = ctypes.pointer(ctypes.create_string_buffer(struct.pack("<16xHhIQQ24x", 1, 0, direct, address, size)))
+        self.assertEqual(LIBC.syscall(setup, one, ctypes.byref(context)), 0)
+        for value in range(1, 200):
+            block[:] = bytes([value]) * size
+            self.assertEqual(LIBC.syscall(submit, context, one, ctypes.byref(request)), 1)
+            self.assertEqual(LIBC.syscall(wait, context, one, one, event, None), 1)
+            self.assertEqual(set(os.pread(cached, size, 0)), {value})
+
     def test_special_files(self):
         os.mkfifo(self.a / "fifo")
         os.mknod(self.a / "device", stat.S_IFCHR | 0o600, os.makedev(259, 70000))

@@ -461,6 +461,12 @@ impl Volume {
         self.changed.notify_waiters();
     }
 
+    /// Drops the pages that a direct write has outdated, before that write returns.
+    pub(super) async fn drop_bypassed(self: Arc<Self>, ino: Ino, written: Range<u64>) {
+        let page = self.page_bytes();
+        self.drop_pages(ino, written.start - written.start % page..written.end.next_multiple_of(page)).await;
+    }
+
     /// Drops the pages that a write under a range grant has filled, before that write returns. Otherwise a request for
     /// the size would end the grant with an invalidation, and the kernel discards a reply that one has overtaken.
     pub(super) async fn drop_filled(self: Arc<Self>, ino: Ino, written: Range<u64>, _lease: Lease) {

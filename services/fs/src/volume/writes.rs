@@ -196,8 +196,13 @@ impl Volume {
                 self.give_up(state, ino, Level::Pin);
             }
             let tail = tail.map(|tail| self.runtime.spawn(Arc::clone(self).drop_tail(ino, tail, is_thorough)));
+            // A reader may have filled pages since the kernel dropped them for this write. Not every kernel drops them
+            // again when an asynchronous write completes.
+            let is_bypassed = route == Route::Direct && !appends && state.kernel(ino, Mirror::has_pages);
+            let bypassed =
+                is_bypassed.then(|| self.runtime.spawn(Arc::clone(self).drop_bypassed(ino, written.clone())));
             let filled = lease.map(|lease| self.runtime.spawn(Arc::clone(self).drop_filled(ino, written, lease)));
-            Ok(Some((sent, [tail, filled])))
+            Ok(Some((sent, [tail, bypassed, filled])))
         };
         let (sent, drops) = self.with_lease(ino, Some(handle), Need::of_write(intent), attempt).await?;
         for dropping in drops.into_iter().flatten() {

@@ -305,3 +305,20 @@ fn a_name_that_its_thread_stores_late_is_invalidated() {
         });
     }
 }
+
+#[test]
+fn a_page_that_is_filled_during_a_direct_write_is_dropped_before_the_write_returns() {
+    script(false, async |_, one, _| {
+        let kernel = Kernel::attach(one, None).await?;
+        for (value, delay) in (1..).zip([0, 1, 5, 20]) {
+            // The kernel drops the page before it sends an asynchronous write, and not afterwards.
+            kernel.drop_page(0).await?;
+            let data = vec![value].into();
+            let write =
+                pause(delay).then(|()| kernel.fs.write_for_kernel(kernel.handle, (0, false), &data, Route::Direct));
+            futures::try_join!(kernel.fault(0, None), write)?;
+            assert_eq!(kernel.fault(0, None).await?, value);
+        }
+        Ok(())
+    });
+}
