@@ -65,7 +65,11 @@ impl Journal {
     pub async fn reset(&self, checkpoint: u64) -> Result<()> {
         let (header, write) = (Bytes::from(format::encode(&checkpoint)), OpBuilder::new().use_reserve());
         let write = if lock(&self.content).header.is_some() { write.omap_clear() } else { write.create_exclusive() };
-        self.object.operate(write.set_omap_header(header.clone()).remove_xattr(LOST_OMAP_XATTR)).await?;
+        match self.object.operate(write.set_omap_header(header.clone()).remove_xattr(LOST_OMAP_XATTR)).await {
+            // A creation that runs again conflicts with its first attempt.
+            Err(failure) if failure.error.kind == ErrorKind::Exists && self.object.omap_header().await? == header => {}
+            outcome => drop(outcome?),
+        }
         *lock(&self.content) = Content { header: Some(header), batches: BTreeMap::new() };
         Ok(())
     }

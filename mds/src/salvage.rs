@@ -72,7 +72,7 @@ pub(crate) async fn run(Pools { metadata, data }: &Pools, cause: &str, now: Time
         }
     }
     journal.reset(salvage.checkpoint()).await?;
-    marker.remove().await?;
+    unless_missing(marker.remove().await)?;
     Ok(CheckReport { is_repaired: true, ..salvage.report })
 }
 

@@ -93,6 +93,11 @@ impl Pools {
         })
     }
 
+    /// For a sequence of idempotent writes that cannot start over.
+    pub fn repeating_forgotten_writes(&self) -> Self {
+        Self { metadata: self.metadata.repeating_forgotten_writes(), data: self.data.repeating_forgotten_writes() }
+    }
+
     /// Whether a volume without a journal has been served before.
     async fn was_formatted(&self, volume: &Volume, has_index: bool) -> Result<bool> {
         let map = self.metadata.cluster().refresh_map().await?;
@@ -185,7 +190,11 @@ impl Storage {
     pub async fn open(pools: Pools, volume: &Volume, config: &Config) -> Result<(Self, Stored)> {
         loop {
             match Self::try_open(pools.clone(), volume, config).await {
-                Err(error) if matches!(error.kind, ErrorKind::Retry | ErrorKind::Full) || is_fenced(&error) => {
+                // The creation of an object conflicts with its own first attempt if a PG runs it again.
+                Err(error)
+                    if matches!(error.kind, ErrorKind::Retry | ErrorKind::Full | ErrorKind::Exists)
+                        || is_fenced(&error) =>
+                {
                     pause_after("open a volume", &error).await;
                 }
                 result => return result,
@@ -264,6 +273,15 @@ impl Storage {
 
     /// Reads the whole index, and returns the error that shows a lost object.
     pub async fn inspect(&self) -> Result<Option<String>> {
+        loop {
+            match self.try_inspect().await {
+                Err(error) if client::is_outcome_unknown(&error) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn try_inspect(&self) -> Result<Option<String>> {
         // An open index would hide the loss of its root from the check of the snapshots.
         self.snapshot_indexes.clear();
         self.journal.confirm().await?;

@@ -215,6 +215,8 @@ impl Task {
                 Input::Salvage(request) if !is_loss(damage) => return request.report(Err(damage.clone())),
                 Input::Salvage(request) if !request.repair => request.report(Ok(Some(damage.message.clone()))),
                 Input::Salvage(request) => {
+                    // A second salvage would no longer find what the first has lost.
+                    let pools = &pools.repeating_forgotten_writes();
                     let outcome = salvage::run(pools, &damage.message, now(&self.clock).wall).await;
                     tracing::warn!(?outcome, "the salvage of a volume has ended");
                     self.is_salvaged = outcome.is_ok();
@@ -243,6 +245,7 @@ impl Task {
         configure(&mut config, &self.assignment.borrow());
         let batches = stored.batches.len();
         let (storage, mut server) = (Arc::new(storage), Server::open(config, stored, now(&self.clock))?);
+        server.skip_inode_numbers_by(random_number()?);
         if self.is_salvaged {
             server.note_salvaged();
         }

@@ -11,6 +11,7 @@ mod control;
 mod data;
 mod deferred;
 mod edit;
+mod inode_gap;
 mod jobs;
 mod leases;
 mod locking;
@@ -33,6 +34,7 @@ use types::{Error, Result, Time};
 use self::{
     check::CheckedSnapshot,
     data::Orphans,
+    inode_gap::InodeGap,
     jobs::{JobId, Jobs, Work},
     requests::Updates,
 };
@@ -139,6 +141,7 @@ pub struct Server {
     may_pack_holes: bool,
     /// A salvage has given an inode to each file with data, and no repair has finished since.
     is_salvaged: bool,
+    inode_gap: InodeGap,
     ios: BTreeMap<IoId, Purpose>,
     next_io: IoId,
     /// Actions with the batch that must be durable before they leave.
@@ -201,6 +204,7 @@ impl Server {
             is_draining: false,
             may_pack_holes: false,
             is_salvaged: false,
+            inode_gap: InodeGap::new(!is_new),
             ios: BTreeMap::new(),
             next_io: 0,
             held_back: VecDeque::new(),

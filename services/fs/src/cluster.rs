@@ -1,14 +1,17 @@
 //! The backend over a real cluster.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use bytes::Bytes;
 use client::{
     Cluster, ClusterClock, CommandArguments, Object, OpBuilder, Pool, SnapshotContext, SnapshotId,
-    mds::{FsMap, MdsEntry, VolumeId},
+    mds::{FsMap, MdsEntry, Volume, VolumeId},
 };
 use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use mds_state::{
@@ -31,6 +34,8 @@ pub(crate) struct ClusterBackend {
     root: VolumeId,
     /// An MDS has taken a child id for the id of its parent.
     avoids_child_ids: Arc<AtomicBool>,
+    /// The path that each volume had when this client first used it.
+    paths: Mutex<BTreeMap<VolumeId, String>>,
 }
 
 impl ClusterBackend {
@@ -42,9 +47,15 @@ impl ClusterBackend {
             tracing::warn!(%error, "cannot read the cluster time; files get the time of this host");
             ClusterClock::local()
         });
-        let backend =
-            Self { cluster: cluster.clone(), clock, name: name.to_owned(), root, avoids_child_ids: Arc::default() };
+        let (avoids_child_ids, paths) = Default::default();
+        let backend = Self { cluster: cluster.clone(), clock, name: name.to_owned(), root, avoids_child_ids, paths };
         Ok((Arc::new(backend), map))
+    }
+
+    /// Monitors that have returned to an earlier state give the id of a subvolume to the next new one.
+    fn check_same_volume(&self, volume: &Volume) -> Result<()> {
+        let (mut paths, path) = (self.paths.lock().unwrap_or_else(PoisonError::into_inner), volume.path());
+        if *paths.entry(volume.id).or_insert_with(|| path.clone()) == path { Ok(()) } else { Err(gone(volume.id)) }
     }
 
     /// A handle without timeouts: a write that timed out could still take effect after its lease was returned.
@@ -97,8 +108,10 @@ impl Backend for ClusterBackend {
             let (map, volume) = (cluster.map(), VolumeId(volume));
             let entry = FsMap::of(map.map())?.volumes.remove(&volume);
             let entry = entry.filter(|entry| entry.file_system == self.name).ok_or_else(|| gone(volume))?;
+            self.check_same_volume(&entry)?;
             let pool = map.map().pools.get(&entry.data_pool).ok_or_else(|| gone(volume))?;
-            let pool = cluster.pool(&pool.name).await?.namespace(entry.namespace());
+            // Each write is idempotent, and its grant excludes other writers of those bytes until it has returned.
+            let pool = cluster.pool(&pool.name).await?.namespace(entry.namespace()).repeating_forgotten_writes();
             Ok(Arc::new(VolumeAttachment { volume, pool, avoids_child_ids: Arc::clone(&self.avoids_child_ids) })
                 as Arc<dyn Attachment>)
         }

@@ -138,9 +138,9 @@ impl Server {
         };
         let inos: Vec<Ino> = wanted.iter().copied().filter(is_free).collect();
         inos.iter().for_each(|&ino| self.exclusive.insert(client, ino));
-        let mut numbers = self.volume.next_ino..self.volume.next_ino.saturating_add(DELEGATED_NUMBERS);
+        let mut numbers = self.unused_ino()..self.unused_ino().saturating_add(DELEGATED_NUMBERS);
         if needs_numbers && !inos.is_empty() && numbers.end >> INO_BITS == 0 && self.can_afford_lease(client) {
-            self.volume.next_ino = numbers.end;
+            self.use_inos_below(numbers.end);
             self.put_volume();
             self.exclusive.reserve_numbers(client, numbers.clone());
         } else {

@@ -126,7 +126,7 @@ impl Server {
             if old.is_none() && inode.is_directory() {
                 self.store.note_new_directory(ino);
             }
-            self.volume.next_ino = self.volume.next_ino.max(ino + 1);
+            self.use_inos_below(ino + 1);
             self.put_inode(ino, old.as_ref(), inode);
             if inode.nlink == 0 && old.as_ref().is_some_and(|old| old.nlink > 0) {
                 self.put(&Key::Orphan(ino), &());

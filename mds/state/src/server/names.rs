@@ -113,7 +113,7 @@ impl Server {
         new: &NewInode,
         caller: &Credentials,
     ) -> Result<(Ino, Inode), Errno> {
-        let ino = self.volume.next_ino;
+        let ino = self.unused_ino();
         let inode = new_inode((parent, directory), new, caller, self.now.wall)?;
         if self.config.is_full || ino >> INO_BITS != 0 { Err(Errno::ENOSPC) } else { Ok((ino, inode)) }
     }
@@ -130,7 +130,8 @@ impl Server {
         directory.check_access(caller, WRITE | EXECUTE)?;
         let new = NewInode { kind: FileKind::File, mode, umask, rdev: 0, target: Vec::new() };
         let (ino, mut inode) = self.plan_inode((parent, &directory), &new, caller)?;
-        (inode.nlink, self.volume.next_ino) = (0, ino + 1);
+        inode.nlink = 0;
+        self.use_inos_below(ino + 1);
         self.put_volume();
         self.put_inode(ino, None, &inode);
         self.put(&Key::Orphan(ino), &());

@@ -36,6 +36,12 @@ impl Server {
 
     pub(super) fn handle_hello(&mut self, connection: ConnectionId, peer: Peer, hello: &Hello) {
         let (Peer { client, entity, access }, now) = (peer, self.now.time);
+        // The open files and the cache of such a client describe another history.
+        let is_ahead = hello.session.is_some() && self.note_lost_history(&hello.claims);
+        if is_ahead && self.sessions.get(client).is_some_and(|known| !known.is_over_for(hello)) {
+            tracing::warn!(client, "evicting a client that has used a later state of the volume");
+            self.end_session(client, Locks::Release);
+        }
         let known = self.sessions.get(client);
         if known.map_or(hello.session.is_some() || self.is_draining, |known| known.is_over_for(hello)) {
             self.emit(Action::Send(connection, ServerMessage::Ended));

@@ -178,10 +178,24 @@ fn a_sync_repeats_the_recall_of_a_write_back_that_a_reconnect_has_lost() {
     assert!(matches!(volume.sent.last(), Some((2, ServerMessage::Reply(reply))) if reply.result.is_ok()));
 }
 
+/// A volume without sessions that has issued at least this many inode numbers.
+fn with_issued_numbers(count: u64) -> MemoryVolume {
+    let mut volume = open(Objects::default());
+    for name in ["before the gap", "after it"] {
+        volume = open(volume.objects);
+        volume.server.skip_inode_numbers_by(count);
+        volume.connect(9);
+        done(&mut volume, 9, create(ROOT, name, FileKind::File, false));
+        volume.send(9, ClientMessage::Goodbye);
+    }
+    volume.sent.clear();
+    volume
+}
+
 #[test]
 fn only_a_client_that_has_requested_the_extensions_is_asked_to_return_leases() {
     for marker in [None, Some(Claim::EXTENSIONS)] {
-        let volume = &mut open(Objects::default());
+        let volume = &mut with_issued_numbers(9000);
         volume.connect(1);
         let [(_, ServerMessage::Welcome { session, .. })] = volume.sent[..] else { panic!("{:?}", volume.sent) };
         let claims = (1..9000).map(|ino| Claim { ino, level: Level::Shared, grant: None }).chain(marker).collect();
@@ -192,5 +206,28 @@ fn only_a_client_that_has_requested_the_extensions_is_asked_to_return_leases() {
         for message in [ServerMessage::Extensions, ServerMessage::Shrink(3072)] {
             assert_eq!(volume.sent.contains(&(1, message)), marker.is_some());
         }
+    }
+}
+
+#[test]
+fn a_volume_that_has_returned_to_an_earlier_state_issues_no_inode_number_again() {
+    let mut volume = open(Objects::default());
+    volume.connect(1);
+    let session = volume.sent.iter().find_map(|(_, message)| match message {
+        ServerMessage::Welcome { session, .. } => Some(*session),
+        _ => None,
+    });
+    let earlier = volume.objects.clone();
+    let lost = done(&mut volume, 1, create(ROOT, "lost", FileKind::File, false));
+
+    for (claimed, is_welcome) in [(ROOT, true), (lost, false)] {
+        let mut volume = open(earlier.clone());
+        volume.server.skip_inode_numbers_by(1000);
+        let claims = vec![Claim { ino: claimed, level: Level::Pin, grant: None }];
+        volume.send(1, ClientMessage::Hello(Hello { volume: 1, client: 1, session, attempt: 2, claims }));
+        assert_eq!(!volume.sent.contains(&(1, ServerMessage::Ended)), is_welcome);
+        volume.connect(2);
+        let numbers = ["one", "two"].map(|name| done(&mut volume, 2, create(ROOT, name, FileKind::File, false)));
+        assert_eq!(numbers, [lost + 1000, lost + 1001]);
     }
 }

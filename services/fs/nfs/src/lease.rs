@@ -103,7 +103,9 @@ impl Lease {
             cluster.command_line(&["osd", "pool", "application", "enable", POOL, "nfs"], "").await?;
             cluster.wait_for(|map| map.pools.values().any(|pool| pool.name == POOL)).await?;
         }
-        Ok(Self { pool: cluster.pool(POOL).await?.namespace(cluster_id).using_reserve(), own: None })
+        // Each write is guarded or idempotent.
+        let pool = cluster.pool(POOL).await?.namespace(cluster_id).using_reserve().repeating_forgotten_writes();
+        Ok(Self { pool, own: None })
     }
 
     /// Waits as a standby, and returns the new tenure. This server's previous Ganesha must have ended.
@@ -145,7 +147,7 @@ impl Lease {
         }
         let sent = boot_clock_now();
         let unrenewed = self.guarded(stored.tenure).compare_omap(RENEWALS_KEY, Comparison::Equal, stored.renewals);
-        let has_won = write(unrenewed, tenure, 0).await?;
+        let has_won = self.write(unrenewed, tenure, 0).await?;
         if has_won {
             self.own = Some((tenure, sent));
         }
@@ -208,7 +210,7 @@ impl Lease {
                 let is_mounted = tokio::time::timeout(POLL_INTERVAL, has_mounted.notified()).await.is_ok();
                 let next = Tenure { mounted: if is_mounted { Some(tenure.id) } else { tenure.mounted }, ..tenure };
                 let sent = boot_clock_now();
-                anyhow::Ok(write(self.guarded(tenure.encode()), next, renewals).await?.then_some((next, sent)))
+                anyhow::Ok(self.write(self.guarded(tenure.encode()), next, renewals).await?.then_some((next, sent)))
             };
             let renewed = tokio::select! {
                 renewed = renew => renewed?,
@@ -223,16 +225,18 @@ impl Lease {
     /// Lets a standby take over without waiting. Ganesha must have ended.
     pub async fn release(&self) -> Result<()> {
         let Some((tenure, _)) = self.own else { return Ok(()) };
-        write(self.guarded(tenure.encode()), Tenure { is_released: true, ..tenure }, 0).await.map(drop)
+        self.write(self.guarded(tenure.encode()), Tenure { is_released: true, ..tenure }, 0).await.map(drop)
     }
-}
 
-/// Returns whether the guards held.
-async fn write(guarded: OpBuilder<Object>, tenure: Tenure, renewals: u64) -> Result<bool> {
-    let values = [(TENURE_KEY, tenure.encode()), (RENEWALS_KEY, renewals.to_string().into_bytes())];
-    match guarded.omap_set(values.map(|(key, value)| (key.into(), value.into())).into()).run().await {
-        Err(failure) if failure.error.kind == ErrorKind::Exists => Ok(false),
-        outcome => outcome.map(|_| true).map_err(|failure| failure.error).context("write the NFS lease"),
+    /// Returns whether the guards held.
+    async fn write(&self, guarded: OpBuilder<Object>, tenure: Tenure, renewals: u64) -> Result<bool> {
+        let written = Stored { tenure: tenure.encode(), renewals: renewals.to_string().into_bytes() };
+        let values = [(TENURE_KEY, written.tenure.clone()), (RENEWALS_KEY, written.renewals.clone())];
+        match guarded.omap_set(values.map(|(key, value)| (key.into(), value.into())).into()).run().await {
+            // A write whose result the PG has forgotten runs again, and conflicts with its first attempt.
+            Err(failure) if failure.error.kind == ErrorKind::Exists => Ok(self.read().await? == written),
+            outcome => outcome.map(|_| true).map_err(|failure| failure.error).context("write the NFS lease"),
+        }
     }
 }
 
@@ -252,6 +256,17 @@ mod tests {
         let text = br#"{"version":1,"id":7,"mounted":5,"is_released":false}"#;
         assert_eq!(Tenure::decode(text).unwrap().encode(), text);
         assert!(Tenure::decode(br#"{"version":2,"id":7,"mounted":5,"is_released":false}"#).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_takeover_that_runs_twice_has_won_and_its_rival_has_not() {
+        let memory = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
+        memory.create_pool(POOL).await.unwrap();
+        let lease = Lease::open(&memory.connect().await.unwrap(), "nfs").await.unwrap();
+        for (id, has_won) in [(7, true), (7, true), (8, false)] {
+            let tenure = Tenure { version: FORMAT_VERSION, id, mounted: None, is_released: false };
+            assert_eq!(lease.write(lease.guarded(Vec::new()), tenure, 0).await.unwrap(), has_won);
+        }
     }
 
     #[test]

@@ -259,3 +259,30 @@ async fn a_directory_that_spans_leaves_stays_within_the_memory_budget() {
     let file = fs.create(fs.root(), b"after", 0o644, 0, READ_WRITE, ROOT).await.unwrap().0;
     assert!(file.id.ino > entries, "inode numbers are not reused");
 }
+
+#[tokio::test]
+async fn writes_whose_results_the_pg_has_forgotten_do_not_fail() {
+    const FILES: usize = 20;
+    let settings = testing::Settings { osds: 1, pg_num: 1, ..Default::default() };
+    let mut harness = Harness::on(testing::Cluster::start_forgetful(settings, 4).await.unwrap()).await;
+    harness.start_mds("a");
+    let (client, data) = (harness.memory.connect().await.unwrap(), harness.pools(&harness.admin, "/").await.1);
+    let fs = &mount(&client, "/").await.unwrap();
+    put(fs, "/first", "the PG is active").await.unwrap();
+    client.set_cut_off(true);
+    let paths: Vec<String> = (0..FILES).map(|number| format!("/{number}")).collect();
+    let writes = futures::future::try_join_all(paths.iter().map(|path| put(fs, path, path)));
+    let reconnect = async {
+        eventually("the writes have run", async || count(&data).await > FILES).await;
+        for _ in 0..8 {
+            data.object("other").write_full("trims the log").await.unwrap();
+        }
+        client.set_cut_off(false);
+    };
+    futures::join!(writes, reconnect).0.unwrap();
+    fs.sync().await.unwrap();
+    let other = harness.mount().await;
+    for path in &paths {
+        assert_eq!(get(&other, path).await.unwrap(), path.as_bytes());
+    }
+}

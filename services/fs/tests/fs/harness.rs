@@ -51,7 +51,10 @@ pub struct Harness {
 impl Harness {
     /// Starts a cluster with the file system `home` and no MDS.
     pub async fn without_mds(settings: testing::Settings) -> Self {
-        let memory = testing::Cluster::start(settings).await.unwrap();
+        Self::on(testing::Cluster::start(settings).await.unwrap()).await
+    }
+
+    pub async fn on(memory: testing::Cluster) -> Self {
         let admin = memory.connect().await.unwrap();
         let harness = Self {
             daemons: Vec::new(),
