@@ -128,6 +128,10 @@ impl World {
         let Some(saved) = self.machines.as_ref().map(|machines| machines[at].clone()) else { return };
         [at, 2, 3].into_iter().for_each(|index| self.end(index));
         self.sites[at] = Site { lock: None, ..saved };
+        // An unfinished copy does not count, because a promotion undoes it.
+        for site in self.sites.iter_mut().filter(|site| site.replica.has(key::PROGRESS)) {
+            site.content = [TORN].into();
+        }
         self.needed = self.needed.iter().copied().filter(|write| self.holds(*write)).collect();
     }
 
