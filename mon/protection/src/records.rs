@@ -46,10 +46,29 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    /// Takes the fields in their order.
-    pub fn new(job: String, overdue_ms: u64, cause: String) -> Self {
+    /// Takes the fields in their order. Every client reads health, so the cause loses the names that it quotes.
+    pub fn new(job: String, overdue_ms: u64, mut cause: String) -> Self {
+        cause = without_names(&cause);
         Self { job, overdue_ms, cause }
     }
+}
+
+/// Errors quote the names of users' files, objects and keys. A quoted command of ika stays.
+fn without_names(mut text: &str) -> String {
+    let mut shown = String::new();
+    while let Some(start) = text.find(['`', '"']) {
+        let (quote, rest) = text[start..].split_at(1);
+        let mut is_escaped = false;
+        let is_end = |letter: char| {
+            let was_escaped = std::mem::take(&mut is_escaped);
+            is_escaped = !was_escaped && letter == '\\';
+            !was_escaped && quote.starts_with(letter)
+        };
+        let (quoted, after) = rest.split_once(is_end).unwrap_or((rest, ""));
+        shown.extend([&text[..start], quote, if quoted.starts_with("ika ") { quoted } else { "…" }, quote]);
+        text = after;
+    }
+    shown + text
 }
 
 /// How far a restore of all sources has come.
@@ -164,4 +183,12 @@ impl fmt::Display for Findings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.lines().join("; "))
     }
+}
+
+#[cfg(test)]
+#[test]
+fn the_cause_of_a_deadline_names_no_object() {
+    let cause = r#"fails: `jane.pdf`: "a \" jane": lost; run `ika job show x`; `cut jane"#;
+    let shown = Deadline::new(String::new(), 0, cause.to_owned()).cause;
+    assert_eq!(shown, r#"fails: `…`: "…": lost; run `ika job show x`; `…`"#);
 }

@@ -174,7 +174,11 @@ impl Kind for MigrationJob {
             report.changing,
             report.omitted,
             report.failed,
-            shown.map_or_else(String::new, |finding| format!("; {finding}")),
+            // Health shows the error of a job without what it quotes.
+            shown.map_or_else(String::new, |finding| match report.failed {
+                0 => format!("; {finding}"),
+                _ => format!("; {:?}", finding.to_string()),
+            }),
         );
         if report.failed == 0 { Ok(summary) } else { Err(Error::retry(summary)) }
     }
