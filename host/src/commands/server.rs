@@ -259,6 +259,7 @@ impl Server {
         for name in ["run", "log"] {
             fs::create_dir_all(folder.path().join(name)).with_context(|| format!("create the directory `{name}`"))?;
         }
+        platform::private_file::restrict(&folder.path().join("log"));
         let mut directories = Directories::inspect(options)?;
         directories.absorb_own_osd(&mut folder)?;
         directories.check_against(&folder, options)?;
