@@ -183,7 +183,15 @@ fn parse(words: &[String]) -> Result<Arguments, clap::Error> {
         if family.get_name() == "image" { image::with_named_arguments(family, words) } else { family }
     };
     let with_name = std::iter::once("ika").chain(words.iter().map(String::as_str));
-    Arguments::from_arg_matches(&Arguments::command().mut_subcommands(adapt).try_get_matches_from(with_name)?)
+    let matches = Arguments::command().mut_subcommands(adapt).try_get_matches_from(with_name)?;
+    let mut arguments = Arguments::from_arg_matches(&matches)?;
+    // The matches name a command by its first name, whichever alias was used.
+    if let Command::Image(image) = &mut arguments.command
+        && words.iter().find(|word| *word == "image" || *word == "rbd").is_some_and(|word| word == "rbd")
+    {
+        image.note_ceph_name();
+    }
+    Ok(arguments)
 }
 
 /// Help and version are data; everything else is an error.

@@ -12,6 +12,7 @@ mod tests;
 
 use std::{collections::BTreeMap, env, fs::File, io::Read, net::SocketAddr, path::Path, time::Duration};
 
+pub use arguments::EarlyArguments;
 pub use features::{feature_flags, feature_names, parse_features};
 pub use options::check_ignorable_image_option;
 use types::{ClusterId, EntityName, Uuid, error_text};

@@ -41,6 +41,11 @@ pub(crate) struct ImageArguments {
 }
 
 impl ImageArguments {
+    /// Records that the command was called `rbd`.
+    pub(crate) fn note_ceph_name(&mut self) {
+        self.ceph.follow_environment();
+    }
+
     /// Runs the command, unless it needs a connection to the cluster.
     pub(crate) fn run_locally(&self, console: Console) -> Option<ExitCode> {
         let ImageCommand::Device(command) = &self.command else { return None };

@@ -1,10 +1,12 @@
 //! The options with which programs call Ceph's `rbd`: its connection options, and flags in place of arguments.
 
+use std::{env, path::Path};
+
 use block::Defaults;
 use clap::{Arg, Args, Command};
 use client::{
     Cluster, Config, ErrorKind, Options, Result,
-    ceph::{self, Settings, Source},
+    ceph::{self, EarlyArguments, Settings, Source},
 };
 use types::{EntityKind, EntityName};
 
@@ -28,10 +30,28 @@ pub(super) struct CephOptions {
     /// Accepted for Ceph's scripts; clients always authenticate
     #[arg(long, global = true, hide = true, alias = "auth_supported", value_parser = ["cephx"])]
     auth_supported: Option<String>,
+    /// The command was called `rbd`, so Ceph's variables select the cluster and the user, as they do for librbd.
+    #[arg(skip)]
+    follows_environment: bool,
+}
+
+fn is_set(variable: &str) -> bool {
+    env::var_os(variable).is_some_and(|value| !value.is_empty())
+}
+
+/// Reads the `ceph.conf` beside `ika.toml`, for variables that name no cluster.
+fn read_own_file(settings: &mut Settings, config: &Path) -> Result<()> {
+    settings.read_file(Some(&config.with_file_name("ceph.conf").to_string_lossy())).map_err(|error| {
+        error.context("CEPH_ARGS and CEPH_KEYRING need a ceph.conf; set CEPH_CONF, or run `ika compat env`")
+    })
 }
 
 impl CephOptions {
-    /// Ceph's configuration, if an option asks for it or if it is the only one.
+    pub fn follow_environment(&mut self) {
+        self.follows_environment = true;
+    }
+
+    /// Ceph's configuration, if an option or a variable asks for it or if it is the only one.
     pub fn settings(&self, global: &GlobalOptions) -> Result<Option<Settings>> {
         let is_asked_for =
             [&self.conf, &self.cluster, &self.mon_host, &self.keyfile].iter().any(|option| option.is_some());
@@ -40,20 +60,32 @@ impl CephOptions {
                 "--config cannot be combined with --conf, --cluster, --mon-host or --keyfile",
             ));
         }
-        if !is_asked_for && Config::find(global.config.as_deref()).is_ok() {
+        let own_config = Config::find(global.config.as_deref()).ok();
+        let is_in_environment = self.follows_environment
+            && global.config.is_none()
+            && ["CEPH_CONF", "CEPH_ARGS", "CEPH_KEYRING"].into_iter().any(is_set);
+        if !is_asked_for && !is_in_environment && own_config.is_some() {
             return Ok(None);
         }
-        let by_id = || EntityName::new(EntityKind::Client, global.entity_id.as_deref().unwrap_or("admin"));
-        let mut settings = Settings::new(self.cluster.clone(), global.entity.clone().unwrap_or_else(by_id));
-        match settings.read_file(self.conf.as_deref()) {
-            Err(error) if error.kind == ErrorKind::NotFound && !is_asked_for => return Ok(None),
-            Err(error) if error.kind == ErrorKind::NotFound && self.conf.is_none() && self.mon_host.is_some() => {}
-            outcome => outcome?,
-        }
+        let early = EarlyArguments::from_environment()?;
+        let by_id = global.entity_id.as_deref().map(|id| EntityName::new(EntityKind::Client, id));
+        let name = global.entity.clone().or(by_id).or(early.name);
+        let (conf, cluster) = (self.conf.clone().or(early.conf), self.cluster.clone().or(early.cluster));
+        let is_named = conf.is_some() || cluster.is_some() || (is_in_environment && is_set("CEPH_CONF"));
+        let mut settings = Settings::new(cluster, name.unwrap_or_else(|| EntityName::new(EntityKind::Client, "admin")));
         settings.parse_environment("CEPH_ARGS")?;
         let keyring = global.entity_keyring.as_ref().map(|path| path.display().to_string());
         for (name, value) in [("mon_host", &self.mon_host), ("keyfile", &self.keyfile), ("keyring", &keyring)] {
             value.iter().try_for_each(|value| settings.set(Source::Arguments, name, value))?;
+        }
+        let has_monitors = !settings.get("mon_host")?.is_empty();
+        match (settings.read_file(conf.as_deref()), own_config) {
+            (Err(error), _) if error.kind != ErrorKind::NotFound => return Err(error),
+            (Ok(()), _) => {}
+            (Err(_), _) if has_monitors && conf.is_none() => {}
+            (Err(error), _) if is_asked_for || is_named => return Err(error),
+            (Err(_), Some(config)) => read_own_file(&mut settings, &config)?,
+            (Err(_), None) => return Ok(None),
         }
         Ok(Some(settings))
     }

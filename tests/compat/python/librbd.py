@@ -132,6 +132,21 @@ class Images(unittest.TestCase):
         self.assertEqual((self.image.group()["name"], self.api.group_list(self.io)), ("h", ["h"]))
         self.api.group_remove(self.io, "h")
 
+    def test_rbd_takes_its_cluster_and_user_from_cephs_variables(self):
+        def listed(*command, **variables):
+            line = [*command, "ls", f"test/{self._testMethodName}"]
+            return subprocess.run(line, env={**os.environ, **variables}, capture_output=True, text=True)
+
+        conf, ika = os.environ["CEPH_CONF"], os.environ["IKA_COMMAND"]
+        own = {"IKA_CONFIG": os.path.join(os.path.dirname(conf), "ika.toml")}
+        self.assertEqual(listed("rbd", IKA_CONFIG="/another/ika.toml").stdout, "a\n")
+        self.assertEqual(listed("rbd", CEPH_CONF="", CEPH_ARGS=f"-c {conf}", IKA_CONFIG="/another").stdout, "a\n")
+        self.assertIn("/missing.conf", listed("rbd", CEPH_CONF="/missing.conf", **own).stderr)
+        self.assertEqual(listed(ika, "image", CEPH_CONF="/missing.conf", **own).stdout, "a\n")
+        for variables in [{}, {"CEPH_CONF": ""}]:
+            self.assertIn("client.nobody", listed("rbd", CEPH_ARGS="--id nobody", **variables, **own).stderr)
+            self.assertEqual(listed("rbd", "--id", "admin", CEPH_ARGS="--id nobody", **variables, **own).stdout, "a\n")
+
     def test_command_lines_of_proxmox_and_openstack(self):
         common = ["rbd", "-p", "test", "--namespace", self._testMethodName, "--conf", os.environ["CEPH_CONF"]]
         common += ["--cluster", "ceph", "--id", "admin", "--auth_supported", "cephx"]
