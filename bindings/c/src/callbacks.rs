@@ -12,7 +12,7 @@ use std::{
 use nix::sys::signal::{SigSet, Signal};
 use tokio::sync::oneshot;
 
-use crate::{condition::Condition, export::catch};
+use crate::{condition::Condition, export::catch, uses::Uses};
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -114,6 +114,13 @@ impl Callbacks {
     pub fn flush(&self) {
         if !self.is_current_thread() {
             futures::executor::block_on(self.run(|| ()));
+        }
+    }
+
+    /// Waits for the uses that have begun by now. In a callback it returns immediately.
+    pub fn await_uses(&self, uses: &Uses) {
+        if !self.is_current_thread() {
+            futures::executor::block_on(uses.earlier_ended());
         }
     }
 

@@ -10,11 +10,27 @@ use crate::{
     condition::Condition,
     errno::{Errno, Result},
     pointers::{Handle, Opaque},
+    uses::Use,
 };
 
 pub(crate) type Callback = Option<extern "C" fn(Handle<Completion>, Opaque)>;
 
-type Listener = Box<dyn FnOnce(&Arc<Completion>) + Send>;
+pub(crate) type Listener = Box<dyn FnOnce(&Arc<Completion>) + Send>;
+
+/// What a call keeps until its callbacks have returned.
+#[derive(Default)]
+pub(crate) struct Attachment {
+    /// Runs on the callback thread after the callbacks.
+    pub listener: Option<Listener>,
+    /// The handle that the callbacks may use, and the record of that use.
+    _handle: Option<(Arc<dyn Send + Sync>, Option<Use>)>,
+}
+
+impl Attachment {
+    pub fn new(handle: &Arc<impl Send + Sync + 'static>, record: Option<Use>) -> Self {
+        Self { listener: None, _handle: Some((Arc::clone(handle) as _, record)) }
+    }
+}
 
 /// The result of a call.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -39,6 +55,8 @@ pub(crate) struct State {
     pub outcome: Option<Outcome>,
     /// Callback jobs that are queued or running. There can be two if a callback reuses its completion.
     callbacks_due: u32,
+    /// The program no longer has the completion.
+    pub is_released: bool,
 }
 
 impl State {
@@ -55,23 +73,28 @@ pub(crate) struct Completion {
     /// Called in order. A write is durable when it is complete, so the "safe" callback follows immediately.
     callbacks: [Callback; 2],
     argument: Opaque,
-    listener: Mutex<Option<Listener>>,
+    attachment: Mutex<Attachment>,
     state: Mutex<State>,
     changed: Condition,
 }
 
 impl Completion {
     pub fn new(argument: Opaque, callbacks: [Callback; 2]) -> Self {
-        Self { callbacks, argument, listener: Mutex::default(), state: Mutex::default(), changed: Condition::default() }
+        Self {
+            callbacks,
+            argument,
+            attachment: Mutex::default(),
+            state: Mutex::default(),
+            changed: Condition::default(),
+        }
     }
 
     pub fn argument(&self) -> Opaque {
         self.argument
     }
 
-    /// Runs `listener` on the callback thread after the callbacks of the next call.
-    pub fn after_callbacks(&self, listener: impl FnOnce(&Arc<Self>) + Send + 'static) {
-        *lock(&self.listener) = Some(Box::new(listener));
+    pub fn note_released(&self) {
+        lock(&self.state).is_released = true;
     }
 
     pub fn state(&self) -> State {
@@ -83,12 +106,13 @@ impl Completion {
     }
 
     /// Attaches the completion to a call. Fails with `EBUSY` if another call is in flight on it.
-    pub fn begin(&self, task: u64) -> Result<()> {
+    pub fn begin(&self, task: u64, attachment: Attachment) -> Result<()> {
         let mut state = lock(&self.state);
         if state.task.is_some() {
             return Err(Errno(libc::EBUSY));
         }
         (state.task, state.outcome) = (Some(task), None);
+        *lock(&self.attachment) = attachment;
         Ok(())
     }
 
@@ -97,21 +121,21 @@ impl Completion {
         let mut state = lock(&self.state);
         (state.task, state.outcome) = (None, Some(outcome));
         // Queued under the lock: a thread that sees the outcome and then flushes must wait for the callbacks.
-        let listener = lock(&self.listener).take();
-        if listener.is_some() || self.callbacks.iter().any(Option::is_some) {
+        let attachment = std::mem::take(&mut *lock(&self.attachment));
+        if attachment.listener.is_some() || self.callbacks.iter().any(Option::is_some) {
             let completion = Arc::clone(self);
-            state.callbacks_due += u32::from(thread.push_without_waking(move || completion.call_back(listener)));
+            state.callbacks_due += u32::from(thread.push_without_waking(move || completion.call_back(attachment)));
         }
         self.changed.notify(state);
     }
 
-    fn call_back(self: Arc<Self>, listener: Option<Listener>) {
+    fn call_back(self: Arc<Self>, mut attachment: Attachment) {
         // The lock orders this job after `complete`.
         drop(lock(&self.state));
         for callback in self.callbacks.into_iter().flatten() {
             callback(Handle::existing(&self), self.argument);
         }
-        if let Some(listener) = listener {
+        if let Some(listener) = attachment.listener.take() {
             listener(&self);
         }
         let mut state = lock(&self.state);

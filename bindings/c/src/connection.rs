@@ -17,7 +17,7 @@ use tokio::{
 
 use crate::{
     callbacks::{Callbacks, block_signals, lock},
-    completion::{Completion, Outcome},
+    completion::{Attachment, Completion, Outcome},
     errno::{Errno, Result},
     executor::{Admission, Executor},
     export::explain,
@@ -108,7 +108,7 @@ impl Connection {
     /// Starts an asynchronous call.
     pub fn start(
         &self,
-        completion: Option<Arc<Completion>>,
+        completion: Option<(Arc<Completion>, Attachment)>,
         admission: Admission,
         call: impl Future<Output = Outcome> + Send + 'static,
     ) -> Result<c_int> {

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::{
     callbacks::{Callbacks, lock},
-    completion::{Completion, Outcome},
+    completion::{Attachment, Completion, Outcome},
     condition::Condition,
     errno::{Errno, Result},
     export::catch,
@@ -87,7 +87,7 @@ impl Executor {
     /// Starts a call, after waiting for room. The caller must have entered the runtime.
     pub fn start(
         self: &Arc<Self>,
-        completion: Option<Arc<Completion>>,
+        completion: Option<(Arc<Completion>, Attachment)>,
         admission: Admission,
         call: impl Future<Output = Outcome> + Send + 'static,
     ) -> Result<()> {
@@ -100,9 +100,9 @@ impl Executor {
             return Err(Errno::SHUTDOWN);
         }
         let number = in_flight.next_number;
-        if let Some(completion) = &completion {
-            completion.begin(number)?;
-        }
+        let begin =
+            |(completion, attachment): (Arc<Completion>, _)| completion.begin(number, attachment).map(|()| completion);
+        let completion = completion.map(begin).transpose()?;
         let (executor, future, ended) = (Arc::downgrade(self), Mutex::new(Some(call.boxed())), Semaphore::new(0));
         let task = Arc::new(Task { number, admission, executor, completion, future, ended });
         in_flight.next_number += 1;
@@ -218,7 +218,13 @@ mod tests {
 
     fn start(executor: &Arc<Executor>, call: impl Future<Output = Outcome> + Send + 'static) -> Arc<Completion> {
         let completion = Arc::new(Completion::new(Opaque::NULL, [None; 2]));
-        executor.start(Some(Arc::clone(&completion)), Admission { bytes: Some(1), writer: Some(7) }, call).unwrap();
+        executor
+            .start(
+                Some((Arc::clone(&completion), Attachment::default())),
+                Admission { bytes: Some(1), writer: Some(7) },
+                call,
+            )
+            .unwrap();
         completion
     }
 

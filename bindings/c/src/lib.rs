@@ -8,6 +8,7 @@
 //! 2. No thread exists before `rados_connect` or after `rados_shutdown`.
 //! 3. An asynchronous call has entered the client's queue when it returns, so calls take effect in call order.
 //! 4. The library never writes to a caller's memory after the call's completion is complete.
+//! 5. An I/O context or an image stays allocated until the callbacks of its calls have returned.
 
 #[macro_use]
 mod export;
@@ -25,3 +26,4 @@ mod header;
 mod pointers;
 mod rados;
 mod rbd;
+mod uses;

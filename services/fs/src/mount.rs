@@ -137,7 +137,6 @@ pub(crate) struct Tables {
     /// By the upper bits of their inode numbers.
     pub volumes: BTreeMap<u64, Arc<Volume>>,
     pub files: BTreeMap<Handle, Arc<OpenFile>>,
-    pub newest_handle: u64,
     is_unmounted: bool,
 }
 

@@ -20,6 +20,48 @@ static struct ceph_mount_info *mount_home(void) {
     return mount;
 }
 
+/* Files, streams and users outlive the mount, and the mount keeps no pointer to a user or to replaced callbacks. */
+static void lifetimes(void) {
+    struct ceph_mount_info *mount = mount_home();
+    UserPerm *user = ceph_userperm_new(0, 0, 0, NULL);
+    Inode *top, *file;
+    Fh *handle;
+    struct ceph_dir_result *stream;
+    struct ceph_statx attributes;
+    char byte;
+    mode_t *mask = calloc(1, sizeof *mask);
+    struct ceph_client_callback_args *callbacks = calloc(1, sizeof *callbacks);
+    *callbacks = (struct ceph_client_callback_args){.handle = mask, .umask_cb = strict_umask};
+    ceph_ll_register_callbacks(mount, callbacks);
+    free(callbacks);
+    OK(ceph_ll_lookup_root(mount, &top));
+    OK(ceph_ll_create(mount, top, "kept", 0600, O_RDWR, &file, &handle, &attributes, 0, 0, user));
+    ceph_ll_register_callbacks(mount, &(struct ceph_client_callback_args){0});
+    free(mask);
+    OK(ceph_mkdir(mount, "kept-directory", 0700));
+    OK(ceph_ll_opendir(mount, top, &stream, user));
+    EXPECT(1, ceph_ll_put(mount, file));
+    EXPECT(1, ceph_ll_write(mount, handle, 0, 1, "x"));
+    struct dirent *entry = ceph_readdir(mount, stream);
+
+    OK(ceph_unmount(mount));
+    OK(strcmp(entry->d_name, "."));
+    EXPECT(-ENOTCONN, ceph_ll_put(mount, top));
+    EXPECT(-ENOTCONN, ceph_ll_read(mount, handle, 0, 1, &byte));
+    OK(ceph_mount_perms_set(mount, user));
+    ceph_userperm_destroy(user);
+
+    /* A file of the earlier mount never names one of this mount. */
+    OK(ceph_mount(mount, "/"));
+    int descriptor = ceph_open(mount, "kept", O_RDWR, 0);
+    EXPECT(-EBADF, ceph_ll_write(mount, handle, 0, 1, "y"));
+    EXPECT(-EBADF, ceph_ll_close(mount, handle));
+    EXPECT(1, ceph_read(mount, descriptor, &byte, 1, 0));
+    EXPECT('x', byte);
+    ceph_shutdown(mount);
+    OK(ceph_closedir(NULL, stream));
+}
+
 int main(void) {
     struct ceph_mount_info *mount = mount_home();
     mode_t mask = 027;
@@ -126,6 +168,7 @@ int main(void) {
     ceph_userperm_destroy(other);
     ceph_userperm_destroy(member);
     free(buffer);
+    lifetimes();
     puts("ok");
     return 0;
 }

@@ -110,7 +110,7 @@ typedef void (*ceph_deleg_cb_t)(Fh *file, void *data);
 /* Returns a description of the library, and the version of the libcephfs API that it implements. */
 const char *ceph_version(int *major, int *minor, int *patch);
 
-/* Creates a handle for the user `client.ID`, or `client.admin` if `id` is NULL. Applies `CEPH_ARGS`. */
+/* Creates a handle for the user `client.ID`, and applies `CEPH_ARGS`. NULL means its `--id`, or else `admin`. */
 int ceph_create(struct ceph_mount_info * *mount, const char *id);
 
 /* Creates a handle with a copy of a librados handle's configuration. */

@@ -173,7 +173,7 @@ typedef void (*rados_log_callback2_t)(void *argument, const char *line, const ch
 /* Returns the version of the librados API that the library implements. */
 void rados_version(int *major, int *minor, int *extra);
 
-/* Creates a handle for the user `client.ID`, or `client.admin` if `id` is NULL. Applies `CEPH_ARGS`. */
+/* Creates a handle for the user `client.ID`, and applies `CEPH_ARGS`. NULL means its `--id`, or else `admin`. */
 int rados_create(rados_t *cluster, const char *id);
 
 /* Creates a handle for a full user name such as `client.admin`. `cluster_name` is the value of `$cluster`. */
@@ -283,7 +283,7 @@ int rados_ioctx_create(rados_t cluster, const char *pool_name, rados_ioctx_t *io
 /* Opens a pool by ID. */
 int rados_ioctx_create2(rados_t cluster, int64_t pool_id, rados_ioctx_t *io);
 
-/* Releases the context. Calls in flight continue. */
+/* Releases the context. Calls in flight continue, and their callbacks may still use the context. */
 void rados_ioctx_destroy(rados_ioctx_t io);
 
 /* Returns the cluster handle that the context was created from. */

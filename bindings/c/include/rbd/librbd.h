@@ -412,7 +412,8 @@ int rbd_aio_open_by_id_read_only(rados_ioctx_t io, const char *id, rbd_image_t *
  * call fails. */
 int rbd_close(rbd_image_t image);
 
-/* Starts `rbd_close`. */
+/* Starts `rbd_close`. The callbacks of earlier requests may use the handle until the call is complete. If the call
+ * cannot start because `completion` is NULL or in use, the handle stays valid. */
 int rbd_aio_close(rbd_image_t image, rbd_completion_t completion);
 
 /* Calls `callback` on the callback thread after any client changes the size, snapshots, lock or metadata. */

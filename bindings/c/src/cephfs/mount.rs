@@ -140,9 +140,9 @@ export!(
         Ok(Text::lend(concat!("ika ", env!("CARGO_PKG_VERSION"), "\0").as_bytes()))
     }
 
-    /// Creates a handle for the user `client.ID`, or `client.admin` if `id` is NULL. Applies `CEPH_ARGS`.
+    /// Creates a handle for the user `client.ID`, and applies `CEPH_ARGS`. NULL means its `--id`, or else `admin`.
     fn ceph_create(mount: Out<CephMount>, id: Text) -> c_int {
-        Mount::create(mount, Client::named(None, &format!("client.{}", id.optional_text()?.unwrap_or("admin")))?)
+        Mount::create(mount, Client::named(None, id.optional_text()?.map(|id| format!("client.{id}")).as_deref())?)
     }
 
     /// Creates a handle with a copy of a librados handle's configuration.

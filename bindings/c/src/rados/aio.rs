@@ -117,8 +117,11 @@ export!(
     /// result of each write is in its own completion.
     fn rados_aio_flush(io: Io) -> c_int {
         let io = io.get()?;
-        io.connection.block_on(io.connection.executor.flush(io.number))?;
-        io.connection.executor.callbacks.flush();
+        let (executor, called_back) = (&io.connection.executor, io.writes.earlier_ended());
+        io.connection.block_on(executor.flush(io.number))?;
+        if !executor.callbacks.is_current_thread() {
+            io.connection.block_on(called_back)?;
+        }
         Ok(0)
     }
 
@@ -126,7 +129,7 @@ export!(
     fn rados_aio_flush_async(io: Io, completion: Aio) -> c_int {
         let io = io.get()?;
         let flushed = io.connection.executor.flush(io.number);
-        io.connection.start(Some(completion.get()?), Admission::default(), async move {
+        io.start(completion.get()?, Admission::default(), async move {
             flushed.await;
             Outcome::default()
         })

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, OnceLock},
 };
 
-use client::ceph::{Settings, Source};
+use client::ceph::{EarlyArguments, Settings, Source};
 use replies::pool::Df;
 use types::{EntityKind, EntityName};
 
@@ -39,9 +39,15 @@ impl Client {
         Self { settings: Mutex::new(settings), connecting, connection, watches, log, service }
     }
 
-    /// A client of this user, with `CEPH_ARGS` applied.
-    pub fn named(cluster_name: Option<&str>, name: &str) -> Result<Self> {
-        let name: EntityName = name.parse()?;
+    /// A client with `CEPH_ARGS` applied. Without `name`, the user is the one in `CEPH_ARGS`, or else `client.admin`.
+    pub fn named(cluster_name: Option<&str>, name: Option<&str>) -> Result<Self> {
+        let name: EntityName = match name {
+            Some(name) => name.parse()?,
+            None => EarlyArguments::from_environment()
+                .inspect_err(|error| explain(error))?
+                .name
+                .unwrap_or_else(|| EntityName::new(EntityKind::Client, "admin")),
+        };
         if name.kind != EntityKind::Client {
             return Err(Errno::INVALID);
         }
@@ -50,7 +56,7 @@ impl Client {
         Ok(Self::new(settings))
     }
 
-    fn create_named(out: Out<Rados>, cluster_name: Option<&str>, name: &str) -> Result<c_int> {
+    fn create_named(out: Out<Rados>, cluster_name: Option<&str>, name: Option<&str>) -> Result<c_int> {
         out.required()?.store(Handle::new(Self::named(cluster_name, name)?))
     }
 
@@ -148,14 +154,14 @@ export!(
         Ok(())
     }
 
-    /// Creates a handle for the user `client.ID`, or `client.admin` if `id` is NULL. Applies `CEPH_ARGS`.
+    /// Creates a handle for the user `client.ID`, and applies `CEPH_ARGS`. NULL means its `--id`, or else `admin`.
     fn rados_create(cluster: Out<Rados>, id: Text) -> c_int {
-        Client::create_named(cluster, None, &format!("client.{}", id.optional_text()?.unwrap_or("admin")))
+        Client::create_named(cluster, None, id.optional_text()?.map(|id| format!("client.{id}")).as_deref())
     }
 
     /// Creates a handle for a full user name such as `client.admin`. `cluster_name` is the value of `$cluster`.
     fn rados_create2(cluster: Out<Rados>, cluster_name: Text, name: Text, _flags: u64) -> c_int {
-        Client::create_named(cluster, cluster_name.optional_text()?, name.optional_text()?.unwrap_or("client.admin"))
+        Client::create_named(cluster, cluster_name.optional_text()?, name.optional_text()?)
     }
 
     /// Creates a handle with a copy of another handle's configuration.

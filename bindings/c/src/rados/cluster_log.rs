@@ -21,6 +21,7 @@ use crate::{
     errno::{Errno, Result},
     export::explain,
     pointers::{Opaque, Text, terminated},
+    uses::Uses,
 };
 
 /// `rados_log_callback_t`.
@@ -34,14 +35,18 @@ const COMMAND: &str = "log last 200";
 
 pub(crate) struct Subscription {
     is_ended: Arc<AtomicBool>,
+    /// The callback that is running.
+    uses: Uses,
     poller: AbortHandle,
 }
 
 impl Subscription {
     fn start(connection: &Arc<Connection>, listener: Listener) -> Result<Self> {
         let (known, is_ended) = (connection.query(COMMAND, &[])?, Arc::<AtomicBool>::default());
-        let poller = connection.spawn(poll(Arc::clone(connection), known, listener, Arc::clone(&is_ended)));
-        Ok(Self { is_ended, poller })
+        let uses = Uses::default();
+        let poller =
+            connection.spawn(poll(Arc::clone(connection), known, listener, Arc::clone(&is_ended), uses.clone()));
+        Ok(Self { is_ended, uses, poller })
     }
 }
 
@@ -87,7 +92,13 @@ async fn read_after(connection: &Connection, known: &Value) -> client::Result<(V
     Ok((latest, entries))
 }
 
-async fn poll(connection: Arc<Connection>, mut known: Value, listener: Listener, is_ended: Arc<AtomicBool>) {
+async fn poll(
+    connection: Arc<Connection>,
+    mut known: Value,
+    listener: Listener,
+    is_ended: Arc<AtomicBool>,
+    uses: Uses,
+) {
     let (mut ticks, mut sequence) = (tokio::time::interval(POLL_INTERVAL), 0);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut is_failing = false;
@@ -106,8 +117,9 @@ async fn poll(connection: Arc<Connection>, mut known: Value, listener: Listener,
         is_failing = false;
         for entry in entries {
             sequence += 1;
-            let is_ended = Arc::clone(&is_ended);
+            let (is_ended, uses) = (Arc::clone(&is_ended), uses.clone());
             let call = move || {
+                let _running = uses.begin();
                 if !is_ended.load(Ordering::SeqCst) {
                     listener.call(sequence, &entry);
                 }
@@ -135,9 +147,10 @@ fn subscribe(cluster: Rados, level: Text, callbacks: (LogCallback, LogCallback2)
     };
     let earlier = std::mem::replace(&mut *lock(&client.log), subscription);
     if let Some(earlier) = earlier {
+        let uses = earlier.uses.clone();
         drop(earlier);
         // The program may free the earlier argument as soon as this call returns, as python3-rados does.
-        connection.executor.callbacks.flush();
+        connection.executor.callbacks.await_uses(&uses);
     }
     Ok(0)
 }

@@ -17,10 +17,12 @@ use super::{
 };
 use crate::{
     callbacks::lock,
+    completion::{Attachment, Completion, Outcome},
     connection::Connection,
     errno::{Errno, Result, fit},
-    executor::unique_number,
+    executor::{Admission, unique_number},
     pointers::{Buffer, Handle, Out, Text},
+    uses::Uses,
 };
 
 /// `rados_ioctx_t`.
@@ -56,6 +58,8 @@ pub(crate) struct IoContext {
     pub connection: Arc<Connection>,
     /// Identifies the context's writes to a flush.
     pub number: u64,
+    /// The asynchronous writes, until their callbacks have returned.
+    pub writes: Uses,
     pub last_version: AtomicU64,
     pub full_try: AtomicBool,
     view: Mutex<View>,
@@ -67,8 +71,20 @@ impl IoContext {
         let pool = connection.request(connection.cluster.pool(name))?;
         let view = Mutex::new(View { pool, namespace: Arc::default(), write_sequence: 0 });
         let (number, last_version, full_try) = (unique_number(), 0.into(), false.into());
-        out.required()?.set(Handle::new(Self { client, connection, number, last_version, full_try, view }));
+        let writes = Uses::default();
+        out.required()?.set(Handle::new(Self { client, connection, number, writes, last_version, full_try, view }));
         Ok(0)
+    }
+
+    /// Starts an asynchronous call, whose callbacks may use the context even if the program has destroyed it.
+    pub fn start(
+        self: &Arc<Self>,
+        completion: Arc<Completion>,
+        admission: Admission,
+        call: impl Future<Output = Outcome> + Send + 'static,
+    ) -> Result<c_int> {
+        let attachment = Attachment::new(self, admission.writer.map(|_| self.writes.begin()));
+        self.connection.start(Some((completion, attachment)), admission, call)
     }
 
     pub(super) fn view(&self) -> View {
@@ -157,7 +173,7 @@ export!(
         IoContext::create(cluster, &pools::name_of(&*cluster.connection()?, pool_id)?, io)
     }
 
-    /// Releases the context. Calls in flight continue.
+    /// Releases the context. Calls in flight continue, and their callbacks may still use the context.
     fn rados_ioctx_destroy(io: Io) {
         io.release().map(drop)
     }

@@ -124,7 +124,7 @@ impl Io {
             bytes: Some(operation.steps.iter().map(Step::payload_bytes).sum()),
             writer: operation.steps.iter().any(|step| step.op.is_write()).then_some(io.number),
         };
-        io.connection.start(Some(completion), admission, operation.prepare(&io, name)?)
+        io.start(completion, admission, operation.prepare(&io, name)?)
     }
 }
 

@@ -33,7 +33,7 @@ where
 {
     let (io, completion) = (io.get()?, completion.get()?);
     let (connection, request) = (Arc::clone(&io.connection), request(io.pool()));
-    let started = io.connection.start(Some(Arc::clone(&completion)), Admission::default(), async move {
+    let started = io.start(Arc::clone(&completion), Admission::default(), async move {
         connection.monitor_request(request).await.map(|()| 0).map_err(|error| Errno::from_monitor(&error)).into()
     });
     if started == Err(Errno::SHUTDOWN) {

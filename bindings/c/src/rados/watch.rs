@@ -18,7 +18,7 @@ use types::limits;
 use super::{aio::Aio, cluster::Rados, ioctx::Io};
 use crate::{
     callbacks::lock,
-    completion::Outcome,
+    completion::{Attachment, Outcome},
     connection::Connection,
     errno::{Errno, Result, fit},
     executor::Admission,
@@ -187,7 +187,7 @@ fn wait(io: Io, call: impl Future<Output = Outcome>) -> Result<c_int> {
 }
 
 fn start(io: Io, completion: Aio, call: impl Future<Output = Outcome> + Send + 'static) -> Result<c_int> {
-    io.get()?.connection.start(Some(completion.get()?), Admission::default(), call)
+    io.get()?.start(completion.get()?, Admission::default(), call)
 }
 
 /// Ceph's encoding: a counted list of (client, cookie, counted payload), then a counted list of (client, cookie).
@@ -347,7 +347,7 @@ export!(
     fn rados_aio_watch_flush(cluster: Rados, completion: Aio) -> c_int {
         let connection = cluster.connection()?;
         let flushed = connection.executor.callbacks.run(|| ());
-        connection.start(Some(completion.get()?), Admission::default(), async move {
+        connection.start(Some((completion.get()?, Attachment::default())), Admission::default(), async move {
             flushed.await;
             Outcome::default()
         })

@@ -17,8 +17,8 @@ use super::{
 };
 use crate::{
     callbacks::lock,
-    completion::{Callback, Completion, State},
-    errno::{Errno, fit},
+    completion::{Attachment, Callback, Completion, Outcome, State},
+    errno::{Errno, Result, fit},
     executor::Admission,
     export::explain,
     pointers::{Array, Buffer, Handle, Input, Opaque, Out},
@@ -58,11 +58,19 @@ impl Events {
 }
 
 impl OpenImage {
-    /// Makes the call that is about to start an event, if the program has asked for events.
-    pub fn announce(&self, completion: &Completion) {
+    /// Starts a request. It uses the handle until its callback has returned, and is then an event if the program has
+    /// asked for events.
+    pub fn start(
+        self: &Arc<Self>,
+        completion: Arc<Completion>,
+        admission: Admission,
+        call: impl Future<Output = Outcome> + Send + 'static,
+    ) -> Result<c_int> {
+        let mut attachment = Attachment::new(self, Some(self.uses.begin()));
         if let Some(events) = self.events.get().cloned() {
-            completion.after_callbacks(move |completion| events.push(completion));
+            attachment.listener = Some(Box::new(move |completion| events.push(completion)));
         }
+        self.connection.start(Some((completion, attachment)), admission, call)
     }
 }
 
@@ -75,7 +83,7 @@ export!(
 
     /// Releases a completion. A call in flight continues, and its callback still runs.
     fn rbd_aio_release(completion: RbdAio) {
-        completion.release().map(drop)
+        completion.release().map(|completion| completion.note_released())
     }
 
     /// Returns 1 if the call is complete, and 0 otherwise.
@@ -124,7 +132,8 @@ export!(
         completions.required()?;
         let Some(events) = image.events.get() else { return Ok(0) };
         let mut completed = lock(&events.completed);
-        let unreleased = std::iter::from_fn(|| completed.pop_front()).filter_map(|completion| completion.upgrade());
+        let existing = std::iter::from_fn(|| completed.pop_front()).filter_map(|completion| completion.upgrade());
+        let unreleased = existing.filter(|completion| !completion.state().is_released);
         let mut stored = 0;
         for completion in unreleased.take(count) {
             completions.at(stored).set(Handle::existing(&completion));
@@ -236,8 +245,7 @@ export!(
     fn rbd_aio_flush(image: Rbd, completion: RbdAio) -> c_int {
         let (image, completion) = (image.get()?, completion.get()?);
         let (flushed, live) = (image.connection.executor.flush(image.number), image.live.clone());
-        image.announce(&completion);
-        image.connection.start(Some(completion), Admission::default(), async move {
+        image.start(completion, Admission::default(), async move {
             flushed.await;
             live.flush_cache().await.map(|()| 0).map_err(Errno::from).into()
         })

@@ -18,11 +18,13 @@ use super::{
 };
 use crate::{
     callbacks::lock,
+    completion::Attachment,
     connection::Connection,
     errno::{Errno, Result},
     executor::{Admission, unique_number},
     pointers::{Handle, Opaque, Out, Text},
     rados::ioctx::Io,
+    uses::Uses,
 };
 
 /// `rbd_image_t`.
@@ -38,6 +40,8 @@ pub(super) struct OpenImage {
     pub live: Image,
     selected: Mutex<Image>,
     pub events: OnceLock<Arc<Events>>,
+    /// The asynchronous requests until their callbacks have returned, and the running callback of a watch.
+    pub uses: Uses,
     watches: Mutex<BTreeMap<u64, UpdateWatch>>,
 }
 
@@ -45,11 +49,13 @@ pub(super) struct OpenImage {
 struct UpdateWatch {
     task: AbortHandle,
     is_active: Arc<AtomicBool>,
+    /// The callback that is running.
+    uses: Uses,
 }
 
 impl Drop for UpdateWatch {
     fn drop(&mut self) {
-        self.is_active.store(false, Ordering::Relaxed);
+        self.is_active.store(false, Ordering::SeqCst);
         self.task.abort();
     }
 }
@@ -78,13 +84,21 @@ impl OpenImage {
         Ok(())
     }
 
-    /// Waits for the requests that are in flight now, and then closes the image.
-    fn close(&self) -> impl Future<Output = client::Result<()>> + Send + use<> {
+    /// Waits for the requests that are in flight now and for their callbacks, and then closes the image. A caller on the
+    /// callback thread cannot wait for callbacks, so those keep the handle allocated.
+    fn close(self: Arc<Self>) -> impl Future<Output = client::Result<()>> + Send + use<> {
         lock(&self.watches).clear();
-        let (flushed, image) = (self.connection.executor.flush(self.number), self.live.clone());
+        let executor = &self.connection.executor;
+        let flushed = executor.flush(self.number);
+        let called_back = (!executor.callbacks.is_current_thread()).then(|| self.uses.earlier_ended());
         async move {
             flushed.await;
-            image.close().await
+            let Some(called_back) = called_back else { return self.live.close().await };
+            called_back.await;
+            let closed = self.live.close().await;
+            // The callbacks may have started further requests.
+            self.uses.all_ended().await;
+            closed
         }
     }
 }
@@ -144,8 +158,8 @@ fn opening(
             Mode::Name { .. } => images.open(&name, &options).await?,
             Mode::Id { .. } => images.open_by_id(&name, &options).await?,
         };
-        let (selected, (events, watches)) = (Mutex::new(live.clone()), Default::default());
-        let image = OpenImage { connection, number: unique_number(), live, selected, events, watches };
+        let (selected, (events, uses, watches)) = (Mutex::new(live.clone()), Default::default());
+        let image = OpenImage { connection, number: unique_number(), live, selected, events, uses, watches };
         if let Err(error) = image.select(snapshot.as_deref()).await {
             return image.live.close().await.and(Err(error));
         }
@@ -160,15 +174,16 @@ fn open(io: Io, mode: Mode, name: Text, out: Out<Rbd>, snapshot: Text) -> Result
 
 fn start(
     connection: &Connection,
-    completion: RbdAio,
+    (completion, attachment): (RbdAio, Attachment),
     call: impl Future<Output = client::Result<()>> + Send + 'static,
 ) -> Result<c_int> {
     let call = async move { call.await.map(|()| 0).map_err(Errno::from).into() };
-    connection.start(Some(completion.get()?), Admission::default(), call)
+    connection.start(Some((completion.get()?, attachment)), Admission::default(), call)
 }
 
 fn start_open(io: Io, mode: Mode, name: Text, out: Out<Rbd>, snapshot: Text, completion: RbdAio) -> Result<c_int> {
-    start(&io.get()?.connection, completion, opening(io, mode, name, out, snapshot)?)
+    let context = io.get()?;
+    start(&context.connection, (completion, Attachment::new(&context, None)), opening(io, mode, name, out, snapshot)?)
 }
 
 export!(
@@ -216,16 +231,17 @@ export!(
     /// call fails.
     fn rbd_close(image: Rbd) -> c_int {
         let image = image.release()?;
-        let closed = image.connection.run(image.close());
-        image.connection.executor.callbacks.flush();
-        closed.map(|()| 0)
+        image.connection.run(Arc::clone(&image).close()).map(|()| 0)
     }
 
-    /// Starts `rbd_close`.
+    /// Starts `rbd_close`. The callbacks of earlier requests may use the handle until the call is complete. If the call
+    /// cannot start because `completion` is NULL or in use, the handle stays valid.
     fn rbd_aio_close(image: Rbd, completion: RbdAio) -> c_int {
-        completion.get()?;
+        if completion.get()?.state().task.is_some() {
+            return Err(Errno(libc::EBUSY));
+        }
         let image = image.release()?;
-        start(&image.connection, completion, image.close())
+        start(&image.connection, (completion, Attachment::new(&image, None)), Arc::clone(&image).close())
     }
 
     /// Calls `callback` on the callback thread after any client changes the size, snapshots, lock or metadata.
@@ -233,13 +249,16 @@ export!(
         let (image, handle, callback) = (image.get()?, handle.required()?, callback.ok_or(Errno::INVALID)?);
         let (live, executor) = (image.live.clone(), Arc::clone(&image.connection.executor));
         let (mut seen, is_active) = (live.revision(), Arc::new(AtomicBool::new(true)));
-        let shared = Arc::clone(&is_active);
+        let (uses, weak) = (Uses::default(), Arc::downgrade(&image));
+        let shared = (Arc::clone(&is_active), uses.clone());
         let task = image.connection.spawn(async move {
             while let Ok(revision) = live.changed(seen).await {
                 seen = revision;
-                let is_active = Arc::clone(&shared);
+                let ((is_active, uses), image) = (shared.clone(), weak.clone());
                 let call_back = move || {
-                    if is_active.load(Ordering::Relaxed) {
+                    let Some(image) = image.upgrade() else { return };
+                    let _running = (uses.begin(), image.uses.begin());
+                    if is_active.load(Ordering::SeqCst) {
                         callback(argument);
                     }
                 };
@@ -247,7 +266,7 @@ export!(
             }
         });
         let number = unique_number();
-        lock(&image.watches).insert(number, UpdateWatch { task, is_active });
+        lock(&image.watches).insert(number, UpdateWatch { task, is_active, uses });
         handle.set(number);
         Ok(0)
     }
@@ -255,8 +274,8 @@ export!(
     /// Removes an update watch, and waits for a callback that is running.
     fn rbd_update_unwatch(image: Rbd, handle: u64) -> c_int {
         let image = image.get()?;
-        lock(&image.watches).remove(&handle).ok_or(Errno::NOT_FOUND)?;
-        image.connection.executor.callbacks.flush();
+        let uses = lock(&image.watches).remove(&handle).ok_or(Errno::NOT_FOUND)?.uses.clone();
+        image.connection.executor.callbacks.await_uses(&uses);
         Ok(0)
     }
 );

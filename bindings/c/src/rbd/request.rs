@@ -184,8 +184,7 @@ impl Rbd {
         // QEMU calls this from its main loop, so the request queues in the image's client instead of blocking here.
         let admission = Admission { bytes: None, writer: Some(image.number) };
         let (is_read, selected) = (matches!(request.kind, Kind::Read(_)), image.selected());
-        image.announce(&completion);
-        image.connection.start(Some(completion), admission, async move {
+        image.start(completion, admission, async move {
             request.execute(selected).await.and_then(|length| if is_read { fit(length) } else { Ok(0) }).into()
         })
     }

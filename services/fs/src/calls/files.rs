@@ -1,6 +1,12 @@
 //! Opening, reading, writing and closing regular files.
 
-use std::{ops::Range, sync::Arc};
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
 use bytes::Bytes;
 use mds_state::{
@@ -16,6 +22,9 @@ use crate::{
     mount::{OpenFile, SUBVOLUMES},
     volume::{Lease, Owner, Source},
 };
+
+/// Shared by all mounts of the process, so that a handle of an earlier mount never names another file.
+static NEXT_HANDLE: AtomicU64 = AtomicU64::new(1);
 
 // The flags of `open` and `fallocate` on Linux.
 const ACCESS_MODE: i32 = 3;
@@ -88,11 +97,7 @@ impl FileSystem {
         if flags & (ACCESS_MODE | TRUNCATE) != READ_ONLY {
             self.writable(id)?.check_writable().await?;
         }
-        let (volume, handle) = (self.volume(id)?, {
-            let mut tables = self.mount.tables();
-            tables.newest_handle += 1;
-            Handle(tables.newest_handle)
-        });
+        let (volume, handle) = (self.volume(id)?, Handle(NEXT_HANDLE.fetch_add(1, Ordering::Relaxed)));
         let is_new = created.is_some();
         let source = if id.snapshot == InodeId::LIVE {
             let check = |inode: &Inode| if is_new { Ok(()) } else { check_open(inode, flags, caller) };

@@ -15,6 +15,11 @@ async fn the_c_api_is_clean_under_valgrind() -> Result<()> {
     Libraries::check_under_valgrind("c/librbd.c", "rbd").await
 }
 
+#[tokio::test]
+async fn every_handle_outlives_its_callbacks_under_valgrind() -> Result<()> {
+    Libraries::check_under_valgrind("c/lifetimes.c", "rbd").await
+}
+
 #[test]
 fn the_library_exports_cephs_functions_with_cephs_types() -> Result<()> {
     let Some(theirs) = Tools::new()?.find(Tool::LibrbdHeader) else { return Ok(()) };
