@@ -54,7 +54,7 @@ impl Deadline {
 }
 
 /// Errors quote the names of users' files, objects and keys. A quoted command of ika stays.
-fn without_names(mut text: &str) -> String {
+pub fn without_names(mut text: &str) -> String {
     let mut shown = String::new();
     while let Some(start) = text.find(['`', '"']) {
         let (quote, rest) = text[start..].split_at(1);

@@ -3,7 +3,7 @@
 use auth::{CommandAccess, Permissions};
 use bytes::Bytes;
 use serde_json::{Value, json};
-use types::{EntityName, Error, ErrorCode, Release, Result, Uuid, config_keys::S3_MASTER_KEY_PREFIX};
+use types::{EntityKind, EntityName, Error, ErrorCode, Release, Result, Uuid, config_keys::S3_MASTER_KEY_PREFIX};
 use wire::CommandAnswer;
 
 use super::{
@@ -29,6 +29,8 @@ pub(crate) fn required_permissions(
         ["mgr", "dashboard", "url"] => false,
         ["mgr", "dashboard", ..] | ["host", _, "dm-crypt" | "nbd-key" | "nfs-key", ..] | ["remote", ..] => true,
         ["mgr", "alerts", "destination", ..] | ["server", "root_user"] => true,
+        // The problems of a restore name users' objects. A manager reads the stage, to hold back alerts.
+        ["backup", "restore"] => sender.kind != EntityKind::Mgr || spec.permission.needs.contains(Permissions::WRITE),
         // These values grant access to secrets.
         ["host", _, host_roles::ALLOWED_RECORD] | ["jobs", "approved" | "adopted", ..] => {
             spec.permission.needs.contains(Permissions::WRITE)

@@ -3,7 +3,7 @@
 
 use protection::records::{
     DAMAGED_PREFIX, DEADLINES_KEY, DELIVERY_PREFIX, DESTINATION_PREFIX, DamagedBackups, Deadline, Delivery, Findings,
-    MISSING_KEY, REPLICATION_KEY, RESTORE_KEY, RestoreProgress, RestoreStage,
+    MISSING_KEY, REPLICATION_KEY, RESTORE_KEY, RestoreProgress, RestoreStage, without_names,
 };
 
 use super::{
@@ -111,7 +111,7 @@ pub(super) fn restore_pending(view: &View<'_>) -> Option<Check> {
         0 => state.to_owned(),
         count => format!("{state}; problems of the restore: {count}"),
     };
-    let detail = problems.named().iter().map(|problem| problem.replace(char::is_control, " "));
+    let detail = problems.named().iter().map(|problem| without_names(problem).replace(char::is_control, " "));
     Some(Check::new(
         "RESTORE_PENDING",
         Severity::Warning,
