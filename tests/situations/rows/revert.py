@@ -103,7 +103,9 @@ def reverted_server(world: World) -> None:
     cluster, content = world.cluster, bytearray(world.random.randbytes(SIZE))
     host = cluster.network.add_host("second")
     second = cluster.spawn("second", cluster.words(f"server {cluster.directory(host)} --listen {host.address}", host))
-    in_parallel("start the second site", lambda lines: any(b"is ready" in line for line in lines or []), [second.stdout])
+    in_parallel(
+        "start the second site", lambda lines: any(b"is ready" in line for line in lines or []), [second.stdout]
+    )
     east, west = Site(world), Site(world, host)
     in_parallel("create the pools and file systems", Site.prepare, [east, west])
     passphrase = cluster.root / f"{NAME}-passphrase"

@@ -2,12 +2,12 @@
 
 use std::cmp::Ordering;
 
-use types::{Error, Result};
+use types::{Error, ErrorCode, Result};
 
 use crate::{Checkpoint, Replica, history::DEMOTED_SUFFIX, key};
 
-/// Every error about a source that has lost a part of its history has these words.
-pub const REVERTED: &str = "has returned to an earlier state";
+/// The code of every error about a source that has returned to an earlier state than its peer has.
+pub const DIVERGENCE: ErrorCode = ErrorCode::VersionTooOld;
 
 /// What an operator or a job requests for the local replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -359,10 +359,13 @@ fn check_divergence(source: &Replica, target: &Replica, resync: bool) -> Result<
     } else if resync || target.get(key::RESYNC) == Some(target.newest().unwrap_or_default()) {
         return Ok(true);
     } else if source.is_reverted_for(target)? {
-        return Err(Error::exists(format!(
-            "{source} {REVERTED}, and the peer has later writes; on the peer, keep them with `ika mirror promote \
-             --force`, or discard them with `ika mirror resync`"
-        )));
+        return Err(Error::coded(
+            DIVERGENCE,
+            format!(
+                "{source} has returned to an earlier state, and the peer has later writes; on the peer, keep them with \
+             `ika mirror promote --force`, or discard them with `ika mirror resync`"
+            ),
+        ));
     } else {
         "discard them with `ika mirror resync` on the peer, or keep them by mirroring in the other direction"
     };

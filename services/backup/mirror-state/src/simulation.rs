@@ -406,7 +406,7 @@ fn a_sync_that_returns_with_its_machine_removes_no_later_snapshot() {
     world.end(2);
     world.complete(2, SYNC).unwrap();
     let refusal = machine.handle(&site.replica, Some(&world.sites[1].replica), 0).unwrap_err();
-    assert!(refusal.message.contains("another sync has changed"), "{refusal}");
+    assert_eq!(refusal.kind, types::ErrorKind::Retry, "{refusal}");
 }
 
 #[test]

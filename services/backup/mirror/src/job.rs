@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use client::{ClientId, Cluster, Config, Error, ErrorKind, Options, Result, mds::FsMap};
 use futures::future::LocalBoxFuture;
 use jobs::{Event, Job, Jobs, Kind, Run, State};
-use mirror_state::{REVERTED, Replica};
+use mirror_state::{DIVERGENCE, Replica};
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, Release};
 
@@ -108,6 +108,9 @@ pub(crate) struct Checkpoint {
     pub is_peer_recorded: bool,
     /// The first errors of the last run that has ended, by image.
     pub errors: BTreeMap<String, String>,
+    /// The first images and volumes of which that run has found later states at the peer. Since release 7.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub diverged: BTreeSet<Resource>,
     /// Whether that run has found a divergence, which [`Job::deadline`] then reports at once. Since release 7.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub needs_operator: bool,
@@ -202,9 +205,8 @@ impl Mirror {
     }
 
     /// The images and volumes of which the last run has found later states at the peer. Some may not exist here.
-    pub(crate) fn diverged(&self) -> impl Iterator<Item = Resource> {
-        let Checkpoint { errors, .. } = Checkpoint::deserialize(self.job.checkpoint()).unwrap_or_default();
-        errors.into_iter().filter(|(_, error)| error.contains(REVERTED)).filter_map(|(name, _)| name.parse().ok())
+    pub(crate) fn diverged(&self) -> BTreeSet<Resource> {
+        Checkpoint::deserialize(self.job.checkpoint()).unwrap_or_default().diverged
     }
 
     /// Why the job is behind its schedule although it has not failed, as when the peer does not reply.
@@ -273,19 +275,19 @@ impl Kind for MirrorJob {
                 return run.save_checkpoint(&checkpoint).await.and(Err(in_remote(error)));
             }
         };
-        let is_divergence = |error: &Error| error.message.contains(REVERTED);
+        let is_divergence = |error: &Error| error.code() == Some(DIVERGENCE);
         failures.sort_by_key(|(_, error)| !is_divergence(error));
+        let parts = failures.iter().take(ERRORS_MAX).filter(|(_, error)| is_divergence(error)).map(|(part, _)| part);
+        let whole = outcome.as_ref().is_err_and(is_divergence).then_some(&spec.source);
+        let diverged: BTreeSet<Resource> = parts.chain(whole).cloned().collect();
         let shorten = |(image, error): &(Resource, Error)| {
             (image.to_string(), error.message.chars().take(ERROR_CHARACTERS_MAX).collect())
         };
         run.save_checkpoint(&Checkpoint {
             peer: None,
             is_peer_recorded: false,
-            needs_operator: outcome
-                .as_ref()
-                .err()
-                .or(failures.first().map(|(_, error)| error))
-                .is_some_and(is_divergence),
+            needs_operator: !diverged.is_empty(),
+            diverged,
             splits,
             // An image keeps its first error.
             errors: failures.iter().take(ERRORS_MAX).rev().map(shorten).collect(),

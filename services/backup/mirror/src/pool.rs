@@ -11,7 +11,7 @@ use block_transfer::mirror::{self, Divergence};
 use client::{Cluster, Error, ErrorKind, Result};
 use futures::{FutureExt, StreamExt, stream};
 use jobs::Meter;
-use mirror_state::{REVERTED, Replica, Role, key};
+use mirror_state::{DIVERGENCE, Replica, Role, key};
 
 use crate::{Resource, attributes, pairs::Pairs};
 
@@ -116,11 +116,14 @@ fn is_given_up(replica: &Replica) -> bool {
 }
 
 fn no_record_of(copy: &Member) -> Error {
-    Error::exists(format!(
-        "the pool {REVERTED}, or has no record of the peer's image `{}` for another reason; on the peer, keep the image \
-         with `ika mirror promote --force`, or move it to the trash with `ika mirror resync`",
-        copy.spec
-    ))
+    Error::coded(
+        DIVERGENCE,
+        format!(
+            "the pool has no record of the peer's image `{}`, as after a return to an earlier state; on the peer, keep \
+         the image with `ika mirror promote --force`, or move it to the trash with `ika mirror resync`",
+            copy.spec
+        ),
+    )
 }
 
 /// One run for a pool, or for one of its namespaces.

@@ -2,7 +2,7 @@
 
 use client::{Cluster, Error, Result, mds::FsMap};
 use futures::{StreamExt, TryStreamExt, stream};
-use mirror_state::{REVERTED, Replica, Role, key, snapshot_time_ms};
+use mirror_state::{Replica, Role, key, snapshot_time_ms};
 
 use crate::{
     Mirror, Resource,
@@ -125,8 +125,10 @@ pub async fn status(cluster: &Cluster, wanted: &[Resource]) -> Result<Vec<Status
         }
     }
     for resource in mirrors.iter().flat_map(Mirror::diverged).filter(is_wanted) {
-        if rows.iter().all(|row| row.resource != resource) {
-            rows.push(Status::unknown(resource, None));
+        match rows.iter_mut().find(|row| row.resource == resource) {
+            Some(row) if row.role == Some(Role::Secondary) || row.state == "resync requested" => {}
+            Some(row) => row.state = "diverged",
+            None => rows.push(Status { state: "diverged", ..Status::unknown(resource, None) }),
         }
     }
     for Mirror { spec, .. } in &mirrors {
@@ -151,9 +153,6 @@ pub async fn status(cluster: &Cluster, wanted: &[Resource]) -> Result<Vec<Status
             if row.role != Some(Role::Secondary) {
                 row.error = row.error.take().or_else(|| mirror.delay(now_ms));
             }
-        }
-        if row.role != Some(Role::Secondary) && row.error.as_ref().is_some_and(|error| error.contains(REVERTED)) {
-            row.state = "diverged";
         }
         if row.state == "synced" && row.role == Some(Role::Primary) && row.error.is_some() {
             row.state = "stalled";

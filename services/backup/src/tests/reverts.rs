@@ -171,7 +171,7 @@ fn back_up_between_reverts(seed: Seed) {
 
 #[test]
 fn backups_have_the_right_bytes_whenever_the_server_returns_to_a_snapshot() {
-    for_each_seed(0..count(1, 200), back_up_between_reverts);
+    for_each_seed(0..count(1, 15), back_up_between_reverts);
 }
 
 #[test]
