@@ -49,10 +49,10 @@ impl Credentials {
     /// full server starts too. An interrupted change is completed by the next call.
     pub async fn apply(&self, admin: &Cluster, s3: &Administration, directory: &Path) -> Result<()> {
         let (users, previous) = (s3.users(), admin.key_value(APPLIED_NAME_KEY).await?);
-        let existing = users.key(&self.name).await?;
+        let existing = s3.active_key(&self.name).await?;
         let is_current = existing.is_some_and(|key| key.user == S3_USER && key.secret == self.password);
         if is_current && previous.as_ref() == Some(&self.name) {
-            return Ok(());
+            return s3.hide_root_secret(&self.name).await.context("move the root user's secret to the monitors");
         }
         // Inactive keys and those of IAM users count too. Their holder must not become an administrator.
         let holder = s3.access_keys().await?.into_iter().find(|key| key.access_key == self.name);
@@ -77,7 +77,7 @@ impl Credentials {
         }
         admin.set_key_value(APPLIED_NAME_KEY, self.name.clone()).await?;
         let key = GivenKey { access: Some(self.name.clone()), secret: Some(self.password.clone()) };
-        users.add_key(S3_USER, key).await.map(drop).context("create the root user's key")
+        s3.add_root_key(S3_USER, key).await.context("create the root user's key")
     }
 }
 

@@ -51,7 +51,7 @@ pub(crate) async fn save(saver: &Saver<'_>) -> Result<Backup> {
     let mut state = S3State { version: DOCUMENT_VERSION, ..S3State::default() };
     cluster.refresh_map().await?;
     if let Some(administration) = Administration::open_existing(cluster.clone()).await? {
-        for (name, records) in administration.users().export().await? {
+        for (name, records) in administration.export_users().await? {
             state
                 .users
                 .insert(name, records.iter().map(|(key, value)| (hex::encode(key), hex::encode(value))).collect());

@@ -132,7 +132,8 @@ impl Administration {
         self.gateway.background.partition_if_unused().await.map(drop)
     }
 
-    /// Users and keys.
+    /// Users and keys. The root key of a server has a reference in place of its secret, which [`Self::provide_user`]
+    /// resolves.
     pub fn users(&self) -> &Users {
         &self.gateway.storage.users
     }
@@ -148,11 +149,12 @@ impl Administration {
                 },
                 found => found?,
             };
-            let key = match self.users().keys(name).await?.into_iter().next() {
-                Some(key) => key,
-                None => self.users().create_key(name).await?,
-            };
-            Ok((user, key))
+            for stored in self.users().keys(name).await? {
+                if let Some(key) = self.with_secret(stored).await? {
+                    return Ok((user, key));
+                }
+            }
+            Ok((user, self.users().create_key(name).await?))
         })
     }
 

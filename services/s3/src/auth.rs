@@ -27,7 +27,7 @@ use telemetry::clock::boot_clock_now;
 use tokio::sync::OnceCell;
 use types::Time;
 
-use crate::{errors::of_cluster, iam::Tokens, key_usage::KeyUsage};
+use crate::{errors::of_cluster, iam::Tokens, key_usage::KeyUsage, root_secret::RootSecret};
 
 /// How long keys and IAM policies are cached, and so how long other gateways may miss a change.
 pub(crate) const CACHE_LIFETIME: Duration = Duration::from_secs(5);
@@ -128,6 +128,7 @@ pub(crate) struct Keys {
     clock: ClusterClock,
     pub tokens: Tokens,
     pub usage: KeyUsage,
+    pub root_secret: RootSecret,
     credentials: Cache<Credentials>,
     display_names: Cache<String>,
 }
@@ -141,6 +142,7 @@ impl Keys {
             clock,
             tokens,
             usage: KeyUsage::default(),
+            root_secret: RootSecret::default(),
             credentials: Cache(Mutex::default()),
             display_names: Cache(Mutex::default()),
         }
@@ -222,6 +224,8 @@ impl Keys {
 
     async fn permanent(&self, access_key: &str) -> client::Result<Option<Credentials>> {
         let (found, secret) = if let Some(key) = self.users.key(access_key).await? {
+            let cluster = self.users.object().pool().cluster();
+            let Some(key) = self.root_secret.resolve(cluster, key).await? else { return Ok(None) };
             (self.identity(&Session::permanent(&key.user, Subject::Root)).await?, key.secret)
         } else {
             let Some((account, stored)) = self.accounts.holder_of_key(access_key).await? else { return Ok(None) };

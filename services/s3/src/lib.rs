@@ -49,6 +49,7 @@ mod raw_request;
 pub mod replication;
 mod request;
 mod request_health;
+mod root_secret;
 mod server;
 mod service;
 mod signed_request;

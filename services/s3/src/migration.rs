@@ -265,7 +265,7 @@ impl Run<'_> {
             return Err(Error::invalid("the source lists its buckets in pages, which is not supported"));
         }
         let users = self.s3.users();
-        let holder = users.key(&access).await?;
+        let holder = self.s3.active_key(&access).await?;
         let owner = self.options.user.clone().or(holder.as_ref().map(|key| key.user.clone())).unwrap_or(access.clone());
         if holder.as_ref().is_some_and(|key| key.user != owner || key.secret != secret) {
             return Err(Error::exists(format!(

@@ -219,9 +219,12 @@ async fn link_key(call: &Call) -> Result<(String, String)> {
     }
     let s3 = administration(call).await?;
     let owner = s3.bucket_owner(call.text("bucket")).await?;
-    let key = s3.users().keys_with_status(&owner).await?.into_iter().find(|(_, is_active)| *is_active);
-    let missing = || Error::not_found(format!("user {owner} has no active access key to sign the link with"));
-    key.map(|(key, _)| (key.access, key.secret)).ok_or_else(missing)
+    for (stored, is_active) in s3.users().keys_with_status(&owner).await? {
+        if is_active && let Some(key) = s3.with_secret(stored).await? {
+            return Ok((key.access, key.secret));
+        }
+    }
+    Err(Error::not_found(format!("user {owner} has no active access key to sign the link with")))
 }
 
 async fn share(call: Call) -> Result<Reply> {
