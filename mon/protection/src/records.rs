@@ -53,11 +53,13 @@ impl Deadline {
     }
 }
 
-/// Errors quote the names of users' files, objects and keys. A quoted command of ika stays.
-pub fn without_names(mut text: &str) -> String {
-    let mut shown = String::new();
-    while let Some(start) = text.find(['`', '"']) {
-        let (quote, rest) = text[start..].split_at(1);
+/// Errors quote the names of users' files, objects and keys. A quoted command of ika stays. If a quote is inside a word,
+/// a name contains it, and all text from the first quote on is hidden.
+pub fn without_names(whole: &str) -> String {
+    const QUOTES: [char; 2] = ['`', '"'];
+    let (mut shown, mut text) = (String::new(), whole);
+    while let Some(start) = text.find(QUOTES) {
+        let (before, (quote, rest)) = (&text[..start], text[start..].split_at(1));
         let mut is_escaped = false;
         let is_end = |letter: char| {
             let was_escaped = std::mem::take(&mut is_escaped);
@@ -65,7 +67,12 @@ pub fn without_names(mut text: &str) -> String {
             !was_escaped && quote.starts_with(letter)
         };
         let (quoted, after) = rest.split_once(is_end).unwrap_or((rest, ""));
-        shown.extend([&text[..start], quote, if quoted.starts_with("ika ") { quoted } else { "…" }, quote]);
+        let opens = before.ends_with([' ', '(', '[', '=']) || (before.is_empty() && shown.is_empty());
+        let closes = after.trim_start_matches([':', ';', ',', '.', ')', ']']).chars().next().is_none_or(|it| it == ' ');
+        if !opens || !closes {
+            return format!("{}…", whole.split(QUOTES).next().unwrap_or_default());
+        }
+        shown.extend([before, quote, if quoted.starts_with("ika ") { quoted } else { "…" }, quote]);
         text = after;
     }
     shown + text
@@ -191,4 +198,7 @@ fn the_cause_of_a_deadline_names_no_object() {
     let cause = r#"fails: `jane.pdf`: "a \" jane": lost; run `ika job show x`; `cut jane"#;
     let shown = Deadline::new(String::new(), 0, cause.to_owned()).cause;
     assert_eq!(shown, r#"fails: `…`: "…": lost; run `ika job show x`; `…`"#);
+    for name in ["o`jane.pdf", "a` jane.pdf", "run `ls` jane", "`jane`", "a`.jane", "a`` jane"] {
+        assert_eq!(without_names(&format!("fails: `{name}`: lost")), "fails: …", "{name}");
+    }
 }
